@@ -12,6 +12,8 @@ use sluice_telemetry::{LevelArgs, TelemetryArgs};
 
 use crate::Config;
 
+const MIN_REPORT_INTERVAL: Duration = Duration::from_millis(100);
+
 const EXAMPLES: &str = "Examples:
   sluice-agent --node edge-1 --operator 192.0.2.1:9443 --ca ca.crt --token-file edge-1.token --label role=edge
   sluice-agent log-level debug --for 5m
@@ -67,7 +69,7 @@ pub enum Command {
         #[command(flatten)]
         level: LevelArgs,
         #[command(flatten)]
-        place: StateDirs,
+        dirs: StateDirs,
     },
 }
 
@@ -100,7 +102,7 @@ pub struct RunArgs {
     #[arg(long, env = "SLUICE_SET_PREFIXES")]
     pub set_prefixes: Option<u64>,
     /// Interval between counter reports, such as 1s or 500ms
-    #[arg(long, env = "SLUICE_REPORT_INTERVAL", default_value = "1s", value_parser = duration)]
+    #[arg(long, env = "SLUICE_REPORT_INTERVAL", default_value = "1s", value_parser = report_interval)]
     pub report_interval: Duration,
     /// Wait for this node's turn before a first attach or a last detach: auto (if the driver may reset the link), always or never
     #[arg(long, env = "SLUICE_ATTACH_IN_TURNS", value_name = "WHEN", default_value = "auto", value_parser = take_turns)]
@@ -176,6 +178,7 @@ impl TryFrom<RunArgs> for Config {
         );
         anyhow::ensure!(!args.operator.is_empty(), "--operator is missing: HOST:PORT, as in 192.0.2.1:9443");
         let StateDirs { state, bpffs } = args.dirs;
+        let route_table = if args.route_table == 0 { None } else { Some(args.route_table) };
         Ok(Config {
             node: args.node,
             operator: args.operator,
@@ -194,7 +197,7 @@ impl TryFrom<RunArgs> for Config {
             arp_bursts: args.arp_bursts,
             log_drops: args.log_drops,
             bgp_passwords: args.bgp_passwords,
-            route_table: Some(args.route_table).filter(|table| *table != 0),
+            route_table,
             first_plan_timeout: Duration::ZERO,
         })
     }
@@ -216,9 +219,11 @@ pub fn wait(text: &str) -> Result<Duration, String> {
         .ok_or_else(|| format!("`{text}` is not a duration: write 60s or 2m"))
 }
 
-fn duration(text: &str) -> Result<Duration, String> {
-    let long_enough = wait(text).ok().filter(|duration| *duration >= Duration::from_millis(100));
-    long_enough.ok_or_else(|| format!("`{text}` is not an interval of 100ms or more: write 1s or 500ms"))
+fn report_interval(text: &str) -> Result<Duration, String> {
+    match wait(text) {
+        Ok(interval) if interval >= MIN_REPORT_INTERVAL => Ok(interval),
+        _ => Err(format!("`{text}` is not an interval of 100ms or more: write 1s or 500ms")),
+    }
 }
 
 fn take_turns(text: &str) -> Result<TakeTurns, &'static str> {

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, setns, unshare};
 use nix::sys::statfs::{BPF_FS_MAGIC, statfs};
@@ -14,23 +14,25 @@ pub fn ensure(pins: &Path) -> anyhow::Result<Option<PathBuf>> {
     if statfs(existing).with_context(|| existing.display().to_string())?.filesystem_type() == BPF_FS_MAGIC {
         return Ok(None);
     }
-    let at = pins.parent().filter(|parent| *parent != Path::new("/"));
-    let at =
-        at.with_context(|| format!("--bpffs {}: write a path like /sys/fs/bpf/sluice", pins.display()))?;
-    fs::create_dir_all(at).with_context(|| at.display().to_string())?;
+    let mount_point = match pins.parent() {
+        Some(parent) if parent != Path::new("/") => parent,
+        _ => bail!("--bpffs {}: write a path like /sys/fs/bpf/sluice", pins.display()),
+    };
+    fs::create_dir_all(mount_point).with_context(|| mount_point.display().to_string())?;
     // A mount would hide the directory's contents.
-    let is_empty = fs::read_dir(at).with_context(|| at.display().to_string())?.next().is_none();
+    let is_empty =
+        fs::read_dir(mount_point).with_context(|| mount_point.display().to_string())?.next().is_none();
     ensure!(
         is_empty,
         "--bpffs {}: {} is neither empty nor a bpf file system: run `mount -t bpf bpf /sys/fs/bpf` and pass a path \
          below it",
         pins.display(),
-        at.display()
+        mount_point.display()
     );
     let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
-    mount(Some("bpf"), at, Some("bpf"), flags, Some("mode=0700"))
-        .with_context(|| format!("mounting a bpf file system at {} needs root", at.display()))?;
-    Ok(Some(at.to_owned()))
+    mount(Some("bpf"), mount_point, Some("bpf"), flags, Some("mode=0700"))
+        .with_context(|| format!("mounting a bpf file system at {} needs root", mount_point.display()))?;
+    Ok(Some(mount_point.to_owned()))
 }
 
 /// Moves the calling thread into a mount namespace, and runs [`ensure()`] there.

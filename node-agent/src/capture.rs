@@ -18,7 +18,7 @@ use crate::datapath_thread::DatapathHandle;
 use run::Run;
 
 /// The time between two batches.
-const READ_EVERY: Duration = Duration::from_millis(25);
+const READ_INTERVAL: Duration = Duration::from_millis(25);
 /// The longest lease that the agent accepts.
 const MAX_LEASE: Duration = Duration::from_secs(60);
 
@@ -35,7 +35,7 @@ impl Capturer {
     /// # Errors
     /// The datapath thread has stopped.
     pub async fn run(mut self, datapath: DatapathHandle) -> anyhow::Result<()> {
-        let mut ticks = interval(READ_EVERY);
+        let mut ticks = interval(READ_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut running = None::<Run>;
         loop {
@@ -49,15 +49,17 @@ impl Capturer {
                     running = self.follow(&datapath, running, lease).await?;
                 }
                 _ = ticks.tick(), if running.is_some() => {
-                    if running.take_if(|run| run.has_expired()).is_some() {
+                    if running.as_ref().is_some_and(Run::has_expired) {
+                        running = None;
                         tracing::info!("the capture has ended, because the operator did not renew it");
                         self.switch(&datapath, None).await?;
                     }
                     // If the queue is full, the packets stay in the ring. The kernel counts those that overflow the ring.
-                    if let (Some(run), Ok(room)) = (&mut running, self.batches.try_reserve())
+                    if let Some(run) = &mut running
+                        && let Ok(permit) = self.batches.try_reserve()
                         && let Some(batch) = run.next_batch(Instant::now())
                     {
-                        room.send(batch);
+                        permit.send(batch);
                     }
                 }
             }
@@ -76,7 +78,8 @@ impl Capturer {
             None if duration.is_zero() => Ok(None),
             Some(_) if duration.is_zero() => {
                 tracing::info!("the capture has ended");
-                self.switch(datapath, None).await.map(|()| None)
+                self.switch(datapath, None).await?;
+                Ok(None)
             }
             Some(mut run) if run.id() == lease.id => {
                 run.renew(duration);

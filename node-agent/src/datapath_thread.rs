@@ -20,9 +20,9 @@ enum Work {
 }
 
 struct Waiter {
-    holds: Box<dyn FnMut(&mut Datapath) -> bool + Send>,
+    condition: Box<dyn FnMut(&mut Datapath) -> bool + Send>,
     /// Dropping it ends the wait.
-    alarm: oneshot::Sender<()>,
+    wake: oneshot::Sender<()>,
 }
 
 /// Queues calls for the thread, which runs them in order. The thread exits when the last handle is dropped.
@@ -42,7 +42,9 @@ impl DatapathHandle {
                 serve(&mut datapath, &queue);
                 datapath.leave();
             }
-            Err(error) => _ = opened.send(Err(error)),
+            Err(error) => {
+                _ = opened.send(Err(error));
+            }
         };
         let thread =
             std::thread::Builder::new().name("datapath".into()).spawn(body).context("starting a thread")?;
@@ -57,21 +59,25 @@ impl DatapathHandle {
         work: impl FnOnce(&mut Datapath) -> R + Send + 'static,
     ) -> anyhow::Result<R> {
         let (answer, result) = oneshot::channel();
-        let work = Work::Call(Box::new(move |datapath| _ = answer.send(work(datapath))));
+        let work = Work::Call(Box::new(move |datapath| {
+            let output = work(datapath);
+            _ = answer.send(output);
+        }));
         self.work.send(work).ok().context("the datapath thread has stopped")?;
         result.await.context("the datapath thread has stopped")
     }
 
     /// Waits for a condition that no kernel event announces, or for the thread's end. One wake-up checks all such conditions.
-    pub async fn until(self, holds: impl FnMut(&mut Datapath) -> bool + Send + 'static) {
-        let (alarm, ended) = oneshot::channel();
-        _ = self.work.send(Work::Until(Waiter { holds: Box::new(holds), alarm }));
+    pub async fn until(self, condition: impl FnMut(&mut Datapath) -> bool + Send + 'static) {
+        let (wake, ended) = oneshot::channel();
+        _ = self.work.send(Work::Until(Waiter { condition: Box::new(condition), wake }));
         _ = ended.await;
     }
 }
 
 fn serve(datapath: &mut Datapath, queue: &mpsc::Receiver<Work>) {
-    let (mut waiters, mut checked_at) = (Vec::new(), Instant::now());
+    let mut waiters = Vec::new();
+    let mut checked_at = Instant::now();
     loop {
         match queue.recv_timeout(CHECK_INTERVAL.saturating_sub(checked_at.elapsed())) {
             Ok(Work::Call(work)) => work(datapath),
@@ -80,7 +86,7 @@ fn serve(datapath: &mut Datapath, queue: &mpsc::Receiver<Work>) {
             Err(RecvTimeoutError::Disconnected) => return,
         }
         if checked_at.elapsed() >= CHECK_INTERVAL {
-            waiters.retain_mut(|waiter| !waiter.alarm.is_closed() && !(waiter.holds)(datapath));
+            waiters.retain_mut(|waiter| !waiter.wake.is_closed() && !(waiter.condition)(datapath));
             checked_at = Instant::now();
         }
     }

@@ -18,7 +18,7 @@ use crate::storage::keys::DATAPATH;
 use crate::store::{Error as StoreError, FILE, PLAN, SEAL, Store};
 
 /// The interval between checks of whether a running agent has exited.
-const RETRY: Duration = Duration::from_millis(200);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Removes Sluice's programs, pins, VIPs, routes, qdiscs and NIC filters, and restores the sysctls. It also deletes the stored
 /// plan, so a later start enforces nothing. It prints the name of each interface. A damaged or read-only store does not stop it.
@@ -38,9 +38,12 @@ pub async fn detach(args: DetachArgs) -> anyhow::Result<()> {
         }
         Ok(store) => store,
     };
-    if let Some(Err(error)) = store.as_ref().map(delete_plan) {
+    if let Some(store) = &store
+        && let Err(error) = delete_plan(store)
+    {
         eprintln!("warning: the next start restores the stored plan, which cannot be deleted: {error}");
     }
+
     let netlink = Netlink::open()?;
     // The programs are detached even if an earlier step fails, because they may be locking the administrator out.
     let routes = remove_routes().await.context("removing the routes of VIPs");
@@ -49,13 +52,19 @@ pub async fn detach(args: DetachArgs) -> anyhow::Result<()> {
     detach_programs(&netlink, &bpffs).await?;
     steering::undo(&netlink.facts().await?, store.as_ref()).await?;
     routes.and(backends)?;
+
     if args.forget && state.exists() {
-        for entry in std::fs::read_dir(&state)? {
-            let path = entry?.path();
-            std::fs::remove_file(&path).with_context(|| format!("removing {}", path.display()))?;
-        }
-        println!("removed all state in {}", state.display());
+        remove_state(&state)?;
     }
+    Ok(())
+}
+
+fn remove_state(state: &Path) -> anyhow::Result<()> {
+    for entry in std::fs::read_dir(state)? {
+        let path = entry?.path();
+        std::fs::remove_file(&path).with_context(|| format!("removing {}", path.display()))?;
+    }
+    println!("removed all state in {}", state.display());
     Ok(())
 }
 
@@ -64,7 +73,7 @@ async fn open(state: &Path, wait: Duration) -> Result<Option<Store>, StoreError>
     let deadline = Instant::now() + wait;
     while state.join(FILE).exists() {
         match Store::open(state) {
-            Err(StoreError::InUse { .. }) if Instant::now() < deadline => sleep(RETRY).await,
+            Err(StoreError::InUse { .. }) if Instant::now() < deadline => sleep(RETRY_INTERVAL).await,
             opened => return opened.map(Some),
         }
     }
@@ -92,12 +101,12 @@ async fn detach_programs(netlink: &Netlink, bpffs: &Path) -> anyhow::Result<()> 
         println!("nothing is attached: {} does not exist", bpffs.display());
         return Ok(());
     }
-    let names = netlink.snapshot().await?.links;
+    let links = netlink.snapshot().await?.links;
     let bpffs = bpffs.to_owned();
     let detach = move || Datapath::open(bpffs, State::default())?.detach_all();
     let detached = tokio::task::spawn_blocking(detach).await??;
     for index in &detached {
-        let name = names.get(index).map_or("a deleted interface", |link| link.name.as_str());
+        let name = links.get(index).map_or("a deleted interface", |link| link.name.as_str());
         println!("detached from {name} (index {index})");
     }
     if detached.is_empty() {

@@ -10,9 +10,9 @@ mod expiry;
 mod host_events;
 mod initial_state;
 mod link_resets;
-mod owed_turns;
 mod replies;
 mod state;
+mod update_hold;
 
 pub use channels::{Inputs, Outputs};
 pub use initial_state::{RestoredPlan, Started, endpoints};
@@ -33,7 +33,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::Span;
 
-use self::owed_turns::OwedTurns;
+use self::update_hold::UpdateHold;
 use crate::balancer::NodeView;
 use crate::datapath_thread::{CHECK_INTERVAL, DatapathHandle};
 use crate::host::{interfaces, node_facts, pods};
@@ -46,17 +46,18 @@ use crate::steering::{Node, Steering};
 use crate::storage::keys::OPERATORS;
 use crate::storage::shard_store::DiskShardStore;
 use crate::store::Store;
+use crate::watched::send_if_changed;
 
 /// The interval for polling the NICs, because their drop counters change without an event.
-const FACTS_EVERY: Duration = Duration::from_secs(5);
+const FACTS_INTERVAL: Duration = Duration::from_secs(5);
 /// Every byte of each address set is read again within this time.
-const RECHECK_SETS: Duration = Duration::from_secs(60);
+const SET_RECHECK_PERIOD: Duration = Duration::from_secs(60);
 /// The active plan is read back and repaired this often, even if no change was detected.
-const VERIFY_EVERY: Duration = Duration::from_secs(30);
+const VERIFY_INTERVAL: Duration = Duration::from_secs(30);
 /// Heartbeats are ignored for this long after a plan is applied. One that was already in flight does not prove
 /// connectivity. A replica that the plan has cut off along with this node also keeps sending them until it detects the
 /// loss of its leader.
-const SETTLE: Duration = Duration::from_secs(3);
+const SETTLE_TIME: Duration = Duration::from_secs(3);
 
 pub struct Engine {
     datapath: DatapathHandle,
@@ -73,7 +74,7 @@ pub struct Engine {
     /// Pods' interfaces have changed since the facts were read.
     has_unread_pods: bool,
     /// Detected drift whose repair has no result yet.
-    found_drift: Vec<Drift>,
+    detected_drift: Vec<Drift>,
     /// Drift that the last repair did not fix.
     unrepaired_drift: Vec<Drift>,
     /// Interfaces that were removed with their pods. `note_drift` clears the set.
@@ -88,7 +89,7 @@ pub struct Engine {
     expiry_retry_at: Instant,
     entry_expiry: expiry::EntryExpiry,
     /// Heartbeats that arrive before this time do not confirm the active plan.
-    settled: Instant,
+    settled_at: Instant,
     /// The store still holds a plan that was rolled back. Its commit-confirm state must stay on disk as long as that plan does.
     store_is_stale: bool,
     operators: Vec<SocketAddr>,
@@ -101,17 +102,17 @@ pub struct Engine {
     outputs: Outputs,
     steering: Steering,
     replies: replies::Replies,
-    turn: Option<link_resets::TurnRequest>,
+    turn_request: Option<link_resets::TurnRequest>,
     /// The tracing span of the update that is being applied.
     span: Span,
 }
 
 impl Engine {
-    /// `now` is the initial snapshot of the interface watch.
+    /// `snapshot` is the initial state of the interface watch.
     pub async fn new(
         started: Started,
         shards: Arc<DiskShardStore>,
-        now: &Snapshot,
+        snapshot: &Snapshot,
         set_prefixes: u64,
         outputs: Outputs,
         steering: Steering,
@@ -119,7 +120,7 @@ impl Engine {
         let Started { datapath, store, netlink, facts, operators, restored, confirmation, .. } = started;
         let applied = AppliedState::at_startup(restored);
         let addresses = interfaces::addresses(&facts, &applied.plan);
-        let default_routes = now.default_routes.clone();
+        let default_routes = snapshot.default_routes.clone();
         let mut engine = Engine {
             datapath,
             store,
@@ -130,7 +131,7 @@ impl Engine {
             needs_follow_up: false,
             seen_programs: Vec::new(),
             has_unread_pods: false,
-            found_drift: Vec::new(),
+            detected_drift: Vec::new(),
             unrepaired_drift: Vec::new(),
             removed_pod_interfaces: BTreeSet::new(),
             applied,
@@ -140,7 +141,7 @@ impl Engine {
             confirm_timer: confirm_timeout::ConfirmTimer::default(),
             expiry_retry_at: Instant::now(),
             entry_expiry: expiry::EntryExpiry::default(),
-            settled: Instant::now(),
+            settled_at: Instant::now(),
             store_is_stale: false,
             operators,
             addresses,
@@ -149,7 +150,7 @@ impl Engine {
             outputs,
             steering,
             replies: replies::Replies::default(),
-            turn: None,
+            turn_request: None,
             span: Span::none(),
         };
         engine.report_rollback();
@@ -167,35 +168,38 @@ impl Engine {
         self.rescan().await?;
         // Read the counters before connecting. The operator treats counts that the first report lacks as new traffic.
         self.sample().await?;
+
         let mut sample = ticks(inputs.report_interval);
-        let mut refresh = ticks(FACTS_EVERY);
-        let mut drift = ticks(CHECK_INTERVAL);
-        let mut drift_found = std::pin::pin!(self.datapath.clone().until(drift::is_found));
-        let mut verify = ticks(VERIFY_EVERY);
+        let mut refresh = ticks(FACTS_INTERVAL);
+        let mut follow_up = ticks(CHECK_INTERVAL);
+        let mut drift_found = std::pin::pin!(self.datapath.clone().until(drift::has_drift));
+        let mut verify = ticks(VERIFY_INTERVAL);
         verify.reset();
-        let mut owed_turns = None::<OwedTurns>;
+        let mut update_hold = None::<UpdateHold>;
+
         loop {
             inputs.watchdog.beat();
-            let (silence_ends, turn_at) = (self.confirm_deadline(), self.next_expiry());
-            owed_turns = owed_turns.and_then(|turns| turns.next(Instant::now()));
+            let confirm_deadline = self.confirm_deadline();
+            let next_expiry = self.next_expiry();
+            update_hold = update_hold.and_then(|hold| hold.next(Instant::now()));
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return Ok(()),
                 Some(dialling) = inputs.dialling.recv() => self.allow_operators(dialling).await?,
-                Some(update) = inputs.updates.recv(), if owed_turns.is_none() => {
+                Some(update) = inputs.updates.recv(), if update_hold.is_none() => {
                     self.update(update).await?;
-                    owed_turns = Some(OwedTurns::starting_at(Instant::now()));
+                    update_hold = Some(UpdateHold::starting_at(Instant::now()));
                 }
                 Ok(()) = inputs.last_heartbeat.changed() => {
-                    let at = *inputs.last_heartbeat.borrow_and_update();
+                    let heartbeat_at = *inputs.last_heartbeat.borrow_and_update();
                     let granted = *inputs.granted_turn.borrow();
-                    self.on_heartbeat(at).await?;
-                    self.advance_turn(granted, at).await?;
+                    self.on_heartbeat(heartbeat_at).await?;
+                    self.advance_turn(granted, heartbeat_at).await?;
                 }
-                () = sleep_until(silence_ends.unwrap_or_else(Instant::now)), if silence_ends.is_some() => {
+                () = sleep_until(confirm_deadline.unwrap_or_else(Instant::now)), if confirm_deadline.is_some() => {
                     self.on_confirm_timeout().await?;
                 }
-                () = sleep_until(turn_at.unwrap_or_else(Instant::now)), if turn_at.is_some() => {
+                () = sleep_until(next_expiry.unwrap_or_else(Instant::now)), if next_expiry.is_some() => {
                     let are_mitigations_needed = *inputs.are_mitigations_needed.borrow();
                     self.on_expiry(are_mitigations_needed).await?;
                 }
@@ -203,12 +207,12 @@ impl Engine {
                     self.verify().await?;
                     _ = done.send(());
                 }
-                Ok(()) = inputs.health.changed() => self.health(&inputs.health.borrow_and_update()),
+                Ok(()) = inputs.health.changed() => self.publish_health(&inputs.health.borrow_and_update()),
                 () = &mut drift_found => {
                     self.repair_drift().await?;
-                    drift_found.set(self.datapath.clone().until(drift::is_found));
+                    drift_found.set(self.datapath.clone().until(drift::has_drift));
                 }
-                _ = drift.tick(), if self.is_unsettled() => self.follow_up().await?,
+                _ = follow_up.tick(), if self.is_unsettled() => self.follow_up().await?,
                 _ = sample.tick() => self.sample().await?,
                 _ = refresh.tick() => {
                     self.refresh().await;
@@ -220,7 +224,7 @@ impl Engine {
                 changes = inputs.changes.recv() => {
                     self.on_host_event(changes.context("the interface watch has stopped")?).await?;
                 }
-                () = std::future::ready(()), if owed_turns.is_some() => owed_turns = None,
+                () = std::future::ready(()), if update_hold.is_some() => update_hold = None,
             }
         }
     }
@@ -246,11 +250,14 @@ impl Engine {
 
     async fn sample(&mut self) -> anyhow::Result<()> {
         let read = self.datapath.call(|datapath| {
-            let found = (datapath.counters()?, datapath.stats()?, datapath.exceptions()?);
-            Ok::<_, sluice_datapath::Error>((found, datapath.find_unmarked()?))
+            let counters = datapath.counters()?;
+            let stats = datapath.stats()?;
+            let exceptions = datapath.exceptions()?;
+            let unmarked = datapath.find_unmarked()?;
+            Ok::<_, sluice_datapath::Error>((counters, stats, exceptions, unmarked))
         });
         let unmarked = match read.await? {
-            Ok(((counters, stats, exceptions), unmarked)) => {
+            Ok((counters, stats, exceptions, unmarked)) => {
                 self.outputs.telemetry.send_modify(|telemetry| {
                     telemetry.counters = counters::counters(&counters);
                     telemetry.counters.extend(self.steering.counters());
@@ -272,8 +279,8 @@ impl Engine {
         if unmarked { self.verify().await } else { Ok(()) }
     }
 
-    fn health(&self, found: &[sluice_health::Health]) {
-        self.outputs.telemetry.send_modify(|telemetry| telemetry.backends = counters::backends(found));
+    fn publish_health(&self, health: &[sluice_health::Health]) {
+        self.outputs.telemetry.send_modify(|telemetry| telemetry.backends = counters::backends(health));
     }
 
     /// Reads the node's facts again. Keeps the previous ones if that fails.
@@ -283,8 +290,9 @@ impl Engine {
 
     /// Reads the facts again if they lack something that a new plan needs.
     async fn complete_facts(&mut self, plan: &NodePlan) {
-        let [before, now] = [&*self.applied.plan, plan].map(|plan| pods::ignored(&self.facts, plan));
-        if self.has_unread_pods || !before.is_subset(&now) {
+        let ignored_before = pods::ignored(&self.facts, &self.applied.plan);
+        let ignored_now = pods::ignored(&self.facts, plan);
+        if self.has_unread_pods || !ignored_before.is_subset(&ignored_now) {
             self.refresh_for(plan).await;
         }
     }
@@ -294,7 +302,8 @@ impl Engine {
             .netlink
             .facts_with(&self.default_routes, |facts, nic| !pods::is_ignored(nic, facts, plan))
             .await;
-        (self.facts_are_stale, self.has_unread_pods) = (read.is_err(), false);
+        self.facts_are_stale = read.is_err();
+        self.has_unread_pods = false;
         self.replies.fdb = None;
         match read {
             Ok(facts) => self.take_facts(facts),
@@ -315,11 +324,11 @@ impl Engine {
 
     fn publish_facts(&self) {
         self.publish_view();
-        let ours = node_facts::own_programs(self.applied.applied());
-        let now = node_facts::node_facts(&self.facts, &ours);
+        let own_programs = node_facts::own_programs(self.applied.applied());
+        let facts = node_facts::node_facts(&self.facts, &own_programs);
         self.outputs.telemetry.send_if_modified(|telemetry| {
-            let changed = telemetry.facts != now;
-            telemetry.facts = now;
+            let changed = telemetry.facts != facts;
+            telemetry.facts = facts;
             changed
         });
     }
@@ -327,7 +336,7 @@ impl Engine {
     async fn publish(&mut self) {
         self.needs_follow_up = true;
         self.update_turn_request().await;
-        let awaits_confirmation = self.turn.is_some()
+        let awaits_confirmation = self.turn_request.is_some()
             || self.confirmation.as_ref().is_some_and(|confirmation| confirmation.until().is_some());
         let summary = Some(self.plan_summary());
         let version = AppliedVersion { awaits_confirmation, summary, ..self.applied.version() };
@@ -345,25 +354,29 @@ impl Engine {
 
     /// First completes the plan outside the eBPF program, so that no filter is reported before all of it works.
     async fn publish_verdicts(&mut self) {
-        if let Some(applied) = self.applied.applied().filter(|_| self.steering.is_needed(&self.applied.plan))
+        if let Some(applied) = self.applied.applied()
+            && self.steering.is_needed(&self.applied.plan)
         {
-            let (plan, facts, attached) = (&*self.applied.plan, &self.facts, &applied.interfaces[..]);
-            let interfaces = &interfaces::interfaces(facts, plan);
-            let (addresses, operators) = (&self.addresses, &self.operators[..]);
-            self.steering.sync(&Node { plan, facts, interfaces, attached, addresses, operators }).await;
+            let interfaces = interfaces::interfaces(&self.facts, &self.applied.plan);
+            let node = Node {
+                plan: &self.applied.plan,
+                facts: &self.facts,
+                interfaces: &interfaces,
+                attached: &applied.interfaces,
+                addresses: &self.addresses,
+                operators: &self.operators,
+            };
+            self.steering.sync(&node).await;
         }
         self.sync_reply_sources().await;
-        let mut now = self.applied.verdicts();
-        self.steering.amend(&mut now);
-        if let Some(plan) = now.resources.first_mut() {
-            plan.turn_request = self.turn.as_ref().map_or(0, |request| request.id);
+
+        let mut verdicts = self.applied.verdicts();
+        self.steering.amend(&mut verdicts);
+        if let Some(plan) = verdicts.resources.first_mut() {
+            plan.turn_request = self.turn_request.as_ref().map_or(0, |request| request.id);
             plan.on_trial = matches!(self.confirmation, Some(Confirmation::Pending { .. }));
         }
-        self.outputs.verdicts.send_if_modified(|verdicts| {
-            let changed = *verdicts != now;
-            *verdicts = now;
-            changed
-        });
+        send_if_changed(&self.outputs.verdicts, verdicts);
     }
 }
 

@@ -47,42 +47,42 @@ pub struct HttpState {
 /// Serves until `stop` is cancelled. `/healthz` succeeds unless the engine has stalled. `/readyz` succeeds while a plan
 /// is active, even without an operator. A rolling update of the agents therefore does not wait for an unreachable
 /// operator, but stops at agents that cannot apply their plans.
-pub async fn serve(listener: TcpListener, view: HttpState, stop: CancellationToken) -> std::io::Result<()> {
-    let totals = verdict_totals::follow(view.telemetry.clone());
+pub async fn serve(listener: TcpListener, state: HttpState, stop: CancellationToken) -> std::io::Result<()> {
+    let totals = verdict_totals::follow(state.telemetry.clone());
     let router = Router::new()
         .route("/healthz", get(healthz))
         .route("/readyz", get(readyz))
-        .route("/metrics", get(metrics_text).with_state((view.clone(), totals)))
-        .with_state(view);
+        .route("/metrics", get(metrics_text).with_state((state.clone(), totals)))
+        .with_state(state);
     axum::serve(listener, router).with_graceful_shutdown(stop.cancelled_owned()).await
 }
 
-async fn healthz(State(view): State<HttpState>) -> impl IntoResponse {
-    match view.watchdog.missed() {
+async fn healthz(State(state): State<HttpState>) -> impl IntoResponse {
+    match state.watchdog.missed() {
         None => (StatusCode::OK, "ok\n".to_owned()),
-        Some(silent) => {
-            let words = format!("the engine has been stalled for {} s\n", silent.as_secs());
-            (StatusCode::SERVICE_UNAVAILABLE, words)
+        Some(stalled_for) => {
+            let message = format!("the engine has been stalled for {} s\n", stalled_for.as_secs());
+            (StatusCode::SERVICE_UNAVAILABLE, message)
         }
     }
 }
 
-async fn readyz(State(view): State<HttpState>) -> impl IntoResponse {
-    let ready = ready(&view.applied.borrow(), &view.verdicts.borrow(), &view.link.borrow());
+async fn readyz(State(state): State<HttpState>) -> impl IntoResponse {
+    let ready = ready(&state.applied.borrow(), &state.verdicts.borrow(), &state.link.borrow());
     match ready {
-        Ok(words) => (StatusCode::OK, format!("{words}\n")),
-        Err(missing) => (StatusCode::SERVICE_UNAVAILABLE, format!("{missing}\n")),
+        Ok(message) => (StatusCode::OK, format!("{message}\n")),
+        Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),
     }
 }
 
 /// The agent is ready if a plan is active. Otherwise the error explains why there is none.
-fn ready(held: &AppliedVersion, verdicts: &Verdicts, link: &LinkState) -> Result<&'static str, String> {
-    if !held.resources.is_empty() {
+fn ready(applied: &AppliedVersion, verdicts: &Verdicts, link: &LinkState) -> Result<&'static str, String> {
+    if !applied.resources.is_empty() {
         let is_connected = matches!(link, LinkState::Connected(_));
         return Ok(if is_connected { "ok" } else { "enforcing the last plan; no operator connected" });
     }
-    let refused = verdicts.resources.iter().find(|plan| plan.stage() == VerdictStage::Rejected);
-    Err(match (refused, link) {
+    let rejected_plan = verdicts.resources.iter().find(|plan| plan.stage() == VerdictStage::Rejected);
+    Err(match (rejected_plan, link) {
         (Some(plan), _) => format!("no plan is active: {}: {}", plan.reason, plan.detail),
         (None, LinkState::Connected(_)) => "connected; waiting for the first plan".to_owned(),
         (None, LinkState::Waiting(reason)) => format!("no plan, and no connection to the operator: {reason}"),
@@ -91,25 +91,26 @@ fn ready(held: &AppliedVersion, verdicts: &Verdicts, link: &LinkState) -> Result
 }
 
 async fn metrics_text(
-    State((view, totals)): State<(HttpState, watch::Receiver<Totals>)>,
+    State((state, totals)): State<(HttpState, watch::Receiver<Totals>)>,
     headers: HeaderMap,
 ) -> impl IntoResponse {
-    let rejected = view.verdicts.borrow().resources.iter().any(|plan| plan.stage() == VerdictStage::Rejected);
-    let moment = MetricsSnapshot {
-        telemetry: view.telemetry.borrow().clone(),
-        plan: view.plan.borrow().clone(),
-        applied: view.applied.borrow().clone(),
-        link: view.link.borrow().clone(),
-        received: view.received.load(Ordering::Relaxed),
-        sent: view.sent.load(Ordering::Relaxed),
+    let rejected =
+        state.verdicts.borrow().resources.iter().any(|plan| plan.stage() == VerdictStage::Rejected);
+    let snapshot = MetricsSnapshot {
+        telemetry: state.telemetry.borrow().clone(),
+        plan: state.plan.borrow().clone(),
+        applied: state.applied.borrow().clone(),
+        link: state.link.borrow().clone(),
+        received: state.received.load(Ordering::Relaxed),
+        sent: state.sent.load(Ordering::Relaxed),
         rejected,
         totals: totals.borrow().clone(),
-        sampler: *view.sampler.borrow(),
-        announced: view.announced.borrow().clone(),
-        routed: view.routed.borrow().clone(),
+        sampler: *state.sampler.borrow(),
+        announced: state.announced.borrow().clone(),
+        routed: state.routed.borrow().clone(),
     };
     let format = MetricsFormat::negotiate(&headers);
-    ([(header::CONTENT_TYPE, format.content_type())], metrics::text(moment, format))
+    ([(header::CONTENT_TYPE, format.content_type())], metrics::text(snapshot, format))
 }
 
 #[cfg(test)]

@@ -20,7 +20,7 @@ async fn main() -> ExitCode {
 
 async fn execute(cli: Cli) -> anyhow::Result<()> {
     match &cli.command {
-        Some(Command::LogLevel { level, place: StateDirs { state, .. } }) => {
+        Some(Command::LogLevel { level, dirs: StateDirs { state, .. } }) => {
             println!("{}", give(level, state).await?);
             return Ok(());
         }
@@ -68,16 +68,17 @@ async fn run(cli: Cli, mut telemetry: Telemetry) -> anyhow::Result<()> {
             let stop = CancellationToken::new();
             stop_on_signal(stop.clone())?;
             // On the main thread, the engine would need a switch of threads for every timer and every netlink message.
-            let ended = tokio::spawn(sluice_agent::run(cli.run.try_into()?, stop)).await?;
+            let result = tokio::spawn(sluice_agent::run(cli.run.try_into()?, stop)).await?;
             telemetry.end();
-            ended
+            result
         }
     }
 }
 
 fn stop_on_signal(stop: CancellationToken) -> std::io::Result<()> {
     use tokio::signal::unix::{SignalKind, signal};
-    let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
     tokio::spawn(async move {
         tokio::select! {
             _ = terminate.recv() => {}

@@ -21,7 +21,8 @@ pub fn set_paused(state: &Path, is_paused: bool) -> anyhow::Result<()> {
         state.display()
     );
     let path = state.join(FILE);
-    let result = match if is_paused { fs::write(&path, "") } else { fs::remove_file(&path) } {
+    let written = if is_paused { fs::write(&path, "") } else { fs::remove_file(&path) };
+    let result = match written {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         result => result,
     };
@@ -38,7 +39,8 @@ pub(crate) async fn follow(
     datapath: DatapathHandle,
     reapply: mpsc::Sender<oneshot::Sender<()>>,
 ) -> anyhow::Result<()> {
-    let (path, mut is_paused) = (state.join(FILE), false);
+    let path = state.join(FILE);
+    let mut is_paused = false;
     loop {
         if path.exists() != is_paused {
             is_paused = !is_paused;

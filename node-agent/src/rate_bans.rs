@@ -11,12 +11,12 @@ use sluice_proto::v1::{RateBan, RateBansRequest, RateBansResponse};
 use crate::datapath_thread::DatapathHandle;
 use history::BanHistory;
 
-/// The response names at most `most` running bans, and as many ended ones.
+/// The response names at most `limit` running bans, and as many ended ones.
 pub async fn answer(
     kernel: &DatapathHandle,
     history: &BanHistory,
     request: &RateBansRequest,
-    most: usize,
+    limit: usize,
 ) -> anyhow::Result<RateBansResponse> {
     let prefixes: Vec<IpNet> = request.prefixes.iter().map(|text| text.parse()).collect::<Result<_, _>>()?;
     if request.history || request.lift {
@@ -25,13 +25,13 @@ pub async fn answer(
     }
     let mut ended = Vec::new();
     if request.history {
-        ended = history.ended(&AddressSet::collect(prefixes.iter().copied()), most).await;
+        ended = history.ended(&AddressSet::collect(prefixes.iter().copied()), limit).await;
     }
     let lifts = request.lift;
     let bans = kernel.call(move |datapath| select(datapath, prefixes, lifts)).await??;
-    let omitted = bans.len().saturating_sub(most) as u64;
+    let omitted = bans.len().saturating_sub(limit) as u64;
     Ok(RateBansResponse {
-        bans: bans.into_iter().take(most).map(message).collect(),
+        bans: bans.into_iter().take(limit).map(message).collect(),
         omitted,
         silent_nodes: Vec::new(),
         ended,

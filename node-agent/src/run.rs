@@ -53,69 +53,81 @@ async fn run_until_stopped(config: Config, stop: CancellationToken) -> anyhow::R
     let (started, thread) = start(&config).await?;
     // The store's lock keeps the next agent away from the pins until the datapath thread has ended.
     let _store = started.store.clone();
-    let ended = follow(config, started, stop).await;
+    let result = follow(config, started, stop).await;
     tokio::task::spawn_blocking(move || thread.join()).await?.ok().context("the datapath thread panicked")?;
-    ended
+    result
 }
 
 async fn follow(config: Config, started: Started, stop: CancellationToken) -> anyhow::Result<()> {
-    let (now, changes) = watch_interfaces().await.context("watching this node's interfaces")?;
+    let (snapshot, changes) = watch_interfaces().await.context("watching this node's interfaces")?;
     let shard_store = Arc::new(DiskShardStore::new(started.store.clone()));
-    let wired = channels(&config, changes, shard_store.clone());
+    let channels = create_channels(&config, changes, shard_store.clone());
     let set_prefixes = config.set_prefixes.unwrap_or_else(capabilities::set_prefixes);
     let client = client_config(&config, &started, set_prefixes);
-    let vault = Arc::new(DiskIdentityStore(started.store.clone()));
-    let (datapath, store) = (started.datapath.clone(), started.store.clone());
-    let (plan, has_booted) = (wired.outputs.plan.subscribe(), started.has_booted);
+    let identity_store = Arc::new(DiskIdentityStore(started.store.clone()));
+    let datapath = started.datapath.clone();
+    let store = started.store.clone();
+    let has_booted = started.has_booted;
+    let plan = channels.outputs.plan.subscribe();
+
     let steering = Steering::open(&datapath, store.clone()).await?;
     let registrations = sockets::serve(config.state.clone(), steering.maps());
     // The engine publishes the restored plan. A task that started earlier would act on an empty one.
-    let engine = Engine::new(started, shard_store, &now, set_prefixes, wired.outputs, steering).await;
+    let engine = Engine::new(started, shard_store, &snapshot, set_prefixes, channels.outputs, steering).await;
     let engine = engine.with_challenge_budget(config.challenges_per_second);
 
-    let mut parts = JoinSet::<anyhow::Result<()>>::new();
+    let mut tasks = JoinSet::<anyhow::Result<()>>::new();
     let _readiness = AbortOnDropHandle::new(tokio::spawn(readiness::announce(
-        wired.http.applied.clone(),
+        channels.http.applied.clone(),
         config.first_plan_timeout,
     )));
     if let Some(address) = config.metrics {
-        let (view, stop) = (wired.http, stop.clone());
-        parts.spawn(async move {
-            http::serve(listen_when_free(address).await, view, stop).await.context("serving metrics")
+        let state = channels.http;
+        let stop = stop.clone();
+        tasks.spawn(async move {
+            http::serve(listen_when_free(address).await, state, stop).await.context("serving metrics")
         });
     }
-    parts.spawn(registrations);
+    tasks.spawn(registrations);
+
     let bans = BanHistory::open(store.clone());
-    parts.spawn(bans.clone().follow(datapath.clone(), plan.clone()));
-    let mut speaker = wired.balancer.spawn(&mut parts, &config, &datapath, store, has_booted)?;
-    parts.spawn(wired.checker.run(datapath.clone(), bans));
-    parts.spawn(wired.capturer.run(datapath.clone()));
-    let batches = wired.sampler.traffic_batches.clone();
-    parts.spawn(
-        DropSampler::new(datapath.clone(), plan.clone(), batches, config.log_drops).run(wired.sampling),
+    tasks.spawn(bans.clone().follow(datapath.clone(), plan.clone()));
+    let mut speaker = channels.balancer.spawn(&mut tasks, &config, &datapath, store, has_booted)?;
+    tasks.spawn(channels.checker.run(datapath.clone(), bans));
+    tasks.spawn(channels.capturer.run(datapath.clone()));
+
+    let batches = channels.sampler.traffic_batches.clone();
+    tasks.spawn(
+        DropSampler::new(datapath.clone(), plan.clone(), batches, config.log_drops).run(channels.sampling),
     );
-    parts.spawn(pause::follow(config.state.clone(), datapath.clone(), wired.traffic_lease.reapply.clone()));
+    tasks.spawn(pause::follow(
+        config.state.clone(),
+        datapath.clone(),
+        channels.traffic_lease.reapply.clone(),
+    ));
+
     let defences = datapath.call(|datapath| datapath.defences().clone()).await?;
-    let sampler = Sampler::new(defences, Netlink::open()?, wired.sampler);
-    parts.spawn(sampler.run(
+    let sampler = Sampler::new(defences, Netlink::open()?, channels.sampler);
+    tasks.spawn(sampler.run(
         datapath.clone(),
         plan,
-        wired.traffic_lease.is_watched.subscribe(),
-        wired.traffic_lease.reapply.clone(),
+        channels.traffic_lease.is_watched.subscribe(),
+        channels.traffic_lease.reapply.clone(),
     ));
-    parts.spawn(wired.traffic_lease.run(datapath));
-    parts.spawn(async move { Ok(sluice_client::run(client, vault, wired.client).await?) });
-    let ended = tokio::select! {
-        ended = engine.run(wired.inputs, stop.clone()) => ended,
-        Some(part) = parts.join_next() => part.context("an agent task panicked").flatten(),
-        ended = &mut speaker => ended.context("the BGP speaker panicked"),
+    tasks.spawn(channels.traffic_lease.run(datapath));
+    tasks.spawn(async move { Ok(sluice_client::run(client, identity_store, channels.client).await?) });
+
+    let result = tokio::select! {
+        result = engine.run(channels.inputs, stop.clone()) => result,
+        Some(task) = tasks.join_next() => task.context("an agent task panicked").flatten(),
+        result = &mut speaker => result.context("the BGP speaker panicked"),
     };
-    parts.shutdown().await;
+    tasks.shutdown().await;
     if !speaker.is_finished() {
         _ = tokio::time::timeout(SPEAKER_SHUTDOWN, speaker).await;
     }
     tracing::info!("the agent is shutting down; policies stay enforced");
-    ended
+    result
 }
 
 struct Channels {
@@ -131,58 +143,66 @@ struct Channels {
     sampler: SamplerChannels,
 }
 
-fn channels(config: &Config, changes: mpsc::Receiver<Changes>, shards: Arc<DiskShardStore>) -> Channels {
-    let (applied, held_port) = watch::channel(AppliedVersion::default());
-    let (verdicts, verdicts_port) = watch::channel(v1::Verdicts::default());
-    let (telemetry, telemetry_port) = watch::channel(Telemetry::default());
-    let (plan, plan_port) = watch::channel(Arc::default());
+fn create_channels(
+    config: &Config,
+    changes: mpsc::Receiver<Changes>,
+    shards: Arc<DiskShardStore>,
+) -> Channels {
+    let (applied, applied_rx) = watch::channel(AppliedVersion::default());
+    let (verdicts, verdicts_rx) = watch::channel(v1::Verdicts::default());
+    let (telemetry, telemetry_rx) = watch::channel(Telemetry::default());
+    let (plan, plan_rx) = watch::channel(Arc::default());
     let (paths, path_changes) = watch::channel(());
-    let (view, view_port) = watch::channel(Arc::default());
-    let (announced, announced_port) = watch::channel(BTreeSet::new());
-    let (routed, routed_port) = watch::channel(BTreeSet::new());
+    let (view, view_rx) = watch::channel(Arc::default());
+    let (announced, announced_rx) = watch::channel(BTreeSet::new());
+    let (routed, routed_rx) = watch::channel(BTreeSet::new());
+
     let network = Arc::<Notify>::default();
-    let (received, sent) = (Arc::<AtomicU64>::default(), Arc::<AtomicU64>::default());
+    let received = Arc::<AtomicU64>::default();
+    let sent = Arc::<AtomicU64>::default();
     let watchdog = Watchdog::default();
+
     // A capacity of one makes the stream wait while the engine is busy with an update.
-    let (updates_port, updates) = mpsc::channel(1);
-    let (dialling_port, dialling) = mpsc::channel(1);
-    let (link, link_port) = watch::channel(LinkState::default());
-    let (health, found) = watch::channel(Vec::new());
-    let (sampling_port, sampling) = watch::channel(v1::SampleRequest::default());
-    let (heard_port, last_heartbeat) = watch::channel(Instant::now());
-    let (turn_port, granted_turn) = watch::channel(None);
-    let (samples, samples_port) = mpsc::channel(SAMPLE_BATCHES);
-    let (flows, flows_port) = mpsc::channel(SAMPLE_BATCHES);
+    let (updates_tx, updates) = mpsc::channel(1);
+    let (dialling_tx, dialling) = mpsc::channel(1);
+    let (link, link_rx) = watch::channel(LinkState::default());
+    let (health, health_rx) = watch::channel(Vec::new());
+    let (sampling_tx, sampling) = watch::channel(v1::SampleRequest::default());
+    let (last_heartbeat_tx, last_heartbeat) = watch::channel(Instant::now());
+    let (granted_turn_tx, granted_turn) = watch::channel(None);
+    let (samples, samples_rx) = mpsc::channel(SAMPLE_BATCHES);
+    let (flows, flows_rx) = mpsc::channel(SAMPLE_BATCHES);
     let (sampler_stats, sampler) = watch::channel(SamplerStats::default());
     let (capture, leases) = watch::channel(v1::CaptureLease::default());
     let (batches, captured) = mpsc::channel(1);
-    let (reapply_port, reapply) = mpsc::channel(1);
-    let (are_mitigations_needed, mitigations_port) = watch::channel(false);
-    let ((check_steps, steps), (observed, observations)) =
-        (mpsc::channel(MAX_STEPS), mpsc::channel(MAX_STEPS));
+    let (reapply_tx, reapply) = mpsc::channel(1);
+    let (are_mitigations_needed, are_mitigations_needed_rx) = watch::channel(false);
+    let (check_steps, steps) = mpsc::channel(MAX_STEPS);
+    let (observed, observations) = mpsc::channel(MAX_STEPS);
     let is_loading_mitigation = watch::Sender::new(false);
     let tunnels = watch::Sender::default();
+
     Channels {
-        checker: TrafficChecker { steps, observed, view: view_port.clone(), tunnels: tunnels.subscribe() },
+        checker: TrafficChecker { steps, observed, view: view_rx.clone(), tunnels: tunnels.subscribe() },
         sampler: SamplerChannels {
             batches: flows,
             is_loading_mitigation: is_loading_mitigation.subscribe(),
             traffic_batches: samples,
             stats: sampler_stats,
-            link: link_port.clone(),
+            link: link_rx.clone(),
             are_mitigations_needed,
         },
         traffic_lease: TrafficLease {
             requests: sampling.clone(),
-            reapply: reapply_port.clone(),
+            reapply: reapply_tx.clone(),
             is_watched: watch::Sender::new(false),
         },
-        capturer: Capturer { leases, batches, reapply: reapply_port },
+        capturer: Capturer { leases, batches, reapply: reapply_tx },
         balancer: BalancerTasks {
-            plan: plan_port.clone(),
-            view: view_port,
+            plan: plan_rx.clone(),
+            view: view_rx,
             path_changes,
-            link: link_port.clone(),
+            link: link_rx.clone(),
             health,
             telemetry: telemetry.clone(),
             announced,
@@ -204,42 +224,42 @@ fn channels(config: &Config, changes: mpsc::Receiver<Changes>, shards: Arc<DiskS
             dialling,
             changes,
             reapply,
-            health: found,
+            health: health_rx,
             last_heartbeat,
             granted_turn,
-            are_mitigations_needed: mitigations_port,
+            are_mitigations_needed: are_mitigations_needed_rx,
             report_interval: config.report_interval,
             watchdog: watchdog.clone(),
         },
         http: HttpState {
-            telemetry: telemetry_port.clone(),
-            plan: plan_port,
-            applied: held_port.clone(),
-            verdicts: verdicts_port.clone(),
-            link: link_port,
+            telemetry: telemetry_rx.clone(),
+            plan: plan_rx,
+            applied: applied_rx.clone(),
+            verdicts: verdicts_rx.clone(),
+            link: link_rx,
             received: received.clone(),
             sent: sent.clone(),
             watchdog,
             sampler,
-            announced: announced_port,
-            routed: routed_port,
+            announced: announced_rx,
+            routed: routed_rx,
         },
         client: ClientChannels {
-            applied: held_port,
-            verdicts: verdicts_port,
-            telemetry: telemetry_port,
-            updates: updates_port,
+            applied: applied_rx,
+            verdicts: verdicts_rx,
+            telemetry: telemetry_rx,
+            updates: updates_tx,
             shards,
-            dialling: dialling_port,
+            dialling: dialling_tx,
             link,
             received,
             sent,
             network,
-            sampling: sampling_port,
-            last_heartbeat: heard_port,
-            granted_turn: turn_port,
-            samples: samples_port,
-            flows: flows_port,
+            sampling: sampling_tx,
+            last_heartbeat: last_heartbeat_tx,
+            granted_turn: granted_turn_tx,
+            samples: samples_rx,
+            flows: flows_rx,
             capture,
             captured,
             check_steps,

@@ -36,7 +36,7 @@ use budget::Budget;
 use collectors::Collectors;
 use exporter::Exporter;
 pub use lease::TrafficLease;
-use reactions::Waiting;
+use reactions::PendingSamples;
 use standby::Defences;
 use traffic::TrafficBatcher;
 
@@ -92,7 +92,7 @@ pub struct Sampler {
     budget: Budget,
     exporter: Exporter,
     collectors: Collectors,
-    waiting: Waiting,
+    pending: PendingSamples,
     /// One for each flow sample in the exporter.
     notes: Vec<SampleNote>,
     /// Losses that the operator has not been told about.
@@ -116,7 +116,7 @@ impl Sampler {
             budget: Budget::default(),
             exporter: Exporter::new(),
             collectors: Collectors::default(),
-            waiting: Waiting::default(),
+            pending: PendingSamples::default(),
             notes: Vec::new(),
             unreported_losses: 0,
             sent_at: None,
@@ -135,26 +135,24 @@ impl Sampler {
         reapply: mpsc::Sender<oneshot::Sender<()>>,
     ) -> anyhow::Result<()> {
         let upkeep = upkeep::run(datapath.clone(), plans.clone(), self.warnings.subscribe(), reapply);
-        let (mut result, ended) = oneshot::channel();
+        let (mut result_tx, result_rx) = oneshot::channel();
         let work = move || {
             // The data plane turns sampling off when its last handle is gone.
             let _datapath = datapath;
             let follow = async {
                 tokio::select! {
                     () = self.follow(plans, is_watched) => {}
-                    () = result.closed() => {}
+                    () = result_tx.closed() => {}
                 }
             };
-            let outcome = tokio::runtime::Builder::new_current_thread()
-                .enable_all()
-                .build()
-                .map(|runtime| runtime.block_on(follow));
-            _ = result.send(outcome);
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+            let outcome = runtime.map(|runtime| runtime.block_on(follow));
+            _ = result_tx.send(outcome);
         };
         std::thread::Builder::new().name("sampler".into()).spawn(work).context("starting the sampler")?;
         tokio::select! {
-            ended = ended => ended.context("the sampler panicked")?.context("starting the sampler"),
-            ended = upkeep => ended,
+            result = result_rx => result.context("the sampler panicked")?.context("starting the sampler"),
+            result = upkeep => result,
         }
     }
 
@@ -168,6 +166,7 @@ impl Sampler {
         plans.mark_changed();
         loop {
             let is_asleep = self.traffic.is_none() && self.polled_at > self.awake_until;
+            let is_sampling = self.is_protecting || self.traffic.is_some();
             tokio::select! {
                 changed = plans.changed() => {
                     let Ok(()) = changed else { return };
@@ -176,17 +175,7 @@ impl Sampler {
                     }
                     self.awake_until = Instant::now() + SLEEP_AFTER;
                     let plan = plans.borrow_and_update().clone();
-                    self.is_protecting = plan.filters.parts.iter().any(FilterPart::is_sampled);
-                    self.waiting.is_mitigating = plan.filters.parts.iter().any(|part| part.spares_flows);
-                    self.sent_at = self.sent_at.filter(|_| self.is_protecting);
-                    self.budget.set_limit(plan.sampling.samples_per_second);
-                    self.collectors.set_addresses(&plan.sampling.collectors);
-                    self.exporter.set_plan(&plan);
-                    self.defences.set_plan(&plan);
-                    if !self.is_protecting {
-                        self.defend(&FlowSamples::default(), Instant::now());
-                    }
-                    self.set_rate();
+                    self.set_plan(&plan);
                 }
                 Ok(()) = is_watched.changed() => {
                     // The first batch must not cover the time before the watch.
@@ -195,7 +184,7 @@ impl Sampler {
                     self.traffic = is_watched.borrow_and_update().then(TrafficBatcher::new);
                     self.set_rate();
                 }
-                () = sleep_until(self.polled_at + POLL_INTERVAL), if !is_asleep && (self.is_protecting || self.traffic.is_some()) => self.poll(),
+                () = sleep_until(self.polled_at + POLL_INTERVAL), if !is_asleep && is_sampling => self.poll(),
                 woken = timeout_at(self.polled_at + MAX_SLEEP, first_sample(&self.kernel)), if is_asleep && self.is_protecting => {
                     self.wake();
                     if woken.is_ok() {
@@ -205,6 +194,21 @@ impl Sampler {
                 _ = counters.tick(), if self.is_protecting && !self.collectors.is_empty() => self.export_counters().await,
             }
         }
+    }
+
+    fn set_plan(&mut self, plan: &NodePlan) {
+        self.is_protecting = plan.filters.parts.iter().any(FilterPart::is_sampled);
+        self.pending.is_mitigating = plan.filters.parts.iter().any(|part| part.spares_flows);
+        self.budget.set_limit(plan.sampling.samples_per_second);
+        self.collectors.set_addresses(&plan.sampling.collectors);
+        self.exporter.set_plan(plan);
+        self.defences.set_plan(plan);
+
+        if !self.is_protecting {
+            self.sent_at = None;
+            self.defend(&FlowSamples::default(), Instant::now());
+        }
+        self.set_rate();
     }
 
     /// Replays the empty polls that were skipped during sleep, so that sleeping does not affect the guards or the budget.
@@ -224,24 +228,29 @@ impl Sampler {
     }
 
     fn poll(&mut self) {
-        let read = self
-            .kernel
-            .flow_samples()
-            .inspect_err(|error| tracing::warn!(%error, "cannot read flow samples"));
-        let (mut flows, now) = (read.unwrap_or_default(), Instant::now());
+        let mut flows = self.kernel.flow_samples().unwrap_or_else(|error| {
+            tracing::warn!(%error, "cannot read flow samples");
+            FlowSamples::default()
+        });
+        let now = Instant::now();
         let elapsed = now - self.polled_at;
+
         let has_new_flow =
             flows.samples.iter().any(|sample| sample.flow.is_none_or(|flow| !flow.was_wanted()));
         if has_new_flow || self.defences.is_active() || self.budget.rate().one_in > 1 {
             self.awake_until = now + SLEEP_AFTER;
         }
-        if let Some(batch) = self.traffic.as_mut().and_then(|traffic| traffic.add(&flows, elapsed)) {
+
+        if let Some(traffic) = &mut self.traffic
+            && let Some(batch) = traffic.add(&flows, elapsed)
+        {
             // Each batch states the time that it covers, so a lost one does not distort the rates.
             _ = self
                 .channels
                 .traffic_batches
                 .try_send(SampleBatch { traffic: Some(batch), ..SampleBatch::default() });
         }
+
         // The samples were taken before the packet rate was known, so the start of a flood keeps all of them.
         let leader_rate = self.budget.rate();
         self.budget.observe(flows.packets, &flows.samples, elapsed);
@@ -260,9 +269,14 @@ impl Sampler {
 
     /// Gives the guards the samples from the last poll until `now`.
     fn defend(&mut self, flows: &FlowSamples, now: Instant) {
-        let (before, has_leader) = (std::mem::replace(&mut self.polled_at, now), self.is_connected());
-        self.defences.has_new_mitigation |= *self.channels.is_loading_mitigation.borrow();
-        self.defences.tick(&self.kernel, &flows.samples, before.into_std()..now.into_std(), has_leader);
+        let interval = self.polled_at.into_std()..now.into_std();
+        self.polled_at = now;
+        let has_leader = self.is_connected();
+        if *self.channels.is_loading_mitigation.borrow() {
+            self.defences.has_new_mitigation = true;
+        }
+
+        self.defences.tick(&self.kernel, &flows.samples, interval, has_leader);
         self.channels.are_mitigations_needed.send_replace(self.defences.are_mitigations_needed);
         self.warnings.send_replace(self.defences.warnings());
     }
@@ -279,11 +293,15 @@ impl Sampler {
 
     /// Takes the samples of the last `elapsed`, and exports those whose reaction is known by now.
     fn export(&mut self, flows: FlowSamples, elapsed: Duration) {
-        let (FlowSamples { samples, lost, .. }, now) = (flows, Instant::now());
-        self.waiting.add(samples, elapsed, now);
+        let FlowSamples { samples, lost, .. } = flows;
+        let now = Instant::now();
+        self.pending.add(samples, elapsed, now);
         let view = self.kernel.view();
-        let mut observed = self.waiting.observe(now, |flow, age| view.reaction(flow, age));
-        observed.iter_mut().for_each(|(sample, note)| self.defences.annotate(sample, note));
+        let mut observed = self.pending.observe(now, |flow, age| view.reaction(flow, age));
+        for (sample, note) in &mut observed {
+            self.defences.annotate(sample, note);
+        }
+
         let (samples, notes): (Vec<_>, Vec<_>) = observed.into_iter().unzip();
         self.exporter.add_flows(&samples, lost);
         self.notes.extend(notes);
@@ -292,6 +310,7 @@ impl Sampler {
             stats.exported += samples.len() as u64;
             stats.lost += lost;
         });
+
         let delay = if self.exporter.is_empty() { IDLE_INTERVAL } else { BATCH_DELAY };
         let can_report = self.is_connected() && self.channels.batches.capacity() > 0;
         let reports = if can_report { self.defences.take_reports() } else { Vec::new() };
@@ -319,15 +338,18 @@ impl Sampler {
         let errors = self.collectors.send(&datagrams);
         let notes = std::mem::take(&mut self.notes);
         let samples = notes.len() as u64;
-        let is_queued = self
-            .channels
-            .batches
-            .try_send(FlowBatch { datagrams, lost: self.unreported_losses, notes, armed })
-            .is_ok();
-        self.unreported_losses = if is_queued { 0 } else { self.unreported_losses + samples };
+        let batch = FlowBatch { datagrams, lost: self.unreported_losses, notes, armed };
+
+        let mut unsent = 0;
+        if self.channels.batches.try_send(batch).is_ok() {
+            self.unreported_losses = 0;
+        } else {
+            self.unreported_losses += samples;
+            unsent = samples;
+        }
         self.channels.stats.send_modify(|stats| {
             stats.collector_errors += errors;
-            stats.unsent += if is_queued { 0 } else { samples };
+            stats.unsent += unsent;
         });
     }
 }

@@ -9,7 +9,7 @@ use anyhow::Context;
 use sluice_balance::forwarding::Detours;
 use sluice_datapath::{Applied, Datapath, Problem, State, reason};
 use sluice_netdev::{Facts, Netlink};
-use sluice_plan::NodePlan;
+use sluice_plan::{NodePlan, PolicyRef};
 use tokio::time::timeout;
 
 use crate::Config;
@@ -51,6 +51,7 @@ pub async fn start(config: &Config) -> anyhow::Result<(Started, JoinHandle<()>)>
     let (store, Records { state, operators, plan, confirmation }) =
         open_or_replace(&config.state, |store| Records::read(config, store))?;
     let store = Arc::new(store);
+
     let (datapath, thread) = DatapathHandle::start(config.bpffs.clone(), state).await?;
     let has_booted = !datapath.call(|datapath| datapath.has_links()).await?;
     let budget = config.challenges_per_second.unwrap_or(Config::FALLBACK_CHALLENGES_PER_SECOND);
@@ -60,22 +61,19 @@ pub async fn start(config: &Config) -> anyhow::Result<(Started, JoinHandle<()>)>
         .call(move |datapath| datapath.reply_limits().set_budget(budget))
         .await?
         .context("setting the budget of challenges")?;
+
     let netlink = Netlink::open()?;
     let facts = netlink.facts().await.context("reading this node's interfaces")?;
-    let restored = restore(plan, &store, &datapath, (&netlink, &facts), &operators).await?;
+    let restored = restore(plan, &store, &datapath, &netlink, &facts, &operators).await?;
     if let Some(restored) = &restored {
-        let (epoch, hash, took_ms) =
-            (restored.provenance.epoch, restored.schedule.current().hash, begun.elapsed().as_millis() as u64);
-        match &restored.outcome {
-            Ok(applied) => {
-                tracing::info!(%epoch, %hash, took_ms, "restored the stored plan");
-                log_problems(applied);
-            }
-            Err(problem) => tracing::error!(%epoch, %hash, reason = problem.reason, "{}", problem.detail),
-        }
+        log_restored(restored, begun.elapsed());
     }
+
     // A rejection counts even without a stored plan, because the first plan of all may have been rolled back.
-    let confirmation = confirmation.filter(|trial| restored.is_some() || trial.until().is_none());
+    let confirmation = match confirmation {
+        Some(Confirmation::Pending { .. } | Confirmation::RolledBack { .. }) if restored.is_none() => None,
+        other => other,
+    };
     // Without attached programs, the node has nothing to lose.
     let unverified_plan = if restored.is_none() && !has_booted { UnverifiedPlan::read(&store) } else { None };
     let started = Started {
@@ -92,10 +90,23 @@ pub async fn start(config: &Config) -> anyhow::Result<(Started, JoinHandle<()>)>
     Ok((started, thread))
 }
 
+fn log_restored(restored: &RestoredPlan, took: Duration) {
+    let epoch = restored.provenance.epoch;
+    let hash = restored.schedule.current().hash;
+    let took_ms = took.as_millis() as u64;
+    match &restored.outcome {
+        Ok(applied) => {
+            tracing::info!(%epoch, %hash, took_ms, "restored the stored plan");
+            log_problems(applied);
+        }
+        Err(problem) => tracing::error!(%epoch, %hash, reason = problem.reason, "{}", problem.detail),
+    }
+}
+
 /// The operator may be unreachable, so the log is the only place where a policy that is not enforced shows.
 fn log_problems(applied: &Applied) {
     for outcome in &applied.policies {
-        let (kind, name) = (&outcome.policy.kind, &outcome.policy.name);
+        let PolicyRef { kind, name, .. } = &outcome.policy;
         let failures = outcome.problems.iter().filter(|problem| problem.reason != reason::PENDING);
         for Problem { reason, detail, .. } in failures {
             tracing::error!(reason, "{kind}/{name} of the stored plan is not fully enforced: {detail}");
@@ -110,7 +121,8 @@ async fn restore(
     plan: Option<PersistedPlan>,
     store: &Arc<Store>,
     kernel: &DatapathHandle,
-    (netlink, facts): (&Netlink, &Facts),
+    netlink: &Netlink,
+    facts: &Facts,
     operators: &[SocketAddr],
 ) -> anyhow::Result<Option<RestoredPlan>> {
     let Some(PersistedPlan { provenance, schedule, manifests }) = plan else {
@@ -118,29 +130,35 @@ async fn restore(
         kernel.call(move |datapath| datapath.set_node_addresses(addresses)).await??;
         return Ok(None);
     };
+
     // Filters that have expired meanwhile are not restored.
     let schedule = schedule.at(now());
     let adopted = schedule.current().plan.clone();
-    let (addresses, interfaces) =
-        (interfaces::addresses(facts, &adopted), interfaces::interfaces(facts, &adopted));
-    let (peers, keep, successors) = (endpoints(operators), store.clone(), schedule.stored());
+    let addresses = interfaces::addresses(facts, &adopted);
+    let interfaces = interfaces::interfaces(facts, &adopted);
+    let peers = endpoints(operators);
+    let store = store.clone();
+    let successors = schedule.stored();
     // A reloaded program, as after an upgrade, needs the next hops of the backends at once.
     let next_hops = timeout(NEXT_HOP_TIMEOUT, next_hops::known(netlink, &adopted)).await.unwrap_or_default();
     let manifests = Arc::new(manifests);
-    let of_sets = manifests.clone();
+    let set_manifests = manifests.clone();
+
     let adopt = move |datapath: &mut Datapath| -> Result<Applied, Problem> {
         datapath.set_node_addresses(addresses).map_err(|error| Problem::from(&error))?;
         datapath.set_control_peers(peers).map_err(|error| Problem::from(&error))?;
         datapath.set_next_hops(next_hops).map_err(|error| Problem::from(&error))?;
-        let detours = Detours::at_start(&adopted, keep.get(DETOURS).unwrap_or_default().unwrap_or_default());
+        let stored_detours = store.get(DETOURS).unwrap_or_default().unwrap_or_default();
+        let detours = Detours::at_start(&adopted, stored_detours);
         datapath.set_detours(detours).map_err(|error| Problem::from(&error))?;
-        sets::offer(datapath, &keep, &adopted, &of_sets, &Manifests::new())?;
+        sets::offer(datapath, &store, &adopted, &set_manifests, &Manifests::new())?;
         let applied = datapath.adopt(&adopted, &interfaces).map_err(|error| Problem::from(&error))?;
-        let kept = keep.update(|update| {
+
+        let persist_result = store.update(|update| {
             update.put(&DATAPATH, datapath.state())?;
             update.put(&SUCCESSORS, &successors)
         });
-        if let Err(error) = kept {
+        if let Err(error) = persist_result {
             tracing::warn!(%error, "cannot store the counter slots");
         }
         Ok(applied)

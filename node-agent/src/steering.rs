@@ -105,7 +105,9 @@ impl Steering {
     /// Adds the findings of the last sync to the report for the operator.
     pub fn amend(&self, verdicts: &mut v1::Verdicts) {
         let policies = verdicts.resources.iter_mut().flat_map(|resource| &mut resource.policies);
-        policies.for_each(|verdict| self.findings.amend(verdict));
+        for verdict in policies {
+            self.findings.amend(verdict);
+        }
     }
 
     pub fn offloaded_packets(&self) -> u64 {
@@ -120,8 +122,13 @@ impl Steering {
 
 /// Removes Sluice's qdiscs, flower filters and ntuple filters from the node. It tries all of them, and returns the first error.
 pub async fn undo(facts: &Facts, store: Option<&Store>) -> anyhow::Result<()> {
-    let ntuple = store.map_or(Ok(()), |store| InstalledRules::load(store).remove_all(store, facts));
-    let (tc, mut result) = (Tc::open()?, Ok(()));
+    let ntuple = match store {
+        Some(store) => InstalledRules::load(store).remove_all(store, facts),
+        None => Ok(()),
+    };
+
+    let tc = Tc::open()?;
+    let mut result = Ok(());
     for index in tc.owned().await.context("listing the qdiscs and tc filters")? {
         result = result.and(tc.set_shaping(index, &[]).await);
         result = result.and(tc.set_flower(index, &[], Placement::Hardware).await);

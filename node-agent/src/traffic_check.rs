@@ -36,7 +36,8 @@ pub struct TrafficChecker {
 impl TrafficChecker {
     /// Runs until the client ends.
     pub async fn run(mut self, kernel: DatapathHandle, bans: BanHistory) -> anyhow::Result<()> {
-        let (mut target, mut running) = (Target::new(kernel.clone()), JoinSet::new());
+        let mut target = Target::new(kernel.clone());
+        let mut running = JoinSet::new();
         loop {
             let step = tokio::select! {
                 step = self.steps.recv(), if running.len() < MAX_STEPS => step,
@@ -44,11 +45,17 @@ impl TrafficChecker {
                 () = target.expiry() => Some(CheckStep { action: Action::Close.into(), ..CheckStep::default() }),
             };
             let Some(step) = step else { return Ok(()) };
-            let (id, observed) = (step.id, self.observed.clone());
+
+            let id = step.id;
+            let observed = self.observed.clone();
             let report = move |result: anyhow::Result<CheckObservation>| {
-                let failed =
-                    |error| CheckObservation { error: format!("{error:#}"), ..CheckObservation::default() };
-                _ = observed.try_send(CheckObservation { id, ..result.unwrap_or_else(failed) });
+                let observation = match result {
+                    Ok(observation) => observation,
+                    Err(error) => {
+                        CheckObservation { error: format!("{error:#}"), ..CheckObservation::default() }
+                    }
+                };
+                _ = observed.try_send(CheckObservation { id, ..observation });
             };
             let done = |()| CheckObservation::default();
             match step.action() {
@@ -80,29 +87,36 @@ async fn observe(
     view: Arc<NodeView>,
     tunnels: Tunnels,
 ) -> anyhow::Result<CheckObservation> {
-    let (count, target) =
-        (step.count.min(MAX_COUNT), || step.target.parse().context("the step has no target"));
-    let mut seen = CheckObservation::default();
+    let count = step.count.min(MAX_COUNT);
+    let target = || step.target.parse().context("the step has no target");
+    let mut observation = CheckObservation::default();
     match step.action() {
         Action::Describe => {
             let (defended, is_paused) =
                 kernel.call(|datapath| (datapath.defended_interfaces(), datapath.is_paused())).await?;
-            seen.endpoints = endpoints::describe(&Netlink::open()?.facts().await?, &defended, is_paused);
-            seen.has_tunnels = tunnels.exist(&view.plan);
+            observation.endpoints =
+                endpoints::describe(&Netlink::open()?.facts().await?, &defended, is_paused);
+            observation.has_tunnels = tunnels.exist(&view.plan);
         }
         Action::SendDatagrams => peer::send_datagrams(target()?, step.token, count, step.mtu).await?,
-        Action::SendSyns => (seen.challenged, seen.corrupt) = challenges::provoke(target()?, count).await?,
-        Action::Connect => seen.connect_ms = peer::connect(target()?).await?,
+        Action::SendSyns => {
+            let challenges = challenges::provoke(target()?, count).await?;
+            observation.challenged = challenges.valid;
+            observation.corrupt = challenges.corrupt;
+        }
+        Action::Connect => observation.connect_ms = peer::connect(target()?).await?,
         Action::TestTunnels => {
-            seen.tunnels = tunnels.examine(&view.plan, step.id).await.into_iter().map(finding).collect()
+            observation.tunnels =
+                tunnels.examine(&view.plan, step.id).await.into_iter().map(finding).collect()
         }
         Action::RateBans => {
             let request = step.bans.as_ref().context("the step selects no bans")?;
-            seen.bans = Some(crate::rate_bans::answer(&kernel, &bans, request, step.count as usize).await?);
+            observation.bans =
+                Some(crate::rate_bans::answer(&kernel, &bans, request, step.count as usize).await?);
         }
         _ => bail!("the agent does not know this step: upgrade it"),
     }
-    Ok(seen)
+    Ok(observation)
 }
 
 fn finding(examined: Examined) -> TrafficFinding {

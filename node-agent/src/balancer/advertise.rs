@@ -21,7 +21,7 @@ use super::node_view::NodeView;
 pub use routes::RouteKeeper;
 
 /// The interval between checks for removed routes.
-const RECHECK: Duration = Duration::from_millis(500);
+const RECHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 pub struct Advertiser {
     pub view: watch::Receiver<Arc<NodeView>>,
@@ -50,7 +50,7 @@ impl Advertiser {
             changed = tokio::select! {
                 changed = self.view.changed() => changed,
                 changed = self.attraction.changed() => changed,
-                () = sleep(RECHECK), if !view.plan.balancers.parts.is_empty() => Ok(()),
+                () = sleep(RECHECK_INTERVAL), if !view.plan.balancers.parts.is_empty() => Ok(()),
             };
         }
         Ok(())

@@ -27,7 +27,7 @@ use needs::{Needs, SysctlNeeds};
 use overrides::{Overrides, Step};
 
 /// The interval between checks for drift.
-const RECHECK: Duration = Duration::from_millis(500);
+const RECHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Follows the plan until the view's channel closes. The setup stays in place when the agent exits.
 pub async fn run(
@@ -37,10 +37,17 @@ pub async fn run(
     telemetry: watch::Sender<Telemetry>,
 ) -> anyhow::Result<()> {
     let overrides = load(&store)?;
-    let (held, controlled) = (BTreeSet::new(), SysctlNeeds::new());
-    let mut setup =
-        Setup { netlink, store, telemetry, held, controlled, stored: overrides.clone(), overrides };
-    let (mut last_failure, mut is_idle) = (LastFailure::default(), false);
+    let mut setup = Setup {
+        netlink,
+        store,
+        telemetry,
+        held: BTreeSet::new(),
+        controlled: SysctlNeeds::new(),
+        stored: overrides.clone(),
+        overrides,
+    };
+    let mut last_failure = LastFailure::default();
+    let mut is_idle = false;
     loop {
         let current = view.borrow_and_update().clone();
         let needs = Needs::of(&current);
@@ -52,7 +59,7 @@ pub async fn run(
         }
         tokio::select! {
             changed = view.changed() => if changed.is_err() { return Ok(()) },
-            () = sleep(RECHECK), if !is_idle => {}
+            () = sleep(RECHECK_INTERVAL), if !is_idle => {}
         }
     }
 }
@@ -93,30 +100,39 @@ impl Setup {
         // The node must never answer ARP for a VIP, so VIPs are removed before the sysctls change and added afterwards.
         let addresses = self.netlink.addresses().await.context("cannot read this node's addresses")?;
         let present: BTreeSet<IpAddr> =
-            addresses.iter().filter(|own| own.vip).map(|own| own.address).collect();
+            addresses.iter().filter(|local| local.vip).map(|local| local.address).collect();
         if !present.is_subset(&needs.vips) {
             self.netlink
                 .set_vips(&(&present & &needs.vips))
                 .await
                 .context("cannot remove a VIP from the loopback")?;
         }
+
         let values = self.netlink.sysctls().await.context("cannot read this node's sysctls")?;
-        let sysctls =
-            self.set_sysctls(&values, needs.sysctls(&addresses, sluice_netdev::loopback_is_routed())).await;
+        let needed_sysctls = needs.sysctls(&addresses, sluice_netdev::loopback_is_routed());
+        let sysctls = self.set_sysctls(&values, needed_sysctls).await;
+
         let placeholders = self.netlink.set_placeholders(&needs.addressed_interfaces(&values)).await;
         let placeholders = placeholders.context("cannot change an interface's placeholder address");
-        self.hold(&needs.vips, &present).await.and(sysctls).and(placeholders)
+
+        let vips = self.hold_vips(&needs.vips, &present).await;
+        vips.and(sysctls).and(placeholders)
     }
 
-    async fn hold(&mut self, wanted: &BTreeSet<IpAddr>, present: &BTreeSet<IpAddr>) -> anyhow::Result<()> {
+    async fn hold_vips(
+        &mut self,
+        wanted: &BTreeSet<IpAddr>,
+        present: &BTreeSet<IpAddr>,
+    ) -> anyhow::Result<()> {
         let result = self.netlink.set_vips(wanted).await;
         // A VIP can disappear between two reads of the addresses, so only the repair knows for certain what was missing.
-        let (missing, held) = match &result {
-            Ok(added) => (added.clone(), wanted.clone()),
-            Err(_) => {
-                let held = self.netlink.vips().await.context("cannot read this node's addresses")?;
-                (wanted - present, held)
-            }
+        let missing = match &result {
+            Ok(added) => added.clone(),
+            Err(_) => wanted - present,
+        };
+        let held = match &result {
+            Ok(_) => wanted.clone(),
+            Err(_) => self.netlink.vips().await.context("cannot read this node's addresses")?,
         };
         for vip in self.held.intersection(&missing) {
             drift::count(&self.telemetry, drift::VIP_REMOVED, &vip.to_string(), held.contains(vip));
@@ -132,27 +148,32 @@ impl Setup {
         let steps: Vec<Step> = values.iter().map(step).collect();
         // The original values reach the disk before they are overwritten.
         self.overrides.extend(steps.iter().filter_map(|step| step.keep));
+        // The second attempt, below, reports a failure.
         _ = self.persist();
+
         let mut result = Ok(());
         for (value, step) in values.iter().zip(steps) {
             let key = (value.ifindex, value.sysctl);
             if let Some(wanted) = step.write {
-                let place = format!("net.ipv4.conf.{}.{}", value.interface, value.sysctl.name());
+                let name = format!("net.ipv4.conf.{}.{}", value.interface, value.sysctl.name());
                 let written = self.netlink.set_sysctl(value.ifindex, value.sysctl, wanted).await;
-                if self.controlled.get(&key).is_some_and(|before| needs.get(&key) == Some(before)) {
-                    drift::count(&self.telemetry, drift::SYSCTL_CHANGED, &place, written.is_ok());
+                let was_suitable =
+                    self.controlled.get(&key).is_some_and(|before| needs.get(&key) == Some(before));
+                if was_suitable {
+                    drift::count(&self.telemetry, drift::SYSCTL_CHANGED, &name, written.is_ok());
                 }
                 if written.is_err() {
-                    result = written.with_context(|| format!("cannot set {place} to {wanted}"));
+                    result = written.with_context(|| format!("cannot set {name} to {wanted}"));
                     needs.remove(&key);
                     continue;
                 }
-                tracing::info!(sysctl = place, from = value.own, to = wanted, "sysctl set");
+                tracing::info!(sysctl = name, from = value.own, to = wanted, "sysctl set");
             }
             if step.keep.is_none() {
                 self.overrides.forget(key);
             }
         }
+
         self.overrides.retain_interfaces(&values.iter().map(|value| value.ifindex).collect());
         self.controlled = needs;
         result.and(self.persist())

@@ -22,13 +22,17 @@ use tokio::time::sleep;
 
 use super::NodeView;
 use crate::plan::schedule::now;
+use crate::watched::send_if_changed;
 use passwords::Passwords;
 pub use wanted::Routes;
 
 /// The interval at which changed passwords and expired announcements are noticed.
-const POLL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The time that the sessions get to send their last routes.
 const LAST_UPDATE_TIME: Duration = Duration::from_millis(200);
+
+const BFD_IS_DOWN: &str = "BGP works, but BFD is down: turn BFD on at the router, set spec.multihop if it uses multihop BFD (FRR does with \
+    ttl-security), stop any other BFD daemon on the node, or remove spec.bfd";
 
 type Statuses = BTreeMap<String, SessionStatus>;
 
@@ -47,46 +51,55 @@ pub struct Bgp {
 impl Bgp {
     /// Runs until a channel closes.
     pub async fn run(self) {
-        let ((sender, wanted), (status, statuses)) =
-            (watch::channel(Wanted::default()), watch::channel(Statuses::new()));
-        tokio::join!(sluice_bgp::run(wanted, status), self.follow(sender, statuses));
+        let (wanted_sender, wanted) = watch::channel(Wanted::default());
+        let (status_sender, statuses) = watch::channel(Statuses::new());
+        tokio::join!(sluice_bgp::run(wanted, status_sender), self.follow(wanted_sender, statuses));
+    }
+
+    /// Publishes whether a session is established, and the report on each peer.
+    fn publish(&self, view: &NodeView, statuses: &Statuses, problems: &BTreeMap<String, String>) {
+        let has_router = statuses.values().any(|status| status.is_established);
+        send_if_changed(&self.has_router, has_router);
+
+        let mut sessions = Vec::new();
+        for peer in &view.plan.bgp_peers {
+            let status = statuses.get(&wanted::session(peer));
+            sessions.push(report(view, peer, status, problems.get(&peer.name)));
+        }
+        self.telemetry.send_if_modified(|telemetry| {
+            let has_changed = telemetry.bgp != sessions;
+            telemetry.bgp = sessions;
+            has_changed
+        });
     }
 
     async fn follow(mut self, speaker: watch::Sender<Wanted>, mut statuses: watch::Receiver<Statuses>) {
-        let (mut passwords, mut known) = (Passwords::new(self.passwords.clone()), Statuses::new());
+        let mut passwords = Passwords::new(self.passwords.clone());
+        let mut last_statuses = Statuses::new();
         loop {
-            let (view, routes) =
-                (self.view.borrow_and_update().clone(), self.routes.borrow_and_update().clone());
+            let view = self.view.borrow_and_update().clone();
+            let routes = self.routes.borrow_and_update().clone();
+            let read_password = |key: &str| passwords.read(key);
             let (wanted, problems) =
-                wanted::of(&self.node, &view, routes.as_deref(), &speaker.borrow(), now(), |key| {
-                    passwords.read(key)
-                });
-            // A session with the old settings is about to close, so its status does not apply to the new ones.
-            known.retain(|name, status| {
-                let config = |wanted: &Wanted| wanted.peers.get(name).map(|peer| peer.config.clone());
-                !status.is_established || config(&wanted) == config(&speaker.borrow())
-            });
+                wanted::of(&self.node, &view, routes.as_deref(), &speaker.borrow(), now(), read_password);
+
+            forget_reconfigured(&mut last_statuses, &speaker.borrow(), &wanted);
             if *speaker.borrow() != wanted {
                 speaker.send_replace(wanted);
             }
-            let has_router = known.values().any(|status| status.is_established);
-            self.has_router.send_if_modified(|before| std::mem::replace(before, has_router) != has_router);
+            self.publish(&view, &last_statuses, &problems);
+
             let peers = &view.plan.bgp_peers;
-            let sessions: Vec<_> = peers
-                .iter()
-                .map(|peer| report(&view, peer, known.get(&wanted::session(peer)), problems.get(&peer.name)))
-                .collect();
-            self.telemetry.send_if_modified(|telemetry| {
-                std::mem::replace(&mut telemetry.bgp, sessions) != telemetry.bgp
-            });
-            let must_poll = |peer: &BgpPart| {
-                peer.settings.password_key.is_some() || !peer.settings.announcements.is_empty()
-            };
             let changed = tokio::select! {
                 changed = self.view.changed() => changed,
                 changed = self.routes.changed() => changed,
-                changed = statuses.changed() => changed.map(|()| known = statuses.borrow_and_update().clone()),
-                () = sleep(POLL), if peers.iter().any(must_poll) => Ok(()),
+                changed = statuses.changed() => {
+                    if changed.is_ok() {
+                        last_statuses = statuses.borrow_and_update().clone();
+                    }
+                    changed
+                }
+                () = sleep(POLL_INTERVAL), if peers.iter().any(must_poll) => Ok(()),
             };
             if changed.is_err() {
                 let movable = self.attraction.borrow().movable.clone();
@@ -94,6 +107,20 @@ impl Bgp {
             }
         }
     }
+}
+
+/// A session with the old settings is about to close, so its status does not apply to the new ones.
+fn forget_reconfigured(statuses: &mut Statuses, previous: &Wanted, next: &Wanted) {
+    statuses.retain(|name, status| {
+        let previous_config = previous.peers.get(name).map(|peer| &peer.config);
+        let next_config = next.peers.get(name).map(|peer| &peer.config);
+        !status.is_established || next_config == previous_config
+    });
+}
+
+/// No event announces a changed password or an expired announcement.
+fn must_poll(peer: &BgpPart) -> bool {
+    peer.settings.password_key.is_some() || !peer.settings.announcements.is_empty()
 }
 
 /// Closes the sessions that the plan marks, and lowers the preference of the `movable` VIPs in the others. Graceful
@@ -108,11 +135,12 @@ async fn withdraw_on_exit(
         peers.iter().filter(|peer| peer.settings.withdraws_on_exit).map(wanted::session).collect();
     speaker.send_modify(|wanted| {
         wanted.peers.retain(|session, _| !ending.contains(session));
-        for routes in wanted.peers.values_mut().map(|peer| Arc::make_mut(&mut peer.routes)) {
-            routes
-                .iter_mut()
-                .filter(|(vip, _)| movable.contains(vip))
-                .for_each(|(_, preference)| *preference = Preference::LastResort.max(*preference));
+        for peer in wanted.peers.values_mut() {
+            for (vip, preference) in Arc::make_mut(&mut peer.routes) {
+                if movable.contains(vip) {
+                    *preference = Preference::LastResort.max(*preference);
+                }
+            }
         }
     });
     if !movable.is_empty() && !peers.is_empty() {
@@ -128,15 +156,16 @@ fn report(
     problem: Option<&String>,
 ) -> BgpSession {
     let status = status.cloned().unwrap_or_default();
-    let without_bfd = (status.is_established && status.bfd_is_up == Some(false)).then(|| {
-        "BGP works, but BFD is down: turn BFD on at the router, set spec.multihop if it uses multihop BFD (FRR does with \
-         ttl-security), stop any other BFD daemon on the node, or remove spec.bfd"
-            .to_owned()
-    });
-    let sent = peer.settings.announcements.iter().filter(|one| upstream::is_sent(one, &status));
+    let mut failure = problem.cloned().or_else(|| status.failure.clone());
+    if failure.is_none() && status.is_established && status.bfd_is_up == Some(false) {
+        failure = Some(BFD_IS_DOWN.to_owned());
+    }
+
+    let sent =
+        peer.settings.announcements.iter().filter(|announcement| upstream::is_sent(announcement, &status));
     BgpSession {
         routes: Some(reach::routes(view, &status)),
-        upstream: sent.map(|one| (one.uid.clone(), one.generation)).collect(),
+        upstream: sent.map(|announcement| (announcement.uid.clone(), announcement.generation)).collect(),
         upstream_failure: status.upstream_failure.unwrap_or_default(),
         has_flow_spec: status.has_flow_spec,
         peer_uid: peer.uid.clone(),
@@ -146,7 +175,7 @@ fn report(
         unannounced: status.unannounced as u32,
         announces_ipv4: status.announced > status.announced_ipv6,
         announces_ipv6: status.announced_ipv6 > 0,
-        failure: problem.cloned().or(status.failure).or(without_bfd).unwrap_or_default(),
+        failure: failure.unwrap_or_default(),
         drops: status.drops,
         node: String::new(),
     }

@@ -23,6 +23,7 @@ use super::node_view::NodeView;
 use crate::datapath_thread::DatapathHandle;
 use crate::storage::keys::DETOURS;
 use crate::store::Store;
+use crate::watched::send_if_changed;
 pub use tunnels::Tunnels;
 
 pub struct Driver {
@@ -46,7 +47,7 @@ pub struct Driver {
 
 /// The driver's state between two events.
 #[derive(Default)]
-struct Work {
+struct DriverState {
     checks: watch::Sender<Checks>,
     strays_failure: LastFailure,
     votes: Vec<Health>,
@@ -65,19 +66,20 @@ impl Driver {
     pub async fn run(self) -> anyhow::Result<()> {
         let socket = open_socket(&self.kernel).await?;
         let sessions = socket.as_ref().map(ProbeSocket::sessions);
-        self.tunnels.send_modify(|lent| lent.sessions.clone_from(&sessions));
-        let (work, (found, results)) = (Work::default(), watch::channel(Vec::new()));
-        let checks = work.checks.subscribe();
+        self.tunnels.send_modify(|tunnels| tunnels.sessions.clone_from(&sessions));
+        let state = DriverState::default();
+        let (results_sender, results) = watch::channel(Vec::new());
+        let checks = state.checks.subscribe();
         tokio::select! {
-            result = self.drive(work, results) => result,
-            () = sluice_health::watch(checks, found, sessions) => Ok(()),
+            result = self.drive(state, results) => result,
+            () = sluice_health::watch(checks, results_sender, sessions) => Ok(()),
             never = receive(socket) => match never {},
         }
     }
 
     async fn drive(
         mut self,
-        mut work: Work,
+        mut state: DriverState,
         mut results: watch::Receiver<Vec<Health>>,
     ) -> anyhow::Result<()> {
         let view = self.view.borrow_and_update().summary();
@@ -90,13 +92,16 @@ impl Driver {
             let (programs, strays) = self.read_kernel().await?;
             let now = Instant::now();
             node.handle(Input::Programs(programs.clone()));
-            work.strays_failure.note(strays.map(|strays| node.handle(Input::Strays(strays))));
-            self.install(&mut work).await?;
+            state.strays_failure.note(strays.map(|strays| node.handle(Input::Strays(strays))));
+
+            self.install(&mut state).await?;
             while let Some(output) = node.poll_output(now) {
-                self.apply(output, &programs, &mut work).await?;
+                self.apply(output, &programs, &mut state).await?;
             }
-            let votes = Vec::from_iter(work.votes.iter().cloned().chain(exchanges::votes(&results.borrow())));
-            self.votes.send_if_modified(|known| std::mem::replace(known, votes) != *known);
+            let mut votes = state.votes.clone();
+            votes.extend(exchanges::votes(&results.borrow()));
+            send_if_changed(&self.votes, votes);
+
             let timeout = node.next_timeout();
             let input = tokio::select! {
                 changed = self.view.changed() => changed.map(|()| Input::View(self.view.borrow().summary())),
@@ -128,48 +133,60 @@ impl Driver {
             .await
     }
 
-    async fn apply(&self, output: Output, programs: &Programs, work: &mut Work) -> anyhow::Result<()> {
+    async fn apply(
+        &self,
+        output: Output,
+        programs: &Programs,
+        state: &mut DriverState,
+    ) -> anyhow::Result<()> {
         match output {
             Output::Checks(mut checks) => {
-                let (plan, paths) = (self.view.borrow().plan.clone(), self.paths.borrow().clone());
+                let plan = self.view.borrow().plan.clone();
+                let paths = self.paths.borrow().clone();
                 checks.extend(exchanges::checks(&plan, &paths, &programs.interfaces));
-                work.checks.send_replace(checks);
-                self.tunnels
-                    .send_modify(|lent| (lent.paths, lent.interfaces) = (paths, programs.interfaces.clone()));
+                state.checks.send_replace(checks);
+                self.tunnels.send_modify(|tunnels| {
+                    tunnels.paths = paths;
+                    tunnels.interfaces = programs.interfaces.clone();
+                });
             }
-            Output::Proxies(proxies) => work.proxies = Some(proxies),
-            Output::Detours(detours) => work.detours = Some(detours),
-            Output::Votes(votes) => work.votes = votes,
+            Output::Proxies(proxies) => state.proxies = Some(proxies),
+            Output::Detours(detours) => state.detours = Some(detours),
+            Output::Votes(votes) => state.votes = votes,
             Output::Report(states) => {
                 self.telemetry.send_modify(|telemetry| telemetry.services = report::encode(states))
             }
-            Output::Attraction(attraction) => _ = self.attraction.send_replace(Arc::new(attraction)),
+            Output::Attraction(attraction) => {
+                self.attraction.send_replace(Arc::new(attraction));
+            }
         }
-        self.install(work).await
+        self.install(state).await
     }
 
     /// Writes the pending outputs to the kernel. Those that fail stay pending.
-    async fn install(&self, work: &mut Work) -> anyhow::Result<()> {
-        if let Some(proxies) = work.proxies {
+    async fn install(&self, state: &mut DriverState) -> anyhow::Result<()> {
+        if let Some(proxies) = state.proxies {
             match self.kernel.call(move |datapath| datapath.set_proxies(proxies)).await? {
-                Ok(()) => work.proxies = None,
+                Ok(()) => state.proxies = None,
                 Err(error) => {
                     tracing::error!(%error, "cannot tell other nodes about this node's Service proxy")
                 }
             }
         }
-        let Some(detours) = &work.detours else { return Ok(()) };
+
+        let Some(detours) = &state.detours else { return Ok(()) };
         let wanted = detours.clone();
         match self.kernel.call(move |datapath| datapath.set_detours(wanted)).await? {
             Ok(()) => {
                 let bypassing = detours.values().filter(|detours| !detours.backends.is_empty()).count();
-                if std::mem::replace(&mut work.bypassing, bypassing) != bypassing {
+                if state.bypassing != bypassing {
+                    state.bypassing = bypassing;
                     tracing::info!(balancers = bypassing, "changed the detours around failed backends");
                 }
                 if let Err(error) = self.store.put(DETOURS, detours) {
                     tracing::warn!(%error, "cannot store the detours");
                 }
-                work.detours = None;
+                state.detours = None;
             }
             Err(error) => tracing::error!(%error, "cannot set the detours around failed backends"),
         }

@@ -17,7 +17,7 @@ use tokio::time::sleep;
 use super::last_failure::LastFailure;
 
 /// The interval at which removed routes are restored.
-const RECHECK: Duration = Duration::from_secs(30);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Follows the plan until its channel closes. An outdated route does no harm, because kube-proxy's NAT precedes routing.
 pub async fn run(routes: VipRoutes, mut plan: watch::Receiver<Arc<NodePlan>>) -> anyhow::Result<()> {
@@ -30,12 +30,16 @@ pub async fn run(routes: VipRoutes, mut plan: watch::Receiver<Arc<NodePlan>>) ->
         let changed = async { plan.wait_for(|plan| empty_vips(plan) != wanted).await.is_ok() };
         tokio::select! {
             is_open = changed => if !is_open { return Ok(()) },
-            () = sleep(RECHECK), if must_recheck => {}
+            () = sleep(RECHECK_INTERVAL), if must_recheck => {}
         }
     }
 }
 
 fn empty_vips(plan: &NodePlan) -> BTreeSet<Ipv4Addr> {
     let vips = plan.balancers.parts.iter().filter(|part| part.service.is_empty).flat_map(|part| &part.vips);
-    vips.filter_map(|vip| if let IpAddr::V4(address) = vip.address { Some(address) } else { None }).collect()
+    vips.filter_map(|vip| match vip.address {
+        IpAddr::V4(address) => Some(address),
+        IpAddr::V6(_) => None,
+    })
+    .collect()
 }

@@ -9,7 +9,8 @@ use crate::datapath_thread::DatapathHandle;
 /// # Errors
 /// The data plane's thread has ended.
 pub async fn run(kernel: DatapathHandle) -> anyhow::Result<()> {
-    match Fragmenter::open(kernel.call(|datapath| datapath.cookie()).await?) {
+    let cookie = kernel.call(|datapath| datapath.cookie()).await?;
+    match Fragmenter::open(cookie) {
         Ok(fragmenter) => match fragmenter.run().await {},
         Err(error) => {
             tracing::warn!(

@@ -7,7 +7,9 @@ impl LastFailure {
     /// Logs an error unless the previous attempt had the same one.
     pub fn note(&mut self, result: anyhow::Result<()>) {
         let failure = result.err().map(|error| format!("{error:#}"));
-        if let Some(message) = failure.as_ref().filter(|_| failure != self.0) {
+        if let Some(message) = &failure
+            && failure != self.0
+        {
             tracing::warn!("{message}");
         }
         self.0 = failure;

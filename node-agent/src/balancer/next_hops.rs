@@ -21,13 +21,13 @@ use self::table::Unused;
 use crate::datapath_thread::DatapathHandle;
 
 /// All backends are looked up this often, which keeps the entries of quiet neighbours fresh.
-const REFRESH: Duration = Duration::from_secs(3);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(3);
 /// With many backends, a refresh waits this multiple of the last round's duration instead.
 const REFRESH_BACKOFF_FACTOR: u32 = 10;
 /// The shortest pause between two rounds that netlink events cause.
 const MIN_PAUSE: Duration = Duration::from_millis(20);
 /// Backends that are looked up before changes go to the kernel and a new plan is noticed.
-const BATCH: usize = 256;
+const BATCH_SIZE: usize = 256;
 
 /// Keeps the kernel's next hops and `paths` current until the plan's channel closes. `changes` signals netlink events.
 ///
@@ -45,19 +45,21 @@ pub async fn maintain(
         changes.mark_unchanged();
         let started = Instant::now();
         resolver.round(&mut plan).await?;
-        let (duration, ended) = (started.elapsed(), Instant::now());
+        let duration = started.elapsed();
+        let ended = Instant::now();
+
         let is_idle =
             resolver.paths.borrow().is_empty() && resolver.unused.is_empty() && !resolver.must_retry;
         let event = async {
             changes.changed().await?;
             // The pause limits lookups to half of the time, however many events arrive.
-            sleep_until(ended + duration.clamp(MIN_PAUSE, REFRESH)).await;
+            sleep_until(ended + duration.clamp(MIN_PAUSE, REFRESH_INTERVAL)).await;
             anyhow::Ok(())
         };
         tokio::select! {
             changed = plan.changed() => if changed.is_err() { return Ok(()) },
             Ok(()) = event, if !is_idle => {}
-            () = sleep(REFRESH.max(duration * REFRESH_BACKOFF_FACTOR)), if !is_idle => {}
+            () = sleep(REFRESH_INTERVAL.max(duration * REFRESH_BACKOFF_FACTOR)), if !is_idle => {}
         }
     }
 }
@@ -78,14 +80,21 @@ impl Resolver {
         let mut failure = None;
         loop {
             let plan = plans.borrow_and_update().clone();
-            let (wanted, known) = (destinations(&plan), self.paths.borrow().clone());
+            let wanted = destinations(&plan);
+            let known = self.paths.borrow().clone();
             pending.retain(|backend| wanted.contains(backend) && known.contains_key(backend));
-            let mut batch: Vec<IpAddr> =
-                wanted.iter().filter(|backend| !known.contains_key(backend)).take(BATCH).copied().collect();
-            let is_last = batch.is_empty() && pending.len() <= BATCH;
+
+            let mut batch: Vec<IpAddr> = wanted
+                .iter()
+                .filter(|backend| !known.contains_key(backend))
+                .take(BATCH_SIZE)
+                .copied()
+                .collect();
+            let is_last = batch.is_empty() && pending.len() <= BATCH_SIZE;
             if batch.is_empty() {
-                batch.extend(pending.drain(..pending.len().min(BATCH)));
+                batch.extend(pending.drain(..pending.len().min(BATCH_SIZE)));
             }
+
             let mut lookups = BTreeMap::new();
             for backend in batch {
                 let lookup = look_up(&self.netlink, backend).await;
@@ -113,17 +122,20 @@ impl Resolver {
         lookups: BTreeMap<IpAddr, Lookup>,
     ) -> anyhow::Result<()> {
         let expired = self.unused.expired(wanted, Instant::now());
-        let (found, must_retry) = (lookups.clone(), self.must_retry);
+        let new_lookups = lookups.clone();
+        let must_retry = self.must_retry;
         // Reading and writing in one call keeps the hops that `prepare` adds meanwhile.
         let updated = self.kernel.call(move |datapath| {
-            let hops = table::merge(datapath.next_hops(), &found, &expired);
+            let hops = table::merge(datapath.next_hops(), &new_lookups, &expired);
             let is_needed = must_retry || hops != *datapath.next_hops();
             let result = if is_needed { datapath.set_next_hops(hops.clone()) } else { Ok(()) };
             (hops, result)
         });
         let (hops, result) = updated.await?;
-        self.must_retry =
-            result.inspect_err(|error| tracing::error!(%error, "cannot set the next hops")).is_err();
+        if let Err(error) = &result {
+            tracing::error!(%error, "cannot set the next hops");
+        }
+        self.must_retry = result.is_err();
         self.unused.track(&hops, wanted, Instant::now());
 
         let sources = lookup::sources(&self.netlink, plan).await;

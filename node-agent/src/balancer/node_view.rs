@@ -22,16 +22,24 @@ impl NodeView {
     pub fn outcome(&self, part: &BalancerPart) -> Option<&PolicyOutcome> {
         let parts = &self.plan.balancers.parts;
         // The balancers' outcomes come last and in the plan's order, which saves a search among thousands.
-        let expected =
-            parts.element_offset(part).and_then(|at| (self.outcomes.len() + at).checked_sub(parts.len()));
-        let mut candidates = expected.and_then(|at| self.outcomes.get(at)).into_iter().chain(&self.outcomes);
-        candidates.find(|outcome| outcome.policy == part.policy)
+        let expected_position = parts
+            .element_offset(part)
+            .and_then(|offset| (self.outcomes.len() + offset).checked_sub(parts.len()));
+        if let Some(position) = expected_position
+            && let Some(outcome) = self.outcomes.get(position)
+            && outcome.policy == part.policy
+        {
+            return Some(outcome);
+        }
+        self.outcomes.iter().find(|outcome| outcome.policy == part.policy)
     }
 
     /// Returns the facts that the load balancer's state machine needs.
     pub(super) fn summary(&self) -> View {
-        let mut own: Vec<_> = self.facts.addresses.iter().filter(|own| own.global && !own.vip).collect();
-        own.sort_by_key(|own| !self.facts.nic(own.index).is_some_and(|nic| nic.default_route));
+        let mut addresses: Vec<_> =
+            self.facts.addresses.iter().filter(|local| local.global && !local.vip).collect();
+        addresses.sort_by_key(|local| !self.facts.nic(local.index).is_some_and(|nic| nic.default_route));
+
         let parts = &self.plan.balancers.parts;
         // A static load balancer's warning may concern an interface that no Service uses.
         let with_fallback = parts.iter().filter(|part| part.settings.probe == Probe::Tunnel);
@@ -40,9 +48,9 @@ impl NodeView {
         View {
             plan: self.plan.clone(),
             epoch: self.epoch,
-            addresses: own.into_iter().map(|own| own.address).collect(),
+            addresses: addresses.into_iter().map(|local| local.address).collect(),
             inactive: (0..parts.len())
-                .filter(|at| balancing_interfaces(self, &parts[*at]).is_empty())
+                .filter(|position| balancing_interfaces(self, &parts[*position]).is_empty())
                 .collect(),
             tunnel_fault: notes
                 .find(|note| note.reason == reason::PACKETS_MERGED)
@@ -53,11 +61,12 @@ impl NodeView {
 
 /// Returns the interfaces that are up and balance this part. There are none if packets cannot leave for the backends.
 pub fn balancing_interfaces(view: &NodeView, part: &BalancerPart) -> BTreeSet<u32> {
-    let outcome = view.outcome(part).filter(|outcome| {
-        part.balances && outcome.problems.iter().all(|problem| problem.reason != reason::EGRESS_CLOSED)
-    });
-    let indexes =
-        outcome.into_iter().flat_map(|outcome| &outcome.interfaces).map(|interface| interface.ifindex);
+    let Some(outcome) = view.outcome(part) else { return BTreeSet::new() };
+    let is_egress_closed = outcome.problems.iter().any(|problem| problem.reason == reason::EGRESS_CLOSED);
+    if !part.balances || is_egress_closed {
+        return BTreeSet::new();
+    }
+    let indexes = outcome.interfaces.iter().map(|interface| interface.ifindex);
     indexes.filter(|index| view.facts.nic(*index).is_some_and(|nic| nic.up)).collect()
 }
 

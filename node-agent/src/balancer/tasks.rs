@@ -53,16 +53,16 @@ impl BalancerTasks {
         let BalancerTasks { plan, view, path_changes, link, health, telemetry, announced, routed, tunnels } =
             self;
         let (paths_sender, paths) = watch::channel(Paths::default());
-        let (announcements, wanted) = watch::channel(Announcements::default());
-        let (decided, attraction) = watch::channel(Arc::default());
+        let (announcements, wanted_announcements) = watch::channel(Announcements::default());
+        let (attraction_sender, attraction) = watch::channel(Arc::default());
         let (bgp_routes, routes) = watch::channel(None);
         let (behind_sender, is_behind) = watch::channel(false);
         let (router_sender, has_router) = watch::channel(false);
-        let (node, passwords) = (config.node.clone(), config.bgp_passwords.clone());
+
         let speaker = tokio::spawn(
             Bgp {
-                node,
-                passwords,
+                node: config.node.clone(),
+                passwords: config.bgp_passwords.clone(),
                 view: view.clone(),
                 routes,
                 attraction: attraction.clone(),
@@ -80,6 +80,7 @@ impl BalancerTasks {
             bgp_routes,
             routed,
         };
+
         tasks.spawn(next_hops::maintain(
             datapath.clone(),
             Netlink::open()?,
@@ -100,7 +101,7 @@ impl BalancerTasks {
                 is_behind,
                 has_router,
                 telemetry: telemetry.clone(),
-                attraction: decided,
+                attraction: attraction_sender,
             }
             .run(),
         );
@@ -112,7 +113,7 @@ impl BalancerTasks {
         telemetry.send_modify(|telemetry| telemetry.layer2 = Some(v1::Layer2Report::default()));
         if config.layer2 {
             tasks.spawn(async move {
-                layer2::announce(wanted, announced, behind_sender, telemetry).await;
+                layer2::announce(wanted_announcements, announced, behind_sender, telemetry).await;
                 Ok(())
             });
         }

@@ -9,32 +9,39 @@ use sluice_proto::v1;
 /// [`Capture::new`](sluice_datapath::Capture::new) validates the result.
 pub fn options(options: v1::CaptureOptions) -> Result<CaptureOptions, String> {
     let v1::CaptureOptions { program, policy_uid, rule, verdicts, snap_length, rate } = options;
-    let expression = (!program.is_empty()).then(|| sluice_plan::decode(&program)).transpose();
+    let expression = if program.is_empty() {
+        None
+    } else {
+        let decoded = sluice_plan::decode(&program);
+        Some(decoded.map_err(|_| "the expression's program cannot be decoded: upgrade the agent")?)
+    };
     let verdict = |number: i32| {
         XdpAction::try_from(number.cast_unsigned()).map_err(|_| format!("verdict {number} is unknown"))
     };
     Ok(CaptureOptions {
-        expression: expression
-            .map_err(|_| "the expression's program cannot be decoded: upgrade the agent")?,
-        policy: Some(policy_uid).filter(|uid| !uid.is_empty()),
-        rule: Some(rule).filter(|rule| !rule.is_empty()),
+        expression,
+        policy: non_empty(policy_uid),
+        rule: non_empty(rule),
         verdicts: verdicts.into_iter().map(verdict).collect::<Result<_, _>>()?,
         snap_length,
         rate,
     })
 }
 
+/// Protobuf encodes an absent string as an empty one.
+fn non_empty(text: String) -> Option<String> {
+    if text.is_empty() { None } else { Some(text) }
+}
+
 pub fn coverage(CaptureCoverage { captured, missed, problem }: CaptureCoverage) -> v1::CaptureCoverage {
-    let problem = match (captured.is_empty(), missed.is_empty()) {
-        (true, true) => {
-            "no Sluice program is attached: apply a policy that selects one of its interfaces".into()
-        }
-        (false, true) => String::new(),
-        (_, false) => {
-            let cause =
-                problem.as_deref().unwrap_or("the plan is not applied there; see `kubectl sluice status`");
-            format!("cannot capture on {}: {cause}", missed.join(", "))
-        }
+    let problem = if !missed.is_empty() {
+        let cause =
+            problem.as_deref().unwrap_or("the plan is not applied there; see `kubectl sluice status`");
+        format!("cannot capture on {}: {cause}", missed.join(", "))
+    } else if captured.is_empty() {
+        "no Sluice program is attached: apply a policy that selects one of its interfaces".into()
+    } else {
+        String::new()
     };
     v1::CaptureCoverage { interfaces: captured, problem }
 }

@@ -12,7 +12,7 @@ use super::messages;
 /// The size at which a batch is full. Reports and heartbeats wait behind a few batches at most.
 const BATCH_BYTES: usize = 256 << 10;
 /// A batch is sent this often even if nothing has changed, so that the operator detects lost batches.
-const REPEAT_EVERY: Duration = Duration::from_secs(2);
+const REPEAT_INTERVAL: Duration = Duration::from_secs(2);
 
 pub struct Run {
     id: u64,
@@ -20,8 +20,8 @@ pub struct Run {
     started: u64,
     /// The error says why the capture could not start or continue.
     capture: Result<Arc<Capture>, String>,
-    until: Instant,
-    sent: u64,
+    expires_at: Instant,
+    sent_packets: u64,
     losses: CaptureLosses,
     coverage: CaptureCoverage,
     repeat_at: Instant,
@@ -34,8 +34,8 @@ impl Run {
             id: lease.id,
             started: UNIX_EPOCH.elapsed().map_or(0, |since| since.as_nanos() as u64),
             capture: capture.map(Arc::new).inspect_err(|problem| tracing::warn!(problem, "cannot capture")),
-            until: Instant::now(),
-            sent: 0,
+            expires_at: Instant::now(),
+            sent_packets: 0,
             losses: CaptureLosses::default(),
             coverage: CaptureCoverage::default(),
             repeat_at: Instant::now(),
@@ -51,14 +51,16 @@ impl Run {
     }
 
     pub fn renew(&mut self, duration: Duration) {
-        self.until = Instant::now() + duration;
-        if let Some(Err(error)) = self.capture().map(|capture| capture.run_for(duration)) {
+        self.expires_at = Instant::now() + duration;
+        if let Some(capture) = self.capture()
+            && let Err(error) = capture.run_for(duration)
+        {
             self.capture = Err(error.to_string());
         }
     }
 
     pub fn has_expired(&self) -> bool {
-        self.until <= Instant::now()
+        self.expires_at <= Instant::now()
     }
 
     /// Returns `None` if there is nothing to report.
@@ -73,7 +75,7 @@ impl Run {
         let batch = CaptureBatch {
             id: self.id,
             run: self.started,
-            sent_before: self.sent,
+            sent_before: self.sent_packets,
             lost: losses.lost,
             suppressed: losses.suppressed,
             coverage: has_coverage.then(|| coverage.clone()),
@@ -81,9 +83,11 @@ impl Run {
             packets: captured.packets.into_iter().map(messages::packet).collect(),
         };
         if has_coverage {
-            self.repeat_at = now + REPEAT_EVERY;
+            self.repeat_at = now + REPEAT_INTERVAL;
         }
-        (self.sent, self.losses, self.coverage) = (self.sent + batch.packets.len() as u64, losses, coverage);
+        self.sent_packets += batch.packets.len() as u64;
+        self.losses = losses;
+        self.coverage = coverage;
         Some(batch)
     }
 
@@ -119,7 +123,7 @@ mod tests {
             let reported = &batch.coverage.as_ref().unwrap().problem;
             assert!(batch.id == 7 && reported.contains(problem), "{batch:?}");
             assert_eq!(run.next_batch(now), None);
-            assert_eq!(run.next_batch(now + REPEAT_EVERY), Some(batch));
+            assert_eq!(run.next_batch(now + REPEAT_INTERVAL), Some(batch));
         }
     }
 }

@@ -6,6 +6,7 @@ use sluice_netdev::{Netlink, XdpMode, resets_link};
 
 use crate::args::DetachTurn;
 
+/// The nodes are divided into this many groups, which detach one after another.
 const TURNS: usize = 5;
 
 /// Returns at once unless detaching may interrupt a link.
@@ -28,9 +29,10 @@ pub async fn wait(netlink: &Netlink, turn: &DetachTurn) {
 
 /// Neighbours in the order get different turns, because similar names suggest similar roles. A large cluster lists only some nodes.
 fn delay(DetachTurn { spread, order, node }: &DetachTurn) -> Duration {
-    let position =
-        order.iter().position(|name| name == node).unwrap_or_else(|| node.bytes().map(usize::from).sum());
-    *spread / TURNS as u32 * (position % TURNS) as u32
+    let listed_position = order.iter().position(|name| name == node);
+    let position = listed_position.unwrap_or_else(|| node.bytes().map(usize::from).sum());
+    let turn_length = *spread / TURNS as u32;
+    turn_length * (position % TURNS) as u32
 }
 
 #[cfg(test)]

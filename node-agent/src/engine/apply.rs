@@ -12,7 +12,7 @@ use tracing::Span;
 use tracing::field::display;
 
 use super::Engine;
-use super::SETTLE;
+use super::SETTLE_TIME;
 use super::state::RejectedPlan;
 use crate::balancer::next_hops;
 use crate::host::interfaces;
@@ -49,7 +49,7 @@ impl DesiredPlan {
     }
 
     /// Unlike `new`, keeps all of the manifests.
-    pub fn of(schedule: PlanSchedule, manifests: Arc<Manifests>) -> DesiredPlan {
+    pub fn with_all_manifests(schedule: PlanSchedule, manifests: Arc<Manifests>) -> DesiredPlan {
         DesiredPlan { schedule, manifests }
     }
 
@@ -63,67 +63,77 @@ impl Engine {
     pub(super) async fn update(&mut self, update: Update) -> anyhow::Result<()> {
         self.applied.nonce = update.nonce;
         self.deferred = None;
-        let before = self.applied.manifests.clone();
-        let manifests = manifests::after(&update, &before);
-        let epoch = update.epoch;
+        let previous_manifests = self.applied.manifests.clone();
+        let manifests = manifests::after(&update, &previous_manifests);
+
         self.span = step("apply", &update.traces);
-        self.span.record("epoch", display(epoch));
-        let provenance =
-            Provenance { cluster: update.cluster_id.clone(), epoch, signature: update.signature.clone() };
-        let known = |key: &str| key == PLAN_KEY || key.starts_with(SET) || moment_of(key).is_some();
-        let unknown = update.set.iter().map(|(key, ..)| key).find(|key| !known(key));
-        let offered = update.set.iter().find(|(key, ..)| key == PLAN_KEY).map(|(_, hash, _)| *hash);
-        if let Some(unknown) = unknown {
-            let detail = format!("resource `{unknown}` needs a newer release of Sluice: upgrade the agent");
-            self.reject(epoch, Hash::default(), &manifests, Problem::new("UnknownResource", detail));
-        } else {
-            match self.applied.schedule.after(&update) {
-                Ok(schedule) => {
-                    let wanted = DesiredPlan::new(schedule.at(now()), manifests);
-                    let is_offered = offered.is_some() || update.removed.iter().any(|key| key == PLAN_KEY);
-                    self.want(provenance, wanted, is_offered).await?;
-                }
-                Err(error) => {
-                    let hash = offered.unwrap_or_default();
-                    self.reject(epoch, hash, &manifests, Problem::new("InvalidPlan", error.to_string()));
-                }
-            }
-        }
+        self.span.record("epoch", display(update.epoch));
+        self.decode_and_apply(&update, manifests).await?;
         self.span = Span::none();
+
         self.publish().await;
         // Answer every update, even if the result is unchanged. Older operators restart their nonces at 1 on each stream,
         // so this answer may be identical to the previous one.
         self.outputs.verdicts.send_modify(|_| ());
         // Delete unused shards last, so that the answer is not delayed.
-        if self.applied.manifests != before {
+        if self.applied.manifests != previous_manifests {
             self.forget_shards().await?;
         }
         Ok(())
     }
 
+    /// Rejects an update that this agent cannot decode.
+    async fn decode_and_apply(&mut self, update: &Update, manifests: Manifests) -> anyhow::Result<()> {
+        let epoch = update.epoch;
+        let mut keys = update.set.iter().map(|(key, ..)| key);
+        if let Some(unknown) = keys.find(|key| !is_known_resource(key)) {
+            let detail = format!("resource `{unknown}` needs a newer release of Sluice: upgrade the agent");
+            self.reject(epoch, Hash::default(), &manifests, Problem::new("UnknownResource", detail));
+            return Ok(());
+        }
+
+        let offered_hash = update.set.iter().find(|(key, ..)| key == PLAN_KEY).map(|(_, hash, _)| *hash);
+        let schedule = match self.applied.schedule.after(update) {
+            Ok(schedule) => schedule,
+            Err(error) => {
+                let hash = offered_hash.unwrap_or_default();
+                self.reject(epoch, hash, &manifests, Problem::new("InvalidPlan", error.to_string()));
+                return Ok(());
+            }
+        };
+
+        let provenance =
+            Provenance { cluster: update.cluster_id.clone(), epoch, signature: update.signature.clone() };
+        let wanted = DesiredPlan::new(schedule.at(now()), manifests);
+        let is_offered = offered_hash.is_some() || update.removed.iter().any(|key| key == PLAN_KEY);
+        self.apply_or_confirm(provenance, wanted, is_offered).await
+    }
+
     /// `is_offered` means that the update sets or removes the plan. Otherwise the kernel may need no change.
-    async fn want(
+    async fn apply_or_confirm(
         &mut self,
         provenance: Provenance,
         wanted: DesiredPlan,
         is_offered: bool,
     ) -> anyhow::Result<()> {
-        let differs = self.applied.hash().is_some_and(|hash| hash != wanted.hash());
-        let moves = self.applied.hash().is_some() && wanted.manifests != self.applied.manifests;
-        if is_offered || differs || moves || self.store_is_stale {
-            return self.offered(provenance, wanted).await;
+        let has_other_plan = self.applied.hash().is_some_and(|hash| hash != wanted.hash());
+        let has_other_sets = self.applied.hash().is_some() && wanted.manifests != self.applied.manifests;
+        if is_offered || has_other_plan || has_other_sets || self.store_is_stale {
+            return self.check_and_apply(provenance, wanted).await;
         }
         self.applied.clear_rejection();
         self.forget_rollback();
         self.confirm_again(provenance, wanted).await
     }
 
-    async fn offered(&mut self, provenance: Provenance, wanted: DesiredPlan) -> anyhow::Result<()> {
+    /// Applies the plan, unless it was rolled back or would take a policy off its interface.
+    async fn check_and_apply(&mut self, provenance: Provenance, wanted: DesiredPlan) -> anyhow::Result<()> {
         let offered = wanted.schedule.first();
         if self.was_rolled_back(offered) {
             self.reject_unconfirmed(provenance.epoch, offered.hash);
             return Ok(());
         }
+
         let HashedPlan { hash, plan } = wanted.schedule.current();
         self.complete_facts(plan).await;
         let interfaces = interfaces::interfaces(&self.facts, plan);
@@ -131,6 +141,7 @@ impl Engine {
             self.reject(provenance.epoch, *hash, &wanted.manifests, problem);
             return Ok(());
         }
+
         let confirmation = self.confirmation_for(*hash, plan);
         let is_new =
             |uid: &String| self.applied.plan.filters.parts.iter().all(|part| part.policy.uid != *uid);
@@ -154,7 +165,8 @@ impl Engine {
         let epoch = provenance.epoch;
         self.sync_addresses(&plan).await?;
         next_hops::prepare(&self.datapath, &self.netlink, &plan).await?;
-        let order = ApplyJob {
+
+        let job = ApplyJob {
             provenance: provenance.clone(),
             schedule: schedule.clone(),
             manifests: manifests.clone(),
@@ -165,27 +177,27 @@ impl Engine {
             set_prefixes: self.set_prefixes,
             confirmation: confirmation.clone(),
         };
-        let (facts, addresses, operators) = (&self.facts, &self.addresses, &self.operators[..]);
         let attached = self.applied.applied().map_or(&[][..], |applied| &applied.interfaces);
         self.steering.prepare(&Node {
             plan: &plan,
-            facts,
-            interfaces: &order.interfaces,
+            facts: &self.facts,
+            interfaces: &job.interfaces,
             attached,
-            addresses,
-            operators,
+            addresses: &self.addresses,
+            operators: &self.operators,
         });
         self.find_drift().await?;
-        let edit = self.span.clone();
-        match self.datapath.call(move |datapath| edit.in_scope(|| order.run(datapath))).await? {
-            Ok((applied, is_kept)) => {
-                self.store_is_stale = !is_kept;
-                let (took_ms, loaded) = (applied.took.as_millis() as u64, applied.loaded);
-                tracing::info!(%epoch, %hash, took_ms, loaded, "plan applied");
+
+        let span = self.span.clone();
+        match self.datapath.call(move |datapath| span.in_scope(|| job.run(datapath))).await? {
+            Ok(JobOutcome { applied, is_persisted }) => {
+                self.store_is_stale = !is_persisted;
+                let took_ms = applied.took.as_millis() as u64;
+                tracing::info!(%epoch, %hash, took_ms, loaded = applied.loaded, "plan applied");
                 // Only a policy change restarts the wait. Frequent updates of sets and backends must not prevent confirmation.
-                let is_tried = matches!(confirmation, Some(Confirmation::Pending { .. }));
-                if is_tried && policies_of(&self.applied.plan) != policies_of(&plan) {
-                    self.settled = Instant::now() + SETTLE;
+                let is_unconfirmed = matches!(confirmation, Some(Confirmation::Pending { .. }));
+                if is_unconfirmed && policies_of(&self.applied.plan) != policies_of(&plan) {
+                    self.settled_at = Instant::now() + SETTLE_TIME;
                 }
                 self.span.clone().in_scope(|| {
                     let _confirming = tracing::info_span!("confirm").entered();
@@ -196,8 +208,8 @@ impl Engine {
             }
             Err(problem) => {
                 // The previous plan stays active, so restore the node addresses that belong to it.
-                let former = self.applied.plan.clone();
-                self.sync_addresses(&former).await?;
+                let previous_plan = self.applied.plan.clone();
+                self.sync_addresses(&previous_plan).await?;
                 if [STATE_NOT_KEPT, reason::BPFFS_MISSING].contains(&problem.reason.as_str()) {
                     self.deferred = Some(DeferredPlan { provenance, desired });
                 }
@@ -210,13 +222,13 @@ impl Engine {
     /// Retries the deferred plan. Does not touch the kernel until a test write shows that the plan fits on disk.
     pub(super) async fn retry_deferred(&mut self) -> anyhow::Result<()> {
         let Some(DeferredPlan { provenance, desired }) = self.deferred.take() else { return Ok(()) };
-        let room =
+        let test_write =
             self.store.put(OFFERED, &StoredPlan::new(provenance.epoch, &desired.schedule.first().plan));
-        if room.and_then(|()| self.store.remove(OFFERED)).is_err() {
+        if test_write.and_then(|()| self.store.remove(OFFERED)).is_err() {
             self.deferred = Some(DeferredPlan { provenance, desired });
             return Ok(());
         }
-        self.offered(provenance, desired).await?;
+        self.check_and_apply(provenance, desired).await?;
         self.publish().await;
         Ok(())
     }
@@ -236,13 +248,13 @@ impl Engine {
         let epoch = provenance.epoch;
         if self.applied.provenance.as_ref() != Some(&provenance) || self.applied.schedule != schedule {
             let stored = StoredPlan::new(epoch, &schedule.first().plan);
-            let kept = self.store.update(|update| {
+            let persist_result = self.store.update(|update| {
                 update.put(&PLAN, &stored)?;
                 update.put(&SUCCESSORS, &schedule.stored())?;
                 update.put(&SEAL, &provenance.signature)?;
                 update.put(&CLUSTER, &provenance.cluster)
             });
-            if let Err(error) = kept {
+            if let Err(error) = persist_result {
                 self.reject(epoch, hash, &manifests, Problem::new(STATE_NOT_KEPT, error.to_string()));
                 return Ok(());
             }
@@ -252,6 +264,10 @@ impl Engine {
         self.applied.confirm(provenance, schedule, manifests, applied);
         Ok(())
     }
+}
+
+fn is_known_resource(key: &str) -> bool {
+    key == PLAN_KEY || key.starts_with(SET) || moment_of(key).is_some()
 }
 
 /// The inputs that the data plane's thread needs to apply and persist a plan.
@@ -267,30 +283,37 @@ struct ApplyJob {
     confirmation: Option<Confirmation>,
 }
 
+struct JobOutcome {
+    applied: Applied,
+    /// False only for a rollback that could not be written to disk.
+    is_persisted: bool,
+}
+
 impl ApplyJob {
     /// Applies and persists the plan. A plan that cannot be persisted is rejected, because a restart would lose it. Only
-    /// a rollback succeeds without being persisted, and the returned flag is then false.
-    fn run(&self, datapath: &mut Datapath) -> Result<(Applied, bool), Problem> {
+    /// a rollback succeeds without being persisted.
+    fn run(&self, datapath: &mut Datapath) -> Result<JobOutcome, Problem> {
         let plan = &self.schedule.current().plan;
         sets::check_capacity(plan, &self.manifests, self.set_prefixes)?;
         let sets_before = datapath.sets().clone();
         sets::offer(datapath, &self.store, plan, &self.manifests, &self.previous_manifests)?;
         let applied = datapath.apply(plan, &self.interfaces).map_err(|error| Problem::from(&error))?;
-        let kept = tracing::info_span!("persist").in_scope(|| self.persist(datapath));
-        let Err(error) = kept else {
+
+        let persist_result = tracing::info_span!("persist").in_scope(|| self.persist(datapath));
+        let Err(error) = persist_result else {
             let digest = persisted::digest(&self.provenance, &self.schedule, &self.manifests);
             datapath.note_verified_plan(digest);
-            return Ok((applied, true));
+            return Ok(JobOutcome { applied, is_persisted: true });
         };
         if matches!(self.confirmation, Some(Confirmation::RolledBack { .. })) {
             // The store still has the pending confirmation, so a restarted agent rolls the plan back again.
             tracing::warn!(%error, "cannot record the rollback on disk");
-            return Ok((applied, false));
+            return Ok(JobOutcome { applied, is_persisted: false });
         }
         // Without a previous plan, this one stays active. An empty plan would remove the filters that an earlier agent left.
-        if let Some(former) = &self.previous {
+        if let Some(previous_plan) = &self.previous {
             datapath.offer_sets(sets_before);
-            if let Err(error) = datapath.apply(former, &self.interfaces) {
+            if let Err(error) = datapath.apply(previous_plan, &self.interfaces) {
                 tracing::error!(%error, "cannot restore the previous plan");
             }
         }

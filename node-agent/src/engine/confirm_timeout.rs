@@ -15,26 +15,33 @@ use crate::plan::manifests::{self, Manifests};
 use crate::plan::schedule::{HashedPlan, PlanSchedule, now};
 
 /// The time that a newly started agent needs to connect to a reachable operator, in milliseconds.
-const DIALLED: i64 = 10_000;
+const CONNECT_TIME_MS: i64 = 10_000;
 
 /// Converts the confirm deadline to monotonic time once, so that a wall clock change neither shortens nor extends the timeout.
 #[derive(Default)]
-pub(super) struct ConfirmTimer(Option<(i64, Instant)>);
+pub(super) struct ConfirmTimer(Option<Deadline>);
+
+#[derive(Clone, Copy)]
+struct Deadline {
+    unix_ms: i64,
+    monotonic: Instant,
+}
 
 impl ConfirmTimer {
-    /// Returns the deadline. All arguments except `at` are in milliseconds. The wait never exceeds `patience`, even if
-    /// the wall clock was set back before a restart.
-    fn ends(&mut self, until: i64, patience: i64, now: i64, at: Instant) -> Instant {
-        if let Some((known, ends)) = self.0
-            && known == until
+    /// Returns the monotonic time of `until_ms`. `now_ms` and `now` are the same moment on the two clocks. The wait never
+    /// exceeds `timeout_ms`, even if the wall clock was set back before a restart.
+    fn ends(&mut self, until_ms: i64, timeout_ms: i64, now_ms: i64, now: Instant) -> Instant {
+        if let Some(deadline) = self.0
+            && deadline.unix_ms == until_ms
         {
-            return ends;
+            return deadline.monotonic;
         }
         // The deadline may have passed while no agent ran. A restarted agent still needs time to connect.
-        let left = until.saturating_sub(now).clamp(patience.min(DIALLED), patience.max(0));
-        let ends = at + Duration::from_millis(left.unsigned_abs());
-        self.0 = Some((until, ends));
-        ends
+        let min_wait_ms = timeout_ms.min(CONNECT_TIME_MS);
+        let left_ms = until_ms.saturating_sub(now_ms).clamp(min_wait_ms, timeout_ms.max(0));
+        let monotonic = now + Duration::from_millis(left_ms.unsigned_abs());
+        self.0 = Some(Deadline { unix_ms: until_ms, monotonic });
+        monotonic
     }
 }
 
@@ -43,7 +50,10 @@ impl Engine {
     pub(super) fn confirmation_for(&self, hash: Hash, plan: &NodePlan) -> Option<Confirmation> {
         if self.applied.hash() == Some(hash) {
             // The operator now wants the active plan, so an earlier rollback no longer matters.
-            return self.confirmation.clone().filter(|confirmation| confirmation.rolled_back().is_none());
+            return match &self.confirmation {
+                Some(pending @ Confirmation::Pending { .. }) => Some(pending.clone()),
+                _ => None,
+            };
         }
         if plan.confirm_ms == 0 {
             return None;
@@ -64,9 +74,9 @@ impl Engine {
     pub(super) fn was_rolled_back(&self, offered: &HashedPlan) -> bool {
         let Some(confirmation) = &self.confirmation else { return false };
         let policies = policies_of(&offered.plan);
-        confirmation.rolled_back().is_some_and(|(_, hash)| hash == offered.hash)
-            || confirmation.rolled_back_policies() == Some(policies)
-                && policies_of(&self.applied.plan) != policies
+        let is_same_plan = confirmation.rolled_back().is_some_and(|(_, hash)| hash == offered.hash);
+        let has_same_policies = confirmation.rolled_back_policies() == Some(policies);
+        is_same_plan || (has_same_policies && policies_of(&self.applied.plan) != policies)
     }
 
     /// Clears the rollback state once the operator no longer wants the rolled-back plan.
@@ -78,8 +88,9 @@ impl Engine {
 
     /// Returns the time at which the confirm timeout expires.
     pub(super) fn confirm_deadline(&mut self) -> Option<Instant> {
-        let (until, patience) = (self.confirmation.as_ref()?.until()?, self.confirm_timeout_ms());
-        Some(self.confirm_timer.ends(until, patience, now(), Instant::now()))
+        let until = self.confirmation.as_ref()?.until()?;
+        let timeout_ms = self.confirm_timeout_ms();
+        Some(self.confirm_timer.ends(until, timeout_ms, now(), Instant::now()))
     }
 
     /// Returns how long the agent waits for a heartbeat.
@@ -93,7 +104,7 @@ impl Engine {
 
     /// Handles a heartbeat that arrived at `at`.
     pub(super) async fn on_heartbeat(&mut self, at: Instant) -> anyhow::Result<()> {
-        if at < self.settled {
+        if at < self.settled_at {
             return Ok(());
         }
         match &self.confirmation {
@@ -108,7 +119,8 @@ impl Engine {
                 self.forget_shards().await?;
             }
             Some(Confirmation::RolledBack { undone, .. }) => {
-                let (epoch, hash) = (undone.plan.epoch, undone.plan.hash);
+                let epoch = undone.plan.epoch;
+                let hash = undone.plan.hash;
                 let policies = policies_of(&undone.schedule.first().plan);
                 self.set_confirmation(Some(Confirmation::Rejected { epoch, hash, policies }));
             }
@@ -120,7 +132,7 @@ impl Engine {
 
     /// Rolls back to the previous plan. Reapplies the newest plan if a rollback has not restored contact with the operator.
     pub(super) async fn on_confirm_timeout(&mut self) -> anyhow::Result<()> {
-        let patience = self.confirm_timeout_ms();
+        let timeout_ms = self.confirm_timeout_ms();
         match (self.confirmation.take(), self.bundle()) {
             (Some(Confirmation::Pending { former, .. }), Some(undone)) => {
                 tracing::error!(
@@ -128,9 +140,9 @@ impl Engine {
                     "lost contact with the operator after applying this plan; rolling back to the previous plan"
                 );
                 let confirmation =
-                    Confirmation::RolledBack { until: now() + patience, undone: undone.clone() };
+                    Confirmation::RolledBack { until: now() + timeout_ms, undone: undone.clone() };
                 if !self.switch_to(former.as_ref(), &undone, Some(confirmation)).await? {
-                    let until = now() + patience;
+                    let until = now() + timeout_ms;
                     self.confirmation = Some(Confirmation::Pending { until, former });
                 }
             }
@@ -150,12 +162,12 @@ impl Engine {
     /// Returns true if the target plan is now active.
     async fn switch_to(
         &mut self,
-        to: Option<&PlanBundle>,
+        target: Option<&PlanBundle>,
         newest: &PlanBundle,
         confirmation: Option<Confirmation>,
     ) -> anyhow::Result<bool> {
-        let (provenance, schedule, manifests) = match to {
-            Some(to) => (to.provenance(), to.schedule.clone().at(now()), to.sets.clone()),
+        let (provenance, schedule, manifests) = match target {
+            Some(target) => (target.provenance(), target.schedule.clone().at(now()), target.sets.clone()),
             // There is no previous plan. The stored empty plan has no valid signature, so a restarted agent requests a plan.
             None => (newest.provenance(), PlanSchedule::default(), Manifests::new()),
         };
@@ -163,11 +175,11 @@ impl Engine {
         let hash = wanted.hash();
         self.complete_facts(&wanted.schedule.current().plan).await;
         self.apply(provenance, wanted, confirmation).await?;
-        let is_in_force = self.applied.hash() == Some(hash);
-        if is_in_force {
+        let is_active = self.applied.hash() == Some(hash);
+        if is_active {
             self.report_rollback();
         }
-        Ok(is_in_force)
+        Ok(is_active)
     }
 
     /// Marks the rolled-back plan, if any, as rejected for the next report.

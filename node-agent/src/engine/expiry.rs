@@ -8,7 +8,7 @@ use std::time::Duration;
 use sluice_plan::NodePlan;
 use tokio::time::Instant;
 
-use super::{Engine, FACTS_EVERY};
+use super::{Engine, FACTS_INTERVAL};
 use crate::engine::apply::DesiredPlan;
 use crate::plan::manifests::Manifests;
 use crate::plan::schedule::now;
@@ -31,8 +31,8 @@ impl Engine {
             self.find_entry_expiry(i64::MIN);
         }
         let next = self.applied.schedule.next_switch().into_iter().chain(self.entry_expiry.at).min()?;
-        let left = next.saturating_sub(now()).max(0);
-        let left = Duration::from_millis(left.unsigned_abs()).min(CLOCK_CHECK_INTERVAL);
+        let left_ms = next.saturating_sub(now()).max(0);
+        let left = Duration::from_millis(left_ms.unsigned_abs()).min(CLOCK_CHECK_INTERVAL);
         Some((Instant::now() + left).max(self.expiry_retry_at))
     }
 
@@ -58,21 +58,27 @@ impl Engine {
     async fn switch_plan(&mut self, are_mitigations_needed: bool) -> anyhow::Result<()> {
         let schedule = self.applied.schedule.clone().at(now());
         let Some(provenance) = self.applied.provenance.clone() else { return Ok(()) };
-        let (turns, hash) = (schedule.switches(), schedule.current().hash);
-        if turns == self.applied.schedule.switches() {
+        let switches = schedule.switches();
+        if switches == self.applied.schedule.switches() {
             return Ok(());
         }
-        let others = |plan: &NodePlan| plan.filters.parts.iter().filter(|part| !part.spares_flows).count();
-        if are_mitigations_needed && others(&schedule.current().plan) == others(&self.applied.plan) {
+
+        let ordinary_filters =
+            |plan: &NodePlan| plan.filters.parts.iter().filter(|part| !part.spares_flows).count();
+        if are_mitigations_needed
+            && ordinary_filters(&schedule.current().plan) == ordinary_filters(&self.applied.plan)
+        {
             self.expiry_retry_at = Instant::now() + CLOCK_CHECK_INTERVAL;
             return Ok(());
         }
+
+        let hash = schedule.current().hash;
         tracing::info!(%hash, "a filter has expired; switching to the next plan");
-        let wanted = DesiredPlan::of(schedule, self.applied.manifests.clone());
+        let wanted = DesiredPlan::with_all_manifests(schedule, self.applied.manifests.clone());
         self.complete_facts(&wanted.schedule.current().plan).await;
         self.apply(provenance, wanted, self.confirmation.clone()).await?;
-        if self.applied.schedule.switches() != turns {
-            self.expiry_retry_at = Instant::now() + FACTS_EVERY;
+        if self.applied.schedule.switches() != switches {
+            self.expiry_retry_at = Instant::now() + FACTS_INTERVAL;
         }
         self.report_rollback();
         self.publish().await;

@@ -18,49 +18,61 @@ impl Engine {
             self.outputs.paths.send_replace(());
             return Ok(());
         }
+
         self.default_routes = uplinks(&self.default_routes, &changes.now);
-        let ours = node_facts::own_programs(self.applied.applied());
-        let matters = |event: &&Event| match event {
-            // Ignore the changes that the data plane made itself.
-            Event::XdpChanged { index, to, .. } => {
-                let was_in_the_way = to.is_none() && self.applied.is_degraded();
-                was_in_the_way || to.map(|to| to.program_id) != ours.get(index).map(|ours| ours.program_id)
-            }
-            Event::PathsChanged | Event::AddressesChanged => false,
-            Event::Up { .. } | Event::Down { .. } | Event::Flapped { .. } => false,
-            Event::Came { .. } | Event::Went { .. } | Event::Renamed { .. } => true,
-            Event::Altered { .. } | Event::DefaultRoutesChanged => true,
-        };
-        let only_paths = changes.events.iter().all(|event| *event == Event::PathsChanged);
         self.outputs.paths.send_replace(());
-        let reachable = |event: &Event| {
-            matches!(event, Event::Up { .. } | Event::AddressesChanged | Event::DefaultRoutesChanged)
-        };
-        if changes.events.iter().any(reachable) {
+        if changes.events.iter().any(may_restore_connectivity) {
             self.outputs.network.notify_waiters();
         }
-        if only_paths {
+        if changes.events.iter().all(|event| *event == Event::PathsChanged) {
             return Ok(());
         }
-        let news: Vec<_> = changes.events.iter().filter(matters).collect();
-        if !news.is_empty() {
-            tracing::info!(events = ?news, "interfaces changed");
+
+        let relevant_events = self.relevant_events(&changes.events);
+        if !relevant_events.is_empty() {
+            tracing::info!(events = ?relevant_events, "interfaces changed");
         }
-        let look = !news.is_empty() | self.note_flaps(&changes.events);
+        let has_flapped = self.note_flaps(&changes.events);
+
         let plan = self.applied.plan.clone();
         let backends = interfaces::held_backends(&self.facts, &plan);
         let subnets = interfaces::with_subnet(&self.facts);
         self.refresh().await;
         let has_moved_backend = backends != interfaces::held_backends(&self.facts, &plan);
         let has_other_subnets = subnets != interfaces::with_subnet(&self.facts);
-        let told = self.sync_addresses(&plan).await?;
-        if look || told || has_moved_backend || has_other_subnets {
+        let has_other_addresses = self.sync_addresses(&plan).await?;
+
+        if !relevant_events.is_empty()
+            || has_flapped
+            || has_other_addresses
+            || has_moved_backend
+            || has_other_subnets
+        {
             self.verify().await?;
         } else {
             // A redirect target may have gone up or down.
             self.publish_verdicts().await;
         }
         Ok(())
+    }
+
+    /// Returns the events after which the plan must always be applied again.
+    fn relevant_events<'a>(&self, events: &'a [Event]) -> Vec<&'a Event> {
+        let own_programs = node_facts::own_programs(self.applied.applied());
+        let is_relevant = |event: &&Event| match event {
+            // Ignore the changes that the data plane made itself.
+            Event::XdpChanged { index, to, .. } => {
+                let may_have_freed_hook = to.is_none() && self.applied.is_degraded();
+                let new_id = to.map(|program| program.program_id);
+                let own_id = own_programs.get(index).map(|program| program.program_id);
+                may_have_freed_hook || new_id != own_id
+            }
+            Event::PathsChanged | Event::AddressesChanged => false,
+            Event::Up { .. } | Event::Down { .. } | Event::Flapped { .. } => false,
+            Event::Came { .. } | Event::Went { .. } | Event::Renamed { .. } => true,
+            Event::Altered { .. } | Event::DefaultRoutesChanged => true,
+        };
+        events.iter().filter(is_relevant).collect()
     }
 
     /// Reads the interfaces again and reapplies the plan.
@@ -86,17 +98,21 @@ impl Engine {
     pub(super) async fn reapply(&mut self) -> anyhow::Result<()> {
         let Some(hash) = self.applied.hash() else { return Ok(()) };
         self.find_drift().await?;
-        let (plan, store) = (self.applied.plan.clone(), self.store.clone());
+        let plan = self.applied.plan.clone();
+        let store = self.store.clone();
         let manifests = self.applied.manifests.clone();
         let interfaces = interfaces::interfaces(&self.facts, &plan);
         let outcome = self.datapath.call(move |datapath| -> Result<Applied, Problem> {
             sets::offer(datapath, &store, &plan, &manifests, &manifests)?;
             // After a failed startup, the data plane has no plan or a different one.
-            let applied = match datapath.plan_hash() == Some(hash) {
-                true => datapath.interfaces_changed(&interfaces).transpose(),
-                false => Some(datapath.adopt(&plan, &interfaces)),
+            let applied = if datapath.plan_hash() == Some(hash) {
+                match datapath.interfaces_changed(&interfaces).transpose() {
+                    Some(applied) => applied,
+                    None => datapath.apply(&plan, &interfaces),
+                }
+            } else {
+                datapath.adopt(&plan, &interfaces)
             };
-            let applied = applied.unwrap_or_else(|| datapath.apply(&plan, &interfaces));
             let applied = applied.map_err(|error| Problem::from(&error))?;
             if applied.loaded > 0
                 && let Err(error) = store.put(DATAPATH, datapath.state())
@@ -127,6 +143,10 @@ impl Engine {
         }
         Ok(true)
     }
+}
+
+fn may_restore_connectivity(event: &Event) -> bool {
+    matches!(event, Event::Up { .. } | Event::AddressesChanged | Event::DefaultRoutesChanged)
 }
 
 /// Returns the interfaces that have or had a default route. A flood or a link failure removes a route only temporarily,

@@ -39,5 +39,8 @@ pub struct RestoredPlan {
 }
 
 pub fn endpoints(operators: &[SocketAddr]) -> BTreeSet<ControlEndpoint> {
-    operators.iter().map(|at| ControlEndpoint { address: at.ip(), port: at.port() }).collect()
+    operators
+        .iter()
+        .map(|operator| ControlEndpoint { address: operator.ip(), port: operator.port() })
+        .collect()
 }

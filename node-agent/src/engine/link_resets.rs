@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use tokio::time::Instant;
 
-use super::{Engine, SETTLE};
+use super::{Engine, SETTLE_TIME};
 use crate::plan::schedule::now;
 
 pub(super) struct TurnRequest {
@@ -18,27 +18,31 @@ impl Engine {
     /// Opens a request if an interface waits, and withdraws an unused one if none does.
     pub(super) async fn update_turn_request(&mut self) {
         let is_needed = !self.waiting_interfaces().await.is_empty();
-        let kept = self.turn.take().filter(|request| is_needed || request.changed.is_some());
-        self.turn = kept
-            .or_else(|| is_needed.then(|| TurnRequest { id: now().unsigned_abs().max(1), changed: None }));
+        match &self.turn_request {
+            None if is_needed => {
+                self.turn_request = Some(TurnRequest { id: now().unsigned_abs().max(1), changed: None })
+            }
+            Some(TurnRequest { changed: None, .. }) if !is_needed => self.turn_request = None,
+            _ => {}
+        }
     }
 
     pub(super) fn awaits_turn(&self) -> bool {
-        self.turn.as_ref().is_some_and(|request| request.changed.is_none())
+        self.turn_request.as_ref().is_some_and(|request| request.changed.is_none())
     }
 
     /// Handles a heartbeat that arrived at `at`. An operator that gives no turns lets every node go ahead.
     pub(super) async fn advance_turn(&mut self, granted: Option<u64>, at: Instant) -> anyhow::Result<()> {
-        match &self.turn {
+        match &self.turn_request {
             Some(TurnRequest { id, changed: None }) if granted.is_none_or(|granted| granted == *id) => {
                 self.use_turn(*id).await?
             }
-            Some(TurnRequest { changed: Some(changed), .. }) if at >= self.settled => {
+            Some(TurnRequest { changed: Some(changed), .. }) if at >= self.settled_at => {
                 if changed.iter().filter_map(|index| self.facts.nic(*index)).any(|nic| !nic.up) {
                     return Ok(());
                 }
                 tracing::info!("the links work after the node's turn");
-                self.turn = None;
+                self.turn_request = None;
             }
             _ => return Ok(()),
         }
@@ -53,8 +57,8 @@ impl Engine {
         self.datapath.call(|datapath| datapath.set_has_turn(true)).await?;
         self.reapply().await?;
         self.datapath.call(|datapath| datapath.set_has_turn(false)).await?;
-        self.turn = Some(TurnRequest { id, changed: Some(changed) });
-        self.settled = Instant::now() + SETTLE;
+        self.turn_request = Some(TurnRequest { id, changed: Some(changed) });
+        self.settled_at = Instant::now() + SETTLE_TIME;
         Ok(())
     }
 

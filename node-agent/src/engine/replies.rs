@@ -1,5 +1,6 @@
 //! Tells the data plane how many challenges it may send, and from which MAC addresses.
 
+use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 
 use sluice_datapath::{LinkMode, ReplySource, challenging_filters};
@@ -7,7 +8,7 @@ use sluice_netdev::FdbEntry;
 
 use super::Engine;
 use crate::config::Config;
-use crate::host::node_facts::{mode, own_programs};
+use crate::host::node_facts::{OwnProgram, mode, own_programs};
 use crate::host::reply_sources::reply_sources;
 
 /// Challenges may fill half of a link. The shortest frame takes 84 bytes on the wire.
@@ -19,7 +20,13 @@ pub(super) struct Replies {
     pub fdb: Option<Vec<FdbEntry>>,
     /// The budget that the user has set.
     budget: Option<NonZeroU32>,
-    written: Option<(NonZeroU32, Vec<ReplySource>)>,
+    written: Option<ReplyLimits>,
+}
+
+#[derive(PartialEq)]
+struct ReplyLimits {
+    challenges_per_second: NonZeroU32,
+    sources: Vec<ReplySource>,
 }
 
 /// Returns the challenges per second that the slowest of these links can carry.
@@ -39,6 +46,20 @@ impl Engine {
         self
     }
 
+    /// Returns the first source of every interface, then the second, and so on. If the table overflows, one interface's guests
+    /// therefore do not displace another's own address.
+    fn ranked_reply_sources(&self, programs: &BTreeMap<u32, OwnProgram>) -> Vec<ReplySource> {
+        let fdb = self.replies.fdb.as_deref().unwrap_or_default();
+        let mut ranked: Vec<(usize, ReplySource)> = Vec::new();
+        for (index, program) in programs {
+            let Some(nic) = self.facts.nic(*index) else { continue };
+            let is_native = program.mode == mode(LinkMode::Native);
+            ranked.extend(reply_sources(nic, is_native, &self.facts, fdb).into_iter().enumerate());
+        }
+        ranked.sort_unstable();
+        ranked.into_iter().map(|(_, source)| source).collect()
+    }
+
     pub(super) async fn sync_reply_sources(&mut self) {
         let programs = own_programs(self.applied.applied());
         if programs.is_empty() || challenging_filters(&self.applied.plan).is_empty() {
@@ -50,26 +71,22 @@ impl Engine {
                 .inspect_err(|error| tracing::warn!(%error, "cannot read the MAC addresses of guests"))
                 .ok();
         }
-        let (facts, fdb) = (&self.facts, self.replies.fdb.as_deref().unwrap_or_default());
-        let of_each = programs.iter().filter_map(|(index, own)| {
-            Some(reply_sources(facts.nic(*index)?, own.mode == mode(LinkMode::Native), facts, fdb))
-        });
-        // If the table overflows, one interface's guests must not displace another's own address.
-        let mut ranked: Vec<(usize, ReplySource)> =
-            of_each.flat_map(|sources| sources.into_iter().enumerate()).collect();
-        ranked.sort_unstable();
-        let sources: Vec<ReplySource> = ranked.into_iter().map(|(_, source)| source).collect();
-        let working = programs.keys().filter_map(|index| facts.nic(*index)).filter(|nic| nic.up);
+
+        let working = programs.keys().filter_map(|index| self.facts.nic(*index)).filter(|nic| nic.up);
         let budget = self.replies.budget.unwrap_or_else(|| default_budget(working.map(|nic| nic.speed_mbps)));
-        let wanted = (budget, sources);
+        let wanted =
+            ReplyLimits { challenges_per_second: budget, sources: self.ranked_reply_sources(&programs) };
         if self.replies.written.as_ref() == Some(&wanted) {
             return;
         }
+
         let written = self.datapath.call(move |datapath| {
             let limits = datapath.reply_limits();
-            limits.set_budget(wanted.0).and_then(|()| limits.set_sources(&wanted.1)).map(|()| wanted)
+            limits.set_budget(wanted.challenges_per_second)?;
+            limits.set_sources(&wanted.sources)?;
+            anyhow::Ok(wanted)
         });
-        match written.await.and_then(|written| Ok(written?)) {
+        match written.await.flatten() {
             Ok(written) => self.replies.written = Some(written),
             Err(error) => tracing::error!(%error, "cannot write the limits of challenges"),
         }

@@ -67,8 +67,16 @@ impl AppliedState {
     ) {
         let nonce = self.nonce;
         let HashedPlan { hash, plan } = schedule.current().clone();
-        let (provenance, hash, outcome) = (Some(provenance), Some(hash), Some(Ok(applied)));
-        *self = AppliedState { provenance, hash, plan, schedule, manifests, outcome, rejected: None, nonce };
+        *self = AppliedState {
+            provenance: Some(provenance),
+            hash: Some(hash),
+            plan,
+            schedule,
+            manifests,
+            outcome: Some(Ok(applied)),
+            rejected: None,
+            nonce,
+        };
     }
 
     /// Records the result of verifying the confirmed plan. If only the BPF file system is missing, the plan still counts
@@ -82,8 +90,8 @@ impl AppliedState {
         }
     }
 
-    pub fn reject(&mut self, refused: RejectedPlan) {
-        self.rejected = Some(refused);
+    pub fn reject(&mut self, rejected: RejectedPlan) {
+        self.rejected = Some(rejected);
     }
 
     /// Called when the operator's desired plan is the active one again.
@@ -114,11 +122,15 @@ impl AppliedState {
 
     /// Omits a plan that is not active, so that the operator resends it with its sets.
     pub fn version(&self) -> AppliedVersion {
-        let (mut resources, mut steps) = (BTreeMap::new(), Vec::new());
+        let mut resources = BTreeMap::new();
+        let mut steps = Vec::new();
         // Skip all successors of an inactive plan, so that they do not carry over to its replacement.
         let mut step = self.schedule.successors().count();
-        if let (Some(hash), Some(applied)) = (self.hash, self.applied()) {
-            (steps, step) = (self.steps(), self.schedule.switches());
+        if let Some(hash) = self.hash
+            && let Some(applied) = self.applied()
+        {
+            steps = self.steps();
+            step = self.schedule.switches();
             resources.insert(PLAN.to_owned(), hash);
             resources.extend(self.schedule.successors().skip(step));
             resources.extend(applied.sets.iter().map(|(name, set)| (set_key(name), set.hash)));
@@ -126,44 +138,45 @@ impl AppliedState {
         }
         let epoch = self.epoch();
         let Provenance { cluster, signature, .. } = self.provenance.clone().unwrap_or_default();
-        let (schema, signer) = (self.plan.schema, signature.certificate);
         AppliedVersion {
             cluster_id: cluster,
             epoch,
             resources,
             steps,
             step,
-            schema,
-            signer,
+            schema: self.plan.schema,
+            signer: signature.certificate,
             awaits_confirmation: false,
             summary: None,
         }
     }
 
+    /// Returns the resources that the node has after each number of switches.
     fn steps(&self) -> Vec<BTreeMap<String, Hash>> {
-        let step = |(named, next): (&HashedPlan, _)| {
-            let HashedPlan { hash, plan } = named;
-            let named = plan.sets.iter().filter_map(|name| Some((name, self.manifests.get(name)?)));
-            let sets = named.map(|(name, bytes)| (set_key(name), Hash::of(bytes)));
-            [(PLAN.to_owned(), *hash)]
-                .into_iter()
-                .chain(next)
-                .chain(sets)
-                .chain(self.timetables(&plan.sets))
-                .collect()
-        };
-        self.schedule.steps().map(step).collect()
+        let mut steps = Vec::new();
+        for (HashedPlan { hash, plan }, successors) in self.schedule.steps() {
+            let mut resources = BTreeMap::from([(PLAN.to_owned(), *hash)]);
+            resources.extend(successors);
+            for name in &plan.sets {
+                if let Some(manifest) = self.manifests.get(name) {
+                    resources.insert(set_key(name), Hash::of(manifest));
+                }
+            }
+            resources.extend(self.timetables(&plan.sets));
+            steps.push(resources);
+        }
+        steps
     }
 
     /// Returns the resource key and the hash of each timetable of these sets.
     fn timetables<'a>(&self, sets: impl IntoIterator<Item = &'a String>) -> Vec<(String, Hash)> {
-        let found = sets.into_iter().filter_map(|set| self.manifests.get_key_value(&timetable_of(set)));
-        found.map(|(name, bytes)| (set_key(name), Hash::of(bytes))).collect()
+        let manifests = sets.into_iter().filter_map(|set| self.manifests.get_key_value(&timetable_of(set)));
+        manifests.map(|(name, bytes)| (set_key(name), Hash::of(bytes))).collect()
     }
 
     /// Also lists the stored successors and timetables.
     pub fn verdicts(&self) -> v1::Verdicts {
-        let mut verdicts = self.of_plan();
+        let mut verdicts = self.plan_verdicts();
         for plan in verdicts.resources.iter_mut().filter(|resource| resource.key == PLAN) {
             plan.lost = matches!(self.outcome, Some(Err(_)));
         }
@@ -175,12 +188,13 @@ impl AppliedState {
         verdicts
     }
 
-    fn of_plan(&self) -> v1::Verdicts {
+    fn plan_verdicts(&self) -> v1::Verdicts {
         if let Some(RejectedPlan { epoch, hash, sets, problem }) = &self.rejected {
-            // Also report the active plan, because a new leader has no earlier reports.
-            let in_force = self.hash.zip(self.applied());
             let mut verdicts = apply_results::rejected(self.nonce, *epoch, *hash, problem);
-            if let Some((hash, applied)) = in_force {
+            // Also report the active plan, because a new leader has no earlier reports.
+            if let Some(hash) = self.hash
+                && let Some(applied) = self.applied()
+            {
                 let enforced = apply_results::programmed(self.nonce, *epoch, hash, applied).resources;
                 verdicts.resources.splice(..0, enforced);
             }
@@ -189,13 +203,17 @@ impl AppliedState {
                 .extend(sets.iter().map(|(name, hash)| apply_results::rejected_set(name, *hash, problem)));
             return verdicts;
         }
-        let (Some(epoch), Some(hash), Some(outcome)) = (self.epoch(), self.hash, &self.outcome) else {
-            return v1::Verdicts::default();
-        };
-        match outcome {
-            Ok(applied) => apply_results::programmed(self.nonce, epoch, hash, applied),
-            Err(problem) => apply_results::rejected(self.nonce, epoch, hash, problem),
+
+        if let Some(epoch) = self.epoch()
+            && let Some(hash) = self.hash
+            && let Some(outcome) = &self.outcome
+        {
+            return match outcome {
+                Ok(applied) => apply_results::programmed(self.nonce, epoch, hash, applied),
+                Err(problem) => apply_results::rejected(self.nonce, epoch, hash, problem),
+            };
         }
+        v1::Verdicts::default()
     }
 }
 

@@ -13,11 +13,11 @@ use crate::host::memory;
 
 /// The memory for each IPv4 prefix of an address set. A prefix takes about 20 bytes in the kernel and a list entry in the agent.
 /// A refresh holds both versions, and builds the new one in the agent's memory.
-const BYTES_OF_PREFIX: u64 = 96;
+const BYTES_PER_PREFIX: u64 = 96;
 /// The memory for the agent itself and for the tables of a protection.
 const RESERVED_BYTES: u64 = 128 << 20;
-/// An agent whose memory is too small for a protection still has this fraction of it for its sets.
-const LEAST_SHARE: u64 = 8;
+/// An agent whose memory is too small for a protection still has its memory divided by this number for its sets.
+const MIN_SHARE_DIVISOR: u64 = 8;
 
 /// Directories that show an installed kubelet or control plane. Processes would not, because Sluice starts first at boot.
 const KUBERNETES_DIRECTORIES: [&str; 5] =
@@ -36,10 +36,13 @@ pub fn capabilities(set_prefixes: u64) -> Capabilities {
         exchanges: true,
         traffic_check: true,
         without_ethernet: sluice_datapath::tcx(),
-        without_kubernetes: !KUBERNETES_DIRECTORIES
-            .iter()
-            .any(|path| Path::new(path).try_exists().unwrap_or(true)),
+        without_kubernetes: !may_have_kubernetes(),
     }
+}
+
+/// A directory that the agent cannot check counts as present.
+fn may_have_kubernetes() -> bool {
+    KUBERNETES_DIRECTORIES.iter().any(|path| Path::new(path).try_exists().unwrap_or(true))
 }
 
 /// Returns how many IPv4 prefixes fit into this process's memory, across all address sets.
@@ -49,8 +52,8 @@ pub fn set_prefixes() -> u64 {
 
 /// The result is a power of two, so that nodes with similar memory get the same limit.
 fn prefixes_within(memory: u64) -> u64 {
-    let available = memory.saturating_sub(RESERVED_BYTES).max(memory / LEAST_SHARE);
-    let prefixes = available / BYTES_OF_PREFIX;
+    let available = memory.saturating_sub(RESERVED_BYTES).max(memory / MIN_SHARE_DIVISOR);
+    let prefixes = available / BYTES_PER_PREFIX;
     1 << prefixes.max(1).ilog2()
 }
 

@@ -17,16 +17,18 @@ use crate::host::stacking::loses_vlan_tags;
 
 /// The kernel's limit on the depth of stacked devices.
 const MAX_NESTING: usize = 8;
+pub const LOOPBACK_INDEX: u32 = 1;
 
 /// Describes every interface for the data plane. An interface whose NIC would hide packets from this plan has a rejection.
 pub fn interfaces(facts: &Facts, plan: &NodePlan) -> Vec<LocalInterface> {
-    let (backends, mut relations) = (held_backends(facts, plan), relations(facts));
+    let backends = held_backends(facts, plan);
+    let mut relations = relations(facts);
     let with_subnet = with_subnet(facts);
     let describe = |nic: &Nic| {
         let is_of_pod = may_be_of_pod(nic) && !with_subnet.contains(&nic.index);
-        let held = backends.iter().filter(|own| below_vlans(facts, own.index) == nic.index);
+        let held = backends.iter().filter(|local| below_vlans(facts, local.index) == nic.index);
         LocalInterface {
-            backend_addresses: held.map(|own| own.address).collect(),
+            backend_addresses: held.map(|local| local.address).collect(),
             has_subnet: with_subnet.contains(&nic.index) && !is_local_switch(nic, &facts.nics),
             is_of_pod,
             loses_vlan_tags: loses_vlan_tags(nic, facts),
@@ -46,11 +48,12 @@ pub fn members<'a>(nic: &Nic, is_of_pod: bool, facts: &'a Facts) -> Vec<&'a Nic>
 
 /// Whether packets of other machines can arrive for this node on the interface.
 pub fn is_outward(nic: &Nic, facts: &Facts) -> bool {
-    let is_internal =
-        nic.index == 1 || nic.driver.as_deref() == Some("dummy") || is_local_switch(nic, &facts.nics);
+    let is_internal = nic.index == LOOPBACK_INDEX
+        || nic.driver.as_deref() == Some("dummy")
+        || is_local_switch(nic, &facts.nics);
     // A VPN's address often has no subnet, because routes lead to its peers.
     let is_active_vpn =
-        nic.is_vpn() && facts.addresses.iter().any(|own| own.index == nic.index && own.global);
+        nic.is_vpn() && facts.addresses.iter().any(|local| local.index == nic.index && local.global);
     nic.default_route || is_active_vpn || (with_subnet(facts).contains(&nic.index) && !is_internal)
 }
 
@@ -60,21 +63,29 @@ pub fn container_networks(nic: &Nic, facts: &Facts) -> Vec<IpNet> {
     if nic.default_route || !is_local {
         return Vec::new();
     }
-    let is_private = |own: &&NodeAddr| matches!(own.address, IpAddr::V4(address) if address.is_private());
-    let own =
-        facts.addresses.iter().filter(|own| own.index == nic.index && !own.is_single()).filter(is_private);
-    own.filter_map(|own| Some(IpNet::new(own.address, own.prefix_length).ok()?.trunc())).collect()
+    let is_private = |local: &&NodeAddr| matches!(local.address, IpAddr::V4(address) if address.is_private());
+    let private = facts
+        .addresses
+        .iter()
+        .filter(|local| local.index == nic.index && !local.is_single())
+        .filter(is_private);
+    private.filter_map(|local| Some(IpNet::new(local.address, local.prefix_length).ok()?.trunc())).collect()
 }
 
 /// Returns the interfaces that have a global address with a subnet.
 pub fn with_subnet(facts: &Facts) -> BTreeSet<u32> {
-    facts.addresses.iter().filter(|own| own.global && !own.is_single()).map(|own| own.index).collect()
+    facts
+        .addresses
+        .iter()
+        .filter(|local| local.global && !local.is_single())
+        .map(|local| local.index)
+        .collect()
 }
 
 /// Returns each prefix that is on an interface's link, with that interface's index.
 pub fn subnets(facts: &Facts) -> Vec<(u32, IpNet)> {
-    let assigned = facts.addresses.iter().filter(|own| !own.is_single());
-    let assigned = assigned.map(|own| (own.index, own.address, own.prefix_length));
+    let assigned = facts.addresses.iter().filter(|local| !local.is_single());
+    let assigned = assigned.map(|local| (local.index, local.address, local.prefix_length));
     let routed = facts.on_link.iter().map(|route| (route.index, route.network.into(), route.prefix_length));
     assigned
         .chain(routed)
@@ -86,21 +97,21 @@ pub fn subnets(facts: &Facts) -> Vec<(u32, IpNet)> {
 /// failsafe must not pass their traffic.
 pub fn addresses(facts: &Facts, plan: &NodePlan) -> BTreeSet<IpAddr> {
     let vips: BTreeSet<IpAddr> = vips(plan).collect();
-    let own = facts.addresses.iter().filter(|own| !own.vip && !vips.contains(&own.address));
-    let mut own: Vec<&NodeAddr> = own.collect();
+    let mut addresses: Vec<&NodeAddr> =
+        facts.addresses.iter().filter(|local| !local.vip && !vips.contains(&local.address)).collect();
     let services = of_services(facts);
     // Pods' link-local addresses and Service addresses can number thousands, so the node's primary addresses come first.
-    own.sort_by_key(|own| (services == Some(own.index), !own.global, own.is_single()));
-    own.iter().take(MAX_NODE_SET as usize).map(|own| own.address).collect()
+    addresses.sort_by_key(|local| (services == Some(local.index), !local.global, local.is_single()));
+    addresses.iter().take(MAX_NODE_SET as usize).map(|local| local.address).collect()
 }
 
 /// Returns the node's addresses that are backend addresses in the plan.
 pub fn held_backends(facts: &Facts, plan: &NodePlan) -> Vec<NodeAddr> {
-    let own: BTreeSet<IpAddr> =
-        facts.addresses.iter().filter(|own| !own.vip).map(|own| own.address).collect();
+    let node_addresses: BTreeSet<IpAddr> =
+        facts.addresses.iter().filter(|local| !local.vip).map(|local| local.address).collect();
     let backends = plan.balancers.parts.iter().flat_map(|part| &part.targets).map(|target| target.backend);
-    let held: BTreeSet<IpAddr> = backends.filter(|backend| own.contains(backend)).collect();
-    facts.addresses.iter().filter(|own| held.contains(&own.address)).copied().collect()
+    let held: BTreeSet<IpAddr> = backends.filter(|backend| node_addresses.contains(backend)).collect();
+    facts.addresses.iter().filter(|local| held.contains(&local.address)).copied().collect()
 }
 
 /// Returns the interface on which the frames of a VLAN device arrive, or `index` for any other interface.
@@ -125,35 +136,35 @@ fn vips(plan: &NodePlan) -> impl Iterator<Item = IpAddr> {
     plan.balancers.parts.iter().flat_map(|part| &part.vips).map(|vip| vip.address)
 }
 
-fn interface(nic: &Nic, all: &[Nic], plan: &NodePlan) -> LocalInterface {
+fn interface(nic: &Nic, nics: &[Nic], plan: &NodePlan) -> LocalInterface {
     let balances = plan.balancers.parts.iter().any(|part| part.balances);
     let interface = LocalInterface {
         name: nic.name.clone(),
         alt_names: nic.alt_names.clone(),
         ifindex: nic.index,
-        default_route: nic.default_route && !is_resolved_bridge(nic, all),
+        default_route: nic.default_route && !is_resolved_bridge(nic, nics),
         without_ethernet: nic.without_ethernet,
         mtu: nic.mtu,
         // This changes whenever a program is attached or detached, and only load balancers need it.
-        forwards: nic.forwards().filter(|_| balances),
+        forwards: if balances { nic.forwards() } else { None },
         peer_discards: balances
             && nic.driver.as_deref() == Some("veth")
             && nic.xdp_features.is_some_and(|features| !features.forwards()),
-        merging_fix: merging_fix(nic, all).filter(|_| balances),
-        hardware_merging_fix: hardware_merging_fix(nic, all).filter(|_| balances),
-        vlan_stripping_fix: vlan_stripping_fix(nic, all),
+        merging_fix: if balances { merging_fix(nic, nics) } else { None },
+        hardware_merging_fix: if balances { hardware_merging_fix(nic, nics) } else { None },
+        vlan_stripping_fix: vlan_stripping_fix(nic, nics),
         has_vlan_metadata: nic.xdp_features.is_some_and(|features| features.vlan_tag()),
-        physical_ports: physical_ports(nic, all).iter().map(|port| port.name.clone()).collect(),
-        resets_link: resets_link(nic, all),
-        is_bypassed: is_bypassed(nic, all),
+        physical_ports: physical_ports(nic, nics).iter().map(|port| port.name.clone()).collect(),
+        resets_link: resets_link(nic, nics),
+        is_bypassed: is_bypassed(nic, nics),
         ..LocalInterface::default()
     };
     LocalInterface { rejection: balancer_rejection(nic, &interface, plan), ..interface }
 }
 
 /// Whether the interface leads only to the node's own pods or virtual machines.
-fn is_local_switch(nic: &Nic, all: &[Nic]) -> bool {
-    let mut members = all.iter().filter(|other| other.controller == Some(nic.index));
+fn is_local_switch(nic: &Nic, nics: &[Nic]) -> bool {
+    let mut members = nics.iter().filter(|other| other.controller == Some(nic.index));
     match nic.driver.as_deref() {
         Some("bridge") => members.all(|member| matches!(member.driver.as_deref(), Some("veth" | "tun"))),
         driver => driver == Some("openvswitch"),
@@ -165,7 +176,10 @@ fn balancer_rejection(nic: &Nic, interface: &LocalInterface, plan: &NodePlan) ->
     let balances =
         plan.balancers.parts.iter().any(|part| part.balances && selects(&part.interfaces, interface));
     let fix = interface.vlan_stripping_fix.as_ref()?;
-    (balances && nic.vlan_devices && nic.vlan_stripping == Some(true)).then(|| InterfaceRejection {
+    if !balances || !nic.vlan_devices || nic.vlan_stripping != Some(true) {
+        return None;
+    }
+    Some(InterfaceRejection {
         reason: reason::VLAN_TAGS_STRIPPED.into(),
         detail: format!(
             "VLAN tags are removed before XDP sees the frame, and a load balancer needs them: {fix}"

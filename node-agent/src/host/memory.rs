@@ -7,10 +7,10 @@ use std::path::Path;
 /// Returns `None` if none of them is known. `root` is the directory that contains `/proc` and `/sys`.
 pub fn limit(root: &Path) -> Option<u64> {
     let read = |path: &Path| fs::read_to_string(path).unwrap_or_default();
-    let machine = read(&root.join("proc/meminfo")).lines().find_map(total);
+    let machine = read(&root.join("proc/meminfo")).lines().find_map(total_bytes);
     let groups = read(&root.join("proc/self/cgroup"));
-    let own = groups.lines().find_map(|line| line.strip_prefix("0::/")).unwrap_or_default();
-    let limits = Path::new(own).ancestors().filter_map(|group| {
+    let own_group = groups.lines().find_map(|line| line.strip_prefix("0::/")).unwrap_or_default();
+    let limits = Path::new(own_group).ancestors().filter_map(|group| {
         let max = read(&root.join("sys/fs/cgroup").join(group).join("memory.max"));
         // The value `max` means no limit, and does not parse.
         max.trim().parse().ok()
@@ -18,7 +18,7 @@ pub fn limit(root: &Path) -> Option<u64> {
     limits.chain(machine).min()
 }
 
-fn total(line: &str) -> Option<u64> {
+fn total_bytes(line: &str) -> Option<u64> {
     let kib: u64 = line.strip_prefix("MemTotal:")?.trim().strip_suffix(" kB")?.parse().ok()?;
     Some(kib << 10)
 }

@@ -13,7 +13,8 @@ pub fn of_services(facts: &Facts) -> Option<u32> {
 /// give them an address, but never a subnet. The driver alone is not enough, because a node in a container has the same
 /// kind of uplink.
 pub fn is_of_pod(nic: &Nic, addresses: &BTreeSet<NodeAddr>) -> bool {
-    let has_network = || addresses.iter().any(|own| own.index == nic.index && own.global && !own.is_single());
+    let has_network =
+        || addresses.iter().any(|local| local.index == nic.index && local.global && !local.is_single());
     may_be_of_pod(nic) && !has_network()
 }
 

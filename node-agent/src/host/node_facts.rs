@@ -19,24 +19,29 @@ pub struct OwnProgram {
     pub mode: &'static str,
 }
 
-/// Describes the node. `ours` holds the agent's own programs by interface index.
-pub fn node_facts(facts: &Facts, ours: &BTreeMap<u32, OwnProgram>) -> v1::NodeFacts {
+/// Describes the node. `own_programs` is keyed by interface index.
+pub fn node_facts(facts: &Facts, own_programs: &BTreeMap<u32, OwnProgram>) -> v1::NodeFacts {
     let services = of_services(facts);
-    let own = facts.addresses.iter().filter(|own| own.global && !own.vip && services != Some(own.index));
+    let addresses =
+        facts.addresses.iter().filter(|local| local.global && !local.vip && services != Some(local.index));
     let softnet = facts.softnet.unwrap_or_default();
-    let is_reported = |card: &&Nic| {
-        ours.contains_key(&card.index) || card.xdp.is_some() || !is_of_pod(card, &facts.addresses)
+
+    let is_reported = |nic: &&Nic| {
+        own_programs.contains_key(&nic.index) || nic.xdp.is_some() || !is_of_pod(nic, &facts.addresses)
     };
     let reported: Vec<&Nic> = facts.nics.iter().filter(is_reported).collect();
     let of_reported =
-        subnets(facts).into_iter().filter(|(index, _)| reported.iter().any(|card| card.index == *index));
+        subnets(facts).into_iter().filter(|(index, _)| reported.iter().any(|nic| nic.index == *index));
     let subnets = BTreeSet::from_iter(of_reported.map(|(_, subnet)| subnet.trunc()));
+
     let mut details = details::select(&reported, facts);
-    let describe =
-        |card: &Nic| v1::Nic { details: details.remove(&card.index), ..nic(card, ours.get(&card.index)) };
+    let describe = |nic: &Nic| v1::Nic {
+        details: details.remove(&nic.index),
+        ..nic_message(nic, own_programs.get(&nic.index))
+    };
     v1::NodeFacts {
         nics: reported.into_iter().map(describe).collect(),
-        addresses: own.map(|own| own.address.to_string()).collect(),
+        addresses: addresses.map(|local| local.address.to_string()).collect(),
         subnets: subnets.iter().map(ToString::to_string).collect(),
         softnet_dropped: softnet.dropped,
         softnet_time_squeeze: softnet.time_squeeze,
@@ -45,15 +50,16 @@ pub fn node_facts(facts: &Facts, ours: &BTreeMap<u32, OwnProgram>) -> v1::NodeFa
 
 /// Returns the agent's XDP programs by interface index, as of the last apply.
 pub fn own_programs(applied: Option<&Applied>) -> BTreeMap<u32, OwnProgram> {
-    let interfaces = applied.iter().flat_map(|applied| &applied.interfaces);
-    let attached =
-        interfaces.filter_map(|interface| Some((interface.ifindex, interface.attachment.as_ref()?)));
-    attached
-        .filter(|(_, attachment)| attachment.mode.hook() == Hook::Xdp)
-        .map(|(index, attachment)| {
-            (index, OwnProgram { program_id: attachment.program_id, mode: mode(attachment.mode) })
-        })
-        .collect()
+    let mut programs = BTreeMap::new();
+    for interface in applied.iter().flat_map(|applied| &applied.interfaces) {
+        if let Some(attachment) = &interface.attachment
+            && attachment.mode.hook() == Hook::Xdp
+        {
+            let program = OwnProgram { program_id: attachment.program_id, mode: mode(attachment.mode) };
+            programs.insert(interface.ifindex, program);
+        }
+    }
+    programs
 }
 
 pub fn mode(mode: LinkMode) -> &'static str {
@@ -65,7 +71,7 @@ pub fn mode(mode: LinkMode) -> &'static str {
     }
 }
 
-fn nic(nic: &Nic, ours: Option<&OwnProgram>) -> v1::Nic {
+fn nic_message(nic: &Nic, own_program: Option<&OwnProgram>) -> v1::Nic {
     v1::Nic {
         name: nic.name.clone(),
         ifindex: nic.index,
@@ -77,7 +83,7 @@ fn nic(nic: &Nic, ours: Option<&OwnProgram>) -> v1::Nic {
         channels: nic.channels.unwrap_or(0),
         up: nic.up,
         default_route: nic.default_route,
-        xdp_mode: ours.map(|ours| ours.mode.to_owned()).unwrap_or_default(),
+        xdp_mode: own_program.map(|program| program.mode.to_owned()).unwrap_or_default(),
         xdp_features: nic
             .xdp_features
             .iter()
@@ -90,7 +96,7 @@ fn nic(nic: &Nic, ours: Option<&OwnProgram>) -> v1::Nic {
         rx_errors: nic.rx_errors,
         rx_fcs_errors: nic.rx_fcs_errors,
         link_flaps: nic.link_flaps,
-        foreign: foreign(nic, ours, || attached(nic.index).ok().flatten()),
+        foreign: foreign(nic, own_program, || attached(nic.index).ok().flatten()),
         mac: details::mac_text(nic.mac),
         details: None,
     }
@@ -100,13 +106,19 @@ fn nic(nic: &Nic, ours: Option<&OwnProgram>) -> v1::Nic {
 /// the agent's previous program.
 fn foreign(
     nic: &Nic,
-    ours: Option<&OwnProgram>,
-    now: impl FnOnce() -> Option<Attached>,
+    own_program: Option<&OwnProgram>,
+    query_kernel: impl FnOnce() -> Option<Attached>,
 ) -> Option<v1::ForeignProgram> {
-    let is_ours = |id: u32| ours.is_some_and(|ours| ours.program_id == id);
-    let mode = nic.xdp.filter(|there| !is_ours(there.program_id))?.mode;
-    let Attached { program_id: id, name, .. } = now().filter(|now| !is_ours(now.program_id))?;
-    Some(v1::ForeignProgram { id, mode: mode.to_string(), name: name.unwrap_or_default() })
+    let is_ours = |id: u32| own_program.is_some_and(|program| program.program_id == id);
+    let last_seen = nic.xdp?;
+    if is_ours(last_seen.program_id) {
+        return None;
+    }
+    let Attached { program_id: id, name, .. } = query_kernel()?;
+    if is_ours(id) {
+        return None;
+    }
+    Some(v1::ForeignProgram { id, mode: last_seen.mode.to_string(), name: name.unwrap_or_default() })
 }
 
 #[cfg(test)]

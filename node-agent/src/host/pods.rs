@@ -39,7 +39,7 @@ pub fn others(facts: &Facts, plan: &NodePlan) -> Vec<LocalInterface> {
 }
 
 fn is_in_use(nic: &Nic, plan: &NodePlan) -> bool {
-    let named = LocalInterface {
+    let interface = LocalInterface {
         name: nic.name.clone(),
         alt_names: nic.alt_names.clone(),
         ..LocalInterface::default()
@@ -49,7 +49,7 @@ fn is_in_use(nic: &Nic, plan: &NodePlan) -> bool {
     nic.default_route
         || nic.vlan_devices
         || nic.xdp.is_some()
-        || selectors.any(|wanted| selects(wanted, &named))
+        || selectors.any(|selector| selects(selector, &interface))
 }
 
 #[cfg(test)]

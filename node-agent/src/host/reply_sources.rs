@@ -18,21 +18,30 @@ pub fn reply_sources(nic: &Nic, is_native: bool, facts: &Facts, fdb: &[FdbEntry]
     if is_native && loses_vlan_tags(nic, facts) {
         return Vec::new();
     }
-    let ports = [vec![nic], members(nic, is_of_pod(nic, &facts.addresses), facts)].concat();
+
+    let members = members(nic, is_of_pod(nic, &facts.addresses), facts);
     let stack = with_upper_devices(facts, [nic.index].into());
-    let own = stack
-        .iter()
-        .filter_map(|index| facts.nic(*index))
-        .chain(ports[1..].iter().copied())
-        .filter_map(|own| own.mac);
+    let stacked_nics = stack.iter().filter_map(|index| facts.nic(*index));
+    let node_macs = stacked_nics.chain(members.iter().copied()).filter_map(|device| device.mac);
+
     let strips_tags = is_native && vlan_stripping_fix(nic, &facts.nics).is_some();
-    let guests = fdb.iter().filter(|entry| match entry.bridge {
-        _ if strips_tags && entry.vlan > DEFAULT_VLAN => false,
-        Some(bridge) => bridge != nic.index && stack.contains(&bridge) && !stack.contains(&entry.port),
-        None => stack.contains(&entry.port),
-    });
-    let macs = own.chain(guests.map(|guest| guest.mac));
-    macs.flat_map(|mac| ports.iter().map(move |port| (port.index, mac))).collect()
+    let is_guest = |entry: &&FdbEntry| {
+        if strips_tags && entry.vlan > DEFAULT_VLAN {
+            return false;
+        }
+        match entry.bridge {
+            Some(bridge) => bridge != nic.index && stack.contains(&bridge) && !stack.contains(&entry.port),
+            None => stack.contains(&entry.port),
+        }
+    };
+    let guest_macs = fdb.iter().filter(is_guest).map(|guest| guest.mac);
+
+    let mut sources = Vec::new();
+    for mac in node_macs.chain(guest_macs) {
+        sources.push((nic.index, mac));
+        sources.extend(members.iter().map(|member| (member.index, mac)));
+    }
+    sources
 }
 
 #[cfg(test)]

@@ -10,7 +10,11 @@ pub fn with_upper_devices(facts: &Facts, mut indexes: BTreeSet<u32>) -> BTreeSet
     while let Some(lower) = pending.pop() {
         let vlans = facts.nics.iter().filter(|nic| nic.vlan_parent == Some(lower)).map(|nic| nic.index);
         let controller = facts.nic(lower).and_then(|nic| nic.controller);
-        pending.extend(vlans.chain(controller).filter(|upper| indexes.insert(*upper)));
+        for upper in vlans.chain(controller) {
+            if indexes.insert(upper) {
+                pending.push(upper);
+            }
+        }
     }
     indexes
 }

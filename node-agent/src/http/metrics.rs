@@ -1,5 +1,6 @@
 //! Renders the agent's Prometheus metrics from the latest telemetry at each scrape.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
 use std::net::IpAddr;
@@ -11,15 +12,15 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use sluice_client::{AppliedVersion, LinkState, Telemetry};
 use sluice_plan::{NodePlan, PolicyRef};
-use sluice_proto::v1::CounterSample;
+use sluice_proto::v1::{BgpSession, CounterSample, Nic};
 use sluice_telemetry::{MetricsFormat, process_registry};
 
-use super::verdict_totals::Totals;
+use super::verdict_totals::{Totals, Traffic};
 use crate::report::drift;
 use crate::sampler::SamplerStats;
 
 /// The maximum number of rules with their own series. The others share `rule="_other"`.
-const RULE_SERIES: usize = 200;
+const MAX_RULE_SERIES: usize = 200;
 
 /// The kinds of drift. Each series starts at 0, so that the first occurrence shows as an increase.
 const DRIFT: [&str; 14] = [
@@ -39,7 +40,7 @@ const DRIFT: [&str; 14] = [
     drift::ROUTE_REMOVED,
 ];
 
-/// The values for one scrape.
+/// The values of a scrape.
 #[derive(Clone, Debug)]
 pub struct MetricsSnapshot {
     pub telemetry: Telemetry,
@@ -78,9 +79,9 @@ struct RuleLabels {
 
 /// A label's name and value.
 #[derive(Clone, Debug, Hash, PartialEq, Eq)]
-struct Pair<'a>(&'static str, &'a str);
+struct Label<'a>(&'static str, &'a str);
 
-impl EncodeLabelSet for Pair<'_> {
+impl EncodeLabelSet for Label<'_> {
     fn encode(&self, encoder: &mut prometheus_client::encoding::LabelSetEncoder<'_>) -> fmt::Result {
         EncodeLabelSet::encode(&[(self.0, self.1)], encoder)
     }
@@ -91,7 +92,7 @@ struct Exceptions(BTreeMap<String, u64>);
 
 impl Collector for Exceptions {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
-        let values = self.0.iter().map(|(reason, count)| (Pair("reason", reason), *count));
+        let values = self.0.iter().map(|(reason, count)| (Label("reason", reason), *count));
         counters(&mut encoder, "xdp_exceptions", "Failures of all XDP programs on this node", values)
     }
 }
@@ -103,13 +104,18 @@ impl Collector for MetricsSnapshot {
         gauge(&mut encoder, "plan_rejected", "1 if the latest plan is not active", self.rejected.into())?;
         let epoch = self.applied.epoch.unwrap_or_default();
         gauge(&mut encoder, "epoch_index", "Raft index of the active epoch", epoch.index as i64)?;
-        for (name, help, bytes) in [
-            ("received_bytes", "Bytes of the operator's messages, before encryption", self.received),
-            ("sent_bytes", "Bytes of the messages to the operator, before encryption", self.sent),
-        ] {
-            let counter = ConstCounter::new(bytes);
-            counter.encode(encoder.encode_descriptor(name, help, None, counter.metric_type())?)?;
-        }
+        counter(
+            &mut encoder,
+            "received_bytes",
+            "Bytes of the operator's messages, before encryption",
+            self.received,
+        )?;
+        counter(
+            &mut encoder,
+            "sent_bytes",
+            "Bytes of the messages to the operator, before encryption",
+            self.sent,
+        )?;
         self.encode_rules(&mut encoder)?;
         self.encode_totals(&mut encoder)?;
         self.encode_stats(&mut encoder)?;
@@ -125,24 +131,24 @@ impl Collector for MetricsSnapshot {
 impl MetricsSnapshot {
     fn encode_rules(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
         let sums = bounded(self.sums());
-        let packets = sums.iter().map(|(labels, sum)| (labels.clone(), sum.0));
+        let packets = sums.iter().map(|(labels, sum)| (labels.clone(), sum.packets));
         counters(encoder, "rule_packets", "Packets that a rule matched", packets)?;
         counters(
             encoder,
             "rule_bytes",
             "Bytes of the packets that a rule matched",
-            sums.into_iter().map(|(labels, sum)| (labels, sum.1)),
+            sums.into_iter().map(|(labels, sum)| (labels, sum.bytes)),
         )
     }
 
     fn encode_totals(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
-        let packets = self.totals.iter().map(|(verdict, total)| (Pair("verdict", verdict), total.0));
+        let packets = self.totals.iter().map(|(verdict, total)| (Label("verdict", verdict), total.packets));
         counters(encoder, "verdict_packets", "Packets that all policies dropped or redirected", packets)?;
-        let bytes = self.totals.iter().map(|(verdict, total)| (Pair("verdict", verdict), total.1));
+        let bytes = self.totals.iter().map(|(verdict, total)| (Label("verdict", verdict), total.bytes));
         counters(encoder, "verdict_bytes", "Bytes that all policies dropped or redirected", bytes)
     }
 
-    fn sums(&self) -> BTreeMap<RuleLabels, (u64, u64)> {
+    fn sums(&self) -> BTreeMap<RuleLabels, Traffic> {
         let filters = self.plan.filters.parts.iter().map(|part| &part.policy);
         let balancers = self.plan.balancers.parts.iter().map(|part| &part.policy);
         let by_uid: HashMap<&str, &PolicyRef> =
@@ -157,17 +163,17 @@ impl MetricsSnapshot {
                 rule: sample.name.clone(),
                 verdict: sample.verdict.clone(),
             };
-            Some((labels, (sample.packets, sample.bytes)))
+            Some((labels, Traffic { packets: sample.packets, bytes: sample.bytes }))
         };
         self.telemetry.counters.iter().filter_map(labelled).collect()
     }
 
     fn encode_stats(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
-        let stats = self.telemetry.stats.iter().map(|(name, value)| (Pair("stat", name), *value));
+        let stats = self.telemetry.stats.iter().map(|(name, value)| (Label("stat", name), *value));
         counters(encoder, "data_plane", "Packets by data plane statistic", stats)?;
         let facts = &self.telemetry.facts;
         let softnet = [("dropped", facts.softnet_dropped), ("time_squeeze", facts.softnet_time_squeeze)];
-        let softnet = softnet.into_iter().map(|(name, value)| (Pair("event", name), value));
+        let softnet = softnet.into_iter().map(|(name, value)| (Label("event", name), value));
         counters(encoder, "softnet", "Losses between driver and stack, over all CPUs", softnet)
     }
 
@@ -175,34 +181,28 @@ impl MetricsSnapshot {
         let SamplerStats { rate, exported, lost, unsent, collector_errors } = self.sampler;
         gauge(encoder, "sampling_rate", "The N of 1:N sampling; 0 while nothing is sampled", rate.into())?;
         let results = [("exported", exported), ("lost", lost), ("unsent", unsent)];
-        let results = results.into_iter().map(|(result, count)| (Pair("result", result), count));
+        let results = results.into_iter().map(|(result, count)| (Label("result", result), count));
         counters(encoder, "flow_samples", "Flow samples by result", results)?;
-        let (errors, help) =
-            (ConstCounter::new(collector_errors), "Datagrams that could not be sent to a collector");
-        errors.encode(encoder.encode_descriptor("sflow_errors", help, None, errors.metric_type())?)
+        counter(encoder, "sflow_errors", "Datagrams that could not be sent to a collector", collector_errors)
     }
 
     fn encode_drift(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
-        let count = |what: &str| self.telemetry.drift.get(what).map_or(0, |drifted| drifted.count);
-        let values = DRIFT.into_iter().map(|what| (Pair("what", what), count(what)));
+        let count = |kind: &str| self.telemetry.drift.get(kind).map_or(0, |drifted| drifted.count);
+        let values = DRIFT.into_iter().map(|kind| (Label("what", kind), count(kind)));
         counters(encoder, "drift", "Outside changes to programs, maps and interfaces", values)
     }
 
     fn encode_nics(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
-        let nics = &self.telemetry.facts.nics;
-        for (name, help, pick) in [
-            ("nic_rx_dropped", "Packets that an interface dropped", 0),
-            ("nic_rx_errors", "Frames that an interface received with an error", 1),
-            ("nic_rx_fcs_errors", "Frames that an interface received with a wrong checksum", 2),
-            ("nic_link_flaps", "Carrier changes of an interface", 3),
-        ] {
-            let values = nics.iter().map(|nic| {
-                let values = [nic.rx_dropped, nic.rx_errors, nic.rx_fcs_errors, nic.link_flaps];
-                (Pair("interface", &nic.name), values[pick])
-            });
-            counters(encoder, name, help, values)?;
-        }
-        Ok(())
+        let mut per_nic = |name: &str, help: &str, read: fn(&Nic) -> u64| {
+            let nics = self.telemetry.facts.nics.iter();
+            counters(encoder, name, help, nics.map(|nic| (Label("interface", &nic.name), read(nic))))
+        };
+        per_nic("nic_rx_dropped", "Packets that an interface dropped", |nic| nic.rx_dropped)?;
+        per_nic("nic_rx_errors", "Frames that an interface received with an error", |nic| nic.rx_errors)?;
+        per_nic("nic_rx_fcs_errors", "Frames that an interface received with a wrong checksum", |nic| {
+            nic.rx_fcs_errors
+        })?;
+        per_nic("nic_link_flaps", "Carrier changes of an interface", |nic| nic.link_flaps)
     }
 
     fn encode_vips(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
@@ -222,22 +222,19 @@ impl MetricsSnapshot {
     }
 
     fn encode_bgp(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
-        let sessions = self.plan.bgp_peers.iter().filter_map(|peer| {
-            Some((Pair("peer", &peer.name), self.telemetry.bgp.iter().find(|one| one.peer_uid == peer.uid)?))
-        });
-        let gauges = [
-            ("bgp_session_up", "1 if the BGP session is established"),
-            ("bgp_announced_vips", "VIPs that were sent to the peer"),
-        ];
-        for (position, (name, help)) in gauges.into_iter().enumerate() {
-            let mut family =
-                encoder.encode_descriptor(name, help, None, ConstGauge::new(0i64).metric_type())?;
-            for (labels, session) in sessions.clone() {
-                let values: [i64; 2] = [session.is_established.into(), session.announced.into()];
-                ConstGauge::new(values[position]).encode(family.encode_family(&labels)?)?;
+        let mut sessions: Vec<(&str, &BgpSession)> = Vec::new();
+        for peer in &self.plan.bgp_peers {
+            if let Some(session) = self.telemetry.bgp.iter().find(|session| session.peer_uid == peer.uid) {
+                sessions.push((&peer.name, session));
             }
         }
-        let drops = sessions.map(|(labels, session)| (labels, session.drops));
+        let labelled = || sessions.iter().map(|(peer, session)| (Label("peer", peer), session));
+
+        let up = labelled().map(|(label, session)| (label, i64::from(session.is_established)));
+        gauges(encoder, "bgp_session_up", "1 if the BGP session is established", up)?;
+        let announced = labelled().map(|(label, session)| (label, i64::from(session.announced)));
+        gauges(encoder, "bgp_announced_vips", "VIPs that were sent to the peer", announced)?;
+        let drops = labelled().map(|(label, session)| (label, session.drops));
         counters(encoder, "bgp_session_drops", "Established BGP sessions that have ended", drops)
     }
 
@@ -259,6 +256,25 @@ fn gauge(encoder: &mut DescriptorEncoder, name: &str, help: &str, value: i64) ->
     gauge.encode(encoder.encode_descriptor(name, help, None, gauge.metric_type())?)
 }
 
+fn counter(encoder: &mut DescriptorEncoder, name: &str, help: &str, value: u64) -> fmt::Result {
+    let counter = ConstCounter::new(value);
+    counter.encode(encoder.encode_descriptor(name, help, None, counter.metric_type())?)
+}
+
+fn gauges<L: EncodeLabelSet>(
+    encoder: &mut DescriptorEncoder,
+    name: &str,
+    help: &str,
+    values: impl Iterator<Item = (L, i64)>,
+) -> fmt::Result {
+    let kind = ConstGauge::new(0i64).metric_type();
+    let mut family = encoder.encode_descriptor(name, help, None, kind)?;
+    for (labels, value) in values {
+        ConstGauge::new(value).encode(family.encode_family(&labels)?)?;
+    }
+    Ok(())
+}
+
 fn counters<L: EncodeLabelSet>(
     encoder: &mut DescriptorEncoder,
     name: &str,
@@ -274,15 +290,16 @@ fn counters<L: EncodeLabelSet>(
 }
 
 /// Keeps the series of the busiest rules, and sums the others.
-fn bounded(sums: BTreeMap<RuleLabels, (u64, u64)>) -> BTreeMap<RuleLabels, (u64, u64)> {
+fn bounded(sums: BTreeMap<RuleLabels, Traffic>) -> BTreeMap<RuleLabels, Traffic> {
     let mut busiest: Vec<_> = sums.into_iter().collect();
-    busiest.sort_by(|a, b| b.1.0.cmp(&a.1.0).then_with(|| a.0.cmp(&b.0)));
-    let rest = busiest.split_off(busiest.len().min(RULE_SERIES));
+    // The sort is stable, so rules with equal counts stay in the order of their labels.
+    busiest.sort_by_key(|(_, sum)| Reverse(sum.packets));
+    let rest = busiest.split_off(busiest.len().min(MAX_RULE_SERIES));
     let mut kept: BTreeMap<_, _> = busiest.into_iter().collect();
     for (labels, sum) in rest {
         let other = kept.entry(RuleLabels { rule: "_other".to_owned(), ..labels }).or_default();
-        other.0 += sum.0;
-        other.1 += sum.1;
+        other.packets += sum.packets;
+        other.bytes += sum.bytes;
     }
     kept
 }
@@ -353,8 +370,8 @@ mod tests {
     #[test]
     fn many_rules_share_one_series_and_no_packet_is_lost() {
         let sums = bounded(moment(300).sums());
-        assert_eq!(sums.len(), RULE_SERIES + 1);
-        let total: u64 = sums.values().map(|sum| sum.0).sum();
+        assert_eq!(sums.len(), MAX_RULE_SERIES + 1);
+        let total: u64 = sums.values().map(|sum| sum.packets).sum();
         assert_eq!(total, (0..300).map(|rule| 1000 - rule).sum::<u64>());
         assert!(sums.keys().any(|labels| labels.rule == "_other"));
         assert!(sums.keys().all(|labels| labels.rule != "rule-200"), "the quietest rules have no series");

@@ -10,7 +10,13 @@ use sluice_proto::v1::CounterSample;
 use tokio::sync::watch;
 
 /// Packets and bytes by verdict, since the agent started.
-pub type Totals = BTreeMap<&'static str, (u64, u64)>;
+pub type Totals = BTreeMap<&'static str, Traffic>;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Traffic {
+    pub packets: u64,
+    pub bytes: u64,
+}
 
 /// A packet can be counted with the other verdicts more than once, so their sums would mislead.
 const VERDICTS: [&str; 2] = ["drop", "redirect"];
@@ -18,14 +24,14 @@ const VERDICTS: [&str; 2] = ["drop", "redirect"];
 struct Accumulator {
     totals: Totals,
     /// By policy uid, counter name and verdict. `None` before the first reading, whose counts predate this agent.
-    previous: Option<HashMap<CounterKey, (u64, u64)>>,
+    previous: Option<HashMap<CounterKey, Traffic>>,
 }
 
 type CounterKey = (String, String, String);
 
 impl Accumulator {
     fn new() -> Accumulator {
-        Accumulator { totals: VERDICTS.map(|verdict| (verdict, (0, 0))).into(), previous: None }
+        Accumulator { totals: VERDICTS.map(|verdict| (verdict, Traffic::default())).into(), previous: None }
     }
 
     fn add(&mut self, samples: &[CounterSample]) {
@@ -35,12 +41,14 @@ impl Accumulator {
             let key = (sample.policy_uid.clone(), sample.name.clone(), sample.verdict.clone());
             if let Some(previous) = &self.previous {
                 // A lower count belongs to a rule that was removed and added again.
-                let before = previous.get(&key).filter(|(packets, _)| *packets <= sample.packets);
-                let (packets, bytes) = before.copied().unwrap_or_default();
-                total.0 += sample.packets - packets;
-                total.1 += sample.bytes.saturating_sub(bytes);
+                let before = match previous.get(&key) {
+                    Some(before) if before.packets <= sample.packets => *before,
+                    _ => Traffic::default(),
+                };
+                total.packets += sample.packets - before.packets;
+                total.bytes += sample.bytes.saturating_sub(before.bytes);
             }
-            current.insert(key, (sample.packets, sample.bytes));
+            current.insert(key, Traffic { packets: sample.packets, bytes: sample.bytes });
         }
         self.previous = Some(current);
     }
@@ -82,7 +90,7 @@ mod tests {
             (&[("old", 2), ("flood", 70)], 123),
         ] {
             accumulator.add(&Vec::from_iter(reading.iter().map(sample)));
-            assert_eq!(accumulator.totals["drop"], (expected, expected * 60));
+            assert_eq!(accumulator.totals["drop"], Traffic { packets: expected, bytes: expected * 60 });
         }
     }
 }

@@ -64,12 +64,12 @@ pub fn policies_of(plan: &NodePlan) -> Hash {
 
 /// Reads the state that [`persist`] wrote. Discards it if it holds a plan without a valid signature.
 pub fn read(store: &Store, config: &Config) -> crate::store::Result<Option<Confirmation>> {
-    let Some(mut found) = store.get(CONFIRMATION)? else { return Ok(None) };
-    if let Confirmation::Rejected { policies, .. } = &mut found {
+    let Some(mut confirmation) = store.get(CONFIRMATION)? else { return Ok(None) };
+    if let Confirmation::Rejected { policies, .. } = &mut confirmation {
         *policies = store.get(REJECTED_POLICIES)?.unwrap_or_default();
     }
     let successors = store.get(OTHER_SUCCESSORS)?.unwrap_or_default();
-    Ok(found.verified(config, &successors))
+    Ok(confirmation.verified(config, &successors))
 }
 
 /// Writes the commit-confirm state and the other plan's successors. `None` removes both.
@@ -130,13 +130,13 @@ impl Confirmation {
     }
 
     fn verified(mut self, config: &Config, successors: &StoredSuccessors) -> Option<Confirmation> {
-        match self.other_mut().map_or(Ok(()), |bundle| bundle.verify_signature(config, successors)) {
-            Ok(()) => Some(self),
-            Err(reason) => {
-                tracing::error!("cannot verify the stored plan to roll back to: {reason}");
-                None
-            }
+        if let Some(bundle) = self.other_mut()
+            && let Err(reason) = bundle.verify_signature(config, successors)
+        {
+            tracing::error!("cannot verify the stored plan to roll back to: {reason}");
+            return None;
         }
+        Some(self)
     }
 }
 

@@ -7,18 +7,26 @@ use sluice_plan::{Interfaces, NodePlan, PolicyRef};
 
 /// Returns the reason to reject `next`. The operator then sends a plan with the running version of the policy that it names.
 pub fn check(running: &NodePlan, next: &NodePlan, interfaces: &[LocalInterface]) -> Option<Problem> {
-    let before: BTreeMap<_, _> = selections(running).map(|(policy, wanted)| (&policy.uid, wanted)).collect();
-    selections(next).find_map(|(policy, new)| {
-        let problem = newly_missing(before.get(&policy.uid).filter(|old| **old != new)?, new, interfaces)?;
-        let PolicyRef { kind, namespace, name, .. } = policy;
-        let object = [kind, namespace, name].map(String::as_str).into_iter().filter(|part| !part.is_empty());
-        let detail = format!(
-            "{}: {}; the node keeps its previous plan",
-            Vec::from_iter(object).join("/"),
-            problem.detail
-        );
-        Some(Problem { detail, policy: Some(policy.uid.clone()), ..problem })
-    })
+    let running_selections: BTreeMap<_, _> =
+        selections(running).map(|(policy, selection)| (&policy.uid, selection)).collect();
+    for (policy, new) in selections(next) {
+        if let Some(&old) = running_selections.get(&policy.uid)
+            && old != new
+            && let Some(problem) = newly_missing(old, new, interfaces)
+        {
+            let detail =
+                format!("{}: {}; the node keeps its previous plan", object_path(policy), problem.detail);
+            return Some(Problem { detail, policy: Some(policy.uid.clone()), ..problem });
+        }
+    }
+    None
+}
+
+/// Returns `kind/namespace/name`, without the parts that are empty.
+fn object_path(PolicyRef { kind, namespace, name, .. }: &PolicyRef) -> String {
+    let mut parts = vec![kind.as_str(), namespace.as_str(), name.as_str()];
+    parts.retain(|part| !part.is_empty());
+    parts.join("/")
 }
 
 /// A mitigation follows its protection, and a backend's interfaces follow its routes.
@@ -32,10 +40,17 @@ fn selections(plan: &NodePlan) -> impl Iterator<Item = (&PolicyRef, &Interfaces)
 
 /// A name that was already missing does not count, because a list may hold the names of several kinds of nodes.
 fn newly_missing(old: &Interfaces, new: &Interfaces, interfaces: &[LocalInterface]) -> Option<Problem> {
-    interfaces.iter().find(|interface| selects(old, interface) && !selects(new, interface))?;
-    let problems = |wanted| Vec::from_iter(missing_interfaces(wanted, interfaces).iter().map(Problem::from));
-    let (known, keeps_any) = (problems(old), interfaces.iter().any(|interface| selects(new, interface)));
-    problems(new).into_iter().find(|problem| !keeps_any || !known.contains(problem))
+    let loses_interface =
+        interfaces.iter().any(|interface| selects(old, interface) && !selects(new, interface));
+    if !loses_interface {
+        return None;
+    }
+
+    let problems =
+        |selection| Vec::from_iter(missing_interfaces(selection, interfaces).iter().map(Problem::from));
+    let old_problems = problems(old);
+    let selects_any = interfaces.iter().any(|interface| selects(new, interface));
+    problems(new).into_iter().find(|problem| !selects_any || !old_problems.contains(problem))
 }
 
 #[cfg(test)]

@@ -16,8 +16,11 @@ pub fn after(update: &Update, before: &Manifests) -> Manifests {
     for name in update.removed.iter().filter_map(|key| key.strip_prefix(SET)) {
         manifests.remove(name);
     }
-    let set = update.set.iter().filter_map(|(key, _, bytes)| Some((key.strip_prefix(SET)?, bytes)));
-    manifests.extend(set.map(|(name, bytes)| (name.to_owned(), bytes.to_vec())));
+    for (key, _, bytes) in &update.set {
+        if let Some(name) = key.strip_prefix(SET) {
+            manifests.insert(name.to_owned(), bytes.to_vec());
+        }
+    }
     manifests
 }
 

@@ -71,21 +71,22 @@ pub fn verify_signature(
     let ca = ca.map_err(|error| format!("--ca {}: {error}", config.ca.display()))?;
     let trust =
         TrustAnchors::from_pem(&ca).map_err(|error| format!("--ca {}: {error}", config.ca.display()))?;
+
     let mut reason = "another release wrote it".to_owned();
     for successors in [successors, &StoredSuccessors::default()] {
         let fleet_hash = signed_hash(stored.hash, successors, manifests);
         for plan in stored.plans() {
-            let statement = SignedPayload {
+            let payload = SignedPayload {
                 cluster_id: &provenance.cluster,
                 node: &config.node,
                 epoch: provenance.epoch,
                 fleet_hash,
                 schema: plan.schema.number(),
             };
-            if let Err(refused) = trust.verify_persisted(&statement, &provenance.signature)
+            if let Err(error) = trust.verify_persisted(&payload, &provenance.signature)
                 && !is_verified_plan(&config.bpffs, digest_of(provenance, fleet_hash, plan.schema))
             {
-                reason = refused.to_string();
+                reason = error.to_string();
                 continue;
             }
             let first = HashedPlan { hash: stored.hash, plan: Arc::new(plan) };

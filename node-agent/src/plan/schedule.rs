@@ -47,8 +47,10 @@ impl PlanSchedule {
     /// A successor does not decode with that schema.
     pub fn read(first: HashedPlan, stored: &StoredSuccessors) -> Result<PlanSchedule, DecodeError> {
         let schema = first.plan.schema;
-        let read = |(at, bytes): &(i64, Vec<u8>)| Ok((*at, hashed(schema, Hash::of(bytes), bytes)?));
-        let next: Vec<_> = stored.next.iter().map(read).collect::<Result<_, DecodeError>>()?;
+        let mut next = Vec::new();
+        for (at, bytes) in &stored.next {
+            next.push((*at, hashed(schema, Hash::of(bytes), bytes)?));
+        }
         let switches = next.len().min(stored.turns as usize);
         Ok(PlanSchedule { first, next, switches })
     }
@@ -62,14 +64,18 @@ impl PlanSchedule {
         let mut next: BTreeMap<i64, HashedPlan> = self.next.iter().skip(update.step).cloned().collect();
         for key in &update.removed {
             match moment_of(key) {
-                Some(at) => _ = next.remove(&at),
+                Some(at) => {
+                    next.remove(&at);
+                }
                 None if key == PLAN => first = HashedPlan::default(),
                 None => {}
             }
         }
         for (key, hash, bytes) in &update.set {
             match moment_of(key) {
-                Some(at) => _ = next.insert(at, hashed(update.schema, *hash, bytes)?),
+                Some(at) => {
+                    next.insert(at, hashed(update.schema, *hash, bytes)?);
+                }
                 None if key == PLAN => first = hashed(update.schema, *hash, bytes)?,
                 None => {}
             }
@@ -80,8 +86,8 @@ impl PlanSchedule {
     /// Advances the schedule to `now`. Setting the clock back never undoes a switch.
     #[must_use]
     pub fn at(mut self, now: i64) -> PlanSchedule {
-        let over = self.next.iter().take_while(|(at, _)| *at <= now).count();
-        self.switches = self.switches.max(over);
+        let due = self.next.iter().take_while(|(at, _)| *at <= now).count();
+        self.switches = self.switches.max(due);
         self
     }
 
@@ -112,7 +118,7 @@ impl PlanSchedule {
     /// nothing if the schedule has no successors.
     pub fn steps(&self) -> impl Iterator<Item = (&HashedPlan, impl Iterator<Item = (String, Hash)>)> {
         let steps = if self.next.is_empty() { 0 } else { self.next.len() + 1 };
-        (0..steps).map(|turns| (self.plan_after(turns), self.successors().skip(turns)))
+        (0..steps).map(|switches| (self.plan_after(switches), self.successors().skip(switches)))
     }
 
     pub fn stored(&self) -> StoredSuccessors {
@@ -120,10 +126,10 @@ impl PlanSchedule {
         StoredSuccessors { turns: self.switches as u32, next }
     }
 
-    fn plan_after(&self, turns: usize) -> &HashedPlan {
-        match turns.min(self.next.len()) {
+    fn plan_after(&self, switches: usize) -> &HashedPlan {
+        match switches.min(self.next.len()) {
             0 => &self.first,
-            turns => &self.next[turns - 1].1,
+            switches => &self.next[switches - 1].1,
         }
     }
 }

@@ -44,10 +44,15 @@ pub fn offer(
         if datapath.sets().get(name).is_some_and(|set| set.hash() == hash && *set.expired() == expired) {
             continue;
         }
-        let former = datapath.sets().get(name).zip(before.get(name));
-        let former = former.filter(|(set, bytes)| set.hash() == Hash::of(bytes) && set.expired().is_empty());
+
+        let former = match (datapath.sets().get(name), before.get(name)) {
+            (Some(set), Some(manifest)) if set.hash() == Hash::of(manifest) && set.expired().is_empty() => {
+                Some((set.contents(), manifest))
+            }
+            _ => None,
+        };
         let _making = tracing::info_span!("make-set", name).entered();
-        let contents = read(store, bytes, former.map(|(set, bytes)| (set.contents(), bytes)))
+        let contents = read(store, bytes, former)
             .map_err(|detail| Problem::new("InvalidSet", format!("address set {name}: {detail}")))?;
         let set = KernelSet::make_without(hash, contents, expired).map_err(|error| Problem::from(&error))?;
         offered.insert(name.clone(), Arc::new(set));
@@ -70,8 +75,8 @@ fn read(
     {
         return Ok(followed);
     }
-    let found = store.shards(&manifest.shards).map_err(|error| error.to_string())?;
-    let shards: BTreeMap<_, _> = manifest.shards.iter().copied().zip(found).collect();
+    let stored_shards = store.shards(&manifest.shards).map_err(|error| error.to_string())?;
+    let shards: BTreeMap<_, _> = manifest.shards.iter().copied().zip(stored_shards).collect();
     let set = AddressSet::from_shards(&manifest, |hash| shards.get(&hash).cloned().flatten());
     set.map_err(|error| error.to_string())
 }

@@ -8,26 +8,29 @@ use crate::store::Store;
 
 /// The node expires an entry this many milliseconds late. A running operator has sent new contents by then, so the set is
 /// rebuilt only once.
-const DELAY: i64 = 1_000;
+const DELAY_MS: i64 = 1_000;
 
 /// Returns the set's addresses that have expired by `now`, which is in Unix milliseconds.
 pub fn expired(store: &Store, manifests: &Manifests, set: &str, now: i64) -> AddressSet {
-    let now = now.saturating_sub(DELAY);
+    let now = now.saturating_sub(DELAY_MS);
     let Some(manifest) = manifests.get(&timetable_of(set)) else { return AddressSet::default() };
     // Usually nothing has expired, and the first shard shows that.
-    let first = timetables(store, manifest).next().and_then(|first| first.next_expiry(i64::MIN));
-    let whole =
-        first.filter(|at| *at <= now).and_then(|_| read(store, &Manifest::decode(manifest).ok()?.shards));
-    whole.map(|timetable| timetable.expired(now)).unwrap_or_default()
+    let first_expiry = timetables(store, manifest).next().and_then(|first| first.next_expiry(i64::MIN));
+    if first_expiry.is_none_or(|at| at > now) {
+        return AddressSet::default();
+    }
+
+    let Ok(manifest) = Manifest::decode(manifest) else { return AddressSet::default() };
+    read(store, &manifest.shards).map(|timetable| timetable.expired(now)).unwrap_or_default()
 }
 
 /// Returns the first time later than `after` at which [`expired`] may change for any set.
 pub fn next_expiry(store: &Store, manifests: &Manifests, after: i64) -> Option<i64> {
-    let after = after.saturating_sub(DELAY);
+    let after = after.saturating_sub(DELAY_MS);
     let all = manifests.iter().filter(|(name, _)| name.ends_with(TIMETABLE));
     let next =
         all.filter_map(|(_, manifest)| timetables(store, manifest).find_map(|part| part.next_expiry(after)));
-    next.min().map(|at| at.saturating_add(DELAY))
+    next.min().map(|at| at.saturating_add(DELAY_MS))
 }
 
 /// Yields each shard as a timetable of its own.
@@ -38,9 +41,11 @@ fn timetables(store: &Store, manifest: &[u8]) -> impl Iterator<Item = Timetable>
 
 /// A damaged timetable must not keep the set from being loaded.
 fn read(store: &Store, hashes: &[sluice_plan::Hash]) -> Option<Timetable> {
-    let read = Timetable::from_shards(hashes, |hash| store.shards(&[hash]).ok()?.pop()?);
-    read.inspect_err(
-        |error| tracing::warn!(%error, "cannot read a timetable, so only the operator ends its entries"),
-    )
-    .ok()
+    match Timetable::from_shards(hashes, |hash| store.shards(&[hash]).ok()?.pop()?) {
+        Ok(timetable) => Some(timetable),
+        Err(error) => {
+            tracing::warn!(%error, "cannot read a timetable, so only the operator ends its entries");
+            None
+        }
+    }
 }

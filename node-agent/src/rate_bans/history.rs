@@ -79,18 +79,21 @@ impl BanHistory {
     /// The data plane's thread has exited.
     pub async fn update(&self, kernel: &DatapathHandle) -> anyhow::Result<()> {
         let mut state = self.state.lock().await;
-        let running =
-            match kernel.call(|datapath| datapath.with_bans(|bans| bans.select(|_| true, false))).await? {
-                Ok(running) => running,
-                Err(error) => {
-                    tracing::warn!(%error, "cannot read the bans for their history");
-                    return Ok(());
-                }
-            };
+        let read = kernel.call(|datapath| datapath.with_bans(|bans| bans.select(|_| true, false)));
+        let running = match read.await? {
+            Ok(running) => running,
+            Err(error) => {
+                tracing::warn!(%error, "cannot read the bans for their history");
+                return Ok(());
+            }
+        };
+
         let now = schedule::now();
         let changes = state.history.update(running.into_iter().map(|source| ban(source, now)).collect(), now);
         log(&changes);
-        state.is_saved &= changes.is_empty();
+        if !changes.is_empty() {
+            state.is_saved = false;
+        }
         if !state.is_saved && state.next_save <= Instant::now() {
             self.save(&mut state).await;
         }
@@ -98,7 +101,7 @@ impl BanHistory {
     }
 
     /// Returns the newest ended bans that overlap these addresses.
-    pub async fn ended(&self, addresses: &AddressSet, most: usize) -> Vec<EndedBan> {
+    pub async fn ended(&self, addresses: &AddressSet, limit: usize) -> Vec<EndedBan> {
         let state = self.state.lock().await;
         let selected = state
             .history
@@ -114,7 +117,7 @@ impl BanHistory {
             audited: ended.ban.cause.is_audited,
             ..EndedBan::default()
         };
-        selected.take(most).map(message).collect()
+        selected.take(limit).map(message).collect()
     }
 
     async fn is_settled(&self) -> bool {

@@ -51,18 +51,22 @@ pub fn persisted((key, hash): (String, Hash)) -> v1::ResourceVerdict {
 
 /// Reports that the plan or its sets could not be applied completely. The previous plan stays active.
 pub fn rejected(nonce: u64, epoch: Epoch, plan: Hash, problem: &Problem) -> v1::Verdicts {
-    v1::Verdicts { nonce, epoch: Some(epoch.into()), resources: vec![refused(PLAN.into(), plan, problem)] }
+    v1::Verdicts {
+        nonce,
+        epoch: Some(epoch.into()),
+        resources: vec![rejected_resource(PLAN.into(), plan, problem)],
+    }
 }
 
 /// Reports that this version of an address set is not active, because its plan was rejected.
 pub fn rejected_set(name: &str, hash: Hash, problem: &Problem) -> v1::ResourceVerdict {
-    refused(set_key(name), hash, problem)
+    rejected_resource(set_key(name), hash, problem)
 }
 
-fn refused(key: String, hash: Hash, problem: &Problem) -> v1::ResourceVerdict {
+fn rejected_resource(key: String, hash: Hash, problem: &Problem) -> v1::ResourceVerdict {
     // An unconfirmed plan was active until its rollback.
-    let was_in_force = problem.reason == NOT_CONFIRMED;
-    let stage = if was_in_force { VerdictStage::RolledBack } else { VerdictStage::Rejected };
+    let was_active = problem.reason == NOT_CONFIRMED;
+    let stage = if was_active { VerdictStage::RolledBack } else { VerdictStage::Rejected };
     v1::ResourceVerdict {
         key,
         hash: hash.0.to_vec(),
@@ -76,8 +80,8 @@ fn refused(key: String, hash: Hash, problem: &Problem) -> v1::ResourceVerdict {
 
 /// A policy is programmed if it runs on every interface that it selects. It is accepted while it only waits for the node's turn.
 fn policy(outcome: &PolicyOutcome) -> v1::PolicyVerdict {
-    let first = outcome.problems.iter().min_by_key(|problem| problem.reason == reason::PENDING);
-    let stage = match first {
+    let main_problem = outcome.problems.iter().min_by_key(|problem| problem.reason == reason::PENDING);
+    let stage = match main_problem {
         None => VerdictStage::Programmed,
         Some(problem) if problem.reason == reason::PENDING => VerdictStage::Accepted,
         Some(_) => VerdictStage::Rejected,
@@ -88,7 +92,7 @@ fn policy(outcome: &PolicyOutcome) -> v1::PolicyVerdict {
         uid: outcome.policy.uid.clone(),
         generation: outcome.policy.generation,
         stage: stage.into(),
-        reason: first.map(|first| first.reason.clone()).unwrap_or_default(),
+        reason: main_problem.map(|problem| problem.reason.clone()).unwrap_or_default(),
         detail: details.join("; "),
         interfaces: outcome.interfaces.iter().map(interface).collect(),
         notes: outcome.notes.iter().map(note).collect(),

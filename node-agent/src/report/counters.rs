@@ -50,14 +50,14 @@ pub fn stats(stats: &Stats) -> BTreeMap<String, u64> {
     STATS.iter().map(|(name, stat)| ((*name).to_owned(), stats.get(*stat))).collect()
 }
 
-pub fn backends(found: &[Health]) -> Vec<BackendHealth> {
+pub fn backends(results: &[Health]) -> Vec<BackendHealth> {
     let backend = |health: &Health| BackendHealth {
         policy_uid: health.policy.clone(),
         address: health.address.to_string(),
         healthy: health.healthy,
         detail: health.detail.clone(),
     };
-    found.iter().map(backend).collect()
+    results.iter().map(backend).collect()
 }
 
 fn sample(key: &SlotKey, verdict: &str, counter: Counter) -> CounterSample {

@@ -50,11 +50,13 @@ impl DropLog {
             let peer = packet
                 .as_ref()
                 .map(|packet| if dropped.is_outgoing { packet.destination() } else { packet.source() });
-            let is_logged = self.admits(peer);
-            if is_logged {
+            let represented_packets = u64::from(dropped.weight);
+            if self.admits(peer) {
                 log(dropped, packet.as_ref(), plan);
+                self.unlogged_packets += represented_packets.saturating_sub(1);
+            } else {
+                self.unlogged_packets += represented_packets;
             }
-            self.unlogged_packets += u64::from(dropped.weight).saturating_sub(is_logged.into());
         }
     }
 
@@ -63,14 +65,14 @@ impl DropLog {
         if self.lines >= LINES_PER_PERIOD {
             return false;
         }
-        let own_lines = self.lines_by_peer.entry(peer).or_default();
-        if *own_lines > 0 {
-            if *own_lines >= LINES_PER_PEER || self.repeats >= LINES_FOR_REPEATS {
+        let peer_lines = self.lines_by_peer.entry(peer).or_default();
+        if *peer_lines > 0 {
+            if *peer_lines >= LINES_PER_PEER || self.repeats >= LINES_FOR_REPEATS {
                 return false;
             }
             self.repeats += 1;
         }
-        *own_lines += 1;
+        *peer_lines += 1;
         self.lines += 1;
         true
     }

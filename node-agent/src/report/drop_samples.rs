@@ -76,12 +76,15 @@ impl DropSampler {
 
     async fn renew_or_stop(&mut self) -> anyhow::Result<()> {
         let now = Instant::now();
-        self.request.take_if(|(_, expires)| *expires <= now);
+        if self.request.is_some_and(|(_, expires)| expires <= now) {
+            self.request = None;
+        }
         let is_wanted = self.log.is_some() || self.request.is_some();
         if is_wanted && self.renewal.is_none_or(|renewal| renewal <= now) {
             self.renewal = Some(now + LEASE / 2);
             self.sample_for(LEASE).await?;
-        } else if !is_wanted && self.renewal.take().is_some() {
+        } else if !is_wanted && self.renewal.is_some() {
+            self.renewal = None;
             self.sample_for(Duration::ZERO).await?;
         }
         Ok(())
@@ -135,11 +138,14 @@ fn batch(dropped: Dropped) -> SampleBatch {
 fn sample(packet: DroppedPacket) -> DropSample {
     let DroppedPacket { time, owner, by_balancer, is_audited, is_outgoing, interface, length, weight, bytes } =
         packet;
-    let stage = match owner.name.as_str() {
-        _ if by_balancer => "LoadBalancer",
-        "_default" => "Default",
-        "_malformed" => "Malformed",
-        _ => "Filter",
+    let stage = if by_balancer {
+        "LoadBalancer"
+    } else {
+        match owner.name.as_str() {
+            "_default" => "Default",
+            "_malformed" => "Malformed",
+            _ => "Filter",
+        }
     };
     DropSample {
         policy_uid: owner.policy,

@@ -8,6 +8,8 @@ use sluice_client::Telemetry;
 use sluice_proto::v1;
 use tokio::sync::watch;
 
+use crate::watched::send_if_changed;
+
 /// Runs the announcer until `wanted` closes, and publishes each outcome.
 pub async fn announce(
     wanted: watch::Receiver<Announcements>,
@@ -30,10 +32,11 @@ pub async fn announce(
             is_behind.send_replace(outcome.is_behind);
             let report = Some(report(&outcome, &latest.borrow_and_update()));
             telemetry.send_if_modified(|telemetry| {
-                std::mem::replace(&mut telemetry.layer2, report) != telemetry.layer2
+                let has_changed = telemetry.layer2 != report;
+                telemetry.layer2 = report;
+                has_changed
             });
-            announced
-                .send_if_modified(|announced| std::mem::replace(announced, outcome.announced) != *announced);
+            send_if_changed(&announced, outcome.announced);
         }
     };
     tokio::join!(sluice_announce::run(wanted, sender), publish);

@@ -16,21 +16,29 @@ pub const CHECKS: [Duration; 5] = [
 ];
 /// This many answers move a port's estimate by one check.
 const ANSWERS_PER_STEP: usize = 4;
-const MEMORY: Duration = Duration::from_secs(600);
-const SLOWEST_MEMORY: Duration = Duration::from_secs(5);
+/// A port's median is forgotten after this long without an answer.
+const MEDIAN_LIFETIME: Duration = Duration::from_secs(600);
+/// A port's slowest answer counts as recent for this long.
+const SLOWEST_LIFETIME: Duration = Duration::from_secs(5);
 
 /// Has only the ports that are slower than the first check.
 #[derive(Default)]
 pub struct AnswerTimes {
     /// A running median.
     medians: HashMap<u16, Estimate>,
-    /// The position in [`CHECKS`] of the slowest recent answer, and when it was seen.
-    slowest: HashMap<u16, (usize, Instant)>,
+    slowest: HashMap<u16, SlowestAnswer>,
 }
 
 struct Estimate {
+    /// A position in [`CHECKS`], multiplied by [`ANSWERS_PER_STEP`]. Each answer moves it by at most 1.
     level: usize,
     updated_at: Instant,
+}
+
+struct SlowestAnswer {
+    /// A position in [`CHECKS`].
+    check: usize,
+    seen_at: Instant,
 }
 
 impl AnswerTimes {
@@ -41,25 +49,33 @@ impl AnswerTimes {
 
     /// Returns the position by which the port has sent all of its recent answers.
     pub fn slowest_check(&self, port: u16, now: Instant) -> usize {
-        self.slowest.get(&port).filter(|(_, at)| now - *at < SLOWEST_MEMORY).map_or(0, |(check, _)| *check)
+        match self.slowest.get(&port) {
+            Some(answer) if now - answer.seen_at < SLOWEST_LIFETIME => answer.check,
+            _ => 0,
+        }
     }
 
     /// Notes an answer that was first seen at this position in [`CHECKS`].
     pub fn add(&mut self, port: u16, check: usize, now: Instant) {
         if check >= self.slowest_check(port, now).max(1) {
-            self.slowest.insert(port, (check, now));
+            self.slowest.insert(port, SlowestAnswer { check, seen_at: now });
         }
         // The middle of the check's range keeps single outliers from changing the result.
         let goal = if check == 0 { 0 } else { check * ANSWERS_PER_STEP + ANSWERS_PER_STEP / 2 };
         let level = self.level(port, now);
-        match goal.clamp(level.saturating_sub(1), level + 1) {
-            0 => self.medians.remove(&port),
-            level => self.medians.insert(port, Estimate { level, updated_at: now }),
-        };
+        let new_level = goal.clamp(level.saturating_sub(1), level + 1);
+        if new_level == 0 {
+            self.medians.remove(&port);
+        } else {
+            self.medians.insert(port, Estimate { level: new_level, updated_at: now });
+        }
     }
 
     fn level(&self, port: u16, now: Instant) -> usize {
-        self.medians.get(&port).filter(|known| now - known.updated_at < MEMORY).map_or(0, |known| known.level)
+        match self.medians.get(&port) {
+            Some(estimate) if now - estimate.updated_at < MEDIAN_LIFETIME => estimate.level,
+            _ => 0,
+        }
     }
 }
 
@@ -75,7 +91,7 @@ mod tests {
             times.add(5683, if number % 4 == 3 { 0 } else { 2 }, now);
         }
         assert_eq!([53, 5683, 9].map(|port| times.usual_check(port, now)), [0, 2, 0]);
-        assert_eq!(times.usual_check(5683, now + MEMORY), 0);
-        assert_eq!([now, now + SLOWEST_MEMORY].map(|at| times.slowest_check(53, at)), [4, 0]);
+        assert_eq!(times.usual_check(5683, now + MEDIAN_LIFETIME), 0);
+        assert_eq!([now, now + SLOWEST_LIFETIME].map(|at| times.slowest_check(53, at)), [4, 0]);
     }
 }

@@ -12,21 +12,25 @@ use sluice_plan::protocol;
 
 /// The first packets of a flood arrive up to this long before the guard reads their samples.
 const READ_DELAY_MS: i64 = 150;
+/// A guard's capacities are merged if it has more than this, because the data plane has room for only a few rules.
+const MAX_SEPARATE_CAPACITIES: usize = MAX_ARMED / 4;
+/// The banned sources that the rules of one guard may list.
+const MAX_BANNED_SOURCES: usize = MAX_EXEMPTIONS as usize / 2;
 
 /// `origin` is the guard's time 0.
 pub fn of(guard: &Guard, origin: Instant) -> Vec<StandbyRule> {
-    let (mut rules, mut capacities) = (Vec::new(), Vec::new());
-    let mut room = MAX_EXEMPTIONS as usize / 2;
+    let mut rules = Vec::new();
+    let mut capacities = Vec::new();
+    let mut sources_left = MAX_BANNED_SOURCES;
     for armed in guard.rules() {
         let mut rule = translate(armed, guard, origin);
-        rule.listed.truncate(room);
-        room -= rule.listed.len();
+        rule.listed.truncate(sources_left);
+        sources_left -= rule.listed.len();
         if armed.needs_challenge {
-            let (class, action) = (packet_class::SYN, armed_action::CHALLENGE);
             rules.push(StandbyRule {
-                class,
+                class: packet_class::SYN,
                 protocol: protocol::TCP,
-                action,
+                action: armed_action::CHALLENGE,
                 flags: NO_TRICKLE,
                 ..rule.clone()
             });
@@ -37,7 +41,11 @@ pub fn of(guard: &Guard, origin: Instant) -> Vec<StandbyRule> {
             rules.push(rule);
         }
     }
-    rules.extend(if capacities.len() > MAX_ARMED / 4 { merged(capacities) } else { capacities });
+
+    if capacities.len() > MAX_SEPARATE_CAPACITIES {
+        capacities = merged(capacities);
+    }
+    rules.extend(capacities);
     rules
 }
 
@@ -65,7 +73,10 @@ fn translate(armed: &Armed, guard: &Guard, origin: Instant) -> StandbyRule {
         armed_action::CHALLENGE => 0,
         _ => armed.regulars_per_second,
     };
-    let shared = guard.shared_sources().filter(|_| description.action == armed_action::CHALLENGE);
+    let mut spared: Vec<_> = armed.spared.iter().copied().collect();
+    if description.action == armed_action::CHALLENGE {
+        spared.extend(guard.shared_sources());
+    }
     StandbyRule {
         protection: settings.protection.clone(),
         defence: description.switch,
@@ -79,7 +90,7 @@ fn translate(armed: &Armed, guard: &Guard, origin: Instant) -> StandbyRule {
         limit,
         source_limit: capacity.and_then(|limit| limit.rate.per_source).map(u64::from),
         starts_exhausted: capacity.is_some_and(|limit| limit.starts_exhausted),
-        spared: armed.spared.iter().copied().chain(shared).collect(),
+        spared,
         listed: armed.banned.iter().map(|source| ((*source).into(), 0)).collect(),
         began: origin + Duration::from_millis((armed.began - READ_DELAY_MS).max(0).unsigned_abs()),
         passed_lengths: armed.passed_lengths.clone(),
@@ -88,12 +99,21 @@ fn translate(armed: &Armed, guard: &Guard, origin: Instant) -> StandbyRule {
 
 /// Returns the flags that depend on the rule's state.
 fn changing_flags(armed: &Armed) -> u32 {
-    let flags = [
-        (PROBES, armed.truncated == Some(Truncated::Few)),
-        (SILENT, armed.truncated == Some(Truncated::Silenced)),
-        (PASSES_STUBS, armed.passes_stubs),
-        (NO_TRICKLE, !armed.has_trickle),
-        (SPARES_REGULARS, armed.limit.as_ref().is_some_and(|limit| limit.uses_ranks)),
-    ];
-    flags.into_iter().filter(|(_, is_set)| *is_set).fold(0, |all, (flag, _)| all | flag)
+    let mut flags = 0;
+    if armed.truncated == Some(Truncated::Few) {
+        flags |= PROBES;
+    }
+    if armed.truncated == Some(Truncated::Silenced) {
+        flags |= SILENT;
+    }
+    if armed.passes_stubs {
+        flags |= PASSES_STUBS;
+    }
+    if !armed.has_trickle {
+        flags |= NO_TRICKLE;
+    }
+    if armed.limit.as_ref().is_some_and(|limit| limit.uses_ranks) {
+        flags |= SPARES_REGULARS;
+    }
+    flags
 }

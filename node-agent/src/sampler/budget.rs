@@ -10,11 +10,11 @@ const DECAY_SECONDS: f64 = 1.0;
 /// Samples that a quiet node may send at the start of a flood. They let the operator find a pattern even if the budget is small.
 const BURST: f64 = 2_000.0;
 /// Keeps a batch below the operator's size limit.
-const MAX_PER_POLL: f64 = 512.0;
+const MAX_SAMPLES_PER_POLL: f64 = 512.0;
 /// Above this packet rate, dropped packets get at most half of the samples. A second flood then still shows beside a large one.
-const SPLIT_ABOVE: f64 = 250_000.0;
+const SPLIT_ABOVE_PER_SECOND: f64 = 250_000.0;
 /// The most packets per second that the kernel then chooses before it thins the dropped ones. Each takes the slow path.
-const MAX_CHOSEN: f64 = 64_000.0;
+const MAX_CHOSEN_PER_SECOND: f64 = 64_000.0;
 
 #[derive(Debug)]
 pub struct Budget {
@@ -54,18 +54,16 @@ impl Budget {
     /// Records the packets and the samples of the last `elapsed`.
     pub fn observe(&mut self, packets: u64, samples: &[FlowSample], elapsed: Duration) {
         let seconds = elapsed.as_secs_f64().max(0.001);
-        let follow = |estimate: &mut f64, packets: u64| {
-            let (current, kept) = (packets as f64 / seconds, (-seconds / DECAY_SECONDS).exp());
-            *estimate = current.max(*estimate * kept + current * (1.0 - kept));
-        };
-        let has_drops = samples.iter().any(|sample| sample.verdict == SampleVerdict::Drop);
-        let passed = samples
-            .iter()
-            .filter(|sample| sample.verdict != SampleVerdict::Drop)
-            .map(|sample| u64::from(sample.rate));
-        follow(&mut self.packets_per_second, packets);
+        self.packets_per_second = updated_estimate(self.packets_per_second, packets, seconds);
+
         // The exact count is better if nothing is dropped, because a full ring loses samples.
-        follow(&mut self.passed_per_second, if has_drops { passed.sum() } else { packets });
+        let mut passed = packets;
+        if samples.iter().any(|sample| sample.verdict == SampleVerdict::Drop) {
+            let passed_samples = samples.iter().filter(|sample| sample.verdict != SampleVerdict::Drop);
+            passed = passed_samples.map(|sample| u64::from(sample.rate)).sum();
+        }
+        self.passed_per_second = updated_estimate(self.passed_per_second, passed, seconds);
+
         self.debt = (self.debt - 2.0 * self.samples_per_second * seconds).max(0.0);
     }
 
@@ -76,13 +74,19 @@ impl Budget {
     /// Returns the rate for this budget or that of `samples_per_second`, whichever is larger.
     pub fn rate_for(&self, samples_per_second: u32) -> SamplingRate {
         let budget = self.samples_per_second.max(samples_per_second.into());
-        let of_all = (self.packets_per_second / budget).ceil().max(1.0);
-        let of_passed = (2.0 * self.passed_per_second / budget).max(self.packets_per_second / MAX_CHOSEN);
-        let drop_thinning = ((2.0 * of_all / of_passed).log2() as u32).min(SamplingRate::THINNING as u32);
-        if self.packets_per_second < SPLIT_ABOVE || drop_thinning < 2 {
-            return SamplingRate::uniform(of_all as u32);
+        // The N of 1:N at which all packets fill the budget, and the one at which the passed packets fill half of it.
+        let one_in_all = (self.packets_per_second / budget).ceil().max(1.0);
+        let one_in_passed =
+            (2.0 * self.passed_per_second / budget).max(self.packets_per_second / MAX_CHOSEN_PER_SECOND);
+        // Dropped packets get the other half. The kernel samples them less often than the others, by a power of two.
+        let one_in_dropped = 2.0 * one_in_all;
+        let drop_thinning =
+            ((one_in_dropped / one_in_passed).log2() as u32).min(SamplingRate::THINNING as u32);
+
+        if self.packets_per_second < SPLIT_ABOVE_PER_SECOND || drop_thinning < 2 {
+            return SamplingRate::uniform(one_in_all as u32);
         }
-        SamplingRate { one_in: ((2.0 * of_all) as u32).div_ceil(1 << drop_thinning), drop_thinning }
+        SamplingRate { one_in: (one_in_dropped as u32).div_ceil(1 << drop_thinning), drop_thinning }
     }
 
     /// Subsamples to about `rate` or lower. Keeps even fewer samples if there are too many, which happens before the rate
@@ -91,7 +95,8 @@ impl Budget {
         let thinning =
             |sample: &FlowSample| if sample.verdict == SampleVerdict::Drop { rate.drop_thinning } else { 0 };
         self.keep_one_in(samples, |sample| (rate.one_in << thinning(sample)) / sample.rate.max(1));
-        let allowed = (self.burst - self.debt).clamp(1.0, MAX_PER_POLL);
+
+        let allowed = (self.burst - self.debt).clamp(1.0, MAX_SAMPLES_PER_POLL);
         let factor = (samples.len() as f64 / allowed).ceil() as u32;
         self.keep_one_in(samples, |_| factor);
         self.debt += samples.len() as f64;
@@ -100,10 +105,18 @@ impl Budget {
     fn keep_one_in(&mut self, samples: &mut Vec<FlowSample>, factor: impl Fn(&FlowSample) -> u32) {
         samples.retain_mut(|sample| {
             let factor = factor(sample).max(1);
-            (self.seen, sample.rate) = (self.seen + 1, sample.rate.saturating_mul(factor));
+            self.seen += 1;
+            sample.rate = sample.rate.saturating_mul(factor);
             sampling_hash(self.seen) <= u64::MAX / u64::from(factor)
         });
     }
+}
+
+/// Returns the estimate of packets per second after `packets` more in `seconds`. It rises at once and falls gradually.
+fn updated_estimate(previous: f64, packets: u64, seconds: f64) -> f64 {
+    let current = packets as f64 / seconds;
+    let previous_weight = (-seconds / DECAY_SECONDS).exp();
+    current.max(previous * previous_weight + current * (1.0 - previous_weight))
 }
 
 #[cfg(test)]

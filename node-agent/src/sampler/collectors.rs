@@ -39,7 +39,8 @@ impl Collectors {
             for datagram in datagrams {
                 let Err(error) = collector.send(datagram) else { continue };
                 errors += 1;
-                if !std::mem::replace(&mut collector.has_warned, true) {
+                if !collector.has_warned {
+                    collector.has_warned = true;
                     tracing::warn!(collector = %collector.address, %error, "cannot send sFlow; further errors are only counted");
                 }
             }
@@ -50,13 +51,22 @@ impl Collectors {
 
 impl Collector {
     fn send(&mut self, datagram: &[u8]) -> io::Result<()> {
-        let socket = self.socket.take().map_or_else(|| connect(self.address), Ok)?;
-        let sent = socket.send(datagram);
-        // After any other error the node may have a new address or route.
-        let is_passing = |error: &io::Error| {
-            matches!(error.kind(), io::ErrorKind::ConnectionRefused | io::ErrorKind::WouldBlock)
+        let socket = match self.socket.take() {
+            Some(socket) => socket,
+            None => connect(self.address)?,
         };
-        self.socket = sent.as_ref().err().is_none_or(is_passing).then_some(socket);
+        let sent = socket.send(datagram);
+
+        // After any other error the node may have a new address or route.
+        let is_socket_usable = match &sent {
+            Ok(_) => true,
+            Err(error) => {
+                matches!(error.kind(), io::ErrorKind::ConnectionRefused | io::ErrorKind::WouldBlock)
+            }
+        };
+        if is_socket_usable {
+            self.socket = Some(socket);
+        }
         sent.map(drop)
     }
 }

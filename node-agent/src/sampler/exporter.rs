@@ -22,8 +22,9 @@ pub struct Exporter {
     policies: BTreeMap<String, String>,
     filters: BTreeSet<String>,
     rate_limits: BTreeSet<SlotKey>,
-    /// Start of the current second, and the discarded-packet samples in it.
-    discards: (Instant, u32),
+    second_started: Instant,
+    /// The discarded-packet samples since `second_started`.
+    discards_this_second: u32,
 }
 
 /// The 32-bit totals of one interface, which wrap.
@@ -37,6 +38,7 @@ struct Totals {
     counters: u32,
 }
 
+/// Returns the new total.
 fn add(total: &mut u32, amount: u32) -> u32 {
     *total = total.wrapping_add(amount);
     *total
@@ -52,7 +54,8 @@ impl Exporter {
             policies: BTreeMap::new(),
             filters: BTreeSet::new(),
             rate_limits: BTreeSet::new(),
-            discards: (Instant::now(), 0),
+            second_started: Instant::now(),
+            discards_this_second: 0,
         }
     }
 
@@ -63,16 +66,22 @@ impl Exporter {
         self.policies = policies.map(|policy| (policy.uid.clone(), policy.name.clone())).collect();
         // Only sampled plans pay for the names of all counters.
         let is_sampled = plan.filters.parts.iter().any(|part| part.is_sampled());
-        let names = is_sampled.then(|| CounterNames::of(plan).ok()).flatten();
-        self.rate_limits = names.map(|names| names.limiting()).unwrap_or_default();
+        if is_sampled && let Ok(names) = CounterNames::of(plan) {
+            self.rate_limits = names.limiting();
+        } else {
+            self.rate_limits.clear();
+        }
     }
 
     pub fn add_flows(&mut self, samples: &[FlowSample], lost: u64) {
         add(&mut self.unassigned_losses, lost as u32);
-        if self.discards.0.elapsed() >= Duration::from_secs(1) {
-            self.discards = (Instant::now(), 0);
+        if self.second_started.elapsed() >= Duration::from_secs(1) {
+            self.second_started = Instant::now();
+            self.discards_this_second = 0;
         }
-        samples.iter().for_each(|sample| self.add_flow(sample));
+        for sample in samples {
+            self.add_flow(sample);
+        }
     }
 
     fn add_flow(&mut self, sample: &FlowSample) {
@@ -83,9 +92,11 @@ impl Exporter {
         let acl = sample.owner.as_ref().map(name);
         let header = Header::ethernet(&sample.bytes, sample.length, acl.as_deref());
         let output = self.output(sample);
+
         let totals = self.interfaces.entry(interface).or_default();
         let lost = std::mem::take(&mut self.unassigned_losses);
-        let (sequence, drops) = (add(&mut totals.flows, 1), add(&mut totals.lost, lost));
+        let sequence = add(&mut totals.flows, 1);
+        let drops = add(&mut totals.lost, lost);
         let pool = add(&mut totals.pool, rate.wrapping_mul(lost.wrapping_add(1)));
         self.encoder.flow(&sluice_sflow::FlowSample {
             sequence,
@@ -98,13 +109,15 @@ impl Exporter {
         });
 
         let Output::Discarded(reason) = output else { return };
-        let is_reported = self.discards.1 < DISCARDS_PER_SECOND;
-        let drops = add(&mut totals.unreported_discards, rate - u32::from(is_reported));
-        if is_reported {
-            self.discards.1 += 1;
-            let sequence = add(&mut totals.discards, 1);
-            self.encoder.discard(&DiscardSample { sequence, interface, drops, reason, header });
+        if self.discards_this_second >= DISCARDS_PER_SECOND {
+            add(&mut totals.unreported_discards, rate);
+            return;
         }
+        self.discards_this_second += 1;
+        // The sample stands for `rate` packets, and reports one of them.
+        let drops = add(&mut totals.unreported_discards, rate - 1);
+        let sequence = add(&mut totals.discards, 1);
+        self.encoder.discard(&DiscardSample { sequence, interface, drops, reason, header });
     }
 
     fn output(&self, sample: &FlowSample) -> Output {
@@ -124,9 +137,10 @@ impl Exporter {
 
     /// `nics` are all sampled interfaces. The totals of the others are forgotten.
     pub fn add_counters<'a>(&mut self, nics: impl Iterator<Item = &'a Nic>) {
-        let mut known = std::mem::take(&mut self.interfaces);
+        let mut previous_totals = std::mem::take(&mut self.interfaces);
         for nic in nics {
-            let (mut totals, traffic) = (known.remove(&nic.index).unwrap_or_default(), nic.traffic);
+            let mut totals = previous_totals.remove(&nic.index).unwrap_or_default();
+            let traffic = nic.traffic;
             self.encoder.counters(&CounterSample {
                 sequence: add(&mut totals.counters, 1),
                 interface: nic.index,

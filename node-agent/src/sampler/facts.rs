@@ -12,6 +12,8 @@ use sluice_flood::standby::{Node, NodeSample};
 pub const DNS_PORT: u16 = 53;
 /// Long enough for a pod, or for a server on the node's own network.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(30);
+/// An address has clients of DNS over TCP if its last handshake is younger than this.
+const RECENT_HANDSHAKE: Duration = Duration::from_secs(3);
 
 pub struct Facts<'a> {
     pub view: &'a DefenceView,
@@ -85,7 +87,10 @@ impl Node for Facts<'_> {
         let destination = SocketAddr::new(packet.destination(), packet.destination_port()?);
         let is_translated = receivers::is_translated(source, destination).ok()?;
         // A CNI's program translates without conntrack.
-        (is_translated || !self.view.has_cni_program).then_some(is_translated)
+        if !is_translated && self.view.has_cni_program {
+            return None;
+        }
+        Some(is_translated)
     }
 
     fn trust_age(&self, sample: &NodeSample) -> Option<i64> {
@@ -99,16 +104,16 @@ impl Node for Facts<'_> {
 
     fn serves_dns_over_tcp(&self, address: IpAddr) -> bool {
         // The node's own packets do not pass its load balancer.
-        let connects = || TcpStream::connect_timeout(&(address, DNS_PORT).into(), CONNECT_TIMEOUT).is_ok();
-        self.vips
-            .get(&address)
-            .copied()
-            .unwrap_or_else(|| self.has_dns_over_tcp_clients(address) || connects())
+        if let Some(has_dns_port) = self.vips.get(&address) {
+            return *has_dns_port;
+        }
+        self.has_dns_over_tcp_clients(address)
+            || TcpStream::connect_timeout(&(address, DNS_PORT).into(), CONNECT_TIMEOUT).is_ok()
     }
 
     fn has_dns_over_tcp_clients(&self, address: IpAddr) -> bool {
         self.proofs()
             .and_then(|proofs| proofs.dns_handshake_age(address))
-            .is_some_and(|age| age.as_secs() < 3)
+            .is_some_and(|age| age < RECENT_HANDSHAKE)
     }
 }

@@ -8,6 +8,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until};
 
 use crate::datapath_thread::DatapathHandle;
+use crate::watched::send_if_changed;
 
 /// The longest lease that the agent accepts.
 const MAX_LEASE: Duration = Duration::from_secs(60);
@@ -29,26 +30,35 @@ impl TrafficLease {
     /// The datapath thread or the engine has stopped.
     pub async fn run(mut self, datapath: DatapathHandle) -> anyhow::Result<()> {
         // The deadline is first the lease's expiry, and then the end of the linger period.
-        let (mut deadline, mut is_loaded) = (Instant::now(), false);
+        let mut deadline = Instant::now();
+        let mut is_loaded = false;
         loop {
             let lease = tokio::select! {
                 changed = self.requests.changed() => {
                     let Ok(()) = changed else { return Ok(()) };
                     let SampleRequest { for_ms, traffic, .. } = *self.requests.borrow_and_update();
-                    Duration::from_millis(if traffic { for_ms.into() } else { 0 }).min(MAX_LEASE)
+                    if traffic {
+                        Duration::from_millis(for_ms.into()).min(MAX_LEASE)
+                    } else {
+                        Duration::ZERO
+                    }
                 }
                 () = sleep_until(deadline), if is_loaded => Duration::ZERO,
             };
+
             let is_leased = !lease.is_zero();
-            let has_lingered = !*self.is_watched.borrow() && deadline <= Instant::now();
+            let was_leased = *self.is_watched.borrow();
+            let has_lingered = !was_leased && deadline <= Instant::now();
             if is_leased != is_loaded && (is_leased || has_lingered) {
                 self.load(&datapath, is_leased).await?;
                 is_loaded = is_leased;
             }
-            let has_changed =
-                self.is_watched.send_if_modified(|old| std::mem::replace(old, is_leased) != is_leased);
-            if is_leased || has_changed {
-                deadline = Instant::now() + if is_leased { lease } else { LINGER };
+
+            send_if_changed(&self.is_watched, is_leased);
+            if is_leased {
+                deadline = Instant::now() + lease;
+            } else if was_leased {
+                deadline = Instant::now() + LINGER;
             }
         }
     }

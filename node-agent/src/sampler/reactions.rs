@@ -15,48 +15,57 @@ const ON_TIME: Duration = Duration::from_millis(75);
 
 pub type Observed = (FlowSample, SampleNote);
 
-/// The sampling budget bounds the length.
+/// The samples that wait for the node's reaction. The sampling budget bounds their number.
 #[derive(Default)]
-pub struct Waiting {
-    packets: Vec<WaitingPacket>,
+pub struct PendingSamples {
+    packets: Vec<PendingPacket>,
     answer_times: AnswerTimes,
     /// While the node has a mitigation, samples wait for the slowest answers. A wrong rule must be lifted even if it has left a port
     /// mostly with its fast requests.
     pub is_mitigating: bool,
 }
 
-struct WaitingPacket {
+struct PendingPacket {
     /// `None` once it has been exported. A datagram is watched beyond that, in case its answer is only slow.
     sample: Option<FlowSample>,
     flow: Option<SampledFlow>,
     /// Set for a UDP packet that the node has received, until it is answered.
     port: Option<u16>,
     read_at: Instant,
+    /// An estimate of how long the sample was in the ring beyond [`ON_TIME`].
     late: Duration,
-    /// Positions in [`CHECKS`]: the next one, and the one at which the sample is exported even without an answer.
-    check: usize,
-    deadline: usize,
+    /// The position in [`CHECKS`] of the next check.
+    next_check: usize,
+    /// The position in [`CHECKS`] at which the sample is exported even without an answer.
+    export_check: usize,
 }
 
-impl Waiting {
+impl PendingSamples {
     /// Takes the samples of the last `elapsed`, the oldest first.
     pub fn add(&mut self, samples: Vec<FlowSample>, elapsed: Duration, now: Instant) {
         let count = samples.len() as u32;
-        self.packets.extend((0..count).rev().zip(samples).map(|(newer, sample)| {
-            let port = udp_port(&sample).filter(|_| sample.verdict == SampleVerdict::Pass);
-            let slowest = port
-                .filter(|_| self.is_mitigating)
-                .map_or(0, |port| self.answer_times.slowest_check(port, now));
-            WaitingPacket {
+        self.packets.reserve(samples.len());
+        for (newer_samples, sample) in (0..count).rev().zip(samples) {
+            // The samples are assumed to be spread evenly over `elapsed`.
+            let age = elapsed * newer_samples / count;
+            let port = if sample.verdict == SampleVerdict::Pass { udp_port(&sample) } else { None };
+            let export_check = port.map_or(0, |port| self.export_check(port, now));
+            self.packets.push(PendingPacket {
                 flow: sample.flow,
                 sample: Some(sample),
                 port,
                 read_at: now,
-                late: (elapsed * newer / count).saturating_sub(ON_TIME),
-                check: 0,
-                deadline: port.map_or(0, |port| self.answer_times.usual_check(port, now)).max(slowest),
-            }
-        }));
+                late: age.saturating_sub(ON_TIME),
+                next_check: 0,
+                export_check,
+            });
+        }
+    }
+
+    /// Returns the position in [`CHECKS`] until which a sample waits for an answer from this port.
+    fn export_check(&self, port: u16, now: Instant) -> usize {
+        let usual = self.answer_times.usual_check(port, now);
+        if self.is_mitigating { usual.max(self.answer_times.slowest_check(port, now)) } else { usual }
     }
 
     /// Returns the samples whose reaction is known by now. `look_up` gets a flow and the age of its packet.
@@ -70,29 +79,29 @@ impl Waiting {
             let waited = now - packet.read_at;
             // A dropped packet waits too. Otherwise a new rule would make its samples overtake the earlier ones, and the rate would
             // seem to double.
-            if packet.flow.is_some_and(|flow| !flow.was_wanted()) && waited < CHECKS[packet.check] {
+            if packet.flow.is_some_and(|flow| !flow.was_wanted()) && waited < CHECKS[packet.next_check] {
                 return true;
             }
+
             let reaction = packet.flow.and_then(|flow| look_up(flow, waited + packet.late));
             let is_answered =
                 matches!(reaction, Some(Reaction::Answered | Reaction::NoSuchName | Reaction::Accepted));
-            if let Some(port) = packet.port.take_if(|_| is_answered) {
-                self.answer_times.add(port, packet.check, now);
+            if is_answered && let Some(port) = packet.port.take() {
+                self.answer_times.add(port, packet.next_check, now);
             }
+
             let may_change = packet.port.is_some() && reaction == Some(Reaction::Unanswered);
             // Answers that overtake the ignored packets would make a correct rule look wrong.
-            let is_held =
-                packet.check < packet.deadline && (may_change || (self.is_mitigating && is_answered));
-            if let Some(sample) = packet.sample.take_if(|_| !is_held) {
-                let note = note(
-                    &sample,
-                    reaction,
-                    packet.late + waited.saturating_sub(CHECKS[packet.check] + ON_TIME),
-                );
+            let is_held = packet.next_check < packet.export_check
+                && (may_change || (self.is_mitigating && is_answered));
+            if !is_held && let Some(sample) = packet.sample.take() {
+                let check_delay = waited.saturating_sub(CHECKS[packet.next_check] + ON_TIME);
+                let note = note(&sample, reaction, packet.late + check_delay);
                 observed.push((sample, note));
             }
-            packet.check += 1;
-            (may_change || is_held) && packet.check < CHECKS.len()
+
+            packet.next_check += 1;
+            (may_change || is_held) && packet.next_check < CHECKS.len()
         });
         observed
     }
@@ -147,7 +156,7 @@ mod tests {
     fn the_packets_of_new_flows_wait_whatever_their_verdict() {
         use SampleVerdict::{Drop, Pass};
         let samples = [(Pass, Some(false)), (Pass, Some(true)), (Drop, Some(false)), (Pass, None)];
-        let (mut waiting, now) = (Waiting::default(), Instant::now());
+        let (mut waiting, now) = (PendingSamples::default(), Instant::now());
         waiting.add(samples.map(|(verdict, was_wanted)| sample(verdict, was_wanted)).into(), ON_TIME, now);
         let times = [now, now + CHECKS[0] / 2, now + CHECKS[0]];
         assert_eq!(times.map(|at| waiting.observe(at, |_, _| None).len()), [2, 0, 2]);
@@ -155,7 +164,7 @@ mod tests {
 
     #[test]
     fn the_samples_of_a_stall_are_spread_over_it() {
-        let (mut waiting, now) = (Waiting::default(), Instant::now());
+        let (mut waiting, now) = (PendingSamples::default(), Instant::now());
         waiting.add(vec![sample(SampleVerdict::Pass, None); 4], Duration::from_secs(4), now);
         let late: Vec<_> = waiting.observe(now, |_, _| None).iter().map(|(_, note)| note.late_ms).collect();
         assert_eq!(late, [2_925, 1_925, 925, 0]);
@@ -163,7 +172,8 @@ mod tests {
 
     /// Returns the reactions that are exported in each second, to 200 requests per second that are answered after `delay`.
     fn reactions_by_second(delay: Duration) -> Vec<Vec<v1::Reaction>> {
-        let (mut waiting, start, poll) = (Waiting::default(), Instant::now(), Duration::from_millis(50));
+        let (mut waiting, start, poll) =
+            (PendingSamples::default(), Instant::now(), Duration::from_millis(50));
         let look_up = |_, age| Some(if age >= delay { Reaction::Answered } else { Reaction::Unanswered });
         let mut seconds = vec![Vec::new(); 8];
         for number in 0..160 {

@@ -69,16 +69,24 @@ impl Defences {
     pub fn set_plan(&mut self, plan: &NodePlan) {
         let mitigations = plan.filters.parts.iter().filter(|part| part.spares_flows);
         let mitigations: BTreeSet<String> = mitigations.map(|part| part.policy.uid.clone()).collect();
-        self.has_new_mitigation |= !mitigations.is_subset(&self.mitigations);
-        if mitigations != self.mitigations {
-            (self.mitigations, self.leader_rules) = (mitigations, LeaderRules::default());
+        if !mitigations.is_subset(&self.mitigations) {
+            self.has_new_mitigation = true;
         }
+        if mitigations != self.mitigations {
+            self.mitigations = mitigations;
+            self.leader_rules = LeaderRules::default();
+        }
+
         self.vips.clear();
         for vip in plan.balancers.parts.iter().flat_map(|part| &part.vips) {
-            *self.vips.entry(vip.address).or_default() |=
-                vip.protocol == protocol::TCP && [0, DNS_PORT].contains(&vip.port);
+            let has_dns_port = self.vips.entry(vip.address).or_default();
+            if vip.protocol == protocol::TCP && [0, DNS_PORT].contains(&vip.port) {
+                *has_dns_port = true;
+            }
         }
-        (self.settings, self.configured_as_paused) = (plan.standby.clone(), None);
+
+        self.settings = plan.standby.clone();
+        self.configured_as_paused = None;
     }
 
     /// Returns the samples per second that the guards need.
@@ -88,9 +96,7 @@ impl Defences {
 
     /// Whether a rule or a mitigation needs its ticks on time, even without samples.
     pub fn is_active(&self) -> bool {
-        self.is_write_due
-            || !self.mitigations.is_empty()
-            || self.guards.iter().any(|guard| guard.rules().next().is_some())
+        self.is_write_due || !self.mitigations.is_empty() || self.has_rules()
     }
 
     /// Takes the samples of an interval.
@@ -101,34 +107,37 @@ impl Defences {
         interval: Range<Instant>,
         has_leader: bool,
     ) {
-        let [now, elapsed] =
-            [self.started, interval.start].map(|since| (interval.end - since).as_millis() as i64);
+        let now_ms = (interval.end - self.started).as_millis() as i64;
+        let elapsed_ms = (interval.end - interval.start).as_millis() as i64;
         let view = &*kernel.view();
-        let mut has_changed = self.configure(view, now);
+        if self.configure(view, now_ms) {
+            self.is_write_due = true;
+        }
+
         let node = Facts { view, has_leader, vips: &self.vips };
-        let is_used = !self.guards.is_empty() || !self.mitigations.is_empty();
-        let parsed = samples
-            .iter()
-            .filter(|_| is_used)
-            .filter_map(|sample| Some((sample.ifindex, self.parse(sample)?)));
-        let (interfaces, samples): (Vec<u32>, Vec<NodeSample>) = parsed.unzip();
+        let (interfaces, samples) = self.parse_all(samples);
         for guard in &mut self.guards {
             let uid = guard.settings().protection.clone();
-            let own =
+            let selected =
                 samples.iter().zip(&interfaces).filter(|(_, interface)| view.selects(&uid, **interface));
-            has_changed |= guard.tick(own.map(|(sample, _)| sample), &node, elapsed, now);
+            let has_changed = guard.tick(selected.map(|(sample, _)| sample), &node, elapsed_ms, now_ms);
+            if has_changed {
+                self.is_write_due = true;
+            }
         }
-        if std::mem::take(&mut self.has_new_mitigation) {
+
+        if self.has_new_mitigation {
+            self.has_new_mitigation = false;
             for guard in &mut self.guards {
-                guard.note_new_mitigation(now);
+                guard.note_new_mitigation(now_ms);
             }
         }
         self.are_mitigations_needed =
-            self.leader_rules.tick(&samples, &node, self.lowest_threshold(), elapsed, now);
-        self.is_write_due |= has_changed;
-        if self.is_write_due && !self.keeps_inherited_rules(view, now) {
+            self.leader_rules.tick(&samples, &node, self.lowest_threshold(), elapsed_ms, now_ms);
+
+        if self.is_write_due && !self.keeps_inherited_rules(view, now_ms) {
             self.is_write_due = false;
-            self.takeover_ends_at = Some(now);
+            self.takeover_ends_at = Some(now_ms);
             self.arm(kernel);
         }
     }
@@ -137,7 +146,8 @@ impl Defences {
     pub fn annotate(&self, sample: &FlowSample, note: &mut SampleNote) {
         match self.treatment(sample) {
             Treatment::DroppedByStandby | Treatment::OverCapacity => {
-                (note.defended, note.no_such_name) = (true, None);
+                note.defended = true;
+                note.no_such_name = None;
                 // Any other reaction is a response to a client's retry.
                 if note.reaction() == v1::Reaction::Unanswered {
                     note.set_reaction(v1::Reaction::Unspecified);
@@ -169,8 +179,11 @@ impl Defences {
     /// A limit that is armed again within this time keeps its bucket, and has no gap.
     fn keeps_inherited_rules(&mut self, view: &DefenceView, now: i64) -> bool {
         let ends_at = *self.takeover_ends_at.get_or_insert(now + TAKEOVER_MS);
-        let has_own_rules = self.guards.iter().any(|guard| guard.rules().next().is_some());
-        now < ends_at && !has_own_rules && !self.guards.is_empty() && !view.is_paused
+        now < ends_at && !self.has_rules() && !self.guards.is_empty() && !view.is_paused
+    }
+
+    fn has_rules(&self) -> bool {
+        self.guards.iter().any(|guard| guard.rules().next().is_some())
     }
 
     fn now(&self) -> i64 {
@@ -180,16 +193,23 @@ impl Defences {
     /// Returns true if the guards received new settings.
     fn configure(&mut self, view: &DefenceView, now: i64) -> bool {
         let is_paused = view.is_paused;
-        if self.configured_as_paused.replace(is_paused) == Some(is_paused) {
+        if self.configured_as_paused == Some(is_paused) {
             return false;
         }
-        let mut known = std::mem::take(&mut self.guards);
+        self.configured_as_paused = Some(is_paused);
+
+        let mut previous_guards = std::mem::take(&mut self.guards);
         for settings in &self.settings {
-            let position = known.iter().position(|guard| guard.settings().protection == settings.protection);
-            let mut guard = position.map_or_else(Guard::default, |at| known.swap_remove(at));
+            let position =
+                previous_guards.iter().position(|guard| guard.settings().protection == settings.protection);
+            let mut guard = match position {
+                Some(position) => previous_guards.swap_remove(position),
+                None => Guard::default(),
+            };
             let mut settings = settings.clone().for_node(|address| view.addresses.contains(&address));
             if is_paused {
-                (settings.defences, settings.guard.disabled) = (Vec::new(), StandbyDefence::ALL.into());
+                settings.defences = Vec::new();
+                settings.guard.disabled = StandbyDefence::ALL.into();
             }
             guard.configure(&settings, now);
             self.guards.push(guard);
@@ -208,6 +228,14 @@ impl Defences {
         }
     }
 
+    /// Returns the samples that parse, and the interface of each. Without a guard or a mitigation, it parses nothing.
+    fn parse_all(&self, samples: &[FlowSample]) -> (Vec<u32>, Vec<NodeSample>) {
+        if self.guards.is_empty() && self.mitigations.is_empty() {
+            return (Vec::new(), Vec::new());
+        }
+        samples.iter().filter_map(|sample| Some((sample.ifindex, self.parse(sample)?))).unzip()
+    }
+
     fn parse(&self, sample: &FlowSample) -> Option<NodeSample> {
         Some(NodeSample {
             packet: Packet::parse(&sample.bytes, sample.length)?,
@@ -220,22 +248,8 @@ impl Defences {
     }
 
     fn treatment(&self, sample: &FlowSample) -> Treatment {
-        let owner = sample.owner.as_ref().map(|owner| &owner.policy);
         match (sample.verdict, sample.flow) {
-            (SampleVerdict::Drop, _) if self.settings.iter().any(|one| Some(&one.protection) == owner) => {
-                match sample
-                    .owner
-                    .as_ref()
-                    .is_some_and(|owner| owner.name == StandbyDefence::Capacity.counter())
-                {
-                    true => Treatment::OverCapacity,
-                    false => Treatment::DroppedByStandby,
-                }
-            }
-            (SampleVerdict::Drop, _) if owner.is_some_and(|uid| self.mitigations.contains(uid)) => {
-                Treatment::DroppedByMitigation
-            }
-            (SampleVerdict::Drop, _) => Treatment::Dropped,
+            (SampleVerdict::Drop, _) => self.drop_treatment(sample),
             (SampleVerdict::Forward, _) => Treatment::Balanced,
             (SampleVerdict::Pass, Some(flow)) if flow.was_wanted() => Treatment::Wanted,
             (SampleVerdict::Pass, Some(flow)) if flow.has_trickled() => Treatment::Trickled,
@@ -243,17 +257,36 @@ impl Defences {
         }
     }
 
+    /// Determines who has dropped the packet.
+    fn drop_treatment(&self, sample: &FlowSample) -> Treatment {
+        let Some(owner) = &sample.owner else { return Treatment::Dropped };
+        let is_by_protection = self.settings.iter().any(|standby| standby.protection == owner.policy);
+        if is_by_protection && owner.name == StandbyDefence::Capacity.counter() {
+            Treatment::OverCapacity
+        } else if is_by_protection {
+            Treatment::DroppedByStandby
+        } else if self.mitigations.contains(&owner.policy) {
+            Treatment::DroppedByMitigation
+        } else {
+            Treatment::Dropped
+        }
+    }
+
     fn arm(&mut self, kernel: &DefenceHandle) {
-        let (mut rules, mut open_ports, mut armed) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
+        let mut rules = Vec::new();
+        let mut open_ports = BTreeSet::new();
+        let mut armed = BTreeSet::new();
         for guard in &self.guards {
             rules.extend(armed_rules::of(guard, self.started));
-            let own = guard.rules().filter(|own| !own.is_trial());
-            armed.extend(own.map(|own| (guard.settings().protection.clone(), own.rule)));
+            for armed_rule in guard.rules().filter(|rule| !rule.is_trial()) {
+                armed.insert((guard.settings().protection.clone(), armed_rule.rule));
+            }
             open_ports.extend(guard.open_ports());
         }
         if let Err(error) = kernel.arm(&rules, &open_ports) {
             tracing::error!(%error, "cannot arm the standby defences");
         }
+
         for (_, Rule { target, traffic }) in armed.difference(&self.logged) {
             tracing::warn!(%target, ?traffic, "armed a defence against a flood");
         }

@@ -39,7 +39,10 @@ impl TrafficBatcher {
         self.budget.thin(&mut samples, SamplingRate::uniform(1));
         self.samples.extend(samples.into_iter().map(message));
         self.covered += elapsed;
-        (self.covered >= BATCH_DELAY).then(|| TrafficBatch {
+        if self.covered < BATCH_DELAY {
+            return None;
+        }
+        Some(TrafficBatch {
             samples: std::mem::take(&mut self.samples),
             covered_ms: std::mem::take(&mut self.covered).as_millis() as u32,
         })

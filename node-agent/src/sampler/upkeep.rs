@@ -18,17 +18,19 @@ const INTERVAL: Duration = Duration::from_secs(5);
 pub async fn run(
     datapath: DatapathHandle,
     mut plans: watch::Receiver<Arc<NodePlan>>,
-    of_guards: watch::Receiver<Vec<(String, Problem)>>,
+    guard_warnings: watch::Receiver<Vec<(String, Problem)>>,
     reapply: mpsc::Sender<oneshot::Sender<()>>,
 ) -> anyhow::Result<()> {
     loop {
-        let (plan, mut found) = (plans.borrow_and_update().clone(), of_guards.borrow().clone());
+        let plan = plans.borrow_and_update().clone();
+        let mut problems = guard_warnings.borrow().clone();
         let work = move |datapath: &mut Datapath| {
             datapath.seed_flow_table(Instant::now());
-            found.extend(warnings::of_challenges(datapath, &plan));
-            datapath.set_defence_warnings(found)
+            problems.extend(warnings::of_challenges(datapath, &plan));
+            datapath.set_defence_warnings(problems)
         };
-        if datapath.call(work).await? {
+        let have_warnings_changed = datapath.call(work).await?;
+        if have_warnings_changed {
             // A full queue already has such a request.
             _ = reapply.try_send(oneshot::channel().0);
         }

@@ -8,24 +8,26 @@ use sluice_flood::standby::{Guard, Warning};
 use sluice_plan::NodePlan;
 
 /// Some clients are behind a firewall of their own, but rarely this many in a row.
-const UNANSWERED: u64 = 5;
-const REMEMBERED: Duration = Duration::from_secs(3_600);
+const MIN_UNANSWERED_CLIENTS: u64 = 5;
+const WARNING_LIFETIME: Duration = Duration::from_secs(3_600);
 
 /// Returns the warning for each policy that challenges SYNs, if the answers do not come back.
 pub fn of_challenges(datapath: &Datapath, plan: &NodePlan) -> Vec<(String, Problem)> {
-    let found = datapath.proofs().and_then(|proofs| proofs.unanswered_challenges());
-    if !found.is_some_and(|(clients, age)| clients >= UNANSWERED && age < REMEMBERED) {
+    let unanswered = datapath.proofs().and_then(|proofs| proofs.unanswered_challenges());
+    if !unanswered.is_some_and(|(clients, age)| clients >= MIN_UNANSWERED_CLIENTS && age < WARNING_LIFETIME) {
         return Vec::new();
     }
     let detail = "clients connect without answering their challenge, so each new client waits a second; \
                   `kubectl sluice check --traffic` shows whether the challenge or its reset is lost";
-    let uids = challenging_filters(plan).into_iter().map(|at| plan.filters.parts[at].policy.uid.clone());
+    let uids =
+        challenging_filters(plan).into_iter().map(|position| plan.filters.parts[position].policy.uid.clone());
     uids.map(|uid| (uid, Problem::new(reason::CHALLENGE_UNANSWERED, detail.to_owned()))).collect()
 }
 
 pub fn of_guard(guard: &Guard) -> impl Iterator<Item = (String, Problem)> {
-    let mut problems = Vec::from_iter(BTreeSet::from_iter(guard.warnings()).into_iter().map(describe));
-    problems.dedup_by(|one, other| one.reason == other.reason);
+    let sorted_warnings = BTreeSet::from_iter(guard.warnings());
+    let mut problems: Vec<Problem> = sorted_warnings.into_iter().map(describe).collect();
+    problems.dedup_by(|later, earlier| later.reason == earlier.reason);
     problems.into_iter().map(|problem| (guard.settings().protection.clone(), problem))
 }
 

@@ -10,8 +10,14 @@ use sluice_proto::v1::{self, VerdictStage};
 pub struct Findings {
     /// By the filter's UID.
     filters: BTreeMap<String, Filter>,
-    /// Dropped packets and bytes, by UID and rule.
-    drops: BTreeMap<(String, String), (u64, u64)>,
+    /// By UID and rule.
+    drops: BTreeMap<(String, String), Drops>,
+}
+
+#[derive(Default)]
+struct Drops {
+    packets: u64,
+    bytes: u64,
 }
 
 #[derive(Default)]
@@ -37,10 +43,11 @@ impl Findings {
         reason: &str,
         detail: impl std::fmt::Display,
     ) {
-        let found = (interface.to_owned(), Problem::new(reason, format!("interface {interface}: {detail}")));
+        let problem = Problem::new(reason, format!("interface {interface}: {detail}"));
+        let rejection = (interface.to_owned(), problem);
         let problems = &mut self.of(part).problems;
-        if !problems.contains(&found) {
-            problems.push(found);
+        if !problems.contains(&rejection) {
+            problems.push(rejection);
         }
     }
 
@@ -57,18 +64,19 @@ impl Findings {
 
     pub fn count_drops(&mut self, part: &FilterPart, rule: &str, packets: u64, bytes: u64) {
         let total = self.drops.entry((part.policy.uid.clone(), rule.to_owned())).or_default();
-        *total = (total.0 + packets, total.1 + bytes);
+        total.packets += packets;
+        total.bytes += bytes;
     }
 
     pub fn dropped_since(&self, before: &Findings) -> u64 {
-        let earlier = |rule| before.drops.get(rule).map_or(0, |(packets, _)| *packets);
-        self.drops.iter().map(|(rule, (packets, _))| packets.saturating_sub(earlier(rule))).sum()
+        let earlier = |rule| before.drops.get(rule).map_or(0, |drops| drops.packets);
+        self.drops.iter().map(|(rule, drops)| drops.packets.saturating_sub(earlier(rule))).sum()
     }
 
     pub fn log_new(&self, before: &Findings) {
         for (uid, filter) in &self.filters {
-            let known = before.filters.get(uid).map_or(&[][..], |known| &known.problems);
-            for (_, problem) in filter.problems.iter().filter(|problem| !known.contains(problem)) {
+            let logged = before.filters.get(uid).map_or(&[][..], |previous| &previous.problems);
+            for (_, problem) in filter.problems.iter().filter(|problem| !logged.contains(problem)) {
                 tracing::error!(filter = filter.name, reason = problem.reason, "{}", problem.detail);
             }
         }
@@ -86,20 +94,22 @@ impl Findings {
         verdict.notes.extend(
             notes.iter().map(|note| v1::Note { reason: note.reason.clone(), detail: note.detail.clone() }),
         );
+
         for (interface, problem) in problems {
             verdict.interfaces.retain(|state| state.name != *interface);
             if verdict.stage() == VerdictStage::Rejected {
                 verdict.detail = format!("{}; {}", verdict.detail, problem.detail);
             } else {
                 verdict.set_stage(VerdictStage::Rejected);
-                (verdict.reason, verdict.detail) = (problem.reason.clone(), problem.detail.clone());
+                verdict.reason = problem.reason.clone();
+                verdict.detail = problem.detail.clone();
             }
         }
     }
 
     pub fn counters(&self) -> Vec<v1::CounterSample> {
-        let counted = self.drops.iter().filter(|(_, (packets, _))| *packets > 0);
-        let samples = counted.map(|((uid, rule), (packets, bytes))| v1::CounterSample {
+        let counted = self.drops.iter().filter(|(_, drops)| drops.packets > 0);
+        let samples = counted.map(|((uid, rule), Drops { packets, bytes })| v1::CounterSample {
             policy_uid: uid.clone(),
             name: rule.clone(),
             verdict: "drop".into(),

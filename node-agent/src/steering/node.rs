@@ -8,6 +8,8 @@ use sluice_netdev::Facts;
 use sluice_plan::steering::Steering;
 use sluice_plan::{FilterPart, NodePlan};
 
+use crate::host::interfaces::LOOPBACK_INDEX;
+
 pub struct Node<'a> {
     pub plan: &'a NodePlan,
     pub facts: &'a Facts,
@@ -30,11 +32,11 @@ impl<'a> Node<'a> {
 
     pub fn selects(&self, filter: u16, interface: &LocalInterface) -> bool {
         // The data plane never attaches to the loopback interface either.
-        interface.ifindex != 1 && selects(&self.filter(filter).interfaces, interface)
+        interface.ifindex != LOOPBACK_INDEX && selects(&self.filter(filter).interfaces, interface)
     }
 
     /// Returns the items whose filter selects the interface.
-    pub fn on<T>(&self, interface: &LocalInterface, items: &'a [(u16, T)]) -> Vec<&'a (u16, T)> {
+    pub fn items_on<T>(&self, interface: &LocalInterface, items: &'a [(u16, T)]) -> Vec<&'a (u16, T)> {
         items.iter().filter(|(filter, _)| self.selects(*filter, interface)).collect()
     }
 }

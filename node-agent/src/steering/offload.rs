@@ -12,7 +12,7 @@ use super::findings::Findings;
 use super::node::Node;
 
 /// An attempt can drop packets for a moment before the driver refuses it, so refused rules are retried rarely.
-const RETRY: Duration = Duration::from_secs(60);
+const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The drop rules of each filter, by its UID.
 type Drops = BTreeMap<String, Vec<FlowerFilter>>;
@@ -42,39 +42,37 @@ impl Offloads {
     }
 
     pub async fn sync(&mut self, tc: &Tc, node: &Node<'_>, findings: &mut Findings) {
-        let mut before = std::mem::take(&mut self.0);
+        let mut previous = std::mem::take(&mut self.0);
         for interface in node.interfaces {
-            let own = node.on(interface, &node.steering().offloads);
-            let Some(mut nic) =
-                before.remove(&interface.ifindex).or_else(|| (!own.is_empty()).then(Nic::default))
-            else {
-                continue;
+            let offloads = node.items_on(interface, &node.steering().offloads);
+            let mut nic = match previous.remove(&interface.ifindex) {
+                Some(nic) => nic,
+                None if offloads.is_empty() => continue,
+                None => Nic::default(),
             };
-            let uid = |filter: u16| &node.filter(filter).policy.uid;
-            let wanted: Drops =
-                own.iter().map(|(filter, rules)| (uid(*filter).clone(), rules.clone())).collect();
-            let driver = ntuple::driver_name(&interface.name).unwrap_or_default();
-            let check = |rules: &[FlowerFilter]| {
-                sluice_compile::offload::check_driver(&driver, &with_failsafe(node, rules.to_vec()))
-            };
-            let set = |drops: Drops| async move {
-                let filters = with_failsafe(node, drops.into_values().flatten().collect());
-                let result = tc.set_flower(interface.ifindex, &filters, Placement::Hardware).await;
-                result.map_err(|error| error.to_string())
-            };
-            let failure = nic.reconcile(&wanted, Instant::now(), check, set).await.err();
-            for (filter, _) in &own {
-                findings.offload(node.filter(*filter), &interface.name);
-                let refusal = nic.refused.get(uid(*filter)).map(|refusal| &refusal.message);
+
+            let wanted: Drops = offloads
+                .iter()
+                .map(|(filter, rules)| (node.filter(*filter).policy.uid.clone(), rules.clone()))
+                .collect();
+            let failure = nic.program(tc, node, interface, &wanted).await.err();
+
+            for (filter, _) in &offloads {
+                let part = node.filter(*filter);
+                findings.offload(part, &interface.name);
+                let refusal = nic.refused.get(&part.policy.uid).map(|refusal| &refusal.message);
                 if let Some(message) = refusal.or(failure.as_ref()) {
-                    findings.reject(node.filter(*filter), &interface.name, reason::OFFLOAD_REFUSED, message);
+                    findings.reject(part, &interface.name, reason::OFFLOAD_REFUSED, message);
                 }
             }
-            if let Some(error) = failure.as_ref().filter(|_| own.is_empty()) {
+            if offloads.is_empty()
+                && let Some(error) = &failure
+            {
                 tracing::warn!(interface = interface.name, error, "cannot remove the flower filters");
             }
-            count(tc, node, interface, &nic.accepted, findings).await;
-            if !own.is_empty() || failure.is_some() {
+
+            count_drops(tc, node, interface, &nic.accepted, findings).await;
+            if !offloads.is_empty() || failure.is_some() {
                 self.0.insert(interface.ifindex, nic);
             }
         }
@@ -82,6 +80,26 @@ impl Offloads {
 }
 
 impl Nic {
+    /// Runs [`Nic::reconcile`] against the interface's driver.
+    async fn program(
+        &mut self,
+        tc: &Tc,
+        node: &Node<'_>,
+        interface: &LocalInterface,
+        wanted: &Drops,
+    ) -> Result<(), String> {
+        let driver = ntuple::driver_name(&interface.name).unwrap_or_default();
+        let check = |rules: &[FlowerFilter]| {
+            sluice_compile::offload::check_driver(&driver, &with_failsafe(node, rules.to_vec()))
+        };
+        let set = |drops: Drops| async move {
+            let filters = with_failsafe(node, drops.into_values().flatten().collect());
+            let result = tc.set_flower(interface.ifindex, &filters, Placement::Hardware).await;
+            result.map_err(|error| error.to_string())
+        };
+        self.reconcile(wanted, Instant::now(), check, set).await
+    }
+
     /// A filter that the driver refuses keeps its previous rules, and delays neither the other filters nor the failsafe. Rules that
     /// fail `check` are never programmed, and are removed if a change of the failsafe makes them fail it.
     async fn reconcile<F: Future<Output = Result<(), String>>>(
@@ -92,13 +110,15 @@ impl Nic {
         set: impl Fn(Drops) -> F,
     ) -> Result<(), String> {
         self.accepted.retain(|uid, rules| wanted.contains_key(uid) && check(rules).is_ok());
-        self.refused
-            .retain(|uid, refusal| wanted.get(uid) == Some(&refusal.rules) && now < refusal.at + RETRY);
+        self.refused.retain(|uid, refusal| {
+            wanted.get(uid) == Some(&refusal.rules) && now < refusal.at + RETRY_INTERVAL
+        });
         for (uid, rules) in wanted {
             if let Err(message) = check(rules) {
                 self.refused.insert(uid.clone(), Refusal { rules: rules.clone(), at: now, message });
             }
         }
+
         let is_due = |(uid, rules): &(&String, &Vec<FlowerFilter>)| {
             self.accepted.get(*uid) != Some(rules) && !self.refused.contains_key(*uid)
         };
@@ -110,12 +130,15 @@ impl Nic {
             self.accepted = all;
             return Ok(());
         }
+
         for (uid, rules) in due {
             let mut attempt = self.accepted.clone();
             attempt.insert(uid.clone(), rules.clone());
             match set(attempt.clone()).await {
                 Ok(()) => self.accepted = attempt,
-                Err(message) => _ = self.refused.insert(uid, Refusal { rules, at: now, message }),
+                Err(message) => {
+                    self.refused.insert(uid, Refusal { rules, at: now, message });
+                }
             }
         }
         set(self.accepted.clone()).await
@@ -129,7 +152,7 @@ fn with_failsafe(node: &Node<'_>, drops: Vec<FlowerFilter>) -> Vec<FlowerFilter>
     [sluice_compile::offload::needed(passes, &drops), drops].concat()
 }
 
-async fn count(
+async fn count_drops(
     tc: &Tc,
     node: &Node<'_>,
     interface: &LocalInterface,
@@ -141,7 +164,9 @@ async fn count(
     let owners = accepted.iter().flat_map(|(uid, rules)| rules.iter().map(move |rule| (uid, rule.rule)));
     for ((uid, rule), counter) in owners.zip(counters) {
         let part = node.plan.filters.parts.iter().find(|part| part.policy.uid == *uid);
-        if let Some((part, name)) = part.and_then(|part| Some((part, part.rules.get(usize::from(rule))?))) {
+        if let Some(part) = part
+            && let Some(name) = part.rules.get(usize::from(rule))
+        {
             findings.count_drops(part, name, counter.packets, counter.bytes);
         }
     }

@@ -45,12 +45,11 @@ impl Refusal {
 
 impl InstalledRules {
     pub(super) fn load(store: &Store) -> InstalledRules {
-        let (stored, boot_id) = (store.get(KEY).ok().flatten(), boot_id());
-        stored.filter(|stored| stored.boot_id == boot_id).unwrap_or(InstalledRules {
-            boot_id,
-            locations: BTreeMap::new(),
-            refusals: BTreeMap::new(),
-        })
+        let boot_id = boot_id();
+        match store.get(KEY) {
+            Ok(Some(stored)) if stored.boot_id == boot_id => stored,
+            _ => InstalledRules { boot_id, locations: BTreeMap::new(), refusals: BTreeMap::new() },
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -61,20 +60,19 @@ impl InstalledRules {
         let before = std::mem::take(&mut self.locations);
         let mut refusals = std::mem::take(&mut self.refusals);
         for interface in node.interfaces {
-            let own = node.on(interface, &node.steering().queue_rules);
+            let selected = node.items_on(interface, &node.steering().queue_rules);
             let installed = before.get(&interface.ifindex).cloned().unwrap_or_default();
-            if own.is_empty() && installed.is_empty() {
+            if selected.is_empty() && installed.is_empty() {
                 continue;
             }
-            let rules: Vec<QueueRule> = own.iter().flat_map(|(_, rules)| rules).cloned().collect();
-            let recent = refusals.remove(&interface.ifindex);
-            let (locations, refusal) =
-                match recent.filter(|refusal| refusal.applies_to(&rules, Instant::now())) {
-                    Some(refusal) => (installed, Some(refusal)),
-                    None => program(&interface.name, rules, &installed),
-                };
-            if let Some(refusal) = refusal {
-                for (filter, _) in &own {
+
+            let rules: Vec<QueueRule> = selected.iter().flat_map(|(_, rules)| rules).cloned().collect();
+            let (locations, refusal) = match refusals.remove(&interface.ifindex) {
+                Some(refusal) if refusal.applies_to(&rules, Instant::now()) => (installed, Some(refusal)),
+                _ => program(&interface.name, rules, &installed),
+            };
+            if let Some(refusal) = &refusal {
+                for (filter, _) in &selected {
                     findings.reject(
                         node.filter(*filter),
                         &interface.name,
@@ -82,10 +80,17 @@ impl InstalledRules {
                         &refusal.message,
                     );
                 }
-                self.refusals.extend((!locations.is_empty()).then_some((interface.ifindex, refusal)));
             }
-            self.locations.extend((!locations.is_empty()).then_some((interface.ifindex, locations)));
+
+            if locations.is_empty() {
+                continue;
+            }
+            self.locations.insert(interface.ifindex, locations);
+            if let Some(refusal) = refusal {
+                self.refusals.insert(interface.ifindex, refusal);
+            }
         }
+
         if self.locations != before
             && let Err(error) = store.put(KEY, self)
         {

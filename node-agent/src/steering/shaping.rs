@@ -15,24 +15,26 @@ pub async fn sync(tc: &Tc, node: &Node<'_>, shaped: &mut BTreeSet<u32>, findings
     let before = std::mem::take(shaped);
     for interface in node.interfaces {
         let numbered = (1u16..).zip(&node.steering().shapes);
-        let own: Vec<_> = numbered.filter(|(_, shape)| node.selects(shape.filter, interface)).collect();
-        if own.is_empty() && !before.contains(&interface.ifindex) {
+        let shapes: Vec<_> = numbered.filter(|(_, shape)| node.selects(shape.filter, interface)).collect();
+        if shapes.is_empty() && !before.contains(&interface.ifindex) {
             continue;
         }
-        let classes = own.iter().map(|(minor, shape)| ShapeClass {
+
+        let classes = shapes.iter().map(|(minor, shape)| ShapeClass {
             minor: *minor,
             bytes_per_second: shape.bytes_per_second,
             queue_bytes: shape.queue_bytes,
         });
         let result = tc.set_shaping(interface.ifindex, &classes.collect::<Vec<_>>()).await;
-        if !own.is_empty() || result.is_err() {
+        if !shapes.is_empty() || result.is_err() {
             shaped.insert(interface.ifindex);
         }
+
         let Err(error) = result else { continue };
-        if own.is_empty() {
+        if shapes.is_empty() {
             tracing::warn!(interface = interface.name, %error, "cannot remove the qdisc");
         }
-        for (_, shape) in own {
+        for (_, shape) in shapes {
             findings.reject(node.filter(shape.filter), &interface.name, reason::SHAPING_REFUSED, &error);
         }
     }

@@ -16,9 +16,11 @@ pub fn prepare(maps: &RedirectMaps, node: &Node<'_>) {
     for redirect in redirects.filter(|redirect| usize::from(redirect.filter) < node.plan.filters.parts.len())
     {
         let RedirectTarget::Interface(name) = &redirect.target else { continue };
-        for from in node.interfaces.iter().filter(|from| node.selects(redirect.filter, from)) {
+        for from in ingress_interfaces(node, redirect.filter) {
             if let Ok(to) = resolve(node, from, name) {
-                keys(&redirect.target, from).for_each(|key| _ = maps.insert(&key, to.index));
+                for key in keys(&redirect.target, from) {
+                    _ = maps.insert(&key, to.index);
+                }
             }
         }
     }
@@ -31,48 +33,66 @@ pub fn sync(maps: &RedirectMaps, node: &Node<'_>, findings: &mut Findings) {
     let sockets = maps.sockets(exists).unwrap_or_default();
     let mut interfaces = BTreeMap::new();
     for redirect in redirects {
-        let (part, target) = (node.filter(redirect.filter), redirect.target.id());
+        let part = node.filter(redirect.filter);
         let effect = if redirect.fallback_drops { "its packets are dropped" } else { "its packets pass" };
-        for from in node.interfaces.iter().filter(|from| node.selects(redirect.filter, from)) {
-            let serves = |key: &TargetKey| {
-                key.target == target && from.ingress_indexes().any(|own| own == key.ingress)
-            };
+        for from in ingress_interfaces(node, redirect.filter) {
             match &redirect.target {
                 RedirectTarget::Interface(name) => match resolve(node, from, name) {
                     Ok(to) => {
                         interfaces.extend(keys(&redirect.target, from).map(|key| (key, to.index)));
                         if to.mtu < from.mtu {
-                            let detail = format!(
-                                "the redirect target {name} has MTU {}, so longer packets from {} are lost: raise it to {}",
-                                to.mtu, from.name, from.mtu
-                            );
-                            findings.warn(part, Problem::new(reason::REDIRECT_MTU, detail));
+                            findings.warn(part, mtu_warning(name, from, to));
                         }
                     }
-                    Err((reason, problem, fix)) => {
+                    Err(Obstacle { reason, problem, fix }) => {
                         let detail = format!("the redirect target {name} {problem}, so {effect}: {fix}");
                         findings.reject(part, &from.name, reason, detail);
                     }
                 },
-                RedirectTarget::Socket(_) if sockets.iter().any(serves) => {}
                 RedirectTarget::Socket(name) => {
-                    let detail = format!(
-                        "no application has registered the socket {name} on {}, so {effect}: start the application",
-                        from.name
-                    );
-                    findings.warn(part, Problem::new(reason::SOCKET_MISSING, detail));
+                    if !is_registered(&sockets, &redirect.target, from) {
+                        findings.warn(part, missing_socket_warning(name, from, effect));
+                    }
                 }
             }
         }
     }
+
     if let Err(error) = maps.set_interfaces(&interfaces) {
         for redirect in redirects {
-            for from in node.interfaces.iter().filter(|from| node.selects(redirect.filter, from)) {
+            for from in ingress_interfaces(node, redirect.filter) {
                 let detail = format!("cannot write the redirect targets: {error}");
                 findings.reject(node.filter(redirect.filter), &from.name, reason::KERNEL_ERROR, detail);
             }
         }
     }
+}
+
+/// Returns the interfaces that the filter at this position selects.
+fn ingress_interfaces<'a>(node: &'a Node<'_>, filter: u16) -> impl Iterator<Item = &'a LocalInterface> {
+    node.interfaces.iter().filter(move |interface| node.selects(filter, interface))
+}
+
+/// Whether an application has registered a socket for the target on this interface.
+fn is_registered(sockets: &[TargetKey], target: &RedirectTarget, from: &LocalInterface) -> bool {
+    let target = target.id();
+    sockets.iter().any(|key| key.target == target && from.ingress_indexes().any(|index| index == key.ingress))
+}
+
+fn mtu_warning(name: &str, from: &LocalInterface, to: &Nic) -> Problem {
+    let detail = format!(
+        "the redirect target {name} has MTU {}, so longer packets from {} are lost: raise it to {}",
+        to.mtu, from.name, from.mtu
+    );
+    Problem::new(reason::REDIRECT_MTU, detail)
+}
+
+fn missing_socket_warning(name: &str, from: &LocalInterface, effect: &str) -> Problem {
+    let detail = format!(
+        "no application has registered the socket {name} on {}, so {effect}: start the application",
+        from.name
+    );
+    Problem::new(reason::SOCKET_MISSING, detail)
 }
 
 /// Returns the keys under which the program on `from` looks an interface target up.
@@ -81,29 +101,42 @@ fn keys(target: &RedirectTarget, from: &LocalInterface) -> impl Iterator<Item = 
     from.ingress_indexes().map(move |ingress| TargetKey { target, ingress, queue: ANY_QUEUE })
 }
 
-/// A reason, the problem and the fix.
-type Obstacle = (&'static str, &'static str, &'static str);
+/// Says why an interface cannot be a redirect target.
+struct Obstacle {
+    reason: &'static str,
+    problem: &'static str,
+    fix: &'static str,
+}
 
 fn resolve<'a>(node: &Node<'a>, from: &LocalInterface, name: &str) -> Result<&'a Nic, Obstacle> {
     let named =
         node.facts.nics.iter().find(|nic| nic.name == name || nic.alt_names.iter().any(|alt| alt == name));
-    let missing = |problem, fix| (reason::REDIRECT_TARGET_MISSING, problem, fix);
+    let missing = |problem, fix| Obstacle { reason: reason::REDIRECT_TARGET_MISSING, problem, fix };
     let nic = named.ok_or(missing("does not exist", "create it, or correct redirect.interface"))?;
     if nic.without_ethernet {
-        return Err((reason::NO_ETHERNET, "does not carry Ethernet frames", "name an Ethernet interface"));
+        return Err(Obstacle {
+            reason: reason::NO_ETHERNET,
+            problem: "does not carry Ethernet frames",
+            fix: "name an Ethernet interface",
+        });
     }
     if !nic.up {
         return Err(missing("is down", "bring it up, and check its carrier"));
     }
-    let own = node.attached.iter().filter(|outcome| outcome.ifindex == from.ifindex);
-    let is_native =
-        own.filter_map(|outcome| outcome.attachment.as_ref()).any(|own| own.mode == LinkMode::Native);
+
+    let outcomes = node.attached.iter().filter(|outcome| outcome.ifindex == from.ifindex);
+    let mut attachments = outcomes.filter_map(|outcome| outcome.attachment.as_ref());
+    let is_native = attachments.any(|attachment| attachment.mode == LinkMode::Native);
     if is_native && nic.forwards() == Some(false) {
         let fix = match nic.driver.as_deref() {
             Some("veth") => "run `ethtool -K PEER gro on` on its peer, or write attach.mode: Generic",
             _ => "select it in an XdpFilter, which most drivers need, or write attach.mode: Generic",
         };
-        return Err((reason::EGRESS_CLOSED, "does not accept frames from native XDP", fix));
+        return Err(Obstacle {
+            reason: reason::EGRESS_CLOSED,
+            problem: "does not accept frames from native XDP",
+            fix,
+        });
     }
     Ok(nic)
 }

@@ -22,8 +22,8 @@ impl DiskShardStore {
 
     /// Deletes the shards that are neither in `used` nor part of the pending update.
     pub fn retain(&self, used: BTreeSet<Hash>) {
-        let awaited = self.lock();
-        let kept = awaited.union(&used).copied().collect();
+        let pending = self.lock();
+        let kept = pending.union(&used).copied().collect();
         if let Err(error) = self.store.retain_shards(&kept) {
             tracing::warn!(%error, "cannot delete unused address set shards from disk");
         }
@@ -37,8 +37,8 @@ impl DiskShardStore {
 
 impl ShardStore for DiskShardStore {
     fn missing(&self, shards: &[Hash]) -> Result<Vec<Hash>, String> {
-        let mut awaited = self.lock();
-        *awaited = shards.iter().copied().collect();
+        let mut pending = self.lock();
+        *pending = shards.iter().copied().collect();
         self.store.missing_shards(shards).map_err(|error| error.to_string())
     }
 

@@ -23,12 +23,12 @@ const CACHE_BYTES: usize = 4 << 20;
 /// Name and type of one record.
 pub struct Key<T> {
     name: &'static str,
-    of: PhantomData<fn() -> T>,
+    record_type: PhantomData<fn() -> T>,
 }
 
 impl<T> Key<T> {
     pub const fn new(name: &'static str) -> Key<T> {
-        Key { name, of: PhantomData }
+        Key { name, record_type: PhantomData }
     }
 }
 
@@ -55,14 +55,12 @@ impl Store {
 
     /// Returns `None` if the record is missing, and [`Error::Corrupt`] if it does not decode.
     pub fn get<T: DeserializeOwned>(&self, key: Key<T>) -> Result<Option<T>> {
-        self.with(|database| self.read(database, key.name))?
-            .map(|bytes| {
-                postcard::from_bytes(&bytes).map_err(|error| Error::Corrupt {
-                    path: self.path.clone(),
-                    detail: format!("record {}: {error}", key.name),
-                })
-            })
-            .transpose()
+        let Some(bytes) = self.with(|database| self.read(database, key.name))? else { return Ok(None) };
+        let record = postcard::from_bytes(&bytes).map_err(|error| Error::Corrupt {
+            path: self.path.clone(),
+            detail: format!("record {}: {error}", key.name),
+        })?;
+        Ok(Some(record))
     }
 
     pub fn put<T: Serialize>(&self, key: Key<T>, value: &T) -> Result<()> {
@@ -88,8 +86,8 @@ impl Store {
             Err(TableError::TableDoesNotExist(_)) => return Ok(None),
             other => other.map_err(|error| self.error(error))?,
         };
-        let found = table.get(name).map_err(|error| self.error(error))?;
-        Ok(found.map(|bytes| bytes.value().to_vec()))
+        let record = table.get(name).map_err(|error| self.error(error))?;
+        Ok(record.map(|bytes| bytes.value().to_vec()))
     }
 
     /// Runs `work`, reopening the database if necessary. After an I/O error such as a full disk, redb fails
@@ -103,7 +101,8 @@ impl Store {
             }
         }
         *slot = None;
-        work(slot.insert(open(&self.path)?))
+        let database = slot.insert(open(&self.path)?);
+        work(database)
     }
 
     /// Ignores poisoning, because a panic discards the uncommitted transaction and leaves the database

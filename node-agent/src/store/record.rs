@@ -36,7 +36,10 @@ impl StoredPlan {
 
     /// Returns `None` if the bytes do not match the hash or do not decode with this schema.
     pub fn plan(&self, schema: Schema) -> Option<NodePlan> {
-        (Hash::of(&self.bytes) == self.hash).then(|| NodePlan::decode(schema, &self.bytes).ok())?
+        if Hash::of(&self.bytes) != self.hash {
+            return None;
+        }
+        NodePlan::decode(schema, &self.bytes).ok()
     }
 
     /// Yields the plan in each schema that can decode it. The signature determines the correct one.

@@ -32,5 +32,6 @@ pub fn open_or_replace<T>(dir: &Path, read: impl Fn(&Store) -> Result<T>) -> Res
 fn set_aside(path: &Path) -> io::Result<PathBuf> {
     let mut names = (1_u32..).map(|number| path.with_added_extension(format!("damaged-{number}")));
     let free = names.find(|name| name.symlink_metadata().is_err()).ok_or(io::ErrorKind::AlreadyExists)?;
-    fs::rename(path, &free).map(|()| free)
+    fs::rename(path, &free)?;
+    Ok(free)
 }

@@ -25,9 +25,9 @@ impl Store {
 
     /// Returns the shards in the order of `hashes`, with `None` for a missing one.
     pub fn shards(&self, hashes: &[Hash]) -> Result<Vec<Option<Bytes>>> {
-        let mut found = Vec::with_capacity(hashes.len());
-        self.each_shard(hashes, |_, bytes| found.push(bytes.map(Bytes::copy_from_slice)))?;
-        Ok(found)
+        let mut shards = Vec::with_capacity(hashes.len());
+        self.each_shard(hashes, |_, bytes| shards.push(bytes.map(Bytes::copy_from_slice)))?;
+        Ok(shards)
     }
 
     pub fn put_shards(&self, shards: &[(Hash, Bytes)]) -> Result<()> {
@@ -56,14 +56,14 @@ impl Store {
         })
     }
 
-    fn each_shard(&self, hashes: &[Hash], mut each: impl FnMut(Hash, Option<&[u8]>)) -> Result<()> {
+    fn each_shard(&self, hashes: &[Hash], mut visit: impl FnMut(Hash, Option<&[u8]>)) -> Result<()> {
         let table = self.with(|database| self.open_shards(database))?;
         for &hash in hashes {
-            let found = match &table {
+            let shard = match &table {
                 Some(table) => table.get(hash.0.as_slice()).map_err(|error| self.error(error))?,
                 None => None,
             };
-            each(hash, found.as_ref().map(|bytes| bytes.value()));
+            visit(hash, shard.as_ref().map(|bytes| bytes.value()));
         }
         Ok(())
     }

@@ -16,10 +16,23 @@ use super::peer::PACE;
 
 /// Each connection is abandoned before its retransmission timer fires, which bounds the packets.
 const CONNECTION_TIME: Duration = Duration::from_millis(500);
+/// The longest wait for challenges after the last connection has ended.
 const WAIT: Duration = Duration::from_millis(1500);
 
-/// Returns the connections that got a valid challenge, and the challenges with a wrong checksum.
-pub async fn provoke(target: SocketAddr, count: u32) -> anyhow::Result<(u32, u32)> {
+pub struct ChallengeCounts {
+    /// The connections that got a valid challenge.
+    pub valid: u32,
+    /// The challenges with a wrong checksum.
+    pub corrupt: u32,
+}
+
+struct Challenge {
+    destination_port: u16,
+    has_valid_checksum: bool,
+}
+
+/// Begins `count` connections, and counts the challenges that they get.
+pub async fn provoke(target: SocketAddr, count: u32) -> anyhow::Result<ChallengeCounts> {
     let tap = tap(target).context("cannot open a raw socket, which needs CAP_NET_RAW")?;
     let mut connections = JoinSet::new();
     for _ in 0..count {
@@ -27,20 +40,26 @@ pub async fn provoke(target: SocketAddr, count: u32) -> anyhow::Result<(u32, u32
         sleep(PACE).await;
     }
     connections.join_all().await;
-    let (local, end, mut buffer) = (tap.local_addr()?.ip(), Instant::now() + WAIT, [0; 128]);
-    let (mut ports, mut corrupt) = (BTreeSet::new(), 0);
+
+    let local = tap.local_addr()?.ip();
+    let end = Instant::now() + WAIT;
+    let mut buffer = [0; 128];
+    let mut ports = BTreeSet::new();
+    let mut corrupt = 0;
     while ports.len() < count as usize
         && Instant::now() < end
         && let Ok(received) = timeout_at(end, tap.recv(&mut buffer)).await
     {
         // The socket also reports the ICMP errors of other connections.
-        match received.ok().and_then(|length| challenge(&buffer[..length], target.ip(), local)) {
-            Some((port, true)) => _ = ports.insert(port),
-            Some((_, false)) => corrupt += 1,
-            None => {}
+        let Ok(length) = received else { continue };
+        let Some(challenge) = parse_challenge(&buffer[..length], target.ip(), local) else { continue };
+        if challenge.has_valid_checksum {
+            ports.insert(challenge.destination_port);
+        } else {
+            corrupt += 1;
         }
     }
-    Ok((ports.len() as u32, corrupt))
+    Ok(ChallengeCounts { valid: ports.len() as u32, corrupt })
 }
 
 /// Opens a raw socket for the segments from the target's port. It gets them after the firewall and before the checksum test.
@@ -67,17 +86,20 @@ fn tap(target: SocketAddr) -> io::Result<UdpSocket> {
     UdpSocket::from_std(socket.into())
 }
 
-/// Returns a challenge's destination port, and whether its checksum is right.
-fn challenge(packet: &[u8], from: IpAddr, to: IpAddr) -> Option<(u16, bool)> {
+/// Returns `None` unless the packet is a plain ACK.
+fn parse_challenge(packet: &[u8], from: IpAddr, to: IpAddr) -> Option<Challenge> {
     let segment = if from.is_ipv4() { Ipv4Slice::from_slice(packet).ok()?.payload().payload } else { packet };
-    let tcp = TcpSlice::from_slice(segment)
-        .ok()
-        .filter(|tcp| tcp.ack() && !tcp.syn() && !tcp.rst() && !tcp.fin())?;
+    let tcp = TcpSlice::from_slice(segment).ok()?;
+    if !tcp.ack() || tcp.syn() || tcp.rst() || tcp.fin() {
+        return None;
+    }
+
     let expected = match (from, to) {
         (IpAddr::V4(from), IpAddr::V4(to)) => tcp.calc_checksum_ipv4(from.octets(), to.octets()),
         (IpAddr::V6(from), IpAddr::V6(to)) => tcp.calc_checksum_ipv6(from.octets(), to.octets()),
         _ => return None,
     };
     // 0 and 0xffff are the same number in ones' complement.
-    Some((tcp.destination_port(), expected.ok()? % 0xffff == tcp.checksum() % 0xffff))
+    let has_valid_checksum = expected.ok()? % 0xffff == tcp.checksum() % 0xffff;
+    Some(Challenge { destination_port: tcp.destination_port(), has_valid_checksum })
 }

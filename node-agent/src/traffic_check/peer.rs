@@ -13,15 +13,23 @@ pub const PACE: Duration = Duration::from_millis(1);
 const HEAD_START: Duration = Duration::from_millis(100);
 /// Allows for a retransmission.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(2500);
+/// Every IPv4 host accepts a packet of this size (RFC 791).
+const MIN_MTU: u32 = 576;
+const IPV4_AND_UDP_HEADER_BYTES: usize = 28;
+const IPV6_AND_UDP_HEADER_BYTES: usize = 48;
 
 /// Sends each datagram from another port. A small one holds only the token, and a full-sized one begins with it.
 pub async fn send_datagrams(target: SocketAddr, token: u64, count: u32, mtu: u32) -> anyhow::Result<()> {
-    let (small, headers) = (token.to_be_bytes(), if target.is_ipv4() { 28 } else { 48 });
+    let header_bytes = if target.is_ipv4() { IPV4_AND_UDP_HEADER_BYTES } else { IPV6_AND_UDP_HEADER_BYTES };
+    let small = token.to_be_bytes();
     let mut full = small.to_vec();
-    full.resize(mtu.clamp(576, u16::MAX.into()) as usize - headers, 0);
-    for payload in (0..count).flat_map(|_| [&small[..], &full]).collect::<Vec<_>>() {
-        send(target, payload).await?;
-        sleep(PACE).await;
+    full.resize(mtu.clamp(MIN_MTU, u16::MAX.into()) as usize - header_bytes, 0);
+
+    for _ in 0..count {
+        for payload in [small.as_slice(), full.as_slice()] {
+            send(target, payload).await?;
+            sleep(PACE).await;
+        }
     }
     Ok(())
 }

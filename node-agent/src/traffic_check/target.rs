@@ -13,8 +13,8 @@ use crate::datapath_thread::DatapathHandle;
 
 /// The port and the rules expire after this time, even if the leader is unreachable.
 const LEASE: Duration = Duration::from_secs(60);
-const WAIT: Duration = Duration::from_secs(1);
-const POLL: Duration = Duration::from_millis(25);
+const COUNT_TIMEOUT: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// Limits the reads of one poll, in case other hosts flood the port.
 const MAX_READS: usize = 1_000;
 const ENDED: &str = "the check has expired, or the agent has restarted";
@@ -33,7 +33,7 @@ struct Port {
     peer: Option<IpAddr>,
     /// The last reading of the armed rules' counter.
     drops: Option<u64>,
-    until: Instant,
+    expires_at: Instant,
 }
 
 impl Target {
@@ -49,8 +49,9 @@ impl Target {
         let (datagrams, _connections) = bind().with_context(|| format!("cannot listen on {address}"))?;
         datagrams.set_nonblocking(true)?;
         tracing::info!(%address, "listening for a traffic check");
-        let (token, until) = (step.token.to_be_bytes(), Instant::now() + LEASE);
-        self.port = Some(Port { datagrams, _connections, token, peer: None, drops: None, until });
+        let token = step.token.to_be_bytes();
+        let expires_at = Instant::now() + LEASE;
+        self.port = Some(Port { datagrams, _connections, token, peer: None, drops: None, expires_at });
         Ok(())
     }
 
@@ -66,20 +67,22 @@ impl Target {
     /// Returns the packets since the last call, once there are `expected` or the wait is over.
     pub async fn count(&mut self, expected: u32) -> anyhow::Result<CheckObservation> {
         let port = self.port.as_mut().context(ENDED)?;
-        let (mut seen, end) = (CheckObservation::default(), Instant::now() + WAIT);
+        let mut observation = CheckObservation::default();
+        let end = Instant::now() + COUNT_TIMEOUT;
         loop {
-            if let Some(before) = &mut port.drops {
-                let now = drops(&self.kernel).await?;
-                seen.dropped =
-                    seen.dropped.saturating_add(now.wrapping_sub(std::mem::replace(before, now)) as u32);
+            if let Some(previous) = port.drops {
+                let current = drops(&self.kernel).await?;
+                let new_drops = current.wrapping_sub(previous) as u32;
+                observation.dropped = observation.dropped.saturating_add(new_drops);
+                port.drops = Some(current);
             }
-            port.read_datagrams(&mut seen);
-            if seen.dropped.saturating_add(seen.small_datagrams + seen.full_datagrams) >= expected
-                || Instant::now() >= end
-            {
-                return Ok(seen);
+            port.read_datagrams(&mut observation);
+
+            let received = observation.small_datagrams + observation.full_datagrams;
+            if observation.dropped.saturating_add(received) >= expected || Instant::now() >= end {
+                return Ok(observation);
             }
-            sleep(POLL).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -92,20 +95,21 @@ impl Target {
 
     pub async fn expiry(&self) {
         match &self.port {
-            Some(port) => sleep_until(port.until).await,
+            Some(port) => sleep_until(port.expires_at).await,
             None => std::future::pending().await,
         }
     }
 }
 
 impl Port {
-    fn read_datagrams(&mut self, seen: &mut CheckObservation) {
+    fn read_datagrams(&mut self, observation: &mut CheckObservation) {
+        // One byte more than the token tells a full-sized datagram from a small one.
         let mut buffer = [0; 9];
         for _ in 0..MAX_READS {
             let Ok((length, from)) = self.datagrams.recv_from(&mut buffer) else { return };
             match buffer[..length].strip_prefix(&self.token) {
-                Some([]) => seen.small_datagrams += 1,
-                Some(_) => seen.full_datagrams += 1,
+                Some([]) => observation.small_datagrams += 1,
+                Some(_) => observation.full_datagrams += 1,
                 None => continue,
             }
             self.peer = Some(from.ip());

@@ -43,7 +43,9 @@ pub async fn serve(
             connections.join_next().await;
         }
         match listener.accept().await {
-            Ok((stream, _)) => _ = connections.spawn(handle(stream, Arc::clone(&register))),
+            Ok((stream, _)) => {
+                connections.spawn(handle(stream, Arc::clone(&register)));
+            }
             Err(error) => {
                 tracing::warn!(%error, "cannot accept an AF_XDP registration");
                 sleep(ACCEPT_RETRY).await;
@@ -53,15 +55,18 @@ pub async fn serve(
 }
 
 async fn listen(path: &Path) -> io::Result<UnixListener> {
-    match UnixStream::connect(path).await.map_err(|error| (error.kind(), error)) {
-        // A listener with a full backlog answers `WouldBlock`.
-        Ok(_) | Err((ErrorKind::WouldBlock, _)) => {
-            return Err(io::Error::new(ErrorKind::AddrInUse, "another process is listening on it"));
-        }
-        Err((ErrorKind::ConnectionRefused, _)) => fs::remove_file(path)?,
-        Err((ErrorKind::NotFound, _)) => {}
-        Err((_, error)) => return Err(error),
+    let in_use = || io::Error::new(ErrorKind::AddrInUse, "another process is listening on it");
+    match UnixStream::connect(path).await {
+        Ok(_) => return Err(in_use()),
+        Err(error) => match error.kind() {
+            // A listener with a full backlog answers `WouldBlock`.
+            ErrorKind::WouldBlock => return Err(in_use()),
+            ErrorKind::ConnectionRefused => fs::remove_file(path)?,
+            ErrorKind::NotFound => {}
+            _ => return Err(error),
+        },
     }
+
     let socket = UnixSocket::new_stream()?;
     socket.bind(path)?;
     // No client can connect before `listen`, so the umask's mode never applies.

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use sluice_announce::{Announcements, Binding};
 use sluice_balance::attraction::revision;
-use sluice_netdev::Facts;
+use sluice_netdev::{Facts, Nic};
 use sluice_plan::BalancerPart;
 
 use super::off_link;
@@ -24,44 +24,36 @@ pub fn announcements(
     served: &BTreeSet<IpAddr>,
     last_resort: &BTreeSet<IpAddr>,
 ) -> Announcements {
-    let (facts, epoch) = (&view.facts, view.epoch);
+    let facts = &view.facts;
     let subnets = interfaces::subnets(facts);
     let mut wanted = Announcements {
         last_resort: served & last_resort,
-        epoch: [epoch.incarnation, epoch.term, epoch.index],
+        epoch: [view.epoch.incarnation, view.epoch.term, view.epoch.index],
         ..Announcements::default()
     };
-    let mut links: BTreeSet<u32> = answering_interfaces(facts, &subnets).collect();
+    let mut heartbeat_links: BTreeSet<u32> = answering_interfaces(facts, &subnets).collect();
+
     for part in view.plan.balancers.parts.iter().filter(|part| part.balances) {
-        let balancing = balancing_interfaces(view, part);
-        let covered = with_upper_devices(facts, balancing.clone());
+        let links = BalancerLinks::new(view, part, &subnets);
         // Heartbeats tell a node that has lost the operator whether its routes are outdated.
         if !view.plan.bgp_peers.is_empty() {
-            links.extend(subnets.iter().map(|(index, _)| *index).filter(|index| covered.contains(index)));
+            let with_subnet = subnets.iter().map(|(index, _)| *index);
+            heartbeat_links.extend(with_subnet.filter(|index| links.covered.contains(index)));
             wanted.plan_revision = (wanted.plan_revision ^ revision(part)) | 1;
         }
-        let vips = part.vips.iter().map(|vip| vip.address).collect::<BTreeSet<_>>();
-        for vip in vips.into_iter().filter(|vip| part.advertising.layer2_of(*vip) != Some(false)) {
-            let mut on_link: Vec<_> = subnets.iter().filter(|(_, subnet)| subnet.contains(&vip)).collect();
+
+        let vips: BTreeSet<IpAddr> = part.vips.iter().map(|vip| vip.address).collect();
+        for vip in vips {
+            if part.advertising.layer2_of(vip) == Some(false) {
+                continue;
+            }
+            let chosen = links.choose(vip);
             // Heartbeats also tell the peers that a restarted agent no longer serves a VIP.
-            links.extend(on_link.iter().map(|(index, _)| index));
-            let nic = on_link
-                .iter()
-                .filter_map(|(index, _)| facts.nic(*index))
-                .find(|nic| nic.up && !nic.without_ethernet);
-            on_link.retain(|(index, _)| covered.contains(index));
-            let mut chosen: BTreeSet<u32> = on_link.iter().map(|(index, _)| *index).collect();
-            if chosen.is_empty() {
-                chosen = off_link::interfaces(view, part, &balancing, vip, nic.is_some());
-                links.extend(&chosen);
-            }
-            if chosen.is_empty() && !covered.is_empty() {
-                wanted.unselected.extend(nic.map(|nic| (vip, nic.name.clone())));
-            }
-            if !chosen.iter().any(|index| facts.nic(*index).is_some_and(|nic| nic.up)) {
-                wanted.links_down.extend(link_down(view, part, &subnets, vip).map(|name| (vip, name)));
-            }
-            if on_link.iter().any(|(_, subnet)| is_reserved(subnet, vip)) {
+            heartbeat_links.extend(links.on_link(vip));
+            heartbeat_links.extend(&chosen);
+            links.report_missing_link(vip, &chosen, &mut wanted);
+
+            if links.is_reserved(vip) {
                 wanted.reserved.insert(vip);
             } else if served.contains(&vip) && !chosen.is_empty() {
                 wanted.vips.extend(chosen.iter().filter_map(|index| binding(facts, *index, vip)));
@@ -69,23 +61,87 @@ pub fn announcements(
             }
         }
     }
-    wanted.interfaces = links.into_iter().filter_map(|index| own_binding(view, index)).collect();
+
+    wanted.interfaces = heartbeat_links.into_iter().filter_map(|index| own_binding(view, index)).collect();
     let backends = interfaces::held_backends(facts, &view.plan);
-    wanted.backends = backends.into_iter().filter_map(|own| binding(facts, own.index, own.address)).collect();
+    wanted.backends =
+        backends.into_iter().filter_map(|local| binding(facts, local.index, local.address)).collect();
     wanted
 }
 
-/// Returns an interface that is down, and on which the node would otherwise announce the VIP.
-fn link_down(view: &NodeView, part: &BalancerPart, subnets: &[(u32, IpNet)], vip: IpAddr) -> Option<String> {
-    let selected: BTreeSet<u32> = view.outcome(part)?.interfaces.iter().map(|one| one.ifindex).collect();
-    let on_link: BTreeSet<u32> =
-        subnets.iter().filter(|(_, subnet)| subnet.contains(&vip)).map(|(index, _)| *index).collect();
-    let mut links = &on_link & &with_upper_devices(&view.facts, selected.clone());
-    if links.is_empty() {
-        links = off_link::interfaces(view, part, &selected, vip, !on_link.is_empty());
+/// The node's interfaces as one load balancer sees them.
+struct BalancerLinks<'a> {
+    view: &'a NodeView,
+    part: &'a BalancerPart,
+    /// All subnets of the node, each with the index of its interface.
+    subnets: &'a [(u32, IpNet)],
+    /// The interfaces that are up and run the load balancer.
+    balancing: BTreeSet<u32>,
+    /// The balancing interfaces, and the devices that are stacked on them.
+    covered: BTreeSet<u32>,
+}
+
+impl<'a> BalancerLinks<'a> {
+    fn new(view: &'a NodeView, part: &'a BalancerPart, subnets: &'a [(u32, IpNet)]) -> Self {
+        let balancing = balancing_interfaces(view, part);
+        let covered = with_upper_devices(&view.facts, balancing.clone());
+        BalancerLinks { view, part, subnets, balancing, covered }
     }
-    let down = links.into_iter().filter_map(|index| view.facts.nic(index)).find(|nic| !nic.up)?;
-    Some(down.name.clone())
+
+    /// Returns the interfaces that have the VIP in a subnet, whether or not they balance.
+    fn on_link(&self, vip: IpAddr) -> impl Iterator<Item = u32> {
+        self.subnets.iter().filter(move |(_, subnet)| subnet.contains(&vip)).map(|(index, _)| *index)
+    }
+
+    /// Returns a working Ethernet interface that has the VIP in a subnet.
+    fn lan_nic(&self, vip: IpAddr) -> Option<&Nic> {
+        let mut nics = self.on_link(vip).filter_map(|index| self.view.facts.nic(index));
+        nics.find(|nic| nic.up && !nic.without_ethernet)
+    }
+
+    /// Returns the interfaces on which to announce the VIP.
+    fn choose(&self, vip: IpAddr) -> BTreeSet<u32> {
+        let chosen: BTreeSet<u32> = self.on_link(vip).filter(|index| self.covered.contains(index)).collect();
+        if !chosen.is_empty() {
+            return chosen;
+        }
+        let is_on_other_link = self.lan_nic(vip).is_some();
+        off_link::interfaces(self.view, self.part, &self.balancing, vip, is_on_other_link)
+    }
+
+    /// Records why the VIP has no working interface, if that is the case.
+    fn report_missing_link(&self, vip: IpAddr, chosen: &BTreeSet<u32>, wanted: &mut Announcements) {
+        if chosen.is_empty()
+            && !self.covered.is_empty()
+            && let Some(nic) = self.lan_nic(vip)
+        {
+            wanted.unselected.insert(vip, nic.name.clone());
+        }
+        let has_working_link =
+            chosen.iter().any(|index| self.view.facts.nic(*index).is_some_and(|nic| nic.up));
+        if !has_working_link && let Some(name) = self.link_down(vip) {
+            wanted.links_down.insert(vip, name);
+        }
+    }
+
+    /// Returns an interface that is down, and on which the node would otherwise announce the VIP.
+    fn link_down(&self, vip: IpAddr) -> Option<String> {
+        let facts = &self.view.facts;
+        let outcome = self.view.outcome(self.part)?;
+        let selected: BTreeSet<u32> = outcome.interfaces.iter().map(|interface| interface.ifindex).collect();
+        let on_link: BTreeSet<u32> = self.on_link(vip).collect();
+
+        let mut links = &on_link & &with_upper_devices(facts, selected.clone());
+        if links.is_empty() {
+            links = off_link::interfaces(self.view, self.part, &selected, vip, !on_link.is_empty());
+        }
+        let down = links.into_iter().filter_map(|index| facts.nic(index)).find(|nic| !nic.up)?;
+        Some(down.name.clone())
+    }
+
+    fn is_reserved(&self, vip: IpAddr) -> bool {
+        self.subnets.iter().any(|(index, subnet)| self.covered.contains(index) && is_reserved(subnet, vip))
+    }
 }
 
 /// Whether the VIP is the network or broadcast address. A point-to-point subnet has neither (RFC 3021, RFC 6164).
@@ -97,26 +153,29 @@ fn is_reserved(subnet: &IpNet, vip: IpAddr) -> bool {
 /// Returns the interfaces on which the kernel may answer ARP for an address of another device, such as `lo` or `kube-ipvs0`.
 /// Heartbeats there tell the VIP's owner that the answer comes from a Sluice node.
 fn answering_interfaces(facts: &Facts, subnets: &[(u32, IpNet)]) -> impl Iterator<Item = u32> {
-    let copies = || facts.addresses.iter().filter(|own| own.address.is_ipv4() && own.is_single());
+    let is_on_other_device = |index: u32, subnet: &IpNet| {
+        let mut singles = facts.addresses.iter().filter(|local| local.address.is_ipv4() && local.is_single());
+        singles.any(|local| local.index != index && subnet.contains(&local.address))
+    };
     subnets
         .iter()
-        .filter(|(_, subnet)| subnet.addr().is_ipv4())
-        .filter(move |(index, subnet)| {
-            copies().any(|own| own.index != *index && subnet.contains(&own.address))
-        })
+        .filter(move |(index, subnet)| subnet.addr().is_ipv4() && is_on_other_device(*index, subnet))
         .map(|(index, _)| *index)
 }
 
 /// Returns one of the node's own addresses on the interface, preferably IPv4.
 fn own_binding(view: &NodeView, ifindex: u32) -> Option<Binding> {
-    let own = view.facts.addresses.iter().filter(|own| own.index == ifindex && !own.vip);
+    let candidates = view.facts.addresses.iter().filter(|local| local.index == ifindex && !local.vip);
     // A single address may be one that moves between nodes.
-    let chosen = own.min_by_key(|own| (own.is_single(), own.address))?;
+    let chosen = candidates.min_by_key(|local| (local.is_single(), local.address))?;
     binding(&view.facts, ifindex, chosen.address)
 }
 
 fn binding(facts: &Facts, ifindex: u32, address: IpAddr) -> Option<Binding> {
-    let nic = facts.nic(ifindex).filter(|nic| nic.up && !nic.without_ethernet)?;
+    let nic = facts.nic(ifindex)?;
+    if !nic.up || nic.without_ethernet {
+        return None;
+    }
     Some(Binding { ifindex, address, mac: nic.mac? })
 }
 

@@ -37,20 +37,24 @@ pub fn interfaces(
 
 /// The load balancer also runs on interfaces that only lead to backends or routers.
 fn is_selected(part: &BalancerPart, nic: &Nic) -> bool {
-    let (name, alt_names) = (nic.name.clone(), nic.alt_names.clone());
-    let interface =
-        LocalInterface { name, alt_names, default_route: nic.default_route, ..LocalInterface::default() };
+    let interface = LocalInterface {
+        name: nic.name.clone(),
+        alt_names: nic.alt_names.clone(),
+        default_route: nic.default_route,
+        ..LocalInterface::default()
+    };
     selects(&part.interfaces, &interface)
 }
 
 /// Whether a router could have a route for the VIP to this interface, or to one that is stacked on it.
 fn is_routable(facts: &Facts, nic: &Nic, vip: IpAddr) -> bool {
-    nic.default_route || {
-        let stack = with_upper_devices(facts, [nic.index].into());
-        let mut own = facts.addresses.iter().filter(|own| stack.contains(&own.index) && !own.vip);
-        // Every interface has an IPv6 link-local address.
-        own.any(|own| own.address.is_ipv4() || (vip.is_ipv6() && own.global))
+    if nic.default_route {
+        return true;
     }
+    let stack = with_upper_devices(facts, [nic.index].into());
+    let mut addresses = facts.addresses.iter().filter(|local| stack.contains(&local.index) && !local.vip);
+    // Every interface has an IPv6 link-local address.
+    addresses.any(|local| local.address.is_ipv4() || (vip.is_ipv6() && local.global))
 }
 
 #[cfg(test)]

@@ -26,8 +26,14 @@ pub struct RouteKeeper {
 
 impl RouteKeeper {
     pub fn new(table: Option<u32>, telemetry: watch::Sender<Telemetry>) -> anyhow::Result<RouteKeeper> {
-        let (routes, routed) = (VipRoutes::open()?, BTreeSet::new());
-        Ok(RouteKeeper { routes, table, telemetry, routed, has_cleared_other_tables: false, is_idle: false })
+        Ok(RouteKeeper {
+            routes: VipRoutes::open()?,
+            table,
+            telemetry,
+            routed: BTreeSet::new(),
+            has_cleared_other_tables: false,
+            is_idle: false,
+        })
     }
 
     pub(super) fn routed(&self) -> &BTreeSet<IpAddr> {
@@ -57,11 +63,12 @@ impl RouteKeeper {
             .with_context(|| format!("cannot read routing table {table}"))?;
         let present: BTreeSet<IpAddr> = listed.into_iter().map(|route| route.vip).collect();
         let wanted = readiness.serving(&(&present | &self.routed));
-        let before = std::mem::replace(&mut self.routed, present.clone());
+        let previously_routed = std::mem::replace(&mut self.routed, present.clone());
+
         let mut result = Ok(());
         for &vip in wanted.difference(&present) {
             let added = self.routes.add(VipRoute { table, vip }).await;
-            if before.contains(&vip) {
+            if previously_routed.contains(&vip) {
                 drift::count(&self.telemetry, drift::ROUTE_REMOVED, &vip.to_string(), added.is_ok());
             }
             if added.is_ok() {
@@ -71,6 +78,7 @@ impl RouteKeeper {
             result =
                 result.and(added.with_context(|| format!("cannot add the route to {vip} to table {table}")));
         }
+
         for &vip in present.difference(&wanted) {
             let removed = self.routes.remove(VipRoute { table, vip }).await;
             if removed.is_ok() {

@@ -38,14 +38,17 @@ pub struct Needs {
 
 impl Needs {
     pub fn of(view: &NodeView) -> Needs {
-        let own = interfaces::addresses(&view.facts, &view.plan);
-        let (mut needs, mut tunnel_ends) = (Needs::default(), BTreeSet::new());
+        let node_addresses = interfaces::addresses(&view.facts, &view.plan);
+        let mut needs = Needs::default();
+        let mut tunnel_ends = BTreeSet::new();
         for part in &view.plan.balancers.parts {
-            if part.settings.is_service || part.targets.iter().any(|target| own.contains(&target.backend)) {
+            if part.settings.is_service
+                || part.targets.iter().any(|target| node_addresses.contains(&target.backend))
+            {
                 needs.off_link_interfaces.extend(off_link_interfaces(view, part));
             }
             // A draining target still has connections, so its health does not matter.
-            for target in part.targets.iter().filter(|target| own.contains(&target.backend)) {
+            for target in part.targets.iter().filter(|target| node_addresses.contains(&target.backend)) {
                 let Some(vip) = part.vips.get(target.vip as usize) else { continue };
                 // For a Service, kube-proxy handles the VIP.
                 if !part.settings.is_service {
@@ -60,8 +63,8 @@ impl Needs {
             }
         }
         // A VLAN device, a bridge or a bond receives the packets in place of the interface below it.
-        let holders = view.facts.addresses.iter().filter(|own| tunnel_ends.contains(&own.address));
-        needs.tunnel_interfaces.extend(holders.map(|own| own.index));
+        let holders = view.facts.addresses.iter().filter(|local| tunnel_ends.contains(&local.address));
+        needs.tunnel_interfaces.extend(holders.map(|local| local.index));
         needs.has_ipvs_copy = has_ipvs_copy(view);
         needs
     }
@@ -72,15 +75,18 @@ impl Needs {
         let mut needs: SysctlNeeds = asymmetric.map(|index| ((*index, Sysctl::RpFilter), LOOSE)).collect();
         // IPv6 needs nothing, because the kernel answers solicitations only for the receiving interface's addresses.
         if self.has_ipvs_copy || self.vips.iter().any(IpAddr::is_ipv4) {
-            let ipv4 = || addresses.iter().filter(|own| own.address.is_ipv4());
+            let ipv4_addresses = || addresses.iter().filter(|local| local.address.is_ipv4());
             let has_foreign_copy = self.has_ipvs_copy
-                || ipv4().any(|own| own.global && !own.vip && self.vips.contains(&own.address));
+                || ipv4_addresses()
+                    .any(|local| local.global && !local.vip && self.vips.contains(&local.address));
             let ignore = if has_foreign_copy || loopback_is_routed {
                 IGNORE_OTHER_INTERFACES
             } else {
                 IGNORE_HOST_SCOPE
             };
-            for index in ipv4().map(|own| own.index).chain(self.off_link_interfaces.iter().copied()) {
+            for index in
+                ipv4_addresses().map(|local| local.index).chain(self.off_link_interfaces.iter().copied())
+            {
                 needs.insert((index, Sysctl::ArpIgnore), ignore);
                 needs.insert((index, Sysctl::ArpAnnounce), ANNOUNCE_OWN_ADDRESS);
             }
@@ -104,8 +110,9 @@ fn off_link_interfaces(view: &NodeView, part: &BalancerPart) -> BTreeSet<u32> {
 
 fn has_ipvs_copy(view: &NodeView) -> bool {
     let Some(device) = view.facts.nics.iter().find(|nic| nic.name == IPVS_DEVICE) else { return false };
-    let held = view.facts.addresses.iter().filter(|own| own.index == device.index && own.address.is_ipv4());
-    let held: BTreeSet<IpAddr> = held.map(|own| own.address).collect();
+    let held =
+        view.facts.addresses.iter().filter(|local| local.index == device.index && local.address.is_ipv4());
+    let held: BTreeSet<IpAddr> = held.map(|local| local.address).collect();
     view.plan.balancers.parts.iter().flat_map(|part| &part.vips).any(|vip| held.contains(&vip.address))
 }
 

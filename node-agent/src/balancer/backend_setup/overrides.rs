@@ -19,7 +19,7 @@ pub struct Override {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Overrides(BTreeMap<(u32, Sysctl), Override>);
 
-/// The action for one sysctl.
+/// The action for a sysctl.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Step {
     pub write: Option<i32>,
@@ -30,23 +30,29 @@ pub struct Step {
 impl Overrides {
     /// Decides on one sysctl. A suitable value that an administrator chose is never changed.
     pub fn step(&self, value: &SysctlValue, needed: Option<i32>) -> Step {
-        let &SysctlValue { ifindex, sysctl, own, all, .. } = value;
-        let ours = self.0.get(&(ifindex, sysctl)).filter(|known| known.applied == own);
-        let original = ours.map_or(own, |ours| ours.original);
+        let &SysctlValue { ifindex, sysctl, own: current, all, .. } = value;
+        let original = match self.0.get(&(ifindex, sysctl)) {
+            Some(recorded) if recorded.applied == current => recorded.original,
+            _ => current,
+        };
+
         let effective = original.max(all);
-        let applied = needed.filter(|needed| match sysctl {
-            Sysctl::ArpIgnore => effective == 0,
-            Sysctl::ArpAnnounce => effective < *needed,
-            Sysctl::RpFilter => effective == STRICT,
-        });
+        let applied = match needed {
+            Some(needed) if is_unsuitable(sysctl, effective, needed) => Some(needed),
+            _ => None,
+        };
+
+        let wanted = applied.unwrap_or(original);
         Step {
-            write: Some(applied.unwrap_or(original)).filter(|wanted| *wanted != own),
+            write: if wanted == current { None } else { Some(wanted) },
             keep: applied.map(|applied| Override { ifindex, sysctl, original, applied }),
         }
     }
 
     pub fn extend(&mut self, overrides: impl IntoIterator<Item = Override>) {
-        self.0.extend(overrides.into_iter().map(|one| ((one.ifindex, one.sysctl), one)));
+        for change in overrides {
+            self.0.insert((change.ifindex, change.sysctl), change);
+        }
     }
 
     pub fn forget(&mut self, key: (u32, Sysctl)) {
@@ -55,6 +61,14 @@ impl Overrides {
 
     pub fn retain_interfaces(&mut self, existing: &BTreeSet<u32>) {
         self.0.retain(|(ifindex, _), _| existing.contains(ifindex));
+    }
+}
+
+fn is_unsuitable(sysctl: Sysctl, effective: i32, needed: i32) -> bool {
+    match sysctl {
+        Sysctl::ArpIgnore => effective == 0,
+        Sysctl::ArpAnnounce => effective < needed,
+        Sysctl::RpFilter => effective == STRICT,
     }
 }
 

@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 
 /// The kernel's `TCP_MD5SIG_MAXKEYLEN`.
 const MAX_BYTES: usize = 80;
+/// The agent reads no more of a password file than this.
+const MAX_FILE_BYTES: u64 = 4096;
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 pub struct Passwords {
@@ -22,21 +24,24 @@ impl Passwords {
     /// Returns the key's last valid password and the file's current problem. A deleted Secret therefore ends no session.
     pub fn read(&mut self, key: &str) -> (Option<Vec<u8>>, Option<String>) {
         let path = self.directory.join(key);
-        let stored = read_file(&path).map(|password| self.last_valid.insert(key.to_owned(), password));
-        let problem = stored.err().map(|error| {
-            format!(
+        let problem = match read_file(&path) {
+            Ok(password) => {
+                self.last_valid.insert(key.to_owned(), password);
+                None
+            }
+            Err(error) => Some(format!(
                 "spec.passwordSecret: cannot read {}: {error}: put the password in the key {key} of the Secret sluice-bgp, \
                  which reaches the node within two minutes",
                 path.display()
-            )
-        });
+            )),
+        };
         (self.last_valid.get(key).cloned(), problem)
     }
 }
 
 fn read_file(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    File::open(path)?.take(4096).read_to_end(&mut bytes)?;
+    File::open(path)?.take(MAX_FILE_BYTES).read_to_end(&mut bytes)?;
     let password = bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&bytes).trim_ascii();
     if !(1..=MAX_BYTES).contains(&password.len()) || password.iter().any(u8::is_ascii_control) {
         return Err(io::Error::other(format!("it must have one line of 1 to {MAX_BYTES} bytes in UTF-8")));

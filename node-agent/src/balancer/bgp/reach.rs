@@ -13,16 +13,18 @@ use crate::host::stacking::with_upper_devices;
 
 /// Returns the sent VIPs, except those whose traffic arrives on an interface that does not balance them.
 pub fn routes(view: &NodeView, status: &SessionStatus) -> BgpRoutes {
-    let entry = status.local_address.and_then(|address| entry_interface(view, address));
-    let lost = entry.map(|nic| unbalanced(view, nic.index)).unwrap_or_default();
+    let entry_nic = status.local_address.and_then(|address| entry_interface(view, address));
+    let unbalanced_vips = entry_nic.map(|nic| unbalanced(view, nic.index)).unwrap_or_default();
     let mut routes = BgpRoutes::default();
-    for vip in status.routes.difference(&lost) {
+    for vip in status.routes.difference(&unbalanced_vips) {
         match vip {
             IpAddr::V4(vip) => routes.ipv4.extend(vip.octets()),
             IpAddr::V6(vip) => routes.ipv6.extend(vip.octets()),
         }
     }
-    if let Some(nic) = entry.filter(|_| !status.routes.is_disjoint(&lost)) {
+    if let Some(nic) = entry_nic
+        && !status.routes.is_disjoint(&unbalanced_vips)
+    {
         routes.unbalanced_interface.clone_from(&nic.name);
     }
     routes
@@ -30,18 +32,25 @@ pub fn routes(view: &NodeView, status: &SessionStatus) -> BgpRoutes {
 
 /// Returns the interface that receives a next hop's traffic. Traffic for a loopback or dummy device can arrive on any interface.
 fn entry_interface(view: &NodeView, next_hop: IpAddr) -> Option<&Nic> {
-    let mut holders = view.facts.addresses.iter().filter(|own| own.address == next_hop);
-    let nic = view.facts.nic(holders.next()?.index).filter(|_| holders.next().is_none())?;
-    (nic.driver.as_deref() != Some("dummy")).then_some(nic)
+    let mut holders = view.facts.addresses.iter().filter(|local| local.address == next_hop);
+    let nic = view.facts.nic(holders.next()?.index)?;
+    let has_several_holders = holders.next().is_some();
+    if has_several_holders || nic.driver.as_deref() == Some("dummy") {
+        return None;
+    }
+    Some(nic)
 }
 
 /// Returns the VIPs with a load balancer that does not see this interface's frames. kube-proxy serves a Service on any interface.
 fn unbalanced(view: &NodeView, index: u32) -> BTreeSet<IpAddr> {
-    let (mut known, mut vips) = (BTreeMap::new(), BTreeSet::new());
+    // Load balancers that run on the same interfaces share the answer.
+    let mut coverage_cache = BTreeMap::new();
+    let mut vips = BTreeSet::new();
     for part in view.plan.balancers.parts.iter().filter(|part| part.balances && !part.settings.is_service) {
-        let is_covered = known
-            .entry(balancing_interfaces(view, part))
-            .or_insert_with_key(|own| with_upper_devices(&view.facts, own.clone()).contains(&index));
+        let is_covered =
+            coverage_cache.entry(balancing_interfaces(view, part)).or_insert_with_key(|balancing| {
+                with_upper_devices(&view.facts, balancing.clone()).contains(&index)
+            });
         if !*is_covered {
             vips.extend(part.vips.iter().map(|vip| vip.address));
         }

@@ -7,9 +7,9 @@ use sluice_netdev::Facts;
 
 /// Returns the node's lowest address in the prefix, preferably one that is not deprecated.
 pub fn choose(prefix: IpNet, facts: &Facts) -> Result<IpAddr, String> {
-    let inside = facts.addresses.iter().filter(|own| !own.vip && prefix.contains(&own.address));
-    let chosen = inside.min_by_key(|own| (facts.unpreferred.contains(*own), own.address));
-    chosen.map(|own| own.address).ok_or_else(|| {
+    let inside = facts.addresses.iter().filter(|local| !local.vip && prefix.contains(&local.address));
+    let chosen = inside.min_by_key(|local| (facts.unpreferred.contains(*local), local.address));
+    chosen.map(|local| local.address).ok_or_else(|| {
         format!(
             "spec.sourceAddress: this node has no address in {prefix}: add one, write a prefix that has an address of each \
              node, or narrow spec.nodeSelector"

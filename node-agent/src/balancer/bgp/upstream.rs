@@ -5,7 +5,10 @@ use sluice_plan::{Announcement, BgpOptions, BgpSettings, Discard};
 
 /// Returns the announcements that have not expired at `now`, in Unix milliseconds.
 pub fn current(settings: &BgpSettings, now: i64) -> impl Iterator<Item = &Announcement> {
-    settings.announcements.iter().filter(move |one| one.deadline.is_none_or(|deadline| now < deadline))
+    settings
+        .announcements
+        .iter()
+        .filter(move |announcement| announcement.deadline.is_none_or(|deadline| now < deadline))
 }
 
 pub fn flow_attributes(settings: &BgpSettings, options: &BgpOptions) -> Option<Attributes> {

@@ -30,7 +30,9 @@ pub fn of(
     now: i64,
     mut read_password: impl FnMut(&str) -> (Option<Vec<u8>>, Option<String>),
 ) -> (Wanted, BTreeMap<String, String>) {
-    let (mut peers, mut problems, mut owners) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+    let mut peers = BTreeMap::new();
+    let mut problems = BTreeMap::new();
+    let mut owners = BTreeMap::new();
     for part @ BgpPart { name, settings, options, .. } in &view.plan.bgp_peers {
         // An operator of release 0.4.0 leaves this conflict to the node.
         let owner: &String = owners.entry(settings.address).or_insert(name);
@@ -41,10 +43,16 @@ pub fn of(
             problems.insert(name.clone(), problem);
             continue;
         }
-        let (password, problem) =
-            settings.password_key.as_deref().map(&mut read_password).unwrap_or_default();
+
+        let (password, password_problem) = match &settings.password_key {
+            Some(key) => read_password(key),
+            None => (None, None),
+        };
         let source = options.source.map(|prefix| source::choose(prefix, &view.facts)).transpose();
-        problems.extend(source.clone().err().or(problem).map(|problem| (name.clone(), problem)));
+        if let Some(problem) = source.clone().err().or(password_problem) {
+            problems.insert(name.clone(), problem);
+        }
+
         let has_password = password.is_some() || settings.password_key.is_none();
         let mut peer = peer(node, settings, password, routes);
         match (source, previous.peers.get(&session(part))) {
@@ -53,7 +61,9 @@ pub fn of(
             (_, None) => continue,
         }
         peer.flow_attributes = upstream::flow_attributes(settings, options);
-        upstream::current(settings, now).for_each(|one| upstream::add(&mut peer, one));
+        for announcement in upstream::current(settings, now) {
+            upstream::add(&mut peer, announcement);
+        }
         peers.insert(session(part), peer);
     }
     let other_family = if peers.is_empty() { BTreeMap::new() } else { other_family(&view.facts) };
@@ -64,9 +74,10 @@ fn peer(node: &str, settings: &BgpSettings, password: Option<Vec<u8>>, routes: O
     let BgpSettings {
         address, asn, local_asn, multihop, hold_time, graceful_restart, local_preference, ..
     } = *settings;
-    let (bfd, router_id) =
-        (settings.bfd.map(|(interval, multiplier)| Bfd { interval, multiplier }), router_id(node));
-    let (communities, large_communities) = (settings.communities.clone(), settings.large_communities.clone());
+    let bfd = settings.bfd.map(|(interval, multiplier)| Bfd { interval, multiplier });
+    let router_id = router_id(node);
+    let communities = settings.communities.clone();
+    let large_communities = settings.large_communities.clone();
     let covered = routes.into_iter().flatten().filter(|(vip, _)| settings.covers(**vip));
     Peer {
         config: PeerConfig {
@@ -97,14 +108,26 @@ fn router_id(node: &str) -> Ipv4Addr {
 
 /// Maps each of the node's addresses to one of the other IP family on the same interface.
 fn other_family(facts: &Facts) -> BTreeMap<IpAddr, IpAddr> {
-    let mut own: Vec<_> = facts.addresses.iter().filter(|own| own.global && !own.vip).collect();
+    let mut candidates: Vec<_> = facts.addresses.iter().filter(|local| local.global && !local.vip).collect();
     // The router may have no route to a deprecated prefix. An address without a subnet may move between nodes.
-    own.sort_by_key(|own| (facts.unpreferred.contains(*own), own.is_single()));
-    let best: BTreeMap<_, _> =
-        own.iter().rev().map(|own| ((own.index, own.address.is_ipv4()), own.address)).collect();
+    candidates.sort_by_key(|local| (facts.unpreferred.contains(*local), local.is_single()));
+    let mut best_by_interface_and_family = BTreeMap::new();
+    for candidate in candidates {
+        let key = (candidate.index, candidate.address.is_ipv4());
+        best_by_interface_and_family.entry(key).or_insert(candidate.address);
+    }
+
+    let mut counterparts = BTreeMap::new();
     // A session's own address may have link scope.
-    let local = facts.addresses.iter().filter(|own| !own.vip && (own.global || own.address.is_ipv4()));
-    local.filter_map(|own| Some((own.address, *best.get(&(own.index, own.address.is_ipv6()))?))).collect()
+    for local in
+        facts.addresses.iter().filter(|local| !local.vip && (local.global || local.address.is_ipv4()))
+    {
+        let other_is_ipv4 = local.address.is_ipv6();
+        if let Some(other) = best_by_interface_and_family.get(&(local.index, other_is_ipv4)) {
+            counterparts.insert(local.address, *other);
+        }
+    }
+    counterparts
 }
 
 #[cfg(test)]

@@ -24,12 +24,17 @@ pub fn checks(plan: &NodePlan, paths: &BTreeMap<IpAddr, Path>, interfaces: &BTre
     for part in balanced.filter(|part| part.settings.probe != Probe::Tunnel) {
         for (backend, vips) in destinations(part) {
             let route = route(&Vec::from_iter(vips.into_values()), paths.get(&backend), interfaces);
-            let (probe, interval, timeout) = (Probe::Tunnel, INTERVAL, INTERVAL);
-            let check = Check { probe, route, interval, timeout, rise: 1, fall: FALL, pace: None };
-            checks.insert(
-                CheckId { policy: exchange_of(&part.policy.uid, part.policy.generation), backend },
-                check,
-            );
+            let check = Check {
+                probe: Probe::Tunnel,
+                route,
+                interval: INTERVAL,
+                timeout: INTERVAL,
+                rise: 1,
+                fall: FALL,
+                pace: None,
+            };
+            let policy = exchange_of(&part.policy.uid, part.policy.generation);
+            checks.insert(CheckId { policy, backend }, check);
         }
     }
     checks
@@ -37,18 +42,14 @@ pub fn checks(plan: &NodePlan, paths: &BTreeMap<IpAddr, Path>, interfaces: &BTre
 
 /// Groups the destinations by backend and VIP.
 fn destinations(part: &BalancerPart) -> BTreeMap<IpAddr, BTreeMap<IpAddr, Destination<'_>>> {
-    let (mut all, port) =
-        (BTreeMap::<_, BTreeMap<_, _>>::new(), part.check.as_ref().map_or(0, |check| check.port));
+    let port = part.check.as_ref().map_or(0, |check| check.port);
+    let mut by_backend = BTreeMap::<_, BTreeMap<_, _>>::new();
     for target in &part.targets {
-        let (Some(vip), backend) = (part.vips.get(target.vip as usize), target.backend) else { continue };
-        all.entry(backend).or_default().entry(vip.address).or_insert(Destination {
-            part,
-            vip,
-            port,
-            backend,
-        });
+        let Some(vip) = part.vips.get(target.vip as usize) else { continue };
+        let destination = Destination { part, vip, port, backend: target.backend };
+        by_backend.entry(target.backend).or_default().entry(vip.address).or_insert(destination);
     }
-    all
+    by_backend
 }
 
 /// An exchange that is needless or impossible passes, so that the operator does not wait for it.
@@ -56,7 +57,7 @@ fn route(vips: &[Destination], path: Option<&Path>, interfaces: &BTreeSet<u32>) 
     let Some(first) = vips.first() else { return Route::Pass };
     let has_tcp = first.tcp_port().is_some();
     let checks_tcp = !matches!(first.part.settings.probe, Probe::Udp { .. });
-    let ways = Vec::from_iter(vips.iter().filter_map(|to| to.tunnel(path?, interfaces)));
+    let ways = Vec::from_iter(vips.iter().filter_map(|destination| destination.tunnel(path?, interfaces)));
     match first.route(path, interfaces) {
         route @ (Route::Unknown | Route::Pass | Route::Fail(_)) => route,
         // The health check is the exchange.
@@ -69,7 +70,7 @@ fn route(vips: &[Destination], path: Option<&Path>, interfaces: &BTreeSet<u32>) 
 }
 
 /// Returns the results for the operator. A backend that never answers this node may still serve clients, so it gets only a detail.
-pub fn votes(found: &[Health]) -> impl Iterator<Item = Health> {
-    let own = found.iter().filter(|health| health.policy.ends_with(EXCHANGE));
-    own.map(|health| Health { healthy: health.cause != Cause::ExchangeLost, ..health.clone() })
+pub fn votes(results: &[Health]) -> impl Iterator<Item = Health> {
+    let exchanges = results.iter().filter(|health| health.policy.ends_with(EXCHANGE));
+    exchanges.map(|health| Health { healthy: health.cause != Cause::ExchangeLost, ..health.clone() })
 }

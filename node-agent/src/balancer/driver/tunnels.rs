@@ -38,20 +38,27 @@ impl Tunnels {
 
     /// Tests all tunnels, or a few that `random` chooses. Every backend gets one test before any gets a second.
     pub async fn examine(&self, plan: &NodePlan, random: u64) -> Vec<Examined> {
-        let (mut all, mut seen) = (self.destinations(plan), BTreeSet::new());
-        let name = |to: &Destination| (to.backend, to.vip.address);
-        all.sort_by_cached_key(|to| BuildHasherDefault::<DefaultHasher>::new().hash_one((random, name(to))));
-        let (mut all, further): (Vec<_>, Vec<_>) = all.into_iter().partition(|to| seen.insert(to.backend));
-        all.extend(further);
-        all.truncate(MAX_TESTED);
-        all.sort_by_key(name);
-        futures::future::join_all(all.iter().map(|to| self.examine_one(to))).await
+        let identity = |destination: &Destination| (destination.backend, destination.vip.address);
+        let hasher = BuildHasherDefault::<DefaultHasher>::new();
+        let mut shuffled = self.destinations(plan);
+        shuffled.sort_by_cached_key(|destination| hasher.hash_one((random, identity(destination))));
+
+        let mut seen_backends = BTreeSet::new();
+        let (mut chosen, repeats): (Vec<_>, Vec<_>) =
+            shuffled.into_iter().partition(|destination| seen_backends.insert(destination.backend));
+        chosen.extend(repeats);
+        chosen.truncate(MAX_TESTED);
+
+        chosen.sort_by_key(identity);
+        futures::future::join_all(chosen.iter().map(|destination| self.examine_one(destination))).await
     }
 
-    async fn examine_one(&self, to: &Destination<'_>) -> Examined {
-        let (backend, path) = (to.backend, self.paths.get(&to.backend));
-        match (&self.sessions, path.and_then(|path| to.tunnel(path, &self.interfaces)), path) {
-            (Some(sessions), Some(way), _) => examine(sessions, way, to.tcp_port().is_some()).await,
+    async fn examine_one(&self, destination: &Destination<'_>) -> Examined {
+        let backend = destination.backend;
+        let path = self.paths.get(&backend);
+        let way = path.and_then(|path| destination.tunnel(path, &self.interfaces));
+        match (&self.sessions, way, path) {
+            (Some(sessions), Some(way), _) => examine(sessions, way, destination.tcp_port().is_some()).await,
             (.., Some(Path::Unresolved(reason))) => {
                 Examined::Fails(format!("no next hop to {backend}: {reason}"))
             }
@@ -60,23 +67,25 @@ impl Tunnels {
             }
             _ => Examined::Unknown(format!(
                 "the interface towards {backend} lacks the load balancer's program, or an address in the family of {}",
-                to.vip.address
+                destination.vip.address
             )),
         }
     }
 
     /// Returns the VIPs in use on each remote backend. A backend without slots is tested on one VIP, to find the reason.
     fn destinations<'a>(&self, plan: &'a NodePlan) -> Vec<Destination<'a>> {
-        let mut all = BTreeMap::new();
+        let mut destinations = BTreeMap::new();
         for (part, target) in self.remote_targets(plan) {
             let Some(vip) = part.vips.get(target.vip as usize) else { continue };
-            let to = Destination { part, vip, port: vip.port, backend: target.backend };
-            all.entry((target.backend, target.healthy.then_some((vip.address, part.settings.is_gue))))
-                .or_insert(to);
+            let destination = Destination { part, vip, port: vip.port, backend: target.backend };
+            let vip_in_use = if target.healthy { Some((vip.address, part.settings.is_gue)) } else { None };
+            destinations.entry((target.backend, vip_in_use)).or_insert(destination);
         }
-        let in_use =
-            BTreeSet::from_iter(all.keys().filter(|(_, vip)| vip.is_some()).map(|(backend, _)| *backend));
-        all.retain(|(backend, vip), _| vip.is_some() || !in_use.contains(backend));
-        all.into_values().collect()
+
+        let backends_in_use = BTreeSet::from_iter(
+            destinations.keys().filter(|(_, vip)| vip.is_some()).map(|(backend, _)| *backend),
+        );
+        destinations.retain(|(backend, vip), _| vip.is_some() || !backends_in_use.contains(backend));
+        destinations.into_values().collect()
     }
 }

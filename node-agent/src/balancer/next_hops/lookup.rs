@@ -49,11 +49,16 @@ pub async fn sources(netlink: &Netlink, plan: &NodePlan) -> Vec<Source> {
         return Vec::new();
     }
     let vips: BTreeSet<IpAddr> = parts.iter().flat_map(|part| &part.vips).map(|vip| vip.address).collect();
-    let addresses = netlink.addresses().await;
-    let addresses = addresses.inspect_err(|error| tracing::warn!(%error, "cannot read the node's addresses"));
+    let addresses = match netlink.addresses().await {
+        Ok(addresses) => addresses,
+        Err(error) => {
+            tracing::warn!(%error, "cannot read the node's addresses");
+            return Vec::new();
+        }
+    };
     let usable =
-        addresses.into_iter().flatten().filter(|one| one.global && !one.vip && !vips.contains(&one.address));
-    usable.map(|one| Source { index: one.index, address: one.address }).collect()
+        addresses.into_iter().filter(|local| local.global && !local.vip && !vips.contains(&local.address));
+    usable.map(|local| Source { index: local.index, address: local.address }).collect()
 }
 
 fn next_hop(hop: &Hop) -> NextHop {

@@ -35,16 +35,16 @@ pub async fn prepare(kernel: &DatapathHandle, netlink: &Netlink, plan: &NodePlan
         });
         missing = without_hop.await?;
     }
-    let new = &missing - &*unresolved();
-    let found = resolve(netlink, &new).await;
-    missing.retain(|backend| !found.contains_key(backend));
+    let new_backends = &missing - &*unresolved();
+    let resolved = resolve(netlink, &new_backends).await;
+    missing.retain(|backend| !resolved.contains_key(backend));
     *unresolved() = missing;
-    if found.is_empty() {
+    if resolved.is_empty() {
         return Ok(());
     }
     let added = kernel.call(move |datapath| {
         let mut hops = datapath.next_hops().clone();
-        hops.extend(found);
+        hops.extend(resolved);
         datapath.set_next_hops(hops)
     });
     if let Err(error) = added.await? {
@@ -60,34 +60,36 @@ pub async fn known(netlink: &Netlink, plan: &NodePlan) -> BTreeMap<IpAddr, NextH
 
 /// Returns the hops that were found in time.
 async fn resolve(netlink: &Netlink, backends: &BTreeSet<IpAddr>) -> BTreeMap<IpAddr, NextHop> {
-    let mut found = BTreeMap::new();
-    let first = look_up_all(netlink, backends.iter().copied().collect(), &mut found);
-    let mut asked = timeout(LOOKUP_TIMEOUT, first).await.unwrap_or_default();
+    let mut resolved = BTreeMap::new();
+    let first_lookups = look_up_all(netlink, backends.iter().copied().collect(), &mut resolved);
+    let mut unanswered = timeout(LOOKUP_TIMEOUT, first_lookups).await.unwrap_or_default();
     let answers = async {
-        while !asked.is_empty() {
+        while !unanswered.is_empty() {
             sleep(NEIGHBOUR_POLL).await;
-            asked = look_up_all(netlink, std::mem::take(&mut asked), &mut found).await;
+            unanswered = look_up_all(netlink, std::mem::take(&mut unanswered), &mut resolved).await;
         }
     };
     _ = timeout(NEIGHBOUR_TIMEOUT, answers).await;
-    found
+    resolved
 }
 
 /// Returns the backends whose neighbour has not answered yet.
 async fn look_up_all(
     netlink: &Netlink,
     backends: Vec<IpAddr>,
-    found: &mut BTreeMap<IpAddr, NextHop>,
+    resolved: &mut BTreeMap<IpAddr, NextHop>,
 ) -> Vec<IpAddr> {
-    let mut asked = Vec::new();
+    let mut unanswered = Vec::new();
     for backend in backends {
         match look_up(netlink, backend).await {
-            Lookup::Found(hop) => _ = found.insert(backend, hop),
-            Lookup::Missing(Unresolved::Asked) => asked.push(backend),
+            Lookup::Found(hop) => {
+                resolved.insert(backend, hop);
+            }
+            Lookup::Missing(Unresolved::Asked) => unanswered.push(backend),
             Lookup::Missing(_) | Lookup::Failed(_) => {}
         }
     }
-    asked
+    unanswered
 }
 
 fn unresolved() -> MutexGuard<'static, BTreeSet<IpAddr>> {

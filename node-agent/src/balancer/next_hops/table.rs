@@ -23,9 +23,13 @@ pub fn merge(before: &Hops, lookups: &BTreeMap<IpAddr, Lookup>, expired: &BTreeS
     hops.retain(|backend, _| !expired.contains(backend));
     for (backend, lookup) in lookups {
         match lookup {
-            Lookup::Found(hop) => _ = hops.insert(*backend, *hop),
+            Lookup::Found(hop) => {
+                hops.insert(*backend, *hop);
+            }
             Lookup::Missing(Unresolved::Asked) | Lookup::Failed(_) => {}
-            Lookup::Missing(_) => _ = hops.remove(backend),
+            Lookup::Missing(_) => {
+                hops.remove(backend);
+            }
         }
     }
     hops
@@ -45,9 +49,9 @@ pub fn path(lookup: Lookup, hop: Option<&NextHop>, sources: &[Source]) -> Path {
 
 /// Chooses an address of the other family. One on the same interface is most likely to be reachable from the backend.
 fn other_source(source: IpAddr, sources: &[Source]) -> Option<IpAddr> {
-    let index = sources.iter().find(|one| one.address == source).map(|one| one.index);
-    let candidates = sources.iter().filter(|one| one.address.is_ipv4() != source.is_ipv4());
-    candidates.min_by_key(|one| Some(one.index) != index).map(|one| one.address)
+    let index = sources.iter().find(|candidate| candidate.address == source).map(|candidate| candidate.index);
+    let candidates = sources.iter().filter(|candidate| candidate.address.is_ipv4() != source.is_ipv4());
+    candidates.min_by_key(|candidate| Some(candidate.index) != index).map(|candidate| candidate.address)
 }
 
 /// The hops that the active plan does not use, with the time at which that was first seen.
@@ -61,11 +65,11 @@ impl Unused {
     }
 
     pub fn expired(&self, wanted: &BTreeSet<IpAddr>, now: Instant) -> BTreeSet<IpAddr> {
-        let old = self
+        let expired = self
             .0
             .iter()
             .filter(|(backend, since)| now >= **since + KEEP_UNUSED && !wanted.contains(backend));
-        old.map(|(backend, _)| *backend).collect()
+        expired.map(|(backend, _)| *backend).collect()
     }
 
     pub fn is_empty(&self) -> bool {

@@ -16,13 +16,17 @@ const MAX_FUNCTIONS: usize = 128;
 pub fn select(reported: &[&Nic], facts: &Facts) -> BTreeMap<u32, v1::NicDetails> {
     let mut nics = reported.to_vec();
     nics.sort_by_key(|nic| rank(nic));
-    let mut room = MAX_FUNCTIONS;
-    let describe = |nic: &Nic| {
-        let sriov = nic.details.sriov.as_ref().map(|all| sriov(all, room));
-        room -= sriov.as_ref().map_or(0, |listed| listed.functions.len());
-        (nic.index, v1::NicDetails { sriov, ..details(nic, facts) })
-    };
-    nics.into_iter().take(MAX_DETAILED).map(describe).collect()
+
+    let mut selected = BTreeMap::new();
+    let mut functions_left = MAX_FUNCTIONS;
+    for nic in nics.into_iter().take(MAX_DETAILED) {
+        let sriov = nic.details.sriov.as_ref().map(|all| sriov(all, functions_left));
+        if let Some(sriov) = &sriov {
+            functions_left -= sriov.functions.len();
+        }
+        selected.insert(nic.index, v1::NicDetails { sriov, ..details(nic, facts) });
+    }
+    selected
 }
 
 /// Orders uplinks first, then physical ports, then interfaces with an XDP program, then enabled ones.
@@ -39,6 +43,11 @@ pub fn mac_text(mac: Option<[u8; 6]>) -> String {
 fn details(nic: &Nic, facts: &Facts) -> v1::NicDetails {
     let details = &nic.details;
     let ring = |Ring { size, max }| (max > 0).then_some(v1::NicRing { size, max });
+    let duplex = match details.full_duplex {
+        Some(true) => "full",
+        Some(false) => "half",
+        None => "",
+    };
     let controller = nic.controller.and_then(|index| facts.nic(index));
     let vlan_parent = nic.vlan_parent.and_then(|index| facts.nic(below_vlans(facts, index)));
     let offloads = details.offloads.iter().map(|offload| v1::NicOffload {
@@ -53,7 +62,7 @@ fn details(nic: &Nic, facts: &Facts) -> v1::NicDetails {
     });
     v1::NicDetails {
         admin_up: details.admin_up,
-        duplex: details.full_duplex.map_or("", |is_full| if is_full { "full" } else { "half" }).into(),
+        duplex: duplex.into(),
         autonegotiation: details.autonegotiation,
         advertised_speed_mbps: details.advertised_speed_mbps.unwrap_or(0),
         bus_address: details.device.as_ref().map(|device| device.address.clone()).unwrap_or_default(),
@@ -74,7 +83,7 @@ fn details(nic: &Nic, facts: &Facts) -> v1::NicDetails {
     }
 }
 
-fn sriov(sriov: &Sriov, room: usize) -> v1::NicSriov {
+fn sriov(sriov: &Sriov, max_functions: usize) -> v1::NicSriov {
     let function = |function: &VirtualFunction| v1::NicVirtualFunction {
         index: function.index,
         mac: mac_text(function.mac),
@@ -84,7 +93,7 @@ fn sriov(sriov: &Sriov, room: usize) -> v1::NicSriov {
         link_disabled: function.link_disabled,
         bus_address: function.bus_address.clone().unwrap_or_default(),
     };
-    let functions = sriov.functions.iter().take(room).map(function).collect();
+    let functions = sriov.functions.iter().take(max_functions).map(function).collect();
     v1::NicSriov { enabled: sriov.enabled, max: sriov.max, functions }
 }
 

@@ -6,24 +6,29 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-const MAX_TURNS: u32 = 11;
+/// The hold ends after this many iterations of the engine's loop.
+const MAX_ITERATIONS: u32 = 11;
 /// Each pod that starts or stops causes a slow event. The update that removes a terminating backend must not wait for all of them.
 const MAX_TIME: Duration = Duration::from_millis(500);
 
+/// Holds the next update back while other events are handled.
 #[derive(Clone, Copy)]
-pub struct OwedTurns {
-    left: u32,
+pub struct UpdateHold {
+    iterations_left: u32,
     until: Instant,
 }
 
-impl OwedTurns {
-    pub fn starting_at(now: Instant) -> OwedTurns {
-        OwedTurns { left: MAX_TURNS, until: now + MAX_TIME }
+impl UpdateHold {
+    pub fn starting_at(now: Instant) -> UpdateHold {
+        UpdateHold { iterations_left: MAX_ITERATIONS, until: now + MAX_TIME }
     }
 
-    /// Takes one turn. Returns `None` once updates go first again.
-    pub fn next(self, now: Instant) -> Option<OwedTurns> {
-        (now < self.until).then_some(OwedTurns { left: self.left.checked_sub(1)?, ..self })
+    /// Counts one iteration. Returns `None` once updates go first again.
+    pub fn next(self, now: Instant) -> Option<UpdateHold> {
+        if now >= self.until || self.iterations_left == 0 {
+            return None;
+        }
+        Some(UpdateHold { iterations_left: self.iterations_left - 1, ..self })
     }
 }
 
@@ -32,10 +37,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn slow_events_get_fewer_turns_before_the_next_update() {
+    fn fewer_slow_events_are_handled_before_the_next_update() {
         let turns = |milliseconds_each| {
             let start = Instant::now();
-            let (mut owed, mut taken) = (OwedTurns::starting_at(start), 0);
+            let (mut owed, mut taken) = (UpdateHold::starting_at(start), 0);
             while let Some(next) = owed.next(start + Duration::from_millis(milliseconds_each) * taken) {
                 (owed, taken) = (next, taken + 1);
             }
