@@ -11,6 +11,7 @@ pub mod force_new_cluster;
 mod leader_proxy;
 mod mitigations;
 mod node_stats;
+mod nodes;
 mod open_ports;
 mod problems;
 mod rate_bans;
@@ -32,9 +33,9 @@ use sluice_pki::{NodeName, Peer, Tokens};
 use sluice_proto::v1::admin_server::Admin;
 use sluice_proto::v1::{
     self, JoinRequest, JoinResponse, ListCountersResponse, ListNodesResponse, ListPoliciesResponse,
-    ListReplicasResponse, ListRequest, ListRevisionsResponse, NodeCounters, NodeStatus, RecoverRequest,
-    RecoverResponse, ReplicaStatus, RevokeRequest, RevokeResponse, VersionResponse, WatchDropsRequest,
-    WhyRequest, WhyResponse,
+    ListReplicasResponse, ListRequest, ListRevisionsResponse, NodeCounters, RecoverRequest, RecoverResponse,
+    ReplicaStatus, RevokeRequest, RevokeResponse, VersionResponse, WatchDropsRequest, WhyRequest,
+    WhyResponse,
 };
 use sluice_raft::{Member, Raft};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -49,16 +50,15 @@ use crate::admin::drop_watch::{DropStream, DropWatch};
 use crate::admin::force_new_cluster::ForceNewCluster;
 use crate::admin::traffic_check::FindingStream;
 pub use crate::admin::traffic_check::TrafficChecks;
+use crate::admin::visibility::Visibility;
 use crate::enroll::join_token;
+use crate::fleet_status::FleetStatus;
+use crate::fleet_status::diagnose::DiagnoseRequest;
 use crate::reconciler::mitigations::Decision;
 use crate::revisions::{self, Revision};
 
-use crate::admin::visibility::Visibility;
-use crate::fleet_status::FleetStatus;
-use crate::fleet_status::diagnose::DiagnoseRequest;
-
 /// The reconciler answers late while it commits a large fleet's plans.
-const ANSWER: Duration = Duration::from_secs(10);
+const RECONCILER_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub struct AdminService {
     pub fleet_status: watch::Receiver<Arc<FleetStatus>>,
@@ -85,12 +85,16 @@ pub struct AdminService {
 }
 
 impl AdminService {
+    async fn authenticate<T>(&self, request: &Request<T>) -> Result<Principal, Status> {
+        self.authorizer.authenticate(&self.caller(request)).await
+    }
+
     /// Returns the fleet status, the caller and the policies that it may see. Fails if it may see none.
     async fn authorize_read<T>(
         &self,
         request: &Request<T>,
     ) -> Result<(Arc<FleetStatus>, Principal, Visibility), Status> {
-        let principal = self.authorizer.recognise(&self.caller(request)).await?;
+        let principal = self.authenticate(request).await?;
         let fleet_status = self.fleet_status.borrow().clone();
         let visibility = Visibility::of(&principal, &fleet_status).await?;
         Ok((fleet_status, principal, visibility))
@@ -99,7 +103,7 @@ impl AdminService {
     /// Requires permission to delete every policy, because a command may affect any of them. Roles that were written for release
     /// 0.2.0 suffice until an object of a newer kind exists.
     async fn authorize_write<T>(&self, request: &Request<T>) -> Result<(), Status> {
-        let principal = self.authorizer.recognise(&self.caller(request)).await?;
+        let principal = self.authenticate(request).await?;
         let fleet_status = self.fleet_status.borrow().clone();
         let exists = |kind: Kind| fleet_status.objects.keys().any(|key| key.kind == kind);
         for kind in Kind::declared().filter(|kind| kind.is_in_first_release() || exists(*kind)) {
@@ -134,65 +138,15 @@ impl Admin for AdminService {
     ) -> Result<Response<ListPoliciesResponse>, Status> {
         let (fleet_status, _, visibility) = self.authorize_read(&request).await?;
         let name = &request.get_ref().name;
-        let named = |key: &ObjectKey| name.is_empty() || key.name == *name;
-        let chosen = fleet_status
-            .objects
-            .iter()
-            .filter(|(key, (input, _))| visibility.allows(key) && named(key) && !input.is_record_only());
-        let policies = chosen.map(|(key, (input, state))| responses::policy(key, input, state)).collect();
-        // They quote files and objects of any kind and namespace.
-        let problems = fleet_status
-            .problems
-            .iter()
-            .filter(|_| visibility.allows_all(Kind::XdpFilter))
-            .map(ToString::to_string)
-            .collect();
-        let notes =
-            fleet_status.notes.iter().filter(|_| visibility.allows_all(Kind::XdpFilter)).cloned().collect();
-        let sees_all = visibility.allows_all(Kind::XdpFilter) && visibility.allows_all(Kind::XdpLoadBalancer);
-        Ok(Response::new(ListPoliciesResponse {
-            hosts: addresses::hosts(&fleet_status, &visibility),
-            epoch: Some(fleet_status.epoch.into()),
-            policies,
-            problems,
-            notes,
-            holds_deletion: fleet_status.holds_deletion && visibility.allows_all(Kind::XdpFilter),
-            recovery: if sees_all { recovery::effects(&fleet_status) } else { Vec::new() },
-            health: if name.is_empty() { problems::of_fleet(&fleet_status, &visibility) } else { Vec::new() },
-        }))
+        Ok(Response::new(responses::policies(&fleet_status, &visibility, name)))
     }
 
     async fn list_nodes(&self, request: Request<ListRequest>) -> Result<Response<ListNodesResponse>, Status> {
-        let principal = self.authorizer.recognise(&self.caller(&request)).await?;
+        let principal = self.authenticate(&request).await?;
         principal.require("list", Kind::XdpNode).await?;
+
         let fleet_status = self.fleet_status.borrow().clone();
-        let name = &request.get_ref().name;
-        let open_ports = open_ports::of_node(&fleet_status, &principal, name).await?;
-        let chosen = fleet_status.nodes.iter().filter(|(node, _)| name.is_empty() || *node == name);
-        let nodes = chosen.map(|(name, node)| NodeStatus {
-            name: name.clone(),
-            connected: node.connected,
-            version: node.version.clone(),
-            capabilities: node.capabilities.clone(),
-            facts: Some(node.facts.clone()),
-            epoch: node.epoch.map(Into::into),
-            plan_hash: node.plan.map(|(hash, _)| hash.short()).unwrap_or_default(),
-            class: fleet_status.node_class.get(name).cloned().unwrap_or_default(),
-            open_ports: open_ports.clone(),
-            last_seen: node.last_seen,
-            program: node.program,
-            ..NodeStatus::default()
-        });
-        let others = fleet_status.without_agent.iter().filter(|node| name.is_empty() || *node == name);
-        let others = others.map(|name| NodeStatus { name: name.clone(), ..NodeStatus::default() });
-        let mut nodes: Vec<NodeStatus> = nodes.chain(others).collect();
-        if let Some(node) = nodes.first_mut().filter(|_| !name.is_empty()) {
-            let visibility = match Visibility::of(&principal, &fleet_status).await {
-                Err(status) if status.code() == tonic::Code::PermissionDenied => None,
-                result => Some(result?),
-            };
-            problems::add_to_node(node, &fleet_status, visibility.as_ref());
-        }
+        let nodes = nodes::list(&fleet_status, &principal, &request.get_ref().name).await?;
         Ok(Response::new(ListNodesResponse { nodes }))
     }
 
@@ -216,7 +170,7 @@ impl Admin for AdminService {
         request: Request<ListRequest>,
     ) -> Result<Response<v1::ListTrafficHistoryResponse>, Status> {
         // The sums reveal no more than the statistics of the nodes and the counters of the filters.
-        let principal = self.authorizer.recognise(&self.caller(&request)).await?;
+        let principal = self.authenticate(&request).await?;
         for kind in [Kind::XdpNode, Kind::XdpFilter] {
             principal.require("list", kind).await?;
         }
@@ -225,17 +179,17 @@ impl Admin for AdminService {
 
     async fn watch_drops(&self, request: Request<WatchDropsRequest>) -> Result<Response<DropStream>, Status> {
         let (_, principal, visibility) = self.authorize_read(&request).await?;
-        let watching =
+        let drop_watch =
             DropWatch::new(self.fleet_status.clone(), principal, visibility, request.into_inner()).await?;
-        let watcher = watching.subscribe(&self.drops);
+        let watcher = drop_watch.subscribe(&self.drops);
         let watcher = watcher.ok_or_else(|| {
             Status::resource_exhausted("too many clients are watching drops: try again later")
         })?;
-        Ok(Response::new(watching.stream(watcher)))
+        Ok(Response::new(drop_watch.stream(watcher)))
     }
 
     async fn capture(&self, request: Request<v1::CaptureRequest>) -> Result<Response<CaptureStream>, Status> {
-        let principal = self.authorizer.recognise(&self.caller(&request)).await?;
+        let principal = self.authenticate(&request).await?;
         let fleet_status = self.fleet_status.clone();
         capture::start(&self.captures, fleet_status, principal, request.into_inner()).await.map(Response::new)
     }
@@ -244,7 +198,7 @@ impl Admin for AdminService {
         &self,
         request: Request<v1::CheckTrafficRequest>,
     ) -> Result<Response<FindingStream>, Status> {
-        let principal = self.authorizer.recognise(&self.caller(&request)).await?;
+        let principal = self.authenticate(&request).await?;
         // That permission already lets the caller drop and challenge any packet on any node.
         principal.require("patch", Kind::XdpFilter).await?;
         let findings = self.traffic_checks.start(self.fleet_status.borrow().clone(), request.get_ref())?;
@@ -256,11 +210,13 @@ impl Admin for AdminService {
         &self,
         request: Request<v1::RateBansRequest>,
     ) -> Result<Response<v1::RateBansResponse>, Status> {
-        let principal = self.authorizer.recognise(&self.caller(&request)).await?;
+        let principal = self.authenticate(&request).await?;
         for kind in [Kind::XdpFilter, Kind::XdpNode] {
             principal.require("list", kind).await?;
         }
-        let (request, fleet_status) = (request.into_inner(), self.fleet_status.borrow().clone());
+
+        let request = request.into_inner();
+        let fleet_status = self.fleet_status.borrow().clone();
         if request.lift {
             // `unblock` needs the same permission for the block list.
             principal.require("patch", Kind::XdpAddressSet).await?;
@@ -275,16 +231,17 @@ impl Admin for AdminService {
     ) -> Result<Response<ListRevisionsResponse>, Status> {
         let (fleet_status, _, visibility) = self.authorize_read(&request).await?;
         let key = ObjectKey::new(Kind::XdpFilter, "", &request.get_ref().name);
-        let (input, _) =
-            fleet_status.objects.get(&key).filter(|_| visibility.allows(&key)).ok_or_else(|| {
-                Status::not_found(format!(
-                    "there is no {key}, or you lack permission to see it: see `kubectl sluice status`"
-                ))
-            })?;
-        let found = revisions::of(&self.raft.state().borrow(), &input.uid);
-        let revision =
+        let visible_object = if visibility.allows(&key) { fleet_status.objects.get(&key) } else { None };
+        let Some((input, _)) = visible_object else {
+            return Err(Status::not_found(format!(
+                "there is no {key}, or you lack permission to see it: see `kubectl sluice status`"
+            )));
+        };
+
+        let stored = revisions::of(&self.raft.state().borrow(), &input.uid);
+        let to_message =
             |Revision { generation, at, spec }| v1::Revision { generation, at, spec: spec.to_string() };
-        Ok(Response::new(ListRevisionsResponse { revisions: found.into_iter().map(revision).collect() }))
+        Ok(Response::new(ListRevisionsResponse { revisions: stored.into_iter().map(to_message).collect() }))
     }
 
     async fn why(&self, request: Request<WhyRequest>) -> Result<Response<WhyResponse>, Status> {
@@ -292,12 +249,13 @@ impl Admin for AdminService {
         principal.require("list", Kind::XdpNode).await?;
         let request = request.into_inner();
         let key = responses::requested_object(&fleet_status, &visibility, &request)?;
+
         let (reply, answered) = oneshot::channel();
         let question = DiagnoseRequest { key: key.clone(), node: request.node.clone(), reply };
         let stopping =
             || Status::unavailable("the operator is stopping, or the leader has changed: try again");
         self.diagnose.send(question).await.map_err(|_| stopping())?;
-        match timeout(ANSWER, answered).await {
+        match timeout(RECONCILER_TIMEOUT, answered).await {
             Ok(Ok(Some(answer))) => Ok(Response::new(responses::why(key, request.node, answer))),
             Ok(Ok(None)) => Err(responses::no_node(&request.node)),
             Ok(Err(_)) => Err(stopping()),
@@ -314,17 +272,21 @@ impl Admin for AdminService {
         for kind in [Kind::XdpFilter, Kind::XdpAddressSet, Kind::XdpNode] {
             principal.require("list", kind).await?;
         }
+
         let history = self.block_history.clone();
         let look_up = move || {
             let request = request.get_ref();
             let mut reports = addresses::look_up(&fleet_status, &visibility, request)?;
-            if let (true, [report], [prefix]) = (request.all_rules, &mut reports[..], &request.prefixes[..])
+            if request.all_rules
+                && let [report] = &mut reports[..]
+                && let [prefix] = &request.prefixes[..]
                 && let Ok(prefix) = prefix.parse::<ipnet::IpNet>()
             {
                 report.ended_blocks = history.ended(prefix.addr());
             }
             Ok(reports)
         };
+
         let reports = tokio::task::spawn_blocking(look_up)
             .await
             .map_err(|error| Status::internal(error.to_string()))?;
@@ -335,9 +297,10 @@ impl Admin for AdminService {
         &self,
         request: Request<ListRequest>,
     ) -> Result<Response<v1::ListMitigationsResponse>, Status> {
-        let (principal, name) =
-            (self.authorizer.recognise(&self.caller(&request)).await?, &request.get_ref().name);
+        let principal = self.authenticate(&request).await?;
         principal.require("list", Kind::XdpMitigation).await?;
+
+        let name = &request.get_ref().name;
         // Evidence can contain the payloads of real clients.
         let with_evidence = !name.is_empty() && principal.may("patch", Kind::XdpMitigation, None).await?;
         let fleet_status = self.fleet_status.borrow().clone();
@@ -348,30 +311,26 @@ impl Admin for AdminService {
         &self,
         request: Request<v1::DecideMitigationRequest>,
     ) -> Result<Response<v1::DecideMitigationResponse>, Status> {
-        // The same permission as for the approval annotation.
-        self.authorizer
-            .recognise(&self.caller(&request))
-            .await?
-            .require("patch", Kind::XdpMitigation)
-            .await?;
-        mitigations::decide(&self.decide, request.into_inner(), ANSWER).await.map(Response::new)
+        let principal = self.authenticate(&request).await?;
+        // The approval annotation needs the same permission.
+        principal.require("patch", Kind::XdpMitigation).await?;
+        mitigations::decide(&self.decide, request.into_inner(), RECONCILER_TIMEOUT).await.map(Response::new)
     }
 
     async fn pause_mitigations(
         &self,
         request: Request<v1::PauseMitigationsRequest>,
     ) -> Result<Response<v1::PauseMitigationsResponse>, Status> {
-        // The same permission as for the mode of a protection.
-        self.authorizer
-            .recognise(&self.caller(&request))
-            .await?
-            .require("patch", Kind::XdpProtection)
-            .await?;
-        mitigations::pause(&self.decide, request.into_inner().paused, ANSWER).await.map(Response::new)
+        let principal = self.authenticate(&request).await?;
+        // A change of a protection's mode needs the same permission.
+        principal.require("patch", Kind::XdpProtection).await?;
+        mitigations::pause(&self.decide, request.into_inner().paused, RECONCILER_TIMEOUT)
+            .await
+            .map(Response::new)
     }
 
     async fn version(&self, request: Request<ListRequest>) -> Result<Response<VersionResponse>, Status> {
-        self.authorizer.recognise(&self.caller(&request)).await?;
+        self.authenticate(&request).await?;
         Ok(Response::new(self.own_version()))
     }
 
@@ -379,7 +338,9 @@ impl Admin for AdminService {
         &self,
         request: Request<ListRequest>,
     ) -> Result<Response<ListReplicasResponse>, Status> {
-        self.authorizer.recognise(&self.caller(&request)).await?.require("list", Kind::XdpNode).await?;
+        let principal = self.authenticate(&request).await?;
+        principal.require("list", Kind::XdpNode).await?;
+
         let status = |Member { node_id, address, leads, votes, behind, silent }| ReplicaStatus {
             id: node_id,
             address,
@@ -403,26 +364,33 @@ impl Admin for AdminService {
 
     async fn recover(&self, request: Request<RecoverRequest>) -> Result<Response<RecoverResponse>, Status> {
         self.authorize_write(&request).await?;
-        let lost = &request.get_ref().lost;
-        if !lost.is_empty() {
-            self.force_new_cluster.run(&self.raft, lost).await?;
+
+        let lost_replicas = &request.get_ref().lost;
+        if !lost_replicas.is_empty() {
+            self.force_new_cluster.run(&self.raft, lost_replicas).await?;
             return Ok(Response::new(RecoverResponse::default()));
         }
-        let seen = match request.get_ref().seen_incarnation {
+
+        let lost_incarnation = match request.get_ref().seen_incarnation {
             0 => self.fleet_status.borrow().lost_incarnation(),
             given => Some(given),
         };
-        let seen = seen.ok_or_else(|| {
+        let lost_incarnation = lost_incarnation.ok_or_else(|| {
             Status::failed_precondition(
                 "nothing to recover: no node enforces a valid epoch that is ahead of this operator",
             )
         })?;
+
         // The pause is committed first, so that no node gets a plan without it.
         if recovery::was_paused(&self.fleet_status.borrow()) == Some(true) {
-            mitigations::pause(&self.decide, true, ANSWER).await?;
+            mitigations::pause(&self.decide, true, RECONCILER_TIMEOUT).await?;
         }
-        recovery::confirm_losses(&self.confirm_losses, ANSWER).await?;
-        let applied = self.raft.raise(seen).await.map_err(|error| Status::unavailable(error.to_string()))?;
+        recovery::confirm_losses(&self.confirm_losses, RECONCILER_TIMEOUT).await?;
+        let applied = self
+            .raft
+            .raise(lost_incarnation)
+            .await
+            .map_err(|error| Status::unavailable(error.to_string()))?;
         tracing::warn!(epoch = %applied.epoch, "recovered: new epochs are higher than those of the lost store");
         Ok(Response::new(RecoverResponse { epoch: Some(applied.epoch.into()) }))
     }
@@ -444,15 +412,19 @@ impl Admin for AdminService {
         let is_known = self.fleet_status.borrow().nodes.contains_key(node)
             || self.raft.state().borrow().node_class.contains_key(node);
         if !is_known && !force {
-            let none = responses::no_node(node);
-            return Err(Status::not_found(format!("{}; if it was deleted, add --force", none.message())));
+            let unknown_node = responses::no_node(node);
+            return Err(Status::not_found(format!(
+                "{}; if it was deleted, add --force",
+                unknown_node.message()
+            )));
         }
+
         let revoked = revoke::revoke(&self.raft, node, SystemTime::now()).await;
         revoked.map_err(|error| Status::unavailable(error.to_string()))?;
         let joins_by_token = self.join.is_some();
         let inbox = self.inbox.borrow().clone();
         // In a cluster, the Node objects define the members, and a revoked agent enrolls again.
-        if let Some(inbox) = inbox.filter(|_| joins_by_token) {
+        if joins_by_token && let Some(inbox) = inbox {
             _ = inbox.events.send(RelayedEvent::Revoked(node.clone())).await;
         }
         Ok(Response::new(RevokeResponse { joins_by_token }))

@@ -23,7 +23,7 @@ const AUTHENTICATED: &str = "system:authenticated";
 /// The fix for credentials that only a proxy in front of the API server can verify.
 const BEHIND_PROXY: &str =
     "behind an authenticating proxy, set SLUICE_TOKEN to a token of the cluster itself";
-const CALL: Duration = Duration::from_secs(5);
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The credentials that a caller presents.
 #[derive(Clone, Debug)]
@@ -41,7 +41,8 @@ impl Caller {
         // A value that cannot be decoded becomes empty, so that it is rejected rather than ignored.
         let binary =
             |key: &str| metadata.get_bin(key).map(|value| value.to_bytes().unwrap_or_default().to_vec());
-        let (certificate_proof, impersonate) = (binary(user_proof::HEADER), binary(IMPERSONATE_HEADER));
+        let certificate_proof = binary(user_proof::HEADER);
+        let impersonate = binary(IMPERSONATE_HEADER);
         Caller { admin_certificate, token, certificate_proof, impersonate }
     }
 }
@@ -65,7 +66,7 @@ impl Authorizer {
     ///
     /// # Errors
     /// The caller has no valid credentials or may not impersonate the user it names, or the API server is unavailable.
-    pub async fn recognise(&self, caller: &Caller) -> Result<Principal, Status> {
+    pub async fn authenticate(&self, caller: &Caller) -> Result<Principal, Status> {
         if caller.admin_certificate {
             return Ok(Principal::Administrator);
         }
@@ -74,7 +75,7 @@ impl Authorizer {
                 "authenticate with the administrator's certificate (DATA/pki/admin.crt)",
             ));
         };
-        let mut user = authenticate(client, authority, caller).await?;
+        let mut user = authenticate_user(client, authority, caller).await?;
         if let Some(target) = &caller.impersonate {
             user = impersonation::impersonate(client, &user, target).await?;
         }
@@ -83,7 +84,7 @@ impl Authorizer {
 }
 
 /// Tries the client certificate first and the token second, as the API server does.
-async fn authenticate(
+async fn authenticate_user(
     client: &Client,
     authority: &CertificateAuthority,
     caller: &Caller,
@@ -152,6 +153,7 @@ impl Principal {
                 "{self} may not create {resource}.{GROUP}/capture on {place}: bind the ClusterRole sluice-capture"
             ))
         };
+
         if review_access(client, user, attributes(None)).await? {
             return Ok(());
         }
@@ -209,7 +211,7 @@ async fn create<K>(api: Api<K>, object: &K) -> Result<K, Status>
 where
     K: Clone + std::fmt::Debug + serde::Serialize + serde::de::DeserializeOwned,
 {
-    match timeout(CALL, api.create(&PostParams::default(), object)).await {
+    match timeout(CALL_TIMEOUT, api.create(&PostParams::default(), object)).await {
         Ok(answer) => answer.map_err(|error| {
             Status::unavailable(format!("the API server rejected the access review: {error}"))
         }),

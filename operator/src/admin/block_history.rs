@@ -82,6 +82,7 @@ impl BlockHistory {
         }
         let encoded = serde_json::to_vec(&*history);
         drop(history);
+
         log(&changes);
         let written = encoded
             .map_err(std::io::Error::from)

@@ -20,7 +20,7 @@ use crate::admin::drop_watch::{REVIEW_EVERY, deposed};
 use crate::fleet_status::FleetStatus;
 use events::Events;
 
-/// Captures that can run or wait at once.
+/// The number of captures that can run or wait at once.
 const MAX_CAPTURES: usize = 8;
 /// An agent's lease lasts three times as long.
 const RENEW_EVERY: Duration = Duration::from_secs(5);
@@ -43,6 +43,7 @@ pub async fn start(
     // libpcap's optimizer can take a noticeable time.
     let order = tokio::task::spawn_blocking(move || order::order(&wanted, &fleet)).await;
     let order = order.map_err(|error| Status::internal(error.to_string()))??;
+
     if captures.orders().len() >= MAX_CAPTURES {
         return Err(Status::resource_exhausted(format!(
             "{MAX_CAPTURES} captures are running: try again later"
@@ -82,13 +83,15 @@ struct Session {
 impl Session {
     /// Runs until the count or the time is reached, or the caller hangs up.
     async fn run(mut self, sender: &Sender, duration: Duration) -> Result<(), Status> {
-        let (mut end, mut deposed) = (pin!(sleep(duration)), pin!(deposed(self.fleet_status.clone())));
+        let mut end = pin!(sleep(duration));
+        let mut deposed = pin!(deposed(self.fleet_status.clone()));
         let mut renew = interval_at(Instant::now() + RENEW_EVERY, RENEW_EVERY);
         let mut review = interval_at(Instant::now() + REVIEW_EVERY, REVIEW_EVERY);
         let mut check = interval(CHECK_NODES_EVERY);
         check.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut ready = VecDeque::new();
-        while !(self.events.is_complete() && ready.is_empty()) {
+
+        let mut unsent = VecDeque::new();
+        while !self.events.is_complete() || !unsent.is_empty() {
             tokio::select! {
                 biased;
                 () = sender.closed() => return Ok(()),
@@ -96,33 +99,33 @@ impl Session {
                 () = &mut deposed => return Err(Status::unavailable("the leader has changed: start the capture again")),
                 _ = renew.tick() => self.feed.order(vec![self.order.clone()]),
                 _ = review.tick() => self.principal.require_capture(&self.order.nodes).await?,
-                Ok(room) = sender.reserve(), if !ready.is_empty() => {
-                    if let Some(event) = ready.pop_front() {
-                        room.send(Ok(event));
+                Ok(permit) = sender.reserve(), if !unsent.is_empty() => {
+                    if let Some(event) = unsent.pop_front() {
+                        permit.send(Ok(event));
                     }
                 }
-                _ = check.tick(), if ready.is_empty() => {
+                _ = check.tick(), if unsent.is_empty() => {
                     let is_busy = |node: &str| self.captures.assigned_to(node) != Some(self.order.id);
-                    ready.extend(self.events.obstacles(&self.fleet_status.borrow(), &self.order.nodes, is_busy));
+                    unsent.extend(self.events.obstacles(&self.fleet_status.borrow(), &self.order.nodes, is_busy));
                 }
-                (node, batch) = self.feed.next(), if ready.is_empty() => {
-                    ready.extend(self.events.of_batch(&self.fleet_status.borrow(), node, batch));
+                (node, batch) = self.feed.next(), if unsent.is_empty() => {
+                    unsent.extend(self.events.of_batch(&self.fleet_status.borrow(), node, batch));
                 }
             }
         }
-        self.finish(sender, ready).await;
+        self.finish(sender, unsent).await;
         Ok(())
     }
 
     /// Ends the capture on the nodes, and then delivers the batches that a slow caller has not read yet.
-    async fn finish(mut self, sender: &Sender, mut ready: VecDeque<CaptureEvent>) {
+    async fn finish(mut self, sender: &Sender, mut unsent: VecDeque<CaptureEvent>) {
         self.feed.order(Vec::new());
         while !self.events.is_complete()
             && let Some((node, batch)) = self.feed.try_next()
         {
-            ready.extend(self.events.of_batch(&self.fleet_status.borrow(), node, batch));
+            unsent.extend(self.events.of_batch(&self.fleet_status.borrow(), node, batch));
         }
-        for event in ready {
+        for event in unsent {
             if sender.send(Ok(event)).await.is_err() {
                 return;
             }

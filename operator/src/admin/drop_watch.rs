@@ -33,7 +33,7 @@ pub struct DropWatch {
     visibility: Visibility,
     access: Access,
     wanted: WatchDropsRequest,
-    review: Instant,
+    review_at: Instant,
     /// Completes when this replica loses its leadership.
     deposed: Pin<Box<dyn Future<Output = ()> + Send>>,
 }
@@ -68,15 +68,17 @@ impl DropWatch {
         wanted: WatchDropsRequest,
     ) -> Result<DropWatch, Status> {
         let access = Access::of(&principal, &wanted.node).await?;
-        let (review, deposed) = (Instant::now() + REVIEW_EVERY, Box::pin(deposed(fleet_status.clone())));
-        Ok(DropWatch { fleet_status, principal, visibility, access, wanted, review, deposed })
+        let review_at = Instant::now() + REVIEW_EVERY;
+        let deposed = Box::pin(deposed(fleet_status.clone()));
+        Ok(DropWatch { fleet_status, principal, visibility, access, wanted, review_at, deposed })
     }
 
     /// Returns `None` if there are too many watchers.
     pub fn subscribe(&self, drops: &Drops) -> Option<Watcher> {
-        match gets_traffic(self.access, &self.wanted) {
-            true => drops.watch_with_traffic(),
-            false => drops.watch(&self.wanted.node),
+        if gets_traffic(self.access, &self.wanted) {
+            drops.watch_with_traffic()
+        } else {
+            drops.watch(&self.wanted.node)
         }
     }
 
@@ -95,22 +97,22 @@ impl DropWatch {
     async fn next(&mut self, watcher: &mut Watcher) -> Result<DropBatch, Status> {
         loop {
             let (batch, missed) = tokio::select! {
-                found = watcher.next() => found,
+                received = watcher.next() => received,
                 () = &mut self.deposed => {
                     return Err(Status::unavailable("this replica is no longer the leader"));
                 }
-                () = sleep_until(self.review) => {
+                () = sleep_until(self.review_at) => {
                     let fleet_status = self.fleet_status.borrow().clone();
                     self.visibility = Visibility::of(&self.principal, &fleet_status).await?;
                     self.access = Access::of(&self.principal, &self.wanted.node).await?;
-                    self.review = Instant::now() + REVIEW_EVERY;
+                    self.review_at = Instant::now() + REVIEW_EVERY;
                     continue;
                 }
             };
             let fleet_status = self.fleet_status.borrow().clone();
             let visible = visible(&fleet_status, &self.visibility, self.access, &self.wanted, &batch, missed);
-            if visible.drops.len() as u64 + visible.lost + visible.suppressed > 0 || visible.traffic.is_some()
-            {
+            let has_drops = !visible.drops.is_empty() || visible.lost > 0 || visible.suppressed > 0;
+            if has_drops || visible.traffic.is_some() {
                 return Ok(visible);
             }
         }
@@ -126,43 +128,56 @@ pub async fn deposed(mut fleet_status: watch::Receiver<Arc<FleetStatus>>) {
     }
 }
 
+/// Returns the part of a node's batch that the caller has requested and may see.
 fn visible(
     fleet_status: &FleetStatus,
     visibility: &Visibility,
     access: Access,
     wanted: &WatchDropsRequest,
-    found: &NodeBatch,
+    node_batch: &NodeBatch,
     missed: u64,
 ) -> DropBatch {
     let keys: HashMap<&str, &ObjectKey> =
         fleet_status.objects.iter().map(|(key, (input, _))| (input.uid.as_str(), key)).collect();
-    let chosen = found.batch.samples.iter().filter_map(|sample| {
-        let key = *keys.get(sample.policy_uid.as_str())?;
-        let fits = |wanted: &str, found: &str| wanted.is_empty() || wanted == found;
-        let is_wanted = fits(&wanted.policy, &key.name)
-            && fits(&wanted.rule, &sample.name)
+
+    let matches = |wanted: &str, actual: &str| wanted.is_empty() || wanted == actual;
+    let mut drops = Vec::new();
+    for sample in &node_batch.batch.samples {
+        let Some(key) = keys.get(sample.policy_uid.as_str()) else { continue };
+        let is_wanted = matches(&wanted.policy, &key.name)
+            && matches(&wanted.rule, &sample.name)
             && (wanted.audited || !sample.audited);
-        (is_wanted && visibility.allows(key)).then(|| Drop {
-            kind: key.kind.to_string(),
-            namespace: key.namespace.clone(),
-            policy: key.name.clone(),
-            sample: Some(if access.sees_payloads { sample.clone() } else { without_payload(sample) }),
-        })
-    });
-    let traffic = found.batch.traffic.as_ref().filter(|_| gets_traffic(access, wanted)).map(|batch| {
-        let shown = |sample: &TrafficSample| {
+        if is_wanted && visibility.allows(key) {
+            drops.push(Drop {
+                kind: key.kind.to_string(),
+                namespace: key.namespace.clone(),
+                policy: key.name.clone(),
+                sample: Some(if access.sees_payloads { sample.clone() } else { without_payload(sample) }),
+            });
+        }
+    }
+
+    let mut traffic = None;
+    if gets_traffic(access, wanted)
+        && let Some(batch) = &node_batch.batch.traffic
+    {
+        let redact = |sample: &TrafficSample| {
             let key = keys.get(sample.policy_uid.as_str()).copied();
             traffic_sample(sample, key.filter(|key| visibility.allows(key)))
         };
-        TrafficBatch { samples: batch.samples.iter().map(shown).collect(), covered_ms: batch.covered_ms }
-    });
+        traffic = Some(TrafficBatch {
+            samples: batch.samples.iter().map(redact).collect(),
+            covered_ms: batch.covered_ms,
+        });
+    }
+
     let batch = DropBatch {
         origins: Vec::new(),
         traffic,
-        node: found.node.clone(),
-        drops: chosen.collect(),
-        lost: found.batch.lost + missed,
-        suppressed: if access.sees_nodes { found.batch.suppressed } else { 0 },
+        node: node_batch.node.clone(),
+        drops,
+        lost: node_batch.batch.lost + missed,
+        suppressed: if access.sees_nodes { node_batch.batch.suppressed } else { 0 },
     };
     DropBatch { origins: origins::of_sources(&fleet_status.addresses, &batch), ..batch }
 }

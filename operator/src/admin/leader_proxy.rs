@@ -51,25 +51,27 @@ impl LeaderProxy {
 
     /// Chooses the replica that answers, and marks the request if it is forwarded to the leader.
     async fn route_over<T>(&self, connect: Connect, request: &mut Request<T>) -> Result<Target, Status> {
-        let nobody = || {
+        let no_leader = || {
             Status::unavailable(
                 "there is no leader: check that a majority of replicas is running, then try again",
             )
         };
         if self.local.raft.is_leader() {
-            let knows = wait_for_leadership(&mut self.local.fleet_status.clone()).await;
-            return if knows { Ok(Target::Local) } else { Err(nobody()) };
+            let has_status = wait_for_leadership(&mut self.local.fleet_status.clone()).await;
+            return if has_status { Ok(Target::Local) } else { Err(no_leader()) };
         }
-        let leader = self.local.raft.leader_address().ok_or_else(nobody)?;
+
+        let leader = self.local.raft.leader_address().ok_or_else(no_leader)?;
         // Replicas can briefly disagree about the leader, so a request is forwarded only once.
         if request.metadata().contains_key(FORWARDED) {
-            return Err(nobody());
+            return Err(no_leader());
         }
-        let administrator = matches!(Peer::of(request), Ok(Some(Peer::Admin(_))));
+
+        let is_administrator = matches!(Peer::of(request), Ok(Some(Peer::Admin(_))));
         let metadata = request.metadata_mut();
         metadata.remove(FOR_ADMINISTRATOR);
         metadata.insert(FORWARDED, MetadataValue::from_static("1"));
-        if administrator {
+        if is_administrator {
             metadata.insert(FOR_ADMINISTRATOR, MetadataValue::from_static("1"));
         }
         let channel =

@@ -5,11 +5,11 @@ use std::time::Duration;
 use serde_json::json;
 use sluice_admit::export_mitigation;
 use sluice_crds::{API_VERSION, Kind};
-use sluice_flood::mitigation::DecisionError;
+use sluice_flood::mitigation::{DecisionError, Mitigation};
 use sluice_proto::v1::{
     self, DecideMitigationRequest, DecideMitigationResponse, EvidencePacket, ListMitigationsResponse,
 };
-use sluice_status::object_status;
+use sluice_status::{NodeCounts, StatusInput, object_status};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 use tonic::Status;
@@ -23,32 +23,64 @@ pub fn list(
     name: &str,
     with_evidence: bool,
 ) -> Result<ListMitigationsResponse, Status> {
-    let all = fleet_status
-        .objects
-        .values()
-        .filter_map(|(input, counts)| Some((input.mitigation()?, input, counts)));
-    let mut chosen: Vec<_> = all.filter(|(record, ..)| name.is_empty() || record.name == name).collect();
-    if chosen.is_empty() && !name.is_empty() {
+    let mut selected = Vec::new();
+    for (input, counts) in fleet_status.objects.values() {
+        if let Some(record) = input.mitigation()
+            && (name.is_empty() || record.name == name)
+        {
+            selected.push((record, input, counts));
+        }
+    }
+    if selected.is_empty() && !name.is_empty() {
         return Err(Status::not_found(DecisionError::NotFound(name.to_owned()).to_string()));
     }
-    chosen.sort_by_key(|(record, ..)| record.started);
-    let mitigations = chosen.into_iter().map(|(record, input, counts)| {
-        let status = object_status(input, counts, &[], jiff::Timestamp::now());
-        let object = json!({"apiVersion": API_VERSION, "kind": Kind::XdpMitigation, "metadata": {"name": record.name}, "spec": {}, "status": status});
-        let mut mitigation = v1::Mitigation { object: object.to_string(), ..v1::Mitigation::default() };
+    selected.sort_by_key(|(record, ..)| record.started);
+
+    let mut mitigations = Vec::new();
+    for (record, input, counts) in selected {
+        let mut mitigation =
+            v1::Mitigation { object: object_json(record, input, counts), ..v1::Mitigation::default() };
         if !name.is_empty() {
-            let protection = fleet_status.protections.get(&record.protection_uid).filter(|_| !record.patterns.is_empty());
-            let filter = protection.map(|protection| export_mitigation(&record.name, protection, &record.rules(protection)));
-            mitigation.filter = filter.map(|filter| json!(filter).to_string()).unwrap_or_default();
+            mitigation.filter = filter_json(record, fleet_status).unwrap_or_default();
         }
         if with_evidence {
-            let packets = record.evidence.iter();
-            let packets = packets.map(|packet| EvidencePacket { at: record.started, length: packet.length, packet: packet.bytes.clone() });
-            mitigation.evidence = packets.collect();
+            mitigation.evidence = evidence(record);
         }
-        mitigation
+        mitigations.push(mitigation);
+    }
+    Ok(ListMitigationsResponse { mitigations, paused: fleet_status.is_paused })
+}
+
+/// Returns the record as an XdpMitigation.
+fn object_json(record: &Mitigation, input: &StatusInput, counts: &NodeCounts) -> String {
+    let status = object_status(input, counts, &[], jiff::Timestamp::now());
+    let object = json!({
+        "apiVersion": API_VERSION,
+        "kind": Kind::XdpMitigation,
+        "metadata": {"name": record.name},
+        "spec": {},
+        "status": status,
     });
-    Ok(ListMitigationsResponse { mitigations: mitigations.collect(), paused: fleet_status.is_paused })
+    object.to_string()
+}
+
+/// Returns the record's rules as an XdpFilter, or `None` if it has no patterns or its protection is gone.
+fn filter_json(record: &Mitigation, fleet_status: &FleetStatus) -> Option<String> {
+    if record.patterns.is_empty() {
+        return None;
+    }
+    let protection = fleet_status.protections.get(&record.protection_uid)?;
+    let filter = export_mitigation(&record.name, protection, &record.rules(protection));
+    Some(json!(filter).to_string())
+}
+
+fn evidence(record: &Mitigation) -> Vec<EvidencePacket> {
+    let packets = record.evidence.iter().map(|packet| EvidencePacket {
+        at: record.started,
+        length: packet.length,
+        packet: packet.bytes.clone(),
+    });
+    packets.collect()
 }
 
 pub async fn decide(
@@ -82,8 +114,8 @@ pub async fn pause(
         reconciler.send(Decision::Pause { is_paused, reply }).await.ok()?;
         answer.await.ok()
     };
-    let committed = timeout(within, committed).await.ok().flatten();
-    committed
-        .map(|()| v1::PauseMitigationsResponse {})
-        .ok_or_else(|| Status::unavailable("the leader has not confirmed the change: try again"))
+    match timeout(within, committed).await {
+        Ok(Some(())) => Ok(v1::PauseMitigationsResponse {}),
+        Ok(None) | Err(_) => Err(Status::unavailable("the leader has not confirmed the change: try again")),
+    }
 }

@@ -9,7 +9,10 @@ const MEASURED_AT: &str = "measured_at_ms";
 
 /// The statistics cover all tenants, so they need permission to list nodes. Every caller gets the time, if the agent reports it.
 pub fn visible(node: &NodeState, sees_nodes: bool) -> HashMap<String, u64> {
-    let mut stats: HashMap<String, u64> = node.stats.clone().into_iter().filter(|_| sees_nodes).collect();
+    let mut stats = HashMap::new();
+    if sees_nodes {
+        stats.extend(node.stats.clone());
+    }
     if node.measured_at > 0 {
         stats.insert(MEASURED_AT.to_owned(), node.measured_at.unsigned_abs());
     }

@@ -26,7 +26,9 @@ pub async fn of_node(
             return Ok(Vec::new());
         }
     }
-    let (status, name) = (status.clone(), name.to_owned());
+
+    let status = status.clone();
+    let name = name.to_owned();
     let evaluate =
         move || status.machine(&name).map(|machine| of_machine(&status, &machine, None)).unwrap_or_default();
     tokio::task::spawn_blocking(evaluate).await.map_err(|error| Status::internal(error.to_string()))
@@ -51,7 +53,8 @@ fn of_machine(status: &FleetStatus, machine: &Machine, source: Option<IpAddr>) -
             ..InterfacePorts::default()
         };
         let openings = |direction| {
-            Some(Vec::from_iter(machine.open_ports(interface, direction, &context)?.into_iter().map(message)))
+            let openings = machine.open_ports(interface, direction, &context)?;
+            Some(Vec::from_iter(openings.into_iter().map(message)))
         };
         if !is_confirmed {
             ports.unknown = "the node has not confirmed the current policies".to_owned();
@@ -76,15 +79,15 @@ fn is_confirmed(status: &FleetStatus, machine: &Machine) -> bool {
         node.sets.get(name).and_then(|set| set.programmed)
             == status.addresses.contents.get(name).map(|set| set.hash())
     };
-    let mut running =
-        machine.interfaces.iter().flat_map(|interface| &interface.filters).map(|at| machine.filters[*at]);
-    node.plan.map(|(hash, _)| hash) == status.expected_plan(machine.name)
-        && running.all(|filter| {
-            node.policies
-                .get(&filter.object.uid)
-                .is_some_and(|verdict| verdict.generation == filter.object.generation)
-                && filter.sets().all(has_set)
-        })
+    if node.plan.map(|(hash, _)| hash) != status.expected_plan(machine.name) {
+        return false;
+    }
+
+    let positions = machine.interfaces.iter().flat_map(|interface| &interface.filters);
+    positions.map(|position| machine.filters[*position]).all(|filter| {
+        let generation = node.policies.get(&filter.object.uid).map(|verdict| verdict.generation);
+        generation == Some(filter.object.generation) && filter.sets().all(has_set)
+    })
 }
 
 fn message(opening: Opening) -> OpenPorts {

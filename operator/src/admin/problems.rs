@@ -22,12 +22,16 @@ pub fn add_to_node(node: &mut NodeStatus, status: &FleetStatus, visibility: Opti
             && (is_node || visibility.is_some_and(|allowed| is_visible(&problem.subject, allowed)))
     };
     let now = monotonic_ms();
-    let own: Vec<Problem> = health::of_node(status, &node.name, now).into_iter().filter(is_shown).collect();
-    let is_other =
-        |one: &Problem| !own.iter().any(|own| own.subject == one.subject && own.reason == one.reason);
-    let others = health::of_fleet(status, now).problems.into_iter().filter(is_shown).filter(is_other);
-    node.other_problems = others.count() as u32;
-    node.problems = own.into_iter().map(Into::into).collect();
+    let of_node: Vec<Problem> =
+        health::of_node(status, &node.name, now).into_iter().filter(is_shown).collect();
+    let is_listed = |problem: &Problem| {
+        of_node.iter().any(|listed| listed.subject == problem.subject && listed.reason == problem.reason)
+    };
+    let of_fleet = health::of_fleet(status, now).problems;
+
+    node.other_problems =
+        of_fleet.iter().filter(|problem| is_shown(problem) && !is_listed(problem)).count() as u32;
+    node.problems = of_node.into_iter().map(Into::into).collect();
 }
 
 fn is_visible(subject: &Subject, visibility: &Visibility) -> bool {

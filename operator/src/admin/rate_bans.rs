@@ -29,16 +29,28 @@ pub async fn ask(
     if let Some(text) = request.prefixes.iter().find(|text| text.parse::<IpNet>().is_err()) {
         return Err(Status::invalid_argument(format!("{text:?} is not a prefix")));
     }
+
     let nodes = banning_nodes(fleet, request.history);
-    let (count, deadline) = (MAX_LISTED.div_ceil(nodes.len().max(1)) as u32, Instant::now() + TIME_LIMIT);
+    let bans_per_node = MAX_LISTED.div_ceil(nodes.len().max(1)) as u32;
+    let deadline = Instant::now() + TIME_LIMIT;
     let ask_node = |(node, is_connected): (String, bool)| async move {
-        let (action, bans) = (Action::RateBans.into(), Some(request.clone()));
-        let step = CheckStep { node: node.clone(), action, count, bans, ..CheckStep::default() };
-        let seen = if is_connected { timeout_at(deadline, steps.run(step)).await.ok() } else { None };
-        (node, seen.and_then(|seen| seen.bans))
+        if !is_connected {
+            return (node, None);
+        }
+        let step = CheckStep {
+            node: node.clone(),
+            action: Action::RateBans.into(),
+            count: bans_per_node,
+            bans: Some(request.clone()),
+            ..CheckStep::default()
+        };
+        let observation = timeout_at(deadline, steps.run(step)).await.ok();
+        (node, observation.and_then(|observation| observation.bans))
     };
-    let asked: Vec<_> = nodes.into_iter().map(ask_node).collect();
-    Ok(merge(futures::stream::iter(asked).buffer_unordered(CONCURRENT_AGENTS).collect().await))
+
+    let requests: Vec<_> = nodes.into_iter().map(ask_node).collect();
+    let answers = futures::stream::iter(requests).buffer_unordered(CONCURRENT_AGENTS).collect().await;
+    Ok(merge(answers))
 }
 
 /// Returns each node that may have bans, and whether it is connected. An agent that takes no steps is too old to ban.
@@ -47,9 +59,9 @@ fn banning_nodes(fleet: &FleetStatus, for_history: bool) -> Vec<(String, bool)> 
     let mut nodes = Vec::new();
     for (name, node) in &fleet.nodes {
         let filters = fleet.addresses.node_filters.get(name);
-        let bans = filters.is_some_and(|filters| filters.iter().any(|filter| filter.bans()));
+        let has_banning_rule = filters.is_some_and(|filters| filters.iter().any(|filter| filter.bans()));
         let takes_steps = node.capabilities.as_ref().is_none_or(|capabilities| capabilities.traffic_check);
-        if takes_steps && (bans || (asks_all && node.connected)) {
+        if takes_steps && (has_banning_rule || (asks_all && node.connected)) {
             nodes.push((name.clone(), node.connected));
         }
     }
@@ -57,25 +69,26 @@ fn banning_nodes(fleet: &FleetStatus, for_history: bool) -> Vec<(String, bool)> 
 }
 
 fn merge(answers: BTreeMap<String, Option<RateBansResponse>>) -> RateBansResponse {
-    let (mut all, mut bans) = (RateBansResponse::default(), BTreeMap::new());
+    let mut merged = RateBansResponse::default();
+    let mut bans = BTreeMap::new();
     for (node, answer) in answers {
         let Some(answer) = answer else {
-            all.silent_nodes.push(node);
+            merged.silent_nodes.push(node);
             continue;
         };
-        all.omitted = all.omitted.saturating_add(answer.omitted);
-        all.ended.extend(answer.ended.into_iter().map(|ended| EndedBan { node: node.clone(), ..ended }));
+        merged.omitted = merged.omitted.saturating_add(answer.omitted);
+        merged.ended.extend(answer.ended.into_iter().map(|ended| EndedBan { node: node.clone(), ..ended }));
         for ban in answer.bans {
             let Ok(prefix) = ban.prefix.parse::<IpNet>() else { continue };
-            let (key, seconds_left) =
-                ((prefix, ban.filter.clone(), ban.rule.clone(), ban.audited), ban.seconds_left);
-            let known = bans.entry(key).or_insert(RateBan { nodes: Vec::new(), ..ban });
-            known.seconds_left = known.seconds_left.max(seconds_left);
-            known.nodes.push(node.clone());
+            let key = (prefix, ban.filter.clone(), ban.rule.clone(), ban.audited);
+            let seconds_left = ban.seconds_left;
+            let listed = bans.entry(key).or_insert(RateBan { nodes: Vec::new(), ..ban });
+            listed.seconds_left = listed.seconds_left.max(seconds_left);
+            listed.nodes.push(node.clone());
         }
     }
-    all.ended.sort_by_key(|ended| std::cmp::Reverse(ended.ended));
-    RateBansResponse { bans: bans.into_values().collect(), ..all }
+    merged.ended.sort_by_key(|ended| std::cmp::Reverse(ended.ended));
+    RateBansResponse { bans: bans.into_values().collect(), ..merged }
 }
 
 #[cfg(test)]

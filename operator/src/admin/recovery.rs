@@ -28,21 +28,27 @@ pub async fn confirm_losses(
 }
 
 fn lost_plans(status: &FleetStatus) -> impl Iterator<Item = (&str, &PlanSummary)> {
-    status
-        .ahead
-        .keys()
-        .filter_map(|name| Some((name.as_str(), status.nodes.get(name)?.lost_plan.as_deref()?)))
+    status.ahead.keys().filter_map(|name| {
+        let plan = status.nodes.get(name)?.lost_plan.as_deref()?;
+        Some((name.as_str(), plan))
+    })
 }
 
 /// Whether the lost store had paused automatic dropping. Only a protection that would arm defences can show that.
 pub fn was_paused(status: &FleetStatus) -> Option<bool> {
-    let arms = |one: &&Protection| !one.standby(0, StandbyDecisions::default()).defences.is_empty();
-    let evidence = status.protections.values().filter(arms).flat_map(|protection| {
+    let arms_defences =
+        |protection: &&Protection| !protection.standby(0, StandbyDecisions::default()).defences.is_empty();
+    let mut was_paused = None;
+    for protection in status.protections.values().filter(arms_defences) {
         let path = format!("{}/{}", protection.object.kind, protection.object.name);
-        let plans = lost_plans(status).filter(move |(_, plan)| plan.objects.contains(&path));
-        plans.map(|(_, plan)| plan.disarmed.contains(&protection.object.name))
-    });
-    evidence.max()
+        for (_, plan) in lost_plans(status).filter(|(_, plan)| plan.objects.contains(&path)) {
+            if plan.disarmed.contains(&protection.object.name) {
+                return Some(true);
+            }
+            was_paused = Some(false);
+        }
+    }
+    was_paused
 }
 
 /// Describes what a recovery would remove, apply or keep. Each line continues the word "recovery".
@@ -50,6 +56,7 @@ pub fn effects(status: &FleetStatus) -> Vec<String> {
     if status.ahead.values().all(|node| node.is_automatic && node.loses_nothing()) {
         return Vec::new();
     }
+
     let mut effects = removals(status);
     if lost_plans(status).count() < status.ahead.len() {
         let unusable = status
@@ -62,24 +69,28 @@ pub fn effects(status: &FleetStatus) -> Vec<String> {
                 .to_owned(),
         );
     }
+
     let staged = status.objects.iter().filter(|(_, (input, _))| input.rollout().is_some());
     effects.extend(staged.map(|(key, _)| {
         format!("applies the current version of {key} to all its nodes, even if its rollout was stopped")
     }));
-    let pause = match was_paused(status) {
-        _ if status.is_paused => None,
-        Some(true) => Some("keeps automatic dropping paused"),
-        None if !status.protections.is_empty()
-            || lost_plans(status).any(|(_, plan)| !plan.disarmed.is_empty()) =>
-        {
-            Some(
-                "ends any pause of automatic dropping: to keep one, run `kubectl sluice mitigations pause` first",
-            )
-        }
-        Some(false) | None => None,
-    };
-    effects.extend(pause.map(str::to_owned));
+    effects.extend(effect_on_pause(status).map(str::to_owned));
     effects
+}
+
+fn effect_on_pause(status: &FleetStatus) -> Option<&'static str> {
+    if status.is_paused {
+        return None;
+    }
+    let may_have_been_paused =
+        !status.protections.is_empty() || lost_plans(status).any(|(_, plan)| !plan.disarmed.is_empty());
+    match was_paused(status) {
+        Some(true) => Some("keeps automatic dropping paused"),
+        None if may_have_been_paused => Some(
+            "ends any pause of automatic dropping: to keep one, run `kubectl sluice mitigations pause` first",
+        ),
+        Some(false) | None => None,
+    }
 }
 
 fn removals(status: &FleetStatus) -> Vec<String> {
@@ -90,6 +101,7 @@ fn removals(status: &FleetStatus) -> Vec<String> {
     for loss in status.ahead.values().flat_map(|node| node.losses.iter().flatten()) {
         *node_counts.entry(loss).or_default() += 1;
     }
+
     let mut removals = Vec::new();
     for (loss, count) in node_counts {
         let nodes = format!("{count} of {} nodes", status.nodes.len());

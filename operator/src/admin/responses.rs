@@ -1,30 +1,62 @@
 //! Converts the fleet status into the admin API's protobuf responses.
 
-use sluice_crds::{BackendHealth, RolloutStatus};
+use sluice_crds::{BackendHealth, Kind, RolloutStatus};
 use sluice_flood::mitigation::MitigationPhase;
 use sluice_index::ObjectKey;
 use sluice_lint::Reason;
 use sluice_policy::Mode;
-use sluice_proto::v1::{self, FailingNode, NamedCounter, PolicyStatus, SetStatus, WhyRequest, WhyResponse};
+use sluice_proto::v1::{
+    self, FailingNode, ListPoliciesResponse, NamedCounter, PolicyStatus, SetStatus, WhyRequest, WhyResponse,
+};
 use sluice_status::{
-    Detail, NodeCounts, RolloutInfo, SetInfo, StatusInput, object_conditions, rollout_status,
+    BalancerInfo, Detail, NodeCounts, RolloutInfo, SetInfo, StatusInput, object_conditions, rollout_status,
 };
 use tonic::Status;
 
 use crate::admin::visibility::Visibility;
+use crate::admin::{addresses, problems, recovery};
 use crate::fleet_status::FleetStatus;
 use crate::fleet_status::counters::{self, Counter};
 use crate::fleet_status::diagnose::{Diagnosis, said_by};
 
 const MAX_UNHEALTHY_BACKENDS: usize = 100;
 
+/// Lists the policies that the caller may see. An empty name selects all, and adds the fleet's health.
+pub fn policies(fleet_status: &FleetStatus, visibility: &Visibility, name: &str) -> ListPoliciesResponse {
+    let mut response = ListPoliciesResponse {
+        hosts: addresses::hosts(fleet_status, visibility),
+        epoch: Some(fleet_status.epoch.into()),
+        ..ListPoliciesResponse::default()
+    };
+    for (key, (input, counts)) in &fleet_status.objects {
+        let is_requested = name.is_empty() || key.name == name;
+        if is_requested && visibility.allows(key) && !input.is_record_only() {
+            response.policies.push(policy(key, input, counts));
+        }
+    }
+
+    // These parts quote files and objects of any kind and namespace.
+    if visibility.allows_all(Kind::XdpFilter) {
+        response.problems = fleet_status.problems.iter().map(ToString::to_string).collect();
+        response.notes = fleet_status.notes.clone();
+        response.holds_deletion = fleet_status.holds_deletion;
+        if visibility.allows_all(Kind::XdpLoadBalancer) {
+            response.recovery = recovery::effects(fleet_status);
+        }
+    }
+    if name.is_empty() {
+        response.health = problems::of_fleet(fleet_status, visibility);
+    }
+    response
+}
+
 /// Finds the object that the request names. Exactly one must match.
 pub fn requested_object(
     fleet_status: &FleetStatus,
     visibility: &Visibility,
-    asked: &WhyRequest,
+    request: &WhyRequest,
 ) -> Result<ObjectKey, Status> {
-    let WhyRequest { node: _, policy, kind, namespace } = asked;
+    let WhyRequest { node: _, policy, kind, namespace } = request;
     let is_meant = |key: &ObjectKey| {
         key.name == *policy
             && (kind.is_empty() || key.kind.name() == kind)
@@ -33,8 +65,8 @@ pub fn requested_object(
     let mut matching = fleet_status.objects.keys().filter(|key| visibility.allows(key) && is_meant(key));
     match (matching.next(), matching.next()) {
         (Some(key), None) => Ok(key.clone()),
-        (Some(one), Some(other)) => {
-            Err(Status::failed_precondition(format!("{policy} is ambiguous: write {one} or {other}")))
+        (Some(first), Some(second)) => {
+            Err(Status::failed_precondition(format!("{policy} is ambiguous: write {first} or {second}")))
         }
         (None, _) => Err(Status::not_found(format!(
             "no policy is named {policy}, or you lack permission to see it: `kubectl sluice status` lists them"
@@ -90,45 +122,47 @@ pub fn counters(
     named.collect()
 }
 
-fn warnings(input: &StatusInput, state: &NodeCounts) -> Vec<String> {
-    let notes = state.notes.iter().map(|(reason, note)| format!("{reason}: {note}"));
+fn warnings(input: &StatusInput, counts: &NodeCounts) -> Vec<String> {
+    let notes = counts.notes.iter().map(|(reason, note)| format!("{reason}: {note}"));
     notes.chain(input.warnings().iter().map(ToString::to_string)).collect()
 }
 
-pub fn policy(key: &ObjectKey, input: &StatusInput, state: &NodeCounts) -> PolicyStatus {
-    let conditions = object_conditions(input, state, jiff::Timestamp::now());
+/// Returns the fields that every kind has.
+fn common_status(key: &ObjectKey, input: &StatusInput, counts: &NodeCounts) -> PolicyStatus {
+    let conditions = object_conditions(input, counts, jiff::Timestamp::now());
     let ready = conditions.into_iter().find(|condition| condition.type_ == "Ready");
     let (ready, reason, message) =
         ready.map(|ready| (ready.status, ready.reason, ready.message)).unwrap_or_default();
-    let common = PolicyStatus {
+    let failing = counts.failing.iter().map(|(node, reason, message)| FailingNode {
+        node: node.clone(),
+        reason: reason.clone(),
+        message: message.clone(),
+    });
+    PolicyStatus {
         kind: key.kind.to_string(),
         namespace: key.namespace.clone(),
         name: key.name.clone(),
         uid: input.uid.clone(),
         generation: input.generation,
         hash: input.hash.map(|hash| hash.short()).unwrap_or_default(),
-        desired: state.desired,
-        programmed: state.programmed,
-        rejected: state.rejected,
-        partly_programmed: state.partly_programmed,
-        unreachable: state.unreachable,
-        dropped_packets: state.dropped_packets,
-        dropped_per_second: state.dropped_per_second,
+        desired: counts.desired,
+        programmed: counts.programmed,
+        rejected: counts.rejected,
+        partly_programmed: counts.partly_programmed,
+        unreachable: counts.unreachable,
+        dropped_packets: counts.dropped_packets,
+        dropped_per_second: counts.dropped_per_second,
         ready,
         reason,
         message,
-        failing: state
-            .failing
-            .iter()
-            .map(|(node, reason, message)| FailingNode {
-                node: node.clone(),
-                reason: reason.clone(),
-                message: message.clone(),
-            })
-            .collect(),
-        warnings: warnings(input, state),
+        failing: failing.collect(),
+        warnings: warnings(input, counts),
         ..PolicyStatus::default()
-    };
+    }
+}
+
+fn policy(key: &ObjectKey, input: &StatusInput, counts: &NodeCounts) -> PolicyStatus {
+    let common = common_status(key, input, counts);
     match &input.detail {
         Detail::Filter(filter) => PolicyStatus {
             mode: filter.mode.map(mode_name).unwrap_or_default().to_owned(),
@@ -137,19 +171,11 @@ pub fn policy(key: &ObjectKey, input: &StatusInput, state: &NodeCounts) -> Polic
             ..common
         },
         Detail::Balancer(balancer) => {
-            let (backends_healthy, backends_total) = balancer.backend_counts(state);
-            let unhealthy =
-                balancer.backends.iter().filter(|backend| backend.health == BackendHealth::Unhealthy);
-            let unhealthy_backends =
-                unhealthy.take(MAX_UNHEALTHY_BACKENDS).map(|backend| v1::BackendHealth {
-                    address: backend.address.to_string(),
-                    detail: backend.message.clone(),
-                    ..v1::BackendHealth::default()
-                });
+            let (backends_healthy, backends_total) = balancer.backend_counts(counts);
             PolicyStatus {
                 backends_healthy,
                 backends_total,
-                unhealthy_backends: unhealthy_backends.collect(),
+                unhealthy_backends: unhealthy_backends(balancer),
                 draining_backends: balancer.draining.iter().map(ToString::to_string).collect(),
                 ..common
             }
@@ -158,7 +184,7 @@ pub fn policy(key: &ObjectKey, input: &StatusInput, state: &NodeCounts) -> Polic
             let of_lists =
                 info.warnings.iter().map(|warning| format!("{}: {warning}", Reason::ListPartlyRead));
             let warnings = common.warnings.iter().cloned().chain(of_lists).collect();
-            PolicyStatus { set: Some(set(info, state)), warnings, ..common }
+            PolicyStatus { set: Some(set(info, counts)), warnings, ..common }
         }
         Detail::Protection(info) => {
             let paused = info.warning().map(|warning| format!("{}: {}", warning.reason, warning.message));
@@ -196,6 +222,16 @@ pub fn policy(key: &ObjectKey, input: &StatusInput, state: &NodeCounts) -> Polic
     }
 }
 
+fn unhealthy_backends(balancer: &BalancerInfo) -> Vec<v1::BackendHealth> {
+    let unhealthy = balancer.backends.iter().filter(|backend| backend.health == BackendHealth::Unhealthy);
+    let messages = unhealthy.take(MAX_UNHEALTHY_BACKENDS).map(|backend| v1::BackendHealth {
+        address: backend.address.to_string(),
+        detail: backend.message.clone(),
+        ..v1::BackendHealth::default()
+    });
+    messages.collect()
+}
+
 fn mode_name(mode: Mode) -> &'static str {
     match mode {
         Mode::Enforce => "Enforce",
@@ -217,11 +253,11 @@ fn rollout(info: &RolloutInfo) -> v1::RolloutStatus {
     }
 }
 
-fn set(info: &SetInfo, state: &NodeCounts) -> SetStatus {
+fn set(info: &SetInfo, counts: &NodeCounts) -> SetStatus {
     SetStatus {
         entries: info.size.map_or(0, |size| size.entries),
         prefixes: info.size.map_or(0, |size| size.prefixes),
-        kernel_bytes: state.kernel_bytes,
+        kernel_bytes: counts.kernel_bytes,
         last_fetch: info.last_fetch().unwrap_or_default(),
         error: info.error().unwrap_or_default(),
     }

@@ -10,14 +10,14 @@ use sluice_raft::{ProposeError, Raft, Revocation};
 /// # Errors
 /// The revocation could not be committed.
 pub async fn revoke(raft: &Raft, node: &str, now: SystemTime) -> Result<(), ProposeError> {
-    let before = raft.state().borrow().series(node);
-    let revocation = Revocation { series: unix(now).max(before + 1), until: u64::MAX };
+    let previous_series = raft.state().borrow().series(node);
+    let revocation = Revocation { series: unix_seconds(now).max(previous_series + 1), until: u64::MAX };
     raft.propose(revocation.command(node)).await?;
     tracing::warn!(node, "the node's certificates are revoked");
     Ok(())
 }
 
-fn unix(at: SystemTime) -> u64 {
+fn unix_seconds(at: SystemTime) -> u64 {
     at.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 use futures::{Stream, StreamExt};
 use sluice_distribute::CheckSteps;
 use sluice_proto::v1::check_step::Action;
-use sluice_proto::v1::{CheckEndpoint, CheckStep, CheckTrafficRequest, TrafficFinding};
+use sluice_proto::v1::{CheckEndpoint, CheckObservation, CheckStep, CheckTrafficRequest, TrafficFinding};
 use sluice_status::NodeState;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::timeout;
@@ -24,7 +24,9 @@ use pairs::{Assignment, MAX_NODES, Node};
 use steps::Pair;
 
 const TIME_LIMIT: Duration = Duration::from_secs(110);
-/// The agents that the leader asks at one time.
+/// The lowest port that is not privileged.
+const MIN_PORT: u16 = 1024;
+/// The number of agents that the leader asks at one time.
 pub(super) const CONCURRENT_AGENTS: usize = 64;
 
 pub type FindingStream = Pin<Box<dyn Stream<Item = Result<TrafficFinding, Status>> + Send>>;
@@ -51,6 +53,7 @@ impl TrafficChecks {
         let permit = self.running.clone().try_acquire_owned();
         let permit = permit
             .map_err(|_| Status::resource_exhausted("another traffic check is running: try again shortly"))?;
+
         let (findings, mut receiver) = mpsc::unbounded_channel();
         let run = Run {
             agents: Agents::new(self.steps.clone()),
@@ -83,8 +86,8 @@ fn validate(request: &CheckTrafficRequest, fleet: &FleetStatus) -> Result<u16, S
     if let Some(name) = request.nodes.iter().find(|name| !fleet.nodes.contains_key(*name)) {
         return Err(format!("no node is named {name:?}: see `kubectl sluice nodes`"));
     }
-    let port = u16::try_from(request.port).ok().filter(|port| *port >= 1024);
-    port.ok_or_else(|| format!("the port is {}: choose one from 1024 to 65535", request.port))
+    let port = u16::try_from(request.port).ok().filter(|port| *port >= MIN_PORT);
+    port.ok_or_else(|| format!("the port is {}: choose one from {MIN_PORT} to 65535", request.port))
 }
 
 struct Run {
@@ -102,6 +105,7 @@ impl Run {
             futures::stream::iter(asked).buffer_unordered(CONCURRENT_AGENTS).collect().await;
         let mut nodes: Vec<Node> = described.into_iter().flatten().collect();
         nodes.sort_by(|a, b| a.name.cmp(&b.name));
+
         let (chosen, left_out) = pairs::choose(&nodes, &self.wanted);
         if self.wanted.is_empty() && (chosen.len() < nodes.len() || self.fleet.nodes.is_empty()) {
             self.report("", judge::coverage(chosen.len(), nodes.len(), &left_out));
@@ -110,29 +114,37 @@ impl Run {
         futures::future::join_all(assignments.iter().map(|assignment| self.check_node(assignment))).await;
     }
 
-    /// Reports a wanted node that cannot take part.
+    /// Asks an agent to describe its node. Reports a wanted node that cannot take part.
     async fn describe(&self, name: &String, state: &NodeState) -> Option<Node> {
-        let described = match &state.capabilities {
-            _ if !state.connected => Err(StepError {
+        match self.ask_for_description(name, state).await {
+            Ok(description) => Some(Node::new(name, state, description)),
+            Err(error) => {
+                if self.wanted.is_empty() || self.wanted.contains(name) {
+                    self.report(name, error.finding("agent"));
+                }
+                None
+            }
+        }
+    }
+
+    async fn ask_for_description(
+        &self,
+        name: &str,
+        state: &NodeState,
+    ) -> Result<CheckObservation, StepError> {
+        if !state.connected {
+            return Err(StepError {
                 message: "the agent is not connected".to_owned(),
                 fix: "see `kubectl sluice nodes`",
-            }),
-            Some(can) if can.traffic_check => {
-                self.agents.ask(name, Action::Describe, CheckStep::default()).await
-            }
-            _ => Err(StepError {
+            });
+        }
+        if !state.capabilities.as_ref().is_some_and(|capabilities| capabilities.traffic_check) {
+            return Err(StepError {
                 message: format!("the agent (version {}) is too old for this check", state.version),
                 fix: "upgrade the agent",
-            }),
-        };
-        match described {
-            Ok(seen) => return Some(Node::new(name, state, seen)),
-            Err(error) if self.wanted.is_empty() || self.wanted.contains(name) => {
-                self.report(name, error.finding("agent"))
-            }
-            Err(_) => {}
+            });
         }
-        None
+        self.agents.ask(name, Action::Describe, CheckStep::default()).await
     }
 
     async fn check_node(&self, Assignment { node, peers }: &Assignment<'_>) {
@@ -156,12 +168,19 @@ impl Run {
                 Err(obstacle) => report(judge::no_peer(*obstacle, &node.name)),
             }
         }
-        let endpoint =
-            node.endpoints.first().map(|(_, one)| CheckEndpoint { address: String::new(), ..one.clone() });
-        let tested = self.agents.ask(&node.name, Action::TestTunnels, CheckStep::default()).await;
-        for finding in
-            tested.map_or_else(|error| vec![error.finding("balance")], |seen| judge::balance(&seen.tunnels))
-        {
+        self.check_tunnels(node).await;
+    }
+
+    async fn check_tunnels(&self, node: &Node) {
+        let findings = match self.agents.ask(&node.name, Action::TestTunnels, CheckStep::default()).await {
+            Ok(observation) => judge::balance(&observation.tunnels),
+            Err(error) => vec![error.finding("balance")],
+        };
+        let endpoint = node
+            .endpoints
+            .first()
+            .map(|(_, first)| CheckEndpoint { address: String::new(), ..first.clone() });
+        for finding in findings {
             self.report(&node.name, TrafficFinding { endpoint: endpoint.clone(), ..finding });
         }
     }

@@ -27,7 +27,9 @@ impl TrafficHistory {
                 let status = fleet_status.borrow().clone();
                 let point = rates(&status, monotonic_ms());
                 points.send_modify(|points| {
-                    points.drain(..(points.len() + 1).saturating_sub(MAX_POINTS));
+                    if points.len() == MAX_POINTS {
+                        points.pop_front();
+                    }
                     points.push_back((Instant::now(), point));
                 });
             }
@@ -47,7 +49,8 @@ impl TrafficHistory {
 fn rates(status: &FleetStatus, now: i64) -> TrafficPoint {
     let mut point =
         TrafficPoint { known: status.nodes.values().any(|node| node.connected), ..TrafficPoint::default() };
-    let (mut forwarded, mut decapsulated) = (0.0_f64, 0.0_f64);
+    let mut forwarded = 0.0_f64;
+    let mut decapsulated = 0.0_f64;
     for node in status.nodes.values().filter(|node| node.has_rates(now)) {
         point.received += node.packets_per_second;
         forwarded += node.balanced_per_second - node.failed_per_second;

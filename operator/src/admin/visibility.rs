@@ -25,7 +25,9 @@ impl Visibility {
     pub async fn of(principal: &Principal, fleet_status: &FleetStatus) -> Result<Visibility, Status> {
         let mut visible = BTreeMap::new();
         for kind in listed_kinds() {
-            visible.extend(namespaces(principal, kind, fleet_status).await?.map(|allowed| (kind, allowed)));
+            if let Some(allowed) = namespaces(principal, kind, fleet_status).await? {
+                visible.insert(kind, allowed);
+            }
         }
         if visible.is_empty() { Err(denied(principal)) } else { Ok(Visibility(visible)) }
     }

@@ -13,22 +13,24 @@ const MAX_NAMES: usize = 16;
 
 /// Adds the uncovered interfaces to each Drop rule.
 pub fn add(status: &FleetStatus, reports: &mut [AddressReport]) {
-    let mut known = BTreeMap::new();
-    for rule in reports.iter_mut().flat_map(|report| &mut report.rules).filter(|rule| rule.action == "Drop") {
+    let mut by_policy = BTreeMap::new();
+    let rules = reports.iter_mut().flat_map(|report| &mut report.rules);
+    for rule in rules.filter(|rule| rule.action == "Drop") {
         let Ok(kind) = rule.kind.parse() else { continue };
-        let names =
-            known.entry(ObjectKey::new(kind, "", &rule.policy)).or_insert_with_key(|key| of(status, key));
+        let key = ObjectKey::new(kind, "", &rule.policy);
+        let names = by_policy.entry(key).or_insert_with_key(|key| uncovered_interfaces(status, key));
         rule.uncovered_interfaces.clone_from(names);
     }
 }
 
-fn of(status: &FleetStatus, key: &ObjectKey) -> Vec<String> {
+fn uncovered_interfaces(status: &FleetStatus, key: &ObjectKey) -> Vec<String> {
     let Some((input, _)) = status.objects.get(key) else { return Vec::new() };
-    let nodes =
-        status.nodes.values().filter_map(|node| Some((&node.facts.nics, node.policies.get(&input.uid)?)));
-    let open = nodes.flat_map(|(nics, verdict)| {
-        nics.iter().filter(move |nic| is_outward(nic) && !is_filtered(nic, nics, verdict))
-    });
-    let names: BTreeSet<&String> = open.map(|nic| &nic.name).collect();
+    let mut names = BTreeSet::new();
+    for node in status.nodes.values() {
+        let Some(verdict) = node.policies.get(&input.uid) else { continue };
+        let nics = &node.facts.nics;
+        let uncovered = nics.iter().filter(|nic| is_outward(nic) && !is_filtered(nic, nics, verdict));
+        names.extend(uncovered.map(|nic| &nic.name));
+    }
     names.into_iter().take(MAX_NAMES).cloned().collect()
 }

@@ -37,8 +37,10 @@ fn lists(facts: &AddressFacts, set: &SetDefinition, address: IpAddr) -> impl Ite
     set.list_keys().filter_map(move |name| {
         let list = facts.lists.get(&name)?;
         let selected = list.databases.iter().find_map(|database| database.listing(address, &selection));
-        let (prefix, comment) =
-            selected.or_else(|| Some((list.addresses.overlap(address.into())?, String::new())))?;
+        let (prefix, comment) = match selected {
+            Some(listing) => listing,
+            None => (list.addresses.overlap(address.into())?, String::new()),
+        };
         Some(AddressListing {
             set: set.object.name.clone(),
             list: name.to_string(),

@@ -16,8 +16,13 @@ use crate::fleet_status::address_facts::AddressFacts;
 /// Returns `None` if the record has no such rule.
 pub fn of(facts: &AddressFacts, record: &Mitigation, address: IpAddr) -> Option<AddressRule> {
     let is_current = record.is_standby() && record.is_active() && record.phase != MitigationPhase::Rejected;
-    let pattern = record.patterns.first().filter(|_| is_current)?;
-    let protection = facts.protections.iter().find(|one| one.object.uid == record.protection_uid)?;
+    if !is_current {
+        return None;
+    }
+    let pattern = record.patterns.first()?;
+    let protection =
+        facts.protections.iter().find(|protection| protection.object.uid == record.protection_uid)?;
+
     let is_spared = pattern.spared().contains(&address)
         || facts.cluster.contains(address)
         || protection.never_drop.iter().any(|net| net.contains(&address))
@@ -27,13 +32,14 @@ pub fn of(facts: &AddressFacts, record: &Mitigation, address: IpAddr) -> Option<
     if is_spared || is_for_others || record.target.addr().is_ipv4() != address.is_ipv4() {
         return None;
     }
+
     let service = match pattern.service() {
         (Some(TCP), Some(port)) => format!(" on TCP port {port}"),
         (Some(UDP), Some(port)) => format!(" on UDP port {port}"),
         _ => String::new(),
     };
     let is_limit = record.is_limit() || pattern.defence() == Some(Defence::EchoLimit);
-    let nodes = record.armed_by.len() as u32;
+    let node_count = record.armed_by.len() as u32;
     Some(AddressRule {
         kind: Kind::XdpMitigation.name().to_owned(),
         policy: record.name.clone(),
@@ -43,8 +49,8 @@ pub fn of(facts: &AddressFacts, record: &Mitigation, address: IpAddr) -> Option<
         conditions: vec![format!("this defence of {}{service}", record.target)],
         by_address: listing.is_some(),
         prefix: listing.map(|prefix| prefix.to_string()).unwrap_or_default(),
-        programmed: nodes,
-        desired: nodes,
+        programmed: node_count,
+        desired: node_count,
         ..AddressRule::default()
     })
 }

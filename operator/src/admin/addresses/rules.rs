@@ -13,38 +13,49 @@ use crate::fleet_status::address_facts::AddressFacts;
 
 /// With `all_rules`, includes the rules that match some packets of every address.
 pub fn of(facts: &AddressFacts, machines: &[Machine], address: IpAddr, all_rules: bool) -> Vec<AddressRule> {
-    let (mut found, mut passing) = (Vec::new(), Vec::<&Filter>::new());
+    let mut reported = Vec::new();
+    let mut passing: Vec<&Filter> = Vec::new();
     for filter in &facts.filters {
         if !passing.is_empty() && is_skipped(filter, &passing, machines) {
             continue;
         }
         if filter.allow_established && all_rules {
             let conditions = vec!["established connections".to_owned()];
-            found.push(AddressRule { conditions, ..describe(filter, "_established", "Pass") });
+            reported.push(AddressRule { conditions, ..describe(filter, "_established", "Pass") });
         }
-        let mut last_action = filter.default_action;
-        let has_ended = filter.rules.iter().any(|rule| {
-            let Some(hit) = matching(facts, filter, rule, address) else { return false };
+
+        // The action of the first rule that ends the evaluation for every packet of the address.
+        let mut final_action = None;
+        for rule in &filter.rules {
+            let Some(hit) = matching(facts, filter, rule, address) else { continue };
             let takes_all = hit.conditions.is_empty();
-            let ends = takes_all && !rule.continues();
-            found.extend((all_rules || hit.by_address || takes_all).then_some(hit));
-            last_action = if ends { rule.action } else { last_action };
-            ends
-        });
-        if !has_ended && last_action == Action::Drop {
-            found.push(describe(filter, "_default", "Drop"));
+            if all_rules || hit.by_address || takes_all {
+                reported.push(hit);
+            }
+            if takes_all && !rule.continues() {
+                final_action = Some(rule.action);
+                break;
+            }
         }
-        if last_action == Action::Pass && filter.mode == Mode::Enforce {
+
+        if final_action.is_none() && filter.default_action == Action::Drop {
+            reported.push(describe(filter, "_default", "Drop"));
+        }
+        if final_action.unwrap_or(filter.default_action) == Action::Pass && filter.mode == Mode::Enforce {
             passing.push(filter);
         }
     }
-    found
+    reported
 }
 
 /// Whether one of the `passing` filters precedes `filter` wherever it runs. The selectors decide for a filter that no node reports.
 fn is_skipped(filter: &Filter, passing: &[&Filter], machines: &[Machine]) -> bool {
-    let reported = machines.iter().filter_map(|machine| machine.is_always_behind(filter, passing)).min();
-    reported.or_else(|| Machine::around(filter, passing).is_always_behind(filter, passing)) == Some(true)
+    let mut answers =
+        machines.iter().filter_map(|machine| machine.is_always_behind(filter, passing)).peekable();
+    if answers.peek().is_none() {
+        return Machine::around(filter, passing).is_always_behind(filter, passing) == Some(true);
+    }
+    answers.all(|is_behind| is_behind)
 }
 
 fn describe(filter: &Filter, rule: &str, action: &str) -> AddressRule {
@@ -70,6 +81,7 @@ fn matching(facts: &AddressFacts, filter: &Filter, rule: &Rule, address: IpAddr)
         Action::Redirect(_) => "Redirect",
         Action::Challenge | Action::Count | Action::Mark(_) | Action::Shape(_) => return None,
     };
+
     let mut hit = describe(filter, &rule.name, action);
     hit.audited |= rule.mode == Mode::Audit;
     let (remote, field) = if hit.egress {
@@ -79,10 +91,13 @@ fn matching(facts: &AddressFacts, filter: &Filter, rule: &Rule, address: IpAddr)
     };
     if let Some(remote) = remote {
         let PrefixSet { v4, v6, sets, except_v4, except_v6 } = remote;
-        let prefix = find(v4, v6, address);
-        sets.iter().for_each(|set| add_sets(facts, set, address, &mut hit.sets));
+        let prefix = containing_prefix(v4, v6, address);
+        for set in sets {
+            add_sets(facts, set, address, &mut hit.sets);
+        }
         hit.by_address = prefix.is_some() || !hit.sets.is_empty();
-        if !(hit.by_address || remote.is_open()) || find(except_v4, except_v6, address).is_some() {
+        let is_included = hit.by_address || remote.is_open();
+        if !is_included || containing_prefix(except_v4, except_v6, address).is_some() {
             return None;
         }
         hit.prefix = prefix.map(|prefix| prefix.to_string()).unwrap_or_default();
@@ -91,20 +106,20 @@ fn matching(facts: &AddressFacts, filter: &Filter, rule: &Rule, address: IpAddr)
     Some(hit)
 }
 
-fn find(v4: &[Ipv4Net], v6: &[Ipv6Net], address: IpAddr) -> Option<IpNet> {
-    v4.iter()
-        .copied()
-        .map(IpNet::V4)
-        .chain(v6.iter().copied().map(IpNet::V6))
-        .find(|net| net.contains(&address))
+fn containing_prefix(v4: &[Ipv4Net], v6: &[Ipv6Net], address: IpAddr) -> Option<IpNet> {
+    let v4 = v4.iter().copied().map(IpNet::V4);
+    let v6 = v6.iter().copied().map(IpNet::V6);
+    v4.chain(v6).find(|net| net.contains(&address))
 }
 
 /// Adds the set and the sets that it includes, if they contain the address.
-fn add_sets(facts: &AddressFacts, set: &String, address: IpAddr, found: &mut Vec<String>) {
-    if contains(facts, set, address) && !found.contains(set) {
-        found.push(set.clone());
+fn add_sets(facts: &AddressFacts, set: &String, address: IpAddr, names: &mut Vec<String>) {
+    if contains(facts, set, address) && !names.contains(set) {
+        names.push(set.clone());
         let included = facts.definitions.get(set).into_iter().flat_map(|definition| &definition.sets);
-        included.for_each(|inner| add_sets(facts, inner, address, found));
+        for inner in included {
+            add_sets(facts, inner, address, names);
+        }
     }
 }
 

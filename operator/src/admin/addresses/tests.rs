@@ -160,7 +160,7 @@ fn own_addresses_and_open_ports_are_reported() {
 }
 
 #[test]
-fn loopback_and_link_local_addresses_are_own() {
+fn loopback_and_link_local_addresses_count_as_the_fleets_own() {
     let status = status();
     for (prefix, is_own) in [
         ("127.0.0.1/32", true),
@@ -170,6 +170,6 @@ fn loopback_and_link_local_addresses_are_own() {
         ("fe00::/8", true),
         ("2001:db8::1/128", false),
     ] {
-        assert_eq!(own(&status, prefix.parse().unwrap()).is_some(), is_own, "{prefix}");
+        assert_eq!(describe_own_address(&status, prefix.parse().unwrap()).is_some(), is_own, "{prefix}");
     }
 }

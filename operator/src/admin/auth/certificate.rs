@@ -10,7 +10,7 @@ use sluice_pki::user_proof::{self, ProofError};
 use tokio::time::timeout;
 use tonic::Status;
 
-use super::{AUTHENTICATED, BEHIND_PROXY, CALL};
+use super::{AUTHENTICATED, BEHIND_PROXY, CALL_TIMEOUT};
 
 const NAMESPACE: &str = "kube-system";
 const CONFIG_MAP: &str = "extension-apiserver-authentication";
@@ -31,7 +31,7 @@ pub async fn authenticate(
     Ok(UserInfo { username: Some(name), groups: Some(groups), ..UserInfo::default() })
 }
 
-/// Read for each call, so that a change of the CA takes effect at once.
+/// Reads the CA for each call, so that a change takes effect at once.
 async fn client_ca(client: &Client) -> Result<String, Status> {
     let maps: Api<ConfigMap> = Api::namespaced(client.clone(), NAMESPACE);
     let unreadable = |reason: String| {
@@ -39,7 +39,9 @@ async fn client_ca(client: &Client) -> Result<String, Status> {
             "cannot read the cluster's client CA from {NAMESPACE}/{CONFIG_MAP}: {reason}"
         ))
     };
-    let map = timeout(CALL, maps.get_opt(CONFIG_MAP)).await.map_err(|error| unreadable(error.to_string()))?;
+    let map = timeout(CALL_TIMEOUT, maps.get_opt(CONFIG_MAP))
+        .await
+        .map_err(|error| unreadable(error.to_string()))?;
     let map = map.map_err(|error| unreadable(error.to_string()))?;
     let ca = map.and_then(|map| map.data?.remove(KEY));
     ca.ok_or_else(|| {

@@ -19,9 +19,10 @@ pub async fn impersonate(client: &Client, caller: &UserInfo, target: &[u8]) -> R
     let name = target.username.clone().filter(|name| !name.is_empty()).ok_or_else(malformed)?;
     for permission in required_permissions(&name, &target) {
         if !review_access(client, caller, permission.clone()).await? {
-            let [caller, resource, name] = [&caller.username, &permission.resource, &permission.name]
-                .map(|text| text.as_deref().unwrap_or_default());
-            return Err(Status::permission_denied(format!("{caller} may not impersonate {resource} {name}")));
+            let user = caller.username.as_deref().unwrap_or_default();
+            let resource = permission.resource.as_deref().unwrap_or_default();
+            let name = permission.name.as_deref().unwrap_or_default();
+            return Err(Status::permission_denied(format!("{user} may not impersonate {resource} {name}")));
         }
     }
     let groups = with_implicit_groups(&name, target.groups.clone().unwrap_or_default());
@@ -29,7 +30,7 @@ pub async fn impersonate(client: &Client, caller: &UserInfo, target: &[u8]) -> R
 }
 
 fn required_permissions(name: &str, target: &UserInfo) -> Vec<ResourceAttributes> {
-    let on = |group: &str, resource: &str, name: &str| ResourceAttributes {
+    let permission_on = |group: &str, resource: &str, name: &str| ResourceAttributes {
         verb: Some("impersonate".to_owned()),
         group: Some(group.to_owned()),
         resource: Some(resource.to_owned()),
@@ -37,28 +38,32 @@ fn required_permissions(name: &str, target: &UserInfo) -> Vec<ResourceAttributes
         ..ResourceAttributes::default()
     };
     let mut required = vec![match service_account(name) {
-        Some((namespace, account)) => {
-            ResourceAttributes { namespace: Some(namespace.to_owned()), ..on("", "serviceaccounts", account) }
-        }
-        None => on("", "users", name),
+        Some((namespace, account)) => ResourceAttributes {
+            namespace: Some(namespace.to_owned()),
+            ..permission_on("", "serviceaccounts", account)
+        },
+        None => permission_on("", "users", name),
     }];
-    required.extend(target.groups.iter().flatten().map(|group| on("", "groups", group)));
-    required.extend(target.uid.iter().map(|uid| on(AUTHENTICATION_GROUP, "uids", uid)));
+    required.extend(target.groups.iter().flatten().map(|group| permission_on("", "groups", group)));
+    required.extend(target.uid.iter().map(|uid| permission_on(AUTHENTICATION_GROUP, "uids", uid)));
     for (key, values) in target.extra.iter().flatten() {
         required.extend(values.iter().map(|value| ResourceAttributes {
             subresource: Some(key.clone()),
-            ..on(AUTHENTICATION_GROUP, "userextras", value)
+            ..permission_on(AUTHENTICATION_GROUP, "userextras", value)
         }));
     }
     required
 }
 
 fn with_implicit_groups(name: &str, mut groups: Vec<String>) -> Vec<String> {
-    if let Some((namespace, _)) = service_account(name).filter(|_| groups.is_empty()) {
+    if groups.is_empty()
+        && let Some((namespace, _)) = service_account(name)
+    {
         groups = vec!["system:serviceaccounts".to_owned(), format!("system:serviceaccounts:{namespace}")];
     }
     if !groups.iter().any(|group| group == UNAUTHENTICATED) {
-        groups.push(if name == ANONYMOUS { UNAUTHENTICATED } else { AUTHENTICATED }.to_owned());
+        let implicit_group = if name == ANONYMOUS { UNAUTHENTICATED } else { AUTHENTICATED };
+        groups.push(implicit_group.to_owned());
     }
     groups
 }

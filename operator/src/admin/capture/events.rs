@@ -8,7 +8,7 @@ use sluice_proto::v1::{CaptureBatch, CaptureCoverage, CaptureEvent, PacketOrigin
 use crate::fleet_status::FleetStatus;
 
 pub struct Events {
-    /// Packets until the caller's count is reached.
+    /// The number of packets until the caller's count is reached.
     remaining: u64,
     totals: HashMap<String, Totals>,
     /// The coverage of each node that was last sent to the caller.
@@ -54,7 +54,10 @@ impl Events {
 
         packets.truncate(usize::try_from(self.remaining).unwrap_or(usize::MAX));
         self.remaining -= packets.len() as u64;
-        origins.iter_mut().for_each(|origin| self.name(fleet, origin));
+        for origin in &mut origins {
+            self.set_policy_names(fleet, origin);
+        }
+
         let lost = lost.saturating_sub(before.lost).saturating_add(missed);
         let suppressed = suppressed.saturating_sub(before.suppressed);
         let coverage = coverage.and_then(|coverage| self.if_changed(&node, coverage));
@@ -69,22 +72,31 @@ impl Events {
         nodes: &[String],
         is_busy: impl Fn(&str) -> bool,
     ) -> Vec<CaptureEvent> {
-        let all = fleet.nodes.keys().chain(&fleet.without_agent).filter(|_| nodes.is_empty());
-        let event = |node: &String| {
-            let problem = obstacle(fleet, node, &is_busy)?;
-            let coverage = self.if_changed(node, CaptureCoverage { interfaces: Vec::new(), problem })?;
-            Some(CaptureEvent { node: node.clone(), coverage: Some(coverage), ..CaptureEvent::default() })
+        let selected: Vec<&String> = if nodes.is_empty() {
+            fleet.nodes.keys().chain(&fleet.without_agent).collect()
+        } else {
+            nodes.iter().collect()
         };
-        nodes.iter().chain(all).filter_map(event).collect()
+
+        let mut events = Vec::new();
+        for node in selected {
+            let Some(problem) = obstacle(fleet, node, &is_busy) else { continue };
+            let coverage = self.if_changed(node, CaptureCoverage { interfaces: Vec::new(), problem });
+            if coverage.is_some() {
+                events.push(CaptureEvent { node: node.clone(), coverage, ..CaptureEvent::default() });
+            }
+        }
+        events
     }
 
+    /// Records the node's coverage, and returns it if the caller does not have it yet.
     fn if_changed(&mut self, node: &str, coverage: CaptureCoverage) -> Option<CaptureCoverage> {
         let before = self.coverage.insert(node.to_owned(), coverage.clone());
         (before.as_ref() != Some(&coverage)).then_some(coverage)
     }
 
     /// Overwrites the policies' kinds and names, so that an agent cannot choose them.
-    fn name(&mut self, fleet: &FleetStatus, origin: &mut PacketOrigin) {
+    fn set_policy_names(&mut self, fleet: &FleetStatus, origin: &mut PacketOrigin) {
         let key = self.key_of(fleet, &origin.policy_uid);
         origin.kind = key.map(|key| key.kind.to_string()).unwrap_or_default();
         origin.namespace = key.map(|key| key.namespace.clone()).unwrap_or_default();

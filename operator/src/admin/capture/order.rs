@@ -70,14 +70,14 @@ fn policy_uid(request: &CaptureRequest, fleet: &FleetStatus) -> Result<String, S
     if name.is_empty() {
         return Ok(String::new());
     }
-    let fits = |wanted: &str, found: &str| wanted.is_empty() || wanted == found;
+    let fits = |wanted: &str, actual: &str| wanted.is_empty() || wanted == actual;
     let is_meant = |key: &ObjectKey| {
         key.name == *name
             && fits(&request.policy_kind, key.kind.name())
             && fits(&request.policy_namespace, &key.namespace)
     };
-    let mut found = fleet.objects.iter().filter(|(key, _)| is_meant(key));
-    match (found.next(), found.next()) {
+    let mut matching = fleet.objects.iter().filter(|(key, _)| is_meant(key));
+    match (matching.next(), matching.next()) {
         (Some((_, (input, _))), None) => Ok(input.uid.clone()),
         (None, _) => {
             Err(Status::not_found(format!("no policy is named {name:?}: see `kubectl sluice status`")))
@@ -91,12 +91,16 @@ fn policy_uid(request: &CaptureRequest, fleet: &FleetStatus) -> Result<String, S
 /// Rejects a rule that no selected policy has. A VIP counts as a rule.
 fn check_rule(request: &CaptureRequest, policy_uid: &str, fleet: &FleetStatus) -> Result<(), Status> {
     let CaptureRequest { rule, policy, .. } = request;
+    // A load balancer's counters are named `VIP>BACKEND`.
     let is_named = |name: &str| name == rule || name.split_once('>').is_some_and(|(vip, _)| vip == rule);
     let has_rule = |(key, (input, _)): (&ObjectKey, &(StatusInput, NodeCounts))| {
+        if !policy_uid.is_empty() && policy_uid != input.uid {
+            return false;
+        }
+        let current = fleet.counter_names(key).iter().map(|counter| counter.name.as_str());
         // Nodes can still count for the rules of an earlier version.
         let counted = counters_of(&fleet.totals, &input.uid).map(|(name, ..)| name);
-        let mut names = fleet.counter_names(key).iter().map(|counter| counter.name.as_str()).chain(counted);
-        (policy_uid.is_empty() || policy_uid == input.uid) && names.any(is_named)
+        current.chain(counted).any(is_named)
     };
     if rule.is_empty() || rule == MALFORMED || fleet.objects.iter().any(has_rule) {
         return Ok(());

@@ -43,17 +43,16 @@ impl Agents {
     ) -> Result<CheckObservation, StepError> {
         // An agent that timed out may still receive the request to close its port.
         let is_silent = self.silent.lock().await.contains(node);
-        let step = CheckStep {
-            node: node.to_owned(),
-            action: if is_silent { Action::Close } else { action }.into(),
-            ..step
-        };
-        match timeout(if is_silent { Duration::ZERO } else { STEP_TIMEOUT }, self.steps.run(step)).await {
-            Ok(seen) if !seen.error.is_empty() => {
+        let sent_action = if is_silent { Action::Close } else { action };
+        let time_limit = if is_silent { Duration::ZERO } else { STEP_TIMEOUT };
+        let step = CheckStep { node: node.to_owned(), action: sent_action.into(), ..step };
+
+        match timeout(time_limit, self.steps.run(step)).await {
+            Ok(observation) if !observation.error.is_empty() => {
                 let fix = if action == Action::Listen { "choose another port with --port" } else { "" };
-                Err(StepError { message: format!("{node}: {}", seen.error), fix })
+                Err(StepError { message: format!("{node}: {}", observation.error), fix })
             }
-            Ok(seen) if !is_silent => Ok(seen),
+            Ok(observation) if !is_silent => Ok(observation),
             _ => {
                 self.silent.lock().await.insert(node.to_owned());
                 Err(StepError {

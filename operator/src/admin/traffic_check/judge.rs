@@ -19,8 +19,13 @@ fn finding(
     message: impl Into<String>,
     fix: impl Into<String>,
 ) -> TrafficFinding {
-    let (check, verdict, message, fix) = (check.to_owned(), verdict.into(), message.into(), fix.into());
-    TrafficFinding { check, verdict, message, fix, ..TrafficFinding::default() }
+    TrafficFinding {
+        check: check.to_owned(),
+        verdict: verdict.into(),
+        message: message.into(),
+        fix: fix.into(),
+        ..TrafficFinding::default()
+    }
 }
 
 pub fn unknown(check: &str, message: impl Into<String>, fix: impl Into<String>) -> TrafficFinding {
@@ -44,9 +49,10 @@ pub struct Subject<'a> {
 }
 
 impl Subject<'_> {
-    pub fn control(&self, connect_ms: Option<u32>, seen: &CheckObservation) -> TrafficFinding {
-        let (port, Peer { name: peer, mtu }) = (self.target.port(), self.peer);
-        let closed = match (connect_ms, seen.small_datagrams, seen.full_datagrams) {
+    pub fn control(&self, connect_ms: Option<u32>, observation: &CheckObservation) -> TrafficFinding {
+        let port = self.target.port();
+        let Peer { name: peer, mtu } = self.peer;
+        let closed = match (connect_ms, observation.small_datagrams, observation.full_datagrams) {
             (None, 0, _) => "TCP and UDP",
             (None, ..) => "TCP",
             (_, 0, _) => "UDP",
@@ -76,6 +82,10 @@ impl Subject<'_> {
                 "run `sluice-agent resume` there",
             ));
         }
+        if *is_defended {
+            return None;
+        }
+
         let effect = if *resets_link {
             "can interrupt the link for a few seconds"
         } else {
@@ -86,12 +96,15 @@ impl Subject<'_> {
         let fix = format!(
             "select {interface} in such a protection, and wait until it is Ready; attaching {effect}"
         );
-        (!is_defended).then(|| unknown("drop", message, fix))
+        Some(unknown("drop", message, fix))
     }
 
-    pub fn drop(&self, seen: &CheckObservation) -> TrafficFinding {
-        let (sent, dropped, interface) = (2 * FLOWS, seen.dropped, &self.endpoint.interface);
-        match seen.small_datagrams.saturating_add(seen.full_datagrams) {
+    pub fn drop(&self, observation: &CheckObservation) -> TrafficFinding {
+        // The peer sends a small and a full-sized datagram for each flow.
+        let sent = 2 * FLOWS;
+        let dropped = observation.dropped;
+        let interface = &self.endpoint.interface;
+        match observation.small_datagrams.saturating_add(observation.full_datagrams) {
             0 if dropped >= sent => {
                 passed("drop", format!("dropped {sent} of {sent} datagrams of up to {} bytes", self.peer.mtu))
             }
@@ -117,7 +130,8 @@ impl Subject<'_> {
     /// `syns` have reached the node's rule.
     pub fn transmit(&self, at_peer: &CheckObservation, syns: u32) -> TrafficFinding {
         let CheckEndpoint { interface, vlan_stripping_fix, withholds_challenges, .. } = self.endpoint;
-        let (peer, arrived) = (self.peer.name, at_peer.challenged);
+        let peer = self.peer.name;
+        let arrived = at_peer.challenged;
         let summary = format!("{arrived} of {FLOWS} challenges reached {peer}");
         if at_peer.corrupt > 0 {
             let fix = format!("try `ethtool -K {interface} tx off`, and {REPORT}");
@@ -143,19 +157,19 @@ impl Subject<'_> {
 
     fn transmit_fix(&self) -> String {
         let CheckEndpoint { interface, driver, xdp_mode, vlan_stripping_fix, .. } = self.endpoint;
-        let own = if (&**driver, &**xdp_mode) == ("veth", "native") {
+        let driver_fix = if driver == "veth" && xdp_mode == "native" {
             "turn GRO on at the other end of the veth pair".to_owned()
         } else {
             format!("look for XDP errors in `ethtool -S {interface}`")
         };
         let vlans = if vlan_stripping_fix.is_empty() { "" } else { "; if the frames have VLAN tags, " };
-        format!("{own}; let firewalls pass an ACK that answers a SYN{vlans}{vlan_stripping_fix}")
+        format!("{driver_fix}; let firewalls pass an ACK that answers a SYN{vlans}{vlan_stripping_fix}")
     }
 
     /// A challenged connection has two drops: the datagram before it, and its first SYN.
     pub fn challenge(&self, usual_ms: u32, took_ms: Option<u32>, dropped: u32) -> TrafficFinding {
         // The first connection may itself have been retransmitted.
-        let limit = TIMER_MS + if usual_ms < TIMER_MS { usual_ms } else { 0 };
+        let limit = if usual_ms < TIMER_MS { TIMER_MS + usual_ms } else { TIMER_MS };
         let outcome = match took_ms {
             Some(ms) if ms < limit && dropped >= 2 => {
                 return passed("challenge", format!("a challenged connection took {ms} ms"));
@@ -196,9 +210,9 @@ pub fn no_peer(obstacle: NoPeer, node: &str) -> TrafficFinding {
 
 pub fn balance(tunnels: &[TrafficFinding]) -> Vec<TrafficFinding> {
     // A tunnel's message ends with its fix.
-    let of_tunnel = |one: &TrafficFinding| {
-        let (message, fix) = one.message.split_once(": ").unwrap_or((&one.message, ""));
-        finding("balance", one.verdict(), message, fix)
+    let of_tunnel = |tunnel: &TrafficFinding| {
+        let (message, fix) = tunnel.message.split_once(": ").unwrap_or((&tunnel.message, ""));
+        finding("balance", tunnel.verdict(), message, fix)
     };
     if tunnels.is_empty() {
         return vec![finding("balance", Verdict::Skipped, "the node has no tunnel to a backend", "")];
@@ -208,9 +222,12 @@ pub fn balance(tunnels: &[TrafficFinding]) -> Vec<TrafficFinding> {
 
 /// `left_out` has one node of each kind that is not checked.
 pub fn coverage(checked: usize, all: usize, left_out: &[&str]) -> TrafficFinding {
-    let (summary, kind) = (format!("checked {checked} of {all} nodes"), "kernel, driver, mode and subnet");
+    if all == 0 {
+        return unknown("coverage", "no node is enrolled", "start the agents");
+    }
+    let summary = format!("checked {checked} of {all} nodes");
+    let kind = "kernel, driver, mode and subnet";
     match left_out.chunks(MAX_NODES).next() {
-        _ if all == 0 => unknown("coverage", "no node is enrolled", "start the agents"),
         None => passed("coverage", format!("{summary}, with every {kind}")),
         Some(next) => {
             let message = format!("{summary}, which leaves out {} combinations of {kind}", left_out.len());

@@ -25,10 +25,15 @@ impl Node {
     /// Keeps only the endpoints at addresses that the node has already reported as its own.
     pub fn new(name: &str, state: &NodeState, described: CheckObservation) -> Node {
         let addresses: BTreeSet<IpAddr> =
-            state.facts.addresses.iter().filter_map(|own| own.parse().ok()).collect();
-        let parsed =
-            described.endpoints.into_iter().filter_map(|one| Some((one.address.parse::<IpNet>().ok()?, one)));
-        let endpoints = parsed.filter(|(address, _)| addresses.contains(&address.addr())).collect();
+            state.facts.addresses.iter().filter_map(|text| text.parse().ok()).collect();
+        let mut endpoints = Vec::new();
+        for endpoint in described.endpoints {
+            if let Ok(address) = endpoint.address.parse::<IpNet>()
+                && addresses.contains(&address.addr())
+            {
+                endpoints.push((address, endpoint));
+            }
+        }
         Node {
             name: name.to_owned(),
             endpoints,
@@ -40,9 +45,9 @@ impl Node {
 
     /// Nodes of one kind are expected to behave alike. An address without a subnet, as in some clouds, makes no new kind.
     fn kind(&self) -> impl Ord {
-        let endpoints = self.endpoints.iter().map(|(address, one)| {
+        let endpoints = self.endpoints.iter().map(|(address, endpoint)| {
             let subnet = (address.prefix_len() < address.max_prefix_len()).then(|| address.trunc());
-            (subnet, &one.driver, &one.xdp_mode, one.mtu, one.is_defended)
+            (subnet, &endpoint.driver, &endpoint.xdp_mode, endpoint.mtu, endpoint.is_defended)
         });
         (&self.kernel, self.has_tunnels, BTreeSet::from_iter(endpoints))
     }
@@ -55,11 +60,12 @@ pub fn kernel(state: &NodeState) -> String {
 /// Returns the positions of the nodes to check, and one name for each kind that `MAX_NODES` leaves out.
 pub fn choose<'a>(nodes: &'a [Node], wanted: &[String]) -> (Vec<usize>, Vec<&'a str>) {
     let mut kinds = BTreeSet::new();
-    let (first, others): (Vec<usize>, Vec<usize>) = (0..nodes.len())
-        .filter(|at| wanted.is_empty() || wanted.contains(&nodes[*at].name))
-        .partition(|at| kinds.insert(nodes[*at].kind()));
-    let left_out = first.iter().skip(MAX_NODES).map(|at| nodes[*at].name.as_str()).collect();
-    (first.into_iter().chain(others).take(MAX_NODES).collect(), left_out)
+    let (first_of_kind, others): (Vec<usize>, Vec<usize>) = (0..nodes.len())
+        .filter(|position| wanted.is_empty() || wanted.contains(&nodes[*position].name))
+        .partition(|position| kinds.insert(nodes[*position].kind()));
+    let left_out =
+        first_of_kind.iter().skip(MAX_NODES).map(|position| nodes[*position].name.as_str()).collect();
+    (first_of_kind.into_iter().chain(others).take(MAX_NODES).collect(), left_out)
 }
 
 pub struct Assignment<'a> {
@@ -85,34 +91,52 @@ pub enum NoPeer {
 /// Gives each endpoint the next node that has budget left, in the same subnet if possible.
 pub fn assign<'a>(nodes: &'a [Node], chosen: &[usize]) -> Vec<Assignment<'a>> {
     let mut uses = vec![0; nodes.len()];
-    let mut find = |at: usize, number: usize| {
-        let (address, endpoint) = &nodes[at].endpoints[number];
-        let is_of_family = |own: IpAddr| own.is_ipv4() == address.addr().is_ipv4();
-        let others = (at + 1..nodes.len()).chain(0..at).filter(|other| {
-            let own = &nodes[*other].addresses;
-            own.iter().copied().any(is_of_family) && !own.contains(&address.addr())
-        });
-        others.clone().next().ok_or(NoPeer::Alone)?;
-        let is_remote = |other: &usize| !nodes[*other].addresses.iter().any(|own| address.contains(own));
-        let free = others.filter(|other| uses[*other] < MAX_AS_PEER && number < MAX_ADDRESSES);
-        let peer = free.min_by_key(is_remote).ok_or(NoPeer::OverBudget)?;
-        uses[peer] += 1;
-        let own = nodes[peer].endpoints.iter().filter(|(own, _)| is_of_family(own.addr()));
-        let nearest = own.min_by_key(|(own, _)| !address.contains(&own.addr()));
-        Ok(Peer {
-            name: &nodes[peer].name,
-            mtu: nearest.map_or(endpoint.mtu, |(_, own)| own.mtu.min(endpoint.mtu)),
-        })
-    };
-    let mut all: Vec<_> =
-        chosen.iter().map(|at| Assignment { node: &nodes[*at], peers: Vec::new() }).collect();
-    // Every node gets a peer before any gets a second.
-    for number in 0..all.iter().map(|one| one.node.endpoints.len()).max().unwrap_or(0) {
-        for (one, at) in all.iter_mut().zip(chosen).filter(|(one, _)| number < one.node.endpoints.len()) {
-            one.peers.push(find(*at, number));
+    let mut assignments: Vec<_> =
+        chosen.iter().map(|position| Assignment { node: &nodes[*position], peers: Vec::new() }).collect();
+    let rounds = assignments.iter().map(|assignment| assignment.node.endpoints.len()).max().unwrap_or(0);
+
+    // Every node gets its first peer before any gets a second.
+    for endpoint_index in 0..rounds {
+        for (assignment, position) in assignments.iter_mut().zip(chosen) {
+            if endpoint_index < assignment.node.endpoints.len() {
+                assignment.peers.push(take_peer(nodes, &mut uses, *position, endpoint_index));
+            }
         }
     }
-    all
+    assignments
+}
+
+/// Chooses the peer for an endpoint of the node at `position`. `uses` counts how often each node is a peer.
+fn take_peer<'a>(
+    nodes: &'a [Node],
+    uses: &mut [usize],
+    position: usize,
+    endpoint_index: usize,
+) -> Result<Peer<'a>, NoPeer> {
+    let (subnet, endpoint) = &nodes[position].endpoints[endpoint_index];
+    let target = subnet.addr();
+    let is_of_family = |address: IpAddr| address.is_ipv4() == target.is_ipv4();
+    let can_send = |other: &usize| {
+        let addresses = &nodes[*other].addresses;
+        addresses.iter().copied().any(is_of_family) && !addresses.contains(&target)
+    };
+    let mut senders = (position + 1..nodes.len()).chain(0..position).filter(can_send).peekable();
+    if senders.peek().is_none() {
+        return Err(NoPeer::Alone);
+    }
+    if endpoint_index >= MAX_ADDRESSES {
+        return Err(NoPeer::OverBudget);
+    }
+
+    let is_remote = |other: &usize| !nodes[*other].addresses.iter().any(|address| subnet.contains(address));
+    let with_budget = senders.filter(|other| uses[*other] < MAX_AS_PEER);
+    let peer = with_budget.min_by_key(is_remote).ok_or(NoPeer::OverBudget)?;
+    uses[peer] += 1;
+
+    let peer_endpoints = nodes[peer].endpoints.iter().filter(|(address, _)| is_of_family(address.addr()));
+    let nearest = peer_endpoints.min_by_key(|(address, _)| !subnet.contains(&address.addr()));
+    let mtu = nearest.map_or(endpoint.mtu, |(_, nearest)| nearest.mtu.min(endpoint.mtu));
+    Ok(Peer { name: &nodes[peer].name, mtu })
 }
 
 #[cfg(test)]

@@ -53,26 +53,36 @@ impl<'a> Pair<'a> {
             report(finding);
             has_passed
         };
+
         self.on_node(Action::Listen, 0).await?;
         let usual_ms = self.on_peer(Action::Connect, 0).await?.connect_ms;
-        let mut seen = self.datagrams(CONTROL_FLOWS).await?;
-        if seen.small_datagrams > 0 && seen.full_datagrams == 0 {
+        let mut received = self.datagrams(CONTROL_FLOWS).await?;
+        if received.small_datagrams > 0 && received.full_datagrams == 0 {
             // The peer may have learnt a smaller path MTU by now.
-            seen = self.datagrams(CONTROL_FLOWS).await?;
+            received = self.datagrams(CONTROL_FLOWS).await?;
         }
-        if !passes(self.subject.control(usual_ms, &seen)) || !self.subject.obstacle().is_none_or(passes) {
+        if !passes(self.subject.control(usual_ms, &received)) {
             return Ok(());
         }
+        if let Some(obstacle) = self.subject.obstacle() {
+            report(obstacle);
+            return Ok(());
+        }
+
         self.stage = "drop";
         self.on_node(Action::ArmDrop, 0).await?;
-        if !passes(self.subject.drop(&self.datagrams(FLOWS).await?)) {
+        let received = self.datagrams(FLOWS).await?;
+        if !passes(self.subject.drop(&received)) {
             return Ok(());
         }
+
         self.stage = "transmit";
         let at_peer = self.on_peer(Action::SendSyns, FLOWS).await?;
-        if !passes(self.subject.transmit(&at_peer, self.on_node(Action::Count, 0).await?.dropped)) {
+        let at_node = self.on_node(Action::Count, 0).await?;
+        if !passes(self.subject.transmit(&at_peer, at_node.dropped)) {
             return Ok(());
         }
+
         self.stage = "challenge";
         report(self.challenge(usual_ms.unwrap_or_default()).await?);
         Ok(())
@@ -88,8 +98,8 @@ impl<'a> Pair<'a> {
         let mut finding = TrafficFinding::default();
         for _ in 0..CONNECTION_ATTEMPTS {
             let took_ms = self.on_peer(Action::Connect, 0).await?.connect_ms;
-            finding =
-                self.subject.challenge(usual_ms, took_ms, self.on_node(Action::Count, 0).await?.dropped);
+            let dropped = self.on_node(Action::Count, 0).await?.dropped;
+            finding = self.subject.challenge(usual_ms, took_ms, dropped);
             if finding.verdict() == Verdict::Passed {
                 break;
             }
@@ -106,7 +116,12 @@ impl<'a> Pair<'a> {
     }
 
     fn step(&self, count: u32) -> CheckStep {
-        let (target, mtu) = (self.subject.target.to_string(), self.subject.peer.mtu);
-        CheckStep { target, token: self.token, count, mtu, ..CheckStep::default() }
+        CheckStep {
+            target: self.subject.target.to_string(),
+            token: self.token,
+            count,
+            mtu: self.subject.peer.mtu,
+            ..CheckStep::default()
+        }
     }
 }
