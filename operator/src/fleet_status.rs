@@ -39,13 +39,14 @@ use crate::takeover::AheadNode;
 use counter_names::CounterName;
 pub use object_input::{ProtectionState, StatusSources};
 
+/// Incarnations grow only with disaster recoveries, so only a faulty agent reports one this high.
+const IMPLAUSIBLE_INCARNATION: u64 = 1 << 32;
 /// The time within which a replica has a fleet status after it becomes leader or regains its quorum.
 pub const LEADERSHIP_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub async fn wait_for_leadership(fleet_status: &mut watch::Receiver<Arc<FleetStatus>>) -> bool {
-    timeout(LEADERSHIP_TIMEOUT, fleet_status.wait_for(|status| status.is_leader))
-        .await
-        .is_ok_and(|known| known.is_ok())
+    let outcome = timeout(LEADERSHIP_TIMEOUT, fleet_status.wait_for(|status| status.is_leader)).await;
+    matches!(outcome, Ok(Ok(_)))
 }
 
 #[derive(Clone, Debug, Default)]
@@ -97,16 +98,17 @@ pub struct FleetStatus {
 impl FleetStatus {
     /// Ends the traces of the objects whose written status shows the outcome of their newest version.
     pub fn end_traces(&self, is_written: impl Fn(&ObjectKey) -> bool) {
-        for edit in self.changes.iter().filter(|edit| is_written(&edit.key)) {
-            let outcome = self.objects.get(&edit.key).and_then(|(input, state)| outcome(input, state));
-            edit.end(outcome.and_then(Result::err).as_deref());
+        for change in self.changes.iter().filter(|change| is_written(&change.key)) {
+            let outcome = self.objects.get(&change.key).and_then(|(input, counts)| outcome(input, counts));
+            change.end(outcome.and_then(Result::err).as_deref());
         }
     }
 
-    /// Returns the highest incarnation of the nodes that are ahead of this store. Incarnations grow only with disaster
-    /// recoveries, so values of 2^32 and above are ignored. A faulty agent could otherwise exhaust the counter.
+    /// Returns the highest incarnation of the nodes that are ahead of this store. Implausible values are ignored, because a faulty
+    /// agent could otherwise exhaust the counter.
     pub fn lost_incarnation(&self) -> Option<u64> {
-        self.ahead.values().map(|node| node.origin.epoch.incarnation).filter(|number| *number < 1 << 32).max()
+        let incarnations = self.ahead.values().map(|node| node.origin.epoch.incarnation);
+        incarnations.filter(|incarnation| *incarnation < IMPLAUSIBLE_INCARNATION).max()
     }
 
     /// Returns the names of the object's counters, in policy order.
@@ -120,10 +122,10 @@ impl FleetStatus {
     }
 }
 
-/// Builds the fleet status. `seen` holds the nodes' progress for each filter that is rolling out, by uid.
+/// Builds the fleet status. `observations` holds the nodes' progress for each filter that is rolling out, by uid.
 pub fn build(
     sources: &StatusSources,
-    seen: &BTreeMap<String, Vec<NodeObservation>>,
+    observations: &BTreeMap<String, Vec<NodeObservation>>,
     epoch: Epoch,
     at: Timestamps,
 ) -> FleetStatus {
@@ -133,25 +135,30 @@ pub fn build(
     let announcers = Announcers::of(registry, now);
     let services = ServiceReports::of(&fleet_plan.snapshot, &fleet_plan.rings, registry, pod_losses, now);
     let inputs = InputBuilder::new(sources, &votes, &services, &announcers);
-    let others_turn = index.others_turn(seen, now);
-    let (mut objects, mut counter_names) = (BTreeMap::new(), BTreeMap::new());
+    let others_turn = index.others_turn(observations, now);
+
+    let mut objects = BTreeMap::new();
+    let mut counter_names = BTreeMap::new();
     for (key, entry) in &index.state().entries {
         let Some((mut input, counters)) = inputs.build(key, entry, epoch, at.wall) else { continue };
-        let state = count_nodes(&input, registry, now);
+        let counts = count_nodes(&input, registry, now);
         if let Detail::Filter(filter) = &mut input.detail {
-            let observed = seen.get(&entry.uid).map_or(&[][..], Vec::as_slice);
-            filter.rollout = rollout_progress::info(entry, observed, others_turn, &state, now);
+            let observed = observations.get(&entry.uid).map_or(&[][..], Vec::as_slice);
+            filter.rollout = rollout_progress::info(entry, observed, others_turn, &counts, now);
         }
         counter_names.insert(key.clone(), counters);
-        objects.insert(key.clone(), (input, state));
+        objects.insert(key.clone(), (input, counts));
     }
     for record in protection.records {
         let (input, counters) = inputs.build_mitigation(record, epoch, at.wall);
-        let (key, state) =
-            (ObjectKey::new(Kind::XdpMitigation, "", &record.name), count_nodes(&input, registry, now));
+        let key = ObjectKey::new(Kind::XdpMitigation, "", &record.name);
+        let counts = count_nodes(&input, registry, now);
         counter_names.insert(key.clone(), counters);
-        objects.insert(key, (input, state));
+        objects.insert(key, (input, counts));
     }
+
+    let without_agent = index.without_agent().map(|(name, _)| name);
+    let never_connected = without_agent.filter(|name| !registry.nodes().contains_key(*name));
     FleetStatus {
         is_leader: true,
         epoch,
@@ -160,12 +167,7 @@ pub fn build(
         objects,
         nodes: registry.nodes().clone(),
         totals: registry.totals().clone(),
-        without_agent: index
-            .without_agent()
-            .map(|(name, _)| name)
-            .filter(|name| !registry.nodes().contains_key(*name))
-            .cloned()
-            .collect(),
+        without_agent: never_connected.cloned().collect(),
         balancers: fleet_plan.snapshot.balancers.clone(),
         pools: fleet_plan.snapshot.pools.clone(),
         pools_version: index.desired().pools_version(),
@@ -177,14 +179,17 @@ pub fn build(
         class_plans: fleet_plan.hashes.iter().map(|(class, hash)| (class.0.clone(), *hash)).collect(),
         problems: problems(index)
             .chain(pool_info::retired(&fleet_plan.snapshot))
-            .chain(ahead.iter().map(lost))
+            .chain(ahead.iter().map(ahead_problem))
             .collect(),
         notes: expected.notes.clone(),
         ahead: ahead.clone(),
         counter_names,
         backends: BackendStates { services: services.backends(&votes), unhealthy: votes.unhealthy },
         changes: Vec::new(),
-        protections: index.protections().map(|one| (one.object.uid.clone(), one.clone())).collect(),
+        protections: index
+            .protections()
+            .map(|protection| (protection.object.uid.clone(), protection.clone()))
+            .collect(),
         is_paused: protection.is_paused,
         protection_counters: protection.counters.clone(),
         addresses: Arc::default(),
@@ -210,7 +215,7 @@ fn problems(index: &Index) -> impl Iterator<Item = Problem> {
     index.problems().iter().cloned().chain(blocked).chain(replaced).chain(index.admin_host_problems())
 }
 
-pub fn lost((name, node): (&String, &AheadNode)) -> Problem {
+pub fn ahead_problem((name, node): (&String, &AheadNode)) -> Problem {
     Problem { place: format!("node {name}"), message: node.message() }
 }
 

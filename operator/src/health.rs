@@ -17,7 +17,7 @@ use sluice_crds::{Kind, reason};
 use sluice_index::ObjectKey;
 use sluice_status::{NO_AGENT_MESSAGE, count_node, node_status};
 
-use crate::fleet_status::{FleetStatus, lost};
+use crate::fleet_status::{FleetStatus, ahead_problem};
 pub use problem::{Health, Problem, State, Subject};
 
 /// `now` is the time on the monotonic clock, in milliseconds.
@@ -26,8 +26,9 @@ pub fn of_fleet(status: &FleetStatus, now: i64) -> Health {
     add_api_server(&mut health, status);
     add_checkpoint(&mut health, status);
     add_admin_hosts(&mut health, status);
+
     // A node that is ahead has its own entry.
-    let of_nodes = BTreeSet::from_iter(status.ahead.iter().map(lost));
+    let of_nodes = BTreeSet::from_iter(status.ahead.iter().map(ahead_problem));
     for problem in status.problems.iter().filter(|problem| !of_nodes.contains(problem)) {
         health.add(
             &Subject::Source(problem.place.clone()),
@@ -36,6 +37,7 @@ pub fn of_fleet(status: &FleetStatus, now: i64) -> Health {
             &problem.message,
         );
     }
+
     for name in status.nodes.keys().chain(&status.without_agent) {
         add_node(&mut health, status, name, now);
     }
@@ -46,10 +48,13 @@ pub fn of_fleet(status: &FleetStatus, now: i64) -> Health {
     services::add(&mut health, &status.source);
     services::add_external_ips(&mut health, status);
     closed_vips::add(&mut health, status, status.nodes.keys().map(String::as_str));
+
     if !status.all_known {
         // Until the nodes and their labels are known, every selector can seem to match nothing.
         let unmatched = health.problems.iter_mut().filter(|problem| problem.reason == reason::NO_NODES);
-        unmatched.for_each(|problem| problem.state = State::Secondary);
+        for problem in unmatched {
+            problem.state = State::Secondary;
+        }
     }
     health.problems.sort_by_key(|problem| problem.state);
     health
@@ -137,7 +142,8 @@ fn add_node(health: &mut Health, status: &FleetStatus, name: &str, now: i64) {
     let subject = Subject::Object(ObjectKey::new(Kind::XdpNode, "", name));
     let Some(node) = status.nodes.get(name) else {
         health.readiness.push((subject.clone(), false, reason::NO_AGENT.to_owned()));
-        return health.add(&subject, State::Failed, reason::NO_AGENT, NO_AGENT_MESSAGE);
+        health.add(&subject, State::Failed, reason::NO_AGENT, NO_AGENT_MESSAGE);
+        return;
     };
     for ready in node_status(node, &[], jiff::Timestamp::UNIX_EPOCH, now).conditions {
         if !health.record(&subject, &ready) {

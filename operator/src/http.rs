@@ -27,7 +27,7 @@ pub struct Readiness {
     /// Set once this replica has caught up with the leader, so that the cluster can tolerate the loss of another replica.
     caught_up: Arc<AtomicBool>,
     /// The reconciler's watchdog, which is active only on the leader.
-    pulse: Watchdog,
+    watchdog: Watchdog,
     /// The Lease of a pod that can run beside its predecessor.
     lease: Option<Lease>,
 }
@@ -38,12 +38,13 @@ impl Readiness {
         watchdog: Watchdog,
         lease: Option<Lease>,
     ) -> Readiness {
-        Readiness { desired, raft: Arc::default(), caught_up: Arc::default(), pulse: watchdog, lease }
+        Readiness { desired, raft: Arc::default(), caught_up: Arc::default(), watchdog, lease }
     }
 
     /// Records that the store is open and that the replica starts serving.
     pub fn opened(&self, raft: Raft) {
-        let (raft, caught_up) = (self.raft.get_or_init(|| raft).clone(), self.caught_up.clone());
+        let raft = self.raft.get_or_init(|| raft).clone();
+        let caught_up = self.caught_up.clone();
         tokio::spawn(async move {
             raft.caught_up().await;
             caught_up.store(true, Ordering::Relaxed);
@@ -74,7 +75,7 @@ impl Readiness {
 
 #[derive(Clone)]
 struct Shared {
-    view: watch::Receiver<Arc<FleetStatus>>,
+    fleet_status: watch::Receiver<Arc<FleetStatus>>,
     readiness: Readiness,
 }
 
@@ -89,16 +90,16 @@ pub async fn serve(
         .route("/healthz", get(healthz))
         .route("/readyz", get(readyz))
         .route("/metrics", get(metrics_text))
-        .with_state(Shared { view: fleet_status, readiness });
+        .with_state(Shared { fleet_status, readiness });
     axum::serve(listener, router).await
 }
 
 async fn healthz(State(shared): State<Shared>) -> impl IntoResponse {
-    match shared.readiness.pulse.missed() {
+    match shared.readiness.watchdog.missed() {
         None => (StatusCode::OK, "ok\n".to_owned()),
         Some(silent) => {
-            let words = format!("the reconciler has been stalled for {} s\n", silent.as_secs());
-            (StatusCode::SERVICE_UNAVAILABLE, words)
+            let message = format!("the reconciler has been stalled for {} s\n", silent.as_secs());
+            (StatusCode::SERVICE_UNAVAILABLE, message)
         }
     }
 }
@@ -111,7 +112,7 @@ async fn readyz(State(shared): State<Shared>) -> impl IntoResponse {
 }
 
 async fn metrics_text(State(shared): State<Shared>, headers: HeaderMap) -> impl IntoResponse {
-    let fleet_status = shared.view.borrow().clone();
+    let fleet_status = shared.fleet_status.borrow().clone();
     let replica = shared.readiness.raft.get().map(Raft::report);
     let format = MetricsFormat::negotiate(&headers);
     ([(header::CONTENT_TYPE, format.content_type())], metrics::text(fleet_status, replica, format))

@@ -42,21 +42,10 @@ impl AddressFacts {
     pub fn of(index: &Index, snapshot: &Snapshot) -> AddressFacts {
         let mut filters = snapshot.filters.clone();
         filters.retain(|filter| filter.object.kind != Kind::XdpProtection.name());
-        filters.sort_by(|one, other| run_order(one).cmp(&run_order(other)));
-        let definitions = index.state().entries.iter().filter_map(|(key, entry)| match &entry.last_valid {
-            Some(Policy::Set(definition)) => Some((key.name.clone(), definition.clone())),
-            _ => None,
-        });
-        let feeds = index.feed_states().iter().map(|(feed, state)| (ListRef::Feed(feed.clone()), state));
-        let lists = index.desired().lists.iter().map(|(list, state)| (list.clone(), state)).chain(feeds);
-        let definitions: BTreeMap<_, _> = definitions.collect();
-        let hosts = index
-            .state()
-            .hosts
-            .iter()
-            .filter_map(|(name, state)| Some((ListRef::Host(name.clone()), state.list().good?)));
-        let lists =
-            lists.filter_map(|(list, state)| Some((list, state.good.clone()?))).chain(hosts).collect();
+        filters.sort_by(|left, right| run_order(left).cmp(&run_order(right)));
+
+        let definitions = set_definitions(index);
+        let lists = valid_lists(index);
         AddressFacts {
             databases: databases(&definitions, &lists),
             node_filters: node_filters(snapshot),
@@ -83,7 +72,7 @@ impl AddressFacts {
         set: &'a SetDefinition,
     ) -> impl Iterator<Item = (&'a SetEntry, Option<&'a str>)> {
         let key = ObjectKey::new(Kind::XdpAddressSet, "", &set.object.name);
-        let written = match self.desired.objects.get(&key).map(AsRef::as_ref) {
+        let entries_with_comments = match self.desired.objects.get(&key).map(AsRef::as_ref) {
             // If the source's version was rejected, its entries are not those of the definition.
             Some(Object::Set(object)) if object.spec.entries.len() == set.entries.len() => {
                 &object.spec.entries[..]
@@ -92,12 +81,42 @@ impl AddressFacts {
         };
         let live =
             set.entries.iter().enumerate().filter(|(_, entry)| entry.expires.is_none_or(|at| at > self.now));
-        live.map(|(index, entry)| (entry, written.get(index).and_then(|entry| entry.comment.as_deref())))
+        let comment_at = |position: usize| entries_with_comments.get(position)?.comment.as_deref();
+        live.map(move |(position, entry)| (entry, comment_at(position)))
     }
 
     pub fn origin(&self, address: IpAddr) -> Origin {
         origin_of(address, self.databases.iter().map(|database| &**database))
     }
+}
+
+fn set_definitions(index: &Index) -> BTreeMap<String, SetDefinition> {
+    let definitions = index.state().entries.iter().filter_map(|(key, entry)| match &entry.last_valid {
+        Some(Policy::Set(definition)) => Some((key.name.clone(), definition.clone())),
+        _ => None,
+    });
+    definitions.collect()
+}
+
+/// Returns the last valid contents of the source's lists, of the feeds and of the host names.
+fn valid_lists(index: &Index) -> BTreeMap<ListRef, Arc<AddressList>> {
+    let mut lists = BTreeMap::new();
+    for (list, state) in &index.desired().lists {
+        if let Some(contents) = &state.good {
+            lists.insert(list.clone(), contents.clone());
+        }
+    }
+    for (feed, state) in index.feed_states().iter() {
+        if let Some(contents) = &state.good {
+            lists.insert(ListRef::Feed(feed.clone()), contents.clone());
+        }
+    }
+    for (name, state) in &index.state().hosts {
+        if let Some(contents) = state.list().good {
+            lists.insert(ListRef::Host(name.clone()), contents);
+        }
+    }
+    lists
 }
 
 fn node_filters(snapshot: &Snapshot) -> BTreeMap<String, Arc<[Arc<Filter>]>> {

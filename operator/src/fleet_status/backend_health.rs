@@ -32,22 +32,28 @@ pub fn restore(registry: &mut NodeRegistry, committed: &State) {
         let Some(plan) = schema.and_then(|schema| NodePlan::decode(schema, &plan.bytes).ok()) else {
             continue;
         };
-        let checked = plan.balancers.parts.iter().filter(|part| part.balances && part.check.is_some());
-        let words = checked.flat_map(|part| {
-            // A draining backend may take no slots, but it was healthy, or it would have left the drains.
-            let draining = drains.backends(&part.policy.uid);
-            part.targets.iter().map(move |target| BackendHealth {
-                policy_uid: part.policy.uid.clone(),
-                address: target.backend.to_string(),
-                healthy: part.is_admitted(target) || draining.contains(&target.backend),
-                detail: String::new(),
-            })
-        });
-        let words: Vec<BackendHealth> =
-            words.chain(plan.balancers.parts.iter().flat_map(exchanges::assumed)).collect();
-        let nodes = committed.node_class.iter().filter(|(_, class)| *class == key);
-        nodes.for_each(|(node, _)| registry.restore_backend_health(node, &words));
+        let votes = implied_votes(&plan, &drains);
+        for (node, _) in committed.node_class.iter().filter(|(_, class)| *class == key) {
+            registry.restore_backend_health(node, &votes);
+        }
     }
+}
+
+/// Returns the votes that would lead to this plan.
+fn implied_votes(plan: &NodePlan, drains: &AllDrains) -> Vec<BackendHealth> {
+    let mut votes = Vec::new();
+    for part in plan.balancers.parts.iter().filter(|part| part.balances && part.check.is_some()) {
+        // A draining backend may take no slots, but it was healthy, or it would have left the drains.
+        let draining = drains.backends(&part.policy.uid);
+        votes.extend(part.targets.iter().map(|target| BackendHealth {
+            policy_uid: part.policy.uid.clone(),
+            address: target.backend.to_string(),
+            healthy: part.is_admitted(target) || draining.contains(&target.backend),
+            detail: String::new(),
+        }));
+    }
+    votes.extend(plan.balancers.parts.iter().flat_map(exchanges::assumed));
+    votes
 }
 
 /// Forgets a node's votes on the backends that its confirmed plan does not check, so that a later check starts afresh.
@@ -58,18 +64,25 @@ pub fn forget_removed_checks(registry: &mut NodeRegistry, fleet_plan: &FleetPlan
     if confirmed.is_none() || confirmed != fleet_plan.hash_of(name) || !balances {
         return;
     }
+
     let snapshot = &fleet_plan.snapshot;
     let class = snapshot.node_class.get(name).and_then(|class| snapshot.classes.get(class));
-    let checks = class.into_iter().flat_map(checked).map(|one| (one, one.object.uid.clone()));
-    let exchanges = class
-        .into_iter()
-        .flat_map(exchanges::with_exchanges)
-        .map(|one| (one, exchange_of(&one.object.uid, one.object.generation)));
-    let backends = checks.chain(exchanges).flat_map(|(balancer, key)| {
-        all_backends(snapshot, balancer).map(move |backend| (key.clone(), backend.to_string()))
-    });
-    let backends: BTreeSet<(String, String)> = backends.collect();
-    registry.retain_backends(name, |backend| backends.contains(backend));
+    let expected = class.map(|class| expected_votes(snapshot, class)).unwrap_or_default();
+    registry.retain_backends(name, |key| expected.contains(key));
+}
+
+/// Returns the key of each vote that the nodes of a class report: the id of the check or the exchange, and the backend's address.
+fn expected_votes(snapshot: &Snapshot, class: &Class) -> BTreeSet<(String, String)> {
+    let mut keys = BTreeSet::new();
+    for balancer in checked(class) {
+        let uid = &balancer.object.uid;
+        keys.extend(all_backends(snapshot, balancer).map(|backend| (uid.clone(), backend.to_string())));
+    }
+    for balancer in exchanges::with_exchanges(class) {
+        let exchange = exchange_of(&balancer.object.uid, balancer.object.generation);
+        keys.extend(all_backends(snapshot, balancer).map(|backend| (exchange.clone(), backend.to_string())));
+    }
+    keys
 }
 
 /// By balancer uid, backends that take no connections.
@@ -100,43 +113,51 @@ impl HealthVotes {
                 let (_, backends) = all_checked
                     .entry(uid)
                     .or_insert_with(|| (balancer, all_backends(snapshot, balancer).collect()));
-                for (name, node) in class.nodes.iter().filter_map(|name| registry.nodes().get_key_value(name))
-                {
+                let nodes = class.nodes.iter().filter_map(|name| registry.nodes().get_key_value(name));
+                for (name, node) in nodes {
                     // The last vote of a node that has not reconnected yet is most likely still correct.
                     let is_current = node.connected || (!node.greeted && !node.is_unreachable(now));
-                    let voter = |backend| match snapshot.backend_nodes.get(&backend) {
-                        _ if !is_current => Voter::Unreachable,
-                        Some(names) if names.contains(name) => Voter::Own,
-                        _ => Voter::Other,
+                    let voter = |backend| {
+                        if !is_current {
+                            Voter::Unreachable
+                        } else if snapshot
+                            .backend_nodes
+                            .get(&backend)
+                            .is_some_and(|names| names.contains(name))
+                        {
+                            Voter::Own
+                        } else {
+                            Voter::Other
+                        }
                     };
-                    add(ballots.entry(uid).or_default(), uid, backends, node, voter);
+                    cast_votes(ballots.entry(uid).or_default(), uid, backends, node, voter);
                 }
             }
         }
         let reports =
             BTreeMap::from_iter(ballots.into_iter().map(|(uid, ballot)| (uid.clone(), ballot.count())));
-        let judged = all_checked.into_iter().filter_map(|(uid, (balancer, _))| {
+
+        let mut all_unhealthy = Unhealthy::new();
+        for (uid, (balancer, _)) in all_checked {
+            let Some(votes) = reports.get(uid) else { continue };
             let leaving = snapshot.leaving_backends.get(uid).into_iter().flatten();
-            let unhealthy = unhealthy(
-                balancer,
-                leaving,
-                reports.get(uid)?,
-                rings.get(uid),
-                snapshot.held_backends.get(uid),
-            );
-            (!unhealthy.is_empty()).then(|| (uid.clone(), unhealthy))
-        });
-        let mut unhealthy: Unhealthy = judged.collect();
+            let backends =
+                unhealthy(balancer, leaving, votes, rings.get(uid), snapshot.held_backends.get(uid));
+            if !backends.is_empty() {
+                all_unhealthy.insert(uid.clone(), backends);
+            }
+        }
+
         let refusals = refusals(snapshot, rings, registry, now);
         for (uid, refused) in &refusals {
-            unhealthy.entry(uid.clone()).or_default().extend(refused.keys());
+            all_unhealthy.entry(uid.clone()).or_default().extend(refused.keys());
         }
         HealthVotes {
             reports,
             refusals,
             checking: first_checks(registry, now),
             exchanges: exchanges::collect(snapshot, registry, now),
-            unhealthy,
+            unhealthy: all_unhealthy,
         }
     }
 
@@ -146,15 +167,22 @@ impl HealthVotes {
             return BTreeSet::new();
         };
         let mut backends = disputed(unhealthy, votes);
-        backends
-            .retain(|backend| self.refusals.get(uid).is_none_or(|refused| !refused.contains_key(backend)));
+        if let Some(refused) = self.refusals.get(uid) {
+            backends.retain(|backend| !refused.contains_key(backend));
+        }
         backends
     }
 
     /// Returns the result of the tunnel exchanges with a backend that is in use.
     pub fn exchange(&self, uid: &str, backend: IpAddr) -> Option<&Exchange> {
-        let is_in_use = self.unhealthy.get(uid).is_none_or(|out| !out.contains(&backend));
-        self.exchanges.get(uid)?.get(&backend).filter(|_| is_in_use)
+        if self.is_unhealthy(uid, backend) {
+            return None;
+        }
+        self.exchanges.get(uid)?.get(&backend)
+    }
+
+    fn is_unhealthy(&self, uid: &str, backend: IpAddr) -> bool {
+        self.unhealthy.get(uid).is_some_and(|unhealthy| unhealthy.contains(&backend))
     }
 
     /// Whether nodes are checking a balancer's backends, and none has a result yet except for itself.
@@ -168,21 +196,23 @@ impl HealthVotes {
         if let Some(reason) = self.refusals.get(uid).and_then(|refused| refused.get(&backend)) {
             return Some((false, reason.clone()));
         }
-        let is_out = self.unhealthy.get(uid).is_some_and(|unhealthy| unhealthy.contains(&backend));
-        match self.reports.get(uid).and_then(|said| said.get(&backend)) {
-            Some(vote) => Some((!is_out, vote.reason.clone())),
-            // It was added, and waits for its first connections.
-            None => is_out.then(|| (false, "no node has reached it yet".to_owned())),
+        let is_unhealthy = self.is_unhealthy(uid, backend);
+        match self.reports.get(uid).and_then(|votes| votes.get(&backend)) {
+            Some(vote) => Some((!is_unhealthy, vote.reason.clone())),
+            // The backend is new, and waits for its first connections.
+            None if is_unhealthy => Some((false, "no node has reached it yet".to_owned())),
+            None => None,
         }
     }
 
     /// Describes the first backend that takes new connections although it fails the checks of half of the nodes.
     pub fn failing_in_use(&self, balancer: &Balancer) -> Option<String> {
         let uid = &balancer.object.uid;
-        let (votes, unhealthy) = (self.reports.get(uid)?, self.unhealthy.get(uid));
+        let votes = self.reports.get(uid)?;
         let weighted =
             balancer.backends.iter().filter(|backend| backend.weight > 0).map(|backend| backend.address);
-        weighted.filter(|address| unhealthy.is_none_or(|out| !out.contains(address))).find_map(|address| {
+        let mut in_use = weighted.filter(|address| !self.is_unhealthy(uid, *address));
+        in_use.find_map(|address| {
             let vote = votes.get(&address).filter(|vote| vote.fails_half())?;
             Some(format!(
                 "{} of {} nodes cannot reach backend {address}: {}",
@@ -194,22 +224,23 @@ impl HealthVotes {
 
 /// Returns the uids of the balancers with a running first check. A node that returns to a balancer in service does not count.
 fn first_checks(registry: &NodeRegistry, now: i64) -> BTreeSet<String> {
-    let (mut checking, mut served_since) = (BTreeSet::new(), BTreeMap::new());
+    let mut checking = BTreeSet::new();
+    let mut served_since = BTreeMap::new();
     for node in registry.nodes().values().filter(|node| node.connected) {
         for (uid, _) in node.services.iter().filter(|(_, state)| state.is_checking) {
-            let is_catching_up = node.recent_return(now).is_some_and(|at| {
-                served_since
-                    .entry(uid)
-                    .or_insert_with(|| registry.served_since(uid, now))
-                    .is_some_and(|since| since < at)
+            let is_catching_up = node.recent_return(now).is_some_and(|returned_at| {
+                let since = *served_since.entry(uid).or_insert_with(|| registry.served_since(uid, now));
+                since.is_some_and(|since| since < returned_at)
             });
-            checking.extend((!is_catching_up).then(|| uid.clone()));
+            if !is_catching_up {
+                checking.insert(uid.clone());
+            }
         }
     }
     checking
 }
 
-/// Virtual addresses and ports to which all packets are dropped.
+/// Returns the virtual addresses and ports to which all packets are dropped.
 pub fn unserved(rings: &Rings) -> Vec<String> {
     rings.iter().filter(|(_, ring)| ring.is_empty()).map(|(vip, _)| vip.to_string()).collect()
 }
@@ -230,7 +261,7 @@ pub(super) fn all_backends<'a>(
 }
 
 /// Adds the node's votes on these backends of one balancer.
-fn add(
+fn cast_votes(
     ballot: &mut Ballot,
     uid: &str,
     backends: &BTreeSet<IpAddr>,
@@ -238,10 +269,11 @@ fn add(
     voter: impl Fn(IpAddr) -> Voter,
 ) {
     let reports = node.backends.range((uid.to_owned(), String::new())..);
-    for ((_, address), vote) in reports.take_while(|((of, _), _)| of == uid) {
+    for ((_, address), vote) in reports.take_while(|((balancer_uid, _), _)| balancer_uid == uid) {
         let Some(address) = address.parse().ok().filter(|address| backends.contains(address)) else {
             continue;
         };
-        ballot.cast(address, (!vote.healthy).then_some(vote.detail.as_str()), voter(address));
+        let failure = if vote.healthy { None } else { Some(vote.detail.as_str()) };
+        ballot.cast(address, failure, voter(address));
     }
 }

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use sluice_balance::leader::{Evidence, Objection, holds_no_slot};
 use sluice_balance::rings::Drains;
 use sluice_crds::BackendHealth;
-use sluice_index::NodeObject;
+use sluice_index::{NodeObject, Snapshot};
 use sluice_plan::Discard;
 use sluice_policy::{Balancer, NodeSelector, Tunnel};
 use sluice_status::{Announcers, BackendInfo, BalancerInfo};
@@ -24,79 +24,56 @@ pub fn balancer_info(
     announcers: &Announcers,
 ) -> BalancerInfo {
     let uid = &balancer.object.uid;
+    let snapshot = &fleet_plan.snapshot;
+    let facts = snapshot.facts_of(balancer);
+    let rings = fleet_plan.rings.get(uid);
     let is_service = balancer.options.service.is_some();
     let evidence = services.evidence(balancer);
-    let info = |address: IpAddr, drains_until: Option<i64>| {
-        let (health, message) = match votes.of(uid, address) {
-            Some((true, message)) => (BackendHealth::Healthy, message),
-            Some((false, message)) => (BackendHealth::Unhealthy, message),
-            None if balancer.is_checked() => (BackendHealth::Unknown, String::new()),
-            None => (BackendHealth::Healthy, String::new()),
-        };
-        let (health, message) = match votes.exchange(uid, address) {
-            Some(Exchange::Failed(message)) => (BackendHealth::Unhealthy, message.clone()),
-            Some(Exchange::Unconfirmed(message)) => (health, message.clone()),
-            _ => (health, message),
-        };
-        let objection = evidence.get(&address).and_then(|one| one.objection().zip(explain(one)));
-        if let Some((objection, message)) = objection.filter(|_| health != BackendHealth::Unhealthy) {
-            let health = if objection <= Objection::Cordoned { health } else { BackendHealth::Unhealthy };
-            return BackendInfo { address, health, message };
-        }
-        let backend = BackendInfo { address, health, message };
-        match drains_until {
-            Some(_) if is_service => backend.draining_until_idle(),
-            Some(deadline) => backend.draining(deadline),
-            None => backend,
-        }
+    let describe = |address: IpAddr, drains_until: Option<i64>| {
+        backend_info(balancer, votes, evidence.get(&address), address, drains_until)
     };
+
     let mut deadlines = last_deadlines(fleet_plan.drains.get(uid));
-    let has_no_slot =
-        |backend: &IpAddr| fleet_plan.rings.get(uid).is_none_or(|rings| holds_no_slot(*backend, rings));
+    let has_no_slot = |backend: &IpAddr| rings.is_none_or(|rings| holds_no_slot(*backend, rings));
     let draining = deadlines.keys().copied().filter(has_no_slot).collect();
-    // A backend that only gave some slots to another is in full service.
-    let backends = balancer
-        .backends
-        .iter()
-        .map(|backend| {
-            info(backend.address, deadlines.remove(&backend.address).filter(|_| backend.weight == 0))
-        })
-        .collect();
-    let facts = fleet_plan.snapshot.facts_of(balancer);
-    let best =
-        evidence.values().filter(|one| !one.is_spare || one.is_in_use).min_by_key(|one| one.objection());
-    let cannot_serve = |one: &&Evidence| match one.objection() {
-        Some(Objection::Unconfirmed) => one.has_confirmed.is_some(),
-        objection => objection >= Some(Objection::ProxyFailed),
-    };
+    let mut backends = Vec::new();
+    for backend in &balancer.backends {
+        let deadline = deadlines.remove(&backend.address);
+        // A backend that only gave some slots to another is in full service.
+        let drains_until = if backend.weight == 0 { deadline } else { None };
+        backends.push(describe(backend.address, drains_until));
+    }
+    let removed =
+        deadlines.into_iter().map(|(address, deadline)| describe(address, Some(deadline))).collect();
+
     // A node that cannot use the tunnel hands a Service's packets to its own kube-proxy, or leaves the VIP to other nodes.
     let needs_tunnel = !is_service || balancer.health_check.is_some();
-    // A load balancer whose address claim was rejected must not show the announcements of the addresses' owner.
-    let vips = if fleet_plan.rings.contains_key(uid) { &balancer.addresses[..] } else { &[] };
-    let mut failing = votes.failing_in_use(balancer);
-    let lacks_tunnel = failing.take_if(|_| !needs_tunnel);
+    let mut failing = None;
+    let mut lacks_tunnel = None;
+    if needs_tunnel {
+        failing = votes.failing_in_use(balancer);
+    } else {
+        lacks_tunnel = votes.failing_in_use(balancer);
+    }
     let exchanges = || balancer.backends.iter().filter_map(|backend| votes.exchange(uid, backend.address));
-    let needs_pod =
-        facts.health_port != 0 && (lacks_tunnel.is_some() || balancer.options.tunnel == Tunnel::None);
-    let mut announcements =
-        fleet_plan.snapshot.bgp_peers.iter().flat_map(|peer| &peer.settings.announcements);
+
+    // A load balancer whose address claim was rejected must not show the announcements of the addresses' owner.
+    let vips = if rings.is_some() { &balancer.addresses[..] } else { &[] };
     let announcing = announcers.nodes(vips);
+    let needs_local_pod =
+        facts.health_port != 0 && (lacks_tunnel.is_some() || balancer.options.tunnel == Tunnel::None);
+    let stranded = if needs_local_pod { stranded(vips, &announcing, balancer, fleet_plan) } else { None };
+
     BalancerInfo {
-        stranded: announcing
-            .iter()
-            .find(|(_, node)| needs_pod && !is_backend(balancer, fleet_plan, node))
-            .cloned()
-            .or_else(|| {
-                vips.iter().filter(|_| needs_pod).find_map(|vip| stranded_by_bgp(*vip, balancer, fleet_plan))
-            }),
+        stranded,
         ports: balancer.ports.iter().map(|port| port.name.clone()).collect(),
         backends,
         draining,
-        removed: deadlines.into_iter().map(|(address, deadline)| info(address, Some(deadline))).collect(),
+        removed,
         is_service,
         checked: balancer.is_checked(),
-        unserved: fleet_plan.rings.get(uid).map(unserved).unwrap_or_default(),
-        empty_service: balancer.options.service.clone().filter(|_| facts.is_empty),
+        unserved: rings.map(unserved).unwrap_or_default(),
+        empty_service: if facts.is_empty { balancer.options.service.clone() } else { None },
         failing,
         awaits_tunnel_check: (!needs_tunnel && votes.awaits_first_check(uid))
             || exchanges().any(|exchange| *exchange == Exchange::Awaited),
@@ -106,19 +83,91 @@ pub fn balancer_info(
         }),
         has_unconfirmed_tunnel: exchanges().any(|exchange| matches!(exchange, Exchange::Unconfirmed(_))),
         lacks_tunnel,
-        proxy_failure: best.filter(cannot_serve).and_then(explain),
+        proxy_failure: proxy_failure(&evidence),
         announcers: announcing,
-        blackholed: announcements.find_map(|one| match one.discard {
-            Discard::Blackhole { address, .. } => vips.contains(&address).then_some(address),
-            Discard::Flows(_) => None,
-        }),
+        blackholed: blackholed(vips, snapshot),
         conflict: announcers.conflict(vips),
         exclusion: None,
         unannounced: vips.iter().find_map(|&vip| {
-            let outdated = || announcers.outdated(vip, &balancer.object, &fleet_plan.snapshot);
-            announcers.unannounced(vip, &fleet_plan.snapshot).or_else(outdated)
+            let outdated = || announcers.outdated(vip, &balancer.object, snapshot);
+            announcers.unannounced(vip, snapshot).or_else(outdated)
         }),
     }
+}
+
+fn backend_info(
+    balancer: &Balancer,
+    votes: &HealthVotes,
+    evidence: Option<&Evidence>,
+    address: IpAddr,
+    drains_until: Option<i64>,
+) -> BackendInfo {
+    let mut backend = checked_backend(balancer, votes, address);
+    if backend.health != BackendHealth::Unhealthy
+        && let Some(evidence) = evidence
+        && let Some(objection) = evidence.objection()
+        && let Some(message) = explain(evidence)
+    {
+        backend.message = message;
+        if objection > Objection::Cordoned {
+            backend.health = BackendHealth::Unhealthy;
+        }
+        return backend;
+    }
+    match drains_until {
+        Some(_) if balancer.options.service.is_some() => backend.draining_until_idle(),
+        Some(deadline) => backend.draining(deadline),
+        None => backend,
+    }
+}
+
+/// Describes a backend by its health checks and its tunnel exchanges.
+fn checked_backend(balancer: &Balancer, votes: &HealthVotes, address: IpAddr) -> BackendInfo {
+    let uid = &balancer.object.uid;
+    let (health, message) = match votes.of(uid, address) {
+        Some((true, message)) => (BackendHealth::Healthy, message),
+        Some((false, message)) => (BackendHealth::Unhealthy, message),
+        None if balancer.is_checked() => (BackendHealth::Unknown, String::new()),
+        None => (BackendHealth::Healthy, String::new()),
+    };
+    match votes.exchange(uid, address) {
+        Some(Exchange::Failed(message)) => {
+            BackendInfo { address, health: BackendHealth::Unhealthy, message: message.clone() }
+        }
+        Some(Exchange::Unconfirmed(message)) => BackendInfo { address, health, message: message.clone() },
+        _ => BackendInfo { address, health, message },
+    }
+}
+
+/// Describes why even the best backend of a Service cannot serve it.
+fn proxy_failure(evidence: &BTreeMap<IpAddr, Evidence>) -> Option<String> {
+    let candidates = evidence.values().filter(|backend| !backend.is_spare || backend.is_in_use);
+    let best = candidates.min_by_key(|backend| backend.objection())?;
+    let cannot_serve = match best.objection()? {
+        Objection::Unconfirmed => best.has_confirmed.is_some(),
+        objection => objection >= Objection::ProxyFailed,
+    };
+    if cannot_serve { explain(best) } else { None }
+}
+
+/// Returns the first VIP for which the plans announce a blackhole route.
+fn blackholed(vips: &[IpAddr], snapshot: &Snapshot) -> Option<IpAddr> {
+    let mut announcements = snapshot.bgp_peers.iter().flat_map(|peer| &peer.settings.announcements);
+    announcements.find_map(|announcement| match announcement.discard {
+        Discard::Blackhole { address, .. } if vips.contains(&address) => Some(address),
+        Discard::Blackhole { .. } | Discard::Flows(_) => None,
+    })
+}
+
+/// Returns a VIP, and a node that attracts its packets although it has no pod of the Service.
+fn stranded(
+    vips: &[IpAddr],
+    announcing: &[(IpAddr, String)],
+    balancer: &Balancer,
+    fleet_plan: &FleetPlan,
+) -> Option<(IpAddr, String)> {
+    let on_lan = announcing.iter().find(|(_, node)| !is_backend(balancer, fleet_plan, node));
+    on_lan.cloned().or_else(|| vips.iter().find_map(|vip| stranded_by_bgp(*vip, balancer, fleet_plan)))
 }
 
 /// Describes the reason why a node gets no new connections.
@@ -154,7 +203,10 @@ pub fn exclusion(selector: &NodeSelector, nodes: &BTreeMap<String, NodeObject>) 
 /// has no pod of this Service.
 fn stranded_by_bgp(vip: IpAddr, balancer: &Balancer, fleet_plan: &FleetPlan) -> Option<(IpAddr, String)> {
     let snapshot = &fleet_plan.snapshot;
-    snapshot.bgp_peers.iter().find(|peer| peer.settings.covers(vip))?;
+    if !snapshot.bgp_peers.iter().any(|peer| peer.settings.covers(vip)) {
+        return None;
+    }
+
     let mut sharing: Vec<_> =
         snapshot.balancers.iter().filter(|other| other.addresses.contains(&vip)).collect();
     sharing.retain(|other| snapshot.facts_of(other).health_port != 0 && !snapshot.facts_of(other).is_empty);
@@ -162,9 +214,11 @@ fn stranded_by_bgp(vip: IpAddr, balancer: &Balancer, fleet_plan: &FleetPlan) -> 
     let mut nodes = backends.filter_map(|backend| snapshot.backend_nodes.get(&backend.address)).flatten();
     let has_common_node =
         nodes.clone().any(|node| sharing.iter().all(|other| is_backend(other, fleet_plan, node)));
-    nodes
-        .find(|node| !has_common_node && !is_backend(balancer, fleet_plan, node))
-        .map(|node| (vip, node.clone()))
+    if has_common_node {
+        return None;
+    }
+    let without_pod = nodes.find(|node| !is_backend(balancer, fleet_plan, node))?;
+    Some((vip, without_pod.clone()))
 }
 
 fn is_backend(balancer: &Balancer, fleet_plan: &FleetPlan, node: &String) -> bool {

@@ -17,27 +17,29 @@ pub struct CounterName {
 /// Each counter has its rule's verdict. A packet that gets another verdict, such as a later fragment under
 /// `laterFragments: Drop`, is counted separately.
 pub fn of_filter(filter: &Filter) -> Vec<CounterName> {
-    let verdict = |mode: Mode, action: Action| match (filter.mode, mode, action) {
-        (Mode::Audit, ..) | (_, Mode::Audit, _) => "audited",
-        (_, _, Action::Pass) => "pass",
-        (_, _, Action::Drop) => "drop",
-        (_, _, Action::Next) => "next",
-        (
-            _,
-            _,
-            Action::Count | Action::RateLimit(_) | Action::Mark(_) | Action::Shape(_) | Action::Challenge,
-        ) => "continue",
-        (_, _, Action::Redirect(_)) => "redirect",
+    let verdict = |rule_mode: Mode, action: Action| {
+        if filter.mode == Mode::Audit || rule_mode == Mode::Audit {
+            return "audited";
+        }
+        match action {
+            Action::Pass => "pass",
+            Action::Drop => "drop",
+            Action::Next => "next",
+            Action::Count | Action::RateLimit(_) | Action::Mark(_) | Action::Shape(_) | Action::Challenge => {
+                "continue"
+            }
+            Action::Redirect(_) => "redirect",
+        }
     };
+
     let mut entries = Vec::new();
     if filter.allow_established {
         let verdict = verdict(Mode::Enforce, Action::Pass);
         entries.push(CounterName { name: ESTABLISHED.to_owned(), verdict });
     }
-    let rules = filter.rules.iter();
-    entries.extend(
-        rules.map(|rule| CounterName { name: rule.name.clone(), verdict: verdict(rule.mode, rule.action) }),
-    );
+    for rule in &filter.rules {
+        entries.push(CounterName { name: rule.name.clone(), verdict: verdict(rule.mode, rule.action) });
+    }
     if filter.default_action != Action::Next {
         let verdict = verdict(Mode::Enforce, filter.default_action);
         entries.push(CounterName { name: DEFAULT.to_owned(), verdict });

@@ -1,4 +1,4 @@
-//! Lists the counters of each rule, for one node or summed over the fleet.
+//! Lists the counters of each rule, for a single node or summed over the fleet.
 //!
 //! Rules appear in policy order, including those that have matched no packet.
 
@@ -34,20 +34,20 @@ pub fn of_fleet(fleet_status: &FleetStatus) -> Vec<Counter<'_>> {
 fn of_policies<'v>(
     fleet_status: &'v FleetStatus,
     all: &'v Counters,
-    is_here: impl Fn(&StatusInput) -> bool,
+    is_assigned: impl Fn(&StatusInput) -> bool,
 ) -> Vec<Counter<'v>> {
     let mut counters = Vec::new();
     for (key, (input, _)) in &fleet_status.objects {
         let mut counted = counted(&input.uid, all);
         let counter = |name, verdict, total| Counter { key, name, verdict, total };
-        let entries: &[CounterName] = if is_here(input) { fleet_status.counter_names(key) } else { &[] };
+        let entries: &[CounterName] = if is_assigned(input) { fleet_status.counter_names(key) } else { &[] };
         for entry in entries {
-            let never = vec![(entry.verdict, Total::default())];
-            let found = counted.remove(entry.name.as_str()).unwrap_or(never);
-            counters.extend(found.into_iter().map(|(verdict, total)| counter(&entry.name, verdict, total)));
+            let unused = vec![(entry.verdict, Total::default())];
+            let totals = counted.remove(entry.name.as_str()).unwrap_or(unused);
+            counters.extend(totals.into_iter().map(|(verdict, total)| counter(&entry.name, verdict, total)));
         }
-        for (name, found) in counted {
-            counters.extend(found.into_iter().map(|(verdict, total)| counter(name, verdict, total)));
+        for (name, totals) in counted {
+            counters.extend(totals.into_iter().map(|(verdict, total)| counter(name, verdict, total)));
         }
     }
     counters

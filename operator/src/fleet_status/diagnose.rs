@@ -36,11 +36,13 @@ impl StatusSources<'_> {
         if node.is_none() && self.index.labels(name).is_none() && !self.ahead.contains_key(name) {
             return None;
         }
+
         let (input, _) = fleet_status.objects.get(key)?;
         // A mitigation selects the nodes of its protection.
         let owner =
             input.mitigation().map(|record| ObjectKey::new(Kind::XdpProtection, "", &record.protection));
         let entry = self.index.state().entries.get(owner.as_ref().unwrap_or(key))?;
+
         let why = match self.ahead.get(name) {
             Some(ahead) => NodeDiagnosis {
                 reason: reason::EPOCH_AHEAD.to_owned(),
@@ -49,22 +51,25 @@ impl StatusSources<'_> {
             },
             None => self.why(entry, input, name),
         };
-        let (generation, uid) = (input.generation, input.uid.clone());
-        Some(Diagnosis { why, generation, uid, node: node.cloned() })
+        Some(Diagnosis { why, generation: input.generation, uid: input.uid.clone(), node: node.cloned() })
     }
 
     fn why(&self, entry: &IndexEntry, input: &StatusInput, name: &str) -> NodeDiagnosis {
         let labels = self.index.labels(name);
         let mismatch = labels.and_then(|labels| selector(entry)?.mismatch(labels));
-        let now_steady = monotonic_ms();
-        let seen = self.expected.rollouts.observations(self.registry, now_steady);
-        let heard: &[NodeObservation] = seen.get(&entry.uid).map_or(&[], Vec::as_slice);
-        let wave = entry.rollout.as_ref().and_then(|rolling| rolling.wave_of(&entry.uid, heard, name));
+        let monotonic_now = monotonic_ms();
+        let all_observations = self.expected.rollouts.observations(self.registry, monotonic_now);
+        let observations: &[NodeObservation] = all_observations.get(&entry.uid).map_or(&[], Vec::as_slice);
+        let wave = entry.rollout.as_ref().and_then(|rolling| rolling.wave_of(&entry.uid, observations, name));
         let node = self.registry.nodes().get(name).map(AsRef::as_ref);
-        let found = diagnose(&DiagnoseInput { input, name, node, mismatch, wave, now: now_steady });
+        let diagnosis = diagnose(&DiagnoseInput { input, name, node, mismatch, wave, now: monotonic_now });
+
         // Convert monotonic time to wall-clock time for display.
-        let shown = |at: i64| now() - (now_steady - at);
-        NodeDiagnosis { enforced: found.enforced.map(|(generation, at)| (generation, shown(at))), ..found }
+        let to_wall_clock = |at: i64| now() - (monotonic_now - at);
+        NodeDiagnosis {
+            enforced: diagnosis.enforced.map(|(generation, at)| (generation, to_wall_clock(at))),
+            ..diagnosis
+        }
     }
 }
 
@@ -79,7 +84,7 @@ fn selector(entry: &IndexEntry) -> Option<&sluice_policy::NodeSelector> {
     }
 }
 
-/// Returns the admin API's name for the component that reported the result.
+/// Returns the admin API's name for the component that reported the result, for the field `said_by`.
 pub fn said_by(by: ReportedBy) -> &'static str {
     match by {
         ReportedBy::Operator => "operator",

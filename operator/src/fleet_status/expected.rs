@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use sluice_crds::Kind;
 use sluice_lint::{Warning, failsafe_notes};
-use sluice_plan::{Hash, Part};
+use sluice_plan::{Hash, Part, Sections};
 use sluice_status::Expected;
 
 use crate::fleet_status::rollout_progress::RolloutTargets;
@@ -51,20 +51,30 @@ impl ExpectedState {
     }
 }
 
+/// The facts about a node that all policies of its class share.
+struct Member<'a> {
+    node: Arc<str>,
+    plan: Hash,
+    degraded: Option<&'a DegradedPlan>,
+    omitted: Sections,
+}
+
+impl<'a> Member<'a> {
+    fn of(node: &str, fleet_plan: &'a FleetPlan) -> Member<'a> {
+        Member {
+            node: node.into(),
+            // A node without any plan yet has nothing that it could confirm.
+            plan: fleet_plan.hash_of(node).unwrap_or_default(),
+            degraded: fleet_plan.degraded.get(node),
+            omitted: fleet_plan.omitted_for(node),
+        }
+    }
+}
+
 fn policies(fleet_plan: &FleetPlan) -> BTreeMap<String, Arc<[Expected]>> {
     let mut policies: BTreeMap<&str, Vec<Expected>> = BTreeMap::new();
     for (key, class) in &fleet_plan.snapshot.classes {
-        let member = |node: &String| {
-            // A node without any plan yet has nothing that it could confirm.
-            let plan = fleet_plan.hash_of(node).unwrap_or_default();
-            (
-                Arc::<str>::from(node.as_str()),
-                plan,
-                fleet_plan.degraded.get(node),
-                fleet_plan.omitted_for(node),
-            )
-        };
-        let members: Vec<_> = class.nodes.iter().map(member).collect();
+        let members: Vec<_> = class.nodes.iter().map(|node| Member::of(node, fleet_plan)).collect();
         let filters = class.filters.iter().map(|filter| {
             let is_protection = filter.object.kind == Kind::XdpProtection.name();
             (&filter.object, if is_protection { Part::Protection } else { Part::Filter })
@@ -72,22 +82,24 @@ fn policies(fleet_plan: &FleetPlan) -> BTreeMap<String, Arc<[Expected]>> {
         let balancers = class.balancers.iter().filter(|chosen| chosen.balances);
         let balancers = balancers.map(|chosen| (&chosen.balancer.object, Part::Balancer));
         let peers = class.bgp_peers.iter().map(|peer| (&peer.object, Part::BgpPeer));
+
         for (object, part) in filters.chain(balancers).chain(peers) {
             let withheld = |degraded: &DegradedPlan| match part {
                 Part::Filter | Part::Protection | Part::BgpPeer => degraded.of_filter(&object.uid),
                 Part::Balancer => degraded.of_balancer(&object.uid),
             };
             let unfit = fleet_plan.unfit.get(&(key.clone(), object.uid.clone()));
-            let nodes = members.iter().map(|(node, plan, degraded, omitted)| Expected {
-                node: node.clone(),
-                plan: *plan,
+            let nodes = members.iter().map(|member| Expected {
+                node: member.node.clone(),
+                plan: member.plan,
                 generation: Some(object.generation),
-                withheld: unfit.cloned().or_else(|| degraded.and_then(withheld)).map(Box::new),
-                omitted: omitted.filter(|section| section.affects(part)),
+                withheld: unfit.cloned().or_else(|| member.degraded.and_then(withheld)).map(Box::new),
+                omitted: member.omitted.filter(|section| section.affects(part)),
             });
             policies.entry(&object.uid).or_default().extend(nodes);
         }
     }
+
     let in_order = |mut nodes: Vec<Expected>| {
         nodes.sort_by(|a, b| a.node.cmp(&b.node));
         nodes.into()
@@ -98,7 +110,8 @@ fn policies(fleet_plan: &FleetPlan) -> BTreeMap<String, Arc<[Expected]>> {
 fn holders(name: &str, contents: Hash, fleet_plan: &FleetPlan) -> Arc<[Expected]> {
     let expected = |node: &String| {
         let outgrown = fleet_plan.earlier_sets.get(node).and_then(|earlier| earlier.withheld(name));
-        let without_plan = fleet_plan.degraded.get(node).filter(|_| fleet_plan.hash_of(node).is_none());
+        let has_plan = fleet_plan.hash_of(node).is_some();
+        let without_plan = if has_plan { None } else { fleet_plan.degraded.get(node) };
         let withheld = without_plan.and_then(DegradedPlan::of_all).or(outgrown).map(Box::new);
         Expected { node: node.as_str().into(), plan: contents, withheld, ..Expected::default() }
     };

@@ -55,26 +55,30 @@ impl FleetStatus {
         let assigned = self.addresses.node_filters.get(name)?.iter();
         let (filters, verdicts): (Vec<&Filter>, Vec<&PolicyVerdict>) =
             assigned.filter_map(|filter| Some((&**filter, node.policies.get(&filter.object.uid)?))).unzip();
+
         let nics = &node.facts.nics;
         let interface = |nic: &Nic| Interface {
             name: nic.name.clone(),
             is_outward: is_outward(nic),
             lacks_ethernet: nic.mac.is_empty(),
-            filters: (0..verdicts.len()).filter(|at| applies(nic, nics, verdicts[*at])).collect(),
+            filters: (0..verdicts.len()).filter(|position| applies(nic, nics, verdicts[*position])).collect(),
         };
-        let interfaces =
-            nics.iter().map(interface).filter(|one| one.is_outward || !one.filters.is_empty()).collect();
+        let interfaces = nics
+            .iter()
+            .map(interface)
+            .filter(|interface| interface.is_outward || !interface.filters.is_empty())
+            .collect();
+
         let addresses = node.facts.addresses.iter().filter_map(|text| text.parse().ok()).collect();
+        let supports_other_links =
+            node.capabilities.as_ref().is_some_and(|capabilities| capabilities.without_ethernet);
         Some(Machine {
             name,
             filters,
             interfaces,
             addresses,
             container_networks: container_networks(nics, &self.addresses.pod_ranges),
-            filters_only_ethernet: !node
-                .capabilities
-                .as_ref()
-                .is_some_and(|capabilities| capabilities.without_ethernet),
+            filters_only_ethernet: !supports_other_links,
         })
     }
 
@@ -86,7 +90,8 @@ impl FleetStatus {
         let mut groups = BTreeMap::<Layout<&str>, (Machine, Vec<&str>)>::new();
         for machine in names.filter_map(|name| self.machine(name)) {
             let name = machine.name;
-            groups.entry(layout(&machine)).or_insert((machine, Vec::new())).1.push(name);
+            let (_, group) = groups.entry(layout(&machine)).or_insert((machine, Vec::new()));
+            group.push(name);
         }
         groups.into_values().take(MAX_LAYOUTS).collect()
     }
@@ -142,7 +147,7 @@ fn container_networks(nics: &[Nic], pod_ranges: &[IpNet]) -> Vec<ContainerNetwor
 }
 
 pub fn is_outward(nic: &Nic) -> bool {
-    nic.default_route || nic.up && nic.details.as_ref().is_some_and(|details| details.outward)
+    nic.default_route || (nic.up && nic.details.as_ref().is_some_and(|details| details.outward))
 }
 
 /// Whether the policy sees the interface's packets: on itself, on a VLAN's parent, or on all ports of a bond or bridge.
@@ -152,15 +157,15 @@ pub fn is_filtered(nic: &Nic, all: &[Nic], verdict: &PolicyVerdict) -> bool {
 }
 
 fn is_filtered_within(nic: &Nic, all: &[Nic], verdict: &PolicyVerdict, depth: usize) -> bool {
-    if verdict.interfaces.iter().any(|one| one.name == nic.name && !one.mode.is_empty()) {
+    if verdict.interfaces.iter().any(|interface| interface.name == nic.name && !interface.mode.is_empty()) {
         return true;
     }
     let Some(depth) = depth.checked_sub(1) else { return false };
-    // The taps of a bridge lead to local virtual machines.
     let is_below = |other: &&Nic| {
-        nic.details.as_ref().is_some_and(|details| details.vlan_parent == other.name)
-            || other.driver != "tun"
-                && other.details.as_ref().is_some_and(|details| details.controller == nic.name)
+        let is_vlan_parent = nic.details.as_ref().is_some_and(|details| details.vlan_parent == other.name);
+        let is_port = other.details.as_ref().is_some_and(|details| details.controller == nic.name);
+        // The taps of a bridge lead to local virtual machines.
+        is_vlan_parent || (is_port && other.driver != "tun")
     };
     let mut below = all.iter().filter(is_below).peekable();
     below.peek().is_some() && below.all(|other| is_filtered_within(other, all, verdict, depth))
@@ -176,24 +181,26 @@ pub struct MachineWarnings {
 
 impl MachineWarnings {
     pub fn add_to(&mut self, status: &mut FleetStatus) {
-        let mut known = std::mem::take(&mut self.cached);
+        let mut previous = std::mem::take(&mut self.cached);
         if self.regions != status.addresses.regions {
             self.regions = status.addresses.regions.clone();
-            known.clear();
+            previous.clear();
         }
         for machine in status.distinct_machines() {
             let key = (machine.name.to_owned(), layout(&machine));
-            let warnings = known.remove(&key).unwrap_or_else(|| {
-                let found = machine.warnings(&self.regions).into_iter();
-                found.map(|(filter, warning)| (filter.object.name.clone(), warning)).collect()
+            let warnings = previous.remove(&key).unwrap_or_else(|| {
+                let warnings = machine.warnings(&self.regions).into_iter();
+                warnings.map(|(filter, warning)| (filter.object.name.clone(), warning)).collect()
             });
             self.cached.insert(key, warnings);
         }
+
         let mut seen = BTreeSet::new();
         for (name, warning) in self.cached.values().flatten() {
             if seen.insert((name, &warning.rule, warning.reason))
                 && let Some((input, _)) = status.objects.get_mut(&ObjectKey::new(Kind::XdpFilter, "", name))
-                && let (None, Detail::Filter(filter)) = (&input.rejection, &mut input.detail)
+                && input.rejection.is_none()
+                && let Detail::Filter(filter) = &mut input.detail
             {
                 filter.warnings.push(warning.clone());
             }

@@ -74,8 +74,9 @@ impl<'a> InputBuilder<'a> {
     ) -> InputBuilder<'a> {
         let StatusSources { index, fleet_plan, expected, registry, protection, .. } = *sources;
         let Snapshot { balancers, filters, .. } = &fleet_plan.snapshot;
-        let filters = filters.iter().map(|one| (one.object.uid.as_str(), one.as_ref())).collect();
-        let balancers = balancers.iter().map(|one| (one.object.uid.as_str(), one.as_ref())).collect();
+        let filters = filters.iter().map(|filter| (filter.object.uid.as_str(), filter.as_ref())).collect();
+        let balancers =
+            balancers.iter().map(|balancer| (balancer.object.uid.as_str(), balancer.as_ref())).collect();
         let unready = index.desired().nodes.iter().flatten().filter(|(_, node)| node.is_unready);
         InputBuilder {
             index,
@@ -128,7 +129,9 @@ impl<'a> InputBuilder<'a> {
             }
             Kind::XdpMitigation | Kind::XdpNode => return None,
         };
-        if let Some(gone) = self.index.state().mass_deletion.filter(|_| self.index.has_vanished(key)) {
+        if let Some(gone) = self.index.state().mass_deletion
+            && self.index.has_vanished(key)
+        {
             let message = format!(
                 "{gone} objects disappeared from the source at once; all stay enforced until you run `kubectl \
                      sluice confirm-deletion` or list them in the fleet's deletionGuard.confirmed"
@@ -143,21 +146,23 @@ impl<'a> InputBuilder<'a> {
 
     /// The last valid contents of a list may still have addresses that a commit has removed.
     fn outdated_list(&self, key: &ObjectKey) -> Option<(&'static str, String)> {
-        let set = self
-            .index
-            .sets()
-            .get(&key.name)
-            .filter(|set| key.kind == Kind::XdpAddressSet && set.ignores_an_edit)?;
+        let set = self.index.sets().get(&key.name)?;
+        if key.kind != Kind::XdpAddressSet || !set.ignores_an_edit {
+            return None;
+        }
         Some((reason::UNREAD_LIST, format!("it keeps the last valid version of {}", set.faults.first()?)))
     }
 
     fn blocked_deletion(&self, uid: &str) -> Option<(&'static str, String)> {
-        if let Some((rule, set)) = self.filters.get(uid).and_then(|one| self.index.deleted_sets(one).pop()) {
+        if let Some((rule, set)) =
+            self.filters.get(uid).and_then(|filter| self.index.deleted_sets(filter).pop())
+        {
             let message =
                 format!("rule {rule} still uses the deleted set {set}: restore the set, or edit the rule");
             return Some((reason::UNKNOWN_SET, message));
         }
-        let (first, count) = (self.blocked_deletions.first()?, self.blocked_deletions.len());
+        let first = self.blocked_deletions.first()?;
+        let count = self.blocked_deletions.len();
         let message = format!(
             "nodes still enforce deleted objects ({count} in all, such as {first}): restore them, or run `kubectl sluice \
              confirm-deletion`"
@@ -198,35 +203,25 @@ impl<'a> InputBuilder<'a> {
     }
 
     fn cni_conflict(&self, uid: &str) -> Option<sluice_index::CniConflict> {
-        let filter = self
-            .filters
-            .get(uid)
-            .filter(|filter| sluice_index::uses_xdp(filter))
-            .map(|filter| (&filter.object, &filter.interfaces));
-        let (object, interfaces) =
-            filter.or_else(|| self.balancers.get(uid).map(|one| (&one.object, &one.interfaces)))?;
-        self.fleet_plan.snapshot.cni.conflict(&object.kind, interfaces)
+        let cni = &self.fleet_plan.snapshot.cni;
+        if let Some(filter) = self.filters.get(uid)
+            && sluice_index::uses_xdp(filter)
+        {
+            return cni.conflict(&filter.object.kind, &filter.interfaces);
+        }
+        let balancer = self.balancers.get(uid)?;
+        cni.conflict(&balancer.object.kind, &balancer.interfaces)
     }
 
     fn add_protection(&self, input: &mut StatusInput, entry: &IndexEntry) {
         let active = entry.protection();
         input.hash = active.map(|protection| filter_hash(&protection.sampling_filter()));
         self.add_validity(input, entry);
-        input.upstream.problem = active.and_then(|protection| {
-            let Upstream { peers, flow_spec, blackhole, .. } = protection.upstream.as_ref()?;
-            let kinds = [
-                flow_spec.as_ref().map(|_| RouteKind::FlowSpec),
-                blackhole.as_ref().map(|_| RouteKind::Blackhole),
-            ];
-            kinds
-                .into_iter()
-                .flatten()
-                .find_map(|kind| self.announcers.bgp.obstacle(peers, kind, &self.fleet_plan.snapshot))
-        });
-        input.upstream.confinement = active.and_then(|protection| {
-            let blackhole = protection.upstream.as_ref()?.blackhole.as_ref()?;
-            sluice_status::confinement(RouteKind::Blackhole, &blackhole.communities)
-        });
+
+        if let Some(upstream) = active.and_then(|protection| protection.upstream.as_ref()) {
+            self.add_upstream(input, upstream);
+        }
+
         let records = self.protection.records.iter().filter(|record| record.protection_uid == entry.uid);
         input.detail = Detail::Protection(ProtectionInfo {
             mode: active.map(|protection| protection.mode),
@@ -234,6 +229,18 @@ impl<'a> InputBuilder<'a> {
             baseline_samples: self.protection.baseline_samples.get(&entry.uid).copied().unwrap_or_default(),
             is_paused: self.protection.is_paused,
         });
+    }
+
+    fn add_upstream(&self, input: &mut StatusInput, upstream: &Upstream) {
+        let obstacle = |kind| self.announcers.bgp.obstacle(&upstream.peers, kind, &self.fleet_plan.snapshot);
+        let flow_spec_problem =
+            if upstream.flow_spec.is_some() { obstacle(RouteKind::FlowSpec) } else { None };
+        let Some(blackhole) = &upstream.blackhole else {
+            input.upstream.problem = flow_spec_problem;
+            return;
+        };
+        input.upstream.problem = flow_spec_problem.or_else(|| obstacle(RouteKind::Blackhole));
+        input.upstream.confinement = sluice_status::confinement(RouteKind::Blackhole, &blackhole.communities);
     }
 
     /// Adds the rejection of an object whose last valid version is always active.
@@ -244,7 +251,8 @@ impl<'a> InputBuilder<'a> {
     }
 
     fn add_filter(&self, input: &mut StatusInput, entry: &IndexEntry) -> Vec<CounterName> {
-        let (mut info, mut counters) = (FilterInfo::default(), Vec::new());
+        let mut info = FilterInfo::default();
+        let mut counters = Vec::new();
         if let Some(Policy::Filter(newest)) = &entry.last_valid {
             let filter = self.filters.get(entry.uid.as_str()).copied().unwrap_or(newest);
             input.hash = Some(filter_hash(filter));
@@ -266,16 +274,21 @@ impl<'a> InputBuilder<'a> {
     }
 
     fn add_balancer(&self, input: &mut StatusInput, entry: &IndexEntry) -> Vec<CounterName> {
-        let (mut info, mut counters) = (BalancerInfo::default(), Vec::new());
+        let mut info = BalancerInfo::default();
+        let mut counters = Vec::new();
         if let Some(Policy::Balancer(newest)) = &entry.last_valid {
             let active = self.balancers.get(entry.uid.as_str()).copied();
-            input.active_generation =
-                active.map(|one| one.object.generation).filter(|active| *active != entry.generation);
+            input.active_generation = active
+                .map(|balancer| balancer.object.generation)
+                .filter(|active| *active != entry.generation);
             let balancer = active.unwrap_or(newest);
             input.hash = Some(balancer_hash(balancer));
             info = balancer_info(balancer, self.fleet_plan, self.votes, self.services, self.announcers);
-            let unselected = self.index.desired().nodes.as_ref().filter(|_| input.nodes.is_empty());
-            info.exclusion = unselected.and_then(|nodes| exclusion(&balancer.nodes, nodes));
+            if input.nodes.is_empty()
+                && let Some(nodes) = &self.index.desired().nodes
+            {
+                info.exclusion = exclusion(&balancer.nodes, nodes);
+            }
             counters = counter_names::of_balancer(balancer);
         }
         input.rejection = rejection(entry, self.fleet_plan, input.active_generation);
@@ -286,34 +299,43 @@ impl<'a> InputBuilder<'a> {
     fn add_set(&self, input: &mut StatusInput, name: &str, entry: &IndexEntry) {
         input.nodes = self.expected.set(name);
         input.rejection = rejection(entry, self.fleet_plan, None);
-        let classes = self.fleet_plan.snapshot.classes.values().filter(|_| input.nodes.is_empty());
-        let user =
-            classes.flat_map(|class| &class.filters).find(|filter| filter.sets().any(|set| set == name));
-        let copied_into = user.map(|filter| format!("{}/{}", filter.object.kind, filter.object.name));
+        let copied_into = if input.nodes.is_empty() { self.first_user_of_set(name) } else { None };
         let mut info = SetInfo { name: name.to_owned(), copied_into, ..SetInfo::default() };
-        if let Some(Policy::Set(definition)) = &entry.last_valid {
-            let (resolution, contents) =
-                (self.index.sets().get(name), self.fleet_plan.snapshot.sets.get(name));
-            let contents = contents.filter(|_| !self.index.state().unloaded_sets.contains(name));
-            input.hash = contents.map(|contents| contents.hash());
-            info.size = contents.map(|contents| SetSize {
+        let Some(Policy::Set(definition)) = &entry.last_valid else {
+            input.detail = Detail::Set(info);
+            return;
+        };
+
+        let is_loaded = !self.index.state().unloaded_sets.contains(name);
+        if is_loaded && let Some(contents) = self.fleet_plan.snapshot.sets.get(name) {
+            input.hash = Some(contents.hash());
+            info.size = Some(SetSize {
                 entries: contents.entries,
                 prefixes: u32::try_from(contents.addresses.len()).unwrap_or(u32::MAX),
             });
-            info.errors = resolution.map(|found| found.faults.clone()).unwrap_or_default();
-            info.warnings = resolution.map(|found| found.warnings.clone()).unwrap_or_default();
-            info.feeds = definition.lists.iter().filter_map(|list| feed_info(list, self.index)).collect();
-            let host = |name: &String| {
-                (name.clone(), self.index.state().hosts.get(name).cloned().unwrap_or_default())
-            };
-            info.hosts = definition.lists.iter().filter_map(ListRef::host).map(host).collect();
-            if let Some(unresolved) = resolution.and_then(|found| found.unresolved.as_ref()) {
+        }
+        if let Some(resolution) = self.index.sets().get(name) {
+            info.errors = resolution.faults.clone();
+            info.warnings = resolution.warnings.clone();
+            if let Some(unresolved) = &resolution.unresolved {
                 input
                     .rejection
                     .get_or_insert((unresolved_reason(unresolved).to_owned(), unresolved.to_string()));
             }
         }
+
+        info.feeds = definition.lists.iter().filter_map(|list| feed_info(list, self.index)).collect();
+        let host =
+            |name: &String| (name.clone(), self.index.state().hosts.get(name).cloned().unwrap_or_default());
+        info.hosts = definition.lists.iter().filter_map(ListRef::host).map(host).collect();
         input.detail = Detail::Set(info);
+    }
+
+    /// Returns the first planned filter that uses the set, as `KIND/NAME`.
+    fn first_user_of_set(&self, name: &str) -> Option<String> {
+        let mut filters = self.fleet_plan.snapshot.classes.values().flat_map(|class| &class.filters);
+        let filter = filters.find(|filter| filter.sets().any(|set| set == name))?;
+        Some(format!("{}/{}", filter.object.kind, filter.object.name))
     }
 }
 
@@ -340,11 +362,15 @@ fn feed_info(list: &ListRef, index: &Index) -> Option<FeedInfo> {
     })
 }
 
-fn rejection(entry: &IndexEntry, fleet_plan: &FleetPlan, in_force: Option<i64>) -> Option<(String, String)> {
+fn rejection(
+    entry: &IndexEntry,
+    fleet_plan: &FleetPlan,
+    active_generation: Option<i64>,
+) -> Option<(String, String)> {
     let unplanned = fleet_plan.rejections.get(&entry.uid).cloned();
     let reason = if entry.is_unreadable() { reason::UNKNOWN_SCHEMA } else { reason::INVALID };
     let invalid = (!entry.errors.is_empty()).then(|| (reason.to_owned(), entry.errors.join("; ")));
-    if in_force.is_some() {
+    if active_generation.is_some() {
         invalid.or(unplanned)
     } else {
         // No generation is active. The cause of that, such as a rejected address, takes precedence over validation errors.

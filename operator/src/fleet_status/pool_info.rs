@@ -10,6 +10,7 @@ use sluice_index::{Index, Problem, Snapshot};
 use sluice_policy::{AddressPool, AddressRange, BgpPeer};
 use sluice_status::{NodeRegistry, NodeState, PoolInfo};
 
+/// The count of available addresses stops here, so that an IPv6 pool fits into 32 bits.
 const MAX_COUNTED: u128 = 1_000_000_000;
 
 /// Returns `None` if no generation of the pool was valid.
@@ -43,9 +44,12 @@ fn problem(pool: &AddressPool, snapshot: &Snapshot) -> Option<(&'static str, Str
         );
         return Some((reason::CONFLICT, message));
     }
+
     for other in snapshot.pools.iter().filter(|other| other.object != pool.object && !other.is_retired) {
-        if let Some(index) =
-            pool.ranges.iter().position(|own| other.ranges.iter().any(|range| range.overlaps(own)))
+        if let Some(index) = pool
+            .ranges
+            .iter()
+            .position(|own_range| other.ranges.iter().any(|range| range.overlaps(own_range)))
         {
             let kind = if other.object.uid.is_empty() { "the fleet's pool" } else { "XdpAddressPool" };
             let name = &other.object.name;
@@ -55,23 +59,31 @@ fn problem(pool: &AddressPool, snapshot: &Snapshot) -> Option<(&'static str, Str
             return Some((reason::CONFLICT, message));
         }
     }
+
     let exists = |name: &String| snapshot.bgp_peers.iter().any(|peer| peer.object.name == *name);
     if let Some(name) = pool.peers.iter().flatten().find(|name| !exists(name)) {
         let message =
             format!("spec.bgp.peers: there is no valid XdpBgpPeer {name}: create it, or correct the name");
         return Some((reason::NOT_ANNOUNCED, message));
     }
+
+    if pool.selected_namespaces.is_some() {
+        return None;
+    }
     let message = "spec.namespaceSelectors: the operator cannot read namespaces: apply this release's RBAC rules, or write \
                    spec.namespaces";
-    pool.selected_namespaces.is_none().then(|| (reason::PENDING, message.to_owned()))
+    Some((reason::PENDING, message.to_owned()))
 }
 
 fn without_nodes(pool: &AddressPool, index: &Index) -> Option<(&'static str, String)> {
     // The selector applies only to Services, so it has no effect in directory mode.
-    let (selector, nodes) = (pool.nodes.as_ref()?, index.desired().nodes.as_ref()?);
+    let selector = pool.nodes.as_ref()?;
+    let nodes = index.desired().nodes.as_ref()?;
+    if nodes.values().any(|node| selector.matches(&node.labels)) {
+        return None;
+    }
     let message = "spec.nodeSelector: no node is selected, so the pool's Services do not answer: check it against the nodes' labels";
-    (!nodes.values().any(|node| selector.matches(&node.labels)))
-        .then(|| (reason::NO_NODES, message.to_owned()))
+    Some((reason::NO_NODES, message.to_owned()))
 }
 
 /// Describes the first range that is on no node's LAN and has no BGP peer. A pool that sets `layer2` has stated its intent.
@@ -82,7 +94,10 @@ fn unannounced(pool: &AddressPool, peers: &[Arc<BgpPeer>], registry: &NodeRegist
         let mut subnets = node.facts.subnets.iter().filter_map(|text| text.parse::<IpNet>().ok());
         node.facts.subnets.is_empty() || subnets.any(|subnet| range.overlaps(&subnet.into()))
     };
-    nodes().next().filter(|_| pool.layer2.is_none())?;
+    if pool.layer2.is_some() || nodes().next().is_none() {
+        return None;
+    }
+
     let AddressRange { first, last, .. } = pool.ranges.iter().find(|range| {
         !peers.iter().any(|peer| peer.settings.covers(range.first) || peer.settings.covers(range.last))
             && !nodes().any(|node| may_announce(node, range))

@@ -25,7 +25,9 @@ impl FleetStatus {
         match key.kind {
             Kind::XdpFilter | Kind::XdpProtection => counts.programmed > 0 || is_idle,
             // No node can try a load balancer while its predecessor has the VIP.
-            Kind::XdpLoadBalancer => counts.programmed > 0 || is_valid && self.has_interfaces_of(index, key),
+            Kind::XdpLoadBalancer => {
+                counts.programmed > 0 || (is_valid && self.has_interfaces_of(index, key))
+            }
             _ => false,
         }
     }
@@ -37,15 +39,21 @@ impl FleetStatus {
         else {
             return false;
         };
+
         let is_selected = |name: &String| index.labels(name).is_some_and(|labels| new.nodes.matches(labels));
-        let is_parked = !self.nodes.keys().any(is_selected);
-        let nodes =
-            || self.nodes.iter().filter(|(name, _)| is_parked || is_selected(name)).map(|(_, node)| &**node);
+        let selects_no_node = !self.nodes.keys().any(is_selected);
+        let nodes = || {
+            self.nodes
+                .iter()
+                .filter(|(name, _)| selects_no_node || is_selected(name))
+                .map(|(_, node)| &**node)
+        };
         let can_run = |node: &NodeState| {
             let nics = &node.facts.nics;
             new.interfaces.names.iter().all(|name| nics.iter().any(|nic| nic.name == *name))
                 && nics.iter().any(|nic| runs_on(new, nic))
         };
+
         let nics = || nodes().flat_map(|node| &node.facts.nics);
         let is_used = |pattern: &String| nics().any(|nic| fits_pattern(pattern, &nic.name));
         // A pattern that matches nothing may be meant for other hardware. It is harmless if the VIP keeps all its interfaces.

@@ -29,12 +29,13 @@ impl RolloutTargets {
                 .map(Box::new),
             ..Expected::default()
         };
-        let all = fleet_plan.snapshot.rolling.iter().map(|(uid, nodes)| {
+        let mut targets = BTreeMap::new();
+        for (uid, nodes) in &fleet_plan.snapshot.rolling {
             let nodes =
                 nodes.iter().map(|(node, assigned)| (expected(uid, node, assigned), assigned.clone()));
-            (uid.clone(), nodes.collect())
-        });
-        RolloutTargets(all.collect())
+            targets.insert(uid.clone(), nodes.collect());
+        }
+        RolloutTargets(targets)
     }
 
     pub fn observations(
@@ -42,34 +43,38 @@ impl RolloutTargets {
         registry: &NodeRegistry,
         now: i64,
     ) -> BTreeMap<String, Vec<NodeObservation<'_>>> {
-        let mut all = BTreeMap::new();
-        for (uid, nodes) in &self.0 {
-            let said = nodes.iter().filter_map(|(expected, assigned)| {
-                let node = registry.nodes().get(&*expected.node)?;
+        let mut all_reports = BTreeMap::new();
+        for (uid, targets) in &self.0 {
+            let mut reports = Reports::new();
+            for (expected, assigned) in targets {
+                let Some(node) = registry.nodes().get(&*expected.node) else { continue };
                 // This node may have applied the version earlier than the rest of its wave.
                 let newest = assigned.newest.map(|newest| {
-                    let entry =
-                        [newest.held, programmed_since(uid, expected, node)].into_iter().flatten().min();
-                    Newest { held: entry, ..newest }
+                    let earliest = newest.held.into_iter().chain(programmed_since(uid, expected, node)).min();
+                    Newest { held: earliest, ..newest }
                 });
-                Some((observe(uid, expected, assigned, node, now), newest))
-            });
-            all.insert(uid.as_str(), said.collect());
+                reports.push((observe(uid, expected, assigned, node, now), newest));
+            }
+            all_reports.insert(uid.as_str(), reports);
         }
-        let mut all = attribute_rejections(all);
-        all.values_mut().zip(self.0.values()).for_each(|(seen, nodes)| remove_down_nodes(seen, nodes));
-        all
+
+        let mut all_observations = attribute_rejections(all_reports);
+        // Both maps have the same keys.
+        for (observations, targets) in all_observations.values_mut().zip(self.0.values()) {
+            remove_down_nodes(observations, targets);
+        }
+        all_observations
     }
 }
 
 /// Removes the nodes that are down for another reason than this version. If no node would remain, the rollout waits for them.
-fn remove_down_nodes(seen: &mut Vec<NodeObservation>, nodes: &[(Expected, Assigned)]) {
+fn remove_down_nodes(observations: &mut Vec<NodeObservation>, nodes: &[(Expected, Assigned)]) {
     let excused = nodes.iter().filter(|(_, assigned)| assigned.is_excused);
     let excused = BTreeSet::from_iter(excused.map(|(expected, _)| &*expected.node));
-    let counts =
+    let is_relevant =
         |node: &NodeObservation| node.state != NodePhase::Unreachable(None) || !excused.contains(node.name);
-    if seen.iter().any(counts) {
-        seen.retain(counts);
+    if observations.iter().any(is_relevant) {
+        observations.retain(is_relevant);
     }
 }
 
@@ -82,45 +87,59 @@ type Suspects<'a> = BTreeMap<&'a str, Vec<(&'a str, Newest)>>;
 /// Attributes a node's rejection to as few of its new versions as possible. The other versions wait. An unreachable node is
 /// treated in the same way.
 fn attribute_rejections<'a>(all: BTreeMap<&str, Reports<'a>>) -> BTreeMap<String, Vec<NodeObservation<'a>>> {
-    let (mut refusing, last_came) = (Suspects::new(), unreachable::last_applied(&all));
-    for (uid, said) in &all {
-        let reached = said.iter().filter_map(|(seen, newest)| Some((seen, (*newest)?)));
-        let refuse = reached.filter(|(seen, _)| matches!(seen.state, NodePhase::Rejected(_)));
-        let count = refuse.clone().count();
-        for (seen, newest) in refuse.filter(|(_, newest)| count > newest.max_rejects) {
-            refusing.entry(seen.name).or_default().push((*uid, newest));
+    let suspects = suspects_by_node(&all);
+    let last_applied = unreachable::last_applied(&all);
+
+    let mut attributed = BTreeMap::new();
+    for (uid, reports) in all {
+        let mut observations = Vec::with_capacity(reports.len());
+        for (observation, newest) in reports {
+            let may_be_cause =
+                newest.is_some_and(|newest| unreachable::may_be_cause(&observation, &newest, &last_applied));
+            let state = match observation.state {
+                NodePhase::Unreachable(last_contact) if may_be_cause => NodePhase::Unreachable(last_contact),
+                NodePhase::Unreachable(_) => NodePhase::Unreachable(None),
+                state => attribute(uid, state, suspects.get(observation.name).map_or(&[], Vec::as_slice)),
+            };
+            observations.push(NodeObservation { state, ..observation });
+        }
+        attributed.insert(uid.to_owned(), observations);
+    }
+    attributed
+}
+
+/// A version is a suspect only if more nodes have rejected their plan than its rollout tolerates.
+fn suspects_by_node<'a>(all: &BTreeMap<&'a str, Reports<'a>>) -> Suspects<'a> {
+    let mut suspects = Suspects::new();
+    for (uid, reports) in all {
+        let reached = reports.iter().filter_map(|(observation, newest)| Some((observation, (*newest)?)));
+        let rejecting =
+            reached.filter(|(observation, _)| matches!(observation.state, NodePhase::Rejected(_)));
+        let rejections = rejecting.clone().count();
+        for (observation, newest) in rejecting {
+            if rejections > newest.max_rejects {
+                suspects.entry(observation.name).or_default().push((*uid, newest));
+            }
         }
     }
-    let judged = all.into_iter().map(|(uid, said)| {
-        let seen = said.into_iter().map(|(seen, newest)| {
-            let is_why = newest.is_some_and(|newest| unreachable::may_be_cause(&seen, &newest, &last_came));
-            let state = match seen.state {
-                NodePhase::Unreachable(last) => NodePhase::Unreachable(last.filter(|_| is_why)),
-                state => attribute(uid, state, at(&refusing, seen.name)),
-            };
-            NodeObservation { state, ..seen }
-        });
-        (uid.to_owned(), seen.collect())
-    });
-    judged.collect()
+    suspects
 }
 
-fn at<'a>(suspects: &'a Suspects, node: &str) -> &'a [(&'a str, Newest)] {
-    suspects.get(node).map_or(&[][..], Vec::as_slice)
+/// Whether `version` was enforced on all nodes that it had reached before the wave of `other` began.
+fn was_there_before(version: &Newest, other: &Newest) -> bool {
+    version.held.is_some_and(|held_since| held_since < other.since)
 }
 
-/// Whether `one` was enforced on all nodes that it had reached before the wave of `other` began.
-fn was_there_before(one: &Newest, other: &Newest) -> bool {
-    one.held.is_some_and(|entry| entry < other.since)
-}
-
-/// Returns the node's phase for one version, given all suspects for the node's rejection.
-fn attribute(uid: &str, word: NodePhase, suspects: &[(&str, Newest)]) -> NodePhase {
-    let Some((_, own)) = suspects.iter().find(|(one, _)| *one == uid) else { return word };
-    let may_be_why = |(one, other): &(&str, Newest)| *one != uid && !was_there_before(other, own);
-    match word {
+/// Returns the node's phase for a version, given all suspects for the node's rejection.
+fn attribute(uid: &str, reported: NodePhase, suspects: &[(&str, Newest)]) -> NodePhase {
+    let Some((_, version)) = suspects.iter().find(|(suspect, _)| *suspect == uid) else { return reported };
+    let is_other_cause =
+        |(other_uid, other): &(&str, Newest)| *other_uid != uid && !was_there_before(other, version);
+    match reported {
         NodePhase::Rejected(_) if !is_blamed(uid, suspects) => NodePhase::Pending,
-        NodePhase::Rejected(why) if suspects.iter().any(may_be_why) => NodePhase::RejectedWithOthers(why),
+        NodePhase::Rejected(reason) if suspects.iter().any(is_other_cause) => {
+            NodePhase::RejectedWithOthers(reason)
+        }
         other => other,
     }
 }
@@ -131,27 +150,29 @@ fn attribute(uid: &str, word: NodePhase, suspects: &[(&str, Newest)]) -> NodePha
 /// A retried version gets no third attempt, so the other versions that were never enforced are blamed before it. A version
 /// that began after a halted one is not blamed. If that leaves none, all versions without automatic rollback are blamed.
 fn is_blamed(uid: &str, suspects: &[(&str, Newest)]) -> bool {
-    let stands_before =
-        |one: &Newest| suspects.iter().any(|(_, other)| other.halted && other.since < one.since);
-    let removable = suspects.iter().filter(|(_, one)| one.goes_back && !stands_before(one));
-    match removable.max_by_key(|(uid, one)| (one.held.is_none(), !one.again, one.since, *uid)) {
-        Some((last, _)) => *last == uid,
-        None => suspects.iter().any(|(one, newest)| *one == uid && !newest.goes_back),
+    let follows_halted_version =
+        |version: &Newest| suspects.iter().any(|(_, other)| other.halted && other.since < version.since);
+    let removable =
+        suspects.iter().filter(|(_, version)| version.goes_back && !follows_halted_version(version));
+    match removable.max_by_key(|(uid, version)| (version.held.is_none(), !version.again, version.since, *uid))
+    {
+        Some((blamed, _)) => *blamed == uid,
+        None => suspects.iter().any(|(suspect, newest)| *suspect == uid && !newest.goes_back),
     }
 }
 
 /// Returns the current rollout information for an object's status.
 pub fn info(
     entry: &IndexEntry,
-    seen: &[NodeObservation],
+    observations: &[NodeObservation],
     others_turn: bool,
-    state: &NodeCounts,
+    counts: &NodeCounts,
     now: i64,
 ) -> Option<RolloutInfo> {
     let rolling: &RolloutState = entry.rollout.as_ref()?;
-    let mut summary = rolling.summary(&entry.uid, seen, others_turn, now);
+    let mut summary = rolling.summary(&entry.uid, observations, others_turn, now);
     if summary.phase == Phase::Done {
-        summary.updated = (state.programmed as usize, state.desired as usize);
+        summary.updated = (counts.programmed as usize, counts.desired as usize);
     }
     Some(RolloutInfo {
         generation: rolling.target,

@@ -37,8 +37,8 @@ impl<'a> ServiceReports<'a> {
     ) -> ServiceReports<'a> {
         let connected = || voters(snapshot, registry);
         let expects_kube_proxy = connected().any(|node| node.has_kube_proxy == Some(true));
-        let (expects_cilium, sightings) =
-            (connected().any(|node| node.has_cilium), sightings(snapshot, registry));
+        let expects_cilium = connected().any(|node| node.has_cilium);
+        let sightings = sightings(snapshot, registry);
         ServiceReports {
             snapshot,
             rings,
@@ -53,11 +53,12 @@ impl<'a> ServiceReports<'a> {
 
     /// Returns the state of the live backends, by balancer uid.
     pub fn backends(&self, votes: &HealthVotes) -> BTreeMap<String, LiveBackends> {
-        let (none, unreported) = Default::default();
+        let no_backends = BTreeSet::new();
+        let no_sightings = Sightings::default();
         let states = self.snapshot.balancers.iter().map(|balancer| {
             let uid = balancer.object.uid.as_str();
-            let (unhealthy, sightings) =
-                (votes.unhealthy.get(uid).unwrap_or(&none), self.sightings.get(uid).unwrap_or(&unreported));
+            let unhealthy = votes.unhealthy.get(uid).unwrap_or(&no_backends);
+            let sightings = self.sightings.get(uid).unwrap_or(&no_sightings);
             let mut live = LiveBackends::of(
                 self.evidence(balancer),
                 unhealthy,
@@ -73,20 +74,23 @@ impl<'a> ServiceReports<'a> {
 
     /// Returns the evidence about each backend of a Service that can reach a pod. It is empty for static backends.
     pub fn evidence(&self, balancer: &Balancer) -> BTreeMap<IpAddr, Evidence> {
+        if balancer.options.service.is_none() {
+            return BTreeMap::new();
+        }
         let uid = balancer.object.uid.as_str();
+        let rings = self.rings.get(uid);
         let is_local = self.snapshot.facts_of(balancer).health_port != 0;
         let placement = placement(self.snapshot, balancer);
         let weighted = BTreeSet::from_iter(
             balancer.backends.iter().filter(|backend| backend.weight > 0).map(|backend| backend.address),
         );
+
         let of_backend = |backend: IpAddr| {
             let mut evidence = Evidence {
                 is_spare: !weighted.contains(&backend),
                 is_leaving: !balancer.backends.iter().any(|listed| listed.address == backend),
-                is_new_service: !self.rings.contains_key(uid),
-                is_in_use: self
-                    .rings
-                    .get(uid)
+                is_new_service: rings.is_none(),
+                is_in_use: rings
                     .is_some_and(|rings| rings.values().any(|ring| ring.backends().contains(&backend))),
                 is_silent: self.sightings.get(uid).is_some_and(|sightings| sightings.is_silent(backend)),
                 has_confirmed: Some(false),
@@ -106,7 +110,7 @@ impl<'a> ServiceReports<'a> {
             }
             (backend, evidence)
         };
-        let backends = all_backends(self.snapshot, balancer).filter(|_| balancer.options.service.is_some());
+        let backends = all_backends(self.snapshot, balancer);
         backends.filter(|backend| !is_local || weighted.contains(backend)).map(of_backend).collect()
     }
 
@@ -120,28 +124,35 @@ impl<'a> ServiceReports<'a> {
 
     /// Returns the backends of a Service whose node reports no flows outside its own slots, each with a protocol.
     fn without_strays(&self, balancer: &Balancer) -> BTreeSet<(IpAddr, u8)> {
-        let mut found = BTreeSet::new();
-        for backend in all_backends(self.snapshot, balancer).filter(|_| balancer.options.service.is_some()) {
+        let mut backends = BTreeSet::new();
+        if balancer.options.service.is_none() {
+            return backends;
+        }
+        for backend in all_backends(self.snapshot, balancer) {
             let has_reported = |node: &NodeState| node.connected && node.has_kube_proxy.is_some();
             let Some((_, node)) = self.node(backend).filter(|(_, node)| has_reported(node)) else { continue };
             let state = node.services.get(&balancer.object.uid);
             if !state.is_some_and(|state| state.has_tcp_strays) {
-                found.insert((backend, TCP));
+                backends.insert((backend, TCP));
             }
             if !state.is_some_and(|state| state.has_udp_strays) {
-                found.insert((backend, UDP));
+                backends.insert((backend, UDP));
             }
         }
-        found
+        backends
     }
 
+    /// Returns the state of the node's kube-proxy or Cilium, or `None` while the node has not reported the expected one.
     fn proxy(&self, node: &NodeState, uid: &str) -> Option<Result<(), String>> {
-        let failure = node.services.get(uid).filter(|state| !state.proxy_failure.is_empty());
-        match failure.filter(|state| self.expects_kube_proxy || !state.proxy_is_absent) {
-            Some(state) => Some(Err(state.proxy_failure.clone())),
-            None if self.expects_cilium && !node.has_cilium => None,
-            None => (node.has_kube_proxy == Some(true) || !self.expects_kube_proxy).then_some(Ok(())),
+        if let Some(state) = node.services.get(uid)
+            && !state.proxy_failure.is_empty()
+            && (self.expects_kube_proxy || !state.proxy_is_absent)
+        {
+            return Some(Err(state.proxy_failure.clone()));
         }
+        let awaits_cilium = self.expects_cilium && !node.has_cilium;
+        let awaits_kube_proxy = self.expects_kube_proxy && node.has_kube_proxy != Some(true);
+        if awaits_cilium || awaits_kube_proxy { None } else { Some(Ok(())) }
     }
 }
 
@@ -167,23 +178,22 @@ fn voters<'a>(snapshot: &Snapshot, registry: &'a NodeRegistry) -> impl Iterator<
 /// Adds up the connected nodes' reports about other nodes, by balancer uid.
 fn sightings<'a>(snapshot: &Snapshot, registry: &'a NodeRegistry) -> BTreeMap<&'a str, Sightings> {
     let mut all = BTreeMap::<&str, Sightings>::new();
-    let parse =
-        |texts: &[String]| Vec::<IpAddr>::from_iter(texts.iter().filter_map(|text| text.parse().ok()));
     for (uid, state) in voters(snapshot, registry).flat_map(|node| node.services.iter()) {
         let sightings = all.entry(uid).or_default();
-        parse(&state.silent_backends).into_iter().for_each(|backend| sightings.add_silent(backend));
-        parse(&state.recovered_backends).into_iter().for_each(|backend| sightings.add_bypassed(backend));
+        for backend in state.silent_backends.iter().filter_map(|text| text.parse().ok()) {
+            sightings.add_silent(backend);
+        }
+        for backend in state.recovered_backends.iter().filter_map(|text| text.parse().ok()) {
+            sightings.add_bypassed(backend);
+        }
     }
     if all.is_empty() {
         return all;
     }
+
     for class in snapshot.classes.values() {
-        let count = class
-            .nodes
-            .iter()
-            .filter_map(|name| registry.nodes().get(name))
-            .filter(|node| node.connected)
-            .count();
+        let nodes = class.nodes.iter().filter_map(|name| registry.nodes().get(name));
+        let count = nodes.filter(|node| node.connected).count();
         for chosen in class.balancers.iter().filter(|chosen| chosen.balances) {
             if let Some(sightings) = all.get_mut(chosen.balancer.object.uid.as_str()) {
                 sightings.voters += count;
@@ -194,14 +204,18 @@ fn sightings<'a>(snapshot: &Snapshot, registry: &'a NodeRegistry) -> BTreeMap<&'
 }
 
 /// A node without a tunnel gives up its VIPs with its slots, which ends their connections.
-fn has_tunnel(node: &NodeState, balancer: &Balancer, own: IpAddr) -> bool {
-    let others = balancer.backends.iter().filter(|backend| backend.address != own);
-    let votes = others
-        .filter_map(|backend| node.backends.get(&(balancer.object.uid.clone(), backend.address.to_string())));
-    balancer.options.tunnel != Tunnel::None && votes.map(|vote| vote.healthy).max().unwrap_or(true)
+fn has_tunnel(node: &NodeState, balancer: &Balancer, node_address: IpAddr) -> bool {
+    if balancer.options.tunnel == Tunnel::None {
+        return false;
+    }
+    let vote_on = |address: IpAddr| node.backends.get(&(balancer.object.uid.clone(), address.to_string()));
+    let others = balancer.backends.iter().filter(|backend| backend.address != node_address);
+    let mut votes = others.filter_map(|backend| vote_on(backend.address)).peekable();
+    votes.peek().is_none() || votes.any(|vote| vote.healthy)
 }
 
-/// A connected node that has not rejected its plan is about to confirm it. So is one that has yet to connect to a new leader.
+/// Returns `None` if the node is about to confirm the balancer. That holds for a connected node that has not rejected its plan, and
+/// for a node that has yet to connect to a new leader.
 fn has_confirmed(node: &NodeState, balancer: &Balancer, now: i64) -> Option<bool> {
     let generation = node.policies.get(&balancer.object.uid).map(|result| result.generation);
     if generation == Some(balancer.object.generation) {
@@ -209,7 +223,7 @@ fn has_confirmed(node: &NodeState, balancer: &Balancer, now: i64) -> Option<bool
     }
     let may_answer =
         if node.greeted { node.connected && node.rejected.is_none() } else { !node.is_unreachable(now) };
-    (!may_answer).then_some(false)
+    if may_answer { None } else { Some(false) }
 }
 
 #[cfg(test)]

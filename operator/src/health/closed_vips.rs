@@ -16,24 +16,25 @@ use crate::fleet_status::FleetStatus;
 const MAX_PAIRS: usize = 4096;
 
 pub fn add<'a>(health: &mut Health, status: &'a FleetStatus, nodes: impl Iterator<Item = &'a str>) {
-    let Some(layouts) = MAX_PAIRS.checked_div(status.balancers.len()) else { return };
+    let Some(max_layouts) = MAX_PAIRS.checked_div(status.balancers.len()) else { return };
     let groups = status.machine_groups(nodes).into_iter().filter(|(machine, _)| !machine.filters.is_empty());
-    let mut found = BTreeMap::new();
-    for (machine, names) in groups.take(layouts.max(1)) {
+
+    let mut warnings = BTreeMap::new();
+    for (machine, names) in groups.take(max_layouts.max(1)) {
         let rules = VipRules::of(&machine);
-        found.extend(status.balancers.iter().filter_map(|balancer| {
+        for balancer in &status.balancers {
             let object = &balancer.object;
-            let (node, verdict) = names
-                .iter()
-                .find_map(|name| Some((name, status.nodes.get(*name)?.policies.get(&object.uid)?)))?;
-            let message = format!(
-                "{} on node {node}: pass that port in an earlier rule",
-                closed_port(&rules, balancer, verdict)?
-            );
-            Some((ObjectKey::new(Kind::XdpLoadBalancer, &object.namespace, &object.name), message))
-        }));
+            let verdict_of = |name: &str| status.nodes.get(name)?.policies.get(&object.uid);
+            let Some((node, verdict)) = names.iter().find_map(|name| Some((name, verdict_of(name)?))) else {
+                continue;
+            };
+            if let Some(problem) = closed_port(&rules, balancer, verdict) {
+                let key = ObjectKey::new(Kind::XdpLoadBalancer, &object.namespace, &object.name);
+                warnings.insert(key, format!("{problem} on node {node}: pass that port in an earlier rule"));
+            }
+        }
     }
-    for (key, message) in found {
+    for (key, message) in warnings {
         health.add(&Subject::Object(key), State::Warning, Reason::ShadowedByFilter.as_str(), &message);
     }
 }
@@ -44,7 +45,7 @@ fn closed_port(rules: &VipRules, balancer: &Balancer, verdict: &PolicyVerdict) -
         balancer.addresses.iter().flat_map(|vip| balancer.ports.iter().map(move |port| (*vip, port)));
     ports.find_map(|(vip, port)| {
         let closing: Option<Vec<_>> =
-            verdict.interfaces.iter().map(|one| rules.closing(&one.name, vip, port)).collect();
+            verdict.interfaces.iter().map(|interface| rules.closing(&interface.name, vip, port)).collect();
         Some(format!("{} drops all clients of {vip} port {}", closing?.first()?, port.port))
     })
 }

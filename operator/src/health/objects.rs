@@ -22,11 +22,11 @@ pub fn add(
         return;
     }
     let subject = Subject::Object(key.clone());
-    if let Some(ready) = ready(input, counts)
-        && !health.record(&subject, &ready)
-        && let Some((state, cause)) = cause(ready, input, counts)
-    {
-        health.add(&subject, state, &cause.reason, &cause.message);
+    if let Some(ready) = ready(input, counts) {
+        let is_ready = health.record(&subject, &ready);
+        if !is_ready && let Some((state, cause)) = cause(ready, input, counts) {
+            health.add(&subject, state, &cause.reason, &cause.message);
+        }
     }
     warnings(input, counts, |why, message| health.add(&subject, State::Warning, why, message));
     if let Some((state, message)) = input.balancer().and_then(|info| unhealthy_backends(info, down)) {
@@ -36,10 +36,11 @@ pub fn add(
 
 /// The problem is secondary if each unhealthy backend is a node that is down.
 fn unhealthy_backends(info: &BalancerInfo, down: &BTreeSet<IpAddr>) -> Option<(State, String)> {
-    let unhealthy = info.backends.iter().filter(|one| one.health == BackendHealth::Unhealthy);
-    let named = unhealthy.clone().min_by_key(|one| down.contains(&one.address))?;
+    let unhealthy = info.backends.iter().filter(|backend| backend.health == BackendHealth::Unhealthy);
+    let named = unhealthy.clone().min_by_key(|backend| down.contains(&backend.address))?;
     let state = if down.contains(&named.address) { State::Secondary } else { State::Warning };
-    let (count, all) = (unhealthy.count(), info.backends.len());
+    let count = unhealthy.count();
+    let all = info.backends.len();
     Some((state, format!("{count} of {all} backends are unhealthy; {}: {}", named.address, named.message)))
 }
 
@@ -67,7 +68,9 @@ fn cause(condition: Condition, input: &StatusInput, counts: &NodeCounts) -> Opti
         // No node is left to serve the VIP.
         reason::UNREACHABLE if input.balancer().is_some() => State::Failed,
         reason::UNREACHABLE => State::Secondary,
-        reason::ROLLING_OUT if input.rollout().is_some_and(|one| one.summary.until.is_some()) => return None,
+        reason::ROLLING_OUT if input.rollout().is_some_and(|rollout| rollout.summary.until.is_some()) => {
+            return None;
+        }
         reason::PENDING | reason::ROLLING_OUT | reason::PAUSED | reason::HALTED | reason::ROLLED_BACK => {
             State::Pending
         }
@@ -89,21 +92,33 @@ fn rejection(condition: Condition, counts: &NodeCounts) -> (State, Condition) {
 
 /// Calls `warn` with the reason and the message of each warning.
 fn warnings(input: &StatusInput, counts: &NodeCounts, mut warn: impl FnMut(&str, &str)) {
-    counts.notes.iter().for_each(|(why, note)| warn(why, &note.to_string()));
+    for (reason, note) in counts.notes.iter() {
+        warn(reason, &note.to_string());
+    }
     for warning in input.warnings() {
         let rule = warning.rule.as_ref().map(|rule| format!("rule {rule}: ")).unwrap_or_default();
         warn(warning.reason.as_str(), &format!("{rule}{}", warning.message));
     }
     match &input.detail {
         Detail::Set(set) => {
-            if let Some(error) = set.error().filter(|_| input.rejection.is_none()) {
+            if input.rejection.is_none()
+                && let Some(error) = set.error()
+            {
                 warn(reason::LAST_GOOD, &format!("using the last valid version of {error}"));
             }
-            set.warnings.iter().for_each(|message| warn(Reason::ListPartlyRead.as_str(), message));
+            for message in &set.warnings {
+                warn(Reason::ListPartlyRead.as_str(), message);
+            }
         }
-        Detail::Protection(info) => info.warning().iter().for_each(|one| warn(&one.reason, &one.message)),
+        Detail::Protection(info) => {
+            if let Some(warning) = info.warning() {
+                warn(&warning.reason, &warning.message);
+            }
+        }
         Detail::AddressPool(info) => {
-            info.unannounced.iter().for_each(|message| warn(reason::NOT_ANNOUNCED, message))
+            if let Some(message) = &info.unannounced {
+                warn(reason::NOT_ANNOUNCED, message);
+            }
         }
         Detail::Balancer(_) | Detail::Filter(_) | Detail::Mitigation(_) | Detail::BgpPeer(_) => {}
     }

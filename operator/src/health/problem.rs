@@ -20,8 +20,12 @@ impl Health {
     }
 
     pub(super) fn add(&mut self, subject: &Subject, state: State, reason: &str, message: &str) {
-        let (subject, reason, message) = (subject.clone(), reason.to_owned(), message.to_owned());
-        self.problems.push(Problem { subject, state, reason, message });
+        self.problems.push(Problem {
+            subject: subject.clone(),
+            state,
+            reason: reason.to_owned(),
+            message: message.to_owned(),
+        });
     }
 }
 

@@ -16,7 +16,8 @@ pub fn add(health: &mut Health, source: &Desired) {
     for (key, service) in source.service_objects.iter().flatten() {
         let subject = Subject::Service(key.clone());
         for condition in service.status.iter().flat_map(|status| &status.conditions).flatten() {
-            let (why, message) = (condition.reason.as_str(), &condition.message);
+            let why = condition.reason.as_str();
+            let message = &condition.message;
             if condition.type_ == READY && !health.record(&subject, condition) {
                 let state = match why {
                     reason::PENDING => State::Pending,
@@ -25,12 +26,15 @@ pub fn add(health: &mut Health, source: &Desired) {
                     _ => State::Failed,
                 };
                 health.add(&subject, state, why, message);
-                unready.extend((state != State::Secondary).then_some((key, why)));
+                if state != State::Secondary {
+                    unready.insert(key, why);
+                }
             } else if condition.type_ == PROTECTED && condition.status != "True" && why != reason::PENDING {
                 health.add(&subject, State::Warning, why, message);
             }
         }
     }
+
     for problem in &mut health.problems {
         let Subject::Object(key) = &problem.subject else { continue };
         let service = source.objects.get(key).and_then(|object| ServiceKey::named_by(object.balancer()?));

@@ -133,12 +133,12 @@ fn encode_objects(
     let mut family =
         encoder.encode_descriptor("policy_nodes", "Nodes of each policy by state", None, kind)?;
     let policies = fleet_status.objects.iter().filter(|(key, _)| key.kind != Kind::XdpAddressPool);
-    for (key, (_, state)) in policies.filter(|(_, (input, _))| !input.is_record_only()) {
+    for (key, (_, nodes)) in policies.filter(|(_, (input, _))| !input.is_record_only()) {
         let counts = [
-            ("desired", state.desired),
-            ("programmed", state.programmed),
-            ("rejected", state.rejected),
-            ("unreachable", state.unreachable),
+            ("desired", nodes.desired),
+            ("programmed", nodes.programmed),
+            ("rejected", nodes.rejected),
+            ("unreachable", nodes.unreachable),
         ];
         for (label, count) in counts {
             let labels = ObjectLabels {
@@ -156,10 +156,10 @@ fn encode_objects(
 /// Counts the objects that the source accepted and the operator rejected. Objects of a held mass deletion are excluded: they
 /// are still enforced, and their deletion already counts as a problem of the source.
 fn rejected(fleet_status: &FleetStatus) -> usize {
-    let is_refused = |(input, _): &&(StatusInput, NodeCounts)| {
+    let is_rejected = |(input, _): &&(StatusInput, NodeCounts)| {
         input.rejection.as_ref().is_some_and(|(why, _)| why != reason::MASS_DELETION)
     };
-    fleet_status.objects.values().filter(is_refused).count()
+    fleet_status.objects.values().filter(is_rejected).count()
 }
 
 fn encode_rollouts(
@@ -182,23 +182,32 @@ fn encode_rollouts(
     Ok(())
 }
 
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct RuleTraffic {
+    packets: u64,
+    bytes: u64,
+}
+
+type RuleSums = BTreeMap<RuleLabels, RuleTraffic>;
+
 fn encode_rules(fleet_status: &FleetStatus, encoder: &mut DescriptorEncoder) -> Result<(), std::fmt::Error> {
     let sums = bounded(sum_rules(fleet_status));
-    for (name, help, pick) in [
-        ("rule_packets", "Packets that a rule matched on all nodes since the last election", 0),
-        ("rule_bytes", "Bytes that a rule matched on all nodes since the last election", 1),
-    ] {
+    let mut encode = |name: &str, help: &str, value_of: fn(&RuleTraffic) -> u64| {
         let kind = ConstCounter::new(0u64).metric_type();
         let mut family = encoder.encode_descriptor(name, help, None, kind)?;
         for (labels, sum) in &sums {
-            ConstCounter::new(if pick == 0 { sum.0 } else { sum.1 }).encode(family.encode_family(labels)?)?;
+            ConstCounter::new(value_of(sum)).encode(family.encode_family(labels)?)?;
         }
-    }
-    Ok(())
+        Ok(())
+    };
+    encode("rule_packets", "Packets that a rule matched on all nodes since the last election", |sum| {
+        sum.packets
+    })?;
+    encode("rule_bytes", "Bytes that a rule matched on all nodes since the last election", |sum| sum.bytes)
 }
 
-fn sum_rules(fleet_status: &FleetStatus) -> BTreeMap<RuleLabels, (u64, u64)> {
-    let mut sums: BTreeMap<RuleLabels, (u64, u64)> = BTreeMap::new();
+fn sum_rules(fleet_status: &FleetStatus) -> RuleSums {
+    let mut sums = RuleSums::new();
     for Counter { key, name, verdict, total } in of_fleet(fleet_status) {
         let labels = RuleLabels {
             kind: key.kind.to_string(),
@@ -208,24 +217,25 @@ fn sum_rules(fleet_status: &FleetStatus) -> BTreeMap<RuleLabels, (u64, u64)> {
             verdict: verdict.to_owned(),
         };
         let sum = sums.entry(labels).or_default();
-        sum.0 += total.packets;
-        sum.1 += total.bytes;
+        sum.packets += total.packets;
+        sum.bytes += total.bytes;
     }
     sums
 }
 
 /// Keeps the busiest rules and adds the others up.
-fn bounded(sums: BTreeMap<RuleLabels, (u64, u64)>) -> BTreeMap<RuleLabels, (u64, u64)> {
+fn bounded(sums: RuleSums) -> RuleSums {
     if sums.len() <= RULE_SERIES {
         return sums;
     }
     let mut busiest: Vec<_> = sums.into_iter().collect();
-    busiest.sort_by(|a, b| b.1.0.cmp(&a.1.0).then_with(|| a.0.cmp(&b.0)));
+    // The sort is stable, so rules with equal counts stay in the order of their labels.
+    busiest.sort_by_key(|(_, sum)| std::cmp::Reverse(sum.packets));
     let mut kept: BTreeMap<_, _> = busiest.drain(..RULE_SERIES).collect();
     for (labels, sum) in busiest {
         let other = kept.entry(RuleLabels { rule: "_other".to_owned(), ..labels }).or_default();
-        other.0 += sum.0;
-        other.1 += sum.1;
+        other.packets += sum.packets;
+        other.bytes += sum.bytes;
     }
     kept
 }
@@ -293,12 +303,13 @@ mod tests {
             rule,
             verdict: "drop".to_owned(),
         };
-        let rules = |number: u64| (0..number).map(|rule| (labels(format!("rule-{rule}")), (rule, rule * 60)));
+        let traffic = |packets: u64| RuleTraffic { packets, bytes: packets * 60 };
+        let rules = |number: u64| (0..number).map(|rule| (labels(format!("rule-{rule}")), traffic(rule)));
         let kept = bounded(rules(300).collect());
         assert_eq!(kept.len(), RULE_SERIES + 1);
         let quiet = (0..100).sum::<u64>();
-        assert_eq!(kept[&labels("_other".to_owned())], (quiet, quiet * 60));
-        assert_eq!(kept.values().map(|sum| sum.0).sum::<u64>(), (0..300).sum::<u64>());
+        assert_eq!(kept[&labels("_other".to_owned())], traffic(quiet));
+        assert_eq!(kept.values().map(|sum| sum.packets).sum::<u64>(), (0..300).sum::<u64>());
         assert_eq!(bounded(rules(200).collect()).len(), 200, "rules within the limit are not merged");
     }
 }

@@ -10,7 +10,7 @@ use sluice_proto::exchange_of;
 use sluice_proto::v1::BackendHealth;
 use sluice_status::{NodeRegistry, NodeState};
 
-/// The results for one backend. Of several nodes' results, the greatest counts.
+/// The results for a backend. Of several nodes' results, the greatest counts.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Exchange {
     Awaited,
@@ -27,22 +27,25 @@ pub fn collect(snapshot: &Snapshot, registry: &NodeRegistry, now: i64) -> Exchan
     let mut exchanges = Exchanges::new();
     for class in snapshot.classes.values() {
         for balancer in with_exchanges(class) {
-            let (uid, key) =
-                (&balancer.object.uid, exchange_of(&balancer.object.uid, balancer.object.generation));
+            let uid = &balancer.object.uid;
+            let exchange_id = exchange_of(uid, balancer.object.generation);
             let results = exchanges.entry(uid.clone()).or_default();
             let nodes = class.nodes.iter().filter_map(|name| Some((name, registry.nodes().get(name)?)));
             let nodes: Vec<_> = nodes.filter(|(_, node)| reports_exchanges(node, now)).collect();
             for backend in balancer.backends.iter().filter(|backend| backend.weight > 0) {
-                let key = (key.clone(), backend.address.to_string());
+                let vote_key = (exchange_id.clone(), backend.address.to_string());
                 let own_nodes = snapshot.backend_nodes.get(&backend.address);
                 let has_agent =
                     own_nodes.into_iter().flatten().any(|name| registry.nodes().contains_key(name));
-                let others =
-                    nodes.iter().filter(|(name, _)| own_nodes.is_none_or(|own| !own.contains(*name)));
-                let found =
-                    others.map(|(name, node)| judge(name, node.backends.get(&key), balancer, has_agent));
-                let greatest = found.chain(results.remove(&backend.address)).max();
-                results.extend(greatest.map(|result| (backend.address, result)));
+                let other_nodes =
+                    nodes.iter().filter(|(name, _)| own_nodes.is_none_or(|names| !names.contains(*name)));
+
+                let of_this_class = other_nodes
+                    .map(|(name, node)| judge(name, node.backends.get(&vote_key), balancer, has_agent));
+                let of_earlier_classes = results.remove(&backend.address);
+                if let Some(greatest) = of_this_class.chain(of_earlier_classes).max() {
+                    results.insert(backend.address, greatest);
+                }
             }
         }
     }
@@ -67,7 +70,7 @@ fn judge(node: &str, vote: Option<&BackendHealth>, balancer: &Balancer, has_agen
     }
 }
 
-/// A Service's default check includes the exchange.
+/// Returns the balancers that need an exchange beside their health check. A Service's default check includes the exchange.
 pub fn with_exchanges(class: &Class) -> impl Iterator<Item = &Balancer> {
     let balancers = class.balancers.iter().filter(|chosen| chosen.balances).map(|chosen| &*chosen.balancer);
     balancers.filter(|balancer| balancer.options.service.is_none() || balancer.health_check.is_some())
@@ -75,8 +78,8 @@ pub fn with_exchanges(class: &Class) -> impl Iterator<Item = &Balancer> {
 
 /// Returns the results that a new leader assumes until the nodes report, so that a working load balancer stays Ready.
 pub fn assumed(part: &BalancerPart) -> impl Iterator<Item = BackendHealth> {
-    let is_awaited = part.balances && part.check.is_none();
-    part.targets.iter().filter(move |_| is_awaited).map(|target| BackendHealth {
+    let targets = if part.balances && part.check.is_none() { &part.targets[..] } else { &[] };
+    targets.iter().map(|target| BackendHealth {
         policy_uid: exchange_of(&part.policy.uid, part.policy.generation),
         address: target.backend.to_string(),
         healthy: true,

@@ -22,17 +22,26 @@ pub fn refusals(
     for balancer in &snapshot.balancers {
         let uid = &balancer.object.uid;
         let needing_report = needing_first_report(balancer, rings.get(uid), snapshot.held_backends.get(uid));
-        let refused = all_backends(snapshot, balancer).filter_map(|backend| {
-            let messages = snapshot.backend_nodes.get(&backend)?.iter().map(|name| {
+        let mut refused = BTreeMap::new();
+        for backend in all_backends(snapshot, balancer) {
+            let Some(names) = snapshot.backend_nodes.get(&backend) else { continue };
+            let refusal_of = |name: &String| {
                 let node = registry.nodes().get(name)?;
-                let waits = !node.reported && !node.is_unreachable(now) && needing_report.contains(&backend);
-                rejection(name, node, uid)
-                    .or_else(|| waits.then(|| format!("node {name} has not reported yet")))
-            });
+                let is_awaited =
+                    !node.reported && !node.is_unreachable(now) && needing_report.contains(&backend);
+                match rejection(name, node, uid) {
+                    None if is_awaited => Some(format!("node {name} has not reported yet")),
+                    message => message,
+                }
+            };
             // While an address moves between nodes, one node that runs the balancer is enough.
-            Some((backend, messages.collect::<Option<Vec<String>>>()?.into_iter().next()?))
-        });
-        let refused: BTreeMap<IpAddr, String> = refused.collect();
+            let Some(messages) = names.iter().map(refusal_of).collect::<Option<Vec<String>>>() else {
+                continue;
+            };
+            if let Some(first) = messages.into_iter().next() {
+                refused.insert(backend, first);
+            }
+        }
         if !refused.is_empty() {
             all.insert(uid.clone(), refused);
         }
@@ -42,6 +51,8 @@ pub fn refusals(
 
 fn rejection(name: &str, node: &NodeState, uid: &str) -> Option<String> {
     let verdict = node.policies.get(uid)?;
-    (verdict.stage() == VerdictStage::Rejected && verdict.interfaces.is_empty())
-        .then(|| format!("node {name} rejected the load balancer: {}: {}", verdict.reason, verdict.detail))
+    if verdict.stage() != VerdictStage::Rejected || !verdict.interfaces.is_empty() {
+        return None;
+    }
+    Some(format!("node {name} rejected the load balancer: {}: {}", verdict.reason, verdict.detail))
 }

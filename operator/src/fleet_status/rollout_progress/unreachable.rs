@@ -12,9 +12,9 @@ use super::Reports;
 /// Returns when each unreachable node last got a new version before it lost contact, in Unix milliseconds.
 pub fn last_applied<'a>(all: &BTreeMap<&str, Reports<'a>>) -> BTreeMap<&'a str, i64> {
     let mut nodes = BTreeMap::new();
-    for (seen, newest) in all.values().flatten() {
-        if let Some(at) = newest.and_then(|newest| applied_at(seen, &newest)) {
-            let last = nodes.entry(seen.name).or_insert(at);
+    for (observation, newest) in all.values().flatten() {
+        if let Some(at) = newest.and_then(|newest| applied_at(observation, &newest)) {
+            let last = nodes.entry(observation.name).or_insert(at);
             *last = at.max(*last);
         }
     }
@@ -22,26 +22,31 @@ pub fn last_applied<'a>(all: &BTreeMap<&str, Reports<'a>>) -> BTreeMap<&'a str, 
 }
 
 /// Whether a version may have made the node unreachable. A version that was already enforced when the last one arrived is excluded.
-pub fn may_be_cause(seen: &NodeObservation, newest: &Newest, last_came: &BTreeMap<&str, i64>) -> bool {
-    let was_there_before = newest.held.zip(last_came.get(seen.name)).is_some_and(|(held, last)| held < *last);
-    applied_at(seen, newest).is_some() && !was_there_before
+pub fn may_be_cause(
+    observation: &NodeObservation,
+    newest: &Newest,
+    last_applied: &BTreeMap<&str, i64>,
+) -> bool {
+    let was_there_before =
+        newest.held.zip(last_applied.get(observation.name)).is_some_and(|(held, last)| held < *last);
+    applied_at(observation, newest).is_some() && !was_there_before
 }
 
 /// Returns when the version reached the node, if the node became unreachable afterwards.
-fn applied_at(seen: &NodeObservation, newest: &Newest) -> Option<i64> {
-    let NodePhase::Unreachable(Some(last)) = seen.state else { return None };
+fn applied_at(observation: &NodeObservation, newest: &Newest) -> Option<i64> {
+    let NodePhase::Unreachable(Some(last)) = observation.state else { return None };
     // The current wave may have begun later, when the rollout added other nodes.
-    let at = newest.held.map_or(newest.since, |entry| entry.min(newest.since));
+    let at = newest.held.map_or(newest.since, |held_since| held_since.min(newest.since));
     (at <= last).then_some(at)
 }
 
 /// Returns the uids of the filters that are blamed for each unreachable node. The caller must retain them: once such a
 /// version completes, is rolled back or is superseded, nothing else shows that the other filters are not the cause.
-pub fn cut_off<'a>(seen: &BTreeMap<String, Vec<NodeObservation<'a>>>) -> BTreeMap<&'a str, BTreeSet<String>> {
+pub fn cut_off<'a>(all: &BTreeMap<String, Vec<NodeObservation<'a>>>) -> BTreeMap<&'a str, BTreeSet<String>> {
     let mut nodes = BTreeMap::<_, BTreeSet<_>>::new();
-    for (uid, said) in seen {
-        for seen in said.iter().filter(|seen| matches!(seen.state, NodePhase::Unreachable(Some(_)))) {
-            nodes.entry(seen.name).or_default().insert(uid.clone());
+    for (uid, observations) in all {
+        for node in observations.iter().filter(|node| matches!(node.state, NodePhase::Unreachable(Some(_)))) {
+            nodes.entry(node.name).or_default().insert(uid.clone());
         }
     }
     nodes

@@ -44,7 +44,8 @@ fn gauges(
     series: BTreeMap<Labels, i64>,
 ) -> fmt::Result {
     let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
-    series
-        .iter()
-        .try_for_each(|(labels, value)| ConstGauge::new(*value).encode(family.encode_family(labels)?))
+    for (labels, value) in &series {
+        ConstGauge::new(*value).encode(family.encode_family(labels)?)?;
+    }
+    Ok(())
 }

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
-use sluice_flood::mitigation::MitigationPhase;
+use sluice_flood::mitigation::{Mitigation, MitigationPhase};
 use sluice_status::Detail;
 
 use crate::fleet_status::FleetStatus;
@@ -38,6 +39,7 @@ pub fn encode(fleet_status: &FleetStatus, encoder: &mut DescriptorEncoder) -> fm
         "result",
         &samples,
     )?;
+
     let discarded = [
         ("invalid", &totals.datagrams_invalid),
         ("unlisted_sender", &totals.datagrams_unlisted),
@@ -50,27 +52,35 @@ pub fn encode(fleet_status: &FleetStatus, encoder: &mut DescriptorEncoder) -> fm
         "reason",
         &discarded,
     )?;
+
     let webhooks = [("sent", &totals.webhooks_sent), ("failed", &totals.webhooks_failed)];
     counters(encoder, "webhook_messages", "Webhook messages by result", "result", &webhooks)?;
     encode_protections(fleet_status, encoder)?;
     encode_attacks(fleet_status, encoder)
 }
 
-fn encode_attacks(fleet_status: &FleetStatus, encoder: &mut DescriptorEncoder) -> fmt::Result {
+fn active_records(fleet_status: &FleetStatus) -> impl Iterator<Item = &Arc<Mitigation>> {
     let records = fleet_status.objects.values().filter_map(|(input, _)| input.mitigation());
+    records.filter(|record| record.is_active())
+}
+
+fn encode_attacks(fleet_status: &FleetStatus, encoder: &mut DescriptorEncoder) -> fmt::Result {
     let mut peaks = BTreeMap::new();
-    for record in records.filter(|record| record.is_active()) {
-        peaks.extend(record.certain_attack().map(|attack| {
-            ((&*record.protection, attack.target.to_string(), record.shown_phase().to_string()), attack.peak)
-        }));
+    for record in active_records(fleet_status) {
+        if let Some(attack) = record.certain_attack() {
+            let series = (&*record.protection, attack.target.to_string(), record.shown_phase().to_string());
+            peaks.insert(series, attack.peak);
+        }
     }
+
     let help = "The peak of each attack, once for each phase of its active mitigations";
     let mut family =
         encoder.encode_descriptor("attack_peak_packets_per_second", help, None, MetricType::Gauge)?;
-    peaks.iter().try_for_each(|((protection, target, phase), peak)| {
+    for ((protection, target, phase), peak) in &peaks {
         let labels = [("protection", *protection), ("target", target), ("phase", phase)];
-        ConstGauge::new(peak.packets_per_second as i64).encode(family.encode_family(&labels)?)
-    })
+        ConstGauge::new(peak.packets_per_second as i64).encode(family.encode_family(&labels)?)?;
+    }
+    Ok(())
 }
 
 fn encode_protections(fleet_status: &FleetStatus, encoder: &mut DescriptorEncoder) -> fmt::Result {
@@ -85,27 +95,22 @@ fn encode_protections(fleet_status: &FleetStatus, encoder: &mut DescriptorEncode
         ConstGauge::new(info.baseline_samples as i64)
             .encode(family.encode_family(&[("protection", name)])?)?;
     }
-    let active = || {
-        fleet_status
-            .objects
-            .values()
-            .filter_map(|(input, _)| input.mitigation())
-            .filter(|record| record.is_active())
-    };
+
     let mut family = encoder.encode_descriptor(
         "mitigations",
         "Mitigations that have not ended, by phase",
         None,
         MetricType::Gauge,
     )?;
-    for ((name, _), phase) in
-        protections.flat_map(|protection| ACTIVE_PHASES.map(|phase| (protection, phase)))
-    {
-        let count =
-            active().filter(|record| record.protection == name && record.shown_phase() == phase).count();
-        let phase = phase.to_string();
-        ConstGauge::new(count as i64)
-            .encode(family.encode_family(&[("protection", name), ("phase", &phase)])?)?;
+    for (name, _) in protections {
+        for phase in ACTIVE_PHASES {
+            let count = active_records(fleet_status)
+                .filter(|record| record.protection == name && record.shown_phase() == phase)
+                .count();
+            let phase = phase.to_string();
+            let labels = [("protection", name), ("phase", &phase)];
+            ConstGauge::new(count as i64).encode(family.encode_family(&labels)?)?;
+        }
     }
     Ok(())
 }
@@ -118,7 +123,8 @@ fn counters(
     values: &[(&str, &Counter)],
 ) -> fmt::Result {
     let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
-    values.iter().try_for_each(|(value, counter)| {
-        ConstCounter::new(counter.get()).encode(family.encode_family(&[(label, *value)])?)
-    })
+    for (value, counter) in values {
+        ConstCounter::new(counter.get()).encode(family.encode_family(&[(label, *value)])?)?;
+    }
+    Ok(())
 }
