@@ -91,7 +91,7 @@ pub struct FleetPlan {
 impl FleetPlan {
     /// Describes the committed plans, without planning again.
     pub fn committed(snapshot: Snapshot, committed: &State) -> FleetPlan {
-        let refusals = rejections(&snapshot);
+        let rejected = rejections(&snapshot);
         let hashes = committed.classes.iter().map(|(key, plan)| (key.clone(), plan.hash)).collect();
         let class_sets =
             committed.classes.iter().map(|(key, plan)| (key.clone(), plan.sets.clone())).collect();
@@ -99,7 +99,7 @@ impl FleetPlan {
         let set_hashes = sets.map(|(name, set)| (name.clone(), set.hash)).collect();
         FleetPlan {
             snapshot,
-            rejections: refusals,
+            rejections: rejected,
             hashes,
             class_sets,
             set_hashes,
@@ -131,24 +131,31 @@ impl FleetPlan {
 
     /// Returns the plans and the set manifests to commit. A set without loaded contents keeps its committed ones.
     pub fn fleet(&self, committed: &State) -> (BTreeMap<ClassKey, ClassPlan>, BTreeMap<String, Bytes>) {
-        let plan = |(key, plan): (&ClassKey, &Bytes)| {
+        let mut plans = BTreeMap::new();
+        for (key, plan) in &self.classes {
             let sets = self.class_sets.get(key).cloned().unwrap_or_default();
-            (key.clone(), ClassPlan { plan: plan.clone(), sets })
-        };
-        let manifest = |name: &String| match self.snapshot.sets.get(name) {
-            Some(contents) => Some((name.clone(), Bytes::from(contents.shards().0.encode()))),
-            None => committed.sets.get(name).map(|set| (name.clone(), set.bytes.clone())),
-        };
-        let earlier = self.earlier_sets.values().flat_map(|earlier| earlier.contents.values().cloned());
-        let timetables =
-            self.timetables().map(|(name, (manifest, _))| (timetable_of(name), manifest.encode().into()));
-        (
-            self.classes.iter().map(plan).collect(),
-            self.used_sets().filter_map(manifest).chain(earlier).chain(timetables).collect(),
-        )
+            plans.insert(key.clone(), ClassPlan { plan: plan.clone(), sets });
+        }
+
+        let mut manifests = BTreeMap::new();
+        for name in self.used_sets() {
+            if let Some(contents) = self.snapshot.sets.get(name) {
+                let (manifest, _) = contents.shards();
+                manifests.insert(name.clone(), Bytes::from(manifest.encode()));
+            } else if let Some(set) = committed.sets.get(name) {
+                manifests.insert(name.clone(), set.bytes.clone());
+            }
+        }
+        for earlier in self.earlier_sets.values() {
+            manifests.extend(earlier.contents.values().cloned());
+        }
+        for (name, (manifest, _)) in self.timetables() {
+            manifests.insert(timetable_of(name), manifest.encode().into());
+        }
+        (plans, manifests)
     }
 
-    /// Returns the uncommitted shards of the sets in use and of their timetables, in batches for one command each.
+    /// Returns the uncommitted shards of the sets in use and of their timetables. Each batch fits one command.
     pub fn shards(&self, committed: &State) -> Vec<BTreeMap<String, Bytes>> {
         let used = self.used_sets().filter_map(|name| self.snapshot.sets.get(name));
         let timetables = self.timetables().flat_map(|(_, (_, shards))| shards);
@@ -164,35 +171,39 @@ impl FleetPlan {
     fn used_sets(&self) -> impl Iterator<Item = &String> {
         // A plan with inlined sets has at most one free place, which is kept for the cluster's addresses.
         let is_full = |sets: &Vec<String>| sets.len() + 1 >= MAX_SETS;
-        let stay = self.degraded.keys().filter(|node| self.hash_of(node).is_none());
-        let full = self.node_class.iter().filter(|(_, key)| self.class_sets.get(key).is_some_and(is_full));
-        let nodes = stay.chain(full.map(|(node, _)| node));
+        let nodes_without_plan = self.degraded.keys().filter(|node| self.hash_of(node).is_none());
+        let full_nodes =
+            self.node_class.iter().filter(|(_, key)| self.class_sets.get(key).is_some_and(is_full));
+        let nodes = nodes_without_plan.chain(full_nodes.map(|(node, _)| node));
         let classes: BTreeSet<_> = nodes.filter_map(|node| self.snapshot.node_class.get(node)).collect();
         let filters = classes.into_iter().flat_map(|class| &self.snapshot.classes[class].filters);
-        let expected = filters.flat_map(|filter| filter.sets());
-        let outgrown = self.earlier_sets.values().flat_map(|earlier| earlier.contents.keys());
+        let mut names: BTreeSet<&String> = filters.flat_map(|filter| filter.sets()).collect();
+
         let planned = self.class_sets.values().flatten().filter(|key| set_name(key) == *key);
-        planned.chain(outgrown).chain(expected).collect::<BTreeSet<_>>().into_iter()
+        names.extend(planned);
+        let outgrown = self.earlier_sets.values().flat_map(|earlier| earlier.contents.keys());
+        names.extend(outgrown);
+        names.into_iter()
     }
 
     /// Returns the filters that these plans activate, and the expired ones.
     pub fn active_filters(&self) -> impl Iterator<Item = &Filter> {
-        let kept = move |filter: &&Filter| match self.rejections.get(&filter.object.uid) {
+        let is_active = move |filter: &&Filter| match self.rejections.get(&filter.object.uid) {
             // The rejection concerns a newer version with missing sets. This earlier version stays active.
             Some((reason, _)) if reason == reason::UNKNOWN_SET => true,
             Some(_) => self.has_a_node(&filter.object, DegradedPlan::of_filter),
             None => true,
         };
-        self.snapshot.filters.iter().chain(&self.snapshot.expired).map(AsRef::as_ref).filter(kept)
+        self.snapshot.filters.iter().chain(&self.snapshot.expired).map(AsRef::as_ref).filter(is_active)
     }
 
     /// Returns the balancers that these plans activate.
     pub fn active_balancers(&self) -> impl Iterator<Item = &Balancer> {
-        let kept = move |balancer: &&Balancer| {
+        let is_active = move |balancer: &&Balancer| {
             !self.rejections.contains_key(&balancer.object.uid)
                 || self.has_a_node(&balancer.object, DegradedPlan::of_balancer)
         };
-        self.snapshot.balancers.iter().map(AsRef::as_ref).filter(kept)
+        self.snapshot.balancers.iter().map(AsRef::as_ref).filter(is_active)
     }
 
     /// Whether any node gets the object, although it may exceed the limits of others. `withheld` returns why a node lacks it.
@@ -201,21 +212,22 @@ impl FleetPlan {
         object: &ObjectRef,
         withheld: fn(&DegradedPlan, &str) -> Option<(String, String)>,
     ) -> bool {
-        let is_for = |class: &&Class| {
+        let has_object = |class: &&Class| {
             let balancers = class.balancers.iter().filter(|chosen| chosen.balances);
             let balancers = balancers.map(|chosen| &chosen.balancer.object);
-            class.filters.iter().map(|filter| &filter.object).chain(balancers).any(|one| one == object)
+            class.filters.iter().map(|filter| &filter.object).chain(balancers).any(|member| member == object)
         };
-        let has = |node: &String| {
+        let gets_object = |node: &String| {
             self.degraded.get(node).is_none_or(|degraded| withheld(degraded, &object.uid).is_none())
         };
-        self.snapshot.classes.values().filter(is_for).flat_map(|class| &class.nodes).any(has)
+        self.snapshot.classes.values().filter(has_object).flat_map(|class| &class.nodes).any(gets_object)
     }
 }
 
 pub fn plan(snapshot: Snapshot, committed: &State, backends: &BackendStates) -> FleetPlan {
     let unsearchable = unsearchable::unsearchable(&snapshot, &AllDrains::of(committed));
     let (rings, drains) = rings::advance_all(&snapshot, committed, backends, &unsearchable);
+
     let fleet_plan = FleetPlan { rejections: rejections(&snapshot), ..FleetPlan::default() };
     let sampling = sampling(&snapshot);
     let mut planner = Planner {
@@ -231,6 +243,7 @@ pub fn plan(snapshot: Snapshot, committed: &State, backends: &BackendStates) -> 
     for (key, class) in &snapshot.classes {
         planner.class(key, class);
     }
+
     let mut fleet_plan = planner.fleet_plan;
     // A replica sends the committed plan as soon as an agent connects, before the leader has planned with its labels and addresses.
     fleet_plan.node_class.retain(|node, _| !snapshot.placeholder_nodes.contains(node));
@@ -255,9 +268,9 @@ fn set_hashes(fleet_plan: &FleetPlan, committed: &State) -> BTreeMap<String, Has
 }
 
 /// The target size of the shards in one raft command.
-const PART_BYTES: usize = Command::MAX_BYTES / 4;
+const BATCH_BYTES: usize = Command::MAX_BYTES / 4;
 
-/// Returns the uncommitted shards of these sets, in batches for one command each.
+/// Returns the uncommitted shards of these sets. Each batch fits one command.
 pub fn missing_shards<'a>(
     sets: impl Iterator<Item = &'a Contents>,
     committed: &State,
@@ -266,26 +279,28 @@ pub fn missing_shards<'a>(
 }
 
 fn batches<'a>(shards: impl Iterator<Item = &'a Shard>, committed: &State) -> Vec<BTreeMap<String, Bytes>> {
-    let (mut parts, mut part, mut bytes) = (Vec::new(), BTreeMap::new(), 0);
+    let mut batches = Vec::new();
+    let mut batch = BTreeMap::new();
+    let mut bytes = 0;
     for shard in shards {
         if committed.shard(shard.hash).is_some() {
             continue;
         }
         bytes += shard.bytes.len();
-        part.insert(shard_key(shard.hash), shard.bytes.clone());
-        if bytes > PART_BYTES {
-            parts.push(std::mem::take(&mut part));
+        batch.insert(shard_key(shard.hash), shard.bytes.clone());
+        if bytes > BATCH_BYTES {
+            batches.push(std::mem::take(&mut batch));
             bytes = 0;
         }
     }
-    if !part.is_empty() {
-        parts.push(part);
+    if !batch.is_empty() {
+        batches.push(batch);
     }
-    parts
+    batches
 }
 
 /// Returns the reason and the message for each version that is rejected because of other objects, by uid.
 fn rejections(snapshot: &Snapshot) -> BTreeMap<String, (String, String)> {
-    let words = |why: &Rejection| (why.reason().to_owned(), why.to_string());
-    snapshot.rejected.iter().map(|(uid, why)| (uid.clone(), words(why))).collect()
+    let describe = |rejection: &Rejection| (rejection.reason().to_owned(), rejection.to_string());
+    snapshot.rejected.iter().map(|(uid, rejection)| (uid.clone(), describe(rejection))).collect()
 }

@@ -33,21 +33,27 @@ pub struct MissingCapability {
 impl DegradedPlan {
     /// Returns the reason and the message if the newest version of a filter is withheld from the node.
     pub fn of_filter(&self, uid: &str) -> Option<(String, String)> {
-        self.own(uid).or_else(|| self.of_all())
+        self.of_missing_object(uid).or_else(|| self.of_all())
     }
 
     /// Like `of_filter`, for a balancer. It also applies if the node runs the balancer but gets no backend updates.
     pub fn of_balancer(&self, uid: &str) -> Option<(String, String)> {
-        self.own(uid).or_else(|| self.of_all().filter(|_| !self.updates_balancers))
+        match self.of_missing_object(uid) {
+            None if !self.updates_balancers => self.of_all(),
+            withheld => withheld,
+        }
     }
 
-    fn own(&self, uid: &str) -> Option<(String, String)> {
+    fn of_missing_object(&self, uid: &str) -> Option<(String, String)> {
         self.missing.iter().find(|missing| missing.uid == uid).map(MissingCapability::to_pair)
     }
 
     /// Returns the reason and the message that apply to every change if the node keeps its previous plan.
     pub fn of_all(&self) -> Option<(String, String)> {
-        self.missing.first().filter(|_| self.keeps_previous).map(MissingCapability::to_pair)
+        if !self.keeps_previous {
+            return None;
+        }
+        self.missing.first().map(MissingCapability::to_pair)
     }
 }
 
@@ -91,33 +97,33 @@ pub fn missing_capability(
     sets: &Sets,
     node: &Capabilities,
 ) -> Option<MissingCapability> {
-    let tcx = || class.filters.iter().filter(|_| !node.tcx).find_map(|filter| needs_tcx(filter));
-    let rules = || too_many_rules(plan, node.entries);
-    let prefixes = || too_many_prefixes(class, plan, sets, node.set_prefixes);
-    let confirm = || class.filters.iter().find_map(|filter| confirms(filter, node.schema));
-    let contents = || without_contents(class, plan, sets);
-    let balancer = || unreadable_balancer(&plan.balancers, node.format());
-    let patterns = || class.filters.iter().find_map(|filter| unreadable_patterns(filter, node.format()));
-    let steering = || class.filters.iter().find_map(|filter| unreadable_steering(filter, node.format()));
-    let defences = || class.filters.iter().find_map(|filter| unreadable_defences(filter, node.format()));
-    let replies = || class.filters.iter().find_map(|filter| lacks_incoming_flows(filter, node.format()));
-    tcx()
-        .or_else(confirm)
-        .or_else(patterns)
-        .or_else(steering)
-        .or_else(defences)
-        .or_else(replies)
-        .or_else(rules)
-        .or_else(prefixes)
-        .or_else(contents)
-        .or_else(balancer)
-        .or_else(|| too_many_balancers(class, node.format()))
+    let format = node.format();
+    let filters = || class.filters.iter();
+    if !node.tcx
+        && let Some(missing) = filters().find_map(|filter| needs_tcx(filter))
+    {
+        return Some(missing);
+    }
+    filters()
+        .find_map(|filter| unreadable_confirm_timeout(filter, node.schema))
+        .or_else(|| filters().find_map(|filter| unreadable_patterns(filter, format)))
+        .or_else(|| filters().find_map(|filter| unreadable_steering(filter, format)))
+        .or_else(|| filters().find_map(|filter| unreadable_defences(filter, format)))
+        .or_else(|| filters().find_map(|filter| lacks_incoming_flows(filter, format)))
+        .or_else(|| too_many_rules(plan, node.entries))
+        .or_else(|| too_many_prefixes(class, plan, sets, node.set_prefixes))
+        .or_else(|| without_contents(class, plan, sets))
+        .or_else(|| unreadable_balancer(&plan.balancers, format))
+        .or_else(|| too_many_balancers(class, format))
 }
 
 /// Names the youngest load balancer if an agent of release 0.3.0 or earlier would reject the plan for their number.
 fn too_many_balancers(class: &Class, format: Format) -> Option<MissingCapability> {
     const LIMIT: usize = 256;
-    let (reason, lack) = lack_of(Section::Services, format).filter(|_| class.balancers.len() > LIMIT)?;
+    if class.balancers.len() <= LIMIT {
+        return None;
+    }
+    let (reason, lack) = lack_of(Section::Services, format)?;
     let youngest = class.balancers.iter().max_by_key(|chosen| chosen.balancer.created)?;
     let ObjectRef { kind, namespace, name, uid, .. } = &youngest.balancer.object;
     let message = format!(
@@ -136,8 +142,13 @@ fn lack_of(section: Section, format: Format) -> Option<(&'static str, String)> {
         let lack = format!("plan encoding {}, and this node's agent reads {}", Schema::V4, format.schema);
         return Some((reason::UNKNOWN_SCHEMA, lack));
     }
-    let lack = || format!("the plan section {section}, which this node's agent cannot read");
-    (!format.sections.contains(section)).then(|| (reason::UNKNOWN_SECTION, lack()))
+    if format.sections.contains(section) {
+        return None;
+    }
+    Some((
+        reason::UNKNOWN_SECTION,
+        format!("the plan section {section}, which this node's agent cannot read"),
+    ))
 }
 
 /// Without its patterns, a rule would match too much.
@@ -235,14 +246,14 @@ fn without_contents(class: &Class, plan: &NodePlan, sets: &Sets) -> Option<Missi
 
 fn needs_tcx(filter: &Filter) -> Option<MissingCapability> {
     let marks = || filter.rules.iter().any(|rule| matches!(rule.action, Action::Mark(_)));
-    let (reason, what, instead) = match filter.hook {
+    let (reason, feature, fix) = match filter.hook {
         Hook::TcIngress => (reason::HOOK_REFUSED, "attach.hook TcIngress", "use hook Xdp"),
         Hook::TcEgress => (reason::HOOK_REFUSED, "attach.hook TcEgress", "use hook Xdp"),
         Hook::Xdp if marks() => (reason::MARKS_REFUSED, "action Mark", "remove the Mark rules"),
         Hook::Xdp => return None,
     };
     let message = format!(
-        "XdpFilter/{}: {what} needs tcx (Linux 6.6 or later), which this node's kernel lacks: {instead}, or select \
+        "XdpFilter/{}: {feature} needs tcx (Linux 6.6 or later), which this node's kernel lacks: {fix}, or select \
          other nodes",
         filter.object.name
     );
@@ -250,11 +261,11 @@ fn needs_tcx(filter: &Filter) -> Option<MissingCapability> {
 }
 
 /// Plan encodings before 3 cannot represent `rollout.confirmTimeout`.
-fn confirms(filter: &Filter, reads: Schema) -> Option<MissingCapability> {
-    if reads >= Schema::V3 {
+fn unreadable_confirm_timeout(filter: &Filter, reads: Schema) -> Option<MissingCapability> {
+    let has_timeout = filter.rollout.as_ref().is_some_and(|rollout| rollout.confirm_timeout.is_some());
+    if !has_timeout || reads >= Schema::V3 {
         return None;
     }
-    filter.rollout.as_ref()?.confirm_timeout?;
     let message = format!(
         "XdpFilter/{}: rollout.confirmTimeout needs plan encoding {}, and this node's agent reads {reads}: upgrade \
          the agent, remove the field, or select other nodes",
@@ -268,8 +279,7 @@ fn confirms(filter: &Filter, reads: Schema) -> Option<MissingCapability> {
 fn too_many_rules(plan: &NodePlan, limit: u64) -> Option<MissingCapability> {
     let part = plan.filters.parts.iter().find(|part| u64::from(part.end) > limit)?;
     let total = usize::from(plan.filters.parts.last()?.end);
-    let (kind, namespace) = (part.policy.kind.clone(), part.policy.namespace.clone());
-    let (name, uid, generation) = (part.policy.name.clone(), part.policy.uid.clone(), part.policy.generation);
+    let PolicyRef { kind, namespace, name, uid, generation, .. } = part.policy.clone();
     let object = Box::new(ObjectRef { kind, namespace, name, uid: uid.clone(), generation });
     let error = CompileError::TooManyEntries { object, total, limit: limit as usize };
     Some(MissingCapability { uid, reason: reason::TOO_MANY_RULES, message: error.to_string() })
@@ -283,15 +293,19 @@ fn too_many_prefixes(class: &Class, plan: &NodePlan, sets: &Sets, limit: u64) ->
     }
     let parts = plan.filters.parts.iter().map(|part| &part.policy.uid);
     let mut filters = parts.filter_map(|uid| class.filters.iter().find(|filter| filter.object.uid == *uid));
-    let mut named = BTreeSet::new();
-    let over = filters.find(|filter| {
-        named.extend(filter.sets());
-        weight(named.iter().copied(), sets) > limit
+    let mut used_sets = BTreeSet::new();
+    let first_over_limit = filters.find(|filter| {
+        used_sets.extend(filter.sets());
+        weight(used_sets.iter().copied(), sets) > limit
     })?;
     let message = format!(
         "XdpFilter/{}: brings the node to {total} prefixes of address sets (an IPv6 prefix counts as six), and the \
          limit is {limit}: shorten the lists, give the agent more memory, or select fewer nodes",
-        over.object.name
+        first_over_limit.object.name
     );
-    Some(MissingCapability { uid: over.object.uid.clone(), reason: reason::TOO_MANY_PREFIXES, message })
+    Some(MissingCapability {
+        uid: first_over_limit.object.uid.clone(),
+        reason: reason::TOO_MANY_PREFIXES,
+        message,
+    })
 }

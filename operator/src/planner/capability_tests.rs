@@ -94,8 +94,8 @@ pub(super) fn object(value: &Value) -> (ObjectKey, Arc<Object>) {
             (Kind::XdpFilter, serde_json::from_value(value.clone()).map(Object::Filter).expect("a filter"))
         }
         Some("XdpLoadBalancer") => {
-            let found = serde_json::from_value(value.clone()).map(Object::Balancer);
-            (Kind::XdpLoadBalancer, found.expect("a balancer"))
+            let balancer = serde_json::from_value(value.clone()).map(Object::Balancer);
+            (Kind::XdpLoadBalancer, balancer.expect("a balancer"))
         }
         Some("XdpProtection") => (
             Kind::XdpProtection,

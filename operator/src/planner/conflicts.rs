@@ -43,10 +43,14 @@ impl Planner<'_> {
         conflict: fn(&T, &T) -> Conflict,
     ) -> Vec<(String, (&'static str, String))> {
         let mut objects: Vec<&T> = objects.map(AsRef::as_ref).collect();
-        objects.sort_by_key(|one| {
-            (self.snapshot.arrivals.get(&object(one).uid).copied().unwrap_or(i64::MAX), &object(one).name)
+        objects.sort_by_key(|candidate| {
+            let ObjectRef { uid, name, .. } = object(candidate);
+            let arrived_at = self.snapshot.arrivals.get(uid).copied().unwrap_or(i64::MAX);
+            (arrived_at, name)
         });
-        let (mut admitted, mut losers) = (Vec::new(), Vec::new());
+
+        let mut admitted = Vec::new();
+        let mut losers = Vec::new();
         for newer in objects {
             match admitted.iter().find_map(|older| conflict(*older, newer)) {
                 Some(why) => losers.push((object(newer).uid.clone(), why)),
@@ -58,27 +62,39 @@ impl Planner<'_> {
 }
 
 fn same_router(older: &BgpPeer, newer: &BgpPeer) -> Conflict {
+    if older.settings.address != newer.settings.address {
+        return None;
+    }
     let message = format!(
         "spec.address: XdpBgpPeer {} has the same address on this node: delete one, or select other nodes",
         older.object.name
     );
-    (older.settings.address == newer.settings.address).then_some((reason::SESSION_DOWN, message))
+    Some((reason::SESSION_DOWN, message))
 }
 
 /// Only a node can tell whether a name and a pattern or the default route are one interface. Its agent reports those conflicts.
 fn other_mode(older: &Filter, newer: &Filter) -> Conflict {
-    let (Interfaces { names, patterns, default_route }, other) = (&older.interfaces, &newer.interfaces);
-    let name = names.iter().find(|name| other.names.contains(name));
-    let pattern = patterns.iter().find(|pattern| other.patterns.contains(pattern));
-    let by_route = (*default_route && other.default_route).then_some("with the default route");
-    let shared =
-        name.or(pattern).map(String::as_str).or(by_route).filter(|_| older.attach != newer.attach)?;
-    let [native, generic] = if older.attach == AttachMode::Native { [older, newer] } else { [newer, older] };
+    if older.attach == newer.attach {
+        return None;
+    }
+    let shared = shared_interface(&older.interfaces, &newer.interfaces)?;
+    let (native, generic) = if older.attach == AttachMode::Native { (older, newer) } else { (newer, older) };
     let message = format!(
         "interface {shared} is selected with attach.mode Native by {} and with Generic by {}: the older one stays, so change this one",
         native.object.name, generic.object.name
     );
     Some(("AttachModeConflict", message))
+}
+
+/// Describes an interface that both selectors name in the same way.
+fn shared_interface<'a>(older: &'a Interfaces, newer: &Interfaces) -> Option<&'a str> {
+    if let Some(name) = older.names.iter().find(|name| newer.names.contains(name)) {
+        return Some(name);
+    }
+    if let Some(pattern) = older.patterns.iter().find(|pattern| newer.patterns.contains(pattern)) {
+        return Some(pattern);
+    }
+    (older.default_route && newer.default_route).then_some("with the default route")
 }
 
 #[cfg(test)]

@@ -53,26 +53,41 @@ impl Planner<'_> {
     pub(super) fn find_earlier_sets(&mut self, class: &Class) {
         let used: BTreeSet<&str> =
             class.filters.iter().flat_map(|filter| filter.sets()).map(String::as_str).collect();
-        let mut known = BTreeMap::new();
-        for node in class.nodes.iter().filter(|_| !used.is_empty()) {
+        if used.is_empty() {
+            return;
+        }
+
+        let mut by_plan_and_limit = BTreeMap::new();
+        for node in &class.nodes {
             let Some((key, plan)) = self.committed.plan_of(node) else { continue };
             let limit = self.capabilities(node).set_prefixes;
-            let earlier = known.entry((key, limit)).or_insert_with(|| self.earlier_sets(plan, &used, limit));
-            self.fleet_plan.earlier_sets.extend(earlier.clone().map(|earlier| (node.clone(), earlier)));
+            let earlier = by_plan_and_limit
+                .entry((key, limit))
+                .or_insert_with(|| self.earlier_sets(plan, &used, limit));
+            if let Some(earlier) = earlier {
+                self.fleet_plan.earlier_sets.insert(node.clone(), earlier.clone());
+            }
         }
     }
 
     /// Holds back the sets that have grown most, until the rest fits. Returns `None` if that is unnecessary or does not help.
     fn earlier_sets(&self, committed: &Plan, used: &BTreeSet<&str>, limit: u64) -> Option<EarlierSets> {
         let held = || self.committed.sets_of(committed).filter(|(name, _)| used.contains(name));
-        let newest = |name: &str| weight([&name.to_owned()], &self.snapshot.sets);
-        let total = Some(held().map(|(name, _)| newest(name)).sum::<u64>()).filter(|total| *total > limit)?;
-        let mut grown: Vec<_> = held()
-            .filter_map(|(name, set)| {
-                Some((newest(name).checked_sub(Manifest::decode(&set.bytes).ok()?.weight())?, name, set))
-            })
-            .collect();
+        let newest_weight = |name: &str| weight([&name.to_owned()], &self.snapshot.sets);
+        let total: u64 = held().map(|(name, _)| newest_weight(name)).sum();
+        if total <= limit {
+            return None;
+        }
+
+        let mut grown = Vec::new();
+        for (name, set) in held() {
+            let Ok(manifest) = Manifest::decode(&set.bytes) else { continue };
+            if let Some(growth) = newest_weight(name).checked_sub(manifest.weight()) {
+                grown.push((growth, name, set));
+            }
+        }
         grown.sort_by_key(|(growth, ..)| *growth);
+
         let message = format!(
             "brings the node to {total} prefixes of address sets (an IPv6 prefix counts as six), and the limit is {limit}: \
              shorten the lists, give the agent more memory, or select fewer nodes; the node keeps the earlier addresses"

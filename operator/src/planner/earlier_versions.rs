@@ -5,20 +5,33 @@ use std::sync::Arc;
 
 use sluice_crds::Kind;
 use sluice_index::{Capabilities, Class};
-use sluice_plan::{NodePlan, Schema};
+use sluice_plan::NodePlan;
 use sluice_policy::Filter;
 use sluice_raft::Plan;
 
-use super::capabilities::MissingCapability;
+use super::capabilities::{MissingCapability, missing_capability};
 use super::classes::Planner;
 
 /// A class with those changes that its nodes can load.
 pub(super) struct Mixed {
     pub class: Class,
     pub plan: NodePlan,
-    /// The filters whose change was left out. The flag is set if the change does not compile for any node.
-    pub refused: Vec<(MissingCapability, bool)>,
+    /// The filters whose change was left out.
+    pub refused: Vec<Refusal>,
     pub earlier: Vec<Arc<Filter>>,
+}
+
+pub(super) struct Refusal {
+    pub missing: MissingCapability,
+    /// The change does not compile for any node.
+    pub is_invalid: bool,
+}
+
+struct FilterVersions {
+    /// The committed version of each wanted filter.
+    running: Vec<Arc<Filter>>,
+    /// The wanted versions that differ from those.
+    changes: Vec<Arc<Filter>>,
 }
 
 impl Planner<'_> {
@@ -30,41 +43,48 @@ impl Planner<'_> {
         node: &Capabilities,
         committed: &Plan,
     ) -> Option<Mixed> {
-        let [filters, mut changes] = self.running_filters(wanted, committed)?;
-        let mut class = Class { filters, ..wanted.clone() };
+        let FilterVersions { running, mut changes } = self.filter_versions(wanted, committed)?;
+        let mut class = Class { filters: running, ..wanted.clone() };
         let mut plan = self.try_class(&class, node).ok()?;
-        let mut refused = Vec::new();
-        // A change that shrinks a filter can make room for one that was tried before it.
-        while refused.len() != changes.len() {
+
+        // A change that shrinks a filter can make room for an earlier change, so the rounds go on until no change is added.
+        let refused = loop {
             let tried = changes.len();
-            refused.clear();
-            changes.retain(|change| {
+            let mut refused = Vec::new();
+            for change in std::mem::take(&mut changes) {
                 let mut changed = class.clone();
                 changed.filters.retain(|filter| filter.object.uid != change.object.uid);
                 changed.filters.push(change.clone());
                 match self.try_class(&changed, node) {
-                    Ok(compiled) => (class, plan) = (changed, compiled),
-                    Err((missing, is_invalid)) => refused.push((blame(change, missing), is_invalid)),
+                    Ok(compiled) => {
+                        class = changed;
+                        plan = compiled;
+                    }
+                    Err(Refusal { missing, is_invalid }) => {
+                        refused.push(Refusal { missing: blame(&change, missing), is_invalid });
+                        changes.push(change);
+                    }
                 }
-                refused.last().is_some_and(|(missing, _)| missing.uid == change.object.uid)
-            });
-            if changes.len() < tried {
-                refused.clear();
             }
-        }
+            if changes.len() == tried {
+                break refused;
+            }
+        };
+
         let is_refused =
             |filter: &&Arc<Filter>| changes.iter().any(|new| new.object.uid == filter.object.uid);
         let earlier = class.filters.iter().filter(is_refused).cloned().collect();
         Some(Mixed { class, plan, refused, earlier })
     }
 
-    /// Returns the committed version of each wanted filter, and the wanted versions that differ from those.
-    fn running_filters(&self, wanted: &Class, committed: &Plan) -> Option<[Vec<Arc<Filter>>; 2]> {
-        let schema = Schema::numbered(self.committed.schema_of(committed))?;
-        let parts = NodePlan::decode(schema, &committed.bytes).ok()?.filters.parts;
+    /// Returns `None` if a committed version is unknown.
+    fn filter_versions(&self, wanted: &Class, committed: &Plan) -> Option<FilterVersions> {
+        let parts = self.decode_committed(committed)?.filters.parts;
         let generations: BTreeMap<_, _> =
             parts.iter().map(|part| (&part.policy.uid, part.policy.generation)).collect();
-        let (mut running, mut changes) = (Vec::new(), Vec::new());
+
+        let mut running = Vec::new();
+        let mut changes = Vec::new();
         for filter in &wanted.filters {
             let generation = generations.get(&filter.object.uid).copied();
             if generation == Some(filter.object.generation) {
@@ -73,22 +93,27 @@ impl Planner<'_> {
             }
             changes.push(filter.clone());
             // The earlier versions of protections and mitigations are not stored.
-            if let Some(generation) = generation.filter(|_| filter.object.kind == Kind::XdpFilter.name()) {
+            if let Some(generation) = generation
+                && filter.object.kind == Kind::XdpFilter.name()
+            {
                 let mut versions = self.snapshot.earlier_filters.iter();
-                let earlier = versions.find(|one| {
-                    (&one.object.uid, one.object.generation) == (&filter.object.uid, generation)
+                let earlier = versions.find(|version| {
+                    version.object.uid == filter.object.uid && version.object.generation == generation
                 })?;
-                running.extend((!earlier.has_ended(self.snapshot.now)).then(|| earlier.clone()));
+                if !earlier.has_ended(self.snapshot.now) {
+                    running.push(earlier.clone());
+                }
             }
         }
-        Some([running, changes])
+        Some(FilterVersions { running, changes })
     }
 
-    fn try_class(&self, class: &Class, node: &Capabilities) -> Result<NodePlan, (MissingCapability, bool)> {
-        let compiled = self.compile(class);
-        match self.first_missing(class, &compiled, node) {
-            (_, Some(missing)) => Err((missing, compiled.is_err())),
-            (_, None) => compiled.map_err(|error| ((&error).into(), true)),
+    fn try_class(&self, class: &Class, node: &Capabilities) -> Result<NodePlan, Refusal> {
+        let plan =
+            self.compile(class).map_err(|error| Refusal { missing: (&error).into(), is_invalid: true })?;
+        match missing_capability(class, &plan, &self.snapshot.sets, node) {
+            Some(missing) => Err(Refusal { missing, is_invalid: false }),
+            None => Ok(plan),
         }
     }
 }

@@ -48,10 +48,11 @@ impl EncodedPlan {
         if plan.balancers == *balancers {
             return Some(self.clone());
         }
-        let with = |plan: NodePlan| NodePlan { balancers: balancers.clone(), ..plan };
-        let successors = self.successors.iter().map(|(at, plan)| Some((*at, with(decode(plan)?))));
+        let replace_balancers = |plan: NodePlan| NodePlan { balancers: balancers.clone(), ..plan };
+        let successors =
+            self.successors.iter().map(|(at, plan)| Some((*at, replace_balancers(decode(plan)?))));
         let successors: Vec<_> = successors.collect::<Option<_>>()?;
-        Some(EncodedPlan::new(format, &with(plan), successors.into_iter()))
+        Some(EncodedPlan::new(format, &replace_balancers(plan), successors.into_iter()))
     }
 }
 
@@ -61,14 +62,15 @@ impl FleetPlan {
         let EncodedPlan { schema, omitted, plan, successors } = encoded;
         self.put_plan(key.clone(), plan, *schema);
         self.omitted.insert(key.clone(), *omitted);
-        let mut named = Vec::new();
-        for (at, successors) in successors {
+
+        let mut successor_keys = Vec::new();
+        for (at, successor) in successors {
             let key = ClassKey(format!("{}-until-{at}", key.0));
-            self.put_plan(key.clone(), successors, *schema);
-            named.push((*at, key));
+            self.put_plan(key.clone(), successor, *schema);
+            successor_keys.push((*at, key));
         }
-        if !named.is_empty() {
-            self.successors.set(plan.hash, named);
+        if !successor_keys.is_empty() {
+            self.successors.set(plan.hash, successor_keys);
         }
     }
 

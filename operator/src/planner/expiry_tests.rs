@@ -79,7 +79,8 @@ fn only_the_next_expiries_are_precompiled() {
 #[test]
 fn degraded_plans_also_have_successors() {
     let mut operator = Operator::with(&[("new", ALL), ("old", OLD_KERNEL)]);
-    let (brief, out) = (until(1, filter("brief", "Xdp", 1)), filter("out", "TcEgress", 1));
+    let brief = until(1, filter("brief", "Xdp", 1));
+    let out = filter("out", "TcEgress", 1);
     operator.save(&[brief.clone(), filter("edge", "Xdp", 1), out.clone()]);
     assert_eq!(operator.has("old"), names(&["brief 1", "edge 1"]), "the reduced plan");
     let (_, next) = operator.succession("old", 0);

@@ -65,8 +65,8 @@ fn an_edit_that_exceeds_a_limit_affects_only_its_own_balancer() {
     let mut operator = operator();
     let fleet = Some(fleet());
     operator.index.update(Arc::new(Desired { synced: true, partial: true, fleet, ..Desired::default() }));
-    let (mut greedy, shop) =
-        (balancer("web", "greedy", "203.0.113.11"), balancer("web", "shop", "203.0.113.10"));
+    let mut greedy = balancer("web", "greedy", "203.0.113.11");
+    let shop = balancer("web", "shop", "203.0.113.10");
     operator.save(&[greedy.clone()]);
     operator.save(&[greedy.clone(), shop.clone()]);
     // 64 rings of the default size take all of a node's slots.

@@ -32,7 +32,8 @@ pub(super) fn mitigation(value: &Value) -> Arc<Filter> {
     let Some(Policy::Filter(mut filter)) = IndexEntry::admit(None, 0, &key, &object).last_valid else {
         panic!("invalid")
     };
-    (filter.object.kind, filter.priority) = (Kind::XdpMitigation.name().to_owned(), 40_000);
+    filter.object.kind = Kind::XdpMitigation.name().to_owned();
+    filter.priority = 40_000;
     Arc::new(filter)
 }
 
@@ -41,7 +42,7 @@ fn a_mitigation_without_room_is_left_out_and_displaces_nothing() {
     let mut operator = Operator::with(&[("edge", ALL)]);
     operator.save(&[with_payloads("users", 0, 30), protection(json!({}))]);
     let [large, small] =
-        [with_payloads("large", 100, 3), with_payloads("small", 200, 2)].map(|one| mitigation(&one));
+        [with_payloads("large", 100, 3), with_payloads("small", 200, 2)].map(|object| mitigation(&object));
     operator.index.set_mitigations(vec![large.clone(), small]);
     operator.plan();
     assert_eq!(operator.has("edge"), names(&["small 1", "guard 1", "users 1"]));
@@ -65,7 +66,7 @@ fn with_names(name: &str, count: u16) -> Value {
 /// Returns the messages that the status has for the nodes without the mitigation.
 fn reasons(operator: &Operator, mitigation: &Filter) -> Vec<String> {
     let expected = ExpectedState::of(&operator.planned, Default::default()).policy(&mitigation.object.uid);
-    expected.iter().filter_map(|one| Some(one.withheld.as_ref()?.1.clone())).collect()
+    expected.iter().filter_map(|node| Some(node.withheld.as_ref()?.1.clone())).collect()
 }
 
 const RELEASE_0_2: Capabilities = Capabilities { schema: Schema::V3, sections: Sections::NONE, ..ALL };
@@ -74,7 +75,7 @@ const RELEASE_0_2: Capabilities = Capabilities { schema: Schema::V3, sections: S
 fn only_a_node_that_cannot_run_patterns_lacks_a_mitigation_with_them() {
     let mut operator = Operator::with(&[("new", ALL), ("old", RELEASE_0_2)]);
     operator.save(&[filter("users", "Xdp", 1), protection(json!({}))]);
-    let [dns, plain] = [with_names("dns", 1), filter("plain", "Xdp", 1)].map(|one| mitigation(&one));
+    let [dns, plain] = [with_names("dns", 1), filter("plain", "Xdp", 1)].map(|object| mitigation(&object));
     operator.index.set_mitigations(vec![dns.clone(), plain]);
     operator.plan();
     operator.save(&[filter("users", "Xdp", 2), protection(json!({}))]);

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use sluice_crds::Kind;
 use sluice_index::{Capabilities, Class};
-use sluice_plan::{NodePlan, Schema};
 use sluice_policy::Filter;
 
 use super::capabilities::MissingCapability;
@@ -25,10 +24,12 @@ impl Planner<'_> {
         if mitigations.is_empty() {
             return Cow::Borrowed(class);
         }
+
         let kinds: BTreeSet<Capabilities> = class.nodes.iter().map(|node| self.capabilities(node)).collect();
         if self.left_out(class, &kinds).values().all(Vec::is_empty) {
             return Cow::Borrowed(class);
         }
+
         let mut fitted = Class { filters, ..class.clone() };
         let mut before = self.left_out(&fitted, &kinds);
         for mitigation in mitigations {
@@ -63,26 +64,29 @@ impl Planner<'_> {
         let lacks = |left_out: &LeftOut, kind: &Capabilities, uid: &str| {
             left_out[kind].iter().any(|missing| missing.uid == uid)
         };
-        let all = after.iter().flat_map(|(kind, missing)| missing.iter().map(move |one| (kind, one)));
-        let (own, displaced): (Vec<_>, Vec<_>) = all
-            .filter(|(kind, one)| !lacks(before, kind, &one.uid))
-            .map(|(_, one)| one)
-            .partition(|one| one.uid == uid);
-        let unable = class.nodes.iter().filter(|node| lacks(after, &self.capabilities(node), uid));
+        let mut own_lack = None;
+        for (kind, all_missing) in after {
+            for missing in all_missing.iter().filter(|missing| !lacks(before, kind, &missing.uid)) {
+                let displaces_another_policy = missing.uid != uid;
+                if displaces_another_policy {
+                    return Some(missing.clone());
+                }
+                own_lack.get_or_insert(missing);
+            }
+        }
+        let own_lack = own_lack?;
+
+        let fits_no_node = after.keys().all(|kind| lacks(after, kind, uid));
         // A node that has a filter and can no longer load it would keep its whole previous plan.
-        let is_useless_or_harmful = |_: &&&MissingCapability| {
-            after.keys().all(|kind| lacks(after, kind, uid)) || self.any_may_enforce(unable, uid)
-        };
-        displaced.first().or_else(|| own.first().filter(is_useless_or_harmful)).copied().cloned()
+        let unable_nodes = class.nodes.iter().filter(|node| lacks(after, &self.capabilities(node), uid));
+        if fits_no_node || self.any_may_enforce(unable_nodes, uid) { Some(own_lack.clone()) } else { None }
     }
 
     /// True if the committed plan of one of the nodes has the filter, or is unknown.
     fn any_may_enforce<'n>(&self, nodes: impl Iterator<Item = &'n String>, uid: &str) -> bool {
         let keys: BTreeSet<_> = nodes.filter_map(|node| self.committed.node_class.get(node)).collect();
         keys.into_iter().any(|key| {
-            let plan = self.committed.classes.get(key).and_then(|plan| {
-                NodePlan::decode(Schema::numbered(self.committed.schema_of(plan))?, &plan.bytes).ok()
-            });
+            let plan = self.committed.classes.get(key).and_then(|plan| self.decode_committed(plan));
             plan.is_none_or(|plan| plan.filters.parts.iter().any(|part| part.policy.uid == uid))
         })
     }

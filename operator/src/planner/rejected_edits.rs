@@ -17,19 +17,24 @@ impl Planner<'_> {
         let edits_of = |node: &String| snapshot.rejected_edits.get(node).into_iter().flatten();
         let mut parts = BTreeMap::<String, BTreeSet<String>>::new();
         for node in &class.nodes {
-            parts
-                .entry(format!("{key}{}", edits_of(node).map(key_suffix).collect::<String>()))
-                .or_default()
-                .insert(node.clone());
+            let suffix: String = edits_of(node).map(key_suffix).collect();
+            parts.entry(format!("{key}{suffix}")).or_default().insert(node.clone());
         }
+
         for (key, nodes) in parts {
             let mut part = Class { nodes: nodes.clone(), ..class.clone() };
-            nodes.iter().take(1).flat_map(edits_of).for_each(|edit| undo(edit, &mut part));
+            // All nodes of a part have rejected the same edits.
+            for edit in nodes.first().into_iter().flat_map(edits_of) {
+                undo(edit, &mut part);
+            }
             part.filters.retain(|filter| !filter.has_ended(snapshot.now));
             self.plan_by_capabilities(&key, &part);
         }
+
         for node in &class.nodes {
-            edits_of(node).for_each(|edit| self.report_rejected_edit(node, edit));
+            for edit in edits_of(node) {
+                self.report_rejected_edit(node, edit);
+            }
         }
     }
 
@@ -59,25 +64,31 @@ fn undo(edit: &RejectedEdit, class: &mut Class) {
     let position = class.filters.iter().position(|filter| filter.object == edit.rejected);
     let (generation, interfaces) = match &edit.running {
         Running::Filter(running) => {
-            return position.into_iter().for_each(|at| class.filters[at] = running.clone());
+            if let Some(position) = position {
+                class.filters[position] = running.clone();
+            }
+            return;
         }
         Running::Interfaces { generation, names } => {
             (*generation, Interfaces { names: names.clone(), ..Interfaces::default() })
         }
     };
-    if let Some(filter) = position.map(|at| Arc::make_mut(&mut class.filters[at])) {
+
+    if let Some(position) = position {
+        let filter = Arc::make_mut(&mut class.filters[position]);
         filter.object.generation = generation;
-        let mistyped = std::mem::replace(&mut filter.interfaces, interfaces.clone());
+        let rejected_interfaces = std::mem::replace(&mut filter.interfaces, interfaces.clone());
         // A protection's mitigations run on its interfaces.
-        let mitigations =
-            class.filters.iter_mut().filter(|one| one.object.kind == Kind::XdpMitigation.name());
-        mitigations
-            .filter(|one| one.interfaces == mistyped)
-            .for_each(|one| Arc::make_mut(one).interfaces = interfaces.clone());
+        for filter in &mut class.filters {
+            if filter.object.kind == Kind::XdpMitigation.name() && filter.interfaces == rejected_interfaces {
+                Arc::make_mut(filter).interfaces = interfaces.clone();
+            }
+        }
     } else if let Some(chosen) =
         class.balancers.iter_mut().find(|chosen| chosen.balancer.object == edit.rejected)
     {
         let balancer = Arc::make_mut(&mut chosen.balancer);
-        (balancer.object.generation, balancer.interfaces) = (generation, interfaces);
+        balancer.object.generation = generation;
+        balancer.interfaces = interfaces;
     }
 }

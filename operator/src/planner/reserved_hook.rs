@@ -15,12 +15,8 @@ impl Planner<'_> {
             return Cow::Borrowed(class);
         }
         let mut may_attach = |object: &ObjectRef, interfaces: &Interfaces| {
-            let Some(conflict) = self
-                .snapshot
-                .cni
-                .conflict(&object.kind, interfaces)
-                .filter(|conflict| conflict.reserves_hook)
-            else {
+            let conflict = self.snapshot.cni.conflict(&object.kind, interfaces);
+            let Some(conflict) = conflict.filter(|conflict| conflict.reserves_hook) else {
                 return true;
             };
             self.fleet_plan.unfit.insert(

@@ -105,37 +105,45 @@ pub(super) fn advance_all(
     states: &BackendStates,
     unsearchable: &BTreeMap<String, Unsearchable>,
 ) -> (AllRings, AllDrains) {
-    let (mut rings, AllDrains(mut drains)) = (rings_of(committed), AllDrains::of(committed));
+    let mut rings = rings_of(committed);
+    let AllDrains(mut drains) = AllDrains::of(committed);
     let balancers: BTreeMap<&String, &Balancer> = snapshot
         .classes
         .values()
         .flat_map(|class| &class.balancers)
         .map(|chosen| (&chosen.balancer.object.uid, chosen.balancer.as_ref()))
         .collect();
+
     // Nodes still use the rings of a balancer whose stored version is unreadable.
     let gone =
         rings.extract_if(.., |uid, _| !balancers.contains_key(uid) && !snapshot.unreadable.contains_key(uid));
-    let (mut orphaned_rings, mut orphaned_drains) = (Rings::new(), Drains::new());
+    let mut orphaned_rings = Rings::new();
+    let mut orphaned_drains = Drains::new();
     for (uid, of_balancer) in gone {
         orphaned_rings.extend(of_balancer);
         orphaned_drains.extend(drains.remove(&uid).unwrap_or_default());
     }
-    let none = BTreeSet::new();
+
+    let no_backends = BTreeSet::new();
     for (uid, balancer) in balancers {
-        let (rings, drains) = (rings.entry(uid.clone()).or_default(), drains.entry(uid.clone()).or_default());
+        let rings = rings.entry(uid.clone()).or_default();
+        let drains = drains.entry(uid.clone()).or_default();
         // A renamed balancer continues the rings of its VIPs.
-        for vip in vips(balancer).filter(|_| !orphaned_rings.is_empty()) {
-            rings.extend(orphaned_rings.get(&vip).map(|ring| (vip, ring.clone())));
-            drains.extend(orphaned_drains.remove_entry(&vip));
+        if !orphaned_rings.is_empty() {
+            for vip in vips(balancer) {
+                rings.extend(orphaned_rings.get(&vip).map(|ring| (vip, ring.clone())));
+                drains.extend(orphaned_drains.remove_entry(&vip));
+            }
         }
         if balancer.options.service.is_some() && !committed.blobs.contains_key(DrainsEndByStrays::KEY) {
             restart_drains(drains);
         }
+
         let live = LiveBackends {
             unsearchable: unsearchable[uid],
             ..states.services.get(uid).cloned().unwrap_or_default()
         };
-        let unhealthy = states.unhealthy.get(uid).unwrap_or(&none);
+        let unhealthy = states.unhealthy.get(uid).unwrap_or(&no_backends);
         let placement = placement(snapshot, balancer);
         (*rings, *drains) = advance_with(placement, rings, drains, balancer, unhealthy, &live, snapshot.now);
     }

@@ -23,16 +23,16 @@ fn filter(sets: &[&str]) -> (ObjectKey, Arc<Object>) {
             "rules": [{"name": "bad", "action": "Drop", "match": {"sources": {"sets": sets}}}],
         },
     });
-    let found = serde_json::from_value(value).expect("a filter");
-    (ObjectKey::new(Kind::XdpFilter, "", "edge"), Arc::new(Object::Filter(found)))
+    let object = serde_json::from_value(value).expect("a filter");
+    (ObjectKey::new(Kind::XdpFilter, "", "edge"), Arc::new(Object::Filter(object)))
 }
 
 fn set(name: &str, spec: Value) -> (ObjectKey, Arc<Object>) {
     let value = json!({
         "apiVersion": "sluice.dev/v1alpha1", "kind": "XdpAddressSet", "metadata": {"name": name}, "spec": spec,
     });
-    let found = serde_json::from_value(value).expect("a set");
-    (ObjectKey::new(Kind::XdpAddressSet, "", name), Arc::new(Object::Set(found)))
+    let object = serde_json::from_value(value).expect("a set");
+    (ObjectKey::new(Kind::XdpAddressSet, "", name), Arc::new(Object::Set(object)))
 }
 
 fn of(cidrs: &[&str]) -> Value {
@@ -115,8 +115,8 @@ fn a_filter_without_an_earlier_version_waits_for_its_set() {
 fn allow_list(sets: &[&str], port: u16) -> (ObjectKey, Arc<Object>) {
     let rule = json!({"name": "home", "action": "Pass", "match": {"sources": {"sets": sets}, "destinationPorts": [port]}});
     let spec = json!({"interfaces": {"names": ["eth0"]}, "defaultAction": "Drop", "rules": [rule]});
-    let found = sluice_crds::XdpFilter::new("allow", serde_json::from_value(spec).expect("a spec"));
-    (ObjectKey::new(Kind::XdpFilter, "", "allow"), Arc::new(Object::Filter(found)))
+    let object = sluice_crds::XdpFilter::new("allow", serde_json::from_value(spec).expect("a spec"));
+    (ObjectKey::new(Kind::XdpFilter, "", "allow"), Arc::new(Object::Filter(object)))
 }
 
 #[test]
@@ -149,8 +149,8 @@ fn a_set_in_use_does_not_vanish_with_its_object() {
     let gone = save(&mut index, [filter(&["bad"])]);
     assert_eq!(in_plan(&gone, "bad"), (vec!["bad".to_owned()], vec!["192.0.2.0/24".to_owned()]));
     let warnings = crate::reconciler::lint_cache::LintCache::default().of(&index, &gone.snapshot);
-    let said: Vec<String> = warnings.values().flatten().map(ToString::to_string).collect();
-    assert!(said[0].starts_with("SetGone: bad uses the set bad, which was deleted"), "{said:?}");
+    let messages: Vec<String> = warnings.values().flatten().map(ToString::to_string).collect();
+    assert!(messages[0].starts_with("SetGone: bad uses the set bad, which was deleted"), "{messages:?}");
     // A restart restores the committed contents.
     let contents = (*gone.snapshot.sets["bad"].addresses).clone();
     let mut restarted =

@@ -22,18 +22,22 @@ impl Planner<'_> {
         }
         let Some((reason, problem)) = self.excess_of_sets(class) else { return Cow::Borrowed(class) };
         let message = format!("its standby defences are off, because the node's policies need {problem}");
+
         let mut reduced = class.clone();
         for filter in reduced.filters.iter_mut().filter(|filter| filter.standby.is_some()) {
             Arc::make_mut(filter).standby = None;
         }
         let kinds = class.nodes.iter().map(|node| self.capabilities(node)).collect();
-        let left_out =
-            |class| Vec::from_iter(self.left_out(class, &kinds).into_values().flatten().map(|one| one.uid));
+        let left_out = |class| {
+            Vec::from_iter(self.left_out(class, &kinds).into_values().flatten().map(|missing| missing.uid))
+        };
         if left_out(class) == left_out(&reduced) {
             return Cow::Borrowed(class);
         }
+
         for filter in class.filters.iter().filter(|filter| filter.standby.is_some()) {
-            let (uid, why) = (&filter.object.uid, (reason.to_owned(), message.clone()));
+            let uid = &filter.object.uid;
+            let why = (reason.to_owned(), message.clone());
             self.fleet_plan.unfit.insert((key.to_owned(), uid.clone()), why.clone());
             // The nodes still sample, so they report the protection as programmed.
             self.fleet_plan.rejections.insert(uid.clone(), why);
@@ -51,8 +55,10 @@ impl Planner<'_> {
         }
         let prefixes = weight(sets, &self.snapshot.sets);
         let limit = class.nodes.iter().map(|node| self.capabilities(node).set_prefixes).min()?;
+        if prefixes <= limit {
+            return None;
+        }
         let fix = "shorten the lists, or give the agents more memory";
-        (prefixes > limit)
-            .then(|| (TOO_MANY_PREFIXES, format!("{prefixes} prefixes, and the limit is {limit}: {fix}")))
+        Some((TOO_MANY_PREFIXES, format!("{prefixes} prefixes, and the limit is {limit}: {fix}")))
     }
 }
