@@ -56,38 +56,47 @@ impl ServiceController {
         mut desired: watch::Receiver<Arc<Desired>>,
         mut fleet_status: watch::Receiver<Arc<FleetStatus>>,
     ) -> Infallible {
-        let (writer, mut assigned) = (Writer::new(self.client), Assigned::new());
-        let (mut proxy_delay, mut announced) = (ProxyDelay::default(), floods::Announced::default());
+        let writer = Writer::new(self.client);
+        let mut assigned = Assigned::new();
+        let mut proxy_delay = ProxyDelay::default();
+        let mut announced = floods::Announced::default();
         loop {
-            let (state, fleet) = (desired.borrow_and_update().clone(), fleet_status.borrow().clone());
-            let (mut retry_at, mut next_pass) = (None, Instant::now());
+            let state = desired.borrow_and_update().clone();
+            let fleet = fleet_status.borrow().clone();
+            let mut retry_at = None;
+            let mut next_pass = Instant::now();
             let floods = floods::active(&fleet);
+
             if let Some(cluster) = Cluster::read(&self.settings, &state, &fleet) {
-                let (mut decisions, begun) = (decide::decide(&cluster, &assigned), Instant::now());
-                decisions
-                    .services
-                    .iter_mut()
-                    .for_each(|one| proxy_delay.apply(one.service, &mut one.status, begun));
-                let reserved = decisions.services.iter();
-                assigned = reserved
-                    .map(|one| (one.service.uid().unwrap_or_default(), one.reserved.clone()))
-                    .collect();
+                let mut decisions = decide::decide(&cluster, &assigned);
+                let decided_at = Instant::now();
+                assigned.clear();
+                for decision in &mut decisions.services {
+                    proxy_delay.apply(decision.service, &mut decision.status, decided_at);
+                    assigned.insert(decision.service.uid().unwrap_or_default(), decision.reserved.clone());
+                }
                 let events = announced.update(&decisions.services, &floods);
                 next_pass += next_pass.elapsed() * PAUSE_FACTOR;
-                retry_at = writer.write(decisions).await.into_iter().chain(proxy_delay.end_pass(begun)).min();
+
+                let write_retry_at = writer.write(decisions).await;
+                let delay_ends_at = proxy_delay.end_pass(decided_at);
+                retry_at = write_retry_at.into_iter().chain(delay_ends_at).min();
                 writer.write_events(events).await;
             }
+
             sleep_until(next_pass.max(Instant::now() + PAUSE)).await;
-            let is_other = |new: &Arc<FleetStatus>| {
+            let needs_pass = |new: &Arc<FleetStatus>| {
                 new.is_leader != fleet.is_leader
                     || new.balancers != fleet.balancers
-                    || (new.is_paused, &new.protections) != (fleet.is_paused, &fleet.protections)
+                    || new.is_paused != fleet.is_paused
+                    || new.protections != fleet.protections
                     || !floods::have_same_phases(&floods::active(new), &floods)
-                    || (new.pools_version, &new.pools) != (fleet.pools_version, &fleet.pools)
+                    || new.pools_version != fleet.pools_version
+                    || new.pools != fleet.pools
             };
             tokio::select! {
                 Ok(()) = desired.changed() => {}
-                true = async { fleet_status.wait_for(is_other).await.is_ok() } => {}
+                true = async { fleet_status.wait_for(needs_pass).await.is_ok() } => {}
                 () = sleep_until(retry_at.unwrap_or_else(Instant::now)), if retry_at.is_some() => {}
                 else => pending().await,
             }

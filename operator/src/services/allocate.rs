@@ -27,9 +27,8 @@ pub struct Allocation<'a> {
 
 impl Allocation<'_> {
     pub fn addresses(&self) -> Result<Vec<IpAddr>, Problem> {
-        if let (Some(address), None, []) =
-            (self.foreign.first(), &self.request.pool, &self.request.addresses[..])
-        {
+        let has_request = self.request.pool.is_some() || !self.request.addresses.is_empty();
+        if !has_request && let Some(address) = self.foreign.first() {
             let message = format!(
                 "the Service has {address} from another load balancer, and no pool grants it to namespace {}: add it to an \
                  XdpAddressPool, or ask for a new address with the annotation sluice.dev/pool",
@@ -37,12 +36,17 @@ impl Allocation<'_> {
             );
             return Err(Problem::new(reason::ADDRESS_NOT_GRANTED, message));
         }
+
         let pools = self.pools()?;
-        let choose =
-            |family: Family| match self.request.addresses.iter().find(|one| Family::of(**one) == family) {
-                Some(requested) => self.check_request(*requested, &pools).map(|()| *requested),
-                None => self.choose(family, &pools),
-            };
+        let choose = |family: Family| match self
+            .request
+            .addresses
+            .iter()
+            .find(|address| Family::of(**address) == family)
+        {
+            Some(requested) => self.check_request(*requested, &pools).map(|()| *requested),
+            None => self.choose(family, &pools),
+        };
         let mut chosen: Vec<_> = families(self.service).into_iter().map(choose).collect();
         if self.request.prefers_dual_stack && chosen.iter().any(Result::is_ok) {
             let is_shortage = |problem: &Problem| {
@@ -98,10 +102,11 @@ impl Allocation<'_> {
             self.ledger.held(self.key).iter().copied().find(|held| is_in(pools, family, *held))
         };
         let current = Vec::from_iter(pools.iter().copied().filter(|pool| !pool.is_retired));
-        match held(if self.request.pool.is_some() { &current } else { pools }) {
-            Some(address) => Ok(address),
-            None => self.assign(family, current).or_else(|problem| held(pools).ok_or(problem)),
+        let acceptable = if self.request.pool.is_some() { &current } else { pools };
+        if let Some(address) = held(acceptable) {
+            return Ok(address);
         }
+        self.assign(family, current).or_else(|problem| held(pools).ok_or(problem))
     }
 
     /// Returns an address that the Service can share, or else the first free one.
@@ -110,6 +115,7 @@ impl Allocation<'_> {
         if let Some(shared) = self.shareable().find(|shared| is_in(&usable, family, *shared)) {
             return Ok(shared);
         }
+
         usable.retain(|pool| pool.auto_assign || self.request.pool.is_some());
         let ranges =
             usable.iter().flat_map(|pool| pool.ranges.iter().map(|range| (range, pool.avoids_buggy)));
@@ -122,17 +128,20 @@ impl Allocation<'_> {
 
     /// Returns the addresses of the namespace's Services with the same sharing key, if none of them uses a port of this one there.
     fn shareable(&self) -> impl Iterator<Item = IpAddr> {
-        let own = self.request;
+        let request = self.request;
         let mut has_conflict = BTreeMap::<IpAddr, bool>::new();
-        let neighbours = own.sharing_key.iter().flat_map(|_| self.cluster.services);
-        for (key, service) in neighbours.filter(|(key, _)| key.namespace == self.key.namespace) {
-            let Some(other) = Request::of(service).ok().filter(|other| other.sharing_key == own.sharing_key)
-            else {
-                continue;
-            };
-            let overlaps = own.ports.overlaps(&other.ports);
-            for address in self.ledger.held(key) {
-                *has_conflict.entry(*address).or_default() |= overlaps;
+        if request.sharing_key.is_some() {
+            for (key, service) in
+                self.cluster.services.iter().filter(|(key, _)| key.namespace == self.key.namespace)
+            {
+                let Ok(other) = Request::of(service) else { continue };
+                if other.sharing_key != request.sharing_key {
+                    continue;
+                }
+                let overlaps = request.ports.overlaps(&other.ports);
+                for address in self.ledger.held(key) {
+                    *has_conflict.entry(*address).or_default() |= overlaps;
+                }
             }
         }
         has_conflict.into_iter().filter(|(_, has_conflict)| !has_conflict).map(|(address, _)| address)
@@ -140,19 +149,21 @@ impl Allocation<'_> {
 
     /// Explains why the usable `ranges` have no free address.
     fn shortage(&self, family: Family, ranges: &[&AddressRange]) -> Problem {
-        let (namespace, family, has_pool) = (&self.key.namespace, family.name(), !ranges.is_empty());
+        let namespace = &self.key.namespace;
+        let family = family.name();
+        let has_pool = !ranges.is_empty();
         let of_node = self.cluster.nodes.into_iter().flatten().find_map(|(name, node)| {
             let address =
-                node.addresses.iter().find(|own| ranges.iter().any(|range| range.contains(**own)))?;
+                node.addresses.iter().find(|address| ranges.iter().any(|range| range.contains(**address)))?;
             Some(format!(
                 "; {address} belongs to node {name}, and a Service needs an address that no host has"
             ))
         });
-        let extend = "ask an administrator for more, or share another Service's address with the annotation sluice.dev/sharing-key";
+        let fix = "ask an administrator for more, or share another Service's address with the annotation sluice.dev/sharing-key";
         let message = match (&self.request.pool, has_pool) {
-            (Some((_, name)), true) => format!("pool {name} has no free {family} address: {extend}"),
+            (Some((_, name)), true) => format!("pool {name} has no free {family} address: {fix}"),
             (None, true) => {
-                format!("the pools of namespace {namespace} have no free {family} address: {extend}")
+                format!("the pools of namespace {namespace} have no free {family} address: {fix}")
             }
             (Some((field, name)), false) => {
                 format!(

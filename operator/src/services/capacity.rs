@@ -17,6 +17,8 @@ use super::status::{Problem, StatusUpdate, changed_condition, condition, event, 
 const TOTAL_ANNOTATION: &str = "sluice.dev/new-flows-per-second";
 const SOURCE_ANNOTATION: &str = "sluice.dev/new-flows-per-second-per-source";
 const REQUESTS_ANNOTATION: &str = "sluice.dev/requests-per-second";
+/// An error message quotes at most this much of an invalid annotation.
+const MAX_QUOTED_CHARS: usize = 32;
 /// The type of the condition. Only a Service with one of the annotations has it.
 pub const PROTECTED: &str = "sluice.dev/Protected";
 
@@ -24,16 +26,16 @@ pub const PROTECTED: &str = "sluice.dev/Protected";
 pub type Protected = Option<Result<String, Problem>>;
 
 pub fn stated(service: &Service) -> Result<Option<Capacity>, Problem> {
-    let read = |name: &str, most: u32| {
+    let read = |name: &str, max: u32| {
         let Some(text) =
             service.annotations().get(name).map(|text| text.trim()).filter(|text| !text.is_empty())
         else {
             return Ok(None);
         };
-        let number = text.parse().ok().filter(|number| (1..=most).contains(number));
-        let shown: String = text.chars().take(32).collect();
+        let number = text.parse().ok().filter(|number| (1..=max).contains(number));
+        let excerpt: String = text.chars().take(MAX_QUOTED_CHARS).collect();
         let error =
-            || invalid(format!("annotation {name}: found {shown:?}: write a whole number from 1 to {most}"));
+            || invalid(format!("annotation {name}: found {excerpt:?}: write a whole number from 1 to {max}"));
         number.ok_or_else(error).map(Some)
     };
     let total = read(TOTAL_ANNOTATION, MAX_NEW_FLOWS)?;
@@ -47,7 +49,7 @@ pub fn stated(service: &Service) -> Result<Option<Capacity>, Problem> {
             "annotation {SOURCE_ANNOTATION}: it needs a total: add {TOTAL_ANNOTATION}"
         )));
     }
-    Ok(Some(capacity).filter(|capacity| *capacity != Capacity::default()))
+    Ok(if capacity == Capacity::default() { None } else { Some(capacity) })
 }
 
 /// `is_generated` is false if users write the Service's balancers. `ports` are the entries of the generated balancer.
@@ -75,33 +77,33 @@ pub fn protected(
             }));
         }
     };
-    let covering = |address: IpAddr| cluster.protections.iter().filter(move |one| covers(one, address));
+
+    let covering =
+        |address: IpAddr| cluster.protections.iter().filter(move |protection| covers(protection, address));
     let is_covered = |address: &IpAddr| covering(*address).next().is_some();
     for (name, node) in cluster.backend_nodes(&ServiceKey::of(service)) {
-        let is_open =
-            |vip: &&IpAddr| is_covered(vip) && !covering(**vip).any(|one| one.nodes.matches(&node.labels));
-        if let Some(address) = addresses.iter().find(is_open) {
+        let is_unprotected = |vip: &&IpAddr| {
+            is_covered(vip) && !covering(**vip).any(|protection| protection.nodes.matches(&node.labels))
+        };
+        if let Some(address) = addresses.iter().find(is_unprotected) {
             let message = format!(
                 "no XdpProtection that covers {address} selects node {name}, which serves it: ask an administrator"
             );
             return Some(Err(Problem::new(reason::NO_PROTECTION, message)));
         }
     }
-    Some(match addresses.iter().find(|address| !is_covered(address)) {
-        Some(address) => Err(Problem::new(
-            reason::NO_PROTECTION,
-            format!(
-                "no XdpProtection in the mode Auto covers {address}, or automatic dropping is paused: ask an administrator"
-            ),
-        )),
-        None if addresses.is_empty() => {
-            Err(Problem::new(reason::PENDING, "waiting for an address".to_owned()))
-        }
-        None => {
-            let unit = if has_range(ports) { "port or range of consecutive ports" } else { "port" };
-            Ok(format!("protected nodes limit each {unit} to {} per second", describe(capacity)))
-        }
-    })
+
+    if let Some(address) = addresses.iter().find(|address| !is_covered(address)) {
+        let message = format!(
+            "no XdpProtection in the mode Auto covers {address}, or automatic dropping is paused: ask an administrator"
+        );
+        return Some(Err(Problem::new(reason::NO_PROTECTION, message)));
+    }
+    if addresses.is_empty() {
+        return Some(Err(Problem::new(reason::PENDING, "waiting for an address".to_owned())));
+    }
+    let unit = if has_range(ports) { "port or range of consecutive ports" } else { "port" };
+    Some(Ok(format!("protected nodes limit each {unit} to {} per second", describe(capacity))))
 }
 
 fn describe(capacity: Capacity) -> String {
@@ -119,12 +121,14 @@ fn covers(protection: &Protection, address: IpAddr) -> bool {
 pub fn update(service: &Service, protected: &Protected, now: jiff::Timestamp) -> Option<StatusUpdate> {
     let changed = match protected {
         Some(result) => changed_condition(service, PROTECTED, result, now)?,
-        None => condition(service, PROTECTED).map(|_| json!({"type": PROTECTED, "$patch": "delete"}))?,
+        None if condition(service, PROTECTED).is_some() => json!({"type": PROTECTED, "$patch": "delete"}),
+        None => return None,
     };
-    let problems = protected
-        .iter()
-        .filter_map(|result| result.as_ref().err())
-        .filter(|one| one.reason != reason::PENDING);
-    let events = problems.map(|one| event(EventType::Warning, &one.reason, one.message.clone())).collect();
+    let mut events = Vec::new();
+    if let Some(Err(problem)) = protected
+        && problem.reason != reason::PENDING
+    {
+        events.push(event(EventType::Warning, &problem.reason, problem.message.clone()));
+    }
     Some(StatusUpdate { patch: json!({"conditions": [changed]}), events })
 }

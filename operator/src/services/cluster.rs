@@ -44,7 +44,10 @@ impl<'a> Cluster<'a> {
             && !desired.partial
             && status.is_leader
             && status.pools_version == desired.pools_version();
-        let fleet = desired.fleet.as_ref().filter(|_| is_complete)?;
+        if !is_complete {
+            return None;
+        }
+        let fleet = desired.fleet.as_ref()?;
         Some(Cluster {
             settings,
             services: desired.service_objects.as_ref()?,
@@ -53,29 +56,33 @@ impl<'a> Cluster<'a> {
             pools: &status.pools,
             nodes: desired.nodes.as_ref(),
             taken: taken(fleet, desired, status),
-            protections: status.protections.values().filter(|_| !status.is_paused).collect(),
+            protections: if status.is_paused { Vec::new() } else { status.protections.values().collect() },
         })
     }
 
     /// Returns the nodes that are backends of a Service, with their names.
     pub fn backend_nodes(&self, service: &ServiceKey) -> Vec<(&String, &NodeObject)> {
-        let own = self.enforced.iter().filter(|one| {
-            one.object.namespace == service.namespace && one.options.service.as_ref() == Some(&service.name)
+        let balancers = self.enforced.iter().filter(|balancer| {
+            balancer.object.namespace == service.namespace
+                && balancer.options.service.as_ref() == Some(&service.name)
         });
         let backends: Vec<IpAddr> =
-            own.flat_map(|one| &one.backends).map(|backend| backend.address).collect();
+            balancers.flat_map(|balancer| &balancer.backends).map(|backend| backend.address).collect();
         let nodes = self.nodes.into_iter().flatten();
-        nodes.filter(|(_, node)| node.internal_address.is_some_and(|own| backends.contains(&own))).collect()
+        nodes
+            .filter(|(_, node)| node.internal_address.is_some_and(|address| backends.contains(&address)))
+            .collect()
     }
 
     /// Sets the nodes and interfaces of a generated balancer. The pool of its first address has precedence.
     pub fn place(&self, balancer: &mut XdpLoadBalancer) {
-        let (namespace, addresses) = (balancer.namespace().unwrap_or_default(), addresses_of(balancer));
+        let namespace = balancer.namespace().unwrap_or_default();
+        let addresses = addresses_of(balancer);
         let pools = || {
             addresses.iter().flat_map(|vip| pools_of(self.pools, &namespace).filter(|pool| pool.holds(*vip)))
         };
-        let (nodes, interfaces) =
-            (pools().find_map(|pool| pool.nodes.as_ref()), pools().find_map(|pool| pool.interfaces.as_ref()));
+        let nodes = pools().find_map(|pool| pool.nodes.as_ref());
+        let interfaces = pools().find_map(|pool| pool.interfaces.as_ref());
         balancer.spec.node_selector =
             nodes.map_or_else(|| Some(self.settings.node_selector()), label_selector);
         balancer.spec.interfaces = interfaces.map_or_else(|| self.settings.interfaces(), interface_selector);
@@ -90,6 +97,7 @@ fn taken(fleet: &Fleet, desired: &Desired, status: &FleetStatus) -> Taken {
         .control_endpoints
         .iter()
         .map(|endpoint| (endpoint.address, Owner::Other(format!("control endpoint {}", endpoint.port))));
+
     let listed = desired
         .nodes
         .iter()
@@ -99,6 +107,7 @@ fn taken(fleet: &Fleet, desired: &Desired, status: &FleetStatus) -> Taken {
         node.facts.addresses.iter().filter_map(move |text| Some((text.parse().ok()?, name)))
     });
     let nodes = listed.chain(reported).map(|(address, name)| (address, Owner::Node(name.clone())));
+
     let all = pods.chain(services).chain(control).chain(nodes);
     all.filter(|(address, _)| status.pools.iter().any(|pool| pool.holds(*address))).collect()
 }

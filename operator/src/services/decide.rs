@@ -22,6 +22,7 @@ use super::preferred;
 use super::request::{Request, check_family, generate, is_managed};
 use super::status::{Problem, Status, StatusUpdate, has_condition, invalid, is_ready, readiness};
 
+/// The size of the rings that release 0.3.0 generated.
 const SLOTS_OF_0_3: u32 = 4096;
 
 pub struct Decisions<'a> {
@@ -62,9 +63,15 @@ struct Managed<'a> {
 /// that fails keeps its old ones in the next attempt.
 pub fn decide<'a>(cluster: &'a Cluster<'a>, assigned: &Assigned) -> Decisions<'a> {
     let managed = managed(cluster);
-    let requests = managed.iter().filter(|one| one.written.is_empty());
-    let mut moves: Moves = requests.filter_map(|one| Some((one.key.clone(), one.wanted(cluster)?))).collect();
-    moves.retain(|_, addresses| !addresses.is_empty());
+    let mut moves = Moves::new();
+    for service in managed.iter().filter(|service| service.written.is_empty()) {
+        if let Some(addresses) = service.wanted(cluster)
+            && !addresses.is_empty()
+        {
+            moves.insert(service.key.clone(), addresses);
+        }
+    }
+
     loop {
         let (decisions, failed) = attempt(cluster, &managed, assigned, &moves);
         let before = moves.len();
@@ -75,69 +82,89 @@ pub fn decide<'a>(cluster: &'a Cluster<'a>, assigned: &Assigned) -> Decisions<'a
     }
 }
 
-/// Also returns the Services whose request fails.
+/// Decides every Service under these moves. Also returns the Services whose request fails.
 fn attempt<'a>(
     cluster: &'a Cluster<'a>,
-    managed: &[Managed<'a>],
+    all_managed: &[Managed<'a>],
     assigned: &Assigned,
     moves: &Moves,
 ) -> (Decisions<'a>, BTreeSet<ServiceKey>) {
-    let (mut ledger, mut failed) = (Ledger::new(cluster, moves), BTreeSet::new());
-    // Existing allocations come first. A status outranks a balancer's spec, because tenants can edit the spec.
-    for one in managed {
-        ledger
-            .hold(&one.key, one.service.uid().and_then(|uid| assigned.get(&uid)).map_or(&[], Vec::as_slice));
-    }
-    for one in managed {
-        ledger.hold(&one.key, &ingress_addresses(one.service));
-    }
-    for one in managed {
-        ledger.hold(&one.key, &one.generated.map(addresses_of).unwrap_or_default());
-    }
-    let (mut services, mut kept) = (Vec::new(), BTreeSet::new());
+    let mut ledger = Ledger::new(cluster, moves);
+    hold_existing_addresses(&mut ledger, all_managed, assigned);
+
     // Requests for an address go first, so that no automatic choice takes it, and Services with its sharing key can follow.
-    let (requesting, automatic): (Vec<_>, Vec<_>) =
-        managed.iter().partition(|one| moves.contains_key(&one.key) && one.generated.is_none());
-    for one in requesting.into_iter().chain(automatic) {
-        let result = if one.written.is_empty() {
-            one.allocate(cluster, &mut ledger, moves)
+    let (requesting, automatic): (Vec<_>, Vec<_>) = all_managed
+        .iter()
+        .partition(|managed| moves.contains_key(&managed.key) && managed.generated.is_none());
+    let mut services = Vec::new();
+    let mut failed = BTreeSet::new();
+    let mut kept_balancers = BTreeSet::new();
+    for managed in requesting.into_iter().chain(automatic) {
+        let is_generated = managed.written.is_empty();
+        let result = if is_generated {
+            managed.allocate(cluster, &mut ledger, moves)
         } else {
-            one.adopt(cluster, &mut ledger)
+            managed.adopt(cluster, &mut ledger)
         };
-        failed.extend(result.is_err().then(|| one.key.clone()));
-        let keeps_generated = match result {
-            Ok(_) => one.written.is_empty(),
-            // The last good balancer stays as long as the Service may use its addresses.
-            Err(_) => one
-                .generated
-                .iter()
-                .flat_map(|old| addresses_of(old))
-                .all(|vip| ledger.held(&one.key).contains(&vip)),
-        };
-        kept.extend(one.generated.filter(|_| keeps_generated).map(|old| (old.namespace(), old.name_any())));
-        let mut decision = result.unwrap_or_else(|problem| one.keep(problem, &ledger));
-        external_ips::report(one.service, cluster, &mut decision.status);
+        if result.is_err() {
+            failed.insert(managed.key.clone());
+        }
+
+        if let Some(generated) = managed.generated {
+            let is_kept = match result {
+                Ok(_) => is_generated,
+                // The last good balancer stays as long as the Service may use its addresses.
+                Err(_) => addresses_of(generated).iter().all(|vip| ledger.held(&managed.key).contains(vip)),
+            };
+            if is_kept {
+                kept_balancers.insert((generated.namespace(), generated.name_any()));
+            }
+        }
+
+        let mut decision = result.unwrap_or_else(|problem| managed.keep(problem, &ledger));
+        external_ips::report(managed.service, cluster, &mut decision.status);
         decision.protected = capacity::protected(
-            one.service,
+            managed.service,
             &decision.reserved,
-            one.written.is_empty(),
-            one.generated_ports(),
+            is_generated,
+            managed.generated_ports(),
             cluster,
         );
-        ledger.hold(&one.key, &decision.reserved);
+        ledger.hold(&managed.key, &decision.reserved);
         services.push(decision);
     }
+
     let others = cluster.services.values().filter(|service| !is_managed(service, cluster.settings));
     services.extend(others.filter(|service| has_condition(service)).map(|service| release(service, cluster)));
+
     let generated = cluster.balancers.iter().copied().filter(|balancer| generated_for(balancer).is_some());
-    let obsolete = generated.filter(|old| !kept.contains(&(old.namespace(), old.name_any())));
-    let obsolete = obsolete.chain(managed.iter().flat_map(Managed::spent_copies).copied()).collect();
+    let obsolete =
+        generated.filter(|balancer| !kept_balancers.contains(&(balancer.namespace(), balancer.name_any())));
+    let obsolete = obsolete.chain(all_managed.iter().flat_map(Managed::spent_copies).copied()).collect();
     (Decisions { services, obsolete }, failed)
+}
+
+/// Reserves the existing allocations, before any new one. A status outranks a balancer's spec, because tenants can edit the spec.
+fn hold_existing_addresses(ledger: &mut Ledger, all_managed: &[Managed], assigned: &Assigned) {
+    for managed in all_managed {
+        if let Some(of_last_pass) = managed.service.uid().and_then(|uid| assigned.get(&uid)) {
+            ledger.hold(&managed.key, of_last_pass);
+        }
+    }
+    for managed in all_managed {
+        ledger.hold(&managed.key, &ingress_addresses(managed.service));
+    }
+    for managed in all_managed {
+        if let Some(generated) = managed.generated {
+            ledger.hold(&managed.key, &addresses_of(generated));
+        }
+    }
 }
 
 /// Returns the Services that Sluice serves, the oldest first.
 fn managed<'a>(cluster: &Cluster<'a>) -> Vec<Managed<'a>> {
-    let (mut generated, mut written) = (BTreeMap::new(), BTreeMap::<_, Vec<_>>::new());
+    let mut generated = BTreeMap::new();
+    let mut written = BTreeMap::<_, Vec<_>>::new();
     let mut restored = BTreeMap::<_, Vec<_>>::new();
     for &balancer in &cluster.balancers {
         if let Some(owner) = generated_for(balancer) {
@@ -148,6 +175,7 @@ fn managed<'a>(cluster: &Cluster<'a>) -> Vec<Managed<'a>> {
             written.entry(key).or_default().push(balancer);
         }
     }
+
     let services = cluster.services.iter().filter(|(_, service)| is_managed(service, cluster.settings));
     let mut managed: Vec<Managed> = services
         .map(|(key, service)| Managed {
@@ -158,7 +186,7 @@ fn managed<'a>(cluster: &Cluster<'a>) -> Vec<Managed<'a>> {
             written: written.remove(key).unwrap_or_default(),
         })
         .collect();
-    managed.sort_by_key(|one| one.service.creation_timestamp());
+    managed.sort_by_key(|managed| managed.service.creation_timestamp());
     managed
 }
 
@@ -180,6 +208,7 @@ impl<'a> Managed<'a> {
         self.generated.map_or(&[], |existing| &existing.spec.ports)
     }
 
+    /// Returns the restored balancers once they can be deleted.
     fn spent_copies(&self) -> &[&'a XdpLoadBalancer] {
         let is_done = self.restored.is_empty()
             || !self.written.is_empty()
@@ -198,9 +227,12 @@ impl<'a> Managed<'a> {
         if let Some(wanted) = moves.get(&self.key) {
             request.addresses.clone_from(wanted);
         }
-        let (key, service, foreign) = (&self.key, self.service, self.foreign_addresses(ledger));
+        let key = &self.key;
+        let service = self.service;
+        let foreign = self.foreign_addresses(ledger);
         let addresses =
             Allocation { cluster, ledger, key, service, request: &request, foreign }.addresses()?;
+
         let ports = request.ports.entries(self.generated_ports(), ledger.free_port_entries(key, &addresses));
         let mut wanted = generate(self.service, &request, &addresses, ports, cluster.settings);
         cluster.place(&mut wanted);
@@ -210,12 +242,14 @@ impl<'a> Managed<'a> {
         if self.generated.is_some_and(|existing| existing.spec.hashing.slots == SLOTS_OF_0_3) {
             wanted.spec.hashing.slots = SLOTS_OF_0_3;
         }
+
         let balancer = admit(&wanted)?;
         ledger.check(&self.key, &balancer).map_err(|error| match error {
             ClaimError::PortConflict { .. } | ClaimError::TooManyPorts { .. } => Problem::from(error),
             _ => Problem::from(error).within(&request.field),
         })?;
         ledger.add(Arc::new(balancer));
+
         let (write, ready) = match self.generated {
             Some(existing) if existing.spec == wanted.spec => (None, readiness(existing)),
             existing => {
@@ -239,29 +273,35 @@ impl<'a> Managed<'a> {
     /// which may be their only record.
     fn foreign_addresses(&self, ledger: &Ledger) -> Vec<IpAddr> {
         let is_served = self.generated.is_some() || !self.written.is_empty() || is_ready(self.service);
-        ingress_addresses(self.service)
-            .into_iter()
-            .filter(|address| !is_served && !ledger.has_holder(*address))
-            .collect()
+        if is_served {
+            return Vec::new();
+        }
+        ingress_addresses(self.service).into_iter().filter(|address| !ledger.has_holder(*address)).collect()
     }
 
     /// Publishes the addresses of the users' balancers. The index runs a balancer only once its addresses are published, so
     /// this repeats the index's checks.
     fn adopt(&self, cluster: &Cluster, ledger: &mut Ledger) -> Result<Decision<'a>, Problem> {
-        let (mut addresses, mut results) = (BTreeSet::new(), Vec::new());
+        let mut addresses = BTreeSet::new();
+        let mut results = Vec::new();
         for &written in &self.written {
             // Nodes run the previous version until the new one is planned, or for as long as it is rejected.
-            let enforced = cluster.enforced.iter().filter(|one| {
-                Some(&one.object.uid) == written.metadata.uid.as_ref()
-                    && one.options.service.as_ref() == Some(&self.key.name)
+            let enforced = cluster.enforced.iter().filter(|balancer| {
+                Some(&balancer.object.uid) == written.metadata.uid.as_ref()
+                    && balancer.options.service.as_ref() == Some(&self.key.name)
             });
-            addresses.extend(enforced.flat_map(|one| one.addresses.iter().copied()));
-            results.push(self.check_written(written, ledger).and_then(|balancer| {
-                addresses.extend(&balancer.addresses);
-                ledger.add(Arc::new(balancer));
-                readiness(written)
-            }));
+            addresses.extend(enforced.flat_map(|balancer| balancer.addresses.iter().copied()));
+
+            match self.check_written(written, ledger) {
+                Ok(balancer) => {
+                    addresses.extend(&balancer.addresses);
+                    ledger.add(Arc::new(balancer));
+                    results.push(readiness(written));
+                }
+                Err(problem) => results.push(Err(problem)),
+            }
         }
+
         let ready = results.into_iter().collect::<Result<Vec<_>, _>>().map(|messages| messages.join("; "));
         let addresses: Vec<IpAddr> = addresses.into_iter().collect();
         match ready {

@@ -28,7 +28,8 @@ pub fn preferred(service: &Service, cluster: &Cluster) -> Vec<IpAddr> {
 /// Reports an address that the Service lists and does not have, unless the Service has another problem.
 pub fn report(service: &Service, cluster: &Cluster, status: &mut Status) {
     let Status::Served { addresses, ready } = status else { return };
-    let Some(unserved) = in_pools(service, cluster).into_iter().find(|one| !addresses.contains(one)) else {
+    let Some(unserved) = in_pools(service, cluster).into_iter().find(|address| !addresses.contains(address))
+    else {
         return;
     };
     if ready.as_ref().err().is_none_or(|problem| problem.reason == reason::PENDING) {

@@ -29,9 +29,9 @@ pub fn active(status: &FleetStatus) -> Vec<Arc<Mitigation>> {
 }
 
 pub fn have_same_phases(some: &[Arc<Mitigation>], others: &[Arc<Mitigation>]) -> bool {
-    some.iter()
-        .map(|one| (&one.uid, one.shown_phase()))
-        .eq(others.iter().map(|one| (&one.uid, one.shown_phase())))
+    let phases = some.iter().map(|record| (&record.uid, record.shown_phase()));
+    let other_phases = others.iter().map(|record| (&record.uid, record.shown_phase()));
+    phases.eq(other_phases)
 }
 
 impl Announced {
@@ -41,7 +41,8 @@ impl Announced {
         services: &[Decision<'a>],
         records: &[Arc<Mitigation>],
     ) -> Vec<(&'a Service, Event)> {
-        let (before, mut events) = (std::mem::take(&mut self.0), Vec::new());
+        let before = std::mem::take(&mut self.0);
+        let mut events = Vec::new();
         for Decision { service, reserved, .. } in services {
             for record in records.iter().filter(|record| concerns(record, service, reserved)) {
                 let key =
@@ -59,8 +60,9 @@ impl Announced {
 /// A flood at another port of a shared address belongs to another Service.
 fn concerns(record: &Mitigation, service: &Service, addresses: &[IpAddr]) -> bool {
     let is_own = |(protocol, port): (Option<u8>, Option<u16>)| {
-        port.is_none_or(|port| {
-            service_ports(service).iter().any(|own| own.1 == port && protocol.is_none_or(|one| one == own.0))
+        let Some(port) = port else { return true };
+        service_ports(service).into_iter().any(|(service_protocol, service_port)| {
+            service_port == port && protocol.is_none_or(|protocol| protocol == service_protocol)
         })
     };
     addresses.iter().any(|address| record.target.contains(address))

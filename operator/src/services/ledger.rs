@@ -31,9 +31,17 @@ pub struct Ledger<'a> {
 impl<'a> Ledger<'a> {
     pub fn new(cluster: &'a Cluster<'a>, moves: &'a Moves) -> Ledger<'a> {
         let mentioned = cluster.balancers.iter().flat_map(|balancer| addresses_of(balancer)).collect();
-        let (held, holders, balancers) = Default::default();
-        let mut ledger = Ledger { cluster, moves, held, holders, balancers, mentioned };
-        cluster.enforced.iter().for_each(|balancer| ledger.add(balancer.clone()));
+        let mut ledger = Ledger {
+            cluster,
+            moves,
+            held: BTreeMap::new(),
+            holders: BTreeMap::new(),
+            balancers: BTreeMap::new(),
+            mentioned,
+        };
+        for balancer in cluster.enforced {
+            ledger.add(balancer.clone());
+        }
         for &generated in cluster.balancers.iter().filter(|balancer| generated_for(balancer).is_some()) {
             // After a change of the settings, balancers that share an address would otherwise block each other's update.
             let mut updated = generated.clone();
@@ -48,7 +56,11 @@ impl<'a> Ledger<'a> {
     /// Records a balancer's ports on its addresses, in place of an earlier version.
     pub fn add(&mut self, balancer: Arc<Balancer>) {
         let name = (balancer.object.namespace.clone(), balancer.object.name.clone());
-        let service = balancer.options.service.as_ref().map(|service| ServiceKey::new(&name.0, service));
+        let service = balancer
+            .options
+            .service
+            .as_ref()
+            .map(|service| ServiceKey::new(&balancer.object.namespace, service));
         for address in &balancer.addresses {
             self.mentioned.insert(*address);
             if !service.as_ref().is_some_and(|service| self.leaves(service, *address)) {
@@ -57,6 +69,7 @@ impl<'a> Ledger<'a> {
         }
     }
 
+    /// Whether the Service asks for another address of the same family.
     fn leaves(&self, service: &ServiceKey, address: IpAddr) -> bool {
         let mut wanted = self.moves.get(service).into_iter().flatten();
         wanted.any(|wanted| Family::of(*wanted) == Family::of(address) && *wanted != address)
@@ -65,12 +78,12 @@ impl<'a> Ledger<'a> {
     /// Reserves addresses for a Service, except those outside its pools and those that another namespace holds.
     pub fn hold(&mut self, service: &ServiceKey, addresses: &[IpAddr]) {
         for &address in addresses {
-            if self.is_granted(service, address)
-                && !self.leaves(service, address)
-                && !self.held(service).contains(&address)
-                && self.holders.entry(address).or_insert_with(|| service.clone()).namespace
-                    == service.namespace
-            {
+            let is_eligible = self.is_granted(service, address) && !self.leaves(service, address);
+            if !is_eligible || self.held(service).contains(&address) {
+                continue;
+            }
+            let holder = self.holders.entry(address).or_insert_with(|| service.clone());
+            if holder.namespace == service.namespace {
                 self.held.entry(service.clone()).or_default().push(address);
             }
         }
@@ -101,7 +114,7 @@ impl<'a> Ledger<'a> {
                 return Err(ClaimError::NotGranted { address, namespace: service.namespace.clone() });
             }
             let is_held = self.held(service).contains(&address);
-            if let Some(owner) = self.other_owner(service, address).filter(|_| !is_held) {
+            if !is_held && let Some(owner) = self.other_owner(service, address) {
                 return Err(ClaimError::InUse { address, owner });
             }
             check_sharing(balancer, address, self.other_balancers(service, address))?;

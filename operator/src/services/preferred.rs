@@ -33,8 +33,11 @@ pub fn restored(copies: &[&XdpLoadBalancer]) -> Vec<IpAddr> {
 /// Whether the restored copies can be deleted, because the Service's status has their addresses. A copy must also go if it has
 /// the name that the new balancer needs.
 pub fn is_restore_done(service: &Service, copies: &[&XdpLoadBalancer]) -> bool {
-    let (name, published) =
-        (generated_name(&service.name_any(), &service.uid().unwrap_or_default()), ingress_addresses(service));
-    copies.iter().any(|copy| copy.name_any() == name)
-        || wanted(service, restored(copies)).is_some_and(|all| all.iter().all(|one| published.contains(one)))
+    let name = generated_name(&service.name_any(), &service.uid().unwrap_or_default());
+    if copies.iter().any(|copy| copy.name_any() == name) {
+        return true;
+    }
+    let Some(addresses) = wanted(service, restored(copies)) else { return false };
+    let published = ingress_addresses(service);
+    addresses.iter().all(|address| published.contains(address))
 }

@@ -23,7 +23,8 @@ impl ProxyDelay {
     /// Keeps `status` from becoming Ready during the delay.
     pub fn apply(&mut self, service: &Service, status: &mut Status, now: Instant) {
         let Status::Served { addresses, ready } = status else { return };
-        let (uid, published) = (service.uid().unwrap_or_default(), ingress_addresses(service));
+        let uid = service.uid().unwrap_or_default();
+        let published = ingress_addresses(service);
         if addresses.iter().any(|address| !published.contains(address)) {
             self.0.insert(uid.clone(), now + DELAY);
         }

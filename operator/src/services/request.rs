@@ -111,28 +111,10 @@ impl Request {
         let spec = service.spec.clone().unwrap_or_default();
         let listed = spec.ports.iter().flatten().enumerate().map(|(index, listed)| port(index, listed));
         let ports = Ports::new(listed.collect::<Result<_, _>>()?)?;
-        let is_restricted = |text: &String| !text.trim().is_empty();
-        if service.annotations().get(SOURCE_RANGES_ANNOTATION).is_some_and(is_restricted)
-            && spec.load_balancer_source_ranges.as_ref().is_none_or(Vec::is_empty)
-        {
-            return Err(invalid(format!(
-                "annotation {SOURCE_RANGES_ANNOTATION}: kube-proxy does not enforce it, so the Service would be open to \
-                 everyone: write the ranges in spec.loadBalancerSourceRanges"
-            )));
-        }
+        check_source_ranges(service, &spec)?;
+
+        let (field, text) = address_request(service, &spec)?;
         let forwarding = service.annotations().get(FORWARDING_ANNOTATION).map(|text| forwarding_mode(text));
-        let single = spec.load_balancer_ip.filter(|text| !text.is_empty());
-        let (field, text) = match (service.annotations().get(ADDRESSES_ANNOTATION), &single) {
-            (Some(_), Some(_)) => {
-                let both =
-                    format!("spec.loadBalancerIP and the annotation {ADDRESSES_ANNOTATION} are both set");
-                return Err(invalid(format!("{both}: remove one of the two")));
-            }
-            (None, Some(text)) => annotation_with_address(service, text)
-                .unwrap_or_else(|| ("spec.loadBalancerIP".to_owned(), text.clone())),
-            (_, None) => annotation(service, ADDRESSES_ANNOTATIONS)
-                .unwrap_or_else(|| ("the assigned address".to_owned(), String::new())),
-        };
         Ok(Request {
             ports,
             addresses: parse_addresses(service, &text).map_err(|problem| problem.within(&field))?,
@@ -145,6 +127,32 @@ impl Request {
             prefers_dual_stack: spec.ip_family_policy.as_deref() == Some("PreferDualStack"),
         })
     }
+}
+
+fn check_source_ranges(service: &Service, spec: &ServiceSpec) -> Result<(), Problem> {
+    let is_annotated =
+        service.annotations().get(SOURCE_RANGES_ANNOTATION).is_some_and(|text| !text.trim().is_empty());
+    if is_annotated && spec.load_balancer_source_ranges.as_ref().is_none_or(Vec::is_empty) {
+        return Err(invalid(format!(
+            "annotation {SOURCE_RANGES_ANNOTATION}: kube-proxy does not enforce it, so the Service would be open to \
+            everyone: write the ranges in spec.loadBalancerSourceRanges"
+        )));
+    }
+    Ok(())
+}
+
+/// Returns the field that requests addresses, and its text. The text is empty if the Service requests none.
+fn address_request(service: &Service, spec: &ServiceSpec) -> Result<(String, String), Problem> {
+    let Some(address) = spec.load_balancer_ip.as_ref().filter(|text| !text.is_empty()) else {
+        let annotated = annotation(service, ADDRESSES_ANNOTATIONS);
+        return Ok(annotated.unwrap_or_else(|| ("the assigned address".to_owned(), String::new())));
+    };
+    if service.annotations().contains_key(ADDRESSES_ANNOTATION) {
+        let both = format!("spec.loadBalancerIP and the annotation {ADDRESSES_ANNOTATION} are both set");
+        return Err(invalid(format!("{both}: remove one of the two")));
+    }
+    let annotated = annotation_with_address(service, address);
+    Ok(annotated.unwrap_or_else(|| ("spec.loadBalancerIP".to_owned(), address.clone())))
 }
 
 /// Returns the field and the value of the first of these annotations that the Service has. An empty value turns the later ones off.
@@ -180,8 +188,8 @@ fn parse_addresses(service: &Service, text: &str) -> Result<Vec<IpAddr>, Problem
     Ok(addresses)
 }
 
-fn port(index: usize, found: &KubernetesPort) -> Result<ServicePort, Problem> {
-    let name = found.protocol.as_deref().unwrap_or("TCP");
+fn port(index: usize, listed: &KubernetesPort) -> Result<ServicePort, Problem> {
+    let name = listed.protocol.as_deref().unwrap_or("TCP");
     let protocol = match name {
         "TCP" => ServiceProtocol::Tcp,
         "UDP" => ServiceProtocol::Udp,
@@ -193,8 +201,8 @@ fn port(index: usize, found: &KubernetesPort) -> Result<ServicePort, Problem> {
         }
     };
     // The API server limits the port to 1 to 65535, and validation of the balancer rejects 0.
-    let port = found.port.try_into().unwrap_or_default();
-    let name = found.name.clone().unwrap_or_else(|| format!("{}-{port}", name.to_lowercase()));
+    let port = listed.port.try_into().unwrap_or_default();
+    let name = listed.name.clone().unwrap_or_else(|| format!("{}-{port}", name.to_lowercase()));
     Ok(ServicePort { name, protocol, port, end_port: None })
 }
 

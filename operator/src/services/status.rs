@@ -62,8 +62,9 @@ pub struct StatusUpdate {
 pub fn readiness(balancer: &XdpLoadBalancer) -> Result<String, Problem> {
     let name = format!("XdpLoadBalancer {}", balancer.name_any());
     let mut conditions = balancer.status.iter().flat_map(|status| &status.conditions);
-    let ready = conditions.find(|one| {
-        one.type_ == condition_type::READY && one.observed_generation == balancer.metadata.generation
+    let ready = conditions.find(|condition| {
+        condition.type_ == condition_type::READY
+            && condition.observed_generation == balancer.metadata.generation
     });
     match ready {
         Some(ready) if ready.status == "True" => Ok(format!("{name} is ready")),
@@ -75,7 +76,12 @@ pub fn readiness(balancer: &XdpLoadBalancer) -> Result<String, Problem> {
 }
 
 pub fn condition<'a>(service: &'a Service, type_: &str) -> Option<&'a Condition> {
-    service.status.iter().flat_map(|status| &status.conditions).flatten().find(|one| one.type_ == type_)
+    service
+        .status
+        .iter()
+        .flat_map(|status| &status.conditions)
+        .flatten()
+        .find(|condition| condition.type_ == type_)
 }
 
 pub fn is_ready(service: &Service) -> bool {
@@ -88,7 +94,7 @@ pub fn has_condition(service: &Service) -> bool {
         .iter()
         .flat_map(|status| &status.conditions)
         .flatten()
-        .any(|one| one.type_.starts_with("sluice.dev/"))
+        .any(|condition| condition.type_.starts_with("sluice.dev/"))
 }
 
 impl Status {
@@ -97,7 +103,10 @@ impl Status {
         match self {
             Status::Served { addresses, ready } => served(service, addresses, ready, now),
             Status::Released { clears_addresses } => {
-                condition(service, READY)?;
+                let has_ready_condition = condition(service, READY).is_some();
+                if !has_ready_condition {
+                    return None;
+                }
                 let mut patch = json!({"conditions": [{"type": READY, "$patch": "delete"}]});
                 if *clears_addresses {
                     patch["loadBalancer"] = json!({"ingress": null});
@@ -117,7 +126,7 @@ fn parts(result: &Result<String, Problem>) -> (&str, &str, &str) {
     (status, why, &message[..message.floor_char_boundary(MAX_MESSAGE_BYTES)])
 }
 
-fn says(condition: &Condition, result: &Result<String, Problem>) -> bool {
+fn reports(condition: &Condition, result: &Result<String, Problem>) -> bool {
     (&*condition.status, &*condition.reason, &*condition.message) == parts(result)
 }
 
@@ -128,8 +137,9 @@ pub fn changed_condition(
     result: &Result<String, Problem>,
     now: jiff::Timestamp,
 ) -> Option<Value> {
-    let (previous, generation) = (condition(service, type_), service.metadata.generation);
-    if previous.is_some_and(|old| says(old, result) && old.observed_generation == generation) {
+    let previous = condition(service, type_);
+    let generation = service.metadata.generation;
+    if previous.is_some_and(|old| reports(old, result) && old.observed_generation == generation) {
         return None;
     }
     let (status, why, message) = parts(result);
@@ -152,8 +162,8 @@ fn served(
     ready: &Result<String, Problem>,
     now: jiff::Timestamp,
 ) -> Option<StatusUpdate> {
-    let (changed, is_published) =
-        (changed_condition(service, READY, ready, now), ingress_addresses(service) == addresses);
+    let changed = changed_condition(service, READY, ready, now);
+    let is_published = ingress_addresses(service) == addresses;
     if changed.is_none() && is_published {
         return None;
     }
@@ -162,8 +172,7 @@ fn served(
     if let Some(changed) = changed {
         patch["conditions"] = json!([changed]);
     }
-    let (is_known, (_, why, message)) =
-        (condition(service, READY).is_some_and(|old| says(old, ready)), parts(ready));
+
     let mut events = Vec::new();
     if !is_published && !addresses.is_empty() {
         let texts: Vec<String> = addresses.iter().map(ToString::to_string).collect();
@@ -176,6 +185,8 @@ fn served(
             format!("the Service no longer has {lost}: update its DNS records and clients"),
         ));
     }
+    let is_known = condition(service, READY).is_some_and(|old| reports(old, ready));
+    let (_, why, message) = parts(ready);
     if !is_known && ready.is_err() && why != reason::PENDING {
         events.push(event(EventType::Warning, why, message.to_owned()));
     }

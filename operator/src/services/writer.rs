@@ -58,7 +58,8 @@ impl Writer {
     }
 
     async fn delete(&self, balancer: &XdpLoadBalancer) {
-        let (api, name) = (self.balancers(balancer), balancer.name_any());
+        let api = self.balancers(balancer);
+        let name = balancer.name_any();
         let preconditions = Some(Preconditions { uid: balancer.uid(), resource_version: None });
         let parameters = DeleteParams { preconditions, ..DeleteParams::default() };
         if balancer.metadata.deletion_timestamp.is_none() {
@@ -90,7 +91,8 @@ impl Writer {
     }
 
     async fn write_balancer(&self, balancer: &XdpLoadBalancer) -> Outcome {
-        let (api, name) = (self.balancers(balancer), balancer.name_any());
+        let api = self.balancers(balancer);
+        let name = balancer.name_any();
         let parameters =
             PostParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PostParams::default() };
         match balancer.metadata.resource_version {
@@ -136,7 +138,8 @@ impl Writer {
         target: &K,
         request: impl Future<Output = kube::Result<T>>,
     ) -> Outcome {
-        let (object, version) = (describe(target), target.resource_version().unwrap_or_default());
+        let object = describe(target);
+        let version = target.resource_version().unwrap_or_default();
         if !self.backoff().is_due(&object, &version) {
             return Outcome::Deferred;
         }
