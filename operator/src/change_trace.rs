@@ -23,7 +23,7 @@ const MAX_TRACED: usize = 16;
 /// The maximum number of traces that one update carries.
 const MAX_TRACES_PER_CLASS: usize = 4;
 /// A trace ends if its change has not reached all nodes within this time.
-const LONGEST: Duration = Duration::from_secs(600);
+const TRACE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The version of an object that the index holds, by uid and generation.
 pub type Versions = BTreeMap<ObjectKey, (String, i64)>;
@@ -60,37 +60,39 @@ impl ChangeTracker {
             if entry.deleted || before.get(key).is_some_and(is_known) {
                 continue;
             }
-            for refusal in &entry.errors {
-                tracing::warn!(object = %key, generation = entry.generation, "rejected: {refusal}");
+            for error in &entry.errors {
+                tracing::warn!(object = %key, generation = entry.generation, "rejected: {error}");
             }
+
             if let Some(older) = self.in_progress.remove(key) {
                 older.end(Some("superseded by a newer generation"));
             }
             self.unplanned.retain(|older| older.key != *key);
+
             let has_room = self.in_progress.len() + self.settled.len() < MAX_TRACED;
-            let root = has_room.then(|| begin(key, entry, index.object(key))).flatten();
-            let edit = Arc::new(ChangeTrace::new(key, entry, root));
-            edit.wait("index");
-            if edit.root.is_some() {
-                self.in_progress.insert(key.clone(), edit.clone());
+            let root = if has_room { begin(key, entry, index.object(key)) } else { None };
+            let change = Arc::new(ChangeTrace::new(key, entry, root));
+            change.wait("index");
+            if change.root.is_some() {
+                self.in_progress.insert(key.clone(), change.clone());
             }
-            self.unplanned.push(edit);
+            self.unplanned.push(change);
         }
     }
 
     /// Opens a span for each unplanned change. The spans end when they are dropped.
     pub fn step(&self, name: &'static str) -> Vec<Span> {
-        let step = |edit: &Arc<ChangeTrace>| {
-            edit.resume();
-            edit.step(name)
+        let step = |change: &Arc<ChangeTrace>| {
+            change.resume();
+            change.step(name)
         };
         self.unplanned.iter().map(step).collect()
     }
 
     /// Records that the plans with the pending changes were committed.
     pub fn committed(&mut self, epoch: Epoch) {
-        for edit in self.unplanned.drain(..).filter(|edit| !edit.rejected) {
-            let ChangeTrace { key, generation, .. } = &*edit;
+        for change in self.unplanned.drain(..).filter(|change| !change.rejected) {
+            let ChangeTrace { key, generation, .. } = &*change;
             tracing::info!(object = %key, generation, %epoch, "committed");
         }
     }
@@ -98,17 +100,18 @@ impl ChangeTracker {
     /// Returns the trace contexts to commit with the plans, so that updates continue the traces. They replace the committed
     /// ones. Returns `None` if there is nothing to store or clear.
     pub fn blob(&self, fleet_plan: &FleetPlan, committed: &State) -> Option<(String, Bytes)> {
-        let is_said = committed.blobs.get(Traces::KEY).is_some_and(|traces| !traces.is_empty());
-        let traces = self.traces(fleet_plan);
-        traces
-            .map(|traces| traces.entry())
-            .or_else(|| is_said.then(|| (Traces::KEY.to_owned(), Bytes::new())))
+        if let Some(traces) = self.traces(fleet_plan) {
+            return Some(traces.entry());
+        }
+        let has_stored_traces = committed.blobs.get(Traces::KEY).is_some_and(|traces| !traces.is_empty());
+        has_stored_traces.then(|| (Traces::KEY.to_owned(), Bytes::new()))
     }
 
     fn traces(&self, fleet_plan: &FleetPlan) -> Option<Traces> {
         let mut classes: BTreeMap<ClassKey, Vec<String>> = BTreeMap::new();
-        for (edit, root) in self.in_progress.values().filter_map(|edit| Some((edit, edit.root.as_ref()?))) {
-            let touched = fleet_plan.snapshot.classes.values().filter(|class| edit.is_in(class));
+        for change in self.in_progress.values() {
+            let Some(root) = &change.root else { continue };
+            let touched = fleet_plan.snapshot.classes.values().filter(|class| change.is_in(class));
             let nodes = touched.flat_map(|class| &class.nodes);
             let keys: BTreeSet<_> = nodes.filter_map(|node| fleet_plan.node_class.get(node)).collect();
             for key in keys {
@@ -119,7 +122,7 @@ impl ChangeTracker {
             }
         }
         let traces = Traces::new(classes, self.traced_nodes, fleet_plan.node_class.len());
-        Some(traces).filter(|traces| !traces.is_empty())
+        if traces.is_empty() { None } else { Some(traces) }
     }
 
     /// Returns the changes whose outcome is in `objects`. The publisher ends their traces after it writes the status.
@@ -128,22 +131,28 @@ impl ChangeTracker {
         objects: &BTreeMap<ObjectKey, (StatusInput, NodeCounts)>,
     ) -> Vec<Arc<ChangeTrace>> {
         let all = self.in_progress.values().chain(&self.settled);
-        for late in all.filter(|edit| edit.started.elapsed() > LONGEST) {
+        for late in all.filter(|change| change.started.elapsed() > TRACE_TIMEOUT) {
             late.end(Some("not programmed on all nodes, or status not written, after ten minutes"));
         }
-        let is_known = |edit: &ChangeTrace| {
-            let shown = objects.get(&edit.key).filter(|(input, _)| input.generation == edit.generation);
-            shown.is_some_and(|(input, state)| outcome(input, state).is_some())
+
+        let has_outcome = |change: &ChangeTrace| {
+            let Some((input, counts)) = objects.get(&change.key) else { return false };
+            input.generation == change.generation && outcome(input, counts).is_some()
         };
         // The status does not reflect an unplanned change yet.
-        let is_fresh = |edit: &Arc<ChangeTrace>| self.unplanned.iter().any(|fresh| Arc::ptr_eq(fresh, edit));
-        let known = self.in_progress.extract_if(.., |_, edit| !is_fresh(edit) && is_known(edit));
-        for (_, edit) in known.collect::<Vec<_>>() {
-            edit.wait("status");
-            self.settled.push(edit);
+        let is_unplanned =
+            |change: &Arc<ChangeTrace>| self.unplanned.iter().any(|unplanned| Arc::ptr_eq(unplanned, change));
+        let newly_settled: Vec<_> = self
+            .in_progress
+            .extract_if(.., |_, change| !is_unplanned(change) && has_outcome(change))
+            .collect();
+        for (_, change) in newly_settled {
+            change.wait("status");
+            self.settled.push(change);
         }
-        self.in_progress.retain(|_, edit| !edit.has_ended());
-        self.settled.retain(|edit| !edit.has_ended());
+
+        self.in_progress.retain(|_, change| !change.has_ended());
+        self.settled.retain(|change| !change.has_ended());
         self.settled.clone()
     }
 }

@@ -24,11 +24,11 @@ use crate::fleet_status::FleetStatus;
 use cache::{StatusCache, StatusUpdate};
 use round_robin::{interleave, starting_after};
 
-const ROUND: Duration = Duration::from_millis(200);
+const MIN_ROUND_INTERVAL: Duration = Duration::from_millis(200);
 /// The maximum number of writes per second, which is a negligible load for an API server.
-const PER_SECOND: usize = 50;
+const MAX_WRITES_PER_SECOND: usize = 50;
 /// Each round waits this multiple of the time that the last comparison took, which limits comparisons to about 5% of the time.
-const SHARE: u32 = 20;
+const PAUSE_FACTOR: u32 = 20;
 
 pub struct Publisher {
     writer: Arc<StatusSink>,
@@ -37,15 +37,17 @@ pub struct Publisher {
     /// Sends the reconciler the names of the nodes that already have a status.
     known_nodes: mpsc::Sender<BTreeSet<String>>,
     /// The source's outage count when the existing statuses were last read. `None` before the first read.
-    found_after: Option<u64>,
+    outages_at_reload: Option<u64>,
     /// The last written statuses, initially those of the previous leader.
     cache: StatusCache,
     rate_limit: WriteRateLimiter,
     events: EventQueue,
     /// The node states whose written status is up to date, by name.
     settled: BTreeMap<String, Arc<NodeState>>,
-    /// The policy and the node that were written last, for the round-robin order.
-    last: (Option<ObjectKey>, Option<String>),
+    /// The policy that was written last, for the round-robin order.
+    last_policy: Option<ObjectKey>,
+    /// The node that was written last.
+    last_node: Option<String>,
     /// By node name, the count of each kind of drift that Events have reported.
     reported_drift: BTreeMap<String, BTreeMap<String, u64>>,
     problems: Vec<String>,
@@ -63,12 +65,13 @@ impl Publisher {
             fleet_status,
             desired,
             known_nodes,
-            found_after: None,
+            outages_at_reload: None,
             cache: StatusCache::default(),
-            rate_limit: WriteRateLimiter::new(PER_SECOND),
+            rate_limit: WriteRateLimiter::new(MAX_WRITES_PER_SECOND),
             events: EventQueue::default(),
             settled: BTreeMap::new(),
-            last: (None, None),
+            last_policy: None,
+            last_node: None,
             reported_drift: BTreeMap::new(),
             problems: Vec::new(),
         }
@@ -78,30 +81,37 @@ impl Publisher {
     pub async fn run(&mut self) {
         // The last fleet status that was written completely.
         let mut done: Option<Arc<FleetStatus>> = None;
-        let mut pause = ROUND;
+        let mut pause = MIN_ROUND_INTERVAL;
         loop {
             let outages = self.desired.borrow().outages;
-            if self.found_after != Some(outages) {
-                self.find_written().await;
-                (self.found_after, done) = (Some(outages), None);
+            if self.outages_at_reload != Some(outages) {
+                self.reload_cache().await;
+                self.outages_at_reload = Some(outages);
+                done = None;
             }
+
             sleep(pause).await;
             if self.fleet_status.has_changed().is_err() {
                 return;
             }
             self.emit_events().await;
+
             let fleet_status = self.fleet_status.borrow().clone();
             // Until the agents have reconnected after a restart, the written statuses are more accurate.
             if !fleet_status.settled || done.as_ref().is_some_and(|done| Arc::ptr_eq(done, &fleet_status)) {
                 continue;
             }
+
             let begun = Instant::now();
             let policies = if fleet_status.all_known { self.policies(&fleet_status) } else { Vec::new() };
             let nodes = self.nodes(&fleet_status);
-            pause = ROUND.max(begun.elapsed() * SHARE);
-            done = (policies.is_empty() && nodes.is_empty()).then(|| fleet_status.clone());
-            fleet_status
-                .end_traces(|key| fleet_status.all_known && policies.iter().all(|said| said.key != *key));
+            pause = MIN_ROUND_INTERVAL.max(begun.elapsed() * PAUSE_FACTOR);
+            let is_up_to_date = policies.is_empty() && nodes.is_empty();
+            done = if is_up_to_date { Some(fleet_status.clone()) } else { None };
+
+            let is_written =
+                |key: &ObjectKey| fleet_status.all_known && policies.iter().all(|update| update.key != *key);
+            fleet_status.end_traces(is_written);
             self.write_due(interleave(self.due(policies), self.due(nodes)), &fleet_status).await;
             self.note_drift(&fleet_status);
             self.remove_gone(&fleet_status).await;
@@ -111,17 +121,17 @@ impl Publisher {
 
     /// Reloads the cache, because another replica may have written or a backup may have been restored. A correct status then
     /// needs no write.
-    async fn find_written(&mut self) {
-        let found = loop {
+    async fn reload_cache(&mut self) {
+        let existing = loop {
             match self.writer.existing().await {
-                Ok(found) => break found,
+                Ok(existing) => break existing,
                 Err(error) => tracing::warn!(%error, "cannot read the statuses; retrying"),
             }
             sleep(Duration::from_secs(1)).await;
         };
-        self.cache = StatusCache::of(found);
+        self.cache = StatusCache::of(existing);
         self.settled.clear();
-        if self.found_after.is_none() {
+        if self.outages_at_reload.is_none() {
             let nodes = self.cache.keys().filter(|key| key.kind == Kind::XdpNode);
             // The receiver is gone if this replica is no longer the leader.
             _ = self.known_nodes.send(nodes.map(|key| key.name.clone()).collect()).await;
@@ -129,24 +139,24 @@ impl Publisher {
     }
 
     async fn write_due(&mut self, unwritten: impl Iterator<Item = StatusUpdate>, fleet_status: &FleetStatus) {
-        for said in unwritten {
-            if !self.rate_limit.take(&said.key, Instant::now().into_std()) {
+        for update in unwritten {
+            if !self.rate_limit.take(&update.key, Instant::now().into_std()) {
                 continue;
             }
-            if said.key.kind == Kind::XdpNode {
-                self.last.1 = Some(said.key.name.clone());
+            if update.key.kind == Kind::XdpNode {
+                self.last_node = Some(update.key.name.clone());
             } else {
-                self.last.0 = Some(said.key.clone());
+                self.last_policy = Some(update.key.clone());
             }
-            match self.write(&said).await {
+            match self.write(&update).await {
                 Ok(Some(uid)) => {
-                    fleet_status.end_traces(|key| *key == said.key);
-                    self.wrote(said, uid);
+                    fleet_status.end_traces(|key| *key == update.key);
+                    self.record_write(update, uid);
                 }
                 // The next round recreates the object.
-                Ok(None) => self.cache.remove(&said.key),
+                Ok(None) => self.cache.remove(&update.key),
                 Err(error) => {
-                    tracing::warn!(object = %said.key, %error, "cannot write a status; retrying");
+                    tracing::warn!(object = %update.key, %error, "cannot write a status; retrying");
                     // If the API server is down, the other writes would fail too.
                     return;
                 }
@@ -155,26 +165,29 @@ impl Publisher {
     }
 
     fn due(&self, unwritten: Vec<StatusUpdate>) -> Vec<StatusUpdate> {
-        unwritten.into_iter().filter(|said| !self.cache.is_throttled(said)).collect()
+        unwritten.into_iter().filter(|update| !self.cache.is_throttled(update)).collect()
     }
 
     /// Returns the object's uid, or `None` if someone deleted an object that the operator creates.
-    async fn write(&self, said: &StatusUpdate) -> anyhow::Result<Option<String>> {
-        let is_ours = !said.key.kind.is_declared();
-        let made = match self.cache.uid(&said.key).map(str::to_owned) {
-            None if is_ours => self.writer.create(&said.key).await?,
-            known => known.unwrap_or_default(),
+    async fn write(&self, update: &StatusUpdate) -> anyhow::Result<Option<String>> {
+        let is_created_by_operator = !update.key.kind.is_declared();
+        let known_uid = match self.cache.uid(&update.key) {
+            Some(uid) => uid.to_owned(),
+            None if is_created_by_operator => self.writer.create(&update.key).await?,
+            None => String::new(),
         };
-        let is_there = self.writer.write(&said.key, &said.uid, &said.status).await?;
-        let uid = if said.uid.is_empty() { made } else { said.uid.clone() };
-        Ok((is_there || !is_ours).then_some(uid))
+        let exists = self.writer.write(&update.key, &update.uid, &update.status).await?;
+        if is_created_by_operator && !exists {
+            return Ok(None);
+        }
+        Ok(Some(if update.uid.is_empty() { known_uid } else { update.uid.clone() }))
     }
 
-    fn wrote(&mut self, said: StatusUpdate, uid: String) {
-        let StatusUpdate { key, status, .. } = said;
+    fn record_write(&mut self, update: StatusUpdate, uid: String) {
+        let StatusUpdate { key, status, .. } = update;
         let before = self.cache.get(&key, &uid);
-        for notice in EventBuilder::new(&key, &uid).of_change(before.as_ref(), &status) {
-            self.events.add(notice, Instant::now().into_std());
+        for event in EventBuilder::new(&key, &uid).of_change(before.as_ref(), &status) {
+            self.events.add(event, Instant::now().into_std());
         }
         self.cache.insert(key, uid, &status);
     }
@@ -182,27 +195,31 @@ impl Publisher {
     /// Returns the updates for the policies whose status is missing or out of date.
     fn policies(&self, fleet_status: &FleetStatus) -> Vec<StatusUpdate> {
         let now = jiff::Timestamp::now();
-        let policies = starting_after(&fleet_status.objects, self.last.0.as_ref());
+        let policies = starting_after(&fleet_status.objects, self.last_policy.as_ref());
         let policies = policies.map(|(key, (input, state))| self.cache.of_object(key, input, state, now));
-        policies.filter(|said| said.diff != StatusDiff::None).collect()
+        policies.filter(|update| update.diff != StatusDiff::None).collect()
     }
 
     /// Returns the next updates for nodes. It stops when the due ones fill one second of the rate limit.
     fn nodes(&mut self, fleet_status: &FleetStatus) -> Vec<StatusUpdate> {
-        let (now, monotonic) = (jiff::Timestamp::now(), monotonic_ms());
-        let (mut unwritten, mut due, last) = (Vec::new(), 0, self.last.1.clone());
-        for (name, node) in starting_after(&fleet_status.nodes, last.as_ref()) {
-            if due == PER_SECOND {
+        let now = jiff::Timestamp::now();
+        let monotonic = monotonic_ms();
+        let mut unwritten = Vec::new();
+        let mut due = 0;
+        for (name, node) in starting_after(&fleet_status.nodes, self.last_node.as_ref()) {
+            if due == MAX_WRITES_PER_SECOND {
                 break;
             }
             if self.settled.get(name).is_some_and(|settled| Arc::ptr_eq(settled, node)) {
                 continue;
             }
-            let said = self.cache.of_node(name, node, now, monotonic);
-            if said.diff != StatusDiff::None {
+            let update = self.cache.of_node(name, node, now, monotonic);
+            if update.diff != StatusDiff::None {
                 self.settled.remove(name);
-                due += usize::from(!self.cache.is_throttled(&said));
-                unwritten.push(said);
+                if !self.cache.is_throttled(&update) {
+                    due += 1;
+                }
+                unwritten.push(update);
             } else if node.connected || node.is_unreachable(monotonic) {
                 self.settled.insert(name.clone(), node.clone());
             }
@@ -242,19 +259,19 @@ impl Publisher {
         for (name, node) in drifting {
             let key = ObjectKey::new(Kind::XdpNode, "", name);
             let Some(uid) = self.cache.uid(&key) else { continue };
-            let told = self.reported_drift.entry(name.clone()).or_default();
-            let known = |what: &str| told.get(what).copied().unwrap_or_default();
-            for notice in EventBuilder::new(&key, uid).of_drift(node, known) {
-                self.events.add(notice, Instant::now().into_std());
+            let reported = self.reported_drift.entry(name.clone()).or_default();
+            let reported_count = |kind: &str| reported.get(kind).copied().unwrap_or_default();
+            for event in EventBuilder::new(&key, uid).of_drift(node, reported_count) {
+                self.events.add(event, Instant::now().into_std());
             }
-            told.extend(node.drift.iter().map(|(what, drift)| (what.clone(), drift.times)));
+            reported.extend(node.drift.iter().map(|(kind, drift)| (kind.clone(), drift.times)));
         }
     }
 
     async fn emit_events(&mut self) {
-        while let Some(notice) = self.events.next(Instant::now().into_std()) {
-            if let Err(error) = self.writer.emit(&notice).await {
-                tracing::warn!(object = %notice.object, reason = notice.reason, %error, "cannot write an Event");
+        while let Some(event) = self.events.next(Instant::now().into_std()) {
+            if let Err(error) = self.writer.emit(&event).await {
+                tracing::warn!(object = %event.object, reason = event.reason, %error, "cannot write an Event");
                 return;
             }
         }

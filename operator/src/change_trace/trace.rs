@@ -28,16 +28,16 @@ pub struct ChangeTrace {
 }
 
 /// Returns the outcome of an object's newest version, once it is known.
-pub fn outcome(input: &StatusInput, state: &NodeCounts) -> Option<Result<(), String>> {
+pub fn outcome(input: &StatusInput, counts: &NodeCounts) -> Option<Result<(), String>> {
     if let Some((why, message)) = input.rejection.as_ref().filter(|(why, _)| why != reason::MASS_DELETION) {
         return Some(Err(format!("{why}: {message}")));
     }
-    if state.programmed == state.desired {
+    if counts.programmed == counts.desired {
         return Some(Ok(()));
     }
-    let (node, why, message) = state.failing.first()?;
-    let all_said = state.programmed + state.rejected + state.unreachable == state.desired;
-    all_said.then(|| Err(format!("{node}: {why}: {message}")))
+    let (node, why, message) = counts.failing.first()?;
+    let have_all_reported = counts.programmed + counts.rejected + counts.unreachable == counts.desired;
+    have_all_reported.then(|| Err(format!("{node}: {why}: {message}")))
 }
 
 impl ChangeTrace {
@@ -60,7 +60,9 @@ impl ChangeTrace {
             Kind::XdpFilter | Kind::XdpProtection | Kind::XdpMitigation => {
                 class.filters.iter().any(|filter| filter.object.uid == self.uid)
             }
-            Kind::XdpLoadBalancer => class.balancers.iter().any(|one| one.balancer.object.uid == self.uid),
+            Kind::XdpLoadBalancer => {
+                class.balancers.iter().any(|chosen| chosen.balancer.object.uid == self.uid)
+            }
             Kind::XdpAddressSet => {
                 class.filters.iter().flat_map(|filter| filter.sets()).any(|set| *set == self.key.name)
             }

@@ -5,14 +5,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 #[derive(Debug, Default)]
 pub struct ProtectionCounters {
     pub samples_received: Counter,
-    /// As the agents report them, and the datagrams for which the queue had no room.
+    /// The samples that agents report as lost, and the datagrams for which the queue had no room.
     pub samples_lost: Counter,
-    /// Beyond their sender's limit, or with an impossible sampling rate or length.
+    /// Samples beyond their sender's limit, or with an impossible sampling rate or length.
     pub samples_rejected: Counter,
-    /// Without an IP packet in a form that the decoder knows.
+    /// Samples without an IP packet in a form that the decoder knows.
     pub samples_unreadable: Counter,
     pub datagrams_invalid: Counter,
-    /// From an address that `sflow.senders` does not list.
+    /// Datagrams from an address that `sflow.senders` does not list.
     pub datagrams_unlisted: Counter,
     /// Batches that the detector was too slow to read.
     pub batches_skipped: Counter,

@@ -34,25 +34,30 @@ impl Intake {
         let sender = Sender { name: name.as_str().into(), is_switch: name.starts_with(Flows::SWITCH) };
         self.counters.samples_lost.add(batch.lost);
         let (samples, uptime) = self.decode(flows);
-        let has_notes = batch.notes.len() == samples.len();
-        let notes =
-            batch.notes.iter().copied().filter(|_| has_notes).chain(std::iter::repeat(SampleNote::default()));
+        let notes = if batch.notes.len() == samples.len() { &batch.notes[..] } else { &[] };
+        let notes = notes.iter().copied().chain(std::iter::repeat(SampleNote::default()));
         let mut samples: Vec<_> = samples.into_iter().zip(notes).collect();
+
         let received = samples.len();
         samples.retain(|(sample, _)| {
             (1..=MAX_SAMPLING_RATE).contains(&sample.rate) && sample.header.frame_length <= MAX_FRAME_LENGTH
         });
-        samples.truncate(self.limit.take(name, samples.len(), SENDER_LIMIT, now));
+        let allowed = self.limit.take(name, samples.len(), SENDER_LIMIT, now);
+        samples.truncate(allowed);
         self.counters.samples_rejected.add((received - samples.len()) as u64);
         if !self.limit.tracks(name) {
             return;
         }
+
         let late_ms = uptime.map_or(0, |uptime| self.clocks.late_ms(name, uptime, now));
-        let frames: Vec<_> =
-            samples.iter().filter_map(|noted| Some((noted.0.header.to_ip_frame()?, noted))).collect();
+        let frames: Vec<_> = samples
+            .iter()
+            .filter_map(|(flow, note)| Some((flow.header.to_ip_frame()?, flow, note)))
+            .collect();
         self.counters.samples_received.add(frames.len() as u64);
         self.counters.samples_unreadable.add((samples.len() - frames.len()) as u64);
-        let samples = frames.iter().map(|((header, length), (flow, note))| Sample {
+
+        let samples = frames.iter().map(|((header, length), flow, note)| Sample {
             header,
             length: *length,
             rate: flow.rate,
@@ -74,12 +79,13 @@ impl Intake {
         self.clocks.forget_silent(now);
     }
 
-    /// Also returns the sender's uptime.
+    /// Returns the samples of a batch, and the sender's uptime in milliseconds.
     fn decode<'a>(
         &self,
         SenderFlows { sender, batch, .. }: &'a SenderFlows,
     ) -> (Vec<FlowSample<'a>>, Option<u32>) {
-        let (mut samples, mut uptime) = (Vec::new(), None);
+        let mut samples = Vec::new();
+        let mut uptime = None;
         for datagram in &batch.datagrams {
             match sluice_sflow::decode(datagram) {
                 Ok(decoded) => {

@@ -48,13 +48,18 @@ pub async fn run(
     events: mpsc::Sender<MonitorEvent>,
     counters: Arc<ProtectionCounters>,
 ) {
-    let (mut monitor, mut intake) = (Monitor::new(Capacity::FLEET), Intake::new(counters.clone()));
-    let (mut flows, mut analyses) = (flows.subscribe(), JoinSet::new());
+    let mut monitor = Monitor::new(Capacity::FLEET);
+    let mut intake = Intake::new(counters.clone());
+    let mut flows = flows.subscribe();
+    let mut analyses = JoinSet::new();
     let mut sources = SourceWatch::new(monotonic_ms());
-    let [mut tick, mut report] = [TICK, REPORT_INTERVAL].map(interval);
+
+    let mut tick = interval(TICK);
+    let mut report = interval(REPORT_INTERVAL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     report.set_missed_tick_behavior(MissedTickBehavior::Delay);
     watched.mark_changed();
+
     loop {
         let is_watching = monitor.protections().next().is_some();
         // A busy reconciler may miss an event. The next analysis or report replaces it.
@@ -64,7 +69,10 @@ pub async fn run(
                 Err(_) => return,
             },
             Some(analysed) = analyses.join_next() => match analysed {
-                Ok(found) => Option::into_iter(found).for_each(|event| _ = events.try_send(event)),
+                Ok(Some(event)) => {
+                    _ = events.try_send(event);
+                }
+                Ok(None) => {}
                 Err(error) => tracing::error!(%error, "the analysis of a flood failed"),
             },
             _ = tick.tick(), if is_watching => {
@@ -74,7 +82,7 @@ pub async fn run(
             }
             _ = report.tick(), if is_watching => {
                 _ = events.try_send(MonitorEvent::Report(monitor.report()));
-                let current = sources.take(monitor.protections().map(|one| &one.settings), monotonic_ms());
+                let current = sources.take(monitor.protections().map(|protection| &protection.settings), monotonic_ms());
                 if !current.is_empty() {
                     _ = events.try_send(MonitorEvent::Sources(current));
                 }
@@ -97,10 +105,10 @@ pub async fn run(
 
 fn observe(monitor: &mut Monitor, sources: &mut SourceWatch, sender: &Sender, samples: &[Sample], now: i64) {
     monitor.observe(sender, samples, now);
-    for protection in
-        monitor.protections().filter(|one| sender.is_switch || one.nodes.contains(&*sender.name))
-    {
-        sources.observe(&protection.settings, samples);
+    for protection in monitor.protections() {
+        if sender.is_switch || protection.nodes.contains(&*sender.name) {
+            sources.observe(&protection.settings, samples);
+        }
     }
 }
 

@@ -14,19 +14,24 @@ const MAX_DETAIL_BYTES: usize = 400;
 
 /// Adds the main obstacle to the message of a flood that has no rule.
 pub fn add_cause(finding: &mut Finding, protection_uid: &str, status: &FleetStatus) {
-    let Some(message) = finding.remainder.as_mut().filter(|_| finding.patterns.is_empty()) else { return };
-    let is_flooded =
-        |node: &str| !matches!(&finding.sole_witness, Some(Witness::Node(only)) if **only != *node);
-    let cause = OBSTACLES.iter().find_map(|why| {
-        warnings(protection_uid, status).filter(|(node, _)| is_flooded(node)).find_map(|(node, notes)| {
-            let detail = &notes.iter().find(|note| note.reason == *why)?.detail;
-            Some(format!(
-                ". Node {node} reports {why}: {}",
-                &detail[..detail.floor_char_boundary(MAX_DETAIL_BYTES)]
-            ))
-        })
-    });
-    message.extend(cause);
+    if !finding.patterns.is_empty() {
+        return;
+    }
+    let Some(message) = &mut finding.remainder else { return };
+    let is_flooded = |node: &str| match &finding.sole_witness {
+        Some(Witness::Node(witness)) => **witness == *node,
+        _ => true,
+    };
+
+    for obstacle in OBSTACLES {
+        for (node, notes) in warnings(protection_uid, status).filter(|(node, _)| is_flooded(node)) {
+            if let Some(note) = notes.iter().find(|note| note.reason == obstacle) {
+                let detail = &note.detail[..note.detail.floor_char_boundary(MAX_DETAIL_BYTES)];
+                message.push_str(&format!(". Node {node} reports {obstacle}: {detail}"));
+                return;
+            }
+        }
+    }
 }
 
 /// Yields each node that runs the protection, and whether a user has paused it.

@@ -35,6 +35,10 @@ impl Pause {
 
     /// Returns what to commit, if anything.
     pub fn take_entry(&mut self) -> Option<(String, Bytes)> {
-        std::mem::take(&mut self.has_changed).then(|| (KEY.to_owned(), self.is_on.to_string().into()))
+        if !self.has_changed {
+            return None;
+        }
+        self.has_changed = false;
+        Some((KEY.to_owned(), self.is_on.to_string().into()))
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-/// A sender may deliver this many seconds of its rate at once.
+/// A sender may deliver the samples of this much time at once.
 const BURST_MS: i64 = 1_000;
 /// Senders that are tracked within one burst. Others have to wait.
 const MAX_SENDERS: usize = 65_536;
@@ -17,11 +17,14 @@ impl SampleLimit {
         if self.0.len() >= MAX_SENDERS && !self.0.contains_key(sender) {
             return 0;
         }
-        let (now, cost) = (now * 1_000, (1_000_000 / i64::from(per_second.max(1))).max(1));
-        let full_at = self.0.entry(sender.to_owned()).or_insert(now);
-        *full_at = (*full_at).max(now);
-        let allowed = samples.min(((now + BURST_MS * 1_000 - *full_at) / cost).max(0) as usize);
-        *full_at += allowed as i64 * cost;
+        let now_us = now * 1_000;
+        let sample_cost_us = (1_000_000 / i64::from(per_second.max(1))).max(1);
+        let full_at = self.0.entry(sender.to_owned()).or_insert(now_us);
+        *full_at = (*full_at).max(now_us);
+
+        let budget_us = now_us + BURST_MS * 1_000 - *full_at;
+        let allowed = samples.min((budget_us / sample_cost_us).max(0) as usize);
+        *full_at += allowed as i64 * sample_cost_us;
         allowed
     }
 

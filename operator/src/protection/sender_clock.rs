@@ -35,8 +35,13 @@ impl SenderClocks {
             clock.offset = clock.offset.min(offset);
             clock.late_ms = (offset - clock.offset - ON_TIME_MS).max(0);
         }
-        clock.late_since = (clock.late_ms > 0).then(|| clock.late_since.unwrap_or(now));
-        (clock.uptime, clock.heard_at) = (uptime, now);
+        if clock.late_ms > 0 {
+            clock.late_since.get_or_insert(now);
+        } else {
+            clock.late_since = None;
+        }
+        clock.uptime = uptime;
+        clock.heard_at = now;
         u32::try_from(clock.late_ms).unwrap_or(u32::MAX)
     }
 
@@ -63,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restart_and_a_stopped_or_slow_clock_make_nothing_late_for_long() {
+    fn a_restarted_stopped_or_slow_clock_delays_samples_only_briefly() {
         assert_eq!(lateness(&[(50_000, 0), (10, 9_000), (110, 9_100)]), [0; 3]);
         assert_eq!(lateness(&[(7, 0), (7, 9_000)]), [0; 2]);
         assert_eq!(lateness(&[(0, 0), (100, 1_000), (400, 4_000)]), [0, 850, 0]);

@@ -16,8 +16,8 @@ use tokio::time::sleep;
 
 use super::counters::ProtectionCounters;
 
-const RETRY: Duration = Duration::from_secs(5);
-const MAX_DATAGRAM: usize = 65_535;
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+const MAX_DATAGRAM_BYTES: usize = 65_535;
 
 /// Follows the configuration until its sender is dropped.
 pub async fn run(mut settings: watch::Receiver<Sflow>, flows: Flows, counters: Arc<ProtectionCounters>) {
@@ -27,7 +27,7 @@ pub async fn run(mut settings: watch::Receiver<Sflow>, flows: Flows, counters: A
             let Some(address) = listen else { return std::future::pending().await };
             let Err(error) = receive(address, &senders, &flows, &counters).await;
             tracing::error!(%address, %error, "cannot receive sFlow: check sflow.listen in the fleet configuration");
-            sleep(RETRY).await;
+            sleep(RETRY_INTERVAL).await;
         };
         tokio::select! {
             changed = settings.changed() => if changed.is_err() { return },
@@ -44,7 +44,7 @@ async fn receive(
 ) -> io::Result<Infallible> {
     let socket = UdpSocket::bind(address).await?;
     tracing::info!(%address, "listening for sFlow");
-    let mut buffer = vec![0; MAX_DATAGRAM];
+    let mut buffer = vec![0; MAX_DATAGRAM_BYTES];
     loop {
         let (length, peer) = socket.recv_from(&mut buffer).await?;
         let sender = peer.ip().to_canonical();

@@ -12,12 +12,9 @@ pub struct IndexedNetwork<'a>(pub &'a Index);
 impl IndexedNetwork<'_> {
     /// Returns the request of an announced escalation. A blackhole's address is checked again, because a node may have taken it.
     pub fn request(&self, record: &Mitigation) -> Option<UpstreamRequest> {
-        let upstream = self
-            .0
-            .protections()
-            .find(|protection| protection.object.uid == record.protection_uid)?
-            .upstream
-            .as_ref()?;
+        let protection =
+            self.0.protections().find(|protection| protection.object.uid == record.protection_uid)?;
+        let upstream = protection.upstream.as_ref()?;
         let announcement = record.to_announcement(upstream)?;
         let is_ours = matches!(announcement.discard, Discard::Blackhole { address, .. } if self.is_infrastructure(address));
         let obstacle = is_ours.then(|| "the address now belongs to the cluster or a BGP peer".to_owned());

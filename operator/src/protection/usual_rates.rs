@@ -44,7 +44,11 @@ impl KeptRates {
 
     /// Returns what to commit, if anything.
     pub fn take_entry(&mut self) -> Option<(String, Bytes)> {
-        let bytes = std::mem::take(&mut self.has_changed).then(|| serde_json::to_vec(&self.rates).ok())??;
+        if !self.has_changed {
+            return None;
+        }
+        self.has_changed = false;
+        let bytes = serde_json::to_vec(&self.rates).ok()?;
         Some((KEY.to_owned(), bytes.into()))
     }
 }

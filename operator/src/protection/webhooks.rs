@@ -15,8 +15,8 @@ use url::Url;
 
 use super::counters::ProtectionCounters;
 
-/// Messages that can wait for one webhook.
-const QUEUE: usize = 64;
+/// The number of messages that can wait for each webhook.
+const QUEUE_LENGTH: usize = 64;
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// The pauses before the second and third attempts.
 const RETRIES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(4)];
@@ -38,19 +38,23 @@ impl Webhooks {
 
     /// Queues one message for each of `webhooks`. `targets` are the addresses that they may have.
     pub fn announce(&mut self, webhooks: &[Webhook], record: &Arc<Mitigation>, targets: &Arc<Targets>) {
+        // The set keeps the tasks that have ended until they are joined.
         while self.tasks.try_join_next().is_some() {}
         if !self.queues.iter().map(|(webhook, _)| webhook).eq(webhooks) {
             // The previous tasks end when they have emptied their queues.
             self.queues.clear();
             for (index, webhook) in webhooks.iter().enumerate() {
-                let (sender, receiver) = mpsc::channel(QUEUE);
+                let (sender, receiver) = mpsc::channel(QUEUE_LENGTH);
                 self.tasks.spawn(deliver(index, webhook.clone(), receiver, self.counters.clone()));
                 self.queues.push((webhook.clone(), sender));
             }
         }
-        let is_full =
-            |(_, queue): &&(_, mpsc::Sender<_>)| queue.try_send((record.clone(), targets.clone())).is_err();
-        self.counters.webhooks_failed.add(self.queues.iter().filter(is_full).count() as u64);
+
+        for (_, queue) in &self.queues {
+            if queue.try_send((record.clone(), targets.clone())).is_err() {
+                self.counters.webhooks_failed.add(1);
+            }
+        }
     }
 }
 
@@ -82,7 +86,8 @@ async fn post(
     record: &Mitigation,
     targets: &Targets,
 ) -> Result<(), String> {
-    let (url, body) = (url_of(webhook)?, body(webhook.format, record).to_string());
+    let url = url_of(webhook)?;
+    let body = body(webhook.format, record).to_string();
     let mut pauses = RETRIES.into_iter();
     loop {
         let Err(error) = fetcher.post_json(&url, body.clone().into(), TIMEOUT, targets).await else {
@@ -125,8 +130,11 @@ fn body(format: WebhookFormat, record: &Mitigation) -> Value {
         }
         WebhookFormat::Slack => {
             let mut text = format!("Sluice, protection {}: {}", record.protection, record.summary());
-            let sources = record_status(record).sources.map(|sources| sources.lines(SOURCES_IN_CHAT));
-            text.extend(sources.into_iter().flatten().map(|(label, line)| format!("\n{label}: {line}")));
+            if let Some(sources) = record_status(record).sources {
+                for (label, line) in sources.lines(SOURCES_IN_CHAT) {
+                    text += &format!("\n{label}: {line}");
+                }
+            }
             // Slack reads these three characters as markup.
             json!({"text": text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")})
         }

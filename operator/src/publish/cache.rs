@@ -48,10 +48,11 @@ pub struct StatusUpdate {
 }
 
 impl StatusCache {
-    pub fn of(found: BTreeMap<ObjectKey, ExistingStatus>) -> StatusCache {
-        let written =
-            |(key, found): (ObjectKey, ExistingStatus)| (key, CachedStatus::new(found.uid, &found.status));
-        StatusCache(found.into_iter().map(written).collect())
+    pub fn of(existing: BTreeMap<ObjectKey, ExistingStatus>) -> StatusCache {
+        let written = |(key, existing): (ObjectKey, ExistingStatus)| {
+            (key, CachedStatus::new(existing.uid, &existing.status))
+        };
+        StatusCache(existing.into_iter().map(written).collect())
     }
 
     pub fn keys(&self) -> impl Iterator<Item = &ObjectKey> {
@@ -77,9 +78,9 @@ impl StatusCache {
     }
 
     /// Whether only counters have changed and the last write was recent.
-    pub fn is_throttled(&self, said: &StatusUpdate) -> bool {
-        let age = self.0.get(&said.key).map(|written| written.at.elapsed());
-        said.diff == StatusDiff::Counters && age.is_some_and(|age| age < COUNTERS_EVERY)
+    pub fn is_throttled(&self, update: &StatusUpdate) -> bool {
+        let age = self.0.get(&update.key).map(|written| written.at.elapsed());
+        update.diff == StatusDiff::Counters && age.is_some_and(|age| age < COUNTERS_EVERY)
     }
 
     pub fn of_object(
@@ -104,7 +105,9 @@ impl StatusCache {
         let key = ObjectKey::new(Kind::XdpNode, "", name);
         let status = node_status(node, self.previous(&key, ""), now, monotonic);
         let mut status = serde_json::to_value(status).expect("a status has string keys only");
-        if let Some(written) = self.0.get(&key).filter(|_| !node.greeted) {
+        if !node.greeted
+            && let Some(written) = self.0.get(&key)
+        {
             // The node has not connected to this leader, so only its conditions are updated.
             let conditions = status["conditions"].take();
             status = written.status();
@@ -131,8 +134,9 @@ impl StatusCache {
 
     /// A recreated object has a new uid, and does not inherit the status of its predecessor.
     fn written(&self, key: &ObjectKey, uid: &str) -> Option<&CachedStatus> {
-        let is_its = |written: &&CachedStatus| uid.is_empty() || written.uid.is_empty() || written.uid == uid;
-        self.0.get(key).filter(is_its)
+        let is_same_object =
+            |written: &&CachedStatus| uid.is_empty() || written.uid.is_empty() || written.uid == uid;
+        self.0.get(key).filter(is_same_object)
     }
 }
 
@@ -143,14 +147,14 @@ mod tests {
     #[test]
     fn recreated_object_gets_status_even_if_unchanged() {
         let key = ObjectKey::new(Kind::XdpFilter, "", "edge");
-        let said = |statuses: &StatusCache, uid: &str| {
+        let update = |statuses: &StatusCache, uid: &str| {
             let input = StatusInput { uid: uid.to_owned(), generation: 1, ..StatusInput::default() };
             statuses.of_object(&key, &input, &NodeCounts::default(), jiff::Timestamp::UNIX_EPOCH)
         };
         let mut statuses = StatusCache::default();
-        let first = said(&statuses, "one");
+        let first = update(&statuses, "one");
         statuses.insert(key.clone(), "one".to_owned(), &first.status);
-        assert_eq!(said(&statuses, "one").diff, StatusDiff::None);
-        assert_eq!(said(&statuses, "another").diff, StatusDiff::Significant);
+        assert_eq!(update(&statuses, "one").diff, StatusDiff::None);
+        assert_eq!(update(&statuses, "another").diff, StatusDiff::Significant);
     }
 }

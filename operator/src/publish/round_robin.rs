@@ -14,7 +14,8 @@ pub fn starting_after<'a, K: Ord, V>(
 
 /// Alternates between policies and nodes, so that neither a joining fleet nor constantly changing policies starve the other kind.
 pub fn interleave<T>(policies: Vec<T>, nodes: Vec<T>) -> impl Iterator<Item = T> {
-    let (mut policies, mut nodes) = (policies.into_iter(), nodes.into_iter());
+    let mut policies = policies.into_iter();
+    let mut nodes = nodes.into_iter();
     let mut is_node = true;
     std::iter::from_fn(move || {
         is_node = !is_node;

@@ -26,7 +26,7 @@ impl StatusSink {
         })
     }
 
-    /// False if the object is gone.
+    /// Returns false if the object is gone.
     pub async fn write(&self, key: &ObjectKey, uid: &str, status: &Value) -> anyhow::Result<bool> {
         match self {
             StatusSink::Directory(writer) => writer.write(key, status)?,
@@ -55,11 +55,11 @@ impl StatusSink {
     }
 
     /// Writes a Kubernetes Event, or a log line in directory mode.
-    pub async fn emit(&self, notice: &Event) -> anyhow::Result<()> {
+    pub async fn emit(&self, event: &Event) -> anyhow::Result<()> {
         match self {
-            StatusSink::Kubernetes(writer) => Ok(writer.emit(notice).await?),
+            StatusSink::Kubernetes(writer) => Ok(writer.emit(event).await?),
             _ => {
-                let Event { object, warning, reason, action, note, .. } = notice;
+                let Event { object, warning, reason, action, note, .. } = event;
                 tracing::info!(%object, warning, reason, action, "{note}");
                 Ok(())
             }

@@ -30,28 +30,30 @@ use crate::fleet_status::FleetStatus;
 
 pub const KEY: &str = "sluice.dev/agent-not-ready";
 /// The taints that Kubernetes sets on a node whose kubelet is not ready or does not report.
-const LOST: [&str; 2] = ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"];
-const ROUND: Duration = Duration::from_millis(500);
-/// Writes in one round.
-const BUDGET: usize = 20;
-const CALL: Duration = Duration::from_secs(5);
+const LOST_NODE_TAINTS: [&str; 2] = ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"];
+const ROUND_INTERVAL: Duration = Duration::from_millis(500);
+const MAX_WRITES_PER_ROUND: usize = 20;
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Whether a node should have the taint. `None` leaves it unchanged. `expected` is the hash of the node's desired plan.
 fn is_wanted(node: &Node, agent: &NodeState, expected: Option<Hash>) -> Option<bool> {
     let boot = node.status.as_ref().and_then(|status| status.node_info.as_ref()).map(|info| &info.boot_id);
     // A boot id is empty if the kubelet or the agent does not report it.
-    let booted =
+    let has_rebooted =
         boot.is_some_and(|boot| !boot.is_empty() && !agent.boot_id.is_empty() && *boot != agent.boot_id);
-    let lost = taints(node).iter().any(|taint| LOST.contains(&taint.key.as_str()));
-    let programmed = expected.is_some_and(|hash| agent.plan == Some((hash, VerdictStage::Programmed)));
-    match agent.connected {
-        true => programmed.then_some(false),
-        false => (booted || lost).then_some(true),
+    let is_lost = taints(node).iter().any(|taint| LOST_NODE_TAINTS.contains(&taint.key.as_str()));
+    let is_programmed = expected.is_some_and(|hash| agent.plan == Some((hash, VerdictStage::Programmed)));
+    if agent.connected && is_programmed {
+        Some(false)
+    } else if !agent.connected && (has_rebooted || is_lost) {
+        Some(true)
+    } else {
+        None
     }
 }
 
 /// Whether one of these filters is in the node's plan and not on every interface that it selects.
-fn is_open(agent: &NodeState, filters: &BTreeSet<&str>) -> bool {
+fn has_unenforced_filter(agent: &NodeState, filters: &BTreeSet<&str>) -> bool {
     agent.policies.unenforced().any(|uid| filters.contains(uid))
 }
 
@@ -76,7 +78,7 @@ pub async fn reconcile(settings: Settings, fleet_status: watch::Receiver<Arc<Fle
     let nodes: Api<Node> = Api::all(watching);
     let watched = events(move || watcher(nodes.clone(), short_watches()), never());
     let mut watched = pin!(watched.modify(slim).reflect(writer));
-    let mut rounds = interval(ROUND);
+    let mut rounds = interval(ROUND_INTERVAL);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
     // By node, the resource version that was last patched. The node is skipped until the watch delivers a newer one.
     let mut written: BTreeMap<String, String> = BTreeMap::new();
@@ -86,9 +88,10 @@ pub async fn reconcile(settings: Settings, fleet_status: watch::Receiver<Arc<Fle
                 tracing::warn!(%error, "cannot watch nodes; their taints stay unchanged");
             },
             _ = rounds.tick() => {
-                let shown = fleet_status.borrow().clone();
-                for (node, tainted) in due(&key, &store.state(), &shown, &written) {
-                    let (name, version) = (node.name_any(), node.resource_version().unwrap_or_default());
+                let status = fleet_status.borrow().clone();
+                for (node, tainted) in due(&key, &store.state(), &status, &written) {
+                    let name = node.name_any();
+                    let version = node.resource_version().unwrap_or_default();
                     match set(&api, &key, &node, tainted).await {
                         Ok(()) => tracing::info!(node = name, tainted, taint = key, "taint set"),
                         // Another client has changed the node. The watch will deliver the new version.
@@ -106,6 +109,7 @@ pub async fn reconcile(settings: Settings, fleet_status: watch::Receiver<Arc<Fle
     }
 }
 
+/// Returns the nodes to patch in this round, each with whether it should have the taint.
 fn due(
     key: &str,
     nodes: &[Arc<Node>],
@@ -117,27 +121,37 @@ fn due(
         |input: &StatusInput| input.filter().is_some_and(|filter| filter.mode == Some(Mode::Enforce));
     let enforcing = fleet_status.objects.values().filter(|(input, _)| enforces(input));
     let filters: BTreeSet<&str> = enforcing.map(|(input, _)| input.uid.as_str()).collect();
+
     let due = nodes.iter().filter_map(|node| {
         let name = node.name_any();
         let agent = fleet_status.nodes.get(&name)?;
-        let wanted = is_wanted(node, agent, fleet_status.expected_plan(&name))?;
-        let is = taints(node).iter().any(|taint| taint.key == key);
-        let told = written.get(&name) != node.resource_version().as_ref();
-        (is != wanted && told && (wanted || !is_open(agent, &filters))).then(|| (node.clone(), wanted))
+        let wants_taint = is_wanted(node, agent, fleet_status.expected_plan(&name))?;
+        let has_taint = taints(node).iter().any(|taint| taint.key == key);
+        let is_patched = written.get(&name) == node.resource_version().as_ref();
+        if has_taint == wants_taint || is_patched {
+            return None;
+        }
+        if !wants_taint && has_unenforced_filter(agent, &filters) {
+            return None;
+        }
+        Some((node.clone(), wants_taint))
     });
-    due.take(BUDGET).collect()
+    due.take(MAX_WRITES_PER_ROUND).collect()
 }
 
 /// Fails if the node has changed since it was read, so that no other controller's taint is lost.
 async fn set(api: &Api<Node>, key: &str, node: &Node, tainted: bool) -> anyhow::Result<()> {
-    let others = taints(node).iter().filter(|taint| taint.key != key).cloned();
-    let own = Taint { key: key.to_owned(), effect: "NoSchedule".to_owned(), ..Taint::default() };
-    let all: Vec<Taint> = others.chain(tainted.then_some(own)).collect();
+    let mut all: Vec<Taint> = taints(node).iter().filter(|taint| taint.key != key).cloned().collect();
+    if tainted {
+        all.push(Taint { key: key.to_owned(), effect: "NoSchedule".to_owned(), ..Taint::default() });
+    }
+
     let patch = json!({"metadata": {"resourceVersion": node.resource_version()}, "spec": {"taints": all}});
     let parameters =
         PatchParams { field_manager: Some("sluice-operator".to_owned()), ..PatchParams::default() };
-    let (name, patch) = (node.name_any(), Patch::Merge(&patch));
-    timeout(CALL, api.patch(&name, &parameters, &patch))
+    let name = node.name_any();
+    let patch = Patch::Merge(&patch);
+    timeout(CALL_TIMEOUT, api.patch(&name, &parameters, &patch))
         .await
         .context("the API server is not responding")??;
     Ok(())
@@ -233,7 +247,7 @@ mod tests {
     fn a_reboot_or_a_lost_node_restores_the_taint_but_a_disconnect_does_not() {
         let away = agent(false, Some(PLAN));
         assert_eq!(is_wanted(&node("else", "first"), &away, Some(PLAN)), None);
-        for lost in LOST {
+        for lost in LOST_NODE_TAINTS {
             assert_eq!(is_wanted(&node(lost, "first"), &away, Some(PLAN)), Some(true));
             let answers = agent(true, Some(PLAN));
             assert_eq!(
@@ -248,7 +262,7 @@ mod tests {
 
     #[test]
     fn a_taint_change_is_written_once_per_resource_version() {
-        let mut lost = node(LOST[0], "first");
+        let mut lost = node(LOST_NODE_TAINTS[0], "first");
         lost.metadata.name = Some("edge-1".to_owned());
         lost.metadata.resource_version = Some("5".to_owned());
         let mut stranger = lost.clone();
