@@ -45,8 +45,8 @@ impl OwnAddress {
     pub fn new(client: Client, args: &RunArgs, desired: watch::Receiver<Arc<Desired>>) -> Option<OwnAddress> {
         let (host, address) = entry(args.replica.as_ref()?, args.pod_ip?)?;
         let file = args.operator_addresses.as_ref()?.join(&host);
-        let (maps, is_single) = (Api::namespaced(client, &args.namespace), args.replicas.len() == 1);
-        Some(OwnAddress { maps, host, address, desired, is_single, file })
+        let maps = Api::namespaced(client, &args.namespace);
+        Some(OwnAddress { maps, host, address, desired, is_single: args.replicas.len() == 1, file })
     }
 
     /// Publishes the addresses, and again whenever the nodes change or the mounted ConfigMap lacks this replica. Never returns.
@@ -62,9 +62,12 @@ impl OwnAddress {
             while self.candidates() == candidates {
                 tokio::select! {
                     Ok(()) = self.desired.changed() => {}
-                    _ = checks.tick() => if read_to_string(&self.file).await.ok() != Some(self.address.to_string()) {
-                        break;
-                    },
+                    _ = checks.tick() => {
+                        let mounted = read_to_string(&self.file).await.ok();
+                        if mounted != Some(self.address.to_string()) {
+                            break;
+                        }
+                    }
                 }
             }
         }
@@ -73,11 +76,17 @@ impl OwnAddress {
     /// Returns `None` while the nodes are unknown. Only a pod in its node's network has candidates.
     fn candidates(&self) -> Option<String> {
         let desired = self.desired.borrow();
-        let nodes = desired.nodes.as_ref().filter(|_| desired.synced)?.values();
+        if !desired.synced {
+            return None;
+        }
+        let nodes = desired.nodes.as_ref()?.values();
         let can_move = self.is_single
             && nodes.len() <= MAX_CANDIDATES
             && nodes.clone().any(|node| node.addresses.contains(&self.address.ip()));
-        let addresses = nodes.filter_map(|node| node.internal_address.filter(|_| can_move));
+        if !can_move {
+            return Some(String::new());
+        }
+        let addresses = nodes.filter_map(|node| node.internal_address);
         Some(addresses.map(|ip| format!("{}\n", SocketAddr::new(ip, self.address.port()))).collect())
     }
 

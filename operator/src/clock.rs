@@ -36,8 +36,8 @@ pub fn monotonic_ms() -> i64 {
     if let Some(simulated) = crate::simulation::steady() {
         return simulated;
     }
-    let (begun, then) = &*STARTED;
-    then.saturating_add(i64::try_from(begun.elapsed().as_millis()).unwrap_or(i64::MAX))
+    let (origin, wall_at_origin) = &*STARTED;
+    wall_at_origin.saturating_add(i64::try_from(origin.elapsed().as_millis()).unwrap_or(i64::MAX))
 }
 
 fn wall() -> i64 {

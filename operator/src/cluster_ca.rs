@@ -29,9 +29,10 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 pub async fn load(client: &Client, args: &RunArgs) -> anyhow::Result<CertificateAuthority> {
     let mounted = args.ca_dir.as_deref().map(read_directory);
     match (&args.state.ca_secret, mounted) {
-        (Some(name), mounted) => {
-            sync(client, args, name).await.or_else(|error| mounted.and_then(Result::ok).ok_or(error))
-        }
+        (Some(name), mounted) => match sync(client, args, name).await {
+            Ok(authority) => Ok(authority),
+            Err(error) => mounted.and_then(Result::ok).ok_or(error),
+        },
         (None, Some(mounted)) => mounted,
         (None, None) => Ok(Directory::open(&args.data, SystemTime::now())?.authority),
     }
@@ -62,7 +63,7 @@ pub async fn follow(
             }
         }
         match sync(&client, &args, name).await {
-            Ok(found) if found.pem() == current.pem() => {}
+            Ok(authority) if authority.pem() == current.pem() => {}
             Ok(_) => break,
             Err(error) => tracing::warn!(error = format!("{error:#}"), "cannot publish the CA's certificate"),
         }
@@ -125,7 +126,11 @@ async fn get_or_create(secrets: &Api<Secret>, name: &str) -> anyhow::Result<Secr
     };
     match written {
         Err(kube::Error::Api(status)) if status.code == 409 => Ok(secrets.get(name).await?),
-        written => Ok(written.inspect(|_| tracing::info!(secret = name, "created a CA"))?),
+        Err(error) => Err(error.into()),
+        Ok(secret) => {
+            tracing::info!(secret = name, "created a CA");
+            Ok(secret)
+        }
     }
 }
 
@@ -145,7 +150,8 @@ async fn publish(maps: &Api<ConfigMap>, certificate: &str) -> kube::Result<()> {
     let published =
         maps.get_opt(CONFIG_MAP).await?.filter(is_shared).and_then(|map| map.data?.remove("ca.crt"));
     if published.as_deref() != Some(certificate) {
-        let (metadata, data) = (json!({"name": CONFIG_MAP}), json!({"ca.crt": certificate}));
+        let metadata = json!({"name": CONFIG_MAP});
+        let data = json!({"ca.crt": certificate});
         let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": data});
         maps.patch(CONFIG_MAP, &PatchParams::apply(FIELD_MANAGER).force(), &Patch::Apply(map)).await?;
     }

@@ -14,8 +14,10 @@ const INTERVAL: Duration = Duration::from_secs(5);
 
 /// Only a single replica without a volume has a replacement that waits for its Lease. It keeps serving until that pod runs.
 pub async fn stop_when_replaced(client: Client, args: RunArgs, stop: CancellationToken) {
-    let can_move = args.can_move();
-    let Some(own) = args.state.pod.filter(|_| can_move) else { return };
+    if !args.can_move() {
+        return;
+    }
+    let Some(own_name) = args.state.pod else { return };
     let pods = Api::<Pod>::namespaced(client, &args.namespace);
     let operators = ListParams::default().labels("app.kubernetes.io/component=operator");
     let is_deleted = |pod: &Pod| pod.metadata.deletion_timestamp.is_some();
@@ -23,12 +25,13 @@ pub async fn stop_when_replaced(client: Client, args: RunArgs, stop: Cancellatio
         |pod: &Pod| pod.status.as_ref().is_some_and(|status| status.phase.as_deref() == Some("Running"));
     loop {
         sleep(INTERVAL).await;
-        if let Ok(Ok(found)) = timeout(INTERVAL, pods.list(&operators)).await
-            && found.iter().any(|pod| pod.name_any() == own && is_deleted(pod))
-            && found.iter().any(|pod| is_running(pod) && !is_deleted(pod))
+        if let Ok(Ok(listed)) = timeout(INTERVAL, pods.list(&operators)).await
+            && listed.iter().any(|pod| pod.name_any() == own_name && is_deleted(pod))
+            && listed.iter().any(|pod| is_running(pod) && !is_deleted(pod))
         {
             tracing::warn!("Kubernetes has replaced this pod, so the operator exits");
-            return stop.cancel();
+            stop.cancel();
+            return;
         }
     }
 }

@@ -46,11 +46,17 @@ async fn follow(name: String, sender: mpsc::Sender<(String, HostLookup)>) {
         let answers = dns::look_up(&name).await;
         let ttl = answers.iter().flatten().filter_map(|answer| answer.ttl).min();
         let error = answers.iter().find_map(|answer| answer.as_ref().err());
-        failures = if error.is_some() || ttl.is_none() { failures + 1 } else { 0 };
+        if error.is_some() || ttl.is_none() {
+            failures += 1;
+        } else {
+            failures = 0;
+        }
         if failures == 1 {
             tracing::warn!(host = name, error, "a host name does not resolve; keeping its last addresses");
         }
-        if sender.send((name.clone(), answers.map(|answer| Ok(answer?.addresses)))).await.is_err() {
+
+        let lookup = answers.map(|answer| answer.map(|answer| answer.addresses));
+        if sender.send((name.clone(), lookup)).await.is_err() {
             return;
         }
         tokio::time::sleep(pause(ttl, failures)).await;
@@ -59,8 +65,12 @@ async fn follow(name: String, sender: mpsc::Sender<(String, HostLookup)>) {
 
 /// If only one family fails, the TTL of the other still applies.
 fn pause(ttl: Option<Duration>, failures: u32) -> Duration {
-    let retry = failures.checked_sub(1).map(|earlier| MAX_RETRY.min(MIN_TTL * 2u32.saturating_pow(earlier)));
-    ttl.into_iter().chain(retry).fold(MAX_TTL, Duration::min).max(MIN_TTL)
+    let mut pause = ttl.unwrap_or(MAX_TTL);
+    if failures > 0 {
+        let retry = MIN_TTL * 2u32.saturating_pow(failures - 1);
+        pause = pause.min(retry).min(MAX_RETRY);
+    }
+    pause.clamp(MIN_TTL, MAX_TTL)
 }
 
 #[cfg(test)]

@@ -53,7 +53,7 @@ pub struct LeaderLoop {
     pub decisions: mpsc::Receiver<Decision>,
     pub checkpoint_risk: watch::Receiver<Option<Risk>>,
     /// The watchdog that the reconciler resets while this replica is leader.
-    pub pulse: Watchdog,
+    pub watchdog: Watchdog,
     /// The approximate number of nodes that are traced for each change.
     pub traced_nodes: usize,
     pub inbox: watch::Sender<Option<LeaderInbox>>,
@@ -81,7 +81,7 @@ impl LeaderLoop {
             };
             tracing::info!(term = leadership.term(), "this replica became the leader");
             let outcome = self.lead(&leadership).await;
-            self.pulse.rest();
+            self.watchdog.rest();
             self.inbox.send_replace(None);
             // This replica's fleet status is now stale.
             self.fleet_status.send_replace(Arc::default());
@@ -99,24 +99,28 @@ impl LeaderLoop {
     /// machine causes a short delay but loses no agent reports.
     async fn lead(&mut self, leadership: &Leadership) -> anyhow::Result<()> {
         let fleet_status = self.fleet_status.clone();
-        let (former, former_nodes) = mpsc::channel(1);
-        let mut publisher =
-            Publisher::new(self.writer.clone(), self.fleet_status.subscribe(), self.desired.clone(), former);
-        let mut deciding = pin!(self.lead_with_quorum(leadership, former_nodes));
+        let (known_nodes_sender, known_nodes) = mpsc::channel(1);
+        let mut publisher = Publisher::new(
+            self.writer.clone(),
+            self.fleet_status.subscribe(),
+            self.desired.clone(),
+            known_nodes_sender,
+        );
+        let mut leading = pin!(self.lead_with_quorum(leadership, known_nodes));
         loop {
             tokio::select! {
                 biased;
                 () = leadership.lapsed() => {}
-                outcome = &mut deciding => return outcome,
+                outcome = &mut leading => return outcome,
                 // A hanging write is cancelled when the lease expires, so that it cannot overwrite a new leader's status.
                 () = publisher.run() => return Ok(()),
             }
             // Another replica may be leader now, with a newer status.
-            let shown = fleet_status.send_replace(Arc::default());
+            let last_status = fleet_status.send_replace(Arc::default());
             if !leadership.renewed().await {
                 return Ok(());
             }
-            fleet_status.send_replace(shown);
+            fleet_status.send_replace(last_status);
             tracing::info!(
                 term = leadership.term(),
                 "this replica is still the leader after a brief loss of quorum"
@@ -129,27 +133,29 @@ impl LeaderLoop {
         leadership: &Leadership,
         known_nodes: mpsc::Receiver<BTreeSet<String>>,
     ) -> anyhow::Result<()> {
-        let (hear, heard) = mpsc::channel(EVENT_QUEUE);
-        let (own, mut said) = mpsc::channel(1);
-        let unheard = self.router.leaderless_for();
-        let _listening = self.router.listen(own);
+        let (event_sender, agent_events) = mpsc::channel(EVENT_QUEUE);
+        let (local_sender, mut local_events) = mpsc::channel(1);
+        let leaderless_for = self.router.leaderless_for();
+        let _listening = self.router.listen(local_sender);
         self.inbox.send_replace(Some(LeaderInbox {
-            events: hear.clone(),
+            events: event_sender.clone(),
             drops: self.drops.clone(),
             captures: self.captures.clone(),
             check_steps: self.check_steps.clone(),
             flows: self.flows.clone(),
         }));
-        let edits = ChangeTracker::new(self.traced_nodes);
+
+        let changes = ChangeTracker::new(self.traced_nodes);
         let reconciler = Reconciler::new(
             leadership.clone(),
-            unheard,
+            leaderless_for,
             self.fleet_status.clone(),
-            self.pulse.clone(),
-            edits,
+            self.watchdog.clone(),
+            changes,
             self.exclusivity.clone(),
         );
-        let (fresh, mut desired) = RelistBarrier::request(self.desired.clone(), &self.relist);
+
+        let (relist_barrier, mut desired) = RelistBarrier::request(self.desired.clone(), &self.relist);
         let controller = self
             .services
             .clone()
@@ -160,10 +166,11 @@ impl LeaderLoop {
                 None => std::future::pending().await,
             }
         };
+
         let inputs = Inputs {
             desired: &mut desired,
             known_nodes,
-            agents: heard,
+            agents: agent_events,
             confirm_deletion: &mut self.confirm_deletion,
             confirm_losses: &mut self.confirm_losses,
             diagnose_requests: &mut self.diagnose_requests,
@@ -171,9 +178,10 @@ impl LeaderLoop {
             decisions: &mut self.decisions,
             flows: self.flows.clone(),
         };
-        let own = async {
-            while let Some(event) = said.recv().await {
-                if hear.send(RelayedEvent::Agent { replica: 0, event }).await.is_err() {
+
+        let forwarding = async {
+            while let Some(event) = local_events.recv().await {
+                if event_sender.send(RelayedEvent::Agent { replica: 0, event }).await.is_err() {
                     break;
                 }
             }
@@ -185,12 +193,13 @@ impl LeaderLoop {
                 None => std::future::pending().await,
             }
         };
+
         tokio::select! {
             biased;
             reconciled = reconciler.run(inputs) => match reconciled? {},
-            never = fresh.follow() => match never {},
-            kept = signing_key::rotate(leadership, &self.authority) => match kept? {},
-            never = own => never,
+            never = relist_barrier.follow() => match never {},
+            rotated = signing_key::rotate(leadership, &self.authority) => match rotated? {},
+            never = forwarding => never,
             never = tainting => match never {},
             never = services => match never {},
         }

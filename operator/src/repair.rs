@@ -25,7 +25,8 @@ pub fn clear_statuses(data: &Path) -> anyhow::Result<()> {
 
 /// Replaces the damaged files of `DATA/pki`. Returns true if the CA is new, which makes every earlier certificate useless.
 pub fn repair_pki(data: &Path) -> anyhow::Result<bool> {
-    let (key, certificate) = (data.join("pki/ca.key"), data.join("pki/ca.crt"));
+    let key = data.join("pki/ca.key");
+    let certificate = data.join("pki/ca.crt");
     let before = std::fs::read(&key).ok();
     for _ in 0..PKI_FILES {
         match Directory::open(data, SystemTime::now()) {
@@ -59,10 +60,10 @@ async fn open_or_replace(data: &Path, enforced: Option<Epoch>) -> anyhow::Result
         Ok(Ok(raft)) => raft,
         Err(_) => replace(&dir, "its structure is invalid").await?,
     };
-    let own = raft.state().borrow().epoch;
-    let raised = match enforced.filter(|enforced| *enforced > own) {
-        Some(enforced) => raft.raise(enforced.incarnation).await.map(drop),
-        None => Ok(()),
+    let store_epoch = raft.state().borrow().epoch;
+    let raised = match enforced {
+        Some(enforced) if enforced > store_epoch => raft.raise(enforced.incarnation).await.map(drop),
+        _ => Ok(()),
     };
     raft.shutdown().await;
     Ok(raised?)

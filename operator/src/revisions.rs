@@ -23,13 +23,19 @@ pub struct Revision {
 
 /// Returns the revisions that are rolling out and are not committed yet.
 pub fn new(index: &Index, committed: &State, now: i64) -> BTreeMap<String, Bytes> {
-    let going = index.state().entries.iter().filter_map(|(key, entry)| {
-        let blob = format!("{PREFIX}{}/{:020}", entry.uid, entry.rollout.as_ref()?.target?);
-        (!committed.blobs.contains_key(&blob)).then_some((blob, key, entry))
-    });
-    let encoded = |revision: &Revision| serde_json::to_vec(revision).expect("a spec has string keys only");
-    let new = going.filter_map(|(blob, key, entry)| Some((blob, revision(index, key, entry, now)?)));
-    new.map(|(blob, revision)| (blob, Bytes::from(encoded(&revision)))).collect()
+    let mut blobs = BTreeMap::new();
+    for (key, entry) in &index.state().entries {
+        let Some(generation) = entry.rollout.as_ref().and_then(|rollout| rollout.target) else { continue };
+        let blob_key = format!("{PREFIX}{}/{generation:020}", entry.uid);
+        if committed.blobs.contains_key(&blob_key) {
+            continue;
+        }
+        if let Some(revision) = revision(index, key, entry, now) {
+            let encoded = serde_json::to_vec(&revision).expect("a spec has string keys only");
+            blobs.insert(blob_key, Bytes::from(encoded));
+        }
+    }
+    blobs
 }
 
 /// Returns the keys of the revisions that exceed the limit, or whose filter was deleted.
@@ -51,13 +57,16 @@ pub fn outdated(index: &Index, committed: &State) -> Vec<String> {
 
 /// Returns a filter's revisions, the oldest first.
 pub fn of(committed: &State, uid: &str) -> Vec<Revision> {
-    let first = format!("{PREFIX}{uid}/");
-    let of_filter = beginning_with(committed, &first);
+    let prefix = format!("{PREFIX}{uid}/");
+    let of_filter = beginning_with(committed, &prefix);
     of_filter.filter_map(|(_, bytes)| serde_json::from_slice(bytes).ok()).collect()
 }
 
-fn beginning_with<'a>(committed: &'a State, first: &'a str) -> impl Iterator<Item = (&'a String, &'a Bytes)> {
-    committed.blobs.range(first.to_owned()..).take_while(move |(key, _)| key.starts_with(first))
+fn beginning_with<'a>(
+    committed: &'a State,
+    prefix: &'a str,
+) -> impl Iterator<Item = (&'a String, &'a Bytes)> {
+    committed.blobs.range(prefix.to_owned()..).take_while(move |(key, _)| key.starts_with(prefix))
 }
 
 fn revision(index: &Index, key: &ObjectKey, entry: &IndexEntry, at: i64) -> Option<Revision> {

@@ -41,7 +41,7 @@ use crate::succession::Succession;
 use mode::{ModeParts, cluster_parts, directory_parts};
 
 /// The capacity of the queue for all agents' events.
-const EVENTS: usize = 1024;
+const EVENT_QUEUE: usize = 1024;
 
 /// The longest time for which agents wait for the first plan of a restored store.
 const FIRST_PLAN_TIMEOUT: Duration = Duration::from_secs(30);
@@ -84,56 +84,84 @@ async fn run_until_stopped(args: RunArgs, stop: CancellationToken) -> anyhow::Re
         Source::Kubernetes => cluster_parts(&args, &stop).await?,
     };
     let endpoints = open_endpoints(&args, &parts).await?;
-    // Started before the store is opened, because new replicas must find each other to create it. Ends with this function.
-    let _publishing: JoinSet<()> =
-        parts.own_address.take().map(OwnAddress::keep_published).into_iter().collect();
-    let (view_sender, fleet_status) = watch::channel(Arc::new(FleetStatus::default()));
+    // The task starts before the store is opened, because new replicas must find each other to create it. It ends with this function.
+    let mut publishing = JoinSet::new();
+    if let Some(own_address) = parts.own_address.take() {
+        publishing.spawn(OwnAddress::keep_published(own_address));
+    }
+
+    let (status_sender, fleet_status) = watch::channel(Arc::new(FleetStatus::default()));
     let watchdog = Watchdog::default();
-    let succession = parts.succession.as_ref().filter(|_| args.can_move());
-    let lease = succession.map(|succession| succession.lease.clone());
+    let lease = match &parts.succession {
+        Some(succession) if args.can_move() => Some(succession.lease.clone()),
+        _ => None,
+    };
     let readiness = Readiness::new(parts.desired.clone(), watchdog.clone(), lease);
+
     // A separate task answers the probes even while the reconciler is stalled. It ends with this function.
     let mut probes = JoinSet::new();
-    let (metrics, probed) = (args.metrics, readiness.clone());
-    probes.spawn(async move { http::serve(listen_when_free(metrics).await, fleet_status, probed).await });
-    let served = async {
-        let (dir, succession) = (args.raft_dir(), parts.succession.take());
-        let prepared = stop.run_until_cancelled(prepare_store(&dir, &endpoints, succession)).await;
-        let Some(mut succession) = prepared.transpose()? else { return Ok(()) };
-        let (writer, (fail, mut failed)) = (succession.as_ref().map(|one| &one.writer), oneshot::channel());
-        let options = Options {
-            peers: endpoints.peers.clone(),
-            before_publish: writer.map(|writer| writer.before_publish()),
-            // The receiver is gone if the store fails while the operator exits.
-            ..Options::new(|reason| _ = fail.send(reason))
-        };
-        let handles = LeaderHandles {
-            fleet_status: view_sender,
-            watchdog,
-            traced_nodes: args.traced_nodes,
-            checkpoint_risk: writer.map(|writer| writer.risk.clone()).unwrap_or_default().subscribe(),
-            is_restored: succession.as_ref().is_some_and(|one| one.is_restored),
-        };
-        let raft = Raft::open(&dir, options).await?;
-        readiness.opened(raft.clone());
-        let outcome = tokio::select! {
-            outcome = serve(parts, endpoints, &raft, &dir, handles, stop.clone()) => match outcome {
-                Err(error) if is_stopped(&error) => Err(failure_reason(&mut failed).await.unwrap_or(error)),
-                outcome => outcome,
-            },
-            Ok(reason) = &mut failed => Err(ProposeError::Stopped(reason).into()),
-            Some(superseded) = async { Some(succession.as_mut()?.run(&raft).await) } => Err(superseded.into()),
-        };
-        if let Some(succession) = succession.filter(|_| outcome.is_ok()) {
-            succession.end(&raft).await;
-        }
-        raft.shutdown().await;
-        outcome
-    };
+    let metrics_address = args.metrics;
+    let probed = readiness.clone();
+    probes.spawn(
+        async move { http::serve(listen_when_free(metrics_address).await, fleet_status, probed).await },
+    );
+
     tokio::select! {
-        outcome = served => outcome,
+        outcome = run_store(&args, parts, endpoints, &readiness, status_sender, watchdog, stop) => outcome,
         Some(answered) = probes.join_next() => answered?.map_err(Into::into),
     }
+}
+
+/// Opens the store, serves it until `stop` or a failure, and shuts it down.
+async fn run_store(
+    args: &RunArgs,
+    mut parts: ModeParts,
+    endpoints: Endpoints,
+    readiness: &Readiness,
+    fleet_status: watch::Sender<Arc<FleetStatus>>,
+    watchdog: Watchdog,
+    stop: CancellationToken,
+) -> anyhow::Result<()> {
+    let dir = args.raft_dir();
+    let prepared = stop.run_until_cancelled(prepare_store(&dir, &endpoints, parts.succession.take())).await;
+    let Some(mut succession) = prepared.transpose()? else { return Ok(()) };
+
+    let writer = succession.as_ref().map(|succession| &succession.writer);
+    let (failure_sender, mut failure) = oneshot::channel();
+    let options = Options {
+        peers: endpoints.peers.clone(),
+        before_publish: writer.map(|writer| writer.before_publish()),
+        ..Options::new(|reason| {
+            // The receiver is gone if the store fails while the operator exits.
+            _ = failure_sender.send(reason);
+        })
+    };
+    let handles = LeaderHandles {
+        fleet_status,
+        watchdog,
+        traced_nodes: args.traced_nodes,
+        checkpoint_risk: writer.map(|writer| writer.risk.clone()).unwrap_or_default().subscribe(),
+        is_restored: succession.as_ref().is_some_and(|succession| succession.is_restored),
+    };
+    let raft = Raft::open(&dir, options).await?;
+    readiness.opened(raft.clone());
+
+    let outcome = tokio::select! {
+        outcome = serve(parts, endpoints, &raft, &dir, handles, stop.clone()) => match outcome {
+            Err(error) if is_stopped(&error) => Err(failure_reason(&mut failure).await.unwrap_or(error)),
+            outcome => outcome,
+        },
+        Ok(reason) = &mut failure => Err(ProposeError::Stopped(reason).into()),
+        Some(superseded) = async { Some(succession.as_mut()?.run(&raft).await) } => Err(superseded.into()),
+    };
+
+    if outcome.is_ok()
+        && let Some(succession) = succession
+    {
+        succession.end(&raft).await;
+    }
+    raft.shutdown().await;
+    outcome
 }
 
 async fn prepare_store(
@@ -166,7 +194,8 @@ async fn open_endpoints(args: &RunArgs, parts: &ModeParts) -> anyhow::Result<End
     let credentials = Credentials::new(authority, &names, Credentials::VALIDITY, SystemTime::now)?;
     let addresses =
         Addresses::open(args.data.join("replicas")).with_published(args.operator_addresses.clone());
-    let (tls, channels) = (server_tls(credentials.clone())?, Channels::new(credentials, addresses));
+    let tls = server_tls(credentials.clone())?;
+    let channels = Channels::new(credentials, addresses);
     let peers = peers(args, &channels)?;
     Ok(Endpoints { listener, tls, channels, peers })
 }
@@ -185,10 +214,12 @@ async fn bootstrap(dir: &Path, endpoints: &Endpoints) -> anyhow::Result<()> {
     if has_store(dir, &peers.own)? {
         return Ok(());
     }
+
     let listener = endpoints.listener.as_fd().try_clone_to_owned()?;
     let listener = TcpListener::from_std(listener.into())?;
-    let (_intake, closed) = watch::channel(None);
+    let (_inbox_sender, closed) = watch::channel(None);
     let replication = ReplicationServer::new(ReplicationService::new(RaftHandler::WithoutStore, closed));
+
     let is_founded = CancellationToken::new();
     let mut server = tonic::transport::Server::builder()
         .max_connection_age(BOOTSTRAP_CONNECTION_AGE)
@@ -197,6 +228,7 @@ async fn bootstrap(dir: &Path, endpoints: &Endpoints) -> anyhow::Result<()> {
         accept(listener, endpoints.tls.clone()),
         is_founded.clone().cancelled_owned(),
     );
+
     let founded = async {
         let founded = bootstrap_or_join(dir, peers).await;
         // Open connections must close, or they would keep answering that there is no store.
@@ -213,24 +245,27 @@ async fn serve(
     endpoints: Endpoints,
     raft: &Raft,
     dir: &Path,
-    deciding: LeaderHandles,
+    handles: LeaderHandles,
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
-    let LeaderHandles { fleet_status, watchdog, traced_nodes, checkpoint_risk, is_restored } = deciding;
+    let LeaderHandles { fleet_status, watchdog, traced_nodes, checkpoint_risk, is_restored } = handles;
     let mut planned = fleet_status.subscribe();
-    let (event_sender, said) = mpsc::channel(EVENTS);
+    let (event_sender, agent_events) = mpsc::channel(EVENT_QUEUE);
     let (again_sender, again) = watch::channel(0);
     let (confirm_sender, confirm_deletion) = mpsc::channel(1);
     let (losses_sender, confirm_losses) = mpsc::channel(1);
     let (diagnose, diagnose_requests) = mpsc::channel(1);
-    let (intake_sender, inbox) = watch::channel(None);
+    let (inbox_sender, inbox) = watch::channel(None);
     let cluster_id = raft.identity().cluster_id.clone();
     let (decide, decisions) = mpsc::channel(1);
-    let (drops, flows, captures) = (Drops::default(), Flows::default(), Captures::default());
+    let drops = Drops::default();
+    let flows = Flows::default();
+    let captures = Captures::default();
     let check_steps = CheckSteps::default();
     let Endpoints { listener, tls, channels, peers: _ } = endpoints;
     let restart = stop.child_token();
     let (join, tokens, limits) = parts.enrollment.parts(raft);
+
     let admin = AdminService {
         fleet_status: fleet_status.subscribe(),
         authorizer: parts.authorizer,
@@ -250,6 +285,7 @@ async fn serve(
         inbox: inbox.clone(),
     };
     let admin = LeaderProxy { local: admin, channels: channels.clone() };
+
     let distributor = Distributor {
         state: raft.state(),
         cluster_id,
@@ -265,13 +301,15 @@ async fn serve(
         limits,
         clock: SystemTime::now,
     };
+
     let replication = ReplicationService::new(RaftHandler::Replica(raft.clone()), inbox);
     let admin = AdminServer::new(admin).max_decoding_message_size(LARGEST_REQUEST);
     let routes = Routes::new(admin).add_service(ReplicationServer::new(replication));
-    let duty = LeaderLoop {
+
+    let leader_loop = LeaderLoop {
         raft: raft.clone(),
         relay_transport: Arc::new(channels),
-        router: AgentEventRouter::open(said, again_sender),
+        router: AgentEventRouter::open(agent_events, again_sender),
         drops,
         flows,
         captures,
@@ -284,15 +322,16 @@ async fn serve(
         diagnose_requests,
         decisions,
         checkpoint_risk,
-        pulse: watchdog,
+        watchdog,
         traced_nodes,
-        inbox: intake_sender,
+        inbox: inbox_sender,
         fleet_status,
         writer: Arc::new(parts.writer),
         taint: parts.taint,
         services: parts.services,
         authority: parts.authority,
     };
+
     tracing::info!(listen = ?listener.local_addr(), replica = %raft.identity(), "serving");
     let distributed = async {
         // A checkpoint that could not be kept current has older plans than the nodes.
@@ -302,7 +341,7 @@ async fn serve(
     };
     tokio::select! {
         // The leader loop keeps running while the streams drain, so that the agents' final reports are processed.
-        done = duty.run() => match done? {},
+        done = leader_loop.run() => match done? {},
         distributed = distributed => distributed?,
     }
     if restart.is_cancelled() && !stop.is_cancelled() {

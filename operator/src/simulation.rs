@@ -30,9 +30,9 @@ use world::World;
 const REPLICAS: usize = 3;
 const AGENTS: usize = 4;
 /// The period during which faults are injected.
-const TROUBLE: Duration = Duration::from_secs(45);
+const FAULT_PERIOD: Duration = Duration::from_secs(45);
 /// The time limit for convergence after all faults are repaired.
-const PEACE: Duration = Duration::from_secs(40);
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(40);
 const TICK: Duration = Duration::from_millis(5);
 
 /// Returns the simulated wall clock in Unix milliseconds, or `None` outside a simulation.
@@ -51,7 +51,7 @@ fn run(seed: u64) {
     let mut sim = Builder::new()
         .rng_seed(seed)
         .tick_duration(TICK)
-        .simulation_duration(TROUBLE + PEACE + Duration::from_secs(10))
+        .simulation_duration(FAULT_PERIOD + CONVERGENCE_TIMEOUT + Duration::from_secs(10))
         .min_message_latency(Duration::from_millis(1))
         .max_message_latency(Duration::from_millis(20))
         .tcp_capacity(4096)
@@ -65,15 +65,15 @@ fn run(seed: u64) {
         let world = world.clone();
         sim.host(names::agent(index), move || agent::run(world.clone(), index));
     }
-    let mut chaos = FaultInjector::new(seed, world.clone());
-    while sim.elapsed() < TROUBLE {
-        chaos.next(&mut sim);
+    let mut injector = FaultInjector::new(seed, world.clone());
+    while sim.elapsed() < FAULT_PERIOD {
+        injector.next(&mut sim);
         sim.step().unwrap_or_else(|error| panic!("seed {seed}: {error}"));
         world.record.check(&world.leaders(), seed);
     }
-    chaos.heal_all(&mut sim);
+    injector.heal_all(&mut sim);
     let mut missing = String::new();
-    while sim.elapsed() < TROUBLE + PEACE {
+    while sim.elapsed() < FAULT_PERIOD + CONVERGENCE_TIMEOUT {
         sim.step().unwrap_or_else(|error| panic!("seed {seed}: {error}"));
         world.record.check(&world.leaders(), seed);
         missing = match world.missing() {
@@ -81,7 +81,10 @@ fn run(seed: u64) {
             Some(missing) => missing,
         };
     }
-    panic!("seed {seed}: after {PEACE:?} without faults, {missing}\nfault history: {}", chaos.told());
+    panic!(
+        "seed {seed}: after {CONVERGENCE_TIMEOUT:?} without faults, {missing}\nfault history: {}",
+        injector.history()
+    );
 }
 
 fn seeds() -> Vec<u64> {

@@ -38,23 +38,22 @@ pub struct Succession {
 impl Succession {
     /// Returns `None` without `--storage`.
     pub fn new(client: &Client, args: &RunArgs) -> Option<Succession> {
-        let (has_volume, holder_file) =
-            (args.state.storage? == Storage::Persistent, args.data.join(HOLDER_FILE));
+        let has_volume = args.state.storage? == Storage::Persistent;
+        let holder_file = args.data.join(HOLDER_FILE);
         let address = SocketAddr::new(args.pod_ip.unwrap_or(args.listen.ip()), args.listen.port());
         let holder = std::fs::read_to_string(&holder_file)
             .unwrap_or_else(|_| format!("{address}_{:08x}", rand::random::<u32>()));
         let lease = Lease::new(client.clone(), &args.namespace, holder);
         let writer = Writer::new(Secrets::new(lease.guard(client.clone()), &args.namespace), has_volume);
-        let (args, client, renewal) = (args.clone(), client.clone(), JoinSet::new());
         Some(Succession {
             lease,
             writer,
             is_restored: false,
-            args,
-            client,
+            args: args.clone(),
+            client: client.clone(),
             holder_file,
             predecessor: None,
-            renewal,
+            renewal: JoinSet::new(),
         })
     }
 
@@ -86,9 +85,12 @@ impl Succession {
             }
             return Ok(());
         }
+
         _ = std::fs::remove_file(&self.holder_file);
+        let previous_holder = self.lease.acquire().await;
+        // A holder's name has the form `ADDRESS_RANDOM`.
         self.predecessor =
-            self.lease.acquire().await.and_then(|holder| Some(holder.split_once('_')?.0.to_owned()));
+            previous_holder.and_then(|holder| holder.split_once('_').map(|(address, _)| address.to_owned()));
         self.renewal.spawn(self.lease.clone().keep());
         let restored = self.restore_if_newer(local).await;
         if restored.is_err() {

@@ -26,11 +26,15 @@ impl EnrollmentMode {
     pub fn parts(self, raft: &Raft) -> (Option<Tokens>, Arc<dyn TokenCheck>, Limits) {
         match self {
             EnrollmentMode::Reviewed(tokens) => {
-                (None, Arc::new(tokens), Limits { takeover: Some(TAKEOVER), ..Limits::default() })
+                (None, Arc::new(tokens), Limits { takeover: Some(TAKEOVER_TIMEOUT), ..Limits::default() })
             }
             EnrollmentMode::Tokens(tokens) => {
-                let once = SingleUseTokens { tokens: tokens.clone(), raft: raft.clone() };
-                (Some(tokens), Arc::new(once), Limits { certificate: CERTIFICATE, ..Limits::default() })
+                let single_use = SingleUseTokens { tokens: tokens.clone(), raft: raft.clone() };
+                (
+                    Some(tokens),
+                    Arc::new(single_use),
+                    Limits { certificate: CERTIFICATE_LIFETIME, ..Limits::default() },
+                )
             }
         }
     }
@@ -38,28 +42,28 @@ impl EnrollmentMode {
 
 /// The certificate lifetime in directory mode. No API server can authenticate a node again, so a node that was offline for
 /// longer needs a new token.
-const CERTIFICATE: Duration = Duration::from_secs(30 * 24 * 60 * 60);
+const CERTIFICATE_LIFETIME: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 /// Longer than the leader needs to plan for a node and to admit it.
-const TAKEOVER: Duration = Duration::from_secs(5);
+const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longer than an election takes.
-const CATCH_UP: Duration = Duration::from_secs(5);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum lifetime of a join token.
-const LONGEST: Duration = Duration::from_secs(24 * 60 * 60);
+const MAX_TOKEN_LIFETIME: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Issues a join token for the node, and returns it with its expiry time.
 pub fn token(tokens: &Tokens, request: &JoinRequest, now: SystemTime) -> Result<JoinResponse, Status> {
     let node = NodeName::parse(&request.node).map_err(|error| Status::invalid_argument(error.to_string()))?;
-    let valid = match request.valid_seconds {
+    let lifetime = match request.valid_seconds {
         0 => Tokens::VALIDITY,
         seconds => Duration::from_secs(seconds.into()),
     };
-    if valid > LONGEST {
+    if lifetime > MAX_TOKEN_LIFETIME {
         return Err(Status::invalid_argument("a join token can be valid for at most one day"));
     }
-    let until = now + valid;
+    let until = now + lifetime;
     let token = tokens.token(&node, until);
-    tracing::info!(%node, valid_seconds = valid.as_secs(), "join token created");
-    Ok(JoinResponse { token, until: i64::try_from(unix(until)).unwrap_or(i64::MAX) })
+    tracing::info!(%node, valid_seconds = lifetime.as_secs(), "join token created");
+    Ok(JoinResponse { token, until: i64::try_from(unix_seconds(until)).unwrap_or(i64::MAX) })
 }
 
 /// Accepts each token once across all replicas, by committing its use first. The use is bound to one certificate request, so
@@ -75,20 +79,28 @@ impl TokenCheck for SingleUseTokens {
         let now = SystemTime::now();
         let denied = |error: PkiError| TokenRefused::Denied(error.to_string());
         let JoinTokenClaims { node, number, until } = self.tokens.check(token, now).map_err(denied)?;
+
         // A lagging replica could issue a certificate of a revoked series, which would waste the token.
-        let caught_up = timeout(CATCH_UP, self.raft.caught_up()).await;
+        let caught_up = timeout(CATCH_UP_TIMEOUT, self.raft.caught_up()).await;
         caught_up.map_err(|_| TokenRefused::Unavailable("there is no leader".to_owned()))?;
+
         let series = || self.raft.state().borrow().series(node.as_str());
         // After a revocation, the same request must not count as a retry, because its key was revoked.
-        let before = series();
-        let by = match before {
+        let series_before = series();
+        let request_hash = match series_before {
             // Replicas of the previous release compute this hash.
             0 => Hash::of(request),
             series => Hash::of(&[request, &series.to_be_bytes()].concat()),
         };
-        let command = Command::TakeToken { number, by, until: unix(until), now: unix(now) };
+
+        let command = Command::TakeToken {
+            number,
+            by: request_hash,
+            until: unix_seconds(until),
+            now: unix_seconds(now),
+        };
         match self.raft.propose(command).await {
-            Ok(applied) if applied.void || series() != before => Err(TokenRefused::Denied(format!(
+            Ok(applied) if applied.void || series() != series_before => Err(TokenRefused::Denied(format!(
                 "the join token of {node} was already used: create a new one with `kubectl sluice join {node}`"
             ))),
             Ok(_) => Ok(node),
@@ -97,6 +109,6 @@ impl TokenCheck for SingleUseTokens {
     }
 }
 
-fn unix(at: SystemTime) -> u64 {
+fn unix_seconds(at: SystemTime) -> u64 {
     at.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 /// Audience of the projected token; a token for the API server itself is not accepted.
 pub const AUDIENCE: &str = "sluice-operator";
 const NODE_NAME: &str = "authentication.kubernetes.io/node-name";
-const CALL: Duration = Duration::from_secs(5);
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub struct ReviewedTokens {
     client: Client,
@@ -61,7 +61,7 @@ impl TokenCheck for ReviewedTokens {
         };
         let review = TokenReview { spec, ..TokenReview::default() };
         let api: Api<TokenReview> = Api::all(self.client.clone());
-        match timeout(CALL, api.create(&PostParams::default(), &review)).await {
+        match timeout(CALL_TIMEOUT, api.create(&PostParams::default(), &review)).await {
             Ok(Ok(answer)) => self.node(answer.status.unwrap_or_default()),
             Ok(Err(error)) => {
                 Err(TokenRefused::Unavailable(format!("the API server cannot review tokens: {error}")))

@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
 const PORT: u16 = 53;
-/// The time limit for one server.
+/// The time limit for each server.
 const TIMEOUT: Duration = Duration::from_secs(4);
 
 pub struct Answer {
@@ -28,10 +28,13 @@ pub struct Answer {
 
 /// Returns the answers for IPv4 and IPv6. It reads the servers each time, because `standalone` starts before the network.
 pub async fn look_up(name: &str) -> [Result<Answer, String>; 2] {
-    let config = tokio::fs::read("/etc/resolv.conf").await.unwrap_or_default();
-    let servers: Vec<SocketAddr> =
-        Config::parse_with_errors(&config).0.get_nameservers_or_local().iter().map(socket).collect();
-    tokio::join!(ask_all(&servers, name, RecordType::A), ask_all(&servers, name, RecordType::AAAA)).into()
+    let text = tokio::fs::read("/etc/resolv.conf").await.unwrap_or_default();
+    let (config, _errors) = Config::parse_with_errors(&text);
+    let servers: Vec<SocketAddr> = config.get_nameservers_or_local().iter().map(socket).collect();
+
+    let (ipv4, ipv6) =
+        tokio::join!(ask_all(&servers, name, RecordType::A), ask_all(&servers, name, RecordType::AAAA));
+    [ipv4, ipv6]
 }
 
 fn socket(server: &ScopedIp) -> SocketAddr {
@@ -110,8 +113,11 @@ fn read(response: &DnsResponse, kind: RecordType) -> Result<Answer, String> {
             "the name has more than {MAX_HOST_ADDRESSES} {kind} records: list its networks instead"
         ));
     }
+    if addresses.is_empty() {
+        return Ok(Answer { addresses, ttl: None });
+    }
     let ttl = response.answers.iter().map(|record| Duration::from_secs(record.ttl.into())).min();
-    Ok(Answer { ttl: ttl.filter(|_| !addresses.is_empty()), addresses })
+    Ok(Answer { addresses, ttl })
 }
 
 #[cfg(test)]

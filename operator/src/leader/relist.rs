@@ -26,38 +26,39 @@ impl RelistBarrier {
     /// Requests a relist. The returned receiver is not synced until the relist completes or times out.
     pub fn request(
         source: watch::Receiver<Arc<Desired>>,
-        ask: &watch::Sender<u64>,
+        relist: &watch::Sender<u64>,
     ) -> (RelistBarrier, watch::Receiver<Arc<Desired>>) {
-        ask.send_modify(|request| *request += 1);
+        relist.send_modify(|request| *request += 1);
         let (sender, receiver) = watch::channel(Arc::default());
-        let mut fresh = RelistBarrier { source, requested: *ask.borrow(), sender };
-        fresh.forward();
-        (fresh, receiver)
+        let mut barrier = RelistBarrier { source, requested: *relist.borrow(), sender };
+        barrier.forward();
+        (barrier, receiver)
     }
 
     /// Forwards the states that were listed after the request.
     pub async fn follow(mut self) -> Infallible {
-        let mut patience = pin!(sleep(RELIST_TIMEOUT));
-        let mut is_patient = true;
+        let mut timeout = pin!(sleep(RELIST_TIMEOUT));
+        let mut has_timed_out = false;
         loop {
             tokio::select! {
                 Ok(()) = self.source.changed() => {}
-                () = &mut patience, if is_patient => is_patient = false,
+                () = &mut timeout, if !has_timed_out => has_timed_out = true,
                 else => std::future::pending().await,
             }
-            if !self.forward() && !is_patient {
-                let known = self.source.borrow().without_objects();
-                self.sender.send_replace(Arc::new(known));
+            let is_listed = self.forward();
+            if !is_listed && has_timed_out {
+                let desired = self.source.borrow().without_objects();
+                self.sender.send_replace(Arc::new(desired));
             }
         }
     }
 
-    /// True if the objects were listed since the request.
+    /// Forwards the source's state and returns true if the objects were listed since the request.
     fn forward(&mut self) -> bool {
-        let known = self.source.borrow_and_update().clone();
-        let is_listed = known.listed >= self.requested;
+        let desired = self.source.borrow_and_update().clone();
+        let is_listed = desired.listed >= self.requested;
         if is_listed {
-            self.sender.send_replace(known);
+            self.sender.send_replace(desired);
         }
         is_listed
     }

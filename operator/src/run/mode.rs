@@ -56,9 +56,12 @@ pub async fn directory_parts(path: &Path, args: &RunArgs) -> anyhow::Result<Mode
         Some(shared) => Directory::at(shared.clone(), SystemTime::now())?,
         None => Directory::open(&args.data, SystemTime::now())?,
     };
-    let (note, absolute) = (args.data.join(POLICY_DIRECTORY_FILE), std::path::absolute(path)?);
+    let note = args.data.join(POLICY_DIRECTORY_FILE);
+    let absolute = std::path::absolute(path)?;
+
     std::fs::write(&note, absolute.as_os_str().as_encoded_bytes())
         .with_context(|| note.display().to_string())?;
+
     let writer = DirectoryWriter::new(args.data.join("status")).context("status directory")?;
     if args.replica.is_some() {
         // Another replica may be leader now, so these files may be stale.
@@ -86,16 +89,22 @@ pub async fn cluster_parts(args: &RunArgs, stop: &CancellationToken) -> anyhow::
     let labels = args.state.common_labels.clone().unwrap_or_default();
     let client = common_labels::add_to_writes(reviewing.clone(), &labels);
     let watching = kubernetes::watching_client(config)?;
+
     let authority = Arc::new(cluster_ca::load(&client, args).await?);
     tokio::spawn(cluster_ca::follow(client.clone(), args.clone(), authority.clone(), stop.clone()));
     tokio::spawn(eviction::stop_when_replaced(client.clone(), args.clone(), stop.clone()));
+
     let succession = Succession::new(&client, args);
-    let lease = succession.as_ref().filter(|_| args.replicas.len() <= 1).map(|succession| &succession.lease);
+    let lease = match &succession {
+        Some(succession) if args.replicas.len() <= 1 => Some(&succession.lease),
+        _ => None,
+    };
     let writing = lease.map_or_else(|| client.clone(), |lease| lease.guard(client.clone()));
     let exclusivity = match lease {
         Some(lease) => Exclusivity::Lease(Box::new(lease.clone())),
         None => Exclusivity::AllReplicas(args.replicas.len()),
     };
+
     let given = StaticConfig { fleet: fleet(args)?, agents_on: args.agents_on.clone() };
     let relist = watch::Sender::default();
     let desired = kubernetes::watch_cluster(watching.clone(), given, &relist.subscribe());

@@ -10,7 +10,7 @@ use sluice_client::AppliedVersion;
 use sluice_client::fake::policies_of;
 use sluice_plan::{Epoch, Hash, Schema};
 use sluice_proto::PLAN;
-use sluice_proto::v1::agent_message::Kind as Word;
+use sluice_proto::v1::agent_message::Kind as AgentKind;
 use sluice_proto::v1::server_message::Kind;
 use sluice_proto::v1::{AgentMessage, Have, Hello, ServerMessage, Update, Verdicts};
 use sluice_seal::PlanSignature;
@@ -39,31 +39,33 @@ pub async fn run(world: World, index: usize) -> turmoil::Result {
 async fn session(world: &World, index: usize, to: usize) -> Option<()> {
     let purpose = [STREAM, agent(index).as_bytes()].concat();
     let wire = dial(&format!("{}:{PORT}", replica(to)), &purpose).await.ok()?;
-    let (say, said) = mpsc::channel::<AgentMessage>(4);
-    let said = stream::unfold(said, |mut said| async { said.recv().await.map(|word| (word, said)) });
-    let mut heard = talk::<_, ServerMessage>(wire, said.boxed());
+    let (sender, outgoing) = mpsc::channel::<AgentMessage>(4);
+    let outgoing = stream::unfold(outgoing, |mut outgoing| async {
+        outgoing.recv().await.map(|message| (message, outgoing))
+    });
+    let mut incoming = talk::<_, ServerMessage>(wire, outgoing.boxed());
     let mut hello = hello(world, index);
     if is_previous(index) {
         hello.have = have(world, index);
     }
-    say.send(message(Word::Hello(hello))).await.ok()?;
+    sender.send(message(AgentKind::Hello(hello))).await.ok()?;
     let mut nonce = 0;
-    say.send(message(Word::Verdicts(verdicts(world, index, nonce)))).await.ok()?;
-    while let Some(Ok(message_)) = heard.next().await {
-        match message_.kind? {
+    sender.send(message(AgentKind::Verdicts(verdicts(world, index, nonce)))).await.ok()?;
+    while let Some(Ok(received)) = incoming.next().await {
+        match received.kind? {
             Kind::Update(update) => {
                 nonce = update.nonce;
-                take(world, index, &update);
+                apply_update(world, index, &update);
             }
             Kind::SayAgain(_) => {}
             Kind::AskHave(_) => {
-                say.send(message(Word::Have(Have { resources: have(world, index) }))).await.ok()?;
+                sender.send(message(AgentKind::Have(Have { resources: have(world, index) }))).await.ok()?;
                 continue;
             }
             Kind::GoAway(_) => return None,
             _ => continue,
         }
-        say.send(message(Word::Verdicts(verdicts(world, index, nonce)))).await.ok()?;
+        sender.send(message(AgentKind::Verdicts(verdicts(world, index, nonce)))).await.ok()?;
     }
     None
 }
@@ -98,7 +100,7 @@ fn have(world: &World, index: usize) -> HashMap<String, Vec<u8>> {
     disk.node.applied.resources.iter().map(|(key, hash)| (key.clone(), hash.0.to_vec())).collect()
 }
 
-fn take(world: &World, index: usize, update: &Update) {
+fn apply_update(world: &World, index: usize, update: &Update) {
     let wrong = |what: &str| world.record.wrong(format!("{} {what}", agent(index)));
     let node = &mut world.held[index].lock().expect("no panic under the lock").node;
     let plan = update.set.iter().find(|resource| resource.key == PLAN);
@@ -121,7 +123,7 @@ fn take(world: &World, index: usize, update: &Update) {
         set: update
             .set
             .iter()
-            .map(|one| (one.key.clone(), Hash::of(&one.bytes), one.bytes.clone()))
+            .map(|resource| (resource.key.clone(), Hash::of(&resource.bytes), resource.bytes.clone()))
             .collect(),
         removed: update.removed.clone(),
         step: 0,
@@ -138,6 +140,6 @@ fn verdicts(world: &World, index: usize, nonce: u64) -> Verdicts {
     world.held[index].lock().expect("no panic under the lock").node.verdicts(nonce)
 }
 
-fn message(kind: Word) -> AgentMessage {
+fn message(kind: AgentKind) -> AgentMessage {
     AgentMessage { kind: Some(kind) }
 }

@@ -16,10 +16,10 @@ pub struct FaultInjector {
     world: World,
     next: Duration,
     /// The active faults, each with the time of its repair.
-    later: VecDeque<(Duration, Fault)>,
+    repairs: VecDeque<(Duration, Fault)>,
     /// The pending edits, each with its delivery time and its replica.
-    seen_later: Vec<(Duration, usize, Edited)>,
-    told: Vec<String>,
+    pending_edits: Vec<(Duration, usize, Edited)>,
+    history: Vec<String>,
 }
 
 #[derive(Clone, Debug)]
@@ -47,22 +47,22 @@ impl FaultInjector {
             random,
             world,
             next: Duration::from_secs(3),
-            later: VecDeque::new(),
-            seen_later: Vec::new(),
-            told: Vec::new(),
+            repairs: VecDeque::new(),
+            pending_edits: Vec::new(),
+            history: Vec::new(),
         }
     }
 
-    pub fn told(&self) -> String {
-        self.told.join("; ")
+    pub fn history(&self) -> String {
+        self.history.join("; ")
     }
 
     pub fn next(&mut self, sim: &mut Sim) {
         let now = sim.elapsed();
         self.show(now);
-        while self.later.front().is_some_and(|(at, _)| *at <= now) {
-            let (_, fault) = self.later.pop_front().expect("there is one");
-            self.told.push(format!("{now:?} end of {fault:?}"));
+        while self.repairs.front().is_some_and(|(at, _)| *at <= now) {
+            let (_, fault) = self.repairs.pop_front().expect("there is one");
+            self.history.push(format!("{now:?} end of {fault:?}"));
             self.repair(sim, fault);
         }
         self.restart_failed(sim);
@@ -71,30 +71,30 @@ impl FaultInjector {
         }
         self.next = now + Duration::from_millis(self.random.random_range(200..2500));
         let fault = self.draw();
-        self.told.push(format!("{now:?} {fault:?}"));
-        self.make(sim, fault);
+        self.history.push(format!("{now:?} {fault:?}"));
+        self.inject(sim, fault);
     }
 
     fn draw(&mut self) -> Fault {
-        let one = self.random.random_range(0..REPLICAS);
-        let other = (one + self.random.random_range(1..REPLICAS)) % REPLICAS;
+        let first = self.random.random_range(0..REPLICAS);
+        let second = (first + self.random.random_range(1..REPLICAS)) % REPLICAS;
         match self.random.random_range(0..20) {
-            0..2 => Fault::Crash(one),
+            0..2 => Fault::Crash(first),
             // The cluster cannot survive the loss of a majority of its disks.
-            2 if self.later.iter().all(|(_, fault)| !matches!(fault, Fault::Loss(_))) => Fault::Loss(one),
+            2 if self.repairs.iter().all(|(_, fault)| !matches!(fault, Fault::Loss(_))) => Fault::Loss(first),
             3 => Fault::CrashAgent(self.random.random_range(0..AGENTS)),
-            4..7 => Fault::Cut(replica(one), replica(other)),
-            7 => Fault::Cut(replica(one), agent(self.random.random_range(0..AGENTS))),
-            8..10 => Fault::Hold(replica(one), replica(other)),
-            10 => Fault::Slow(one, Duration::from_millis(self.random.random_range(20..900))),
-            11 => Fault::Full(one),
-            12 => Fault::Deaf(one),
+            4..7 => Fault::Cut(replica(first), replica(second)),
+            7 => Fault::Cut(replica(first), agent(self.random.random_range(0..AGENTS))),
+            8..10 => Fault::Hold(replica(first), replica(second)),
+            10 => Fault::Slow(first, Duration::from_millis(self.random.random_range(20..900))),
+            11 => Fault::Full(first),
+            12 => Fault::Deaf(first),
             13 => Fault::Clock([-3_600_000, 3_600_000][self.random.random_range(0..2)]),
             _ => Fault::Edit,
         }
     }
 
-    fn make(&mut self, sim: &mut Sim, fault: Fault) {
+    fn inject(&mut self, sim: &mut Sim, fault: Fault) {
         match &fault {
             Fault::Crash(index) => self.crash(sim, *index),
             Fault::Loss(index) => {
@@ -117,8 +117,8 @@ impl FaultInjector {
         }
         let lasts = Duration::from_millis(self.random.random_range(100..6000));
         let at = sim.elapsed() + lasts;
-        let place = self.later.iter().position(|(other, _)| *other > at).unwrap_or(self.later.len());
-        self.later.insert(place, (at, fault));
+        let place = self.repairs.iter().position(|(other, _)| *other > at).unwrap_or(self.repairs.len());
+        self.repairs.insert(place, (at, fault));
     }
 
     fn repair(&mut self, sim: &mut Sim, fault: Fault) {
@@ -136,7 +136,7 @@ impl FaultInjector {
 
     /// Repairs everything, and has all replicas see one last edit.
     pub fn heal_all(&mut self, sim: &mut Sim) {
-        while let Some((_, fault)) = self.later.pop_front() {
+        while let Some((_, fault)) = self.repairs.pop_front() {
             self.repair(sim, fault);
         }
         for index in 0..REPLICAS {
@@ -147,7 +147,7 @@ impl FaultInjector {
         }
         self.restart_failed(sim);
         let last = self.world.edit("a", Some(4000), false);
-        self.seen_later.clear();
+        self.pending_edits.clear();
         (0..REPLICAS).for_each(|index| self.world.show(index, &last));
     }
 
@@ -157,14 +157,14 @@ impl FaultInjector {
         let seen = self.world.edit(name, port, self.random.random_ratio(1, 3));
         for index in 0..REPLICAS {
             let late = Duration::from_millis(self.random.random_range(0..400));
-            self.seen_later.push((now + late, index, seen.clone()));
+            self.pending_edits.push((now + late, index, seen.clone()));
         }
     }
 
     fn show(&mut self, now: Duration) {
-        let (due, later) = std::mem::take(&mut self.seen_later).into_iter().partition(|(at, ..)| *at <= now);
-        self.seen_later = later;
-        let due: Vec<_> = due;
+        let (due, pending): (Vec<_>, _) =
+            std::mem::take(&mut self.pending_edits).into_iter().partition(|(at, ..)| *at <= now);
+        self.pending_edits = pending;
         for (_, index, edited) in due {
             self.world.show(index, &edited);
         }
@@ -197,7 +197,7 @@ impl FaultInjector {
 
     fn all_run(&self) -> bool {
         let running = self.world.running();
-        let rafts: Vec<_> = running.iter().flatten().map(|one| &one.raft).collect();
+        let rafts: Vec<_> = running.iter().flatten().map(|replica| &replica.raft).collect();
         // A replaced replica may still be a voter. Another loss would then destroy the majority.
         let ids = rafts.iter().map(|raft| raft.identity().node_id).collect();
         rafts.len() == REPLICAS && rafts.iter().all(|raft| raft.voters() == ids)

@@ -88,7 +88,9 @@ impl Observed {
             let newest = self.newest.entry(entry.uid.clone()).or_default();
             // A replica may publish an epoch after another has published the next.
             if newest.0 < state.epoch {
-                let (uid, before, now) = (&entry.uid, newest.1, entry.generation);
+                let uid = &entry.uid;
+                let before = newest.1;
+                let now = entry.generation;
                 if now < before {
                     self.violations
                         .push(format!("{uid} went from {before} back to {now} in epoch {}", state.epoch));
@@ -104,7 +106,9 @@ impl Observed {
             if matches!(progress.phase, Phase::Done | Phase::RolledBack(_)) {
                 continue;
             }
-            let (uid, wave, since) = (&entry.uid, progress.wave, progress.since);
+            let uid = &entry.uid;
+            let wave = progress.wave;
+            let since = progress.since;
             let first = *self.waves.entry((uid.clone(), generation, wave)).or_insert(since);
             if first != since {
                 self.violations

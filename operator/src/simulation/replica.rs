@@ -59,14 +59,14 @@ pub async fn run(world: World, index: usize) -> turmoil::Result {
         }
     };
     let fleet_status = watch::Sender::new(Arc::new(FleetStatus::default()));
-    let running = Running { raft: raft.clone(), view: fleet_status.subscribe(), failed: false };
+    let running = Running { raft: raft.clone(), fleet_status: fleet_status.subscribe(), failed: false };
     world.running()[index] = Some(running);
     tokio::spawn(watched(world.clone(), index, raft.clone()));
-    let duty = put_together(&world, index, &raft, fleet_status, &served);
+    let leader_loop = assemble(&world, index, &raft, fleet_status, &served);
     tokio::select! {
         biased;
         _ = failed => {}
-        _ = duty.run() => {}
+        _ = leader_loop.run() => {}
     }
     // Simulate a process exit. The fault injector restarts the replica.
     if let Some(running) = &mut world.running()[index] {
@@ -88,17 +88,18 @@ async fn begin(
     Ok((raft, failed))
 }
 
-fn put_together(
+fn assemble(
     world: &World,
     index: usize,
     raft: &Raft,
     fleet_status: watch::Sender<Arc<FleetStatus>>,
     served: &OnceLock<Open>,
 ) -> LeaderLoop {
-    let (events, said) = mpsc::channel(64);
+    let (events, incoming) = mpsc::channel(64);
     let (again_sender, again) = watch::channel(0);
-    let (intake_sender, inbox) = watch::channel(None);
-    let (drops, flows) = (Drops::default(), sluice_distribute::Flows::default());
+    let (inbox_sender, inbox) = watch::channel(None);
+    let drops = Drops::default();
+    let flows = sluice_distribute::Flows::default();
     let captures = sluice_distribute::Captures::default();
     let check_steps = sluice_distribute::CheckSteps::default();
     let distributor = Distributor {
@@ -127,7 +128,7 @@ fn put_together(
     LeaderLoop {
         raft: raft.clone(),
         relay_transport: Arc::new(SimulatedTransport),
-        router: AgentEventRouter::open(said, again_sender),
+        router: AgentEventRouter::open(incoming, again_sender),
         drops,
         flows,
         captures,
@@ -140,9 +141,9 @@ fn put_together(
         exclusivity: None,
         diagnose_requests: mpsc::channel(1).1,
         checkpoint_risk: watch::channel(None).1,
-        pulse: Watchdog::default(),
+        watchdog: Watchdog::default(),
         traced_nodes: 0,
-        inbox: intake_sender,
+        inbox: inbox_sender,
         fleet_status,
         writer: Arc::new(StatusSink::Nowhere),
         taint: None,
@@ -192,24 +193,24 @@ async fn answer(mut wire: Wire, served: Arc<OnceLock<Open>>) -> Option<()> {
     }
     let open = served.get()?;
     if purpose == RELAY {
-        let (hear, orders) = mpsc::channel(16);
+        let (sender, orders) = mpsc::channel(16);
         let relayed = talk::<_, Relayed>(wire, received(orders));
         let mut answer = open.replication.take_in(relayed).ok()?;
         while let Some(Ok(order)) = answer.next().await {
-            hear.send(order).await.ok()?;
+            sender.send(order).await.ok()?;
         }
     } else if let Some(node) = purpose.strip_prefix(STREAM) {
         let node = String::from_utf8(node.to_vec()).ok()?;
-        let (hear, answers) = mpsc::channel::<ServerMessage>(1);
-        let said = talk::<_, AgentMessage>(wire, received(answers));
-        let mut answer = open.streams.open(NodeIdentity { node, series: 0 }, said);
+        let (sender, answers) = mpsc::channel::<ServerMessage>(1);
+        let incoming = talk::<_, AgentMessage>(wire, received(answers));
+        let mut answer = open.streams.open(NodeIdentity { node, series: 0 }, incoming);
         while let Some(Ok(message)) = answer.next().await {
-            hear.send(message).await.ok()?;
+            sender.send(message).await.ok()?;
         }
     }
     Some(())
 }
 
 fn received<T: Send + 'static>(queue: mpsc::Receiver<T>) -> stream::BoxStream<'static, T> {
-    stream::unfold(queue, |mut queue| async { queue.recv().await.map(|word| (word, queue)) }).boxed()
+    stream::unfold(queue, |mut queue| async { queue.recv().await.map(|message| (message, queue)) }).boxed()
 }

@@ -65,56 +65,64 @@ impl RelayTransport for SimulatedTransport {
     fn relay(
         &self,
         leader: &str,
-        said: mpsc::Receiver<Relayed>,
+        outgoing: mpsc::Receiver<Relayed>,
     ) -> BoxFuture<'static, Result<Orders, Status>> {
         let leader = leader.to_owned();
         async move {
             let wire = dial(&leader, RELAY).await.map_err(|error| Status::unavailable(error.to_string()))?;
-            let said = stream::unfold(said, |mut said| async { said.recv().await.map(|word| (word, said)) });
-            Ok(talk::<_, RelayOrder>(wire, said.boxed()))
+            let outgoing = stream::unfold(outgoing, |mut outgoing| async {
+                outgoing.recv().await.map(|message| (message, outgoing))
+            });
+            Ok(talk::<_, RelayOrder>(wire, outgoing.boxed()))
         }
         .boxed()
     }
 }
 
-/// Sends the messages of `said` and returns the received ones, until either stream ends.
-pub fn talk<O, I>(wire: Wire, said: BoxStream<'static, O>) -> BoxStream<'static, Result<I, Status>>
+/// Sends the messages of `outgoing` and returns the received ones, until either stream ends.
+pub fn talk<O, I>(wire: Wire, outgoing: BoxStream<'static, O>) -> BoxStream<'static, Result<I, Status>>
 where
     O: prost::Message + 'static,
     I: prost::Message + Default + 'static,
 {
-    let (hear, heard) = mpsc::channel(64);
-    tokio::spawn(carry(wire, said, hear));
-    received(heard).boxed()
+    let (incoming_sender, incoming) = mpsc::channel(64);
+    tokio::spawn(carry(wire, outgoing, incoming_sender));
+    received(incoming).boxed()
 }
 
 fn received<I: Send + 'static>(
-    heard: mpsc::Receiver<Result<I, Status>>,
+    incoming: mpsc::Receiver<Result<I, Status>>,
 ) -> impl Stream<Item = Result<I, Status>> + Send {
-    stream::unfold(heard, |mut heard| async { heard.recv().await.map(|word| (word, heard)) })
+    stream::unfold(incoming, |mut incoming| async {
+        incoming.recv().await.map(|message| (message, incoming))
+    })
 }
 
-async fn carry<O, I>(mut wire: Wire, mut said: BoxStream<'static, O>, hear: mpsc::Sender<Result<I, Status>>)
-where
+async fn carry<O, I>(
+    mut wire: Wire,
+    mut outgoing: BoxStream<'static, O>,
+    incoming_sender: mpsc::Sender<Result<I, Status>>,
+) where
     O: prost::Message + 'static,
     I: prost::Message + Default + 'static,
 {
-    let (mut ping, mut silent) = (Instant::now() + PING, Instant::now() + SILENCE);
+    let mut ping = Instant::now() + PING;
+    let mut silent = Instant::now() + SILENCE;
     loop {
         tokio::select! {
             biased;
-            () = hear.closed() => return,
+            () = incoming_sender.closed() => return,
             frame = wire.next() => {
                 let Some(Ok(frame)) = frame else { return };
                 silent = Instant::now() + SILENCE;
-                if !frame.is_empty() && hear.send(Ok(I::decode(frame).expect("a message"))).await.is_err() {
+                if !frame.is_empty() && incoming_sender.send(Ok(I::decode(frame).expect("a message"))).await.is_err() {
                     return;
                 }
             }
-            word = said.next() => {
-                let Some(word) = word else { return };
+            message = outgoing.next() => {
+                let Some(message) = message else { return };
                 // An empty message would be a ping.
-                let bytes = word.encode_to_vec();
+                let bytes = message.encode_to_vec();
                 if wire.send(Bytes::from(bytes)).await.is_err() {
                     return;
                 }

@@ -13,6 +13,7 @@ use sluice_index::{Desired, Object, ObjectKey};
 use sluice_pki::CertificateAuthority;
 use sluice_raft::Raft;
 use sluice_raft::simulated::Disk;
+use sluice_status::NodeCounts;
 use tokio::sync::watch;
 
 use super::invariants::{Invariants, wanted_of};
@@ -58,7 +59,7 @@ pub struct OnDisk {
 #[derive(Clone)]
 pub struct Running {
     pub raft: Raft,
-    pub view: watch::Receiver<Arc<FleetStatus>>,
+    pub fleet_status: watch::Receiver<Arc<FleetStatus>>,
     /// The store has failed, so the replica must be restarted.
     pub failed: bool,
 }
@@ -103,9 +104,11 @@ impl World {
     /// Returns the indices of the replicas that act as leader.
     pub fn leaders(&self) -> Vec<usize> {
         let running = self.running();
-        let leaders = running.iter().enumerate().filter(|(_, one)| {
-            one.as_ref().is_some_and(|one| {
-                !one.failed && one.view.has_changed().is_ok() && one.view.borrow().is_leader
+        let leaders = running.iter().enumerate().filter(|(_, replica)| {
+            replica.as_ref().is_some_and(|replica| {
+                !replica.failed
+                    && replica.fleet_status.has_changed().is_ok()
+                    && replica.fleet_status.borrow().is_leader
             })
         });
         leaders.map(|(index, _)| index).collect()
@@ -113,7 +116,8 @@ impl World {
 
     /// Writes a policy's next version to the source. A `port` of `None` deletes the policy.
     pub fn edit(&self, name: &str, port: Option<u16>, in_waves: bool) -> Edited {
-        let (mut newest, mut source) = (self.newest.lock().unwrap(), self.source.lock().unwrap());
+        let mut newest = self.newest.lock().unwrap();
+        let mut source = self.source.lock().unwrap();
         let mut next = Desired::clone(&source.newest.1);
         next.synced = true;
         let key = ObjectKey::new(Kind::XdpFilter, "", name);
@@ -123,7 +127,9 @@ impl World {
                 *generation += 1;
                 next.objects.insert(key, Arc::new(filter(name, *generation, port, in_waves)));
             }
-            None => _ = next.objects.remove(&key),
+            None => {
+                next.objects.remove(&key);
+            }
         }
         source.newest = (source.newest.0 + 1, Arc::new(next));
         source.newest.clone()
@@ -168,19 +174,20 @@ impl World {
     /// Describes why the system has not converged, or returns `None` if it has.
     pub fn missing(&self) -> Option<String> {
         let running = self.running();
-        let open: Vec<&Running> = running.iter().flatten().filter(|one| !one.failed).collect();
+        let open: Vec<&Running> = running.iter().flatten().filter(|replica| !replica.failed).collect();
         if open.len() < REPLICAS {
             return Some(format!("{} of {REPLICAS} replicas run", open.len()));
         }
-        let decide = open.iter().filter(|one| one.view.borrow().is_leader).collect::<Vec<_>>();
-        let [decides] = decide[..] else { return Some(format!("{} replicas lead", decide.len())) };
-        let states: Vec<_> = open.iter().map(|one| one.raft.state().borrow().clone()).collect();
+        let leaders =
+            open.iter().filter(|replica| replica.fleet_status.borrow().is_leader).collect::<Vec<_>>();
+        let [leader] = leaders[..] else { return Some(format!("{} replicas lead", leaders.len())) };
+        let states: Vec<_> = open.iter().map(|replica| replica.raft.state().borrow().clone()).collect();
         if states.iter().any(|state| state != &states[0]) {
             let epochs = states.iter().map(|state| state.epoch.to_string()).collect::<Vec<_>>();
             return Some(format!("the replicas are at epochs {}", epochs.join(", ")));
         }
         let wanted = self.desired[0].borrow().clone();
-        let fleet_status = decides.view.borrow().clone();
+        let fleet_status = leader.fleet_status.borrow().clone();
         for (key, object) in &wanted.objects {
             let Object::Filter(filter) = &**object else { continue };
             let Some((input, state)) = fleet_status.objects.get(key) else {
@@ -198,8 +205,8 @@ impl World {
                 let why = rolling.map_or("", |rolling| &rolling.message);
                 return Some(format!("{key} is at {} instead of {wanted}: {why}", input.generation));
             }
-            if (state.desired, state.programmed) != (AGENTS as u32, AGENTS as u32) {
-                let (programmed, desired, failing) = (state.programmed, state.desired, &state.failing);
+            let NodeCounts { programmed, desired, failing, .. } = state;
+            if *desired != AGENTS as u32 || *programmed != AGENTS as u32 {
                 return Some(format!("{key} is on {programmed} of {desired} nodes: {failing:?}"));
             }
         }

@@ -126,8 +126,11 @@ impl<'a> Comparison<'a> {
             return Some(Loss::Policy(path.clone()));
         }
         let is_rejected = !entry.errors.is_empty() || self.snapshot.rejected.contains_key(&entry.uid);
-        let own_version = enforced.filter_hashes.get(&key.name).filter(|_| *path == filter_path(&key.name));
-        if is_rejected && own_version.is_some_and(|hash| planned.filter_hashes.get(&key.name) != Some(hash)) {
+        let is_filter = *path == filter_path(&key.name);
+        let enforced_hash = enforced.filter_hashes.get(&key.name);
+        let has_other_version =
+            enforced_hash.is_some() && enforced_hash != planned.filter_hashes.get(&key.name);
+        if is_rejected && is_filter && has_other_version {
             return Some(Loss::LastValidVersion(path.clone()));
         }
         None
