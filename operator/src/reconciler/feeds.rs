@@ -17,9 +17,9 @@ use tokio::sync::watch;
 use crate::planner::missing_shards;
 
 /// The key prefix of a feed's metadata in the raft store.
-const FEED: &str = "feed/";
+const FEED_PREFIX: &str = "feed/";
 /// The maximum lag of a feed's stored fetch time, in milliseconds.
-const FETCHED: i64 = 60 * 60 * 1000;
+const MAX_FETCH_TIME_LAG_MS: i64 = 60 * 60 * 1000;
 
 #[derive(Default)]
 pub struct FeedManager {
@@ -43,15 +43,15 @@ impl FeedManager {
     pub fn want(&mut self, index: &Index) {
         self.synced = true;
         let targets = Targets::new(&index.state().fleet, index.own_addresses());
-        set(&self.targets, targets);
-        set(&self.wanted, index.feeds());
+        send_if_changed(&self.targets, targets);
+        send_if_changed(&self.wanted, index.feeds());
     }
 
     /// Returns the feed states for the index. The stored download is used until the poller has a state for the feed.
-    pub fn states(&self, index: &Index, known: &FeedStates) -> Arc<Feeds> {
+    pub fn states(&self, index: &Index, polled: &FeedStates) -> Arc<Feeds> {
         let state = |feed: Feed| {
-            let found = known.get(&feed).or_else(|| self.stored.get(&CachedFeed::key(&feed)));
-            found.map(|found| (feed, found.state.clone()))
+            let download = polled.get(&feed).or_else(|| self.stored.get(&CachedFeed::key(&feed)));
+            download.map(|download| (feed, download.state.clone()))
         };
         Arc::new(index.feeds().into_iter().filter_map(state).collect())
     }
@@ -61,31 +61,46 @@ impl FeedManager {
     /// # Errors
     /// The store failed, or this replica is no longer the leader.
     pub async fn persist(&mut self, leadership: &Leadership, feeds: &FeedStates) -> Result<(), ProposeError> {
-        for (key, known) in readings(feeds) {
-            let Some(list) = &known.state.good else { continue };
+        self.store_downloads(leadership, feeds).await?;
+        if self.synced {
+            self.delete_unused(leadership).await?;
+        }
+        Ok(())
+    }
+
+    async fn store_downloads(
+        &mut self,
+        leadership: &Leadership,
+        feeds: &FeedStates,
+    ) -> Result<(), ProposeError> {
+        for (key, download) in downloads(feeds) {
+            let Some(list) = &download.state.good else { continue };
             let old = self.stored.get(&key);
-            if old.is_some_and(|old| is_recent_enough(old, known)) {
+            if old.is_some_and(|old| is_recent_enough(old, download)) {
                 continue;
             }
+
             let committed = leadership.raft().state().borrow().clone();
-            let is_kept = old.is_some_and(|old| is_same_list(old, known));
-            let manifest = match committed.blobs.get(&stored_set(&key)).filter(|_| is_kept) {
-                Some(manifest) => manifest.clone(),
-                None => persist_addresses(leadership, list, &committed).await?,
+            let has_same_list = old.is_some_and(|old| is_same_list(old, download));
+            let manifest = match committed.blobs.get(&stored_set(&key)) {
+                Some(manifest) if has_same_list => manifest.clone(),
+                _ => persist_addresses(leadership, list, &committed).await?,
             };
-            let kept = serde_json::to_vec(&CachedFeed::of(known, list, Hash::of(&manifest)))
+            let metadata = serde_json::to_vec(&CachedFeed::of(download, list, Hash::of(&manifest)))
                 .expect("what is kept has string keys only");
-            let blobs = [(stored_set(&key), manifest), (format!("{FEED}{key}"), Bytes::from(kept))];
+            let blobs =
+                [(stored_set(&key), manifest), (format!("{FEED_PREFIX}{key}"), Bytes::from(metadata))];
             leadership.propose(Command::PutBlobs { blobs: blobs.into() }).await?;
-            self.stored.insert(key, known.clone());
+            self.stored.insert(key, download.clone());
         }
-        if !self.synced {
-            return Ok(());
-        }
+        Ok(())
+    }
+
+    async fn delete_unused(&mut self, leadership: &Leadership) -> Result<(), ProposeError> {
         let wanted: BTreeSet<String> = self.wanted.borrow().iter().map(CachedFeed::key).collect();
         let gone: Vec<String> = self.stored.keys().filter(|key| !wanted.contains(*key)).cloned().collect();
         for key in gone {
-            for blob in [stored_set(&key), format!("{FEED}{key}")] {
+            for blob in [stored_set(&key), format!("{FEED_PREFIX}{key}")] {
                 leadership.propose(Command::RemoveBlob { key: blob }).await?;
             }
             self.stored.remove(&key);
@@ -95,19 +110,19 @@ impl FeedManager {
 }
 
 /// Returns the download to store for each list. Feeds that differ only in their guards share one.
-fn readings(feeds: &FeedStates) -> BTreeMap<String, &FeedState> {
-    let mut readings = BTreeMap::new();
-    for (feed, known) in feeds {
-        let chosen = readings.entry(CachedFeed::key(feed)).or_insert(known);
-        *chosen = FeedState::more_cautious(chosen, known);
+fn downloads(feeds: &FeedStates) -> BTreeMap<String, &FeedState> {
+    let mut downloads = BTreeMap::new();
+    for (feed, download) in feeds {
+        let chosen = downloads.entry(CachedFeed::key(feed)).or_insert(download);
+        *chosen = FeedState::more_cautious(chosen, download);
     }
-    readings
+    downloads
 }
 
 /// Whether `old` is still good enough for a restart, so that `new` need not be committed.
 fn is_recent_enough(old: &FeedState, new: &FeedState) -> bool {
-    let fetched = |known: &FeedState| known.state.fetched.unwrap_or_default();
-    is_same_list(old, new) && fetched(new) - fetched(old) < FETCHED
+    let fetched = |download: &FeedState| download.state.fetched.unwrap_or_default();
+    is_same_list(old, new) && fetched(new) - fetched(old) < MAX_FETCH_TIME_LAG_MS
 }
 
 fn is_same_list(old: &FeedState, new: &FeedState) -> bool {
@@ -127,7 +142,7 @@ async fn persist_addresses(
     Ok(Bytes::from(contents.shards().0.encode()))
 }
 
-fn set<T: PartialEq>(sender: &watch::Sender<T>, new: T) {
+fn send_if_changed<T: PartialEq>(sender: &watch::Sender<T>, new: T) {
     sender.send_if_modified(|current| {
         let changed = *current != new;
         *current = new;
@@ -148,13 +163,13 @@ pub fn contents(committed: &State) -> BTreeMap<String, AddressSet> {
 }
 
 pub fn stored_feeds(committed: &State) -> BTreeMap<String, FeedState> {
-    let of = |(blob, bytes): (&String, &Bytes)| {
-        let key = blob.strip_prefix(FEED)?;
-        let kept: CachedFeed = serde_json::from_slice(bytes).ok()?;
+    let read = |(blob, bytes): (&String, &Bytes)| {
+        let key = blob.strip_prefix(FEED_PREFIX)?;
+        let metadata: CachedFeed = serde_json::from_slice(bytes).ok()?;
         let set = addresses(committed, committed.blobs.get(&stored_set(key))?)?;
-        Some((key.to_owned(), read_kept(kept, set)))
+        Some((key.to_owned(), read_kept(metadata, set)))
     };
-    committed.blobs.iter().filter_map(of).collect()
+    committed.blobs.iter().filter_map(read).collect()
 }
 
 fn addresses(committed: &State, manifest: &[u8]) -> Option<AddressSet> {
@@ -198,13 +213,13 @@ mod tests {
         for (lax, strict) in [(1, 1000), (1000, 1)] {
             let feeds =
                 [(feed(0), read(lax, 0)), (feed(2), read(strict, 0)), (feed(3), FeedState::default())].into();
-            let kept: Vec<_> = readings(&feeds).into_values().map(FeedState::entries).collect();
+            let kept: Vec<_> = downloads(&feeds).into_values().map(FeedState::entries).collect();
             assert_eq!(kept, [Some(1000)]);
         }
         // One guard accepted a list that grew; the other still holds the earlier, shorter one.
         for (first, second) in [(read(101, 9), read(100, 5)), (read(100, 5), read(101, 9))] {
             let feeds = [(feed(0), first), (feed(2), second)].into();
-            let kept: Vec<_> = readings(&feeds).into_values().map(FeedState::entries).collect();
+            let kept: Vec<_> = downloads(&feeds).into_values().map(FeedState::entries).collect();
             assert_eq!(kept, [Some(100)]);
         }
     }
@@ -216,7 +231,10 @@ mod tests {
             let state = ListState { fetched: Some(fetched), ..old.state.clone() };
             FeedState { state, ..FeedState::default() }
         };
-        assert!(is_recent_enough(&old, &confirmed(FETCHED - 1)));
-        assert!(!is_recent_enough(&old, &confirmed(FETCHED)) && !is_recent_enough(&old, &read(7, 1)));
+        assert!(is_recent_enough(&old, &confirmed(MAX_FETCH_TIME_LAG_MS - 1)));
+        assert!(
+            !is_recent_enough(&old, &confirmed(MAX_FETCH_TIME_LAG_MS))
+                && !is_recent_enough(&old, &read(7, 1))
+        );
     }
 }

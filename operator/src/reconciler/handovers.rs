@@ -14,9 +14,16 @@ const HANDOVER_MS: i64 = 2_500;
 /// The limit for a node that does not confirm it.
 const MAX_HANDOVER_MS: i64 = 15_000;
 
-/// By node, the uids of the load balancers, and the end of their handover.
+/// The running handovers, by node.
 #[derive(Default)]
-pub struct Handovers(BTreeMap<String, (BTreeSet<String>, i64)>);
+pub struct Handovers(BTreeMap<String, Handover>);
+
+#[derive(Default)]
+struct Handover {
+    balancer_uids: BTreeSet<String>,
+    /// In monotonic milliseconds.
+    ends_at: i64,
+}
 
 impl Handovers {
     /// Begins a handover for each load balancer that a node loses from `before` to `after`. Returns true if there is any.
@@ -24,17 +31,19 @@ impl Handovers {
         let existing: BTreeSet<&String> =
             after.balancers.iter().map(|balancer| &balancer.object.uid).collect();
         // Many nodes move between the same two classes.
-        let (mut known, mut has_begun) = (BTreeMap::new(), false);
+        let mut lost_by_classes = BTreeMap::new();
+        let mut has_begun = false;
         for (node, new) in &after.node_class {
             let Some(old) = before.node_class.get(node).filter(|old| *old != new) else { continue };
-            let lost: &BTreeSet<String> = known.entry((old, new)).or_insert_with(|| {
+            let lost: &BTreeSet<String> = lost_by_classes.entry((old, new)).or_insert_with(|| {
                 let lost = &selected(&before.classes[old]) - &selected(&after.classes[new]);
                 lost.intersection(&existing).map(|uid| (*uid).clone()).collect()
             });
             if !lost.is_empty() {
-                let (uids, ends_at) = self.0.entry(node.clone()).or_default();
-                uids.extend(lost.iter().cloned());
-                (*ends_at, has_begun) = (now + MAX_HANDOVER_MS, true);
+                let handover = self.0.entry(node.clone()).or_default();
+                handover.balancer_uids.extend(lost.iter().cloned());
+                handover.ends_at = now + MAX_HANDOVER_MS;
+                has_begun = true;
             }
         }
         has_begun
@@ -43,25 +52,24 @@ impl Handovers {
     /// Ends the handovers that are over. Returns true if there is any.
     pub fn advance(&mut self, registry: &NodeRegistry, plans: &FleetPlan, now: i64) -> bool {
         let before = self.0.len();
-        self.0.retain(|name, (_, ends_at)| {
-            if registry
-                .nodes()
-                .get(name)
-                .is_some_and(|node| node.plan.map(|(hash, _)| hash) == plans.hash_of(name))
-            {
-                *ends_at = (now + HANDOVER_MS).min(*ends_at);
+        self.0.retain(|name, handover| {
+            let node = registry.nodes().get(name);
+            let has_confirmed =
+                node.is_some_and(|node| node.plan.map(|(hash, _)| hash) == plans.hash_of(name));
+            if has_confirmed {
+                handover.ends_at = handover.ends_at.min(now + HANDOVER_MS);
             }
-            now < *ends_at
+            now < handover.ends_at
         });
         self.0.len() < before
     }
 
     pub fn next_end(&self) -> Option<i64> {
-        self.0.values().map(|(_, ends_at)| *ends_at).min()
+        self.0.values().map(|handover| handover.ends_at).min()
     }
 
     pub fn by_node(&self) -> BTreeMap<String, BTreeSet<String>> {
-        self.0.iter().map(|(node, (uids, _))| (node.clone(), uids.clone())).collect()
+        self.0.iter().map(|(node, handover)| (node.clone(), handover.balancer_uids.clone())).collect()
     }
 }
 

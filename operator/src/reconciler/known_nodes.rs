@@ -26,8 +26,8 @@ impl KnownNodes {
     }
 
     /// Records whether the listed statuses include any node.
-    pub fn set_listed(&mut self, some: bool) {
-        self.listed = Some(some);
+    pub fn set_listed(&mut self, has_nodes: bool) {
+        self.listed = Some(has_nodes);
     }
 
     /// Records that a node connected with a plan from another store. A node that is ahead does not count until it follows
@@ -41,8 +41,8 @@ impl KnownNodes {
     }
 
     pub fn all_known(&self, now: i64) -> bool {
-        self.listed
-            .is_some_and(|some| some || self.stored || !self.foreign_node_seen || now >= self.deadline())
+        let Some(has_listed_nodes) = self.listed else { return false };
+        has_listed_nodes || self.stored || !self.foreign_node_seen || now >= self.deadline()
     }
 
     /// Returns the time at which the leader stops waiting for unknown nodes.

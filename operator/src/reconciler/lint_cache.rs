@@ -43,38 +43,49 @@ impl LintCache {
         let mut filters: Vec<&Filter> =
             snapshot.filters.iter().map(AsRef::as_ref).filter(|filter| !is_derived(filter)).collect();
         filters.sort_by_key(|filter| run_order(filter));
-        let failsafe = &snapshot.fleet.unrestricted_failsafe();
-        let node_addresses: Arc<[IpAddr]> = snapshot.node_addresses.iter().copied().collect();
-        let mut known = std::mem::take(&mut self.cached);
-        for (position, filter) in filters.iter().enumerate() {
-            let takes_notice = filter.default_action == Action::Drop;
-            let before = if takes_notice { &filters[..position] } else { &[] };
-            let cause = LintInputs {
-                generation: filter.object.generation,
-                failsafe: failsafe.clone(),
-                node_addresses: if is_aimed(filter) { node_addresses.clone() } else { Arc::default() },
-                before: before.iter().map(|one| (one.object.uid.clone(), one.object.generation)).collect(),
-            };
-            let around = LintContext { failsafe, node_addresses: &cause.node_addresses, before };
-            let warnings = match known.remove(&filter.object.uid) {
-                Some((known, warnings)) if known == cause => warnings,
-                _ => lint(filter, &around),
-            };
-            self.cached.insert(filter.object.uid.clone(), (cause, warnings));
-        }
+        self.update_filter_warnings(snapshot, &filters);
+
         let mut all: BTreeMap<String, Vec<Warning>> =
             self.cached.iter().map(|(uid, (_, warnings))| (uid.clone(), warnings.clone())).collect();
         for (uid, warning) in self.cluster_warnings(index, snapshot, &filters) {
             all.entry(uid).or_default().push(warning);
         }
         for filter in filters {
-            let gone = index.deleted_sets(filter).into_iter().map(set_gone);
-            let empty = index.source_spec(filter).map(sluice_lint::empty_field_warnings).unwrap_or_default();
-            all.entry(filter.object.uid.clone())
-                .or_default()
-                .extend(gone.chain(empty).chain(unloaded_sets(index, filter)));
+            let warnings = all.entry(filter.object.uid.clone()).or_default();
+            warnings.extend(index.deleted_sets(filter).into_iter().map(set_gone));
+            if let Some(spec) = index.source_spec(filter) {
+                warnings.extend(sluice_lint::empty_field_warnings(spec));
+            }
+            warnings.extend(unloaded_sets(index, filter));
         }
         all
+    }
+
+    /// Lints the filters whose inputs have changed. `filters` are in evaluation order.
+    fn update_filter_warnings(&mut self, snapshot: &Snapshot, filters: &[&Filter]) {
+        let failsafe = &snapshot.fleet.unrestricted_failsafe();
+        let node_addresses: Arc<[IpAddr]> = snapshot.node_addresses.iter().copied().collect();
+        let mut previous = std::mem::take(&mut self.cached);
+        for (position, filter) in filters.iter().enumerate() {
+            let is_allow_list = filter.default_action == Action::Drop;
+            let before = if is_allow_list { &filters[..position] } else { &[] };
+            let inputs = LintInputs {
+                generation: filter.object.generation,
+                failsafe: failsafe.clone(),
+                node_addresses: if may_drop_by_destination(filter) {
+                    node_addresses.clone()
+                } else {
+                    Arc::default()
+                },
+                before: before.iter().copied().map(version).collect(),
+            };
+            let context = LintContext { failsafe, node_addresses: &inputs.node_addresses, before };
+            let warnings = match previous.remove(&filter.object.uid) {
+                Some((previous_inputs, warnings)) if previous_inputs == inputs => warnings,
+                _ => lint(filter, &context),
+            };
+            self.cached.insert(filter.object.uid.clone(), (inputs, warnings));
+        }
     }
 
     /// Returns the warnings about the cluster's own traffic, by filter uid. `filters` are in evaluation order.
@@ -84,7 +95,7 @@ impl LintCache {
         snapshot: &Snapshot,
         filters: &[&Filter],
     ) -> Vec<(String, Warning)> {
-        let mut known = std::mem::take(&mut self.of_cluster);
+        let mut previous = std::mem::take(&mut self.of_cluster);
         let kubernetes = index.kubernetes_addresses();
         // Without Kubernetes there is no overlay to protect, but a public list can still contain a node's address.
         let check = if kubernetes.is_some() { cluster_warning } else { cluster_set_warning };
@@ -104,14 +115,14 @@ impl LintCache {
         .with_sets(sets);
         if cluster != self.cluster {
             self.cluster = cluster;
-            known.clear();
+            previous.clear();
         }
+
         let mut passing: Vec<&Filter> = Vec::new();
         for &filter in filters {
-            let inputs = passing.iter().chain([&filter]);
-            let inputs: Vec<_> = inputs.map(|one| (one.object.uid.clone(), one.object.generation)).collect();
-            let warning = match known.remove(&filter.object.uid) {
-                Some((known, warning)) if known == inputs => warning,
+            let inputs: Vec<_> = passing.iter().copied().chain([filter]).map(version).collect();
+            let warning = match previous.remove(&filter.object.uid) {
+                Some((previous_inputs, warning)) if previous_inputs == inputs => warning,
                 _ => check(filter, &passing, &self.cluster),
             };
             self.of_cluster.insert(filter.object.uid.clone(), (inputs, warning));
@@ -128,7 +139,11 @@ impl LintCache {
     }
 }
 
-fn is_aimed(filter: &Filter) -> bool {
+fn version(filter: &Filter) -> Version {
+    (filter.object.uid.clone(), filter.object.generation)
+}
+
+fn may_drop_by_destination(filter: &Filter) -> bool {
     filter.rules.iter().any(|rule| rule.action != Action::Pass && rule.matches.destinations.is_some())
 }
 

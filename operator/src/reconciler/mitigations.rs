@@ -10,7 +10,7 @@ use sluice_distribute::Flows;
 use sluice_feed::Targets;
 use sluice_flood::detect::{Rate, Settings};
 use sluice_flood::mitigation::{Changes, DecisionError, Ledger, Mitigation, MitigationPhase, Observation};
-use sluice_flood::monitor::{Watched, WatchedProtection};
+use sluice_flood::monitor::{Report, Watched, WatchedProtection};
 use sluice_index::{Index, ObjectKey, Snapshot};
 use sluice_plan::Sflow;
 use sluice_policy::{Protection, StandbyDecisions};
@@ -29,8 +29,10 @@ use crate::protection::usual_rates::KeptRates;
 use crate::protection::webhooks::Webhooks;
 use crate::protection::{node_warnings, store, switches};
 
-/// Events that can wait for the reconciler.
+/// The number of events that can wait for the reconciler.
 const EVENT_QUEUE: usize = 64;
+/// If the nodes count more than this multiple of a flood's sampled rate, samples are missing.
+const MAX_COUNTED_PER_SAMPLED: f64 = 2.0;
 
 /// A user's request. The reply follows the commit.
 pub enum Decision {
@@ -49,7 +51,7 @@ pub struct Mitigations {
     baseline_samples: BTreeMap<String, u64>,
     /// The lowered thresholds, by protection uid.
     lowered: BTreeMap<String, Vec<(IpNet, u32)>>,
-    usual: KeptRates,
+    usual_rates: KeptRates,
     pause: Pause,
     /// The changes in the plan that is being committed.
     committing: Changes,
@@ -69,7 +71,7 @@ impl Mitigations {
             counters,
             baseline_samples: BTreeMap::new(),
             lowered: BTreeMap::new(),
-            usual: KeptRates::read(committed, now),
+            usual_rates: KeptRates::read(committed, now),
             pause: Pause::read(committed),
             committing: Changes::default(),
             pause_replies: Vec::new(),
@@ -127,34 +129,66 @@ impl Mitigations {
                 }
             }
             MonitorEvent::Report(report) => {
-                let active: Vec<_> =
-                    self.ledger.records().iter().filter(|record| record.is_active()).cloned().collect();
-                for (record, protection) in
-                    active.iter().filter_map(|record| Some((record, find(&record.protection_uid)?)))
-                {
-                    let sampled = report.floods.get(&record.name).cloned().unwrap_or_default();
-                    let key = ObjectKey::new(Kind::XdpMitigation, "", &record.name);
-                    let counts = status.objects.get(&key).map(|(_, counts)| counts);
-                    self.ledger.observe(protection, &record.name, observation(sampled.rate, counts), now());
-                    self.ledger.review(&record.name, &sampled, now());
-                    if let Some(counts) = counts.filter(|counts| is_conclusive(counts)) {
-                        self.ledger.set_load_failure(&record.name, load_failure(counts));
-                    }
-                }
-                // A new leader does not know of a pause until the node has reported.
-                for uid in protections.iter().map(|one| &one.object.uid).filter(|_| status.settled) {
-                    self.ledger.set_node_pauses(uid, node_warnings::pauses(uid, status));
-                }
-                self.baseline_samples = report.baseline_samples;
-                self.usual.update(report.usual, now());
-                protections.iter().for_each(|one| self.ledger.escalate(one, &IndexedNetwork(index), now()));
-                self.ledger.advance(&protections, now());
-                if std::mem::replace(&mut self.lowered, report.lowered) != self.lowered {
+                let have_thresholds_changed = self.apply_report(report, &protections, index, status);
+                if have_thresholds_changed {
                     return true;
                 }
             }
         }
-        self.ledger.has_changes() || self.usual.has_changed()
+        self.ledger.has_changes() || self.usual_rates.has_changed()
+    }
+
+    /// Returns true if the lowered thresholds have changed.
+    fn apply_report(
+        &mut self,
+        report: Report,
+        protections: &[&Protection],
+        index: &Index,
+        status: &FleetStatus,
+    ) -> bool {
+        self.observe_active_records(&report, protections, status);
+        // A new leader does not know of a pause until the node has reported.
+        if status.settled {
+            for protection in protections {
+                let uid = &protection.object.uid;
+                self.ledger.set_node_pauses(uid, node_warnings::pauses(uid, status));
+            }
+        }
+        self.baseline_samples = report.baseline_samples;
+        self.usual_rates.update(report.usual, now());
+
+        for protection in protections {
+            self.ledger.escalate(protection, &IndexedNetwork(index), now());
+        }
+        self.ledger.advance(protections, now());
+
+        let have_thresholds_changed = self.lowered != report.lowered;
+        self.lowered = report.lowered;
+        have_thresholds_changed
+    }
+
+    /// Gives each active record the sampled rate of its flood, and the nodes' results for its rules.
+    fn observe_active_records(&mut self, report: &Report, protections: &[&Protection], status: &FleetStatus) {
+        let active: Vec<_> =
+            self.ledger.records().iter().filter(|record| record.is_active()).cloned().collect();
+        for record in &active {
+            let Some(protection) =
+                protections.iter().find(|protection| protection.object.uid == record.protection_uid)
+            else {
+                continue;
+            };
+            let sampled = report.floods.get(&record.name).cloned().unwrap_or_default();
+            let key = ObjectKey::new(Kind::XdpMitigation, "", &record.name);
+            let counts = status.objects.get(&key).map(|(_, counts)| counts);
+
+            self.ledger.observe(protection, &record.name, observation(sampled.rate, counts), now());
+            self.ledger.review(&record.name, &sampled, now());
+            if let Some(counts) = counts
+                && is_conclusive(counts)
+            {
+                self.ledger.set_load_failure(&record.name, load_failure(counts));
+            }
+        }
     }
 
     /// Returns true if there is something to commit.
@@ -167,7 +201,10 @@ impl Mitigations {
                 };
                 match decided {
                     Ok(phase) => self.replies.push((reply, phase)),
-                    Err(error) => _ = reply.send(Err(error)),
+                    Err(error) => {
+                        // The caller may have disconnected.
+                        _ = reply.send(Err(error));
+                    }
                 }
             }
             Decision::Pause { is_paused, reply } => {
@@ -184,27 +221,35 @@ impl Mitigations {
 
     /// Applies the approval annotations. Returns true if there is something to commit.
     pub fn apply_approvals(&mut self, approvals: &BTreeMap<String, bool>) -> bool {
-        approvals.iter().for_each(|(name, approve)| self.ledger.apply_annotation(name, *approve));
+        for (name, approve) in approvals {
+            self.ledger.apply_annotation(name, *approve);
+        }
         self.ledger.has_changes()
     }
 
     /// Puts the current filters into the index, and returns the records to commit with the plans.
     pub fn prepare(&mut self, index: &mut Index) -> Vec<(String, Bytes)> {
-        self.ledger.advance(&Vec::from_iter(&self.pause.apply(index.protections())), now());
+        let protections = self.pause.apply(index.protections());
+        self.ledger.advance(&Vec::from_iter(&protections), now());
         self.update_index(index);
         self.committing = self.ledger.take_changes();
         let changed =
             self.ledger.records().iter().filter(|record| self.committing.names.contains(&record.name));
         changed
             .map(|record| store::entry(record))
-            .chain(self.usual.take_entry())
+            .chain(self.usual_rates.take_entry())
             .chain(self.pause.take_entry())
             .collect()
     }
 
     /// Tells the monitor and the listener what to watch.
     pub fn watch(&self, index: &Index, snapshot: &Snapshot) {
-        self.sflow.send_if_modified(|sflow| std::mem::replace(sflow, snapshot.fleet.sflow.clone()) != *sflow);
+        self.sflow.send_if_modified(|sflow| {
+            let has_changed = *sflow != snapshot.fleet.sflow;
+            *sflow = snapshot.fleet.sflow.clone();
+            has_changed
+        });
+
         let mut cluster = None;
         let watched = index.protections().map(|protection| {
             let uid = &protection.object.uid;
@@ -221,7 +266,7 @@ impl Mitigations {
                 known: records.filter_map(|record| record.known_flood()).collect(),
             };
             let nodes = snapshot.nodes_with(|filter| filter.object.uid == *uid).cloned().collect();
-            (uid.clone(), Arc::new(WatchedProtection { settings, nodes, usual: self.usual.of(uid) }))
+            (uid.clone(), Arc::new(WatchedProtection { settings, nodes, usual: self.usual_rates.of(uid) }))
         });
         self.watched.send_replace(watched.collect());
     }
@@ -232,12 +277,18 @@ impl Mitigations {
     /// The store failed, or this replica is no longer the leader.
     pub async fn committed(&mut self, leadership: &Leadership, index: &Index) -> Result<(), ProposeError> {
         let Changes { mut names, transitions } = std::mem::take(&mut self.committing);
-        self.replies.drain(..).for_each(|(reply, phase)| _ = reply.send(Ok(phase)));
-        self.pause_replies.drain(..).for_each(|reply| _ = reply.send(()));
+        // The callers may have disconnected.
+        for (reply, phase) in self.replies.drain(..) {
+            _ = reply.send(Ok(phase));
+        }
+        for reply in self.pause_replies.drain(..) {
+            _ = reply.send(());
+        }
+
         let fleet = &index.state().fleet;
         for record in transitions {
             if record.is_in_doubt() {
-                // A webhook may page someone.
+                // A webhook may page someone, so a doubtful record is only logged.
                 tracing::info!(mitigation = record.name, phase = %record.shown_phase(), "{}", record.summary());
                 continue;
             }
@@ -245,7 +296,11 @@ impl Mitigations {
             let targets = Arc::new(Targets::new(fleet, index.own_addresses()));
             self.webhooks.announce(&fleet.notifications.webhooks, &record, &targets);
         }
-        self.ledger.records().iter().for_each(|record| _ = names.remove(&record.name));
+
+        // The names that remain belong to forgotten records.
+        for record in self.ledger.records() {
+            names.remove(&record.name);
+        }
         for name in names {
             leadership.propose(Command::RemoveBlob { key: store::key(&name) }).await?;
         }
@@ -263,6 +318,7 @@ impl Mitigations {
         let filters =
             self.ledger.records().iter().filter(|record| record.is_on_nodes()).filter_map(filter).collect();
         index.set_mitigations(filters);
+
         let mut decisions = BTreeMap::<String, StandbyDecisions>::new();
         for record in self.ledger.records() {
             record.add_decisions(decisions.entry(record.protection_uid.clone()).or_default());
@@ -271,9 +327,11 @@ impl Mitigations {
             decisions.entry(uid.clone()).or_default().lowered.clone_from(lowered);
         }
         index.steer_standby(decisions, self.pause.is_on());
+
         let requests =
             self.ledger.records().iter().filter_map(|record| IndexedNetwork(index).request(record)).collect();
         index.set_escalations(requests);
+
         // The switches have the empty name, which no node has.
         let confined = |record: &Arc<Mitigation>| Some((record.uid.clone(), record.sole_witness.clone()?));
         index.confine_mitigations(self.ledger.records().iter().filter_map(confined).collect());
@@ -284,7 +342,7 @@ impl Mitigations {
 fn observation(sampled: Rate, counts: Option<&NodeCounts>) -> Observation {
     let (dropped, packets_per_second) =
         counts.map(|counts| (counts.dropped_packets, counts.dropped_per_second)).unwrap_or_default();
-    let lacks_samples = packets_per_second > 2.0 * sampled.packets_per_second;
+    let lacks_samples = packets_per_second > MAX_COUNTED_PER_SAMPLED * sampled.packets_per_second;
     Observation {
         rate: if lacks_samples { Rate { packets_per_second, ..sampled } } else { sampled },
         dropped,

@@ -31,11 +31,13 @@ impl RejectedEdits {
         let Some(edit) = self.cause(name, node, plans) else { return false };
         let edits = self.by_node.entry(name.to_owned()).or_default();
         let is_new = edits.iter().all(|known| known.rejected.uid != edit.rejected.uid);
-        edits.extend(is_new.then_some(edit));
+        if is_new {
+            edits.push(edit);
+        }
         is_new
     }
 
-    /// A filter with a rollout that the kernel rejects is left to its gates.
+    /// Returns the edit that caused the rejection. A filter with a rollout that the kernel rejects is left to its gates.
     fn cause(&self, name: &str, node: &NodeState, plans: &FleetPlan) -> Option<RejectedEdit> {
         let (_, reason, detail) =
             node.rejected.as_ref().filter(|(hash, ..)| Some(*hash) == plans.hash_of(name))?;
@@ -46,17 +48,25 @@ impl RejectedEdits {
             uid => object.uid == uid,
         };
         let rejected = class.objects().find(is_cause)?.clone();
-        let result =
-            node.policies.get(&rejected.uid).filter(|result| result.generation != rejected.generation)?;
-        let generation = result.generation;
+
+        let verdict = node.policies.get(&rejected.uid)?;
+        let generation = verdict.generation;
+        if generation == rejected.generation {
+            return None;
+        }
         let version = self.versions.get(&(rejected.uid.clone(), generation)).cloned().map(Running::Filter);
         let running = if reason == INTERFACE_MISSING {
-            let names = result.interfaces.iter().map(|interface| interface.name.clone()).collect();
+            let names = verdict.interfaces.iter().map(|interface| interface.name.clone()).collect();
             version.unwrap_or(Running::Interfaces { generation, names })
         } else {
-            version
-                .filter(|_| class.filters.iter().any(|one| one.object == rejected && one.rollout.is_none()))?
+            let is_unstaged_filter =
+                class.filters.iter().any(|filter| filter.object == rejected && filter.rollout.is_none());
+            if !is_unstaged_filter {
+                return None;
+            }
+            version?
         };
+
         let cause = detail.trim_end_matches("; the node keeps its previous plan");
         let kept = if matches!(running, Running::Filter(_)) { "" } else { "the interfaces of " };
         let message = format!("{cause}; the node keeps {kept}generation {generation}");
@@ -71,23 +81,27 @@ impl RejectedEdits {
     /// Adds the rejections to a snapshot. Any change of the filters clears those of the kernel, because it may have made room.
     pub fn add_to(&mut self, snapshot: &mut Snapshot, registry: &NodeRegistry) {
         let version = |filter: &Arc<Filter>| (filter.object.uid.clone(), filter.object.generation);
-        let planned: Vec<_> = written(&snapshot.filters).map(version).collect();
+        let planned: Vec<_> = user_filters(&snapshot.filters).map(version).collect();
         let have_filters_changed = planned != self.planned;
+
         self.by_node.retain(|node, edits| {
             let is_assigned = |object: &ObjectRef| {
-                snapshot.class_of(node).is_some_and(|class| class.objects().any(|one| one == object))
+                snapshot
+                    .class_of(node)
+                    .is_some_and(|class| class.objects().any(|assigned| assigned == object))
             };
             edits.retain(|edit| {
                 is_assigned(&edit.rejected) && (edit.reason == INTERFACE_MISSING || !have_filters_changed)
             });
             !edits.is_empty()
         });
+
         if have_filters_changed {
             self.versions.retain(|key @ (uid, generation), _| {
-                let mut results = registry.nodes().values().filter_map(|node| node.policies.get(uid));
-                self.planned.contains(key) || results.any(|result| result.generation == *generation)
+                let mut verdicts = registry.nodes().values().filter_map(|node| node.policies.get(uid));
+                self.planned.contains(key) || verdicts.any(|verdict| verdict.generation == *generation)
             });
-            let known = written(&snapshot.filters).chain(&snapshot.earlier_filters);
+            let known = user_filters(&snapshot.filters).chain(&snapshot.earlier_filters);
             self.versions.extend(known.map(|filter| (version(filter), filter.clone())));
             self.planned = planned;
         }
@@ -95,7 +109,7 @@ impl RejectedEdits {
     }
 }
 
-fn written(filters: &[Arc<Filter>]) -> impl Iterator<Item = &Arc<Filter>> {
+fn user_filters(filters: &[Arc<Filter>]) -> impl Iterator<Item = &Arc<Filter>> {
     filters.iter().filter(|filter| filter.object.kind == Kind::XdpFilter.name())
 }
 

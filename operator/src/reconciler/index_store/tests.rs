@@ -341,7 +341,7 @@ async fn the_records_of_release_0_4_0_compile_to_the_stored_plans() {
 }
 
 #[tokio::test]
-async fn data_of_a_later_release_is_written_back_and_costs_no_other_entry() {
+async fn data_of_a_later_release_is_written_back_and_all_other_entries_survive() {
     let mut stored = as_json(&released_store("0.2.0").await.blobs[INDEX]);
     let key = json!({"kind": "XdpLater", "namespace": "", "name": "x"});
     stored["held"][2][1]["good"]["Filter"]["rules"][0]["action"] = json!("LaterAction");
