@@ -4,9 +4,12 @@
 //! A change in the desired state, an agent's `Hello` or a change in backend health leads to a new snapshot. The snapshot is
 //! compiled into plans, which are committed to raft. The distribution server watches the committed state independently and serves
 //! the plans. Apply results and other reports update only the fleet status, unless they advance or roll back a rollout.
+//!
+//! This module orders the steps. Each submodule owns the state that only it needs.
 
 mod agent_events;
 mod agent_sessions;
+mod agents;
 mod deletions;
 mod feeds;
 mod handovers;
@@ -14,7 +17,11 @@ pub(crate) mod index_store;
 mod known_nodes;
 pub mod lint_cache;
 pub mod mitigations;
+mod plan_facts;
+mod plans;
 mod rejected_edits;
+mod schedule;
+mod status_board;
 mod takeover;
 #[cfg(test)]
 mod tests;
@@ -25,112 +32,53 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sluice_balance::leader::PodLosses;
 use sluice_checkpoint::Risk;
 use sluice_distribute::Flows;
 use sluice_distribute::replicas::RelayedEvent;
 use sluice_feed::FeedStates;
-use sluice_index::{Desired, Index, Snapshot};
-use sluice_plan::encode;
-use sluice_raft::{Blob, Bytes, Command, Leadership, ProposeError, Successors, Turns};
-use sluice_status::{JOINING_MS, NodeRegistry};
+use sluice_index::rollout::NodeObservation;
+use sluice_index::{Desired, Index};
+use sluice_plan::Epoch;
+use sluice_raft::{Bytes, Command, Leadership, ProposeError, State};
+use sluice_status::JOINING_MS;
 use sluice_telemetry::Watchdog;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until};
 
 use crate::change_trace::{ChangeTracker, versions};
 use crate::clock::{Timestamps, monotonic_ms, now};
-use crate::fleet_status::address_facts::AddressFacts;
-use crate::fleet_status::backend_health;
 use crate::fleet_status::diagnose::DiagnoseRequest;
-use crate::fleet_status::expected::ExpectedState;
-use crate::fleet_status::machines::MachineWarnings;
-use crate::fleet_status::rollout_progress::cut_off;
-use crate::fleet_status::service_reports::local_services;
 use crate::fleet_status::{self, FleetStatus, StatusSources};
 use crate::hosts::HostResolver;
-use crate::planner::{self, AllDrains, BackendStates, DrainsEndByStrays, FleetPlan};
-use crate::reconciler::agent_sessions::AgentSessions;
-use crate::reconciler::feeds::FeedManager;
-use crate::reconciler::lint_cache::LintCache;
-use crate::reconciler::mitigations::{Decision, Mitigations};
-use crate::revisions;
-use crate::takeover::{AheadNode, Exclusivity};
-use agent_events::is_join;
-use handovers::Handovers;
-use known_nodes::KnownNodes;
-use rejected_edits::RejectedEdits;
-use turns::TurnQueue;
+use crate::takeover::Exclusivity;
+use crate::{planner, revisions};
+use agents::Agents;
+use feeds::FeedManager;
+use mitigations::{Decision, Mitigations};
+use plan_facts::PlanFacts;
+use plans::Plans;
+use schedule::{Schedule, sleep_until_wall_time};
+use status_board::StatusBoard;
+use takeover::Takeover;
 
-/// The minimum interval between two rebuilds of the fleet status.
-const MIN_STATUS_INTERVAL: Duration = Duration::from_millis(5);
-/// The next rebuild waits this multiple of the last one's duration, which limits rebuilds to about 10% of the time in any fleet.
-const STATUS_BACKOFF_FACTOR: u32 = 10;
-/// Without events, the status is rebuilt at its next deadline, and at least this often.
-const MAX_STATUS_INTERVAL: Duration = Duration::from_secs(30);
 /// With more objects than this, the status keeps its usual interval instead of following each plan at once.
 const MANY_OBJECTS: usize = 500;
-/// Changes within this time are combined into one plan.
-const PLAN_DEBOUNCE: Duration = Duration::from_millis(5);
-/// Joining nodes wait this multiple of the last plan's duration, so that a whole fleet joins in a few plans.
-const JOIN_BACKOFF_FACTOR: u32 = 3;
-/// Joining nodes also wait at least this long per connected node, because every stream checks each new epoch for changes.
-const JOIN_DELAY_PER_NODE: Duration = Duration::from_micros(20);
-/// After a plan, edits wait for this fraction of its duration, so that a stream of them leaves time for agent events.
-const EDIT_PAUSE_DIVISOR: u32 = 4;
 
 pub struct Reconciler {
     leadership: Leadership,
-    /// The time for which the cluster had no leader before this one, if known.
-    leaderless_for: Option<Duration>,
-    /// The total time without a valid lease by which the registry's deadlines were already extended.
-    lapses: Duration,
     index: Index,
-    registry: NodeRegistry,
-    sessions: AgentSessions,
-    /// The cluster's nodes. `None` in directory mode, where every enrolled agent is a node.
-    existing: Option<BTreeSet<String>>,
-    /// Nodes that enforce an epoch that this store never committed.
-    ahead: BTreeMap<String, AheadNode>,
-    /// The monotonic time at which the first such node reported.
-    first_ahead_at: Option<i64>,
-    /// `None` if only `recover` admits those nodes.
-    exclusivity: Option<Exclusivity>,
-    fleet_plan: FleetPlan,
-    /// Derived from `fleet_plan`.
-    expected: ExpectedState,
-    addresses: Arc<AddressFacts>,
-    /// The backends' state from which the plans were made.
-    backends: BackendStates,
-    pod_losses: PodLosses,
-    lints: LintCache,
-    machine_warnings: MachineWarnings,
-    published_at: Instant,
-    /// The duration of the last rebuild of the fleet status.
-    publish_took: Duration,
-    /// The monotonic time at which the fleet status next changes without an event.
-    next_deadline: Option<i64>,
-    /// When the next drain ends, in Unix milliseconds. `None` once the plan for that moment is scheduled.
-    drain_deadline: Option<i64>,
-    /// The earliest time at which a joining node triggers a plan.
-    join_not_before: Instant,
-    fleet_status: watch::Sender<Arc<FleetStatus>>,
-    /// The latest state of the source, even if it is unfit for planning.
-    source: Arc<Desired>,
-    /// The source was read.
-    synced: bool,
-    /// This leader has committed a plan. Until then, the snapshot may lack the node labels that selectors need.
-    has_planned: bool,
-    /// Tracks whether all nodes that had an agent are known, including those that this store lacks.
-    known_nodes: KnownNodes,
-    rejected_edits: RejectedEdits,
-    handovers: Handovers,
-    turns: TurnQueue,
+    /// The index has the source's state. Until then, the committed plans stay unchanged.
+    is_synced: bool,
+    agents: Agents,
+    takeover: Takeover,
     feeds: FeedManager,
     mitigations: Mitigations,
-    checkpoint_risk: Option<Risk>,
-    watchdog: Watchdog,
+    plans: Plans,
+    plan_facts: PlanFacts,
+    status: StatusBoard,
+    schedule: Schedule,
     changes: ChangeTracker,
+    watchdog: Watchdog,
 }
 
 /// The reconciler's input channels.
@@ -161,54 +109,27 @@ impl Reconciler {
     ) -> Reconciler {
         let committed = leadership.raft().state().borrow().clone();
         let state = index_store::read(&committed);
-        let mut registry = NodeRegistry::default();
-        for name in state.nodes.keys() {
-            registry.await_reconnect(name, leaderless_for, monotonic_ms());
-        }
-        backend_health::restore(&mut registry, &committed);
+        let registry = agents::restore_registry(&state, &committed, leaderless_for);
         let mut index = Index::restore(state).with_contents(feeds::contents(&committed));
         index.set_held_backends(planner::held_backends(&committed));
         let mitigations = Mitigations::restore(&committed, &mut index, now());
-        let known_nodes = KnownNodes::new(!index.state().nodes.is_empty(), monotonic_ms());
-        let (fleet_plan, mut lints) =
-            (FleetPlan::committed(index.snapshot(), &committed), LintCache::default());
-        let expected = ExpectedState::of(&fleet_plan, lints.of(&index, &fleet_plan.snapshot));
+        let agents = Agents::new(registry, &index, &committed, leaderless_for);
+        let plans = Plans::restore(&index, &committed);
+        let plan_facts = PlanFacts::new(&index, plans.current());
         Reconciler {
             leadership,
-            leaderless_for,
-            lapses: Duration::ZERO,
-            addresses: Arc::new(AddressFacts::of(&index, &fleet_plan.snapshot)),
-            fleet_plan,
-            expected,
-            backends: BackendStates::default(),
-            pod_losses: PodLosses::default(),
-            lints,
-            machine_warnings: MachineWarnings::default(),
             index,
-            registry,
-            sessions: AgentSessions::default(),
-            existing: None,
-            ahead: BTreeMap::new(),
-            first_ahead_at: None,
-            exclusivity,
-            published_at: Instant::now(),
-            publish_took: Duration::ZERO,
-            next_deadline: None,
-            drain_deadline: None,
-            join_not_before: Instant::now(),
-            fleet_status,
-            source: Arc::default(),
-            synced: false,
-            has_planned: false,
-            known_nodes,
-            rejected_edits: RejectedEdits::default(),
-            handovers: Handovers::default(),
-            turns: TurnQueue::new(Arc::unwrap_or_clone(committed.blob().unwrap_or_default())),
+            is_synced: false,
+            agents,
+            takeover: Takeover::new(exclusivity),
             feeds: FeedManager::default(),
             mitigations,
-            checkpoint_risk: None,
-            watchdog,
+            plans,
+            plan_facts,
+            status: StatusBoard::new(fleet_status),
+            schedule: Schedule::new(),
             changes,
+            watchdog,
         }
     }
 
@@ -218,298 +139,303 @@ impl Reconciler {
     /// The store failed, or this replica is no longer the leader.
     pub async fn run(mut self, mut inputs: Inputs<'_>) -> Result<Infallible, ProposeError> {
         self.index.set_time(now());
-        let mut fed = self.feeds.open(&self.leadership.raft().state().borrow());
+        let mut feed_states = self.feeds.open(&self.leadership.raft().state().borrow());
         let mut monitor = self.mitigations.start(&inputs.flows);
-        self.mitigations.watch(&self.index, &self.fleet_plan.snapshot);
-        self.take_desired(inputs.desired, &fed);
+        self.mitigations.watch(&self.index, &self.plans.current().snapshot);
+        self.take_desired(inputs.desired, &feed_states);
         let mut hosts = HostResolver::default();
         hosts.follow(self.index.host_names());
-        let mut plan_at = self.synced.then(Instant::now);
+        if self.is_synced {
+            self.schedule.plan_now();
+        }
         self.publish_status();
-        let (mut is_news, mut desired_not_before) = (false, Instant::now());
+
+        let mut has_news = false;
         loop {
             self.watchdog.beat();
-            let (mut joins, mut shown) = (false, false);
-            let changed = tokio::select! {
+            let mut is_join = false;
+            let mut has_published = false;
+            let needs_plan = tokio::select! {
                 // Agent events come last, because there are always more. Edits pause after each turn, so they starve no branch.
                 biased;
-                Ok(()) = changed_after(inputs.desired, desired_not_before) => {
+                Ok(()) = self.schedule.next_edit(inputs.desired) => {
                     let begun = Instant::now();
-                    let changed = self.take_desired(inputs.desired, &fed);
+                    let has_changed = self.take_desired(inputs.desired, &feed_states);
                     hosts.follow(self.index.host_names());
-                    desired_not_before = Instant::now() + begun.elapsed().max(PLAN_DEBOUNCE * u32::from(changed));
-                    changed
+                    self.schedule.pause_edits_after_edit(begun.elapsed(), has_changed);
+                    has_changed
                 }
-                Ok(()) = fed.changed() => {
-                    let known = fed.borrow_and_update().clone();
-                    self.feeds.persist(&self.leadership, &known).await?;
-                    self.index.set_feeds(self.feeds.states(&self.index, &known))
+                Ok(()) = feed_states.changed() => {
+                    let polled = feed_states.borrow_and_update().clone();
+                    self.feeds.persist(&self.leadership, &polled).await?;
+                    self.index.set_feeds(self.feeds.states(&self.index, &polled))
                 }
-                Some((name, lookup)) = hosts.lookups.recv(), if self.synced => self.index.set_host(&name, &lookup, now()),
-                () = sleep_until(instant_of(self.index.next_expiry())), if self.index.next_expiry().is_some() => {
-                    self.index.set_time(now())
+                Some((name, lookup)) = hosts.lookups.recv(), if self.is_synced => {
+                    self.index.set_host(&name, &lookup, now())
                 }
-                () = sleep_until(instant_of(self.drain_deadline)), if self.drain_deadline.is_some() => {
+                () = sleep_until_wall_time(self.index.next_expiry()) => self.index.set_time(now()),
+                () = sleep_until_wall_time(self.plans.drain_deadline()) => {
                     // A deadline that stayed set would be ready again at once, and starve the plan below.
-                    self.drain_deadline = None;
+                    self.plans.clear_drain_deadline();
                     true
                 }
                 Some(nodes) = inputs.known_nodes.recv() => {
-                    self.known_nodes.set_listed(!nodes.is_empty());
+                    self.agents.set_listed(!nodes.is_empty());
                     self.await_known_nodes(&nodes)
                 }
-                Some(()) = inputs.confirm_deletion.recv(), if self.synced => {
+                Some(()) = inputs.confirm_deletion.recv(), if self.is_synced => {
                     deletions::logged(&mut self.index, Index::confirm_mass_deletion)
                 }
-                Some(reply) = inputs.confirm_losses.recv(), if self.synced || self.exclusivity.is_none() => {
+                Some(reply) = inputs.confirm_losses.recv(), if self.is_synced || !self.takeover.is_automatic() => {
                     self.accept_losses().await?;
                     // The caller may have disconnected.
                     _ = reply.send(());
                     true
                 }
                 // Until the source is read, nothing is committed, so a finding would be reported without a plan.
-                Some(event) = monitor.recv(), if self.synced => {
-                    self.mitigations.on_event(event, &self.index, &self.fleet_status.borrow())
+                Some(event) = monitor.recv(), if self.is_synced => {
+                    self.mitigations.on_event(event, &self.index, &self.status.current())
                 }
-                Some(decision) = inputs.decisions.recv(), if self.synced => self.mitigations.decide(decision),
+                Some(decision) = inputs.decisions.recv(), if self.is_synced => self.mitigations.decide(decision),
                 Ok(()) = inputs.checkpoint_risk.changed() => {
-                    self.checkpoint_risk = inputs.checkpoint_risk.borrow().clone();
+                    self.status.set_checkpoint_risk(inputs.checkpoint_risk.borrow().clone());
                     false
                 }
                 Some(question) = inputs.diagnose_requests.recv() => {
                     self.diagnose(question);
                     false
                 }
-                () = sleep_until(plan_at.unwrap_or_else(Instant::now)), if plan_at.is_some() => {
-                    plan_at = None;
+                () = self.schedule.plan_is_due() => {
+                    self.schedule.clear_plan();
                     let begun = Instant::now();
                     let is_due_again = self.plan().await?;
-                    desired_not_before = Instant::now() + begun.elapsed() / EDIT_PAUSE_DIVISOR;
-                    shown = self.published_at >= begun;
+                    self.schedule.pause_edits_after_plan(begun.elapsed());
+                    has_published = self.status.was_published_since(begun);
                     is_due_again
                 }
                 // The status waits for a pending plan, because the committed plans do not match the index.
-                () = sleep_until(self.next_publish(is_news)), if plan_at.is_none() => {
-                    shown = true;
+                () = sleep_until(self.status.next_rebuild(has_news)), if !self.schedule.has_pending_plan() => {
+                    has_published = true;
                     self.publish_status()
                 }
-                Some(heard) = inputs.agents.recv() => {
-                    joins = is_join(&heard);
-                    self.on_agent_event(heard)
+                Some(event) = inputs.agents.recv() => {
+                    is_join = agent_events::is_join(&event);
+                    self.on_agent_event(event)
                 }
             };
+
             // An event that changes no plan may still change the status, such as a rejection or a feed's fetch time.
-            is_news = !shown;
-            // The committed plans stay unchanged until the source has been read.
-            if changed && self.synced {
-                let gathered = Instant::now() + PLAN_DEBOUNCE;
-                let due = if joins { gathered.max(self.join_not_before) } else { gathered };
-                plan_at = Some(plan_at.map_or(due, |at| at.min(due)));
+            has_news = !has_published;
+            if needs_plan && self.is_synced {
+                self.schedule.request_plan(is_join);
             }
         }
     }
 
+    /// Updates the index from the source. Returns true if the plans must change.
     fn take_desired(
         &mut self,
         desired: &mut watch::Receiver<Arc<Desired>>,
-        fed: &watch::Receiver<Arc<FeedStates>>,
+        feed_states: &watch::Receiver<Arc<FeedStates>>,
     ) -> bool {
         let desired = desired.borrow_and_update().clone();
-        self.source = desired.clone();
+        self.status.set_source(desired.clone());
         // An incomplete or stale list must not replace the committed state.
         if !desired.synced || self.index.is_stale(&desired) {
             return false;
         }
-        let is_first = !std::mem::replace(&mut self.synced, true);
-        self.existing = desired.nodes.as_ref().map(|nodes| nodes.keys().cloned().collect());
-        let forgot = self.forget_deleted_nodes();
-        let before = versions(&self.index);
-        let decided = self.mitigations.apply_approvals(&desired.approvals);
-        let expired = self.index.set_time(now());
-        let changed =
-            deletions::logged(&mut self.index, |index| index.update(desired)) || forgot || decided || expired;
+        let is_first = !self.is_synced;
+        self.is_synced = true;
+
+        self.agents.set_cluster_nodes(&desired);
+        let mut has_changed = self.forget_deleted_nodes();
+        let versions_before = versions(&self.index);
+        has_changed |= self.mitigations.apply_approvals(&desired.approvals);
+        has_changed |= self.index.set_time(now());
+        has_changed |= deletions::logged(&mut self.index, |index| index.update(desired));
         if is_first {
-            self.note_all_overdue();
+            self.agents.note_all_overdue(&self.index);
         }
-        self.changes.begin(&before, &self.index);
+        self.changes.begin(&versions_before, &self.index);
+
         self.feeds.want(&self.index);
-        self.index.set_feeds(self.feeds.states(&self.index, &fed.borrow())) || changed || is_first
+        has_changed |= self.index.set_feeds(self.feeds.states(&self.index, &feed_states.borrow()));
+        has_changed || is_first
     }
 
     /// Plans and commits. Returns true if another plan is due at once.
     async fn plan(&mut self) -> Result<bool, ProposeError> {
         let begun = Instant::now();
         let committed = self.leadership.raft().state().borrow().clone();
+        self.prepare_index(&committed);
+        let mitigation_blobs = self.mitigations.prepare(&mut self.index);
+        self.compile(&committed);
+        let epoch = self.commit(&committed, mitigation_blobs).await?;
+
+        self.plans.mark_committed();
+        self.changes.committed(epoch);
+        self.mitigations.committed(&self.leadership, &self.index).await?;
+        self.remove_outdated_revisions().await?;
+        self.take_over().await?;
+        self.schedule.pause_joins_after_plan(begun.elapsed(), self.agents.session_count());
+
+        // Lint runs after the commit, so that nodes do not wait for it.
+        self.plan_facts.update(&self.index, self.plans.current());
+        tracing::info!(%epoch, classes = self.plans.current().classes.len(), "plans committed");
+
+        let has_many_objects = self.index.state().entries.len() > MANY_OBJECTS;
+        let can_status_wait = has_many_objects && Instant::now() < self.status.next_rebuild(true);
+        let is_due_again = if can_status_wait { false } else { self.publish_status() };
+        Ok(is_due_again || self.plans.current().has_released_backends())
+    }
+
+    fn prepare_index(&mut self, committed: &State) {
         self.index.set_time(now());
-        self.index.set_held_backends(planner::held_backends(&committed));
-        self.complete_past_deletions();
+        self.index.set_held_backends(planner::held_backends(committed));
+        self.takeover.complete_past_deletions(&mut self.index, &self.agents);
         self.index.begin_rollouts(monotonic_ms());
-        self.keep_filters_of_lost_store(&committed);
-        let mitigations = self.mitigations.prepare(&mut self.index);
-        let mut snapshot = self.snapshot();
-        self.rejected_edits.add_to(&mut snapshot, &self.registry);
+        self.takeover.keep_filters_of_lost_store(&mut self.index, &self.agents, committed);
+    }
+
+    fn compile(&mut self, committed: &State) {
+        let snapshot = self.plans.next_snapshot(&mut self.index, self.agents.registry());
         self.mitigations.watch(&self.index, &snapshot);
-        let compiling = self.changes.step("compile");
-        self.pod_losses.update(
-            &local_services(&self.fleet_plan.snapshot),
-            &local_services(&snapshot),
-            monotonic_ms(),
-        );
-        self.backends = self.backend_states(&snapshot);
-        self.fleet_plan = planner::plan(snapshot, &committed, &self.backends);
-        drop(compiling);
-        let committing = self.changes.step("commit");
-        for blobs in self.fleet_plan.shards(&committed) {
+        let _spans = self.changes.step("compile");
+        self.plans.compile(snapshot, committed, self.agents.registry());
+    }
+
+    /// Commits the new shards of sets, and then the plans with all state that belongs to them. Returns the new epoch.
+    async fn commit(
+        &mut self,
+        committed: &State,
+        mitigation_blobs: Vec<(String, Bytes)>,
+    ) -> Result<Epoch, ProposeError> {
+        let _spans = self.changes.step("commit");
+        let fleet_plan = self.plans.current();
+        for blobs in fleet_plan.shards(committed) {
             self.leadership.propose(Command::PutBlobs { blobs }).await?;
         }
-        let (classes, sets) = self.fleet_plan.fleet(&committed);
-        self.index.set_active(self.fleet_plan.active_balancers(), self.fleet_plan.active_filters());
-        self.index.set_kept_filters(self.fleet_plan.kept_filters.values());
-        let mut blobs = revisions::new(&self.index, &committed, now());
+        self.index.set_active(fleet_plan.active_balancers(), fleet_plan.active_filters());
+        self.index.set_kept_filters(fleet_plan.kept_filters.values());
+
+        let mut blobs = revisions::new(&self.index, committed, now());
         // The index is committed with the plans, so that a restart finds both at the same version.
-        blobs.extend([index_store::entry(self.index.state()), self.fleet_plan.schemas.entry()]);
-        if !self.fleet_plan.successors.is_empty() || committed.blobs.contains_key(Successors::KEY) {
-            blobs.extend([self.fleet_plan.successors.entry()]);
-        }
-        if !self.fleet_plan.drains.is_empty() || committed.blobs.contains_key(AllDrains::KEY) {
-            blobs.extend([self.fleet_plan.drains.entry(), DrainsEndByStrays.entry()]);
-        }
-        if !self.turns.granted.0.is_empty() || committed.blobs.contains_key(Turns::KEY) {
-            blobs.extend([self.turns.granted.entry()]);
-        }
-        blobs.extend(mitigations);
-        blobs.extend(self.changes.blob(&self.fleet_plan, &committed));
-        let command = Command::PutFleet {
-            classes,
-            sets,
-            node_class: self.fleet_plan.node_class.clone(),
-            rings: Bytes::from(encode(&self.fleet_plan.rings)),
-            blobs,
-        };
-        let applied = self.leadership.propose(command).await?;
-        drop(committing);
-        self.has_planned = true;
-        self.drain_deadline = self.fleet_plan.next_drain_deadline();
-        self.changes.committed(applied.epoch);
-        self.mitigations.committed(&self.leadership, &self.index).await?;
+        blobs.extend([index_store::entry(self.index.state())]);
+        blobs.extend(self.agents.turns_entry(committed));
+        blobs.extend(mitigation_blobs);
+        blobs.extend(self.changes.blob(fleet_plan, committed));
+        let applied = self.leadership.propose(self.plans.to_command(committed, blobs)).await?;
+        Ok(applied.epoch)
+    }
+
+    async fn remove_outdated_revisions(&self) -> Result<(), ProposeError> {
         let outdated = revisions::outdated(&self.index, &self.leadership.raft().state().borrow());
         for key in outdated {
             self.leadership.propose(Command::RemoveBlob { key }).await?;
         }
-        self.compare_with_lost_plans();
-        self.take_over().await?;
-        self.join_not_before = Instant::now()
-            + (begun.elapsed() * JOIN_BACKOFF_FACTOR).max(JOIN_DELAY_PER_NODE * self.sessions.open());
-        // Lint runs after the commit, so that nodes do not wait for it.
-        let warnings = self.lints.of(&self.index, &self.fleet_plan.snapshot);
-        self.expected = ExpectedState::of(&self.fleet_plan, warnings);
-        self.addresses = Arc::new(AddressFacts::of(&self.index, &self.fleet_plan.snapshot));
-        tracing::info!(epoch = %applied.epoch, classes = self.fleet_plan.classes.len(), "plans committed");
-        let can_wait =
-            self.index.state().entries.len() > MANY_OBJECTS && Instant::now() < self.next_publish(true);
-        Ok((!can_wait && self.publish_status()) || self.fleet_plan.has_released_backends())
+        Ok(())
     }
 
-    /// Returns the next snapshot, in which deselected nodes hand their load balancers over.
-    fn snapshot(&mut self) -> Snapshot {
-        self.index.set_handovers(self.handovers.by_node());
-        let snapshot = self.index.snapshot();
-        // Until the first plan, the previous snapshot lacks the nodes' labels.
-        if !self.has_planned || !self.handovers.begin(&self.fleet_plan.snapshot, &snapshot, monotonic_ms()) {
-            return snapshot;
+    /// Admits the nodes of a lost store that lose nothing under the plans that were just committed.
+    async fn take_over(&mut self) -> Result<(), ProposeError> {
+        let raft = self.leadership.raft();
+        self.takeover.compare_with_lost_plans(
+            raft,
+            &self.index,
+            &self.plans.current().snapshot,
+            &mut self.agents,
+        );
+        if self.takeover.is_due(raft, &self.index, &self.agents, monotonic_ms()) {
+            self.takeover.admit_waiting_nodes(&self.leadership).await?;
         }
-        self.index.set_handovers(self.handovers.by_node());
-        self.index.snapshot()
+        Ok(())
+    }
+
+    /// Prepares for `recover`, after which every node gets the committed plan, whatever it loses.
+    async fn accept_losses(&mut self) -> Result<(), ProposeError> {
+        if !self.takeover.is_automatic() {
+            return Ok(());
+        }
+        if self.takeover.must_recovery_skip_waves(&self.agents) {
+            takeover::skip_waves(&mut self.index, &self.agents);
+            self.plan().await?;
+        }
+        takeover::clear_lineage(&self.leadership).await
     }
 
     /// Answers from the last published status, because no node has a result for an unplanned change.
     fn diagnose(&self, question: DiagnoseRequest) {
-        let answer = self.sources().diagnose(&self.fleet_status.borrow(), &question.key, &question.node);
+        let answer = self.sources().diagnose(&self.status.current(), &question.key, &question.node);
         // The caller may have disconnected.
         _ = question.reply.send(answer);
     }
 
     fn sources(&self) -> StatusSources<'_> {
-        let Reconciler { index, fleet_plan, expected, registry, pod_losses, ahead, .. } = self;
-        let protection = self.mitigations.state();
-        StatusSources { index, fleet_plan, expected, registry, pod_losses, ahead, protection }
-    }
-
-    fn next_publish(&self, is_news: bool) -> Instant {
-        let soonest = self.published_at + MIN_STATUS_INTERVAL.max(self.publish_took * STATUS_BACKOFF_FACTOR);
-        let turn = self.next_deadline.map(|at| soonest.max(Instant::now() + left(at, monotonic_ms())));
-        turn.into_iter()
-            .chain(is_news.then_some(soonest))
-            .fold(self.published_at + MAX_STATUS_INTERVAL, Instant::min)
+        StatusSources {
+            index: &self.index,
+            fleet_plan: self.plans.current(),
+            expected: self.plan_facts.expected(),
+            registry: self.agents.registry(),
+            pod_losses: self.plans.pod_losses(),
+            ahead: self.takeover.ahead(),
+            protection: self.mitigations.state(),
+        }
     }
 
     /// Publishes the fleet status and advances the rollouts and the turns. Returns true if a new plan is due.
     fn publish_status(&mut self) -> bool {
-        let (begun, at) = (Instant::now(), Timestamps::now());
+        let begun = Instant::now();
+        let at = Timestamps::now();
         let now = at.monotonic;
-        let lapses = self.leadership.lapses();
-        if lapses > self.lapses {
-            self.registry.extend_deadlines((lapses - self.lapses).as_millis() as i64, now);
-            self.lapses = lapses;
-        }
+        self.agents.extend_deadlines(self.leadership.lapses(), now);
         let epoch = self.leadership.raft().state().borrow().epoch;
-        let have_turns_changed = self.turns.advance(&self.registry);
-        self.registry.turn_holders = self.turns.granted.0.keys().cloned().collect();
-        let seen = self.expected.rollouts.observations(&self.registry, now);
-        let mut shown = fleet_status::build(&self.sources(), &seen, epoch, at);
-        shown.addresses = self.addresses.clone();
-        shown.checkpoint_risk = self.checkpoint_risk.clone();
-        shown.source = self.source.clone();
-        self.machine_warnings.add_to(&mut shown);
-        shown.settled &= self.known_nodes.is_listed();
-        // Until the first plan, the snapshot lacks the nodes' labels.
-        shown.all_known = self.has_planned && self.known_nodes.all_known(now);
-        shown.changes = self.changes.settled(&shown.objects);
+        let mut needs_plan = self.agents.advance_turns();
+
+        let observations = self.plan_facts.expected().rollouts.observations(self.agents.registry(), now);
+        let mut status = self.build_status(&observations, epoch, at);
+        status.changes = self.changes.settled(&status.objects);
         // Confirmations and deadlines change the backends too.
-        let have_backends_changed = self.has_planned && shown.backends != self.backends;
-        let working = shown.working(&self.index);
-        self.fleet_status.send_replace(Arc::new(shown));
-        let mut moved = false;
-        if self.has_planned {
-            moved = self.index.observe_rollouts(&seen, now)
-                | self.handovers.advance(&self.registry, &self.fleet_plan, now);
-            moved |= deletions::complete_renames(&mut self.index, working);
-            cut_off(&seen).into_iter().for_each(|(node, by)| self.registry.cut_off(node, by));
+        needs_plan |= self.plans.has_planned() && status.backends != *self.plans.backends();
+        let working = status.working(&self.index);
+        self.status.publish(status);
+
+        if self.plans.has_planned() {
+            needs_plan |= self.index.observe_rollouts(&observations, now);
+            needs_plan |= self.plans.advance_handovers(self.agents.registry(), now);
+            needs_plan |= deletions::complete_renames(&mut self.index, working);
+            self.agents.record_cut_off_nodes(&observations);
         }
-        let wave = self.index.next_wave(now);
-        let all_back = Some(self.known_nodes.deadline()).filter(|at| *at > now);
-        let overdue = self.index.missing_agents().map(|(_, node)| now + (node.since + JOINING_MS - at.wall));
-        let overdue = overdue.filter(|at| *at > now).min();
-        self.next_deadline = self
-            .registry
-            .next_deadline(now)
-            .into_iter()
-            .chain([wave, all_back, overdue, self.handovers.next_end()].into_iter().flatten())
-            .chain(self.pod_losses.next_expiry(now))
-            .chain(self.takeover_deadline(now))
-            .min();
-        self.published_at = Instant::now();
-        self.publish_took = self.published_at - begun;
-        moved || have_backends_changed || have_turns_changed || self.is_takeover_due(now)
+
+        self.status.schedule_rebuild(begun, self.next_status_deadline(at));
+        needs_plan || self.takeover.is_due(self.leadership.raft(), &self.index, &self.agents, now)
     }
-}
 
-async fn changed_after<T>(
-    receiver: &mut watch::Receiver<T>,
-    at: Instant,
-) -> Result<(), watch::error::RecvError> {
-    if Instant::now() < at {
-        sleep_until(at).await;
+    fn build_status(
+        &self,
+        observations: &BTreeMap<String, Vec<NodeObservation>>,
+        epoch: Epoch,
+        at: Timestamps,
+    ) -> FleetStatus {
+        let mut status = fleet_status::build(&self.sources(), observations, epoch, at);
+        status.addresses = self.plan_facts.addresses().clone();
+        status.settled &= self.agents.are_listed();
+        // Until the first plan, the snapshot lacks the nodes' labels.
+        status.all_known = self.plans.has_planned() && self.agents.are_all_known(at.monotonic);
+        status
     }
-    receiver.changed().await
-}
 
-/// Returns the time that remains until `at`.
-fn left(at: i64, now: i64) -> Duration {
-    Duration::from_millis((at - now).max(0).unsigned_abs())
-}
-
-/// Converts a time in Unix milliseconds. `None` and past times become the present.
-fn instant_of(at: Option<i64>) -> Instant {
-    Instant::now() + at.map_or(Duration::ZERO, |at| left(at, now()))
+    /// Returns the monotonic time at which the fleet status next changes without an event.
+    fn next_status_deadline(&self, at: Timestamps) -> Option<i64> {
+        let now = at.monotonic;
+        let joining_ends =
+            self.index.missing_agents().map(|(_, node)| now + (node.since + JOINING_MS - at.wall));
+        let deadlines = [
+            self.index.next_wave(now),
+            joining_ends.filter(|end| *end > now).min(),
+            self.agents.next_deadline(now),
+            self.plans.next_deadline(now),
+            self.takeover.next_check(self.leadership.raft(), now),
+        ];
+        deadlines.into_iter().flatten().min()
+    }
 }

@@ -43,30 +43,27 @@ impl AgentSessions {
     }
 
     /// Returns the number of open sessions.
-    pub fn open(&self) -> u32 {
+    pub fn count(&self) -> u32 {
         u32::try_from(self.0.len()).unwrap_or(u32::MAX)
     }
 
-    pub fn counts(&self, node: &str, at: SessionId) -> bool {
+    pub fn is_current(&self, node: &str, at: SessionId) -> bool {
         self.0.get(node).is_some_and(|stream| stream.at == at)
     }
 
     /// Removes the session and returns true if it was the node's current one.
     pub fn closed(&mut self, node: &str, at: SessionId) -> bool {
-        let counted = self.counts(node, at);
-        if counted {
+        let was_current = self.is_current(node, at);
+        if was_current {
             self.0.remove(node);
         }
-        counted
+        was_current
     }
 
     /// Removes the sessions of a relay, and returns their nodes.
     pub fn relay_ended(&mut self, replica: u64) -> Vec<String> {
-        let (gone, kept) =
-            std::mem::take(&mut self.0).into_iter().partition(|(_, stream)| stream.at.replica == replica);
-        self.0 = kept;
-        let gone: BTreeMap<_, _> = gone;
-        gone.into_keys().collect()
+        let ended = self.0.extract_if(.., |_, stream| stream.at.replica == replica);
+        ended.map(|(node, _)| node).collect()
     }
 }
 
@@ -91,9 +88,9 @@ mod tests {
             !streams.opened("a", at(3, 9), &hello("boot", 100)),
             "the first replica, again over a new relay"
         );
-        assert!(streams.counts("a", at(2, 4)) && !streams.counts("a", at(3, 9)));
+        assert!(streams.is_current("a", at(2, 4)) && !streams.is_current("a", at(3, 9)));
         assert!(!streams.closed("a", at(3, 9)) && streams.closed("a", at(2, 4)));
-        assert!(!streams.counts("a", at(2, 4)));
+        assert!(!streams.is_current("a", at(2, 4)));
     }
 
     #[test]
@@ -108,7 +105,7 @@ mod tests {
         let mut streams = AgentSessions::default();
         streams.opened("a", at(0, 1), &hello("boot", 900));
         assert!(streams.opened("a", at(0, 2), &hello("boot", 5)));
-        assert!(!streams.closed("a", at(0, 1)) && streams.counts("a", at(0, 2)));
+        assert!(!streams.closed("a", at(0, 1)) && streams.is_current("a", at(0, 2)));
     }
 
     #[test]
@@ -118,6 +115,6 @@ mod tests {
             streams.opened(node, at(replica, 1), &hello("boot", 1));
         }
         assert_eq!(streams.relay_ended(1), ["a", "c"]);
-        assert!(streams.counts("b", at(2, 1)));
+        assert!(streams.is_current("b", at(2, 1)));
     }
 }

@@ -7,12 +7,13 @@ use sluice_crds::Kind;
 use sluice_distribute::{AgentEvent, AgentEventKind};
 use sluice_index::rollout::{Phase, Progress};
 use sluice_index::{Node, NodeObject, Object, ObjectKey};
-use sluice_plan::{Epoch, Schema};
+use sluice_plan::Schema;
 use sluice_proto::v1::{Hello, Nic, NodeFacts};
-use sluice_raft::{Options, Raft};
+use sluice_raft::{Blob, Options, Raft};
 use tempfile::TempDir;
 
 use super::*;
+use crate::planner::AllDrains;
 
 const NODES: [&str; 3] = ["a", "b", "c"];
 
@@ -42,7 +43,7 @@ async fn open(dir: &TempDir) -> Raft {
     Raft::open(dir.path(), Options::new(|reason| panic!("the store failed: {reason}"))).await.unwrap()
 }
 
-async fn decides(raft: &Raft) -> Reconciler {
+async fn new_leader(raft: &Raft) -> Reconciler {
     let leadership = raft.lead().await.unwrap();
     Reconciler::new(
         leadership,
@@ -99,7 +100,7 @@ async fn a_rollout_waits_for_a_new_leaders_first_plan() {
     let dir = tempfile::tempdir().unwrap();
     let raft = open(&dir).await;
     begin(&raft).await;
-    let mut operator = decides(&raft).await;
+    let mut operator = new_leader(&raft).await;
     let before = progress(&operator);
     read_source(&mut operator);
     operator.publish_status();
@@ -113,7 +114,7 @@ async fn a_rollout_waits_for_a_new_leaders_first_plan() {
 async fn waves_take_no_filter_off_nodes_that_have_it_from_a_lost_store() {
     let dir = tempfile::tempdir().unwrap();
     let raft = open(&dir).await;
-    let mut operator = decides(&raft).await;
+    let mut operator = new_leader(&raft).await;
     // The nodes are known from their statuses.
     operator.await_known_nodes(&NODES.map(str::to_owned).into());
     read_source(&mut operator);
@@ -133,7 +134,7 @@ async fn waves_take_no_filter_off_nodes_that_have_it_from_a_lost_store() {
 async fn a_stale_abort_removes_no_filter_after_a_store_loss() {
     let dir = tempfile::tempdir().unwrap();
     let raft = open(&dir).await;
-    let mut operator = decides(&raft).await;
+    let mut operator = new_leader(&raft).await;
     let mut aborted = Desired::clone(&desired());
     for object in aborted.objects.values_mut() {
         let Object::Filter(filter) = Arc::make_mut(object) else { unreachable!() };
@@ -144,7 +145,8 @@ async fn a_stale_abort_removes_no_filter_after_a_store_loss() {
     while operator.plan().await.unwrap() {}
     NODES.iter().for_each(|node| _ = hear(&mut operator, node, ahead()));
     while operator.plan().await.unwrap() {}
-    let filtered = operator.fleet_plan.snapshot.classes.values().filter(|class| !class.filters.is_empty());
+    let filtered =
+        operator.plans.current().snapshot.classes.values().filter(|class| !class.filters.is_empty());
     assert_eq!(filtered.flat_map(|class| &class.nodes).count(), NODES.len());
     raft.shutdown().await;
 }
@@ -155,13 +157,13 @@ async fn a_node_from_a_lost_store_gets_no_plan_until_its_labels_are_known() {
     let raft = open(&dir).await;
     raft.raise(1).await.unwrap();
     let directory = Arc::new(Desired { nodes: None, ..Desired::clone(&desired()) });
-    let mut operator = decides(&raft).await;
+    let mut operator = new_leader(&raft).await;
     operator.await_known_nodes(&["a".to_owned()].into());
     for leader in ["the first leader", "the next leader"] {
         read(&mut operator, directory.clone());
         operator.plan().await.unwrap();
         assert!(raft.state().borrow().plan_of("a").is_none(), "{leader}");
-        operator = decides(&raft).await;
+        operator = new_leader(&raft).await;
     }
     read(&mut operator, directory);
     let labels = [("role".to_owned(), "edge".to_owned())].into();
@@ -169,7 +171,7 @@ async fn a_node_from_a_lost_store_gets_no_plan_until_its_labels_are_known() {
     assert!(hear(&mut operator, "a", AgentEventKind::Connected(Box::new(hello))));
     operator.plan().await.unwrap();
     assert!(raft.state().borrow().plan_of("a").is_some());
-    assert_eq!(operator.fleet_plan.snapshot.class_of("a").unwrap().filters.len(), 1);
+    assert_eq!(operator.plans.current().snapshot.class_of("a").unwrap().filters.len(), 1);
     raft.shutdown().await;
 }
 
@@ -179,7 +181,7 @@ async fn one_node_from_another_fleet_does_not_complete_a_rollout() {
     let dir = tempfile::tempdir().unwrap();
     let raft = open(&dir).await;
     begin(&raft).await;
-    let mut operator = decides(&raft).await;
+    let mut operator = new_leader(&raft).await;
     read_source(&mut operator);
     hear(&mut operator, "a", ahead());
     operator.plan().await.unwrap();
@@ -193,7 +195,7 @@ async fn the_first_plan_of_a_recovered_store_skips_the_waves() {
     let dir = tempfile::tempdir().unwrap();
     let raft = open(&dir).await;
     raft.raise(1).await.unwrap();
-    let mut operator = decides(&raft).await;
+    let mut operator = new_leader(&raft).await;
     operator.await_known_nodes(&NODES.map(str::to_owned).into());
     read_source(&mut operator);
     operator.plan().await.unwrap();
@@ -206,10 +208,10 @@ async fn without_a_relist_the_leader_plans_only_with_the_committed_labels() {
     let dir = tempfile::tempdir().unwrap();
     let raft = open(&dir).await;
     begin(&raft).await;
-    let mut operator = decides(&raft).await;
+    let mut operator = new_leader(&raft).await;
     let mut other = Desired::clone(&desired());
     other.nodes.as_mut().unwrap().get_mut("a").unwrap().labels.clear();
-    assert!(!read(&mut operator, Arc::new(other.without_objects())) && !operator.synced);
+    assert!(!read(&mut operator, Arc::new(other.without_objects())) && !operator.is_synced);
     assert!(read(&mut operator, Arc::new(desired().without_objects())));
     assert!(read(&mut operator, Arc::new(other)), "after the relist");
     raft.shutdown().await;
@@ -239,21 +241,21 @@ fn balancer(backend: &str) -> Arc<Desired> {
 async fn drains_keep_their_deadline_across_a_leader_change() {
     let dir = tempfile::tempdir().unwrap();
     let raft = open(&dir).await;
-    let mut operator = decides(&raft).await;
+    let mut operator = new_leader(&raft).await;
     operator.index.set_node("a", Node::default());
     read(&mut operator, balancer("192.0.2.11"));
     operator.plan().await.unwrap();
     assert!(!raft.state().borrow().blobs.contains_key(AllDrains::KEY));
     read(&mut operator, balancer("192.0.2.12"));
     assert!(!operator.plan().await.unwrap());
-    let (deadline, epoch) = (operator.drain_deadline, raft.state().borrow().epoch);
+    let (deadline, epoch) = (operator.plans.drain_deadline(), raft.state().borrow().epoch);
     assert!(deadline.is_some_and(|at| at > now()));
 
-    let mut next = decides(&raft).await;
+    let mut next = new_leader(&raft).await;
     read(&mut next, balancer("192.0.2.12"));
     next.plan().await.unwrap();
-    assert_eq!((next.drain_deadline, raft.state().borrow().epoch), (deadline, epoch));
-    let status = next.fleet_status.borrow().clone();
+    assert_eq!((next.plans.drain_deadline(), raft.state().borrow().epoch), (deadline, epoch));
+    let status = next.status.current().clone();
     let removed = &status.objects.values().next().unwrap().0.balancer().unwrap().removed;
     assert!(
         removed[0].message.starts_with("draining: it keeps its existing connections until 2"),
@@ -283,7 +285,7 @@ async fn a_renamed_balancer_takes_over_only_if_its_interfaces_exist() {
     ] {
         let dir = tempfile::tempdir().unwrap();
         let raft = open(&dir).await;
-        let mut operator = decides(&raft).await;
+        let mut operator = new_leader(&raft).await;
         let nics = ["eth0", "bond0"].map(|name| Nic { name: name.into(), ..Nic::default() }).into();
         let facts = Some(NodeFacts { nics, ..NodeFacts::default() });
         let hello = Hello { facts, plan_schemas: Schema::numbers(), ..Hello::default() };
@@ -292,7 +294,7 @@ async fn a_renamed_balancer_takes_over_only_if_its_interfaces_exist() {
             read(&mut operator, desired);
             while operator.plan().await.unwrap() {}
         }
-        let active = operator.fleet_plan.snapshot.balancers.iter().map(|one| &one.object.name);
+        let active = operator.plans.current().snapshot.balancers.iter().map(|one| &one.object.name);
         assert_eq!(Vec::from_iter(active), [expected], "{interfaces}");
         raft.shutdown().await;
     }

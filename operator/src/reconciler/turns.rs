@@ -1,13 +1,13 @@
 //! Chooses the nodes that may reset their links. `docs/design/attaching.md` explains the protocol. No I/O.
 
-use sluice_raft::Turns;
+use sluice_raft::{Blob, Bytes, State, Turns};
 use sluice_status::NodeRegistry;
 
 /// At most one in this many of the requesting nodes has a turn. Other nodes do not count, because they may do other work.
 const NODES_PER_TURN: usize = 10;
 
 pub struct TurnQueue {
-    pub granted: Turns,
+    granted: Turns,
     /// The nodes that have ended their turn since the queue was last empty. Each allows one more turn at a time.
     returned: usize,
 }
@@ -17,13 +17,29 @@ impl TurnQueue {
         TurnQueue { granted, returned: 0 }
     }
 
+    pub fn holders(&self) -> impl Iterator<Item = &String> {
+        self.granted.0.keys()
+    }
+
+    /// Returns the blob to commit, or `None` if no node has ever had a turn.
+    pub fn entry(&self, committed: &State) -> Option<(String, Bytes)> {
+        if self.granted.0.is_empty() && !committed.blobs.contains_key(Turns::KEY) {
+            return None;
+        }
+        Some(self.granted.entry())
+    }
+
     /// Returns true if the turns have changed. A node keeps its turn until it withdraws its request, or is removed.
     pub fn advance(&mut self, registry: &NodeRegistry) -> bool {
-        let (nodes, before, holders) = (registry.nodes(), self.granted.clone(), &mut self.granted.0);
+        let nodes = registry.nodes();
+        let before = self.granted.clone();
+        let holders = &mut self.granted.0;
         holders.retain(|name, id| {
             nodes.get(name).is_some_and(|node| !node.reported || node.turn_request == *id)
         });
-        self.returned += before.0.keys().filter(|name| nodes.contains_key(*name)).count() - holders.len();
+        let remaining_in_fleet = before.0.keys().filter(|name| nodes.contains_key(*name)).count();
+        self.returned += remaining_in_fleet - holders.len();
+
         let requesting = nodes.iter().filter(|(_, node)| node.connected && node.turn_request != 0);
         let limit = (requesting.clone().count() / NODES_PER_TURN).clamp(1, 1 + self.returned);
         for (name, node) in requesting {

@@ -3,7 +3,7 @@
 use ipnet::IpNet;
 use serde_json::Value;
 use sluice_distribute::may_serve;
-use sluice_plan::NodePlan;
+use sluice_plan::{NodePlan, encode};
 use sluice_proto::v1::{BlockList, PlanSummary};
 use sluice_raft::PlanOrigin;
 
@@ -65,8 +65,8 @@ impl Leader {
     async fn start() -> Leader {
         let dir = tempfile::tempdir().unwrap();
         let raft = open(&dir).await;
-        let mut reconciler = decides(&raft).await;
-        reconciler.exclusivity = Some(Exclusivity::AllReplicas(1));
+        let mut reconciler = new_leader(&raft).await;
+        reconciler.takeover.set_exclusivity(Exclusivity::AllReplicas(1));
         Leader { reconciler, raft, _dir: dir }
     }
 
@@ -101,7 +101,7 @@ impl Leader {
     }
 
     fn losses(&self, node: &str) -> Vec<Loss> {
-        self.reconciler.ahead[node].losses.clone().unwrap()
+        self.reconciler.takeover.ahead()[node].losses.clone().unwrap()
     }
 
     fn planned(&self, node: &str) -> PlanSummary {
@@ -159,12 +159,12 @@ async fn the_takeover_waits_for_the_other_nodes_and_replicas() {
     leader.apply(&[]).await;
     assert!(!leader.serves("a"), "the plan lacks the addresses of the other nodes");
 
-    leader.reconciler.exclusivity = Some(Exclusivity::AllReplicas(3));
+    leader.reconciler.takeover.set_exclusivity(Exclusivity::AllReplicas(3));
     leader.report_all(&plan);
     leader.plan().await;
     assert!(!leader.serves("a"), "the other replicas may run another store");
 
-    leader.reconciler.exclusivity = Some(Exclusivity::AllReplicas(1));
+    leader.reconciler.takeover.set_exclusivity(Exclusivity::AllReplicas(1));
     leader.plan().await;
     assert!(leader.serves("a"));
 }
@@ -262,7 +262,7 @@ async fn a_staged_filter_that_all_nodes_have_needs_no_waves() {
 async fn a_staged_filter_stays_on_its_nodes_and_reaches_the_others_in_waves() {
     let mut leader = Leader::start().await;
     leader.report_all(&lost_plan(&[]).await);
-    leader.reconciler.exclusivity = Some(Exclusivity::AllReplicas(3));
+    leader.reconciler.takeover.set_exclusivity(Exclusivity::AllReplicas(3));
     leader.apply(&[staged_filter(53)]).await;
     let [first_wave] = leader.nodes_with("XdpFilter/staged")[..] else {
         panic!("one node is in the first wave")
@@ -270,7 +270,7 @@ async fn a_staged_filter_stays_on_its_nodes_and_reaches_the_others_in_waves() {
     let holder = NODES.into_iter().find(|node| *node != first_wave).unwrap();
 
     leader.report(holder, &lost_plan(&[staged_filter(53)]).await);
-    leader.reconciler.exclusivity = Some(Exclusivity::AllReplicas(1));
+    leader.reconciler.takeover.set_exclusivity(Exclusivity::AllReplicas(1));
     leader.plan().await;
     let nodes = leader.nodes_with("XdpFilter/staged");
     assert!(nodes.len() == 2 && nodes.contains(&holder), "{nodes:?}");
