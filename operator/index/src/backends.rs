@@ -37,8 +37,10 @@ impl ResolvedBalancer<'_> {
     /// Returns the claim of a balancer that may not grow. It still follows its endpoints if that takes no more room.
     pub fn claim_without_growth(&self) -> Option<Claim<'_>> {
         let committed = self.committed?;
-        let version =
-            self.active.as_deref().filter(|active| fits_within(active, committed)).unwrap_or(committed);
+        let version = match self.active.as_deref() {
+            Some(active) if fits_within(active, committed) => active,
+            _ => committed,
+        };
         Some(Claim { newest: version, active: Some(version) })
     }
 }
@@ -53,12 +55,16 @@ pub(crate) fn resolve_balancers<'a>(
     if claims.is_empty() {
         return Vec::new();
     }
-    let nodes = desired.nodes.iter().flatten();
-    let pod_ranges: BTreeMap<IpNet, &String> = nodes
-        .flat_map(|(name, node)| node.pod_ranges.iter().map(move |range| (range.trunc(), name)))
-        .collect();
-    let lengths = pod_ranges.keys().map(IpNet::prefix_len).collect();
-    let resolver = Resolver { state, desired, services, agents, pod_ranges, lengths };
+
+    let mut pod_ranges = BTreeMap::new();
+    for (name, node) in desired.nodes.iter().flatten() {
+        for range in &node.pod_ranges {
+            pod_ranges.insert(range.trunc(), name);
+        }
+    }
+    let prefix_lengths = pod_ranges.keys().map(IpNet::prefix_len).collect();
+
+    let resolver = Resolver { state, desired, services, agents, pod_ranges, prefix_lengths };
     claims.into_iter().map(|(entry, claim)| resolver.resolve(entry, claim)).collect()
 }
 
@@ -70,7 +76,7 @@ struct Resolver<'a> {
     /// The node of each pod range.
     pod_ranges: BTreeMap<IpNet, &'a String>,
     /// The prefix lengths in `pod_ranges`.
-    lengths: BTreeSet<u8>,
+    prefix_lengths: BTreeSet<u8>,
 }
 
 impl Resolver<'_> {
@@ -125,29 +131,44 @@ impl Resolver<'_> {
             let address = self.desired.nodes.as_ref()?.get(node.name)?.internal_address?;
             Some(Candidate { address, is_out_of_service: node.is_out_of_service() })
         };
-        let previous =
-            entry.active_balancer.as_ref().filter(|_| service.backends.is_empty() && service.facts.is_empty);
-        let backends = previous.map_or(&service.backends, |previous| &previous.backends).iter();
+        let candidates = selected().filter_map(candidate).collect();
+
+        let has_no_endpoints = service.backends.is_empty() && service.facts.is_empty;
+        let backends = match &entry.active_balancer {
+            Some(previous) if has_no_endpoints => &previous.backends,
+            _ => &service.backends,
+        };
         // Without a tunnel, the weights decide nothing. An older agent would give up the VIP with its slots if the tunnel fails.
         let follows_pods = balancer.options.tunnel != Tunnel::None
             && selected().all(|node| node.node.capabilities.sections.contains(Section::Fallback));
-        let with_pods =
-            backends.filter(|backend| follows_pods && backend.weight > 0).map(|backend| backend.address);
-        cluster_backends(&entry.uid, selected().filter_map(candidate).collect(), &with_pods.collect(), count)
+        let with_pods = if follows_pods {
+            backends.iter().filter(|backend| backend.weight > 0).map(|backend| backend.address).collect()
+        } else {
+            BTreeSet::new()
+        };
+        cluster_backends(&entry.uid, candidates, &with_pods, count)
     }
 
     /// Fills in the backends. A user's balancer has only the nodes with endpoints, because its own nodes need not run kube-proxy.
     /// A generated balancer's ring grows with its backends, and never shrinks, because that would move connections.
     fn with_nodes(&self, balancer: &Balancer, entry: &IndexEntry, service: &ResolvedService) -> Balancer {
-        let backends = match service.wanted_nodes.filter(|_| entry.generated || service.backends.is_empty()) {
-            Some(count) => self.cluster_backends(balancer, entry, service, count),
-            None => service.backends.clone(),
+        let backends = match service.wanted_nodes {
+            Some(count) if entry.generated || service.backends.is_empty() => {
+                self.cluster_backends(balancer, entry, service, count)
+            }
+            _ => service.backends.clone(),
         };
-        let grown =
-            ring_size(backends.len()).max(entry.active_balancer.as_ref().map_or(0, |active| active.slots));
-        let slots = if entry.generated { balancer.slots.max(grown) } else { balancer.slots };
+
+        let mut slots = balancer.slots;
+        if entry.generated {
+            let active_slots = entry.active_balancer.as_ref().map_or(0, |active| active.slots);
+            slots = slots.max(active_slots).max(ring_size(backends.len()));
+        }
+
         // The tunnel check replaces a check that kube-proxy would drop.
-        let is_blocked = |port| service.excludes_nodes && service.ports.iter().any(|(_, own)| *own == port);
+        let is_blocked = |port| {
+            service.excludes_nodes && service.ports.iter().any(|(_, service_port)| *service_port == port)
+        };
         let health_check = balancer.health_check.clone().filter(|check| !is_blocked(check.port));
         Balancer { backends, slots, health_check, ..balancer.clone() }
     }
@@ -180,11 +201,14 @@ impl Resolver<'_> {
         if let Some(pod) = self.state.pods.get(&address) {
             return Some(pod.clone());
         }
-        let mut ranges = self.lengths.iter().filter_map(|length| IpNet::new(address, *length).ok());
+        let mut ranges = self.prefix_lengths.iter().filter_map(|length| IpNet::new(address, *length).ok());
         let (range, name) = ranges.find_map(|range| self.pod_ranges.get_key_value(&range.trunc()))?;
         // A node often has an address in its own pod range, on the CNI's bridge.
         let is_node = self.state.nodes.get(*name).is_some_and(|node| node.addresses.contains(&address));
-        (!is_node).then(|| format!("the pod range {range} of node {name}"))
+        if is_node {
+            return None;
+        }
+        Some(format!("the pod range {range} of node {name}"))
     }
 }
 

@@ -10,29 +10,95 @@ use crate::class::{Class, Snapshot};
 /// The counters that Services leave free, so that their users cannot keep filters and mitigations off a node.
 pub const RESERVED_COUNTERS: usize = 2048;
 
-/// The name of each limited resource, and the way to use less of it.
-const RESOURCES: [(&str, &str); 3] = [
-    ("load balancers", "merge load balancers or select fewer nodes"),
-    (
-        "counters (one per rule, per VIP, per VIP and port, and per backend of each)",
-        "use fewer addresses, ports or backends",
-    ),
-    ("ring slots", "lower spec.hashing.slots, or use fewer addresses or ports"),
-];
+/// An amount of each resource that a node limits.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+struct Usage {
+    balancers: usize,
+    counters: usize,
+    ring_slots: usize,
+}
 
-/// The use of each of the [`RESOURCES`].
-type Usage = [usize; 3];
+#[derive(Clone, Copy)]
+enum Resource {
+    Balancers,
+    Counters,
+    RingSlots,
+}
+
+/// A load balancer whose newest version uses other amounts than its active one.
+struct Change<'a> {
+    balancer: &'a Balancer,
+    before: Usage,
+    after: Usage,
+}
+
+impl Usage {
+    fn amount(self, resource: Resource) -> usize {
+        match resource {
+            Resource::Balancers => self.balancers,
+            Resource::Counters => self.counters,
+            Resource::RingSlots => self.ring_slots,
+        }
+    }
+
+    fn plus(self, other: Usage) -> Usage {
+        Usage {
+            balancers: self.balancers + other.balancers,
+            counters: self.counters + other.counters,
+            ring_slots: self.ring_slots + other.ring_slots,
+        }
+    }
+
+    fn minus(self, other: Usage) -> Usage {
+        Usage {
+            balancers: self.balancers - other.balancers,
+            counters: self.counters - other.counters,
+            ring_slots: self.ring_slots - other.ring_slots,
+        }
+    }
+}
+
+impl Resource {
+    const ALL: [Resource; 3] = [Resource::Balancers, Resource::Counters, Resource::RingSlots];
+
+    fn name(self) -> &'static str {
+        match self {
+            Resource::Balancers => "load balancers",
+            Resource::Counters => {
+                "counters (one per rule, per VIP, per VIP and port, and per backend of each)"
+            }
+            Resource::RingSlots => "ring slots",
+        }
+    }
+
+    /// Tells a user how to use less of the resource.
+    fn fix(self) -> &'static str {
+        match self {
+            Resource::Balancers => "merge load balancers or select fewer nodes",
+            Resource::Counters => "use fewer addresses, ports or backends",
+            Resource::RingSlots => "lower spec.hashing.slots, or use fewer addresses or ports",
+        }
+    }
+}
+
+impl Change<'_> {
+    fn grows(&self, resource: Resource) -> bool {
+        self.after.amount(resource) > self.before.amount(resource)
+    }
+}
 
 fn usage(balancer: &Balancer, balances: bool) -> Usage {
     let ports = balancer.ports.len();
     let counters = balancer.addresses.iter().map(|vip| 1 + ports * (1 + balancer.backends_of(*vip).count()));
     let slots = balancer.addresses.len() * ports * balancer.slots as usize;
-    [1, counters.sum(), if balances { slots } else { 0 }]
+    Usage { balancers: 1, counters: counters.sum(), ring_slots: if balances { slots } else { 0 } }
 }
 
 /// Whether `balancer` needs no more of any resource than `other`.
 pub(crate) fn fits_within(balancer: &Balancer, other: &Balancer) -> bool {
-    usage(balancer, true).into_iter().zip(usage(other, true)).all(|(own, limit)| own <= limit)
+    let needed = usage(balancer, true);
+    let available = usage(other, true);
+    Resource::ALL.into_iter().all(|resource| needed.amount(resource) <= available.amount(resource))
 }
 
 /// Returns a message for each balancer, by uid, that cannot grow beyond its `active` version.
@@ -45,34 +111,58 @@ pub(crate) fn over_limit(
 
 /// Every balancer keeps what it has. The older ones get the remaining room first.
 fn over_limit_in(class: &Class, active: &BTreeMap<&str, &Balancer>) -> Vec<(String, String)> {
-    let rules = class.filters.iter().map(|filter| filter.rules.len() + 1).sum();
-    let (mut used, mut growing) = ([0, rules, 0], Vec::new());
+    let rule_counters = class.filters.iter().map(|filter| filter.rules.len() + 1).sum();
+    let mut used = Usage { counters: rule_counters, ..Usage::default() };
+    let mut changes = Vec::new();
     for chosen in &class.balancers {
         let balancer = &*chosen.balancer;
-        let before = active.get(balancer.object.uid.as_str()).map(|old| usage(old, chosen.balances));
-        let (had, wants) = (before.unwrap_or_default(), usage(balancer, chosen.balances));
-        used = [0, 1, 2].map(|at| used[at] + had[at]);
+        let active_version = active.get(balancer.object.uid.as_str());
+        let before = active_version.map(|old| usage(old, chosen.balances)).unwrap_or_default();
+        let after = usage(balancer, chosen.balances);
+        used = used.plus(before);
         // The planner leaves a new load balancer with static backends out on only those nodes that are full.
-        if had != wants && (before.is_some() || balancer.options.service.is_some()) {
-            growing.push((balancer, had, wants));
+        if before != after && (active_version.is_some() || balancer.options.service.is_some()) {
+            changes.push(Change { balancer, before, after });
         }
     }
-    growing.sort_by_key(|(balancer, had, wants)| (wants[1] > had[1] || wants[2] > had[2], balancer.created));
+
+    changes.sort_by_key(|change| {
+        let needs_room = change.grows(Resource::Counters) || change.grows(Resource::RingSlots);
+        (needs_room, change.balancer.created)
+    });
+
     let mut refused = Vec::new();
-    for (balancer, had, wants) in growing {
-        let reserved = if balancer.options.service.is_some() { RESERVED_COUNTERS } else { 0 };
-        let limits = [MAX_BALANCERS, MAX_SLOTS as usize - reserved, MAX_RING_SLOTS];
-        let total = [0, 1, 2].map(|at| used[at] - had[at] + wants[at]);
-        let Some(at) = (0..limits.len()).find(|&at| wants[at] > had[at] && total[at] > limits[at]) else {
-            used = total;
-            continue;
-        };
-        let (object, (resource, fix)) = (&balancer.object, RESOURCES[at]);
-        let message = format!(
-            "{}/{}/{}: brings the node to {} {resource}, and the limit is {}: {fix}",
-            object.kind, object.namespace, object.name, total[at], limits[at]
-        );
-        refused.push((object.uid.clone(), message));
+    for change in changes {
+        let total = used.minus(change.before).plus(change.after);
+        match exceeded_limit(&change, total) {
+            Some(message) => refused.push((change.balancer.object.uid.clone(), message)),
+            None => used = total,
+        }
     }
     refused
+}
+
+/// Describes the first limit that the change exceeds. `total` is the node's usage with the change.
+fn exceeded_limit(change: &Change, total: Usage) -> Option<String> {
+    let reserved = if change.balancer.options.service.is_some() { RESERVED_COUNTERS } else { 0 };
+    let limits = Usage {
+        balancers: MAX_BALANCERS,
+        counters: MAX_SLOTS as usize - reserved,
+        ring_slots: MAX_RING_SLOTS,
+    };
+    let resource = Resource::ALL
+        .into_iter()
+        .find(|&resource| change.grows(resource) && total.amount(resource) > limits.amount(resource))?;
+
+    let object = &change.balancer.object;
+    Some(format!(
+        "{}/{}/{}: brings the node to {} {}, and the limit is {}: {}",
+        object.kind,
+        object.namespace,
+        object.name,
+        total.amount(resource),
+        resource.name(),
+        limits.amount(resource),
+        resource.fix()
+    ))
 }

@@ -96,9 +96,9 @@ pub struct Snapshot {
 impl Snapshot {
     /// Returns the facts of a balancer's Service, or the defaults for static backends.
     pub fn facts_of(&self, balancer: &Balancer) -> ServiceFacts {
-        let key =
-            balancer.options.service.as_ref().map(|name| format!("{}/{name}", balancer.object.namespace));
-        key.and_then(|key| self.service_facts.get(&key)).cloned().unwrap_or_default()
+        let Some(service) = &balancer.options.service else { return ServiceFacts::default() };
+        let key = format!("{}/{service}", balancer.object.namespace);
+        self.service_facts.get(&key).cloned().unwrap_or_default()
     }
 
     pub fn class_of(&self, node: &str) -> Option<&Class> {
@@ -202,67 +202,94 @@ pub(crate) fn snapshot(
 ) -> Snapshot {
     let mut snapshot =
         Snapshot { now, bgp_peers, held_backends: held_backends.clone(), ..Snapshot::default() };
-    let candidates = SelectorIndex::of(filters.iter().map(Versions::selector));
+
     let mut with_backends = Vec::new();
     for balancer in &balancers {
         let mut backends: BTreeSet<IpAddr> =
             balancer.backends.iter().map(|backend| backend.address).collect();
-        let leaving = held_backends.get(&balancer.object.uid).map(|held| held - &backends);
-        if let Some(leaving) = leaving.filter(|leaving| !leaving.is_empty()) {
+        let leaving =
+            held_backends.get(&balancer.object.uid).map(|held| held - &backends).unwrap_or_default();
+        if !leaving.is_empty() {
             backends.extend(&leaving);
             snapshot.leaving_backends.insert(balancer.object.uid.clone(), leaving);
         }
         with_backends.push((balancer, backends));
     }
     let all_backends: BTreeSet<&IpAddr> = with_backends.iter().flat_map(|(_, backends)| backends).collect();
+
+    let selectors = SelectorIndex::of(filters.iter().map(Versions::selector));
     for known in nodes {
-        let KnownNode { name, node, labels, .. } = *known;
-        let filters: Vec<&Versions> = candidates.on(labels).into_iter().map(|at| &filters[at]).collect();
-        snapshot.node_addresses.extend(&node.addresses);
-        snapshot.placeholder_nodes.extend(node.is_placeholder.then(|| name.to_owned()));
-        snapshot.cordoned_nodes.extend(known.is_cordoned.then(|| name.to_owned()));
-        snapshot.unready_nodes.extend(known.is_unready.then(|| name.to_owned()));
-        snapshot.nodes_without_pod_network.extend(known.lacks_pod_network.then(|| name.to_owned()));
-        for (uid, assigned) in filters.iter().filter_map(|versions| versions.assigned(known, now)) {
-            snapshot.rolling.entry(uid.to_owned()).or_default().insert(name.to_owned(), assigned);
+        let candidates: Vec<&Versions> =
+            selectors.candidates(known.labels).into_iter().map(|position| &filters[position]).collect();
+        snapshot.add_node(known, &all_backends);
+        for (uid, assigned) in candidates.iter().filter_map(|versions| versions.assigned(known, now)) {
+            snapshot.rolling.entry(uid.to_owned()).or_default().insert(known.name.to_owned(), assigned);
         }
-        for address in node.addresses.iter().filter(|address| all_backends.contains(address)) {
-            snapshot.backend_nodes.entry(*address).or_default().push(name.to_owned());
-        }
-        let (key, class) = select(&filters, &with_backends, &snapshot.bgp_peers, known, now);
-        for chosen in class.balancers.iter().filter(|chosen| chosen.balances) {
-            let addresses = snapshot.balancer_nodes.entry(chosen.balancer.object.uid.clone()).or_default();
-            addresses.extend(&node.addresses);
-        }
-        snapshot.capabilities.insert(name.to_owned(), node.capabilities);
-        snapshot.classes.entry(key.clone()).or_insert(class).nodes.insert(name.to_owned());
-        snapshot.node_class.insert(name.to_owned(), key);
+        let (key, class) = class_for_node(&candidates, &with_backends, &snapshot.bgp_peers, known, now);
+        snapshot.add_to_class(known, key, class);
     }
-    for filter in filters.iter().filter_map(Versions::aim) {
-        match filter.expires.filter(|_| filter.has_ended(now)) {
-            Some(at) => {
-                snapshot.expired_at.insert(filter.object.uid.clone(), at);
+
+    for filter in filters.iter().filter_map(Versions::final_version) {
+        match filter.expires {
+            Some(expiry) if filter.has_ended(now) => {
+                snapshot.expired_at.insert(filter.object.uid.clone(), expiry);
                 snapshot.expired.push(filter.clone());
             }
-            None => snapshot.filters.push(filter.clone()),
+            _ => snapshot.filters.push(filter.clone()),
         }
     }
     snapshot.balancers = balancers;
     snapshot
 }
 
+impl Snapshot {
+    /// Records the node's addresses, capabilities and conditions.
+    fn add_node(&mut self, known: &KnownNode, all_backends: &BTreeSet<&IpAddr>) {
+        let KnownNode { name, node, .. } = *known;
+        self.capabilities.insert(name.to_owned(), node.capabilities);
+        self.node_addresses.extend(&node.addresses);
+        for address in node.addresses.iter().filter(|address| all_backends.contains(address)) {
+            self.backend_nodes.entry(*address).or_default().push(name.to_owned());
+        }
+
+        if node.is_placeholder {
+            self.placeholder_nodes.insert(name.to_owned());
+        }
+        if known.is_cordoned {
+            self.cordoned_nodes.insert(name.to_owned());
+        }
+        if known.is_unready {
+            self.unready_nodes.insert(name.to_owned());
+        }
+        if known.lacks_pod_network {
+            self.nodes_without_pod_network.insert(name.to_owned());
+        }
+    }
+
+    fn add_to_class(&mut self, known: &KnownNode, key: ClassKey, class: Class) {
+        for chosen in class.balancers.iter().filter(|chosen| chosen.balances) {
+            let addresses = self.balancer_nodes.entry(chosen.balancer.object.uid.clone()).or_default();
+            addresses.extend(&known.node.addresses);
+        }
+        self.classes.entry(key.clone()).or_insert(class).nodes.insert(known.name.to_owned());
+        self.node_class.insert(known.name.to_owned(), key);
+    }
+}
+
 /// Returns the node's class. Each balancer comes with its backends, including those that are leaving.
-fn select(
+fn class_for_node(
     filters: &[&Versions],
     balancers: &[(&Arc<Balancer>, BTreeSet<IpAddr>)],
     bgp_peers: &[Arc<BgpPeer>],
     known: &KnownNode,
     now: i64,
 ) -> (ClassKey, Class) {
-    let (mut class, mut text) = (Class::default(), String::new());
-    for (filter, is_former) in filters.iter().filter_map(|versions| versions.on(known, now)) {
+    let mut class = Class::default();
+    // The class key is the hash of this text.
+    let mut key_text = String::new();
+    for (filter, is_former) in filters.iter().filter_map(|versions| versions.for_node(known, now)) {
         let version = if is_former { " former" } else { "" };
-        text.extend(["filter ", &filter.object.uid, version, "\n"]);
+        key_text.extend(["filter ", &filter.object.uid, version, "\n"]);
         class.filters.push(filter.clone());
     }
     for (balancer, backends) in balancers {
@@ -272,24 +299,26 @@ fn select(
         let balances = is_selected || hands_over;
         let has_backend = known.node.addresses.iter().any(|address| backends.contains(address));
         if balances || has_backend {
-            text.push_str(&format!("balancer {} {balances}\n", balancer.object.uid));
-            text.push_str(if hands_over { "hands over\n" } else { "" });
+            key_text.push_str(&format!("balancer {} {balances}\n", balancer.object.uid));
+            if hands_over {
+                key_text.push_str("hands over\n");
+            }
             class.balancers.push(ClassBalancer { balancer: Arc::clone(balancer), balances, hands_over });
             class.has_backends |= has_backend;
         }
     }
     for peer in bgp_peers.iter().filter(|peer| peer.nodes.matches(known.labels)) {
-        text.extend(["peer ", &peer.object.uid, "\n"]);
+        key_text.extend(["peer ", &peer.object.uid, "\n"]);
         let mut peer = peer.clone();
         // A kubelet reports that its node is not Ready before it stops the pods for a shutdown.
         if known.is_out_of_service() {
-            text.push_str("cordoned\n");
+            key_text.push_str("cordoned\n");
             Arc::make_mut(&mut peer).settings.withdraws_on_exit = true;
         }
         class.bgp_peers.push(peer);
     }
     if class.has_backends {
-        text.push_str("backends\n");
+        key_text.push_str("backends\n");
     }
-    (Hash::of(text.as_bytes()).short(), class)
+    (Hash::of(key_text.as_bytes()).short(), class)
 }

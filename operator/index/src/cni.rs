@@ -59,7 +59,8 @@ impl CiliumXdp {
         ];
         let (key, value, fix) = keys.into_iter().find_map(|(key, fix)| {
             let value = config.get(key)?.trim();
-            (!["", "disabled", "false"].contains(&value)).then_some((key, value, fix))
+            let is_off = ["", "disabled", "false"].contains(&value);
+            if is_off { None } else { Some((key, value, fix)) }
         })?;
         let devices = config.get("devices").into_iter().flat_map(|list| list.split([' ', ',']));
         // An exclusion could free an interface, so ignoring it is safe for Cilium.
@@ -76,8 +77,9 @@ impl CiliumXdp {
     /// Only names can show that a selection avoids Cilium's devices.
     fn may_use(&self, selected: &Interfaces) -> bool {
         let is_device = |name: &String| {
-            self.devices.iter().any(|device| {
-                device.strip_suffix('+').map_or(name == device, |prefix| name.starts_with(prefix))
+            self.devices.iter().any(|device| match device.strip_suffix('+') {
+                Some(prefix) => name.starts_with(prefix),
+                None => name == device,
             })
         };
         self.devices.is_empty()
@@ -106,13 +108,17 @@ impl CiliumXdp {
 impl CniSettings {
     /// Returns the conflict of a policy that attaches an XDP program to these interfaces.
     pub fn conflict(&self, kind: &str, selected: &Interfaces) -> Option<CniConflict> {
-        let cilium = self.cilium.as_ref().filter(|cilium| cilium.may_use(selected));
-        let mut conflict = cilium.map(CiliumXdp::conflict);
-        // No other kind has a choice of hooks.
-        if let Some(conflict) = conflict.as_mut().filter(|_| kind == Kind::XdpFilter.name()) {
-            conflict.fix.push_str(", or set attach.hook TcIngress");
+        if let Some(cilium) = &self.cilium
+            && cilium.may_use(selected)
+        {
+            let mut conflict = cilium.conflict();
+            // No other kind has a choice of hooks.
+            if kind == Kind::XdpFilter.name() {
+                conflict.fix.push_str(", or set attach.hook TcIngress");
+            }
+            return Some(conflict);
         }
-        conflict.or_else(|| self.calico_removes_xdp.then(calico_conflict))
+        self.calico_removes_xdp.then(calico_conflict)
     }
 }
 

@@ -74,8 +74,8 @@ impl Desired {
     }
 
     /// Whether the object may exist in the source, even if it is unreadable.
-    pub(crate) fn names(&self, key: &ObjectKey) -> bool {
-        self.partial && !self.removed.contains(key)
+    pub(crate) fn may_contain(&self, key: &ObjectKey) -> bool {
+        (self.partial && !self.removed.contains(key))
             || self.objects.contains_key(key)
             || self.unread.contains(key)
             || self.unread_kinds.contains(&key.kind)
@@ -116,12 +116,12 @@ impl Desired {
     /// Hashes the parts of a cluster from which the index derives its address pools.
     pub fn pools_version(&self) -> Hash {
         let pools: Vec<_> = self.pools().map(|pool| (&pool.metadata.uid, pool.metadata.generation)).collect();
-        let of_fleet = self.fleet.as_ref().map(|fleet| &fleet.address_pools);
-        Hash::of(&encode(&(pools, of_fleet, &self.namespaces)))
+        let fleet_pools = self.fleet.as_ref().map(|fleet| &fleet.address_pools);
+        Hash::of(&encode(&(pools, fleet_pools, &self.namespaces)))
     }
 
     /// Hashes the cluster's node names and labels.
-    pub(crate) fn labels(&self) -> Option<Hash> {
+    pub(crate) fn labels_hash(&self) -> Option<Hash> {
         let labels: Vec<_> = self.nodes.as_ref()?.iter().map(|(name, node)| (name, &node.labels)).collect();
         Some(Hash::of(&encode(&labels)))
     }

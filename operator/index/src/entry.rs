@@ -96,15 +96,20 @@ pub(crate) struct Age {
 }
 
 impl IndexEntry {
-    /// Validates a new version of an object. If it is invalid, the last valid version stays. `deleted` is the last generation
-    /// of a deleted object with the same name and uid, or 0.
-    pub fn admit(previous: Option<IndexEntry>, deleted: i64, key: &ObjectKey, object: &Object) -> IndexEntry {
+    /// Validates a new version of an object. If it is invalid, the last valid version stays. `deleted_generation` is the last
+    /// generation of a deleted object with the same name and uid, or 0.
+    pub fn admit(
+        previous: Option<IndexEntry>,
+        deleted_generation: i64,
+        key: &ObjectKey,
+        object: &Object,
+    ) -> IndexEntry {
         let spec = Hash::of(&spec_bytes(object));
-        let (uid, generation) = identity(previous.as_ref(), deleted, key, object, spec);
+        let (uid, generation) = identity(previous.as_ref(), deleted_generation, key, object, spec);
         let previous = match previous {
             // This release may misread the source's copy too, and would not know that its rollout was aborted.
             Some(previous)
-                if previous.is_unreadable() && (&previous.uid, previous.generation) == (&uid, generation) =>
+                if previous.is_unreadable() && previous.uid == uid && previous.generation == generation =>
             {
                 return previous;
             }
@@ -115,14 +120,18 @@ impl IndexEntry {
                 IndexEntry { rollout, ..IndexEntry::default() }
             }
         };
-        let stored = previous.rollout_command.as_deref().unwrap_or_default();
+
+        let stored_commands = previous.rollout_command.as_deref().unwrap_or_default();
+        let annotations = metadata(object).annotations.as_ref();
         let rollout_command =
-            metadata(object).annotations.as_ref().and_then(|all| record_commands(all, stored, generation));
-        let generated =
-            object.balancer().is_some_and(|one| generated_for(one).is_some() || restored_for(one).is_some());
+            annotations.and_then(|annotations| record_commands(annotations, stored_commands, generation));
+        let generated = object
+            .balancer()
+            .is_some_and(|balancer| generated_for(balancer).is_some() || restored_for(balancer).is_some());
+
         let mut entry =
             IndexEntry { uid, generation, spec, rollout_command, generated, deleted: false, ..previous };
-        match admitted(object, &entry.uid, generation) {
+        match validate(object, &entry.uid, generation) {
             Ok(policy) => entry.set_valid(policy),
             Err(errors) => entry.errors = errors,
         }
@@ -134,9 +143,16 @@ impl IndexEntry {
     }
 
     fn set_valid(&mut self, policy: Policy) {
-        self.active_filter = std::mem::take(&mut self.active_filter).behind(self.last_valid.take(), &policy);
+        // `Newest` refers to `last_valid`, so the active version needs its own copy before that is replaced.
+        if let Some(Policy::Filter(replaced)) = self.last_valid.take()
+            && self.active_filter == ActiveVersion::Newest
+            && !matches!(&policy, Policy::Filter(new) if *new == replaced)
+        {
+            self.active_filter = ActiveVersion::Earlier(Box::new(replaced));
+        }
         // Nodes enforce the unreadable version. Waves would take it off those that they have not reached yet.
-        if self.unreadable.take().is_some() && matches!(policy, Policy::Filter(_)) {
+        let was_unreadable = self.unreadable.take().is_some();
+        if was_unreadable && matches!(policy, Policy::Filter(_)) {
             self.active_filter = ActiveVersion::Newest;
         }
         self.last_valid = Some(policy);
@@ -163,7 +179,7 @@ impl IndexEntry {
 
     /// Returns the versions of a filter that may be active on any node.
     pub(crate) fn filters(&self) -> impl Iterator<Item = &Filter> {
-        let good = self.last_valid.as_ref().and_then(|good| match good {
+        let last_valid = self.last_valid.as_ref().and_then(|policy| match policy {
             Policy::Filter(filter) => Some(filter),
             Policy::Balancer(_)
             | Policy::Set(_)
@@ -171,7 +187,7 @@ impl IndexEntry {
             | Policy::BgpPeer(_)
             | Policy::AddressPool(_) => None,
         });
-        [good, self.active_filter(), self.previous()].into_iter().flatten()
+        [last_valid, self.active_filter(), self.previous()].into_iter().flatten()
     }
 
     /// Returns the filter version in the last committed plans.
@@ -206,8 +222,8 @@ impl IndexEntry {
     }
 
     pub(crate) fn age(&self) -> Age {
-        let written = self.claim().filter(|_| !self.generated);
-        Age { first_seen: self.first_seen, created: written.map(|claim| claim.newest.created) }
+        let created = if self.generated { None } else { self.claim().map(|claim| claim.newest.created) };
+        Age { first_seen: self.first_seen, created }
     }
 
     pub(crate) fn with_age(mut self, age: Age) -> IndexEntry {
@@ -232,27 +248,15 @@ impl IndexEntry {
     }
 }
 
-impl ActiveVersion {
-    /// Saves a copy of the active version when `newer` replaces the last valid version `good`.
-    fn behind(self, good: Option<Policy>, newer: &Policy) -> ActiveVersion {
-        match (self, good) {
-            (ActiveVersion::Newest, Some(Policy::Filter(filter))) if !matches!(newer, Policy::Filter(new) if *new == filter) => {
-                ActiveVersion::Earlier(Box::new(filter))
-            }
-            (planned, _) => planned,
-        }
-    }
-}
-
-fn admitted(object: &Object, uid: &str, generation: i64) -> Result<Policy, Vec<String>> {
-    let lines =
-        |refusals: Vec<sluice_admit::ValidationError>| refusals.iter().map(ToString::to_string).collect();
+fn validate(object: &Object, uid: &str, generation: i64) -> Result<Policy, Vec<String>> {
+    let to_messages =
+        |errors: Vec<sluice_admit::ValidationError>| errors.iter().map(ToString::to_string).collect();
     match object {
         Object::Filter(filter) => {
             let mut filter = filter.clone();
             filter.metadata.uid = Some(uid.to_owned());
             filter.metadata.generation = Some(generation);
-            sluice_admit::admit_filter(&filter).map(Policy::Filter).map_err(lines)
+            sluice_admit::admit_filter(&filter).map(Policy::Filter).map_err(to_messages)
         }
         Object::Balancer(balancer) => {
             if let Some(service) = restored_for(balancer) {
@@ -264,29 +268,31 @@ fn admitted(object: &Object, uid: &str, generation: i64) -> Result<Policy, Vec<S
             let mut balancer = balancer.clone();
             balancer.metadata.uid = Some(uid.to_owned());
             balancer.metadata.generation = Some(generation);
-            sluice_admit::admit_balancer(&balancer).map(Policy::Balancer).map_err(lines)
+            sluice_admit::admit_balancer(&balancer).map(Policy::Balancer).map_err(to_messages)
         }
         Object::Set(set) => {
             let mut set = set.clone();
             set.metadata.uid = Some(uid.to_owned());
             set.metadata.generation = Some(generation);
-            sluice_admit::admit_address_set(&set).map(Policy::Set).map_err(lines)
+            sluice_admit::admit_address_set(&set).map(Policy::Set).map_err(to_messages)
         }
         Object::Protection(protection) => {
             let mut protection = protection.clone();
             protection.metadata.uid = Some(uid.to_owned());
             protection.metadata.generation = Some(generation);
-            sluice_admit::admit_protection(&protection).map(Policy::Protection).map_err(lines)
+            sluice_admit::admit_protection(&protection).map(Policy::Protection).map_err(to_messages)
         }
         Object::AddressPool(pool) => {
             let mut pool = pool.clone();
-            (pool.metadata.uid, pool.metadata.generation) = (Some(uid.to_owned()), Some(generation));
-            sluice_admit::admit_address_pool(&pool).map(Policy::AddressPool).map_err(lines)
+            pool.metadata.uid = Some(uid.to_owned());
+            pool.metadata.generation = Some(generation);
+            sluice_admit::admit_address_pool(&pool).map(Policy::AddressPool).map_err(to_messages)
         }
         Object::BgpPeer(peer) => {
             let mut peer = peer.clone();
-            (peer.metadata.uid, peer.metadata.generation) = (Some(uid.to_owned()), Some(generation));
-            sluice_admit::admit_bgp_peer(&peer).map(Policy::BgpPeer).map_err(lines)
+            peer.metadata.uid = Some(uid.to_owned());
+            peer.metadata.generation = Some(generation);
+            sluice_admit::admit_bgp_peer(&peer).map(Policy::BgpPeer).map_err(to_messages)
         }
     }
 }
@@ -295,7 +301,7 @@ fn admitted(object: &Object, uid: &str, generation: i64) -> Result<Policy, Vec<S
 /// generation increases whenever the spec changes.
 fn identity(
     previous: Option<&IndexEntry>,
-    deleted: i64,
+    deleted_generation: i64,
     key: &ObjectKey,
     object: &Object,
     spec: Hash,
@@ -307,7 +313,7 @@ fn identity(
     let generation = match previous {
         Some(entry) if entry.spec == spec => entry.generation,
         Some(entry) => entry.generation + 1,
-        None => deleted + 1,
+        None => deleted_generation + 1,
     };
     (uid_by_name(key), generation)
 }

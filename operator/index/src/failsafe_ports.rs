@@ -5,9 +5,11 @@ use crate::state::IndexState;
 
 /// Keeps the ports of the kubelet and the API server open only if some node may have Kubernetes.
 pub(crate) fn choose_failsafe_ports(state: &mut IndexState, desired: &Desired) {
-    let (Some(fleet), Some(fewer)) = (&desired.fleet, &desired.ports_without_kubernetes) else { return };
+    let Some(fleet) = &desired.fleet else { return };
+    let Some(ports_without_kubernetes) = &desired.ports_without_kubernetes else { return };
     let has_no_kubernetes = state.nodes.values().all(|node| node.without_kubernetes);
-    state.fleet.failsafe.ports.clone_from(if has_no_kubernetes { fewer } else { &fleet.failsafe.ports });
+    let ports = if has_no_kubernetes { ports_without_kubernetes } else { &fleet.failsafe.ports };
+    state.fleet.failsafe.ports.clone_from(ports);
 }
 
 #[cfg(test)]

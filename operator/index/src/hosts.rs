@@ -30,25 +30,32 @@ impl HostState {
             let error = error.unwrap_or_else(|| "the name has no address: check its spelling".to_owned());
             return HostState { error: Some(error), ..self.clone() };
         }
+
         let confirmed = addresses.len();
-        addresses
-            .extend(self.addresses.iter().filter(|address| lookup[usize::from(address.is_ipv6())].is_err()));
-        HostState {
-            resolved_at: if addresses.len() == confirmed { Some(now) } else { self.resolved_at },
-            addresses,
-            error,
+        let [v4_answer, v6_answer] = lookup;
+        for address in &self.addresses {
+            let answer = if address.is_ipv6() { v6_answer } else { v4_answer };
+            if answer.is_err() {
+                addresses.insert(*address);
+            }
         }
+        let resolved_at = if addresses.len() == confirmed { Some(now) } else { self.resolved_at };
+        HostState { addresses, resolved_at, error }
     }
 
     /// A name that has never resolved is an empty list with a warning, so that it does not hold up the rest of its set.
     pub fn list(&self) -> ListState {
-        let (fault, warning) = match self.addresses.is_empty() {
-            true => (None, self.error.as_ref().map(|error| format!("adds nothing: {error}"))),
-            false => (self.error.clone(), None),
-        };
+        let mut fault = None;
+        let mut warnings = Vec::new();
+        if let Some(error) = &self.error {
+            if self.addresses.is_empty() {
+                warnings.push(format!("adds nothing: {error}"));
+            } else {
+                fault = Some(error.clone());
+            }
+        }
         let addresses = self.addresses.iter().map(|address| ipnet::IpNet::from(*address)).collect();
-        let list =
-            AddressList { addresses, warnings: warning.into_iter().collect(), ..AddressList::default() };
+        let list = AddressList { addresses, warnings, ..AddressList::default() };
         ListState { good: Some(Arc::new(list)), fault, fetched: self.resolved_at }
     }
 }

@@ -116,63 +116,42 @@ impl Index {
     /// Whether a partial source has other nodes or labels than the committed state. They may be older, and planning from them
     /// could remove filters from nodes.
     pub fn is_stale(&self, desired: &Desired) -> bool {
-        desired.partial && self.state.labels.zip(desired.labels()).is_some_and(|(agreed, own)| agreed != own)
+        if !desired.partial {
+            return false;
+        }
+        match (self.state.labels, desired.labels_hash()) {
+            (Some(committed), Some(in_source)) => committed != in_source,
+            _ => false,
+        }
     }
 
     /// Applies a new desired state. Returns false if it affects neither the plans nor any status.
     pub fn update(&mut self, desired: Arc<Desired>) -> bool {
         let before = self.state.clone();
-        let this = 1 + self.state.entries.values().map(|entry| entry.first_seen).max().unwrap_or_default();
-        for (key, object) in &desired.objects {
-            let seen =
-                self.desired.objects.get(key).is_some_and(|old| Arc::ptr_eq(old, object) || old == object);
-            if !seen {
-                let (previous, deleted) = (self.state.entries.remove(key), self.state.take_deleted(key));
-                // An object that returns from a held deletion keeps its age, or it would lose the conflicts that it had won.
-                let is_restored = self.state.held_deletions.contains(key);
-                let earlier = previous.as_ref().map(|entry| (entry.uid.clone(), entry.age()));
-                let entry = IndexEntry::admit(previous, deleted, key, object);
-                let age = match earlier {
-                    Some((uid, age)) if is_restored || uid == entry.uid => age,
-                    _ => Age::default(),
-                };
-                self.state.entries.insert(key.clone(), entry.with_age(age).first_seen_in(this));
-            }
-        }
-        let services = std::mem::replace(&mut self.services, resolve_services(&desired));
+        self.admit_changed_objects(&desired);
+        let previous_services = std::mem::replace(&mut self.services, resolve_services(&desired));
         self.apply_deletions(&desired);
+
         let sets_changed = self.sets.update(&self.state.entries, &self.state.hosts, &desired.lists);
         unloaded_sets::update(&mut self.state, &self.sets);
+
         if let Some(fleet) = &desired.fleet {
             self.state.fleet = discovery::complete(fleet, &desired, &before.fleet);
         }
         choose_failsafe_ports(&mut self.state, &desired);
         self.forget_unused_hosts();
+
         self.state.update_pools(&desired);
-        if let Some(services) = &desired.services {
-            // Only addresses in a pool can conflict with a VIP. There may be thousands of others, and they change often.
-            let pools = self.state.address_pools();
-            let in_pool = |address: &IpAddr| pools.iter().any(|pool| pool.holds(*address));
-            let found = services.iter().filter(|(address, _)| in_pool(address));
-            self.state.services = found.map(|(address, owner)| (*address, owner.clone())).collect();
-        }
-        if let Some(pods) = &desired.pods {
-            self.state.pods.clone_from(pods);
-        }
+        self.update_taken_addresses(&desired);
+        self.update_service_facts();
+
         let nodes_changed = self.desired.nodes != desired.nodes;
         if nodes_changed {
-            self.state.labels = desired.labels();
+            self.state.labels = desired.labels_hash();
         }
-        if !self.services.is_empty() {
-            let facts = self
-                .services
-                .iter()
-                .filter_map(|(key, service)| Some((key, service.as_ref()?.facts.clone())));
-            let unusual = facts.filter(|(_, facts)| *facts != ServiceFacts::default());
-            self.state.service_facts = unusual.map(|(key, facts)| (key.to_string(), facts)).collect();
-        }
+
         let changed = sets_changed
-            || services != self.services
+            || previous_services != self.services
             || before != self.state
             || nodes_changed
             || self.desired.pools_version() != desired.pools_version()
@@ -181,6 +160,61 @@ impl Index {
             || self.desired.problems != desired.problems;
         self.desired = desired;
         changed
+    }
+
+    /// Validates the objects that are new or differ from the previous desired state.
+    fn admit_changed_objects(&mut self, desired: &Desired) {
+        let update_number =
+            1 + self.state.entries.values().map(|entry| entry.first_seen).max().unwrap_or_default();
+        for (key, object) in &desired.objects {
+            let is_unchanged =
+                self.desired.objects.get(key).is_some_and(|old| Arc::ptr_eq(old, object) || old == object);
+            if is_unchanged {
+                continue;
+            }
+
+            let previous = self.state.entries.remove(key);
+            let deleted_generation = self.state.take_deleted(key);
+            let earlier = previous.as_ref().map(|entry| (entry.uid.clone(), entry.age()));
+            let entry = IndexEntry::admit(previous, deleted_generation, key, object);
+
+            // An object that returns from a held deletion keeps its age, or it would lose the conflicts that it had won.
+            let is_restored = self.state.held_deletions.contains(key);
+            let age = match earlier {
+                Some((uid, age)) if is_restored || uid == entry.uid => age,
+                _ => Age::default(),
+            };
+            self.state.entries.insert(key.clone(), entry.with_age(age).first_seen_in(update_number));
+        }
+    }
+
+    /// Stores the addresses of Services and pods that no VIP may use.
+    fn update_taken_addresses(&mut self, desired: &Desired) {
+        if let Some(services) = &desired.services {
+            // Only addresses in a pool can conflict with a VIP. There may be thousands of others, and they change often.
+            let pools = self.state.address_pools();
+            let is_in_pool = |address: &IpAddr| pools.iter().any(|pool| pool.holds(*address));
+            let in_pools = services.iter().filter(|(address, _)| is_in_pool(address));
+            self.state.services = in_pools.map(|(address, owner)| (*address, owner.clone())).collect();
+        }
+        if let Some(pods) = &desired.pods {
+            self.state.pods.clone_from(pods);
+        }
+    }
+
+    /// Stores the facts that differ from the defaults. The stored ones stay while no Service has been read.
+    fn update_service_facts(&mut self) {
+        if self.services.is_empty() {
+            return;
+        }
+        self.state.service_facts.clear();
+        for (key, service) in &self.services {
+            if let Some(service) = service
+                && service.facts != ServiceFacts::default()
+            {
+                self.state.service_facts.insert(key.to_string(), service.facts.clone());
+            }
+        }
     }
 
     fn apply_deletions(&mut self, desired: &Desired) {
@@ -195,30 +229,40 @@ impl Index {
     /// Stores the results of the feeds. Returns true if any set changed.
     pub fn set_feeds(&mut self, feeds: Arc<Feeds>) -> bool {
         self.sets.feeds = feeds;
-        self.resolve()
+        self.resolve_sets()
     }
 
     /// Sets the time against which filters and set entries expire, in Unix milliseconds. Returns true if anything expired.
     pub fn set_time(&mut self, now: i64) -> bool {
-        let is_due = |at: Option<i64>| at.is_some_and(|at| at <= now);
-        let (sets, filters) = (is_due(self.sets.next_expiry()), is_due(self.next_end()));
+        let is_due = |expiry: Option<i64>| expiry.is_some_and(|expiry| expiry <= now);
+        let set_entry_expired = is_due(self.sets.next_expiry());
+        let filter_expired = is_due(self.next_filter_expiry());
         self.sets.now = now;
-        self.end_restoration_if_due(now) | self.burst.end_if_due(now) | (sets && self.resolve()) | filters
+
+        let objects_deleted = self.end_restoration_if_due(now);
+        let sets_freed = self.burst.end_if_due(now);
+        let sets_changed = set_entry_expired && self.resolve_sets();
+        objects_deleted || sets_freed || sets_changed || filter_expired
     }
 
     /// Returns the next time at which a filter or a set entry expires, or a deleted object is removed.
     pub fn next_expiry(&self) -> Option<i64> {
-        [self.sets.next_expiry(), self.next_end(), self.burst.frees_sets_at(), self.restoration.ends_at]
-            .into_iter()
-            .flatten()
-            .min()
+        [
+            self.sets.next_expiry(),
+            self.next_filter_expiry(),
+            self.burst.frees_sets_at(),
+            self.restoration.ends_at,
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
     /// Returns the next expiry time of any filter version that may be active.
-    fn next_end(&self) -> Option<i64> {
-        let ends =
+    fn next_filter_expiry(&self) -> Option<i64> {
+        let expiries =
             self.state.entries.values().flat_map(IndexEntry::filters).filter_map(|filter| filter.expires);
-        ends.filter(|at| *at > self.sets.now).min()
+        expiries.filter(|expiry| *expiry > self.sets.now).min()
     }
 
     /// Returns the feeds that address sets refer to.
@@ -248,16 +292,19 @@ impl Index {
     /// Returns the spec of a filter as the source has it, unless the filter is an earlier generation.
     pub fn source_spec(&self, filter: &Filter) -> Option<&sluice_crds::XdpFilterSpec> {
         let key = ObjectKey::new(sluice_crds::Kind::XdpFilter, "", &filter.object.name);
-        let is_newest = self.state.entries.get(&key)?.generation == filter.object.generation;
-        self.desired.objects.get(&key)?.filter_spec().filter(|_| is_newest)
+        if self.state.entries.get(&key)?.generation != filter.object.generation {
+            return None;
+        }
+        self.desired.objects.get(&key)?.filter_spec()
     }
 
     /// Returns the rule name and set name of each reference to a deleted set.
     pub fn deleted_sets<'a>(&self, filter: &'a Filter) -> Vec<(&'a str, &'a str)> {
-        sets::gone(filter, &self.state.entries)
+        sets::deleted_references(filter, &self.state.entries)
     }
 
-    fn resolve(&mut self) -> bool {
+    /// Resolves the address sets again. Returns true if any changed.
+    fn resolve_sets(&mut self) -> bool {
         let lists = &self.desired.lists;
         let changed = self.sets.update(&self.state.entries, &self.state.hosts, lists);
         unloaded_sets::update(&mut self.state, &self.sets);
@@ -306,12 +353,14 @@ impl Index {
             if let Some(balancer) = balancers.get(entry.uid.as_str()) {
                 entry.active_balancer = Some((*balancer).clone());
             }
-            if let Some(filter) = filters.get(entry.uid.as_str()).filter(|_| entry.protection().is_none()) {
+            if let Some(filter) = filters.get(entry.uid.as_str())
+                && entry.protection().is_none()
+            {
                 entry.set_active_filter(filter);
             }
         }
         self.remove_unused_sets();
-        self.resolve();
+        self.resolve_sets();
     }
 
     /// Returns the Kubernetes cluster's node addresses and pod ranges. `None` in directory mode.
@@ -327,14 +376,12 @@ impl Index {
             };
             // Without Node objects, use the labels that the agent reported.
             let labels = object.map_or(&node.labels, |object| &object.labels);
-            let (is_cordoned, is_unready) =
-                object.map_or((false, false), |object| (object.is_cordoned, object.is_unready));
             Some(KnownNode {
                 name,
                 node,
                 labels,
-                is_cordoned,
-                is_unready,
+                is_cordoned: object.is_some_and(|object| object.is_cordoned),
+                is_unready: object.is_some_and(|object| object.is_unready),
                 lacks_pod_network: object.is_some_and(|object| object.lacks_pod_network),
                 hands_over: self.handovers.get(name),
             })

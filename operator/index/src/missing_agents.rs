@@ -28,15 +28,17 @@ pub(crate) fn missing_agents<'a>(
     let balancers = balancers.iter().map(|balancer| (&balancer.object.uid, &balancer.nodes));
     let peers = bgp_peers.iter().map(|peer| (&peer.object.uid, &peer.nodes));
     let policies: Vec<(&String, &NodeSelector)> = filters.chain(balancers).chain(peers).collect();
-    let candidates = SelectorIndex::of(policies.iter().map(|(_, selector)| Some(*selector)));
-    let mut awaited: BTreeMap<&String, Vec<MissingAgent>> = BTreeMap::new();
+    let selectors = SelectorIndex::of(policies.iter().map(|(_, selector)| Some(*selector)));
+    let mut missing: BTreeMap<&String, Vec<MissingAgent>> = BTreeMap::new();
     for (name, node) in nodes {
-        let node_awaited = MissingAgent { node: name.as_str().into(), since: node.since };
-        for (uid, selector) in candidates.on(&node.labels).into_iter().map(|at| policies[at]) {
+        let agent = MissingAgent { node: name.as_str().into(), since: node.since };
+        for (uid, selector) in
+            selectors.candidates(&node.labels).into_iter().map(|position| policies[position])
+        {
             if selector.matches(&node.labels) {
-                awaited.entry(uid).or_default().push(node_awaited.clone());
+                missing.entry(uid).or_default().push(agent.clone());
             }
         }
     }
-    awaited.into_iter().map(|(uid, nodes)| (uid.clone(), nodes.into())).collect()
+    missing.into_iter().map(|(uid, nodes)| (uid.clone(), nodes.into())).collect()
 }

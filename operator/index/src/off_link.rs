@@ -24,8 +24,8 @@ pub(crate) fn vips(pool: &AddressPool, snapshot: &Snapshot, nodes: &[KnownNode])
             let is_attracted =
                 subnets.iter().any(|(subnet, known)| subnet.contains(&vip) && is_selected(known))
                     || snapshot.bgp_peers.iter().any(|peer| peer.settings.covers(vip));
-            if !is_attracted && nodes.iter().any(|known| !known.node.subnets.is_empty() && is_selected(known))
-            {
+            let reports_subnets = |known: &KnownNode| !known.node.subnets.is_empty();
+            if !is_attracted && nodes.iter().any(|known| reports_subnets(known) && is_selected(known)) {
                 off_link.insert(vip);
             }
         }
@@ -41,6 +41,6 @@ fn allows_default(pool: &AddressPool) -> bool {
 }
 
 fn overlapping_subnets<'a>(pool: &AddressPool, nodes: &[KnownNode<'a>]) -> Vec<(IpNet, KnownNode<'a>)> {
-    let all = nodes.iter().flat_map(|known| known.node.subnets.iter().map(|subnet| (*subnet, *known)));
-    all.filter(|(subnet, _)| pool.ranges.iter().any(|range| range.overlaps(&(*subnet).into()))).collect()
+    let subnets = nodes.iter().flat_map(|known| known.node.subnets.iter().map(|subnet| (*subnet, *known)));
+    subnets.filter(|(subnet, _)| pool.ranges.iter().any(|range| range.overlaps(&(*subnet).into()))).collect()
 }

@@ -14,29 +14,36 @@ use crate::state::IndexState;
 impl IndexState {
     /// Returns all pools in the order in which they assign addresses.
     pub fn address_pools(&self) -> Vec<AddressPool> {
-        let of_fleet = self.fleet.address_pools.iter().map(AddressPool::from);
-        let mut pools: Vec<AddressPool> = of_fleet.chain(self.pools.iter().cloned()).collect();
+        let fleet_pools = self.fleet.address_pools.iter().map(AddressPool::from);
+        let mut pools: Vec<AddressPool> = fleet_pools.chain(self.pools.iter().cloned()).collect();
         pools.sort_by_key(|pool| (pool.is_open(), Reverse(pool.priority)));
         pools
     }
 
     /// Returns, by uid, the pools that overlap an older one. Each has the position of its range and the older pool's name.
     pub(crate) fn pool_overlaps(&self) -> BTreeMap<String, (usize, String)> {
-        let first_overlap = |(pool, older): (&AddressPool, Vec<&AddressPool>)| {
-            let found = older.into_iter().find_map(|older| {
-                let overlaps = |own: &AddressRange| older.ranges.iter().any(|range| range.overlaps(own));
-                Some((pool.ranges.iter().position(overlaps)?, older.object.name.clone()))
-            });
-            Some((pool.object.uid.clone(), found?))
-        };
-        self.with_older_pools().filter_map(first_overlap).collect()
+        let mut overlaps = BTreeMap::new();
+        for (pool, older_pools) in self.with_older_pools() {
+            for older in older_pools {
+                let overlaps_older =
+                    |range: &AddressRange| older.ranges.iter().any(|taken| taken.overlaps(range));
+                if let Some(position) = pool.ranges.iter().position(overlaps_older) {
+                    overlaps.insert(pool.object.uid.clone(), (position, older.object.name.clone()));
+                    break;
+                }
+            }
+        }
+        overlaps
     }
 
+    /// Returns each pool together with the pools that the operator saw before it.
     fn with_older_pools(&self) -> impl Iterator<Item = (&AddressPool, Vec<&AddressPool>)> {
-        let aged = |entry| Some((IndexEntry::address_pool(entry)?, entry.first_seen));
-        let pools: Vec<(&AddressPool, i64)> = self.entries.values().filter_map(aged).collect();
-        pools.clone().into_iter().map(move |(pool, own)| {
-            (pool, pools.iter().filter(|(_, other)| *other < own).map(|(older, _)| *older).collect())
+        let pools =
+            || self.entries.values().filter_map(|entry| Some((entry.address_pool()?, entry.first_seen)));
+        let all_pools: Vec<(&AddressPool, i64)> = pools().collect();
+        pools().map(move |(pool, first_seen)| {
+            let older = all_pools.iter().filter(|(_, other_first_seen)| *other_first_seen < first_seen);
+            (pool, older.map(|(older, _)| *older).collect())
         })
     }
 
@@ -47,41 +54,50 @@ impl IndexState {
     pub(crate) fn update_pools(&mut self, desired: &Desired) {
         let previous = std::mem::take(&mut self.pools);
         let mut pools = Vec::new();
-        for (pool, older) in self.with_older_pools() {
-            let taken = older.iter().flat_map(|older| &older.ranges);
-            let ranges = taken.fold(pool.ranges.clone(), |ranges, taken| {
-                ranges.into_iter().flat_map(|range| without(range, taken)).collect()
+        for (pool, older_pools) in self.with_older_pools() {
+            let mut ranges = pool.ranges.clone();
+            for taken in older_pools.iter().flat_map(|older| &older.ranges) {
+                ranges = ranges.into_iter().flat_map(|range| without(range, taken)).collect();
+            }
+            let selected_namespaces = select_namespaces(pool, desired).or_else(|| {
+                let old = previous.iter().find(|old| old.object.name == pool.object.name)?;
+                old.selected_namespaces.clone()
             });
-            let known = || {
-                previous.iter().find(|old| old.object.name == pool.object.name)?.selected_namespaces.clone()
-            };
-            pools.push(AddressPool {
-                ranges,
-                selected_namespaces: select(pool, desired).or_else(known),
-                ..pool.clone()
-            });
+            pools.push(AddressPool { ranges, selected_namespaces, ..pool.clone() });
         }
         self.pools = pools;
-        let current = self.address_pools();
-        // A load balancer that is not active yet may be the new name of one that was deleted in the same update.
-        let balancers = self
-            .entries
-            .values()
-            .filter_map(IndexEntry::claim)
-            .map(|claim| claim.active.unwrap_or(claim.newest));
-        let used = balancers.flat_map(|one| one.addresses.iter().map(|vip| (*vip, &one.object.namespace)));
-        let grants = |pool: &AddressPool, (vip, namespace): &(IpAddr, &String)| {
-            pool.holds(*vip) && pool.is_granted_to(namespace)
+
+        let retired = self.retired_pools(previous);
+        self.pools.extend(retired);
+    }
+
+    /// Reduces the previous pools to the VIPs that are in use, and that no current pool grants.
+    fn retired_pools(&self, previous: Vec<AddressPool>) -> Vec<AddressPool> {
+        let grants = |pool: &AddressPool, vip: IpAddr, namespace: &String| {
+            pool.holds(vip) && pool.is_granted_to(namespace)
         };
-        let orphans: BTreeSet<_> =
-            used.filter(|claim| !current.iter().any(|pool| grants(pool, claim))).collect();
+
+        let current = self.address_pools();
+        let mut orphans = BTreeSet::new();
+        for claim in self.entries.values().filter_map(IndexEntry::claim) {
+            // A load balancer that is not active yet may be the new name of one that was deleted in the same update.
+            let balancer = claim.active.unwrap_or(claim.newest);
+            let namespace = &balancer.object.namespace;
+            for &vip in &balancer.addresses {
+                if !current.iter().any(|pool| grants(pool, vip, namespace)) {
+                    orphans.insert((vip, namespace));
+                }
+            }
+        }
+
+        let mut retired = Vec::new();
         for pool in previous {
-            let own = orphans.iter().filter(|claim| grants(&pool, claim));
-            let (ranges, namespaces): (Vec<AddressRange>, _) = own
+            let granted = orphans.iter().filter(|(vip, namespace)| grants(&pool, *vip, namespace));
+            let (ranges, namespaces): (Vec<AddressRange>, _) = granted
                 .map(|(vip, namespace)| (AddressRange::from(IpNet::from(*vip)), (*namespace).clone()))
                 .unzip();
             if !ranges.is_empty() {
-                self.pools.push(AddressPool {
+                retired.push(AddressPool {
                     ranges,
                     namespaces,
                     selected_namespaces: None,
@@ -91,6 +107,7 @@ impl IndexState {
                 });
             }
         }
+        retired
     }
 }
 
@@ -108,14 +125,19 @@ fn without(range: AddressRange, taken: &AddressRange) -> Vec<AddressRange> {
         }
         _ => return vec![range],
     };
-    let lower =
-        (range.first < taken.first).then_some(AddressRange { last: below, is_prefix: false, ..range });
-    let upper = (taken.last < range.last).then_some(AddressRange { first: above, is_prefix: false, ..range });
-    lower.into_iter().chain(upper).collect()
+
+    let mut parts = Vec::new();
+    if range.first < taken.first {
+        parts.push(AddressRange { last: below, is_prefix: false, ..range });
+    }
+    if taken.last < range.last {
+        parts.push(AddressRange { first: above, is_prefix: false, ..range });
+    }
+    parts
 }
 
 /// Returns the namespaces that the pool's selectors match, or `None` while their labels are unknown.
-fn select(pool: &AddressPool, desired: &Desired) -> Option<BTreeSet<String>> {
+fn select_namespaces(pool: &AddressPool, desired: &Desired) -> Option<BTreeSet<String>> {
     if pool.namespace_selectors.is_empty() {
         return Some(BTreeSet::new());
     }

@@ -32,9 +32,8 @@ pub(crate) struct ResolvedService {
 pub(crate) type ResolvedServices = BTreeMap<ServiceKey, Option<ResolvedService>>;
 
 pub(crate) fn resolve_services(desired: &Desired) -> ResolvedServices {
-    let (Some(services), Some(nodes)) = (&desired.service_objects, &desired.nodes) else {
-        return ResolvedServices::new();
-    };
+    let Some(services) = &desired.service_objects else { return ResolvedServices::new() };
+    let Some(nodes) = &desired.nodes else { return ResolvedServices::new() };
     let resolve = |(key, endpoints): (&ServiceKey, &Endpoints)| {
         (key.clone(), services.get(key).map(|service| ResolvedService::new(service, endpoints, nodes)))
     };
@@ -47,41 +46,39 @@ impl ResolvedService {
         endpoints: &Endpoints,
         nodes: &BTreeMap<String, NodeObject>,
     ) -> ResolvedService {
-        let spec = service.spec.iter();
-        let local =
-            service.spec.as_ref().filter(|spec| spec.external_traffic_policy.as_deref() == Some("Local"));
-        let serving = endpoints.iter().filter(|(_, counts)| counts.ready + counts.terminating > 0);
-        let is_empty = !serving.into_iter().any(|(node, _)| local.is_none() || nodes.contains_key(node));
-        let facts = ServiceFacts {
-            health_port: local
-                .and_then(|spec| spec.health_check_node_port?.try_into().ok())
-                .unwrap_or_default(),
-            is_local: local.is_some(),
-            is_empty,
-            cluster_ip: spec
-                .clone()
-                .find_map(|spec| spec.cluster_ip.as_ref()?.parse().ok())
-                .filter(|_| is_empty),
-            terminating_nodes: if local.is_some() {
-                terminating_nodes(endpoints, nodes)
-            } else {
-                BTreeSet::new()
-            },
-        };
-        let external = spec.clone().flat_map(|spec| &spec.external_ips).flatten();
+        let facts = facts(service, endpoints, nodes);
+        let spec = service.spec.as_ref();
+        let external_ips = spec.iter().flat_map(|spec| &spec.external_ips).flatten();
+        let external_ips = external_ips.filter_map(|text| text.parse().ok());
+        let session_affinity = spec.and_then(|spec| spec.session_affinity.as_deref());
         ResolvedService {
-            addresses: external
-                .filter_map(|text| text.parse().ok())
-                .chain(ingress_addresses(service))
-                .collect(),
+            addresses: external_ips.chain(ingress_addresses(service)).collect(),
             ports: service_ports(service),
-            client_affinity: spec.flat_map(|spec| &spec.session_affinity).any(|kind| kind == "ClientIP"),
+            client_affinity: session_affinity == Some("ClientIP"),
             excludes_nodes: excludes_nodes(service, nodes),
-            facts,
             backends: nodes_with_endpoints(endpoints, nodes),
-            wanted_nodes: local.is_none().then(|| wanted_nodes(endpoints)),
+            wanted_nodes: if facts.is_local { None } else { Some(wanted_nodes(endpoints)) },
+            facts,
         }
     }
+}
+
+fn facts(service: &Service, endpoints: &Endpoints, nodes: &BTreeMap<String, NodeObject>) -> ServiceFacts {
+    let spec = service.spec.as_ref();
+    let is_local = spec.is_some_and(|spec| spec.external_traffic_policy.as_deref() == Some("Local"));
+    let mut serving = endpoints.iter().filter(|(_, counts)| counts.ready + counts.terminating > 0);
+    let is_empty = !serving.any(|(node, _)| !is_local || nodes.contains_key(node));
+
+    let mut facts = ServiceFacts { is_local, is_empty, ..ServiceFacts::default() };
+    if is_local {
+        let health_port = spec.and_then(|spec| spec.health_check_node_port?.try_into().ok());
+        facts.health_port = health_port.unwrap_or_default();
+        facts.terminating_nodes = terminating_nodes(endpoints, nodes);
+    }
+    if is_empty {
+        facts.cluster_ip = spec.and_then(|spec| spec.cluster_ip.as_ref()?.parse().ok());
+    }
+    facts
 }
 
 fn terminating_nodes(endpoints: &Endpoints, nodes: &BTreeMap<String, NodeObject>) -> BTreeSet<IpAddr> {

@@ -19,14 +19,16 @@ impl RolloutState {
     /// Returns the initial state of an object that was recreated under the same name. Nodes keep the old object's version until
     /// the new rollout reaches them.
     pub(crate) fn in_place_of(other: &IndexEntry, uid: &str) -> Option<RolloutState> {
-        let former = other.settled()?;
-        Some(RolloutState::starting_from(former, uid, former.rollout.as_ref().or(other.leaves_by())?.clone()))
+        let previous_version = other.settled()?;
+        let rollout = previous_version.rollout.as_ref().or(other.deletion_rollout())?;
+        Some(RolloutState::starting_from(previous_version, uid, rollout.clone()))
     }
 
     /// Returns a state in which all nodes have another object's filter as the previous version of the object `uid`.
-    fn starting_from(former: &Filter, uid: &str, rollout: Rollout) -> RolloutState {
+    fn starting_from(previous_version: &Filter, uid: &str, rollout: Rollout) -> RolloutState {
         // The old generation is meaningless, because the new object starts counting again.
-        let object = ObjectRef { uid: uid.to_owned(), generation: NO_GENERATION, ..former.object.clone() };
+        let object =
+            ObjectRef { uid: uid.to_owned(), generation: NO_GENERATION, ..previous_version.object.clone() };
         RolloutState {
             target: Some(NO_GENERATION),
             progress: Progress {
@@ -35,7 +37,7 @@ impl RolloutState {
                 ..Progress::done()
             },
             rollout,
-            previous: Some(Box::new(Filter { object, ..former.clone() })),
+            previous: Some(Box::new(Filter { object, ..previous_version.clone() })),
         }
     }
 
@@ -43,25 +45,27 @@ impl RolloutState {
     pub fn summary(
         &self,
         uid: &str,
-        seen: &[NodeObservation],
+        observations: &[NodeObservation],
         others_turn: bool,
         now: i64,
     ) -> RolloutSummary {
-        RolloutContext { others_turn, ..self.going(uid, None) }.summary(&self.progress, seen, now)
+        RolloutContext { others_turn, ..self.context(uid, None) }.summary(&self.progress, observations, now)
     }
 
     /// Returns the one-based wave that will update `node`, and the number of waves. Returns `None` if the rollout has ended or
     /// has reached the node.
-    pub fn wave_of(&self, uid: &str, seen: &[NodeObservation], node: &str) -> Option<(usize, usize)> {
-        let goes_on = !matches!(self.progress.phase, Phase::RolledBack(_) | Phase::Done);
-        goes_on.then(|| self.going(uid, None).wave_of(&self.progress, seen, node)).flatten()
+    pub fn wave_of(&self, uid: &str, observations: &[NodeObservation], node: &str) -> Option<(usize, usize)> {
+        if matches!(self.progress.phase, Phase::RolledBack(_) | Phase::Done) {
+            return None;
+        }
+        self.context(uid, None).wave_of(&self.progress, observations, node)
     }
 
     pub fn max_unreachable(&self) -> Share {
         self.rollout.max_unreachable
     }
 
-    fn going<'a>(&'a self, policy: &'a str, command: Option<RolloutCommand>) -> RolloutContext<'a> {
+    fn context<'a>(&'a self, policy: &'a str, command: Option<RolloutCommand>) -> RolloutContext<'a> {
         RolloutContext {
             rollout: &self.rollout,
             policy,
@@ -108,19 +112,19 @@ impl IndexEntry {
 
     /// Whether a deletion of this filter is rolled out in waves.
     pub(crate) fn leaves_in_waves(&self) -> bool {
-        self.leaves_by().is_some()
+        self.deletion_rollout().is_some()
     }
 
     /// Returns the rollout settings for a deletion. After a rollback, the active version may have none, so the settings of the
     /// last rollout apply.
-    fn leaves_by(&self) -> Option<&Rollout> {
+    fn deletion_rollout(&self) -> Option<&Rollout> {
         let last = self.rollout.as_ref().map(|rollout_state| &rollout_state.rollout);
         self.active_filter()?.rollout.as_ref().or(last)
     }
 
     /// Whether the newest version was rolled back.
     pub(crate) fn is_rolled_back(&self) -> bool {
-        let newest = self.last_valid.as_ref().map(|good| good.object().generation);
+        let newest = self.last_valid.as_ref().map(|policy| policy.object().generation);
         self.rollout.as_ref().is_some_and(|rollout_state| {
             matches!(rollout_state.progress.phase, Phase::RolledBack(_))
                 && rollout_state.target.is_some()
@@ -128,6 +132,7 @@ impl IndexEntry {
         })
     }
 
+    /// Whether the object was deleted, and no rollout is still removing it from nodes.
     pub(crate) fn has_left(&self) -> bool {
         self.deleted
             && self.rollout.as_ref().is_none_or(|rollout_state| rollout_state.progress.phase == Phase::Done)
@@ -148,10 +153,10 @@ impl IndexEntry {
     /// Returns the command for that version.
     fn command(&self) -> Option<RolloutCommand> {
         let target = self.rollout.as_ref()?.target?;
-        let applies = |one: &TargetedCommand| {
-            one.generation() == Some(target) || self.target_hash().as_ref() == Some(&one.version)
+        let applies = |targeted: &TargetedCommand| {
+            targeted.generation() == Some(target) || self.target_hash().as_ref() == Some(&targeted.version)
         };
-        self.commands().flatten().filter(applies).map(|one| one.command).max()
+        self.commands().flatten().filter(applies).map(|targeted| targeted.command).max()
     }
 
     /// Returns the rollout state for `newest`, starting a new rollout if that version is new. `newest` is `None` for a deleted
@@ -163,44 +168,44 @@ impl IndexEntry {
         now: i64,
     ) -> Option<RolloutState> {
         let target = newest.map(|filter| filter.object.generation);
-        let planned = self.active_filter();
-        let rollout = newest.map_or(self.leaves_by(), |newest| newest.rollout.as_ref())?.clone();
+        let settings = match newest {
+            Some(newest) => newest.rollout.as_ref()?,
+            None => self.deletion_rollout()?,
+        };
         // A deletion never rolls back, because no object is left on which a user could promote it.
-        let rollout = Rollout { auto_rollback: rollout.auto_rollback && target.is_some(), ..rollout };
-        match &self.rollout {
-            Some(rollout_state) if rollout_state.target == target => return Some(rollout_state.clone()),
-            // Only the rollout settings changed, so keep the progress. A different canary selector restarts the rollout instead.
-            Some(rollout_state)
-                if rollout_state.is_under_way()
-                    && is_same(newest, planned)
-                    && (rollout_state.progress.phase == Phase::Done
-                        || rollout_state.rollout.canary == rollout.canary) =>
-            {
-                let mut next = RolloutState { target, rollout, ..rollout_state.clone() };
-                if !has_same_waves(&rollout_state.rollout, &next.rollout) {
-                    let concerned = nodes.iter().filter(|node| next.concerns(newest, node));
-                    let seen: Vec<NodeObservation> =
-                        concerned.map(|node| unheard(node, &next.rollout)).collect();
-                    next.progress = next.going(&self.uid, None).resume(&next.progress, &seen, now);
+        let rollout =
+            Rollout { auto_rollback: settings.auto_rollback && target.is_some(), ..settings.clone() };
+
+        if let Some(current) = &self.rollout {
+            if current.target == target {
+                return Some(current.clone());
+            }
+            // If only the rollout settings changed, the progress stays. A different canary selector restarts the rollout instead.
+            let keeps_progress = current.is_under_way()
+                && is_same(newest, self.active_filter())
+                && (current.progress.phase == Phase::Done || current.rollout.canary == rollout.canary);
+            if keeps_progress {
+                let mut next = RolloutState { target, rollout, ..current.clone() };
+                if !has_same_waves(&current.rollout, &next.rollout) {
+                    let observations = next.pending_observations(newest, nodes);
+                    next.progress = next.context(&self.uid, None).resume(&next.progress, &observations, now);
                 }
                 return Some(next);
             }
-            _ => {}
         }
-        let former = self.settled();
-        let mut rollout_state = RolloutState {
+
+        let previous = self.settled();
+        let mut next = RolloutState {
             target,
             progress: Progress::done(),
             rollout,
-            previous: former.cloned().map(Box::new),
+            previous: previous.cloned().map(Box::new),
         };
-        if !is_same(newest, former) {
-            let concerned = nodes.iter().filter(|node| rollout_state.concerns(newest, node));
-            let seen: Vec<NodeObservation> =
-                concerned.map(|node| unheard(node, &rollout_state.rollout)).collect();
-            rollout_state.progress = rollout_state.going(&self.uid, None).begin(&seen, now);
+        if !is_same(newest, previous) {
+            let observations = next.pending_observations(newest, nodes);
+            next.progress = next.context(&self.uid, None).begin(&observations, now);
         }
-        Some(rollout_state)
+        Some(next)
     }
 
     /// Marks the rollout as done if it has no previous version.
@@ -216,14 +221,10 @@ impl IndexEntry {
 
     /// Uses the target as the previous version if none is known, so that an abort keeps the filter active.
     pub(crate) fn assume_previous(&mut self) {
-        let to = self
-            .rollout
-            .as_ref()
-            .filter(|rollout_state| rollout_state.previous.is_none())
-            .and_then(|rollout_state| rollout_state.target);
-        let version = self.filters().find(|filter| Some(filter.object.generation) == to).cloned();
-        if let Some((rollout_state, version)) = self.rollout.as_mut().zip(version) {
-            rollout_state.previous = Some(Box::new(version));
+        let Some(RolloutState { target: Some(target), previous: None, .. }) = self.rollout else { return };
+        let version = self.filters().find(|filter| filter.object.generation == target).cloned();
+        if let Some(rollout_state) = &mut self.rollout {
+            rollout_state.previous = version.map(Box::new);
         }
     }
 
@@ -233,17 +234,17 @@ impl IndexEntry {
     }
 
     /// Whether any reached node has yet to report on the version.
-    pub(crate) fn is_unanswered(&self, seen: &[NodeObservation]) -> bool {
+    pub(crate) fn is_unanswered(&self, observations: &[NodeObservation]) -> bool {
         let Some(rollout_state) = &self.rollout else { return false };
-        rollout_state.going(&self.uid, None).is_unanswered(&rollout_state.progress, seen)
+        rollout_state.context(&self.uid, None).is_unanswered(&rollout_state.progress, observations)
     }
 
     /// Steps the rollout. Returns true if its progress changed.
-    pub(crate) fn observe(&mut self, seen: &[NodeObservation], others_turn: bool, now: i64) -> bool {
+    pub(crate) fn observe(&mut self, observations: &[NodeObservation], others_turn: bool, now: i64) -> bool {
         let command = self.command();
         let Some(rollout_state) = &mut self.rollout else { return false };
-        let going = RolloutContext { others_turn, ..rollout_state.going(&self.uid, command) };
-        let next = going.step(&rollout_state.progress, seen, now);
+        let context = RolloutContext { others_turn, ..rollout_state.context(&self.uid, command) };
+        let next = context.step(&rollout_state.progress, observations, now);
         let moved = next != rollout_state.progress;
         rollout_state.progress = next;
         moved
@@ -252,15 +253,22 @@ impl IndexEntry {
     /// Returns the end of the current hold, in Unix milliseconds.
     pub(crate) fn holds_until(&self) -> Option<i64> {
         let rollout_state = self.rollout.as_ref()?;
-        rollout_state.going(&self.uid, None).holds_until(&rollout_state.progress)
+        rollout_state.context(&self.uid, None).holds_until(&rollout_state.progress)
     }
 }
 
 impl RolloutState {
-    /// Whether either version selects the node.
-    fn concerns(&self, newest: Option<&Filter>, node: &KnownNode) -> bool {
-        let mut either = newest.into_iter().chain(self.previous.as_deref());
-        either.any(|one| one.nodes.matches(node.labels))
+    /// Returns an observation for each node that either version selects, as if none had reported yet.
+    fn pending_observations<'a>(
+        &self,
+        newest: Option<&Filter>,
+        nodes: &[KnownNode<'a>],
+    ) -> Vec<NodeObservation<'a>> {
+        let is_selected = |node: &&KnownNode| {
+            let mut versions = newest.into_iter().chain(self.previous.as_deref());
+            versions.any(|version| version.nodes.matches(node.labels))
+        };
+        nodes.iter().filter(is_selected).map(|node| pending_observation(node, &self.rollout)).collect()
     }
 
     pub(crate) fn is_under_way(&self) -> bool {
@@ -268,7 +276,7 @@ impl RolloutState {
     }
 }
 
-fn unheard<'a>(node: &KnownNode<'a>, rollout: &Rollout) -> NodeObservation<'a> {
+fn pending_observation<'a>(node: &KnownNode<'a>, rollout: &Rollout) -> NodeObservation<'a> {
     NodeObservation {
         name: node.name,
         canary: is_canary(rollout, node.labels),
@@ -279,13 +287,14 @@ fn unheard<'a>(node: &KnownNode<'a>, rollout: &Rollout) -> NodeObservation<'a> {
 }
 
 /// Whether two versions are equal apart from their metadata and rollout settings.
-fn is_same(one: Option<&Filter>, other: Option<&Filter>) -> bool {
-    let bare = |filter: &Filter| Filter { object: ObjectRef::default(), rollout: None, ..filter.clone() };
-    one.map(bare) == other.map(bare)
+fn is_same(left: Option<&Filter>, right: Option<&Filter>) -> bool {
+    let without_metadata =
+        |filter: &Filter| Filter { object: ObjectRef::default(), rollout: None, ..filter.clone() };
+    left.map(without_metadata) == right.map(without_metadata)
 }
 
-fn has_same_waves(one: &Rollout, other: &Rollout) -> bool {
-    one.steps.iter().map(|step| step.nodes).eq(other.steps.iter().map(|step| step.nodes))
+fn has_same_waves(left: &Rollout, right: &Rollout) -> bool {
+    left.steps.iter().map(|step| step.nodes).eq(right.steps.iter().map(|step| step.nodes))
 }
 
 pub(crate) fn is_canary(rollout: &Rollout, labels: &BTreeMap<String, String>) -> bool {

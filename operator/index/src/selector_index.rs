@@ -16,23 +16,25 @@ pub(crate) struct SelectorIndex<'a> {
 impl<'a> SelectorIndex<'a> {
     /// A `None` selector is a candidate for every node.
     pub fn of(selectors: impl Iterator<Item = Option<&'a NodeSelector>>) -> SelectorIndex<'a> {
-        let mut candidates = SelectorIndex::default();
+        let mut index = SelectorIndex::default();
         for (position, selector) in selectors.enumerate() {
-            let alike = match selector.and_then(|selector| selector.match_labels.first_key_value()) {
-                Some((key, value)) => candidates.by_label.entry((key, value)).or_default(),
-                None => &mut candidates.others,
+            let positions = match selector.and_then(|selector| selector.match_labels.first_key_value()) {
+                Some((key, value)) => index.by_label.entry((key, value)).or_default(),
+                None => &mut index.others,
             };
-            alike.push(position);
+            positions.push(position);
         }
-        candidates
+        index
     }
 
     /// Returns the positions of the selectors that may match `labels`, in ascending order.
-    pub fn on(&self, labels: &'a BTreeMap<String, String>) -> Vec<usize> {
-        let with =
-            |(key, value): (&'a String, &'a String)| self.by_label.get(&(key.as_str(), value.as_str()));
-        let mut positions: Vec<usize> =
-            labels.iter().filter_map(with).chain([&self.others]).flatten().copied().collect();
+    pub fn candidates(&self, labels: &'a BTreeMap<String, String>) -> Vec<usize> {
+        let mut positions = self.others.clone();
+        for (key, value) in labels {
+            if let Some(with_label) = self.by_label.get(&(key.as_str(), value.as_str())) {
+                positions.extend(with_label);
+            }
+        }
         positions.sort_unstable();
         positions
     }
@@ -61,9 +63,9 @@ mod tests {
             has_rack,
             asks(&[("zone", "a")]),
         ];
-        let candidates = SelectorIndex::of(selectors.iter().map(Some).chain([None]));
-        assert_eq!(candidates.on(&labels(&[("role", "edge"), ("zone", "a")])), [0, 2, 3, 4]);
-        assert_eq!(candidates.on(&labels(&[("role", "core"), ("zone", "b")])), [1, 2, 4]);
-        assert_eq!(candidates.on(&labels(&[])), [2, 4]);
+        let index = SelectorIndex::of(selectors.iter().map(Some).chain([None]));
+        assert_eq!(index.candidates(&labels(&[("role", "edge"), ("zone", "a")])), [0, 2, 3, 4]);
+        assert_eq!(index.candidates(&labels(&[("role", "core"), ("zone", "b")])), [1, 2, 4]);
+        assert_eq!(index.candidates(&labels(&[])), [2, 4]);
     }
 }

@@ -22,8 +22,10 @@ impl ServiceKey {
     }
 
     pub fn of(service: &Service) -> ServiceKey {
-        let (namespace, name) = (service.metadata.namespace.clone(), service.metadata.name.clone());
-        ServiceKey { namespace: namespace.unwrap_or_default(), name: name.unwrap_or_default() }
+        ServiceKey {
+            namespace: service.metadata.namespace.clone().unwrap_or_default(),
+            name: service.metadata.name.clone().unwrap_or_default(),
+        }
     }
 
     /// Returns the Service in a balancer's `backends.service`.
@@ -66,7 +68,8 @@ pub fn generated_name(service: &str, uid: &str) -> String {
 /// Returns the Service for which the operator generated this balancer, or `None` for a user's balancer.
 pub fn generated_for(balancer: &XdpLoadBalancer) -> Option<&OwnerReference> {
     balancer.metadata.owner_references.iter().flatten().find(|owner| {
-        (owner.api_version.as_str(), owner.kind.as_str()) == ("v1", "Service")
+        owner.api_version == "v1"
+            && owner.kind == "Service"
             && balancer.metadata.name == Some(generated_name(&owner.name, &owner.uid))
     })
 }
@@ -74,7 +77,8 @@ pub fn generated_for(balancer: &XdpLoadBalancer) -> Option<&OwnerReference> {
 /// Returns the Service of a generated balancer that has lost its owner reference, as in a restore from a backup. Nodes never run
 /// such a copy. It only records the addresses that the Service had.
 pub fn restored_for(balancer: &XdpLoadBalancer) -> Option<ServiceKey> {
-    let (service, metadata) = (ServiceKey::named_by(balancer)?, &balancer.metadata);
+    let service = ServiceKey::named_by(balancer)?;
+    let metadata = &balancer.metadata;
     let (prefix, hash) = metadata.name.as_ref()?.rsplit_once('-')?;
     let is_copy = metadata.owner_references.as_ref().is_none_or(Vec::is_empty)
         && *metadata.labels.as_ref()?.get(SERVICE_LABEL)? == service.name
@@ -88,7 +92,8 @@ pub fn restored_for(balancer: &XdpLoadBalancer) -> Option<ServiceKey> {
 
 /// Returns the addresses in `status.loadBalancer.ingress` that kube-proxy handles.
 pub fn ingress_addresses(service: &Service) -> Vec<IpAddr> {
-    let ingress = service.status.iter().flat_map(|status| &status.load_balancer).flat_map(|one| &one.ingress);
+    let ingress =
+        service.status.iter().flat_map(|status| &status.load_balancer).flat_map(|balancer| &balancer.ingress);
     let handled = ingress.flatten().filter(|entry| entry.ip_mode.as_deref() != Some("Proxy"));
     handled.filter_map(|entry| entry.ip.as_ref()?.parse().ok()).collect()
 }
@@ -96,7 +101,9 @@ pub fn ingress_addresses(service: &Service) -> Vec<IpAddr> {
 /// Returns the protocol number and port number of each of a Service's ports.
 pub fn service_ports(service: &Service) -> BTreeSet<(u8, u16)> {
     let ports = service.spec.iter().flat_map(|spec| &spec.ports).flatten().filter_map(|port| {
-        Some((protocol_number(port.protocol.as_deref().unwrap_or("TCP"))?, port.port.try_into().ok()?))
+        let protocol = protocol_number(port.protocol.as_deref().unwrap_or("TCP"))?;
+        let number = port.port.try_into().ok()?;
+        Some((protocol, number))
     });
     ports.collect()
 }

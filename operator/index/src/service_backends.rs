@@ -9,7 +9,7 @@ use sluice_plan::Hash;
 use sluice_policy::Backend;
 
 use crate::desired::NodeObject;
-use crate::service::{EndpointCounts, Endpoints};
+use crate::service::Endpoints;
 
 /// With the policy Cluster, a Service has at least this many backends if the cluster has them. More would use up a node's counters.
 const MIN_NODES: usize = 8;
@@ -26,12 +26,21 @@ pub(crate) fn nodes_with_endpoints(
 ) -> Vec<Backend> {
     let address = |name: &String| nodes.get(name)?.internal_address;
     let located = endpoints.iter().filter_map(|(name, counts)| Some((address(name)?, counts)));
-    let measures: [fn(&EndpointCounts) -> u32; 2] = [|counts| counts.ready, |counts| counts.terminating];
-    let measure = measures.into_iter().find(|measure| located.clone().any(|(_, counts)| measure(counts) > 0));
+    let has_ready = located.clone().any(|(_, counts)| counts.ready > 0);
+    let has_terminating = located.clone().any(|(_, counts)| counts.terminating > 0);
     let mut totals = BTreeMap::<IpAddr, u32>::new();
     for (address, counts) in located {
-        *totals.entry(address).or_default() += measure.map_or(1, |measure| measure(counts));
+        let share = if has_ready {
+            counts.ready
+        } else if has_terminating {
+            counts.terminating
+        } else {
+            1
+        };
+        *totals.entry(address).or_default() += share;
     }
+
+    // Totals above the highest weight are scaled down in proportion.
     let limit = u32::from(MAX_WEIGHT);
     let largest = totals.values().copied().fold(limit, u32::max);
     let weight = |count: u32| u16::try_from((count * limit).div_ceil(largest)).unwrap_or(MAX_WEIGHT);
@@ -68,9 +77,9 @@ pub(crate) fn cluster_backends(
     with_pods: &BTreeSet<IpAddr>,
     count: usize,
 ) -> Vec<Backend> {
-    let found = candidates.iter().filter(|node| with_pods.contains(&node.address)).count();
-    let is_spare =
-        |address: &IpAddr| found > 0 && found * 2 >= with_pods.len() && !with_pods.contains(address);
+    let candidates_with_pods = candidates.iter().filter(|node| with_pods.contains(&node.address)).count();
+    let follows_pods = candidates_with_pods > 0 && candidates_with_pods * 2 >= with_pods.len();
+    let is_spare = |address: &IpAddr| follows_pods && !with_pods.contains(address);
     if candidates.len() > count {
         candidates.sort_by_cached_key(|Candidate { address, is_out_of_service }| {
             (is_spare(address), *is_out_of_service, Hash::of(format!("{uid} {address}").as_bytes()))
@@ -78,7 +87,10 @@ pub(crate) fn cluster_backends(
         candidates.truncate(count);
     }
     let addresses: BTreeSet<IpAddr> = candidates.into_iter().map(|node| node.address).collect();
-    addresses.into_iter().map(|address| Backend { address, weight: (!is_spare(&address)).into() }).collect()
+    addresses
+        .into_iter()
+        .map(|address| Backend { address, weight: if is_spare(&address) { 0 } else { 1 } })
+        .collect()
 }
 
 /// Returns the smallest ring for this many backends.

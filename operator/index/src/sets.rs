@@ -49,29 +49,35 @@ impl Sets {
     /// Resolves all sets again. Returns true if the contents or the status of any set changed.
     pub fn update(
         &mut self,
-        entry: &BTreeMap<ObjectKey, IndexEntry>,
+        entries: &BTreeMap<ObjectKey, IndexEntry>,
         hosts: &BTreeMap<String, HostState>,
         lists: &BTreeMap<ListRef, ListState>,
     ) -> bool {
-        let list = |_: &SetDefinition, wanted: &ListRef| match wanted {
+        let list_state = |_: &SetDefinition, wanted: &ListRef| match wanted {
             ListRef::Feed(feed) => self.feeds.get(feed).cloned(),
             ListRef::Host(name) => hosts.get(name).map(HostState::list),
             other => lists.get(other).cloned(),
         };
-        let existing = definitions(entry, false).collect();
-        let mut resolved = resolve(&existing, &list, &self.resolved, self.now);
-        self.timetables.update(&in_use(entry), &existing, &list, (&resolved, self.now));
+        let existing = existing_definitions(entries).collect();
+        let mut resolved = resolve(&existing, &list_state, &self.resolved, self.now);
+        self.timetables.update(&in_use(entries), &existing, &list_state, &resolved, self.now);
+
         // Deleted sets remain while filters use them. Their external lists are no longer updated, but their entries still expire.
-        let gone = resolve(&definitions(entry, true).collect(), &|_, _| None, &self.resolved, self.now);
-        resolved.extend(gone.into_iter().filter(|(_, found)| found.unresolved.is_none()));
+        let deleted = entries.iter().filter(|(_, entry)| entry.deleted).filter_map(definition).collect();
+        let deleted = resolve(&deleted, &|_, _| None, &self.resolved, self.now);
+        resolved.extend(deleted.into_iter().filter(|(_, resolution)| resolution.unresolved.is_none()));
+
         // Keep the old contents of sets that cannot be resolved again or that have no valid definition.
         for (name, old) in &self.resolved {
-            if !resolved.contains_key(name) && entry.contains_key(&key(name)) {
+            if !resolved.contains_key(name) && entries.contains_key(&key(name)) {
                 resolved.insert(name.clone(), old.lasting());
             }
         }
+
         let changed = resolved.len() != self.resolved.len()
-            || resolved.iter().any(|(name, new)| self.resolved.get(name).is_none_or(|old| !same(old, new)));
+            || resolved
+                .iter()
+                .any(|(name, new)| self.resolved.get(name).is_none_or(|old| !is_same(old, new)));
         self.resolved = resolved;
         changed
     }
@@ -82,19 +88,20 @@ impl Sets {
     }
 
     /// Returns the names of the sets in the source, and whether each has contents.
-    pub fn known<'a>(&self, entry: &'a BTreeMap<ObjectKey, IndexEntry>) -> BTreeMap<&'a str, bool> {
+    pub fn known<'a>(&self, entries: &'a BTreeMap<ObjectKey, IndexEntry>) -> BTreeMap<&'a str, bool> {
         let is_set =
             |(key, entry): &(&ObjectKey, &IndexEntry)| key.kind == Kind::XdpAddressSet && !entry.deleted;
-        let has_contents = |name: &str| self.resolved.get(name).is_some_and(|found| found.contents.is_some());
-        entry.iter().filter(is_set).map(|(key, _)| (key.name.as_str(), has_contents(&key.name))).collect()
+        let has_contents =
+            |name: &str| self.resolved.get(name).is_some_and(|resolution| resolution.contents.is_some());
+        entries.iter().filter(is_set).map(|(key, _)| (key.name.as_str(), has_contents(&key.name))).collect()
     }
 
     pub fn contents(&self) -> impl Iterator<Item = (&String, &Arc<Contents>)> {
-        self.resolved.iter().filter_map(|(name, found)| Some((name, found.contents.as_ref()?)))
+        self.resolved.iter().filter_map(|(name, resolution)| Some((name, resolution.contents.as_ref()?)))
     }
 }
 
-fn same(old: &Resolution, new: &Resolution) -> bool {
+fn is_same(old: &Resolution, new: &Resolution) -> bool {
     let contents = match (&old.contents, &new.contents) {
         (Some(old), Some(new)) => Arc::ptr_eq(old, new),
         (None, None) => true,
@@ -107,33 +114,34 @@ fn same(old: &Resolution, new: &Resolution) -> bool {
         && old.next_expiry == new.next_expiry
 }
 
-/// Returns the definitions of the deleted sets if `gone` is true, and of the existing sets otherwise.
-fn definitions(
-    entry: &BTreeMap<ObjectKey, IndexEntry>,
-    gone: bool,
+/// Returns the name and the last valid definition of an entry, if it is a set.
+fn definition<'a>((key, entry): (&'a ObjectKey, &'a IndexEntry)) -> Option<(&'a str, &'a SetDefinition)> {
+    match &entry.last_valid {
+        Some(Policy::Set(definition)) => Some((key.name.as_str(), definition)),
+        _ => None,
+    }
+}
+
+fn existing_definitions(
+    entries: &BTreeMap<ObjectKey, IndexEntry>,
 ) -> impl Iterator<Item = (&str, &SetDefinition)> {
-    entry.iter().filter(move |(_, entry)| entry.deleted == gone).filter_map(|(key, entry)| {
-        match &entry.last_valid {
-            Some(Policy::Set(definition)) => Some((key.name.as_str(), definition)),
-            _ => None,
-        }
-    })
+    entries.iter().filter(|(_, entry)| !entry.deleted).filter_map(definition)
 }
 
 /// Returns the feeds that existing sets refer to.
-pub(crate) fn feeds(entry: &BTreeMap<ObjectKey, IndexEntry>) -> BTreeSet<Feed> {
-    let lists = definitions(entry, false).flat_map(|(_, definition)| &definition.lists);
+pub(crate) fn feeds(entries: &BTreeMap<ObjectKey, IndexEntry>) -> BTreeSet<Feed> {
+    let lists = existing_definitions(entries).flat_map(|(_, definition)| &definition.lists);
     lists.filter_map(ListRef::feed).cloned().collect()
 }
 
 /// Returns the host names of existing sets.
-pub(crate) fn hosts(entry: &BTreeMap<ObjectKey, IndexEntry>) -> impl Iterator<Item = &String> {
-    definitions(entry, false).flat_map(|(_, definition)| &definition.lists).filter_map(ListRef::host)
+pub(crate) fn hosts(entries: &BTreeMap<ObjectKey, IndexEntry>) -> impl Iterator<Item = &String> {
+    existing_definitions(entries).flat_map(|(_, definition)| &definition.lists).filter_map(ListRef::host)
 }
 
 /// Returns an error for the first unusable set of a filter. `known` maps each existing set to whether it has contents.
 pub fn check_sets(filter: &Filter, known: &BTreeMap<&str, bool>) -> Option<SetReferenceError> {
-    first_unusable(named(filter), known)
+    first_unusable(rule_references(filter).into_iter(), known)
 }
 
 /// Returns the first `neverDrop` set that has no contents. A deleted set keeps its contents while a protection names it.
@@ -142,7 +150,8 @@ pub(crate) fn check_never_drop(
     sets: &Sets,
     known: &BTreeMap<&str, bool>,
 ) -> Option<SetReferenceError> {
-    let missing = never_drop(protection).filter(|(_, name)| sets.contents().all(|(known, _)| known != *name));
+    let missing = never_drop_references(protection)
+        .filter(|(_, name)| sets.contents().all(|(loaded, _)| loaded != *name));
     first_unusable(missing, known)
 }
 
@@ -151,19 +160,19 @@ pub fn check_never_drop_sets(
     protection: &Protection,
     known: &BTreeMap<&str, bool>,
 ) -> Option<SetReferenceError> {
-    first_unusable(never_drop(protection), known)
+    first_unusable(never_drop_references(protection), known)
 }
 
-fn never_drop(protection: &Protection) -> impl Iterator<Item = (String, &String)> {
+fn never_drop_references(protection: &Protection) -> impl Iterator<Item = (String, &String)> {
     let names = protection.never_drop_sets.iter().enumerate();
     names.map(|(index, name)| (format!("spec.neverDrop.sets[{index}]"), name))
 }
 
 fn first_unusable<'a>(
-    mut named: impl Iterator<Item = (String, &'a String)>,
+    mut references: impl Iterator<Item = (String, &'a String)>,
     known: &BTreeMap<&str, bool>,
 ) -> Option<SetReferenceError> {
-    named.find_map(|(path, name)| {
+    references.find_map(|(path, name)| {
         let problem = match known.get(name.as_str()) {
             Some(true) => return None,
             Some(false) => {
@@ -182,37 +191,36 @@ fn first_unusable<'a>(
 }
 
 /// Returns the sets that `spec.rules` name, each with its field path.
-fn named(filter: &Filter) -> impl Iterator<Item = (String, &String)> {
-    filter.spec_rules().iter().enumerate().flat_map(|(rule, found)| {
-        let sides = [("sources", &found.matches.sources), ("destinations", &found.matches.destinations)];
-        sides.into_iter().flat_map(move |(side, set)| {
-            let names = set.iter().flat_map(|set| &set.sets).enumerate();
-            names.map(move |(index, name)| (format!("spec.rules[{rule}].match.{side}.sets[{index}]"), name))
-        })
-    })
+fn rule_references(filter: &Filter) -> Vec<(String, &String)> {
+    let mut references = Vec::new();
+    for (rule_index, rule) in filter.spec_rules().iter().enumerate() {
+        let sides = [("sources", &rule.matches.sources), ("destinations", &rule.matches.destinations)];
+        for (side, addresses) in sides {
+            let Some(addresses) = addresses else { continue };
+            for (index, name) in addresses.sets.iter().enumerate() {
+                references.push((format!("spec.rules[{rule_index}].match.{side}.sets[{index}]"), name));
+            }
+        }
+    }
+    references
 }
 
 /// Returns the names of the sets that active filters and protections use.
-pub(crate) fn in_use(entry: &BTreeMap<ObjectKey, IndexEntry>) -> BTreeSet<String> {
-    let versions = entry.values().flat_map(|entry| {
-        let newest = match &entry.last_valid {
-            Some(Policy::Filter(filter)) => Some(filter),
-            _ => None,
-        };
-        newest.into_iter().chain(entry.active_filter()).chain(entry.previous())
-    });
-    let protections = entry.values().filter_map(IndexEntry::protection);
-    versions.flat_map(Filter::sets).chain(protections.flat_map(|one| &one.never_drop_sets)).cloned().collect()
+pub(crate) fn in_use(entries: &BTreeMap<ObjectKey, IndexEntry>) -> BTreeSet<String> {
+    let filter_sets = entries.values().flat_map(IndexEntry::filters).flat_map(Filter::sets);
+    let protections = entries.values().filter_map(IndexEntry::protection);
+    let never_drop_sets = protections.flat_map(|protection| &protection.never_drop_sets);
+    filter_sets.chain(never_drop_sets).cloned().collect()
 }
 
 /// Returns the rule name and set name of each reference to a deleted set.
-pub(crate) fn gone<'a>(
+pub(crate) fn deleted_references<'a>(
     filter: &'a Filter,
-    entry: &BTreeMap<ObjectKey, IndexEntry>,
+    entries: &BTreeMap<ObjectKey, IndexEntry>,
 ) -> Vec<(&'a str, &'a str)> {
-    let is_gone = |name: &str| entry.get(&key(name)).is_none_or(|entry| entry.deleted);
-    let of_rule = |rule: &'a Rule| rule.matches.sets().map(|name| (rule.name.as_str(), name.as_str()));
-    filter.spec_rules().iter().flat_map(of_rule).filter(|(_, name)| is_gone(name)).collect()
+    let is_deleted = |name: &str| entries.get(&key(name)).is_none_or(|entry| entry.deleted);
+    let references_of = |rule: &'a Rule| rule.matches.sets().map(|name| (rule.name.as_str(), name.as_str()));
+    filter.spec_rules().iter().flat_map(references_of).filter(|(_, name)| is_deleted(name)).collect()
 }
 
 pub(crate) fn key(name: &str) -> ObjectKey {

@@ -21,7 +21,7 @@ use crate::service::ServiceFacts;
 const STRING_KEYS: &str = "the index has string keys only";
 
 /// The maximum number of deleted objects whose generation is remembered.
-const DELETED: usize = 1_000;
+const MAX_REMEMBERED_DELETIONS: usize = 1_000;
 
 /// The state with which a restarted operator serves the last valid versions before it has read its source.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -116,16 +116,17 @@ impl IndexState {
 
     /// Removes the entries for which `stays` returns false, and remembers their generations in directory mode.
     pub(crate) fn retain(&mut self, mut stays: impl FnMut(&ObjectKey, &mut IndexEntry) -> bool) {
-        let gone = self.entries.extract_if(.., |key, entry| !stays(key, entry));
-        let counted = gone.filter(|(key, entry)| entry.uid == uid_by_name(key));
-        self.deleted.extend(counted.map(|(key, entry)| (key, entry.generation)));
-        self.deleted.drain(..self.deleted.len().saturating_sub(DELETED));
+        let removed = self.entries.extract_if(.., |key, entry| !stays(key, entry));
+        let from_directory = removed.filter(|(key, entry)| entry.uid == uid_by_name(key));
+        self.deleted.extend(from_directory.map(|(key, entry)| (key, entry.generation)));
+        self.deleted.drain(..self.deleted.len().saturating_sub(MAX_REMEMBERED_DELETIONS));
     }
 
     /// Removes and returns the generation that an object had when it was deleted, or 0.
     pub(crate) fn take_deleted(&mut self, key: &ObjectKey) -> i64 {
-        let found = self.deleted.iter().position(|(deleted, _)| deleted == key);
-        found.map_or(0, |at| self.deleted.remove(at).1)
+        let Some(position) = self.deleted.iter().position(|(deleted, _)| deleted == key) else { return 0 };
+        let (_, generation) = self.deleted.remove(position);
+        generation
     }
 }
 

@@ -17,12 +17,12 @@ type Definitions<'a> = BTreeMap<&'a str, &'a SetDefinition>;
 pub(crate) struct Timetables {
     /// The sets as they will be once all timed entries have expired.
     lasting: BTreeMap<String, Resolution>,
-    known: BTreeMap<String, Known>,
+    cached: BTreeMap<String, CachedTimetable>,
 }
 
 /// A timetable with its inputs, which rarely change.
 #[derive(Debug)]
-struct Known {
+struct CachedTimetable {
     timed: Vec<(i64, IpNet)>,
     lasting: Arc<Contents>,
     encoded: EncodedTimetable,
@@ -35,62 +35,92 @@ impl Timetables {
         used: &BTreeSet<String>,
         definitions: &Definitions<'_>,
         list: &dyn Fn(&SetDefinition, &ListRef) -> Option<ListState>,
-        (resolved, now): (&BTreeMap<String, Resolution>, i64),
+        resolved: &BTreeMap<String, Resolution>,
+        now: i64,
     ) {
         let is_timed = |name: &str| resolved.get(name).is_some_and(|set| set.next_expiry.is_some());
-        let has_timed = |name: &str| parts(name, definitions, true).into_keys().any(is_timed);
+        let has_timed_part = |name: &str| dependencies(name, definitions).into_keys().any(is_timed);
         // The contents of an unresolved set do not follow from its definition.
         let is_current = |name: &str| resolved.get(name).is_some_and(|set| set.unresolved.is_none());
-        let wanted = used.iter().filter(|name| has_timed(name));
-        let wanted: Vec<&String> =
-            wanted.filter(|name| parts(name, definitions, true).into_keys().all(is_current)).collect();
+        let needs_timetable = |name: &&String| {
+            has_timed_part(name) && dependencies(name, definitions).into_keys().all(is_current)
+        };
+        let wanted: Vec<&String> = used.iter().filter(needs_timetable).collect();
 
-        let needed: Definitions<'_> = wanted.iter().flat_map(|name| parts(name, definitions, true)).collect();
-        let stripped: Vec<_> = needed.iter().map(|(name, set)| (*name, without_timed_entries(set))).collect();
+        let needed: Definitions<'_> =
+            wanted.iter().flat_map(|name| dependencies(name, definitions)).collect();
         // A set without timed entries shares its contents, which may be large.
-        self.lasting.extend(
-            needed.keys().filter(|name| !has_timed(name)).filter_map(|name| {
-                resolved.get_key_value(*name).map(|(name, set)| (name.clone(), set.clone()))
-            }),
-        );
-        self.lasting =
-            resolve(&stripped.iter().map(|(name, set)| (*name, set)).collect(), list, &self.lasting, now);
+        for &name in needed.keys() {
+            if !has_timed_part(name)
+                && let Some(resolution) = resolved.get(name)
+            {
+                self.lasting.insert(name.to_owned(), resolution.clone());
+            }
+        }
+        let stripped: Vec<_> = needed.iter().map(|(name, set)| (*name, without_timed_entries(set))).collect();
+        let stripped = stripped.iter().map(|(name, set)| (*name, set)).collect();
+        self.lasting = resolve(&stripped, list, &self.lasting, now);
 
-        let mut before = std::mem::take(&mut self.known);
-        for name in wanted {
+        self.encode(&wanted, definitions, now);
+    }
+
+    /// Keeps only the timetables of these sets, and encodes those whose inputs have changed.
+    fn encode(&mut self, names: &[&String], definitions: &Definitions<'_>, now: i64) {
+        let mut previous = std::mem::take(&mut self.cached);
+        for &name in names {
             let lasting = self.lasting.get(name).filter(|set| set.unresolved.is_none());
             let Some(lasting) = lasting.and_then(|set| set.contents.clone()) else { continue };
-            let entries = parts(name, definitions, false).into_values().flat_map(|set| &set.entries);
-            let timed: Vec<_> = entries
-                .filter_map(|entry| Some((entry.expires.filter(|at| *at > now)?, entry.prefix)))
-                .collect();
-            let same =
-                before.remove(name).filter(|old| Arc::ptr_eq(&old.lasting, &lasting) && old.timed == timed);
-            let encode = || Arc::new(Timetable::new(&timed, &lasting.addresses).shards());
-            let encoded = same.map_or_else(encode, |old| old.encoded);
-            self.known.insert(name.clone(), Known { timed, lasting, encoded });
+            let timed = timed_entries(name, definitions, now);
+            let encoded = match previous.remove(name) {
+                Some(old) if Arc::ptr_eq(&old.lasting, &lasting) && old.timed == timed => old.encoded,
+                _ => Arc::new(Timetable::new(&timed, &lasting.addresses).shards()),
+            };
+            self.cached.insert(name.clone(), CachedTimetable { timed, lasting, encoded });
         }
     }
 
     /// Returns the timetables that have records, by the name of their set.
     pub fn encoded(&self) -> BTreeMap<String, EncodedTimetable> {
-        let filled = self.known.iter().filter(|(_, known)| !known.encoded.1.is_empty());
-        filled.map(|(name, known)| (name.clone(), known.encoded.clone())).collect()
+        let filled = self.cached.iter().filter(|(_, cached)| !cached.encoded.1.is_empty());
+        filled.map(|(name, cached)| (name.clone(), cached.encoded.clone())).collect()
     }
 }
 
-/// Returns the set and all that it includes, and optionally those that any of them excludes.
-fn parts<'a>(name: &str, definitions: &Definitions<'a>, with_excluded: bool) -> Definitions<'a> {
-    let (mut found, mut pending) = (Definitions::new(), vec![name]);
-    while let Some(name) = pending.pop() {
-        if let Some((name, set)) = definitions.get_key_value(name)
-            && found.insert(*name, *set).is_none()
-        {
-            let excluded = set.except_sets.iter().filter(|_| with_excluded);
-            pending.extend(set.sets.iter().chain(excluded).map(String::as_str));
+/// Returns the expiry time and the prefix of each entry that expires after `now`, in the set or in one that it includes.
+fn timed_entries(name: &str, definitions: &Definitions<'_>, now: i64) -> Vec<(i64, IpNet)> {
+    let mut timed = Vec::new();
+    for set in reachable_sets(name, definitions, false).into_values() {
+        for entry in &set.entries {
+            if let Some(expiry) = entry.expires
+                && expiry > now
+            {
+                timed.push((expiry, entry.prefix));
+            }
         }
     }
-    found
+    timed
+}
+
+/// Returns the set and all sets on which its contents depend.
+fn dependencies<'a>(name: &str, definitions: &Definitions<'a>) -> Definitions<'a> {
+    reachable_sets(name, definitions, true)
+}
+
+/// Returns the set and all that it includes, and optionally those that any of them excludes.
+fn reachable_sets<'a>(name: &str, definitions: &Definitions<'a>, with_excluded: bool) -> Definitions<'a> {
+    let mut reached = Definitions::new();
+    let mut pending = vec![name];
+    while let Some(name) = pending.pop() {
+        let Some((name, set)) = definitions.get_key_value(name) else { continue };
+        let is_new = reached.insert(*name, *set).is_none();
+        if is_new {
+            pending.extend(set.sets.iter().map(String::as_str));
+            if with_excluded {
+                pending.extend(set.except_sets.iter().map(String::as_str));
+            }
+        }
+    }
+    reached
 }
 
 fn without_timed_entries(set: &SetDefinition) -> SetDefinition {

@@ -17,7 +17,7 @@ pub(crate) fn update(state: &mut IndexState, sets: &Sets) {
             && filter.sets().any(|name| known.get(name.as_str()) == Some(&false))
             && drops_without_contents(filter, &known)
         {
-            names.extend(named(filter).cloned());
+            names.extend(set_names(filter).cloned());
         }
     }
     if !names.is_empty() {
@@ -36,11 +36,11 @@ pub(crate) fn may_start(
     unloaded: &BTreeSet<String>,
 ) -> bool {
     let is_inherited =
-        |name: &String| entry.active_filter().is_none_or(|active| named(active).any(|old| old == name));
+        |name: &String| entry.active_filter().is_none_or(|active| set_names(active).any(|old| old == name));
     let is_usable = |name: &String| {
-        known.get(name.as_str()) == Some(&true) || unloaded.contains(name) && is_inherited(name)
+        known.get(name.as_str()) == Some(&true) || (unloaded.contains(name) && is_inherited(name))
     };
-    drops_without_contents(filter, known) && named(filter).all(is_usable)
+    drops_without_contents(filter, known) && set_names(filter).all(is_usable)
 }
 
 /// Whether all sets of the filter exist, and it drops packets even if those without contents are empty.
@@ -56,10 +56,10 @@ fn drops_without_contents(filter: &Filter, known: &BTreeMap<&str, bool>) -> bool
                     || side.sets.iter().any(is_loaded)
             })
     };
-    named(filter).all(|name| known.contains_key(name.as_str()))
+    set_names(filter).all(|name| known.contains_key(name.as_str()))
         && (filter.default_action == Action::Drop || filter.rules.iter().any(drops))
 }
 
-fn named(filter: &Filter) -> impl Iterator<Item = &String> {
+fn set_names(filter: &Filter) -> impl Iterator<Item = &String> {
     filter.spec_rules().iter().flat_map(|rule| rule.matches.sets())
 }

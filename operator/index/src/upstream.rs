@@ -10,7 +10,7 @@ const TCP: u16 = 6;
 const UDP: u16 = 17;
 const BFD_PORTS: [u16; 2] = [3784, 4784];
 /// The start of Linux's range of ports for outgoing connections.
-const EPHEMERAL: u16 = 32_768;
+const FIRST_EPHEMERAL_PORT: u16 = 32_768;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UpstreamRequest {
@@ -31,10 +31,10 @@ pub(crate) struct Protected<'a> {
 impl Protected<'_> {
     /// Returns `None` unless the filter has rules to announce.
     pub fn request(&self, filter: &Filter) -> Option<UpstreamRequest> {
-        let upstream = filter
-            .upstream
-            .as_ref()
-            .filter(|upstream| filter.mode == Mode::Enforce && !upstream.rules.is_empty())?;
+        let upstream = filter.upstream.as_ref()?;
+        if filter.mode != Mode::Enforce || upstream.rules.is_empty() {
+            return None;
+        }
         let announcement = Announcement {
             uid: filter.object.uid.clone(),
             generation: filter.object.generation,
@@ -42,7 +42,7 @@ impl Protected<'_> {
             discard: Discard::Flows(upstream.rules.clone()),
         };
         let obstacle = upstream.rules.iter().find_map(|rule| {
-let address = self.cut_off_by(rule)?;
+            let address = self.cut_off_by(rule)?;
             Some(format!(
                 "spec.upstream: no rule is announced, because a router would drop failsafe traffic to {address} \
                  with \"{rule}\": narrow its destinations or ports"
@@ -54,27 +54,34 @@ let address = self.cut_off_by(rule)?;
     /// Returns a node, control endpoint or BGP peer whose control traffic the rule could drop.
     fn cut_off_by(&self, rule: &FlowRule) -> Option<IpAddr> {
         let is_target = |address: &IpAddr| rule.destination.contains(address);
-        let node = self.nodes.iter().copied().find(is_target).filter(|_| self.is_hit_by(rule));
+        if let Some(node) = self.nodes.iter().copied().find(is_target)
+            && self.is_hit_by(rule)
+        {
+            return Some(node);
+        }
+
         let is_from_node =
             rule.source.is_none_or(|source| self.nodes.iter().any(|node| source.contains(node)));
-        let is_hit = |to: &SocketAddr| {
+        let is_hit = |endpoint: &SocketAddr| {
             is_from_node
                 && flow_allows(&rule.protocols, TCP)
-                && flow_allows(&rule.destination_ports, to.port())
+                && flow_allows(&rule.destination_ports, endpoint.port())
         };
-        node.or_else(|| self.endpoints().filter(is_hit).map(|to| to.ip()).find(is_target))
+        self.endpoints().filter(is_hit).map(|endpoint| endpoint.ip()).find(is_target)
     }
 
     fn endpoints(&self) -> impl Iterator<Item = SocketAddr> {
-        let control = self.failsafe.control_endpoints.iter().map(|one| (one.address, one.port).into());
+        let control =
+            self.failsafe.control_endpoints.iter().map(|endpoint| (endpoint.address, endpoint.port).into());
         control.chain(self.peers.iter().map(|peer| peer.settings.address))
     }
 
     /// Whether the rule's source, protocols and ports match failsafe traffic to a node.
     fn is_hit_by(&self, rule: &FlowRule) -> bool {
         let is_from = |address: IpAddr| rule.source.is_none_or(|source| source.contains(&address));
-        let has_clients =
-            |ports: &[(u16, u16)]| ports.is_empty() || ports.iter().any(|(_, last)| *last >= EPHEMERAL);
+        let has_clients = |ports: &[(u16, u16)]| {
+            ports.is_empty() || ports.iter().any(|(_, last)| *last >= FIRST_EPHEMERAL_PORT)
+        };
         let is_to = |protocol, port| {
             flow_allows(&rule.protocols, protocol)
                 && flow_allows(&rule.destination_ports, port)
@@ -97,22 +104,35 @@ let address = self.cut_off_by(rule)?;
 /// Gives the peer the announcements that name it, whose kind it takes, and that fit within its limit.
 pub(crate) fn with_announcements(
     mut peer: BgpPeer,
-    of_filters: &[UpstreamRequest],
-    of_floods: &[UpstreamRequest],
+    filter_requests: &[UpstreamRequest],
+    flood_requests: &[UpstreamRequest],
 ) -> BgpPeer {
     let mut routes = BTreeSet::new();
     // The rules against a current flood take their share of the limit first.
-    let [of_floods, of_filters] = [of_floods, of_filters].map(|requests| {
-        let own = requests
-            .iter()
-            .filter(|request| request.obstacle.is_none() && request.peers.contains(&peer.object.name));
-        let own = own.map(|request| &request.announcement).filter(|one| peer.settings.takes(&one.discard));
-        let fitting = own
-            .filter(|one| peer.max_flow_routes.is_none_or(|limit| reserve(&mut routes, &one.discard, limit)));
-        fitting.cloned().collect::<Vec<_>>()
-    });
-    peer.settings.announcements = [of_filters, of_floods].concat();
+    let against_floods = accepted_announcements(&peer, flood_requests, &mut routes);
+    let mut announcements = accepted_announcements(&peer, filter_requests, &mut routes);
+    announcements.extend(against_floods);
+    peer.settings.announcements = announcements;
     peer
+}
+
+/// Returns the announcements that the peer gets. `routes` collects the FlowSpec routes that count against its limit.
+fn accepted_announcements(
+    peer: &BgpPeer,
+    requests: &[UpstreamRequest],
+    routes: &mut BTreeSet<FlowRule>,
+) -> Vec<Announcement> {
+    let mut accepted = Vec::new();
+    for request in requests {
+        let discard = &request.announcement.discard;
+        let is_for_peer = request.obstacle.is_none()
+            && request.peers.contains(&peer.object.name)
+            && peer.settings.takes(discard);
+        if is_for_peer && peer.max_flow_routes.is_none_or(|limit| reserve(routes, discard, limit)) {
+            accepted.push(request.announcement.clone());
+        }
+    }
+    accepted
 }
 
 /// Adds all FlowSpec routes of an announcement to `routes`. Returns false and adds none if they would exceed the limit.

@@ -15,17 +15,18 @@ pub(crate) fn usable<'a>(
     known: &BTreeMap<&str, bool>,
     unloaded: &BTreeSet<String>,
 ) -> (Option<&'a Filter>, Option<SetReferenceError>) {
-    let Some(Policy::Filter(newest)) = entry.last_valid.as_ref().filter(|_| !entry.deleted) else {
+    if entry.deleted {
         return (None, None);
-    };
+    }
+    let Some(Policy::Filter(newest)) = &entry.last_valid else { return (None, None) };
     // The active version keeps its sets, even if their objects were deleted.
-    let in_force = entry.active_filter();
-    if in_force.is_some_and(|known| known.object.generation == newest.object.generation) {
+    let active = entry.active_filter();
+    if active.is_some_and(|active| active.object.generation == newest.object.generation) {
         return (Some(newest), None);
     }
     match check_sets(newest, known) {
         None => (Some(newest), None),
         Some(_) if may_start(entry, newest, known, unloaded) => (Some(newest), None),
-        refused => (in_force, refused),
+        error => (active, error),
     }
 }

@@ -69,7 +69,7 @@ pub(crate) enum Versions<'a> {
         former: Option<Arc<Filter>>,
         /// The only nodes that have `former`, if not all do.
         holders: Option<&'a BTreeSet<String>>,
-        rolling: &'a RolloutState,
+        rollout_state: &'a RolloutState,
     },
 }
 
@@ -87,17 +87,17 @@ impl<'a> Versions<'a> {
                 newest: newest.map(shared),
                 former: rollout_state.previous.as_deref().map(shared),
                 holders,
-                rolling: rollout_state,
+                rollout_state,
             }),
             _ => newest.map(shared).map(Versions::One),
         }
     }
 
     /// Returns the version that all nodes will end up with.
-    pub fn aim(&self) -> Option<&Arc<Filter>> {
+    pub fn final_version(&self) -> Option<&Arc<Filter>> {
         match self {
             Versions::One(filter) | Versions::OnNode(filter, _) => Some(filter),
-            Versions::Two { former, rolling: rollout_state, .. }
+            Versions::Two { former, rollout_state, .. }
                 if matches!(rollout_state.progress.phase, Phase::RolledBack(_)) =>
             {
                 former.as_ref()
@@ -116,11 +116,12 @@ impl<'a> Versions<'a> {
 
     /// Returns the version that the node must enforce at `now`, and whether it is the previous version. Returns `None` if that
     /// version has expired or does not select the node.
-    pub fn on(&self, node: &KnownNode, now: i64) -> Option<(&Arc<Filter>, bool)> {
+    pub fn for_node(&self, node: &KnownNode, now: i64) -> Option<(&Arc<Filter>, bool)> {
         let (filter, is_former) = match self {
             Versions::One(filter) => (filter, false),
-            Versions::OnNode(filter, name) => (*name == node.name).then_some((filter, false))?,
-            Versions::Two { uid, newest, former, holders, rolling: rollout_state } => {
+            Versions::OnNode(filter, name) if *name == node.name => (filter, false),
+            Versions::OnNode(..) => return None,
+            Versions::Two { uid, newest, former, holders, rollout_state } => {
                 let canary = is_canary(&rollout_state.rollout, node.labels);
                 if rollout_state.progress.reach.covers(uid, node.name, canary) {
                     (newest.as_ref()?, false)
@@ -137,24 +138,18 @@ impl<'a> Versions<'a> {
 
     /// Returns the uid and the node's assignment, if a rollout is running and either version selects the node.
     pub fn assigned(&self, node: &KnownNode, now: i64) -> Option<(&'a str, Assigned)> {
-        let Versions::Two { uid, newest, former, rolling: rollout_state, .. } = self else { return None };
+        let Versions::Two { uid, newest, former, rollout_state, .. } = self else { return None };
         let selects = |filter: &Arc<Filter>| filter.nodes.matches(node.labels);
-        newest.iter().chain(former).any(selects).then(|| {
-            let generation = self.on(node, now).map(|(filter, _)| filter.object.generation);
-            let canary = is_canary(&rollout_state.rollout, node.labels);
-            let is_reached = rollout_state.progress.reach.covers(uid, node.name, canary);
-            // A version that has cut a node off must stay halted.
-            let is_excused =
-                node.is_unready && rollout_state.progress.phase != Phase::Halted(Gate::Heartbeats);
-            (
-                *uid,
-                Assigned {
-                    generation,
-                    canary,
-                    is_excused,
-                    newest: is_reached.then(|| Newest::of(rollout_state)),
-                },
-            )
-        })
+        if !newest.iter().chain(former).any(selects) {
+            return None;
+        }
+
+        let generation = self.for_node(node, now).map(|(filter, _)| filter.object.generation);
+        let canary = is_canary(&rollout_state.rollout, node.labels);
+        let is_reached = rollout_state.progress.reach.covers(uid, node.name, canary);
+        let newest = is_reached.then(|| Newest::of(rollout_state));
+        // A version that has cut a node off must stay halted.
+        let is_excused = node.is_unready && rollout_state.progress.phase != Phase::Halted(Gate::Heartbeats);
+        Some((*uid, Assigned { generation, canary, newest, is_excused }))
     }
 }

@@ -16,9 +16,11 @@ use crate::rollout::Phase;
 use crate::sets;
 
 /// Deletions that follow each other within this many milliseconds belong together. A prune deletes one object after another.
-const BURST_GAP: i64 = 2_000;
+const BURST_GAP_MS: i64 = 2_000;
 /// After a user has restored most of the held objects, the guard waits this many milliseconds for the others.
-const RESTORE_GAP: i64 = 10_000;
+const RESTORE_GAP_MS: i64 = 10_000;
+/// No deletion among fewer objects than this counts as a mass deletion.
+const MIN_GUARDED_OBJECTS: usize = 4;
 
 /// The progress of a user who undoes a mass deletion.
 #[derive(Debug, Default)]
@@ -28,13 +30,13 @@ pub(super) struct Restoration {
     pub ends_at: Option<i64>,
 }
 
-/// The deletions of the last moments.
+/// Recent deletions, which the guard counts together.
 #[derive(Debug, Default)]
 pub(super) struct Burst {
     /// In Unix milliseconds.
     ends_at: i64,
     is_held: bool,
-    /// The objects that return if the guard holds the rest: those of the last [`BURST_GAP`] and all Pass filters, whose traffic the
+    /// The objects that return if the guard holds the rest: those of the last [`BURST_GAP_MS`] and all Pass filters, whose traffic the
     /// held Drop rules would otherwise take.
     deleted: Vec<Deleted>,
 }
@@ -48,103 +50,109 @@ struct Deleted {
 }
 
 impl Deleted {
-    fn passes(&self) -> bool {
-        self.entry.filters().any(passes)
+    fn passes_traffic(&self) -> bool {
+        self.entry.filters().any(passes_traffic)
     }
 
     fn is_recent(&self, now: i64) -> bool {
-        now < self.at + BURST_GAP
+        now < self.at + BURST_GAP_MS
     }
 }
 
 impl Burst {
+    /// Returns the sets that the deleted Pass filters would need if they returned.
     fn sets(&self) -> impl Iterator<Item = &String> {
-        self.deleted
-            .iter()
-            .filter(|one| one.passes())
-            .flat_map(|one| one.entry.filters())
-            .flat_map(Filter::sets)
+        let passing = self.deleted.iter().filter(|deleted| deleted.passes_traffic());
+        passing.flat_map(|deleted| deleted.entry.filters()).flat_map(Filter::sets)
     }
 
     pub(super) fn frees_sets_at(&self) -> Option<i64> {
-        self.sets().next().map(|_| self.ends_at)
+        let holds_sets = self.sets().next().is_some();
+        holds_sets.then_some(self.ends_at)
     }
 
-    /// Returns true if that frees any set.
+    /// Ends the burst if its time is over. Returns true if that frees any set.
     pub(super) fn end_if_due(&mut self, now: i64) -> bool {
-        now >= self.ends_at && std::mem::take(self).frees_sets_at().is_some()
+        if now < self.ends_at {
+            return false;
+        }
+        let ended = std::mem::take(self);
+        ended.frees_sets_at().is_some()
     }
 }
 
 impl Index {
     /// Whether the object is part of an unconfirmed mass deletion. It stays active until a user confirms the deletion.
     pub fn has_vanished(&self, key: &ObjectKey) -> bool {
-        self.state.held_deletions.contains(key) && self.desired.synced && !self.desired.names(key)
+        self.state.held_deletions.contains(key) && self.desired.synced && !self.desired.may_contain(key)
     }
 
     /// Confirms a mass deletion, and immediately completes all deletions that are rolling out or wait for a replacement.
     /// Returns true if anything changed.
     pub fn confirm_mass_deletion(&mut self) -> bool {
-        let confirmed = self.release_stand_ins() | self.release_held();
-        let before = self.state.entries.len();
+        let released_stand_ins = self.release_stand_ins();
+        let released_held = self.release_held();
+        let entries_before = self.state.entries.len();
         self.state.retain(|_, entry| !entry.deleted || !entry.leaves_in_waves());
-        confirmed || self.state.entries.len() < before
+        released_stand_ins || released_held || self.state.entries.len() < entries_before
     }
 
     /// Deletes the objects that a user has left out when restoring the others. Returns true if there were any.
     pub(super) fn end_restoration_if_due(&mut self, now: i64) -> bool {
-        self.restoration.ends_at.take_if(|at| *at <= now).is_some() && self.release_held()
+        let is_due = self.restoration.ends_at.is_some_and(|ends_at| ends_at <= now);
+        if !is_due {
+            return false;
+        }
+        self.restoration.ends_at = None;
+        self.release_held()
     }
 
+    /// Completes the deletions that the guard holds. Returns true if there were any.
     fn release_held(&mut self) -> bool {
         // Until the source has been read completely, it is unknown which objects were deleted, so the guard stays.
-        let is_released = self.desired.shows_deletions() && self.state.mass_deletion.take().is_some();
-        if is_released {
-            self.state.held_deletions.clear();
-            (self.burst, self.restoration) = Default::default();
-            let desired = self.desired.clone();
-            self.follow_renames(&desired);
-            self.remove_unheld(&desired);
-            self.state.update_pools(&self.desired);
+        if !self.desired.shows_deletions() || self.state.mass_deletion.is_none() {
+            return false;
         }
-        is_released
+        self.state.mass_deletion = None;
+        self.state.held_deletions.clear();
+        self.burst = Burst::default();
+        self.restoration = Restoration::default();
+
+        let desired = self.desired.clone();
+        self.follow_renames(&desired);
+        self.remove_unheld(&desired);
+        self.state.update_pools(&self.desired);
+        true
     }
 
-    /// Generated balancers follow their Services, and the guard ignores them.
+    /// Removes the objects that the source no longer has, unless the guard holds them.
     pub(super) fn remove_absent(&mut self, desired: &Desired) {
-        self.state.retain(|key, entry| !entry.generated || desired.names(key));
-        let guard = &desired.fleet.as_ref().unwrap_or(&self.state.fleet).deletion_guard.clone();
-        let covers = |key: &ObjectKey| covers(guard, desired, key);
-        let absent = self.state.entries.iter().filter(|(key, entry)| !entry.deleted && !desired.names(key));
-        let absent: BTreeSet<ObjectKey> = absent.map(|(key, _)| key.clone()).filter(covers).collect();
-        let mut held = match (self.state.mass_deletion, std::mem::take(&mut self.state.held_deletions)) {
-            (None, _) => BTreeSet::new(),
-            (Some(_), held) if held.is_empty() => absent.clone(),
-            (Some(_), held) => held,
-        };
+        // Generated balancers follow their Services, and the guard ignores them.
+        self.state.retain(|key, entry| !entry.generated || desired.may_contain(key));
+
+        let guard = desired.fleet.as_ref().unwrap_or(&self.state.fleet).deletion_guard.clone();
+        let mut absent = BTreeSet::new();
+        for (key, entry) in &self.state.entries {
+            if !entry.deleted && !desired.may_contain(key) && is_guarded(&guard, desired, key) {
+                absent.insert(key.clone());
+            }
+        }
+
+        let mut held = self.take_held(&absent);
         let restored = held.iter().filter(|key| desired.objects.contains_key(key)).count();
         held.retain(|key| {
-            self.state.entries.contains_key(key) && !desired.objects.contains_key(key) && covers(key)
+            self.state.entries.contains_key(key)
+                && !desired.objects.contains_key(key)
+                && is_guarded(&guard, desired, key)
         });
         if restored > 0 {
-            self.restoration.restored += restored;
-            let is_minor = held.len() < self.restoration.restored && !self.is_most(&held, &BTreeSet::new());
-            self.restoration.ends_at = is_minor.then_some(self.sets.now + RESTORE_GAP);
+            self.record_restored(restored, &held);
         }
-        let (new, held_before) = (&absent - &held, held.len());
-        if !new.is_empty() {
-            let now = self.sets.now;
-            self.burst.deleted.retain(|one| !desired.names(&one.key) && (one.passes() || one.is_recent(now)));
-            let recent =
-                self.burst.deleted.iter().filter(|one| one.is_recent(now)).map(|one| one.key.clone());
-            let together = recent.chain(new.iter().cloned()).collect();
-            self.burst.is_held = (self.burst.is_held && !held.is_empty()) || self.is_most(&together, &held);
-            self.burst.ends_at = now + BURST_GAP;
-            if self.burst.is_held {
-                held.extend(new.into_iter().chain(self.restore_burst()));
-            } else {
-                self.add_to_burst(new);
-            }
+
+        let held_before = held.len();
+        let newly_absent = &absent - &held;
+        if !newly_absent.is_empty() {
+            self.hold_or_add_to_burst(newly_absent, &mut held, desired);
         }
         if desired.nodes.is_some() && !self.may_hold_in_cluster(&held, desired) {
             // The burst remembers these, so that the guard does not hold the rest of the prune either.
@@ -153,31 +161,76 @@ impl Index {
         if held.is_empty() || held.len() > held_before {
             self.restoration = Restoration::default();
         }
-        self.state.mass_deletion = (!held.is_empty()).then_some(held.len());
+
+        self.state.mass_deletion = if held.is_empty() { None } else { Some(held.len()) };
         self.state.held_deletions = held;
         self.remove_unheld(desired);
     }
 
+    /// Takes the held objects out of the state.
+    fn take_held(&mut self, absent: &BTreeSet<ObjectKey>) -> BTreeSet<ObjectKey> {
+        let held = std::mem::take(&mut self.state.held_deletions);
+        if self.state.mass_deletion.is_none() {
+            return BTreeSet::new();
+        }
+        // Release 0.4.0 and earlier store only the number of held objects, and hold every absent one.
+        if held.is_empty() { absent.clone() } else { held }
+    }
+
+    /// Counts the objects that a user has restored. Once most are back, the rest of `held` is due for deletion.
+    fn record_restored(&mut self, count: usize, held: &BTreeSet<ObjectKey>) {
+        self.restoration.restored += count;
+        let is_rest_minor =
+            held.len() < self.restoration.restored && !self.is_mass_deletion(held, &BTreeSet::new());
+        self.restoration.ends_at = is_rest_minor.then_some(self.sets.now + RESTORE_GAP_MS);
+    }
+
+    /// Adds the objects and the burst to `held` if they amount to a mass deletion. Otherwise the objects join the burst.
+    fn hold_or_add_to_burst(
+        &mut self,
+        newly_absent: BTreeSet<ObjectKey>,
+        held: &mut BTreeSet<ObjectKey>,
+        desired: &Desired,
+    ) {
+        let now = self.sets.now;
+        self.burst.deleted.retain(|deleted| {
+            !desired.may_contain(&deleted.key) && (deleted.passes_traffic() || deleted.is_recent(now))
+        });
+        let recent = self.burst.deleted.iter().filter(|deleted| deleted.is_recent(now));
+        let together = recent.map(|deleted| &deleted.key).chain(&newly_absent).cloned().collect();
+
+        let is_still_held = self.burst.is_held && !held.is_empty();
+        self.burst.is_held = is_still_held || self.is_mass_deletion(&together, held);
+        self.burst.ends_at = now + BURST_GAP_MS;
+        if self.burst.is_held {
+            held.extend(newly_absent);
+            held.extend(self.restore_burst());
+        } else {
+            self.add_to_burst(newly_absent);
+        }
+    }
+
     fn add_to_burst(&mut self, keys: BTreeSet<ObjectKey>) {
-        let entries = keys.into_iter().filter_map(|key| Some((self.state.entries.get(&key)?.clone(), key)));
-        self.burst.deleted.extend(entries.map(|(entry, key)| Deleted { key, entry, at: self.sets.now }));
+        for key in keys {
+            if let Some(entry) = self.state.entries.get(&key) {
+                self.burst.deleted.push(Deleted { key, entry: entry.clone(), at: self.sets.now });
+            }
+        }
     }
 
     /// One filter that passes traffic releases all objects, because the held Drop rules would otherwise take that traffic.
     fn may_hold_in_cluster(&self, held: &BTreeSet<ObjectKey>, desired: &Desired) -> bool {
         let entries = &self.state.entries;
-        entries.iter().any(|(key, entry)| !entry.generated && desired.names(key))
-            && !held.iter().filter_map(|key| entries.get(key)).flat_map(IndexEntry::filters).any(passes)
+        let can_report = entries.iter().any(|(key, entry)| !entry.generated && desired.may_contain(key));
+        let mut held_filters = held.iter().filter_map(|key| entries.get(key)).flat_map(IndexEntry::filters);
+        can_report && !held_filters.any(passes_traffic)
     }
 
     /// Returns the deleted objects that stay active until a user acts: the guard holds them, or their removal is halted or paused.
     pub fn blocked_deletions(&self) -> impl Iterator<Item = &ObjectKey> {
         let is_halted = |entry: &IndexEntry| {
-            entry.deleted
-                && entry
-                    .rollout
-                    .as_ref()
-                    .is_some_and(|one| matches!(one.progress.phase, Phase::Halted(_) | Phase::Paused))
+            let phase = entry.rollout.as_ref().map(|rollout| &rollout.progress.phase);
+            entry.deleted && matches!(phase, Some(Phase::Halted(_) | Phase::Paused))
         };
         self.state
             .entries
@@ -186,16 +239,19 @@ impl Index {
             .map(|(key, _)| key)
     }
 
-    /// Whether these are more than half of at least four objects, or of the policies among them.
-    fn is_most(&self, absent: &BTreeSet<ObjectKey>, held: &BTreeSet<ObjectKey>) -> bool {
+    /// Whether `absent` is most of the objects, or most of the policies among them.
+    fn is_mass_deletion(&self, absent: &BTreeSet<ObjectKey>, held: &BTreeSet<ObjectKey>) -> bool {
         let written =
             self.state.entries.iter().filter(|(key, entry)| !entry.generated && !held.contains(key));
-        let objects = Vec::from_iter(written.map(|(key, _)| key).chain(absent).collect::<BTreeSet<_>>());
-        let policies: Vec<_> =
+        let objects: BTreeSet<&ObjectKey> = written.map(|(key, _)| key).chain(absent).collect();
+        let policies: BTreeSet<&ObjectKey> =
             objects.iter().copied().filter(|key| key.kind.guards_mass_deletion()).collect();
-        [objects, policies].iter().any(|all| {
-            all.len() >= 4 && all.iter().filter(|key| absent.contains(key)).count() * 2 > all.len()
-        })
+
+        let is_mostly_absent = |keys: &BTreeSet<&ObjectKey>| {
+            let absent_count = keys.iter().filter(|key| absent.contains(key)).count();
+            keys.len() >= MIN_GUARDED_OBJECTS && absent_count * 2 > keys.len()
+        };
+        is_mostly_absent(&objects) || is_mostly_absent(&policies)
     }
 
     fn restore_burst(&mut self) -> Vec<ObjectKey> {
@@ -213,7 +269,7 @@ impl Index {
         let mut held = self.state.held_deletions.clone();
         held.extend(self.stand_ins().keys().cloned());
         self.state.retain(|key, entry| {
-            entry.deleted = !desired.names(key) && !held.contains(key);
+            entry.deleted = !desired.may_contain(key) && !held.contains(key);
             !entry.deleted || key.kind.is_referenced_by_filters() || entry.leaves_in_waves()
         });
         self.remove_unused_sets();
@@ -229,15 +285,15 @@ impl Index {
     }
 }
 
-fn covers(guard: &DeletionGuard, desired: &Desired, key: &ObjectKey) -> bool {
+fn is_guarded(guard: &DeletionGuard, desired: &Desired, key: &ObjectKey) -> bool {
     let exposes_cluster = desired.nodes.is_some() && key.kind == Kind::XdpLoadBalancer;
     guard.enabled && !exposes_cluster && !guard.confirmed.contains(&key.to_string())
 }
 
 /// Whether the filter lets any packet skip the filters after it.
-fn passes(filter: &Filter) -> bool {
+fn passes_traffic(filter: &Filter) -> bool {
     let mut actions = filter.rules.iter().map(|rule| &rule.action).chain([&filter.default_action]);
     filter.allow_established
-        || (filter.malformed, &filter.default_action) == (Malformed::Pass, &Action::Drop)
+        || (filter.malformed == Malformed::Pass && filter.default_action == Action::Drop)
         || actions.any(|action| matches!(action, Action::Pass | Action::Redirect(_)))
 }

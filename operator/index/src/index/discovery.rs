@@ -18,17 +18,26 @@ const HTTPS_PORT: u16 = 443;
 /// Takes from `previous` whatever the source cannot read at present. Otherwise an allow-list could cut off the API server or pods.
 pub fn complete(configured: &Fleet, desired: &Desired, previous: &Fleet) -> Fleet {
     let mut fleet = configured.clone();
+
     let mut api_ports: BTreeSet<u16> = nodes(desired).flat_map(|node| node.api_ports.clone()).collect();
     if desired.endpoints_unread {
-        let (known, endpoints) = (&previous.failsafe, &mut fleet.failsafe.control_endpoints);
-        endpoints.extend_from_slice(&known.control_endpoints);
+        let endpoints = &mut fleet.failsafe.control_endpoints;
+        endpoints.extend_from_slice(&previous.failsafe.control_endpoints);
         endpoints.sort_unstable();
         endpoints.dedup();
-        api_ports.extend(endpoints.iter().map(|one| one.port).filter(|port| entry(known, *port).is_some()));
+        let was_open = |port: &u16| tcp_entry(&previous.failsafe, *port).is_some();
+        api_ports.extend(endpoints.iter().map(|endpoint| endpoint.port).filter(was_open));
     }
-    api_ports.into_iter().for_each(|port| add_api_port(&mut fleet.failsafe, port));
-    let pools = desired.cni.pools.iter().filter(|pool| !contains_a_node(pool, desired));
-    for pool in pools.chain(previous.cluster_networks.iter().filter(|_| desired.cni.pools_unread)) {
+    for port in api_ports {
+        add_api_port(&mut fleet.failsafe, port);
+    }
+
+    let mut pools: Vec<&IpNet> =
+        desired.cni.pools.iter().filter(|pool| !contains_a_node(pool, desired)).collect();
+    if desired.cni.pools_unread {
+        pools.extend(&previous.cluster_networks);
+    }
+    for pool in pools {
         if !fleet.cluster_networks.contains(pool) {
             fleet.cluster_networks.push(*pool);
         }
@@ -38,16 +47,16 @@ pub fn complete(configured: &Fleet, desired: &Desired, previous: &Fleet) -> Flee
 
 /// Opens the port to the same sources as the usual one, if the failsafe has room.
 fn add_api_port(failsafe: &mut Failsafe, port: u16) {
-    let Some(usual) = entry(failsafe, USUAL_API_PORT) else { return };
+    let Some(usual) = tcp_entry(failsafe, USUAL_API_PORT) else { return };
     let sources: usize = failsafe.ports.iter().chain([usual]).map(|entry| entry.sources.len()).sum();
     let has_room = failsafe.ports.len() < MAX_FAILSAFE_PORTS && sources <= Failsafe::MAX_SOURCES;
-    if has_room && port != HTTPS_PORT && entry(failsafe, port).is_none() {
+    if has_room && port != HTTPS_PORT && tcp_entry(failsafe, port).is_none() {
         failsafe.ports.push(FailsafeEntry { port, ..usual.clone() });
     }
 }
 
-fn entry(failsafe: &Failsafe, port: u16) -> Option<&FailsafeEntry> {
-    failsafe.ports.iter().find(|entry| (entry.port, entry.protocol) == (port, TCP))
+fn tcp_entry(failsafe: &Failsafe, port: u16) -> Option<&FailsafeEntry> {
+    failsafe.ports.iter().find(|entry| entry.port == port && entry.protocol == TCP)
 }
 
 fn nodes(desired: &Desired) -> impl Iterator<Item = &NodeObject> {
@@ -64,9 +73,9 @@ impl Index {
     pub fn omitted_pool(&self) -> Option<IpNet> {
         let networks = &self.state.fleet.cluster_networks;
         let is_listed = |pool: &IpNet| {
-            networks
-                .iter()
-                .any(|one| one.contains(pool) || pool.contains(one) && !contains_a_node(one, &self.desired))
+            networks.iter().any(|network| {
+                network.contains(pool) || (pool.contains(network) && !contains_a_node(network, &self.desired))
+            })
         };
         self.desired.cni.pools.iter().copied().find(|pool| !is_listed(pool))
     }
@@ -76,6 +85,10 @@ impl Index {
         let servers = nodes(&self.desired).filter(|node| !node.api_ports.is_empty());
         let ports: BTreeSet<_> =
             servers.flat_map(|node| node.api_ports.iter().chain(node.join_ports)).collect();
-        ports.into_iter().copied().filter(|port| entry(&self.state.fleet.failsafe, *port).is_none()).collect()
+        ports
+            .into_iter()
+            .copied()
+            .filter(|port| tcp_entry(&self.state.fleet.failsafe, *port).is_none())
+            .collect()
     }
 }

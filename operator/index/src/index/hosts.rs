@@ -26,10 +26,11 @@ impl Index {
         let state = self.state.hosts.entry(name.to_owned()).or_default();
         let before = std::mem::replace(state, state.after(lookup, now));
         let period = |state: &HostState| state.resolved_at.map(|at| at / COMMIT_INTERVAL_MS);
-        let is_due = (&before.addresses, &before.error, period(&before))
-            != (&state.addresses, &state.error, period(state));
+        let is_due = before.addresses != state.addresses
+            || before.error != state.error
+            || period(&before) != period(state);
         if is_due {
-            self.resolve();
+            self.resolve_sets();
         }
         is_due
     }
@@ -37,11 +38,13 @@ impl Index {
     /// Describes the names of `adminNetworks` for which the failsafe does not keep SSH open.
     pub fn admin_host_problems(&self) -> impl Iterator<Item = Problem> {
         self.state.fleet.admin_hosts().filter_map(|name| {
-            let (state, ports) = (self.state.hosts.get(name)?, self.resolved_fleet().failsafe.ports);
+            let state = self.state.hosts.get(name)?;
+            let ports = self.resolved_fleet().failsafe.ports;
             let is_open = |address| ports.iter().any(|entry| entry.is_ssh() && entry.is_open_to(address));
             let cause = match state.addresses.iter().find(|address| !is_open(**address)) {
                 Some(address) => format!("it has no room for {address}: list fewer sources"),
-                None => state.error.clone().filter(|_| state.addresses.is_empty())?,
+                None if state.addresses.is_empty() => state.error.clone()?,
+                None => return None,
             };
             let message = format!("the failsafe does not pass its SSH: {cause}");
             Some(Problem { place: format!("{name} of adminNetworks"), message })

@@ -67,8 +67,8 @@ impl Index {
 
     /// Returns the nodes that the filter selects, including those whose agent has not connected yet.
     fn nodes_for(&self, filter: &Filter) -> impl Iterator<Item = &String> {
-        let all = self.state.nodes.keys().chain(self.without_agent().map(|(name, _)| name));
-        all.filter(|name| self.labels(name).is_some_and(|labels| filter.nodes.matches(labels)))
+        let names = self.state.nodes.keys().chain(self.without_agent().map(|(name, _)| name));
+        names.filter(|name| self.labels(name).is_some_and(|labels| filter.nodes.matches(labels)))
     }
 }
 

@@ -41,13 +41,16 @@ impl Index {
 
     /// Sets the users' decisions, by protection uid. During a pause, nodes arm no defence.
     pub fn steer_standby(&mut self, decisions: BTreeMap<String, StandbyDecisions>, is_paused: bool) {
-        (self.standby_decisions, self.is_paused) = (decisions, is_paused);
+        self.standby_decisions = decisions;
+        self.is_paused = is_paused;
     }
 
     /// Nodes drop nothing while a `neverDrop` set is missing.
     pub(super) fn standby(&self, protection: &Protection) -> Option<Standby> {
-        let has_contents = |name: &String| self.sets.contents().any(|(known, _)| known == name);
-        protection.never_drop_sets.iter().all(has_contents).then_some(())?;
+        let has_contents = |name: &String| self.sets.contents().any(|(loaded, _)| loaded == name);
+        if !protection.never_drop_sets.iter().all(has_contents) {
+            return None;
+        }
         let decisions = self.standby_decisions.get(&protection.object.uid).cloned().unwrap_or_default();
         let decisions = StandbyDecisions { is_paused: self.is_paused, ..decisions };
         Some(protection.standby(self.state.fleet.sampling.max_samples_per_second, decisions))

@@ -9,7 +9,7 @@ use crate::usable_version;
 
 /// How long a retried rollout waits for nodes to report on other rollouts, in milliseconds since the last wave began. The wait is
 /// limited because some nodes may never report.
-const TURN_MS: i64 = 60_000;
+const MAX_RETRY_WAIT_MS: i64 = 60_000;
 
 impl Index {
     /// Starts a rollout for each filter that has a new usable version. Call it before planning. Also removes deleted filters that
@@ -17,16 +17,16 @@ impl Index {
     pub fn begin_rollouts(&mut self, now: i64) {
         let nodes: Vec<_> = self.nodes().collect();
         let known = self.sets.known(&self.state.entries);
-        let rollout_state =
+        let next_state =
             |entry: &IndexEntry| match usable_version::usable(entry, &known, &self.state.unloaded_sets) {
                 (None, _) if !entry.deleted => entry.rollout.clone(),
                 // A rolled-back version must not be retried just because its sets disappear and return.
                 (_, Some(_)) if entry.is_rolled_back() => entry.rollout.clone(),
                 (newest, _) => entry.rolling_to(newest, &nodes, now),
             };
-        let rollout_state: Vec<_> = self.state.entries.values().map(rollout_state).collect();
-        for (entry, rollout_state) in self.state.entries.values_mut().zip(rollout_state) {
-            entry.rollout = rollout_state;
+        let next_states: Vec<_> = self.state.entries.values().map(next_state).collect();
+        for (entry, state) in self.state.entries.values_mut().zip(next_states) {
+            entry.rollout = state;
         }
         self.state.retain(|key, entry| key.kind.is_referenced_by_filters() || !entry.has_left());
     }
@@ -46,36 +46,43 @@ impl Index {
 
     /// Steps each rollout with the node observations, which are keyed by filter uid. Returns true if the plans must be
     /// recomputed.
-    pub fn observe_rollouts(&mut self, seen: &BTreeMap<String, Vec<NodeObservation>>, now: i64) -> bool {
-        let (mut others_turn, mut moved) = (self.others_turn(seen, now), false);
+    pub fn observe_rollouts(
+        &mut self,
+        observations: &BTreeMap<String, Vec<NodeObservation>>,
+        now: i64,
+    ) -> bool {
+        let mut others_turn = self.others_turn(observations, now);
+        let mut moved = false;
         for entry in self.state.entries.values_mut() {
-            if entry.observe(heard(seen, entry), others_turn, now) {
-                (others_turn, moved) = (true, true);
+            if entry.observe(observations_of(observations, entry), others_turn, now) {
+                others_turn = true;
+                moved = true;
             }
         }
         moved
     }
 
     /// Whether retried rollouts must wait: a wave began recently, and some reached nodes have not reported yet.
-    pub fn others_turn(&self, seen: &BTreeMap<String, Vec<NodeObservation>>, now: i64) -> bool {
-        let all = || self.state.entries.values();
+    pub fn others_turn(&self, observations: &BTreeMap<String, Vec<NodeObservation>>, now: i64) -> bool {
+        let entries = || self.state.entries.values();
         // A time in the future comes from a replica whose clock is ahead.
-        let has_moved = |at: i64| (0..TURN_MS).contains(&now.saturating_sub(at));
-        all().filter_map(IndexEntry::moved_at).any(has_moved)
-            && all().any(|entry| entry.is_unanswered(heard(seen, entry)))
+        let is_recent = |at: i64| (0..MAX_RETRY_WAIT_MS).contains(&now.saturating_sub(at));
+        entries().filter_map(IndexEntry::moved_at).any(is_recent)
+            && entries().any(|entry| entry.is_unanswered(observations_of(observations, entry)))
     }
 
     /// Returns the next time after `now` at which a wave can start without a new report, in Unix milliseconds.
     pub fn next_wave(&self, now: i64) -> Option<i64> {
-        let all = || self.state.entries.values();
-        let turns = all().filter_map(IndexEntry::moved_at).map(|at| at.saturating_add(TURN_MS));
-        all().filter_map(IndexEntry::holds_until).chain(turns).filter(|at| *at > now).min()
+        let entries = || self.state.entries.values();
+        let wait_ends =
+            entries().filter_map(IndexEntry::moved_at).map(|at| at.saturating_add(MAX_RETRY_WAIT_MS));
+        entries().filter_map(IndexEntry::holds_until).chain(wait_ends).filter(|at| *at > now).min()
     }
 }
 
-fn heard<'s, 'n>(
-    seen: &'s BTreeMap<String, Vec<NodeObservation<'n>>>,
+fn observations_of<'s, 'n>(
+    observations: &'s BTreeMap<String, Vec<NodeObservation<'n>>>,
     entry: &IndexEntry,
 ) -> &'s [NodeObservation<'n>] {
-    seen.get(&entry.uid).map_or(&[], Vec::as_slice)
+    observations.get(&entry.uid).map_or(&[], Vec::as_slice)
 }

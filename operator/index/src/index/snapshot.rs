@@ -7,7 +7,7 @@ use std::sync::Arc;
 use sluice_address_set::AddressSet;
 use sluice_admit::{Owner, Taken, grant_claims};
 use sluice_plan::NEVER_BANNED;
-use sluice_policy::{AddressPool, BgpPeer, CLUSTER, Filter};
+use sluice_policy::{AddressPool, Balancer, BgpPeer, CLUSTER, Filter};
 use sluice_sets::Contents;
 
 use super::Index;
@@ -18,7 +18,6 @@ use crate::entry::IndexEntry;
 use crate::missing_agents::missing_agents;
 use crate::node::KnownNode;
 use crate::pools::restrict;
-use crate::state::IndexState;
 use crate::upstream::{Protected, UpstreamRequest, with_announcements};
 use crate::version_assignment::Versions;
 use crate::{cluster_addresses, off_link, sets, usable_version};
@@ -28,7 +27,8 @@ impl Index {
         let nodes: Vec<_> = self.nodes().collect();
         let resolved = resolve_balancers(&self.state, &self.desired, &self.services, &nodes);
         let snapshot = self.snapshot_with(&nodes, &resolved, &BTreeMap::new());
-        let active = resolved.iter().filter_map(|one| Some((one.uid, one.committed?))).collect();
+        let active =
+            resolved.iter().filter_map(|balancer| Some((balancer.uid, balancer.committed?))).collect();
         let too_large = over_limit(&snapshot, &active);
         if too_large.is_empty() { snapshot } else { self.snapshot_with(&nodes, &resolved, &too_large) }
     }
@@ -40,44 +40,19 @@ impl Index {
         resolved: &[ResolvedBalancer],
         too_large: &BTreeMap<String, String>,
     ) -> Snapshot {
-        let entries = self.state.entries.values();
         let mut pools = self.state.address_pools();
-        let taken = self.taken(nodes);
-        let claims = resolved.iter().filter_map(|one| {
-            if too_large.contains_key(one.uid) { one.claim_without_growth() } else { one.claim() }
-        });
-        let grants = grant_claims(claims, &pools, &taken);
-        let mut rejected: BTreeMap<String, Rejection> =
-            too_large.iter().map(|(uid, why)| (uid.clone(), Rejection::Limit(why.clone()))).collect();
-        for (uid, why) in &grants.rejected {
-            rejected.insert((*uid).to_owned(), Rejection::Claim(why.clone()));
-        }
-        for (uid, why) in resolved.iter().filter_map(|one| Some((one.uid, one.newest.as_ref().err()?))) {
-            rejected.insert(uid.to_owned(), Rejection::Claim(why.clone().into()));
-        }
-        let known = self.sets.known(&self.state.entries);
-        let versions = |entry| {
-            let (usable, why) = usable_version::usable(entry, &known, &self.state.unloaded_sets);
-            if let Some(why) = why {
-                rejected.insert(entry.uid.clone(), Rejection::Set(why));
-            }
-            Versions::of(entry, usable, self.state.inherited_filters.get(&entry.uid))
-        };
-        let filters: Vec<Versions> =
-            entries.clone().filter_map(versions).chain(self.derived_filters()).collect();
-        for protection in self.protections() {
-            let error = sets::check_never_drop(protection, &self.sets, &known);
-            rejected.extend(error.map(|error| (protection.object.uid.clone(), Rejection::Set(error))));
-        }
-        let balancer =
-            |entry: &IndexEntry| grants.granted.get(entry.uid.as_str()).map(|one| Arc::new((*one).clone()));
+        let taken = self.taken_addresses(nodes);
+        let mut rejected = BTreeMap::new();
+        let balancers = self.granted_balancers(resolved, too_large, &pools, &taken, &mut rejected);
+        let filters = self.filter_versions(&mut rejected);
         let (peers, upstream) = self.bgp_peers(&filters, &pools, nodes);
-        let balancers = entries.filter_map(balancer).collect();
+
         let snapshot = class::snapshot(&filters, balancers, peers, &self.held_backends, nodes, self.sets.now);
         for pool in &mut pools {
             pool.off_link_vips = off_link::vips(pool, &snapshot, nodes);
         }
-        let sets = self.sets.contents().map(|(name, found)| (name.clone(), found.clone()));
+
+        let sets = self.sets.contents().map(|(name, contents)| (name.clone(), contents.clone()));
         let unloaded = self.state.unloaded_sets.iter().map(|name| (name.clone(), Arc::default()));
         let written = self.state.entries.values().filter(|entry| !entry.generated);
         let unreadable = self.state.entries.iter().filter(|(_, entry)| entry.is_unreadable());
@@ -105,6 +80,61 @@ impl Index {
         }
     }
 
+    /// Returns the version of each load balancer that is granted its VIPs. Adds the reason to `rejected` if that is not the newest.
+    fn granted_balancers(
+        &self,
+        resolved: &[ResolvedBalancer],
+        too_large: &BTreeMap<String, String>,
+        pools: &[AddressPool],
+        taken: &Taken,
+        rejected: &mut BTreeMap<String, Rejection>,
+    ) -> Vec<Arc<Balancer>> {
+        let claims = resolved.iter().filter_map(|balancer| {
+            if too_large.contains_key(balancer.uid) {
+                balancer.claim_without_growth()
+            } else {
+                balancer.claim()
+            }
+        });
+        let grants = grant_claims(claims, pools, taken);
+
+        for (uid, message) in too_large {
+            rejected.insert(uid.clone(), Rejection::Limit(message.clone()));
+        }
+        for (uid, error) in &grants.rejected {
+            rejected.insert((*uid).to_owned(), Rejection::Claim(error.clone()));
+        }
+        for balancer in resolved {
+            if let Err(error) = &balancer.newest {
+                rejected.insert(balancer.uid.to_owned(), Rejection::Claim(error.clone().into()));
+            }
+        }
+
+        let granted = self.state.entries.values().filter_map(|entry| grants.granted.get(entry.uid.as_str()));
+        granted.map(|balancer| Arc::new((*balancer).clone())).collect()
+    }
+
+    /// Returns the versions of all filters. Adds the filters and protections that lack an address set to `rejected`.
+    fn filter_versions(&self, rejected: &mut BTreeMap<String, Rejection>) -> Vec<Versions<'_>> {
+        let known_sets = self.sets.known(&self.state.entries);
+        let mut filters = Vec::new();
+        for entry in self.state.entries.values() {
+            let (usable, error) = usable_version::usable(entry, &known_sets, &self.state.unloaded_sets);
+            if let Some(error) = error {
+                rejected.insert(entry.uid.clone(), Rejection::Set(error));
+            }
+            filters.extend(Versions::of(entry, usable, self.state.inherited_filters.get(&entry.uid)));
+        }
+        filters.extend(self.derived_filters());
+
+        for protection in self.protections() {
+            if let Some(error) = sets::check_never_drop(protection, &self.sets, &known_sets) {
+                rejected.insert(protection.object.uid.clone(), Rejection::Set(error));
+            }
+        }
+        filters
+    }
+
     /// Returns the peers with their share of the pools and announcements, and all requests for announcements.
     fn bgp_peers(
         &self,
@@ -114,21 +144,26 @@ impl Index {
     ) -> (Vec<Arc<BgpPeer>>, Vec<UpstreamRequest>) {
         let peers: Vec<BgpPeer> =
             self.state.entries.values().filter_map(IndexEntry::bgp_peer).cloned().collect();
-        let selects_node = |filter: &Filter| nodes.iter().any(|known| filter.nodes.matches(known.labels));
-        let nodes = nodes
-            .iter()
-            .flat_map(|known| &known.node.addresses)
-            .chain(self.listed_addresses())
-            .copied()
-            .collect();
-        let protected = Protected { nodes, failsafe: &self.resolved_fleet().failsafe, peers: &peers };
-        let active =
-            filters.iter().filter_map(Versions::aim).filter(|filter| !filter.has_ended(self.sets.now));
-        let of_filters: Vec<_> =
-            active.filter_map(|filter| protected.request(filter).filter(|_| selects_node(filter))).collect();
+        let reported_addresses = nodes.iter().flat_map(|known| &known.node.addresses);
+        let node_addresses = reported_addresses.chain(self.listed_addresses()).copied().collect();
+        let protected =
+            Protected { nodes: node_addresses, failsafe: &self.resolved_fleet().failsafe, peers: &peers };
+
+        let mut requests = Vec::new();
+        for filter in filters.iter().filter_map(Versions::final_version) {
+            if !filter.has_ended(self.sets.now)
+                && let Some(request) = protected.request(filter)
+                && nodes.iter().any(|known| filter.nodes.matches(known.labels))
+            {
+                requests.push(request);
+            }
+        }
+
         let complete =
-            |peer| Arc::new(with_announcements(restrict(peer, pools), &of_filters, &self.escalations));
-        (peers.into_iter().map(complete).collect(), [of_filters.as_slice(), &self.escalations].concat())
+            |peer| Arc::new(with_announcements(restrict(peer, pools), &requests, &self.escalations));
+        let peers = peers.into_iter().map(complete).collect();
+        requests.extend_from_slice(&self.escalations);
+        (peers, requests)
     }
 
     /// Returns the built-in sets that a protection, a filter or the failsafe uses. Until the source has been read, the committed
@@ -139,22 +174,26 @@ impl Index {
             || self.protections().any(|protection| self.standby(protection).is_some())
             || self.state.fleet.restrict_failsafe_ports
             || filters().any(Filter::allows_cluster);
-        let set = |name: &str, current: &dyn Fn() -> AddressSet| {
-            let addresses = self
-                .sets
-                .restored
-                .get(name)
-                .filter(|_| !self.desired.synced)
-                .cloned()
-                .unwrap_or_else(current);
+        let built_in_set = |name: &str, current: &dyn Fn() -> AddressSet| {
+            let addresses = match self.sets.restored.get(name) {
+                Some(committed) if !self.desired.synced => committed.clone(),
+                _ => current(),
+            };
             let entries = addresses.len() as u64;
             (name.to_owned(), Arc::new(Contents::new(addresses, entries)))
         };
         let cluster = || cluster_addresses::addresses(&self.state.fleet, &self.desired, nodes);
         let with_admins =
             || AddressSet::collect(cluster().iter().chain(self.resolved_fleet().admin_prefixes()));
-        let never_banned = filters().any(Filter::bans).then(|| set(NEVER_BANNED, &with_admins));
-        uses_cluster.then(|| set(CLUSTER, &cluster)).into_iter().chain(never_banned).collect()
+
+        let mut sets = Vec::new();
+        if uses_cluster {
+            sets.push(built_in_set(CLUSTER, &cluster));
+        }
+        if filters().any(Filter::bans) {
+            sets.push(built_in_set(NEVER_BANNED, &with_admins));
+        }
+        sets
     }
 
     /// Returns the addresses in the Node objects, including those of nodes without an agent.
@@ -170,13 +209,17 @@ impl Index {
         stored.chain(&self.state.kept_filters).cloned().map(Arc::new).collect()
     }
 
-    fn taken(&self, nodes: &[KnownNode]) -> Taken {
-        let IndexState { fleet, services, pods, .. } = &self.state;
-        let owned =
-            pods.iter().map(|(address, pod)| (*address, Owner::Other(pod.clone()))).chain(services.clone());
-        let endpoints = fleet.failsafe.control_endpoints.iter();
-        let control = endpoints
-            .map(|endpoint| (endpoint.address, Owner::Other(format!("control endpoint {}", endpoint.port))));
-        owned.chain(control).chain(nodes.iter().flat_map(KnownNode::claims)).collect()
+    /// Returns the addresses that no VIP may use, with their owners.
+    fn taken_addresses(&self, nodes: &[KnownNode]) -> Taken {
+        let mut taken = Taken::new();
+        for (address, pod) in &self.state.pods {
+            taken.insert(*address, Owner::Other(pod.clone()));
+        }
+        taken.extend(self.state.services.clone());
+        for endpoint in &self.state.fleet.failsafe.control_endpoints {
+            taken.insert(endpoint.address, Owner::Other(format!("control endpoint {}", endpoint.port)));
+        }
+        taken.extend(nodes.iter().flat_map(KnownNode::claims));
+        taken
     }
 }

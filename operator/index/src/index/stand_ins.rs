@@ -29,43 +29,50 @@ impl Index {
 
     /// Records the uid and generation of each policy that works. Returns true if that completes a deletion.
     pub fn set_working(&mut self, working: BTreeSet<(String, i64)>) -> bool {
-        let before = self.stand_ins.waiting.len();
-        if std::mem::replace(&mut self.stand_ins.working, working) != self.stand_ins.working && before > 0 {
+        let waiting_before = self.stand_ins.waiting.len();
+        let has_changed = working != self.stand_ins.working;
+        self.stand_ins.working = working;
+        if has_changed && waiting_before > 0 {
             self.apply_deletions(&self.desired.clone());
         }
-        self.stand_ins.waiting.len() < before
+        self.stand_ins.waiting.len() < waiting_before
     }
 
     /// Completes the deletions without waiting. Returns true if there were any.
     pub(super) fn release_stand_ins(&mut self) -> bool {
-        let all = self.state.entries.values().map(version).collect();
+        let all_versions = self.state.entries.values().map(version).collect();
         let working = std::mem::take(&mut self.stand_ins.working);
-        let has_released = self.set_working(all);
+        let has_released = self.set_working(all_versions);
         self.stand_ins.working = working;
         has_released
     }
 
     /// Hides the deletions that must wait.
     pub(super) fn keep_stand_ins(&mut self, desired: &mut Cow<Desired>) {
-        let entries = &self.state.entries;
-        let absent = entries.iter().filter(|(key, entry)| {
-            !entry.deleted
+        let mut waiting = BTreeMap::new();
+        for (key, entry) in &self.state.entries {
+            let is_being_deleted = !entry.deleted
                 && !entry.generated
-                && !desired.names(key)
-                && !self.state.held_deletions.contains(key)
-        });
-        let waiting = absent.filter_map(|(key, old)| {
-            let (heir, _) = entries.iter().find(|(other, new)| {
-                new.first_seen > old.first_seen
-                    && desired.objects.get(other).is_some_and(|object| is_risky_rename(old, new, object))
-                    && !self.stand_ins.working.contains(&version(new))
-            })?;
-            Some((key.clone(), heir.clone()))
-        });
-        self.stand_ins.waiting = waiting.collect();
-        for key in self.stand_ins.waiting.keys() {
+                && !desired.may_contain(key)
+                && !self.state.held_deletions.contains(key);
+            if is_being_deleted && let Some(replacement) = self.unproven_replacement(entry, desired) {
+                waiting.insert(key.clone(), replacement.clone());
+            }
+        }
+        for key in waiting.keys() {
             desired.to_mut().unread.insert(key.clone());
         }
+        self.stand_ins.waiting = waiting;
+    }
+
+    /// Returns a newer object that replaces `old`, but does not work yet.
+    fn unproven_replacement(&self, old: &IndexEntry, desired: &Desired) -> Option<&ObjectKey> {
+        let (key, _) = self.state.entries.iter().find(|(key, new)| {
+            new.first_seen > old.first_seen
+                && desired.objects.get(key).is_some_and(|object| is_risky_rename(old, new, object))
+                && !self.stand_ins.working.contains(&version(new))
+        })?;
+        Some(key)
     }
 }
 
@@ -79,13 +86,13 @@ fn is_risky_rename(old: &IndexEntry, new: &IndexEntry, object: &Object) -> bool 
         (Some(Policy::Filter(old)), Some(Policy::Filter(new)), _) => {
             old.interfaces != new.interfaces && resemblance(new, old).is_some()
         }
-        (Some(Policy::Filter(old)), None, Object::Filter(new)) => old
-            .spec_rules()
-            .iter()
-            .map(|rule| rule.name.as_str())
-            .eq(new.spec.rules.iter().map(|rule| rule.name.as_str())),
+        (Some(Policy::Filter(old)), None, Object::Filter(new)) => {
+            let old_names = old.spec_rules().iter().map(|rule| rule.name.as_str());
+            let new_names = new.spec.rules.iter().map(|rule| rule.name.as_str());
+            old_names.eq(new_names)
+        }
         (Some(Policy::Protection(old)), Some(Policy::Protection(new)), _) => {
-            old.interfaces != new.interfaces && (&old.nodes, &old.targets) == (&new.nodes, &new.targets)
+            old.interfaces != new.interfaces && old.nodes == new.nodes && old.targets == new.targets
         }
         (Some(Policy::Protection(_)), None, Object::Protection(_)) => true,
         (Some(Policy::Balancer(old)), valid, Object::Balancer(written)) if !new.generated => {
@@ -101,5 +108,9 @@ fn continues(new: &XdpLoadBalancer, old: &Balancer) -> bool {
     let mut addresses = new.spec.addresses.iter().filter_map(|text| text.as_str().parse().ok());
     new.metadata.namespace.as_deref().unwrap_or("default") == old.object.namespace
         && addresses.any(|address| old.addresses.contains(&address))
-        && new.spec.ports.iter().any(|one| old.ports.iter().any(|other| one.port == other.port))
+        && new
+            .spec
+            .ports
+            .iter()
+            .any(|new_port| old.ports.iter().any(|old_port| new_port.port == old_port.port))
 }

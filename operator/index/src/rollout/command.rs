@@ -36,7 +36,11 @@ pub struct TargetedCommand {
 
 impl TargetedCommand {
     pub(crate) fn generation(&self) -> Option<i64> {
-        self.version.parse().ok().filter(|_| self.version.len() != HASH_DIGITS)
+        // A hash may consist of decimal digits only.
+        if self.version.len() == HASH_DIGITS {
+            return None;
+        }
+        self.version.parse().ok()
     }
 }
 
@@ -48,34 +52,39 @@ pub(crate) fn record(
     stored: &str,
     generation: i64,
 ) -> Option<String> {
-    let lines =
-        [ANNOTATION, STOP_ANNOTATION].into_iter().filter_map(|key| annotations.get(key)).map(|text| {
-            let marked = format!("{text}{EARLY}");
-            let is_early = text.parse().is_ok_and(|one: TargetedCommand| one.generation() > Some(generation));
-            if is_early || stored.lines().any(|line| line == marked) { marked } else { text.clone() }
-        });
-    lines.reduce(|first, second| format!("{first}\n{second}"))
+    let mut lines = Vec::new();
+    for key in [ANNOTATION, STOP_ANNOTATION] {
+        let Some(text) = annotations.get(key) else { continue };
+        let marked = format!("{text}{EARLY}");
+        let is_early =
+            text.parse().is_ok_and(|command: TargetedCommand| command.generation() > Some(generation));
+        let was_early = stored.lines().any(|line| line == marked);
+        lines.push(if is_early || was_early { marked } else { text.clone() });
+    }
+    if lines.is_empty() { None } else { Some(lines.join("\n")) }
+}
+
+/// Parses `COMMAND@VERSION`.
+fn parse_command(text: &str) -> Option<TargetedCommand> {
+    use RolloutCommand::{Abort, Pause, Promote, Resume};
+    let (name, version) = text.split_once('@')?;
+    let command = [Pause, Resume, Promote, Abort].into_iter().find(|command| command.to_string() == name)?;
+    let is_hash = version.len() == HASH_DIGITS && hex::decode(version).is_ok();
+    let parsed = TargetedCommand { command, version: version.to_ascii_lowercase() };
+    if is_hash || parsed.generation().is_some() { Some(parsed) } else { None }
 }
 
 impl FromStr for TargetedCommand {
     type Err = String;
 
     fn from_str(text: &str) -> Result<TargetedCommand, String> {
-        use RolloutCommand::{Abort, Pause, Promote, Resume};
         if let Some(early) = text.strip_suffix(EARLY) {
             return Err(format!(
                 "annotation {ANNOTATION} is \"{early}\" and is ignored, because it is older than that generation: name the \
                  policy's hash instead"
             ));
         }
-        let parsed = text.split_once('@').and_then(|(command, version)| {
-            let command =
-                [Pause, Resume, Promote, Abort].into_iter().find(|known| known.to_string() == command)?;
-            let is_hash = version.len() == HASH_DIGITS && hex::decode(version).is_ok();
-            let parsed = TargetedCommand { command, version: version.to_ascii_lowercase() };
-            (is_hash || parsed.generation().is_some()).then_some(parsed)
-        });
-        parsed.ok_or_else(|| {
+        parse_command(text).ok_or_else(|| {
             format!(
                 "annotation {ANNOTATION} is \"{text}\": write pause, resume, promote or abort followed by the \
                  policy's hash or generation, such as pause@3f2a9c01b7de or pause@3"

@@ -5,13 +5,13 @@ use crate::rollout::progress::RolloutContext;
 use crate::rollout::{Baseline, NodeObservation, NodePhase, Progress};
 
 /// The minimum packets per second for a meaningful ratio.
-const ENOUGH: f64 = 100.0;
+const MIN_PACKETS_PER_SECOND: f64 = 100.0;
 /// The maximum number of nodes that a message lists.
-const NAMED: usize = 3;
+const MAX_LISTED_NODES: usize = 3;
 
 /// A packet ratio that is compared between updated nodes and the other nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Compared {
+enum Ratio {
     Drops,
     BalancerErrors,
 }
@@ -20,32 +20,32 @@ impl RolloutContext<'_> {
     /// Returns the first gate that fails. Ambiguous rejections are checked last, because any other failure is certain.
     pub(crate) fn failure(&self, progress: &Progress, nodes: &[NodeObservation]) -> Option<Failure> {
         let reached: Vec<&NodeObservation> = self.reached(progress, nodes).collect();
-        let failed = |gate, found: Option<String>| found.map(|found| Failure { gate, found });
-        let refused = failed(Gate::Rejects, self.rejects(&reached));
-        let certain = refused.clone().filter(|_| !self.is_in_doubt(progress, nodes));
-        certain
-            .or_else(|| failed(Gate::Heartbeats, self.fell_silent(progress, &reached, nodes.len())))
-            .or_else(|| failed(Gate::DropRatio, self.compare(Compared::Drops, progress, nodes)))
-            .or_else(|| {
-                failed(Gate::BalancerErrorRatio, self.compare(Compared::BalancerErrors, progress, nodes))
-            })
-            .or_else(|| failed(Gate::NsPerPacket, self.takes_long(&reached)))
-            .or(refused)
+        let rejections = self.check_rejects(&reached);
+        if rejections.is_some() && !self.is_in_doubt(progress, nodes) {
+            return rejections;
+        }
+        self.check_unreachable(progress, &reached, nodes.len())
+            .or_else(|| self.check_ratio(Ratio::Drops, progress, nodes))
+            .or_else(|| self.check_ratio(Ratio::BalancerErrors, progress, nodes))
+            .or_else(|| self.check_packet_time(&reached))
+            .or(rejections)
     }
 
-    fn rejects(&self, reached: &[&NodeObservation]) -> Option<String> {
-        let refusing: Vec<String> = reached
-            .iter()
-            .filter_map(|node| match &node.state {
-                NodePhase::Rejected(why) | NodePhase::RejectedWithOthers(why) => {
-                    Some(format!("{}: {why}", node.name))
-                }
-                _ => None,
-            })
-            .collect();
-        let count = refusing.len();
-        (count > self.rollout.gates.max_rejects as usize)
-            .then(|| format!("{count} of {} nodes rejected it: {}", reached.len(), named(&refusing)))
+    /// Checks `maxRejects`.
+    fn check_rejects(&self, reached: &[&NodeObservation]) -> Option<Failure> {
+        let mut rejections = Vec::new();
+        for node in reached {
+            if let NodePhase::Rejected(reason) | NodePhase::RejectedWithOthers(reason) = &node.state {
+                rejections.push(format!("{}: {reason}", node.name));
+            }
+        }
+        let count = rejections.len();
+        if count <= self.rollout.gates.max_rejects as usize {
+            return None;
+        }
+        let description =
+            format!("{count} of {} nodes rejected it: {}", reached.len(), short_list(&rejections));
+        Some(Failure { gate: Gate::Rejects, found: description })
     }
 
     /// Whether the rejections could be caused by another policy's new version. This is true at most once: a retried rollout is
@@ -58,122 +58,176 @@ impl RolloutContext<'_> {
 
     /// Checks `maxUnreachable`. Only nodes that were last seen after the wave began count, because the version cannot have cut
     /// off the others.
-    fn fell_silent(&self, progress: &Progress, reached: &[&NodeObservation], all: usize) -> Option<String> {
-        let fell = |node: &&&NodeObservation| matches!(node.state, NodePhase::Unreachable(Some(last)) if last >= progress.since);
-        let silent: Vec<String> = reached.iter().filter(fell).map(|node| node.name.to_owned()).collect();
-        let count = silent.len();
-        (count > self.may_be_silent(reached.len(), all)).then(|| {
-            format!(
-                "{count} of {} nodes became unreachable after it was sent: {}",
-                reached.len(),
-                named(&silent)
-            )
-        })
-    }
-
-    fn compare(&self, what: Compared, progress: &Progress, nodes: &[NodeObservation]) -> Option<String> {
-        let bound = self.bound(what)?;
-        let (version, before) =
-            (self.share(what, progress, nodes)?, self.share_before(what, progress, nodes)?);
-        (version > before.saturating_add(bound)).then(|| {
-            let (version, before, bound) = (percent(version), percent(before), percent(bound));
-            match what {
-                Compared::Drops => format!(
-                    "it drops {version} of all packets, the previous generation {before}, and the allowed increase is \
-                     {bound}"
-                ),
-                Compared::BalancerErrors => format!(
-                    "{version} of the packets to virtual IPs reach no backend, with the previous generation {before}, \
-                     and the allowed increase is {bound}"
-                ),
+    fn check_unreachable(
+        &self,
+        progress: &Progress,
+        reached: &[&NodeObservation],
+        selected: usize,
+    ) -> Option<Failure> {
+        let mut unreachable = Vec::new();
+        for node in reached {
+            if let NodePhase::Unreachable(Some(last_seen)) = node.state
+                && last_seen >= progress.since
+            {
+                unreachable.push(node.name.to_owned());
             }
-        })
+        }
+        let count = unreachable.len();
+        if count <= self.allowed_unreachable(reached.len(), selected) {
+            return None;
+        }
+        let description = format!(
+            "{count} of {} nodes became unreachable after it was sent: {}",
+            reached.len(),
+            short_list(&unreachable)
+        );
+        Some(Failure { gate: Gate::Heartbeats, found: description })
     }
 
-    fn bound(&self, what: Compared) -> Option<u32> {
-        match what {
-            Compared::Drops => self.rollout.gates.max_drop_ratio,
-            Compared::BalancerErrors => self.rollout.gates.max_balancer_error_ratio,
+    /// Checks `maxDropRatio` or `maxBalancerErrorRatio`.
+    fn check_ratio(&self, kind: Ratio, progress: &Progress, nodes: &[NodeObservation]) -> Option<Failure> {
+        let allowed = self.allowed_increase(kind)?;
+        let updated = self.updated_ratio(kind, progress, nodes)?;
+        let before = self.previous_ratio(kind, progress, nodes)?;
+        if updated <= before.saturating_add(allowed) {
+            return None;
+        }
+
+        let updated = percent(updated);
+        let before = percent(before);
+        let allowed = percent(allowed);
+        let description = match kind {
+            Ratio::Drops => format!(
+                "it drops {updated} of all packets, the previous generation {before}, and the allowed increase is \
+                 {allowed}"
+            ),
+            Ratio::BalancerErrors => format!(
+                "{updated} of the packets to virtual IPs reach no backend, with the previous generation {before}, \
+                 and the allowed increase is {allowed}"
+            ),
+        };
+        Some(Failure { gate: kind.gate(), found: description })
+    }
+
+    /// Returns the gate's limit in parts per million, or `None` if the gate is not set.
+    fn allowed_increase(&self, kind: Ratio) -> Option<u32> {
+        match kind {
+            Ratio::Drops => self.rollout.gates.max_drop_ratio,
+            Ratio::BalancerErrors => self.rollout.gates.max_balancer_error_ratio,
         }
     }
 
     /// Checks `maxNsPerPacket` on the nodes that have programmed the new version.
-    fn takes_long(&self, reached: &[&NodeObservation]) -> Option<String> {
-        let bound = self.rollout.gates.max_ns_per_packet?;
-        let has_it = reached.iter().filter(|node| node.state == NodePhase::Programmed);
-        let measured = has_it.filter_map(|node| Some((node.name, node.ns_per_packet?)));
-        let slow = measured.filter(|(_, ns)| *ns > bound).map(|(name, ns)| format!("{name}: {ns} ns"));
-        let slow: Vec<String> = slow.collect();
-        (!slow.is_empty())
-            .then(|| format!("a packet takes more than {bound} ns on {} nodes: {}", slow.len(), named(&slow)))
+    fn check_packet_time(&self, reached: &[&NodeObservation]) -> Option<Failure> {
+        let limit_ns = self.rollout.gates.max_ns_per_packet?;
+        let mut slow = Vec::new();
+        for node in reached.iter().filter(|node| node.state == NodePhase::Programmed) {
+            if let Some(ns) = node.ns_per_packet
+                && ns > limit_ns
+            {
+                slow.push(format!("{}: {ns} ns", node.name));
+            }
+        }
+        if slow.is_empty() {
+            return None;
+        }
+        let description =
+            format!("a packet takes more than {limit_ns} ns on {} nodes: {}", slow.len(), short_list(&slow));
+        Some(Failure { gate: Gate::NsPerPacket, found: description })
     }
 
     /// Describes the first configured gate that cannot be evaluated for lack of data.
-    pub(crate) fn blind(&self, progress: &Progress, nodes: &[NodeObservation]) -> Option<String> {
-        let says_nothing = |what: Compared| {
-            self.bound(what)?;
-            let whose = if self.share(what, progress, nodes).is_none() {
-                "the updated nodes"
-            } else if self.share_before(what, progress, nodes).is_none() {
-                "the nodes with the previous generation"
-            } else {
-                return None;
-            };
-            let (gate, packets) = match what {
-                Compared::Drops => (Gate::DropRatio, "packets per second"),
-                Compared::BalancerErrors => (Gate::BalancerErrorRatio, "packets per second to virtual IPs"),
-            };
-            Some(format!("{gate} is not evaluated: fewer than 100 {packets} reach {whose}"))
+    pub(crate) fn unevaluated_gate(&self, progress: &Progress, nodes: &[NodeObservation]) -> Option<String> {
+        self.unevaluated_ratio(Ratio::Drops, progress, nodes)
+            .or_else(|| self.unevaluated_ratio(Ratio::BalancerErrors, progress, nodes))
+            .or_else(|| self.unevaluated_packet_time(progress, nodes))
+    }
+
+    fn unevaluated_ratio(
+        &self,
+        kind: Ratio,
+        progress: &Progress,
+        nodes: &[NodeObservation],
+    ) -> Option<String> {
+        let is_configured = self.allowed_increase(kind).is_some();
+        if !is_configured {
+            return None;
+        }
+        let idle_nodes = if self.updated_ratio(kind, progress, nodes).is_none() {
+            "the updated nodes"
+        } else if self.previous_ratio(kind, progress, nodes).is_none() {
+            "the nodes with the previous generation"
+        } else {
+            return None;
         };
-        let measures_nothing = || {
-            self.rollout.gates.max_ns_per_packet?;
-            let mut has_it =
-                self.reached(progress, nodes).filter(|node| node.state == NodePhase::Programmed).peekable();
-            has_it.peek()?;
-            let blind = has_it.all(|node| node.ns_per_packet.is_none());
-            blind.then(|| {
-                format!("{} is not evaluated: no updated node reports its time per packet", Gate::NsPerPacket)
-            })
+        let packets = match kind {
+            Ratio::Drops => "packets per second",
+            Ratio::BalancerErrors => "packets per second to virtual IPs",
         };
-        says_nothing(Compared::Drops)
-            .or_else(|| says_nothing(Compared::BalancerErrors))
-            .or_else(measures_nothing)
+        Some(format!("{} is not evaluated: fewer than 100 {packets} reach {idle_nodes}", kind.gate()))
+    }
+
+    fn unevaluated_packet_time(&self, progress: &Progress, nodes: &[NodeObservation]) -> Option<String> {
+        let is_configured = self.rollout.gates.max_ns_per_packet.is_some();
+        let updated = || self.reached(progress, nodes).filter(|node| node.state == NodePhase::Programmed);
+        if !is_configured || updated().next().is_none() || updated().any(|node| node.ns_per_packet.is_some())
+        {
+            return None;
+        }
+        Some(format!("{} is not evaluated: no updated node reports its time per packet", Gate::NsPerPacket))
     }
 
     /// Records the ratios of the nodes on the previous version, before a wave updates more of them.
-    pub(crate) fn before(&self, progress: &Progress, nodes: &[NodeObservation]) -> Baseline {
+    pub(crate) fn baseline(&self, progress: &Progress, nodes: &[NodeObservation]) -> Baseline {
         Baseline {
-            drop_ratio_before: self.share_before(Compared::Drops, progress, nodes),
-            balancer_error_ratio_before: self.share_before(Compared::BalancerErrors, progress, nodes),
+            drop_ratio_before: self.previous_ratio(Ratio::Drops, progress, nodes),
+            balancer_error_ratio_before: self.previous_ratio(Ratio::BalancerErrors, progress, nodes),
         }
     }
 
     /// Returns the ratio on the updated nodes, in parts per million.
-    fn share(&self, what: Compared, progress: &Progress, nodes: &[NodeObservation]) -> Option<u32> {
-        what.share(self.reached(progress, nodes).filter(|node| node.state == NodePhase::Programmed))
+    fn updated_ratio(&self, kind: Ratio, progress: &Progress, nodes: &[NodeObservation]) -> Option<u32> {
+        kind.measure(self.reached(progress, nodes).filter(|node| node.state == NodePhase::Programmed))
     }
 
     /// Returns the ratio on the nodes with the previous version, or the stored baseline if those nodes provide none. The previous
     /// drop ratio of a new filter is 0.
-    fn share_before(&self, what: Compared, progress: &Progress, nodes: &[NodeObservation]) -> Option<u32> {
-        let last = match what {
-            Compared::Drops if self.is_new => return Some(0),
-            Compared::Drops => progress.baseline.drop_ratio_before,
-            Compared::BalancerErrors => progress.baseline.balancer_error_ratio_before,
+    fn previous_ratio(&self, kind: Ratio, progress: &Progress, nodes: &[NodeObservation]) -> Option<u32> {
+        let stored = match kind {
+            Ratio::Drops if self.is_new => return Some(0),
+            Ratio::Drops => progress.baseline.drop_ratio_before,
+            Ratio::BalancerErrors => progress.baseline.balancer_error_ratio_before,
         };
         let others = nodes.iter().filter(|node| !self.reaches(progress, node.name, node.canary));
-        what.share(others.filter(|node| node.state == NodePhase::Programmed)).or(last)
+        kind.measure(others.filter(|node| node.state == NodePhase::Programmed)).or(stored)
     }
 }
 
-impl Compared {
-    fn share<'a>(self, nodes: impl Iterator<Item = &'a NodeObservation<'a>>) -> Option<u32> {
-        let parts = nodes.filter_map(|node| node.packets).map(|packets| match self {
-            Compared::Drops => (packets.dropped, packets.met),
-            Compared::BalancerErrors => (packets.failed, packets.balanced),
-        });
-        let (part, all) = parts.fold((0.0, 0.0), |sum, (part, all)| (sum.0 + part, sum.1 + all));
-        (all >= ENOUGH).then(|| (part / all * 1e6).round() as u32)
+impl Ratio {
+    fn gate(self) -> Gate {
+        match self {
+            Ratio::Drops => Gate::DropRatio,
+            Ratio::BalancerErrors => Gate::BalancerErrorRatio,
+        }
+    }
+
+    /// Returns the ratio on these nodes in parts per million, or `None` if they get too few packets.
+    fn measure<'a>(self, nodes: impl Iterator<Item = &'a NodeObservation<'a>>) -> Option<u32> {
+        let mut lost = 0.0;
+        let mut total = 0.0;
+        for packets in nodes.filter_map(|node| node.packets) {
+            match self {
+                Ratio::Drops => {
+                    lost += packets.dropped;
+                    total += packets.met;
+                }
+                Ratio::BalancerErrors => {
+                    lost += packets.failed;
+                    total += packets.balanced;
+                }
+            }
+        }
+        if total >= MIN_PACKETS_PER_SECOND { Some((lost / total * 1e6).round() as u32) } else { None }
     }
 }
 
@@ -181,9 +235,9 @@ fn percent(millionths: u32) -> String {
     format!("{:.1} %", f64::from(millionths) / 1e4)
 }
 
-pub(crate) fn named(nodes: &[String]) -> String {
-    let shown = nodes[..nodes.len().min(NAMED)].join("; ");
-    match nodes.len().saturating_sub(NAMED) {
+pub(crate) fn short_list(nodes: &[String]) -> String {
+    let shown = nodes[..nodes.len().min(MAX_LISTED_NODES)].join("; ");
+    match nodes.len().saturating_sub(MAX_LISTED_NODES) {
         0 => shown,
         more => format!("{shown} and {more} more"),
     }

@@ -5,7 +5,7 @@ use sluice_policy::{Rollout, Share};
 
 use crate::rollout::command::RolloutCommand;
 use crate::rollout::failure::{Failure, Gate};
-use crate::rollout::waves::{Wave, waves};
+use crate::rollout::waves::{Wave, WaveScope, waves};
 use crate::rollout::{NodeObservation, NodePhase, WaveCutoff};
 
 /// The inputs that describe the version being rolled out.
@@ -68,8 +68,14 @@ pub enum Phase {
 
 impl Progress {
     pub fn done() -> Progress {
-        let (phase, reach, baseline) = (Phase::Done, WaveCutoff::ALL, Baseline::default());
-        Progress { phase, wave: 0, reach, since: 0, retried: false, baseline }
+        Progress {
+            phase: Phase::Done,
+            wave: 0,
+            reach: WaveCutoff::ALL,
+            since: 0,
+            retried: false,
+            baseline: Baseline::default(),
+        }
     }
 
     /// Whether the rollout is waiting to start its first wave, as it does before a retry.
@@ -77,17 +83,24 @@ impl Progress {
         self.reach == WaveCutoff::default() && !matches!(self.phase, Phase::RolledBack(_) | Phase::Done)
     }
 
-    fn step_aside(&self, now: i64) -> Progress {
-        let (phase, reach) = (Phase::Advancing, WaveCutoff::default());
-        Progress { phase, wave: 0, reach, since: now, retried: true, baseline: self.baseline }
+    /// Takes the version off all nodes, so that it can be tried again without the other policies' changes.
+    fn await_retry(&self, now: i64) -> Progress {
+        Progress {
+            phase: Phase::Advancing,
+            wave: 0,
+            reach: WaveCutoff::default(),
+            since: now,
+            retried: true,
+            baseline: self.baseline,
+        }
     }
 }
 
 impl RolloutContext<'_> {
     /// Starts the first wave that has nodes. Without any nodes, the rollout is done immediately.
     pub fn begin(&self, nodes: &[NodeObservation], now: i64) -> Progress {
-        let nobody = Progress { reach: WaveCutoff::default(), ..Progress::done() };
-        let begun = self.draw(&nobody, 0, nodes, now);
+        let unstarted = Progress { reach: WaveCutoff::default(), ..Progress::done() };
+        let begun = self.start_wave(&unstarted, 0, nodes, now);
         if self.command == Some(RolloutCommand::Promote) { self.promote(&begun, nodes, now) } else { begun }
     }
 
@@ -95,37 +108,39 @@ impl RolloutContext<'_> {
     /// is none, the first wave starts, and it includes all nodes that were reached before. A rollout that is waiting to start
     /// keeps waiting.
     pub fn resume(&self, progress: &Progress, nodes: &[NodeObservation], now: i64) -> Progress {
+        if progress.waits() {
+            return progress.clone();
+        }
         let reached = progress.reach.count(self.policy, nodes);
-        let is_drawn = |(kind, _): &&(Wave, i64)| {
-            kind.reach(self.policy, nodes, progress.reach).count(self.policy, nodes) == reached
+        let adds_no_node = |wave: &&Wave| {
+            wave.scope.reach(self.policy, nodes, progress.reach).count(self.policy, nodes) == reached
         };
-        match self.waves().iter().take_while(is_drawn).count() {
-            _ if progress.waits() => progress.clone(),
+        match self.waves().iter().take_while(adds_no_node).count() {
             0 => {
                 Progress { baseline: progress.baseline, retried: progress.retried, ..self.begin(nodes, now) }
             }
-            drawn => Progress { wave: drawn - 1, ..progress.clone() },
+            covered_waves => Progress { wave: covered_waves - 1, ..progress.clone() },
         }
     }
 
     /// Returns the progress that follows from the observations, which may be unchanged.
     pub fn step(&self, progress: &Progress, nodes: &[NodeObservation], now: i64) -> Progress {
-        let turned = |phase: Phase| Progress { phase, ..progress.clone() };
+        let with_phase = |phase: Phase| Progress { phase, ..progress.clone() };
         match (&progress.phase, self.command) {
             (Phase::Done, Some(RolloutCommand::Abort)) => self.roll_back(progress, None, now),
             (Phase::Done, _) => progress.clone(),
             (_, Some(RolloutCommand::Promote)) => self.promote(progress, nodes, now),
             (Phase::RolledBack(_), _) => progress.clone(),
             (_, Some(RolloutCommand::Abort)) => self.roll_back(progress, None, now),
-            (phase, order) => match self.failure(progress, nodes) {
-                Some(failure) if !self.rollout.auto_rollback => turned(Phase::Halted(failure.gate)),
+            (phase, command) => match self.failure(progress, nodes) {
+                Some(failure) if !self.rollout.auto_rollback => with_phase(Phase::Halted(failure.gate)),
                 Some(Failure { gate: Gate::Rejects, .. }) if self.is_in_doubt(progress, nodes) => {
-                    progress.step_aside(now)
+                    progress.await_retry(now)
                 }
                 Some(failure) => self.roll_back(progress, Some(failure), now),
-                None if order == Some(RolloutCommand::Pause) => turned(Phase::Paused),
-                None if progress.waits() && self.gives_way(progress) => turned(Phase::Advancing),
-                None if progress.waits() => self.draw(progress, 0, nodes, now),
+                None if command == Some(RolloutCommand::Pause) => with_phase(Phase::Paused),
+                None if progress.waits() && self.waits_for_others(progress) => with_phase(Phase::Advancing),
+                None if progress.waits() => self.start_wave(progress, 0, nodes, now),
                 None => self.advance(progress, phase, nodes, now),
             },
         }
@@ -148,19 +163,21 @@ impl RolloutContext<'_> {
         nodes: &[NodeObservation],
         node: &str,
     ) -> Option<(usize, usize)> {
-        let node = nodes.iter().find(|seen| seen.name == node)?;
+        let node = nodes.iter().find(|observation| observation.name == node)?;
         if self.reaches(progress, node.name, node.canary) {
             return None;
         }
-        let (waves, mut reach) = (self.waves(), progress.reach);
+
+        let waves = self.waves();
         let begun = if progress.waits() { 0 } else { progress.wave + 1 };
-        let to_come = waves.iter().enumerate().skip(begun);
-        let drawn = to_come.map(|(wave, (kind, _))| {
-            reach = kind.reach(self.policy, nodes, reach);
-            (wave, reach)
-        });
-        let covers = |reach: WaveCutoff| reach.covers(self.policy, node.name, node.canary);
-        drawn.filter(|(_, reach)| covers(*reach)).map(|(wave, _)| (wave + 1, waves.len())).next()
+        let mut reach = progress.reach;
+        for (position, wave) in waves.iter().enumerate().skip(begun) {
+            reach = wave.scope.reach(self.policy, nodes, reach);
+            if reach.covers(self.policy, node.name, node.canary) {
+                return Some((position + 1, waves.len()));
+            }
+        }
+        None
     }
 
     pub(crate) fn reached<'s>(
@@ -171,29 +188,29 @@ impl RolloutContext<'_> {
         nodes.iter().filter(|node| self.reaches(progress, node.name, node.canary))
     }
 
-    pub(crate) fn waves(&self) -> Vec<(Wave, i64)> {
+    pub(crate) fn waves(&self) -> Vec<Wave> {
         waves(self.rollout)
     }
 
     /// Returns the end of the current hold in Unix milliseconds, if the rollout is holding.
     pub fn holds_until(&self, progress: &Progress) -> Option<i64> {
         let Phase::Holding { since } = progress.phase else { return None };
-        Some(since.saturating_add(self.hold(progress)))
+        Some(since.saturating_add(self.hold_ms(progress)))
     }
 
-    fn hold(&self, progress: &Progress) -> i64 {
-        self.waves().get(progress.wave).map_or(0, |(_, hold)| *hold)
+    fn hold_ms(&self, progress: &Progress) -> i64 {
+        self.waves().get(progress.wave).map_or(0, |wave| wave.hold_ms)
     }
 
     /// Whether the next wave waits for other rollouts, so that a further rejection has only one possible cause.
-    pub(crate) fn gives_way(&self, progress: &Progress) -> bool {
+    pub(crate) fn waits_for_others(&self, progress: &Progress) -> bool {
         progress.retried && self.others_turn
     }
 
     fn advance(&self, progress: &Progress, phase: &Phase, nodes: &[NodeObservation], now: i64) -> Progress {
         // If the wave has lost all its nodes, another node must try the version before the next wave.
         if !nodes.is_empty() && self.reached(progress, nodes).next().is_none() {
-            let reach = Wave::Step(Share::Count(1)).reach(self.policy, nodes, progress.reach);
+            let reach = WaveScope::Step(Share::Count(1)).reach(self.policy, nodes, progress.reach);
             return Progress { phase: Phase::Advancing, reach, since: now, ..progress.clone() };
         }
         let complete = self.is_complete(progress, nodes);
@@ -205,20 +222,20 @@ impl RolloutContext<'_> {
             Phase::Halted(_) => return progress.clone(),
             _ => return Progress { phase: Phase::Advancing, ..progress.clone() },
         };
-        let over = since.saturating_add(self.hold(progress));
+        let hold_end = since.saturating_add(self.hold_ms(progress));
         // A new leader must have reports from the whole wave before it advances.
-        if !complete || now < over || self.gives_way(progress) {
+        if !complete || now < hold_end || self.waits_for_others(progress) {
             return Progress { phase: Phase::Holding { since }, ..progress.clone() };
         }
-        self.draw(progress, progress.wave + 1, nodes, now)
+        self.start_wave(progress, progress.wave + 1, nodes, now)
     }
 
     /// Starts the first wave at or after index `from` that adds any nodes. If there is none, the rollout is done.
-    fn draw(&self, progress: &Progress, from: usize, nodes: &[NodeObservation], now: i64) -> Progress {
-        let baseline = self.before(progress, nodes);
+    fn start_wave(&self, progress: &Progress, from: usize, nodes: &[NodeObservation], now: i64) -> Progress {
+        let baseline = self.baseline(progress, nodes);
         let waves = self.waves();
-        for (wave, (kind, _)) in waves.iter().enumerate().skip(from) {
-            let reach = kind.reach(self.policy, nodes, progress.reach);
+        for (wave, Wave { scope, .. }) in waves.iter().enumerate().skip(from) {
+            let reach = scope.reach(self.policy, nodes, progress.reach);
             if reach.count(self.policy, nodes) > progress.reach.count(self.policy, nodes) {
                 let retried = progress.retried;
                 return Progress { phase: Phase::Advancing, wave, reach, since: now, retried, baseline };
@@ -228,14 +245,16 @@ impl RolloutContext<'_> {
     }
 
     fn promote(&self, progress: &Progress, nodes: &[NodeObservation], now: i64) -> Progress {
-        let last = self.waves().len() - 1;
-        let all = Progress { wave: last, reach: WaveCutoff::ALL, ..progress.clone() };
-        let pending = nodes.iter().any(|node| node.state == NodePhase::Pending);
+        let last_wave = self.waves().len() - 1;
+        let on_all_nodes = Progress { wave: last_wave, reach: WaveCutoff::ALL, ..progress.clone() };
+        let has_pending = nodes.iter().any(|node| node.state == NodePhase::Pending);
         match progress.phase {
-            Phase::RolledBack(_) => Progress { phase: Phase::Advancing, since: now, ..all },
-            _ if progress.reach != WaveCutoff::ALL => Progress { phase: Phase::Advancing, since: now, ..all },
-            _ if pending => Progress { phase: Phase::Advancing, ..all },
-            _ => Progress { phase: Phase::Done, ..all },
+            Phase::RolledBack(_) => Progress { phase: Phase::Advancing, since: now, ..on_all_nodes },
+            _ if progress.reach != WaveCutoff::ALL => {
+                Progress { phase: Phase::Advancing, since: now, ..on_all_nodes }
+            }
+            _ if has_pending => Progress { phase: Phase::Advancing, ..on_all_nodes },
+            _ => Progress { phase: Phase::Done, ..on_all_nodes },
         }
     }
 
@@ -246,20 +265,20 @@ impl RolloutContext<'_> {
 
     /// Whether no reached node is pending, and the unreachable ones are within the limit.
     pub(crate) fn is_complete(&self, progress: &Progress, nodes: &[NodeObservation]) -> bool {
-        !self.is_unanswered(progress, nodes) && !self.lacks_nodes(progress, nodes)
+        !self.is_unanswered(progress, nodes) && !self.has_too_many_unreachable(progress, nodes)
     }
 
     /// Whether too many of the reached nodes are unreachable.
-    pub(crate) fn lacks_nodes(&self, progress: &Progress, nodes: &[NodeObservation]) -> bool {
+    pub(crate) fn has_too_many_unreachable(&self, progress: &Progress, nodes: &[NodeObservation]) -> bool {
         let reached = || self.reached(progress, nodes);
         let unreachable = reached().filter(|node| matches!(node.state, NodePhase::Unreachable(_)));
-        unreachable.count() > self.may_be_silent(reached().count(), nodes.len())
+        unreachable.count() > self.allowed_unreachable(reached().count(), nodes.len())
     }
 
     /// Returns how many of the `reached` nodes may be unreachable. At least one must respond before the rollout continues to
     /// other nodes.
-    pub(crate) fn may_be_silent(&self, reached: usize, all: usize) -> usize {
-        let allowed = self.rollout.max_unreachable.at_most(all);
-        if reached < all { allowed.min(reached.saturating_sub(1)) } else { allowed }
+    pub(crate) fn allowed_unreachable(&self, reached: usize, selected: usize) -> usize {
+        let allowed = self.rollout.max_unreachable.at_most(selected);
+        if reached < selected { allowed.min(reached.saturating_sub(1)) } else { allowed }
     }
 }

@@ -1,7 +1,7 @@
 //! Summarizes a rollout for the status.
 
 use crate::rollout::failure::{Failure, Gate};
-use crate::rollout::gates::named;
+use crate::rollout::gates::short_list;
 use crate::rollout::progress::{Phase, Progress, RolloutContext};
 use crate::rollout::{NodeObservation, NodePhase};
 
@@ -24,12 +24,12 @@ impl RolloutContext<'_> {
     /// Summarizes `progress`, which must already reflect these observations.
     pub fn summary(&self, progress: &Progress, nodes: &[NodeObservation], now: i64) -> RolloutSummary {
         let reached: Vec<&NodeObservation> = self.reached(progress, nodes).collect();
-        let has = reached.iter().filter(|node| node.state == NodePhase::Programmed).count();
+        let updated = reached.iter().filter(|node| node.state == NodePhase::Programmed).count();
         let waves = self.waves().len();
         let until = self.holds_until(progress).filter(|until| *until > now);
         let message = match &progress.phase {
             Phase::Advancing | Phase::Holding { .. } => {
-                self.describe_wave(progress, nodes, (&reached, has), until.is_some())
+                self.describe_wave(progress, nodes, &reached, updated, until.is_some())
             }
             Phase::Paused => {
                 "paused by annotation: resume, promote or abort it with kubectl sluice rollout".to_owned()
@@ -38,27 +38,27 @@ impl RolloutContext<'_> {
             Phase::RolledBack(None) => {
                 format!(
                     "rolled back by annotation: promote it, or apply a new generation{}",
-                    going_back(nodes)
+                    describe_rollback(nodes)
                 )
             }
-            Phase::RolledBack(Some(Failure { gate, found })) => {
-                let back = going_back(nodes);
-                format!("{gate} failed: {found}; promote it, or apply a new generation{back}")
+            Phase::RolledBack(Some(Failure { gate, found: description })) => {
+                let rollback = describe_rollback(nodes);
+                format!("{gate} failed: {description}; promote it, or apply a new generation{rollback}")
             }
             Phase::Done => String::new(),
         };
         RolloutSummary {
             phase: progress.phase.clone(),
             wave: ((progress.wave + 1).min(waves), waves),
-            updated: (has, nodes.len()),
+            updated: (updated, nodes.len()),
             message,
             until,
-            is_blocked: until.is_none() && self.lacks_nodes(progress, nodes),
+            is_blocked: until.is_none() && self.has_too_many_unreachable(progress, nodes),
         }
     }
 
     fn describe_halt(&self, gate: Gate, progress: &Progress, nodes: &[NodeObservation]) -> String {
-        let found = match self.failure(progress, nodes) {
+        let description = match self.failure(progress, nodes) {
             Some(failure) => failure.found,
             None => "some nodes of the wave have not reported since".to_owned(),
         };
@@ -68,26 +68,27 @@ impl RolloutContext<'_> {
         } else {
             "promote or abort it, or apply a new generation"
         };
-        format!("{gate} failed: {found}; {fix}")
+        format!("{gate} failed: {description}; {fix}")
     }
 
-    /// Describes the current wave. `has` of the `reached` nodes have confirmed the change.
+    /// Describes the current wave. `updated` of the `reached` nodes have confirmed the change.
     fn describe_wave(
         &self,
         progress: &Progress,
         nodes: &[NodeObservation],
-        (reached, has): (&[&NodeObservation], usize),
+        reached: &[&NodeObservation],
+        updated: usize,
         is_holding: bool,
     ) -> String {
         if progress.waits() {
             return "nodes rejected it together with other changes; it is retried after the nodes report on those"
                 .to_owned();
         }
-        let all = reached.len();
-        let mut count = if self.is_deletion {
-            format!("removed from {has} of {all} nodes")
+        let total = reached.len();
+        let mut message = if self.is_deletion {
+            format!("removed from {updated} of {total} nodes")
         } else {
-            format!("{has} of {all} nodes updated")
+            format!("{updated} of {total} nodes updated")
         };
         // A wave can complete without these nodes, within maxUnreachable and maxRejects.
         let unreachable = names(reached, |state| matches!(state, NodePhase::Unreachable(_)));
@@ -96,21 +97,23 @@ impl RolloutContext<'_> {
         });
         for (label, nodes) in [("unreachable", &unreachable), ("rejected by", &rejecting)] {
             if !nodes.is_empty() {
-                count.push_str(&format!(" ({label}: {})", named(nodes)));
+                message.push_str(&format!(" ({label}: {})", short_list(nodes)));
             }
         }
-        let is_yielding = || self.gives_way(progress) && self.is_complete(progress, nodes);
+        let is_yielding = || self.waits_for_others(progress) && self.is_complete(progress, nodes);
         let state = match progress.phase {
             _ if is_holding => Some("holding"),
             Phase::Holding { .. } if is_yielding() => {
                 Some("the next wave waits for nodes to report on other changes")
             }
-            _ if self.lacks_nodes(progress, nodes) => Some("waiting for unreachable nodes"),
+            _ if self.has_too_many_unreachable(progress, nodes) => Some("waiting for unreachable nodes"),
             _ => None,
         };
         // The state comes last, because the status appends the end of the hold.
-        let parts = [Some(count), self.blind(progress, nodes), state.map(str::to_owned)];
-        parts.into_iter().flatten().collect::<Vec<_>>().join("; ")
+        let mut parts = vec![message];
+        parts.extend(self.unevaluated_gate(progress, nodes));
+        parts.extend(state.map(str::to_owned));
+        parts.join("; ")
     }
 }
 
@@ -119,10 +122,10 @@ fn names(nodes: &[&NodeObservation], is_wanted: fn(&NodePhase) -> bool) -> Vec<S
 }
 
 /// Describes the progress of a rollback. Empty once all nodes have the previous generation.
-fn going_back(nodes: &[NodeObservation]) -> String {
-    let back = nodes.iter().filter(|node| node.state == NodePhase::Programmed).count();
-    if back == nodes.len() {
+fn describe_rollback(nodes: &[NodeObservation]) -> String {
+    let rolled_back = nodes.iter().filter(|node| node.state == NodePhase::Programmed).count();
+    if rolled_back == nodes.len() {
         return String::new();
     }
-    format!("; {back} of {} nodes have rolled back", nodes.len())
+    format!("; {rolled_back} of {} nodes have rolled back", nodes.len())
 }

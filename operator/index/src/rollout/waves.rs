@@ -20,7 +20,7 @@ impl WaveCutoff {
     pub const ALL: WaveCutoff = WaveCutoff { canaries: true, up_to: Some(u64::MAX) };
 
     pub fn covers(self, policy: &str, node: &str, canary: bool) -> bool {
-        (self.canaries && canary) || self.up_to.is_some_and(|up_to| place(policy, node) <= up_to)
+        (self.canaries && canary) || self.up_to.is_some_and(|up_to| node_hash(policy, node) <= up_to)
     }
 
     /// Counts the covered nodes.
@@ -34,48 +34,61 @@ impl WaveCutoff {
 }
 
 /// Returns the hash that orders a policy's nodes. It is the same on every replica.
-fn place(policy: &str, node: &str) -> u64 {
+fn node_hash(policy: &str, node: &str) -> u64 {
     let Hash(bytes) = Hash::of(format!("{policy}\n{node}").as_bytes());
-    bytes.iter().take(8).fold(0, |place, byte| place << 8 | u64::from(*byte))
+    bytes.iter().take(8).fold(0, |hash, byte| (hash << 8) | u64::from(*byte))
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Wave {
+pub(crate) struct Wave {
+    pub scope: WaveScope,
+    /// The time to wait after the wave is complete.
+    pub hold_ms: i64,
+}
+
+/// The nodes that a wave reaches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum WaveScope {
     Canaries,
     Step(Share),
     Rest,
 }
 
-/// Returns the waves of a rollout in order, each with its hold in milliseconds.
-pub(crate) fn waves(rollout: &Rollout) -> Vec<(Wave, i64)> {
-    let hold = |hold: std::time::Duration| i64::try_from(hold.as_millis()).unwrap_or(i64::MAX);
-    let first = rollout.steps.first().map_or(0, |step| hold(step.hold));
-    let mut waves: Vec<_> = rollout.canary.iter().map(|_| (Wave::Canaries, first)).collect();
-    waves.extend(rollout.steps.iter().map(|step| (Wave::Step(step.nodes), hold(step.hold))));
+/// Returns the waves of a rollout in order.
+pub(crate) fn waves(rollout: &Rollout) -> Vec<Wave> {
+    let to_ms = |hold: std::time::Duration| i64::try_from(hold.as_millis()).unwrap_or(i64::MAX);
+    let mut waves = Vec::new();
+    if rollout.canary.is_some() {
+        let hold_ms = rollout.steps.first().map_or(0, |step| to_ms(step.hold));
+        waves.push(Wave { scope: WaveScope::Canaries, hold_ms });
+    }
+    for step in &rollout.steps {
+        waves.push(Wave { scope: WaveScope::Step(step.nodes), hold_ms: to_ms(step.hold) });
+    }
     if rollout.steps.last().is_none_or(|step| step.nodes != Share::Percent(100)) {
-        waves.push((Wave::Rest, 0));
+        waves.push(Wave { scope: WaveScope::Rest, hold_ms: 0 });
     }
     waves
 }
 
-impl Wave {
+impl WaveScope {
     /// Returns the cutoff of this wave, which includes everything that `before` covers.
     pub fn reach(self, policy: &str, nodes: &[NodeObservation], before: WaveCutoff) -> WaveCutoff {
         let reach = match self {
-            Wave::Canaries => WaveCutoff { canaries: true, up_to: None },
-            Wave::Step(Share::Percent(100)) | Wave::Rest => WaveCutoff::ALL,
-            Wave::Step(share) => WaveCutoff { canaries: true, up_to: up_to(share, policy, nodes) },
+            WaveScope::Canaries => WaveCutoff { canaries: true, up_to: None },
+            WaveScope::Step(Share::Percent(100)) | WaveScope::Rest => WaveCutoff::ALL,
+            WaveScope::Step(share) => WaveCutoff { canaries: true, up_to: last_hash(share, policy, nodes) },
         };
         before.or(reach)
     }
 }
 
 /// Returns the hash of the last node within `share`, or `None` if the canaries alone fill it.
-fn up_to(share: Share, policy: &str, nodes: &[NodeObservation]) -> Option<u64> {
-    let mut places: Vec<u64> =
-        nodes.iter().filter(|node| !node.canary).map(|node| place(policy, node.name)).collect();
-    places.sort_unstable();
-    let canaries = nodes.len() - places.len();
+fn last_hash(share: Share, policy: &str, nodes: &[NodeObservation]) -> Option<u64> {
+    let mut hashes: Vec<u64> =
+        nodes.iter().filter(|node| !node.canary).map(|node| node_hash(policy, node.name)).collect();
+    hashes.sort_unstable();
+    let canaries = nodes.len() - hashes.len();
     let others = share.at_least(nodes.len()).saturating_sub(canaries);
-    places.get(others.checked_sub(1)?).copied()
+    hashes.get(others.checked_sub(1)?).copied()
 }

@@ -33,7 +33,9 @@ impl IndexState {
         let mut state = IndexState::deserialize(Value::Object(fields)).unwrap_or_default();
         state.foreign.fields = foreign;
         for pair in entries {
-            problems.extend(state.add_entry(pair).err());
+            if let Err(problem) = state.add_entry(pair) {
+                problems.push(problem);
+            }
         }
         for pair in deleted {
             match Deserialize::deserialize(&pair) {
@@ -50,12 +52,18 @@ impl IndexState {
             self.foreign.entries.push(pair);
             return Err(problem);
         };
-        let (entry, result) = match read_whole(&pair[1]) {
-            Ok(entry) => (entry, Ok(())),
-            Err(error) => (placeholder(&key, &pair[1], &error), Err(format!("{key}: {error}"))),
-        };
-        self.entries.insert(key, entry);
-        result
+        match read_whole(&pair[1]) {
+            Ok(entry) => {
+                self.entries.insert(key, entry);
+                Ok(())
+            }
+            Err(error) => {
+                let problem = format!("{key}: {error}");
+                let entry = placeholder(&key, &pair[1], &error);
+                self.entries.insert(key, entry);
+                Err(problem)
+            }
+        }
     }
 }
 
@@ -69,11 +77,11 @@ fn take_list(fields: &mut Map<String, Value>, name: &str) -> Vec<Value> {
 
 /// A node's agent reports these facts again when it connects. Its labels are kept, so that policies still select it.
 fn reset_if_unreadable(node: &mut Value) {
-    let known = Node::deserialize(&*node).unwrap_or_else(|_| Node {
+    let readable = Node::deserialize(&*node).unwrap_or_else(|_| Node {
         labels: Deserialize::deserialize(&node["labels"]).unwrap_or_default(),
         ..Node::default()
     });
-    *node = serde_json::to_value(known).expect(STRING_KEYS);
+    *node = serde_json::to_value(readable).expect(STRING_KEYS);
 }
 
 /// Also fails on unknown fields that hold something: a rule read without one of its conditions would match too much.
@@ -85,13 +93,17 @@ fn read_whole<T: DeserializeOwned + serde::Serialize>(stored: &Value) -> Result<
     }
 }
 
+/// Returns the name of a non-empty field that `stored` has and `read` lacks.
 fn lost_field<'a>(stored: &'a Value, read: &Value) -> Option<&'a str> {
     match stored {
         Value::Object(fields) => fields.iter().find_map(|(name, value)| match read.get(name) {
             Some(read) => lost_field(value, read),
-            None => (!is_empty(value)).then_some(name.as_str()),
+            None if is_empty(value) => None,
+            None => Some(name.as_str()),
         }),
-        Value::Array(items) => items.iter().enumerate().find_map(|(at, item)| lost_field(item, &read[at])),
+        Value::Array(items) => {
+            items.iter().enumerate().find_map(|(index, item)| lost_field(item, &read[index]))
+        }
         _ => None,
     }
 }
