@@ -29,86 +29,99 @@ pub struct Event {
 pub struct EventBuilder<'a> {
     object: &'a ObjectKey,
     uid: &'a str,
-    made: Vec<Event>,
+    events: Vec<Event>,
 }
 
 impl<'a> EventBuilder<'a> {
     pub fn new(object: &'a ObjectKey, uid: &'a str) -> EventBuilder<'a> {
-        EventBuilder { object, uid, made: Vec::new() }
+        EventBuilder { object, uid, events: Vec::new() }
     }
 
-    /// Returns the events for a change from the status `before` to `now`.
-    pub fn of_change(mut self, before: Option<&Value>, now: &Value) -> Vec<Event> {
-        let nothing = Value::Null;
-        let before = before.unwrap_or(&nothing);
-        if self.object.kind == Kind::XdpMitigation {
-            return self.of_mitigation(before, now);
+    /// Returns the events for a change from the status `before` to `after`.
+    pub fn of_change(mut self, before: Option<&Value>, after: &Value) -> Vec<Event> {
+        let before = before.unwrap_or(&Value::Null);
+        match self.object.kind {
+            Kind::XdpMitigation => self.add_for_mitigation(before, after),
+            Kind::XdpNode => {
+                self.add_for_conditions(before, after);
+                self.add_for_foreign_programs(before, after);
+            }
+            _ => {
+                self.add_for_conditions(before, after);
+                self.add_for_rollout(&before["rollout"], &after["rollout"]);
+            }
         }
-        self.of_conditions(before, now);
-        if self.object.kind == Kind::XdpNode {
-            self.of_foreign_programs(before, now);
-        } else {
-            self.of_rollout(&before["rollout"], &now["rollout"]);
-        }
-        self.made
+        self.events
     }
 
     /// Reports each new phase, and nodes that cannot load the rules.
-    fn of_mitigation(mut self, before: &Value, now: &Value) -> Vec<Event> {
-        let text = |field: &str| now[field].as_str().unwrap_or_default();
-        let phase = text("phase");
+    fn add_for_mitigation(&mut self, before: &Value, after: &Value) {
+        let phase = text(after, "phase");
         if before["phase"] != phase {
-            let (vector, target, peak) = (text("vector"), text("target"), &now["peak"]["packetsPerSecond"]);
-            let flood = format!("{vector} to {target}, peak {peak} packets/s");
-            let note = now["message"].as_str().map_or(flood.clone(), |message| format!("{flood}; {message}"));
-            let reason = if now["lifted"] == true { "Lifted" } else { phase };
-            self.add(!["Expired", "Rejected", "Doubtful"].contains(&reason), reason, "Mitigate", note);
+            let peak = &after["peak"]["packetsPerSecond"];
+            let flood =
+                format!("{} to {}, peak {peak} packets/s", text(after, "vector"), text(after, "target"));
+            let note = match after["message"].as_str() {
+                Some(message) => format!("{flood}; {message}"),
+                None => flood,
+            };
+            let reason = if after["lifted"] == true { "Lifted" } else { phase };
+            let is_warning = !["Expired", "Rejected", "Doubtful"].contains(&reason);
+            self.add(is_warning, reason, "Mitigate", note);
         }
-        if Condition::of(now, condition_type::STALLED).status == "True" {
-            self.of_conditions(before, now);
+        if Condition::of(after, condition_type::STALLED).status == "True" {
+            self.add_for_conditions(before, after);
         }
-        self.made
     }
 
-    /// Returns the events for new drift on a node. `told` gives the count that was already reported for each kind.
-    pub fn of_drift(mut self, node: &NodeState, told: impl Fn(&str) -> u64) -> Vec<Event> {
-        for (what, drift) in &node.drift {
-            let times = drift.times.saturating_sub(told(what));
+    /// Returns the events for new drift on a node. `reported_count` gives the count that was already reported for each kind.
+    pub fn of_drift(mut self, node: &NodeState, reported_count: impl Fn(&str) -> u64) -> Vec<Event> {
+        for (kind, drift) in &node.drift {
+            let times = drift.times.saturating_sub(reported_count(kind));
             if times > 0 {
                 let reason = if drift.repaired { "DriftRepaired" } else { "DriftFound" };
-                self.add(true, reason, format!("{what} {}", drift.place).trim(), words(what, drift, times));
+                self.add(
+                    true,
+                    reason,
+                    format!("{kind} {}", drift.place).trim(),
+                    drift_note(kind, drift, times),
+                );
             }
         }
-        self.made
+        self.events
     }
 
     /// Reports a new cause of Stalled, and changes of Ready.
-    fn of_conditions(&mut self, before: &Value, now: &Value) {
-        let ready = Condition::of(now, condition_type::READY);
-        let ready_before = Condition::of(before, condition_type::READY);
-        let stalled = Condition::of(now, condition_type::STALLED);
-        // A generation that waits for another object is rejected, but not yet Stalled.
-        let is_rejected = Condition::of(now, condition_type::ACCEPTED).status == "False";
+    fn add_for_conditions(&mut self, before: &Value, after: &Value) {
+        let ready = Condition::of(after, condition_type::READY);
+        let stalled = Condition::of(after, condition_type::STALLED);
         if stalled.status == "True" {
-            if Cause::of(now) != Cause::of(before) {
-                let action = worst(now, &stalled);
-                self.add(stalled.reason != reason::PAUSED, stalled.reason, action, ready.message.to_owned());
+            if Cause::of(after) != Cause::of(before) {
+                let is_warning = stalled.reason != reason::PAUSED;
+                self.add(is_warning, stalled.reason, worst_reason(after, &stalled), ready.message.to_owned());
             }
-        } else if ready.status == "True"
-            && (ready_before.status != "True"
-                || ready.reason == reason::EXPIRED && ready_before.reason != ready.reason)
-        {
-            self.add(false, ready.reason, condition_type::READY, ready.message.to_owned());
-        } else if ready.status != "True"
-            && ready.reason != ready_before.reason
-            && (is_rejected || self.is_warning(&ready))
-        {
+            return;
+        }
+
+        let ready_before = Condition::of(before, condition_type::READY);
+        let has_new_reason = ready.reason != ready_before.reason;
+        if ready.status == "True" {
+            let has_just_expired = has_new_reason && ready.reason == reason::EXPIRED;
+            if ready_before.status != "True" || has_just_expired {
+                self.add(false, ready.reason, condition_type::READY, ready.message.to_owned());
+            }
+            return;
+        }
+
+        // A generation that waits for another object is rejected, but not yet Stalled.
+        let is_rejected = Condition::of(after, condition_type::ACCEPTED).status == "False";
+        if has_new_reason && (is_rejected || self.is_warning(&ready)) {
             self.add(true, ready.reason, condition_type::READY, ready.message.to_owned());
         }
     }
 
     fn is_warning(&self, ready: &Condition) -> bool {
-        let of_policies = [
+        let policy_warnings = [
             reason::UNREACHABLE,
             reason::NO_NODES,
             reason::NO_HEALTHY_BACKENDS,
@@ -117,41 +130,36 @@ impl<'a> EventBuilder<'a> {
             reason::SESSION_DOWN,
             reason::BLACKHOLED,
         ];
-        self.object.kind == Kind::XdpNode || of_policies.contains(&ready.reason)
+        self.object.kind == Kind::XdpNode || policy_warnings.contains(&ready.reason)
     }
 
     /// Reports the start of each wave and the end of the rollout. Failures are reported as conditions.
-    fn of_rollout(&mut self, before: &Value, now: &Value) {
-        let word = |rollout: &Value, field: &str| rollout[field].as_str().unwrap_or_default().to_owned();
-        let (phase, wave) = (word(now, "phase"), word(now, "wave"));
-        let goes_on = |phase: &str| ["Advancing", "Holding"].contains(&phase);
-        let is_new = !goes_on(&word(before, "phase")) || word(before, "wave") != wave;
-        if goes_on(&phase) && is_new {
-            self.add(false, reason::ROLLING_OUT, &format!("wave {wave}"), word(now, "message"));
-        } else if phase == "Done" && goes_on(&word(before, "phase")) {
-            let (updated, total) = (&now["updated"], &now["total"]);
-            self.add(
-                false,
-                "RolledOut",
-                "Done",
-                format!("rollout finished: {updated} of {total} nodes updated"),
-            );
+    fn add_for_rollout(&mut self, before: &Value, after: &Value) {
+        let is_running = |rollout: &Value| ["Advancing", "Holding"].contains(&text(rollout, "phase"));
+        let wave = text(after, "wave");
+        let is_new_wave = !is_running(before) || text(before, "wave") != wave;
+        if is_running(after) && is_new_wave {
+            self.add(false, reason::ROLLING_OUT, &format!("wave {wave}"), text(after, "message").to_owned());
+        } else if text(after, "phase") == "Done" && is_running(before) {
+            let note = format!("rollout finished: {} of {} nodes updated", after["updated"], after["total"]);
+            self.add(false, "RolledOut", "Done", note);
         }
     }
 
-    fn of_foreign_programs(&mut self, before: &Value, now: &Value) {
+    fn add_for_foreign_programs(&mut self, before: &Value, after: &Value) {
         let nics = |status: &Value| status["nics"].as_array().cloned().unwrap_or_default();
-        let known = nics(before);
-        for nic in nics(now) {
-            let (name, foreign) = (nic["name"].as_str().unwrap_or_default(), &nic["foreignProgram"]);
+        let old_nics = nics(before);
+        for nic in nics(after) {
+            let name = text(&nic, "name");
+            let foreign = &nic["foreignProgram"];
             let Some(id) = foreign["id"].as_u64() else { continue };
-            if known.iter().any(|old| old["name"] == name && old["foreignProgram"]["id"] == id) {
+            if old_nics.iter().any(|old| old["name"] == name && old["foreignProgram"]["id"] == id) {
                 continue;
             }
             let mode = foreign["mode"].as_str().unwrap_or_default();
-            let called = foreign["name"].as_str().unwrap_or("name not readable");
+            let program_name = foreign["name"].as_str().unwrap_or("name not readable");
             let note = format!(
-                "interface {name} has a foreign XDP program (id {id}, mode {mode}, {called}), so policies with hook \
+                "interface {name} has a foreign XDP program (id {id}, mode {mode}, {program_name}), so policies with hook \
                  Xdp are not enforced on it: remove the program, or exclude the interface"
             );
             self.add(true, "ForeignProgram", &format!("{name} {id}"), note);
@@ -160,9 +168,14 @@ impl<'a> EventBuilder<'a> {
 
     fn add(&mut self, warning: bool, reason: &str, action: &str, mut note: String) {
         note.truncate(note.floor_char_boundary(NOTE_BYTES));
-        let (object, uid) = (self.object.clone(), self.uid.to_owned());
-        let (reason, action) = (reason.to_owned(), action.to_owned());
-        self.made.push(Event { object, uid, warning, reason, action, note });
+        self.events.push(Event {
+            object: self.object.clone(),
+            uid: self.uid.to_owned(),
+            warning,
+            reason: reason.to_owned(),
+            action: action.to_owned(),
+            note,
+        });
     }
 }
 
@@ -177,11 +190,15 @@ impl Condition<'_> {
     /// Returns empty fields if the status lacks the condition.
     fn of<'a>(status: &'a Value, kind: &str) -> Condition<'a> {
         let conditions = status["conditions"].as_array();
-        let Some(found) = conditions.into_iter().flatten().find(|one| one["type"] == kind) else {
+        let Some(condition) = conditions.into_iter().flatten().find(|condition| condition["type"] == kind)
+        else {
             return Condition::default();
         };
-        let word = |field: &str| found[field].as_str().unwrap_or_default();
-        Condition { status: word("status"), reason: word("reason"), message: word("message") }
+        Condition {
+            status: text(condition, "status"),
+            reason: text(condition, "reason"),
+            message: text(condition, "message"),
+        }
     }
 }
 
@@ -199,7 +216,7 @@ impl Cause<'_> {
         let accepted = Condition::of(status, condition_type::ACCEPTED);
         let detail = match stalled.reason {
             _ if accepted.status == "False" => accepted.message,
-            reason::REJECTED => worst(status, &stalled),
+            reason::REJECTED => worst_reason(status, &stalled),
             // The message names the gate or the annotation before its first colon.
             reason::ROLLED_BACK | reason::HALTED => {
                 let message = status["rollout"]["message"].as_str().unwrap_or_default();
@@ -211,14 +228,19 @@ impl Cause<'_> {
     }
 }
 
+/// Returns a string field of a JSON object, or an empty string if there is none.
+fn text<'a>(object: &'a Value, field: &str) -> &'a str {
+    object[field].as_str().unwrap_or_default()
+}
+
 /// Returns the reason of the first failing node, or else that of the Stalled condition.
-fn worst<'a>(status: &'a Value, stalled: &Condition<'a>) -> &'a str {
+fn worst_reason<'a>(status: &'a Value, stalled: &Condition<'a>) -> &'a str {
     status["nodes"]["failing"][0]["reason"].as_str().unwrap_or(stalled.reason)
 }
 
-fn words(what: &str, drift: &DriftOnNode, times: u64) -> String {
+fn drift_note(kind: &str, drift: &DriftOnNode, times: u64) -> String {
     let place = &drift.place;
-    let deed = match what {
+    let change = match kind {
         "program_detached" => format!("another process detached Sluice's program from interface {place}"),
         "program_replaced" => {
             format!("another process replaced the program in Sluice's link on interface {place}")
@@ -242,13 +264,13 @@ fn words(what: &str, drift: &DriftOnNode, times: u64) -> String {
         "interface_down" => format!("interface {place} went down with Sluice's program attached"),
         other => format!("{other} {place}"),
     };
-    let often = if times > 1 { format!(" ({times} times)") } else { String::new() };
-    let end = if drift.repaired {
+    let repetitions = if times > 1 { format!(" ({times} times)") } else { String::new() };
+    let outcome = if drift.repaired {
         "the node enforces its policies as specified"
     } else {
         "the agent could not repair it: see this node's entry in the policy status"
     };
-    format!("{deed}{often}; {end}")
+    format!("{change}{repetitions}; {outcome}")
 }
 
 #[cfg(test)]

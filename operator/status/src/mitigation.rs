@@ -20,7 +20,7 @@ pub fn record_status(record: &Mitigation) -> XdpMitigationStatus {
     };
     // The nodes may only have proposed the rule.
     let has_armed = record.phase == MitigationPhase::Enforced || record.dropped > 0;
-    let limit_for = |load: Load| record.limit.filter(|_| record.load() == load);
+    let limit_for = |load: Load| if record.load() == load { record.limit } else { None };
     let heaviest = record
         .breakdown
         .heaviest
@@ -45,19 +45,19 @@ pub fn record_status(record: &Mitigation) -> XdpMitigationStatus {
         lifted: record.is_lifted,
         started_at: rfc3339(record.started),
         ended_at: record.ended.map(rfc3339),
-        peak: rounded(record.peak),
+        peak: traffic_rate(record.peak),
         attack: record.certain_attack().map(|attack| AttackStatus {
             id: attack.id.clone(),
             target: attack.target.to_string(),
             started_at: rfc3339(attack.began),
             ended_at: attack.is_over.then(|| rfc3339(attack.last_seen)),
-            peak: rounded(attack.peak),
+            peak: traffic_rate(attack.peak),
         }),
-        usual: rounded(record.usual),
+        usual: traffic_rate(record.usual),
         sources: (!record.sources.is_empty()).then(|| sources(&record.sources)),
         rules: rules(record),
         dropped: (record.dropped > 0).then_some(dropped),
-        would_drop: Some(record.would_drop).filter(|packets| *packets > 0),
+        would_drop: (record.would_drop > 0).then_some(record.would_drop),
         upstream: record.escalation.as_ref().map(|escalation| upstream_status(record, escalation)),
         not_announced: record.not_announced.clone(),
         nodes: None,
@@ -68,17 +68,17 @@ pub fn record_status(record: &Mitigation) -> XdpMitigationStatus {
 /// Says how a user can enforce or lower a limit that no policy states.
 fn limit_message(record: &Mitigation) -> Option<String> {
     let limit = record.limit_text();
-    let lower =
+    let lowering_hint =
         format!("for a lower limit, run: kubectl sluice mitigations approve {} --limit RATE", record.name);
     match record.phase {
         MitigationPhase::Doubtful if record.limit.is_some() => {
-            Some(format!("it may be real clients; an approval limits it to {limit}; {lower}"))
+            Some(format!("it may be real clients; an approval limits it to {limit}; {lowering_hint}"))
         }
         MitigationPhase::Doubtful if record.is_limit() => {
             Some(format!("it may be real clients; an approval limits it to {limit}"))
         }
         MitigationPhase::Enforced if record.is_automatic && !record.is_approved => {
-            Some(format!("it may be real clients; fairShare: Auto limits it to {limit}; {lower}"))
+            Some(format!("it may be real clients; fairShare: Auto limits it to {limit}; {lowering_hint}"))
         }
         _ => None,
     }
@@ -97,12 +97,12 @@ fn upstream_status(record: &Mitigation, escalation: &Escalation) -> UpstreamStat
 }
 
 fn sources(sources: &Sources) -> FloodSources {
-    let entry = |Group { samples, origin }: &Group| SourceShare {
+    let source_share = |Group { samples, origin }: &Group| SourceShare {
         prefix: None,
         country: origin.country.clone(),
         asn: origin.asn.map(u64::from),
         as_name: origin.as_name.clone(),
-        share: share(*samples as f64 / sources.samples as f64),
+        share: round_share(*samples as f64 / sources.samples as f64),
     };
     let prefixes = sources.prefixes.iter();
     FloodSources {
@@ -110,50 +110,59 @@ fn sources(sources: &Sources) -> FloodSources {
         addresses: sources.addresses,
         forged: sources.forged.clone(),
         prefixes: prefixes
-            .map(|(prefix, group)| SourceShare { prefix: Some(prefix.to_string()), ..entry(group) })
+            .map(|(prefix, group)| SourceShare { prefix: Some(prefix.to_string()), ..source_share(group) })
             .collect(),
-        countries: sources.countries.iter().map(entry).collect(),
-        systems: sources.systems.iter().map(entry).collect(),
+        countries: sources.countries.iter().map(source_share).collect(),
+        systems: sources.systems.iter().map(source_share).collect(),
     }
 }
 
 fn rules(record: &Mitigation) -> Vec<MitigationRule> {
-    let field = |FieldEvidence { field, value, attack_share, baseline_share }| FieldShare {
-        field,
-        value,
-        attack_share: share(attack_share),
-        baseline_share: share(baseline_share),
-    };
-    let rules = record.matches().zip(&record.patterns).map(|((name, matches), pattern)| {
+    let mut rules = Vec::new();
+    for ((name, matches), pattern) in record.matches().zip(&record.patterns) {
         let Evidence { attack_share, baseline_matches, baseline_samples, benign_bound, fields, reactions } =
             pattern.evidence().clone();
-        MitigationRule {
+        let tcpdump = match pattern.tcpdump() {
+            Some(expression) => format!("dst net {} and ({expression})", record.target),
+            None => sluice_crds::NO_TCPDUMP_EXPRESSION.to_owned(),
+        };
+        rules.push(MitigationRule {
             name,
             matches: export_mined_match(&matches),
-            tcpdump: pattern.tcpdump().map_or_else(
-                || sluice_crds::NO_TCPDUMP_EXPRESSION.to_owned(),
-                |expression| format!("dst net {} and ({expression})", record.target),
-            ),
-            attack_share: share(attack_share),
+            tcpdump,
+            attack_share: round_share(attack_share),
             baseline_samples,
             baseline_matches,
-            benign_bound: share(benign_bound),
-            fields: fields.into_iter().map(field).collect(),
-            reactions: reactions.map(|ReactionCounts { answered, unanswered, rejected, unknown }| {
-                NodeReactions { answered, unanswered, rejected, unknown }
-            }),
-        }
-    });
-    rules.collect()
+            benign_bound: round_share(benign_bound),
+            fields: fields.into_iter().map(field_share).collect(),
+            reactions: reactions.map(node_reactions),
+        });
+    }
+    rules
+}
+
+fn field_share(evidence: FieldEvidence) -> FieldShare {
+    let FieldEvidence { field, value, attack_share, baseline_share } = evidence;
+    FieldShare {
+        field,
+        value,
+        attack_share: round_share(attack_share),
+        baseline_share: round_share(baseline_share),
+    }
+}
+
+fn node_reactions(counts: ReactionCounts) -> NodeReactions {
+    let ReactionCounts { answered, unanswered, rejected, unknown } = counts;
+    NodeReactions { answered, unanswered, rejected, unknown }
 }
 
 /// Rounds to six decimal places, which survive YAML and the API server unchanged.
-fn share(value: f64) -> f64 {
+fn round_share(value: f64) -> f64 {
     (value * 1e6).round() / 1e6
 }
 
 /// The API server's integers are signed.
-fn rounded(rate: Rate) -> TrafficRate {
+fn traffic_rate(rate: Rate) -> TrafficRate {
     let whole = |value: f64| (value.round() as i64).unsigned_abs();
     TrafficRate {
         packets_per_second: whole(rate.packets_per_second),

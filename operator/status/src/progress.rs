@@ -1,6 +1,7 @@
 //! Counts the nodes that an object selects by their progress in enforcing it.
 
 pub(crate) mod diagnose;
+mod on_node;
 pub(crate) mod rollout;
 mod turns;
 
@@ -12,13 +13,13 @@ use std::sync::Arc;
 
 use sluice_crds::reason;
 use sluice_index::{CNI_CONFLICT, MissingAgent};
-use sluice_plan::{Hash, Schema, Section};
 use sluice_proto::v1::{Note, PolicyVerdict, VerdictStage};
 
 use crate::input::{Detail, Expected, StatusInput};
 use crate::nodes::counters::counters_of;
-use crate::nodes::node::{JOINING_MS, NodeState, RATE_MS, SetOnNode};
+use crate::nodes::node::{JOINING_MS, NodeState};
 use crate::nodes::registry::NodeRegistry;
+use crate::progress::on_node::{NodeProgress, node_progress, omission_note};
 
 /// The message for a node that should run an agent.
 pub const NO_AGENT_MESSAGE: &str = "no agent has ever connected from this node, so nothing is enforced on it; if it \
@@ -78,33 +79,12 @@ impl fmt::Display for NodeNote {
     }
 }
 
-pub(crate) enum NodeProgress {
-    Programmed,
-    Pending,
-    Rejected(String, String),
-    Unreachable(String),
-}
-
-impl NodeProgress {
-    /// Explains that a node with the newest load balancer version still uses old backends, because it gets no newer plan.
-    fn with_former_backends(self) -> NodeProgress {
-        let stays = "unhealthy backends are not removed on this node until this is fixed";
-        match self {
-            // A conflict with the CNI removes the load balancer.
-            NodeProgress::Rejected(reason, message) if reason != CNI_CONFLICT => {
-                NodeProgress::Rejected(reason, format!("{stays}: {message}"))
-            }
-            other => other,
-        }
-    }
-}
-
 pub fn count_nodes(input: &StatusInput, registry: &NodeRegistry, now: i64) -> NodeCounts {
-    let mut state = NodeCounts { turns: turns::remark(input, registry, now), ..NodeCounts::default() };
+    let mut counts = NodeCounts { turns: turns::remark(input, registry, now), ..NodeCounts::default() };
     if input.expired_at().is_some() {
-        state.count_expired(input, registry, now);
+        counts.count_expired(input, registry, now);
     }
-    state.note_cni_conflict(input);
+    counts.note_cni_conflict(input);
     let mut joining = 0;
     let served_since = LazyCell::new(|| registry.served_since(&input.uid, now));
     // A node that lacks a Service attracts none of its traffic, so it still counts as away. One with an older generation may.
@@ -113,69 +93,50 @@ pub fn count_nodes(input: &StatusInput, registry: &NodeRegistry, now: i64) -> No
             && node.policies.get(&input.uid).is_none()
             && node.recent_return(now).is_some_and(|at| served_since.is_some_and(|since| since < at))
     };
+
     for expected in &*input.nodes {
         let Some(node) = registry.nodes().get(&*expected.node) else { continue };
-        count_drops(&mut state, input, node, now);
-        let found = match node_progress(input, expected, node, now) {
+        let progress = match node_progress(input, expected, node, now) {
             NodeProgress::Pending if is_catching_up(node) => {
                 NodeProgress::Unreachable("it has returned and is loading its plan".to_owned())
             }
-            found => found,
+            progress => progress,
         };
-        if let Detail::Set(set) = &input.detail {
-            state.kernel_bytes =
-                state.kernel_bytes.max(node.sets.get(&set.name).map_or(0, |set| set.kernel_bytes));
-        }
         // A node that has confirmed any plan is a member, and counts for all later plans.
-        let member = node.plan.is_some() || now - node.joined >= JOINING_MS;
-        if !matches!(found, NodeProgress::Programmed) && !member {
+        let is_member = node.plan.is_some() || now - node.joined >= JOINING_MS;
+        if !is_member && !matches!(progress, NodeProgress::Programmed) {
             joining += 1;
         }
-        if matches!(found, NodeProgress::Programmed) {
-            state.note(expected, node.policies.get(&input.uid));
+        match progress {
+            NodeProgress::Programmed => counts.add_notes(expected, node.policies.get(&input.uid)),
+            NodeProgress::Unreachable(_) => counts.note_if_down(input, &expected.node),
+            NodeProgress::Pending | NodeProgress::Rejected(..) => {}
         }
-        if matches!(found, NodeProgress::Unreachable(_)) {
-            state.note_if_down(input, &expected.node);
-        }
-        state.count_interfaces(input, node, now);
-        state.add(&expected.node, found);
+        counts.count_drops(input, node, now);
+        counts.count_kernel_bytes(input, node);
+        counts.count_interfaces(input, node, now);
+        counts.add(&expected.node, progress);
     }
-    // Joining nodes do not clear Ready for a fleet that is otherwise programmed. If all nodes are joining, they count.
-    if joining > 0
-        && state.programmed > 0
-        && state.programmed + joining == state.desired
-        && state.rejected == 0
-    {
-        state.desired -= joining;
-        state.unreachable = 0;
-        state.down.clear();
-        state.failing.clear();
-    }
-    let is_overdue = |awaited: &&MissingAgent| awaited.since + JOINING_MS <= input.at;
+    counts.leave_out_joining(joining);
+
+    let is_overdue = |missing: &&MissingAgent| missing.since + JOINING_MS <= input.at;
     for missing in input.missing_agents.iter().filter(is_overdue) {
-        state.add_missing_agent(&missing.node);
-        state.note_if_down(input, &missing.node);
+        counts.add_missing_agent(&missing.node);
+        counts.note_if_down(input, &missing.node);
     }
-    state
+    counts
 }
 
 /// Returns the progress and the warnings of an object as if it selected only this node.
 pub fn count_node(input: &StatusInput, expected: &Expected, node: &NodeState, now: i64) -> NodeCounts {
-    let mut state = NodeCounts::default();
-    state.note_cni_conflict(input);
-    let found = node_progress(input, expected, node, now);
-    if matches!(found, NodeProgress::Programmed) {
-        state.note(expected, node.policies.get(&input.uid));
+    let mut counts = NodeCounts::default();
+    counts.note_cni_conflict(input);
+    let progress = node_progress(input, expected, node, now);
+    if matches!(progress, NodeProgress::Programmed) {
+        counts.add_notes(expected, node.policies.get(&input.uid));
     }
-    state.add(&expected.node, found);
-    state
-}
-
-impl Expected {
-    pub(crate) fn withheld(&self) -> Option<NodeProgress> {
-        let (reason, message) = self.withheld.as_deref().cloned()?;
-        Some(NodeProgress::Rejected(reason, message))
-    }
+    counts.add(&expected.node, progress);
+    counts
 }
 
 impl NodeCounts {
@@ -187,14 +148,14 @@ impl NodeCounts {
     }
 
     /// Adds the node's own warnings about the policy, and one for each plan section that it lacks.
-    fn note(&mut self, expected: &Expected, verdict: Option<&PolicyVerdict>) {
+    fn add_notes(&mut self, expected: &Expected, verdict: Option<&PolicyVerdict>) {
         let omitted: Vec<Note> = expected.omitted.iter().map(omission_note).collect();
         let notes = verdict.into_iter().flat_map(|verdict| &verdict.notes).chain(&omitted);
         for (reason, details) in details_by_reason(notes) {
             match self.notes.entry(reason) {
                 Entry::Occupied(known) => known.into_mut().others += 1,
                 Entry::Vacant(new) => {
-                    _ = new.insert(NodeNote {
+                    new.insert(NodeNote {
                         node: expected.node.to_string(),
                         detail: details.join("; "),
                         others: 0,
@@ -205,7 +166,44 @@ impl NodeCounts {
     }
 
     fn note_if_down(&mut self, input: &StatusInput, node: &Arc<str>) {
-        self.down.extend(input.unready_nodes.contains(&**node).then(|| node.clone()));
+        if input.unready_nodes.contains(&**node) {
+            self.down.push(node.clone());
+        }
+    }
+
+    /// Joining nodes do not clear Ready for a fleet that is otherwise programmed. If all nodes are joining, they count.
+    fn leave_out_joining(&mut self, joining: u32) {
+        let is_rest_programmed =
+            self.programmed > 0 && self.programmed + joining == self.desired && self.rejected == 0;
+        if joining > 0 && is_rest_programmed {
+            self.desired -= joining;
+            self.unreachable = 0;
+            self.down.clear();
+            self.failing.clear();
+        }
+    }
+
+    fn count_drops(&mut self, input: &StatusInput, node: &NodeState, now: i64) {
+        for (_, verdict, total) in counters_of(&node.counters, &input.uid) {
+            match verdict {
+                "drop" => {
+                    self.dropped_packets += total.packets;
+                    if node.has_rates(now) {
+                        self.dropped_per_second += total.packets_per_second;
+                    }
+                }
+                "oversize" => self.oversize += total.packets,
+                _ => {}
+            }
+        }
+    }
+
+    fn count_kernel_bytes(&mut self, input: &StatusInput, node: &NodeState) {
+        if let Detail::Set(set) = &input.detail
+            && let Some(on_node) = node.sets.get(&set.name)
+        {
+            self.kernel_bytes = self.kernel_bytes.max(on_node.kernel_bytes);
+        }
     }
 
     fn count_expired(&mut self, input: &StatusInput, registry: &NodeRegistry, now: i64) {
@@ -223,29 +221,33 @@ impl NodeCounts {
 
     /// Counts the node's interfaces, and the node if it runs the object. An older generation's interfaces are not ready.
     fn count_interfaces(&mut self, input: &StatusInput, node: &NodeState, now: i64) {
-        let Some(known) = node.policies.get(&input.uid) else { return };
-        let ready = u32::try_from(known.interfaces.len()).unwrap_or(u32::MAX);
-        self.running += u32::from(ready > 0 || known.stage() == VerdictStage::Programmed);
+        let Some(verdict) = node.policies.get(&input.uid) else { return };
+        let ready = u32::try_from(verdict.interfaces.len()).unwrap_or(u32::MAX);
+        if ready > 0 || verdict.stage() == VerdictStage::Programmed {
+            self.running += 1;
+        }
         // Older agents do not report the number of selected interfaces.
-        self.interfaces_desired += known.selected_interfaces.max(ready);
-        if known.generation == input.generation && !node.is_unreachable(now) {
+        self.interfaces_desired += verdict.selected_interfaces.max(ready);
+        if verdict.generation == input.generation && !node.is_unreachable(now) {
             self.interfaces_ready += ready;
-            self.partly_programmed += u32::from(ready > 0 && known.stage() == VerdictStage::Rejected);
+            if ready > 0 && verdict.stage() == VerdictStage::Rejected {
+                self.partly_programmed += 1;
+            }
         }
     }
 
-    fn add(&mut self, node: &str, found: NodeProgress) {
+    fn add(&mut self, node: &str, progress: NodeProgress) {
         self.desired += 1;
-        match found {
+        match progress {
             NodeProgress::Programmed => self.programmed += 1,
             NodeProgress::Pending => {}
             NodeProgress::Rejected(reason, message) => {
                 self.rejected += 1;
-                self.name(node, &reason, message);
+                self.list_as_failing(node, &reason, message);
             }
             NodeProgress::Unreachable(message) => {
                 self.unreachable += 1;
-                self.name(node, reason::UNREACHABLE, message);
+                self.list_as_failing(node, reason::UNREACHABLE, message);
             }
         }
     }
@@ -253,168 +255,22 @@ impl NodeCounts {
     fn add_missing_agent(&mut self, node: &str) {
         self.desired += 1;
         self.unreachable += 1;
-        self.name(node, reason::NO_AGENT, NO_AGENT_MESSAGE.to_owned());
+        self.list_as_failing(node, reason::NO_AGENT, NO_AGENT_MESSAGE.to_owned());
     }
 
-    fn name(&mut self, node: &str, reason: &str, message: String) {
+    fn list_as_failing(&mut self, node: &str, reason: &str, message: String) {
         if self.failing.len() < MAX_NAMED_NODES {
             self.failing.push((node.to_owned(), reason.to_owned(), message));
         }
     }
 }
 
-fn omission_note(section: Section) -> Note {
-    let effect = section.effect_of_omission();
-    let detail = format!("its agent cannot read the plan section {section}, so {effect}; upgrade the agent");
-    Note { reason: reason::UNKNOWN_SECTION.to_owned(), detail }
-}
-
 fn details_by_reason<'a>(notes: impl Iterator<Item = &'a Note>) -> BTreeMap<String, Vec<&'a str>> {
-    notes.fold(BTreeMap::new(), |mut details, note| {
+    let mut details: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+    for note in notes {
         details.entry(note.reason.clone()).or_default().push(&note.detail);
-        details
-    })
-}
-
-fn unreachable(node: &NodeState, now: i64) -> Option<NodeProgress> {
-    if let Some(why) = &node.ahead {
-        return Some(NodeProgress::Rejected(reason::EPOCH_AHEAD.to_owned(), why.clone()));
     }
-    // The message has no duration, because that would cause a status write every second. The XdpNode has the time.
-    let words = || {
-        "its agent is not responding; the node keeps enforcing its last plan unless it was detached"
-            .to_owned()
-    };
-    node.is_unreachable(now).then(|| NodeProgress::Unreachable(words()))
-}
-
-fn set_on_node(set: Option<&SetOnNode>, expected: &Expected, node: &NodeState, now: i64) -> NodeProgress {
-    let refused = set.and_then(|set| set.rejected.as_ref()).filter(|(hash, ..)| *hash == expected.plan);
-    match (unreachable(node, now), refused) {
-        (Some(silent), _) => silent,
-        (None, Some(refused)) => rejected(refused),
-        (None, None) if set.is_some_and(|set| set.programmed == Some(expected.plan)) => {
-            NodeProgress::Programmed
-        }
-        (None, None) => expected.withheld().unwrap_or(NodeProgress::Pending),
-    }
-}
-
-fn session_on_node(input: &StatusInput, expected: &Expected, node: &NodeState) -> NodeProgress {
-    if let Some(Note { reason, detail }) = expected.omitted.iter().next().map(omission_note) {
-        return NodeProgress::Rejected(reason, detail);
-    }
-    match node
-        .bgp
-        .iter()
-        .find(|session| (&session.peer_uid, session.generation) == (&input.uid, input.generation))
-    {
-        Some(session) if !session.failure.is_empty() => {
-            NodeProgress::Rejected(reason::SESSION_DOWN.to_owned(), session.failure.clone())
-        }
-        Some(session) if session.is_established => NodeProgress::Programmed,
-        Some(_) => NodeProgress::Pending,
-        None => node
-            .rejected
-            .as_ref()
-            .map(rejected)
-            .or_else(|| expected.withheld())
-            .unwrap_or_else(|| pending(node)),
-    }
-}
-
-fn rejected((_, reason, detail): &(Hash, String, String)) -> NodeProgress {
-    NodeProgress::Rejected(reason.clone(), detail.clone())
-}
-
-/// Returns the progress of an object on a node that it selects.
-pub(crate) fn node_progress(
-    input: &StatusInput,
-    expected: &Expected,
-    node: &NodeState,
-    now: i64,
-) -> NodeProgress {
-    match &input.detail {
-        Detail::Set(set) => set_on_node(node.sets.get(&set.name), expected, node, now),
-        Detail::BgpPeer(_) => {
-            unreachable(node, now).unwrap_or_else(|| session_on_node(input, expected, node))
-        }
-        Detail::Protection(_)
-            if node.greeted && !node.capabilities.as_ref().is_some_and(|can| can.sampling) =>
-        {
-            let message = format!(
-                "its agent (version {}) cannot sample, so floods to this node go undetected: upgrade the agent",
-                node.version
-            );
-            NodeProgress::Rejected(reason::SAMPLING_UNSUPPORTED.to_owned(), message)
-        }
-        Detail::Filter(_)
-        | Detail::Balancer(_)
-        | Detail::Protection(_)
-        | Detail::Mitigation(_)
-        | Detail::AddressPool(_) => on_node(input, expected, node, now),
-    }
-}
-
-fn on_node(input: &StatusInput, expected: &Expected, node: &NodeState, now: i64) -> NodeProgress {
-    if let Some(silent) = unreachable(node, now) {
-        return silent;
-    }
-    let has_plan = node.plan.is_some_and(|(hash, _)| hash == expected.plan);
-    let is_ours = has_plan || node.epoch.is_none_or(|epoch| epoch.incarnation >= input.incarnation);
-    let known = node.policies.get(&input.uid).filter(|_| is_ours);
-    let is_newest = |verdict: &&PolicyVerdict| verdict.generation == input.generation;
-    // The generation also counts in an older plan, or if a newer plan was rejected, because those differ only in other objects.
-    if known.filter(is_newest).is_some_and(|verdict| verdict.stage() == VerdictStage::Programmed) {
-        // Any rejected plan counts here, because each failed backend produces a new plan.
-        let refuses = || node.rejected.as_ref().filter(|_| !has_plan).map(rejected);
-        let checked = input.balancer().is_some_and(|balancer| balancer.checked);
-        let stays = if checked { refuses().or_else(|| expected.withheld()) } else { None };
-        return stays.map_or(NodeProgress::Programmed, NodeProgress::with_former_backends);
-    }
-    if let Some(refused) = node.rejected.as_ref().filter(|(hash, ..)| *hash == expected.plan) {
-        return rejected(refused);
-    }
-    match known {
-        Some(verdict) if is_newest(&verdict) && verdict.stage() == VerdictStage::Rejected => {
-            NodeProgress::Rejected(verdict.reason.clone(), verdict.detail.clone())
-        }
-        // The node's plan does not report this generation, so it is not known to be enforced.
-        _ => expected.withheld().unwrap_or_else(|| pending(node)),
-    }
-}
-
-/// Returns `Pending`, or `Rejected` if the agent reads none of this operator's plan schemas.
-pub(crate) fn pending(node: &NodeState) -> NodeProgress {
-    if !node.greeted || Schema::newest_of(&node.plan_schemas).is_some() {
-        return NodeProgress::Pending;
-    }
-    let reads: Vec<String> = node.plan_schemas.iter().map(u32::to_string).collect();
-    let writes = Schema::ALL.map(|schema| schema.to_string()).join(", ");
-    NodeProgress::Rejected(
-        reason::UNKNOWN_SCHEMA.to_owned(),
-        format!(
-            "its agent (version {}) reads plans in encoding {}, this operator writes {writes}: upgrade the older of \
-             the two; the node keeps enforcing its last plan",
-            node.version,
-            reads.join(", ")
-        ),
-    )
-}
-
-fn count_drops(state: &mut NodeCounts, input: &StatusInput, node: &NodeState, now: i64) {
-    for (_, verdict, total) in counters_of(&node.counters, &input.uid) {
-        match verdict {
-            "drop" => {
-                state.dropped_packets += total.packets;
-                if now - node.last_report <= RATE_MS {
-                    state.dropped_per_second += total.packets_per_second;
-                }
-            }
-            "oversize" => state.oversize += total.packets,
-            _ => {}
-        }
-    }
+    details
 }
 
 #[cfg(test)]

@@ -7,12 +7,12 @@ use sluice_index::ObjectKey;
 
 use crate::events::Event;
 
-/// The limit of events for one object within [`WINDOW`]. Further ones are dropped, because the status shows the current state.
-const PER_OBJECT: usize = 10;
+/// The limit of events for each object within [`WINDOW`]. Further ones are dropped, because the status shows the current state.
+const MAX_PER_OBJECT: usize = 10;
 const WINDOW: Duration = Duration::from_secs(600);
-const PER_SECOND: usize = 10;
+const MAX_PER_SECOND: usize = 10;
 /// The queue's capacity. When it is full, the oldest event is dropped.
-const WAITING: usize = 500;
+const MAX_WAITING: usize = 500;
 
 #[derive(Debug, Default)]
 pub struct EventQueue {
@@ -26,22 +26,22 @@ pub struct EventQueue {
 
 impl EventQueue {
     pub fn add(&mut self, event: Event, now: Instant) {
-        let same = |other: &&mut Event| {
-            (&other.object, &other.reason, &other.action) == (&event.object, &event.reason, &event.action)
+        let is_same_series = |other: &&mut Event| {
+            other.object == event.object && other.reason == event.reason && other.action == event.action
         };
-        if let Some(waiting) = self.waiting.iter_mut().find(same) {
+        if let Some(waiting) = self.waiting.iter_mut().find(is_same_series) {
             *waiting = event;
             return;
         }
         let times = self.objects.entry(event.object.clone()).or_default();
-        forget(times, now, WINDOW);
-        if times.len() >= PER_OBJECT {
+        drop_older_than(times, now, WINDOW);
+        if times.len() >= MAX_PER_OBJECT {
             self.dropped += 1;
             return;
         }
         times.push_back(now);
         self.waiting.push_back(event);
-        if self.waiting.len() > WAITING {
+        if self.waiting.len() > MAX_WAITING {
             self.waiting.pop_front();
             self.dropped += 1;
         }
@@ -49,8 +49,8 @@ impl EventQueue {
 
     /// Returns the next event, if the rate limit allows one.
     pub fn next(&mut self, now: Instant) -> Option<Event> {
-        forget(&mut self.sent, now, Duration::from_secs(1));
-        if self.sent.len() >= PER_SECOND {
+        drop_older_than(&mut self.sent, now, Duration::from_secs(1));
+        if self.sent.len() >= MAX_PER_SECOND {
             return None;
         }
         let next = self.waiting.pop_front()?;
@@ -65,8 +65,8 @@ impl EventQueue {
     }
 }
 
-fn forget(times: &mut VecDeque<Instant>, now: Instant, after: Duration) {
-    while times.front().is_some_and(|at| now.duration_since(*at) >= after) {
+fn drop_older_than(times: &mut VecDeque<Instant>, now: Instant, age: Duration) {
+    while times.front().is_some_and(|at| now.duration_since(*at) >= age) {
         times.pop_front();
     }
 }
@@ -97,7 +97,7 @@ mod tests {
             queue.add(notice(0, &second.to_string()), now);
             told += std::iter::from_fn(|| queue.next(now)).count();
         }
-        assert_eq!((told, queue.take_dropped()), (PER_OBJECT, 600 - PER_OBJECT as u64));
+        assert_eq!((told, queue.take_dropped()), (MAX_PER_OBJECT, 600 - MAX_PER_OBJECT as u64));
         let later = begun + Duration::from_secs(2_000);
         queue.add(notice(0, "later"), later);
         assert!(queue.next(later).is_some());
@@ -107,12 +107,12 @@ mod tests {
     fn burst_of_events_is_emitted_at_the_rate_limit() {
         let (mut queue, begun) = (EventQueue::default(), Instant::now());
         (0..5_000).for_each(|node| queue.add(notice(node, "Ready"), begun));
-        assert_eq!(queue.take_dropped(), 5_000 - WAITING as u64);
+        assert_eq!(queue.take_dropped(), 5_000 - MAX_WAITING as u64);
         let per_second = |second: u64, queue: &mut EventQueue| {
             let at = |step: u64| begun + Duration::from_millis(1000 * second + 200 * step);
             (0..5).map(|step| std::iter::from_fn(|| queue.next(at(step))).count()).sum::<usize>()
         };
-        assert!((0..50).all(|second| per_second(second, &mut queue) == PER_SECOND));
+        assert!((0..50).all(|second| per_second(second, &mut queue) == MAX_PER_SECOND));
         assert_eq!(per_second(50, &mut queue), 0);
     }
 

@@ -41,6 +41,6 @@ impl SetInfo {
     }
 
     pub fn error(&self) -> Option<String> {
-        (!self.errors.is_empty()).then(|| self.errors.join("; "))
+        if self.errors.is_empty() { None } else { Some(self.errors.join("; ")) }
     }
 }

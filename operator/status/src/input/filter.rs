@@ -32,7 +32,7 @@ pub struct RolloutInfo {
 
 impl RolloutInfo {
     /// Returns the condition reason and message of a rollout that is not done.
-    pub(crate) fn abnormal(&self) -> Option<(&'static str, String)> {
+    pub(crate) fn unfinished_condition(&self) -> Option<(&'static str, String)> {
         let reason = match self.summary.phase {
             Phase::Advancing | Phase::Holding { .. } => reason::ROLLING_OUT,
             Phase::Paused => reason::PAUSED,
@@ -56,15 +56,24 @@ impl RolloutInfo {
     /// Describes the rollout's state. The first part marks a deletion, and the last reports an invalid annotation.
     pub fn message(&self) -> String {
         let RolloutSummary { phase, message, until, .. } = &self.summary;
-        let mut said = match phase {
+        let mut progress = match phase {
             Phase::Advancing | Phase::Holding { .. } => format!("wave {}: {message}", self.wave()),
             _ => message.clone(),
         };
         if let Some(until) = until.and_then(|until| jiff::Timestamp::from_millisecond(until).ok()) {
-            said.push_str(&format!(" until {until:.0}"));
+            progress.push_str(&format!(" until {until:.0}"));
         }
-        let deletion = self.is_deletion().then(|| "deletion in progress".to_owned());
-        let parts = [deletion, Some(said).filter(|said| !said.is_empty()), self.command_error.clone()];
-        parts.into_iter().flatten().collect::<Vec<_>>().join("; ")
+
+        let mut parts = Vec::new();
+        if self.is_deletion() {
+            parts.push("deletion in progress");
+        }
+        if !progress.is_empty() {
+            parts.push(&progress);
+        }
+        if let Some(error) = &self.command_error {
+            parts.push(error);
+        }
+        parts.join("; ")
     }
 }

@@ -8,7 +8,7 @@ use sluice_crds::MAX_STATUS_SESSIONS;
 use sluice_policy::BgpPeer;
 use sluice_proto::v1::BgpSession;
 
-use crate::nodes::layer2_state::NAME_LENGTH;
+use crate::nodes::layer2_state::MAX_INTERFACE_NAME_CHARS;
 use crate::nodes::registry::NodeRegistry;
 
 #[derive(Debug, Default)]
@@ -19,13 +19,13 @@ pub struct BgpSessions<'a> {
 
 impl<'a> BgpSessions<'a> {
     pub fn of(registry: &'a NodeRegistry, now: i64) -> BgpSessions<'a> {
-        let mut all = BgpSessions::default();
+        let mut sessions = BgpSessions::default();
         for (name, node) in registry.nodes().iter().filter(|(_, node)| !node.is_unreachable(now)) {
             for session in node.bgp.iter() {
-                all.by_peer.entry(&session.peer_uid).or_default().push((name, session));
+                sessions.by_peer.entry(&session.peer_uid).or_default().push((name, session));
             }
         }
-        all
+        sessions
     }
 
     pub(super) fn established(&self, uid: &str) -> Vec<&'a BgpSession> {
@@ -37,43 +37,51 @@ impl<'a> BgpSessions<'a> {
     pub fn listed(&self, uid: &str) -> Vec<BgpSession> {
         let mut sessions = self.by_peer.get(uid).cloned().unwrap_or_default();
         sessions.sort_by_key(|(_, session)| session.is_established);
-        let named = |(node, session): (&str, &BgpSession)| BgpSession {
+        let with_node_name = |(node, session): (&str, &BgpSession)| BgpSession {
             node: node.to_owned(),
             routes: None,
             ..session.clone()
         };
-        sessions.into_iter().take(MAX_STATUS_SESSIONS).map(named).collect()
+        sessions.into_iter().take(MAX_STATUS_SESSIONS).map(with_node_name).collect()
     }
 
     /// Returns a message if the VIP is meant for some of the peers, and no node both announces it to one and serves it.
     pub fn unannounced(&self, vip: IpAddr, peers: &[Arc<BgpPeer>]) -> Option<String> {
-        let covering = peers.iter().filter(|peer| peer.settings.covers(vip)).map(|peer| &peer.object);
-        let first = &covering.clone().next()?.name;
-        let sessions = covering.flat_map(|peer| {
-            let own = self.by_peer.get(peer.uid.as_str()).into_iter().flatten();
-            own.map(move |(node, session)| (&peer.name, *node, *session))
-        });
-        let mut established = sessions.filter(|(.., session)| session.is_established);
-        if established.clone().any(|(.., session)| carries(session, vip)) {
+        let covering: Vec<_> =
+            peers.iter().filter(|peer| peer.settings.covers(vip)).map(|peer| &peer.object).collect();
+        let first = &covering.first()?.name;
+
+        let mut established = Vec::new();
+        for peer in &covering {
+            for &(node, session) in self.by_peer.get(peer.uid.as_str()).into_iter().flatten() {
+                if session.is_established {
+                    established.push((&peer.name, node, session));
+                }
+            }
+        }
+        if established.iter().any(|(.., session)| carries(session, vip)) {
             return None;
         }
-        let misdirected = established.clone().find_map(|(peer, node, session)| {
-            let interface = &session.routes.as_ref()?.unbalanced_interface;
-            let interface: String = interface.chars().take(NAME_LENGTH).collect();
-            (!interface.is_empty()).then(|| {
-                format!(
+
+        for (peer, node, session) in &established {
+            if let Some(routes) = &session.routes
+                && !routes.unbalanced_interface.is_empty()
+            {
+                let interface: String =
+                    routes.unbalanced_interface.chars().take(MAX_INTERFACE_NAME_CHARS).collect();
+                return Some(format!(
                     "XdpBgpPeer {peer} sends the traffic for {vip} to {interface} on node {node}, where the load balancer does \
                      not run: add that to spec.interfaces"
-                )
-            })
-        });
-        Some(misdirected.unwrap_or_else(|| match established.next() {
+                ));
+            }
+        }
+        Some(match established.first() {
             Some((peer, ..)) => format!(
                 "no node announces {vip}: the nodes that have a session with XdpBgpPeer {peer} cannot serve it, or the session \
                  lacks its IP family: compare the nodeSelectors, and see the peer's status.sessions"
             ),
             None => format!("no node announces {vip}: see the status of XdpBgpPeer {first}"),
-        }))
+        })
     }
 }
 

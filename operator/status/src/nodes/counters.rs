@@ -27,7 +27,7 @@ pub fn counters_of<'a>(
 }
 
 /// Returns a counter's increase. A lower value means that the counter restarted at 0.
-pub(crate) fn since(before: u64, now: u64) -> u64 {
+pub(crate) fn increase(before: u64, now: u64) -> u64 {
     now.checked_sub(before).unwrap_or(now)
 }
 

@@ -13,14 +13,24 @@ use crate::nodes::registry::NodeRegistry;
 /// A node keeps its VIPs on a LAN for 10 s after its agent has stopped. The election then takes a moment.
 const LAN_RESTART_MS: i64 = 12_000;
 
-/// Each unreachable node, with its name and the milliseconds since it disconnected.
+/// The unreachable nodes.
 #[derive(Debug, Default)]
-pub struct Departed<'a>(Vec<(&'a str, &'a NodeState, i64)>);
+pub struct Departed<'a>(Vec<DepartedNode<'a>>);
+
+#[derive(Debug)]
+struct DepartedNode<'a> {
+    name: &'a str,
+    state: &'a NodeState,
+    /// The time since the node disconnected.
+    away_ms: i64,
+}
 
 impl<'a> Departed<'a> {
     pub fn of(registry: &'a NodeRegistry, now: i64) -> Departed<'a> {
-        let unreachable = registry.nodes().iter().filter(|(_, node)| node.is_unreachable(now));
-        Departed(unreachable.map(|(name, node)| (name.as_str(), &**node, now - node.last_seen)).collect())
+        let unreachable = registry.nodes().iter().filter(|(_, state)| state.is_unreachable(now));
+        let nodes =
+            unreachable.map(|(name, state)| DepartedNode { name, state, away_ms: now - state.last_seen });
+        Departed(nodes.collect())
     }
 
     /// Returns a node that may attract the VIP, and lacks this generation of its load balancer. `has_owner` means that a reachable
@@ -32,18 +42,32 @@ impl<'a> Departed<'a> {
         balancer: &ObjectRef,
         peers: &[Arc<BgpPeer>],
     ) -> Option<&'a str> {
-        self.0.iter().find_map(|&(name, node, away_ms)| {
-            let keeps_route = |session: &BgpSession| {
-                let peer = peers.iter().find(|peer| peer.object.uid == session.peer_uid);
-                let restart_time = peer.and_then(|peer| peer.settings.graceful_restart).unwrap_or_default();
-                session.is_established && away_ms < restart_time.as_millis() as i64 && carries(session, vip)
-            };
-            let keeps_claim =
-                !has_owner && away_ms < LAN_RESTART_MS && node.layer2.announced.contains_key(&vip);
-            let generation = || node.policies.get(&balancer.uid).map(|result| result.generation);
-            ((keeps_claim || node.bgp.iter().any(keeps_route)) && generation() != Some(balancer.generation))
-                .then_some(name)
+        for node in &self.0 {
+            let keeps_claim = !has_owner && node.keeps_lan_claim(vip);
+            if (keeps_claim || node.keeps_route(vip, peers)) && !node.has_generation(balancer) {
+                return Some(node.name);
+            }
+        }
+        None
+    }
+}
+
+impl DepartedNode<'_> {
+    fn keeps_lan_claim(&self, vip: IpAddr) -> bool {
+        self.away_ms < LAN_RESTART_MS && self.state.layer2.announced.contains_key(&vip)
+    }
+
+    /// Whether a router still holds the node's route to the VIP, because of a graceful restart.
+    fn keeps_route(&self, vip: IpAddr, peers: &[Arc<BgpPeer>]) -> bool {
+        self.state.bgp.iter().any(|session: &BgpSession| {
+            let peer = peers.iter().find(|peer| peer.object.uid == session.peer_uid);
+            let restart_time = peer.and_then(|peer| peer.settings.graceful_restart).unwrap_or_default();
+            session.is_established && self.away_ms < restart_time.as_millis() as i64 && carries(session, vip)
         })
+    }
+
+    fn has_generation(&self, balancer: &ObjectRef) -> bool {
+        self.state.policies.get(&balancer.uid).is_some_and(|result| result.generation == balancer.generation)
     }
 }
 
@@ -79,7 +103,8 @@ mod tests {
         ] {
             let balancer = ObjectRef { generation, ..ObjectRef::default() };
             assert_eq!(
-                Departed(vec![("a", node, away_ms)]).outdated(vip, has_owner, &balancer, &peers),
+                Departed(vec![DepartedNode { name: "a", state: node, away_ms }])
+                    .outdated(vip, has_owner, &balancer, &peers),
                 expected,
                 "{case}"
             );

@@ -9,6 +9,7 @@ use sluice_policy::{AddressPool, ObjectRef};
 
 use crate::nodes::bgp::BgpSessions;
 use crate::nodes::departed::Departed;
+use crate::nodes::node::NodeState;
 use crate::nodes::registry::NodeRegistry;
 
 /// Two nodes can both report a VIP for this long during a failover, because their reports are not synchronised.
@@ -32,33 +33,39 @@ pub struct Announcers<'a> {
 
 impl<'a> Announcers<'a> {
     pub fn of(registry: &'a NodeRegistry, now: i64) -> Announcers<'a> {
-        let mut all = Announcers {
+        let mut announcers = Announcers {
             bgp: BgpSessions::of(registry, now),
             departed: Departed::of(registry, now),
             ..Announcers::default()
         };
         // A disconnected node may have lost a VIP since its report, so connected nodes come first.
         for is_connected in [true, false] {
-            let nodes = registry.nodes().iter().filter(|(_, node)| node.connected == is_connected);
-            for (name, node) in nodes.filter(|(_, node)| !node.is_unreachable(now)) {
-                for (vip, since) in &node.layer2.announced {
-                    all.nodes.entry(*vip).or_insert(name);
-                    if is_connected && now - node.last_report < HANDOVER_MS && now - since > 2 * HANDOVER_MS {
-                        all.lasting_owners.entry(*vip).or_default().push(name);
-                    }
-                }
-                for (vip, interface) in &node.layer2.unselected {
-                    all.unselected.entry(*vip).or_insert((name, interface));
-                }
-                for (vip, interface) in &node.layer2.links_down {
-                    all.links_down.entry(*vip).or_insert((name, interface));
-                }
-                for (vip, mac) in &node.layer2.conflicts {
-                    all.conflicts.entry(*vip).or_insert((name, mac));
+            for (name, node) in registry.nodes() {
+                if node.connected == is_connected && !node.is_unreachable(now) {
+                    announcers.add_node(name, node, now);
                 }
             }
         }
-        all
+        announcers
+    }
+
+    fn add_node(&mut self, name: &'a str, node: &'a NodeState, now: i64) {
+        let has_recent_report = node.connected && now - node.last_report < HANDOVER_MS;
+        for (vip, since) in &node.layer2.announced {
+            self.nodes.entry(*vip).or_insert(name);
+            if has_recent_report && now - since > 2 * HANDOVER_MS {
+                self.lasting_owners.entry(*vip).or_default().push(name);
+            }
+        }
+        for (vip, interface) in &node.layer2.unselected {
+            self.unselected.entry(*vip).or_insert((name, interface));
+        }
+        for (vip, interface) in &node.layer2.links_down {
+            self.links_down.entry(*vip).or_insert((name, interface));
+        }
+        for (vip, mac) in &node.layer2.conflicts {
+            self.conflicts.entry(*vip).or_insert((name, mac));
+        }
     }
 
     /// Returns those of `vips` that a node announces, each with that node.
@@ -75,15 +82,17 @@ impl<'a> Announcers<'a> {
         if let Some(message) = self.obstacle(vip, snapshot) {
             return Some((reason::NOT_ANNOUNCED, message));
         }
-        // Each election takes a moment, which must not cause a warning.
+
         let has_peer = || snapshot.bgp_peers.iter().any(|peer| peer.settings.covers(vip));
-        (AddressPool::layer2_of(&snapshot.pools, vip) == Some(true) && !has_peer()).then(|| {
-            let message = format!(
-                "no node answers ARP or NDP for {vip} yet: if this lasts, upgrade the agents, and check the Helm value agent.layer2 \
-                 and the agents' logs"
-            );
-            (reason::PENDING, message)
-        })
+        if AddressPool::layer2_of(&snapshot.pools, vip) != Some(true) || has_peer() {
+            return None;
+        }
+        let message = format!(
+            "no node answers ARP or NDP for {vip} yet: if this lasts, upgrade the agents, and check the Helm value agent.layer2 \
+             and the agents' logs"
+        );
+        // Each election takes a moment, which must not cause a warning.
+        Some((reason::PENDING, message))
     }
 
     /// Returns a reason and a message if a node that has missed an edit of the load balancer may still attract the VIP's traffic.

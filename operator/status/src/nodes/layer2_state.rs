@@ -6,9 +6,9 @@ use std::net::IpAddr;
 use sluice_proto::v1::Layer2Report;
 
 /// The length of a formatted MAC address.
-const MAC_LENGTH: usize = 17;
+const MAC_CHARS: usize = 17;
 /// The longest name of an interface.
-pub(super) const NAME_LENGTH: usize = 15;
+pub(super) const MAX_INTERFACE_NAME_CHARS: usize = 15;
 
 /// One node's last report.
 #[derive(Debug, Default)]
@@ -28,14 +28,14 @@ impl Layer2State {
     pub(super) fn after(&self, report: &Layer2Report, now: i64) -> Layer2State {
         let announced = report.announced.iter().filter_map(|vip| vip.parse().ok());
         let conflicts = report.conflicts.iter().filter_map(|conflict| {
-            Some((conflict.address.parse().ok()?, conflict.mac.chars().take(MAC_LENGTH).collect()))
+            Some((conflict.address.parse().ok()?, conflict.mac.chars().take(MAC_CHARS).collect()))
         });
-        let interface = |(vip, name): (&String, &String)| {
-            Some((vip.parse().ok()?, name.chars().take(NAME_LENGTH).collect()))
+        let parse_interface = |(vip, name): (&String, &String)| {
+            Some((vip.parse().ok()?, name.chars().take(MAX_INTERFACE_NAME_CHARS).collect()))
         };
         Layer2State {
-            unselected: report.unselected.iter().filter_map(interface).collect(),
-            links_down: report.links_down.iter().filter_map(interface).collect(),
+            unselected: report.unselected.iter().filter_map(parse_interface).collect(),
+            links_down: report.links_down.iter().filter_map(parse_interface).collect(),
             announced: announced.map(|vip| (vip, self.announced.get(&vip).copied().unwrap_or(now))).collect(),
             conflicts: conflicts.collect(),
         }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use sluice_plan::{Epoch, Hash};
 use sluice_proto::v1::{self, CounterSample, NodeFacts, Report, VerdictStage};
 
-use crate::nodes::counters::{Counters, Sums, Total, since};
+use crate::nodes::counters::{Counters, Sums, Total, increase};
 use crate::nodes::layer2_state::Layer2State;
 use crate::nodes::policy_results::PolicyResults;
 
@@ -19,7 +19,18 @@ pub(crate) const RATE_MS: i64 = 3_000;
 /// A node that joins a running fleet is counted once it has confirmed its first plan, or after this long.
 pub const JOINING_MS: i64 = 60_000;
 /// Older drift is ignored, because an earlier leader has reported it.
-const RECENT_MS: i64 = 60_000;
+const MAX_DRIFT_AGE_MS: i64 = 60_000;
+/// Network delay can shift the reported time of one drift by this much.
+const DRIFT_TIME_TOLERANCE_MS: i64 = 500;
+
+/// The statistic that counts every packet that a program saw.
+pub(super) const PACKETS: &str = "packets";
+/// The statistic for VIP packets that were sent to a backend.
+const TRANSMITTED: &str = "transmitted";
+/// The statistics for VIP packets that reached no backend.
+const FAILED: [&str; 3] = ["no_backend", "no_next_hop", "oversize"];
+/// The statistic for packets that a backend received from a load balancer.
+const DECAPSULATED: &str = "decapsulated";
 
 #[derive(Clone, Debug, Default)]
 pub struct NodeState {
@@ -44,7 +55,7 @@ pub struct NodeState {
     /// Without a connection, the node is unreachable after this time.
     pub reconnect_deadline: i64,
     pub last_report: i64,
-    /// When the agent measured what its last report said, by its own clock. 0 if it does not say.
+    /// The time of the last report's measurements, by the agent's clock. 0 if the agent does not report it.
     pub measured_at: i64,
     pub version: String,
     /// The plan schemas that the agent reads.
@@ -94,6 +105,26 @@ pub struct NodeState {
 
 type BackendReports = BTreeMap<(String, String), v1::BackendHealth>;
 
+/// A backend's check result without its text. Only a different outcome counts as a change.
+#[derive(PartialEq)]
+enum CheckOutcome {
+    Healthy,
+    HealthyWithDetail,
+    Unhealthy,
+}
+
+impl CheckOutcome {
+    fn of(result: &v1::BackendHealth) -> CheckOutcome {
+        if !result.healthy {
+            CheckOutcome::Unhealthy
+        } else if result.detail.is_empty() {
+            CheckOutcome::Healthy
+        } else {
+            CheckOutcome::HealthyWithDetail
+        }
+    }
+}
+
 /// The occurrences of one kind of drift on a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DriftOnNode {
@@ -134,47 +165,56 @@ impl NodeState {
     }
 
     /// Records the results of its backend checks. Returns whether any changed.
-    pub(crate) fn update_backends(&mut self, words: &[v1::BackendHealth]) -> bool {
-        let healthy = |words: &BackendReports| {
-            words
-                .iter()
-                .map(|(key, word)| (key.clone(), word.healthy, word.healthy && word.detail.is_empty()))
-                .collect()
-        };
-        let before: Vec<_> = healthy(&self.backends);
+    pub(crate) fn update_backends(&mut self, results: &[v1::BackendHealth]) -> bool {
+        let before = self.backend_outcomes();
         // A report lists every result that the agent has. Drop restored failures, which have no detail, unless the agent repeats
         // them.
-        self.backends.retain(|_, word| word.healthy || !word.detail.is_empty());
-        let key = |word: &v1::BackendHealth| (word.policy_uid.clone(), word.address.clone());
-        self.backends.extend(words.iter().map(|word| (key(word), word.clone())));
-        before != healthy(&self.backends)
+        self.backends.retain(|_, result| result.healthy || !result.detail.is_empty());
+        self.insert_backends(results);
+        before != self.backend_outcomes()
+    }
+
+    pub(crate) fn insert_backends(&mut self, results: &[v1::BackendHealth]) {
+        for result in results {
+            self.backends.insert((result.policy_uid.clone(), result.address.clone()), result.clone());
+        }
+    }
+
+    fn backend_outcomes(&self) -> Vec<((String, String), CheckOutcome)> {
+        self.backends.iter().map(|(key, result)| (key.clone(), CheckOutcome::of(result))).collect()
     }
 
     /// Returns the times at which the node becomes unreachable, its rates expire, and its time to join or to catch up ends.
     pub(crate) fn deadlines(&self) -> impl Iterator<Item = i64> {
-        let silent = (!self.connected).then_some(self.reconnect_deadline + 1);
-        silent
-            .into_iter()
-            .chain(self.returned.map(|at| at + JOINING_MS))
-            .chain([self.last_report + RATE_MS + 1, self.joined + JOINING_MS])
+        let becomes_unreachable = if self.connected { None } else { Some(self.reconnect_deadline + 1) };
+        let catching_up_ends = self.returned.map(|returned| returned + JOINING_MS);
+        let rates_expire = self.last_report + RATE_MS + 1;
+        let joining_ends = self.joined + JOINING_MS;
+        [becomes_unreachable, catching_up_ends, Some(rates_expire), Some(joining_ends)].into_iter().flatten()
     }
 
     /// Records the counters of a report. Call it before the report's statistics are stored.
-    pub(crate) fn count(&mut self, report: &Report, seconds: f64, sums: &mut Sums) {
+    pub(crate) fn record_counters(&mut self, report: &Report, seconds: f64, sums: &mut Sums) {
         let key =
             |sample: &CounterSample| (sample.policy_uid.clone(), sample.name.clone(), sample.verdict.clone());
         let samples: BTreeMap<_, _> = report.counters.iter().map(|sample| (key(sample), sample)).collect();
         // Only a full report has an unchanged statistic. An agent sends one on each new stream, and after it removes a counter.
-        let names_all = report.stats.iter().any(|(name, value)| self.stats.get(name) == Some(value));
-        if names_all {
-            let gone = self.counters.extract_if(.., |key, _| !samples.contains_key(key));
-            gone.for_each(|(key, _)| sums.leave(&key));
+        let is_full_report = report.stats.iter().any(|(name, value)| self.stats.get(name) == Some(value));
+        if is_full_report {
+            for (key, _) in self.counters.extract_if(.., |key, _| !samples.contains_key(key)) {
+                sums.leave(&key);
+            }
         }
+
         // Counters that the report omits are unchanged.
-        self.counters.values_mut().for_each(|total| total.packets_per_second = 0.0);
+        for total in self.counters.values_mut() {
+            total.packets_per_second = 0.0;
+        }
         for (key, sample) in samples {
             let (packets, bytes) = match self.counters.get(&key) {
-                Some(before) => (since(before.packets, sample.packets), since(before.bytes, sample.bytes)),
+                Some(before) => {
+                    (increase(before.packets, sample.packets), increase(before.bytes, sample.bytes))
+                }
                 // Only the agent can know how much of a new counter is recent, so use its delta.
                 None => {
                     sums.join(&key);
@@ -187,26 +227,67 @@ impl NodeState {
                 .insert(key, Total { packets: sample.packets, bytes: sample.bytes, packets_per_second });
         }
     }
+
+    /// Records the statistics of a report that covers `seconds`, and derives the node's rates from them.
+    pub(crate) fn record_stats(&mut self, report: &Report, seconds: f64) {
+        let rate = |name: &str| match (self.stats.get(name), report.stats.get(name)) {
+            (Some(before), Some(after)) => increase(*before, *after) as f64 / seconds,
+            // A statistic has no rate until its second report.
+            _ => 0.0,
+        };
+        self.packets_per_second = rate(PACKETS);
+        self.decapsulated_per_second = rate(DECAPSULATED);
+        self.failed_per_second = FAILED.iter().map(|name| rate(name)).sum();
+        self.balanced_per_second = rate(TRANSMITTED) + self.failed_per_second;
+        self.stats.extend(report.stats.iter().map(|(name, value)| (name.clone(), *value)));
+    }
+
+    /// Forgets the state that a reboot ends: the kernel has no plan, and the counters restart at 0.
+    pub(crate) fn reset_after_reboot(&mut self) {
+        self.plan = None;
+        self.reported = false;
+        self.policies = PolicyResults::default();
+        self.sets.clear();
+        for total in self.counters.values_mut() {
+            *total = Total::default();
+        }
+        for value in self.stats.values_mut() {
+            *value = 0;
+        }
+    }
+
+    /// Records that the agent has rejected or rolled back the plan with this hash.
+    pub(crate) fn record_rejection(&mut self, hash: Hash, verdict: &v1::ResourceVerdict, now: i64) {
+        self.rejected = Some((hash, verdict.reason.clone(), verdict.detail.clone()));
+        self.rejected_policy.clone_from(&verdict.rejected_policy);
+        if verdict.lost {
+            self.plan = None;
+            // The node had a plan, so it must not be treated as joining and left out of Ready.
+            self.joined = self.joined.min(now - JOINING_MS);
+            self.policies = self.policies.lost(verdict, now);
+        }
+    }
 }
 
 impl DriftOnNode {
     /// Records reported drift. An agent repeats its count on each stream, and starts at 1 again after a restart.
-    pub(crate) fn take(&mut self, said: &v1::Drift, now: i64) {
-        let age = i64::try_from(said.age_ms).unwrap_or(i64::MAX);
-        let at = now.saturating_sub(age);
-        let counted_on = said.count.checked_sub(self.counted).filter(|more| self.counted > 0 && *more > 0);
-        // Allow for network delay in the reported time.
-        let is_new = counted_on.is_some() || at > self.at + 500;
-        if is_new && age <= RECENT_MS {
-            self.times += counted_on.unwrap_or(1);
-            (self.place, self.repaired, self.at) = (said.place.clone(), said.repaired, at);
+    pub(crate) fn record(&mut self, drift: &v1::Drift, now: i64) {
+        let age_ms = i64::try_from(drift.age_ms).unwrap_or(i64::MAX);
+        let at = now.saturating_sub(age_ms);
+        let count_has_grown = self.counted > 0 && drift.count > self.counted;
+        let is_new = count_has_grown || at > self.at + DRIFT_TIME_TOLERANCE_MS;
+        if is_new && age_ms <= MAX_DRIFT_AGE_MS {
+            self.times += if count_has_grown { drift.count - self.counted } else { 1 };
+            self.place.clone_from(&drift.place);
+            self.repaired = drift.repaired;
+            self.at = at;
         }
-        self.counted = said.count;
+        self.counted = drift.count;
     }
 }
 
 impl SetOnNode {
-    pub(crate) fn take(&mut self, hash: Hash, verdict: &v1::ResourceVerdict) {
+    pub(crate) fn record(&mut self, hash: Hash, verdict: &v1::ResourceVerdict) {
         match verdict.stage() {
             VerdictStage::Programmed => {
                 *self =

@@ -8,20 +8,14 @@ use sluice_plan::{Epoch, Hash};
 use sluice_proto::PLAN;
 use sluice_proto::v1::{self, Hello, Report, VerdictStage, Verdicts};
 
-use crate::nodes::counters::{Counters, Sums, Total, since};
-use crate::nodes::node::{JOINING_MS, NodeState, RECONNECT_MS, UNREACHABLE_MS};
-use crate::nodes::policy_results::{PolicyResults, ResultInterner};
+use crate::nodes::counters::{Counters, Sums};
+use crate::nodes::node::{NodeState, RECONNECT_MS, UNREACHABLE_MS};
+use crate::nodes::policy_results::ResultInterner;
 
-/// The maximum number of drift kinds that are recorded for one node.
-const KINDS: usize = 32;
-
-/// The statistic that counts every packet that a program saw.
-const PACKETS: &str = "packets";
-/// The statistic for VIP packets that were sent to a backend. `FAILED` lists those for packets that reached none.
-const TRANSMITTED: &str = "transmitted";
-const FAILED: [&str; 3] = ["no_backend", "no_next_hop", "oversize"];
-/// The statistic for packets that a backend received from a load balancer.
-const DECAPSULATED: &str = "decapsulated";
+/// The maximum number of drift kinds that are recorded for each node.
+const MAX_DRIFT_KINDS: usize = 32;
+/// Rates assume that a report covers at least this long.
+const MIN_REPORT_INTERVAL_MS: i64 = 100;
 
 /// The latest state of each node. The caller passes in all times, in milliseconds. Status snapshots share unchanged nodes.
 #[derive(Debug, Default)]
@@ -44,12 +38,13 @@ impl NodeRegistry {
     }
 
     /// Adds a node that a previous leader knew and whose agent has not reconnected yet. It is not treated as joining, so it
-    /// always counts as desired. `unheard` is the time without a leader, if known. The agent's backoff has grown to about that
+    /// always counts as desired. `leaderless_for` is the time without a leader, if known. The agent's backoff has grown to about that
     /// long.
-    pub fn await_reconnect(&mut self, name: &str, unheard: Option<Duration>, now: i64) {
-        let waits =
-            unheard.and_then(|unheard| i64::try_from(unheard.as_millis()).ok()).unwrap_or(RECONNECT_MS);
-        let reconnect_deadline = now + waits.clamp(UNREACHABLE_MS, RECONNECT_MS);
+    pub fn await_reconnect(&mut self, name: &str, leaderless_for: Option<Duration>, now: i64) {
+        let wait_ms = leaderless_for
+            .and_then(|leaderless_for| i64::try_from(leaderless_for.as_millis()).ok())
+            .unwrap_or(RECONNECT_MS);
+        let reconnect_deadline = now + wait_ms.clamp(UNREACHABLE_MS, RECONNECT_MS);
         self.nodes.entry(name.to_owned()).or_insert_with(|| {
             Arc::new(NodeState { last_seen: now, reconnect_deadline, ..NodeState::default() })
         });
@@ -57,35 +52,36 @@ impl NodeRegistry {
 
     /// Restores the backend health that the node reported to a previous leader.
     pub fn restore_backend_health(&mut self, name: &str, backends: &[v1::BackendHealth]) {
-        let Some(node) = self.node(name) else { return };
-        let key = |one: &v1::BackendHealth| (one.policy_uid.clone(), one.address.clone());
-        node.backends.extend(backends.iter().map(|one| (key(one), one.clone())));
+        if let Some(node) = self.node_mut(name) {
+            node.insert_backends(backends);
+        }
     }
 
-    /// Removes the node's results for all backends that `stands` rejects.
-    pub fn retain_backends(&mut self, name: &str, stands: impl Fn(&(String, String)) -> bool) {
-        let is_over = |node: &Arc<NodeState>| !node.backends.keys().all(&stands);
+    /// Removes the node's results for all backends that `should_keep` rejects.
+    pub fn retain_backends(&mut self, name: &str, should_keep: impl Fn(&(String, String)) -> bool) {
         // Avoid copying a node that a snapshot shares if nothing changes.
-        if let Some(node) = self.nodes.get_mut(name).filter(|node| is_over(node)) {
-            Arc::make_mut(node).backends.retain(|key, _| stands(key));
+        if let Some(node) = self.nodes.get_mut(name)
+            && !node.backends.keys().all(&should_keep)
+        {
+            Arc::make_mut(node).backends.retain(|key, _| should_keep(key));
         }
     }
 
     /// Records that the node's epoch is ahead. Its agent is rejected until the leader admits it, or an administrator runs `recover`.
     pub fn ahead(&mut self, name: &str, why: String, now: i64) {
         self.await_reconnect(name, None, now);
-        if let Some(node) = self.node(name) {
+        if let Some(node) = self.node_mut(name) {
             node.ahead = Some(why);
         }
     }
 
     pub fn set_lost_plan(&mut self, name: &str, plan: Option<v1::PlanSummary>) {
-        if let Some(node) = self.node(name) {
+        if let Some(node) = self.node_mut(name) {
             node.lost_plan = plan.map(Arc::new);
         }
     }
 
-    fn node(&mut self, name: &str) -> Option<&mut NodeState> {
+    fn node_mut(&mut self, name: &str) -> Option<&mut NodeState> {
         self.nodes.get_mut(name).map(Arc::make_mut)
     }
 
@@ -97,8 +93,9 @@ impl NodeRegistry {
     /// Returns the earliest time at which a node loaded its version of the policy. Nodes that are away or have just returned do not count.
     pub fn served_since(&self, uid: &str, now: i64) -> Option<i64> {
         let steady = self.nodes.values().filter(|node| node.connected && node.recent_return(now).is_none());
-        let serving = steady
-            .filter(|node| node.policies.get(uid).is_some_and(|one| one.stage() == VerdictStage::Programmed));
+        let serving = steady.filter(|node| {
+            node.policies.get(uid).is_some_and(|result| result.stage() == VerdictStage::Programmed)
+        });
         serving.filter_map(|node| node.policies.since(uid)).min()
     }
 
@@ -119,7 +116,9 @@ impl NodeRegistry {
 
     pub fn forget(&mut self, name: &str) {
         if let Some(node) = self.nodes.remove(name) {
-            node.counters.keys().for_each(|key| self.sums.leave(key));
+            for key in node.counters.keys() {
+                self.sums.leave(key);
+            }
         }
     }
 
@@ -131,23 +130,25 @@ impl NodeRegistry {
         let node = self
             .nodes
             .entry(name.to_owned())
-            .or_insert_with(|| Arc::new(NodeState { joined: joined(hello, now), ..NodeState::default() }));
+            .or_insert_with(|| Arc::new(NodeState { joined: join_time(hello, now), ..NodeState::default() }));
         let node = Arc::make_mut(node);
+
         if node.boot_id != hello.boot_id {
-            // The node rebooted, so its kernel has no plan and its counters restart at 0.
-            (node.plan, node.reported) = (None, false);
-            node.policies = PolicyResults::default();
-            node.sets.clear();
-            node.counters.values_mut().for_each(|total| *total = Total::default());
-            node.stats.values_mut().for_each(|value| *value = 0);
+            node.reset_after_reboot();
             node.boot_id.clone_from(&hello.boot_id);
         }
-        (node.services, node.has_kube_proxy, node.has_cilium) = Default::default();
+        node.services = Arc::default();
+        node.has_kube_proxy = None;
+        node.has_cilium = false;
         if node.version != hello.version {
             // An agent of an older release would never replace the report.
-            (node.layer2, node.bgp) = Default::default();
+            node.layer2 = Arc::default();
+            node.bgp = Arc::default();
         }
-        node.returned = has_returned.then_some(now).or(node.returned);
+
+        if has_returned {
+            node.returned = Some(now);
+        }
         node.connected = true;
         node.greeted = true;
         node.cut_off_by = None;
@@ -165,22 +166,25 @@ impl NodeRegistry {
     /// Attributes the node's unreachability to these rollouts. The first attribution stays until the node reconnects.
     pub fn cut_off(&mut self, name: &str, by: BTreeSet<String>) {
         // Avoid copying a node that a snapshot shares if nothing changes.
-        if let Some(node) = self.nodes.get_mut(name).filter(|node| node.cut_off_by.is_none()) {
+        if let Some(node) = self.nodes.get_mut(name)
+            && node.cut_off_by.is_none()
+        {
             Arc::make_mut(node).cut_off_by = Some(by);
         }
     }
 
     /// Ends the node's joining period, because its agent was expected long ago.
     pub fn overdue(&mut self, name: &str) {
-        if let Some(node) = self.node(name) {
+        if let Some(node) = self.node_mut(name) {
             node.joined = 0;
         }
     }
 
     pub fn disconnected(&mut self, name: &str, now: i64) {
-        if let Some(node) = self.node(name) {
+        if let Some(node) = self.node_mut(name) {
             node.connected = false;
-            (node.last_seen, node.reconnect_deadline) = (now, now + UNREACHABLE_MS);
+            node.last_seen = now;
+            node.reconnect_deadline = now + UNREACHABLE_MS;
         }
     }
 
@@ -192,16 +196,17 @@ impl NodeRegistry {
         node.turn_request = requests.max().unwrap_or(0);
         let epoch = verdicts.epoch.map(Epoch::from);
         // The results list every resource that is enforced or rejected.
-        let named: BTreeSet<&str> = verdicts.resources.iter().map(|resource| resource.key.as_str()).collect();
-        node.sets.retain(|name, _| named.contains(format!("set/{name}").as_str()));
-        let refuses = verdicts.resources.iter().any(|resource| {
+        let resource_keys: BTreeSet<&str> =
+            verdicts.resources.iter().map(|resource| resource.key.as_str()).collect();
+        node.sets.retain(|name, _| resource_keys.contains(format!("set/{name}").as_str()));
+        let has_rejection = verdicts.resources.iter().any(|resource| {
             resource.key == PLAN
                 && [VerdictStage::Rejected, VerdictStage::RolledBack].contains(&resource.stage())
         });
         for resource in &verdicts.resources {
             let Some(hash) = Hash::from_slice(&resource.hash) else { continue };
             if let Some(name) = resource.key.strip_prefix("set/") {
-                node.sets.entry(name.to_owned()).or_default().take(hash, resource);
+                node.sets.entry(name.to_owned()).or_default().record(hash, resource);
                 continue;
             }
             if resource.key != PLAN {
@@ -212,7 +217,7 @@ impl NodeRegistry {
                     node.plan = Some((hash, VerdictStage::Programmed));
                     node.rejected = None;
                     // If the results include a rejection, their epoch is that of the rejected update.
-                    if !refuses {
+                    if !has_rejection {
                         node.epoch = epoch;
                     }
                     node.program = resource.program;
@@ -220,13 +225,7 @@ impl NodeRegistry {
                     node.policies = node.policies.next(self.interner.share(hash, &resource.policies), now);
                 }
                 VerdictStage::Rejected | VerdictStage::RolledBack => {
-                    node.rejected = Some((hash, resource.reason.clone(), resource.detail.clone()));
-                    node.rejected_policy.clone_from(&resource.rejected_policy);
-                    if resource.lost {
-                        // The node had a plan, so it must not be treated as joining and left out of Ready.
-                        (node.plan, node.joined) = (None, node.joined.min(now - JOINING_MS));
-                        node.policies = node.policies.lost(resource, now);
-                    }
+                    node.record_rejection(hash, resource, now)
                 }
                 VerdictStage::Accepted | VerdictStage::Unspecified => {}
             }
@@ -237,26 +236,24 @@ impl NodeRegistry {
     pub fn report(&mut self, name: &str, report: &Report, now: i64) -> bool {
         let Some(node) = self.nodes.get_mut(name).map(Arc::make_mut) else { return false };
         node.last_seen = now;
-        let seconds = interval(node, report, now).max(100) as f64 / 1000.0;
-        (node.last_report, node.measured_at) = (now, report.measured_at);
-        node.count(report, seconds, &mut self.sums);
-        // A statistic has no rate until its second report.
-        let more = |name: &str| {
-            let (before, now) = node.stats.get(name).zip(report.stats.get(name))?;
-            Some(since(*before, *now))
-        };
-        let rate = |name: &str| more(name).unwrap_or_default() as f64 / seconds;
-        let (met, sent, decapsulated) = (rate(PACKETS), rate(TRANSMITTED), rate(DECAPSULATED));
-        let failed = FAILED.iter().map(|name| rate(name)).sum();
-        (node.packets_per_second, node.decapsulated_per_second) = (met, decapsulated);
-        (node.balanced_per_second, node.failed_per_second) = (sent + failed, failed);
-        node.stats.extend(report.stats.iter().map(|(name, value)| (name.clone(), *value)));
-        let mut judges_anew = !report.backends.is_empty() && node.update_backends(&report.backends);
-        if let Some(states) = &report.services {
-            (node.has_kube_proxy, node.has_cilium) = (Some(states.has_kube_proxy), states.has_cilium);
-            let states = states.services.iter().map(|state| (state.policy_uid.clone(), state.clone()));
-            (node.services, judges_anew) = (Arc::new(states.collect()), true);
+        let seconds = interval_ms(node, report, now).max(MIN_REPORT_INTERVAL_MS) as f64 / 1000.0;
+        node.last_report = now;
+        node.measured_at = report.measured_at;
+        node.record_counters(report, seconds, &mut self.sums);
+        node.record_stats(report, seconds);
+
+        let mut health_changed = false;
+        if !report.backends.is_empty() {
+            health_changed = node.update_backends(&report.backends);
         }
+        if let Some(states) = &report.services {
+            node.has_kube_proxy = Some(states.has_kube_proxy);
+            node.has_cilium = states.has_cilium;
+            let by_uid = states.services.iter().map(|state| (state.policy_uid.clone(), state.clone()));
+            node.services = Arc::new(by_uid.collect());
+            health_changed = true;
+        }
+
         if let Some(info) = &report.facts {
             node.facts = info.clone();
         }
@@ -267,28 +264,29 @@ impl NodeRegistry {
             node.bgp = bgp.sessions.as_slice().into();
         }
         for drift in &report.drift {
-            if node.drift.contains_key(&drift.what) || node.drift.len() < KINDS {
-                node.drift.entry(drift.what.clone()).or_default().take(drift, now);
+            if node.drift.contains_key(&drift.what) || node.drift.len() < MAX_DRIFT_KINDS {
+                node.drift.entry(drift.what.clone()).or_default().record(drift, now);
             }
         }
-        judges_anew
+        health_changed
     }
 }
 
 /// Returns the milliseconds that a report covers. The agent's clock is preferred, because reports that were held up arrive together.
-fn interval(node: &NodeState, report: &Report, now: i64) -> i64 {
+fn interval_ms(node: &NodeState, report: &Report, now: i64) -> i64 {
     let has_clock = 0 < node.measured_at && node.measured_at < report.measured_at;
     if has_clock { report.measured_at - node.measured_at } else { now - node.last_report }
 }
 
 /// Returns the join time. A node that already has a plan is an existing member, even if this store does not know it.
-fn joined(hello: &Hello, now: i64) -> i64 {
+fn join_time(hello: &Hello, now: i64) -> i64 {
     if hello.last_epoch.is_some() { 0 } else { now }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::nodes::node::PACKETS;
 
     #[test]
     fn deadlines_cover_every_time_based_change() {
@@ -347,14 +345,14 @@ mod tests {
         let mut registry = NodeRegistry::default();
         registry.connected("a", &Hello::default(), 0);
         registry.restore_backend_health("a", &[word("192.0.2.7", true, ""), word("192.0.2.8", false, "")]);
-        let mut judges_anew = |words: &[v1::BackendHealth]| {
+        let mut health_changed = |words: &[v1::BackendHealth]| {
             registry.report("a", &Report { backends: words.to_vec(), ..Report::default() }, 1_000)
         };
-        assert!(!judges_anew(&[word("192.0.2.7", true, ""), word("192.0.2.8", false, "refused")]));
-        assert!(!judges_anew(&[word("192.0.2.8", false, "timeout")]), "for another reason");
-        assert!(!judges_anew(&[]));
-        assert!(judges_anew(&[word("192.0.2.8", true, "")]));
-        assert!(judges_anew(&[word("192.0.2.9", true, "")]), "a new one");
+        assert!(!health_changed(&[word("192.0.2.7", true, ""), word("192.0.2.8", false, "refused")]));
+        assert!(!health_changed(&[word("192.0.2.8", false, "timeout")]), "for another reason");
+        assert!(!health_changed(&[]));
+        assert!(health_changed(&[word("192.0.2.8", true, "")]));
+        assert!(health_changed(&[word("192.0.2.9", true, "")]), "a new one");
     }
 
     #[test]

@@ -20,11 +20,18 @@ pub struct UpstreamInfo {
     pub confinement: Option<String>,
 }
 
+const NO_EXPORT: u32 = 0xffff_ff01;
+const NO_ADVERTISE: u32 = 0xffff_ff02;
+
 /// Returns a remark if a route of this kind has a well-known community (RFC 1997) that stops it at the router or in its AS.
 pub fn confinement(kind: RouteKind, communities: &[u32]) -> Option<String> {
-    let (_, name) = [(0xffff_ff01, "no-export"), (0xffff_ff02, "no-advertise")]
-        .into_iter()
-        .find(|(community, _)| communities.contains(community))?;
+    let name = if communities.contains(&NO_EXPORT) {
+        "no-export"
+    } else if communities.contains(&NO_ADVERTISE) {
+        "no-advertise"
+    } else {
+        return None;
+    };
     let (routes, field) = match kind {
         RouteKind::Blackhole => {
             ("blackhole routes", "spec.upstream.blackhole.communities of the XdpProtection")
@@ -39,6 +46,13 @@ pub fn confinement(kind: RouteKind, communities: &[u32]) -> Option<String> {
 }
 
 impl UpstreamInfo {
+    /// Only the first problem is kept.
+    fn add_problem(&mut self, problem: Problem) {
+        if self.problem.is_none() {
+            self.problem = Some(problem);
+        }
+    }
+
     /// Returns the text that follows the rest of a true Ready condition's message.
     pub fn remark(&self) -> String {
         self.confinement.as_ref().map(|remark| format!("; {remark}")).unwrap_or_default()
@@ -60,17 +74,22 @@ impl BgpSessions<'_> {
             Discard::Flows(_) => RouteKind::FlowSpec,
             Discard::Blackhole { .. } => RouteKind::Blackhole,
         };
-        match self.carriers(peers, kind, snapshot) {
-            Err(problem) => _ = info.problem.get_or_insert(problem),
-            Ok(carriers) => {
-                for carrier in carriers {
-                    info.confinement =
-                        info.confinement.or_else(|| confinement(kind, carrier.communities(announcement)?));
-                    match carrier.check(kind).and_then(|()| carrier.check_sent(announcement)) {
-                        Ok(()) => info.sent_to.push(carrier.name.to_owned()),
-                        Err(problem) => _ = info.problem.get_or_insert(problem),
-                    }
-                }
+        let carriers = match self.carriers(peers, kind, snapshot) {
+            Ok(carriers) => carriers,
+            Err(problem) => {
+                info.add_problem(problem);
+                return info;
+            }
+        };
+        for carrier in carriers {
+            if info.confinement.is_none()
+                && let Some(communities) = carrier.communities(announcement)
+            {
+                info.confinement = confinement(kind, communities);
+            }
+            match carrier.check(kind).and_then(|()| carrier.check_sent(announcement)) {
+                Ok(()) => info.sent_to.push(carrier.name.to_owned()),
+                Err(problem) => info.add_problem(problem),
             }
         }
         info
@@ -78,9 +97,10 @@ impl BgpSessions<'_> {
 
     /// Returns the reason why these peers could not get routes of this kind now.
     pub fn obstacle(&self, peers: &[String], kind: RouteKind, snapshot: &Snapshot) -> Option<Problem> {
-        self.carriers(peers, kind, snapshot)
-            .and_then(|all| all.iter().try_for_each(|one| one.check(kind)))
-            .err()
+        match self.carriers(peers, kind, snapshot) {
+            Ok(carriers) => carriers.iter().find_map(|carrier| carrier.check(kind).err()),
+            Err(problem) => Some(problem),
+        }
     }
 
     /// Returns the named peers, except those that take only other kinds. Fails if none is left.
@@ -115,6 +135,7 @@ impl BgpSessions<'_> {
     }
 }
 
+/// A peer that an object names for its announcement.
 struct Carrier<'a> {
     name: &'a str,
     peer: Option<&'a BgpPeer>,
@@ -142,7 +163,7 @@ impl Carrier<'_> {
             ),
             Some([]) => format!("no node has a session with XdpBgpPeer {name}: see its status"),
             Some(sessions)
-                if kind == RouteKind::FlowSpec && !sessions.iter().any(|one| one.has_flow_spec) =>
+                if kind == RouteKind::FlowSpec && !sessions.iter().any(|session| session.has_flow_spec) =>
             {
                 format!(
                     "the router of XdpBgpPeer {name} does not offer FlowSpec: turn that address family on there"
@@ -154,9 +175,12 @@ impl Carrier<'_> {
     }
 
     fn check_sent(&self, Announcement { uid, generation, .. }: &Announcement) -> Result<(), Problem> {
-        let (name, sessions) = (self.name, || self.sessions.iter().flatten());
-        let without = self.peer.filter(|peer| peer.settings.announcements.iter().all(|one| one.uid != *uid));
-        if let Some(limit) = without.and_then(|peer| peer.max_flow_routes) {
+        let name = self.name;
+        let sessions = || self.sessions.iter().flatten();
+        if let Some(peer) = self.peer
+            && let Some(limit) = peer.max_flow_routes
+            && peer.settings.announcements.iter().all(|announcement| announcement.uid != *uid)
+        {
             let message = format!(
                 "its rules would bring XdpBgpPeer {name} above {limit} FlowSpec routes, so none is announced there: announce \
                  fewer rules, or raise the router's limit and then spec.flowSpec.maxRoutes"

@@ -5,7 +5,7 @@ use sluice_proto::v1::VerdictStage;
 
 use crate::input::{Detail, Expected, RolloutInfo, StatusInput};
 use crate::nodes::node::NodeState;
-use crate::progress::{NodeProgress, node_progress};
+use crate::progress::on_node::{NodeProgress, node_progress};
 
 /// The facts about an object and a node. Times are in milliseconds.
 pub struct DiagnoseInput<'a> {
@@ -40,155 +40,176 @@ pub enum ReportedBy {
     Agent,
 }
 
-pub fn diagnose(asked: &DiagnoseInput) -> NodeDiagnosis {
-    let enforced = enforced(asked);
-    let (programmed, by, reason, message) = found_for(asked);
-    let stays = enforced.filter(|(generation, _)| !programmed && *generation != asked.input.generation);
-    let stays = stays.map(|(generation, _)| format!("generation {generation}"));
-    let stays =
-        stays.filter(|kept| !message.ends_with(kept)).map(|kept| format!("; the node enforces {kept}"));
-    NodeDiagnosis { programmed, by, reason, message: message + &stays.unwrap_or_default(), enforced }
-}
-
-/// The fields `programmed`, `by`, `reason` and `message` of a diagnosis.
-type Finding = (bool, ReportedBy, String, String);
-
-fn found_for(asked: &DiagnoseInput) -> Finding {
-    if let Some(refused) = refused(asked) {
-        return refused;
+pub fn diagnose(query: &DiagnoseInput) -> NodeDiagnosis {
+    let enforced = enforced(query);
+    let Finding { programmed, by, reason, mut message } = find_cause(query);
+    if let Some((generation, _)) = enforced
+        && !programmed
+        && generation != query.input.generation
+    {
+        let enforced_text = format!("generation {generation}");
+        if !message.ends_with(&enforced_text) {
+            message.push_str(&format!("; the node enforces {enforced_text}"));
+        }
     }
-    let expected = asked.input.nodes.iter().find(|expected| *expected.node == *asked.name);
-    let Some(expected) = expected else { return not_meant(asked) };
-    let Some(node) = asked.node else { return no_agent() };
-    silent(node, asked.now)
-        .or_else(|| older_meant(asked, expected))
-        .unwrap_or_else(|| on_the_node(asked, expected, node))
+    NodeDiagnosis { programmed, by, reason, message, enforced }
 }
 
-fn not(by: ReportedBy, reason: &str, message: String) -> Finding {
-    (false, by, reason.to_owned(), message)
+/// A [`NodeDiagnosis`] without the generation that the node enforces.
+struct Finding {
+    programmed: bool,
+    by: ReportedBy,
+    reason: String,
+    message: String,
 }
 
-fn enforced(asked: &DiagnoseInput) -> Option<(i64, i64)> {
-    let (policies, uid) = (&asked.node?.policies, &asked.input.uid);
-    let known = policies.get(uid).filter(|known| known.stage() == VerdictStage::Programmed)?;
-    Some((known.generation, policies.since(uid)?))
+impl Finding {
+    fn programmed(message: String) -> Finding {
+        Finding { programmed: true, by: ReportedBy::Agent, reason: reason::PROGRAMMED.to_owned(), message }
+    }
+
+    /// The operator explains why the object is not programmed.
+    fn by_operator(reason: &str, message: String) -> Finding {
+        Finding { programmed: false, by: ReportedBy::Operator, reason: reason.to_owned(), message }
+    }
+
+    /// The agent explains why the object is not programmed.
+    fn by_agent(reason: &str, message: String) -> Finding {
+        Finding { programmed: false, by: ReportedBy::Agent, reason: reason.to_owned(), message }
+    }
+}
+
+fn find_cause(query: &DiagnoseInput) -> Finding {
+    if let Some(finding) = rejected_by_operator(query) {
+        return finding;
+    }
+    let expected = query.input.nodes.iter().find(|expected| *expected.node == *query.name);
+    let Some(expected) = expected else { return not_assigned(query) };
+    let Some(node) = query.node else { return no_agent() };
+    unreachable_agent(node, query.now)
+        .or_else(|| assigned_older_generation(query, expected))
+        .unwrap_or_else(|| from_report(query, expected, node))
+}
+
+fn enforced(query: &DiagnoseInput) -> Option<(i64, i64)> {
+    let policies = &query.node?.policies;
+    let uid = &query.input.uid;
+    let verdict = policies.get(uid).filter(|verdict| verdict.stage() == VerdictStage::Programmed)?;
+    Some((verdict.generation, policies.since(uid)?))
 }
 
 /// Reports a rejection by the operator. An unconfirmed mass deletion does not count, because the object stays active.
-fn refused(asked: &DiagnoseInput) -> Option<Finding> {
-    let (why, message) = asked.input.rejection.as_ref().filter(|(why, _)| why != reason::MASS_DELETION)?;
-    Some(not(ReportedBy::Operator, why, message.clone()))
+fn rejected_by_operator(query: &DiagnoseInput) -> Option<Finding> {
+    let (why, message) = query.input.rejection.as_ref().filter(|(why, _)| why != reason::MASS_DELETION)?;
+    Some(Finding::by_operator(why, message.clone()))
 }
 
-fn not_meant(asked: &DiagnoseInput) -> Finding {
-    if let Some(mismatch) = &asked.mismatch {
+/// Explains why no plan for the node contains the object.
+fn not_assigned(query: &DiagnoseInput) -> Finding {
+    if let Some(mismatch) = &query.mismatch {
         let message = format!("its nodeSelector does not select this node: {mismatch}");
-        return not(ReportedBy::Operator, reason::NOT_SELECTED, message);
+        return Finding::by_operator(reason::NOT_SELECTED, message);
     }
-    let Some(node) = asked.node else { return no_agent() };
-    if asked.input.expired_at().is_some() {
-        return not(ReportedBy::Operator, reason::EXPIRED, ended(asked));
+    let Some(node) = query.node else { return no_agent() };
+    if query.input.expired_at().is_some() {
+        return Finding::by_operator(reason::EXPIRED, expiry_message(query));
     }
-    if let Detail::AddressPool(_) = asked.input.detail {
-        return not(
-            ReportedBy::Operator,
-            reason::UNUSED,
-            "only the operator uses an address pool".to_owned(),
-        );
+    if let Detail::AddressPool(_) = query.input.detail {
+        return Finding::by_operator(reason::UNUSED, "only the operator uses an address pool".to_owned());
     }
-    if let Detail::Set(set) = &asked.input.detail {
+    if let Detail::Set(set) = &query.input.detail {
         let message = match &set.copied_into {
             Some(filter) => format!("it is part of the rules of {filter}: ask about that object"),
             None => "no active filter on this node uses it".to_owned(),
         };
-        return not(ReportedBy::Operator, reason::UNUSED, message);
+        return Finding::by_operator(reason::UNUSED, message);
     }
-    silent(node, asked.now).or_else(|| rolling_out(asked)).unwrap_or_else(|| {
-        not(
-            ReportedBy::Operator,
+    unreachable_agent(node, query.now).or_else(|| rolling_out(query)).unwrap_or_else(|| {
+        Finding::by_operator(
             reason::PENDING,
             "no plan that includes it has been compiled for this node yet".to_owned(),
         )
     })
 }
 
-fn ended(asked: &DiagnoseInput) -> String {
-    let ended = "it has expired (spec.expiresAt)";
-    match enforced(asked) {
-        Some(_) => format!("{ended}; this node last reported that it still enforces it"),
-        None => ended.to_owned(),
+fn expiry_message(query: &DiagnoseInput) -> String {
+    let expired = "it has expired (spec.expiresAt)";
+    match enforced(query) {
+        Some(_) => format!("{expired}; this node last reported that it still enforces it"),
+        None => expired.to_owned(),
     }
 }
 
 fn no_agent() -> Finding {
     let message = "no agent has ever connected from this node: check that an agent runs there and can reach the operator";
-    not(ReportedBy::Operator, reason::NO_AGENT, message.to_owned())
+    Finding::by_operator(reason::NO_AGENT, message.to_owned())
 }
 
-fn silent(node: &NodeState, now: i64) -> Option<Finding> {
-    let message = || {
-        let silent = (now - node.last_seen) / 1000;
-        format!(
-            "its agent has not responded for {silent} s; the node keeps enforcing its last plan unless it was detached"
-        )
-    };
-    node.is_unreachable(now).then(|| not(ReportedBy::Operator, reason::UNREACHABLE, message()))
+fn unreachable_agent(node: &NodeState, now: i64) -> Option<Finding> {
+    if !node.is_unreachable(now) {
+        return None;
+    }
+    let seconds = (now - node.last_seen) / 1000;
+    let message = format!(
+        "its agent has not responded for {seconds} s; the node keeps enforcing its last plan unless it was detached"
+    );
+    Some(Finding::by_operator(reason::UNREACHABLE, message))
 }
 
-fn rolling_out(asked: &DiagnoseInput) -> Option<Finding> {
-    let (why, message) = asked.input.rollout().and_then(RolloutInfo::abnormal)?;
-    let turn = asked.wave.map(|(wave, waves)| format!("this node is in wave {wave}/{waves}; currently "));
-    Some(not(ReportedBy::Operator, why, turn.unwrap_or_default() + &message))
+fn rolling_out(query: &DiagnoseInput) -> Option<Finding> {
+    let (why, message) = query.input.rollout().and_then(RolloutInfo::unfinished_condition)?;
+    let wave_prefix =
+        query.wave.map(|(wave, waves)| format!("this node is in wave {wave}/{waves}; currently "));
+    Some(Finding::by_operator(why, wave_prefix.unwrap_or_default() + &message))
 }
 
 /// Reports the rollout if the node is still assigned an earlier generation.
-fn older_meant(asked: &DiagnoseInput, expected: &Expected) -> Option<Finding> {
-    let older = expected.generation.is_some_and(|generation| generation != asked.input.generation);
-    if older { rolling_out(asked) } else { None }
+fn assigned_older_generation(query: &DiagnoseInput, expected: &Expected) -> Option<Finding> {
+    let is_older = expected.generation.is_some_and(|generation| generation != query.input.generation);
+    if is_older { rolling_out(query) } else { None }
 }
 
 /// Diagnoses a node that is assigned the newest generation, from its agent's report.
-fn on_the_node(asked: &DiagnoseInput, expected: &Expected, node: &NodeState) -> Finding {
-    let input = asked.input;
-    match node_progress(input, expected, node, asked.now) {
+fn from_report(query: &DiagnoseInput, expected: &Expected, node: &NodeState) -> Finding {
+    let input = query.input;
+    match node_progress(input, expected, node, query.now) {
         NodeProgress::Programmed if matches!(input.detail, Detail::BgpPeer(_)) => {
-            (true, ReportedBy::Agent, reason::PROGRAMMED.to_owned(), "the session is established".to_owned())
+            Finding::programmed("the session is established".to_owned())
         }
         NodeProgress::Programmed => {
-            let held = input.rejection.as_ref().map(|(_, message)| format!("; {message}"));
-            let deleted = input.rollout().is_some_and(RolloutInfo::is_deletion);
-            let deleted = if deleted {
-                "; the object was deleted, and a later wave removes it from this node"
-            } else {
-                ""
-            };
-            let message = format!("read back from its kernel{deleted}{}", held.unwrap_or_default());
-            (true, ReportedBy::Agent, reason::PROGRAMMED.to_owned(), message)
+            let mut message = "read back from its kernel".to_owned();
+            if input.rollout().is_some_and(RolloutInfo::is_deletion) {
+                message.push_str("; the object was deleted, and a later wave removes it from this node");
+            }
+            if let Some((_, rejection)) = &input.rejection {
+                message.push_str(&format!("; {rejection}"));
+            }
+            Finding::programmed(message)
         }
         NodeProgress::Rejected(why, message) if expected.withheld.is_some() => {
-            not(ReportedBy::Operator, &why, format!("not sent: {message}"))
+            Finding::by_operator(&why, format!("not sent: {message}"))
         }
         NodeProgress::Rejected(why, message) => {
-            let of_all = node.rejected.as_ref().is_some_and(|(hash, ..)| *hash == expected.plan);
-            let what = if of_all { "the node rejected its whole plan" } else { "the node cannot apply it" };
-            not(ReportedBy::Agent, &why, format!("{what}: {message}"))
+            let is_whole_plan = node.rejected.as_ref().is_some_and(|(hash, ..)| *hash == expected.plan);
+            let summary =
+                if is_whole_plan { "the node rejected its whole plan" } else { "the node cannot apply it" };
+            Finding::by_agent(&why, format!("{summary}: {message}"))
         }
-        NodeProgress::Unreachable(message) => not(ReportedBy::Operator, reason::UNREACHABLE, message),
-        NodeProgress::Pending => not(ReportedBy::Operator, reason::PENDING, on_its_way(expected, node)),
+        NodeProgress::Unreachable(message) => Finding::by_operator(reason::UNREACHABLE, message),
+        NodeProgress::Pending => Finding::by_operator(reason::PENDING, pending_message(expected, node)),
     }
 }
 
-fn on_its_way(expected: &Expected, node: &NodeState) -> String {
+fn pending_message(expected: &Expected, node: &NodeState) -> String {
     if node.turn_request != 0 {
         return "the node waits for its turn to attach, because that can reset its link".to_owned();
     }
-    let has = match &node.plan {
+    let last_confirmed = match &node.plan {
         Some((plan, _)) => format!("the agent last confirmed plan {}", plan.short()),
         None => "the agent has not confirmed a plan yet".to_owned(),
     };
-    let link = if node.connected { "" } else { "; the agent is disconnected" };
-    format!("plan {} is pending, {has}{link}", expected.plan.short())
+    let connection = if node.connected { "" } else { "; the agent is disconnected" };
+    format!("plan {} is pending, {last_confirmed}{connection}", expected.plan.short())
 }
 
 #[cfg(test)]

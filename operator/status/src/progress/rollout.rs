@@ -6,8 +6,8 @@ use sluice_proto::v1::VerdictStage;
 
 use crate::input::Expected;
 use crate::nodes::counters::counters_of;
-use crate::nodes::node::{NodeState, RATE_MS};
-use crate::progress::{NodeProgress, pending};
+use crate::nodes::node::NodeState;
+use crate::progress::on_node::{NodeProgress, pending};
 
 /// Returns a node's state for its assigned version of a policy. The caller decides which rollout is to blame for a rejection.
 pub fn observe<'a>(
@@ -20,8 +20,8 @@ pub fn observe<'a>(
     NodeObservation {
         name: &expected.node,
         canary: assigned.canary,
-        state: node_state(uid, expected, node, now),
-        packets: (now - node.last_report <= RATE_MS).then(|| packets(uid, node)),
+        state: node_phase(uid, expected, node, now),
+        packets: node.has_rates(now).then(|| packets(uid, node)),
         ns_per_packet: node.program.map(|program| program.ns_per_packet).filter(|ns| *ns > 0),
     }
 }
@@ -29,9 +29,12 @@ pub fn observe<'a>(
 /// Returns the time in milliseconds at which this process first saw the node's assigned version as programmed and confirmed.
 pub fn programmed_since(uid: &str, expected: &Expected, node: &NodeState) -> Option<i64> {
     let verdict = node.policies.get(uid)?;
-    let has_it =
+    let is_programmed =
         Some(verdict.generation) == expected.generation && verdict.stage() == VerdictStage::Programmed;
-    node.policies.since(uid).filter(|_| has_it && !is_unconfirmed(uid, node))
+    if !is_programmed || is_unconfirmed(uid, node) {
+        return None;
+    }
+    node.policies.since(uid)
 }
 
 /// Whether the version awaits confirmation. A version that was confirmed earlier stays so while a later plan is pending.
@@ -39,26 +42,23 @@ fn is_unconfirmed(uid: &str, node: &NodeState) -> bool {
     node.unconfirmed_since.is_some_and(|trial| node.policies.since(uid).is_none_or(|since| since >= trial))
 }
 
-fn node_state(uid: &str, expected: &Expected, node: &NodeState, now: i64) -> NodePhase {
-    // The node has not been sent the version, so it says nothing about it.
+fn node_phase(uid: &str, expected: &Expected, node: &NodeState, now: i64) -> NodePhase {
+    // The node has not been sent the version, so its reports do not apply.
     if node.ahead.is_some() {
         return NodePhase::Pending;
     }
     if node.is_unreachable(now) {
-        let may_be_why = node.cut_off_by.as_ref().is_none_or(|by| by.contains(uid));
-        return NodePhase::Unreachable((node.greeted && may_be_why).then_some(node.last_seen));
+        let may_be_cause = node.cut_off_by.as_ref().is_none_or(|uids| uids.contains(uid));
+        return NodePhase::Unreachable((node.greeted && may_be_cause).then_some(node.last_seen));
     }
-    let refused = node.rejected.as_ref().filter(|(hash, ..)| *hash == expected.plan);
-    // A withheld version is not in the plan, so it cannot have caused the plan's rejection.
-    let refused = refused.filter(|_| expected.withheld.is_none());
-    reported_state(uid, expected, node)
+
+    match reported_state(uid, expected, node) {
         // An unconfirmed version stays pending, because a node can still send reports while its filter drops the operator's
         // replies.
-        .map(|word| {
-            if word == NodePhase::Programmed && is_unconfirmed(uid, node) { NodePhase::Pending } else { word }
-        })
-        .or_else(|| refused.map(|(_, reason, detail)| NodePhase::Rejected(format!("{reason}: {detail}"))))
-        .unwrap_or_else(|| without_verdict(expected, node))
+        Some(NodePhase::Programmed) if is_unconfirmed(uid, node) => NodePhase::Pending,
+        Some(phase) => phase,
+        None => without_verdict(expected, node),
+    }
 }
 
 /// Returns the reported state of this version, regardless of the rest of the plan.
@@ -80,6 +80,13 @@ fn reported_state(uid: &str, expected: &Expected, node: &NodeState) -> Option<No
 }
 
 fn without_verdict(expected: &Expected, node: &NodeState) -> NodePhase {
+    // A withheld version is not in the plan, so it cannot have caused the plan's rejection.
+    if let Some((hash, reason, detail)) = &node.rejected
+        && *hash == expected.plan
+        && expected.withheld.is_none()
+    {
+        return NodePhase::Rejected(format!("{reason}: {detail}"));
+    }
     match expected.withheld().unwrap_or_else(|| pending(node)) {
         NodeProgress::Rejected(reason, detail) => NodePhase::Rejected(format!("{reason}: {detail}")),
         NodeProgress::Programmed | NodeProgress::Pending | NodeProgress::Unreachable(_) => NodePhase::Pending,

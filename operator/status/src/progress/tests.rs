@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use sluice_plan::Epoch;
+use sluice_plan::{Epoch, Hash, Schema};
 use sluice_proto::v1::{CounterSample, Hello, InterfaceState, Report, ResourceVerdict, Verdicts};
 
 use super::*;

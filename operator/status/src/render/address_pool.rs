@@ -20,8 +20,8 @@ pub fn pool_status(
         conditions.conclude(input, false, why, message)
     } else {
         let warning = info.unannounced.as_ref().map(|warning| format!("; {warning}")).unwrap_or_default();
-        let working = || (reason::ACCEPTED, format!("load balancers can use its addresses{warning}"));
-        let (why, message) = info.problem.clone().unwrap_or_else(working);
+        let usable = || (reason::ACCEPTED, format!("load balancers can use its addresses{warning}"));
+        let (why, message) = info.problem.clone().unwrap_or_else(usable);
         conditions.set(condition_type::ACCEPTED, true, reason::ACCEPTED, "the object is valid".to_owned());
         conditions.conclude(input, info.problem.is_none(), why, message)
     };

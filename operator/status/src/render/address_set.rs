@@ -8,24 +8,27 @@ use super::summary::{MESSAGE_CHARS, node_summary};
 use crate::input::{FeedInfo, SetInfo, StatusInput};
 use crate::progress::NodeCounts;
 
+/// Redaction can lengthen a URL beyond the API's limit.
+const MAX_URL_CHARS: usize = 1000;
+
 pub fn set_status(
     input: &StatusInput,
     info: &SetInfo,
-    state: &NodeCounts,
+    counts: &NodeCounts,
     previous: &[Condition],
     now: jiff::Timestamp,
 ) -> XdpAddressSetStatus {
-    let refused = input.rejection.as_ref().map(|(_, message)| message.clone());
+    let rejection = input.rejection.as_ref().map(|(_, message)| message.clone());
     XdpAddressSetStatus {
         observed_generation: Some(input.generation),
-        conditions: Conditions::new(previous, input.generation, now).of_set(input, info, state),
+        conditions: Conditions::new(previous, input.generation, now).of_set(input, info, counts),
         hash: input.hash.map(|hash| hash.short()),
         entries: info.size.map(|size| size.entries),
         prefixes: info.size.map(|size| size.prefixes),
-        kernel_bytes: (state.kernel_bytes > 0).then_some(state.kernel_bytes),
-        nodes: Some(node_summary(state)),
+        kernel_bytes: (counts.kernel_bytes > 0).then_some(counts.kernel_bytes),
+        nodes: Some(node_summary(counts)),
         last_fetch: info.last_fetch().and_then(timestamp),
-        error: refused.or_else(|| info.error()).map(short),
+        error: rejection.or_else(|| info.error()).map(truncate),
         feeds: feed_statuses(&info.feeds),
         hosts: info.hosts.iter().map(host_status).collect(),
     }
@@ -33,17 +36,14 @@ pub fn set_status(
 
 /// The API server requires distinct URLs, but redacted ones can be equal. Those get their position as a suffix.
 fn feed_statuses(feeds: &[FeedInfo]) -> Vec<FeedStatus> {
-    // Redaction can lengthen a URL beyond the API's limit.
-    let shorten = |feed: &FeedInfo| feed.url.chars().take(1000).collect::<String>();
-    let status = |(index, feed): (usize, &FeedInfo)| {
-        let url = shorten(feed);
-        let is_repeated = feeds.iter().filter(|other| shorten(other) == url).count() > 1;
-        feed_status(FeedInfo {
-            url: if is_repeated { format!("{url}#{index}") } else { url },
-            ..feed.clone()
-        })
-    };
-    feeds.iter().enumerate().map(status).collect()
+    let urls: Vec<String> = feeds.iter().map(|feed| feed.url.chars().take(MAX_URL_CHARS).collect()).collect();
+    let mut statuses = Vec::new();
+    for (index, (feed, url)) in feeds.iter().zip(&urls).enumerate() {
+        let is_repeated = urls.iter().filter(|other| *other == url).count() > 1;
+        let url = if is_repeated { format!("{url}#{index}") } else { url.clone() };
+        statuses.push(feed_status(FeedInfo { url, ..feed.clone() }));
+    }
+    statuses
 }
 
 fn feed_status(feed: FeedInfo) -> FeedStatus {
@@ -53,7 +53,7 @@ fn feed_status(feed: FeedInfo) -> FeedStatus {
         entries,
         skipped_lines,
         last_fetch: fetched.and_then(timestamp),
-        error: error.map(short),
+        error: error.map(truncate),
     }
 }
 
@@ -62,11 +62,11 @@ fn host_status((name, state): &(String, HostState)) -> HostStatus {
         name: name.clone(),
         addresses: state.addresses.iter().map(ToString::to_string).collect(),
         resolved_at: state.resolved_at.and_then(timestamp),
-        error: state.error.clone().map(short),
+        error: state.error.clone().map(truncate),
     }
 }
 
-fn short(text: String) -> String {
+fn truncate(text: String) -> String {
     text.chars().take(MESSAGE_CHARS).collect()
 }
 
@@ -77,16 +77,14 @@ fn timestamp(at: i64) -> Option<String> {
 
 impl Conditions<'_> {
     /// Like `of_policy`, except that an unused set is Ready.
-    pub fn of_set(mut self, input: &StatusInput, info: &SetInfo, state: &NodeCounts) -> Vec<Condition> {
+    pub fn of_set(mut self, input: &StatusInput, info: &SetInfo, counts: &NodeCounts) -> Vec<Condition> {
         if let Some((why, message)) = &input.rejection {
             let has_contents = info.size.is_some();
-            let held = match has_contents {
-                true => "its last contents stay active".to_owned(),
-                false => "it has no contents yet".to_owned(),
-            };
-            let message = format!("{message}; {held}");
+            let consequence =
+                if has_contents { "its last contents stay active" } else { "it has no contents yet" };
+            let message = format!("{message}; {consequence}");
             self.set(condition_type::ACCEPTED, false, why, message.clone());
-            self.set(condition_type::PROGRAMMED, false, why, held);
+            self.set(condition_type::PROGRAMMED, false, why, consequence.to_owned());
             return self.conclude(input, false, why, message);
         }
         let faults = info.error();
@@ -94,7 +92,7 @@ impl Conditions<'_> {
             Some(faults) => (reason::LAST_GOOD, format!("using the last valid version of {faults}")),
             None if !info.warnings.is_empty() => (
                 reason::ACCEPTED,
-                short(format!("the set is valid, with warnings: {}", info.warnings.join("; "))),
+                truncate(format!("the set is valid, with warnings: {}", info.warnings.join("; "))),
             ),
             None => (reason::ACCEPTED, "the set is valid, and all of its lists were read".to_owned()),
         };
@@ -109,7 +107,7 @@ impl Conditions<'_> {
             self.set(condition_type::PROGRAMMED, true, why, message.clone());
             return self.conclude(input, true, why, message);
         }
-        self.of_nodes(input, state)
+        self.of_nodes(input, counts)
     }
 }
 

@@ -10,21 +10,24 @@ use super::summary::{interface_summary, node_summary};
 use crate::input::{BackendInfo, BalancerInfo, StatusInput};
 use crate::progress::NodeCounts;
 
+/// The schema's limit on the length of a backend's message.
+const BACKEND_MESSAGE_CHARS: usize = 256;
+
 pub fn balancer_status(
     input: &StatusInput,
     balancer: &BalancerInfo,
-    state: &NodeCounts,
+    counts: &NodeCounts,
     previous: &[Condition],
     now: jiff::Timestamp,
 ) -> XdpLoadBalancerStatus {
-    let (healthy, total) = balancer.backend_counts(state);
+    let (healthy, total) = balancer.backend_counts(counts);
     XdpLoadBalancerStatus {
         observed_generation: Some(input.generation),
-        conditions: Conditions::new(previous, input.generation, now).of_policy(input, state),
+        conditions: Conditions::new(previous, input.generation, now).of_policy(input, counts),
         hash: input.hash.map(|hash| hash.short()),
         healthy: (!balancer.ports.is_empty()).then(|| format!("{healthy}/{total}")),
-        nodes: Some(node_summary(state)),
-        interfaces: interface_summary(state),
+        nodes: Some(node_summary(counts)),
+        interfaces: interface_summary(counts),
         announcements: balancer
             .announcers
             .iter()
@@ -32,41 +35,43 @@ pub fn balancer_status(
             .map(|(vip, node)| AnnouncementStatus { address: vip.to_string(), node: node.clone() })
             .collect(),
         ports: balancer.ports.iter().map(|name| PortStatus { name: name.clone(), healthy, total }).collect(),
-        backends: listed_backends(balancer.shown_backends(state)),
-        oversize_packets: (state.oversize > 0).then_some(state.oversize),
+        backends: listed_backends(balancer.shown_backends(counts)),
+        oversize_packets: (counts.oversize > 0).then_some(counts.oversize),
     }
 }
 
 impl BalancerInfo {
     /// Returns the backends as the status shows them. Their health is unknown if no node runs the balancer.
-    fn shown_backends(&self, state: &NodeCounts) -> Vec<BackendInfo> {
+    fn shown_backends(&self, counts: &NodeCounts) -> Vec<BackendInfo> {
         let unused = |backend: &BackendInfo| BackendInfo {
             address: backend.address,
             health: BackendHealth::Unknown,
             message: "no node runs this load balancer: see status.conditions".to_owned(),
         };
-        let all = self.backends.iter().chain(&self.removed).take(MAX_BACKENDS);
-        if runs_nowhere(state) { all.map(unused).collect() } else { all.cloned().collect() }
+        let backends = self.backends.iter().chain(&self.removed).take(MAX_BACKENDS);
+        if runs_nowhere(counts) { backends.map(unused).collect() } else { backends.cloned().collect() }
     }
 
     /// Returns the number of backends in use that are not known to be unhealthy, and the number of all backends.
-    pub fn backend_counts(&self, state: &NodeCounts) -> (u32, u32) {
+    pub fn backend_counts(&self, counts: &NodeCounts) -> (u32, u32) {
         let healthy = self.backends.iter().filter(|backend| backend.health != BackendHealth::Unhealthy);
-        let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
-        (if runs_nowhere(state) { 0 } else { count(healthy.count()) }, count(self.backends.len()))
+        let healthy = if runs_nowhere(counts) { 0 } else { healthy.count() };
+        let to_u32 = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
+        (to_u32(healthy), to_u32(self.backends.len()))
     }
 }
 
 /// Whether the balancer is assigned to no node, or all of its nodes rejected it and run no earlier generation.
-fn runs_nowhere(state: &NodeCounts) -> bool {
-    state.rejected == state.desired && state.running == 0
+fn runs_nowhere(counts: &NodeCounts) -> bool {
+    counts.rejected == counts.desired && counts.running == 0
 }
 
 /// Omits healthy backends first if there are more than a status holds.
 fn listed_backends(mut backends: Vec<BackendInfo>) -> Vec<BackendStatus> {
     if backends.len() > MAX_STATUS_BACKENDS {
-        backends
-            .sort_by_key(|one| (one.health == BackendHealth::Healthy, one.health == BackendHealth::Unknown));
+        backends.sort_by_key(|backend| {
+            (backend.health == BackendHealth::Healthy, backend.health == BackendHealth::Unknown)
+        });
     }
     backends.iter().take(MAX_STATUS_BACKENDS).map(backend_status).collect()
 }
@@ -75,7 +80,7 @@ fn backend_status(BackendInfo { address, health, message }: &BackendInfo) -> Bac
     BackendStatus {
         address: address.to_string(),
         health: *health,
-        message: (!message.is_empty()).then(|| message.chars().take(256).collect()),
+        message: (!message.is_empty()).then(|| message.chars().take(BACKEND_MESSAGE_CHARS).collect()),
     }
 }
 

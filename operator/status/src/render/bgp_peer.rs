@@ -11,7 +11,7 @@ use crate::progress::NodeCounts;
 pub fn peer_status(
     input: &StatusInput,
     sessions: &[BgpSession],
-    state: &NodeCounts,
+    counts: &NodeCounts,
     previous: &[Condition],
     now: jiff::Timestamp,
 ) -> XdpBgpPeerStatus {
@@ -23,8 +23,8 @@ pub fn peer_status(
     };
     XdpBgpPeerStatus {
         observed_generation: Some(input.generation),
-        conditions: Conditions::new(previous, input.generation, now).of_policy(input, state),
-        nodes: Some(node_summary(state)),
+        conditions: Conditions::new(previous, input.generation, now).of_policy(input, counts),
+        nodes: Some(node_summary(counts)),
         sessions: sessions.iter().map(session).collect(),
     }
 }

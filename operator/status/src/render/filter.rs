@@ -16,35 +16,35 @@ use crate::progress::{NodeCounts, NodeNote};
 pub fn filter_status(
     input: &StatusInput,
     filter: &FilterInfo,
-    state: &NodeCounts,
+    counts: &NodeCounts,
     previous: &[Condition],
     now: jiff::Timestamp,
 ) -> XdpFilterStatus {
     XdpFilterStatus {
         observed_generation: Some(input.generation),
-        conditions: Conditions::new(previous, input.generation, now).of_policy(input, state),
+        conditions: Conditions::new(previous, input.generation, now).of_policy(input, counts),
         hash: input.hash.map(|hash| hash.short()),
         rules: Some(filter.rules),
-        nodes: Some(node_summary(state)),
-        interfaces: interface_summary(state),
+        nodes: Some(node_summary(counts)),
+        interfaces: interface_summary(counts),
         rollout: filter.rollout.as_ref().map(rollout_status),
-        dropped: (state.dropped_packets > 0).then(|| DroppedSummary {
-            packets: state.dropped_packets,
-            per_second: state.dropped_per_second.round() as u64,
+        dropped: (counts.dropped_packets > 0).then(|| DroppedSummary {
+            packets: counts.dropped_packets,
+            per_second: counts.dropped_per_second.round() as u64,
             observed_at: now.to_string(),
         }),
-        warnings: warnings(&filter.warnings, &state.notes),
+        warnings: warnings(&filter.warnings, &counts.notes),
     }
 }
 
 pub fn rollout_status(info: &RolloutInfo) -> RolloutStatus {
     let (updated, total) = info.summary.updated;
-    let number = |nodes: usize| u32::try_from(nodes).unwrap_or(u32::MAX);
+    let to_u32 = |nodes: usize| u32::try_from(nodes).unwrap_or(u32::MAX);
     RolloutStatus {
         phase: phase(&info.summary.phase),
         wave: info.wave(),
-        updated: number(updated),
-        total: number(total),
+        updated: to_u32(updated),
+        total: to_u32(total),
         message: info.message().chars().take(MESSAGE_CHARS).collect(),
     }
 }
@@ -62,21 +62,20 @@ fn phase(phase: &Phase) -> RolloutPhase {
 
 /// Lists the nodes' warnings first, because they appear nowhere else. If the list overflows, its last item counts the omitted
 /// ones.
-pub(super) fn warnings(found: &[Warning], notes: &BTreeMap<String, NodeNote>) -> Vec<FilterWarning> {
+pub(super) fn warnings(lints: &[Warning], notes: &BTreeMap<String, NodeNote>) -> Vec<FilterWarning> {
     let room = MAX_WARNINGS.saturating_sub(notes.len());
-    let shown = if found.len() > room { room.saturating_sub(1) } else { found.len() };
+    let shown = if lints.len() > room { room.saturating_sub(1) } else { lints.len() };
     let warning = |rule: Option<String>, reason: String, message: &str| FilterWarning {
         rule,
         reason,
         message: message.chars().take(MESSAGE_CHARS).collect(),
     };
     let notes = notes.iter().map(|(reason, note)| warning(None, reason.clone(), &note.to_string()));
-    let of_rules = found[..shown]
-        .iter()
-        .map(|found| warning(found.rule.clone(), found.reason.to_string(), &found.message));
-    let mut warnings: Vec<FilterWarning> = notes.chain(of_rules).collect();
-    if found.len() > shown {
-        let message = format!("and {} more: kubectl sluice lint -f shows all", found.len() - shown);
+    let rule_warnings =
+        lints[..shown].iter().map(|lint| warning(lint.rule.clone(), lint.reason.to_string(), &lint.message));
+    let mut warnings: Vec<FilterWarning> = notes.chain(rule_warnings).collect();
+    if lints.len() > shown {
+        let message = format!("and {} more: kubectl sluice lint -f shows all", lints.len() - shown);
         warnings.push(FilterWarning { rule: None, reason: "More".to_owned(), message });
     }
     warnings

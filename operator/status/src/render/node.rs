@@ -11,17 +11,17 @@ use sluice_proto::v1;
 use crate::nodes::node::NodeState;
 use crate::render::conditions::Conditions;
 
-/// `steady` is the current time on the registry's monotonic clock.
+/// `monotonic_now` is the current time on the registry's monotonic clock.
 pub fn node_status(
     node: &NodeState,
     previous: &[Condition],
     now: jiff::Timestamp,
-    steady: i64,
+    monotonic_now: i64,
 ) -> XdpNodeStatus {
     let mut conditions = Conditions::new(previous, 1, now);
     match (&node.ahead, &node.rejected) {
         (Some(why), _) => conditions.set(condition_type::READY, false, reason::EPOCH_AHEAD, why.clone()),
-        _ if node.is_unreachable(steady) => {
+        _ if node.is_unreachable(monotonic_now) => {
             let message =
                 "its agent is not responding; the node keeps enforcing its last plan unless it was detached";
             conditions.set_unknown(condition_type::READY, reason::UNREACHABLE, message.to_owned());
@@ -33,8 +33,8 @@ pub fn node_status(
     }
     XdpNodeStatus {
         conditions: conditions.finish(),
-        kernel: node.capabilities.as_ref().and_then(|takes| known(&takes.kernel)),
-        agent_version: known(&node.version),
+        kernel: node.capabilities.as_ref().and_then(|capabilities| non_empty(&capabilities.kernel)),
+        agent_version: non_empty(&node.version),
         nics: node.facts.nics.iter().take(MAX_NICS).map(nic).collect(),
         // Counters belong in metrics. The status includes them only when they indicate a fault.
         softnet: (node.facts.softnet_dropped > 0).then_some(Softnet {
@@ -44,18 +44,18 @@ pub fn node_status(
     }
 }
 
-fn known(text: &str) -> Option<String> {
+fn non_empty(text: &str) -> Option<String> {
     (!text.is_empty()).then(|| text.to_owned())
 }
 
-fn some_if_counted(value: u64) -> Option<u64> {
+fn non_zero(value: u64) -> Option<u64> {
     (value > 0).then_some(value)
 }
 
 fn nic(nic: &v1::Nic) -> Nic {
     Nic {
         name: nic.name.clone(),
-        driver: known(&nic.driver),
+        driver: non_empty(&nic.driver),
         speed_mbps: (nic.speed_mbps > 0).then_some(nic.speed_mbps),
         mtu: Some(nic.mtu),
         queues: (nic.rx_queues > 0).then_some(NicQueues { rx: nic.rx_queues, tx: nic.tx_queues }),
@@ -63,15 +63,15 @@ fn nic(nic: &v1::Nic) -> Nic {
         xdp_features: nic.xdp_features.clone(),
         vlan_stripping: Some(nic.vlan_stripping),
         lro: Some(nic.lro),
-        rx_dropped: some_if_counted(nic.rx_dropped),
-        rx_errors: some_if_counted(nic.rx_errors),
-        rx_fcs_errors: some_if_counted(nic.rx_fcs_errors),
-        link_flaps: some_if_counted(nic.link_flaps),
+        rx_dropped: non_zero(nic.rx_dropped),
+        rx_errors: non_zero(nic.rx_errors),
+        rx_fcs_errors: non_zero(nic.rx_fcs_errors),
+        link_flaps: non_zero(nic.link_flaps),
         foreign_program: nic.foreign.as_ref().and_then(|foreign| {
             Some(ForeignProgram {
                 id: foreign.id,
                 mode: xdp_mode(&foreign.mode)?,
-                name: known(&foreign.name),
+                name: non_empty(&foreign.name),
             })
         }),
     }

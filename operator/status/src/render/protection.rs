@@ -16,32 +16,34 @@ use crate::progress::NodeCounts;
 pub fn protection_status(
     input: &StatusInput,
     info: &ProtectionInfo,
-    state: &NodeCounts,
+    counts: &NodeCounts,
     previous: &[Condition],
     now: jiff::Timestamp,
 ) -> XdpProtectionStatus {
     XdpProtectionStatus {
         observed_generation: Some(input.generation),
-        conditions: Conditions::new(previous, input.generation, now).of_policy(input, state),
-        nodes: Some(node_summary(state)),
-        interfaces: interface_summary(state),
+        conditions: Conditions::new(previous, input.generation, now).of_policy(input, counts),
+        nodes: Some(node_summary(counts)),
+        interfaces: interface_summary(counts),
         active_mitigations: Some(info.active_mitigations),
-        warnings: info.warning().into_iter().chain(warnings(&[], &state.notes)).take(MAX_WARNINGS).collect(),
+        warnings: info.warning().into_iter().chain(warnings(&[], &counts.notes)).take(MAX_WARNINGS).collect(),
     }
 }
 
 pub fn mitigation_status(
     input: &StatusInput,
     record: &Mitigation,
-    state: &NodeCounts,
+    counts: &NodeCounts,
     previous: &[Condition],
     now: jiff::Timestamp,
 ) -> XdpMitigationStatus {
     let mut status = record_status(record);
-    if let Some(upstream) = status.upstream.as_mut().filter(|_| record.phase == MitigationPhase::Announced) {
+    if let Some(upstream) = &mut status.upstream
+        && record.phase == MitigationPhase::Announced
+    {
         let UpstreamInfo { sent_to, problem, .. } = input.upstream.clone();
-        let (is_ready, sent) =
-            (problem.is_none(), format!("announced to {}{}", sent_to.join(", "), input.upstream.remark()));
+        let is_ready = problem.is_none();
+        let sent = format!("announced to {}{}", sent_to.join(", "), input.upstream.remark());
         let (why, message) = problem.unwrap_or((reason::PROGRAMMED, sent));
         upstream.announced_to = sent_to;
         status.message = (why == reason::NOT_ANNOUNCED).then(|| message.clone());
@@ -50,13 +52,13 @@ pub fn mitigation_status(
     if !record.is_on_nodes() {
         return status;
     }
-    let packets = state.dropped_packets.max(record.dropped);
-    let per_second = state.dropped_per_second.round() as u64;
+    let packets = counts.dropped_packets.max(record.dropped);
+    let per_second = counts.dropped_per_second.round() as u64;
     XdpMitigationStatus {
         dropped: (packets > 0).then(|| DroppedSummary { packets, per_second, observed_at: now.to_string() }),
-        nodes: Some(node_summary(state)),
+        nodes: Some(node_summary(counts)),
         // The object has an empty spec, so its own generation is always 1.
-        conditions: Conditions::new(previous, 1, now).of_nodes(input, state),
+        conditions: Conditions::new(previous, 1, now).of_nodes(input, counts),
         ..status
     }
 }

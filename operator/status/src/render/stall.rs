@@ -21,15 +21,25 @@ const FINAL: [&str; 7] = [
     reason::HALTED,
 ];
 
-/// Returns the condition's type and reason, and the start of the wait if there is one. `why` is the reason of Ready.
+/// The condition that accompanies a false Ready.
+pub struct Judgement<'a> {
+    /// Reconciling or Stalled.
+    pub condition_type: &'static str,
+    pub reason: &'a str,
+    /// The start of the wait for a fault to clear, if there is such a wait.
+    pub waiting_since: Option<Timestamp>,
+}
+
+/// Judges an object whose Ready condition is false with the reason `why`.
 pub fn judge<'a>(
     input: &StatusInput,
     why: &'a str,
     previous: &[Condition],
     generation: i64,
     now: Timestamp,
-) -> (&'static str, &'a str, Option<Timestamp>) {
-    let is_blocked = why == reason::ROLLING_OUT && input.rollout().is_some_and(|one| one.summary.is_blocked);
+) -> Judgement<'a> {
+    let is_blocked =
+        why == reason::ROLLING_OUT && input.rollout().is_some_and(|rollout| rollout.summary.is_blocked);
     let why = if is_blocked { reason::UNREACHABLE } else { why };
     let wait = previous.iter().find(|old| {
         [RECONCILING, STALLED].contains(&old.type_.as_str())
@@ -37,13 +47,13 @@ pub fn judge<'a>(
             && !ADVANCING.contains(&old.reason.as_str())
     });
     let since = wait.map_or(now, |old| from_api_time(&old.last_transition_time));
-    let is_over = wait.is_some_and(|old| old.type_ == STALLED) || now.duration_since(since) >= MAX_WAIT;
+    let is_wait_over = wait.is_some_and(|old| old.type_ == STALLED) || now.duration_since(since) >= MAX_WAIT;
     if ADVANCING.contains(&why) {
-        (RECONCILING, why, None)
-    } else if is_over || FINAL.contains(&why) {
-        (STALLED, why, None)
+        Judgement { condition_type: RECONCILING, reason: why, waiting_since: None }
+    } else if is_wait_over || FINAL.contains(&why) {
+        Judgement { condition_type: STALLED, reason: why, waiting_since: None }
     } else {
-        (RECONCILING, why, Some(since))
+        Judgement { condition_type: RECONCILING, reason: why, waiting_since: Some(since) }
     }
 }
 

@@ -7,20 +7,20 @@ use crate::progress::NodeCounts;
 /// The schema's limit on the length of a message.
 pub const MESSAGE_CHARS: usize = 1024;
 
-pub fn interface_summary(state: &NodeCounts) -> Option<InterfaceSummary> {
-    let NodeCounts { interfaces_desired: desired, interfaces_ready: ready, .. } = *state;
+pub fn interface_summary(counts: &NodeCounts) -> Option<InterfaceSummary> {
+    let NodeCounts { interfaces_desired: desired, interfaces_ready: ready, .. } = *counts;
     (desired > 0).then_some(InterfaceSummary { desired, ready })
 }
 
-pub fn node_summary(state: &NodeCounts) -> NodeSummary {
+pub fn node_summary(counts: &NodeCounts) -> NodeSummary {
     NodeSummary {
-        desired: state.desired,
-        accepted: state.desired - state.rejected - state.unreachable,
-        programmed: state.programmed,
-        rejected: state.rejected,
-        unreachable: state.unreachable,
-        summary: format!("{}/{}", state.programmed, state.desired),
-        failing: state
+        desired: counts.desired,
+        accepted: counts.desired - counts.rejected - counts.unreachable,
+        programmed: counts.programmed,
+        rejected: counts.rejected,
+        unreachable: counts.unreachable,
+        summary: format!("{}/{}", counts.programmed, counts.desired),
+        failing: counts
             .failing
             .iter()
             .map(|(node, reason, message)| FailingNode {

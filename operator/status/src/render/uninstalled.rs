@@ -15,21 +15,22 @@ const DETACHED: &str = "Detached";
 /// Maximum number of nodes that a message names.
 const MAX_NAMED_NODES: usize = 10;
 
-/// Returns the final status of every object in `found`.
+/// Returns the final status of every object in `statuses`.
 ///
 /// `nodes` says for each node that had an agent whether it was detached. An XdpNode that is not among them counts as not detached.
 pub fn uninstalled(
-    found: BTreeMap<ObjectKey, ExistingStatus>,
+    statuses: BTreeMap<ObjectKey, ExistingStatus>,
     nodes: &BTreeMap<String, bool>,
     now: jiff::Timestamp,
 ) -> BTreeMap<ObjectKey, ExistingStatus> {
     let is_node = |key: &ObjectKey| key.kind == Kind::XdpNode;
-    let known = found.keys().filter(|key| is_node(key)).map(|key| &key.name).chain(nodes.keys());
-    let remaining: BTreeSet<String> = known.filter(|node| nodes.get(*node) != Some(&true)).cloned().collect();
-    let message = policy_message(&remaining);
+    let node_names = statuses.keys().filter(|key| is_node(key)).map(|key| &key.name).chain(nodes.keys());
+    let attached: BTreeSet<String> =
+        node_names.filter(|node| nodes.get(*node) != Some(&true)).cloned().collect();
+    let message = policy_message(&attached);
     let update = |(key, ExistingStatus { uid, status }): (ObjectKey, ExistingStatus)| {
         let status = if is_node(&key) {
-            node_status(status, !remaining.contains(&key.name), now)
+            node_status(status, !attached.contains(&key.name), now)
         } else if key.kind == Kind::XdpMitigation {
             mitigation_status(status, now)
         } else {
@@ -37,15 +38,15 @@ pub fn uninstalled(
         };
         (key, ExistingStatus { uid, status })
     };
-    found.into_iter().map(update).collect()
+    statuses.into_iter().map(update).collect()
 }
 
-fn policy_message(remaining: &BTreeSet<String>) -> String {
-    if remaining.is_empty() {
+fn policy_message(attached: &BTreeSet<String>) -> String {
+    if attached.is_empty() {
         return "Sluice was uninstalled and every node was detached; no node enforces this object".to_owned();
     }
-    let named: Vec<&str> = remaining.iter().take(MAX_NAMED_NODES).map(String::as_str).collect();
-    let more = match remaining.len() - named.len() {
+    let named: Vec<&str> = attached.iter().take(MAX_NAMED_NODES).map(String::as_str).collect();
+    let more = match attached.len() - named.len() {
         0 => String::new(),
         others => format!(" and {others} more"),
     };
@@ -57,7 +58,9 @@ fn policy_message(remaining: &BTreeSet<String>) -> String {
 
 /// Ends a mitigation that was still active, and keeps its record.
 fn mitigation_status(mut status: Value, now: jiff::Timestamp) -> Value {
-    if let Some(fields) = status.as_object_mut().filter(|fields| !fields.contains_key("endedAt")) {
+    if let Some(fields) = status.as_object_mut()
+        && !fields.contains_key("endedAt")
+    {
         fields.retain(|name, _| name != "nodes" && name != "conditions");
         fields.insert("phase".to_owned(), json!(MitigationPhase::Expired));
         fields.insert("endedAt".to_owned(), json!(now.to_string()));
@@ -86,7 +89,9 @@ fn node_status(status: Value, is_detached: bool, now: jiff::Timestamp) -> Value 
         let message = "Sluice was uninstalled and this node was detached; it enforces no policy";
         conditions.set(condition_type::READY, false, DETACHED, message.to_owned());
         let nics = status.get_mut("nics").and_then(Value::as_array_mut).into_iter().flatten();
-        nics.filter_map(Value::as_object_mut).for_each(|nic| _ = nic.remove("xdpMode"));
+        for nic in nics.filter_map(Value::as_object_mut) {
+            nic.remove("xdpMode");
+        }
     } else {
         let message = "Sluice was uninstalled, but this node could not be detached and may still enforce its last plan; \
                        run `sluice-agent detach --forget` on it, or reboot it";

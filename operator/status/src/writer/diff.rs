@@ -13,11 +13,12 @@ pub enum StatusDiff {
 }
 
 impl StatusDiff {
-    pub fn between(before: &Value, now: &Value) -> StatusDiff {
-        let (before, now) = (without_timestamps(before), without_timestamps(now));
-        if before == now {
+    pub fn between(before: &Value, after: &Value) -> StatusDiff {
+        let before = without_timestamps(before);
+        let after = without_timestamps(after);
+        if before == after {
             StatusDiff::None
-        } else if without_counters(before) == without_counters(now) {
+        } else if without_counters(before) == without_counters(after) {
             StatusDiff::Counters
         } else {
             StatusDiff::Significant
@@ -41,22 +42,18 @@ fn without_counters(mut status: Value) -> Value {
     if let Some(attack) = fields.get_mut("attack").and_then(Value::as_object_mut) {
         attack.retain(|name, _| name != "peak" && name != "startedAt");
     }
-    let lists = [
-        ("nics", is_counter_of_nic as fn(&str) -> bool),
-        ("feeds", |name| name == "lastFetch"),
-        ("hosts", |name| name == "resolvedAt"),
-    ];
-    for (list, is_counter) in lists {
-        let items = fields.get_mut(list).and_then(Value::as_array_mut);
-        for item in items.into_iter().flatten().filter_map(Value::as_object_mut) {
-            item.retain(|name, _| !is_counter(name));
-        }
-    }
+    remove_from_items(&mut status, "nics", |name| name.starts_with("rx"));
+    remove_from_items(&mut status, "feeds", |name| name == "lastFetch");
+    remove_from_items(&mut status, "hosts", |name| name == "resolvedAt");
     status
 }
 
-fn is_counter_of_nic(name: &str) -> bool {
-    name.starts_with("rx")
+/// Removes the counter fields from each item of a list in the status.
+fn remove_from_items(status: &mut Value, list: &str, is_counter: fn(&str) -> bool) {
+    let Some(items) = status.get_mut(list).and_then(Value::as_array_mut) else { return };
+    for item in items.iter_mut().filter_map(Value::as_object_mut) {
+        item.retain(|name, _| !is_counter(name));
+    }
 }
 
 #[cfg(test)]

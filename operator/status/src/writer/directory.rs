@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 use sluice_index::ObjectKey;
@@ -24,18 +24,21 @@ impl DirectoryWriter {
 
     /// Reads the statuses that an earlier process wrote. Other files are ignored.
     pub fn existing(&self) -> io::Result<BTreeMap<ObjectKey, ExistingStatus>> {
-        let mut found = BTreeMap::new();
+        let mut statuses = BTreeMap::new();
         for path in self.files("yaml")? {
             let Ok(text) = String::from_utf8(fs::read(path)?) else { continue };
             let Ok(object) = serde_saphyr::from_str::<Value>(&text) else { continue };
-            let word = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-            let Ok(kind) = word(&object["kind"]).parse() else { continue };
+            let string = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+            let Ok(kind) = string(&object["kind"]).parse() else { continue };
             let metadata = &object["metadata"];
-            let key =
-                ObjectKey { kind, namespace: word(&metadata["namespace"]), name: word(&metadata["name"]) };
-            found.insert(key, ExistingStatus { uid: String::new(), status: object["status"].clone() });
+            let key = ObjectKey {
+                kind,
+                namespace: string(&metadata["namespace"]),
+                name: string(&metadata["name"]),
+            };
+            statuses.insert(key, ExistingStatus { uid: String::new(), status: object["status"].clone() });
         }
-        Ok(found)
+        Ok(statuses)
     }
 
     /// Removes all statuses and `problems.txt`.
@@ -47,7 +50,7 @@ impl DirectoryWriter {
     fn files(&self, extension: &str) -> io::Result<Vec<PathBuf>> {
         let entries: Vec<fs::DirEntry> = fs::read_dir(&self.path)?.collect::<io::Result<_>>()?;
         let paths = entries.into_iter().map(|entry| entry.path());
-        Ok(paths.filter(|path| path.extension().is_some_and(|found| found == extension)).collect())
+        Ok(paths.filter(|path| path.extension().is_some_and(|actual| actual == extension)).collect())
     }
 
     /// Writes `<kind>-[<namespace>-]<name>.yaml` through a temporary file, so that a reader sees all or nothing.
@@ -63,22 +66,23 @@ impl DirectoryWriter {
     }
 
     pub fn remove(&self, key: &ObjectKey) -> io::Result<()> {
-        match fs::remove_file(self.path.join(file_name(key))) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-            _ => Ok(()),
-        }
+        remove_if_present(&self.path.join(file_name(key)))
     }
 
     /// Writes the source's errors to `problems.txt`, or removes the file if there are none.
     pub fn write_problems(&self, problems: &[String]) -> io::Result<()> {
         let file = self.path.join("problems.txt");
         if problems.is_empty() {
-            return match fs::remove_file(file) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-                _ => Ok(()),
-            };
+            return remove_if_present(&file);
         }
         sluice_atomic_file::write(&file, (problems.join("\n") + "\n").as_bytes())
+    }
+}
+
+fn remove_if_present(file: &Path) -> io::Result<()> {
+    match fs::remove_file(file) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => Ok(()),
     }
 }
 

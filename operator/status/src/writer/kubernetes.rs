@@ -21,12 +21,12 @@ use crate::events::Event;
 const UNDECLARED: &str = ": field not declared in schema";
 const FIELD_MANAGER: &str = "sluice-operator";
 /// The timeout of each call. The client has none for calls other than watches.
-const CALL: Duration = Duration::from_secs(5);
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The `reportingController` of Events.
 const CONTROLLER: &str = "sluice.dev/operator";
 /// The page size of list calls.
-const PAGE: u32 = 500;
+const PAGE_SIZE: u32 = 500;
 /// A `Recorder` ends a series after this long without an Event.
 const SERIES_TTL: Duration = Duration::from_secs(6 * 60);
 
@@ -39,7 +39,7 @@ pub struct KubernetesWriter {
 
 #[derive(Debug, thiserror::Error)]
 pub enum WriteError {
-    #[error("the API server did not respond within {CALL:?}")]
+    #[error("the API server did not respond within {CALL_TIMEOUT:?}")]
     Timeout(#[from] tokio::time::error::Elapsed),
     #[error("{0}")]
     Api(#[from] kube::Error),
@@ -52,12 +52,12 @@ impl KubernetesWriter {
 
     /// Lists the statuses of all Sluice objects.
     pub async fn existing(&self) -> Result<BTreeMap<ObjectKey, ExistingStatus>, WriteError> {
-        let mut all = BTreeMap::new();
+        let mut statuses = BTreeMap::new();
         for &kind in Kind::ALL {
             let api = self.api(&ObjectKey::new(kind, "", ""));
-            let mut page = ListParams::default().limit(PAGE);
+            let mut page = ListParams::default().limit(PAGE_SIZE);
             loop {
-                let list = match timeout(CALL, api.list(&page)).await? {
+                let list = match timeout(CALL_TIMEOUT, api.list(&page)).await? {
                     // The CRDs and RBAC rules may be upgraded after the operator.
                     Err(kube::Error::Api(status))
                         if matches!(status.code, 403 | 404) && !kind.is_in_first_release() =>
@@ -71,7 +71,7 @@ impl KubernetesWriter {
                         ObjectKey::new(kind, &object.namespace().unwrap_or_default(), &object.name_any());
                     let uid = object.uid().unwrap_or_default();
                     let status = object.data.get("status").cloned().unwrap_or_default();
-                    all.insert(key, ExistingStatus { uid, status });
+                    statuses.insert(key, ExistingStatus { uid, status });
                 }
                 match list.metadata.continue_.filter(|token| !token.is_empty()) {
                     Some(token) => page.continue_token = Some(token),
@@ -79,7 +79,7 @@ impl KubernetesWriter {
                 }
             }
         }
-        Ok(all)
+        Ok(statuses)
     }
 
     /// Creates an Event, or adds to the series of a recent Event with the same reason, action and note.
@@ -100,16 +100,16 @@ impl KubernetesWriter {
             action: action.clone(),
             secondary: None,
         };
-        Ok(timeout(CALL, self.recorder(note).publish(&event, &regarding)).await??)
+        Ok(timeout(CALL_TIMEOUT, self.recorder(note).publish(&event, &regarding)).await??)
     }
 
     /// Returns the recorder for a note. A shared recorder would group Events by reason and action alone, and keep the first note.
     fn recorder(&self, note: &str) -> Recorder {
         let mut recorders = self.recorders.lock().unwrap_or_else(PoisonError::into_inner);
-        recorders.retain(|_, (_, used)| used.elapsed() < SERIES_TTL);
+        recorders.retain(|_, (_, last_used)| last_used.elapsed() < SERIES_TTL);
         let create = || (Recorder::new(self.client.clone(), Reporter::from(CONTROLLER)), Instant::now());
-        let (recorder, used) = recorders.entry(note.to_owned()).or_insert_with(create);
-        *used = Instant::now();
+        let (recorder, last_used) = recorders.entry(note.to_owned()).or_insert_with(create);
+        *last_used = Instant::now();
         recorder.clone()
     }
 
@@ -124,11 +124,12 @@ impl KubernetesWriter {
         let mut status = status.clone();
         loop {
             let applied = self.apply(key, &metadata, &status).await;
-            let Err(WriteError::Api(kube::Error::Api(refused))) = &applied else { return applied };
-            let Some(unknown) = undeclared(&refused.message) else { return applied };
+            let Err(WriteError::Api(kube::Error::Api(error))) = &applied else { return applied };
+            let Some(unknown) = undeclared(&error.message) else { return applied };
             let (parent, field) = unknown.rsplit_once('/').unwrap_or(("", unknown.as_str()));
             let parent = status.pointer_mut(parent).and_then(Value::as_object_mut);
-            if parent.and_then(|parent| parent.remove(field)).is_none() {
+            let removed = parent.and_then(|parent| parent.remove(field));
+            if removed.is_none() {
                 return applied;
             }
             tracing::debug!(object = %key, field = unknown, "omitting a status field that the installed CRD lacks");
@@ -139,9 +140,9 @@ impl KubernetesWriter {
     /// API server ignores the uid in a custom resource's status patch, but checks the version.
     async fn version_of(&self, key: &ObjectKey, uid: &str) -> Result<Option<String>, WriteError> {
         // Use a list, because it needs no RBAC permission beyond those of the watch.
-        let named = ListParams::default().fields(&format!("metadata.name={}", key.name));
-        let found = timeout(CALL, self.api(key).list_metadata(&named)).await??;
-        let same = found.into_iter().find(|object| object.metadata.uid.as_deref() == Some(uid));
+        let by_name = ListParams::default().fields(&format!("metadata.name={}", key.name));
+        let objects = timeout(CALL_TIMEOUT, self.api(key).list_metadata(&by_name)).await??;
+        let same = objects.into_iter().find(|object| object.metadata.uid.as_deref() == Some(uid));
         Ok(same.and_then(|object| object.metadata.resource_version))
     }
 
@@ -155,7 +156,8 @@ impl KubernetesWriter {
         let parameters = PatchParams::apply(FIELD_MANAGER).force();
         let api = self.api(key);
         let patch = Patch::Apply(&body);
-        is_there(timeout(CALL, api.patch_status(&key.name, &parameters, &patch)).await?.map(drop))
+        let response = timeout(CALL_TIMEOUT, api.patch_status(&key.name, &parameters, &patch)).await?;
+        object_exists(response.map(drop))
     }
 
     /// Creates an object of a kind that the operator writes, and returns its uid.
@@ -163,12 +165,16 @@ impl KubernetesWriter {
         let metadata = json!({"name": key.name});
         let body = json!({"apiVersion": API_VERSION, "kind": key.kind, "metadata": metadata, "spec": {}});
         let parameters = PatchParams::apply(FIELD_MANAGER).force();
-        let made = timeout(CALL, self.api(key).patch(&key.name, &parameters, &Patch::Apply(&body))).await??;
-        Ok(made.uid().unwrap_or_default())
+        let created =
+            timeout(CALL_TIMEOUT, self.api(key).patch(&key.name, &parameters, &Patch::Apply(&body)))
+                .await??;
+        Ok(created.uid().unwrap_or_default())
     }
 
     pub async fn delete(&self, key: &ObjectKey) -> Result<(), WriteError> {
-        is_there(timeout(CALL, self.api(key).delete(&key.name, &DeleteParams::default())).await?.map(drop))?;
+        let response =
+            timeout(CALL_TIMEOUT, self.api(key).delete(&key.name, &DeleteParams::default())).await?;
+        object_exists(response.map(drop))?;
         Ok(())
     }
 
@@ -184,7 +190,7 @@ impl KubernetesWriter {
 }
 
 /// Maps a 404 response to false.
-fn is_there(result: Result<(), kube::Error>) -> Result<bool, WriteError> {
+fn object_exists(result: Result<(), kube::Error>) -> Result<bool, WriteError> {
     match result {
         Ok(()) => Ok(true),
         Err(kube::Error::Api(status)) if status.code == 404 => Ok(false),
@@ -197,7 +203,10 @@ fn undeclared(message: &str) -> Option<String> {
     let (before, _) = message.split_once(UNDECLARED)?;
     let (_, path) = before.rsplit_once(".status.")?;
     // Paths into lists use item keys, which a JSON pointer cannot express.
-    (!path.contains('[')).then(|| format!("/{}", path.replace('.', "/")))
+    if path.contains('[') {
+        return None;
+    }
+    Some(format!("/{}", path.replace('.', "/")))
 }
 
 #[cfg(test)]

@@ -23,17 +23,17 @@ impl WriteRateLimiter {
 
     /// Returns whether the object may be written now, and records the write if so.
     pub fn take(&mut self, key: &ObjectKey, now: Instant) -> bool {
-        let within = |at: &Instant| now.duration_since(*at) < SECOND;
-        while self.recent.front().is_some_and(|at| !within(at)) {
+        let is_recent = |at: &Instant| now.duration_since(*at) < SECOND;
+        while self.recent.front().is_some_and(|at| !is_recent(at)) {
             self.recent.pop_front();
         }
-        if self.recent.len() >= self.per_second || self.objects.get(key).is_some_and(within) {
+        if self.recent.len() >= self.per_second || self.objects.get(key).is_some_and(is_recent) {
             return false;
         }
         self.recent.push_back(now);
         // Entries older than a second have no effect, so prune them.
         if self.objects.len() > 2 * self.per_second {
-            self.objects.retain(|_, at| within(at));
+            self.objects.retain(|_, at| is_recent(at));
         }
         self.objects.insert(key.clone(), now);
         true

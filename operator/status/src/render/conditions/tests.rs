@@ -1,6 +1,9 @@
+use sluice_policy::Share;
+
 use super::*;
-use crate::input::{BalancerInfo, FilterInfo};
+use crate::input::{BalancerInfo, Detail, FilterInfo, RolloutInfo};
 use crate::progress::NodeNote;
+use crate::render::readiness::PACKETS_MERGED;
 
 #[test]
 fn a_rollback_and_a_wave_that_nodes_reject_have_their_own_reasons() {
@@ -30,7 +33,10 @@ fn a_rollback_and_a_wave_that_nodes_reject_have_their_own_reasons() {
             detail: Detail::Filter(FilterInfo { rollout, ..FilterInfo::default() }),
             ..StatusInput::default()
         };
-        assert_eq!(readiness(&input, &NodeCounts { desired, rejected, ..NodeCounts::default() }).1, expected);
+        assert_eq!(
+            readiness(&input, &NodeCounts { desired, rejected, ..NodeCounts::default() }).reason,
+            expected
+        );
     }
 }
 
@@ -57,7 +63,7 @@ fn a_service_stays_ready_while_some_nodes_serve_it() {
         let state =
             NodeCounts { desired: 3, programmed, unreachable: 3 - programmed, ..NodeCounts::default() };
         assert_eq!(
-            readiness(&StatusInput { detail: detail.clone(), ..StatusInput::default() }, &state).0,
+            readiness(&StatusInput { detail: detail.clone(), ..StatusInput::default() }, &state).is_ready,
             programmed > 0
         );
     }
@@ -69,7 +75,7 @@ fn a_balancer_with_merged_packets_is_ready_and_says_so() {
     let note = NodeNote { node: "edge-1".to_owned(), detail: "uploads stall".to_owned(), others: 0 };
     let notes = [(PACKETS_MERGED.to_owned(), note)].into();
     let state = NodeCounts { desired: 1, programmed: 1, notes, ..NodeCounts::default() };
-    let (is_ready, _, message) = readiness(&input, &state);
+    let Readiness { is_ready, message, .. } = readiness(&input, &state);
     assert!(is_ready && message.ends_with("; PacketsMerged: edge-1: uploads stall"), "{message}");
 }
 
@@ -77,7 +83,7 @@ fn a_balancer_with_merged_packets_is_ready_and_says_so() {
 fn a_service_without_ready_endpoints_is_named() {
     let info = BalancerInfo { empty_service: Some("shop".to_owned()), ..BalancerInfo::default() };
     let input = StatusInput { detail: Detail::Balancer(info), ..StatusInput::default() };
-    let (is_ready, why, message) =
+    let Readiness { is_ready, reason: why, message } =
         readiness(&input, &NodeCounts { desired: 1, programmed: 1, ..NodeCounts::default() });
     assert_eq!((is_ready, why), (false, reason::NO_HEALTHY_BACKENDS));
     assert!(message.starts_with("Service shop has no ready endpoints: "), "{message}");

@@ -9,7 +9,8 @@ use super::*;
 /// Echoes each request's body, and sends its method and the Event's note to `requests`.
 async fn serve(listener: TcpListener, requests: mpsc::UnboundedSender<String>) {
     while let Ok((stream, _)) = listener.accept().await {
-        let (mut stream, mut head) = (BufReader::new(stream), String::new());
+        let mut stream = BufReader::new(stream);
+        let mut head = String::new();
         while !head.ends_with("\r\n\r\n") {
             assert_ne!(stream.read_line(&mut head).await.unwrap(), 0, "{head}");
         }

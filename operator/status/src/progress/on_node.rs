@@ -1,0 +1,186 @@
+//! Determines how far one node is in enforcing an object.
+
+use sluice_crds::reason;
+use sluice_index::CNI_CONFLICT;
+use sluice_plan::{Hash, Schema, Section};
+use sluice_proto::v1::{Note, VerdictStage};
+
+use crate::input::{Detail, Expected, StatusInput};
+use crate::nodes::node::{NodeState, SetOnNode};
+
+pub(crate) enum NodeProgress {
+    Programmed,
+    Pending,
+    Rejected(String, String),
+    Unreachable(String),
+}
+
+impl NodeProgress {
+    /// Explains that a node with the newest load balancer version still uses old backends, because it gets no newer plan.
+    fn with_former_backends(self) -> NodeProgress {
+        let consequence = "unhealthy backends are not removed on this node until this is fixed";
+        match self {
+            // A conflict with the CNI removes the load balancer.
+            NodeProgress::Rejected(reason, message) if reason != CNI_CONFLICT => {
+                NodeProgress::Rejected(reason, format!("{consequence}: {message}"))
+            }
+            other => other,
+        }
+    }
+}
+
+impl Expected {
+    pub(crate) fn withheld(&self) -> Option<NodeProgress> {
+        let (reason, message) = self.withheld.as_deref().cloned()?;
+        Some(NodeProgress::Rejected(reason, message))
+    }
+}
+
+/// Returns the progress of an object on a node that it selects.
+pub(crate) fn node_progress(
+    input: &StatusInput,
+    expected: &Expected,
+    node: &NodeState,
+    now: i64,
+) -> NodeProgress {
+    match &input.detail {
+        Detail::Set(set) => set_on_node(node.sets.get(&set.name), expected, node, now),
+        Detail::BgpPeer(_) => unserved(node, now).unwrap_or_else(|| session_on_node(input, expected, node)),
+        Detail::Protection(_)
+            if node.greeted
+                && !node.capabilities.as_ref().is_some_and(|capabilities| capabilities.sampling) =>
+        {
+            let message = format!(
+                "its agent (version {}) cannot sample, so floods to this node go undetected: upgrade the agent",
+                node.version
+            );
+            NodeProgress::Rejected(reason::SAMPLING_UNSUPPORTED.to_owned(), message)
+        }
+        Detail::Filter(_)
+        | Detail::Balancer(_)
+        | Detail::Protection(_)
+        | Detail::Mitigation(_)
+        | Detail::AddressPool(_) => policy_on_node(input, expected, node, now),
+    }
+}
+
+/// Returns the progress of a node that gets no plans, because it is ahead of the store or unreachable.
+fn unserved(node: &NodeState, now: i64) -> Option<NodeProgress> {
+    if let Some(why) = &node.ahead {
+        return Some(NodeProgress::Rejected(reason::EPOCH_AHEAD.to_owned(), why.clone()));
+    }
+    if !node.is_unreachable(now) {
+        return None;
+    }
+    // The message has no duration, because that would cause a status write every second. The XdpNode has the time.
+    let message =
+        "its agent is not responding; the node keeps enforcing its last plan unless it was detached";
+    Some(NodeProgress::Unreachable(message.to_owned()))
+}
+
+fn set_on_node(set: Option<&SetOnNode>, expected: &Expected, node: &NodeState, now: i64) -> NodeProgress {
+    if let Some(progress) = unserved(node, now) {
+        return progress;
+    }
+    if let Some(set) = set {
+        if let Some(rejection @ (hash, ..)) = &set.rejected
+            && *hash == expected.plan
+        {
+            return rejected(rejection);
+        }
+        if set.programmed == Some(expected.plan) {
+            return NodeProgress::Programmed;
+        }
+    }
+    expected.withheld().unwrap_or(NodeProgress::Pending)
+}
+
+fn session_on_node(input: &StatusInput, expected: &Expected, node: &NodeState) -> NodeProgress {
+    if let Some(Note { reason, detail }) = expected.omitted.iter().next().map(omission_note) {
+        return NodeProgress::Rejected(reason, detail);
+    }
+    let session = node
+        .bgp
+        .iter()
+        .find(|session| session.peer_uid == input.uid && session.generation == input.generation);
+    match session {
+        Some(session) if !session.failure.is_empty() => {
+            NodeProgress::Rejected(reason::SESSION_DOWN.to_owned(), session.failure.clone())
+        }
+        Some(session) if session.is_established => NodeProgress::Programmed,
+        Some(_) => NodeProgress::Pending,
+        None => match &node.rejected {
+            Some(rejection) => rejected(rejection),
+            None => expected.withheld().unwrap_or_else(|| pending(node)),
+        },
+    }
+}
+
+fn rejected((_, reason, detail): &(Hash, String, String)) -> NodeProgress {
+    NodeProgress::Rejected(reason.clone(), detail.clone())
+}
+
+fn policy_on_node(input: &StatusInput, expected: &Expected, node: &NodeState, now: i64) -> NodeProgress {
+    if let Some(progress) = unserved(node, now) {
+        return progress;
+    }
+    let has_plan = node.plan.is_some_and(|(hash, _)| hash == expected.plan);
+    // A lost store may have used the same generation for another version.
+    let is_from_this_store =
+        has_plan || node.epoch.is_none_or(|epoch| epoch.incarnation >= input.incarnation);
+    let verdict = node
+        .policies
+        .get(&input.uid)
+        .filter(|verdict| is_from_this_store && verdict.generation == input.generation);
+
+    // The generation also counts in an older plan, or if a newer plan was rejected, because those differ only in other objects.
+    if verdict.is_some_and(|verdict| verdict.stage() == VerdictStage::Programmed) {
+        let has_health_checks = input.balancer().is_some_and(|balancer| balancer.checked);
+        if !has_health_checks {
+            return NodeProgress::Programmed;
+        }
+        let obstacle = match &node.rejected {
+            // Any rejected plan counts here, because each failed backend produces a new plan.
+            Some(rejection) if !has_plan => Some(rejected(rejection)),
+            _ => expected.withheld(),
+        };
+        return obstacle.map_or(NodeProgress::Programmed, NodeProgress::with_former_backends);
+    }
+
+    if let Some(rejection @ (hash, ..)) = &node.rejected
+        && *hash == expected.plan
+    {
+        return rejected(rejection);
+    }
+    match verdict {
+        Some(verdict) if verdict.stage() == VerdictStage::Rejected => {
+            NodeProgress::Rejected(verdict.reason.clone(), verdict.detail.clone())
+        }
+        // The node's plan does not report this generation, so it is not known to be enforced.
+        _ => expected.withheld().unwrap_or_else(|| pending(node)),
+    }
+}
+
+/// Returns `Pending`, or `Rejected` if the agent reads none of this operator's plan schemas.
+pub(crate) fn pending(node: &NodeState) -> NodeProgress {
+    if !node.greeted || Schema::newest_of(&node.plan_schemas).is_some() {
+        return NodeProgress::Pending;
+    }
+    let agent_schemas: Vec<String> = node.plan_schemas.iter().map(u32::to_string).collect();
+    let operator_schemas = Schema::ALL.map(|schema| schema.to_string()).join(", ");
+    NodeProgress::Rejected(
+        reason::UNKNOWN_SCHEMA.to_owned(),
+        format!(
+            "its agent (version {}) reads plans in encoding {}, this operator writes {operator_schemas}: upgrade the older of \
+             the two; the node keeps enforcing its last plan",
+            node.version,
+            agent_schemas.join(", ")
+        ),
+    )
+}
+
+pub(super) fn omission_note(section: Section) -> Note {
+    let effect = section.effect_of_omission();
+    let detail = format!("its agent cannot read the plan section {section}, so {effect}; upgrade the agent");
+    Note { reason: reason::UNKNOWN_SECTION.to_owned(), detail }
+}
