@@ -1,18 +1,19 @@
-//! Several causes become one reading.
+//! Merges a burst of change signals, so that the source is read only once for them.
 
 use std::time::Duration;
 
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 
-/// A source that never rests is read all the same.
-const AT_MOST: Duration = Duration::from_millis(100);
+/// Limits the wait, so that a source that changes constantly is still read.
+const MAX_WAIT: Duration = Duration::from_millis(100);
 
-/// Waits until nothing has happened for `quiet`, and no longer than that.
+/// Waits until no change has arrived for `quiet`, or until [`MAX_WAIT`] has passed.
 pub async fn debounce(changes: &mut mpsc::Receiver<()>, quiet: Duration) {
     let begun = Instant::now();
-    while begun.elapsed() < AT_MOST {
-        if !matches!(timeout(quiet, changes.recv()).await, Ok(Some(()))) {
+    while begun.elapsed() < MAX_WAIT {
+        let has_changed = matches!(timeout(quiet, changes.recv()).await, Ok(Some(())));
+        if !has_changed {
             return;
         }
     }
@@ -23,7 +24,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_source_that_never_rests_is_read_all_the_same() {
+    async fn constant_changes_do_not_postpone_the_read() {
         let (change, mut changes) = mpsc::channel(1);
         tokio::spawn(async move {
             while change.send(()).await.is_ok() {
@@ -32,11 +33,11 @@ mod tests {
         });
         let begun = Instant::now();
         debounce(&mut changes, Duration::from_millis(10)).await;
-        assert!(begun.elapsed() < 2 * AT_MOST);
+        assert!(begun.elapsed() < 2 * MAX_WAIT);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_burst_is_one_reading() {
+    async fn a_burst_of_changes_causes_one_read() {
         let (change, mut changes) = mpsc::channel(1);
         let burst = tokio::spawn(async move {
             for _ in 0..5 {

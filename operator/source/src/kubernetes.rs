@@ -1,4 +1,4 @@
-//! The Kubernetes API: one reflector per kind, published whole at every change.
+//! Watches the Kubernetes API with one reflector per kind, and publishes the whole desired state after every change.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,7 +23,7 @@ pub use self::client::{short_watches, watching_client};
 use self::config_maps::ConfigMaps;
 use crate::debounce::debounce;
 use crate::reading::Reading;
-use reflector::{Listed, reflect, reflect_anew};
+use reflector::{ListProgress, reflect, reflect_with_relist};
 pub use reflector::{events, never};
 
 mod approvals;
@@ -39,23 +39,24 @@ mod probe;
 mod reflector;
 mod services;
 
-const QUIET: Duration = Duration::from_millis(10);
+/// Changes that follow each other within this time are published together.
+const QUIET_PERIOD: Duration = Duration::from_millis(10);
 /// The delay between a change of endpoints and its publication. It limits the rate of publications during a rollout.
 const ENDPOINT_DELAY: Duration = Duration::from_millis(5);
 /// Each publication costs the leader and the nodes time for every Service. A series of changes is therefore published in batches,
 /// at this interval for each Service and at least once per [`MAX_BATCH_TIME`].
 const BATCH_TIME_PER_SERVICE: Duration = Duration::from_micros(500);
 const MAX_BATCH_TIME: Duration = Duration::from_secs(1);
-/// Label of the slices that say where the API server is.
-const API_SERVER: &str = "kubernetes.io/service-name=kubernetes";
-/// Endpoints, Services and pods may be hidden from this account; everything else goes on without them.
-const EXTRAS: Duration = Duration::from_secs(5);
+/// Selects the EndpointSlices of the API server.
+const API_SERVER_SELECTOR: &str = "kubernetes.io/service-name=kubernetes";
+/// Limits the wait for endpoints, Services and pods. RBAC may hide them, and everything else works without them.
+const OPTIONAL_LIST_TIMEOUT: Duration = Duration::from_secs(5);
 
 use approvals::Approvals;
 use endpoints::EndpointWatch;
 use namespaces::NamespaceWatch;
 use nodes::Node;
-use objects::{ObjectStore, Seen};
+use objects::{ObjectCache, ObjectStore};
 use pods::PodWatch;
 use services::ServiceWatch;
 
@@ -64,18 +65,18 @@ struct Stores {
     objects: Vec<Box<dyn ObjectStore>>,
     approvals: Approvals,
     nodes: Store<Node>,
-    /// Of the API server.
+    /// The API server's endpoints.
     endpoints: Store<EndpointSlice>,
     services: ServiceWatch,
     namespaces: NamespaceWatch,
     pods: PodWatch,
     cni: watch::Receiver<CniSettings>,
     probe_failure: watch::Receiver<Option<String>>,
-    /// Of each kind of policy, and of the nodes, by whose labels policies go.
-    listed: Vec<Arc<Listed>>,
+    /// The list progress of each kind of policy, and that of the nodes, whose labels the policies select.
+    listed: Vec<Arc<ListProgress>>,
 }
 
-/// What the API server does not say.
+/// The settings that do not come from the API server.
 #[derive(Clone, Debug, Default)]
 pub struct StaticConfig {
     pub fleet: Fleet,
@@ -84,21 +85,22 @@ pub struct StaticConfig {
 }
 
 /// Watches the API with a [`watching_client`] until the receiver is dropped. The published state is `synced` once every kind has
-/// been listed. Each new number in `asked` requests a relist of the policies, nodes, Services and endpoints.
+/// been listed. Each new number in `relist` requests a relist of the policies, nodes, Services and endpoints.
 pub fn watch_cluster(
     client: Client,
-    given: StaticConfig,
-    asked: &watch::Receiver<u64>,
+    config: StaticConfig,
+    relist: &watch::Receiver<u64>,
 ) -> watch::Receiver<Arc<Desired>> {
     let (changed, changes) = mpsc::channel(1);
-    let all = short_watches;
-    let watches = Kind::ALL.iter().filter_map(|kind| objects::watch(*kind, &client, &changed, asked));
+
+    let watches = Kind::ALL.iter().filter_map(|kind| objects::watch(*kind, &client, &changed, relist));
     let (objects, mut listed): (Vec<_>, Vec<_>) = watches.unzip();
-    let (nodes, nodes_listed) = reflect_anew(Api::all(client.clone()), all(), changed.clone(), asked.clone());
+    let (nodes, nodes_listed) =
+        reflect_with_relist(Api::all(client.clone()), short_watches(), changed.clone(), relist.clone());
     listed.push(nodes_listed);
     let (endpoints_changed, endpoint_changes) = mpsc::channel(1);
     let endpoints = EndpointWatch::new(endpoints_changed);
-    let services = ServiceWatch::start(client.clone(), endpoints.clone(), changed.clone(), asked.clone());
+    let services = ServiceWatch::start(client.clone(), endpoints.clone(), changed.clone(), relist.clone());
     let stores = Stores {
         objects,
         approvals: Approvals::watch(client.clone(), changed.clone()),
@@ -106,18 +108,18 @@ pub fn watch_cluster(
         listed,
         endpoints: reflect(
             Api::namespaced(client.clone(), "default"),
-            all().labels(API_SERVER),
+            short_watches().labels(API_SERVER_SELECTOR),
             changed.clone(),
         ),
         services,
-        namespaces: NamespaceWatch::start(client.clone(), changed.clone(), asked.clone()),
+        namespaces: NamespaceWatch::start(client.clone(), changed.clone(), relist.clone()),
         pods: PodWatch::new(client.clone(), endpoints, changed.clone()),
         probe_failure: probe::start(client.clone(), changed.clone()),
         cni: cni::poll(client.clone(), changed.clone()),
     };
-    let config_maps = ConfigMaps::new(client, changed, asked.clone());
+    let config_maps = ConfigMaps::new(client, changed, relist.clone());
     let (sender, receiver) = watch::channel(Arc::new(Desired::default()));
-    tokio::spawn(publish(stores, config_maps, given, changes, endpoint_changes, sender));
+    tokio::spawn(publish(stores, config_maps, config, changes, endpoint_changes, sender));
     receiver
 }
 
@@ -125,21 +127,21 @@ pub fn watch_cluster(
 struct Reader {
     stores: Stores,
     config_maps: ConfigMaps,
-    given: StaticConfig,
-    seen: Seen,
+    config: StaticConfig,
+    cache: ObjectCache,
 }
 
 impl Reader {
     /// Reads on a blocking thread. A large list takes seconds to parse, and raft heartbeats share the runtime.
     async fn read(mut self) -> Option<(Reader, Desired)> {
         let read = spawn_blocking(move || {
-            let mut desired = self.stores.desired(&self.given, &mut self.seen);
+            let mut desired = self.stores.desired(&self.config, &mut self.cache);
             desired.listed = desired.listed.min(self.config_maps.listed());
             desired.lists = lists(&desired, &mut self.config_maps);
             (self, desired)
         });
         let (mut reader, mut desired) = read.await.ok()?;
-        reader.stores.pods.read(&mut desired, EXTRAS).await;
+        reader.stores.pods.read(&mut desired, OPTIONAL_LIST_TIMEOUT).await;
         Some((reader, desired))
     }
 }
@@ -147,11 +149,50 @@ impl Reader {
 async fn publish(
     stores: Stores,
     config_maps: ConfigMaps,
-    given: StaticConfig,
+    config: StaticConfig,
     mut changes: mpsc::Receiver<()>,
     mut endpoint_changes: mpsc::Receiver<()>,
     sender: watch::Sender<Arc<Desired>>,
 ) {
+    if !wait_for_first_lists(&stores, &mut changes, &sender).await {
+        return;
+    }
+    stores.wait_for_optional_lists().await;
+
+    let mut reader = Reader { stores, config_maps, config, cache: ObjectCache::default() };
+    while let Some((next, desired)) = reader.read().await {
+        reader = next;
+        let next_batch = sleep(MAX_BATCH_TIME.min(BATCH_TIME_PER_SERVICE * desired.endpoints.len() as u32));
+        sender.send_if_modified(|current| {
+            let changed = **current != desired;
+            if changed {
+                *current = Arc::new(desired);
+            }
+            changed
+        });
+        let settled = async {
+            changes.recv().await?;
+            debounce(&mut changes, QUIET_PERIOD).await;
+            next_batch.await;
+            // The next read covers any change that has arrived meanwhile.
+            let _ = changes.try_recv();
+            Some(())
+        };
+        tokio::select! {
+            () = sender.closed() => return,
+            outcome = settled => if outcome.is_none() { return },
+            // Endpoints do not wait for other changes to settle: a node without ready pods must stop getting connections.
+            Some(()) = endpoint_changes.recv() => sleep(ENDPOINT_DELAY).await,
+        }
+    }
+}
+
+/// Waits until the policies and the nodes have been listed, and publishes API errors meanwhile. Returns false if a watch has ended.
+async fn wait_for_first_lists(
+    stores: &Stores,
+    changes: &mut mpsc::Receiver<()>,
+    sender: &watch::Sender<Arc<Desired>>,
+) -> bool {
     let ready = async {
         for store in &stores.objects {
             store.ready().await?;
@@ -167,34 +208,8 @@ async fn publish(
         }
     };
     tokio::select! {
-        ready = ready => if ready.is_err() { return },
-        () = report_errors => return,
-    }
-    stores.wait_for_extras().await;
-    let mut reader = Reader { stores, config_maps, given, seen: Seen::default() };
-    while let Some((next, desired)) = reader.read().await {
-        reader = next;
-        let next_batch = sleep(MAX_BATCH_TIME.min(BATCH_TIME_PER_SERVICE * desired.endpoints.len() as u32));
-        sender.send_if_modified(|current| {
-            let changed = **current != desired;
-            if changed {
-                *current = Arc::new(desired);
-            }
-            changed
-        });
-        let settled = async {
-            changes.recv().await?;
-            debounce(&mut changes, QUIET).await;
-            next_batch.await;
-            _ = changes.try_recv();
-            Some(())
-        };
-        tokio::select! {
-            () = sender.closed() => return,
-            open = settled => if open.is_none() { return },
-            // Endpoints do not wait for other changes to settle: a node without ready pods must stop getting connections.
-            Some(()) = endpoint_changes.recv() => sleep(ENDPOINT_DELAY).await,
-        }
+        ready = ready => ready.is_ok(),
+        () = report_errors => false,
     }
 }
 
@@ -211,17 +226,17 @@ impl StaticConfig {
     fn node(&self, node: &Node, api_servers: &[ControlEndpoint]) -> NodeObject {
         let addresses = node.addresses();
         let labels = node.labels();
-        let asked = |asked: &BTreeMap<String, String>| {
-            asked.iter().all(|(key, value)| labels.get(key) == Some(value))
+        let is_selected = |selector: &BTreeMap<String, String>| {
+            selector.iter().all(|(key, value)| labels.get(key) == Some(value))
         };
         NodeObject {
-            since: node.creation_timestamp().map_or(0, |made| made.0.as_millisecond()),
-            runs_agent: self.agents_on.as_ref().map(asked),
+            since: node.creation_timestamp().map_or(0, |created| created.0.as_millisecond()),
+            runs_agent: self.agents_on.as_ref().map(is_selected),
             labels: labels.clone(),
             api_ports: api_servers
                 .iter()
-                .filter(|one| addresses.contains(&one.address))
-                .map(|one| one.port)
+                .filter(|server| addresses.contains(&server.address))
+                .map(|server| server.port)
                 .collect(),
             join_ports: node.join_ports(),
             addresses,
@@ -242,12 +257,12 @@ impl Stores {
             .or_else(|| self.probe_failure.borrow().clone())
     }
 
-    async fn wait_for_extras(&self) {
+    async fn wait_for_optional_lists(&self) {
         let mut cni = self.cni.clone();
         let (services, endpoints, _) = tokio::join!(
-            timeout(EXTRAS, self.services.store.wait_until_ready()),
-            timeout(EXTRAS, self.endpoints.wait_until_ready()),
-            timeout(EXTRAS, cni.changed()),
+            timeout(OPTIONAL_LIST_TIMEOUT, self.services.store.wait_until_ready()),
+            timeout(OPTIONAL_LIST_TIMEOUT, self.endpoints.wait_until_ready()),
+            timeout(OPTIONAL_LIST_TIMEOUT, cni.changed()),
         );
         if services.is_err() {
             tracing::warn!(
@@ -259,25 +274,33 @@ impl Stores {
         }
     }
 
-    fn desired(&self, given: &StaticConfig, seen: &mut Seen) -> Desired {
+    fn desired(&self, config: &StaticConfig, cache: &mut ObjectCache) -> Desired {
         // This comes first, so that the objects are at least as new as the relist that it names.
-        let listed =
-            self.listed.iter().map(|kind| kind.asked.load(Ordering::Acquire)).min().unwrap_or_default();
+        let listed = self
+            .listed
+            .iter()
+            .map(|kind| kind.relist_request.load(Ordering::Acquire))
+            .min()
+            .unwrap_or_default();
         let outages = self.listed.iter().map(|kind| kind.errors.load(Ordering::Acquire)).sum();
         let api_servers = self.api_servers();
-        let fleet = Some(given.fleet(&api_servers));
+        let fleet = Some(config.fleet(&api_servers));
         let mut desired = Desired { synced: true, fleet, listed, outages, ..Desired::default() };
-        let mut next = Seen::default();
+        let mut next = ObjectCache::default();
         for store in &self.objects {
-            store.read(seen, &mut next, &mut desired);
+            store.read(cache, &mut next, &mut desired);
         }
         desired.api_error = self.api_error();
         self.approvals.read(&mut desired);
         desired.cni = self.cni.borrow().clone();
         desired.nodes = Some(
-            self.nodes.state().iter().map(|node| (node.name_any(), given.node(node, &api_servers))).collect(),
+            self.nodes
+                .state()
+                .iter()
+                .map(|node| (node.name_any(), config.node(node, &api_servers)))
+                .collect(),
         );
-        *seen = next;
+        *cache = next;
         self.services.read(&mut desired);
         desired.endpoints_unread = api_servers.is_empty();
         self.namespaces.read(&mut desired);
@@ -285,16 +308,16 @@ impl Stores {
     }
 
     fn api_servers(&self) -> Vec<ControlEndpoint> {
-        let mut found = BTreeSet::new();
+        let mut servers = BTreeSet::new();
         for slice in self.endpoints.state() {
             let ports: Vec<u16> =
                 slice.ports.iter().flatten().filter_map(|port| port.port?.try_into().ok()).collect();
             let addresses = slice.endpoints.iter().flat_map(|endpoint| &endpoint.addresses);
             for address in addresses.filter_map(|address| address.parse().ok()) {
-                found.extend(ports.iter().map(|port| ControlEndpoint { address, port: *port }));
+                servers.extend(ports.iter().map(|port| ControlEndpoint { address, port: *port }));
             }
         }
-        found.into_iter().collect()
+        servers.into_iter().collect()
     }
 }
 
@@ -303,7 +326,7 @@ fn is_read<E>(ready: impl Future<Output = Result<(), E>>) -> bool {
     ready.now_or_never().is_some_and(|ready| ready.is_ok())
 }
 
-/// What the sets draw from.
+/// Returns the state of each ConfigMap and file that a set refers to.
 fn lists(desired: &Desired, config_maps: &mut ConfigMaps) -> BTreeMap<ListRef, ListState> {
     let sets = desired.objects.values().filter_map(|object| match object.as_ref() {
         Object::Set(set) => Some(&set.spec),
@@ -313,7 +336,8 @@ fn lists(desired: &Desired, config_maps: &mut ConfigMaps) -> BTreeMap<ListRef, L
         | Object::BgpPeer(_)
         | Object::AddressPool(_) => None,
     });
-    let (mut wanted, mut files) = (BTreeSet::<(ConfigMapList, Reading)>::new(), BTreeMap::new());
+    let mut wanted = BTreeSet::<(ConfigMapList, Reading)>::new();
+    let mut files = BTreeMap::new();
     for set in sets {
         let reading = Reading::of(set);
         wanted.extend(set.config_maps.iter().map(|list| (list.clone(), reading.clone())));

@@ -39,10 +39,10 @@ impl ConfigMapManifests {
     pub fn lists(&self, set: &XdpAddressSetSpec) -> BTreeMap<ListRef, ListState> {
         let reading = Reading::of(set);
         let state = |list: &ConfigMapList| {
-            let missing = || ListState { fault: Some(MISSING.to_owned()), ..ListState::default() };
-            let state = self
-                .data(list)
-                .map_or_else(missing, |data| read_manifest(data, &(list.clone(), reading.clone())));
+            let state = match self.data(list) {
+                Some(data) => read_manifest(data, &(list.clone(), reading.clone())),
+                None => ListState { fault: Some(MISSING.to_owned()), ..ListState::default() },
+            };
             let ConfigMapList { namespace, name, key } = list.clone();
             (reading.key(ListRef::ConfigMap { namespace, name, key }), state)
         };
@@ -51,10 +51,12 @@ impl ConfigMapManifests {
 
     /// `helm template` leaves the namespace out, so a ConfigMap without one matches any.
     fn data(&self, list: &ConfigMapList) -> Option<BTreeMap<String, Vec<u8>>> {
-        let named = || self.0.iter().filter(|one| one.metadata.name.as_ref() == Some(&list.name));
-        let exact = named().find(|one| one.metadata.namespace.as_ref() == Some(&list.namespace));
-        let found = exact.or_else(|| named().find(|one| one.metadata.namespace.is_none()))?.clone();
-        let text = found.data.into_iter().flatten().map(|(key, text)| (key, text.into_bytes()));
-        Some(text.chain(found.binary_data.into_iter().flatten().map(|(key, bytes)| (key, bytes.0))).collect())
+        let named = || self.0.iter().filter(|manifest| manifest.metadata.name.as_ref() == Some(&list.name));
+        let exact = named().find(|manifest| manifest.metadata.namespace.as_ref() == Some(&list.namespace));
+        let config_map =
+            exact.or_else(|| named().find(|manifest| manifest.metadata.namespace.is_none()))?.clone();
+        let text = config_map.data.into_iter().flatten().map(|(key, text)| (key, text.into_bytes()));
+        let binary = config_map.binary_data.into_iter().flatten().map(|(key, bytes)| (key, bytes.0));
+        Some(text.chain(binary).collect())
     }
 }

@@ -157,7 +157,7 @@ fn errors_name_the_line_the_field_and_the_fix() {
 }
 
 #[test]
-fn a_duration_without_a_unit_is_told_the_unit() {
+fn the_error_for_a_bare_duration_suggests_a_unit() {
     for (kind, spec) in [
         ("XdpProtection", "interfaces: {names: [eth0]}, holdDown: 90"),
         ("XdpAddressSet", "feeds: [{url: 'https://feeds.example/', interval: 90}]"),

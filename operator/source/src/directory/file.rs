@@ -12,6 +12,8 @@ use sluice_sets::to_utf8;
 
 /// The size limit of a YAML file. An API server accepts 1.5 MB for each object.
 pub const MAX_FILE_BYTES: u64 = 4 << 20;
+/// Linux's error number for too many levels of symbolic links.
+const LINUX_ELOOP: i32 = 40;
 
 /// Identifies one version of a file. The change time also reveals a `chmod`, and a copy that preserves the modification time.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,14 +41,15 @@ impl Stamp {
     }
 }
 
-/// The whole of a regular file with at most so many bytes.
+/// Reads a regular file that has at most `limit` bytes.
 pub fn read_bytes(file: &Path, limit: u64) -> Result<Vec<u8>, Problem> {
     let problem = |message: String| Problem { place: file.display().to_string(), message };
     let metadata = fs::metadata(file).map_err(|error| problem(read_failure(file, &error)))?;
     if metadata.len() > limit {
-        let (found, limit) = (metadata.len() >> 20, limit >> 20);
+        let size_mib = metadata.len() >> 20;
+        let limit_mib = limit >> 20;
         return Err(problem(format!(
-            "the file has {found} MiB, more than the {limit} MiB allowed: split it"
+            "the file has {size_mib} MiB, more than the {limit_mib} MiB allowed: split it"
         )));
     }
     if !metadata.is_file() {
@@ -81,10 +84,13 @@ pub fn read_limited(input: impl Read) -> Result<String, String> {
 fn decode(bytes: &[u8]) -> Result<String, String> {
     let bytes = to_utf8(bytes);
     for (index, line) in bytes.split(|byte| *byte == b'\n').enumerate() {
-        let Some(first) = line.utf8_chunks().next().filter(|chunk| !chunk.invalid().is_empty()) else {
+        let Some(first_chunk) = line.utf8_chunks().next() else { continue };
+        if first_chunk.invalid().is_empty() {
             continue;
-        };
-        if !first.valid().trim_start().starts_with('#') && !first.valid().contains(" #") {
+        }
+        let valid_start = first_chunk.valid();
+        let is_in_comment = valid_start.trim_start().starts_with('#') || valid_start.contains(" #");
+        if !is_in_comment {
             return Err(format!("line {} is not UTF-8 text: save the file as UTF-8", index + 1));
         }
     }
@@ -92,14 +98,13 @@ fn decode(bytes: &[u8]) -> Result<String, String> {
 }
 
 fn read_failure(file: &Path, error: &io::Error) -> String {
-    match error.raw_os_error() {
-        Some(40) if cfg!(target_os = "linux") => "a symbolic link loop: point it at a file".to_owned(),
-        _ if error.kind() == io::ErrorKind::NotFound && file.is_symlink() => {
-            "a dangling symbolic link: point it at a file".to_owned()
-        }
-        _ if error.kind() == io::ErrorKind::NotFound => {
-            "there is no such file: create it, or remove the reference".to_owned()
-        }
-        _ => format!("cannot be read: {error}"),
+    if cfg!(target_os = "linux") && error.raw_os_error() == Some(LINUX_ELOOP) {
+        "a symbolic link loop: point it at a file".to_owned()
+    } else if error.kind() != io::ErrorKind::NotFound {
+        format!("cannot be read: {error}")
+    } else if file.is_symlink() {
+        "a dangling symbolic link: point it at a file".to_owned()
+    } else {
+        "there is no such file: create it, or remove the reference".to_owned()
     }
 }

@@ -1,4 +1,4 @@
-//! Files of prefixes that address sets name.
+//! Reads the list files that address sets refer to.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -20,42 +20,30 @@ pub struct Lists {
     files: BTreeMap<(String, Reading), (Option<Stamp>, ListState)>,
     /// The files whose last valid version had entries.
     pub(super) filled: BTreeSet<String>,
-    /// These are read once they are whole.
+    /// The files that a writer still has open. They are read after it closes them.
     pub(super) unfinished: PartialWrites,
 }
 
 impl Lists {
-    /// Reads what changed of the files that these objects name, from `folder` on.
+    /// Returns the state of each list that these objects name, and reads those that have changed. Names are relative to `folder`.
     pub fn read<'a>(
         &mut self,
         folder: &Path,
         objects: impl Iterator<Item = &'a Object>,
     ) -> BTreeMap<ListRef, ListState> {
-        let sets: Vec<&XdpAddressSet> = objects.filter_map(set).collect();
-        let of_set = |set: &&XdpAddressSet| -> Vec<_> {
-            set.spec.files.iter().map(|file| (file.to_string(), Reading::of(&set.spec))).collect()
-        };
-        let wanted: BTreeSet<_> = sets.iter().flat_map(of_set).collect();
+        let sets: Vec<&XdpAddressSet> = objects.filter_map(as_set).collect();
+        let mut wanted = BTreeSet::new();
+        for set in &sets {
+            for file in &set.spec.files {
+                wanted.insert((file.to_string(), Reading::of(&set.spec)));
+            }
+        }
         self.files.retain(|key, _| wanted.contains(key));
         self.filled.retain(|file| folder.join(file).exists() || wanted.iter().any(|(name, _)| name == file));
         let mut states = BTreeMap::new();
         for (file, reading) in wanted {
-            let (stamp, state) = self.files.entry((file.clone(), reading.clone())).or_default();
-            let path = folder.join(&file);
-            let was_filled = self.filled.contains(&file);
-            match self.unfinished.read_changed(&path, stamp, || read_file(&path, &reading, was_filled)) {
-                Some(Ok(list)) => {
-                    if has_entries(&list) {
-                        self.filled.insert(file.clone());
-                    } else {
-                        self.filled.remove(&file);
-                    }
-                    *state = ListState { good: Some(Arc::new(list)), ..ListState::default() };
-                }
-                Some(Err(fault)) => state.fault = Some(fault),
-                None => {}
-            }
-            states.insert(reading.key(ListRef::File(file)), state.clone());
+            let state = self.refresh(folder, &file, &reading);
+            states.insert(reading.key(ListRef::File(file)), state);
         }
         for set in sets {
             for ConfigMapList { namespace, name, key } in set.spec.config_maps.iter().cloned() {
@@ -65,6 +53,26 @@ impl Lists {
             }
         }
         states
+    }
+
+    /// Reads the file if it has changed, and returns its state. A fault keeps the last valid list.
+    fn refresh(&mut self, folder: &Path, file: &str, reading: &Reading) -> ListState {
+        let (stamp, state) = self.files.entry((file.to_owned(), reading.clone())).or_default();
+        let path = folder.join(file);
+        let was_filled = self.filled.contains(file);
+        match self.unfinished.read_changed(&path, stamp, || read_file(&path, reading, was_filled)) {
+            Some(Ok(list)) => {
+                if has_entries(&list) {
+                    self.filled.insert(file.to_owned());
+                } else {
+                    self.filled.remove(file);
+                }
+                *state = ListState { good: Some(Arc::new(list)), ..ListState::default() };
+            }
+            Some(Err(fault)) => state.fault = Some(fault),
+            None => {}
+        }
+        state.clone()
     }
 
     /// Returns the paths of the lists that were read last.
@@ -80,7 +88,7 @@ impl Lists {
     }
 }
 
-fn set(object: &Object) -> Option<&XdpAddressSet> {
+fn as_set(object: &Object) -> Option<&XdpAddressSet> {
     match object {
         Object::Set(set) => Some(set),
         Object::Filter(_)
@@ -101,7 +109,7 @@ fn read_file(file: &Path, reading: &Reading, was_filled: bool) -> Result<Address
     let read = if reading.is_database { read_database } else { read_columns };
     let list = read(&bytes, &reading.columns).map_err(|fault| fault.to_string())?;
     // `[]` may be the result of a failed download. Any comment is enough for a list that has no entries to lose.
-    let is_intended = || is_declared_empty(&bytes) || !was_filled && has_comment(&bytes);
+    let is_intended = || is_declared_empty(&bytes) || (!was_filled && has_comment(&bytes));
     if !has_entries(&list) && !is_intended() {
         return Err("the file has no entries: for an empty list, write the line # none".to_owned());
     }
@@ -133,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_breaks_keeps_its_last_good_reading_and_names_the_line() {
+    fn a_broken_list_keeps_its_last_valid_version_and_names_the_line() {
         let place = tempfile::tempdir().expect("a directory");
         let (folder, file) = (place.path(), place.path().join("lists/a.txt"));
         fs::create_dir(folder.join("lists")).expect("made");
@@ -156,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_without_addresses_has_a_word_that_it_is_meant() {
+    fn a_list_without_addresses_must_be_marked_as_intended() {
         let place = tempfile::tempdir().expect("a directory");
         let (mut lists, objects) = (Lists::default(), [naming(&["a.txt"])]);
         for (text, entries, is_sound) in [

@@ -8,7 +8,7 @@ use sluice_crds::{API_VERSION, Kind, XdpLoadBalancer, nearest, object_schema, un
 use sluice_index::{Object, ObjectKey, Problem};
 use sluice_plan::Fleet;
 
-use super::schema::{Mismatch, mismatches, normalize};
+use super::schema::{Mismatch, collect_mismatches, normalize};
 use crate::yaml::{Origin, YamlFile};
 
 /// One object of a file.
@@ -27,7 +27,8 @@ pub fn parse_documents(file: &Path, text: &str) -> Result<Vec<Document>, Vec<Pro
     let mut pending = YamlFile::new(file, text).documents().map_err(|problem| vec![problem])?;
     pending.reverse();
     let is_kustomization = file.file_stem().is_some_and(|name| name == "kustomization");
-    let (mut documents, mut problems) = (Vec::new(), Vec::new());
+    let mut documents = Vec::new();
+    let mut problems = Vec::new();
     while let Some((origin, mut value)) = pending.pop() {
         if let Some((path, items)) = take_items(&mut value) {
             let located = |(index, item)| (origin.item(&format!("{path}[{index}]")), item);
@@ -35,19 +36,21 @@ pub fn parse_documents(file: &Path, text: &str) -> Result<Vec<Document>, Vec<Pro
         } else if !is_foreign(&value, is_kustomization) {
             match parse_object(origin, value) {
                 Ok(document) => documents.push(document),
-                Err(found) => problems.extend(found),
+                Err(object_problems) => problems.extend(object_problems),
             }
         }
     }
     if problems.is_empty() { Ok(documents) } else { Err(problems) }
 }
 
+/// Reads and validates the fleet configuration.
+///
 /// # Errors
 /// A syntax or type error, or else every invalid value.
 pub fn parse_fleet(file: &Path, text: &str) -> Result<Fleet, Vec<Problem>> {
     let file = YamlFile::new(file, text);
-    let found = file.parse().map_err(|problem| vec![problem])?;
-    sluice_admit::admit_fleet(found).map_err(|errors| {
+    let config = file.parse().map_err(|problem| vec![problem])?;
+    sluice_admit::admit_fleet(config).map_err(|errors| {
         let problem = |error: sluice_admit::ValidationError| Problem {
             place: file.place(&error.path),
             message: file.with_hint(format!("{}: {}", error.path, error.message)),
@@ -75,7 +78,8 @@ pub(crate) fn take_items(value: &mut Value) -> Option<(&'static str, Vec<Value>)
 
 /// Whether the object belongs to another program. A policy with a mistyped `apiVersion` or `kind` must not be skipped.
 fn is_foreign(value: &Value, is_kustomization: bool) -> bool {
-    let (version, kind) = (value["apiVersion"].as_str(), value["kind"].as_str());
+    let version = value["apiVersion"].as_str();
+    let kind = value["kind"].as_str();
     if version.is_some_and(|version| version.to_ascii_lowercase().contains("sluice")) {
         return false;
     }
@@ -84,7 +88,10 @@ fn is_foreign(value: &Value, is_kustomization: bool) -> bool {
         Some("Kustomization") => true,
         // A List that gets here has no readable items.
         Some("List") => false,
-        Some(kind) => version.is_some() && !Kind::ALL.iter().any(|own| own.name().eq_ignore_ascii_case(kind)),
+        Some(kind) => {
+            version.is_some()
+                && !Kind::ALL.iter().any(|sluice_kind| sluice_kind.name().eq_ignore_ascii_case(kind))
+        }
     }
 }
 
@@ -186,16 +193,16 @@ struct Typed<'a> {
 impl Typed<'_> {
     fn read<T: DeserializeOwned>(&self) -> Result<T, Vec<Problem>> {
         serde_path_to_error::deserialize(self.value).map_err(|error| {
-            let mut found = Vec::new();
-            mismatches(self.value, object_schema(self.key.kind), "", &mut found);
-            if found.is_empty() {
+            let mut mismatches = Vec::new();
+            collect_mismatches(self.value, object_schema(self.key.kind), "", &mut mismatches);
+            if mismatches.is_empty() {
                 let message = "has a value of the wrong form: correct it, or remove the field".to_owned();
-                found.push(Mismatch { path: error.path().to_string(), message });
+                mismatches.push(Mismatch { path: error.path().to_string(), message });
             }
             let problem = |Mismatch { path, message }| {
                 self.origin.problem(&path, format!("{}: {path}: {message}", self.key))
             };
-            found.into_iter().map(problem).collect()
+            mismatches.into_iter().map(problem).collect()
         })
     }
 }

@@ -13,18 +13,18 @@ use notify::{Event, EventKind};
 use super::file::Stamp;
 
 /// A writer that has been idle for this long probably never closes the file.
-const FORGOTTEN: Duration = Duration::from_secs(600);
+const MAX_WRITER_IDLE: Duration = Duration::from_secs(600);
 
 /// The time of the last write to each open file, by canonical path.
 #[derive(Clone, Debug, Default)]
 pub struct PartialWrites(Arc<Mutex<BTreeMap<PathBuf, Instant>>>);
 
 impl PartialWrites {
-    /// True if something may be another than it was.
+    /// Records an event. Returns true if a file may have changed.
     #[cfg(target_os = "linux")]
     pub fn note(&self, event: &Event) -> bool {
         if event.need_rescan() {
-            // The end of a writer may be among what was lost.
+            // The lost events may include the closing of a file.
             self.files().clear();
         }
         match event.kind {
@@ -51,20 +51,21 @@ impl PartialWrites {
         read: impl FnOnce() -> T,
     ) -> Option<T> {
         let stamp = Stamp::of(file);
-        if stamp.is_some() && stamp == *known || self.is_open(file) {
+        let is_unchanged = stamp.is_some() && stamp == *known;
+        if is_unchanged || self.is_open(file) {
             return None;
         }
-        let found = read();
+        let contents = read();
         if Stamp::of(file) != stamp || self.is_open(file) {
             return None;
         }
         *known = stamp;
-        Some(found)
+        Some(contents)
     }
 
     fn is_open(&self, file: &Path) -> bool {
         let Ok(file) = file.canonicalize() else { return false };
-        self.files().get(&file).is_some_and(|written| written.elapsed() < FORGOTTEN)
+        self.files().get(&file).is_some_and(|written| written.elapsed() < MAX_WRITER_IDLE)
     }
 
     fn files(&self) -> MutexGuard<'_, BTreeMap<PathBuf, Instant>> {

@@ -19,25 +19,27 @@ use super::skipped::{EXTENSIONS, SkippedFiles, is_hidden};
 use crate::emptied::says_none;
 use crate::yaml::Origin;
 
-/// Of a directory, what is no policy but the fleet configuration.
+/// The file in a policy directory that holds the fleet configuration.
 pub const FLEET_FILE: &str = "fleet.yaml";
 
-const EMPTY: &str = "the file is empty, as after a failed script, so its last valid version stays active: delete the \
+const EMPTY_FILE_MESSAGE: &str = "the file is empty, as after a failed script, so its last valid version stays active: delete the \
                      file, or write the line # none";
+const UNREAD_FILE_MESSAGE: &str = "has been unreadable since the operator started and may hold any object, so all \
+                                                        deletions wait: correct or remove the file";
 
-/// A directory and what was last read of it.
+/// A policy directory with the last valid version of each file.
 #[derive(Debug)]
 pub struct Directory {
     path: PathBuf,
     files: BTreeMap<PathBuf, FileState>,
     lists: Lists,
     skipped: SkippedFiles,
-    /// `None` while it was never read.
+    /// `None` until the fleet configuration has been read.
     fleet: Option<Fleet>,
     lists_failsafe_ports: bool,
     /// The port on which other machines reach the operator.
     pub(super) operator_port: Option<u16>,
-    /// Set by the first reading: files that break or come later hold nothing that was in force before.
+    /// The first scan is complete. A file that breaks or appears after it cannot hold an active object that this process has not read.
     started: bool,
     /// The objects that this process has read. It is filled only while some file is unread.
     seen: BTreeSet<ObjectKey>,
@@ -52,7 +54,8 @@ pub struct Directory {
 #[derive(Debug, Default)]
 struct FileState {
     stamp: Option<Stamp>,
-    good: Vec<(ObjectKey, Arc<Object>, Origin)>,
+    /// The objects of the last valid version.
+    objects: Vec<(ObjectKey, Arc<Object>, Origin)>,
     /// The file has been invalid or empty since this process started, so its objects are unknown.
     unread: bool,
     /// The last valid version had objects or settings.
@@ -82,7 +85,8 @@ impl Directory {
 
     /// Continues from the history that an earlier process has saved in `file`, and keeps that file up to date.
     pub(super) fn with_history(path: &Path, file: PathBuf) -> Directory {
-        let (mut directory, history) = (Directory::new(path), HistoryFile::open(file));
+        let mut directory = Directory::new(path);
+        let history = HistoryFile::open(file);
         for name in &history.saved.files {
             let file = path.join(name);
             let state = FileState { is_filled: true, unread: !is_fleet(&file), ..FileState::default() };
@@ -111,15 +115,17 @@ impl Directory {
     /// # Errors
     /// The directory itself cannot be listed; the caller then keeps the last desired state.
     pub fn read(&mut self) -> io::Result<Desired> {
-        let found = policy_files(&self.path)?;
-        self.files.retain(|file, _| found.contains(file));
-        if !found.iter().any(|file| is_fleet(file)) {
-            (self.fleet, self.lists_failsafe_ports) = (Some(Fleet::default()), false);
+        let files = policy_files(&self.path)?;
+        self.files.retain(|file, _| files.contains(file));
+        if !files.iter().any(|file| is_fleet(file)) {
+            self.fleet = Some(Fleet::default());
+            self.lists_failsafe_ports = false;
         }
-        for file in found {
+        for file in files {
             self.read_file(&file);
         }
         self.started = true;
+
         let (mut objects, duplicates) = self.merge();
         let mut problems: Vec<Problem> =
             self.files.values().flat_map(|state| state.problems.clone()).collect();
@@ -128,12 +134,17 @@ impl Directory {
         let lists = self.lists.read(&self.path, objects.values().map(AsRef::as_ref));
         problems.extend(self.lists.problems(&self.path));
         self.save_history();
+
         let partial = self.files.values().any(|state| state.unread);
         let removed = if partial { self.removed(&objects) } else { BTreeSet::new() };
         let fleet = self.fleet.clone();
-        let with_default_ports = fleet.as_ref().filter(|_| !self.lists_failsafe_ports);
-        let ports_without_kubernetes =
-            with_default_ports.map(|fleet| fleet.ports_without_kubernetes(self.operator_port));
+        let ports_without_kubernetes = match &fleet {
+            Some(fleet) if !self.lists_failsafe_ports => {
+                Some(fleet.ports_without_kubernetes(self.operator_port))
+            }
+            _ => None,
+        };
+        // A directory never needs a relist.
         let listed = u64::MAX;
         Ok(Desired {
             synced: true,
@@ -184,22 +195,16 @@ impl Directory {
     /// Like [`Directory::read`], and also reports skipped files, empty files and blocked deletions, for the operator's status.
     pub(super) fn read_for_status(&mut self) -> io::Result<Desired> {
         let mut desired = self.read()?;
-        let blocks_deletions = |(file, _): (&PathBuf, _)| {
-            Problem {
+        let problem = |file: &Path, message: &str| Problem {
             place: file.display().to_string(),
-            message: "has been unreadable since the operator started and may hold any object, so all deletions wait: \
-                      correct or remove the file"
-                .to_owned(),
+            message: message.to_owned(),
+        };
+        for (file, _) in self.files.iter().filter(|(_, state)| state.is_emptied) {
+            desired.problems.push(problem(file, EMPTY_FILE_MESSAGE));
         }
-        };
-        let emptied = |(file, _): (&PathBuf, _)| Problem {
-            place: file.display().to_string(),
-            message: EMPTY.to_owned(),
-        };
-        desired.problems.extend(self.files.iter().filter(|(_, state)| state.is_emptied).map(emptied));
-        desired
-            .problems
-            .extend(self.files.iter().filter(|(_, state)| state.blocks_deletions()).map(blocks_deletions));
+        for (file, _) in self.files.iter().filter(|(_, state)| state.blocks_deletions()) {
+            desired.problems.push(problem(file, UNREAD_FILE_MESSAGE));
+        }
         desired.problems.extend(self.skipped_files());
         Ok(desired)
     }
@@ -214,7 +219,7 @@ impl Directory {
     pub fn origins(&self) -> BTreeMap<&ObjectKey, &Origin> {
         self.files
             .values()
-            .flat_map(|state| &state.good)
+            .flat_map(|state| &state.objects)
             .rev()
             .map(|(key, _, origin)| (key, origin))
             .collect()
@@ -244,34 +249,40 @@ impl Directory {
         let read = || read_text(file, MAX_FILE_BYTES).map_err(|problem| vec![problem]);
         let Some(text) = self.lists.unfinished.read_changed(file, &mut state.stamp, read) else { return };
         state.is_emptied = false;
-        let result = text.and_then(|text| match is_fleet(file) {
-            true if is_empty(&text) || state.is_filled && is_only_a_header(&text) => {
+
+        let result = text.and_then(|text| {
+            if !is_fleet(file) {
+                let documents = parse_documents(file, &text)?;
+                state.accept(documents, &text, self.started);
+            } else if is_empty(&text) || (state.is_filled && is_only_a_header(&text)) {
                 state.is_emptied = true;
-                Ok(())
-            }
-            true => parse_fleet(file, &text).map(|fleet| {
+            } else {
+                self.fleet = Some(parse_fleet(file, &text)?);
+                self.lists_failsafe_ports = lists_failsafe_ports(file, &text);
                 state.is_filled = !has_only_comments(&text);
-                (self.fleet, self.lists_failsafe_ports) = (Some(fleet), lists_failsafe_ports(file, &text));
-            }),
-            false => {
-                parse_documents(file, &text).map(|documents| state.accept(documents, &text, self.started))
             }
+            Ok(())
         });
+
         state.problems = result.err().unwrap_or_default();
-        state.unread |= !self.started && !is_fleet(file) && !state.problems.is_empty();
+        if !self.started && !is_fleet(file) && !state.problems.is_empty() {
+            state.unread = true;
+        }
     }
 
     /// Collects the objects of all files, and reports duplicates. The file that already provides an object keeps it, even while
     /// that file is unread. Otherwise the first file in order wins.
     fn merge(&mut self) -> (BTreeMap<ObjectKey, Arc<Object>>, Vec<Problem>) {
-        let mut found = Vec::new();
+        let mut candidates = Vec::new();
         for (file, state) in &self.files {
-            found.extend(state.good.iter().map(|(key, object, _)| (file, key, object)));
+            candidates.extend(state.objects.iter().map(|(key, object, _)| (file, key, object)));
         }
-        found.sort_by_key(|&(file, key, _)| self.owners.get(key) != Some(file));
+        candidates.sort_by_key(|&(file, key, _)| self.owners.get(key) != Some(file));
         self.owners.retain(|_, file| self.files.get(file.as_path()).is_some_and(|state| state.unread));
-        let (mut objects, mut problems) = (BTreeMap::new(), Vec::new());
-        for (file, key, object) in found {
+
+        let mut objects = BTreeMap::new();
+        let mut problems = Vec::new();
+        for (file, key, object) in candidates {
             if let Some(owner) = self.owners.get(key) {
                 let message =
                     format!("{key} is already in {}: rename or remove one of them", owner.display());
@@ -292,14 +303,15 @@ impl FileState {
 
     /// Takes the file's new objects. A file loses all its objects only if it says `# none`.
     fn accept(&mut self, documents: Vec<Document>, text: &str, started: bool) {
-        if is_empty(text) && !started || self.unread && is_only_a_header(text) {
-            (self.is_emptied, self.unread) = (true, true);
+        if (is_empty(text) && !started) || (self.unread && is_only_a_header(text)) {
+            self.is_emptied = true;
+            self.unread = true;
         } else if documents.is_empty() && self.is_filled && !says_none(text.as_bytes()) {
             self.is_emptied = true;
         } else {
             let shared = |Document { key, object, origin }| (key, Arc::new(object), origin);
-            self.good = documents.into_iter().map(shared).collect();
-            self.is_filled = !self.good.is_empty();
+            self.objects = documents.into_iter().map(shared).collect();
+            self.is_filled = !self.objects.is_empty();
             self.unread = false;
         }
     }
@@ -323,7 +335,7 @@ fn is_fleet(file: &Path) -> bool {
     file.file_name().is_some_and(|name| name == FLEET_FILE)
 }
 
-/// Files directly in the directory, in order; hidden ones and editors' leftovers are none.
+/// Returns the YAML and JSON files directly in the directory, sorted. It skips hidden files and editors' backups.
 fn policy_files(path: &Path) -> io::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for entry in fs::read_dir(path)? {

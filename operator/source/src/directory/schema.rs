@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 /// The most characters of a value that a message quotes.
-const MAX_QUOTED: usize = 64;
+const MAX_QUOTED_CHARS: usize = 64;
 /// Larger numbers lose digits in floating-point notation.
 const MAX_EXACT_FLOAT: f64 = (1u64 << 53) as f64;
 
@@ -11,7 +11,9 @@ const MAX_EXACT_FLOAT: f64 = (1u64 << 53) as f64;
 pub fn normalize(value: &mut Value, schema: &Value, field: &str) {
     match value {
         Value::Object(fields) => {
-            fields.iter_mut().for_each(|(name, value)| normalize(value, &schema["properties"][name], name));
+            for (name, value) in fields {
+                normalize(value, &schema["properties"][name.as_str()], name);
+            }
         }
         Value::Array(items) => {
             let schema = &schema["items"];
@@ -55,24 +57,25 @@ pub struct Mismatch {
 }
 
 /// Finds wrong types, unknown choices and missing fields. Other limits are left to validation, which explains them better.
-pub fn mismatches(value: &Value, schema: &Value, path: &str, found: &mut Vec<Mismatch>) {
+pub fn collect_mismatches(value: &Value, schema: &Value, path: &str, mismatches: &mut Vec<Mismatch>) {
     if !fits(value, schema) {
         let message = format!("{}: write {}", describe(value), advice(value, schema, path));
-        return found.push(Mismatch { path: path.to_owned(), message });
+        mismatches.push(Mismatch { path: path.to_owned(), message });
+        return;
     }
     let child = |name: &str| if path.is_empty() { name.to_owned() } else { format!("{path}.{name}") };
     if let Value::Object(fields) = value {
         for name in texts(&schema["required"]).filter(|name| !fields.contains_key(*name)) {
             let wanted = advice(&Value::Null, &schema["properties"][name], name);
-            found.push(Mismatch { path: child(name), message: format!("is missing: write {wanted}") });
+            mismatches.push(Mismatch { path: child(name), message: format!("is missing: write {wanted}") });
         }
         for (name, value) in fields {
             let schema = schema["properties"].get(name).unwrap_or(&schema["additionalProperties"]);
-            mismatches(value, schema, &child(name), found);
+            collect_mismatches(value, schema, &child(name), mismatches);
         }
     }
     for (index, item) in value.as_array().into_iter().flatten().enumerate() {
-        mismatches(item, &schema["items"], &format!("{path}[{index}]"), found);
+        collect_mismatches(item, &schema["items"], &format!("{path}[{index}]"), mismatches);
     }
 }
 
@@ -89,10 +92,12 @@ fn fits(value: &Value, schema: &Value) -> bool {
     match (type_of(schema), value) {
         (None, _) => true,
         (_, Value::Null) => schema["nullable"] == true,
-        (Some("string"), Value::String(_)) => schema["enum"].as_array().is_none_or(|all| all.contains(value)),
+        (Some("string"), Value::String(_)) => {
+            schema["enum"].as_array().is_none_or(|choices| choices.contains(value))
+        }
         (Some("integer"), Value::Number(number)) => {
-            let (least, most) = bounds(schema);
-            number.as_i128().is_some_and(|number| (least..=most).contains(&number))
+            let (minimum, maximum) = bounds(schema);
+            number.as_i128().is_some_and(|number| (minimum..=maximum).contains(&number))
         }
         (Some(wanted), _) => match value {
             Value::Number(_) => wanted == "number",
@@ -104,14 +109,15 @@ fn fits(value: &Value, schema: &Value) -> bool {
     }
 }
 
+/// Returns the smallest and the largest integer that the schema allows.
 fn bounds(schema: &Value) -> (i128, i128) {
-    let (least, most): (i128, i128) = match schema["format"].as_str() {
+    let (minimum, maximum): (i128, i128) = match schema["format"].as_str() {
         Some("int32") => (i32::MIN.into(), i32::MAX.into()),
         Some("uint32") => (0, u32::MAX.into()),
         _ => (i64::MIN.into(), i64::MAX.into()),
     };
     let bound = |name: &str| schema[name].as_f64().map(|bound| bound as i128);
-    (bound("minimum").unwrap_or(least), bound("maximum").unwrap_or(most))
+    (bound("minimum").unwrap_or(minimum), bound("maximum").unwrap_or(maximum))
 }
 
 fn describe(value: &Value) -> String {
@@ -119,7 +125,9 @@ fn describe(value: &Value) -> String {
         Value::Null => "is empty".to_owned(),
         Value::Bool(value) => format!("found {value}"),
         Value::Number(number) => format!("found the number {number}"),
-        Value::String(text) => format!("found \"{}\"", text.chars().take(MAX_QUOTED).collect::<String>()),
+        Value::String(text) => {
+            format!("found \"{}\"", text.chars().take(MAX_QUOTED_CHARS).collect::<String>())
+        }
         Value::Array(_) => "found a list".to_owned(),
         Value::Object(_) => "found a mapping".to_owned(),
     }
@@ -140,8 +148,8 @@ fn advice(value: &Value, schema: &Value, path: &str) -> String {
         "integer" => {
             let quotes = if value.is_string() { ", without quotes or leading zeros" } else { "" };
             match bounds(schema) {
-                (least, most) if most < i64::MAX.into() => {
-                    format!("a whole number from {least} to {most}{quotes}")
+                (minimum, maximum) if maximum < i64::MAX.into() => {
+                    format!("a whole number from {minimum} to {maximum}{quotes}")
                 }
                 _ => format!("a whole number{quotes}"),
             }

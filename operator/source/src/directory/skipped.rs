@@ -32,9 +32,10 @@ impl SkippedFiles {
 
     pub fn notes(&self, directory: &Path) -> Vec<Problem> {
         let note = |file: &PathBuf| {
-            let message = match file.parent() == Some(directory) {
-                true => "is not read, because its extension is not in lower case: rename it",
-                false => "is not read, because it is in a subfolder: move it to the policy directory itself",
+            let message = if file.parent() == Some(directory) {
+                "is not read, because its extension is not in lower case: rename it"
+            } else {
+                "is not read, because it is in a subfolder: move it to the policy directory itself"
             };
             Problem { place: file.display().to_string(), message: message.to_owned() }
         };
@@ -55,26 +56,38 @@ pub fn is_hidden(path: &Path) -> bool {
 
 /// Returns the YAML and JSON files of a directory and its subfolders.
 pub fn manifest_files(directory: &Path) -> Vec<PathBuf> {
-    let own = fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
-    let is_manifest = |path: &PathBuf| {
-        !is_hidden(path) && path.extension().is_some_and(|found| EXTENSIONS.iter().any(|one| found == *one))
-    };
-    own.filter(is_manifest).chain(candidates(directory)).collect()
+    let is_manifest = |path: &PathBuf| !is_hidden(path) && EXTENSIONS.contains(&extension(path));
+    paths_in(directory).filter(is_manifest).chain(candidates(directory)).collect()
 }
 
+/// An unreadable folder counts as empty.
+fn paths_in(folder: &Path) -> impl Iterator<Item = PathBuf> {
+    fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path())
+}
+
+fn extension(path: &Path) -> &str {
+    path.extension().and_then(|extension| extension.to_str()).unwrap_or_default()
+}
+
+/// Returns the YAML and JSON files that the source does not read: those in subfolders, and those with an upper-case extension.
 fn candidates(directory: &Path) -> Vec<PathBuf> {
-    let (mut files, mut folders) = (Vec::new(), VecDeque::from([(directory.to_owned(), 0)]));
+    let mut files = Vec::new();
+    let mut folders = VecDeque::from([(directory.to_owned(), 0)]);
+    // Only the entries of subfolders count.
     let mut visited = 0;
-    while let Some((folder, depth)) = folders.pop_front().filter(|_| visited < MAX_ENTRIES) {
-        let paths = fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
-        for path in paths.filter(|path| !is_hidden(path)) {
-            visited += usize::from(depth > 0);
-            let extension = path.extension().and_then(|extension| extension.to_str()).unwrap_or_default();
+    while visited < MAX_ENTRIES
+        && let Some((folder, depth)) = folders.pop_front()
+    {
+        for path in paths_in(&folder).filter(|path| !is_hidden(path)) {
+            if depth > 0 {
+                visited += 1;
+            }
+            let extension = extension(&path);
             let is_read = depth == 0 && EXTENSIONS.contains(&extension);
             if is_read || visited > MAX_ENTRIES {
                 continue;
             }
-            if EXTENSIONS.contains(&&*extension.to_ascii_lowercase()) {
+            if EXTENSIONS.contains(&extension.to_ascii_lowercase().as_str()) {
                 files.push(path);
             } else if depth < MAX_DEPTH && path.is_dir() {
                 folders.push_back((path, depth + 1));

@@ -17,11 +17,11 @@ use super::watch_list::WatchList;
 use crate::debounce::debounce;
 
 /// Events within this time, such as an editor's write, rename and chmod, cause one scan.
-const QUIET: Duration = Duration::from_millis(10);
+const QUIET_PERIOD: Duration = Duration::from_millis(10);
 /// Editors, `git checkout` and `install` remove a file before they write it again. A deletion waits this long for the new file.
 const DELETION_GRACE: Duration = Duration::from_millis(250);
 /// The interval of scans without an event. Some file systems, such as NFS, have no events.
-const POLL: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Debug, thiserror::Error)]
 pub enum WatchError {
@@ -40,32 +40,36 @@ pub async fn watch(
     history: Option<PathBuf>,
     operator_port: Option<u16>,
 ) -> Result<watch::Receiver<Arc<Desired>>, WatchError> {
-    let shown = || path.display().to_string();
-    let mut directory =
-        history.map_or_else(|| Directory::new(path), |file| Directory::with_history(path, file));
+    let read_error = |source| WatchError::Read { path: path.display().to_string(), source };
+    let watch_error = |source| WatchError::Watch { path: path.display().to_string(), source };
+
+    let mut directory = match history {
+        Some(file) => Directory::with_history(path, file),
+        None => Directory::new(path),
+    };
     directory.operator_port = operator_port;
+
     let unfinished = directory.unfinished();
-    let (event, events) = mpsc::channel(1);
-    let (list, current) = watch::channel(WatchList::new(path, std::iter::empty()));
-    let mut watcher = notify::recommended_watcher(move |found: notify::Result<notify::Event>| {
-        let matters = |found: &notify::Event| {
-            found.need_rescan() || found.paths.iter().any(|path| current.borrow().concerns(path))
-        };
-        if found.is_ok_and(|found| matters(&found) && unfinished.note(&found)) {
+    let (scan_due, events) = mpsc::channel(1);
+    let (list, current_list) = watch::channel(WatchList::new(path, std::iter::empty()));
+    let on_event = move |event: notify::Result<notify::Event>| {
+        let Ok(event) = event else { return };
+        let is_relevant =
+            event.need_rescan() || event.paths.iter().any(|path| current_list.borrow().concerns(path));
+        if is_relevant && unfinished.note(&event) {
             // A full channel means that a scan is due already.
-            let _ = event.try_send(());
+            let _ = scan_due.try_send(());
         }
-    })
-    .map_err(|source| WatchError::Watch { path: shown(), source })?;
-    let canonical = path.canonicalize().map_err(|source| WatchError::Read { path: shown(), source })?;
-    watcher
-        .watch(&canonical, RecursiveMode::NonRecursive)
-        .map_err(|source| WatchError::Watch { path: shown(), source })?;
-    let first = directory.read_for_status().map_err(|source| WatchError::Read { path: shown(), source })?;
+    };
+    let mut watcher = notify::recommended_watcher(on_event).map_err(watch_error)?;
+    let canonical = path.canonicalize().map_err(read_error)?;
+    watcher.watch(&canonical, RecursiveMode::NonRecursive).map_err(watch_error)?;
+
+    let first = directory.read_for_status().map_err(read_error)?;
     let (sender, receiver) = watch::channel(Arc::new(first));
-    let mut followed = Followed { directory, watcher, list, folders: BTreeMap::new() };
-    followed.refresh(&sender);
-    tokio::spawn(followed.follow(events, sender));
+    let mut watched = WatchedDirectory { directory, watcher, list, folders: BTreeMap::new() };
+    watched.refresh(&sender);
+    tokio::spawn(watched.follow(events, sender));
     Ok(receiver)
 }
 
@@ -73,7 +77,7 @@ pub async fn watch(
 type FolderId = (u64, Option<SystemTime>);
 
 /// The directory with its inotify watches.
-struct Followed {
+struct WatchedDirectory {
     directory: Directory,
     /// Dropping it ends the events.
     watcher: notify::RecommendedWatcher,
@@ -81,19 +85,19 @@ struct Followed {
     folders: BTreeMap<PathBuf, FolderId>,
 }
 
-impl Followed {
+impl WatchedDirectory {
     /// Scans after each change, on a blocking thread. A large list takes seconds to parse, and raft heartbeats share the runtime.
     async fn follow(mut self, mut events: mpsc::Receiver<()>, sender: watch::Sender<Arc<Desired>>) {
         loop {
             tokio::select! {
                 () = sender.closed() => return,
-                event = timeout(POLL, events.recv()) => {
+                event = timeout(POLL_INTERVAL, events.recv()) => {
                     if let Ok(None) = event {
                         return;
                     }
                 }
             }
-            debounce(&mut events, QUIET).await;
+            debounce(&mut events, QUIET_PERIOD).await;
             if self.directory.lacks_a_file() {
                 sleep(DELETION_GRACE).await;
             }
@@ -145,15 +149,15 @@ fn publish(directory: &mut Directory, sender: &watch::Sender<Arc<Desired>>) {
             }
             changed
         }),
-        // A directory that vanished says nothing about its policies: the last good state stays.
+        // A missing directory does not imply that its policies were deleted, so the last valid state stays.
         Err(error) => sender.send_if_modified(|current| {
             let message = format!("the policy directory cannot be read: {error}");
             let problem = Problem { place: "source".to_owned(), message };
             let changed = !current.problems.contains(&problem);
             if changed {
-                let mut held = (**current).clone();
-                held.problems.push(problem);
-                *current = Arc::new(held);
+                let mut last_valid = (**current).clone();
+                last_valid.problems.push(problem);
+                *current = Arc::new(last_valid);
             }
             changed
         }),
@@ -173,7 +177,7 @@ mod tests {
     const PATIENCE: Duration = Duration::from_secs(9);
 
     #[tokio::test]
-    async fn a_list_is_in_force_once_its_writer_is_done() {
+    async fn a_list_is_read_after_its_writer_closes_it() {
         let place = tempfile::tempdir().expect("a directory");
         let (folder, list) = (place.path(), place.path().join("bad.txt"));
         let save = |name: &str| {
@@ -248,7 +252,7 @@ mod tests {
         });
         release.send(()).expect("held");
         fs::write(place.path().join("a.yaml"), filter("a")).expect("written");
-        sleep(20 * QUIET).await;
+        sleep(20 * QUIET_PERIOD).await;
         _ = release.send(());
         assert!(holder.join().expect("no panic"), "the scan blocked the runtime");
         assert_eq!(names_with(&mut desired, "a").await, ["a"]);
@@ -261,7 +265,7 @@ mod tests {
         fs::write(&file, filter("a")).expect("written");
         let mut desired = watch(place.path(), None, None).await.expect("watched");
         fs::remove_file(&file).expect("removed");
-        sleep(5 * QUIET).await;
+        sleep(5 * QUIET_PERIOD).await;
         fs::write(&file, filter("b")).expect("written");
         timeout(PATIENCE, desired.changed()).await.expect("in time").expect("watched");
         assert_eq!(desired.borrow().objects.len(), 1);

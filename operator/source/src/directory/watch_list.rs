@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{self, Component, Path, PathBuf};
 
-/// The kernel's limit for one path. It also ends a cycle of links.
+/// The kernel's limit for each path. It also ends a cycle of links.
 const MAX_LINKS: usize = 40;
 
 /// All paths have a canonical parent, so they compare equal to the paths in events.
@@ -37,12 +37,15 @@ impl WatchList {
     /// Like `fs::canonicalize`, but records each link and accepts a path that does not exist.
     fn resolve(&mut self, path: &Path) -> PathBuf {
         let mut rest = path::absolute(path).unwrap_or_else(|_| path.to_owned());
-        let (mut resolved, mut links) = (PathBuf::new(), 0);
+        let mut resolved = PathBuf::new();
+        let mut links = 0;
         loop {
             let mut components = rest.components();
             let Some(first) = components.next() else { return resolved };
             match first {
-                Component::ParentDir => _ = resolved.pop(),
+                Component::ParentDir => {
+                    resolved.pop();
+                }
                 Component::CurDir => {}
                 other => resolved.push(other),
             }
@@ -52,7 +55,8 @@ impl WatchList {
             {
                 self.entries.insert(resolved.clone());
                 resolved.pop();
-                (rest, links) = (target.join(rest), links + 1);
+                rest = target.join(rest);
+                links += 1;
             }
         }
     }

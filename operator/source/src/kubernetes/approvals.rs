@@ -13,7 +13,8 @@ pub struct Approvals(Store<DeserializeGuard<XdpMitigation>>);
 
 impl Approvals {
     pub fn watch(client: Client, changed: mpsc::Sender<()>) -> Approvals {
-        Approvals(reflect_if_defined(Api::all(client), changed, never()).0)
+        let (store, _, _) = reflect_if_defined(Api::all(client), changed, never());
+        Approvals(store)
     }
 
     pub fn read(&self, desired: &mut Desired) {
@@ -25,7 +26,7 @@ impl Approvals {
             match mitigation.annotations().get(APPROVAL_ANNOTATION).map(String::as_str) {
                 None => {}
                 Some(value @ ("approved" | "rejected")) => {
-                    _ = desired.approvals.insert(name, value == "approved")
+                    desired.approvals.insert(name, value == "approved");
                 }
                 Some(other) => desired.problems.push(Problem {
                     place: format!("{}/{name}", Kind::XdpMitigation),

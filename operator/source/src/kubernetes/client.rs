@@ -1,5 +1,4 @@
-//! The way to the API server for watches. Nobody waits for what a watch says, so one that is dead looks like a quiet cluster:
-//! each step of it has a limit.
+//! The API client for watches. A dead watch looks like a quiet cluster, so each of its steps has a timeout.
 
 use std::time::Duration;
 
@@ -12,32 +11,35 @@ use tower::BoxError;
 use tower::timeout::TimeoutLayer;
 use tower_http::map_response_body::MapResponseBodyLayer;
 
-/// For the head of an answer, with the client's own retries. A busy API server keeps a request in its queue for half of this.
-const ANSWER: Duration = Duration::from_secs(30);
-/// After so many seconds the server ends a watch, and the next goes on from there.
+/// Limits the wait for a response's headers, including the client's retries. A busy API server queues a request for half as long.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The server ends a watch after this many seconds. The next watch continues from the same resource version.
 const WATCH_SECONDS: u32 = 30;
-/// One that it does not end is an error after this, so that all is listed anew: the next server may have an older store. Two seconds
-/// later the watcher would go on from the version that it knew, and not say so.
-const SILENCE: Duration = Duration::from_secs(WATCH_SECONDS as u64 + 3);
+/// A watch that is silent for this long fails. That causes a relist, which is needed because the next server may have an older store.
+/// Two seconds later, the watcher would silently resume from its last resource version.
+const READ_TIMEOUT: Duration = Duration::from_secs(WATCH_SECONDS as u64 + 3);
 
-/// A client with a new connection for each request. Watches begin anew at the moment when connections end: one that was kept is
-/// likely dead then, and a request that is handed to it while it closes may get neither answer nor error.
+/// Returns a client that opens a new connection for each request. Watches restart when connections end, so a pooled connection is
+/// probably dead by then. A request on a closing connection may get neither a response nor an error.
 ///
 /// # Errors
 /// Certificates or credentials of the configuration cannot be used.
 pub fn watching_client(mut config: Config) -> Result<Client, kube::Error> {
     config.headers.push((CONNECTION, HeaderValue::from_static("close")));
-    config.read_timeout = Some(SILENCE);
-    let cuts = MapResponseBodyLayer::new(|body| BodyExt::map_err(body, broke_off));
-    Ok(ClientBuilder::try_from(config)?.with_layer(&TimeoutLayer::new(ANSWER)).with_layer(&cuts).build())
+    config.read_timeout = Some(READ_TIMEOUT);
+    let hide_sources = MapResponseBodyLayer::new(|body| BodyExt::map_err(body, interrupted_error));
+    Ok(ClientBuilder::try_from(config)?
+        .with_layer(&TimeoutLayer::new(RESPONSE_TIMEOUT))
+        .with_layer(&hide_sources)
+        .build())
 }
 
-/// Without its cause: where that is a connection that closed, the watcher would go on from the version that it knew, too.
-fn broke_off(error: BoxError) -> BoxError {
+/// Removes the error's source. If that were a closed connection, the watcher would resume from its last resource version.
+fn interrupted_error(error: BoxError) -> BoxError {
     format!("the response was interrupted: {error}").into()
 }
 
-/// Of all objects, in watches so short that a server whose host is lost is soon left.
+/// Watches all objects. The watches are short, so that the client soon leaves a server whose host has failed.
 pub fn short_watches() -> watcher::Config {
     watcher::Config::default().timeout(WATCH_SECONDS)
 }
@@ -104,7 +106,7 @@ mod tests {
         let request = http::Request::get("/").body(kube::client::Body::empty()).unwrap();
         let (head, _open) = tokio::join!(client.send(request), answer(&listener, 1000, "{"));
         tokio::time::pause();
-        timeout(2 * SILENCE, head.unwrap().collect()).await.expect("it ends").unwrap_err();
+        timeout(2 * READ_TIMEOUT, head.unwrap().collect()).await.expect("it ends").unwrap_err();
     }
 
     #[tokio::test]
@@ -122,7 +124,7 @@ mod tests {
         let (connection, _) = listener.accept().await.unwrap();
         connection.readable().await.unwrap();
         tokio::time::pause();
-        timeout(2 * ANSWER, asked).await.expect("it ends").unwrap().unwrap_err();
+        timeout(2 * RESPONSE_TIMEOUT, asked).await.expect("it ends").unwrap().unwrap_err();
     }
 
     #[tokio::test]

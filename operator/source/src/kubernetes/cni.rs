@@ -37,10 +37,9 @@ struct Pools {
 /// Returns the data of the ConfigMap `cilium-config`, or `None` without Cilium.
 pub async fn cilium_config(client: &Client) -> kube::Result<Option<BTreeMap<String, String>>> {
     for namespace in CILIUM_NAMESPACES {
-        if let Some(found) =
-            Api::<ConfigMap>::namespaced(client.clone(), namespace).get_opt("cilium-config").await?
-        {
-            return Ok(Some(found.data.unwrap_or_default()));
+        let api = Api::<ConfigMap>::namespaced(client.clone(), namespace);
+        if let Some(config_map) = api.get_opt("cilium-config").await? {
+            return Ok(Some(config_map.data.unwrap_or_default()));
         }
     }
     Ok(None)
@@ -79,8 +78,9 @@ pub(super) fn poll(client: Client, changed: mpsc::Sender<()>) -> watch::Receiver
                 }
                 reported = errors;
             }
-            if sender.send_replace(settings.clone()) != settings {
-                _ = changed.try_send(());
+            let previous = sender.send_replace(settings.clone());
+            if previous != settings {
+                let _ = changed.try_send(());
             }
             sleep(INTERVAL).await;
         }
@@ -127,11 +127,14 @@ fn network(cidr: &serde_json::Value) -> Option<IpNet> {
 }
 
 /// Returns the networks of Cilium's default IPAM mode.
-fn cluster_pools(config: &BTreeMap<String, String>) -> impl Iterator<Item = IpNet> {
+fn cluster_pools(config: &BTreeMap<String, String>) -> Vec<IpNet> {
     let is_used = config.get("ipam").is_none_or(|mode| mode == "cluster-pool");
+    if !is_used {
+        return Vec::new();
+    }
     let lists =
-        ["cluster-pool-ipv4-cidr", "cluster-pool-ipv6-cidr"].map(|key| config.get(key).filter(|_| is_used));
-    lists.into_iter().flatten().flat_map(|list| list.split([' ', ','])).filter_map(|cidr| cidr.parse().ok())
+        ["cluster-pool-ipv4-cidr", "cluster-pool-ipv6-cidr"].into_iter().filter_map(|key| config.get(key));
+    lists.flat_map(|list| list.split([' ', ','])).filter_map(|cidr| cidr.parse().ok()).collect()
 }
 
 /// Updates the settings that are readable, and returns the errors of the others.
@@ -142,7 +145,7 @@ async fn read(client: &Client, settings: &mut CniSettings, pools: &mut Pools) ->
     match config {
         Ok(config) => {
             settings.cilium = config.as_ref().and_then(CiliumXdp::of);
-            pools.cilium_config = config.iter().flat_map(cluster_pools).collect();
+            pools.cilium_config = config.as_ref().map(cluster_pools).unwrap_or_default();
         }
         Err(error) => errors.push(error),
     }

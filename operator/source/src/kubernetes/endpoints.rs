@@ -32,10 +32,12 @@ impl EndpointWatch {
     }
 
     pub fn start(self, client: Client, relist: watch::Receiver<u64>) -> EndpointWatch {
-        let (api, slices, request) = (Api::<Slice>::all(client), self.slices.clone(), relist.clone());
+        let api = Api::<Slice>::all(client);
+        let slices = self.slices.clone();
+        let request = relist.clone();
         let stream = events(move || watcher(api.clone(), short_watches().labels(SELECTOR)), relist);
-        let take = move |event| lock(&slices).take(event, *request.borrow());
-        tokio::spawn(drive(stream, take, self.changed.clone()));
+        let apply = move |event| lock(&slices).apply(event, *request.borrow());
+        tokio::spawn(drive(stream, apply, self.changed.clone()));
         self
     }
 
@@ -46,7 +48,7 @@ impl EndpointWatch {
         if let (Some(namespace), Some(uid)) = (&pod.namespace, &pod.uid)
             && lock(&self.slices).note_deletion(namespace, uid)
         {
-            _ = self.changed.try_send(());
+            let _ = self.changed.try_send(());
         }
     }
 
@@ -66,8 +68,10 @@ type Summaries = BTreeMap<String, BTreeMap<String, Summary>>;
 #[derive(Default)]
 struct Slices {
     known: Summaries,
-    /// The list in progress, and the relist request that it follows.
-    listing: (Summaries, u64),
+    /// The list in progress.
+    listing: Summaries,
+    /// The relist request that `listing` follows.
+    listing_request: u64,
     /// The relist request that `known` follows.
     listed: Option<u64>,
     wanted: BTreeSet<ServiceKey>,
@@ -75,19 +79,21 @@ struct Slices {
 
 impl Slices {
     /// Returns true if the endpoints of a wanted Service may have changed.
-    fn take(&mut self, event: Event<Slice>, request: u64) -> bool {
+    fn apply(&mut self, event: Event<Slice>, request: u64) -> bool {
         let (slice, summary) = match &event {
             Event::Init => {
-                self.listing = (Summaries::new(), request);
+                self.listing = Summaries::new();
+                self.listing_request = request;
                 return false;
             }
             Event::InitApply(slice) => {
                 let summary = self.summary(slice);
-                replace(&mut self.listing.0, slice, summary);
+                replace(&mut self.listing, slice, summary);
                 return false;
             }
             Event::InitDone => {
-                (self.known, self.listed) = (mem::take(&mut self.listing.0), Some(self.listing.1));
+                self.known = mem::take(&mut self.listing);
+                self.listed = Some(self.listing_request);
                 return !self.wanted.is_empty();
             }
             Event::Apply(slice) => (slice, self.summary(slice)),
@@ -95,7 +101,8 @@ impl Slices {
         };
         let previous = replace(&mut self.known, slice, summary.clone());
         let namespace = slice.namespace().unwrap_or_default();
-        let is_wanted = |one: &Summary| self.wanted.contains(&ServiceKey::new(&namespace, &one.service));
+        let is_wanted =
+            |summary: &Summary| self.wanted.contains(&ServiceKey::new(&namespace, &summary.service));
         previous.as_ref().map(Summary::counts) != summary.as_ref().map(Summary::counts)
             && previous.iter().chain(&summary).any(is_wanted)
     }
@@ -107,11 +114,13 @@ impl Slices {
 
     /// Returns true if the pod was a ready endpoint of a wanted Service.
     fn note_deletion(&mut self, namespace: &str, uid: &str) -> bool {
-        let in_namespace = [&mut self.known, &mut self.listing.0].map(|all| all.get_mut(namespace));
+        let in_namespace = [&mut self.known, &mut self.listing].map(|summaries| summaries.get_mut(namespace));
         let mut has_changed = false;
         for slice in in_namespace.into_iter().flatten().flat_map(BTreeMap::values_mut) {
-            has_changed |=
-                slice.note_deletion(uid) && self.wanted.contains(&ServiceKey::new(namespace, &slice.service));
+            let was_ready = slice.note_deletion(uid);
+            if was_ready && self.wanted.contains(&ServiceKey::new(namespace, &slice.service)) {
+                has_changed = true;
+            }
         }
         has_changed
     }
@@ -123,9 +132,9 @@ impl Slices {
         }
         let mut by_service = BTreeMap::<(&str, &str), Vec<&Summary>>::new();
         for (namespace, slices) in &self.known {
-            slices
-                .values()
-                .for_each(|slice| by_service.entry((namespace, &slice.service)).or_default().push(slice));
+            for slice in slices.values() {
+                by_service.entry((namespace, &slice.service)).or_default().push(slice);
+            }
         }
         let endpoints = |key: &ServiceKey| {
             Slices::endpoints(by_service.get(&(&key.namespace, &key.name)).map_or(&[], Vec::as_slice))
@@ -135,15 +144,18 @@ impl Slices {
 
     /// A dual-stack pod is in one slice of each family, so a node gets the larger of its two counts.
     fn endpoints(slices: &[&Summary]) -> Endpoints {
-        let mut families = [Endpoints::new(), Endpoints::new()];
+        let mut ipv4 = Endpoints::new();
+        let mut ipv6 = Endpoints::new();
         for slice in slices {
+            let family = if slice.is_ipv6 { &mut ipv6 } else { &mut ipv4 };
             for (node, counts) in &slice.nodes {
-                let sum = families[usize::from(slice.is_ipv6)].entry(node.clone()).or_default();
+                let sum = family.entry(node.clone()).or_default();
                 sum.ready += counts.ready;
                 sum.terminating += counts.terminating;
             }
         }
-        let [mut nodes, ipv6] = families;
+
+        let mut nodes = ipv4;
         for (node, counts) in ipv6 {
             let larger = nodes.entry(node).or_default();
             larger.ready = larger.ready.max(counts.ready);

@@ -10,11 +10,11 @@ use sluice_admit::admit_address_pool;
 use sluice_index::Desired;
 use tokio::sync::{mpsc, watch};
 
-use super::reflector::{Listed, reflect_if_defined};
+use super::reflector::{ListProgress, reflect_if_defined};
 
 pub struct NamespaceWatch {
     store: Store<Namespace>,
-    listed: Arc<Listed>,
+    listed: Arc<ListProgress>,
 }
 
 impl NamespaceWatch {
@@ -30,10 +30,15 @@ impl NamespaceWatch {
         let is_needed = desired
             .pools()
             .any(|pool| !pool.spec.namespace_selectors.is_empty() || admit_address_pool(pool).is_err());
-        if is_needed && self.listed.asked.load(Ordering::Acquire) >= desired.listed && !self.store.is_empty()
-        {
-            let all = self.store.state();
-            desired.namespaces = Some(all.iter().map(|one| (one.name_any(), one.labels().clone())).collect());
+        let is_fresh = self.listed.relist_request.load(Ordering::Acquire) >= desired.listed;
+        if is_needed && is_fresh && !self.store.is_empty() {
+            let namespaces = self.store.state();
+            desired.namespaces = Some(
+                namespaces
+                    .iter()
+                    .map(|namespace| (namespace.name_any(), namespace.labels().clone()))
+                    .collect(),
+            );
         }
     }
 }

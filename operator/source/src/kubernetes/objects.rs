@@ -16,21 +16,21 @@ use sluice_index::{Desired, Object, ObjectKey, Problem};
 use tokio::sync::{mpsc, watch};
 
 use super::client::short_watches;
-use super::reflector::{Access, Listed, reflect_anew, reflect_if_defined};
+use super::reflector::{Access, ListProgress, reflect_if_defined, reflect_with_relist};
 
 /// Converted objects with their resource versions, so that an unchanged object keeps its `Arc`.
 #[derive(Default)]
-pub struct Seen(BTreeMap<ObjectKey, (String, Arc<Object>)>);
+pub struct ObjectCache(BTreeMap<ObjectKey, (String, Arc<Object>)>);
 
 /// The cached objects of one kind.
 pub trait ObjectStore: Send + Sync {
     /// Completes after the first list.
     fn ready(&self) -> BoxFuture<'_, Result<(), WriterDropped>>;
     /// Adds every object to `desired` and to `next`.
-    fn read(&self, seen: &Seen, next: &mut Seen, desired: &mut Desired);
+    fn read(&self, cache: &ObjectCache, next: &mut ObjectCache, desired: &mut Desired);
 }
 
-type Watch = (Box<dyn ObjectStore>, Arc<Listed>);
+type Watch = (Box<dyn ObjectStore>, Arc<ListProgress>);
 
 /// Starts the watch of a kind. Returns `None` for kinds that the operator writes itself.
 pub fn watch(
@@ -39,7 +39,9 @@ pub fn watch(
     changed: &mpsc::Sender<()>,
     relist: &watch::Receiver<u64>,
 ) -> Option<Watch> {
-    let (client, changed, relist) = (client.clone(), changed.clone(), relist.clone());
+    let client = client.clone();
+    let changed = changed.clone();
+    let relist = relist.clone();
     match kind {
         Kind::XdpFilter => Some(start(kind, Object::Filter, client, changed, relist)),
         Kind::XdpLoadBalancer => Some(start(kind, Object::Balancer, client, changed, relist)),
@@ -62,7 +64,7 @@ where
     K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + Sync + 'static,
 {
     let (store, listed, access) = if kind.is_in_first_release() {
-        let (store, listed) = reflect_anew(Api::all(client), short_watches(), changed, relist);
+        let (store, listed) = reflect_with_relist(Api::all(client), short_watches(), changed, relist);
         (store, listed, Arc::default())
     } else {
         reflect_if_defined(Api::all(client), changed, relist)
@@ -83,25 +85,30 @@ impl<K: Resource<DynamicType = ()> + Clone + Send + Sync + 'static> ObjectStore 
     }
 
     /// An object that cannot be deserialized keeps its last readable version. So do the objects of a kind that RBAC hides.
-    fn read(&self, seen: &Seen, next: &mut Seen, desired: &mut Desired) {
-        desired.unread_kinds.extend(self.access.is_denied().then_some(self.kind));
+    fn read(&self, cache: &ObjectCache, next: &mut ObjectCache, desired: &mut Desired) {
+        if self.access.is_denied() {
+            desired.unread_kinds.insert(self.kind);
+        }
         for stored in self.store.state() {
             let meta = stored.meta();
-            let (namespace, name) = (meta.namespace.as_deref(), meta.name.as_deref());
-            let key = ObjectKey::new(self.kind, namespace.unwrap_or_default(), name.unwrap_or_default());
+            let namespace = meta.namespace.as_deref().unwrap_or_default();
+            let name = meta.name.as_deref().unwrap_or_default();
+            let key = ObjectKey::new(self.kind, namespace, name);
             let version = meta.resource_version.clone().unwrap_or_default();
-            let (version, object) = match (&stored.0, seen.0.get(&key)) {
-                (Ok(_), Some((at, object))) if *at == version => (version, object.clone()),
+            let (version, object) = match (&stored.0, cache.0.get(&key)) {
+                (Ok(_), Some((cached_version, object))) if *cached_version == version => {
+                    (version, object.clone())
+                }
                 (Ok(object), _) => (version, Arc::new((self.wrap)(object.clone()))),
-                (Err(invalid), known) => {
+                (Err(invalid), cached) => {
                     let message =
                         format!("cannot be read by this version of the operator: {}", invalid.error);
                     desired.problems.push(Problem { place: key.to_string(), message });
-                    let Some(known) = known else {
+                    let Some(cached) = cached else {
                         desired.unread.insert(key);
                         continue;
                     };
-                    known.clone()
+                    cached.clone()
                 }
             };
             next.0.insert(key.clone(), (version, object.clone()));

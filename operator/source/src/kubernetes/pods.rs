@@ -36,20 +36,20 @@ pub struct PodWatch {
 
 impl PodWatch {
     pub fn new(client: Client, endpoints: EndpointWatch, changed: mpsc::Sender<()>) -> PodWatch {
-        let owners = watch::channel(Some(BTreeMap::new())).1;
+        let (_, owners) = watch::channel(Some(BTreeMap::new()));
         PodWatch { client, endpoints, changed, ranges: Vec::new(), owners, task: JoinSet::new() }
     }
 
-    /// If the pools have new addresses, it first lists the pods again and waits up to `patience` for them.
-    pub async fn read(&mut self, desired: &mut Desired, patience: Duration) {
-        let of_fleet = desired.fleet.iter().flat_map(|fleet| &fleet.address_pools).map(AddressPool::from);
-        let pools = of_fleet.chain(desired.pools().filter_map(|pool| admit_address_pool(pool).ok()));
+    /// If the pools have new addresses, it first lists the pods again and waits up to `max_wait` for them.
+    pub async fn read(&mut self, desired: &mut Desired, max_wait: Duration) {
+        let fleet_pools = desired.fleet.iter().flat_map(|fleet| &fleet.address_pools).map(AddressPool::from);
+        let pools = fleet_pools.chain(desired.pools().filter_map(|pool| admit_address_pool(pool).ok()));
         let new: Vec<_> =
             pools.flat_map(|pool| pool.ranges).filter(|range| !self.ranges.contains(range)).collect();
         if !new.is_empty() {
             self.ranges.extend(new);
             self.restart();
-            if timeout(patience, self.owners.wait_for(Option::is_some)).await.is_err() {
+            if timeout(max_wait, self.owners.wait_for(Option::is_some)).await.is_err() {
                 tracing::warn!(
                     "cannot read pods yet: new load balancers are not checked against their addresses"
                 );
@@ -62,11 +62,11 @@ impl PodWatch {
         let (sender, owners) = watch::channel(None);
         let mut pods = Pods { ranges: self.ranges.clone(), ..Pods::default() };
         let endpoints = self.endpoints.clone();
-        let take = move |event| {
+        let apply = move |event| {
             if let Some(pod) = deleted_pod(&event) {
                 endpoints.note_deletion(&pod.metadata);
             }
-            let changed = pods.take(event);
+            let changed = pods.apply(event);
             if changed {
                 sender.send_replace(Some(pods.owners()));
             }
@@ -74,8 +74,10 @@ impl PodWatch {
         };
         let api = Api::all(self.client.clone());
         let stream = events(move || watcher(api.clone(), short_watches()), never());
-        (self.owners, self.task) = (owners, JoinSet::new());
-        self.task.spawn(drive(stream, take, self.changed.clone()));
+        self.owners = owners;
+        // Dropping the old set aborts the previous watch.
+        self.task = JoinSet::new();
+        self.task.spawn(drive(stream, apply, self.changed.clone()));
     }
 }
 
@@ -119,29 +121,30 @@ struct PodIp {
 }
 
 impl Pod {
-    /// A pod that has ended keeps its address in its status although another may have it by now, and one in the node's
-    /// network has the node's.
+    /// Returns the addresses that belong to the pod. A finished pod's status still shows an address that may have been reassigned.
+    /// A pod in the host network shows its node's address.
     fn addresses(&self) -> impl Iterator<Item = IpAddr> {
-        let has_own =
+        let owns_addresses =
             !self.spec.host_network && !matches!(self.status.phase.as_str(), "Succeeded" | "Failed");
-        self.status.pod_ips.iter().filter(move |_| has_own).filter_map(|entry| entry.ip.parse().ok())
+        let entries = if owns_addresses { self.status.pod_ips.as_slice() } else { &[] };
+        entries.iter().filter_map(|entry| entry.ip.parse().ok())
     }
 }
 
-/// About 200 bytes for a pod with an address of a pool; none for any other.
+/// The pods that have an address in a pool. Each takes about 200 bytes.
 #[derive(Default)]
 struct Pods {
     ranges: Vec<AddressRange>,
     /// By the pod's name.
     known: BTreeMap<String, Vec<IpAddr>>,
-    /// What a list that has not ended has named so far.
+    /// The pods of the list in progress.
     listing: BTreeMap<String, Vec<IpAddr>>,
     listed: bool,
 }
 
 impl Pods {
-    /// True if an address of a pool has another owner now, or all are known for the first time.
-    fn take(&mut self, event: Event<Pod>) -> bool {
+    /// Returns true if the owner of an address has changed, or the first list is complete.
+    fn apply(&mut self, event: Event<Pod>) -> bool {
         match event {
             Event::Init => self.listing.clear(),
             Event::InitApply(pod) => {
@@ -153,7 +156,9 @@ impl Pods {
             Event::InitDone => {
                 let listed = mem::take(&mut self.listing);
                 let before = mem::replace(&mut self.known, listed);
-                return !mem::replace(&mut self.listed, true) || before != self.known;
+                let is_first_list = !self.listed;
+                self.listed = true;
+                return is_first_list || before != self.known;
             }
             Event::Apply(pod) => {
                 let addresses = self.in_pools(&pod);
@@ -161,7 +166,8 @@ impl Pods {
                 if addresses.is_empty() {
                     return self.known.remove(&name).is_some();
                 }
-                return self.known.insert(name, addresses.clone()) != Some(addresses);
+                let previous = self.known.insert(name, addresses.clone());
+                return previous != Some(addresses);
             }
             Event::Delete(pod) => return self.known.remove(&owner(&pod)).is_some(),
         }
@@ -173,9 +179,13 @@ impl Pods {
     }
 
     fn owners(&self) -> BTreeMap<IpAddr, String> {
-        let all =
-            self.known.iter().flat_map(|(name, all)| all.iter().map(|address| (*address, name.clone())));
-        all.collect()
+        let mut owners = BTreeMap::new();
+        for (name, addresses) in &self.known {
+            for address in addresses {
+                owners.insert(*address, name.clone());
+            }
+        }
+        owners
     }
 }
 
@@ -204,11 +214,11 @@ mod tests {
     fn listed(pods: impl IntoIterator<Item = Pod>) -> Pods {
         let pool: ipnet::IpNet = "203.0.113.0/24".parse().unwrap();
         let mut found = Pods { ranges: vec![pool.into()], ..Pods::default() };
-        assert!(!found.take(Event::Init));
+        assert!(!found.apply(Event::Init));
         for pod in pods {
-            assert!(!found.take(Event::InitApply(pod)), "half a list says nothing");
+            assert!(!found.apply(Event::InitApply(pod)), "half a list says nothing");
         }
-        assert!(found.take(Event::InitDone));
+        assert!(found.apply(Event::InitDone));
         found
     }
 
@@ -232,28 +242,28 @@ mod tests {
     }
 
     #[test]
-    fn only_a_change_of_owners_goes_further() {
+    fn only_a_change_of_owners_is_signaled() {
         let mut pods = listed([running("shop", "203.0.113.7")]);
         for other in [running("db", "10.0.0.7"), running("shop", "203.0.113.7")] {
-            assert!(!pods.take(Event::Apply(other)));
+            assert!(!pods.apply(Event::Apply(other)));
         }
-        assert!(!pods.take(Event::Delete(running("db", "10.0.0.7"))));
-        assert!(pods.take(Event::Apply(running("shop", "203.0.113.9"))), "made anew under its name");
+        assert!(!pods.apply(Event::Delete(running("db", "10.0.0.7"))));
+        assert!(pods.apply(Event::Apply(running("shop", "203.0.113.9"))), "made anew under its name");
         assert_eq!(names(&pods), ["203.0.113.9 Pod web/shop"]);
-        assert!(pods.take(Event::Delete(running("shop", "203.0.113.9"))));
+        assert!(pods.apply(Event::Delete(running("shop", "203.0.113.9"))));
         assert!(names(&pods).is_empty());
     }
 
     #[test]
-    fn a_list_that_is_begun_anew_replaces_all_at_its_end() {
+    fn a_relist_replaces_all_pods_when_it_completes() {
         let mut pods = listed([running("gone", "203.0.113.7"), running("stays", "203.0.113.8")]);
-        pods.take(Event::Init);
-        pods.take(Event::InitApply(running("stays", "203.0.113.8")));
+        pods.apply(Event::Init);
+        pods.apply(Event::InitApply(running("stays", "203.0.113.8")));
         assert_eq!(names(&pods).len(), 2, "what was there stays until the list has ended");
-        assert!(pods.take(Event::InitDone));
+        assert!(pods.apply(Event::InitDone));
         assert_eq!(names(&pods), ["203.0.113.8 Pod web/stays"]);
-        pods.take(Event::Init);
-        pods.take(Event::InitApply(running("stays", "203.0.113.8")));
-        assert!(!pods.take(Event::InitDone), "the same list again changes nothing");
+        pods.apply(Event::Init);
+        pods.apply(Event::InitApply(running("stays", "203.0.113.8")));
+        assert!(!pods.apply(Event::InitDone), "the same list again changes nothing");
     }
 }

@@ -14,7 +14,8 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Probes until the receiver is dropped. The value is the error, from the second failure in a row on.
 pub fn start(client: Client, changed: mpsc::Sender<()>) -> watch::Receiver<Option<String>> {
-    let ((sender, receiver), nodes) = (watch::channel(None), Api::<Node>::all(client));
+    let (sender, receiver) = watch::channel(None);
+    let nodes = Api::<Node>::all(client);
     // A list without a resource version needs etcd.
     let list = move || {
         let nodes = nodes.clone();
@@ -36,14 +37,15 @@ async fn run<F: Future<Output = Option<String>>>(
         sleep(if has_failed { RETRY } else { INTERVAL }).await;
         let error =
             timeout(TIMEOUT, list()).await.unwrap_or_else(|_| Some("a list of nodes timed out".to_owned()));
-        let is_repeated = std::mem::replace(&mut has_failed, error.is_some());
-        let error = error.filter(|_| is_repeated);
+        let had_failed = has_failed;
+        has_failed = error.is_some();
+        let error = if had_failed { error } else { None };
         if error.is_some() != failure.borrow().is_some() {
             if let Some(error) = &error {
                 tracing::warn!(%error, "the API server does not list nodes; check it and its etcd");
             }
             failure.send_replace(error);
-            _ = changed.try_send(());
+            let _ = changed.try_send(());
         }
     }
 }

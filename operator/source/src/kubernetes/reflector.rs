@@ -1,4 +1,4 @@
-//! One watch that goes on whatever the API server does.
+//! Watches that restart with a new list after any failure of the API server.
 
 use std::fmt::Debug;
 use std::pin::Pin;
@@ -18,59 +18,60 @@ use tokio::time::sleep;
 
 use super::short_watches;
 
-/// An API server that restarts is back in seconds, and one operator is no herd: after an error it is asked again this soon,
-/// and while it does not answer at most this much later.
-const SOON: Duration = Duration::from_millis(200);
-const LATER: Duration = Duration::from_secs(3);
+/// The delay before a retry doubles between these bounds. They are short, because an API server restarts in seconds and a single
+/// operator cannot overload it.
+const MIN_RETRY_DELAY: Duration = Duration::from_millis(200);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(3);
 
-/// What can be followed.
-pub trait Followed: Resource<DynamicType = ()> + Clone + Debug + Send + Sync + DeserializeOwned {}
+/// A kind that can be watched.
+pub trait Watchable: Resource<DynamicType = ()> + Clone + Debug + Send + Sync + DeserializeOwned {}
 
-impl<K> Followed for K where K: Resource<DynamicType = ()> + Clone + Debug + Send + Sync + DeserializeOwned {}
+impl<K> Watchable for K where K: Resource<DynamicType = ()> + Clone + Debug + Send + Sync + DeserializeOwned {}
 
-/// Every object whole, in memory.
-pub fn reflect<K: Followed + 'static>(
+/// Keeps a copy of every watched object in memory.
+pub fn reflect<K: Watchable + 'static>(
     api: Api<K>,
     config: watcher::Config,
     changed: mpsc::Sender<()>,
 ) -> Store<K> {
-    reflect_anew(api, config, changed, never()).0
+    let (store, _) = reflect_with_relist(api, config, changed, never());
+    store
 }
 
-/// What came before the last whole list.
+/// The state of a watch at its last complete list.
 #[derive(Default)]
-pub struct Listed {
-    /// The last request for one.
-    pub asked: AtomicU64,
-    /// How many lists and watches had failed.
+pub struct ListProgress {
+    /// The last relist request that the list reflects.
+    pub relist_request: AtomicU64,
+    /// The number of lists and watches that had failed before it.
     pub errors: AtomicU64,
     /// The first error of a list since the last one that succeeded.
     pub failure: watch::Sender<Option<String>>,
 }
 
-/// The same as [`reflect`], listed anew whenever that is `asked` for.
-pub fn reflect_anew<K: Followed + 'static>(
+/// Like [`reflect`], and lists again for each new number in `relist`.
+pub fn reflect_with_relist<K: Watchable + 'static>(
     api: Api<K>,
     config: watcher::Config,
     changed: mpsc::Sender<()>,
-    asked: watch::Receiver<u64>,
-) -> (Store<K>, Arc<Listed>) {
-    reflect_from(move || watcher(api.clone(), config.clone()), changed, asked)
+    relist: watch::Receiver<u64>,
+) -> (Store<K>, Arc<ListProgress>) {
+    reflect_from(move || watcher(api.clone(), config.clone()), changed, relist)
 }
 
-/// Like [`reflect_anew`], for a kind that the previous release lacks. Its CRD and RBAC rules may be upgraded after the operator.
-pub fn reflect_if_defined<K: Followed + 'static>(
+/// Like [`reflect_with_relist`], for a kind that the previous release lacks. Its CRD and RBAC rules may be upgraded after the operator.
+pub fn reflect_if_defined<K: Watchable + 'static>(
     api: Api<K>,
     changed: mpsc::Sender<()>,
-    asked: watch::Receiver<u64>,
-) -> (Store<K>, Arc<Listed>, Arc<Access>) {
+    relist: watch::Receiver<u64>,
+) -> (Store<K>, Arc<ListProgress>, Arc<Access>) {
     let access = Arc::<Access>::default();
     let shared = access.clone();
     let watch = move || {
         let access = shared.clone();
         watcher(api.clone(), short_watches()).flat_map(move |event| empty_if_unavailable(event, &access))
     };
-    let (store, listed) = reflect_from(watch, changed, asked);
+    let (store, listed) = reflect_from(watch, changed, relist);
     (store, listed, access)
 }
 
@@ -94,29 +95,33 @@ fn empty_if_unavailable<K>(
     event: Result<Event<K>, watcher::Error>,
     access: &Arc<Access>,
 ) -> impl Stream<Item = Result<Event<K>, watcher::Error>> + use<K> {
+    let is_listed = matches!(event, Ok(Event::InitDone));
     let (event, pause) = match event {
         Err(watcher::Error::InitialListFailed(kube::Error::Api(status))) if status.code == 404 => {
             access.was_forbidden.store(false, Ordering::Release);
-            (Ok(Event::InitDone), Some(LATER))
+            (Ok(Event::InitDone), Some(MAX_RETRY_DELAY))
         }
         Err(watcher::Error::InitialListFailed(kube::Error::Api(status)))
             if status.code == 403 && !access.was_listed.load(Ordering::Acquire) =>
         {
-            if !access.was_forbidden.swap(true, Ordering::AcqRel) {
+            let was_forbidden = access.was_forbidden.swap(true, Ordering::AcqRel);
+            if !was_forbidden {
                 tracing::warn!(
                     "{}: apply the RBAC rules of this release's chart to use this kind",
                     status.message
                 );
             }
-            (Ok(Event::InitDone), Some(LATER))
+            (Ok(Event::InitDone), Some(MAX_RETRY_DELAY))
         }
         other => (other, None),
     };
+
     // The store takes the list only after this event, so the flag is set when the next one is requested.
-    let is_listed = pause.is_none() && matches!(event, Ok(Event::InitDone));
-    let listed = is_listed.then(|| access.clone());
+    let access = access.clone();
     let after = stream::once(async move {
-        listed.inspect(|access| access.was_listed.store(true, Ordering::Release));
+        if is_listed {
+            access.was_listed.store(true, Ordering::Release);
+        }
         if let Some(pause) = pause {
             sleep(pause).await;
         }
@@ -125,32 +130,37 @@ fn empty_if_unavailable<K>(
 }
 
 fn reflect_from<
-    K: Followed + 'static,
+    K: Watchable + 'static,
     S: Stream<Item = Result<Event<K>, watcher::Error>> + Send + 'static,
 >(
     watch: impl Fn() -> S + Send + 'static,
     changed: mpsc::Sender<()>,
-    asked: watch::Receiver<u64>,
-) -> (Store<K>, Arc<Listed>) {
+    relist: watch::Receiver<u64>,
+) -> (Store<K>, Arc<ListProgress>) {
     let (store, writer) = reflector::store();
-    let (listed, mut begun) = (Arc::<Listed>::default(), 0);
-    let (note, request) = (listed.clone(), asked.clone());
+    let listed = Arc::<ListProgress>::default();
     let errors = Arc::new(AtomicU64::new(0));
-    let counted = errors.clone();
-    let take = move |event: Event<K>| {
+
+    let progress = listed.clone();
+    let current_request = relist.clone();
+    let errors_so_far = errors.clone();
+    let mut begun_request = 0;
+    let apply = move |event: Event<K>| {
         match event {
-            Event::Init => begun = *request.borrow(),
+            Event::Init => begun_request = *current_request.borrow(),
             Event::InitDone => {
-                note.failure.send_replace(None);
-                note.asked.store(begun, Ordering::Release);
-                note.errors.store(counted.load(Ordering::Relaxed), Ordering::Release);
+                progress.failure.send_replace(None);
+                progress.relist_request.store(begun_request, Ordering::Release);
+                progress.errors.store(errors_so_far.load(Ordering::Relaxed), Ordering::Release);
             }
             Event::InitApply(_) | Event::Apply(_) | Event::Delete(_) => {}
         }
         true
     };
-    let stream = events(watch, asked).modify(drop_field_sets);
-    let (failure, failed) = (listed.failure.clone(), changed.clone());
+
+    let failure = listed.failure.clone();
+    let failure_changed = changed.clone();
+    let stream = events(watch, relist).modify(drop_field_sets);
     let stream = stream.inspect_err(move |error| {
         errors.fetch_add(1, Ordering::Relaxed);
         // A healthy server also ends watches with errors. The list that follows shows whether it is lost.
@@ -158,34 +168,36 @@ fn reflect_from<
             && failure.borrow().is_none()
         {
             failure.send_replace(Some(cause.to_string()));
-            _ = failed.try_send(());
+            let _ = failure_changed.try_send(());
         }
     });
-    tokio::spawn(drive(stream.reflect(writer), take, changed));
+    tokio::spawn(drive(stream.reflect(writer), apply, changed));
     (store, listed)
 }
 
 /// The parsed field sets of `managedFields` take several times the memory of the object. Traces need only the entries' times.
-fn drop_field_sets<K: Followed>(object: &mut K) {
-    object.meta_mut().managed_fields.iter_mut().flatten().for_each(|entry| entry.fields_v1 = None);
+fn drop_field_sets<K: Watchable>(object: &mut K) {
+    for entry in object.meta_mut().managed_fields.iter_mut().flatten() {
+        entry.fields_v1 = None;
+    }
 }
 
-/// For what is not listed anew but after errors.
+/// Returns a channel that never requests a relist. The watch then lists again only after errors.
 pub fn never() -> watch::Receiver<u64> {
     watch::channel(0).1
 }
 
-/// Passes every event to `take`, and signals `changed` if that returns true.
+/// Passes every event to `apply`, and signals `changed` if that returns true.
 pub async fn drive<T>(
     stream: impl Stream<Item = Result<Event<T>, watcher::Error>>,
-    mut take: impl FnMut(Event<T>) -> bool,
+    mut apply: impl FnMut(Event<T>) -> bool,
     changed: mpsc::Sender<()>,
 ) {
     let mut stream = Box::pin(stream);
     while let Some(event) = stream.next().await {
         match event {
             Ok(event) => {
-                if take(event) {
+                if apply(event) {
                     let _ = changed.try_send(());
                 }
             }
@@ -196,45 +208,47 @@ pub async fn drive<T>(
     }
 }
 
-/// `Service web/shop`, as messages name whoever has an address.
+/// Names the owner of an address for messages, such as `Service web/shop`.
 pub fn owner<K: Resource<DynamicType = ()>>(object: &K) -> String {
     format!("{} {}/{}", K::kind(&()), object.namespace().unwrap_or_default(), object.name_any())
 }
 
-/// A watch that begins anew, with a list, after each error and when that is `asked` for. One that goes on from the version that it
-/// knew hears nothing where the API server came back with an older store: what is written then has versions that seem to be known.
+/// Returns the events of a watch that restarts with a list after each error, and for each new number in `relist`.
+///
+/// Resuming from the last resource version would miss changes if the API server came back with an older store, because new writes
+/// would then have versions that seem to be known.
 pub fn events<K, S>(
     watch: impl Fn() -> S + Send,
-    asked: watch::Receiver<u64>,
+    relist: watch::Receiver<u64>,
 ) -> impl Stream<Item = Result<Event<K>, watcher::Error>> + Send
 where
     K: Send,
     S: Stream<Item = Result<Event<K>, watcher::Error>> + Send,
 {
     stream::unfold(
-        (None, Duration::ZERO, watch, asked),
-        |(mut stream, mut wait, watch, mut asked)| async move {
+        (None, Duration::ZERO, watch, relist),
+        |(mut stream, mut wait, watch, mut relist)| async move {
             let (event, stream) = loop {
-                let mut going: Pin<Box<S>> = match stream.take() {
-                    Some(going) => going,
+                let mut running: Pin<Box<S>> = match stream.take() {
+                    Some(running) => running,
                     None => {
                         sleep(wait).await;
-                        wait = (wait * 2).clamp(SOON, LATER);
+                        wait = (wait * 2).clamp(MIN_RETRY_DELAY, MAX_RETRY_DELAY);
                         Box::pin(watch())
                     }
                 };
                 tokio::select! {
                     biased;
-                    Ok(()) = asked.changed() => wait = Duration::ZERO,
-                    event = going.next() => break (event?, going),
+                    Ok(()) = relist.changed() => wait = Duration::ZERO,
+                    event = running.next() => break (event?, running),
                 }
             };
-            // A list that was begun is no answer yet.
+            // `Init` precedes the request, so it does not show that the server responds.
             if event.as_ref().is_ok_and(|event| !matches!(event, Event::Init)) {
-                wait = SOON;
+                wait = MIN_RETRY_DELAY;
             }
-            let stream = event.is_ok().then_some(stream);
-            Some((event, (stream, wait, watch, asked)))
+            let stream = if event.is_ok() { Some(stream) } else { None };
+            Some((event, (stream, wait, watch, relist)))
         },
     )
 }
@@ -270,21 +284,21 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_is_watched_is_listed_anew_after_each_error() {
+    async fn a_watch_relists_after_each_error() {
         let whole =
             || vec![Ok(Event::Init), Ok(Event::InitApply(1)), Ok(Event::InitDone), Ok(Event::Apply(2))];
         let first = whole().into_iter().chain([lost()]).collect();
         let (words, took) = told(vec![first, whole()]).await;
         assert_eq!(words, "init 1 done 2 lost init 1 done 2");
-        assert_eq!(took, SOON);
+        assert_eq!(took, MIN_RETRY_DELAY);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_is_watched_is_listed_anew_when_that_is_asked_for() {
-        let (ask, asked) = watch::channel(0);
+    async fn a_watch_relists_on_request() {
+        let (ask, relist) = watch::channel(0);
         // A watch that hears nothing: its API server lost its power.
         let watch = || stream::iter([Ok(Event::Init), Ok(Event::<u8>::InitDone)]).chain(stream::pending());
-        let mut events = Box::pin(events(watch, asked));
+        let mut events = Box::pin(events(watch, relist));
         let begun = Instant::now();
         for request in 1..4 {
             assert!(matches!(events.next().await, Some(Ok(Event::Init))));
@@ -308,7 +322,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_wait_grows_until_there_is_an_answer() {
+    async fn the_retry_delay_grows_until_the_server_responds() {
         let begun = || vec![Ok(Event::Init), lost()];
         let answered = || vec![Ok(Event::Init), Ok(Event::InitDone), lost()];
         let (_, took) = told((0..8).map(|_| begun()).collect()).await;

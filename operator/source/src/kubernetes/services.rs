@@ -13,15 +13,20 @@ use sluice_index::{Desired, ServiceKey};
 use tokio::sync::{mpsc, watch};
 
 use super::endpoints::EndpointWatch;
-use super::reflector::{Listed, reflect_anew};
+use super::reflector::{ListProgress, reflect_with_relist};
 use super::{is_read, short_watches};
 
-/// The rank of an address in `spec.externalIPs`.
-const EXTERNAL: u8 = 2;
+/// The field of a Service that has an address. An earlier variant takes precedence.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Rank {
+    ClusterIp,
+    Ingress,
+    ExternalIp,
+}
 
 pub struct ServiceWatch {
     pub store: Store<Service>,
-    listed: Arc<Listed>,
+    listed: Arc<ListProgress>,
     /// Starts once there is a pool, or a load balancer names a Service.
     endpoints: LazyLock<EndpointWatch, Box<dyn FnOnce() -> EndpointWatch + Send>>,
 }
@@ -34,7 +39,7 @@ impl ServiceWatch {
         relist: watch::Receiver<u64>,
     ) -> ServiceWatch {
         let (store, listed) =
-            reflect_anew(Api::all(client.clone()), short_watches(), changed, relist.clone());
+            reflect_with_relist(Api::all(client.clone()), short_watches(), changed, relist.clone());
         let start = move || endpoints.start(client, relist);
         ServiceWatch { store, listed, endpoints: LazyLock::new(Box::new(start)) }
     }
@@ -44,11 +49,11 @@ impl ServiceWatch {
     pub fn read(&self, desired: &mut Desired) {
         let balancers = desired.objects.values().filter_map(|object| object.balancer());
         let named: BTreeSet<ServiceKey> = balancers.filter_map(ServiceKey::named_by).collect();
-        let is_fresh = self.listed.asked.load(Ordering::Acquire) >= desired.listed;
+        let is_fresh = self.listed.relist_request.load(Ordering::Acquire) >= desired.listed;
         if is_read(self.store.wait_until_ready()) {
-            let all = self.store.state();
-            desired.services = Some(addresses(&all));
-            desired.service_objects = is_fresh.then(|| relevant(&all, &named));
+            let services = self.store.state();
+            desired.services = Some(addresses(&services));
+            desired.service_objects = is_fresh.then(|| relevant(&services, &named));
         }
         let has_pools = desired.pools().next().is_some()
             || desired.fleet.iter().any(|fleet| !fleet.address_pools.is_empty());
@@ -61,29 +66,29 @@ impl ServiceWatch {
 /// Returns the Service that owns each address. Any author of a Service can write `externalIPs`, so cluster IPs and load balancer
 /// addresses take precedence. Among equals, the first name wins.
 fn addresses(services: &[Arc<Service>]) -> Taken {
-    let mut found = BTreeMap::<IpAddr, (u8, Owner)>::new();
+    let mut claims = BTreeMap::<IpAddr, (Rank, Owner)>::new();
     for service in services {
         for (rank, text) in ranked_addresses(service) {
             let Ok(address) = text.parse() else { continue };
             let ServiceKey { namespace, name } = ServiceKey::of(service);
-            let claim = (rank, Owner::Service { namespace, name, is_external: rank == EXTERNAL });
-            if found.get(&address).is_none_or(|best| claim < *best) {
-                found.insert(address, claim);
+            let claim = (rank, Owner::Service { namespace, name, is_external: rank == Rank::ExternalIp });
+            if claims.get(&address).is_none_or(|best| claim < *best) {
+                claims.insert(address, claim);
             }
         }
     }
-    found.into_iter().map(|(address, (_, owner))| (address, owner)).collect()
+    claims.into_iter().map(|(address, (_, owner))| (address, owner)).collect()
 }
 
-fn ranked_addresses(service: &Service) -> impl Iterator<Item = (u8, &String)> {
+fn ranked_addresses(service: &Service) -> impl Iterator<Item = (Rank, &String)> {
     let cluster = service.spec.iter().flat_map(|spec| &spec.cluster_ips).flatten();
     let external = service.spec.iter().flat_map(|spec| &spec.external_ips).flatten();
     let status = service.status.iter().flat_map(|status| &status.load_balancer);
     let ingress = status.flat_map(|status| &status.ingress).flatten().flat_map(|ingress| &ingress.ip);
     cluster
-        .map(|text| (0, text))
-        .chain(ingress.map(|text| (1, text)))
-        .chain(external.map(|text| (EXTERNAL, text)))
+        .map(|text| (Rank::ClusterIp, text))
+        .chain(ingress.map(|text| (Rank::Ingress, text)))
+        .chain(external.map(|text| (Rank::ExternalIp, text)))
 }
 
 /// Returns the `named` Services and those of type LoadBalancer. It includes Services with a condition, because the Service
@@ -92,7 +97,11 @@ fn relevant(services: &[Arc<Service>], named: &BTreeSet<ServiceKey>) -> BTreeMap
     let is_relevant = |key: &ServiceKey, service: &Service| {
         named.contains(key)
             || service.spec.as_ref().is_some_and(|spec| spec.type_.as_deref() == Some("LoadBalancer"))
-            || service.status.iter().flat_map(|status| &status.conditions).any(|all| !all.is_empty())
+            || service
+                .status
+                .iter()
+                .flat_map(|status| &status.conditions)
+                .any(|conditions| !conditions.is_empty())
     };
     let keyed = services.iter().map(|service| (ServiceKey::of(service), service.clone()));
     keyed.filter(|(key, service)| is_relevant(key, service)).collect()
@@ -105,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_address_of_a_service_is_its_own() {
+    fn a_service_owns_all_of_its_addresses() {
         let service = json!({
             "metadata": {"namespace": "web", "name": "shop"},
             "spec": {"clusterIPs": ["10.96.0.7", "fd00::7"], "externalIPs": ["203.0.113.7"]},

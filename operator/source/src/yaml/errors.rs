@@ -7,31 +7,34 @@ use sluice_crds::nearest;
 use super::positions::{Position, Positions};
 
 pub fn describe(error: &Error, positions: &Positions) -> String {
-    let at: Position = error.location().map_or((0, 0), |at| (at.line(), at.column()));
-    let key = |fallback: &str| positions.key_at(at).map_or_else(|| fallback.to_owned(), |(path, _)| path);
+    let at = error.location().map(|at| Position { line: at.line(), column: at.column() }).unwrap_or_default();
+    let key_path =
+        |fallback: &str| positions.key_at(at).map_or_else(|| fallback.to_owned(), |(path, _)| path);
     // The library places its own errors at the value, and those of a type's deserializer at the key.
     let field = || match error.without_snippet() {
         Error::InvalidScalar { .. } | Error::Unexpected { .. } => positions.value_at(at),
         _ => positions.key_at(at).or_else(|| positions.value_at(at)),
     };
     let wrong_value = |wanted: &str| match field() {
-        Some((path, found)) if !path.is_empty() => format!("{path}: found {found}: write {wanted}"),
-        Some((_, found)) => format!("found {found}: write {wanted}"),
+        Some((path, description)) if !path.is_empty() => {
+            format!("{path}: found {description}: write {wanted}")
+        }
+        Some((_, description)) => format!("found {description}: write {wanted}"),
         None => format!("wrong value: write {wanted}"),
     };
     match error.without_snippet() {
         Error::AliasError { error, .. } => describe(error, positions),
         Error::DuplicateMappingKey { key: name, .. } => format!(
             "{} is given twice: remove one, or begin a new list item with - or a new object with ---",
-            key(name.as_deref().unwrap_or("a key"))
+            key_path(name.as_deref().unwrap_or("a key"))
         ),
         Error::SerdeUnknownField { field, expected, .. } => match nearest(field, expected.iter().copied()) {
             Some(near) => format!(
                 "unknown field {}: did you mean {near}? The valid fields are {}",
-                key(field),
+                key_path(field),
                 expected.join(", ")
             ),
-            None => format!("unknown field {}: write one of {}", key(field), expected.join(", ")),
+            None => format!("unknown field {}: write one of {}", key_path(field), expected.join(", ")),
         },
         Error::SerdeMissingField { field, .. } => format!("the field {field} is missing: add it"),
         Error::SerdeUnknownVariant { expected, .. } => {
@@ -60,8 +63,8 @@ pub fn describe(error: &Error, positions: &Positions) -> String {
             "aliases expand to too many values: use fewer aliases, or an XdpAddressSet".to_owned()
         }
         Error::Eof { .. } => "the file ends too early: complete it".to_owned(),
-        Error::ExternalMessage { msg, .. } => syntax_error(msg, positions.line_text(at.0)),
-        _ => syntax_error("", positions.line_text(at.0)),
+        Error::ExternalMessage { msg, .. } => syntax_error(msg, positions.line_text(at.line)),
+        _ => syntax_error("", positions.line_text(at.line)),
     }
 }
 
@@ -106,7 +109,7 @@ fn plain_type(expected: &str) -> &str {
         "bool" | "boolean" => "true or false",
         _ if expected.contains("nonzero") => "a whole number, 1 or more",
         _ if expected.contains("sequence") => "a list, as [a, b]",
-        _ if expected.contains("map") || expected.contains("struct") => "a mapping, as {key: value}",
+        _ if expected.contains("map") || expected.contains("struct") => "a mapping, as {key_path: value}",
         _ if expected.contains("string") || expected.contains("scalar") => "a single value",
         _ => expected,
     }

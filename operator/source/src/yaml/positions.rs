@@ -6,10 +6,14 @@ use std::sync::OnceLock;
 use serde_saphyr::granit_parser::{Event, Parser};
 
 /// The most characters of a value that a message quotes.
-const MAX_QUOTED: usize = 64;
+const MAX_QUOTED_CHARS: usize = 64;
 
 /// A line and a column, both counted from 1.
-pub type Position = (u64, u64);
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Position {
+    pub line: u64,
+    pub column: u64,
+}
 
 #[derive(Debug)]
 pub struct Positions {
@@ -34,11 +38,11 @@ struct Node {
     key_at: Position,
     value_at: Position,
     /// The value as a message names it.
-    found: String,
+    description: String,
 }
 
 /// A mapping or sequence whose end has not been read.
-struct Open {
+struct OpenCollection {
     node: usize,
     /// For a sequence, the number of items so far.
     items: Option<usize>,
@@ -58,13 +62,13 @@ impl Positions {
     /// Returns the line of `path`, or of its nearest ancestor, in the document that begins at `first_line`.
     pub fn line(&self, first_line: u64, path: &str) -> u64 {
         let Index { nodes, roots, children } = self.index();
-        let later = roots.partition_point(|root| nodes[*root].value_at.0 <= first_line);
+        let later = roots.partition_point(|root| nodes[*root].value_at.line <= first_line);
         let Some(mut node) = roots.get(later.saturating_sub(1)).copied() else { return first_line };
         for step in path.replace('[', ".[").split('.').filter(|step| !step.is_empty()) {
             let Some(child) = children.get(&(node, step.to_owned())) else { break };
             node = *child;
         }
-        nodes[node].key_at.0
+        nodes[node].key_at.line
     }
 
     /// Returns the path and a description of the value of the innermost field whose key is at this position.
@@ -86,7 +90,7 @@ impl Positions {
         let ancestors = std::iter::successors(Some(node), |node| nodes[*node].parent);
         let mut steps: Vec<&str> = ancestors.map(|node| nodes[node].step.as_str()).collect();
         steps.reverse();
-        (steps.join(".").replace(".[", "[").trim_start_matches('.').to_owned(), &nodes[node].found)
+        (steps.join(".").replace(".[", "[").trim_start_matches('.').to_owned(), &nodes[node].description)
     }
 
     fn index(&self) -> &Index {
@@ -94,56 +98,81 @@ impl Positions {
     }
 }
 
+impl OpenCollection {
+    /// Returns the step to the value at `value_at`, and the position of its key.
+    fn next_step(&mut self, value_at: Position) -> (String, Position) {
+        if let Some(items) = &mut self.items {
+            let step = format!("[{items}]");
+            *items += 1;
+            return (step, value_at);
+        }
+        if let Some(key) = self.key.take() {
+            return key;
+        }
+        // A key that is not a scalar has no name, but its value still follows.
+        self.key = Some((String::new(), value_at));
+        (String::new(), value_at)
+    }
+}
+
 impl Index {
     /// Stops at a syntax error, and keeps the fields before it.
     fn build(text: &str) -> Index {
-        let (mut index, mut open) = (Index::default(), Vec::<Open>::new());
+        let mut index = Index::default();
+        let mut open = Vec::<OpenCollection>::new();
         for (event, span) in Parser::new_from_str(text).map_while(Result::ok) {
-            let at = (span.start.line() as u64, span.start.col() as u64 + 1);
+            let at = Position { line: span.start.line() as u64, column: span.start.col() as u64 + 1 };
             match event {
                 Event::Scalar { value: text, .. } => {
-                    let text: String = text.chars().take(MAX_QUOTED).collect();
+                    let text: String = text.chars().take(MAX_QUOTED_CHARS).collect();
                     match open.last_mut() {
-                        Some(Open { items: None, key: key @ None, .. }) => *key = Some((text, at)),
-                        parent => drop(index.add(parent, at, format!("\"{text}\""))),
+                        // The scalar is the next key of a mapping.
+                        Some(OpenCollection { items: None, key: key @ None, .. }) => *key = Some((text, at)),
+                        parent => {
+                            index.add(parent, at, format!("\"{text}\""));
+                        }
                     }
                 }
-                Event::Alias { .. } => drop(index.add(open.last_mut(), at, "an alias".to_owned())),
+                Event::Alias { .. } => {
+                    index.add(open.last_mut(), at, "an alias".to_owned());
+                }
                 Event::SequenceStart { .. } => {
                     let node = index.add(open.last_mut(), at, "a list".to_owned());
-                    open.push(Open { node, items: Some(0), key: None });
+                    open.push(OpenCollection { node, items: Some(0), key: None });
                 }
                 Event::MappingStart { .. } => {
                     let node = index.add(open.last_mut(), at, "a mapping".to_owned());
-                    open.push(Open { node, items: None, key: None });
+                    open.push(OpenCollection { node, items: None, key: None });
                 }
-                Event::SequenceEnd { .. } | Event::MappingEnd { .. } => drop(open.pop()),
+                Event::SequenceEnd { .. } | Event::MappingEnd { .. } => {
+                    open.pop();
+                }
                 _ => {}
             }
         }
         index
     }
 
-    fn add(&mut self, parent: Option<&mut Open>, value_at: Position, found: String) -> usize {
+    /// Adds a value, and returns its node.
+    fn add(&mut self, parent: Option<&mut OpenCollection>, value_at: Position, description: String) -> usize {
         let node = self.nodes.len();
-        let (parent, (step, key_at)) = match parent {
-            None => (None, (String::new(), value_at)),
-            Some(Open { node, items: Some(items), .. }) => {
-                *items += 1;
-                (Some(*node), (format!("[{}]", *items - 1), value_at))
-            }
-            Some(Open { node, key, .. }) => {
-                // A key that is not a scalar has no name, but its value still follows.
-                let taken = key.take();
-                *key = taken.is_none().then(|| (String::new(), value_at));
-                (Some(*node), taken.unwrap_or((String::new(), value_at)))
-            }
-        };
         match parent {
-            Some(parent) => drop(self.children.insert((parent, step.clone()), node)),
-            None => self.roots.push(node),
+            Some(parent) => {
+                let (step, key_at) = parent.next_step(value_at);
+                self.children.insert((parent.node, step.clone()), node);
+                self.nodes.push(Node { parent: Some(parent.node), step, key_at, value_at, description });
+            }
+            None => {
+                self.roots.push(node);
+                self.nodes.push(Node {
+                    parent: None,
+                    step: String::new(),
+                    key_at: value_at,
+                    value_at,
+                    description,
+                });
+            }
         }
-        self.nodes.push(Node { parent, step, key_at, value_at, found });
         node
     }
 }

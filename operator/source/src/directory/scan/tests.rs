@@ -31,7 +31,7 @@ fn a_file_that_breaks_keeps_its_last_good_objects() {
 }
 
 #[test]
-fn a_file_that_is_broken_at_the_start_makes_absence_mean_nothing() {
+fn a_file_that_is_broken_at_startup_blocks_deletions() {
     let place = tempfile::tempdir().expect("a directory");
     let (old, new) = (place.path().join("old.yaml"), place.path().join("new.yaml"));
     fs::write(&old, "kind: [broken").expect("written");
@@ -46,7 +46,7 @@ fn a_file_that_is_broken_at_the_start_makes_absence_mean_nothing() {
 }
 
 #[test]
-fn a_fleet_file_is_default_where_there_is_none_and_unknown_where_it_is_broken() {
+fn the_fleet_is_default_without_a_file_and_unknown_with_a_broken_one() {
     let place = tempfile::tempdir().expect("a directory");
     let file = place.path().join(FLEET_FILE);
     fs::write(&file, "failsafe: [broken").expect("written");
@@ -57,7 +57,7 @@ fn a_fleet_file_is_default_where_there_is_none_and_unknown_where_it_is_broken() 
 }
 
 #[test]
-fn two_objects_of_one_name_name_both_files() {
+fn a_duplicate_object_is_reported_with_both_files() {
     let place = tempfile::tempdir().expect("a directory");
     fs::write(place.path().join("a.yaml"), filter("edge")).expect("written");
     fs::write(place.path().join("b.yaml"), filter("edge")).expect("written");

@@ -53,16 +53,21 @@ pub struct Summary {
 impl Slice {
     /// Unset conditions have the defaults of the EndpointSlice API. The deleted pods of the `previous` summary stay deleted.
     pub fn summary(&self, previous: Option<&Summary>) -> Option<Summary> {
-        let service = self.labels().get(SERVICE_LABEL).filter(|_| self.address_type != "FQDN")?.clone();
+        if self.address_type == "FQDN" {
+            return None;
+        }
+        let service = self.labels().get(SERVICE_LABEL)?.clone();
         let mut summary = Summary { service, is_ipv6: self.address_type == "IPv6", ..Summary::default() };
         for Endpoint { node_name, conditions, target_ref } in self.endpoints.iter().flatten() {
-            let (node, is_terminating) =
-                (node_name.clone().unwrap_or_default(), conditions.terminating == Some(true));
+            let node = node_name.clone().unwrap_or_default();
+            let is_terminating = conditions.terminating == Some(true);
             let counts = summary.nodes.entry(node.clone()).or_default();
             if conditions.ready != Some(false) {
                 counts.ready += 1;
                 // With `publishNotReadyAddresses`, a terminating pod stays ready.
-                summary.ready_pods.extend(target_ref.uid.clone().filter(|_| !is_terminating).zip(Some(node)));
+                if !is_terminating && let Some(uid) = &target_ref.uid {
+                    summary.ready_pods.insert(uid.clone(), node);
+                }
             } else if conditions.serving != Some(false) && is_terminating {
                 counts.terminating += 1;
             }
@@ -79,7 +84,8 @@ impl Summary {
     pub fn note_deletion(&mut self, uid: &str) -> bool {
         let Some((uid, node)) = self.ready_pods.remove_entry(uid) else { return false };
         let counts = self.nodes.entry(node).or_default();
-        (counts.ready, counts.terminating) = (counts.ready - 1, counts.terminating + 1);
+        counts.ready -= 1;
+        counts.terminating += 1;
         self.deleted_pods.push(uid);
         true
     }

@@ -15,11 +15,11 @@ fn ready_on(node: &str) -> Value {
 
 fn listed(all: impl IntoIterator<Item = Slice>) -> Slices {
     let mut slices = Slices::default();
-    slices.take(Event::Init, 0);
+    slices.apply(Event::Init, 0);
     for slice in all {
-        slices.take(Event::InitApply(slice), 0);
+        slices.apply(Event::InitApply(slice), 0);
     }
-    slices.take(Event::InitDone, 0);
+    slices.apply(Event::InitDone, 0);
     slices
 }
 
@@ -53,11 +53,11 @@ fn only_changed_counts_of_a_wanted_service_are_signaled() {
     let on = |service, node| slice(service, service, "IPv4", json!([ready_on(node)]));
     let mut slices = listed([on("shop", "one")]);
     shop(&mut slices, 0);
-    assert!(!slices.take(Event::Apply(on("other", "one")), 0));
-    assert!(!slices.take(Event::Delete(on("other", "one")), 0));
-    assert!(!slices.take(Event::Apply(on("shop", "one")), 0));
-    assert!(slices.take(Event::Apply(on("shop", "two")), 0));
-    assert!(slices.take(Event::Delete(on("shop", "two")), 0));
+    assert!(!slices.apply(Event::Apply(on("other", "one")), 0));
+    assert!(!slices.apply(Event::Delete(on("other", "one")), 0));
+    assert!(!slices.apply(Event::Apply(on("shop", "one")), 0));
+    assert!(slices.apply(Event::Apply(on("shop", "two")), 0));
+    assert!(slices.apply(Event::Delete(on("shop", "two")), 0));
     assert_eq!(shop(&mut slices, 0), Some(Vec::new()));
     assert!(slices.known.is_empty());
 }
@@ -67,8 +67,8 @@ fn endpoints_are_unread_until_a_list_follows_the_relist_request() {
     assert_eq!(shop(&mut Slices::default(), 0), None);
     let mut slices = listed([]);
     assert_eq!(shop(&mut slices, 1), None);
-    slices.take(Event::Init, 1);
-    assert!(slices.take(Event::InitDone, 1));
+    slices.apply(Event::Init, 1);
+    assert!(slices.apply(Event::InitDone, 1));
     assert_eq!(shop(&mut slices, 1), Some(Vec::new()));
 }
 
@@ -83,11 +83,11 @@ fn a_deleted_pod_counts_as_terminating_until_its_slice_catches_up() {
     shop(&mut slices, 0);
     assert_eq!(["other", "old", "old"].map(|uid| slices.note_deletion("web", uid)), [false, true, false]);
     for event in [Event::Apply(outdated()), Event::Init, Event::InitApply(outdated()), Event::InitDone] {
-        slices.take(event, 0);
+        slices.apply(event, 0);
         assert_eq!(shop(&mut slices, 0).expect("listed"), ["one 0/1"]);
     }
-    assert!(!slices.take(Event::Apply(with(json!({"ready": false, "terminating": true}))), 0));
-    slices.take(Event::Apply(with(json!({"ready": true, "terminating": true}))), 0);
+    assert!(!slices.apply(Event::Apply(with(json!({"ready": false, "terminating": true}))), 0));
+    slices.apply(Event::Apply(with(json!({"ready": true, "terminating": true}))), 0);
     assert!(!slices.note_deletion("web", "old"), "the Service publishes addresses that are not ready");
     assert_eq!(shop(&mut slices, 0).expect("listed"), ["one 1/0"]);
 }
