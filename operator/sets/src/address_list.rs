@@ -65,44 +65,57 @@ impl AddressList {
         Ok(self)
     }
 
+    /// Checks that the list and the selection fit together.
+    ///
     /// # Errors
-    /// The list would add addresses that the set has not selected, or cannot have any that it has.
+    /// The list would add addresses that the set has not selected, or it lacks the kind of code that the set selects.
     pub fn check_selection(&self, selection: &Selection) -> Result<(), ListError> {
-        if !selection.is_empty() && self.entries > 0 {
+        if selection.is_empty() {
+            return if self.has_several_origins() { Err(ListError::NothingSelected) } else { Ok(()) };
+        }
+        if self.entries > 0 {
             return Err(ListError::NoOrigins);
         }
-        for database in
-            self.databases.iter().filter(|database| !database.is_empty() && !selection.lookup_only)
-        {
-            let (countries, asns) = (database.countries.len(), database.asns.len());
-            match (selection.countries.is_empty(), selection.asns.is_empty()) {
-                (false, true) if countries == 0 => {
-                    return Err(ListError::WrongDatabase("country codes", "countries"));
-                }
-                (true, false) if asns == 0 => return Err(ListError::WrongDatabase("AS numbers", "asns")),
-                _ => {}
-            }
-        }
-        if !selection.is_empty() {
+        if selection.lookup_only {
             return Ok(());
         }
-        let mut countries = self.databases.iter().flat_map(|database| &database.countries);
-        let mut asns = self.databases.iter().flat_map(|database| &database.asns);
-        let (country, asn) = (countries.next(), asns.next());
-        match countries.any(|other| Some(other) != country) || asns.any(|other| Some(other) != asn) {
-            true => Err(ListError::NothingSelected),
-            false => Ok(()),
+
+        let selects_countries = !selection.countries.is_empty();
+        let selects_asns = !selection.asns.is_empty();
+        for database in self.databases.iter().filter(|database| !database.is_empty()) {
+            if selects_countries && !selects_asns && database.countries.is_empty() {
+                return Err(ListError::WrongDatabase("country codes", "countries"));
+            }
+            if selects_asns && !selects_countries && database.asns.is_empty() {
+                return Err(ListError::WrongDatabase("AS numbers", "asns"));
+            }
         }
+        Ok(())
+    }
+
+    /// Whether the databases together have more than one country or more than one AS number.
+    fn has_several_origins(&self) -> bool {
+        let countries = self.databases.iter().flat_map(|database| &database.countries);
+        let asns = self.databases.iter().flat_map(|database| &database.asns);
+        has_different_values(countries) || has_different_values(asns)
     }
 
     /// Returns the selected codes, such as `NL` and `AS64500`, that none of the list's databases has.
     pub(crate) fn absent_codes(&self, selection: &Selection) -> Vec<String> {
         let databases = || self.databases.iter();
-        let countries =
-            selection.countries.iter().filter(|code| !databases().any(|one| one.countries.contains(*code)));
-        let asns = selection.asns.iter().filter(|asn| !databases().any(|one| one.asns.contains(*asn)));
+        let countries = selection
+            .countries
+            .iter()
+            .filter(|code| !databases().any(|database| database.countries.contains(*code)));
+        let asns =
+            selection.asns.iter().filter(|asn| !databases().any(|database| database.asns.contains(*asn)));
         countries.cloned().chain(asns.map(|asn| format!("AS{asn}"))).collect()
     }
+}
+
+fn has_different_values<T: PartialEq>(mut values: impl Iterator<Item = T>) -> bool {
+    let Some(first) = values.next() else { return false };
+    values.any(|value| value != first)
 }
 
 impl From<Database> for AddressList {

@@ -8,16 +8,16 @@ use sluice_plan::Hash;
 
 use crate::{AddressList, Database, Selection, SelectionTooLarge};
 
-/// Made once and shared from then on.
+/// The addresses of a set. They are computed once and then shared.
 #[derive(Debug, Default)]
 pub struct Contents {
     pub addresses: Arc<AddressSet>,
-    /// Of all parts together, before anything is collapsed.
+    /// The number of entries in all parts, before any are merged.
     pub entries: u64,
     shards: OnceLock<(Manifest, Vec<Shard>)>,
 }
 
-/// What contents follow from.
+/// The inputs from which a set's contents are computed.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Parts {
     pub entries: Vec<IpNet>,
@@ -37,20 +37,21 @@ impl Contents {
 
     /// Returns the contents that replace `before`. If that has shards, only the changed ones are computed again.
     pub fn after(before: &Contents, addresses: AddressSet, entries: u64) -> Contents {
-        let cut = before.shards.get().map(|(_, shards)| addresses.shards_after(&before.addresses, shards));
+        let shards_after =
+            before.shards.get().map(|(_, shards)| addresses.shards_after(&before.addresses, shards));
         Contents {
             addresses: Arc::new(addresses),
             entries,
-            shards: cut.map(OnceLock::from).unwrap_or_default(),
+            shards: shards_after.map(OnceLock::from).unwrap_or_default(),
         }
     }
 
-    /// Cut when they are asked for first: a million prefixes take a part of a second.
+    /// Computes the shards on first use, because a million prefixes take a noticeable part of a second.
     pub fn shards(&self) -> &(Manifest, Vec<Shard>) {
         self.shards.get_or_init(|| self.addresses.shards())
     }
 
-    /// Names the addresses, as nodes read them back.
+    /// Returns the hash that nodes report after they have read the addresses back.
     pub fn hash(&self) -> Hash {
         self.shards().0.hash()
     }
@@ -58,9 +59,11 @@ impl Contents {
 
 impl Parts {
     /// Compares lists and sets by identity, because they are rebuilt only when they change.
-    pub fn same(&self, other: &Parts) -> bool {
+    pub fn is_same(&self, other: &Parts) -> bool {
         let Parts { entries, lists, sets, except, except_sets, databases, selection } = self;
-        (entries, except, selection) == (&other.entries, &other.except, &other.selection)
+        *entries == other.entries
+            && *except == other.except
+            && *selection == other.selection
             && identical(databases, &other.databases)
             && identical(lists, &other.lists)
             && identical(sets, &other.sets)
@@ -71,12 +74,12 @@ impl Parts {
     pub fn combine(&self) -> Result<(AddressSet, u64), SelectionTooLarge> {
         let mut lists = self.lists.clone();
         if !self.databases.is_empty() {
-            let all = AddressList { databases: self.databases.clone(), ..AddressList::default() };
-            lists.push(Arc::new(all.select(&self.selection)?));
+            let unselected = AddressList { databases: self.databases.clone(), ..AddressList::default() };
+            lists.push(Arc::new(unselected.select(&self.selection)?));
         }
         let counts = lists.iter().map(|list| list.entries).chain(self.sets.iter().map(|set| set.entries));
         let entries = self.entries.len() as u64 + counts.sum::<u64>();
-        let all = match (&self.entries[..], &lists[..], &self.sets[..]) {
+        let included = match (&self.entries[..], &lists[..], &self.sets[..]) {
             ([], [list], []) => list.addresses.clone(),
             _ => {
                 let listed = lists.iter().flat_map(|list| list.addresses.iter());
@@ -84,12 +87,13 @@ impl Parts {
             }
         };
         let except = AddressSet::collect(self.except.iter().copied().chain(prefixes(&self.except_sets)));
-        Ok((if except.is_empty() { all } else { all.without(&except) }, entries))
+        let addresses = if except.is_empty() { included } else { included.without(&except) };
+        Ok((addresses, entries))
     }
 }
 
-fn identical<T>(one: &[Arc<T>], other: &[Arc<T>]) -> bool {
-    one.len() == other.len() && one.iter().zip(other).all(|(one, other)| Arc::ptr_eq(one, other))
+fn identical<T>(left: &[Arc<T>], right: &[Arc<T>]) -> bool {
+    left.len() == right.len() && left.iter().zip(right).all(|(left, right)| Arc::ptr_eq(left, right))
 }
 
 fn prefixes(sets: &[Arc<Contents>]) -> impl Iterator<Item = IpNet> {

@@ -18,12 +18,12 @@ use span::Spans;
 /// The code that registries and DB-IP write for an unknown country.
 const UNKNOWN_COUNTRY: &str = "ZZ";
 
-/// Where the ranges of its file overlap, the innermost one decides.
+/// Maps addresses to their origins. Where the ranges of its file overlap, the innermost one decides.
 #[derive(Default, PartialEq, Eq)]
 pub struct Database {
     v4: Spans,
     v6: Spans,
-    /// Each with the number of its entries in the file.
+    /// Each origin, with the number of its entries in the file.
     origins: Vec<(Origin, u64)>,
     pub(crate) countries: BTreeSet<String>,
     pub(crate) asns: BTreeSet<u32>,
@@ -51,11 +51,13 @@ impl Database {
             self.origins.iter().map(|(origin, _)| selection.includes(origin)).collect();
         let selected = self.origins.iter().zip(&is_selected).filter(|(_, is_selected)| **is_selected);
         let entries = selected.map(|((_, entries), _)| entries).sum();
-        let of_family = |spans: &Spans, is_ipv4| {
+        let selected_prefixes = |spans: &Spans, is_ipv4| {
             spans.selected(&is_selected).into_iter().flat_map(move |span| span.prefixes(is_ipv4))
         };
-        let prefixes: Vec<IpNet> =
-            of_family(&self.v4, true).chain(of_family(&self.v6, false)).take(MAX_PREFIXES + 1).collect();
+        let prefixes: Vec<IpNet> = selected_prefixes(&self.v4, true)
+            .chain(selected_prefixes(&self.v6, false))
+            .take(MAX_PREFIXES + 1)
+            .collect();
         if prefixes.len() > MAX_PREFIXES {
             return Err(SelectionTooLarge);
         }
@@ -86,11 +88,14 @@ impl Database {
 
 /// Takes the country and the autonomous system each from the first database that knows it.
 pub fn origin_of<'a>(address: IpAddr, databases: impl IntoIterator<Item = &'a Database>) -> Origin {
-    let origins = databases.into_iter().filter_map(|database| database.origin(address));
-    origins.fold(Origin::default(), |known, other| {
-        let origin = known.or(other);
-        Origin { country: origin.country.filter(|code| code != UNKNOWN_COUNTRY), ..origin }
-    })
+    let mut origin = Origin::default();
+    for other in databases.into_iter().filter_map(|database| database.origin(address)) {
+        origin = origin.or(other);
+        if origin.country.as_deref() == Some(UNKNOWN_COUNTRY) {
+            origin.country = None;
+        }
+    }
+    origin
 }
 
 /// Omits the ranges, of which there may be millions.

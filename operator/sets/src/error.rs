@@ -3,7 +3,7 @@
 use sluice_crds::printable;
 
 /// The most characters of a line that a message quotes.
-const MAX_QUOTED: usize = 64;
+const MAX_QUOTED_CHARS: usize = 64;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ListError {
@@ -72,15 +72,15 @@ pub enum ListError {
 }
 
 impl ListError {
-    pub(crate) fn no_prefix(line: usize, found: &str) -> ListError {
-        ListError::NoPrefix { line, found: quote(found) }
+    pub(crate) fn no_prefix(line: usize, text: &str) -> ListError {
+        ListError::NoPrefix { line, found: quote(text) }
     }
 
-    pub(crate) fn at(line: usize, found: &str, problem: impl Into<String>) -> ListError {
-        ListError::Line { line, found: quote(found), problem: problem.into() }
+    pub(crate) fn at(line: usize, text: &str, problem: impl Into<String>) -> ListError {
+        ListError::Line { line, found: quote(text), problem: problem.into() }
     }
 }
 
 pub(crate) fn quote(text: &str) -> String {
-    printable(&text.chars().take(MAX_QUOTED).collect::<String>()).into_owned()
+    printable(&text.chars().take(MAX_QUOTED_CHARS).collect::<String>()).into_owned()
 }

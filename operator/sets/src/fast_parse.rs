@@ -1,11 +1,11 @@
-//! What nearly all of a million lines are, read straight from their bytes.
+//! A fast parser for plain IPv4 entries, which make up nearly all lines of a large list.
 
 use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
 
-/// An address or a prefix of IPv4 and nothing else. Whatever is written in another way, be it with a leading zero, is for others
-/// to judge.
+/// Parses a line that has only an IPv4 address or prefix. Returns `None` for anything else, even for a leading zero, so that the
+/// general parser handles it.
 pub fn plain_v4(line: &[u8]) -> Option<Ipv4Net> {
     let (a, rest) = number(line)?;
     let (b, rest) = number(rest.strip_prefix(b".")?)?;
@@ -19,10 +19,10 @@ pub fn plain_v4(line: &[u8]) -> Option<Ipv4Net> {
     rest.is_empty().then_some(net)
 }
 
-/// And what follows it.
+/// Parses a number from 0 to 255 without leading zeros. Returns it and the rest of the text.
 fn number(text: &[u8]) -> Option<(u8, &[u8])> {
-    let digits = text.iter().take(3).take_while(|byte| byte.is_ascii_digit()).count();
-    let (digits, rest) = text.split_at(digits);
+    let digit_count = text.iter().take(3).take_while(|byte| byte.is_ascii_digit()).count();
+    let (digits, rest) = text.split_at(digit_count);
     if digits.is_empty() || (digits.len() > 1 && digits[0] == b'0') {
         return None;
     }
@@ -44,7 +44,7 @@ mod tests {
     ];
 
     #[test]
-    fn a_line_says_the_same_with_a_comment_which_only_the_general_way_reads() {
+    fn the_fast_parser_agrees_with_the_general_one() {
         let read = |line: String| {
             // The first entry of a list always takes the general way.
             read_list(format!("10.0.0.1\n{line}").as_bytes(), ListFormat::Plain).ok()

@@ -37,10 +37,10 @@ fn check_shrinkage(new: u64, last: u64, max_shrink: u8) -> Result<(), String> {
         return Ok(());
     }
     // Rounded up, so that exactly maxShrink is allowed and no more.
-    let shrunk = ((last - new) * 100).div_ceil(last);
-    if shrunk > u64::from(max_shrink) {
+    let shrunk_percent = ((last - new) * 100).div_ceil(last);
+    if shrunk_percent > u64::from(max_shrink) {
         return Err(format!(
-            "has {new} entries, but the last valid version has {last}; {shrunk}% fewer exceeds maxShrink \
+            "has {new} entries, but the last valid version has {last}; {shrunk_percent}% fewer exceeds maxShrink \
              {max_shrink}%: if that is right, raise maxShrink"
         ));
     }
@@ -56,9 +56,10 @@ fn check_growth(new: &AddressSet, last: &AddressSet, limit: MaxGrowth) -> Result
     if percent <= f64::from(limit) {
         return Ok(());
     }
-    let needed = match percent <= f64::from(MaxGrowth::MAX_PERCENT) {
-        true => format!("{percent:.0}%"),
-        false => "Unlimited".to_owned(),
+    let needed = if percent <= f64::from(MaxGrowth::MAX_PERCENT) {
+        format!("{percent:.0}%")
+    } else {
+        "Unlimited".to_owned()
     };
     Err(format!(
         "covers {new:.0} {unit} where the last valid version covers {last:.0}, which exceeds maxGrowth {limit}%: if \
@@ -169,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reading_may_shrink_as_much_as_is_allowed_and_no_more() {
+    fn a_download_may_shrink_by_exactly_max_shrink() {
         let feed = feed();
         let list = |entries| AddressList { entries, ..AddressList::default() };
         let checked = |new, last: Option<u64>| check_reading(&list(new), last.map(list).as_ref(), &feed);

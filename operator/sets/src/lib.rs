@@ -1,4 +1,4 @@
-//! From lists of prefixes to the contents of sets. Pure.
+//! Parses lists of prefixes and computes the contents of address sets. The crate does no I/O.
 //!
 //! # Guarantees
 //! A list is read whole or not at all: one invalid or ambiguous line is a [`ListError`], unless a feed allows such lines. Any part

@@ -38,7 +38,7 @@ pub(crate) use unselected::EVERY_ROW;
 const PACKED: [&[u8]; 6] =
     [b"\x1f\x8b", b"PK\x03\x04", b"\xfd7zXZ", b"\x28\xb5\x2f\xfd", b"BZh9", b"7z\xbc\xaf"];
 
-/// What the user has said about a list.
+/// The settings with which a list is read.
 #[derive(Clone, Copy, Default)]
 struct Options<'a> {
     /// The columns or JSON keys that hold the addresses.
@@ -96,10 +96,10 @@ pub fn read_download(bytes: &[u8], feed: &Feed) -> Result<AddressList, String> {
     let bytes = &*unpack(bytes, feed.max_bytes).map_err(|error| error.to_string())?;
     // A download from Spamhaus must have its closing line, whichever format the feed declares.
     let format = if json::is_spamhaus(bytes) { ListFormat::SpamhausJson } else { feed.format };
-    let (selection, max_invalid_lines) = (Selection::from(feed), feed.max_invalid_lines.unwrap_or(0));
+    let selection = Selection::from(feed);
     let options = Options {
         columns: &feed.columns,
-        max_invalid_lines,
+        max_invalid_lines: feed.max_invalid_lines.unwrap_or(0),
         is_database: !selection.is_empty(),
         keeps_unmerged: false,
     };
@@ -122,39 +122,58 @@ fn read(bytes: &[u8], format: ListFormat, options: Options) -> Result<AddressLis
     }
 }
 
-fn read_any_form(
-    text: &[u8],
-    Options { columns, max_invalid_lines, is_database, keeps_unmerged }: Options,
-) -> Result<AddressList, ListError> {
+fn read_any_form(text: &[u8], options: Options) -> Result<AddressList, ListError> {
+    let Options { columns, max_invalid_lines, is_database, keeps_unmerged } = options;
     if PACKED.iter().any(|signature| text.starts_with(signature)) {
         return Err(ListError::Compressed);
     }
     if is_database && mmdb::may_be_cut_short(text) {
         return Err(ListError::Damaged("it is neither text nor a whole MMDB file".to_owned()));
     }
-    let first = lines::with_content(text).next().map(|Line { text, .. }| text).unwrap_or_default();
-    let (is_ipset, is_delegation) = (ipset::is_command(&first), delegation::is_line(&first));
     let collector = Collector::skipping(max_invalid_lines).keeping_unmerged(keeps_unmerged);
-    let is_json = first.starts_with(['{', '[']);
+    if json::is_empty(text) {
+        return collector.finish();
+    }
+
+    let form = Form::of(text);
     let warn_of_database = |mut list: AddressList| {
-        if unselected::is_database(text, is_json, columns, &list.addresses) {
+        if unselected::is_database(text, form == Form::Json, columns, &list.addresses) {
             list.warnings.push(EVERY_ROW.to_owned());
         }
         list
     };
-    if json::is_empty(text) {
-        collector.finish()
-    } else if is_json {
-        json::read(text, columns, collector).map(warn_of_database)
-    } else if !is_ipset && !is_delegation && is_database {
-        origin_table::read(text, columns, max_invalid_lines)
-    } else if !is_ipset && !is_delegation {
-        table::read(text, columns, collector).map(warn_of_database)
-    } else if !columns.is_empty() {
-        Err(ListError::NoColumns)
-    } else if is_ipset {
-        ipset::read(text, collector)
-    } else {
-        delegation::read(text)
+    match form {
+        Form::Json => json::read(text, columns, collector).map(warn_of_database),
+        Form::Table if is_database => origin_table::read(text, columns, max_invalid_lines),
+        Form::Table => table::read(text, columns, collector).map(warn_of_database),
+        Form::Ipset | Form::Delegation if !columns.is_empty() => Err(ListError::NoColumns),
+        Form::Ipset => ipset::read(text, collector),
+        Form::Delegation => delegation::read(text),
+    }
+}
+
+/// The form of a text list.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Form {
+    Json,
+    Ipset,
+    Delegation,
+    /// One entry on each line, with optional further columns.
+    Table,
+}
+
+impl Form {
+    /// The first line with contents decides.
+    fn of(text: &[u8]) -> Form {
+        let first = lines::with_content(text).next().map(|Line { text, .. }| text).unwrap_or_default();
+        if first.starts_with(['{', '[']) {
+            Form::Json
+        } else if ipset::is_command(&first) {
+            Form::Ipset
+        } else if delegation::is_line(&first) {
+            Form::Delegation
+        } else {
+            Form::Table
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! All sets of a fleet at one moment.
+//! Computes the contents of all address sets from their definitions and lists.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,38 +14,38 @@ use crate::error::ListError;
 use crate::list::EVERY_ROW;
 use crate::selection::{Selection, describe_absent};
 
-/// What became of a set.
+/// The result of resolving one set.
 #[derive(Clone, Debug, Default)]
 pub struct Resolution {
-    /// What is in force; `None` as long as its parts could never all be had.
+    /// The active contents. `None` until all of the set's parts have been available at once.
     pub contents: Option<Arc<Contents>>,
-    /// Why the newest definition is not what is in force.
+    /// The reason why `contents` does not follow the newest definition.
     pub unresolved: Option<Unresolved>,
-    /// Faults of lists whose last good reading is in force, each with its list.
+    /// The errors of lists whose last valid version is in use. Each message names its list.
     pub faults: Vec<String>,
     /// One of those faults is in a ConfigMap or a file, so the contents differ from what the user has written.
     pub ignores_an_edit: bool,
     /// Parts of lists that have no effect, each with its list.
     pub warnings: Vec<String>,
-    /// When the next entry leaves it, in Unix milliseconds.
+    /// The next expiry time of an entry, in Unix milliseconds.
     pub next_expiry: Option<i64>,
     parts: Option<Parts>,
 }
 
 impl Resolution {
-    /// Contents that are in force already, whatever they were made from.
+    /// Wraps contents that are already active, and whose parts are unknown.
     pub fn in_force(addresses: AddressSet) -> Resolution {
         let entries = addresses.len() as u64;
         Resolution { contents: Some(Arc::new(Contents::new(addresses, entries))), ..Resolution::default() }
     }
 
-    /// What cannot be made anew: none of its entries will leave it.
+    /// Returns a copy for a set that cannot be resolved again. None of its entries will expire.
     pub fn lasting(&self) -> Resolution {
         Resolution { next_expiry: None, ..self.clone() }
     }
 }
 
-/// Why a set cannot be made.
+/// The reason why a set cannot be resolved.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unresolved {
     #[error("refers to the set \"{0}\", which does not exist{hint}", hint = near(.1.as_deref()))]
@@ -67,51 +67,54 @@ fn near(name: Option<&str>) -> String {
         .unwrap_or_else(|| ": create it, or remove the reference".to_owned())
 }
 
-/// Resolves every definition, by name. `before` is what the last call gave, or what is in force otherwise: contents that
-/// cannot be made anew stay, and those whose parts are the same are not made again. `now` is in Unix milliseconds.
+/// Resolves every definition, by name. `now` is in Unix milliseconds.
+///
+/// `before` is the result of the last call, or else the active contents. A set keeps those contents if it cannot be resolved, or
+/// if its parts are unchanged.
 pub fn resolve(
     definitions: &BTreeMap<&str, &SetDefinition>,
     list: &dyn Fn(&SetDefinition, &ListRef) -> Option<ListState>,
     before: &BTreeMap<String, Resolution>,
     now: i64,
 ) -> BTreeMap<String, Resolution> {
-    let mut work = Work { definitions, list, before, now, done: BTreeMap::new(), path: Vec::new() };
+    let mut resolver = Resolver { definitions, list, before, now, done: BTreeMap::new(), path: Vec::new() };
     for name in definitions.keys() {
-        work.visit(name);
+        resolver.visit(name);
     }
-    work.done
+    resolver.done
 }
 
-struct Work<'a> {
+struct Resolver<'a> {
     definitions: &'a BTreeMap<&'a str, &'a SetDefinition>,
     list: &'a dyn Fn(&SetDefinition, &ListRef) -> Option<ListState>,
     before: &'a BTreeMap<String, Resolution>,
     now: i64,
     done: BTreeMap<String, Resolution>,
-    /// From a set to the one in hand, each made of the next.
+    /// The sets that are being visited. Each refers to the next.
     path: Vec<String>,
 }
 
-impl Work<'_> {
+impl Resolver<'_> {
+    /// Resolves a set after the sets that it refers to.
     fn visit(&mut self, name: &str) {
-        let Some(definition) = self.definitions.get(name).filter(|_| !self.done.contains_key(name)) else {
-            return;
-        };
-        if self.path.iter().any(|one| one == name) {
+        let Some(definition) = self.definitions.get(name) else { return };
+        if self.done.contains_key(name) || self.path.iter().any(|visiting| visiting == name) {
             return;
         }
         self.path.push(name.to_owned());
-        definition.named_sets().for_each(|inner| self.visit(inner));
+        for inner in definition.named_sets() {
+            self.visit(inner);
+        }
         self.path.pop();
-        let resolution = self.make(name, definition);
+        let resolution = self.resolve_set(name, definition);
         self.done.insert(name.to_owned(), resolution);
     }
 
-    fn make(&self, name: &str, definition: &SetDefinition) -> Resolution {
+    fn resolve_set(&self, name: &str, definition: &SetDefinition) -> Resolution {
         let old = self.before.get(name).cloned().unwrap_or_default();
         let is_live = |expires: Option<i64>| expires.is_none_or(|at| at > self.now);
         let expiries = definition.entries.iter().filter_map(|entry| entry.expires);
-        let mut made = Resolution {
+        let mut resolution = Resolution {
             next_expiry: expiries.filter(|at| *at > self.now).min(),
             contents: old.contents.clone(),
             parts: old.parts.clone(),
@@ -124,81 +127,89 @@ impl Work<'_> {
             selection: Selection::from(definition),
             ..Parts::default()
         };
-        let gathered = self.gather(name, definition, &mut parts, &mut made);
-        match gathered.and_then(|()| remake(&old, parts)) {
+        let gathered = self.gather(name, definition, &mut parts, &mut resolution);
+        match gathered.and_then(|()| compute_contents(&old, parts)) {
             Ok((contents, parts)) => {
-                made.contents = Some(contents);
-                made.parts = Some(parts);
+                resolution.contents = Some(contents);
+                resolution.parts = Some(parts);
             }
-            Err(unresolved) => made.unresolved = Some(unresolved),
+            Err(unresolved) => resolution.unresolved = Some(unresolved),
         }
-        made
+        resolution
     }
 
+    /// Adds the set's lists and inner sets to `parts`, and their faults and warnings to `resolution`.
     fn gather(
         &self,
         name: &str,
         definition: &SetDefinition,
         parts: &mut Parts,
-        made: &mut Resolution,
+        resolution: &mut Resolution,
     ) -> Result<(), Unresolved> {
         if let Some(cycle) = self.cycle(name) {
             return Err(Unresolved::Cycle(cycle));
         }
         let mut absent = AddressList::default().absent_codes(&parts.selection);
         for wanted in definition.list_keys() {
-            let state = (self.list)(definition, &wanted).unwrap_or_default();
-            if let (Some(fault), Some(_)) = (&state.fault, &state.good) {
-                made.faults.push(format!("{wanted}: {fault}"));
-                made.ignores_an_edit |= wanted.feed().is_none() && wanted.host().is_none();
-            }
-            let unread = || Unresolved::UnreadList {
-                list: wanted.to_string(),
-                why: state.fault.clone().unwrap_or_else(|| "has not been read yet".to_owned()),
-            };
-            let list = state.good.clone().ok_or_else(unread)?;
+            let list = self.last_valid_list(definition, &wanted, resolution)?;
             if wanted.host().is_some() {
                 parts.entries.extend(list.addresses.iter());
-                made.warnings.extend(list.warnings.iter().map(|warning| format!("{wanted}: {warning}")));
+                resolution
+                    .warnings
+                    .extend(list.warnings.iter().map(|warning| format!("{wanted}: {warning}")));
                 continue;
             }
+
             // A feed is filtered when it is downloaded, so that its guards see only the selected addresses.
-            let lacks = if wanted.feed().is_some() {
+            let absent_from_list = if wanted.feed().is_some() {
                 list.absent.clone()
             } else {
-                let mismatch = |why: ListError| Unresolved::UnreadList {
+                let mismatch = |error: ListError| Unresolved::UnreadList {
                     list: wanted.to_string(),
-                    why: why.to_string(),
+                    why: error.to_string(),
                 };
                 list.check_selection(&parts.selection).map_err(mismatch)?;
                 parts.databases.extend(list.databases.iter().cloned());
                 list.absent_codes(&parts.selection)
             };
-            absent.retain(|code| lacks.contains(code));
-            let warnings = list
-                .warnings
-                .iter()
-                .filter(|warning| *warning != EVERY_ROW || definition.unselected == Unselected::Omitted);
-            made.warnings.extend(warnings.map(|warning| format!("{wanted}: {warning}")));
+            absent.retain(|code| absent_from_list.contains(code));
+
+            for warning in &list.warnings {
+                if warning != EVERY_ROW || definition.unselected == Unselected::Omitted {
+                    resolution.warnings.push(format!("{wanted}: {warning}"));
+                }
+            }
             parts.lists.push(list);
         }
-        if definition.unselected == Unselected::Empty && !definition.lists.is_empty() {
-            let warning = "spec.countries or spec.asns is empty, so the set takes every row of its lists: add a value, or \
-                           set spec.allRows if you mean all";
-            made.warnings.push(warning.to_owned());
-        }
-        if !absent.is_empty() {
-            let fix = match definition.lists.is_empty() {
-                true => "Sluice has no data of its own, so add a database to files, configMaps or feeds",
-                false => "correct spec.countries or spec.asns, or add a database that has them",
-            };
-            made.warnings.push(format!("{}: {fix}", describe_absent(&absent)));
-        }
+        resolution.warnings.extend(selection_warnings(definition, &absent));
+
         let contents =
             |names: &[String]| names.iter().map(|name| self.contents(name)).collect::<Result<_, _>>();
         parts.sets = contents(&definition.sets)?;
         parts.except_sets = contents(&definition.except_sets)?;
         Ok(())
+    }
+
+    /// Adds a fault to `resolution` if the list's newest version is broken.
+    fn last_valid_list(
+        &self,
+        definition: &SetDefinition,
+        wanted: &ListRef,
+        resolution: &mut Resolution,
+    ) -> Result<Arc<AddressList>, Unresolved> {
+        let state = (self.list)(definition, wanted).unwrap_or_default();
+        let Some(list) = state.good else {
+            let why = state.fault.unwrap_or_else(|| "has not been read yet".to_owned());
+            return Err(Unresolved::UnreadList { list: wanted.to_string(), why });
+        };
+        if let Some(fault) = state.fault {
+            resolution.faults.push(format!("{wanted}: {fault}"));
+            let is_written_by_user = wanted.feed().is_none() && wanted.host().is_none();
+            if is_written_by_user {
+                resolution.ignores_an_edit = true;
+            }
+        }
+        Ok(list)
     }
 
     fn contents(&self, name: &str) -> Result<Arc<Contents>, Unresolved> {
@@ -212,20 +223,21 @@ impl Work<'_> {
             .ok_or_else(|| Unresolved::WithoutContents(name.to_owned()))
     }
 
-    /// The way from a set back to itself.
+    /// Returns a path of references that leads from the set back to itself.
     fn cycle(&self, name: &str) -> Option<Vec<String>> {
         let mut seen = BTreeSet::new();
-        let mut ways = vec![vec![name.to_owned()]];
-        while let Some(way) = ways.pop() {
-            let last = way.last().expect("a way begins with a set");
-            for inner in self.definitions.get(last.as_str()).into_iter().flat_map(|found| found.named_sets())
-            {
-                let longer = [way.clone(), vec![inner.clone()]].concat();
+        let mut paths = vec![vec![name.to_owned()]];
+        while let Some(path) = paths.pop() {
+            let last = path.last().expect("a path begins with a set");
+            let Some(definition) = self.definitions.get(last.as_str()) else { continue };
+            for inner in definition.named_sets() {
+                let mut longer = path.clone();
+                longer.push(inner.clone());
                 if inner == name {
                     return Some(longer);
                 }
                 if seen.insert(inner.clone()) {
-                    ways.push(longer);
+                    paths.push(longer);
                 }
             }
         }
@@ -233,10 +245,29 @@ impl Work<'_> {
     }
 }
 
-/// The old contents where they are the same, so that nothing downstream is done again.
-fn remake(old: &Resolution, parts: Parts) -> Result<(Arc<Contents>, Parts), Unresolved> {
+/// Warns of an empty selection, and of the selected codes that are `absent` from all lists.
+fn selection_warnings(definition: &SetDefinition, absent: &[String]) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if definition.unselected == Unselected::Empty && !definition.lists.is_empty() {
+        let warning = "spec.countries or spec.asns is empty, so the set takes every row of its lists: add a value, or \
+                       set spec.allRows if you mean all";
+        warnings.push(warning.to_owned());
+    }
+    if !absent.is_empty() {
+        let fix = if definition.lists.is_empty() {
+            "Sluice has no data of its own, so add a database to files, configMaps or feeds"
+        } else {
+            "correct spec.countries or spec.asns, or add a database that has them"
+        };
+        warnings.push(format!("{}: {fix}", describe_absent(absent)));
+    }
+    warnings
+}
+
+/// Computes the contents from the parts. Equal contents keep their `Arc`, so that callers can skip their own work.
+fn compute_contents(old: &Resolution, parts: Parts) -> Result<(Arc<Contents>, Parts), Unresolved> {
     if let (Some(contents), Some(before)) = (&old.contents, &old.parts)
-        && before.same(&parts)
+        && before.is_same(&parts)
     {
         return Ok((contents.clone(), parts));
     }

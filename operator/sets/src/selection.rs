@@ -56,12 +56,14 @@ impl Selection {
 
 /// Describes selected codes that no list has.
 pub(crate) fn describe_absent(codes: &[String]) -> String {
-    let named = |code: &String| match code.as_str() {
+    let with_hint = |code: &String| match code.as_str() {
         "UK" => "UK (the United Kingdom is GB)".to_owned(),
         "EL" => "EL (Greece is GR)".to_owned(),
         _ => code.clone(),
     };
-    let mut names: Vec<String> = codes.iter().take(MAX_NAMED).map(named).collect();
-    names.extend((codes.len() > MAX_NAMED).then(|| format!("{} more", codes.len() - MAX_NAMED)));
+    let mut names: Vec<String> = codes.iter().take(MAX_NAMED).map(with_hint).collect();
+    if codes.len() > MAX_NAMED {
+        names.push(format!("{} more", codes.len() - MAX_NAMED));
+    }
     format!("no address belongs to {}", names.join(", "))
 }

@@ -29,8 +29,11 @@ fn from_utf32(bytes: &[u8], unit: fn([u8; 4]) -> u32) -> String {
 
 /// Invalid and incomplete characters become U+FFFD, so that they cannot pass as part of an address.
 fn collect(chars: impl Iterator<Item = Option<char>>, incomplete: &[u8]) -> String {
-    let end = (!incomplete.is_empty()).then_some(None);
-    chars.chain(end).map(|char| char.unwrap_or(char::REPLACEMENT_CHARACTER)).collect()
+    let mut text: String = chars.map(|char| char.unwrap_or(char::REPLACEMENT_CHARACTER)).collect();
+    if !incomplete.is_empty() {
+        text.push(char::REPLACEMENT_CHARACTER);
+    }
+    text
 }
 
 /// Replaces CR LF and a lone CR with LF.

@@ -24,17 +24,24 @@ pub fn unpack(bytes: &[u8], limit: u64) -> Result<Cow<'_, [u8]>, ListError> {
         }
         bytes = Cow::Owned(unpacked);
     }
-    let is_tar = matches!(bytes.get(257..263), Some(b"ustar\0" | b"ustar ")) && bytes[..100].contains(&0);
-    if !is_tar {
+    if !is_tar(&bytes) {
         return Ok(bytes);
     }
-    let [database] =
-        <[_; 1]>::try_from(databases_in(&bytes).map_err(damaged)?).or(Err(ListError::Archive))?;
-    Ok(Cow::Owned(database))
+    let mut databases = databases_in(&bytes).map_err(damaged)?;
+    if databases.len() != 1 {
+        return Err(ListError::Archive);
+    }
+    Ok(Cow::Owned(databases.remove(0)))
+}
+
+/// A tar header begins with a zero-padded name of 100 bytes, and has its signature at offset 257.
+fn is_tar(bytes: &[u8]) -> bool {
+    matches!(bytes.get(257..263), Some(b"ustar\0" | b"ustar ")) && bytes[..100].contains(&0)
 }
 
 fn databases_in(archive: &[u8]) -> io::Result<Vec<Vec<u8>>> {
-    let (mut archive, mut databases) = (tar::Archive::new(archive), Vec::new());
+    let mut archive = tar::Archive::new(archive);
+    let mut databases = Vec::new();
     for entry in archive.entries()? {
         let mut entry = entry?;
         let path = entry.path_bytes().to_ascii_lowercase();

@@ -61,7 +61,7 @@ fn a_set_is_its_entries_lists_and_sets_without_the_exceptions() {
 }
 
 #[test]
-fn a_circle_is_named_and_everybody_in_it_keeps_what_it_has() {
+fn a_cycle_is_reported_and_its_sets_keep_their_contents() {
     let plain = set(&["192.0.2.0/24"], &[], &[]);
     let (a, c) = (set(&["198.51.100.0/24"], &["b"], &[]), set(&["203.0.113.0/24"], &["a"], &[]));
     let before = resolved(&[("a", &a), ("b", &plain)], &BTreeMap::new(), &All::new(), 0);
@@ -89,7 +89,7 @@ fn an_unknown_set_is_refused_with_the_nearest_name() {
 }
 
 #[test]
-fn a_list_that_was_never_read_makes_no_contents_and_one_that_breaks_later_keeps_them() {
+fn an_unread_list_blocks_the_contents_and_a_broken_one_keeps_them() {
     let set = of_file("a.txt");
     let (name, sets) = ("a.txt", [("set", &set)]);
     let broken = ListState { fault: Some("line 3: no prefix".to_owned()), ..ListState::default() };
@@ -112,7 +112,7 @@ fn a_list_that_was_never_read_makes_no_contents_and_one_that_breaks_later_keeps_
 }
 
 #[test]
-fn an_entry_leaves_when_its_time_has_come() {
+fn an_entry_is_removed_when_it_expires() {
     let mut set = set(&["192.0.2.0/24", "198.51.100.0/24", "203.0.113.0/24"], &[], &[]);
     (set.entries[1].expires, set.entries[2].expires) = (Some(2000), Some(1000));
     let sets = [("set", &set)];
@@ -124,7 +124,7 @@ fn an_entry_leaves_when_its_time_has_come() {
 }
 
 #[test]
-fn contents_are_made_anew_only_when_a_part_changed() {
+fn contents_are_recomputed_only_when_a_part_changes() {
     let (inner, outer) = (of_file("a.txt"), set(&["192.0.2.0/24"], &["inner"], &[]));
     let sets = [("inner", &inner), ("outer", &outer)];
     let files = [("a.txt", good("198.51.100.0/24"))].into();

@@ -44,7 +44,7 @@ impl Builder {
 
     /// Takes two ascending addresses of one family. Databases list IPv4 as `::ffff:192.0.2.0` too, so such a range counts as IPv4.
     pub fn add(&mut self, (first, last): (IpAddr, IpAddr), origin: u32) -> Result<(), ListError> {
-        let v6 = |address| match address {
+        let v6_bits = |address| match address {
             IpAddr::V4(address) => address.to_ipv6_mapped().to_bits(),
             IpAddr::V6(address) => address.to_bits(),
         };
@@ -52,13 +52,17 @@ impl Builder {
             (IpAddr::V4(first), IpAddr::V4(last)) => {
                 (&mut self.v4, u128::from(first.to_bits()), u128::from(last.to_bits()))
             }
-            _ => (&mut self.v6, v6(first), v6(last)),
+            _ => (&mut self.v6, v6_bits(first), v6_bits(last)),
         };
-        match self.are_disjoint {
-            true => append(spans, Span { first, last, origin }),
-            false => spans.push(Span { first, last, origin }),
+        let span = Span { first, last, origin };
+        if self.are_disjoint {
+            append(spans, span);
+        } else {
+            spans.push(span);
         }
-        self.origins[origin as usize].1 += 1;
+
+        let (_, entries) = &mut self.origins[origin as usize];
+        *entries += 1;
         if self.v4.len() + self.v6.len() > MAX_DATABASE_RANGES {
             return Err(ListError::LargeDatabase(MAX_DATABASE_RANGES, "ranges"));
         }

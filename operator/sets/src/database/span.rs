@@ -15,9 +15,10 @@ pub struct Span {
 
 impl Span {
     pub fn prefixes(self, is_ipv4: bool) -> IpSubnets {
-        match is_ipv4 {
-            true => Ipv4Subnets::new((self.first as u32).into(), (self.last as u32).into(), 0).into(),
-            false => Ipv6Subnets::new(self.first.into(), self.last.into(), 0).into(),
+        if is_ipv4 {
+            Ipv4Subnets::new((self.first as u32).into(), (self.last as u32).into(), 0).into()
+        } else {
+            Ipv6Subnets::new(self.first.into(), self.last.into(), 0).into()
         }
     }
 }
@@ -35,19 +36,27 @@ impl Spans {
     pub fn new(mut rows: Vec<Span>) -> Spans {
         rows.sort_by_key(|row| (row.first, Reverse(row.last)));
         let mut spans = Spans::default();
-        // The ranges that have begun, and the first address that has no span yet.
-        let (mut open, mut next) = (Vec::<Span>::new(), 0);
+        // The ranges that have begun and not ended, the innermost last.
+        let mut open = Vec::<Span>::new();
+        // The first address that has no span yet.
+        let mut next = 0;
         for row in rows {
-            if let Some(twin) = open.last().filter(|outer| (outer.first, outer.last) == (row.first, row.last))
+            if let Some(twin) = open.last()
+                && twin.first == row.first
+                && twin.last == row.last
             {
-                spans.twins.extend((twin.origin != row.origin).then_some(row));
+                if twin.origin != row.origin {
+                    spans.twins.push(row);
+                }
                 continue;
             }
             while let Some(ended) = open.pop_if(|outer| outer.last < row.first) {
                 append(&mut spans.flat, Span { first: next, ..ended });
                 next = next.max(ended.last + 1);
             }
-            if let Some(outer) = open.last().filter(|_| next < row.first) {
+            if let Some(outer) = open.last()
+                && next < row.first
+            {
                 append(&mut spans.flat, Span { first: next, last: row.first - 1, origin: outer.origin });
             }
             next = row.first;
@@ -63,9 +72,8 @@ impl Spans {
     }
 
     pub fn at(&self, address: u128) -> Option<&Span> {
-        self.flat
-            .get(self.flat.partition_point(|span| span.last < address))
-            .filter(|span| span.first <= address)
+        let index = self.flat.partition_point(|span| span.last < address);
+        self.flat.get(index).filter(|span| span.first <= address)
     }
 
     pub fn all_at(&self, address: u128) -> impl Iterator<Item = &Span> {
@@ -85,10 +93,14 @@ impl Spans {
 
 /// Ignores an empty span, and joins one that continues the last span.
 pub fn append(spans: &mut Vec<Span>, span: Span) {
+    if span.first > span.last {
+        return;
+    }
     match spans.last_mut() {
-        _ if span.first > span.last => {}
-        Some(last) if last.origin == span.origin && last.last.checked_add(1) == Some(span.first) => {
-            last.last = span.last
+        Some(previous)
+            if previous.origin == span.origin && previous.last.checked_add(1) == Some(span.first) =>
+        {
+            previous.last = span.last;
         }
         _ => spans.push(span),
     }

@@ -8,7 +8,7 @@ use super::entry::Entry;
 use crate::text::is_space;
 
 const DELIMITERS: [char; 4] = ['\t', ',', ';', '|'];
-/// Cells beyond this number are ignored, which limits the work for one very long line.
+/// Cells beyond this number are ignored, which limits the work for a very long line.
 const MAX_CELLS: usize = 256;
 
 pub struct Row<'a> {
@@ -33,6 +33,7 @@ impl<'a> Row<'a> {
         if let Some(delimiter) = known.filter(|delimiter| line.contains(*delimiter)) {
             return Row::delimited(line, delimiter).or_words();
         }
+        // A quoted first cell may contain delimiters. The 2 stands for its quotes.
         let first_end = line.strip_prefix('"').and_then(closing_quote).map_or(0, |end| end + 2);
         let content = line[first_end..].split('#').next().unwrap_or_default();
         let Some((at, delimiter)) = content.char_indices().find(|(_, char)| DELIMITERS.contains(char)) else {
@@ -58,26 +59,34 @@ impl<'a> Row<'a> {
         Row::with_comments(line, delimiter, true)
     }
 
-    fn with_comments(line: &'a str, delimiter: char, at_cell_start: bool) -> Row<'a> {
+    /// Splits at the delimiter, up to a comment. `comment_may_start_cell` makes a `#` at the start of a later cell a comment too.
+    fn with_comments(line: &'a str, delimiter: char, comment_may_start_cell: bool) -> Row<'a> {
         let mut row = Row { cells: Vec::new(), separator: Separator::Delimiter(delimiter), continues: false };
         let mut rest = line;
         while row.cells.len() < MAX_CELLS {
             rest = rest.trim_start_matches(' ');
-            let quoted = rest.strip_prefix('"').map(|inner| (inner, closing_quote(inner)));
-            let searched_from = match quoted {
-                Some((_, Some(end))) => end + 2,
-                Some((_, None)) => rest.len(),
-                None => 0,
-            };
-            row.continues = matches!(quoted, Some((_, None)));
+            let mut quoted_length = 0;
+            if let Some(inner) = rest.strip_prefix('"') {
+                match closing_quote(inner) {
+                    Some(end) => quoted_length = end + 2,
+                    None => {
+                        quoted_length = rest.len();
+                        row.continues = true;
+                    }
+                }
+            }
+
             // A `#` inside a later cell, as in a URL, is text.
-            let ends_cell = |(at, char): &(usize, char)| {
-                let starts_word = || *at == 0 && at_cell_start || rest[..*at].ends_with(is_space);
-                *at >= searched_from
-                    && (*char == delimiter || *char == '#' && (row.cells.is_empty() || starts_word()))
+            let may_begin_comment = |at: usize| {
+                row.cells.is_empty() || (at == 0 && comment_may_start_cell) || rest[..at].ends_with(is_space)
+            };
+            let ends_cell = |&(at, char): &(usize, char)| {
+                at >= quoted_length && (char == delimiter || (char == '#' && may_begin_comment(at)))
             };
             let end = rest.char_indices().find(ends_cell);
-            row.cells.push(unquoted(&rest[..end.map_or(rest.len(), |(at, _)| at)]).into());
+            let length = end.map_or(rest.len(), |(at, _)| at);
+            row.cells.push(unquoted(&rest[..length]).into());
+
             match end {
                 Some((at, char)) if char == delimiter => rest = &rest[at + 1..],
                 _ => break,
@@ -94,13 +103,13 @@ impl<'a> Row<'a> {
         if words.len() < 2 || Entry::parse(first).is_some() {
             return self;
         }
-        let (entry, used) = leading_entry(&words);
-        if !entry.contains(['.', ':'])
-            || !entry.starts_with(|char: char| char.is_ascii_hexdigit() || char == ':')
-        {
+        let (entry, entry_words) = leading_entry(&words);
+        let looks_like_address = entry.contains(['.', ':'])
+            && entry.starts_with(|char: char| char.is_ascii_hexdigit() || char == ':');
+        if !looks_like_address {
             return self;
         }
-        words.drain(..used);
+        words.drain(..entry_words);
         let cells = [entry].into_iter().chain(words.into_iter().map(str::to_owned)).map(Cow::Owned).collect();
         Row { cells, separator: Separator::Spaces, continues: false }
     }
@@ -129,7 +138,7 @@ fn leading_entry(words: &[&str]) -> (String, usize) {
     }
 }
 
-/// Finds the quote that ends a quoted cell. Two quotes in a row stand for one inside the cell.
+/// Finds the quote that ends a quoted cell. Two quotes in a row stand for a single quote inside the cell.
 pub fn closing_quote(text: &str) -> Option<usize> {
     let mut from = 0;
     loop {

@@ -6,16 +6,16 @@ use super::cells::Row;
 pub fn indexes<'n>(names: &'n [String], row: &Row) -> Result<Vec<usize>, &'n str> {
     let index = |name: &'n String| {
         let named = || row.cells.iter().position(|cell| cell.to_lowercase() == name.to_lowercase());
-        number(name).or_else(named).ok_or(name.as_str())
+        numbered_index(name).or_else(named).ok_or(name.as_str())
     };
     names.iter().map(index).collect()
 }
 
 /// Whether the choice has a name, so that the row in which [`indexes`] found it is the header.
 pub fn needs_header(names: &[String]) -> bool {
-    names.iter().any(|name| number(name).is_none())
+    names.iter().any(|name| numbered_index(name).is_none())
 }
 
-fn number(name: &str) -> Option<usize> {
+fn numbered_index(name: &str) -> Option<usize> {
     name.parse::<usize>().ok()?.checked_sub(1)
 }

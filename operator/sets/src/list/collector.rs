@@ -45,9 +45,8 @@ impl Occurrences {
     }
 
     fn warning(self) -> Option<String> {
-        let more =
-            if self.count > 1 { format!(" ({} such lines in all)", self.count) } else { String::new() };
-        Some(self.first? + &more)
+        let first = self.first?;
+        if self.count > 1 { Some(format!("{first} ({} such lines in all)", self.count)) } else { Some(first) }
     }
 }
 
@@ -94,7 +93,9 @@ impl Collector {
     /// Adds the whole of an entry that has been counted already.
     fn widen(&mut self, whole: Entry) {
         let entries = self.entries;
-        self.unmerged.iter_mut().for_each(|unmerged| unmerged.remove_ends(whole));
+        if let Some(unmerged) = &mut self.unmerged {
+            unmerged.remove_ends(whole);
+        }
         self.add(whole);
         self.entries = entries;
     }
@@ -104,8 +105,8 @@ impl Collector {
         if net.trunc() != net {
             self.normalised += 1;
             // Such a length has probably lost a digit, as /2 for /24 or /12 for /128.
-            let shortest = if net.addr().is_ipv4() { 8 } else { 16 };
-            if net.prefix_len() < shortest {
+            let shortest_plausible = if net.addr().is_ipv4() { 8 } else { 16 };
+            if net.prefix_len() < shortest_plausible {
                 self.too_wide.add(|| format!("{net} covers all of {}: {CHECK_LENGTH}", net.trunc()));
             }
         }
@@ -131,26 +132,32 @@ impl Collector {
     /// A dual-stack server logs IPv4 clients as `::ffff:192.0.2.7`, so such an address counts as IPv4. Mapped prefixes stay IPv6:
     /// lists of IPv6 bogons contain them, and `::ffff:0:0/96` must not block all of IPv4.
     fn push(&mut self, net: IpNet) {
-        self.unmerged.iter_mut().for_each(|unmerged| unmerged.push(net));
+        if let Some(unmerged) = &mut self.unmerged {
+            unmerged.push(net);
+        }
         match net {
             IpNet::V4(net) => self.v4.push(net),
-            IpNet::V6(net) => match (net.addr().to_ipv4_mapped(), net.prefix_len()) {
-                (Some(address), 128) => self.v4.push(address.into()),
-                (Some(address), length @ 97..) => {
-                    let ipv4 = length - 96;
-                    self.mapped.add(|| {
-                        format!("{net} matches no IPv4 packet: if IPv4 is meant, write {address}/{ipv4}")
+            IpNet::V6(net) => {
+                match (net.addr().to_ipv4_mapped(), net.prefix_len()) {
+                    (Some(address), 128) => self.v4.push(address.into()),
+                    (Some(address), length @ 97..) => {
+                        let ipv4_length = length - 96;
+                        self.mapped.add(|| {
+                        format!("{net} matches no IPv4 packet: if IPv4 is meant, write {address}/{ipv4_length}")
                     });
-                    self.v6.push(net);
+                        self.v6.push(net);
+                    }
+                    _ => self.v6.push(net),
                 }
-                _ => self.v6.push(net),
-            },
+            }
         }
     }
 
     pub fn finish(mut self) -> Result<AddressList, ListError> {
-        let (ranges, of_ends) = std::mem::take(&mut self.ends).finish();
-        ranges.into_iter().for_each(|range| self.widen(Entry::Range(range)));
+        let (ranges, end_warnings) = std::mem::take(&mut self.ends).finish();
+        for range in ranges {
+            self.widen(Entry::Range(range));
+        }
         if self.prefixes_of_ranges > MAX_PREFIXES_OF_RANGES {
             return Err(ListError::TooManyRanges { limit: MAX_PREFIXES_OF_RANGES });
         }
@@ -163,7 +170,7 @@ impl Collector {
             warnings: [self.skipped, self.unread, self.mapped, self.too_wide]
                 .into_iter()
                 .filter_map(Occurrences::warning)
-                .chain(of_ends)
+                .chain(end_warnings)
                 .collect(),
             ..AddressList::default()
         })

@@ -37,48 +37,59 @@ impl Columns {
         self.neighbors.finish()
     }
 
-    /// `column` is the column of the entries.
+    /// Returns the entry of a row. `column` is the column of the entries.
     pub fn entry(&mut self, line: &Line, row: &Row, column: usize) -> Result<Entry, ListError> {
-        let error = |problem: &str| ListError::at(line.number, &line.text, problem);
         let cell = row.cells.get(column).filter(|cell| !cell.is_empty()).unwrap_or(&line.text);
         let mut entry = Entry::require(line.number, cell)?;
-        let mut used = None;
+        let mut completing_column = None;
         if let Entry::Address(address) = entry {
-            let is_host_name = |word: &str| word.contains(char::is_alphabetic);
-            let is_sink = address.is_unspecified() || address.is_loopback();
-            let is_spaced = matches!(row.separator, Separator::Spaces | Separator::Delimiter('\t'));
-            if is_sink && is_spaced && row.cells.get(1).is_some_and(|word| is_host_name(word)) {
-                return Err(error("is a line of a hosts file, which blocks names: use a list of addresses"));
+            if is_hosts_file_row(row, address) {
+                let problem = "is a line of a hosts file, which blocks names: use a list of addresses";
+                return Err(ListError::at(line.number, &line.text, problem));
             }
-            if let Some((index, completed)) = self.complete(line, row, (column, address))? {
-                (entry, used) = (completed, Some(index));
+            if let Some((index, completed)) = self.complete(line, row, column, address)? {
+                entry = completed;
+                completing_column = Some(index);
             }
         }
-        if self.are_chosen {
-            return Ok(entry);
+        if !self.are_chosen {
+            self.check_other_cells(line, row, entry, column, completing_column)?;
         }
-        let others =
-            row.cells.iter().enumerate().filter(|(index, _)| *index != column && Some(*index) != used);
+        Ok(entry)
+    }
+
+    /// Looks for further addresses in the row. One that may be the intended entry is an error, and any other sets `unread`.
+    fn check_other_cells(
+        &mut self,
+        line: &Line,
+        row: &Row,
+        entry: Entry,
+        column: usize,
+        completing_column: Option<usize>,
+    ) -> Result<(), ListError> {
+        let header = self.header.as_ref().filter(|header| header.names_addresses());
         let is_all_entries =
             || row.cells.len() > 2 && row.cells.iter().all(|cell| Entry::parse(cell).is_some());
-        let header = self.header.as_ref().filter(|header| header.names_addresses());
-        for (index, cell) in others {
-            let is_ambiguous = || match header {
-                Some(header) => header.competes(index, column),
-                None => row.separator != Separator::Comment || is_all_entries(),
-            };
-            let first_word = cell.split(is_space).next().unwrap_or_default();
-            let is_whole_cell = self.is_other_entry(entry, cell);
-            if header.is_some_and(|header| header.is_remark(index)) {
+        let is_ambiguous = |index: usize| match header {
+            Some(header) => header.competes(index, column),
+            None => row.separator != Separator::Comment || is_all_entries(),
+        };
+
+        for (index, cell) in row.cells.iter().enumerate() {
+            let is_part_of_entry = index == column || Some(index) == completing_column;
+            if is_part_of_entry || header.is_some_and(|header| header.is_remark(index)) {
                 continue;
-            } else if is_whole_cell && is_ambiguous() {
-                return Err(error(SEVERAL_ADDRESSES));
-            } else if is_whole_cell || first_word.len() < cell.len() && self.is_other_entry(entry, first_word)
-            {
+            }
+            let is_address = self.is_other_entry(entry, cell);
+            if is_address && is_ambiguous(index) {
+                return Err(ListError::at(line.number, &line.text, SEVERAL_ADDRESSES));
+            }
+            let first_word = cell.split(is_space).next().unwrap_or_default();
+            if is_address || (first_word.len() < cell.len() && self.is_other_entry(entry, first_word)) {
                 self.unread = Some(if header.is_some() { IN_OTHER_COLUMN } else { IN_COMMENT });
             }
         }
-        Ok(entry)
+        Ok(())
     }
 
     /// Finds the cell that turns an address into a network or a range. Returns its index and the entry.
@@ -86,50 +97,65 @@ impl Columns {
         &mut self,
         line: &Line,
         row: &Row,
-        (column, address): (usize, IpAddr),
+        column: usize,
+        address: IpAddr,
     ) -> Result<Option<(usize, Entry)>, ListError> {
+        if let Some(completed) = self.complete_by_header(line, row, column, address)? {
+            return Ok(Some(completed));
+        }
+
+        let header = self.header.as_ref();
         let is_mask = |cell: &str| ["255.", "0.", "/"].iter().any(|start| cell.starts_with(start));
-        let mut may_complete = row.cells.get(column + 1).is_some_and(|cell| is_mask(cell));
-        let mut is_complete = self.are_chosen;
-        if let Some(header) = &self.header {
-            let named = |wanted| {
-                let index = header.find(wanted, column)?;
-                Some((index, row.cells.get(index).filter(|cell| !cell.is_empty())?))
-            };
-            if let Some((index, last)) = named(Column::End)
-                && (!self.are_chosen || header.column(column) == Column::Start)
-                && let Ok(last) = last.parse()
-            {
-                let range = Range::new(address, last).map(Entry::Range);
-                return Ok(Some((
-                    index,
-                    range.ok_or_else(|| rejection(line.number, &format!("{address}-{last}")))?,
-                )));
-            }
-            // A column named "prefix" may also hold the network that announces the address.
-            if let Some((index, length)) = named(Column::Length)
-                && !matches!(Entry::parse(length), Some(Entry::Prefix(_)))
-            {
-                let text = format!("{address}/{}", length.trim_start_matches('/'));
-                let is_network = text.parse::<IpNet>().is_ok_and(|net| net.trunc() == net);
-                if length.parse::<u64>().is_ok() && !is_network {
-                    return Err(ListError::at(line.number, &line.text, NOT_A_PREFIX_LENGTH));
-                }
-                return Ok(Some((index, Entry::require(line.number, &text)?)));
-            }
-            may_complete |= header.may_complete(column + 1);
-            is_complete |= header.column(column) == Column::Address;
-        }
-        if is_complete && !may_complete {
+        let next_may_complete = row.cells.get(column + 1).is_some_and(|cell| is_mask(cell))
+            || header.is_some_and(|header| header.may_complete(column + 1));
+        let has_whole_entries =
+            self.are_chosen || header.is_some_and(|header| header.column(column) == Column::Address);
+        if has_whole_entries && !next_may_complete {
             return Ok(None);
         }
-        let Some((index, next)) =
-            row.cells.iter().enumerate().skip(column + 1).find(|(_, cell)| !cell.is_empty())
-        else {
-            return Ok(None);
-        };
+
+        let mut later_cells = row.cells.iter().enumerate().skip(column + 1);
+        let Some((index, next)) = later_cells.find(|(_, cell)| !cell.is_empty()) else { return Ok(None) };
         let error = |problem: &str| ListError::at(line.number, &line.text, problem);
-        Ok(self.neighbors.combine(address, (next, row.separator), &error).map(|entry| (index, entry)))
+        let entry = self.neighbors.combine(address, next, row.separator, &error);
+        Ok(entry.map(|entry| (index, entry)))
+    }
+
+    /// Like [`Columns::complete`], but uses only a column that the header names as an end or a length.
+    fn complete_by_header(
+        &self,
+        line: &Line,
+        row: &Row,
+        column: usize,
+        address: IpAddr,
+    ) -> Result<Option<(usize, Entry)>, ListError> {
+        let Some(header) = &self.header else { return Ok(None) };
+        let named_cell = |wanted| {
+            let index = header.find(wanted, column)?;
+            Some((index, row.cells.get(index).filter(|cell| !cell.is_empty())?))
+        };
+
+        if let Some((index, last)) = named_cell(Column::End)
+            && (!self.are_chosen || header.column(column) == Column::Start)
+            && let Ok(last) = last.parse()
+        {
+            let range = Range::new(address, last)
+                .ok_or_else(|| rejection(line.number, &format!("{address}-{last}")))?;
+            return Ok(Some((index, Entry::Range(range))));
+        }
+
+        // A column named "prefix" may also hold the network that announces the address.
+        if let Some((index, length)) = named_cell(Column::Length)
+            && !matches!(Entry::parse(length), Some(Entry::Prefix(_)))
+        {
+            let text = format!("{address}/{}", length.trim_start_matches('/'));
+            let is_network = text.parse::<IpNet>().is_ok_and(|net| net.trunc() == net);
+            if length.parse::<u64>().is_ok() && !is_network {
+                return Err(ListError::at(line.number, &line.text, NOT_A_PREFIX_LENGTH));
+            }
+            return Ok(Some((index, Entry::require(line.number, &text)?)));
+        }
+        Ok(None)
     }
 
     /// Whether `text` holds addresses that do more than repeat `entry`.
@@ -144,4 +170,11 @@ impl Columns {
         };
         Entry::parse(text.trim_matches(['-', '(', ')', ';', ','])).is_some_and(|other| !repeats_entry(other))
     }
+}
+
+/// Whether the row maps a host name to a sink address, as in `0.0.0.0 ads.example.com`.
+fn is_hosts_file_row(row: &Row, address: IpAddr) -> bool {
+    let is_sink = address.is_unspecified() || address.is_loopback();
+    let is_spaced = matches!(row.separator, Separator::Spaces | Separator::Delimiter('\t'));
+    is_sink && is_spaced && row.cells.get(1).is_some_and(|word| word.contains(char::is_alphabetic))
 }

@@ -20,7 +20,9 @@ pub fn is_line(line: &str) -> bool {
 
 pub fn read(text: &[u8]) -> Result<AddressList, ListError> {
     let mut database = Builder::default();
-    let (mut announced, mut found) = (None, 0);
+    // The line of the version record, and the number of records that it announces.
+    let mut announced = None;
+    let mut record_count = 0;
     for Line { number, text, .. } in lines::with_content(text) {
         let fields: Vec<&str> = text.splitn(8, '|').collect();
         let invalid = || {
@@ -34,20 +36,22 @@ pub fn read(text: &[u8]) -> Result<AddressList, ListError> {
             [_, _, _, _, _, "summary", ..] => {}
             [_, _, "asn", _, _, _, _, ..]
             | [_, _, _, _, _, _, "available" | "reserved" | "ianapool" | "ietf", ..] => {
-                found += 1;
+                record_count += 1;
             }
             [_, country, family, start, value, _, "allocated" | "assigned", ..] if is_country(country) => {
-                found += 1;
+                record_count += 1;
                 let entry = entry(family, start, value).ok_or_else(invalid)?;
-                let country = Some(country.to_owned()).filter(|code| !code.is_empty());
+                let country = if country.is_empty() { None } else { Some(country.to_owned()) };
                 let origin = database.index(Origin { country, ..Origin::default() })?;
                 database.add(entry.ends(), origin)?;
             }
             _ => return Err(invalid()),
         }
     }
-    if let Some((line, named)) = announced.filter(|(_, named)| found < *named) {
-        return Err(ListError::NotWhole { line, named, found });
+    if let Some((line, named)) = announced
+        && record_count < named
+    {
+        return Err(ListError::NotWhole { line, named, found: record_count });
     }
     Ok(database.finish().into())
 }
@@ -61,7 +65,8 @@ fn entry(family: &str, start: &str, value: &str) -> Option<Entry> {
     match family {
         "ipv4" => {
             let first: Ipv4Addr = start.parse().ok()?;
-            let last = first.to_bits().checked_add(value.parse::<u32>().ok()?.checked_sub(1)?)?;
+            let count: u32 = value.parse().ok()?;
+            let last = first.to_bits().checked_add(count.checked_sub(1)?)?;
             Range::new(first.into(), Ipv4Addr::from_bits(last).into()).map(Entry::Range)
         }
         "ipv6" => format!("{start}/{value}").parse().ok().map(|net| Entry::Prefix(ipnet::IpNet::V6(net))),

@@ -39,10 +39,61 @@ impl Field {
         Field { value, column: column(name), role: Role::of(name), is_read }
     }
 
-    fn read_address(&self) -> Option<(IpAddr, &Field)> {
+    fn read_address(&self) -> Option<ReadAddress<'_>> {
         match self.value {
-            Value::Address(address) if self.is_read => Some((address, self)),
+            Value::Address(address) if self.is_read => Some(ReadAddress { address, field: self }),
             _ => None,
+        }
+    }
+
+    /// Whether the field's name suggests a single machine rather than the end of a range.
+    fn names_a_machine(&self) -> bool {
+        matches!(self.role, Role::Sender | Role::Bystander | Role::Host)
+    }
+}
+
+/// An address that is an entry of the list, with its field.
+#[derive(Clone, Copy)]
+struct ReadAddress<'a> {
+    address: IpAddr,
+    field: &'a Field,
+}
+
+impl ReadAddress<'_> {
+    /// Beside a host's address, a length is more likely that of a packet.
+    fn may_be_network(self) -> bool {
+        self.field.role == Role::Entry || bits(self.address) as u8 == 0
+    }
+
+    /// Returns the network that begins at the address, if the value is its prefix length or its netmask.
+    fn network_with(self, value: Value) -> Option<IpNet> {
+        match value {
+            Value::Number(length) => self.with_length(length).filter(|net| net.trunc() == *net),
+            Value::Address(mask) => with_mask(self.address, mask),
+        }
+    }
+
+    fn with_length(self, length: u64) -> Option<IpNet> {
+        IpNet::new(self.address, u8::try_from(length).ok()?).ok()
+    }
+
+    /// Whether the other field may be the size or the other end of the address's network.
+    fn fits(self, other: &Field) -> bool {
+        let address = self.address;
+        match other.value {
+            Value::Number(number) => {
+                let is_named_length = other.column == Column::Length && self.with_length(number).is_some();
+                self.may_be_network() && (is_named_length || fits_network(address, number))
+            }
+            Value::Address(second) if with_mask(address, second).is_some() => true,
+            Value::Address(second) if are_adjacent(address, second) => false,
+            Value::Address(second) if self.field.column == Column::End => {
+                Range::new(second, address).is_some()
+            }
+            Value::Address(second) if other.column == Column::End => Range::new(address, second).is_some(),
+            Value::Address(second) => {
+                Range::new(address.min(second), address.max(second)).is_some_and(Range::is_aligned)
+            }
         }
     }
 }
@@ -51,13 +102,16 @@ impl Field {
 pub struct Ends {
     /// The ranges between two addresses that were read from one record.
     ranges: Vec<Range>,
+    /// The number of `ranges` whose ends lie on network boundaries.
     aligned: usize,
+    /// The number of pairs whose first address is the higher one.
     reversed: usize,
     /// The names of the two fields mean start and end.
     are_named: bool,
     pair_warning: Option<String>,
-    /// Records with one address that was read and a value that was not, and those of them in which the two fit together.
+    /// The number of records with one address that was read and a value that was not.
     singles: usize,
+    /// The number of `singles` in which the two fit together.
     fitting: usize,
     single_warning: Option<String>,
 }
@@ -66,27 +120,33 @@ impl Ends {
     /// Counts the vote of one record. Returns the network if a field is clearly the length or netmask of the record's address.
     pub fn observe(&mut self, fields: &[Field], line: Option<usize>) -> Option<Entry> {
         let read: Vec<_> = fields.iter().filter_map(Field::read_address).collect();
-        if let [(address, field)] = read[..] {
-            return self.observe_single(address, field, fields, line);
+        if let [single] = read[..] {
+            return self.observe_single(single, fields, line);
         }
-        for [one, other] in read.as_chunks::<2>().0 {
-            let is_backwards = (one.1.column, other.1.column) == (Column::End, Column::Start);
-            self.observe_pair(if is_backwards { [*other, *one] } else { [*one, *other] }, line);
+        let (pairs, _) = read.as_chunks::<2>();
+        for &[left, right] in pairs {
+            let is_backwards = left.field.column == Column::End && right.field.column == Column::Start;
+            if is_backwards {
+                self.observe_pair(right, left, line);
+            } else {
+                self.observe_pair(left, right, line);
+            }
         }
         None
     }
 
-    fn observe_pair(&mut self, [(first, start), (last, end)]: [(IpAddr, &Field); 2], line: Option<usize>) {
-        let is_machine = |field: &Field| matches!(field.role, Role::Sender | Role::Bystander | Role::Host);
-        let are_named = (start.column, end.column) == (Column::Start, Column::End);
-        let is_complete = bits(first).abs_diff(bits(last)) < 2;
-        if is_complete
-            || first.is_ipv4() != last.is_ipv4()
-            || !are_named && (is_machine(start) || is_machine(end))
-        {
+    fn observe_pair(&mut self, start: ReadAddress, end: ReadAddress, line: Option<usize>) {
+        let first = start.address;
+        let last = end.address;
+        if are_adjacent(first, last) || first.is_ipv4() != last.is_ipv4() {
             return;
         }
-        self.are_named |= are_named;
+        if start.field.column == Column::Start && end.field.column == Column::End {
+            self.are_named = true;
+        } else if start.field.names_a_machine() || end.field.names_a_machine() {
+            return;
+        }
+
         self.pair_warning.get_or_insert_with(|| {
             format!(
                 "{}{first} and {last} may be the ends of a range, but are read as two addresses: write ranges as \
@@ -96,7 +156,9 @@ impl Ends {
         });
         match Range::new(first, last) {
             Some(range) => {
-                self.aligned += usize::from(range.is_aligned());
+                if range.is_aligned() {
+                    self.aligned += 1;
+                }
                 self.ranges.push(range);
             }
             None => self.reversed += 1,
@@ -105,44 +167,31 @@ impl Ends {
 
     fn observe_single(
         &mut self,
-        address: IpAddr,
-        field: &Field,
+        single: ReadAddress,
         fields: &[Field],
         line: Option<usize>,
     ) -> Option<Entry> {
-        // Beside a host's address, a length is more likely that of a packet.
-        let may_be_network = field.role == Role::Entry || bits(address) as u8 == 0;
-        let full_length = u64::from(IpNet::from(address).max_prefix_len());
-        let (mut votes, mut fits) = (false, false);
-        for other in fields.iter().filter(|other| !other.is_read) {
-            let network = match other.value {
-                Value::Number(length) if length == full_length => continue,
-                Value::Number(number) => {
-                    let net = u8::try_from(number).ok().and_then(|length| IpNet::new(address, length).ok());
-                    let is_named = net.is_some() && other.column == Column::Length;
-                    fits |= may_be_network && (is_named || fits_network(address, number));
-                    net.filter(|net| net.trunc() == *net)
-                }
-                Value::Address(second) => {
-                    let net = with_mask(address, second);
-                    let is_named = other.column == Column::End || field.column == Column::End;
-                    let range = match field.column {
-                        Column::End => Range::new(second, address),
-                        _ if is_named => Range::new(address, second),
-                        _ => Range::new(address.min(second), address.max(second)),
-                    };
-                    let is_wide = bits(address).abs_diff(bits(second)) >= 2;
-                    fits |=
-                        net.is_some() || is_wide && range.is_some_and(|range| is_named || range.is_aligned());
-                    net
-                }
-            };
-            if let Some(net) = network.filter(|_| may_be_network && other.column == Column::Length) {
+        let address = single.address;
+        // The full length means the same under both readings.
+        let full_length = Value::Number(IpNet::from(address).max_prefix_len().into());
+        let mut has_other_value = false;
+        let mut fits = false;
+        for other in fields.iter().filter(|other| !other.is_read && other.value != full_length) {
+            if other.column == Column::Length
+                && single.may_be_network()
+                && let Some(net) = single.network_with(other.value)
+            {
                 return Some(Entry::Prefix(net));
             }
-            votes = true;
+            has_other_value = true;
+            if single.fits(other) {
+                fits = true;
+            }
         }
-        self.singles += usize::from(votes);
+
+        if has_other_value {
+            self.singles += 1;
+        }
         if fits {
             self.fitting += 1;
             self.single_warning.get_or_insert_with(|| {
@@ -162,12 +211,22 @@ impl Ends {
         let are_ranges = self.reversed == 0 && (self.are_named || 2 * self.aligned > pairs);
         // Of two unrelated addresses, the first is often the higher one.
         let may_be_ranges = !are_ranges && (self.are_named || 4 * self.reversed <= pairs);
-        let warnings = [
-            self.pair_warning.filter(|_| may_be_ranges),
-            self.single_warning.filter(|_| 2 * self.fitting >= self.singles),
-        ];
-        (if are_ranges { self.ranges } else { Vec::new() }, warnings.into_iter().flatten().collect())
+
+        let mut warnings = Vec::new();
+        if may_be_ranges {
+            warnings.extend(self.pair_warning);
+        }
+        if 2 * self.fitting >= self.singles {
+            warnings.extend(self.single_warning);
+        }
+        let ranges = if are_ranges { self.ranges } else { Vec::new() };
+        (ranges, warnings)
     }
+}
+
+/// Whether no address lies between the two, so that reading them as a range would add nothing.
+fn are_adjacent(left: IpAddr, right: IpAddr) -> bool {
+    bits(left).abs_diff(bits(right)) < 2
 }
 
 fn place(line: Option<usize>) -> String {

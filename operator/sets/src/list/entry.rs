@@ -16,25 +16,28 @@ pub enum Entry {
 
 /// Two addresses of one family, in ascending order. Both belong to the range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Range(IpAddr, IpAddr);
+pub struct Range {
+    first: IpAddr,
+    last: IpAddr,
+}
 
 impl Range {
     pub fn new(first: IpAddr, last: IpAddr) -> Option<Range> {
-        (first.is_ipv4() == last.is_ipv4() && first <= last).then_some(Range(first, last))
+        (first.is_ipv4() == last.is_ipv4() && first <= last).then_some(Range { first, last })
     }
 
     /// Returns the fewest prefixes that cover exactly this range.
     pub fn prefixes(self) -> IpSubnets {
-        match self {
-            Range(IpAddr::V4(first), IpAddr::V4(last)) => Ipv4Subnets::new(first, last, 0).into(),
-            Range(IpAddr::V6(first), IpAddr::V6(last)) => Ipv6Subnets::new(first, last, 0).into(),
+        match (self.first, self.last) {
+            (IpAddr::V4(first), IpAddr::V4(last)) => Ipv4Subnets::new(first, last, 0).into(),
+            (IpAddr::V6(first), IpAddr::V6(last)) => Ipv6Subnets::new(first, last, 0).into(),
             _ => unreachable!("`new` checks the families"),
         }
     }
 
     /// Whether the ends lie on network boundaries, which two unrelated addresses hardly ever do.
     pub fn is_aligned(self) -> bool {
-        let whole_last_byte = bits(self.0) as u8 == 0 && bits(self.1) as u8 == u8::MAX;
+        let whole_last_byte = bits(self.first) as u8 == 0 && bits(self.last) as u8 == u8::MAX;
         whole_last_byte || self.prefixes().nth(1).is_none()
     }
 }
@@ -58,7 +61,8 @@ impl Entry {
             return Range::new(first, last).map(Entry::Range);
         }
         let (address, length) = text.split_once('/')?;
-        let (address, length): (IpAddr, &str) = (address.trim_end().parse().ok()?, length.trim_start());
+        let address: IpAddr = address.trim_end().parse().ok()?;
+        let length = length.trim_start();
         let net = match length.parse() {
             Ok(mask) => with_netmask(address, mask),
             Err(_) => format!("{address}/{length}").parse().ok(),
@@ -71,12 +75,13 @@ impl Entry {
         match self {
             Entry::Address(address) => (address, address),
             Entry::Prefix(net) => (net.network(), net.broadcast()),
-            Entry::Range(Range(first, last)) => (first, last),
+            Entry::Range(Range { first, last }) => (first, last),
         }
     }
 
     pub fn overlaps(self, other: Entry) -> bool {
-        let ((first, last), (other_first, other_last)) = (self.ends(), other.ends());
+        let (first, last) = self.ends();
+        let (other_first, other_last) = other.ends();
         first <= other_last && other_first <= last
     }
 
@@ -94,7 +99,10 @@ fn range_ends(text: &str) -> Option<(IpAddr, IpAddr)> {
 pub fn with_netmask(address: IpAddr, mask: Ipv4Addr) -> Option<IpNet> {
     // 0.0.0.0 means every address as a netmask, but one host as a Cisco wildcard mask.
     let is_usable = address.is_ipv4() && (!mask.is_unspecified() || address.is_unspecified());
-    IpNet::with_netmask(address, mask.into()).ok().filter(|_| is_usable)
+    if !is_usable {
+        return None;
+    }
+    IpNet::with_netmask(address, mask.into()).ok()
 }
 
 /// Explains why `text` is not an entry.

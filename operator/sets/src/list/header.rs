@@ -103,17 +103,18 @@ fn suggests_extent(name: &str) -> bool {
         || ["size", "mask", "length", "cidr", "prefix", "bits"].iter().any(|word| name.contains(word))
 }
 
+/// Returns the meaning of a column name. Words for "address" are stripped first, so that `ip_start` means the same as `start`.
 pub fn column(name: &str) -> Column {
     let letters = name.chars().filter(char::is_ascii_alphabetic).collect::<String>().to_ascii_lowercase();
     let mut rest = letters.as_str();
     // Longer words come first, so that "address" is not taken for "addr".
     let address_words =
         ["addresses", "address", "addr", "network", "subnet", "range", "host", "ipv", "ips", "ip"];
-    let without = |text| {
+    let without_address_word = |text| {
         let stripped = |word| str::strip_prefix(text, word).or_else(|| str::strip_suffix(text, word));
         address_words.into_iter().find_map(stripped)
     };
-    while let Some(shorter) = without(rest) {
+    while let Some(shorter) = without_address_word(rest) {
         rest = shorter;
     }
     let mentions_address = rest.len() < letters.len();

@@ -15,7 +15,8 @@ pub fn is_command(line: &str) -> bool {
 
 pub fn read(text: &[u8], mut collector: Collector) -> Result<AddressList, ListError> {
     // An ipset holds one family, so a list may consist of one set for IPv4 and one for IPv6.
-    let mut set_names: [Option<String>; 2] = [None, None];
+    let mut v4_set: Option<String> = None;
+    let mut v6_set: Option<String> = None;
     // The members of a set with a netmask are networks, written without their length.
     let mut netmasks = BTreeMap::new();
     for Line { number, text, .. } in lines::with_content(text) {
@@ -29,8 +30,11 @@ pub fn read(text: &[u8], mut collector: Collector) -> Result<AddressList, ListEr
                         "has a bitmask, which need not be a prefix: use netmask or an ipset of type hash:net",
                     );
                 }
-                let netmask = options.windows(2).find(|pair| matches!(pair[0], "netmask" | "--netmask"));
-                netmasks.extend(netmask.map(|pair| (name.to_owned(), pair[1].to_owned())));
+                if let Some([_, netmask]) =
+                    options.windows(2).find(|pair| matches!(pair[0], "netmask" | "--netmask"))
+                {
+                    netmasks.insert(name.to_owned(), (*netmask).to_owned());
+                }
                 continue;
             }
             ["flush", _, ..] | ["COMMIT"] => continue,
@@ -45,16 +49,17 @@ pub fn read(text: &[u8], mut collector: Collector) -> Result<AddressList, ListEr
         if options.contains(&"nomatch") {
             return error("is an exception: remove the line and write the prefix in spec.except");
         }
-        let entry = match netmasks.get(name).filter(|_| !member.contains(['/', '-'])) {
-            Some(netmask) => Entry::require(number, &format!("{member}/{netmask}")),
-            None => Entry::require(number, member),
+        let is_bare_address = !member.contains(['/', '-']);
+        let entry = match netmasks.get(name) {
+            Some(netmask) if is_bare_address => Entry::require(number, &format!("{member}/{netmask}")),
+            _ => Entry::require(number, member),
         };
         let Ok(entry) = entry else {
             collector.add_or_skip(entry)?;
             continue;
         };
-        let is_v6 = member.contains(':');
-        let first_name = set_names[usize::from(is_v6)].get_or_insert_with(|| name.to_owned());
+        let family_set = if member.contains(':') { &mut v6_set } else { &mut v4_set };
+        let first_name = family_set.get_or_insert_with(|| name.to_owned());
         if first_name != name {
             let first = quote(first_name);
             return error(&format!(

@@ -14,7 +14,7 @@ use super::collector::Collector;
 use super::lines;
 use crate::address_list::AddressList;
 use crate::error::ListError;
-use records::Records;
+use records::{Miscount, Records};
 use visitor::Entries;
 
 /// `keys` are the keys that the user has chosen, if any.
@@ -49,14 +49,18 @@ fn parse(text: &[u8], mut records: Records) -> Result<Records, ListError> {
         records.has_begun = false;
         let Err(error) = Entries::top(&mut records).deserialize(&mut input) else { continue };
         let line = error.line();
-        let problem = match (records.miscount, error.classify()) {
-            (Some((named, found)), _) => return Err(ListError::NotWhole { line, named, found }),
-            (_, Category::Eof) if !records.has_begun && text.trim_end().ends_with(['}', ']']) => {
-                return Ok(records);
+        if let Some(Miscount { announced, actual }) = records.miscount {
+            return Err(ListError::NotWhole { line, named: announced, found: actual });
+        }
+        let problem = match error.classify() {
+            Category::Eof => {
+                let ends_after_value = !records.has_begun && text.trim_end().ends_with(['}', ']']);
+                if ends_after_value || text.trim().is_empty() {
+                    return Ok(records);
+                }
+                "the JSON ends in the middle of a value: the list was cut short".to_owned()
             }
-            (_, Category::Eof) if text.trim().is_empty() => return Ok(records),
-            (_, Category::Eof) => "the JSON ends in the middle of a value: the list was cut short".to_owned(),
-            (_, Category::Data) => {
+            Category::Data => {
                 let message = error.to_string();
                 message.rsplit_once(" at line ").map_or(&*message, |(problem, _)| problem).to_owned()
             }
@@ -74,7 +78,12 @@ fn without_comments(text: &[u8]) -> String {
     let mut kept = String::with_capacity(text.len());
     for (number, bytes) in lines::numbered(text) {
         let line = lines::Line::new(number, bytes);
-        kept.extend([if number > 1 { "\n" } else { "" }, if line.has_content() { &line.text } else { "" }]);
+        if number > 1 {
+            kept.push('\n');
+        }
+        if line.has_content() {
+            kept.push_str(&line.text);
+        }
     }
     kept
 }

@@ -23,8 +23,9 @@ impl Unmerged {
     /// Removes the addresses that were read before they turned out to be parts of `whole`.
     pub fn remove_ends(&mut self, whole: Entry) {
         let (first, last) = whole.ends();
-        for end in [Some(first), matches!(whole, Entry::Range(_)).then_some(last)].into_iter().flatten() {
-            *self.ends.entry(end.into()).or_default() += 1;
+        *self.ends.entry(first.into()).or_default() += 1;
+        if matches!(whole, Entry::Range(_)) {
+            *self.ends.entry(last.into()).or_default() += 1;
         }
     }
 

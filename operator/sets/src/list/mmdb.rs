@@ -15,7 +15,7 @@ use crate::error::{ListError, quote};
 
 const MARKER: &[u8] = b"\xab\xcd\xefMaxMind.com";
 /// The specification's limit for the metadata, which begins with the marker and ends the file.
-const MAX_METADATA: usize = 128 << 10;
+const MAX_METADATA_BYTES: usize = 128 << 10;
 /// A tree has one network for each node, and IPv4 appears four times. A tree with shared branches can have 2^128 networks.
 const MAX_NETWORKS_PER_NODE: u64 = 16;
 
@@ -43,7 +43,9 @@ enum NumberOrText {
 }
 
 pub fn is_database(bytes: &[u8]) -> bool {
-    bytes[bytes.len().saturating_sub(MAX_METADATA)..].windows(MARKER.len()).any(|window| window == MARKER)
+    bytes[bytes.len().saturating_sub(MAX_METADATA_BYTES)..]
+        .windows(MARKER.len())
+        .any(|window| window == MARKER)
 }
 
 /// Whether the text begins like a search tree, whose first records are small numbers.
@@ -53,14 +55,17 @@ pub fn may_be_cut_short(text: &[u8]) -> bool {
 
 pub fn read(bytes: &[u8]) -> Result<AddressList, ListError> {
     let reader = Reader::from_source(bytes).map_err(damaged)?;
-    let mut allowed = MAX_NETWORKS_PER_NODE * (u64::from(reader.metadata().node_count) + 1);
+    let mut networks_left = MAX_NETWORKS_PER_NODE * (u64::from(reader.metadata().node_count) + 1);
     // The iterator must skip nothing by itself, or a crafted tree could keep it busy without returning.
     let everything = WithinOptions::default().include_aliased_networks().include_networks_without_data();
-    let (mut database, mut origins) = (Builder::disjoint(), HashMap::new());
+    let mut database = Builder::disjoint();
+    // By record offset, the index of the origin. `None` if the record has no origin.
+    let mut origins = HashMap::new();
     for network in reader.networks(everything).map_err(damaged)? {
-        allowed = allowed
-            .checked_sub(1)
-            .ok_or_else(|| ListError::Damaged("its search tree repeats itself".to_owned()))?;
+        if networks_left == 0 {
+            return Err(ListError::Damaged("its search tree repeats itself".to_owned()));
+        }
+        networks_left -= 1;
         let network = network.map_err(damaged)?;
         let Some(offset) = network.offset() else { continue };
         let net = network.network().map_err(damaged)?;
@@ -71,8 +76,9 @@ pub fn read(bytes: &[u8]) -> Result<AddressList, ListError> {
         let origin = match origins.entry(offset) {
             Entry::Occupied(known) => *known.get(),
             Entry::Vacant(new) => {
-                let origin = Some(origin_of(&network).map_err(damaged)?).filter(|origin| !origin.is_empty());
-                *new.insert(origin.map(|origin| database.index(origin)).transpose()?)
+                let origin = origin_of(&network).map_err(damaged)?;
+                let index = if origin.is_empty() { None } else { Some(database.index(origin)?) };
+                *new.insert(index)
             }
         };
         if let Some(origin) = origin {
@@ -96,20 +102,20 @@ fn is_alias(net: ipnet::IpNet) -> bool {
 }
 
 fn origin_of(network: &Network) -> Result<Origin, MaxMindDbError> {
-    let asn = first(network, &ASN, |value: NumberOrText| match value {
+    let asn = first_value(network, &ASN, |value: NumberOrText| match value {
         NumberOrText::Number(number) => Some(number),
         NumberOrText::Text(text) => parse_asn(&text),
     });
     let asn = asn?.filter(|asn| *asn != 0);
     Ok(Origin {
-        country: first(network, &COUNTRY, origin::country)?,
-        as_name: if asn.is_some() { first(network, &AS_NAME, origin::name)? } else { None },
+        country: first_value(network, &COUNTRY, origin::country)?,
+        as_name: if asn.is_some() { first_value(network, &AS_NAME, origin::name)? } else { None },
         asn,
     })
 }
 
 /// Returns the first value that `parse` accepts. A value of another type belongs to another layout.
-fn first<'a, V: Deserialize<'a>, T>(
+fn first_value<'a, V: Deserialize<'a>, T>(
     network: &Network<'a, '_>,
     paths: &[&[&str]],
     parse: impl Fn(V) -> Option<T>,
@@ -118,7 +124,7 @@ fn first<'a, V: Deserialize<'a>, T>(
         let path: Vec<PathElement> = path.iter().copied().map(PathElement::Key).collect();
         match network.decode_path::<V>(&path).map(|value| value.and_then(&parse)) {
             Ok(None) | Err(MaxMindDbError::Decoding { .. }) => {}
-            found => return found,
+            outcome => return outcome,
         }
     }
     Ok(None)

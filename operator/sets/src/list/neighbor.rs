@@ -15,6 +15,8 @@ pub const SEVERAL_ADDRESSES: &str = "has more than one address: choose a column 
     entry on each line, a range as 192.0.2.1-192.0.2.9, or a header with the columns start and end";
 pub const MAYBE_LENGTH: &str = "has a number after the address that may be a prefix length or a size: write \
     192.0.2.0/24, or add a header with the columns network and length, or ip and count";
+/// A smaller number does not count as the number of addresses in a block.
+const MIN_BLOCK_SIZE: u64 = 64;
 
 #[derive(Default)]
 pub struct Neighbors {
@@ -34,14 +36,17 @@ struct Vote {
 impl Vote {
     fn count(&mut self, is_suspect: bool, error: impl FnOnce() -> ListError) {
         self.rows += 1;
-        self.suspect += u64::from(is_suspect);
         if is_suspect {
+            self.suspect += 1;
             self.first_suspect.get_or_insert_with(error);
         }
     }
 
     fn result(self) -> Result<(), ListError> {
-        self.first_suspect.filter(|_| 2 * self.suspect >= self.rows).map_or(Ok(()), Err)
+        match self.first_suspect {
+            Some(error) if 2 * self.suspect >= self.rows => Err(error),
+            _ => Ok(()),
+        }
     }
 }
 
@@ -50,7 +55,8 @@ impl Neighbors {
     pub fn combine(
         &mut self,
         address: IpAddr,
-        (next, separator): (&str, Separator),
+        next: &str,
+        separator: Separator,
         error: &dyn Fn(&str) -> ListError,
     ) -> Option<Entry> {
         if next.starts_with('/') {
@@ -85,7 +91,8 @@ impl Neighbors {
 /// Whether the number is a prefix length or a block size of a network that begins at the address.
 pub fn fits_network(address: IpAddr, number: u64) -> bool {
     let net = u8::try_from(number).ok().and_then(|length| IpNet::new(address, length).ok());
-    let is_size = number >= 64 && number.is_power_of_two() && bits(address).is_multiple_of(number.into());
+    let is_size =
+        number >= MIN_BLOCK_SIZE && number.is_power_of_two() && bits(address).is_multiple_of(number.into());
     is_size || net.is_some_and(|net| net.trunc() == net)
 }
 

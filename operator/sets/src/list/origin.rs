@@ -3,7 +3,7 @@
 use sluice_crds::printable;
 use sluice_policy::parse_asn;
 
-const MAX_NAME: usize = 64;
+const MAX_NAME_CHARS: usize = 64;
 
 /// Whether the text stands for a missing value. `NA` is Namibia.
 pub fn is_unknown(text: &str) -> bool {
@@ -25,12 +25,16 @@ pub fn systems(text: &str, has_sets: bool) -> Option<(Vec<u32>, Option<&str>)> {
         Some((number, name)) if number.starts_with("AS") => (number, Some(name)),
         _ => (text.strip_suffix(".0").unwrap_or(text), None),
     };
-    let numbers = numbers.split(|char| char == '_' || has_sets && char == ',').map(parse_asn);
+    let numbers = numbers.split(|char| char == '_' || (has_sets && char == ',')).map(parse_asn);
     Some((numbers.collect::<Option<_>>()?, name))
 }
 
 pub fn name(text: &str) -> Option<String> {
     let text = text.trim();
-    let shorten = |text: &str| text.chars().take(MAX_NAME).collect::<String>();
-    (!is_unknown(text)).then(|| shorten(&printable(&shorten(text))))
+    if is_unknown(text) {
+        return None;
+    }
+    let shorten = |text: &str| text.chars().take(MAX_NAME_CHARS).collect::<String>();
+    // Escaping can lengthen the text again.
+    Some(shorten(&printable(&shorten(text))))
 }

@@ -18,13 +18,13 @@ use row::TableRow;
 use rows::Rows;
 
 /// The number of rows whose values show the meaning of the columns. The first rows often have neither a country nor an AS.
-const SAMPLE: usize = 1000;
+const SAMPLE_ROWS: usize = 1000;
 
 /// `chosen` are the columns that the user has chosen, if any.
 pub fn read(text: &[u8], chosen: &[String], max_invalid_lines: u32) -> Result<AddressList, ListError> {
     check_last_line(text)?;
     let mut rows = Rows::new(text);
-    let mut sample: Vec<TableRow> = rows.by_ref().take(SAMPLE).collect::<Result<_, _>>()?;
+    let mut sample: Vec<TableRow> = rows.by_ref().take(SAMPLE_ROWS).collect::<Result<_, _>>()?;
     let Some(top) = sample.first() else { return Ok(AddressList::default()) };
     let Some(start) = sample.iter().take(MAX_PREAMBLE + 1).position(|row| Addresses::are_in(&row.cells))
     else {
@@ -32,17 +32,18 @@ pub fn read(text: &[u8], chosen: &[String], max_invalid_lines: u32) -> Result<Ad
         let is_header = sample.len() == 1 && layout::is_header(&top.cells);
         return Err(if is_header { top.error(problem) } else { rejection(top.line.number, &top.line.text) });
     };
+
     let preamble: Vec<TableRow> = sample.drain(..start).collect();
     let width = sample[0].cells.len();
-    let (mut problems, mut database) = (Collector::skipping(max_invalid_lines), Builder::default());
+    let mut problems = Collector::skipping(max_invalid_lines);
     let (broken, titles): (Vec<_>, Vec<_>) = preamble.iter().partition(|row| is_broken_entry(row, width));
     for row in broken {
         problems.add_or_skip(Err(rejection(row.line.number, &row.line.text)))?;
     }
-    let header = titles.iter().rfind(|row| layout::is_header(&row.cells));
-    let header = header.or(titles.last().filter(|row| row.cells.len() == width));
-    let names = header.map_or(&[][..], |row| &row.cells[..]);
+    let names = column_names(&titles, width);
     let layout = Layout::find(names, &indexes(chosen, names, width)?, &sample)?;
+
+    let mut database = Builder::default();
     for row in sample.into_iter().map(Ok).chain(rows) {
         let row = row?;
         // Files that were joined repeat their header.
@@ -63,9 +64,20 @@ pub fn read(text: &[u8], chosen: &[String], max_invalid_lines: u32) -> Result<Ad
     Ok(AddressList { skipped, warnings, ..AddressList::from(database.finish()) })
 }
 
+/// Returns the cells of the last title that looks like a header, or else of the last title if it is as wide as the table.
+fn column_names<'a>(titles: &[&'a TableRow], width: usize) -> &'a [String] {
+    if let Some(header) = titles.iter().rfind(|row| layout::is_header(&row.cells)) {
+        return &header.cells;
+    }
+    match titles.last() {
+        Some(row) if row.cells.len() == width => &row.cells,
+        _ => &[],
+    }
+}
+
 fn is_broken_entry(row: &TableRow, width: usize) -> bool {
     row.cells.iter().any(|cell| looks_like_entry(cell) || cell.contains("::"))
-        || row.cells.len() == width && row.cells[0].starts_with(|char: char| char.is_ascii_digit())
+        || (row.cells.len() == width && row.cells[0].starts_with(|char: char| char.is_ascii_digit()))
 }
 
 /// Returns the indexes of the chosen columns, or of all columns if none is chosen.

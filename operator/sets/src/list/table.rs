@@ -22,9 +22,10 @@ pub fn read(text: &[u8], names: &[String], collector: Collector) -> Result<Addre
     for (number, bytes) in lines::numbered(text) {
         let is_among_entries =
             table.column == Some(0) && table.preamble.is_empty() && table.unfinished.is_none();
-        match plain_v4(bytes).filter(|_| is_among_entries) {
-            Some(net) => table.collector.add_prefix(net.into()),
-            None => table.read_line(Line::new(number, bytes))?,
+        if is_among_entries && let Some(net) = plain_v4(bytes) {
+            table.collector.add_prefix(net.into());
+        } else {
+            table.read_line(Line::new(number, bytes))?;
         }
     }
     check_last_line(text)?;
@@ -36,7 +37,7 @@ pub fn read(text: &[u8], names: &[String], collector: Collector) -> Result<Addre
     }
     if let Some(Line { number, text, .. }) = table.preamble.first() {
         let problem = "is a header without entries: for an empty list, write the line # none";
-        let is_header = table.preamble.len() == 1 && table.has_named_columns() || table.column.is_some();
+        let is_header = (table.preamble.len() == 1 && table.has_named_columns()) || table.column.is_some();
         return Err(if is_header { ListError::at(*number, text, problem) } else { rejection(*number, text) });
     }
     if table.column.is_none() {
@@ -68,29 +69,37 @@ impl<'a> Table<'a> {
         self.columns.header.as_ref().is_some_and(Header::names_addresses)
     }
 
-    fn read_line(&mut self, mut line: Line<'a>) -> Result<(), ListError> {
-        if let Some(mut start) = self.unfinished.take() {
-            let row = Row::split(&line.text, None);
-            let entry = row.cells.get(self.column.unwrap_or(0)).and_then(|cell| Entry::parse(cell));
-            // After a closing quote, a later column belongs to the row that is being continued.
-            let ends_row = self.column.is_some_and(|column| column > 0) && line.text.contains('"');
-            if entry.is_some() && row.cells.len() > 1 && row.separator != Separator::Spaces && !ends_row {
-                return Err(ListError::at(start.number, &start.text, OPEN_QUOTE));
-            }
-            start.text.to_mut().extend([" ", &line.text]);
-            if closing_quote(&line.text).is_none() {
-                self.unfinished = Some(start);
-                return Ok(());
-            }
-            line = start;
+    /// Appends the line to a row with an open quote, if there is one. Returns `None` while the quote stays open.
+    fn join_unfinished(&mut self, line: Line<'a>) -> Result<Option<Line<'a>>, ListError> {
+        let Some(mut start) = self.unfinished.take() else { return Ok(Some(line)) };
+        let row = Row::split(&line.text, None);
+        let entry = row.cells.get(self.column.unwrap_or(0)).and_then(|cell| Entry::parse(cell));
+        let looks_like_new_row = entry.is_some() && row.cells.len() > 1 && row.separator != Separator::Spaces;
+        // After a closing quote, a later column belongs to the row that is being continued.
+        let ends_row = self.column.is_some_and(|column| column > 0) && line.text.contains('"');
+        if looks_like_new_row && !ends_row {
+            return Err(ListError::at(start.number, &start.text, OPEN_QUOTE));
         }
+
+        start.text.to_mut().extend([" ", &line.text]);
+        if closing_quote(&line.text).is_none() {
+            self.unfinished = Some(start);
+            return Ok(None);
+        }
+        Ok(Some(start))
+    }
+
+    fn read_line(&mut self, line: Line<'a>) -> Result<(), ListError> {
+        let Some(line) = self.join_unfinished(line)? else { return Ok(()) };
         let header = self.columns.header.as_ref();
         let delimiter = header.and_then(|header| header.delimiter);
         // If the entries are in a later column, `;192.0.2.7` is a row with an empty first cell, and so is a leading tab.
         let is_later_column = self.column.map_or(header.is_some(), |column| column > 0);
-        if !(line.has_content() || is_later_column && delimiter == Some(';') && is_semicolon_row(&line)) {
+        let has_empty_first_cell = is_later_column && delimiter == Some(';') && is_semicolon_row(&line);
+        if !line.has_content() && !has_empty_first_cell {
             return Ok(());
         }
+
         let mut row = Row::split(&line.text, delimiter);
         if is_later_column {
             row.cells.splice(..0, std::iter::repeat_n("".into(), line.leading_tabs));
@@ -117,10 +126,10 @@ impl<'a> Table<'a> {
         self.preamble.clear();
         let is_filled = |column: &usize| row.cells.get(*column).is_some_and(|cell| !cell.is_empty());
         // Of several chosen columns, such as one for each address family, a row needs only one.
-        let has_any = self.chosen.iter().any(is_filled);
-        let filled = self.chosen.iter().copied().filter(is_filled);
+        let has_filled_choice = self.chosen.iter().any(is_filled);
+        let fallback = if has_filled_choice { None } else { self.column };
         let mut are_addresses = true;
-        for column in filled.chain(self.column.filter(|_| !has_any)) {
+        for column in self.chosen.iter().copied().filter(is_filled).chain(fallback) {
             let entry = self.columns.entry(line, row, column);
             are_addresses &= matches!(entry, Ok(Entry::Address(_)));
             self.collector.add_or_skip(entry)?;
@@ -161,7 +170,7 @@ impl<'a> Table<'a> {
             if !header.is_some_and(|header| header.names_addresses() || header.width() == row.cells.len()) {
                 self.reject_preamble()?;
             }
-        } else if self.has_named_columns() || header.is_some() && has_broken_entry {
+        } else if self.has_named_columns() || (header.is_some() && has_broken_entry) {
             self.collector.add_or_skip(Err(rejection(line.number, &line.text)))?;
         } else if self.preamble.len() == MAX_PREAMBLE || has_broken_entry {
             self.reject_preamble()?;
@@ -176,7 +185,10 @@ impl<'a> Table<'a> {
     /// Returns false if the row is a title or a header.
     fn find_chosen(&mut self, row: &Row) -> bool {
         match choice::indexes(self.names, row) {
-            Ok(indexes) => (self.chosen, self.missing_name) = (indexes, None),
+            Ok(indexes) => {
+                self.chosen = indexes;
+                self.missing_name = None;
+            }
             Err(name) => {
                 // A long list without this header would otherwise fill the preamble.
                 self.preamble.clear();
@@ -184,7 +196,9 @@ impl<'a> Table<'a> {
                 return false;
             }
         }
-        (self.column, self.columns.are_chosen) = (self.chosen.iter().copied().max(), true);
+        self.column = self.chosen.iter().copied().max();
+        self.columns.are_chosen = true;
+
         let is_data = |cell: &str| Entry::parse(cell).is_some() || looks_like_entry(cell);
         let is_header = choice::needs_header(self.names) || !row.cells.iter().any(|cell| is_data(cell));
         self.columns.header = is_header.then(|| Header::of(row));
@@ -194,8 +208,10 @@ impl<'a> Table<'a> {
     /// Counts the lines before the first entry as invalid, because no header ends them.
     fn reject_preamble(&mut self) -> Result<(), ListError> {
         self.columns.header = None;
-        let mut lines = self.preamble.drain(..);
-        lines.try_for_each(|line| self.collector.add_or_skip(Err(rejection(line.number, &line.text))))
+        for line in self.preamble.drain(..) {
+            self.collector.add_or_skip(Err(rejection(line.number, &line.text)))?;
+        }
+        Ok(())
     }
 }
 
@@ -213,7 +229,7 @@ fn entry_column(row: &Row, header: Option<&Header>) -> Option<usize> {
     };
     let is_table = matches!(row.separator, Separator::Delimiter(_)) || header.is_some();
     let follows_broken_entry = header.is_none() && looks_like_entry(&row.cells[0]);
-    entries.min_by_key(rank).filter(|column| *column == 0 || is_table && !follows_broken_entry)
+    entries.min_by_key(rank).filter(|column| *column == 0 || (is_table && !follows_broken_entry))
 }
 
 pub fn looks_like_entry(cell: &str) -> bool {

@@ -23,17 +23,24 @@ pub fn is_database(text: &[u8], is_json: bool, columns: &[String], addresses: &A
 }
 
 fn pieces(text: &[u8]) -> impl Iterator<Item = &[u8]> {
-    let is_short = text.len() <= PIECES * PIECE_BYTES;
-    let (size, step) =
-        if is_short { (PIECES * PIECE_BYTES, 1) } else { (PIECE_BYTES, text.len() / PIECE_BYTES / PIECES) };
-    text.chunks(size).step_by(step)
+    if text.len() <= PIECES * PIECE_BYTES {
+        text.chunks(PIECES * PIECE_BYTES).step_by(1)
+    } else {
+        text.chunks(PIECE_BYTES).step_by(text.len() / PIECE_BYTES / PIECES)
+    }
 }
 
 fn table_has_origins(text: &[u8], columns: &[String]) -> bool {
     let mut sample = Vec::new();
     for (index, piece) in pieces(text).enumerate() {
-        let lines = piece.split_inclusive(|byte| *byte == b'\n').skip(usize::from(index > 0));
-        sample.extend(lines.filter(|line| line.ends_with(b"\n") || piece.len() == text.len()).flatten());
+        // A piece may begin and end in the middle of a line.
+        let cut_lines = if index == 0 { 0 } else { 1 };
+        let is_whole_text = piece.len() == text.len();
+        for line in piece.split_inclusive(|byte| *byte == b'\n').skip(cut_lines) {
+            if line.ends_with(b"\n") || is_whole_text {
+                sample.extend_from_slice(line);
+            }
+        }
     }
     let Ok(list) = origin_table::read(&sample, columns, u32::MAX) else { return false };
     // A bare number beside a network is more often a count than an AS.
@@ -45,11 +52,11 @@ fn table_has_origins(text: &[u8], columns: &[String]) -> bool {
     };
     list.databases.iter().any(|database| {
         database.countries.len() > 1
-            || database.asns.len() > 1 && (database.has_as_names() || mentions_systems())
+            || (database.asns.len() > 1 && (database.has_as_names() || mentions_systems()))
     })
 }
 
-/// Looks for one key of a country or an AS with two different values.
+/// Looks for a key of a country or an AS with two different values.
 fn json_has_origins(text: &[u8]) -> bool {
     let mut pairs = BTreeSet::new();
     for piece in pieces(text) {
@@ -58,8 +65,9 @@ fn json_has_origins(text: &[u8]) -> bool {
         // The last word may be cut short.
         words.pop();
         words.retain(|word| !word.is_empty());
-        let found = words.windows(2).filter(|pair| pair[0].starts_with("country") || pair[0] == "asn");
-        pairs.extend(found.map(|pair| (pair[0].to_owned(), pair[1].to_owned())));
+        let origins = words.windows(2).filter(|pair| pair[0].starts_with("country") || pair[0] == "asn");
+        pairs.extend(origins.map(|pair| (pair[0].to_owned(), pair[1].to_owned())));
     }
-    pairs.iter().zip(pairs.iter().skip(1)).any(|(one, next)| one.0 == next.0)
+    let keys: BTreeSet<&String> = pairs.iter().map(|(key, _)| key).collect();
+    keys.len() < pairs.len()
 }

@@ -28,8 +28,13 @@ impl Decision {
     /// Returns the entry's text, or the scope because of which it is skipped. `None` if the object has no chosen `value`.
     pub fn finish(self) -> Option<Result<String, String>> {
         let value = self.value?;
-        let is_other =
-            |scope: &String| self.has_typical_key && !ADDRESS_SCOPES.contains(&&*scope.to_lowercase());
-        Some(self.scope.filter(is_other).map_or(Ok(value), Err))
+        match self.scope {
+            Some(scope)
+                if self.has_typical_key && !ADDRESS_SCOPES.contains(&scope.to_lowercase().as_str()) =>
+            {
+                Some(Err(scope))
+            }
+            _ => Some(Ok(value)),
+        }
     }
 }

@@ -29,14 +29,21 @@ type Others = Vec<(String, Vec<Entry>)>;
 
 #[derive(Default)]
 pub struct Record {
-    /// Each with the index of its key's group, and the key.
-    entries: Vec<(usize, String, String)>,
+    entries: Vec<Candidate>,
     length: Option<String>,
     others: Others,
     pub has_list: bool,
     /// Spamhaus's closing line, which has the number of `records` before it.
     pub is_metadata: bool,
     pub records: Option<u64>,
+}
+
+/// A text under one of the [`ENTRY_KEYS`].
+struct Candidate {
+    /// The index of its key's group.
+    group: usize,
+    key: String,
+    text: String,
 }
 
 pub fn normalize(key: &str) -> String {
@@ -64,7 +71,8 @@ impl Record {
 
     /// Returns the role of the key that holds the entry.
     pub fn role(&self) -> Option<Role> {
-        self.entries.iter().min_by_key(|(group, ..)| *group).map(|(_, key, _)| Role::of(key))
+        let best = self.entries.iter().min_by_key(|candidate| candidate.group)?;
+        Some(Role::of(&best.key))
     }
 
     pub fn is_empty(&self) -> bool {
@@ -82,33 +90,37 @@ impl Record {
                 self.length = Some(length.to_string());
             }
             (_, None, Value::String(length)) => self.length = Some(length),
-            (_, Some(group), Value::String(entry)) => self.entries.push((group, key, entry)),
+            (_, Some(group), Value::String(text)) => self.entries.push(Candidate { group, key, text }),
             _ => {}
         }
     }
 
-    pub fn set_aside(&mut self, key: String, found: Vec<Entry>) {
-        if !found.is_empty() {
-            self.others.push((key, found));
+    pub fn set_aside(&mut self, key: String, addresses: Vec<Entry>) {
+        if !addresses.is_empty() {
+            self.others.push((key, addresses));
         }
     }
 
     /// Returns the entries, and the other addresses. Omits those that overlap an entry, such as its network or its gateway.
     pub fn into_entries(self) -> (Vec<String>, Others) {
         let Record { entries, length, mut others, .. } = self;
-        let best = entries.iter().map(|(group, ..)| *group).min();
+        let best_group = entries.iter().map(|candidate| candidate.group).min();
         let mut texts = Vec::new();
-        for (group, key, text) in entries {
+        for Candidate { group, key, text } in entries {
+            if Some(group) != best_group {
+                others.push((key, Entry::parse(&text).into_iter().collect()));
+                continue;
+            }
             match &length {
-                _ if Some(group) != best => others.push((key, Entry::parse(&text).into_iter().collect())),
                 Some(length) if !text.contains('/') => texts.push(format!("{text}/{length}")),
                 _ => texts.push(text),
             }
         }
-        others.retain_mut(|(_, found)| {
-            let own: Vec<Entry> = texts.iter().filter_map(|text| Entry::parse(text)).collect();
-            found.retain(|other| !own.iter().any(|entry| entry.overlaps(*other)));
-            !found.is_empty()
+
+        others.retain_mut(|(_, addresses)| {
+            let entries: Vec<Entry> = texts.iter().filter_map(|text| Entry::parse(text)).collect();
+            addresses.retain(|other| !entries.iter().any(|entry| entry.overlaps(*other)));
+            !addresses.is_empty()
         });
         (texts, others)
     }

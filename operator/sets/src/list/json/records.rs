@@ -16,8 +16,9 @@ const MAX_NAMED_KEYS: usize = 12;
 #[derive(Default)]
 pub struct Records {
     pub collector: Collector,
-    /// The keys that the user has chosen, normalized, and those of them that have not appeared yet.
+    /// The keys that the user has chosen, normalized.
     pub chosen: BTreeSet<String>,
+    /// The chosen keys that have not appeared yet. It maps the normalized key to the user's spelling.
     pub missing: BTreeMap<String, String>,
     /// The addresses under unknown keys.
     pub others: BTreeMap<String, Vec<Entry>>,
@@ -26,8 +27,7 @@ pub struct Records {
     pub is_ambiguous: bool,
     /// The number of entries before the last metadata line.
     closed_after: Option<u64>,
-    /// The announced and the actual number of entries, if they differ.
-    pub miscount: Option<(u64, u64)>,
+    pub miscount: Option<Miscount>,
     /// Whether the current top-level value has begun. Otherwise the end of the input is the end of the list.
     pub has_begun: bool,
     /// The value that was visited last, if it is an address or a number.
@@ -37,6 +37,13 @@ pub struct Records {
     pub text: Option<String>,
     /// The next value is an item of an array.
     pub in_array: bool,
+}
+
+/// A metadata line has announced another number of entries than the list has.
+#[derive(Clone, Copy)]
+pub struct Miscount {
+    pub announced: u64,
+    pub actual: u64,
 }
 
 impl Records {
@@ -55,7 +62,9 @@ impl Records {
             return Err(ListError::MissingColumn(quote(key)));
         }
         if self.is_github {
-            self.others.into_values().flatten().for_each(|entry| self.collector.add(entry));
+            for entry in self.others.into_values().flatten() {
+                self.collector.add(entry);
+            }
         } else if !self.others.is_empty() {
             let keys: Vec<_> =
                 self.others.keys().take(MAX_NAMED_KEYS).map(|key| format!("\"{}\"", quote(key))).collect();
@@ -80,11 +89,17 @@ impl Records {
         }
     }
 
+    /// Handles a metadata line, which may announce the number of entries before it.
     pub fn close<E: Error>(&mut self, announced: Option<u64>) -> Result<(), E> {
-        let found = self.collector.entries();
-        self.closed_after = Some(found);
-        self.miscount = announced.filter(|named| *named != found).map(|named| (named, found));
-        self.miscount.map_or(Ok(()), |_| Err(E::custom("wrong number of records")))
+        let actual = self.collector.entries();
+        self.closed_after = Some(actual);
+        if let Some(announced) = announced
+            && announced != actual
+        {
+            self.miscount = Some(Miscount { announced, actual });
+            return Err(E::custom("wrong number of records"));
+        }
+        Ok(())
     }
 }
 

@@ -58,29 +58,31 @@ impl<'a> Entries<'a> {
         }
     }
 
-    fn visit_other<E: Error>(self, found: impl ToString) -> Result<Vec<Entry>, E> {
+    fn visit_other<E: Error>(self, value: impl ToString) -> Result<Vec<Entry>, E> {
         self.records.keeps_text = false;
         if matches!(self.scope, Scope::List | Scope::DecisionValue) {
-            self.records.add::<E>(Err(found.to_string()))?;
+            self.records.add::<E>(Err(value.to_string()))?;
         }
         Ok(Vec::new())
     }
 
     /// Visits an object whose keys have no meaning, unless the user has chosen them.
     fn search<'de, A: MapAccess<'de>>(mut self, mut fields: A) -> Result<Vec<Entry>, A::Error> {
-        let mut found = Vec::new();
+        let mut uncollected = Vec::new();
         let mut scalars = Vec::new();
         let mut decision = Decision::default();
         while let Some(key) = fields.next_key::<String>()? {
             let name = normalize(&key);
             let is_read = self.is_chosen(&name);
-            let scope = match is_read {
-                true if name == decision::VALUE_KEY => Scope::DecisionValue,
-                true => Scope::List,
-                false => self.scope,
+            let scope = if !is_read {
+                self.scope
+            } else if name == decision::VALUE_KEY {
+                Scope::DecisionValue
+            } else {
+                Scope::List
             };
             self.records.keeps_text = scope == Scope::DecisionValue || name == decision::SCOPE_KEY;
-            found.extend(fields.next_value_seed(self.inner(scope))?);
+            uncollected.extend(fields.next_value_seed(self.inner(scope))?);
             decision.take_field(&name, is_read, self.records.text.take());
             scalars.extend(self.take_scalar(&key, is_read));
         }
@@ -95,13 +97,14 @@ impl<'a> Entries<'a> {
             None => {}
         }
         self.records.check_ends(&scalars);
-        Ok(found)
+        Ok(uncollected)
     }
 
     fn take_scalar(&mut self, key: &str, is_read: bool) -> Option<Scalar> {
         self.records.scalar.take().map(|value| Scalar { key: key.to_owned(), value, is_read })
     }
 
+    /// Also records that the key has appeared.
     fn is_chosen(&mut self, name: &str) -> bool {
         self.records.missing.remove(name);
         self.records.chosen.contains(name)
@@ -112,11 +115,12 @@ impl<'a> Entries<'a> {
         mut fields: A,
         scalars: &mut Vec<Scalar>,
     ) -> Result<Record, A::Error> {
-        let (mut record, mut arrays) = (Record::default(), Vec::new());
+        let mut record = Record::default();
+        let mut arrays = Vec::new();
         while let Some(key) = fields.next_key::<String>()? {
             let name = normalize(&key);
             self.records.is_github |= name == GITHUB_KEY;
-            if self.is_chosen(&name) || LIST_KEYS.contains(&name.as_str()) && !record.has_entry() {
+            if self.is_chosen(&name) || (LIST_KEYS.contains(&name.as_str()) && !record.has_entry()) {
                 record.has_list = true;
                 fields.next_value_seed(self.inner(Scope::List))?;
                 scalars.extend(self.take_scalar(&key, true));
@@ -134,24 +138,46 @@ impl<'a> Entries<'a> {
                 fields.next_value::<IgnoredAny>()?;
             } else {
                 let is_container = CONTAINER_KEYS.contains(&name.as_str()) && !record.has_entry();
-                let before = self.records.collector.entries();
-                let found = fields.next_value_seed(self.inner(if is_container {
-                    Scope::Container
-                } else {
-                    Scope::Unknown
-                }))?;
-                record.has_list |= self.records.collector.entries() > before;
+                let scope = if is_container { Scope::Container } else { Scope::Unknown };
+                let entries_before = self.records.collector.entries();
+                let uncollected = fields.next_value_seed(self.inner(scope))?;
+                record.has_list |= self.records.collector.entries() > entries_before;
                 scalars.extend(self.take_scalar(&key, false));
-                record.set_aside(key, found);
+                record.set_aside(key, uncollected);
             }
         }
         // Beside a single entry, an array only describes that entry.
         let scope = if record.has_entry() { Scope::Unknown } else { Scope::List };
         for (key, array) in arrays {
             record.has_list |= scope == Scope::List;
-            record.set_aside(key, self.inner(scope).deserialize(array).map_err(A::Error::custom)?);
+            let uncollected = self.inner(scope).deserialize(array).map_err(A::Error::custom)?;
+            record.set_aside(key, uncollected);
         }
         Ok(record)
+    }
+
+    /// Collects the entries of one object, and sets its other addresses aside.
+    fn add_record<E: Error>(&mut self, record: Record, mut scalars: Vec<Scalar>) -> Result<(), E> {
+        let role = record.role();
+        let (entries, others) = record.into_entries();
+        for text in entries {
+            self.inner(Scope::List).visit_str::<E>(&text)?;
+            let Some(read) = self.records.scalar.take() else { continue };
+            let is_entry =
+                |scalar: &&mut Scalar| scalar.value == read && Record::is_entry_key(&normalize(&scalar.key));
+            if let Some(scalar) = scalars.iter_mut().find(is_entry) {
+                scalar.is_read = true;
+            }
+        }
+        self.records.check_ends(&scalars);
+
+        for (key, addresses) in others {
+            if role.is_some_and(|role| Role::of(&key).competes_with(role)) {
+                self.records.is_ambiguous = true;
+            }
+            self.records.others.entry(key).or_default().extend(addresses);
+        }
+        Ok(())
     }
 }
 
@@ -209,11 +235,11 @@ impl<'de> Visitor<'de> for Entries<'_> {
     fn visit_seq<A: SeqAccess<'de>>(mut self, mut items: A) -> Result<Vec<Entry>, A::Error> {
         self.begin_collection();
         let scope = self.scope;
-        let mut found = Vec::new();
+        let mut uncollected = Vec::new();
         let mut first_three = Vec::new();
         let is_nested = std::mem::replace(&mut self.records.in_array, true);
-        while let Some(more) = items.next_element_seed(self.inner(scope))? {
-            found.extend(more);
+        while let Some(in_item) = items.next_element_seed(self.inner(scope))? {
+            uncollected.extend(in_item);
             // Two addresses in an array of arrays may be a range. Elsewhere they are one only if they look like a network.
             let scalar = self.take_scalar("", is_nested || first_three.is_empty());
             if first_three.len() < 3 {
@@ -225,7 +251,7 @@ impl<'de> Visitor<'de> for Entries<'_> {
         if scope == Scope::List && first_three.len() == 2 {
             self.records.check_ends(&first_three.into_iter().flatten().collect::<Vec<_>>());
         }
-        Ok(found)
+        Ok(uncollected)
     }
 
     fn visit_map<A: MapAccess<'de>>(mut self, fields: A) -> Result<Vec<Entry>, A::Error> {
@@ -244,23 +270,10 @@ impl<'de> Visitor<'de> for Entries<'_> {
                            its key in spec.columns";
             return Err(A::Error::custom(message));
         }
-        self.records.is_ambiguous |= self.scope == Scope::List && !record.has_entry() && !record.has_list;
-        let role = record.role();
-        let (entries, others) = record.into_entries();
-        for text in entries {
-            self.inner(Scope::List).visit_str::<A::Error>(&text)?;
-            if let Some(read) = self.records.scalar.take() {
-                let is_entry = |scalar: &&mut Scalar| {
-                    scalar.value == read && Record::is_entry_key(&normalize(&scalar.key))
-                };
-                scalars.iter_mut().filter(is_entry).take(1).for_each(|scalar| scalar.is_read = true);
-            }
+        if self.scope == Scope::List && !record.has_entry() && !record.has_list {
+            self.records.is_ambiguous = true;
         }
-        self.records.check_ends(&scalars);
-        for (key, found) in others {
-            self.records.is_ambiguous |= role.is_some_and(|role| Role::of(&key).competes_with(role));
-            self.records.others.entry(key).or_default().extend(found);
-        }
+        self.add_record::<A::Error>(record, scalars)?;
         Ok(Vec::new())
     }
 }

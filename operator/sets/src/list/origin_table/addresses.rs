@@ -23,74 +23,41 @@ pub enum Addresses {
 impl Addresses {
     /// Whether the cells are those of an entry rather than a title or a header.
     pub fn are_in(cells: &[impl AsRef<str>]) -> bool {
-        cells.iter().any(|cell| Entry::parse(cell.as_ref()).is_some())
-            || cells.len() > 2
+        let has_entry = cells.iter().any(|cell| Entry::parse(cell.as_ref()).is_some());
+        let has_numbered_range = || {
+            cells.len() > 2
                 && cells.windows(2).any(|pair| pair.iter().all(|cell| cell.as_ref().parse::<u128>().is_ok()))
+        };
+        has_entry || has_numbered_range()
     }
 
     /// `names` is the header, which may be empty. Only the `allowed` columns count.
     pub fn find(names: &[String], allowed: &[usize], row: &TableRow) -> Result<Addresses, ListError> {
-        let meaning = |index: usize| names.get(index).map_or(Column::Other, |name| column(name));
-        let entry = |index: usize| Entry::parse(row.cells.get(index)?);
-        let number = |index: usize| row.cells.get(index)?.parse::<u128>().ok();
+        let first_row = FirstRow { names, allowed, row };
         // The end or the length belongs to a chosen column even if the user has not chosen it too.
-        let named = |wanted| (0..names.len()).filter(move |index| meaning(*index) == wanted);
-        let start = named(Column::Start).find(|index| allowed.contains(index));
-        if let (Some(start), Some(end)) = (start, named(Column::End).next()) {
+        if let Some(start) = first_row.named(Column::Start).find(|index| allowed.contains(index))
+            && let Some(end) = first_row.named(Column::End).next()
+        {
             return Ok(Addresses::Ends(start, end));
         }
-        let entries: Vec<(usize, Entry)> =
-            allowed.iter().filter_map(|index| Some((*index, entry(*index)?))).collect();
-        let first = allowed[0];
-        if let (Some(low), Some(high)) = (number(first), number(first + 1))
-            && low <= high
-            && entries.iter().all(|(_, entry)| bits(entry.ends().0.to_canonical()) == low & mask(*entry))
-        {
-            return Ok(Addresses::Ends(first, first + 1));
+        if first_row.begins_with_numbered_range() {
+            return Ok(Addresses::Ends(allowed[0], allowed[0] + 1));
         }
-        let preferred =
-            entries.iter().find(|(index, _)| meaning(*index) != Column::Other).or(entries.first());
-        let &(at, found) = preferred.ok_or_else(|| rejection(row.line.number, &row.line.text))?;
-        let Entry::Address(address) = found else { return Ok(Addresses::Whole(at)) };
-        let is_length = |index: &usize| *index != at && !matches!(entry(*index), Some(Entry::Prefix(_)));
-        if let Some(length) = named(Column::Length).find(is_length) {
-            return Ok(Addresses::WithLength(at, length));
-        }
-        if let Some(end) = named(Column::End).find(|index| *index != at) {
-            return Ok(Addresses::Ends(at, end));
-        }
-        let is_chosen_alone = allowed.len() == 1;
-        match (entry(at + 1), number(at + 1).and_then(|number| u64::try_from(number).ok())) {
-            (Some(Entry::Address(next)), _) if with_mask(address, next).is_some() => {
-                Ok(Addresses::WithLength(at, at + 1))
-            }
-            (Some(Entry::Address(next)), _) => {
-                let is_aligned = Range::new(address, next).is_some_and(Range::is_aligned);
-                match (is_aligned, is_chosen_alone) {
-                    (true, _) => Ok(Addresses::Ends(at, at + 1)),
-                    (false, true) => Ok(Addresses::Whole(at)),
-                    (false, false) if names.is_empty() => Ok(Addresses::Ends(at, at + 1)),
-                    (false, false) => Err(row.error(SEVERAL_ADDRESSES)),
-                }
-            }
-            _ if entries.len() > 1 && meaning(at) == Column::Other => Err(row.error(SEVERAL_ADDRESSES)),
-            // A routing table has the length, and then the AS number.
-            (_, Some(length @ ..=128))
-                if names.is_empty() && row.cells.len() > 2 && fits_network(address, length) =>
-            {
-                Ok(Addresses::WithLength(at, at + 1))
-            }
-            (_, Some(size)) if bits(address) as u8 == 0 && fits_network(address, size) => {
-                Err(row.error(MAYBE_LENGTH))
-            }
-            _ => Ok(Addresses::Whole(at)),
+
+        let named_entry = first_row.entries().find(|(index, _)| first_row.meaning(*index) != Column::Other);
+        match named_entry.or_else(|| first_row.entries().next()) {
+            Some((at, Entry::Address(address))) => first_row.complete(at, address),
+            Some((at, Entry::Prefix(_) | Entry::Range(_))) => Ok(Addresses::Whole(at)),
+            None => Err(rejection(row.line.number, &row.line.text)),
         }
     }
 
     pub fn has(self, index: usize) -> bool {
         match self {
             Addresses::Whole(at) => index == at,
-            Addresses::WithLength(one, other) | Addresses::Ends(one, other) => index == one || index == other,
+            Addresses::WithLength(first, second) | Addresses::Ends(first, second) => {
+                index == first || index == second
+            }
         }
     }
 
@@ -101,11 +68,10 @@ impl Addresses {
             Addresses::Whole(at) if cell(at).is_empty() => Err(rejection(line, &row.line.text)),
             Addresses::Whole(at) => Entry::require(line, cell(at)),
             Addresses::WithLength(at, length) => {
-                let masked = cell(at)
-                    .parse()
-                    .ok()
-                    .zip(cell(length).parse().ok())
-                    .and_then(|(address, mask)| with_mask(address, mask));
+                let masked = match (cell(at).parse(), cell(length).parse()) {
+                    (Ok(address), Ok(mask)) => with_mask(address, mask),
+                    _ => None,
+                };
                 let text = format!("{}/{}", cell(at), cell(length).trim_start_matches('/'));
                 let net =
                     masked.or_else(|| text.parse::<IpNet>().ok()).ok_or_else(|| rejection(line, &text))?;
@@ -117,11 +83,110 @@ impl Addresses {
                 Ok(Entry::Prefix(net))
             }
             Addresses::Ends(first, last) => {
-                let (first, last) = (cell(first), cell(last));
-                let ends = first.parse().ok().zip(last.parse().ok()).or_else(|| numbered(first, last));
+                let first = cell(first);
+                let last = cell(last);
+                let ends = match (first.parse(), last.parse()) {
+                    (Ok(first), Ok(last)) => Some((first, last)),
+                    _ => numbered(first, last),
+                };
                 let range = ends.and_then(|(first, last)| Range::new(first, last));
                 range.map(Entry::Range).ok_or_else(|| rejection(line, &format!("{first}-{last}")))
             }
+        }
+    }
+}
+
+/// The first row with an entry, which shows the meaning of the columns.
+struct FirstRow<'a> {
+    /// The header, which may be empty.
+    names: &'a [String],
+    allowed: &'a [usize],
+    row: &'a TableRow<'a>,
+}
+
+impl FirstRow<'_> {
+    fn meaning(&self, index: usize) -> Column {
+        self.names.get(index).map_or(Column::Other, |name| column(name))
+    }
+
+    /// Returns the columns whose names have this meaning.
+    fn named(&self, wanted: Column) -> impl Iterator<Item = usize> {
+        (0..self.names.len()).filter(move |index| self.meaning(*index) == wanted)
+    }
+
+    fn entry(&self, index: usize) -> Option<Entry> {
+        Entry::parse(self.row.cells.get(index)?)
+    }
+
+    fn number(&self, index: usize) -> Option<u128> {
+        self.row.cells.get(index)?.parse().ok()
+    }
+
+    /// Returns the entries in the allowed columns, each with its column.
+    fn entries(&self) -> impl Iterator<Item = (usize, Entry)> {
+        self.allowed.iter().filter_map(|&index| Some((index, self.entry(index)?)))
+    }
+
+    /// Whether the first allowed column and the next have ascending numbers, and every entry in the row begins at the lower one.
+    fn begins_with_numbered_range(&self) -> bool {
+        let first = self.allowed[0];
+        let Some(low) = self.number(first) else { return false };
+        let Some(high) = self.number(first + 1) else { return false };
+        let begins_at_low = |entry: Entry| {
+            let (start, _) = entry.ends();
+            bits(start.to_canonical()) == low & mask(entry)
+        };
+        low <= high && self.entries().all(|(_, entry)| begins_at_low(entry))
+    }
+
+    /// Finds the column that turns the address in column `at` into a network or a range, if there is one.
+    fn complete(&self, at: usize, address: IpAddr) -> Result<Addresses, ListError> {
+        let is_length = |index: &usize| *index != at && !matches!(self.entry(*index), Some(Entry::Prefix(_)));
+        if let Some(length) = self.named(Column::Length).find(is_length) {
+            return Ok(Addresses::WithLength(at, length));
+        }
+        if let Some(end) = self.named(Column::End).find(|index| *index != at) {
+            return Ok(Addresses::Ends(at, end));
+        }
+        if let Some(Entry::Address(next)) = self.entry(at + 1) {
+            return self.complete_with_address(at, address, next);
+        }
+        if self.entries().count() > 1 && self.meaning(at) == Column::Other {
+            return Err(self.row.error(SEVERAL_ADDRESSES));
+        }
+
+        if let Some(number) = self.number(at + 1).and_then(|number| u64::try_from(number).ok())
+            && fits_network(address, number)
+        {
+            // A routing table has the length, and then the AS number.
+            if number <= 128 && self.names.is_empty() && self.row.cells.len() > 2 {
+                return Ok(Addresses::WithLength(at, at + 1));
+            }
+            if bits(address) as u8 == 0 {
+                return Err(self.row.error(MAYBE_LENGTH));
+            }
+        }
+        Ok(Addresses::Whole(at))
+    }
+
+    /// `next` is the address in the column after `at`.
+    fn complete_with_address(
+        &self,
+        at: usize,
+        address: IpAddr,
+        next: IpAddr,
+    ) -> Result<Addresses, ListError> {
+        let is_chosen_alone = self.allowed.len() == 1;
+        if with_mask(address, next).is_some() {
+            Ok(Addresses::WithLength(at, at + 1))
+        } else if Range::new(address, next).is_some_and(Range::is_aligned) {
+            Ok(Addresses::Ends(at, at + 1))
+        } else if is_chosen_alone {
+            Ok(Addresses::Whole(at))
+        } else if self.names.is_empty() {
+            Ok(Addresses::Ends(at, at + 1))
+        } else {
+            Err(self.row.error(SEVERAL_ADDRESSES))
         }
     }
 }
@@ -131,8 +196,10 @@ fn mask(entry: Entry) -> u128 {
     if entry.ends().0.to_canonical().is_ipv4() { u32::MAX.into() } else { u128::MAX }
 }
 
+/// Parses the ends of a range that are written as numbers.
 fn numbered(first: &str, last: &str) -> Option<(IpAddr, IpAddr)> {
-    let (first, last): (u128, u128) = (first.parse().ok()?, last.parse().ok()?);
+    let first: u128 = first.parse().ok()?;
+    let last: u128 = last.parse().ok()?;
     Some(match (u32::try_from(first), u32::try_from(last)) {
         (Ok(first), Ok(last)) => (Ipv4Addr::from_bits(first).into(), Ipv4Addr::from_bits(last).into()),
         _ => (Ipv6Addr::from_bits(first).into(), Ipv6Addr::from_bits(last).into()),

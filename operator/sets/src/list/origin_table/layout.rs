@@ -28,6 +28,9 @@ const NO_COUNTRY: [&str; 5] = ["continent", "state", "region", "lang", "locale"]
 /// DB-IP's city table has these before the country, and no header.
 const CONTINENTS: [&str; 8] = ["AF", "AN", "AS", "EU", "NA", "OC", "SA", "ZZ"];
 
+/// Tables write this AS number for a network without an AS.
+const NO_ASN: u32 = 0;
+
 pub struct Layout {
     addresses: Addresses,
     country: Option<usize>,
@@ -58,34 +61,45 @@ impl Layout {
         Ok(Layout { addresses, country, asn, as_name: asn.and_then(|asn| table.as_name(asn, country)) })
     }
 
-    /// Returns the row's network, with an origin for each of its AS numbers. A row that says nothing has none.
+    /// Returns the row's network, with an origin for each of its AS numbers. A row without a country or an AS has no origin.
     pub fn read(&self, row: &TableRow) -> Result<(Entry, Vec<Origin>), ListError> {
         let entry = self.addresses.read(row)?;
-        let value = |index: Option<usize>| match index.map(|index| row.cells.get(index)) {
-            Some(None) => Err(row.error("has too few columns: complete the row")),
-            cell => Ok(cell.flatten().map(String::as_str).filter(|cell| !is_unknown(cell))),
-        };
         let invalid =
             |cell: &str, what: &str| row.error(format!("has \"{}\" instead of {what}", quote(cell)));
-        let country = value(self.country)?
-            .map(|cell| {
-                origin::country(cell)
-                    .ok_or_else(|| invalid(cell, "a country code: write two letters, such as NL"))
-            })
-            .transpose()?;
-        let systems = value(self.asn)?.map(|cell| {
-            origin::systems(cell, is_routing_table(self.addresses))
-                .ok_or_else(|| invalid(cell, "an AS number: write 64500 or AS64500"))
-        });
-        let (numbers, name) = systems.transpose()?.unwrap_or((vec![0], None));
-        let name = name.or_else(|| row.cells.get(self.as_name?).map(String::as_str));
-        let origin = |number: u32| Origin {
-            country: country.clone(),
-            asn: (number != 0).then_some(number),
-            as_name: name.filter(|_| number != 0).and_then(origin::name),
+
+        let mut country = None;
+        if let Some(cell) = known_value(row, self.country)? {
+            let code = origin::country(cell)
+                .ok_or_else(|| invalid(cell, "a country code: write two letters, such as NL"))?;
+            country = Some(code);
+        }
+        let (numbers, name) = match known_value(row, self.asn)? {
+            Some(cell) => origin::systems(cell, is_routing_table(self.addresses))
+                .ok_or_else(|| invalid(cell, "an AS number: write 64500 or AS64500"))?,
+            None => (vec![NO_ASN], None),
         };
-        Ok((entry, numbers.into_iter().map(origin).filter(|origin| !origin.is_empty()).collect()))
+        let name = name.or_else(|| row.cells.get(self.as_name?).map(String::as_str));
+
+        let mut origins = Vec::new();
+        for number in numbers {
+            let mut origin = Origin { country: country.clone(), ..Origin::default() };
+            if number != NO_ASN {
+                origin.asn = Some(number);
+                origin.as_name = name.and_then(origin::name);
+            }
+            if !origin.is_empty() {
+                origins.push(origin);
+            }
+        }
+        Ok((entry, origins))
     }
+}
+
+/// Returns the row's cell in the column, unless the table lacks that column or the cell stands for a missing value.
+fn known_value<'a>(row: &'a TableRow, column: Option<usize>) -> Result<Option<&'a str>, ListError> {
+    let Some(column) = column else { return Ok(None) };
+    let cell = row.cells.get(column).ok_or_else(|| row.error("has too few columns: complete the row"))?;
+    Ok(if is_unknown(cell) { None } else { Some(cell.as_str()) })
 }
 
 fn is_routing_table(addresses: Addresses) -> bool {
@@ -94,7 +108,7 @@ fn is_routing_table(addresses: Addresses) -> bool {
 
 struct Table<'a> {
     names: Vec<String>,
-    /// Those without the addresses, in the order of preference.
+    /// The columns other than those of the addresses, in the order of preference.
     columns: Vec<usize>,
     sample: &'a [TableRow<'a>],
     addresses: Addresses,
@@ -142,8 +156,9 @@ impl Table<'_> {
         let is_named = |index| ASN.contains(&self.name(index));
         let first = self.find(|index| !self.repeats_addresses(index));
         let is_in_place = |index: usize| {
-            self.names.is_empty()
-                && (Some(index) == first || country == first && country.is_some_and(|at| at + 1 == index))
+            let follows_leading_country =
+                country == first && country.is_some_and(|country| country + 1 == index);
+            self.names.is_empty() && (Some(index) == first || follows_leading_country)
         };
         self.find(|index| is_named(index) && self.has_mostly(index, is_number))
             .or_else(|| {
@@ -162,13 +177,14 @@ impl Table<'_> {
 
     /// Whether the column has each network again, as a prefix or with one of its ends as a number.
     fn repeats_addresses(&self, index: usize) -> bool {
-        let repeats = |row: &TableRow| {
-            let (cell, (first, last)) = (row.cells.get(index)?, self.addresses.read(row).ok()?.ends());
+        self.sample.iter().any(|row| {
+            let Some(cell) = row.cells.get(index) else { return false };
+            let Ok(entry) = self.addresses.read(row) else { return false };
+            let (first, last) = entry.ends();
             let is_end = cell
                 .parse()
                 .is_ok_and(|number: u128| number != 0 && [bits(first), bits(last)].contains(&number));
-            Some(is_end || Entry::parse(cell).is_some())
-        };
-        self.sample.iter().any(|row| repeats(row) == Some(true))
+            is_end || Entry::parse(cell).is_some()
+        })
     }
 }

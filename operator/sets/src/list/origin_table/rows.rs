@@ -9,7 +9,7 @@ use crate::list::lines::{self, Line};
 use crate::list::table::{MAX_PREAMBLE, OPEN_QUOTE, is_semicolon_row};
 
 /// The most bytes of a row that spans several lines.
-const MAX_ROW: usize = 4096;
+const MAX_ROW_BYTES: usize = 4096;
 
 /// Yields the rows that are neither empty nor comments.
 pub struct Rows<'a> {
@@ -21,27 +21,49 @@ pub struct Rows<'a> {
 impl<'a> Rows<'a> {
     pub fn new(text: &'a [u8]) -> Rows<'a> {
         let lines = Box::new(lines::numbered(text).map(|(number, bytes)| Line::new(number, bytes)));
-        let found = lines::with_content(text).take(MAX_PREAMBLE + 2).find_map(|line| separator(&line.text));
-        Rows {
-            lines,
-            delimiter: if let Some(Separator::Delimiter(delimiter)) = found { Some(delimiter) } else { None },
-        }
+        let first_separator =
+            lines::with_content(text).take(MAX_PREAMBLE + 2).find_map(|line| separator(&line.text));
+        let delimiter = match first_separator {
+            Some(Separator::Delimiter(delimiter)) => Some(delimiter),
+            _ => None,
+        };
+        Rows { lines, delimiter }
     }
 
     /// Appends lines until the quoted cell ends. An address among them shows that the quote is a mistake.
     fn complete(&mut self, line: &mut Line<'a>) -> Result<(), ListError> {
         while Row::of_database(&line.text, self.delimiter).continues {
-            let is_text = |next: &Line| {
-                let quoted =
-                    Row::split(next.text.split('"').next().unwrap_or_default(), self.delimiter).cells;
-                quoted.len() < 2
-                    || !quoted.iter().any(|cell| Entry::parse(cell).is_some() || cell.parse::<u128>().is_ok())
-            };
-            let next = self.lines.next().filter(|next| line.text.len() < MAX_ROW && is_text(next));
-            let next = next.ok_or_else(|| ListError::at(line.number, &line.text, OPEN_QUOTE))?;
-            line.text.to_mut().extend([" ", &next.text]);
+            match self.lines.next() {
+                Some(next) if line.text.len() < MAX_ROW_BYTES && !self.looks_like_row(&next) => {
+                    line.text.to_mut().extend([" ", &next.text]);
+                }
+                _ => return Err(ListError::at(line.number, &line.text, OPEN_QUOTE)),
+            }
         }
         Ok(())
+    }
+
+    /// Whether the text before the line's first quote has several cells, and an address or a number among them.
+    fn looks_like_row(&self, line: &Line) -> bool {
+        let before_quote = line.text.split('"').next().unwrap_or_default();
+        let cells = Row::split(before_quote, self.delimiter).cells;
+        cells.len() >= 2
+            && cells.iter().any(|cell| Entry::parse(cell).is_some() || cell.parse::<u128>().is_ok())
+    }
+
+    /// Splits a line. In a tab-separated table, this restores the empty cells that trimming has removed.
+    fn cells(&self, line: &Line) -> Vec<String> {
+        let has_tabs = self.delimiter == Some('\t');
+        let mut cells = Vec::new();
+        if has_tabs {
+            cells.resize(line.leading_tabs, String::new());
+        }
+        let row = Row::of_database(&line.text, self.delimiter);
+        cells.extend(row.cells.iter().map(|cell| cell.replace("\"\"", "\"")));
+        if has_tabs {
+            cells.resize(cells.len() + line.trailing_tabs, String::new());
+        }
+        cells
     }
 }
 
@@ -49,10 +71,11 @@ impl<'a> Iterator for Rows<'a> {
     type Item = Result<TableRow<'a>, ListError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let (has_tabs, has_semicolons) = (self.delimiter == Some('\t'), self.delimiter == Some(';'));
+        let has_tabs = self.delimiter == Some('\t');
+        let has_semicolons = self.delimiter == Some(';');
         loop {
             let mut line =
-                self.lines.find(|line| line.has_content() || has_semicolons && is_semicolon_row(line))?;
+                self.lines.find(|line| line.has_content() || (has_semicolons && is_semicolon_row(line)))?;
             // Tab-separated databases do not quote, and some AS names in them begin with a quote.
             if !has_tabs
                 && line.text.contains('"')
@@ -60,14 +83,7 @@ impl<'a> Iterator for Rows<'a> {
             {
                 return Some(Err(error));
             }
-            let mut cells = vec![String::new(); if has_tabs { line.leading_tabs } else { 0 }];
-            cells.extend(
-                Row::of_database(&line.text, self.delimiter)
-                    .cells
-                    .iter()
-                    .map(|cell| cell.replace("\"\"", "\"")),
-            );
-            cells.resize(cells.len() + if has_tabs { line.trailing_tabs } else { 0 }, String::new());
+            let cells = self.cells(&line);
             if cells.iter().any(|cell| !cell.is_empty()) {
                 return Some(Ok(TableRow { line, cells }));
             }
