@@ -16,6 +16,7 @@ mod mmdb;
 mod neighbor;
 mod origin;
 mod origin_table;
+mod parsed;
 mod role;
 mod table;
 mod unmerged;
@@ -31,6 +32,7 @@ use crate::text::{to_utf8, with_line_feeds};
 use crate::unpack::unpack;
 use collector::Collector;
 use lines::Line;
+use parsed::{ParsedList, TooWide, Warning};
 pub use unmerged::{UnmergedList, read_unmerged};
 pub(crate) use unselected::EVERY_ROW;
 
@@ -54,7 +56,7 @@ struct Options<'a> {
 /// # Errors
 /// The first line that cannot be read or is ambiguous, or a sign that the end of the list is missing.
 pub fn read_list(bytes: &[u8], format: ListFormat) -> Result<AddressList, ListError> {
-    read(&unpack(bytes, MAX_FEED_BYTES)?, format, Options::default())
+    read(&unpack(bytes, MAX_FEED_BYTES)?, format, Options::default()).map(ParsedList::into_list)
 }
 
 /// Like [`read_list`], but takes the addresses from these columns or JSON keys, if any are given.
@@ -62,7 +64,8 @@ pub fn read_list(bytes: &[u8], format: ListFormat) -> Result<AddressList, ListEr
 /// # Errors
 /// Those of [`read_list`], or a missing column.
 pub fn read_columns(bytes: &[u8], columns: &[String]) -> Result<AddressList, ListError> {
-    read(&unpack(bytes, MAX_FEED_BYTES)?, ListFormat::Plain, Options { columns, ..Options::default() })
+    let options = Options { columns, ..Options::default() };
+    read(&unpack(bytes, MAX_FEED_BYTES)?, ListFormat::Plain, options).map(ParsedList::into_list)
 }
 
 /// Reads a list that is known to be complete even if its last line has no line break, such as a ConfigMap value.
@@ -76,7 +79,7 @@ pub fn read_complete_list(bytes: &[u8], columns: &[String]) -> Result<AddressLis
     }
     let mut text = with_line_feeds(to_utf8(&bytes)).into_owned();
     text.push(b'\n');
-    read_any_form(&text, Options { columns, ..Options::default() })
+    read_any_form(&text, Options { columns, ..Options::default() }).map(ParsedList::into_list)
 }
 
 /// Reads a list with its countries and AS numbers. `columns` are those that hold the addresses, if any are given.
@@ -85,7 +88,7 @@ pub fn read_complete_list(bytes: &[u8], columns: &[String]) -> Result<AddressLis
 /// Those of [`read_columns`], or the list has neither countries nor AS numbers.
 pub fn read_database(bytes: &[u8], columns: &[String]) -> Result<AddressList, ListError> {
     let options = Options { columns, is_database: true, ..Options::default() };
-    read(&unpack(bytes, MAX_FEED_BYTES)?, ListFormat::Plain, options)
+    read(&unpack(bytes, MAX_FEED_BYTES)?, ListFormat::Plain, options).map(ParsedList::into_list)
 }
 
 /// Reads a feed's download, and selects the feed's countries and AS numbers.
@@ -103,14 +106,17 @@ pub fn read_download(bytes: &[u8], feed: &Feed) -> Result<AddressList, String> {
         is_database: !selection.is_empty(),
         keeps_unmerged: false,
     };
-    let list = read(bytes, format, options).map_err(|error| error.to_string())?;
+    let list = read(bytes, format, options).map_err(|error| error.to_string())?.into_list();
     list.check_selection(&selection).map_err(|error| error.to_string())?;
     list.select(&selection).map_err(|error| error.to_string())
 }
 
-fn read(bytes: &[u8], format: ListFormat, options: Options) -> Result<AddressList, ListError> {
+fn read(bytes: &[u8], format: ListFormat, options: Options) -> Result<ParsedList, ListError> {
     if mmdb::is_database(bytes) {
-        return if options.columns.is_empty() { mmdb::read(bytes) } else { Err(ListError::NoColumns) };
+        if !options.columns.is_empty() {
+            return Err(ListError::NoColumns);
+        }
+        return mmdb::read(bytes).map(ParsedList::from);
     }
     let text = with_line_feeds(to_utf8(bytes));
     match format {
@@ -122,7 +128,7 @@ fn read(bytes: &[u8], format: ListFormat, options: Options) -> Result<AddressLis
     }
 }
 
-fn read_any_form(text: &[u8], options: Options) -> Result<AddressList, ListError> {
+fn read_any_form(text: &[u8], options: Options) -> Result<ParsedList, ListError> {
     let Options { columns, max_invalid_lines, is_database, keeps_unmerged } = options;
     if PACKED.iter().any(|signature| text.starts_with(signature)) {
         return Err(ListError::Compressed);
@@ -136,11 +142,11 @@ fn read_any_form(text: &[u8], options: Options) -> Result<AddressList, ListError
     }
 
     let form = Form::of(text);
-    let warn_of_database = |mut list: AddressList| {
-        if unselected::is_database(text, form == Form::Json, columns, &list.addresses) {
-            list.warnings.push(EVERY_ROW.to_owned());
+    let warn_of_database = |mut parsed: ParsedList| {
+        if unselected::is_database(text, form == Form::Json, columns, &parsed.list.addresses) {
+            parsed.warnings.push(Warning::TooWide(TooWide::EveryRow));
         }
-        list
+        parsed
     };
     match form {
         Form::Json => json::read(text, columns, collector).map(warn_of_database),
@@ -148,7 +154,7 @@ fn read_any_form(text: &[u8], options: Options) -> Result<AddressList, ListError
         Form::Table => table::read(text, columns, collector).map(warn_of_database),
         Form::Ipset | Form::Delegation if !columns.is_empty() => Err(ListError::NoColumns),
         Form::Ipset => ipset::read(text, collector),
-        Form::Delegation => delegation::read(text),
+        Form::Delegation => delegation::read(text).map(ParsedList::from),
     }
 }
 

@@ -6,14 +6,12 @@ use sluice_address_set::{AddressSet, MAX_PREFIXES};
 use super::ends::{Ends, Field};
 use super::entry::Entry;
 use super::listed_prefixes::Unmerged;
+use super::parsed::{ParsedList, TooWide, Warning};
 use crate::address_list::AddressList;
 use crate::error::ListError;
 
 /// Limits memory use: one short line with an IPv6 range can stand for 254 prefixes.
 const MAX_PREFIXES_OF_RANGES: usize = 2 * MAX_PREFIXES;
-
-/// Ends the warning about a prefix that is probably much wider than intended.
-pub const CHECK_LENGTH: &str = "check the prefix length";
 
 #[derive(Default)]
 pub struct Collector {
@@ -107,7 +105,7 @@ impl Collector {
             // Such a length has probably lost a digit, as /2 for /24 or /12 for /128.
             let shortest_plausible = if net.addr().is_ipv4() { 8 } else { 16 };
             if net.prefix_len() < shortest_plausible {
-                self.too_wide.add(|| format!("{net} covers all of {}: {CHECK_LENGTH}", net.trunc()));
+                self.too_wide.add(|| format!("{net} covers all of {}: check the prefix length", net.trunc()));
             }
         }
         self.push(net);
@@ -153,7 +151,7 @@ impl Collector {
         }
     }
 
-    pub fn finish(mut self) -> Result<AddressList, ListError> {
+    pub fn finish(mut self) -> Result<ParsedList, ListError> {
         let (ranges, end_warnings) = std::mem::take(&mut self.ends).finish();
         for range in ranges {
             self.widen(Entry::Range(range));
@@ -161,18 +159,25 @@ impl Collector {
         if self.prefixes_of_ranges > MAX_PREFIXES_OF_RANGES {
             return Err(ListError::TooManyRanges { limit: MAX_PREFIXES_OF_RANGES });
         }
-        Ok(AddressList {
+        let list = AddressList {
             addresses: AddressSet::of_families(self.v4, self.v6),
             entries: self.entries,
             unmerged: self.unmerged.map(Unmerged::finish).unwrap_or_default(),
             normalised: self.normalised,
             skipped: self.skipped.count,
-            warnings: [self.skipped, self.unread, self.mapped, self.too_wide]
-                .into_iter()
-                .filter_map(Occurrences::warning)
-                .chain(end_warnings)
-                .collect(),
             ..AddressList::default()
-        })
+        };
+
+        let mut warnings = Vec::new();
+        for occurrences in [self.skipped, self.unread, self.mapped] {
+            if let Some(text) = occurrences.warning() {
+                warnings.push(Warning::Other(text));
+            }
+        }
+        if let Some(text) = self.too_wide.warning() {
+            warnings.push(Warning::TooWide(TooWide::ShortPrefix(text)));
+        }
+        warnings.extend(end_warnings.into_iter().map(Warning::Other));
+        Ok(ParsedList { list, warnings })
     }
 }

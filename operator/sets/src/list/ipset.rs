@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::collector::Collector;
 use super::entry::Entry;
 use super::lines::{self, Line};
-use crate::address_list::AddressList;
+use super::parsed::ParsedList;
 use crate::error::{ListError, quote};
 
 pub fn is_command(line: &str) -> bool {
@@ -13,7 +13,7 @@ pub fn is_command(line: &str) -> bool {
         && line.contains(' ')
 }
 
-pub fn read(text: &[u8], mut collector: Collector) -> Result<AddressList, ListError> {
+pub fn read(text: &[u8], mut collector: Collector) -> Result<ParsedList, ListError> {
     // An ipset holds one family, so a list may consist of one set for IPv4 and one for IPv6.
     let mut v4_set: Option<String> = None;
     let mut v6_set: Option<String> = None;

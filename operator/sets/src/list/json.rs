@@ -12,18 +12,18 @@ use serde_json::error::Category;
 
 use super::collector::Collector;
 use super::lines;
-use crate::address_list::AddressList;
+use super::parsed::ParsedList;
 use crate::error::ListError;
 use records::{Miscount, Records};
 use visitor::Entries;
 
 /// `keys` are the keys that the user has chosen, if any.
-pub fn read(text: &[u8], keys: &[String], collector: Collector) -> Result<AddressList, ListError> {
+pub fn read(text: &[u8], keys: &[String], collector: Collector) -> Result<ParsedList, ListError> {
     parse(text, Records::new(keys, collector))?.finish()
 }
 
 /// Also requires the closing line with which Spamhaus ends its lists.
-pub fn read_spamhaus(text: &[u8], max_invalid_lines: u32) -> Result<AddressList, ListError> {
+pub fn read_spamhaus(text: &[u8], max_invalid_lines: u32) -> Result<ParsedList, ListError> {
     let records = parse(text, Records::new(&[], Collector::skipping(max_invalid_lines)))?;
     if !records.is_closed() {
         return Err(ListError::NoClosingLine);

@@ -8,6 +8,7 @@ mod rows;
 
 use super::collector::Collector;
 use super::entry::rejection;
+use super::parsed::ParsedList;
 use super::table::{MAX_PREAMBLE, check_last_line, looks_like_entry};
 use crate::address_list::AddressList;
 use crate::database::Builder;
@@ -21,11 +22,11 @@ use rows::Rows;
 const SAMPLE_ROWS: usize = 1000;
 
 /// `chosen` are the columns that the user has chosen, if any.
-pub fn read(text: &[u8], chosen: &[String], max_invalid_lines: u32) -> Result<AddressList, ListError> {
+pub fn read(text: &[u8], chosen: &[String], max_invalid_lines: u32) -> Result<ParsedList, ListError> {
     check_last_line(text)?;
     let mut rows = Rows::new(text);
     let mut sample: Vec<TableRow> = rows.by_ref().take(SAMPLE_ROWS).collect::<Result<_, _>>()?;
-    let Some(top) = sample.first() else { return Ok(AddressList::default()) };
+    let Some(top) = sample.first() else { return Ok(ParsedList::default()) };
     let Some(start) = sample.iter().take(MAX_PREAMBLE + 1).position(|row| Addresses::are_in(&row.cells))
     else {
         let problem = "is a header without entries: for an empty list, write the line # none";
@@ -60,8 +61,9 @@ pub fn read(text: &[u8], chosen: &[String], max_invalid_lines: u32) -> Result<Ad
             Err(error) => problems.add_or_skip(Err(error))?,
         }
     }
-    let AddressList { skipped, warnings, .. } = problems.finish()?;
-    Ok(AddressList { skipped, warnings, ..AddressList::from(database.finish()) })
+    let problems = problems.finish()?;
+    let list = AddressList { skipped: problems.list.skipped, ..AddressList::from(database.finish()) };
+    Ok(ParsedList { list, warnings: problems.warnings })
 }
 
 /// Returns the cells of the last title that looks like a header, or else of the last title if it is as wide as the table.

@@ -8,7 +8,7 @@ use super::ends::{Field, Value};
 use super::entry::{Entry, rejection};
 use super::header::{Column, Header};
 use super::lines::{self, Line};
-use crate::address_list::AddressList;
+use super::parsed::ParsedList;
 use crate::error::{ListError, quote};
 use crate::fast_parse::plain_v4;
 
@@ -17,7 +17,7 @@ pub const MAX_PREAMBLE: usize = 6;
 pub const OPEN_QUOTE: &str = "has an open quote: close it";
 
 /// `names` are the columns that the user has chosen, if any.
-pub fn read(text: &[u8], names: &[String], collector: Collector) -> Result<AddressList, ListError> {
+pub fn read(text: &[u8], names: &[String], collector: Collector) -> Result<ParsedList, ListError> {
     let mut table = Table { collector, names, ..Table::default() };
     for (number, bytes) in lines::numbered(text) {
         let is_among_entries =

@@ -42,7 +42,7 @@ fn table_has_origins(text: &[u8], columns: &[String]) -> bool {
             }
         }
     }
-    let Ok(list) = origin_table::read(&sample, columns, u32::MAX) else { return false };
+    let Ok(parsed) = origin_table::read(&sample, columns, u32::MAX) else { return false };
     // A bare number beside a network is more often a count than an AS.
     let mentions_systems = || {
         let sample = String::from_utf8_lossy(&sample).to_lowercase();
@@ -50,7 +50,7 @@ fn table_has_origins(text: &[u8], columns: &[String]) -> bool {
             .split(|char: char| !char.is_ascii_alphabetic())
             .any(|word| ["as", "asn", "autonomous"].contains(&word))
     };
-    list.databases.iter().any(|database| {
+    parsed.list.databases.iter().any(|database| {
         database.countries.len() > 1
             || (database.asns.len() > 1 && (database.has_as_names() || mentions_systems()))
     })

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use sluice_policy::{Feed, ListFormat, MaxGrowth};
-use sluice_sets::{AddressList, read_download};
+use sluice_sets::{AddressList, read_download, read_unmerged};
 
 use super::{assert_read, shown};
 
@@ -111,4 +111,19 @@ fn host_bits_under_a_very_short_prefix_cause_a_warning() {
         "198.51.100.7/2 covers all of 192.0.0.0/2: check the prefix length"
     );
     assert_eq!(warnings("198.51.100.7/24\n224.0.0.0/3\n"), "");
+}
+
+#[test]
+fn the_kind_of_a_warning_and_not_its_text_makes_a_list_too_wide() {
+    let read = |text: &str| read_unmerged(text.as_bytes(), &[], 1 << 20).unwrap();
+
+    let short_prefix = read("192.0.2.0/2\n");
+    assert_eq!(
+        short_prefix.too_wide.unwrap(),
+        "192.0.2.0/2 covers all of 192.0.0.0/2: check the prefix length"
+    );
+
+    let quoting = read("192.0.2.7 ; 198.51.100.9 check the prefix length\n");
+    assert!(quoting.warnings[0].contains("check the prefix length"), "{quoting:?}");
+    assert_eq!(quoting.too_wide, None);
 }

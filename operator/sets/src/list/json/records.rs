@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::de::Error;
 
 use super::record::normalize;
-use crate::address_list::AddressList;
 use crate::error::{ListError, quote};
 use crate::list::collector::Collector;
 use crate::list::ends::{Field, Value};
 use crate::list::entry::Entry;
+use crate::list::parsed::ParsedList;
 
 const MAX_NAMED_KEYS: usize = 12;
 
@@ -57,7 +57,7 @@ impl Records {
         self.closed_after == Some(self.collector.entries())
     }
 
-    pub fn finish(mut self) -> Result<AddressList, ListError> {
+    pub fn finish(mut self) -> Result<ParsedList, ListError> {
         if let Some(key) = self.missing.values().next() {
             return Err(ListError::MissingColumn(quote(key)));
         }
