@@ -15,10 +15,10 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 
 use lessor::Lessor;
 
-/// Bytes of batches that can wait for one reader.
+/// Bytes of batches that can wait for a reader.
 const QUEUE_BYTES: usize = 16 << 20;
 /// Memory that a batch, an origin or a packet takes besides its encoded bytes.
-const OVERHEAD: usize = 200;
+const OVERHEAD_BYTES: usize = 200;
 
 #[derive(Clone, Debug, Default)]
 pub struct Captures {
@@ -44,17 +44,20 @@ pub struct Reader {
 pub struct CaptureFeed {
     number: u64,
     captures: Captures,
-    queue: (mpsc::UnboundedSender<Queued>, mpsc::UnboundedReceiver<Queued>),
+    sender: mpsc::UnboundedSender<Queued>,
+    receiver: mpsc::UnboundedReceiver<Queued>,
     room: Arc<Semaphore>,
     discarded: Discarded,
 }
 
 impl Captures {
     pub fn feed(&self) -> CaptureFeed {
+        let (sender, receiver) = mpsc::unbounded_channel();
         CaptureFeed {
             number: self.feeds.fetch_add(1, Ordering::Relaxed),
             captures: self.clone(),
-            queue: mpsc::unbounded_channel(),
+            sender,
+            receiver,
             room: Arc::new(Semaphore::new(QUEUE_BYTES)),
             discarded: Discarded::default(),
         }
@@ -82,15 +85,18 @@ impl Captures {
         let Some(reader) = readers.values().find(|reader| reader.orders.iter().any(is_ordered)) else {
             return;
         };
-        let bytes = batch.encoded_len() + OVERHEAD * (1 + batch.origins.len() + batch.packets.len());
+        let bytes = batch.encoded_len() + OVERHEAD_BYTES * (1 + batch.origins.len() + batch.packets.len());
         let mut discarded = reader.discarded.lock().unwrap_or_else(PoisonError::into_inner);
         let key = (node.to_owned(), batch.id);
         match reader.room.clone().try_acquire_many_owned(u32::try_from(bytes).unwrap_or(u32::MAX)) {
             Ok(room) => {
                 discarded.remove(&key);
-                _ = reader.queue.send((key.0, batch, room));
+                let (node, _) = key;
+                let _ = reader.queue.send((node, batch, room));
             }
-            Err(_) => _ = discarded.insert(key, without_packets(batch)),
+            Err(_) => {
+                discarded.insert(key, without_packets(batch));
+            }
         }
     }
 
@@ -110,7 +116,7 @@ impl CaptureFeed {
                 self.number,
                 Reader {
                     orders,
-                    queue: self.queue.0.clone(),
+                    queue: self.sender.clone(),
                     room: self.room.clone(),
                     discarded: self.discarded.clone(),
                 },
@@ -124,7 +130,7 @@ impl CaptureFeed {
         if let Some(waiting) = self.try_next() {
             return waiting;
         }
-        let (node, batch, _) = self.queue.1.recv().await.expect("the feed holds a sender of its queue");
+        let (node, batch, _) = self.receiver.recv().await.expect("the feed holds a sender of its queue");
         (node, batch)
     }
 
@@ -132,8 +138,11 @@ impl CaptureFeed {
     pub fn try_next(&mut self) -> Option<(String, CaptureBatch)> {
         // The lock keeps totals from overtaking an earlier batch.
         let mut discarded = self.discarded.lock().unwrap_or_else(PoisonError::into_inner);
-        let queued = self.queue.1.try_recv().ok().map(|(node, batch, _)| (node, batch));
-        queued.or_else(|| discarded.pop_first().map(|((node, _), totals)| (node, totals)))
+        if let Ok((node, batch, _)) = self.receiver.try_recv() {
+            return Some((node, batch));
+        }
+        let ((node, _), totals) = discarded.pop_first()?;
+        Some((node, totals))
     }
 }
 

@@ -7,9 +7,9 @@ use sluice_proto::v1::{CheckObservation, CheckStep};
 use tokio::sync::{broadcast, mpsc};
 
 /// The messages that can wait for a relay or a caller.
-const QUEUE: usize = 256;
-/// The steps that can wait for one agent.
-const MAILBOX: usize = 8;
+const QUEUE_CAPACITY: usize = 256;
+/// The steps that can wait for each agent.
+const MAILBOX_CAPACITY: usize = 8;
 
 type Mailboxes = HashMap<String, mpsc::Sender<Box<CheckStep>>>;
 /// An observation with its node.
@@ -25,21 +25,26 @@ pub struct CheckSteps {
 
 impl Default for CheckSteps {
     fn default() -> CheckSteps {
-        let (for_relays, observed) = (broadcast::Sender::new(QUEUE), broadcast::Sender::new(QUEUE));
-        CheckSteps { mailboxes: Arc::default(), for_relays, observed }
+        CheckSteps {
+            mailboxes: Arc::default(),
+            for_relays: broadcast::Sender::new(QUEUE_CAPACITY),
+            observed: broadcast::Sender::new(QUEUE_CAPACITY),
+        }
     }
 }
 
 impl CheckSteps {
     /// Sends a step under a new id, and waits for its node's observation.
     pub async fn run(&self, step: CheckStep) -> CheckObservation {
-        let (step, mut observations) = (CheckStep { id: rand::random(), ..step }, self.observations());
+        let step = CheckStep { id: rand::random(), ..step };
+        let mut observations = self.observations();
         // An agent that has moved to another replica may still have a stream here.
-        _ = self.for_relays.send(step.clone());
+        let _ = self.for_relays.send(step.clone());
         self.deliver(step.clone());
         loop {
             if let Ok((node, observation)) = observations.recv().await.as_deref()
-                && (node, observation.id) == (&step.node, step.id)
+                && *node == step.node
+                && observation.id == step.id
             {
                 return observation.clone();
             }
@@ -49,12 +54,12 @@ impl CheckSteps {
     /// Passes a step on if its agent is connected to this replica.
     pub(crate) fn deliver(&self, step: CheckStep) {
         if let Some(mailbox) = self.mailboxes().get(&step.node) {
-            _ = mailbox.try_send(Box::new(step));
+            let _ = mailbox.try_send(Box::new(step));
         }
     }
 
     pub(crate) fn publish(&self, node: &str, observation: CheckObservation) {
-        _ = self.observed.send(Arc::new((node.to_owned(), observation)));
+        let _ = self.observed.send(Arc::new((node.to_owned(), observation)));
     }
 
     pub(crate) fn for_relay(&self) -> broadcast::Receiver<CheckStep> {
@@ -67,9 +72,9 @@ impl CheckSteps {
 
     /// Replaces the node's mailbox.
     pub(crate) fn mailbox<'a>(&'a self, node: &'a str) -> Mailbox<'a> {
-        let (sender, steps) = mpsc::channel(MAILBOX);
+        let (sender, steps) = mpsc::channel(MAILBOX_CAPACITY);
         self.mailboxes().insert(node.to_owned(), sender);
-        Mailbox { all: self, node, steps }
+        Mailbox { check_steps: self, node, steps }
     }
 
     fn mailboxes(&self) -> MutexGuard<'_, Mailboxes> {
@@ -77,16 +82,16 @@ impl CheckSteps {
     }
 }
 
-/// The steps for one agent's stream.
+/// The steps for an agent's stream.
 pub(crate) struct Mailbox<'a> {
-    all: &'a CheckSteps,
+    check_steps: &'a CheckSteps,
     node: &'a str,
     pub steps: mpsc::Receiver<Box<CheckStep>>,
 }
 
 impl Drop for Mailbox<'_> {
     fn drop(&mut self) {
-        let mut mailboxes = self.all.mailboxes();
+        let mut mailboxes = self.check_steps.mailboxes();
         // A newer stream has closed this mailbox, and owns the entry.
         if !self.steps.is_closed() {
             mailboxes.remove(self.node);

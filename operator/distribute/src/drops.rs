@@ -12,9 +12,9 @@ use tokio::sync::{broadcast, watch};
 pub(crate) use sample_lease::SampleLease;
 
 /// The number of batches, from all nodes, that can wait for a watcher.
-const WAITING: usize = 256;
+const MAX_WAITING_BATCHES: usize = 256;
 /// The maximum number of watchers. Each gets its own copy of the samples, which costs memory and bandwidth.
-const WATCHERS: usize = 32;
+const MAX_WATCHERS: usize = 32;
 
 /// The hub to which streams publish samples and watchers subscribe.
 #[derive(Clone, Debug)]
@@ -68,8 +68,11 @@ impl NodeBatch {
 
 impl Default for Drops {
     fn default() -> Drops {
-        let (watchers, feed) = (watch::Sender::default(), broadcast::Sender::new(WAITING));
-        Drops { watchers, feed, count: Arc::default() }
+        Drops {
+            watchers: watch::Sender::default(),
+            feed: broadcast::Sender::new(MAX_WAITING_BATCHES),
+            count: Arc::default(),
+        }
     }
 }
 
@@ -85,18 +88,21 @@ impl Drops {
     }
 
     fn subscribe(&self, node: &str, traffic: bool) -> Option<Watcher> {
-        let (id, seen, feed) = self.count(|count| {
+        let (id, seen, feed) = self.with_count(|count| {
             count.watchers += 1;
             (count.watchers, count.samples, self.feed.subscribe())
         });
-        let is_in = self.watchers.send_if_modified(|watchers| {
-            let has_room = watchers.len() < WATCHERS;
+        let is_registered = self.watchers.send_if_modified(|watchers| {
+            let has_room = watchers.len() < MAX_WATCHERS;
             if has_room {
                 watchers.insert(id, Selection { node: node.to_owned(), traffic });
             }
             has_room
         });
-        is_in.then(|| Watcher { id, node: node.to_owned(), drops: self.clone(), feed, seen, missed: 0 })
+        if !is_registered {
+            return None;
+        }
+        Some(Watcher { id, node: node.to_owned(), drops: self.clone(), feed, seen, missed: 0 })
     }
 
     /// Returns the selection of each watcher.
@@ -106,20 +112,20 @@ impl Drops {
 
     /// Sends a node's samples to its watchers.
     pub fn publish(&self, node: &str, batch: SampleBatch) {
-        self.count(|count| {
+        self.with_count(|count| {
             let before = count.samples;
             count.samples += batch.samples.len() as u64;
             // The send fails only if there is no watcher.
-            _ = self.feed.send(Arc::new(NodeBatch { node: node.to_owned(), batch, before }));
+            let _ = self.feed.send(Arc::new(NodeBatch { node: node.to_owned(), batch, before }));
         });
     }
 
     /// Returns the sample lease for a node's stream.
-    pub(crate) fn asking(&self, node: &str) -> SampleLease {
+    pub(crate) fn sample_lease(&self, node: &str) -> SampleLease {
         SampleLease::new(node, self.watchers.subscribe())
     }
 
-    fn count<R>(&self, change: impl FnOnce(&mut Count) -> R) -> R {
+    fn with_count<R>(&self, change: impl FnOnce(&mut Count) -> R) -> R {
         // No code that can panic runs under the lock.
         change(&mut self.count.lock().unwrap_or_else(PoisonError::into_inner))
     }
@@ -150,7 +156,9 @@ impl Watcher {
 
 impl Drop for Watcher {
     fn drop(&mut self) {
-        self.drops.watchers.send_modify(|watchers| _ = watchers.remove(&self.id));
+        self.drops.watchers.send_modify(|watchers| {
+            watchers.remove(&self.id);
+        });
     }
 }
 
@@ -169,23 +177,23 @@ mod tests {
         let drops = Drops::default();
         drops.publish("edge-1", batch(7));
         let mut watcher = drops.watch("edge-2").unwrap();
-        for _ in 0..WAITING {
+        for _ in 0..MAX_WAITING_BATCHES {
             drops.publish("edge-1", batch(3));
             drops.publish("edge-2", batch(2));
         }
         let mut found = (0, 0);
-        for _ in 0..WAITING / 2 {
+        for _ in 0..MAX_WAITING_BATCHES / 2 {
             let (batch, missed) = watcher.next().await;
             assert_eq!(batch.node, "edge-2");
             found = (found.0 + batch.batch.samples.len(), found.1 + missed);
         }
-        assert_eq!(found, (WAITING, WAITING as u64 * 5 / 2));
+        assert_eq!(found, (MAX_WAITING_BATCHES, MAX_WAITING_BATCHES as u64 * 5 / 2));
     }
 
     #[test]
     fn watcher_count_is_limited() {
         let drops = Drops::default();
-        let mut watchers: Vec<_> = (0..WATCHERS).map(|_| drops.watch("").unwrap()).collect();
+        let mut watchers: Vec<_> = (0..MAX_WATCHERS).map(|_| drops.watch("").unwrap()).collect();
         assert!(drops.watch("").is_none());
         watchers.pop();
         assert!(drops.watch("").is_some());

@@ -39,15 +39,15 @@ pub struct Enroller {
     /// Limits concurrent token checks.
     pub admission: Semaphore,
     /// How long a request waits for an `admission` permit.
-    pub turn: Duration,
+    pub admission_timeout: Duration,
     /// The lifetime of issued certificates.
-    pub valid: Duration,
+    pub validity: Duration,
 }
 
 impl Enroller {
     /// Authenticates the node. A valid certificate suffices for a renewal, so a reconnecting agent does not depend on the API
     /// server.
-    async fn name(&self, request: &Request<EnrollRequest>) -> Result<NodeName, Status> {
+    async fn authenticate(&self, request: &Request<EnrollRequest>) -> Result<NodeName, Status> {
         let token = &request.get_ref().token;
         if token.is_empty() {
             return match Peer::of(request) {
@@ -60,9 +60,10 @@ impl Enroller {
                 )),
             };
         }
-        let turn = timeout(self.turn, self.admission.acquire()).await.ok().and_then(Result::ok);
+        let permit =
+            timeout(self.admission_timeout, self.admission.acquire()).await.ok().and_then(Result::ok);
         let _permit =
-            turn.ok_or_else(|| Status::resource_exhausted("too many nodes are enrolling; retry later"))?;
+            permit.ok_or_else(|| Status::resource_exhausted("too many nodes are enrolling; retry later"))?;
         self.tokens.node_of(token, &request.get_ref().csr).await.map_err(|refused| match refused {
             TokenRefused::Denied(_) => denied(&refused),
             TokenRefused::Unavailable(_) => Status::unavailable(refused.to_string()),
@@ -73,14 +74,15 @@ impl Enroller {
 #[tonic::async_trait]
 impl Enrollment for Enroller {
     async fn enroll(&self, request: Request<EnrollRequest>) -> Result<Response<EnrollResponse>, Status> {
-        let node = self.name(&request).await.inspect_err(|status| {
+        let node = self.authenticate(&request).await.inspect_err(|status| {
             let claimed = sluice_pki::node_claimed_by(&request.get_ref().token);
             // A ServiceAccount token has dots too, and must stay out of the log.
             let claimed = claimed.filter(|name| NodeName::parse(name).is_ok()).unwrap_or("?");
             tracing::warn!(claimed, peer = ?request.remote_addr(), reason = status.message(), "enrollment rejected");
         })?;
-        let (csr, series) = (&request.get_ref().csr, self.state.borrow().series(node.as_str()));
-        let signed = self.authority.sign_node(csr, &node, series, (self.clock)(), self.valid);
+        let csr = &request.get_ref().csr;
+        let series = self.state.borrow().series(node.as_str());
+        let signed = self.authority.sign_node(csr, &node, series, (self.clock)(), self.validity);
         let signed = signed.map_err(|error| Status::invalid_argument(error.to_string()))?;
         let not_after = signed.not_after.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         tracing::info!(%node, peer = ?request.remote_addr(), "certificate issued");

@@ -37,12 +37,12 @@ pub fn may_serve(node: &str, origin: &PlanOrigin, state: &State, our_cluster: &s
 /// higher incarnation follows all lower ones, from any store.
 pub fn check(
     enforced: Option<Epoch>,
-    enforced_of: &str,
+    enforced_cluster: &str,
     ours: Epoch,
     our_cluster: &str,
 ) -> Result<(), EpochAhead> {
     let Some(epoch) = enforced else { return Ok(()) };
-    let same_store = enforced_of.is_empty() || enforced_of == our_cluster;
+    let same_store = enforced_cluster.is_empty() || enforced_cluster == our_cluster;
     let follows = epoch.incarnation < ours.incarnation || (same_store && epoch <= ours);
     if follows { Ok(()) } else { Err(EpochAhead(epoch)) }
 }

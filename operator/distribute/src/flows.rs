@@ -56,7 +56,7 @@ impl Flows {
         }
         batch.lost = batch.lost.saturating_add((received - batch.datagrams.len()) as u64);
         // There is no reader while no replica is the leader.
-        _ = self.queue.send(Arc::new(SenderFlows { sender: sender.to_owned(), batch, _room: room }));
+        let _ = self.queue.send(Arc::new(SenderFlows { sender: sender.to_owned(), batch, _room: room }));
     }
 
     pub fn subscribe(&self) -> broadcast::Receiver<Arc<SenderFlows>> {

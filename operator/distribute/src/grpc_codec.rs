@@ -25,19 +25,19 @@ use tonic::Status;
 
 use crate::service::{Answers, Streams};
 
-const SYNC: &str = "/sluice.v1.Distribution/Sync";
+const SYNC_PATH: &str = "/sluice.v1.Distribution/Sync";
 /// The size of the gRPC frame header: a compression flag and a big-endian length.
-const HEAD: usize = 5;
+const HEADER_BYTES: usize = 5;
 /// The size limit of an agent's message, in bytes.
-const MOST: usize = 4 << 20;
+const MAX_MESSAGE_BYTES: usize = 4 << 20;
 
 pub fn routes(streams: Streams) -> Router {
-    Router::new().route(SYNC, post(move |request: Request| ready(respond(&streams, request))))
+    Router::new().route(SYNC_PATH, post(move |request: Request| ready(respond(&streams, request))))
 }
 
 fn respond(streams: &Streams, request: Request) -> Response {
-    let said = |body| Messages { body, come: BytesMut::new() };
-    match streams.sync(tonic::Request::from_http(request.map(said))) {
+    let to_messages = |body| Messages { body, buffer: BytesMut::new() };
+    match streams.sync(tonic::Request::from_http(request.map(to_messages))) {
         Ok(answers) => ([(CONTENT_TYPE, "application/grpc")], body(answers)).into_response(),
         Err(status) => status.into_http(),
     }
@@ -47,7 +47,7 @@ fn respond(streams: &Streams, request: Request) -> Response {
 pub(crate) struct Messages {
     body: Body,
     /// Received bytes that have not been decoded yet.
-    come: BytesMut,
+    buffer: BytesMut,
 }
 
 impl Stream for Messages {
@@ -55,11 +55,11 @@ impl Stream for Messages {
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         loop {
-            if let Some(message) = next(&mut self.come).transpose() {
+            if let Some(message) = decode_next(&mut self.buffer).transpose() {
                 return Poll::Ready(Some(message));
             }
             match ready!(Pin::new(&mut self.body).poll_frame(context)) {
-                Some(Ok(frame)) => self.come.extend_from_slice(&frame.into_data().unwrap_or_default()),
+                Some(Ok(frame)) => self.buffer.extend_from_slice(&frame.into_data().unwrap_or_default()),
                 // The connection failed or the agent closed the stream.
                 Some(Err(_)) | None => return Poll::Ready(None),
             }
@@ -68,21 +68,25 @@ impl Stream for Messages {
 }
 
 /// Decodes the first message, if it has arrived completely.
-fn next(come: &mut BytesMut) -> Result<Option<AgentMessage>, Status> {
-    let Some((&[compressed, length @ ..], rest)) = come.split_first_chunk::<HEAD>() else { return Ok(None) };
+fn decode_next(buffer: &mut BytesMut) -> Result<Option<AgentMessage>, Status> {
+    let Some((&[compressed, length @ ..], rest)) = buffer.split_first_chunk::<HEADER_BYTES>() else {
+        return Ok(None);
+    };
     let length = u32::from_be_bytes(length) as usize;
     if compressed != 0 {
         return Err(Status::unimplemented("compressed messages are not supported"));
     }
-    if length > MOST {
-        return Err(Status::out_of_range(format!("the message has {length} bytes, but the limit is {MOST}")));
+    if length > MAX_MESSAGE_BYTES {
+        return Err(Status::out_of_range(format!(
+            "the message has {length} bytes, but the limit is {MAX_MESSAGE_BYTES}"
+        )));
     }
     if rest.len() < length {
         return Ok(None);
     }
-    let message = AgentMessage::decode(&come.split_to(HEAD + length)[HEAD..]);
-    if come.is_empty() {
-        *come = BytesMut::new();
+    let message = AgentMessage::decode(&buffer.split_to(HEADER_BYTES + length)[HEADER_BYTES..]);
+    if buffer.is_empty() {
+        *buffer = BytesMut::new();
     }
     message.map(Some).map_err(|error| Status::invalid_argument(format!("invalid message: {error}")))
 }
@@ -99,7 +103,7 @@ fn body(answers: Answers) -> Body {
 
 fn framed(message: &impl Message) -> Bytes {
     let length = message.encoded_len();
-    let mut frame = Vec::with_capacity(HEAD + length);
+    let mut frame = Vec::with_capacity(HEADER_BYTES + length);
     frame.push(0);
     frame.extend(u32::try_from(length).expect("messages are cut long before 4 GiB").to_be_bytes());
     message.encode(&mut frame).expect("a vector has room");
@@ -132,8 +136,8 @@ mod tests {
         sender.send(Box::new(Ok(message.clone()))).await.unwrap();
         let frame = body.frame().await.unwrap().unwrap().into_data().unwrap();
         assert!(frame.is_unique(), "its memory goes with it");
-        assert_eq!(frame[..HEAD], [0, 0, 16, 0, 46], "not compressed, and so long");
-        assert_eq!(ServerMessage::decode(&frame[HEAD..]).unwrap(), message);
+        assert_eq!(frame[..HEADER_BYTES], [0, 0, 16, 0, 46], "not compressed, and so long");
+        assert_eq!(ServerMessage::decode(&frame[HEADER_BYTES..]).unwrap(), message);
         drop(sender);
         let end = body.frame().await.unwrap().unwrap().into_trailers().unwrap();
         assert_eq!(end["grpc-status"], "0");
@@ -147,11 +151,11 @@ mod tests {
     async fn said(frames: Vec<Vec<u8>>) -> Vec<(Result<AgentMessage, tonic::Code>, usize)> {
         let frames = frames.into_iter().map(|frame| Ok::<_, Infallible>(Frame::data(Bytes::from(frame))));
         let body = Body::new(StreamBody::new(stream::iter(frames)));
-        let mut said = Messages { body, come: BytesMut::new() };
+        let mut said = Messages { body, buffer: BytesMut::new() };
         let mut heard = Vec::new();
         while let Some(message) = said.next().await {
             let is_over = message.is_err();
-            heard.push((message.map_err(|status| status.code()), said.come.capacity()));
+            heard.push((message.map_err(|status| status.code()), said.buffer.capacity()));
             if is_over {
                 break;
             }

@@ -20,10 +20,15 @@ use crate::sessions::Sessions;
 use crate::set_deltas::SetDeltaCache;
 use crate::shared::Shared;
 use crate::signers::Signers;
-use crate::unauthenticated::{LARGEST_REQUEST, few_calls, few_connections};
+use crate::unauthenticated::{LARGEST_REQUEST, limit_calls, limit_connections};
 use crate::{
     AgentEvent, Captures, CheckSteps, Drops, Flows, Limits, Replica, ServeError, TokenCheck, grpc_codec,
 };
+
+/// The HTTP/2 keepalive detects a hung agent. The kernel detects a lost host; see [`accept`]. Heartbeats are more frequent than this
+/// interval, so healthy agents are rarely pinged.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(35);
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The inputs and outputs of the server.
 pub struct Distributor {
@@ -59,30 +64,34 @@ impl Distributor {
         others: Routes,
         drain: CancellationToken,
     ) -> Result<(), ServeError> {
-        let Limits { drain: patience, unauthenticated, .. } = self.limits;
+        let Limits { drain: drain_timeout, unauthenticated, .. } = self.limits;
         let routes = self.routes(others, &drain);
         let mut server = Server::builder()
-            .http2_keepalive_interval(Some(KEEPALIVE.0))
-            .http2_keepalive_timeout(Some(KEEPALIVE.1))
+            .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
+            .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
             .max_concurrent_streams(64);
-        let incoming = few_connections(accept(listener, tls), unauthenticated);
+        let incoming = limit_connections(accept(listener, tls), unauthenticated);
         let served =
             server.add_routes(routes).serve_with_incoming_shutdown(incoming, drain.clone().cancelled_owned());
         tokio::select! {
             served = served => served.map_err(ServeError::Listener),
-            () = async { drain.cancelled().await; sleep(patience).await } => Ok(()),
+            () = async { drain.cancelled().await; sleep(drain_timeout).await } => Ok(()),
         }
     }
 
     fn routes(self, others: Routes, drain: &CancellationToken) -> Routes {
-        let (authority, tokens, clock) = (self.authority.clone(), self.tokens.clone(), self.clock);
-        let admission = Semaphore::new(self.limits.enrolling);
-        let (turn, valid) = (self.limits.turn, self.limits.certificate);
-        let enroller =
-            Enroller { authority, tokens, state: self.state.clone(), clock, admission, turn, valid };
+        let enroller = Enroller {
+            authority: self.authority.clone(),
+            tokens: self.tokens.clone(),
+            state: self.state.clone(),
+            clock: self.clock,
+            admission: Semaphore::new(self.limits.enrolling),
+            admission_timeout: self.limits.turn,
+            validity: self.limits.certificate,
+        };
         let enrollment = EnrollmentServer::new(enroller).max_decoding_message_size(LARGEST_REQUEST);
         let others = others.add_service(enrollment).into_axum_router();
-        let others = few_calls(others, self.limits.unauthenticated, self.limits.hello);
+        let others = limit_calls(others, self.limits.unauthenticated, self.limits.hello);
         others.merge(grpc_codec::routes(self.streams(drain))).into()
     }
 
@@ -104,25 +113,24 @@ impl Distributor {
             clock,
         } = self;
         let admission = Arc::new(Semaphore::new(limits.joining));
-        let (sessions, signers, drain) = (Sessions::default(), Signers::default(), drain.clone());
-        let (state, changes) = news(state);
+        let (state, changes) = watch_agent_changes(state);
         Streams(Arc::new(Shared {
             state,
             changes,
-            signers,
+            signers: Signers::default(),
             cluster_id,
             replica,
             events,
             again,
             limits,
             arrivals: Sessions::default(),
-            sessions,
+            sessions: Sessions::default(),
             drops,
             flows,
             captures,
             check_steps,
             admission,
-            drain,
+            drain: drain.clone(),
             clock,
         }))
     }
@@ -130,31 +138,27 @@ impl Distributor {
 
 /// Derives a state channel that notifies only of changes that affect agents, so that other commits do not wake thousands of
 /// streams. Also maintains the cache of address set deltas.
-fn news(
+fn watch_agent_changes(
     mut state: watch::Receiver<Arc<State>>,
 ) -> (watch::Receiver<Arc<State>>, watch::Receiver<SetDeltaCache>) {
-    let (sender, plans) = watch::channel(state.borrow_and_update().clone());
-    let (change, changes) = watch::channel(SetDeltaCache::default());
+    let (sender, agent_state) = watch::channel(state.borrow_and_update().clone());
+    let (delta_sender, changes) = watch::channel(SetDeltaCache::default());
     tokio::spawn(async move {
         while state.changed().await.is_ok() {
             let newest = state.borrow_and_update().clone();
             if newest.epoch != sender.borrow().epoch {
-                let next = change.borrow().next(&sender.borrow(), &newest);
-                change.send_replace(next);
+                let next = delta_sender.borrow().next(&sender.borrow(), &newest);
+                delta_sender.send_replace(next);
             }
-            sender.send_if_modified(|shown| {
-                let is_news = shown.epoch != newest.epoch
-                    || shown.signer() != newest.signer()
-                    || shown.blobs.get(Lineage::KEY) != newest.blobs.get(Lineage::KEY)
-                    || !shown.revocations().eq(newest.revocations());
-                *shown = newest;
-                is_news
+            sender.send_if_modified(|published| {
+                let affects_agents = published.epoch != newest.epoch
+                    || published.signer() != newest.signer()
+                    || published.blobs.get(Lineage::KEY) != newest.blobs.get(Lineage::KEY)
+                    || !published.revocations().eq(newest.revocations());
+                *published = newest;
+                affects_agents
             });
         }
     });
-    (plans, changes)
+    (agent_state, changes)
 }
-
-/// The HTTP/2 keepalive interval and timeout, which detect a hung agent. The kernel detects a lost host; see [`accept`].
-/// Heartbeats are more frequent than the interval, so healthy agents are rarely pinged.
-const KEEPALIVE: (Duration, Duration) = (Duration::from_secs(35), Duration::from_secs(15));

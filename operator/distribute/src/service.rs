@@ -21,11 +21,11 @@ pub type Answers = Map<ReceiverStream<Answer>, fn(Answer) -> Result<ServerMessag
 pub struct Streams(pub(crate) Arc<Shared>);
 
 impl Streams {
-    /// Serves the agent's messages in `said`, and returns the stream of responses.
-    pub fn open(&self, holder: NodeIdentity, said: impl AgentMessageStream) -> Answers {
+    /// Serves the agent's messages in `messages`, and returns the stream of responses.
+    pub fn open(&self, holder: NodeIdentity, messages: impl AgentMessageStream) -> Answers {
         // With capacity 1, a slow reader delays only itself, and only the newest state becomes a message.
         let (sender, receiver) = mpsc::channel(1);
-        tokio::spawn(stream::run(self.0.clone(), holder, said, sender));
+        tokio::spawn(stream::run(self.0.clone(), holder, messages, sender));
         ReceiverStream::new(receiver).map(|answer| *answer)
     }
 

@@ -12,7 +12,7 @@ pub struct Sessions(Arc<Mutex<Table>>);
 
 #[derive(Default)]
 struct Table {
-    last: u64,
+    last_id: u64,
     current: HashMap<String, (u64, CancellationToken)>,
 }
 
@@ -28,8 +28,8 @@ pub struct Session {
 impl Sessions {
     pub fn enter(&self, node: &str) -> Session {
         let mut table = self.lock();
-        table.last += 1;
-        let id = table.last;
+        table.last_id += 1;
+        let id = table.last_id;
         let superseded = CancellationToken::new();
         if let Some((_, old)) = table.current.insert(node.to_owned(), (id, superseded.clone())) {
             old.cancel();

@@ -10,7 +10,7 @@ use sluice_raft::State;
 /// The size limit of the shards in one message, so that heartbeats can pass between messages.
 const MESSAGE_BYTES: usize = 1 << 20;
 /// The encoding overhead of a shard, in bytes.
-const FRAME: usize = 48;
+const SHARD_OVERHEAD_BYTES: usize = 48;
 
 pub struct ShardTransfer {
     state: Arc<State>,
@@ -28,7 +28,7 @@ impl ShardTransfer {
         self.wanted = hashes.iter().filter_map(|hash| Hash::from_slice(hash)).filter(known).collect();
     }
 
-    pub fn is_open(&self) -> bool {
+    pub fn has_pending(&self) -> bool {
         !self.wanted.is_empty()
     }
 
@@ -37,7 +37,7 @@ impl ShardTransfer {
         let mut room = MESSAGE_BYTES;
         while let Some(&hash) = self.wanted.front() {
             let bytes = self.state.shard(hash).expect("only known shards are noted");
-            let size = bytes.len() + FRAME;
+            let size = bytes.len() + SHARD_OVERHEAD_BYTES;
             if size > room && !shards.is_empty() {
                 break;
             }

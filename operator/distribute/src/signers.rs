@@ -14,7 +14,9 @@ impl Signers {
         let stored = state.signer()?;
         // No code that can panic runs under the lock.
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((_, signer)) = last.as_ref().filter(|(bytes, _)| bytes == stored) {
+        if let Some((bytes, signer)) = last.as_ref()
+            && bytes == stored
+        {
             return signer.clone();
         }
         let signer = Signer::decode(stored).map(Arc::new);

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures::{Stream, TryStreamExt};
 use sluice_pki::NodeIdentity;
-use sluice_proto::v1::agent_message::Kind as Word;
+use sluice_proto::v1::agent_message::Kind as AgentKind;
 use sluice_proto::v1::server_message::Kind;
 use sluice_proto::v1::{AgentMessage, GoAway, Heartbeat, Hello, SayAgain, ServerMessage, Update};
 use sluice_raft::{PlanOrigin, State, Turns};
@@ -25,26 +25,26 @@ use crate::{AgentEvent, AgentEventKind, fence};
 pub type Answer = Box<Result<ServerMessage, Status>>;
 type Outgoing = mpsc::Sender<Answer>;
 
-const NEWER: &str = "replaced by a newer stream from this node";
+const SUPERSEDED: &str = "replaced by a newer stream from this node";
 
 /// The reason why a stream closes.
 enum End {
     /// The agent closed the stream.
-    Gone,
+    Closed,
     /// The agent should reconnect, possibly to another replica.
-    Away(&'static str),
+    Redirect(&'static str),
     Refused(Status),
 }
 
 /// Pending control messages, which are sent before updates and shards.
 #[derive(Default)]
-struct Owed {
+struct PendingControl {
     say_again: bool,
     heartbeat: bool,
     check_step: Option<Box<sluice_proto::v1::CheckStep>>,
 }
 
-impl Owed {
+impl PendingControl {
     fn is_due(&self) -> bool {
         self.say_again || self.heartbeat || self.check_step.is_some()
     }
@@ -56,11 +56,12 @@ impl Owed {
         if let Some(step) = self.check_step.take() {
             return Some(Kind::CheckStep(*step));
         }
-        std::mem::take(&mut self.heartbeat).then(|| {
+        if std::mem::take(&mut self.heartbeat) {
             let turns = shared.state.borrow().blob::<Turns>().unwrap_or_default();
             let granted_turn = Some(turns.0.get(node).copied().unwrap_or(0));
-            Kind::Heartbeat(Heartbeat { at: unix_millis(shared.clock), granted_turn })
-        })
+            return Some(Kind::Heartbeat(Heartbeat { at: unix_millis(shared.clock), granted_turn }));
+        }
+        None
     }
 }
 
@@ -88,8 +89,8 @@ pub async fn run(
         Err(end) => end,
     };
     let last = match end {
-        End::Gone => return,
-        End::Away(reason) => {
+        End::Closed => return,
+        End::Redirect(reason) => {
             tracing::debug!(node, reason, "stream redirected");
             let retry_after_ms = shared.limits.retry_after_ms();
             let others = shared.replica.others();
@@ -102,7 +103,7 @@ pub async fn run(
         }
     };
     // If the agent does not read its last message, the connection's keepalive closes it.
-    drop(timeout(shared.limits.drain, outgoing.send(last)).await);
+    let _ = timeout(shared.limits.drain, outgoing.send(last)).await;
 }
 
 enum Never {}
@@ -115,8 +116,8 @@ async fn serve(
 ) -> Result<Never, End> {
     let node = holder.node.as_str();
     let (session, mut sync, permit) = Box::pin(greet(shared, node, incoming)).await?;
-    let ended = follow(shared, holder, &session, &mut sync, permit, incoming, outgoing).await;
-    tell(shared, node, session.id, AgentEventKind::Disconnected).await?;
+    let ended = exchange_messages(shared, holder, &session, &mut sync, permit, incoming, outgoing).await;
+    send_event(shared, node, session.id, AgentEventKind::Disconnected).await?;
     ended
 }
 
@@ -130,7 +131,7 @@ async fn greet(
     let arrival = shared.arrivals.enter(node);
     let (permit, hello) = tokio::select! {
         biased;
-        () = arrival.superseded.cancelled() => return Err(End::Away(NEWER)),
+        () = arrival.superseded.cancelled() => return Err(End::Redirect(SUPERSEDED)),
         arrived = arrive(shared, node, incoming) => arrived?,
     };
     let session = shared.sessions.enter(node);
@@ -141,32 +142,32 @@ async fn greet(
     if let Some(origin) = origin {
         let is_served = tokio::select! {
             biased;
-            () = session.superseded.cancelled() => return Err(End::Away(NEWER)),
+            () = session.superseded.cancelled() => return Err(End::Redirect(SUPERSEDED)),
             is_served = is_served(shared, node, &origin) => is_served,
         };
         if !is_served {
             drop(permit);
-            return Err(turn_away(shared, &session, &origin, hello).await);
+            return Err(report_ahead(shared, &session, &origin, hello).await);
         }
     }
     let sync = SyncState::new(node.to_owned(), shared.cluster_id.clone(), &hello);
-    tell(shared, node, session.id, AgentEventKind::Connected(Box::new(hello))).await?;
+    send_event(shared, node, session.id, AgentEventKind::Connected(Box::new(hello))).await?;
     Ok((session, sync, permit))
 }
 
 /// Tells the leader of a node whose plan this store did not issue, and gives the leader a moment to admit it.
-async fn turn_away(shared: &Shared, session: &Session, origin: &PlanOrigin, hello: Hello) -> End {
+async fn report_ahead(shared: &Shared, session: &Session, origin: &PlanOrigin, hello: Hello) -> End {
     if origin.cluster_id == shared.cluster_id && !shared.replica.decides() {
-        return End::Away("this replica has not caught up");
+        return End::Redirect("this replica has not caught up");
     }
     let node = hello.node.clone();
     let event = AgentEventKind::Ahead { epoch: origin.epoch, hello: Box::new(hello) };
-    if let Err(end) = tell(shared, &node, session.id, event).await {
+    if let Err(end) = send_event(shared, &node, session.id, event).await {
         return end;
     }
     let fix = match shared.limits.takeover {
         Some(limit) if is_served_within(shared, &node, origin, limit).await => {
-            return End::Away("the operator has taken over");
+            return End::Redirect("the operator has taken over");
         }
         Some(_) => "`kubectl sluice status` lists what the node would lose",
         None => "its volume was lost or is an old copy; restore it, or run `kubectl sluice recover`",
@@ -186,10 +187,10 @@ async fn arrive(
     node: &str,
     incoming: &mut impl Incoming,
 ) -> Result<(OwnedSemaphorePermit, Hello), End> {
-    let turn = timeout(shared.limits.turn, shared.admission.clone().acquire_owned());
+    let admission = timeout(shared.limits.turn, shared.admission.clone().acquire_owned());
     let permit = tokio::select! {
-        turn = turn => turn.ok().and_then(Result::ok).ok_or(End::Away("too many agents are connecting; retry later"))?,
-        () = shared.drain.cancelled() => return Err(End::Away("the operator is restarting")),
+        acquired = admission => acquired.ok().and_then(Result::ok).ok_or(End::Redirect("too many agents are connecting; retry later"))?,
+        () = shared.drain.cancelled() => return Err(End::Redirect("the operator is restarting")),
     };
     Ok((permit, hello(shared, node, incoming).await?))
 }
@@ -215,8 +216,8 @@ async fn is_served_within(shared: &Shared, node: &str, origin: &PlanOrigin, limi
 async fn hello(shared: &Shared, node: &str, incoming: &mut impl Incoming) -> Result<Hello, End> {
     let first = timeout(shared.limits.hello, incoming.try_next()).await;
     let first = first.map_err(|_| End::Refused(Status::deadline_exceeded("timed out waiting for Hello")))?;
-    let Some(message) = first.map_err(End::Refused)? else { return Err(End::Gone) };
-    let Some(Word::Hello(hello)) = message.kind else {
+    let Some(message) = first.map_err(End::Refused)? else { return Err(End::Closed) };
+    let Some(AgentKind::Hello(hello)) = message.kind else {
         return Err(End::Refused(Status::invalid_argument("the first message must be Hello")));
     };
     if hello.node != node {
@@ -226,7 +227,8 @@ async fn hello(shared: &Shared, node: &str, incoming: &mut impl Incoming) -> Res
     Ok(hello)
 }
 
-async fn follow(
+/// Sends updates and handles the agent's messages until the stream ends.
+async fn exchange_messages(
     shared: &Shared,
     holder: &NodeIdentity,
     session: &Session,
@@ -235,19 +237,20 @@ async fn follow(
     incoming: &mut impl Incoming,
     outgoing: &Outgoing,
 ) -> Result<Never, End> {
-    let (node, mut joining) = (holder.node.as_str(), Some(joining));
+    let node = holder.node.as_str();
+    let mut joining = Some(joining);
     let mut state = shared.state.clone();
     let age = sleep_until(Instant::now() + shared.limits.jittered_age());
     // Create this future once, because registering and dropping it takes a lock that all streams share.
     let drain = shared.drain.cancelled();
     tokio::pin!(age, drain);
     let mut answer_due = Instant::now();
-    let mut asking = shared.drops.asking(node);
+    let mut sample_lease = shared.drops.sample_lease(node);
     let mut capture = shared.captures.lessor();
     let mut mailbox = shared.check_steps.mailbox(node);
     let mut again = shared.again.clone();
     again.mark_unchanged();
-    let mut owed = Owed::default();
+    let mut control = PendingControl::default();
     // The span of the update in flight.
     let mut sending = Span::none();
     loop {
@@ -262,30 +265,31 @@ async fn follow(
         }
         tokio::select! {
             biased;
-            () = &mut drain => return Err(End::Away("the operator is restarting")),
-            () = session.superseded.cancelled() => return Err(End::Away(NEWER)),
-            said = incoming.try_next() => {
+            () = &mut drain => return Err(End::Redirect("the operator is restarting")),
+            () = session.superseded.cancelled() => return Err(End::Redirect(SUPERSEDED)),
+            received = incoming.try_next() => {
                 // Boxed, so that this future does not enlarge the idle task.
-                Box::pin(hear(shared, node, session, sync, said, &mut owed)).await?;
+                Box::pin(on_message(shared, node, session, sync, received, &mut control)).await?;
                 if !sync.waits_for_answer() {
+                    // The update is complete, so its span ends.
                     drop(std::mem::replace(&mut sending, Span::none()));
                 }
             }
-            Ok(()) = again.changed() => owed.say_again = true,
+            Ok(()) = again.changed() => control.say_again = true,
             () = capture.changed(node) => {}
-            Some(step) = mailbox.steps.recv(), if owed.check_step.is_none() => owed.check_step = Some(step),
-            room = outgoing.reserve(), if due || owed.is_due() || capture.is_due() || sync.owes_shards() => {
-                let room = room.map_err(|_| End::Gone)?;
-                if let Some(word) = owed.next(shared, node).or_else(|| capture.next(node).map(Kind::Capture)) {
-                    room.send(message(word));
+            Some(step) = mailbox.steps.recv(), if control.check_step.is_none() => control.check_step = Some(step),
+            room = outgoing.reserve(), if due || control.is_due() || capture.is_due() || sync.owes_shards() => {
+                let room = room.map_err(|_| End::Closed)?;
+                if let Some(kind) = control.next(shared, node).or_else(|| capture.next(node).map(Kind::Capture)) {
+                    room.send(message(kind));
                     continue;
                 }
                 let next = match (sync.shards(), &signer) {
                     (Some(shards), _) => Some(Kind::Shards(shards)),
                     (None, Some(signer)) => match sync.next(&state.borrow_and_update(), signer) {
                         Some(Kind::Update(mut update)) => {
-                            sync.shorten(&mut update, &shared.changes.borrow());
-                            sending = traced(node, &mut update);
+                            sync.use_deltas(&mut update, &shared.changes.borrow());
+                            sending = start_trace(node, &mut update);
                             Some(Kind::Update(update))
                         }
                         other => other,
@@ -297,78 +301,80 @@ async fn follow(
                     room.send(message(next));
                 }
             }
-            changed = state.changed() => changed.map_err(|_| End::Away("the operator is shutting down"))?,
+            changed = state.changed() => changed.map_err(|_| End::Redirect("the operator is shutting down"))?,
             () = sleep_until(answer_due), if sync.waits_for_answer() => {
-                return Err(End::Away("timed out waiting for the agent's acknowledgement"));
+                return Err(End::Redirect("timed out waiting for the agent's acknowledgement"));
             }
-            request = asking.due() => match outgoing.try_reserve() {
+            request = sample_lease.due() => match outgoing.try_reserve() {
                 Ok(room) => {
                     room.send(message(Kind::Sample(request)));
-                    asking.told(request);
+                    sample_lease.record_sent(request);
                 }
-                Err(_) => asking.postpone(),
+                Err(_) => sample_lease.postpone(),
             },
-            () = &mut age => return Err(End::Away("the stream reached its maximum age")),
+            () = &mut age => return Err(End::Redirect("the stream reached its maximum age")),
         }
     }
 }
 
 /// Starts the trace span that lasts until the agent answers the update. The agent's spans become its children.
-fn traced(node: &str, update: &mut Update) -> Span {
+fn start_trace(node: &str, update: &mut Update) -> Span {
     let span = step("send", &update.traces);
     span.record("node", node);
     span.record("epoch", display(update.epoch.map(fence::from_wire).unwrap_or_default()));
     // If this replica does not trace, the agent's spans stay children of the edit's span.
-    if let Some(own) = traceparent(&span) {
-        update.traces = vec![own];
+    if let Some(parent) = traceparent(&span) {
+        update.traces = vec![parent];
     }
     span
 }
 
-async fn hear(
+async fn on_message(
     shared: &Shared,
     node: &str,
     session: &Session,
     sync: &mut SyncState,
-    said: Result<Option<Box<AgentMessage>>, Status>,
-    owed: &mut Owed,
+    received: Result<Option<Box<AgentMessage>>, Status>,
+    control: &mut PendingControl,
 ) -> Result<(), End> {
-    let Some(said) = said.map_err(End::Refused)? else { return Err(End::Gone) };
-    match said.kind {
-        Some(Word::Verdicts(verdicts)) => {
-            sync.hear(&verdicts);
-            tell(shared, node, session.id, AgentEventKind::Verdicts(verdicts)).await
+    let Some(received) = received.map_err(End::Refused)? else { return Err(End::Closed) };
+    match received.kind {
+        Some(AgentKind::Verdicts(verdicts)) => {
+            sync.on_results(&verdicts);
+            send_event(shared, node, session.id, AgentEventKind::Verdicts(verdicts)).await
         }
-        Some(Word::Want(want)) => {
-            sync.want(&want);
+        Some(AgentKind::Want(want)) => {
+            sync.on_want(&want);
             Ok(())
         }
-        Some(Word::Have(have)) => {
-            sync.have(&have);
+        Some(AgentKind::Have(have)) => {
+            sync.on_have(&have);
             Ok(())
         }
-        Some(Word::Report(report)) => {
-            tell(shared, node, session.id, AgentEventKind::Report(Box::new(report))).await
+        Some(AgentKind::Report(report)) => {
+            send_event(shared, node, session.id, AgentEventKind::Report(Box::new(report))).await
         }
-        Some(Word::Samples(samples)) => {
+        Some(AgentKind::Samples(samples)) => {
             shared.drops.publish(node, samples);
             Ok(())
         }
-        Some(Word::Flows(batch)) => {
+        Some(AgentKind::Flows(batch)) => {
             shared.flows.publish(node, batch);
             Ok(())
         }
-        Some(Word::Captured(batch)) => {
+        Some(AgentKind::Captured(batch)) => {
             shared.captures.publish(node, batch);
             Ok(())
         }
-        Some(Word::Observed(observation)) => {
+        Some(AgentKind::Observed(observation)) => {
             shared.check_steps.publish(node, observation);
             Ok(())
         }
-        Some(Word::Hello(_)) => Err(End::Refused(Status::invalid_argument("duplicate Hello on one stream"))),
-        Some(Word::Heartbeat(_)) => {
-            owed.heartbeat = shared.replica.is_led();
+        Some(AgentKind::Hello(_)) => {
+            Err(End::Refused(Status::invalid_argument("duplicate Hello on one stream")))
+        }
+        Some(AgentKind::Heartbeat(_)) => {
+            control.heartbeat = shared.replica.is_led();
             Ok(())
         }
         // Ignore message kinds from newer agents.
@@ -377,9 +383,9 @@ async fn hear(
 }
 
 /// Sends an event. A slow consumer causes backpressure on the streams instead of a growing queue.
-async fn tell(shared: &Shared, node: &str, session: u64, kind: AgentEventKind) -> Result<(), End> {
+async fn send_event(shared: &Shared, node: &str, session: u64, kind: AgentEventKind) -> Result<(), End> {
     let event = AgentEvent { node: node.to_owned(), session, kind };
-    shared.events.send(event).await.map_err(|_| End::Away("the operator is shutting down"))
+    shared.events.send(event).await.map_err(|_| End::Redirect("the operator is shutting down"))
 }
 
 fn message(kind: Kind) -> Answer {
@@ -403,7 +409,7 @@ mod tests {
     /// A replica has one such task per agent. Message contents are allocated separately.
     #[test]
     fn idle_stream_task_is_small() {
-        let task = |shared, holder, said: Messages| run(shared, holder, said, mpsc::channel(1).0);
+        let task = |shared, holder, received: Messages| run(shared, holder, received, mpsc::channel(1).0);
         let bytes = size(task);
         assert!(bytes <= 2_560, "{bytes}");
     }

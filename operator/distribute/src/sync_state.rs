@@ -20,29 +20,29 @@ pub struct SyncState {
     node: String,
     cluster_id: String,
     /// The fleet hash of the node's resources, while their individual versions are unknown.
-    unnamed: Option<Hash>,
+    unconfirmed_fleet_hash: Option<Hash>,
     /// An `AskHave` is unanswered.
-    asked: bool,
+    awaits_have: bool,
     /// The resource versions that the node has reported.
     held: BTreeMap<String, Hash>,
     /// The numbers of the plan schemas that the agent reads.
     schemas: Vec<u32>,
     /// The number of successors that the agent stores.
-    keeps: usize,
+    max_successors: usize,
     /// Whether the agent accepts address set deltas.
-    takes_changes: bool,
+    accepts_deltas: bool,
     /// Whether the agent accepts the timetables of address sets.
-    takes_timetables: bool,
+    accepts_timetables: bool,
     now: i64,
     /// The hash of the signer's certificate that the agent has.
-    knows: Option<Hash>,
+    signer_hash: Option<Hash>,
     /// The last state that was sent, or that was skipped because it did not affect this node.
     last_sent: Option<SentUpdate>,
     in_flight: Option<InFlight>,
     /// The node rejected the last update.
     rejected: bool,
     /// The last epoch that was resent in full after a hash mismatch.
-    repeated: Option<Epoch>,
+    resent_epoch: Option<Epoch>,
     /// The number of the last update. It starts at the agent's dial time in nanoseconds since boot, so no two streams of an agent
     /// share a number. A late result from the previous stream therefore matches no update on this one.
     nonce: u64,
@@ -65,31 +65,37 @@ impl SentUpdate {
 struct InFlight {
     nonce: u64,
     /// The keys of the resources that have no final result yet.
-    open: BTreeSet<String>,
+    unanswered: BTreeSet<String>,
     shards: ShardTransfer,
     /// The update contains a delta.
-    builds: bool,
+    has_delta: bool,
 }
 
 impl SyncState {
     pub fn new(node: String, cluster_id: String, hello: &Hello) -> SyncState {
-        let named = !hello.have.is_empty();
+        let lists_versions = !hello.have.is_empty();
         SyncState {
             node,
             cluster_id,
-            unnamed: Hash::from_slice(&hello.fleet_hash).filter(|_| !named),
-            asked: false,
+            unconfirmed_fleet_hash: if lists_versions { None } else { Hash::from_slice(&hello.fleet_hash) },
+            awaits_have: false,
             held: resources(&hello.have),
             schemas: hello.plan_schemas.clone(),
-            keeps: hello.capabilities.as_ref().map_or(0, |takes| takes.successors as usize),
-            takes_changes: hello.set_changes,
-            takes_timetables: hello.capabilities.as_ref().is_some_and(|takes| takes.timetables),
+            max_successors: hello
+                .capabilities
+                .as_ref()
+                .map_or(0, |capabilities| capabilities.successors as usize),
+            accepts_deltas: hello.set_changes,
+            accepts_timetables: hello
+                .capabilities
+                .as_ref()
+                .is_some_and(|capabilities| capabilities.timetables),
             now: 0,
-            knows: Hash::from_slice(&hello.signer),
+            signer_hash: Hash::from_slice(&hello.signer),
             last_sent: None,
             in_flight: None,
             rejected: false,
-            repeated: None,
+            resent_epoch: None,
             nonce: hello.dialled,
         }
     }
@@ -110,16 +116,18 @@ impl SyncState {
     /// node also gets the next epoch even if it already has that plan. Otherwise it could still apply the rejected update once it
     /// has disk space.
     pub fn is_due(&mut self, state: &State, signer: &Signer) -> bool {
-        let now = SentUpdate::of(state, signer);
-        let same = self.last_sent.filter(|told| told.epoch == now.epoch);
-        if self.waits_for_answer() || same.is_some_and(|told| told.signer == now.signer) {
+        let current = SentUpdate::of(state, signer);
+        let is_same_epoch = self.last_sent.is_some_and(|sent| sent.epoch == current.epoch);
+        let is_same_signer = self.last_sent.is_some_and(|sent| sent.signer == current.signer);
+        if self.waits_for_answer() || (is_same_epoch && is_same_signer) {
             return false;
         }
         let Some((_, plan)) = state.plan_of(&self.node) else { return false };
-        let follows =
-            self.knows == Some(now.signer) && self.last_sent.is_some_and(|told| now.step.follows(told.step));
-        if (same.is_some() || follows) && !self.rejected && self.enforces(state, plan) {
-            self.last_sent = Some(now);
+
+        let is_next_epoch = self.signer_hash == Some(current.signer)
+            && self.last_sent.is_some_and(|sent| current.step.follows(sent.step));
+        if (is_same_epoch || is_next_epoch) && !self.rejected && self.enforces(state, plan) {
+            self.last_sent = Some(current);
             return false;
         }
         true
@@ -137,22 +145,26 @@ impl SyncState {
 
     /// Returns the resource keys and manifests of the plan's sets, and of their timetables if the agent accepts those.
     fn sets<'a>(&self, state: &'a State, plan: &'a Plan) -> Vec<(String, &'a SetManifest)> {
-        let timetables = plan.sets.iter().filter(|_| self.takes_timetables).filter_map(|set| {
-            let (name, manifest) = state.sets.get_key_value(&timetable_of(set))?;
-            Some((name.as_str(), manifest))
-        });
-        state.sets_of(plan).chain(timetables).map(|(name, set)| (set_key(name), set)).collect()
+        let mut sets: Vec<_> = state.sets_of(plan).map(|(name, set)| (set_key(name), set)).collect();
+        if self.accepts_timetables {
+            for set in plan.sets.iter() {
+                if let Some((name, manifest)) = state.sets.get_key_value(&timetable_of(set)) {
+                    sets.push((set_key(name), manifest));
+                }
+            }
+        }
+        sets
     }
 
     /// Returns the plan that the node must enforce now, and the successors that it can store.
     fn succession<'a>(&self, state: &'a State, plan: &'a Plan) -> (&'a Plan, Vec<(i64, &'a Plan)>) {
         let (plan, mut next) = state.succession(plan, self.now);
-        next.truncate(self.keeps);
+        next.truncate(self.max_successors);
         (plan, next)
     }
 
     pub fn waits_for_answer(&self) -> bool {
-        self.asked || self.in_flight.is_some()
+        self.awaits_have || self.in_flight.is_some()
     }
 
     /// Returns an update to the newest state, or an `AskHave` if the node's versions are needed first. The update includes only
@@ -170,55 +182,89 @@ impl SyncState {
         let wanted = self.wanted(state, schema);
         let hashes = || wanted.iter().map(|resource| (resource.key.as_str(), resource.hash));
         let fleet = fleet_hash(hashes());
-        if let Some(unnamed) = self.unnamed {
-            if unnamed != fleet {
-                self.asked = true;
+        if let Some(reported) = self.unconfirmed_fleet_hash {
+            if reported != fleet {
+                self.awaits_have = true;
                 return Some(Kind::AskHave(AskHave {}));
             }
-            self.unnamed = None;
+            self.unconfirmed_fleet_hash = None;
             self.held = hashes().map(|(key, hash)| (key.to_owned(), hash)).collect();
         }
-        let named: BTreeSet<&str> = wanted.iter().map(|resource| resource.key.as_str()).collect();
-        let removed = self.held.keys().filter(|key| !named.contains(key.as_str())).cloned().collect();
-        // The node can switch to a stored successor without receiving it again.
-        let mut held = self.held.clone();
-        wanted.first().inspect(|plan| turn(&mut held, plan.hash));
-        let differs = |resource: &&Wanted| held.get(&resource.key) != Some(&resource.hash);
-        let set: Vec<Resource> = wanted.iter().filter(differs).map(Wanted::resource).collect();
-        let brings = !set.is_empty();
-        // The initial value comes from the agent and can be anything.
-        self.nonce = self.nonce.wrapping_add(1);
-        self.last_sent = Some(SentUpdate::of(state, signer));
-        let open = set.iter().map(|resource| resource.key.clone()).chain([PLAN.to_owned()]).collect();
-        self.in_flight = Some(InFlight {
-            nonce: self.nonce,
-            open,
-            shards: ShardTransfer::new(state.clone()),
-            builds: false,
-        });
-        let (cluster_id, node) = (self.cluster_id.as_str(), self.node.as_str());
-        let statement = SignedPayload { cluster_id, node, epoch: state.epoch, fleet_hash: fleet, schema };
-        let is_news = self.knows.replace(signer.id()) != Some(signer.id());
+
+        let removed = self.obsolete_keys(&wanted);
+        let set = self.missing_resources(&wanted);
+        self.begin_update(state, signer, &set);
+
+        let is_new_signer = self.signer_hash != Some(signer.id());
+        self.signer_hash = Some(signer.id());
+        let payload = SignedPayload {
+            cluster_id: self.cluster_id.as_str(),
+            node: self.node.as_str(),
+            epoch: state.epoch,
+            fleet_hash: fleet,
+            schema,
+        };
+        let traces = if set.is_empty() { Vec::new() } else { state.traces(&self.node) };
         Some(Kind::Update(Update {
             epoch: Some(to_wire(state.epoch)),
             nonce: self.nonce,
             set,
             removed,
             fleet_hash: fleet.0.to_vec(),
-            signature: signer.signature(&statement),
-            signer: if is_news { signer.certificate().to_vec() } else { Vec::new() },
+            signature: signer.signature(&payload),
+            signer: if is_new_signer { signer.certificate().to_vec() } else { Vec::new() },
             cluster_id: self.cluster_id.clone(),
-            traces: if brings { state.traces(node) } else { Vec::new() },
+            traces,
         }))
     }
 
+    /// Returns the keys of the resources that the node has and no longer needs.
+    fn obsolete_keys(&self, wanted: &[Wanted]) -> Vec<String> {
+        let wanted_keys: BTreeSet<&str> = wanted.iter().map(|resource| resource.key.as_str()).collect();
+        self.held.keys().filter(|key| !wanted_keys.contains(key.as_str())).cloned().collect()
+    }
+
+    /// Returns the resources that the node lacks. The first of `wanted` is the plan.
+    fn missing_resources(&self, wanted: &[Wanted]) -> Vec<Resource> {
+        // The node can switch to a stored successor without receiving it again.
+        let mut held = self.held.clone();
+        if let Some(plan) = wanted.first() {
+            promote_successor(&mut held, plan.hash);
+        }
+        let is_missing = |resource: &&Wanted| held.get(&resource.key) != Some(&resource.hash);
+        wanted.iter().filter(is_missing).map(Wanted::resource).collect()
+    }
+
+    /// Records that an update with these resources is in flight. The plan needs a result even if it is not sent.
+    fn begin_update(&mut self, state: &Arc<State>, signer: &Signer, resources: &[Resource]) {
+        // The initial value comes from the agent and can be anything.
+        self.nonce = self.nonce.wrapping_add(1);
+        self.last_sent = Some(SentUpdate::of(state, signer));
+        let unanswered =
+            resources.iter().map(|resource| resource.key.clone()).chain([PLAN.to_owned()]).collect();
+        self.in_flight = Some(InFlight {
+            nonce: self.nonce,
+            unanswered,
+            shards: ShardTransfer::new(state.clone()),
+            has_delta: false,
+        });
+    }
+
     /// Replaces each address set in `update` with a delta, if one exists from the node's version.
-    pub fn shorten(&mut self, update: &mut Update, changes: &SetDeltaCache) {
-        for resource in update.set.iter_mut().filter(|_| self.takes_changes) {
-            let versions = self.held.get(&resource.key).zip(Hash::from_slice(&resource.hash));
-            if let Some(change) = versions.and_then(|(from, to)| changes.get(*from, to)) {
-                (resource.bytes, resource.change) = (Bytes::new(), Some(change.clone()));
-                self.in_flight.iter_mut().for_each(|current| current.builds = true);
+    pub fn use_deltas(&mut self, update: &mut Update, changes: &SetDeltaCache) {
+        if !self.accepts_deltas {
+            return;
+        }
+        for resource in &mut update.set {
+            if let Some(from) = self.held.get(&resource.key)
+                && let Some(to) = Hash::from_slice(&resource.hash)
+                && let Some(change) = changes.get(*from, to)
+            {
+                resource.bytes = Bytes::new();
+                resource.change = Some(change.clone());
+                if let Some(current) = &mut self.in_flight {
+                    current.has_delta = true;
+                }
             }
         }
     }
@@ -227,27 +273,30 @@ impl SyncState {
     fn wanted(&self, state: &State, schema: u32) -> Vec<Wanted> {
         let Some((_, plan)) = state.plan_of(&self.node) else { return Vec::new() };
         let (plan, next) = self.succession(state, plan);
-        let of_plan =
+        let plan_resource =
             |key: String, plan: &Plan| Wanted { key, hash: plan.hash, bytes: plan.bytes.clone(), schema };
-        let next = next.into_iter().map(|(at, next)| of_plan(successor_key(at), next));
-        let of_set = |(key, set): (String, &SetManifest)| Wanted {
+        let next = next.into_iter().map(|(at, next)| plan_resource(successor_key(at), next));
+        let set_resource = |(key, set): (String, &SetManifest)| Wanted {
             key,
             hash: set.hash,
             bytes: set.bytes.clone(),
             schema: 0,
         };
-        let sets = self.sets(state, plan).into_iter().map(of_set);
-        [of_plan(PLAN.to_owned(), plan)].into_iter().chain(next).chain(sets).collect()
+        let sets = self.sets(state, plan).into_iter().map(set_resource);
+        [plan_resource(PLAN.to_owned(), plan)].into_iter().chain(next).chain(sets).collect()
     }
 
     /// Handles the node's list of resource versions. An unsolicited list means that the node could not apply a delta in the
     /// update in flight, so the update is rebuilt from the list.
-    pub fn have(&mut self, have: &Have) {
-        if std::mem::take(&mut self.asked) {
-            self.unnamed = None;
-        } else if self.in_flight.take_if(|current| current.builds).is_some() {
+    pub fn on_have(&mut self, have: &Have) {
+        if self.awaits_have {
+            self.awaits_have = false;
+            self.unconfirmed_fleet_hash = None;
+        } else if self.in_flight.as_ref().is_some_and(|current| current.has_delta) {
+            self.in_flight = None;
+            self.last_sent = None;
             // If one delta failed, others may fail too, so disable them on this stream.
-            (self.last_sent, self.takes_changes) = (None, false);
+            self.accepts_deltas = false;
         } else {
             return;
         }
@@ -255,14 +304,14 @@ impl SyncState {
     }
 
     /// Handles a request for missing shards of the update in flight.
-    pub fn want(&mut self, want: &Want) {
+    pub fn on_want(&mut self, want: &Want) {
         if let Some(current) = self.in_flight.as_mut().filter(|current| current.nonce == want.nonce) {
             current.shards.ask(&want.hashes);
         }
     }
 
     pub fn owes_shards(&self) -> bool {
-        self.in_flight.as_ref().is_some_and(|current| current.shards.is_open())
+        self.in_flight.as_ref().is_some_and(|current| current.shards.has_pending())
     }
 
     /// Returns the next batch of requested shards.
@@ -272,15 +321,16 @@ impl SyncState {
 
     /// Handles apply results. The update in flight completes when all its resources have a final result. A rejected resource
     /// leaves the node on its old version, so the next epoch sends it again.
-    pub fn hear(&mut self, verdicts: &Verdicts) {
+    pub fn on_results(&mut self, verdicts: &Verdicts) {
         if verdicts.resources.iter().any(|resource| resource.lost) {
-            self.unnamed = Some(Hash::default());
+            self.unconfirmed_fleet_hash = Some(Hash::default());
         }
         let Some(current) = self.in_flight.as_mut().filter(|current| current.nonce == verdicts.nonce) else {
-            return self.hear_news(verdicts);
+            self.on_unsolicited_results(verdicts);
+            return;
         };
         for resource in verdicts.resources.iter().filter(|resource| is_final(resource)) {
-            current.open.remove(&resource.key);
+            current.unanswered.remove(&resource.key);
             match (resource.stage(), Hash::from_slice(&resource.hash)) {
                 (VerdictStage::Programmed | VerdictStage::Accepted, Some(hash)) => {
                     self.held.insert(resource.key.clone(), hash);
@@ -288,61 +338,69 @@ impl SyncState {
                 // The fleet hash did not match, so the versions of the individual resources are unknown.
                 _ if resource.reason == "HashMismatch" => {
                     self.held.insert(resource.key.clone(), Hash::default());
-                    if let Some(told) = self.last_sent.take_if(|told| self.repeated != Some(told.epoch)) {
-                        self.repeated = Some(told.epoch);
+                    // Each epoch is resent only once.
+                    if let Some(sent) = self.last_sent
+                        && self.resent_epoch != Some(sent.epoch)
+                    {
+                        self.last_sent = None;
+                        self.resent_epoch = Some(sent.epoch);
                     }
                 }
                 _ => {}
             }
         }
         // A successor may use fewer sets than were sent.
-        if has_turned(verdicts) {
-            current.open.retain(|key| !key.starts_with(SET));
+        if has_promoted_successor(verdicts) {
+            current.unanswered.retain(|key| !key.starts_with(SET));
         }
         // A node that rejects the plan need not report on the plan's sets.
-        let refused = |resource: &ResourceVerdict| {
+        let is_plan_rejected = verdicts.resources.iter().any(|resource| {
             resource.key == PLAN && is_final(resource) && resource.stage() != VerdictStage::Programmed
-        };
-        let refused = verdicts.resources.iter().any(refused);
-        if current.open.is_empty() || refused {
-            (self.in_flight, self.rejected) = (None, refused);
-            let named = |key: &String| verdicts.resources.iter().any(|resource| resource.key == *key);
-            self.held.retain(|key, _| named(key));
+        });
+        if current.unanswered.is_empty() || is_plan_rejected {
+            self.in_flight = None;
+            self.rejected = is_plan_rejected;
+            let is_reported = |key: &String| verdicts.resources.iter().any(|resource| resource.key == *key);
+            self.held.retain(|key, _| is_reported(key));
         }
     }
 
     /// Handles results that do not answer the update in flight.
-    fn hear_news(&mut self, verdicts: &Verdicts) {
+    fn on_unsolicited_results(&mut self, verdicts: &Verdicts) {
         let Some((_, plan)) = programmed(verdicts).find(|(key, _)| *key == PLAN) else { return };
         // The node may have switched to a successor by itself.
-        turn(&mut self.held, plan);
+        promote_successor(&mut self.held, plan);
         // It may also have applied a rejected update after gaining disk space. Ask for its versions before the next update.
         if self.rejected && programmed(verdicts).any(|(key, hash)| self.held.get(key) != Some(&hash)) {
-            self.unnamed = Some(Hash::default());
+            self.unconfirmed_fleet_hash = Some(Hash::default());
         }
     }
 }
 
-fn resources(said: &HashMap<String, Vec<u8>>) -> BTreeMap<String, Hash> {
-    said.iter().filter_map(|(key, hash)| Some((key.clone(), Hash::from_slice(hash)?))).collect()
+fn resources(versions: &HashMap<String, Vec<u8>>) -> BTreeMap<String, Hash> {
+    versions.iter().filter_map(|(key, hash)| Some((key.clone(), Hash::from_slice(hash)?))).collect()
 }
 
 /// Updates `held` for a switch to the successor with the hash `plan`, if that is a stored successor.
-fn turn(held: &mut BTreeMap<String, Hash>, plan: Hash) {
+fn promote_successor(held: &mut BTreeMap<String, Hash>, plan: Hash) {
+    if held.get(PLAN) == Some(&plan) {
+        return;
+    }
     let moments = held.iter().filter(|(_, hash)| **hash == plan).filter_map(|(key, _)| moment_of(key));
-    let Some(moment) = moments.min().filter(|_| held.get(PLAN) != Some(&plan)) else { return };
+    let Some(moment) = moments.min() else { return };
     held.retain(|key, _| moment_of(key).is_none_or(|at| at > moment));
     held.insert(PLAN.to_owned(), plan);
 }
 
 fn programmed(verdicts: &Verdicts) -> impl Iterator<Item = (&str, Hash)> {
-    let programmed = verdicts.resources.iter().filter(|one| one.stage() == VerdictStage::Programmed);
-    programmed.filter_map(|one| Some((one.key.as_str(), Hash::from_slice(&one.hash)?)))
+    let programmed =
+        verdicts.resources.iter().filter(|resource| resource.stage() == VerdictStage::Programmed);
+    programmed.filter_map(|resource| Some((resource.key.as_str(), Hash::from_slice(&resource.hash)?)))
 }
 
 /// Whether the programmed plan is one of the successors.
-fn has_turned(verdicts: &Verdicts) -> bool {
-    let mut successors = verdicts.resources.iter().filter(|one| moment_of(&one.key).is_some());
+fn has_promoted_successor(verdicts: &Verdicts) -> bool {
+    let mut successors = verdicts.resources.iter().filter(|resource| moment_of(&resource.key).is_some());
     successors.any(|next| programmed(verdicts).any(|(key, hash)| key == PLAN && next.hash == hash.0))
 }
 
@@ -366,8 +424,13 @@ struct Wanted {
 impl Wanted {
     fn resource(&self) -> Resource {
         let Wanted { key, hash, bytes, schema } = self;
-        let (key, hash, bytes) = (key.clone(), hash.0.to_vec(), bytes.clone());
-        Resource { key, hash, bytes, schema: *schema, change: None }
+        Resource {
+            key: key.clone(),
+            hash: hash.0.to_vec(),
+            bytes: bytes.clone(),
+            schema: *schema,
+            change: None,
+        }
     }
 }
 

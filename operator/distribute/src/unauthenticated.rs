@@ -26,49 +26,54 @@ pub const LARGEST_REQUEST: usize = 16 << 10;
 
 type Handshake = TlsConnectInfo<TcpConnectInfo>;
 
-/// Allows `most` concurrent calls without a client certificate. Each must send its request within `patience`.
-pub fn few_calls(routes: Router, most: usize, patience: Duration) -> Router {
-    let places = Arc::new(Semaphore::new(most));
-    routes.layer(from_fn(move |request, next| call(places.clone(), patience, request, next)))
+/// Allows `limit` concurrent calls without a client certificate. Each must send its request within `body_timeout`.
+pub fn limit_calls(routes: Router, limit: usize, body_timeout: Duration) -> Router {
+    let permits = Arc::new(Semaphore::new(limit));
+    routes.layer(from_fn(move |request, next| limited_call(permits.clone(), body_timeout, request, next)))
 }
 
-async fn call(places: Arc<Semaphore>, patience: Duration, request: Request, next: Next) -> Response {
+async fn limited_call(
+    permits: Arc<Semaphore>,
+    body_timeout: Duration,
+    request: Request,
+    next: Next,
+) -> Response {
     if request.extensions().get().and_then(Handshake::peer_certs).is_some() {
         return next.run(request).await;
     }
-    let Ok(_place) = places.try_acquire() else {
+    let Ok(_permit) = permits.try_acquire() else {
         return Status::resource_exhausted("too many unauthenticated requests; retry later").into_http();
     };
-    next.run(request.map(|body| until(body, Instant::now() + patience))).await
+    next.run(request.map(|body| with_deadline(body, Instant::now() + body_timeout))).await
 }
 
-fn until(body: Body, deadline: Instant) -> Body {
+fn with_deadline(body: Body, deadline: Instant) -> Body {
     Body::from_stream(stream::try_unfold(body.into_data_stream(), move |mut rest| async move {
         let next = timeout_at(deadline, rest.try_next()).await;
         let next =
             next.map_err(|_| axum::Error::new(Status::deadline_exceeded("the request is incomplete")))?;
-        next.map(|bytes| bytes.zip(Some(rest)))
+        next.map(|chunk| chunk.map(|bytes| (bytes, rest)))
     }))
 }
 
-/// Allows `most` connections without a client certificate, and closes further ones.
-pub fn few_connections<C: Connected<ConnectInfo = Handshake>>(
+/// Allows `limit` connections without a client certificate, and closes further ones.
+pub fn limit_connections<C: Connected<ConnectInfo = Handshake>>(
     incoming: impl Stream<Item = io::Result<C>>,
-    most: usize,
+    limit: usize,
 ) -> impl Stream<Item = io::Result<LimitedConnection<C>>> {
-    let places = Arc::new(Semaphore::new(most));
-    let count = move |connection: C| {
-        let is_known = connection.connect_info().peer_certs().is_some();
-        let _place = if is_known { None } else { Some(places.clone().try_acquire_owned().ok()?) };
-        Some(LimitedConnection { connection, _place })
+    let permits = Arc::new(Semaphore::new(limit));
+    let admit = move |connection: C| {
+        let has_certificate = connection.connect_info().peer_certs().is_some();
+        let _permit = if has_certificate { None } else { Some(permits.clone().try_acquire_owned().ok()?) };
+        Some(LimitedConnection { connection, _permit })
     };
-    incoming.filter_map(move |connection| connection.map(&count).transpose())
+    incoming.filter_map(move |connection| connection.map(&admit).transpose())
 }
 
 /// A connection that holds its permit until it closes.
 pub struct LimitedConnection<C> {
     connection: C,
-    _place: Option<OwnedSemaphorePermit>,
+    _permit: Option<OwnedSemaphorePermit>,
 }
 
 impl<C: Connected> Connected for LimitedConnection<C> {

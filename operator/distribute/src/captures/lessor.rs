@@ -35,15 +35,17 @@ impl Lessor {
 
     /// Returns the lease that is due.
     pub fn next(&mut self, node: &str) -> Option<CaptureLease> {
-        std::mem::take(&mut self.is_due).then(|| {
-            let readers = self.readers.borrow();
-            let order = assigned(&readers, node);
-            self.is_leased = order.is_some();
-            order.map_or_else(CaptureLease::default, |order| CaptureLease {
-                id: order.id,
-                for_ms: LEASE_MS,
-                options: order.options.clone(),
-            })
+        if !self.is_due {
+            return None;
+        }
+        self.is_due = false;
+
+        let readers = self.readers.borrow();
+        let order = assigned(&readers, node);
+        self.is_leased = order.is_some();
+        Some(match order {
+            Some(order) => CaptureLease { id: order.id, for_ms: LEASE_MS, options: order.options.clone() },
+            None => CaptureLease::default(),
         })
     }
 }

@@ -1,4 +1,4 @@
-//! Decides when an agent is asked to sample drops. The request is a lease that is renewed while a client watches, so the agent
+//! Decides when an agent is last_sent to sample drops. The request is a lease that is renewed while a client watches, so the agent
 //! stops by itself if the operator disappears.
 
 use std::collections::HashMap;
@@ -10,18 +10,17 @@ use tokio::time::{Instant, sleep_until};
 
 use super::Selection;
 
-/// The lease duration. `ASK_EVERY` is the renewal interval.
-const ASK_FOR: Duration = Duration::from_secs(15);
-const ASK_EVERY: Duration = Duration::from_secs(5);
+const LEASE_DURATION: Duration = Duration::from_secs(15);
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
 /// The delay before a retry when the stream's queue is full.
-const TRY_AGAIN: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 pub struct SampleLease {
     node: String,
     watchers: watch::Receiver<HashMap<u64, Selection>>,
     /// The last request that was sent.
-    asked: SampleRequest,
-    renew: Instant,
+    last_sent: SampleRequest,
+    renew_at: Instant,
     not_before: Instant,
 }
 
@@ -31,8 +30,8 @@ impl SampleLease {
         SampleLease {
             node: node.to_owned(),
             watchers,
-            asked: SampleRequest::default(),
-            renew: now,
+            last_sent: SampleRequest::default(),
+            renew_at: now,
             not_before: now,
         }
     }
@@ -41,9 +40,12 @@ impl SampleLease {
     pub async fn due(&mut self) -> SampleRequest {
         loop {
             let wanted = self.wanted();
-            let due = match wanted == self.asked {
-                true => (wanted.for_ms > 0).then(|| self.renew.max(self.not_before)),
-                false => Some(self.not_before),
+            let due = if wanted != self.last_sent {
+                Some(self.not_before)
+            } else if wanted.for_ms > 0 {
+                Some(self.renew_at.max(self.not_before))
+            } else {
+                None
             };
             let changed = changed(&mut self.watchers);
             match due {
@@ -58,23 +60,25 @@ impl SampleLease {
         }
     }
 
-    pub fn told(&mut self, request: SampleRequest) {
-        self.asked = request;
-        self.renew = Instant::now() + ASK_EVERY;
+    pub fn record_sent(&mut self, request: SampleRequest) {
+        self.last_sent = request;
+        self.renew_at = Instant::now() + RENEWAL_INTERVAL;
     }
 
     /// Delays a request that could not be sent.
     pub fn postpone(&mut self) {
-        self.not_before = Instant::now() + TRY_AGAIN;
+        self.not_before = Instant::now() + RETRY_DELAY;
     }
 
     fn wanted(&mut self) -> SampleRequest {
         let watchers = self.watchers.borrow_and_update();
-        let own = || watchers.values().filter(|wanted| wanted.node.is_empty() || wanted.node == self.node);
+        let selections =
+            || watchers.values().filter(|selection| selection.node.is_empty() || selection.node == self.node);
+        let is_watched = selections().next().is_some();
         SampleRequest {
-            for_ms: own().next().map_or(0, |_| ASK_FOR.as_millis() as u32),
-            traffic: own().any(|wanted| wanted.traffic),
-            audited: own().next().is_some(),
+            for_ms: if is_watched { LEASE_DURATION.as_millis() as u32 } else { 0 },
+            traffic: selections().any(|selection| selection.traffic),
+            audited: is_watched,
         }
     }
 }
@@ -97,34 +101,35 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn traffic_is_sampled_only_while_a_watcher_wants_it() {
         let drops = Drops::default();
-        let (mut lease, _plain, begun) = (drops.asking("edge-1"), drops.watch("").unwrap(), Instant::now());
+        let (mut lease, _plain, begun) =
+            (drops.sample_lease("edge-1"), drops.watch("").unwrap(), Instant::now());
         for traffic in [false, true, false] {
             let _watcher = traffic.then(|| drops.watch_with_traffic());
             let request = lease.due().await;
             assert_eq!((request.traffic, request.for_ms, begun.elapsed()), (traffic, 15_000, Duration::ZERO));
-            lease.told(request);
+            lease.record_sent(request);
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn sampling_is_leased_while_the_node_is_watched() {
         let drops = Drops::default();
-        let (mut watched, mut other) = (drops.asking("edge-1"), drops.asking("edge-2"));
+        let (mut watched, mut other) = (drops.sample_lease("edge-1"), drops.sample_lease("edge-2"));
         let watcher = drops.watch("edge-1").unwrap();
         let first = watched.due().await;
-        assert_eq!(u128::from(first.for_ms), ASK_FOR.as_millis());
-        watched.told(first);
+        assert_eq!(u128::from(first.for_ms), LEASE_DURATION.as_millis());
+        watched.record_sent(first);
         let begun = Instant::now();
         let again = watched.due().await;
-        assert_eq!((again, begun.elapsed().as_secs()), (first, ASK_EVERY.as_secs()));
+        assert_eq!((again, begun.elapsed().as_secs()), (first, RENEWAL_INTERVAL.as_secs()));
         watched.postpone();
         assert_eq!(watched.due().await, first);
-        watched.told(again);
+        watched.record_sent(again);
         drop(watcher);
         let last = watched.due().await;
         assert_eq!(last.for_ms, 0);
-        watched.told(last);
-        assert!(timeout(2 * ASK_FOR, watched.due()).await.is_err(), "nothing more to tell");
-        assert!(timeout(ASK_FOR, other.due()).await.is_err(), "nobody watched the other node");
+        watched.record_sent(last);
+        assert!(timeout(2 * LEASE_DURATION, watched.due()).await.is_err(), "nothing more to tell");
+        assert!(timeout(LEASE_DURATION, other.due()).await.is_err(), "nobody watched the other node");
     }
 }

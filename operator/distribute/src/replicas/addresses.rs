@@ -18,9 +18,9 @@ use tonic::transport::Uri;
 use tower_service::Service;
 
 /// The TCP connect timeout for each address. It is shorter than an election timeout.
-const CONNECT: Duration = Duration::from_millis(500);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long to wait for DNS if a fallback address exists. A later answer is used for the next connection.
-const RESOLVE: Duration = Duration::from_millis(200);
+const RESOLVE_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// A connector that remembers the last address of each `HOST:PORT`. It persists them in a file with one name and address per
 /// line.
@@ -35,11 +35,11 @@ impl Addresses {
     pub fn open(file: PathBuf) -> Addresses {
         // The file is only a cache, so a missing file or an invalid line is ignored.
         let text = read_to_string(&file).unwrap_or_default();
-        let line = |line: &str| {
+        let parse_line = |line: &str| {
             let (name, address) = line.split_once(' ')?;
             Some((name.to_owned(), address.parse().ok()?))
         };
-        let last = text.lines().filter_map(line).collect();
+        let last = text.lines().filter_map(parse_line).collect();
         Addresses { file: file.into(), published: None, last: Arc::new(Mutex::new(last)) }
     }
 
@@ -51,48 +51,63 @@ impl Addresses {
 
     /// Returns the addresses to try without DNS: the published one, then the one that was used last.
     fn fallbacks(&self, name: &str) -> Vec<SocketAddr> {
-        let published =
-            self.published.as_ref().zip(name.rsplit_once(':')).and_then(|(directory, (host, _))| {
-                read_to_string(directory.join(host)).ok()?.trim().parse().ok()
-            });
+        let mut addresses = Vec::from_iter(self.published_address(name));
+        if let Some(last) = self.last_address(name)
+            && !addresses.contains(&last)
+        {
+            addresses.push(last);
+        }
+        addresses
+    }
+
+    fn published_address(&self, name: &str) -> Option<SocketAddr> {
+        let directory = self.published.as_ref()?;
+        let (host, _port) = name.rsplit_once(':')?;
+        read_to_string(directory.join(host)).ok()?.trim().parse().ok()
+    }
+
+    fn last_address(&self, name: &str) -> Option<SocketAddr> {
         // No code that can panic runs under the lock.
-        let last = self.last.lock().unwrap_or_else(PoisonError::into_inner).get(name).copied();
-        published.into_iter().chain(last.filter(|last| Some(*last) != published)).collect()
+        self.last.lock().unwrap_or_else(PoisonError::into_inner).get(name).copied()
     }
 
     async fn connect(self, name: String) -> io::Result<TcpStream> {
         let fallbacks = self.fallbacks(&name);
-        let asking = tokio::spawn(self.clone().ask(name.clone()));
-        let found = if fallbacks.is_empty() {
-            asking.await??
+        let resolving = tokio::spawn(self.clone().resolve(name.clone()));
+        let addresses = if fallbacks.is_empty() {
+            resolving.await??
         } else {
-            match timeout(RESOLVE, asking).await {
-                Ok(Ok(Ok(found))) => found,
+            match timeout(RESOLVE_TIMEOUT, resolving).await {
+                Ok(Ok(Ok(addresses))) => addresses,
                 _ => fallbacks,
             }
         };
-        let stream = connect_to_any(&found).await?;
+        let stream = connect_to_any(&addresses).await?;
         stream.set_nodelay(true)?;
-        self.keep(name, stream.peer_addr()?);
+        self.remember(name, stream.peer_addr()?);
         Ok(stream)
     }
 
-    async fn ask(self, name: String) -> io::Result<Vec<SocketAddr>> {
-        let found: Vec<SocketAddr> = lookup_host(&name).await?.collect();
-        let last = self.last.lock().unwrap_or_else(PoisonError::into_inner).get(&name).copied();
+    async fn resolve(self, name: String) -> io::Result<Vec<SocketAddr>> {
+        let addresses: Vec<SocketAddr> = lookup_host(&name).await?.collect();
+        let last = self.last_address(&name);
         // The replica has moved. Store the new address here, because the caller may have stopped waiting for the answer.
-        if let Some(first) = found.first()
-            && last.is_some_and(|last| !found.contains(&last))
+        if let Some(first) = addresses.first()
+            && last.is_some_and(|last| !addresses.contains(&last))
         {
-            self.keep(name, *first);
+            self.remember(name, *first);
         }
-        Ok(found)
+        Ok(addresses)
     }
 
-    fn keep(&self, name: String, address: SocketAddr) {
+    fn remember(&self, name: String, address: SocketAddr) {
+        let is_ip_address = name.parse::<SocketAddr>().is_ok();
+        if is_ip_address {
+            return;
+        }
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_name = name.parse::<SocketAddr>().is_err();
-        if !is_name || last.insert(name, address) == Some(address) {
+        let previous = last.insert(name, address);
+        if previous == Some(address) {
             return;
         }
         let text: String = last.iter().map(|(name, address)| format!("{name} {address}\n")).collect();
@@ -107,7 +122,7 @@ impl Addresses {
 async fn connect_to_any(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
     let mut failure = io::ErrorKind::AddrNotAvailable.into();
     for address in addresses {
-        match timeout(CONNECT, TcpStream::connect(address)).await {
+        match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
             Ok(Ok(stream)) => return Ok(stream),
             Ok(Err(error)) => failure = error,
             Err(elapsed) => failure = elapsed.into(),
@@ -153,8 +168,8 @@ mod tests {
         let kept = read_to_string(&file)?;
         assert!(kept.starts_with(&format!("{named} ")), "{kept}");
         write(&file, format!("{kept}a line of another time\n{nowhere} {address}\n"))?;
-        let found = Addresses::open(file).connect(nowhere).await?;
-        assert_eq!(found.peer_addr()?, address);
+        let addresses = Addresses::open(file).connect(nowhere).await?;
+        assert_eq!(addresses.peer_addr()?, address);
         Ok(())
     }
 

@@ -18,27 +18,28 @@ type Subscriber = Option<mpsc::Sender<AgentEvent>>;
 pub struct AgentEventRouter {
     subscriber: watch::Sender<Subscriber>,
     /// The time at which the last subscription ended.
-    left: Arc<Mutex<Option<Instant>>>,
+    unsubscribed_at: Arc<Mutex<Option<Instant>>>,
 }
 
 impl AgentEventRouter {
     /// Starts forwarding `events`. Incrementing `again` makes every stream ask its agent to resend its state.
     pub fn open(events: mpsc::Receiver<AgentEvent>, again: watch::Sender<u64>) -> AgentEventRouter {
-        let (subscriber, listened) = watch::channel(None);
-        let clerk = EventForwarder { events, subscriber: listened, again, streams: BTreeMap::new() };
-        tokio::spawn(clerk.run());
-        AgentEventRouter { subscriber, left: Arc::default() }
+        let (subscriber, current_subscriber) = watch::channel(None);
+        let forwarder =
+            EventForwarder { events, subscriber: current_subscriber, again, streams: BTreeMap::new() };
+        tokio::spawn(forwarder.run());
+        AgentEventRouter { subscriber, unsubscribed_at: Arc::default() }
     }
 
     /// Returns the time since the last subscription ended, which approximates the time without a leader. Returns `None` if none
     /// has ended yet.
     pub fn leaderless_for(&self) -> Option<Duration> {
-        self.left().map(|at| at.elapsed())
+        self.unsubscribed_at().map(|at| at.elapsed())
     }
 
-    fn left(&self) -> MutexGuard<'_, Option<Instant>> {
+    fn unsubscribed_at(&self) -> MutexGuard<'_, Option<Instant>> {
         // No code that can panic runs under the lock.
-        self.left.lock().unwrap_or_else(PoisonError::into_inner)
+        self.unsubscribed_at.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Replaces the subscriber. It receives a `Connected` event for every open stream, then the agents' resent state and all new
@@ -54,7 +55,7 @@ pub struct Subscription<'a>(&'a AgentEventRouter);
 
 impl Drop for Subscription<'_> {
     fn drop(&mut self) {
-        *self.0.left() = Some(Instant::now());
+        *self.0.unsubscribed_at() = Some(Instant::now());
         self.0.subscriber.send_replace(None);
     }
 }
@@ -73,19 +74,19 @@ impl EventForwarder {
             tokio::select! {
                 biased;
                 changed = self.subscriber.changed() => match changed {
-                    Ok(()) => self.tell_all().await,
+                    Ok(()) => self.replay_streams().await,
                     Err(_) => return,
                 },
-                said = self.events.recv() => {
-                    let Some(event) = said else { return };
-                    self.note(&event);
-                    self.tell(event).await;
+                event = self.events.recv() => {
+                    let Some(event) = event else { return };
+                    self.track_stream(&event);
+                    self.forward(event).await;
                 }
             }
         }
     }
 
-    fn note(&mut self, event: &AgentEvent) {
+    fn track_stream(&mut self, event: &AgentEvent) {
         match &event.kind {
             AgentEventKind::Connected(hello) => {
                 // A delayed `Connected` event can arrive after that of a newer stream.
@@ -104,21 +105,21 @@ impl EventForwarder {
     }
 
     /// Replays the open streams to a new subscriber, and asks their agents to resend their state.
-    async fn tell_all(&mut self) {
+    async fn replay_streams(&mut self) {
         if self.subscriber.borrow_and_update().is_none() {
             return;
         }
         let streams: Vec<_> =
             self.streams.iter().map(|(node, stream)| (node.clone(), stream.clone())).collect();
         for (node, (session, hello)) in streams {
-            self.tell(AgentEvent { node, session, kind: AgentEventKind::Connected(hello) }).await;
+            self.forward(AgentEvent { node, session, kind: AgentEventKind::Connected(hello) }).await;
         }
-        self.again.send_modify(|times| *times += 1);
+        self.again.send_modify(|requests| *requests += 1);
     }
 
     /// Waits for the subscriber, so that a slow one causes backpressure instead of a growing queue. The event is discarded if the
     /// subscriber changes, because the next one gets a replay.
-    async fn tell(&mut self, event: AgentEvent) {
+    async fn forward(&mut self, event: AgentEvent) {
         let Some(subscriber) = self.subscriber.borrow().clone() else { return };
         tokio::select! {
             biased;
@@ -145,9 +146,9 @@ mod tests {
 
     #[tokio::test]
     async fn new_subscriber_gets_open_streams_and_triggers_a_resync() {
-        let (say, said) = mpsc::channel(8);
+        let (say, events) = mpsc::channel(8);
         let (again, mut asked) = watch::channel(0);
-        let router = AgentEventRouter::open(said, again);
+        let router = AgentEventRouter::open(events, again);
         say.send(connected("a", 1)).await.unwrap();
         say.send(connected("b", 2)).await.unwrap();
         say.send(connected("a", 3)).await.unwrap();
@@ -177,8 +178,8 @@ mod tests {
 
     #[tokio::test]
     async fn blocked_subscriber_does_not_delay_its_replacement() {
-        let (say, said) = mpsc::channel(1);
-        let router = AgentEventRouter::open(said, watch::Sender::default());
+        let (say, events) = mpsc::channel(1);
+        let router = AgentEventRouter::open(events, watch::Sender::default());
         let (deaf, _unread) = mpsc::channel(1);
         let first = router.listen(deaf);
         for session in 1..=3 {

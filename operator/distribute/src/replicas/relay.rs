@@ -14,10 +14,15 @@ use crate::replicas::samples::{Wanted, Watched};
 use crate::replicas::{AgentEventRouter, RelayTransport};
 use crate::{AgentEvent, AgentEventKind, Captures, CheckSteps, Drops, Flows};
 
+const QUEUE_CAPACITY: usize = 256;
+/// Captured packets are discarded while more messages than this are queued, so that they do not delay agents' reports.
+const CAPTURE_BACKLOG: usize = 32;
+const RECONNECT_DELAY: Duration = Duration::from_millis(50);
+
 /// Relays to the current leader, unless that is this replica, for as long as it is polled.
 pub async fn relay(
     raft: &Raft,
-    lines: &dyn RelayTransport,
+    transport: &dyn RelayTransport,
     router: &AgentEventRouter,
     drops: &Drops,
     flows: &Flows,
@@ -27,20 +32,20 @@ pub async fn relay(
     loop {
         let ended = tokio::select! {
             biased;
-            ended = once(raft, lines, router, drops, flows, captures, check_steps) => ended,
+            ended = run_stream(raft, transport, router, drops, flows, captures, check_steps) => ended,
             () = raft.leader_changed() => continue,
         };
         if let Err(status) = ended {
             tracing::debug!(reason = status.message(), "the relay to the leader has closed");
         }
-        sleep(AGAIN).await;
+        sleep(RECONNECT_DELAY).await;
     }
 }
 
 /// Runs one relay stream until it ends.
-async fn once(
+async fn run_stream(
     raft: &Raft,
-    lines: &dyn RelayTransport,
+    transport: &dyn RelayTransport,
     router: &AgentEventRouter,
     drops: &Drops,
     flows: &Flows,
@@ -48,16 +53,17 @@ async fn once(
     check_steps: &CheckSteps,
 ) -> Result<(), Status> {
     // A leader receives its own agents' events directly.
-    let Some((decides, leader)) = raft.leader().filter(|(leader, _)| leader != raft.identity()) else {
+    let Some((leader_identity, leader)) = raft.leader().filter(|(leader, _)| leader != raft.identity())
+    else {
         return Ok(());
     };
-    let (outgoing, queue) = mpsc::channel(QUEUE);
-    let to = Addressee { cluster_id: decides.cluster_id, node_id: decides.node_id };
+    let (outgoing, queue) = mpsc::channel(QUEUE_CAPACITY);
+    let to = Addressee { cluster_id: leader_identity.cluster_id, node_id: leader_identity.node_id };
     let first = Relayed { kind: Some(Kind::To(to)), ..Relayed::default() };
     outgoing.try_send(first).expect("an empty queue has room");
-    let mut orders = lines.relay(&leader, queue).await?;
+    let mut orders = transport.relay(&leader, queue).await?;
     tracing::info!(leader, "relaying agent reports to the leader");
-    let (subscriber, mut heard) = mpsc::channel(1);
+    let (subscriber, mut events) = mpsc::channel(1);
     let _listening = router.listen(subscriber);
     let (watched, wanted) = watch::channel(Wanted::default());
     let mut samples = Watched::new(drops.clone(), wanted);
@@ -75,12 +81,14 @@ async fn once(
                         watched.send_replace(new);
                     }
                     captured.order(order.captures);
-                    order.check_step.into_iter().for_each(|step| check_steps.deliver(step));
+                    if let Some(step) = order.check_step {
+                        check_steps.deliver(step);
+                    }
                     continue;
                 }
                 None => return Ok(()),
             },
-            event = heard.recv() => match event {
+            event = events.recv() => match event {
                 Some(event) => to_wire(event),
                 None => return Ok(()),
             },
@@ -129,11 +137,6 @@ fn to_wire(event: AgentEvent) -> Relayed {
     Relayed { node, session, kind: Some(kind) }
 }
 
-const QUEUE: usize = 256;
-/// Captured packets are discarded while more messages than this are queued, so that they do not delay agents' reports.
-const CAPTURE_BACKLOG: usize = 32;
-const AGAIN: Duration = Duration::from_millis(50);
-
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
@@ -169,7 +172,7 @@ mod tests {
 
     #[test]
     fn a_congested_relay_counts_captured_packets_instead_of_queueing_them() {
-        let (outgoing, _queue) = mpsc::channel(QUEUE);
+        let (outgoing, _queue) = mpsc::channel(QUEUE_CAPACITY);
         let batch =
             CaptureBatch { sent_before: 10, packets: vec![Default::default(); 3], ..Default::default() };
         let relayed = std::iter::repeat_with(|| {
@@ -194,13 +197,13 @@ mod tests {
         drop(raft.lead().await.expect("it leads"));
         assert!(raft.leader().is_some_and(|(leader, _)| leader == *raft.identity()));
         let router = AgentEventRouter::open(mpsc::channel(1).1, watch::Sender::default());
-        let lines = Called(calls);
+        let transport = Called(calls);
         let drops = Drops::default();
         let flows = Flows::default();
         let captures = Captures::default();
         let check_steps = CheckSteps::default();
-        let relayed = relay(&raft, &lines, &router, &drops, &flows, &captures, &check_steps);
-        assert!(timeout(10 * AGAIN, relayed).await.is_err(), "it goes on");
+        let relayed = relay(&raft, &transport, &router, &drops, &flows, &captures, &check_steps);
+        assert!(timeout(10 * RECONNECT_DELAY, relayed).await.is_err(), "it goes on");
         assert_eq!(called.try_recv().ok(), None);
         raft.shutdown().await;
     }

@@ -13,11 +13,11 @@ use crate::replicas::Channels;
 
 /// Mutually authenticated connections to other replicas.
 pub trait RelayTransport: Send + Sync + 'static {
-    /// Opens a relay to the leader at `HOST:PORT` and sends it the messages from `said`.
+    /// Opens a relay to the leader at `HOST:PORT` and sends it the messages from `messages`.
     fn relay(
         &self,
         leader: &str,
-        said: mpsc::Receiver<Relayed>,
+        messages: mpsc::Receiver<Relayed>,
     ) -> BoxFuture<'static, Result<Orders, Status>>;
 }
 
@@ -28,12 +28,12 @@ impl RelayTransport for Channels {
     fn relay(
         &self,
         leader: &str,
-        said: mpsc::Receiver<Relayed>,
+        messages: mpsc::Receiver<Relayed>,
     ) -> BoxFuture<'static, Result<Orders, Status>> {
         let channel = self.to(leader);
         async move {
             let channel = channel.map_err(|error| Status::invalid_argument(error.to_string()))?;
-            let orders = ReplicationClient::new(channel).relay(ReceiverStream::new(said)).await?;
+            let orders = ReplicationClient::new(channel).relay(ReceiverStream::new(messages)).await?;
             Ok(orders.into_inner().boxed())
         }
         .boxed()

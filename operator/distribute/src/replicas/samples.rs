@@ -36,18 +36,18 @@ impl Watched {
             tokio::select! {
                 biased;
                 changed = self.wanted.changed() => match changed {
-                    Ok(()) => self.follow(),
+                    Ok(()) => self.update_watchers(),
                     Err(_) => std::future::pending().await,
                 },
-                (found, missed) = next(&mut self.watchers) => {
-                    let batch = SampleBatch { lost: found.batch.lost + missed, ..found.batch.clone() };
-                    return (found.node.clone(), batch);
+                (published, missed) = next(&mut self.watchers) => {
+                    let batch = SampleBatch { lost: published.batch.lost + missed, ..published.batch.clone() };
+                    return (published.node.clone(), batch);
                 }
             }
         }
     }
 
-    fn follow(&mut self) {
+    fn update_watchers(&mut self) {
         let wanted = self.wanted.borrow_and_update().clone();
         // The empty name selects all nodes. Further watchers would duplicate samples.
         self.watchers = if wanted.traffic {
@@ -64,6 +64,7 @@ async fn next(watchers: &mut [Watcher]) -> (Arc<NodeBatch>, u64) {
     if watchers.is_empty() {
         std::future::pending::<()>().await;
     }
-    let each = watchers.iter_mut().map(|watcher| Box::pin(watcher.next()));
-    select_all(each).await.0
+    let pending = watchers.iter_mut().map(|watcher| Box::pin(watcher.next()));
+    let (first, _, _) = select_all(pending).await;
+    first
 }

@@ -13,7 +13,7 @@ use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::replicas::chunking::{parts, whole};
+use crate::replicas::chunking::{reassemble, split};
 use crate::replicas::{LeaderInbox, RelayedEvent};
 use crate::{AgentEvent, AgentEventKind};
 
@@ -45,18 +45,20 @@ impl ReplicationService {
         mut relayed: impl RelayStream,
     ) -> Result<ReceiverStream<Result<RelayOrder, Status>>, Status> {
         let mut inbox = self.inbox.clone();
-        let open = inbox.borrow_and_update().clone();
-        let Some((RaftHandler::Replica(raft), open)) = open.map(|open| (&self.handler, open)) else {
-            return Err(Status::failed_precondition("this replica is not the leader"));
-        };
-        let own = raft.identity().clone();
+        let leader = inbox.borrow_and_update().clone();
+        let not_leader = || Status::failed_precondition("this replica is not the leader");
+        let Some(leader) = leader else { return Err(not_leader()) };
+        let RaftHandler::Replica(raft) = &self.handler else { return Err(not_leader()) };
+        let identity = raft.identity().clone();
         let replica = self.relays.fetch_add(1, Ordering::Relaxed) + 1;
         let (orders, answer) = mpsc::channel(1);
         tokio::spawn(async move {
-            match addressed(&own, &mut relayed).await {
-                Ok(()) => take_in(replica, open, inbox, relayed, orders).await,
+            match check_addressee(&identity, &mut relayed).await {
+                Ok(()) => serve_relay(replica, leader, inbox, relayed, orders).await,
                 // The follower may have disconnected.
-                Err(status) => _ = orders.send(Err(status)).await,
+                Err(status) => {
+                    let _ = orders.send(Err(status)).await;
+                }
             }
         });
         Ok(ReceiverStream::new(answer))
@@ -77,9 +79,9 @@ impl Replication for ReplicationService {
 
     async fn call(&self, request: Request<Streaming<Part>>) -> Result<Response<Self::CallStream>, Status> {
         require_operator(&request)?;
-        let request = whole(request.into_inner()).await?;
+        let request = reassemble(request.into_inner()).await?;
         let answer = self.answer(&request).await;
-        Ok(Response::new(Box::pin(parts(answer).map(Ok))))
+        Ok(Response::new(Box::pin(split(answer).map(Ok))))
     }
 
     async fn relay(
@@ -104,32 +106,32 @@ pub trait RelayStream: Stream<Item = Result<Relayed, Status>> + Send + Unpin + '
 impl<S: Stream<Item = Result<Relayed, Status>> + Send + Unpin + 'static> RelayStream for S {}
 
 /// Checks that the relay's first message names this replica.
-async fn addressed(own: &Identity, relayed: &mut impl RelayStream) -> Result<(), Status> {
+async fn check_addressee(identity: &Identity, relayed: &mut impl RelayStream) -> Result<(), Status> {
     let first = relayed.next().await.transpose()?.and_then(|first| first.kind);
     match first {
         Some(Kind::To(Addressee { cluster_id, node_id }))
-            if cluster_id == own.cluster_id && node_id == own.node_id =>
+            if cluster_id == identity.cluster_id && node_id == identity.node_id =>
         {
             Ok(())
         }
-        other => {
-            Err(Status::failed_precondition(format!("this replica is {own}, the relay is for {other:?}")))
-        }
+        other => Err(Status::failed_precondition(format!(
+            "this replica is {identity}, the relay is for {other:?}"
+        ))),
     }
 }
 
 /// Runs until the relay closes or this replica loses leadership.
-async fn take_in(
+async fn serve_relay(
     replica: u64,
-    open: LeaderInbox,
+    leader: LeaderInbox,
     mut inbox: watch::Receiver<Option<LeaderInbox>>,
     mut relayed: impl RelayStream,
     orders: mpsc::Sender<Result<RelayOrder, Status>>,
 ) {
-    let mut watched = open.drops.watched();
+    let mut watched = leader.drops.watched();
     watched.mark_changed();
-    let mut captures = open.captures.changes();
-    let mut steps = open.check_steps.for_relay();
+    let mut captures = leader.captures.changes();
+    let mut steps = leader.check_steps.for_relay();
     loop {
         let mut check_step = None;
         tokio::select! {
@@ -140,7 +142,7 @@ async fn take_in(
             step = steps.recv() => check_step = step.ok(),
             message = relayed.next() => {
                 let Some(Ok(message)) = message else { break };
-                if !pass_on(replica, &open, message).await {
+                if !pass_on(replica, &leader, message).await {
                     break;
                 }
                 continue;
@@ -150,7 +152,7 @@ async fn take_in(
         let order = RelayOrder {
             watches_traffic: selections.values().any(|selection| selection.traffic),
             watched: selections.into_values().map(|selection| selection.node).collect(),
-            captures: open.captures.orders(),
+            captures: leader.captures.orders(),
             check_step,
         };
         if orders.send(Ok(order)).await.is_err() {
@@ -158,10 +160,11 @@ async fn take_in(
         }
     }
     // The send fails only if this replica is no longer the leader.
-    _ = open.events.send(RelayedEvent::RelayEnded(replica)).await;
+    let _ = leader.events.send(RelayedEvent::RelayEnded(replica)).await;
 }
 
-async fn pass_on(replica: u64, open: &LeaderInbox, message: Relayed) -> bool {
+/// Delivers one relayed message. Returns false if the leader no longer receives events.
+async fn pass_on(replica: u64, leader: &LeaderInbox, message: Relayed) -> bool {
     let Relayed { node, session, kind } = message;
     let kind = match kind {
         Some(Kind::Connected(hello)) => AgentEventKind::Connected(Box::new(hello)),
@@ -176,26 +179,26 @@ async fn pass_on(replica: u64, open: &LeaderInbox, message: Relayed) -> bool {
         Some(Kind::Verdicts(verdicts)) => AgentEventKind::Verdicts(verdicts),
         Some(Kind::Report(report)) => AgentEventKind::Report(Box::new(report)),
         Some(Kind::Samples(samples)) => {
-            open.drops.publish(&node, samples);
+            leader.drops.publish(&node, samples);
             return true;
         }
         Some(Kind::Flows(batch)) => {
-            open.flows.publish(&node, batch);
+            leader.flows.publish(&node, batch);
             return true;
         }
         Some(Kind::Captured(batch)) => {
-            open.captures.publish(&node, batch);
+            leader.captures.publish(&node, batch);
             return true;
         }
         Some(Kind::Observed(observation)) => {
-            open.check_steps.publish(&node, observation);
+            leader.check_steps.publish(&node, observation);
             return true;
         }
         // Ignore a repeated addressee, and message kinds of newer releases.
         Some(Kind::To(_)) | None => return true,
     };
     let event = AgentEvent { node, session, kind };
-    open.events.send(RelayedEvent::Agent { replica, event }).await.is_ok()
+    leader.events.send(RelayedEvent::Agent { replica, event }).await.is_ok()
 }
 
 #[cfg(test)]
@@ -206,7 +209,7 @@ mod tests {
 
     #[tokio::test]
     async fn relay_must_be_addressed_to_this_replica() {
-        let own = Identity { cluster_id: "a".to_owned(), node_id: 1 };
+        let identity = Identity { cluster_id: "a".to_owned(), node_id: 1 };
         let to =
             |cluster: &str, node_id| Some(Kind::To(Addressee { cluster_id: cluster.to_owned(), node_id }));
         for (first, is_ours) in [
@@ -217,9 +220,9 @@ mod tests {
             (None, false),
         ] {
             let word = Relayed { kind: first.clone(), ..Relayed::default() };
-            let asked = addressed(&own, &mut stream::iter([Ok(word)])).await;
+            let asked = check_addressee(&identity, &mut stream::iter([Ok(word)])).await;
             assert_eq!(asked.is_ok(), is_ours, "{first:?}");
         }
-        assert!(addressed(&own, &mut stream::iter([])).await.is_err(), "it ended before it began");
+        assert!(check_addressee(&identity, &mut stream::iter([])).await.is_err(), "it ended before it began");
     }
 }

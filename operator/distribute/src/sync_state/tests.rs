@@ -32,7 +32,7 @@ fn node_with_the_right_plan_gets_only_the_epoch() {
     assert_eq!(update.cluster_id, "cluster");
     assert_eq!(sent(Some(Kind::Update(update))), "7 -");
     assert_eq!(offer.next(&state(7, "one"), signer()), None, "once per stream");
-    offer.hear(&verdict(1, VerdictStage::Programmed, "one"));
+    offer.on_results(&verdict(1, VerdictStage::Programmed, "one"));
     assert_eq!(sent(offer.next(&state(8, "two"), signer())), "8 two");
 }
 
@@ -41,14 +41,14 @@ fn unrelated_epoch_is_skipped_unless_an_epoch_was_missed() {
     let mut offer = offer(&[]);
     offer.next(&state(1, "one"), signer());
     assert_eq!(offer.next(&state(2, "one"), signer()), None, "in flight");
-    offer.hear(&verdict(1, VerdictStage::Programmed, "one"));
+    offer.on_results(&verdict(1, VerdictStage::Programmed, "one"));
     for epoch in 2..5 {
         assert_eq!(offer.next(&state(epoch, "one"), signer()), None);
     }
     assert_eq!(sent(offer.next(&state(5, "two"), signer())), "5 two");
-    offer.hear(&verdict(2, VerdictStage::Programmed, "two"));
+    offer.on_results(&verdict(2, VerdictStage::Programmed, "two"));
     assert_eq!(sent(offer.next(&state(7, "two"), signer())), "7 -", "6 may have been another plan");
-    offer.hear(&verdict(3, VerdictStage::Programmed, "two"));
+    offer.on_results(&verdict(3, VerdictStage::Programmed, "two"));
     let next = authority().issue_signer("cluster", SystemTime::now()).unwrap();
     assert_eq!(sent(offer.next(&state(8, "two"), &next)), "8 -", "the key that signs is another");
 }
@@ -60,11 +60,11 @@ fn one_update_is_in_flight_and_the_newest_follows() {
     for (epoch, plan) in [(2, "two"), (3, "three")] {
         assert_eq!(offer.next(&state(epoch, plan), signer()), None);
     }
-    offer.hear(&verdict(1, VerdictStage::Accepted, "one"));
+    offer.on_results(&verdict(1, VerdictStage::Accepted, "one"));
     assert!(offer.waits_for_answer(), "accepted is not programmed");
-    offer.hear(&verdict(9, VerdictStage::Programmed, "one"));
+    offer.on_results(&verdict(9, VerdictStage::Programmed, "one"));
     assert!(offer.waits_for_answer(), "a verdict on another update");
-    offer.hear(&verdict(1, VerdictStage::Programmed, "one"));
+    offer.on_results(&verdict(1, VerdictStage::Programmed, "one"));
     assert_eq!(sent(offer.next(&state(3, "three"), signer())), "3 three");
 }
 
@@ -78,7 +78,7 @@ fn result_for_a_previous_stream_is_ignored() {
     let [mut former, mut sync] = [5, 9_000].map(dialled);
     let sent = update(former.next(&state(1, "one"), signer()));
     assert!(sync.next(&state(2, "two"), signer()).is_some());
-    sync.hear(&verdict(sent.nonce, VerdictStage::Programmed, "one"));
+    sync.on_results(&verdict(sent.nonce, VerdictStage::Programmed, "one"));
     assert!(sync.waits_for_answer());
 }
 
@@ -87,20 +87,20 @@ fn rejected_plan_is_not_resent_in_the_same_epoch() {
     for stage in [VerdictStage::Rejected, VerdictStage::RolledBack] {
         let mut sync = have(&[("plan", "good")]);
         assert_eq!(sent(sync.next(&state(2, "bad"), signer())), "2 bad");
-        sync.hear(&verdict(1, stage, "bad"));
+        sync.on_results(&verdict(1, stage, "bad"));
         assert_eq!(sync.next(&state(2, "bad"), signer()), None, "{stage:?}");
         assert_eq!(
             sent(sync.next(&state(3, "bad"), signer())),
             "3 bad",
             "{stage:?}: the node does not have it"
         );
-        sync.hear(&verdict(2, stage, "bad"));
+        sync.on_results(&verdict(2, stage, "bad"));
         assert_eq!(
             sent(sync.next(&state(4, "good"), signer())),
             "4 -",
             "{stage:?}: the last good one stayed, and the other is not wanted any more"
         );
-        sync.hear(&verdict(3, VerdictStage::Programmed, "good"));
+        sync.on_results(&verdict(3, VerdictStage::Programmed, "good"));
         assert_eq!(sync.next(&state(5, "good"), signer()), None, "{stage:?}");
     }
 }
@@ -110,11 +110,11 @@ fn rejected_plan_is_not_resent_in_the_same_epoch() {
 fn node_that_applies_a_rejected_plan_later_is_asked_for_its_versions() {
     let mut sync = have(&[("plan", "good")]);
     sync.next(&with_sets(2, "late", &[("a", "a1")], &[]), signer());
-    sync.hear(&verdict(1, VerdictStage::Rejected, "late"));
+    sync.on_results(&verdict(1, VerdictStage::Rejected, "late"));
     let resources = [("plan", "late"), ("set/a", "a1")];
-    sync.hear(&holds(1, &resources));
+    sync.on_results(&holds(1, &resources));
     assert_eq!(sync.next(&state(3, "good"), signer()), Some(Kind::AskHave(AskHave {})));
-    sync.have(&Have { resources: hashes(&resources) });
+    sync.on_have(&Have { resources: hashes(&resources) });
     assert_eq!(all(sync.next(&state(3, "good"), signer())), "3 plan=good -set/a");
 }
 
@@ -129,7 +129,7 @@ fn rejected_update_is_resent_after_a_key_rotation() {
     ];
     for (mut offer, stage, again) in cases {
         assert!(offer.next(&state(1, "one"), signer()).is_some());
-        offer.hear(&verdict(1, stage, "one"));
+        offer.on_results(&verdict(1, stage, "one"));
         let offered = offer.next(&state(1, "one"), &next).map(|kind| sent(Some(kind)));
         assert_eq!(offered.as_deref(), again, "{stage:?}");
         assert_eq!(offer.next(&state(1, "one"), &next), None, "{stage:?}: once");
@@ -140,7 +140,7 @@ fn rejected_update_is_resent_after_a_key_rotation() {
 fn plan_is_resent_if_the_read_back_differs() {
     let mut offer = offer(&[]);
     offer.next(&state(1, "one"), signer());
-    offer.hear(&verdict(1, VerdictStage::Programmed, "altered"));
+    offer.on_results(&verdict(1, VerdictStage::Programmed, "altered"));
     assert_eq!(sent(offer.next(&state(2, "one"), signer())), "2 one");
 }
 
@@ -159,13 +159,13 @@ fn only_changed_sets_are_sent() {
         all(offer.next(&with_sets(1, "p", &[("a", "a1"), ("b", "b1")], &[]), signer())),
         "1 plan=p set/a=a1 set/b=b1"
     );
-    offer.hear(&holds(1, &[("plan", "p"), ("set/a", "a1")]));
+    offer.on_results(&holds(1, &[("plan", "p"), ("set/a", "a1")]));
     assert!(offer.waits_for_answer(), "no word of b");
-    offer.hear(&holds(1, &[("plan", "p"), ("set/a", "a1"), ("set/b", "b1")]));
+    offer.on_results(&holds(1, &[("plan", "p"), ("set/a", "a1"), ("set/b", "b1")]));
     assert_eq!(all(offer.next(&with_sets(2, "p", &[("a", "a1"), ("b", "b2")], &[]), signer())), "2 set/b=b2");
-    offer.hear(&holds(2, &[("plan", "p"), ("set/a", "a1"), ("set/b", "b2")]));
+    offer.on_results(&holds(2, &[("plan", "p"), ("set/a", "a1"), ("set/b", "b2")]));
     assert_eq!(all(offer.next(&with_sets(3, "q", &[("a", "a1")], &[]), signer())), "3 plan=q -set/b");
-    offer.hear(&holds(3, &[("plan", "q"), ("set/a", "a1")]));
+    offer.on_results(&holds(3, &[("plan", "q"), ("set/a", "a1")]));
     assert_eq!(offer.next(&with_sets(4, "q", &[("a", "a1")], &[]), signer()), None);
     assert_eq!(all(offer.next(&with_sets(5, "q", &[], &[]), signer())), "5 -set/a");
 }
@@ -188,10 +188,10 @@ fn node_with_an_unexpected_fleet_hash_is_asked_for_its_versions() {
     let state = with_sets(9, "p", &[("a", "a2")], &[]);
     assert_eq!(offer.next(&state, signer()), Some(Kind::AskHave(AskHave {})));
     assert!(offer.waits_for_answer() && !offer.is_due(&state, signer()), "once");
-    offer.have(&Have { resources: hashes(&resources) });
+    offer.on_have(&Have { resources: hashes(&resources) });
     assert_eq!(all(offer.next(&state, signer())), "9 set/a=a2 -set/b");
-    offer.have(&Have::default());
-    offer.hear(&holds(1, &[("plan", "p"), ("set/a", "a2")]));
+    offer.on_have(&Have::default());
+    offer.on_results(&holds(1, &[("plan", "p"), ("set/a", "a2")]));
     let next = with_sets(10, "p", &[("a", "a3")], &[]);
     assert_eq!(all(offer.next(&next, signer())), "10 set/a=a3", "what nobody asked for says nothing");
 }
@@ -207,7 +207,7 @@ fn rejected_set_is_resent_and_does_not_block_the_stream() {
     offer.next(&with_sets(1, "p", &[("a", "a1")], &[]), signer());
     let mut verdicts = holds(1, &[("plan", "p"), ("set/a", "a1")]);
     verdicts.resources[1].stage = VerdictStage::Rejected.into();
-    offer.hear(&verdicts);
+    offer.on_results(&verdicts);
     assert!(!offer.waits_for_answer());
     assert_eq!(all(offer.next(&with_sets(2, "p", &[("a", "a1")], &[]), signer())), "2 set/a=a1");
 }
@@ -216,7 +216,7 @@ fn rejected_set_is_resent_and_does_not_block_the_stream() {
 fn rejected_plan_ends_the_wait_for_its_sets() {
     let mut offer = offer(&[]);
     offer.next(&with_sets(1, "p", &[("a", "a1")], &[]), signer());
-    offer.hear(&verdict(1, VerdictStage::Rejected, "p"));
+    offer.on_results(&verdict(1, VerdictStage::Rejected, "p"));
     assert!(!offer.waits_for_answer());
     assert_eq!(all(offer.next(&with_sets(2, "p", &[("a", "a1")], &[]), signer())), "2 plan=p set/a=a1");
 }
@@ -230,10 +230,10 @@ fn hash_mismatch_triggers_one_full_update() {
         resource.stage = VerdictStage::Rejected.into();
         resource.reason = "HashMismatch".into();
     }
-    offer.hear(&verdicts);
+    offer.on_results(&verdicts);
     let state = |index| with_sets(index, "p", &[("a", "a1")], &[]);
     assert_eq!(all(offer.next(&state(1), signer())), "1 plan=p set/a=a1 -set/old");
-    offer.hear(&Verdicts { nonce: 2, ..verdicts });
+    offer.on_results(&Verdicts { nonce: 2, ..verdicts });
     assert_eq!(offer.next(&state(1), signer()), None, "once");
     assert_eq!(all(offer.next(&state(2), signer())), "2 plan=p set/a=a1 -set/old");
 }
@@ -243,7 +243,7 @@ fn node_that_lost_its_plan_is_asked_for_its_versions() {
     let mut sync = have(&[("plan", "p"), ("set/a", "a1")]);
     let mut lost = verdict(0, VerdictStage::Rejected, "p");
     lost.resources[0].lost = true;
-    sync.hear(&lost);
+    sync.on_results(&lost);
     assert_eq!(sync.next(&with_sets(2, "q", &[("a", "a1")], &[]), signer()), Some(Kind::AskHave(AskHave {})));
 }
 
@@ -253,8 +253,8 @@ fn node_that_stores_a_rejected_set_later_is_asked_for_its_versions() {
     sync.next(&with_sets(2, "p", &[("a", "a2")], &[]), signer());
     let mut refusal = holds(1, &[("plan", "p"), ("set/a", "a1")]);
     refusal.resources.extend(verdict(1, VerdictStage::Rejected, "p").resources);
-    sync.hear(&refusal);
-    sync.hear(&holds(1, &[("plan", "p"), ("set/a", "a2")]));
+    sync.on_results(&refusal);
+    sync.on_results(&holds(1, &[("plan", "p"), ("set/a", "a2")]));
     assert_eq!(sync.next(&with_sets(3, "p", &[("a", "a1")], &[]), signer()), Some(Kind::AskHave(AskHave {})));
 }
 
@@ -264,9 +264,9 @@ fn shard_messages_respect_the_size_limit() {
     let sizes = [400_000, 500_000, 600_000, 2_000_000, 7];
     offer.next(&with_sets(1, "p", &[("a", "a1")], &sizes), signer());
     let hashes: Vec<_> = sizes.iter().map(|size| Hash::of(&vec![0; *size]).0.to_vec()).collect();
-    offer.want(&Want { nonce: 9, hashes: hashes.clone() });
+    offer.on_want(&Want { nonce: 9, hashes: hashes.clone() });
     assert!(!offer.owes_shards(), "of another update");
-    offer.want(&Want { nonce: 1, hashes: [hashes, vec![vec![1; 32], vec![2]]].concat() });
+    offer.on_want(&Want { nonce: 1, hashes: [hashes, vec![vec![1; 32], vec![2]]].concat() });
     let mut messages = Vec::new();
     while let Some(shards) = offer.shards() {
         assert!(shards.shards.iter().all(|shard| Hash::of(&shard.bytes).0 == shard.hash[..]));
@@ -306,11 +306,11 @@ fn updates_are_signed_per_node_and_the_certificate_is_sent_once() {
     assert_eq!(first.signer, signer().certificate());
     assert!(believed(&first, &first.signer, "edge-1"));
     assert!(!believed(&first, &first.signer, "edge-2"));
-    offer.hear(&verdict(1, VerdictStage::Programmed, "one"));
+    offer.on_results(&verdict(1, VerdictStage::Programmed, "one"));
     let second = update(offer.next(&state(2, "two"), signer()));
     assert!(second.signer.is_empty());
     assert!(believed(&second, &first.signer, "edge-1"));
-    offer.hear(&verdict(2, VerdictStage::Programmed, "two"));
+    offer.on_results(&verdict(2, VerdictStage::Programmed, "two"));
     let next = authority().issue_signer("cluster", SystemTime::now()).unwrap();
     let third = update(offer.next(&state(3, "two"), &next));
     assert_eq!(third.signer, next.certificate());
@@ -353,13 +353,13 @@ fn node_that_cannot_apply_a_delta_gets_the_full_set() {
     let changes = SetDeltaCache::default().next(&before, &after);
     let sent = |sync: &mut SyncState| {
         let mut update = update(sync.next(&after, signer()));
-        sync.shorten(&mut update, &changes);
+        sync.use_deltas(&mut update, &changes);
         update.set.remove(0)
     };
     let change = sent(&mut sync).change.unwrap();
     assert_eq!(change.from, before.sets["a"].hash.0);
     // The missing base may belong to another set. Further deltas could then fail in turn indefinitely.
-    sync.have(&Have { resources: have });
+    sync.on_have(&Have { resources: have });
     let whole = sent(&mut sync);
     assert_eq!((whole.change, whole.bytes), (None, after.sets["a"].bytes.clone()));
 }

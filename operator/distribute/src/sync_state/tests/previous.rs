@@ -50,10 +50,10 @@ fn older_agent_receives_the_recorded_messages() {
     let first = update(sync.next(&state(7), &signer));
     assert_eq!(heard(Heard::Update(first)), word("hears-update"));
     let Said::Want(want) = said("says-want") else { panic!("a Want") };
-    sync.want(&want);
+    sync.on_want(&want);
     assert_eq!(heard(Heard::Shards(sync.shards().unwrap())), word("hears-shards"));
     let Said::Verdicts(verdicts) = said("says-verdicts") else { panic!("verdicts") };
-    sync.hear(&verdicts);
+    sync.on_results(&verdicts);
     let epoch = update(sync.next(&state(8), &signer));
     assert_eq!(heard(Heard::Update(epoch)), word("hears-epoch"));
 }

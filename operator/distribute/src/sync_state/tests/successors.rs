@@ -54,15 +54,15 @@ fn node_gets_only_as_many_successors_as_it_stores() {
 fn activated_successor_is_not_resent() {
     let mut sync = keeps(4, &[]);
     sync.next(&coming_to(1, "both", &NEXT), signer());
-    sync.hear(&holds(1, &[(PLAN, "both")]));
+    sync.on_results(&holds(1, &[(PLAN, "both")]));
     assert!(sync.waits_for_answer(), "no word of its successors");
-    sync.hear(&says(1, "both", &NEXT));
+    sync.on_results(&says(1, "both", &NEXT));
     assert!(!sync.waits_for_answer());
-    sync.hear(&says(0, "one", &NEXT));
+    sync.on_results(&says(0, "one", &NEXT));
     assert_eq!(sync.next(&coming_to(2, "one", &NEXT[1..]), signer()), None, "it has said so");
     // This time the operator reaches the expiry first, because the node's clock is behind.
     assert_eq!(all(sync.next(&coming_to(3, "none", &[]), signer())), "3 -successor/2000");
-    sync.hear(&says(2, "none", &[]));
+    sync.on_results(&says(2, "none", &[]));
     assert_eq!(sync.next(&coming_to(4, "none", &[]), signer()), None);
 }
 
@@ -81,7 +81,7 @@ fn stale_state_is_advanced_past_its_expiries() {
 fn update_completes_if_the_node_already_switched_to_a_successor() {
     let mut sync = keeps(4, &[]);
     sync.next(&coming_to(1, "both", &NEXT), signer());
-    sync.hear(&says(1, "one", &NEXT));
+    sync.on_results(&says(1, "one", &NEXT));
     assert!(!sync.waits_for_answer(), "it has taken all of it, and some is over");
 }
 
@@ -93,7 +93,7 @@ fn no_result_is_awaited_for_sets_of_an_expired_plan() {
     state.sets = using.sets.clone();
     let mut sync = keeps(4, &[]);
     assert!(all(sync.next(&Arc::new(state), signer())).ends_with("set/a=a1"));
-    sync.hear(&says(1, "one", &NEXT));
+    sync.on_results(&says(1, "one", &NEXT));
     assert!(!sync.waits_for_answer());
 }
 
@@ -104,10 +104,10 @@ fn only_an_agent_that_takes_timetables_gets_them() {
     let state = Arc::new(state);
     assert_eq!(all(keeps(4, &[]).next(&state, signer())), "1 plan=p set/a=a1");
 
-    let mut sync = SyncState { takes_timetables: true, ..keeps(4, &[]) };
+    let mut sync = SyncState { accepts_timetables: true, ..keeps(4, &[]) };
     assert_eq!(all(sync.next(&state, signer())), "1 plan=p set/a=a1 set/a#timetable=t1");
     let mut verdicts = holds(1, &[(PLAN, "p"), ("set/a", "a1"), ("set/a#timetable", "t1")]);
     verdicts.resources[2].stage = VerdictStage::Accepted.into();
-    sync.hear(&verdicts);
+    sync.on_results(&verdicts);
     assert!(!sync.waits_for_answer());
 }
