@@ -11,6 +11,9 @@ use crate::rpc::Call;
 use crate::store::{self, Location, snapshot};
 use crate::{Blob, Identity, Lineage, OpenError, Raft, State};
 
+/// How long a successor waits for its predecessor to answer.
+const SUPERSEDE_TIMEOUT: Duration = Duration::from_secs(2);
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Backup {
     pub cluster_id: String,
@@ -42,8 +45,10 @@ impl Backup {
 
     /// Whether nodes that follow `other` would accept this state as a newer one.
     pub fn supersedes(&self, other: &Backup) -> bool {
-        let (own, others) = (self.state.epoch, other.state.epoch);
-        own.incarnation > others.incarnation || (self.cluster_id == other.cluster_id && own > others)
+        let epoch = self.state.epoch;
+        let other_epoch = other.state.epoch;
+        epoch.incarnation > other_epoch.incarnation
+            || (self.cluster_id == other.cluster_id && epoch > other_epoch)
     }
 
     /// Returns the state with which a successor begins at `now`. Plans that were made after this copy are unknown to it.
@@ -74,25 +79,22 @@ impl Backup {
         self
     }
 
-    /// Replaces any store in `dir` with one whose only member has the address `own`.
-    pub fn restore(&self, dir: &Path, own: &str) -> Result<(), OpenError> {
+    /// Replaces any store in `dir` with one whose only member has this address.
+    pub fn restore(&self, dir: &Path, address: &str) -> Result<(), OpenError> {
         std::fs::create_dir_all(dir).map_err(|source| OpenError::Io { path: dir.to_owned(), source })?;
         Identity::remove(dir)?;
-        store::restore(
-            dir,
-            &Identity { cluster_id: self.cluster_id.clone(), node_id: FOUNDER },
-            &self.state,
-            own,
-        )
+        let identity = Identity { cluster_id: self.cluster_id.clone(), node_id: FOUNDER };
+        store::restore(dir, &identity, &self.state, address)
     }
 }
 
 impl Raft {
     /// Tells the predecessor at `address` to stop. Returns whether a replica has answered there.
     pub async fn supersede(&self, address: &str) -> bool {
-        let (epoch, Some(peers)) = (self.state().borrow().epoch, self.peers()) else { return false };
+        let Some(peers) = self.peers() else { return false };
+        let epoch = self.state().borrow().epoch;
         let to = Some(self.identity().clone());
-        peers.ask(address, to, Call::Supersede(epoch), Duration::from_secs(2)).await.is_ok()
+        peers.ask(address, to, Call::Supersede(epoch), SUPERSEDE_TIMEOUT).await.is_ok()
     }
 
     /// Waits until a successor has told this replica to stop.

@@ -33,12 +33,15 @@ impl BlobCache {
         // No code that can panic runs under the lock.
         let mut cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         // The cache holds on to the bytes, so the same address means the same contents.
-        let cached = cache.get(T::KEY).filter(|(last, _)| std::ptr::eq(&**last, &**bytes));
-        cached.and_then(|(_, value)| value.clone().downcast().ok()).unwrap_or_else(|| {
-            let value = Arc::new(decode::<T>(bytes).unwrap_or_default());
-            cache.insert(T::KEY, (bytes.clone(), value.clone()));
-            value
-        })
+        if let Some((cached_bytes, value)) = cache.get(T::KEY)
+            && std::ptr::eq(&**cached_bytes, &**bytes)
+            && let Ok(value) = value.clone().downcast()
+        {
+            return value;
+        }
+        let value = Arc::new(decode::<T>(bytes).unwrap_or_default());
+        cache.insert(T::KEY, (bytes.clone(), value.clone()));
+        value
     }
 }
 

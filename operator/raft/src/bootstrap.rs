@@ -10,13 +10,20 @@ use crate::rpc::{Call, Reply};
 use crate::store::Location;
 use crate::{Backup, Identity, OpenError, force_new_cluster, store};
 
+const CALL_TIMEOUT: Duration = Duration::from_secs(12);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// The interval between two warnings that this replica is still waiting.
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+/// The most replicas that one attempt to join calls, counting redirects.
+const MAX_HOPS: usize = 3;
+
 /// Returns whether `dir` has a store, after completing any pending [`force_new_cluster`](crate::force_new_cluster()).
 ///
 /// Call this before answering other replicas. If this replica wrongly reported that it has no store, they could bootstrap a
 /// second cluster.
-pub fn has_store(dir: &Path, own: &str) -> Result<bool, OpenError> {
+pub fn has_store(dir: &Path, own_address: &str) -> Result<bool, OpenError> {
     std::fs::create_dir_all(dir).map_err(|source| OpenError::Io { path: dir.to_owned(), source })?;
-    force_new_cluster::finish(dir, own)?;
+    force_new_cluster::finish(dir, own_address)?;
     Ok(dir.join(store::FILE).exists() || Identity::read(dir)?.is_some())
 }
 
@@ -44,8 +51,9 @@ pub async fn bootstrap_or_join(dir: &Path, peers: &Peers) -> Result<(), OpenErro
     identity.write(dir)
 }
 
+/// Asks the other replicas until this one has joined their cluster, or may bootstrap a new one.
 pub(crate) async fn identity(peers: &Peers) -> Identity {
-    let mut told = Instant::now();
+    let mut warned_at = Instant::now();
     loop {
         let mut waits_for = Vec::new();
         for address in peers.others() {
@@ -54,27 +62,27 @@ pub(crate) async fn identity(peers: &Peers) -> Identity {
                     Some(identity) => return identity,
                     None => waits_for.push(format!("{address} (its cluster has no leader now)")),
                 },
-                Ok(Reply::Empty) if peers.founds() => {}
+                Ok(Reply::Empty) if peers.is_first() => {}
                 Ok(Reply::Empty) => waits_for.push(format!("{address} (has no store either)")),
                 Ok(reply) => waits_for.push(format!("{address} ({reply:?})")),
                 Err(error) => waits_for.push(format!("{address} ({error})")),
             }
         }
-        if waits_for.is_empty() && peers.founds() {
+        if waits_for.is_empty() && peers.is_first() {
             return Identity::new_cluster();
         }
-        if told.elapsed() > TELL {
-            told = Instant::now();
+        if warned_at.elapsed() > WARNING_INTERVAL {
+            warned_at = Instant::now();
             tracing::warn!(waits_for = waits_for.join(", "), "this replica has no store yet");
         }
-        sleep(AGAIN).await;
+        sleep(RETRY_DELAY).await;
     }
 }
 
 /// Asks to join, following redirects to the leader.
 async fn join(peers: &Peers, first: String) -> Option<Identity> {
     let mut address = first;
-    for _ in 0..HOPS {
+    for _ in 0..MAX_HOPS {
         match ask(peers, &address, Call::Join { address: peers.own.clone() }).await {
             Ok(Reply::Joined(identity)) => return Some(identity),
             Ok(Reply::Elsewhere(Some(leader))) => address = leader,
@@ -85,10 +93,5 @@ async fn join(peers: &Peers, first: String) -> Option<Identity> {
 }
 
 async fn ask(peers: &Peers, address: &str, call: Call) -> Result<Reply, Unreachable> {
-    peers.ask(address, None, call, WITHIN).await
+    peers.ask(address, None, call, CALL_TIMEOUT).await
 }
-
-const WITHIN: Duration = Duration::from_secs(12);
-const AGAIN: Duration = Duration::from_millis(200);
-const TELL: Duration = Duration::from_secs(10);
-const HOPS: usize = 3;

@@ -1,4 +1,4 @@
-//! Commits a command that is too large for one log entry. Its chunks are committed first, as blobs.
+//! Commits a command that is too large for a single log entry. Its chunks are committed first, as blobs.
 
 use std::collections::BTreeSet;
 
@@ -8,61 +8,72 @@ use sluice_plan::{Hash, encode};
 use crate::{Applied, Command, ProposeError, Raft, State};
 
 /// The chunk size in bytes. It is small enough for heartbeats to pass between chunks.
-const PART: usize = Command::MAX_BYTES / 4;
+const PART_BYTES: usize = Command::MAX_BYTES / 4;
 /// The size limit of a chunked command, in bytes.
-const LARGEST: usize = 512 << 20;
-const PARTS: &str = "part/";
+const MAX_CHUNKED_BYTES: usize = 512 << 20;
+const PART_PREFIX: &str = "part/";
 
-fn key(of: Hash, number: u32) -> String {
-    format!("{PARTS}{}/{number:08}", of.to_hex())
+fn key(command_hash: Hash, number: u32) -> String {
+    format!("{PART_PREFIX}{}/{number:08}", command_hash.to_hex())
 }
 
 impl Raft {
     pub(crate) async fn write_in_parts(&self, command: &Command) -> Result<Applied, ProposeError> {
         let bytes = Bytes::from(encode(command));
-        if bytes.len() > LARGEST {
-            return Err(ProposeError::TooLarge { found: bytes.len(), limit: LARGEST });
+        if bytes.len() > MAX_CHUNKED_BYTES {
+            return Err(ProposeError::TooLarge { found: bytes.len(), limit: MAX_CHUNKED_BYTES });
         }
         // Only one chunked command runs at a time, so any existing chunks belong to an interrupted one and can be removed.
-        let _turn = self.inner.in_parts.lock().await;
-        let left = self.state().borrow().parts();
-        for key in left {
+        let _guard = self.inner.in_parts.lock().await;
+        let leftovers = self.state().borrow().parts();
+        for key in leftovers {
             self.write_one(Command::RemoveBlob { key }).await?;
         }
-        let (of, mut parts) = (Hash::of(&bytes), 0);
-        for part in bytes.chunks(PART) {
-            self.write_one(Command::PutBlob { key: key(of, parts), bytes: bytes.slice_ref(part) }).await?;
+
+        let hash = Hash::of(&bytes);
+        let mut parts = 0;
+        for part in bytes.chunks(PART_BYTES) {
+            self.write_one(Command::PutBlob { key: key(hash, parts), bytes: bytes.slice_ref(part) }).await?;
             parts += 1;
         }
-        self.write_one(Command::Whole { of, parts }).await
+        self.write_one(Command::Whole { of: hash, parts }).await
     }
 }
 
 impl State {
     fn parts(&self) -> Vec<String> {
-        let parts = self.blobs.range(PARTS.to_owned()..).map(|(key, _)| key);
-        parts.take_while(|key| key.starts_with(PARTS)).cloned().collect()
+        let parts = self.blobs.range(PART_PREFIX.to_owned()..).map(|(key, _)| key);
+        parts.take_while(|key| key.starts_with(PART_PREFIX)).cloned().collect()
     }
 
     /// Removes the chunks and reassembles their command. Returns the command if it is complete and valid, and whether any chunks
     /// were removed.
     pub(crate) fn take_whole(
         &mut self,
-        of: Hash,
+        hash: Hash,
         parts: u32,
         touched: &mut BTreeSet<String>,
     ) -> (Option<Command>, bool) {
         // Stop at the first missing chunk, because `parts` can be arbitrarily large.
-        let (keys, found): (Vec<String>, Vec<&[u8]>) = (0..parts)
-            .map_while(|number| self.blobs.get_key_value(&key(of, number)))
+        let (keys, chunks): (Vec<String>, Vec<&[u8]>) = (0..parts)
+            .map_while(|number| self.blobs.get_key_value(&key(hash, number)))
             .map(|(key, part)| (key.clone(), &**part))
             .unzip();
-        let whole = (found.len() == parts as usize).then(|| found.concat());
-        let command = whole.filter(|bytes| Hash::of(bytes) == of);
-        let command = command.and_then(|bytes| postcard::from_bytes(&bytes).ok());
-        // Reject nesting, which could overflow the stack.
-        let command = command.filter(|command| !matches!(command, Command::Whole { .. }));
+        let is_complete = chunks.len() == parts as usize;
+        let command = if is_complete { decode_whole(&chunks.concat(), hash) } else { None };
         (command, self.remove(keys, touched))
+    }
+}
+
+/// Returns `None` if the bytes do not have this hash, or are no valid command.
+fn decode_whole(bytes: &[u8], hash: Hash) -> Option<Command> {
+    if Hash::of(bytes) != hash {
+        return None;
+    }
+    match postcard::from_bytes(bytes).ok()? {
+        // Reject nesting, which could overflow the stack.
+        Command::Whole { .. } => None,
+        command => Some(command),
     }
 }
 

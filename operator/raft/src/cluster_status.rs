@@ -37,7 +37,7 @@ impl Raft {
         Report {
             leads: leads(&metrics),
             term: metrics.current_term,
-            applied: metrics.last_applied.map_or(0, |at| at.index),
+            applied: metrics.last_applied.map_or(0, |log_id| log_id.index),
             voters: metrics.membership_config.membership().voter_ids().count(),
         }
     }
@@ -48,16 +48,21 @@ impl Raft {
         let metrics = metrics.borrow_watched();
         let members = metrics.membership_config.membership();
         let voters: Vec<u64> = members.voter_ids().collect();
-        let last = metrics.last_log_index.unwrap_or(0);
-        let reached = |id: &u64| metrics.replication.as_ref()?.get(id).copied().flatten().map(|at| at.index);
+        let last_index = metrics.last_log_index.unwrap_or(0);
+        let acknowledged_index =
+            |id: &u64| metrics.replication.as_ref()?.get(id).copied().flatten().map(|log_id| log_id.index);
         let member = |(id, node): (&u64, &openraft::BasicNode)| {
-            let own = *id == metrics.id;
+            let is_self = *id == metrics.id;
             Member {
                 node_id: *id,
                 address: node.addr.clone(),
-                leads: own && leads(&metrics),
+                leads: is_self && leads(&metrics),
                 votes: voters.contains(id),
-                behind: if own { 0 } else { last.saturating_sub(reached(id).unwrap_or(0)) },
+                behind: if is_self {
+                    0
+                } else {
+                    last_index.saturating_sub(acknowledged_index(id).unwrap_or(0))
+                },
                 silent: self.inner.silent.contains(*id),
             }
         };

@@ -90,11 +90,16 @@ impl Command {
         Command::TermFenced { term, command: encode(&self).into() }
     }
 
-    /// Unwraps a fenced command that was committed in the term `agreed`. Returns `None` if it was fenced to another term.
-    pub(crate) fn committed_in(self, agreed: u64) -> Option<Command> {
+    /// Unwraps a fenced command that was committed in `committed_term`. Returns `None` if it was fenced to another term.
+    pub(crate) fn committed_in(self, committed_term: u64) -> Option<Command> {
         let Command::TermFenced { term, command } = self else { return Some(self) };
-        let inner = (term == agreed).then(|| postcard::from_bytes(&command).ok())?;
-        inner.filter(|inner| !matches!(inner, Command::TermFenced { .. } | Command::Whole { .. }))
+        if term != committed_term {
+            return None;
+        }
+        match postcard::from_bytes(&command).ok()? {
+            Command::TermFenced { .. } | Command::Whole { .. } => None,
+            inner => Some(inner),
+        }
     }
 
     /// Returns the approximate payload size in bytes.

@@ -43,7 +43,7 @@ pub const LOG_BYTES: usize = 16 << 20;
 
 /// The timeout for installing a snapshot, after which the transfer restarts. It allows for a large state on a slow link.
 /// Connection keepalives detect an unreachable replica sooner.
-const SNAPSHOT_MS: u64 = 60_000;
+const SNAPSHOT_TIMEOUT_MS: u64 = 60_000;
 
 /// openraft's defaults suit a fast LAN. These values tolerate a busy disk and a slow link. A follower waits for the maximum
 /// election timeout plus its own random timeout, so a failed leader is replaced after 2 to 2.5 seconds. Agents that await a
@@ -54,7 +54,7 @@ pub fn config(cluster_id: &str) -> Result<Config, OpenError> {
         heartbeat_interval: 300,
         election_timeout_min: 700,
         election_timeout_max: 1200,
-        install_snapshot_timeout: SNAPSHOT_MS,
+        install_snapshot_timeout: SNAPSHOT_TIMEOUT_MS,
         max_payload_entries: 64,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(512),
         // These entries stay in memory, and each can hold all plans.

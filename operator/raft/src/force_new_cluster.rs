@@ -14,6 +14,10 @@ use crate::rpc::{Call, Reply};
 use crate::store::{self, Location};
 use crate::{Identity, OpenError, Raft};
 
+/// Marks a pending change to a single-member cluster. It holds the replica's former identity.
+const FILE: &str = "alone.json";
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// The reason why forcing a new cluster would be unsafe.
 #[derive(Debug, thiserror::Error)]
 pub enum ForceNewClusterError {
@@ -39,16 +43,17 @@ impl Raft {
             return Err(ForceNewClusterError::OtherNames { others: others.into_iter().cloned().collect() });
         }
         // A leader without a quorum still names itself until it learns of a successor, so also check its lease.
-        if let Some(leader) = self.leader_address().filter(|_| self.is_led()) {
+        if let Some(leader) = self.leader_address()
+            && self.is_led()
+        {
             return Err(ForceNewClusterError::Led(leader));
         }
-        let asked = others.iter().map(|address| peers.ask(address, None, Call::Who, WITHIN));
-        for (address, reply) in others.iter().zip(join_all(asked).await) {
-            match reply {
-                Ok(Reply::Is(identity)) if identity.cluster_id == self.identity().cluster_id => {
-                    return Err(ForceNewClusterError::There { address: (*address).clone(), identity });
-                }
-                _ => {}
+        let calls = others.iter().map(|address| peers.ask(address, None, Call::Who, CALL_TIMEOUT));
+        for (address, reply) in others.iter().zip(join_all(calls).await) {
+            if let Ok(Reply::Is(identity)) = reply
+                && identity.cluster_id == self.identity().cluster_id
+            {
+                return Err(ForceNewClusterError::There { address: (*address).clone(), identity });
             }
         }
         Ok(())
@@ -64,18 +69,15 @@ pub fn force_new_cluster(dir: &Path, former: &Identity) -> Result<(), OpenError>
 }
 
 /// Completes a pending [`force_new_cluster`], if there is one. It is safe to call again after an interruption.
-pub(crate) fn finish(dir: &Path, own: &str) -> Result<(), OpenError> {
+pub(crate) fn finish(dir: &Path, own_address: &str) -> Result<(), OpenError> {
     let path = dir.join(FILE);
     let Ok(text) = fs::read(&path) else { return Ok(()) };
     let former: Identity = serde_json::from_slice(&text)
         .map_err(|error| OpenError::Damaged { path: path.clone(), reason: error.to_string() })?;
-    let identity = store::stand_alone(&Location::Directory(dir), &former, own)?;
+    let identity = store::stand_alone(&Location::Directory(dir), &former, own_address)?;
     identity.write(dir)?;
     let removed = fs::remove_file(&path).and_then(|()| sync_parent(&path));
     removed.map_err(|source| OpenError::Io { path, source })?;
     tracing::warn!(%former, %identity, "forced a new single-member cluster; other replicas can join it with empty data directories");
     Ok(())
 }
-
-const FILE: &str = "alone.json";
-const WITHIN: Duration = Duration::from_secs(2);

@@ -9,8 +9,12 @@ use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::lease::{holds, left};
+use crate::lease::{holds, remaining};
 use crate::{Applied, Command, ProposeError, Raft};
+
+/// If a quorum exists, it has elected another leader within this time after the lease expired.
+const MAX_ELECTION_TIME: Duration = Duration::from_millis(1500);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Proof that this replica is the leader and has applied all earlier commits. At most one replica holds a valid one.
 #[derive(Clone)]
@@ -31,28 +35,29 @@ impl Raft {
         let mut metrics = self.inner.raft.metrics();
         loop {
             let term = metrics.wait_until(|metrics| metrics.state == ServerState::Leader).await;
-            let term = term.map(|metrics| metrics.current_term).map_err(|_| ended())?;
+            let term = term.map(|metrics| metrics.current_term).map_err(|_| stopped_error())?;
             if self.is_confirmed(term).await {
                 return Ok(Leadership { raft: self.clone(), term, lapses: Arc::default() });
             }
             if self.has_failed() {
-                return Err(ended());
+                return Err(stopped_error());
             }
-            sleep(AGAIN).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 
     /// Commits an empty command in `term`. A restarted or partitioned leader still considers itself the leader until it asks a
     /// quorum. The commit also orders any unfinished proposals of an earlier `Leadership` before the new one starts.
     async fn is_confirmed(&self, term: u64) -> bool {
-        let nothing = Command::PutBlobs { blobs: BTreeMap::new() };
-        let agreed = tokio::select! {
+        let empty_command = Command::PutBlobs { blobs: BTreeMap::new() };
+        let committed = tokio::select! {
             biased;
-            agreed = self.write(nothing.fenced_to(term)) => agreed,
+            committed = self.write(empty_command.fenced_to(term)) => committed,
             // This replica may win the next election before the write fails.
             () = self.term_ended(term) => return false,
         };
-        agreed.is_ok_and(|applied| !applied.void) && holds(&self.inner.raft.metrics().borrow_watched(), term)
+        committed.is_ok_and(|applied| !applied.void)
+            && holds(&self.inner.raft.metrics().borrow_watched(), term)
     }
 
     /// Checks only the local state, without asking a quorum.
@@ -81,14 +86,14 @@ impl Leadership {
     pub async fn lapsed(&self) {
         let mut metrics = self.raft.inner.raft.metrics();
         loop {
-            let left = left(&metrics.borrow_and_update(), self.term);
-            let Some(left) = left else { return };
+            let remaining = remaining(&metrics.borrow_and_update(), self.term);
+            let Some(remaining) = remaining else { return };
             tokio::select! {
                 biased;
                 // The store has closed, which also ends the leadership.
                 changed = metrics.changed() => if changed.is_err() { return },
                 // The lease also expires while no metrics arrive.
-                () = sleep(left) => return,
+                () = sleep(remaining) => return,
             }
         }
     }
@@ -102,11 +107,11 @@ impl Leadership {
                 if !self.raft.leads_in(self.term) {
                     return false;
                 }
-                sleep(AGAIN).await;
+                sleep(RETRY_DELAY).await;
             }
             true
         };
-        let is_renewed = timeout(ELECTED, confirmed).await.unwrap_or(false);
+        let is_renewed = timeout(MAX_ELECTION_TIME, confirmed).await.unwrap_or(false);
         let lapsed = u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX);
         self.lapses.fetch_add(lapsed, Ordering::Relaxed);
         is_renewed
@@ -126,10 +131,6 @@ impl Leadership {
     }
 }
 
-fn ended() -> ProposeError {
+fn stopped_error() -> ProposeError {
     ProposeError::Stopped("raft has stopped".to_owned())
 }
-
-/// If a quorum exists, it has elected another leader within this time after the lease expired.
-const ELECTED: Duration = Duration::from_millis(1500);
-const AGAIN: Duration = Duration::from_millis(50);

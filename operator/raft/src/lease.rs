@@ -7,11 +7,11 @@ use openraft::{Instant, ServerState};
 use crate::config::Metrics;
 
 /// The lease duration. It is shorter than the time that a follower waits before it votes for another leader; see `config`.
-const LEASE: Duration = Duration::from_secs(1);
+const LEASE_DURATION: Duration = Duration::from_secs(1);
 
 /// Whether this replica holds a valid lease in `term`.
 pub fn holds(metrics: &Metrics, term: u64) -> bool {
-    left(metrics, term).is_some()
+    remaining(metrics, term).is_some()
 }
 
 /// Whether this replica holds a valid lease in its current term.
@@ -20,7 +20,7 @@ pub fn leads(metrics: &Metrics) -> bool {
 }
 
 /// Returns the time that remains of the lease in `term`, or `None` if this replica has no valid lease.
-pub fn left(metrics: &Metrics, term: u64) -> Option<Duration> {
+pub fn remaining(metrics: &Metrics, term: u64) -> Option<Duration> {
     if metrics.state != ServerState::Leader || metrics.current_term != term {
         return None;
     }
@@ -29,5 +29,5 @@ pub fn left(metrics: &Metrics, term: u64) -> Option<Duration> {
         return Some(Duration::MAX);
     }
     let since_quorum = metrics.last_quorum_acked?.elapsed();
-    LEASE.checked_sub(since_quorum).filter(|left| !left.is_zero())
+    LEASE_DURATION.checked_sub(since_quorum).filter(|remaining| !remaining.is_zero())
 }

@@ -15,12 +15,18 @@ use crate::rpc::Reply;
 use crate::store::OpenRaft;
 use crate::{Command, Identity};
 
+/// The interval at which the leader looks for a due membership change.
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
+/// A learner has caught up if it lacks at most this many entries.
+const MAX_LAG_ENTRIES: u64 = 16;
+
 /// The address of a replica that asks to join, and the channel for the reply.
 pub type Join = (String, oneshot::Sender<Reply>);
 
 /// Runs until `joins` is closed.
 pub async fn run(raft: OpenRaft, cluster_id: String, peers: Peers, mut joins: mpsc::Receiver<Join>) {
-    let mut ticks = interval(PACE);
+    let mut ticks = interval(CHECK_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
@@ -29,13 +35,13 @@ pub async fn run(raft: OpenRaft, cluster_id: String, peers: Peers, mut joins: mp
                 let Some((address, reply)) = join else { return };
                 let answer = admit(&raft, &cluster_id, address).await;
                 // A caller that disconnected will ask again.
-                _ = reply.send(answer);
+                let _ = reply.send(answer);
             }
             _ = ticks.tick() => {
                 let metrics = raft.metrics().borrow_watched().clone();
                 if let Some(change) = next_change(&metrics, &peers.own, &peers.all) {
                     tracing::info!(?change, "changing the raft membership");
-                    within(raft.change_membership(change, false)).await;
+                    try_change(raft.change_membership(change, false)).await;
                 }
             }
         }
@@ -45,10 +51,10 @@ pub async fn run(raft: OpenRaft, cluster_id: String, peers: Peers, mut joins: mp
 /// Adds a replica without a store as a learner. Its id is the index of a new log entry, so no id is ever reused.
 async fn admit(raft: &OpenRaft, cluster_id: &str, address: String) -> Reply {
     let written = raft.client_write(Command::PutBlobs { blobs: BTreeMap::new() });
-    let Some(position) = within(written).await else { return Reply::Elsewhere(leader(raft)) };
+    let Some(position) = try_change(written).await else { return Reply::Elsewhere(leader(raft)) };
     let node_id = position.log_id.index;
     let learner = BasicNode::new(&address);
-    if within(raft.add_learner(node_id, learner, false)).await.is_none() {
+    if try_change(raft.add_learner(node_id, learner, false)).await.is_none() {
         return Reply::Elsewhere(leader(raft));
     }
     tracing::info!(node_id, address, "a replica is joining");
@@ -67,7 +73,11 @@ pub fn leader_address(metrics: &Metrics) -> Option<String> {
 }
 
 /// Returns the next step towards a membership whose voters are the newest replica at each address in `all`.
-fn next_change(metrics: &Metrics, own: &str, all: &[String]) -> Option<ChangeMembers<u64, BasicNode>> {
+fn next_change(
+    metrics: &Metrics,
+    own_address: &str,
+    all: &[String],
+) -> Option<ChangeMembers<u64, BasicNode>> {
     if metrics.state != ServerState::Leader {
         return None;
     }
@@ -76,44 +86,47 @@ fn next_change(metrics: &Metrics, own: &str, all: &[String]) -> Option<ChangeMem
     if members.get_joint_config().len() > 1 {
         return Some(ChangeMembers::ReplaceAllVoters(voters));
     }
-    let moved = members.get_node(&metrics.id).is_some_and(|node| node.addr != own);
-    if moved {
-        return Some(ChangeMembers::SetNodes([(metrics.id, BasicNode::new(own))].into()));
+    let has_moved = members.get_node(&metrics.id).is_some_and(|node| node.addr != own_address);
+    if has_moved {
+        return Some(ChangeMembers::SetNodes([(metrics.id, BasicNode::new(own_address))].into()));
     }
-    superseded(members)
-        .or_else(|| replaced(members, &voters, all))
-        .or_else(|| promoted(metrics, members, voters))
+    remove_superseded_learners(members)
+        .or_else(|| remove_unlisted_voters(members, &voters, all))
+        .or_else(|| promote_learner(metrics, members, voters))
 }
 
 /// Removes learners whose address has since joined again under a newer id.
-fn superseded(members: &Membership<u64, BasicNode>) -> Option<ChangeMembers<u64, BasicNode>> {
-    let newest =
-        |address: &str| members.nodes().filter(|(_, node)| node.addr == address).map(|(id, _)| *id).max();
-    let learners = members.non_write_voter_ids();
-    let old = learners.filter(|id| {
-        members.get_node(id).and_then(|node| newest(&node.addr)).is_some_and(|newest| newest != *id)
-    });
-    let old: BTreeSet<u64> = old.collect();
-    (!old.is_empty()).then_some(ChangeMembers::RemoveNodes(old))
+fn remove_superseded_learners(members: &Membership<u64, BasicNode>) -> Option<ChangeMembers<u64, BasicNode>> {
+    let is_superseded = |id: &u64| {
+        let Some(learner) = members.get_node(id) else { return false };
+        members.nodes().any(|(other_id, other)| other.addr == learner.addr && other_id > id)
+    };
+    let superseded: BTreeSet<u64> = members.non_write_voter_ids().filter(is_superseded).collect();
+    if superseded.is_empty() { None } else { Some(ChangeMembers::RemoveNodes(superseded)) }
 }
 
 /// Removes voters whose address is not in `all`, once every address in `all` has a voter. A voter that joined after all of those
 /// stays, because this leader's list may be outdated.
-fn replaced(
+fn remove_unlisted_voters(
     members: &Membership<u64, BasicNode>,
     voters: &BTreeSet<u64>,
     all: &[String],
 ) -> Option<ChangeMembers<u64, BasicNode>> {
     let is_at = |id: &u64, address: &str| members.get_node(id).is_some_and(|node| node.addr == address);
-    let newest = all.iter().map(|address| voters.iter().filter(|id| is_at(id, address)).max());
-    let newest = *newest.collect::<Option<Vec<_>>>()?.into_iter().max()?;
-    let stays = |id: &u64| *id > newest || all.iter().any(|address| is_at(id, address));
-    let left: BTreeSet<u64> = voters.iter().copied().filter(stays).collect();
-    (left != *voters).then_some(ChangeMembers::ReplaceAllVoters(left))
+    let mut newest_listed = None;
+    for address in all {
+        let voter = voters.iter().copied().filter(|id| is_at(id, address)).max()?;
+        newest_listed = newest_listed.max(Some(voter));
+    }
+    let newest_listed = newest_listed?;
+
+    let stays = |id: &u64| *id > newest_listed || all.iter().any(|address| is_at(id, address));
+    let remaining: BTreeSet<u64> = voters.iter().copied().filter(stays).collect();
+    if remaining == *voters { None } else { Some(ChangeMembers::ReplaceAllVoters(remaining)) }
 }
 
 /// Promotes a learner that has caught up. It replaces any voter at the same address.
-fn promoted(
+fn promote_learner(
     metrics: &Metrics,
     members: &Membership<u64, BasicNode>,
     mut voters: BTreeSet<u64>,
@@ -121,7 +134,7 @@ fn promoted(
     let last = metrics.last_log_index?;
     let replicated = metrics.replication.as_ref()?;
     let has_caught_up = |id: &u64| {
-        replicated.get(id).copied().flatten().is_some_and(|matching| matching.index + BEHIND >= last)
+        replicated.get(id).copied().flatten().is_some_and(|matching| matching.index + MAX_LAG_ENTRIES >= last)
     };
     let learner = members.non_write_voter_ids().find(has_caught_up)?;
     let address = &members.get_node(&learner)?.addr;
@@ -131,8 +144,8 @@ fn promoted(
 }
 
 /// Returns `None` if the change fails or times out. It is then retried, possibly by another leader.
-async fn within<T, E: std::fmt::Display>(change: impl Future<Output = Result<T, E>>) -> Option<T> {
-    match timeout(LONGEST, change).await {
+async fn try_change<T, E: std::fmt::Display>(change: impl Future<Output = Result<T, E>>) -> Option<T> {
+    match timeout(CHANGE_TIMEOUT, change).await {
         Ok(Ok(done)) => Some(done),
         Ok(Err(error)) => {
             tracing::debug!(%error, "cannot change the raft membership");
@@ -146,11 +159,6 @@ async fn within<T, E: std::fmt::Display>(change: impl Future<Output = Result<T, 
         }
     }
 }
-
-const PACE: Duration = Duration::from_millis(200);
-const LONGEST: Duration = Duration::from_secs(5);
-/// A learner has caught up if it lacks at most this many entries.
-const BEHIND: u64 = 16;
 
 #[cfg(test)]
 mod tests {
@@ -182,9 +190,9 @@ mod tests {
     #[test]
     fn caught_up_learner_replaces_the_voter_at_its_address() {
         let nodes = [(1, "a"), (2, "b"), (3, "c"), (40, "c")];
-        let behind = metrics(&[&[1, 2, 3]], &nodes, &[(40, 100 - BEHIND - 1)]);
+        let behind = metrics(&[&[1, 2, 3]], &nodes, &[(40, 100 - MAX_LAG_ENTRIES - 1)]);
         assert_eq!(next_change(&behind, "a", &[]), None);
-        let there = metrics(&[&[1, 2, 3]], &nodes, &[(40, 100 - BEHIND)]);
+        let there = metrics(&[&[1, 2, 3]], &nodes, &[(40, 100 - MAX_LAG_ENTRIES)]);
         assert_eq!(next_change(&there, "a", &[]), Some(ChangeMembers::ReplaceAllVoters([1, 2, 40].into())));
     }
 

@@ -56,10 +56,10 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 }
 
 impl Client {
-    async fn call(&self, call: Call, within: Duration) -> Result<Reply, String> {
+    async fn call(&self, call: Call, time_limit: Duration) -> Result<Reply, String> {
         let Client { to, address, .. } = self;
         let peers = self.peers.as_ref().ok_or("this replica was started without --replicas")?;
-        let reply = peers.ask(address, Some(to.clone()), call, within).await;
+        let reply = peers.ask(address, Some(to.clone()), call, time_limit).await;
         match reply.map_err(|error| error.to_string())? {
             Reply::Is(other) => Err(format!("{address} is {other}, not {to}")),
             Reply::Empty => Err(format!("{address} has lost the store of {to}")),
@@ -85,7 +85,8 @@ impl Client {
     /// Logs only changes of reachability. openraft itself would log the failure five times per second.
     fn record_reachability(&self, failure: Option<&String>) {
         let Client { to, address, .. } = self;
-        if !self.silent.set(to.node_id, failure.is_some()) {
+        let has_changed = self.silent.set(to.node_id, failure.is_some());
+        if !has_changed {
             return;
         }
         match failure {

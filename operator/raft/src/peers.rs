@@ -44,15 +44,16 @@ impl Peers {
         address: &str,
         to: Option<Identity>,
         call: Call,
-        within: Duration,
+        time_limit: Duration,
     ) -> Result<Reply, Unreachable> {
         let answer = self.transport.call(address, encode(&Request { to, call }));
-        let answer = timeout(within, answer).await;
-        let answer = answer.map_err(|_| Unreachable(format!("timed out after {within:?}")))?;
+        let answer = timeout(time_limit, answer).await;
+        let answer = answer.map_err(|_| Unreachable(format!("timed out after {time_limit:?}")))?;
         decode(&answer?).map_err(Unreachable)
     }
 
-    pub(crate) fn founds(&self) -> bool {
+    /// Whether this is the replica that may bootstrap the cluster.
+    pub(crate) fn is_first(&self) -> bool {
         self.all.first() == Some(&self.own)
     }
 }

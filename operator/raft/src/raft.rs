@@ -21,6 +21,11 @@ use crate::rpc::{Call, Reply};
 use crate::store::{self, BeforePublish, Location, LogStore, OpenRaft, Stop, Store};
 use crate::{Applied, Command, Identity, OpenError, ProposeError, State};
 
+/// The interval at which `caught_up` asks again while no leader answers.
+const CATCH_UP_RETRY_DELAY: Duration = Duration::from_millis(100);
+/// The delay before a proposal looks for a leader again.
+const PROPOSAL_RETRY_DELAY: Duration = Duration::from_millis(5);
+
 pub struct Options {
     /// Called once with the reason if the store fails. No further commits are possible, so the process should exit and restart
     /// from disk. The last state remains readable until then.
@@ -72,7 +77,7 @@ impl Raft {
     /// The stored state is readable as soon as this returns, even before a leader is elected.
     pub async fn open(dir: &Path, options: Options) -> Result<Raft, OpenError> {
         std::fs::create_dir_all(dir).map_err(|source| OpenError::Io { path: dir.to_owned(), source })?;
-        let expected = identify(dir)?;
+        let expected = read_identity(dir)?;
         if expected.is_none() && !dir.join(store::FILE).exists() {
             store::make(&Location::Directory(dir), &Identity::new_cluster())?;
         }
@@ -98,7 +103,7 @@ impl Raft {
         if identity.is_founder() {
             initialize(&raft, identity.node_id, peers.as_ref()).await?;
         }
-        tokio::spawn(tell_when_failed(raft.metrics(), on_fatal));
+        tokio::spawn(report_fatal_error(raft.metrics(), on_fatal));
         let joins = peers.as_ref().map(|peers| {
             let (joins, joining) = mpsc::channel(1);
             let cluster_id = identity.cluster_id.clone();
@@ -139,7 +144,7 @@ impl Raft {
                 }
                 other => return other,
             }
-            self.somebody_leads(deadline).await?;
+            self.wait_for_leader(deadline).await?;
         }
     }
 
@@ -167,7 +172,7 @@ impl Raft {
         };
         match response {
             Ok(response) => {
-                self.cut_a_large_log().await;
+                self.compact_large_log().await;
                 Ok(response.data)
             }
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => {
@@ -181,20 +186,22 @@ impl Raft {
 
     /// Waits until this replica learns of a later term, or until raft has stopped.
     pub(crate) async fn term_ended(&self, term: u64) {
-        drop(self.inner.raft.metrics().wait_until(|metrics| metrics.current_term > term).await);
+        let mut metrics = self.inner.raft.metrics();
+        let _ = metrics.wait_until(|metrics| metrics.current_term > term).await;
     }
 
     /// Sends `command` to the leader. Returns `None` if no leader is known, or if the called replica is not the leader.
     async fn forward(&self, command: &Command, deadline: Instant) -> Result<Option<Applied>, ProposeError> {
-        let (Some((to, leader)), Some(peers)) = (self.leader(), &self.inner.peers) else { return Ok(None) };
-        let unreached = |reason: String| ProposeError::Unreachable { leader: leader.clone(), reason };
-        let within = deadline.saturating_duration_since(Instant::now());
-        let reply = peers.ask(&leader, Some(to), Call::Propose(command.clone()), within).await;
-        match reply.map_err(|error| unreached(error.to_string()))? {
+        let Some((to, leader)) = self.leader() else { return Ok(None) };
+        let Some(peers) = &self.inner.peers else { return Ok(None) };
+        let unreachable = |reason: String| ProposeError::Unreachable { leader: leader.clone(), reason };
+        let time_limit = deadline.saturating_duration_since(Instant::now());
+        let reply = peers.ask(&leader, Some(to), Call::Propose(command.clone()), time_limit).await;
+        match reply.map_err(|error| unreachable(error.to_string()))? {
             Reply::Proposed(applied) => Ok(Some(applied)),
             Reply::Elsewhere(_) | Reply::Empty | Reply::Is(_) => Ok(None),
-            Reply::Refused(reason) => Err(unreached(reason)),
-            reply => Err(unreached(format!("unexpected reply {reply:?}"))),
+            Reply::Refused(reason) => Err(unreachable(reason)),
+            reply => Err(unreachable(format!("unexpected reply {reply:?}"))),
         }
     }
 
@@ -206,8 +213,9 @@ impl Raft {
     pub fn leader(&self) -> Option<(Identity, String)> {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched();
-        let Identity { cluster_id, .. } = self.identity().clone();
-        Some((Identity { cluster_id, node_id: metrics.current_leader? }, leader_address(&metrics)?))
+        let node_id = metrics.current_leader?;
+        let address = leader_address(&metrics)?;
+        Some((Identity { cluster_id: self.identity().cluster_id.clone(), node_id }, address))
     }
 
     /// Returns the leader's address, as far as this replica knows it. A single replica has no address.
@@ -242,19 +250,19 @@ impl Raft {
     /// Waits until this replica has applied everything that was committed before the call.
     pub async fn caught_up(&self) {
         loop {
-            if let Some(index) = self.agreed().await {
+            if let Some(index) = self.leader_commit_index().await {
                 let mut metrics = self.inner.raft.metrics();
                 let applied = metrics.wait_until(|metrics| metrics.last_applied.map(|at| at.index) >= index);
                 // An error means that raft has stopped, so there is nothing to wait for.
-                drop(applied.await);
+                let _ = applied.await;
                 return;
             }
-            sleep(SLOWLY).await;
+            sleep(CATCH_UP_RETRY_DELAY).await;
         }
     }
 
     /// Asks the leader for its commit index. The outer `None` means that no leader answered.
-    async fn agreed(&self) -> Option<Option<u64>> {
+    async fn leader_commit_index(&self) -> Option<Option<u64>> {
         if let Some(index) = self.confirmed_commit_index().await {
             return Some(Some(index));
         }
@@ -312,19 +320,19 @@ impl Raft {
     }
 
     /// Waits until any replica is the leader.
-    async fn somebody_leads(&self, deadline: Instant) -> Result<(), ProposeError> {
+    async fn wait_for_leader(&self, deadline: Instant) -> Result<(), ProposeError> {
         // Avoid a busy loop: the metrics can be briefly ahead of openraft's core, or the leader may just have failed.
-        sleep(AGAIN).await;
-        let nobody = || ProposeError::NoLeader(self.inner.propose_timeout);
+        sleep(PROPOSAL_RETRY_DELAY).await;
+        let no_leader = || ProposeError::NoLeader(self.inner.propose_timeout);
         // A known leader that is no longer at its address would satisfy the wait below forever.
         if Instant::now() >= deadline {
-            return Err(nobody());
+            return Err(no_leader());
         }
         let mut metrics = self.inner.raft.metrics();
         match timeout_at(deadline, metrics.wait_until(|metrics| metrics.current_leader.is_some())).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) => Err(ProposeError::Stopped("raft has stopped".to_owned())),
-            Err(_) => Err(nobody()),
+            Err(_) => Err(no_leader()),
         }
     }
 
@@ -333,7 +341,7 @@ impl Raft {
     }
 
     /// Triggers a snapshot if the log is large. openraft's own policy counts only entries, and each can have megabytes.
-    pub(crate) async fn cut_a_large_log(&self) {
+    pub(crate) async fn compact_large_log(&self) {
         if self.inner.log.bytes() > LOG_BYTES
             && let Err(error) = self.inner.raft.trigger().snapshot().await
         {
@@ -343,21 +351,21 @@ impl Raft {
 }
 
 /// Reads `identity.json`, and fails if the log that belongs to it is missing.
-fn identify(dir: &Path) -> Result<Option<Identity>, OpenError> {
+fn read_identity(dir: &Path) -> Result<Option<Identity>, OpenError> {
     let identity = Identity::read(dir)?;
     match identity {
         Some(lost) if !dir.join(store::FILE).exists() => {
             Err(OpenError::LogLost { dir: dir.to_owned(), cluster_id: lost.cluster_id })
         }
-        found => Ok(found),
+        other => Ok(other),
     }
 }
 
 /// Initializes a single-voter cluster. Does nothing if the store is already initialized.
 async fn initialize(raft: &OpenRaft, node_id: u64, peers: Option<&Peers>) -> Result<(), OpenError> {
     // A replica without peers has no address.
-    let own = BasicNode::new(peers.map_or("", |peers| &peers.own));
-    match raft.initialize(BTreeMap::from([(node_id, own)])).await {
+    let node = BasicNode::new(peers.map_or("", |peers| &peers.own));
+    match raft.initialize(BTreeMap::from([(node_id, node)])).await {
         Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
         // The core writes its vote while this request waits. If that fails, `on_fatal` reports it, as for any later write.
         Err(RaftError::Fatal(_)) => Ok(()),
@@ -365,15 +373,10 @@ async fn initialize(raft: &OpenRaft, node_id: u64, peers: Option<&Peers>) -> Res
     }
 }
 
-async fn tell_when_failed(mut metrics: MetricsReceiver, on_fatal: Box<dyn FnOnce(String) + Send>) {
+async fn report_fatal_error(mut metrics: MetricsReceiver, on_fatal: Box<dyn FnOnce(String) + Send>) {
     let Ok(last) = metrics.wait_until(|metrics| metrics.running_state.is_err()).await else { return };
     match last.running_state {
         Ok(()) | Err(Fatal::Stopped) => {}
         Err(reason) => on_fatal(reason.to_string()),
     }
 }
-
-/// The interval at which `caught_up` asks again while no leader answers.
-const SLOWLY: Duration = Duration::from_millis(100);
-/// The delay before a proposal looks for a leader again.
-const AGAIN: Duration = Duration::from_millis(5);

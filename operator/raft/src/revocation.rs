@@ -35,16 +35,16 @@ impl State {
 
     /// Returns each revocation with its node's name.
     pub fn revocations(&self) -> impl Iterator<Item = (&str, Revocation)> {
-        let all = self.blobs.range(REVOKED.to_owned()..);
-        all.map_while(|(key, bytes)| Some((key.strip_prefix(REVOKED)?, Revocation::decode(bytes))))
+        let blobs = self.blobs.range(KEY_PREFIX.to_owned()..);
+        blobs.map_while(|(key, bytes)| Some((key.strip_prefix(KEY_PREFIX)?, Revocation::decode(bytes))))
     }
 }
 
 fn key(node: &str) -> String {
-    format!("{REVOKED}{node}")
+    format!("{KEY_PREFIX}{node}")
 }
 
-const REVOKED: &str = "revoked/";
+const KEY_PREFIX: &str = "revoked/";
 
 #[cfg(test)]
 mod tests {

@@ -43,7 +43,7 @@ impl Raft {
                 };
                 // The last entries stay in the log however large they are, so do not retry the compaction on every heartbeat.
                 if !is_heartbeat && result.is_ok() {
-                    self.cut_a_large_log().await;
+                    self.compact_large_log().await;
                 }
                 Reply::Append(Appended::from_result(result, last_sent))
             }

@@ -11,11 +11,11 @@ use rand::{SeedableRng, TryRng};
 
 /// Seeds the random numbers of all elections on this thread.
 pub fn seed(seed: u64) {
-    DRAWN.with_borrow_mut(|drawn| *drawn = Some(SmallRng::seed_from_u64(seed)));
+    SEEDED_RNG.with_borrow_mut(|rng| *rng = Some(SmallRng::seed_from_u64(seed)));
 }
 
 thread_local! {
-    static DRAWN: RefCell<Option<SmallRng>> = const { RefCell::new(None) };
+    static SEEDED_RNG: RefCell<Option<SmallRng>> = const { RefCell::new(None) };
 }
 
 /// The tokio runtime with a seeded random number generator.
@@ -33,8 +33,8 @@ impl TryRng for Drawn {
     }
 
     fn try_next_u64(&mut self) -> Result<u64, Infallible> {
-        DRAWN.with_borrow_mut(|drawn| match drawn {
-            Some(drawn) => drawn.try_next_u64(),
+        SEEDED_RNG.with_borrow_mut(|rng| match rng {
+            Some(rng) => rng.try_next_u64(),
             None => rand::rng().try_next_u64(),
         })
     }

@@ -117,6 +117,7 @@ impl State {
         state
     }
 
+    /// Applies a command that is neither fenced nor chunked. Returns true if the state changed.
     fn change(&mut self, command: Command, term: u64, index: u64, touched: &mut BTreeSet<String>) -> bool {
         match command {
             Command::PutPlans { classes, node_class, rings, blobs } => {
@@ -129,24 +130,31 @@ impl State {
                 let plan = |class: ClassPlan| Plan { sets: class.sets, ..Plan::new(class.plan) };
                 let classes = classes.into_iter().map(|(key, class)| (key, plan(class))).collect();
                 let sets = sets.into_iter().map(|(name, bytes)| (name, SetManifest::new(bytes))).collect();
-                let changes = [
-                    replace(&mut self.classes, classes),
-                    replace(&mut self.node_class, node_class),
-                    replace(&mut self.sets, sets),
-                    std::mem::replace(&mut self.rings, rings.clone()) != rings,
-                ];
+                let classes_changed = replace(&mut self.classes, classes);
+                let nodes_changed = replace(&mut self.node_class, node_class);
+                let sets_changed = replace(&mut self.sets, sets);
+                let rings_changed = self.rings != rings;
+                self.rings = rings;
+
                 // Unchanged plans keep their epoch, so recompiling after a restart sends no updates.
-                let is_news = changes.contains(&true) || self.epoch.index == 0;
-                if is_news {
+                let is_new_epoch = classes_changed
+                    || nodes_changed
+                    || sets_changed
+                    || rings_changed
+                    || self.epoch.index == 0;
+                if is_new_epoch {
                     self.epoch = Epoch { term, index, ..self.epoch };
                 }
-                let put = self.put(blobs, touched);
-                self.drop_shards(touched) || put || is_news
+                let blobs_changed = self.put(blobs, touched);
+                let shards_dropped = self.drop_shards(touched);
+                is_new_epoch || blobs_changed || shards_dropped
             }
             Command::PutBlob { key, bytes } => self.put([(key, bytes)].into(), touched),
             Command::RemoveBlob { key } => self.remove(vec![key], touched),
             Command::PutBlobs { blobs } => self.put(blobs, touched),
-            Command::TermFenced { .. } | Command::Whole { .. } => unreachable!("what was agreed on is none"),
+            Command::TermFenced { .. } | Command::Whole { .. } => {
+                unreachable!("`apply` has unwrapped the command")
+            }
             Command::Recover { seen_incarnation } => {
                 let incarnation = self.epoch.incarnation.max(seen_incarnation).saturating_add(1);
                 self.epoch = Epoch { incarnation, term, index };
@@ -154,49 +162,54 @@ impl State {
             }
             Command::TakeToken { number, by, until, now } => {
                 // The scan for expired tokens is linear, so run it less often as the table grows.
-                let is_due = index.is_multiple_of(1 + self.blobs.size() as u64 / 32);
-                let is_over =
-                    |taken: &Bytes| taken.first_chunk().is_none_or(|until| u64::from_be_bytes(*until) <= now);
-                let tokens =
-                    self.blobs.range(TOKEN.to_owned()..).take_while(|(key, _)| key.starts_with(TOKEN));
-                let over = tokens.take_while(|_| is_due).filter(|(_, taken)| is_over(taken));
-                let over = over.map(|(key, _)| key.clone()).collect();
-                let forgotten = self.remove(over, touched);
-                let taken = [until.to_be_bytes().as_slice(), &by.0].concat();
-                self.put([(token_key(&number), taken.into())].into(), touched) || forgotten
+                let is_scan_due = index.is_multiple_of(1 + self.blobs.size() as u64 / 32);
+                let has_removed = is_scan_due && self.remove_expired_tokens(now, touched);
+                let record = [until.to_be_bytes().as_slice(), &by.0].concat();
+                let has_added = self.put([(token_key(&number), record.into())].into(), touched);
+                has_added || has_removed
             }
         }
+    }
+
+    /// Returns true if there were any. `now` is in Unix seconds.
+    fn remove_expired_tokens(&mut self, now: u64, touched: &mut BTreeSet<String>) -> bool {
+        let is_expired =
+            |record: &Bytes| record.first_chunk().is_none_or(|until| u64::from_be_bytes(*until) <= now);
+        let tokens =
+            self.blobs.range(TOKEN_PREFIX.to_owned()..).take_while(|(key, _)| key.starts_with(TOKEN_PREFIX));
+        let expired = tokens.filter(|(_, record)| is_expired(record)).map(|(key, _)| key.clone()).collect();
+        self.remove(expired, touched)
     }
 
     /// Returns true if any blob is new or changed.
     fn put(&mut self, mut blobs: BTreeMap<String, Bytes>, touched: &mut BTreeSet<String>) -> bool {
         blobs.retain(|key, bytes| self.blobs.get(key) != Some(bytes));
-        let changes = !blobs.is_empty();
+        let has_changed = !blobs.is_empty();
         for (key, bytes) in blobs {
             touched.insert(key.clone());
             self.blobs.insert_mut(key, bytes);
         }
-        changes
+        has_changed
     }
 
     /// Returns true if any of the keys existed.
     pub(crate) fn remove(&mut self, mut keys: Vec<String>, touched: &mut BTreeSet<String>) -> bool {
         keys.retain(|key| self.blobs.remove_mut(key));
-        let changes = !keys.is_empty();
+        let has_changed = !keys.is_empty();
         touched.extend(keys);
-        changes
+        has_changed
     }
 
     /// Removes the shards that no manifest refers to. Returns true if there were any.
     fn drop_shards(&mut self, touched: &mut BTreeSet<String>) -> bool {
-        if !self.blobs.keys().any(|key| key.starts_with(SHARD)) {
+        if !self.blobs.keys().any(|key| key.starts_with(SHARD_PREFIX)) {
             return false;
         }
         let kept = self.blobs.iter().filter(|(key, _)| key.starts_with(KEPT_SET)).map(|(_, bytes)| bytes);
         let manifests = self.sets.values().map(|set| &set.bytes).chain(kept);
         let shards = manifests.filter_map(|bytes| Manifest::decode(bytes).ok()).flat_map(|set| set.shards);
         let used: BTreeSet<String> = shards.map(shard_key).collect();
-        let unused = self.blobs.keys().filter(|key| key.starts_with(SHARD) && !used.contains(*key));
+        let unused = self.blobs.keys().filter(|key| key.starts_with(SHARD_PREFIX) && !used.contains(*key));
         self.remove(unused.cloned().collect(), touched)
     }
 }
@@ -212,7 +225,7 @@ fn replace<T: PartialEq>(shared: &mut Arc<T>, value: T) -> bool {
 
 /// Returns the blob key of a shard.
 pub fn shard_key(hash: Hash) -> String {
-    format!("{SHARD}{}", hash.to_hex())
+    format!("{SHARD_PREFIX}{}", hash.to_hex())
 }
 
 /// Returns the key in [`State::sets`] for earlier contents of a set, which some nodes keep.
@@ -227,10 +240,10 @@ pub fn set_name(key: &str) -> &str {
 
 /// Returns the blob key of a used token. The value is the expiry time in big-endian Unix seconds, followed by the request's hash.
 fn token_key(number: &[u8; 16]) -> String {
-    format!("{TOKEN}{}", hex::encode(number))
+    format!("{TOKEN_PREFIX}{}", hex::encode(number))
 }
 
-const TOKEN: &str = "token/";
+const TOKEN_PREFIX: &str = "token/";
 
 /// The key prefix for manifests of sets that no plan uses, but whose shards must be retained.
 pub const KEPT_SET: &str = "kept-set/";
@@ -238,7 +251,7 @@ pub const KEPT_SET: &str = "kept-set/";
 /// The blob key of the plan signing key, which all replicas share. Only the permissions of the store's file protect it.
 pub const SIGNER: &str = "signer";
 
-const SHARD: &str = "shard/";
+const SHARD_PREFIX: &str = "shard/";
 
 impl Command {
     /// Whether the command uses a token that a different request has already used.

@@ -46,7 +46,7 @@ pub struct Store {
 
 pub const FILE: &str = "raft.redb";
 /// The temporary directory in which a new store is created.
-const BEGUN: &str = "begun";
+const STAGING_DIR: &str = "begun";
 
 pub enum Location<'a> {
     Directory(&'a Path),
@@ -55,9 +55,9 @@ pub enum Location<'a> {
 }
 
 /// Loads the store into memory and starts the writer. A file without an identity gets `expected` or a new one.
-pub fn open(place: &Location, expected: Option<&Identity>) -> Result<Store, OpenError> {
-    let (db, loaded) = read(place, expected)?;
-    let (writer, stop) = match place {
+pub fn open(location: &Location, expected: Option<&Identity>) -> Result<Store, OpenError> {
+    let (db, loaded) = read(location, expected)?;
+    let (writer, stop) = match location {
         Location::Directory(_) => writer::start(db),
         #[cfg(feature = "simulation")]
         Location::Simulated(disk) => writer::start_simulated(db, disk.clone()),
@@ -72,15 +72,17 @@ pub fn open(place: &Location, expected: Option<&Identity>) -> Result<Store, Open
     })
 }
 
-pub fn read(place: &Location, expected: Option<&Identity>) -> Result<(Database, Loaded), OpenError> {
-    let path = place.path();
-    let db = place.open()?;
+pub fn read(location: &Location, expected: Option<&Identity>) -> Result<(Database, Loaded), OpenError> {
+    let path = location.path();
+    let db = location.open()?;
     let loaded = load(&db, expected).map_err(|error| unreadable(&path, &error))?;
     let identity = &loaded.identity;
-    if let Some(found) = expected.filter(|expected| *expected != identity) {
+    if let Some(in_identity_file) = expected
+        && in_identity_file != identity
+    {
         return Err(OpenError::ForeignIdentity {
             dir: path.with_file_name(""),
-            found: found.to_string(),
+            found: in_identity_file.to_string(),
             expected: identity.to_string(),
         });
     }
@@ -131,17 +133,17 @@ impl Location<'_> {
 
 /// Atomically creates the store of a replica with this identity. A partial file would be mistaken for a store and would have no
 /// identity.
-pub fn make(place: &Location, identity: &Identity) -> Result<(), OpenError> {
-    match place {
+pub fn make(location: &Location, identity: &Identity) -> Result<(), OpenError> {
+    match location {
         Location::Directory(dir) => create(dir, identity, |_| Ok(())),
         #[cfg(feature = "simulation")]
-        Location::Simulated(_) => read(place, Some(identity)).map(drop),
+        Location::Simulated(_) => read(location, Some(identity)).map(drop),
     }
 }
 
-/// Atomically replaces the store in `dir` with one that has this state, and one member at the address `own`.
-pub fn restore(dir: &Path, identity: &Identity, state: &State, own: &str) -> Result<(), OpenError> {
-    create(dir, identity, |db| tables::seed(db, identity.node_id, state, own))
+/// Atomically replaces the store in `dir` with one that has this state, and one member at `own_address`.
+pub fn restore(dir: &Path, identity: &Identity, state: &State, own_address: &str) -> Result<(), OpenError> {
+    create(dir, identity, |db| tables::seed(db, identity.node_id, state, own_address))
 }
 
 fn create(
@@ -149,25 +151,30 @@ fn create(
     identity: &Identity,
     fill: impl FnOnce(&Database) -> Result<(), codec::Error>,
 ) -> Result<(), OpenError> {
-    let (begun, path) = (dir.join(BEGUN), dir.join(FILE));
+    let staging = dir.join(STAGING_DIR);
+    let path = dir.join(FILE);
     let failed = |source| OpenError::Io { path: path.clone(), source };
-    make_empty(&begun).map_err(failed)?;
-    fill(&read(&Location::Directory(&begun), Some(identity))?.0)
-        .map_err(|error| unreadable(&path, &error))?;
-    fs::rename(begun.join(FILE), &path).map_err(failed)?;
-    fs::remove_dir(&begun).and_then(|()| sync_parent(&path)).map_err(failed)
+    make_empty(&staging).map_err(failed)?;
+
+    let (db, _) = read(&Location::Directory(&staging), Some(identity))?;
+    fill(&db).map_err(|error| unreadable(&path, &error))?;
+    drop(db);
+
+    fs::rename(staging.join(FILE), &path).map_err(failed)?;
+    fs::remove_dir(&staging).and_then(|()| sync_parent(&path)).map_err(failed)
 }
 
 /// Makes the replica `former` the only member of a new cluster, unless that has already happened.
-pub fn stand_alone(place: &Location, former: &Identity, own: &str) -> Result<Identity, OpenError> {
-    let db = place.open()?;
+pub fn stand_alone(location: &Location, former: &Identity, own_address: &str) -> Result<Identity, OpenError> {
+    let db = location.open()?;
     load(&db, Some(former))
-        .and_then(|_| tables::stand_alone(&db, former, own))
-        .map_err(|error| unreadable(&place.path(), &error))
+        .and_then(|_| tables::stand_alone(&db, former, own_address))
+        .map_err(|error| unreadable(&location.path(), &error))
 }
 
 fn unreadable(path: &Path, error: &codec::Error) -> OpenError {
-    let (path, reason) = (path.to_owned(), error.to_string());
+    let path = path.to_owned();
+    let reason = error.to_string();
     match error {
         codec::Error::Later { .. } => OpenError::Later { path, reason },
         _ => OpenError::Damaged { path, reason },

@@ -28,12 +28,12 @@ impl Successors {
 impl State {
     /// Returns the plan that is active at `now`, and its remaining successors with their activation times in Unix milliseconds.
     pub fn succession<'a>(&'a self, plan: &'a Plan, now: i64) -> (&'a Plan, Vec<(i64, &'a Plan)>) {
-        let Some(all) = self.blob::<Successors>() else { return (plan, Vec::new()) };
-        let named = all.0.get(&plan.hash).map_or(&[][..], Vec::as_slice);
+        let Some(successors) = self.blob::<Successors>() else { return (plan, Vec::new()) };
+        let classes = successors.0.get(&plan.hash).map_or(&[][..], Vec::as_slice);
         // An older leader that does not know successors removes their classes but leaves this blob.
-        let known = named.iter().map_while(|(at, class)| Some((*at, self.classes.get(class)?)));
-        let (over, ahead): (Vec<_>, Vec<_>) = known.partition(|(at, _)| *at <= now);
-        (over.last().map_or(plan, |(_, successor)| successor), ahead)
+        let known = classes.iter().map_while(|(at, class)| Some((*at, self.classes.get(class)?)));
+        let (begun, upcoming): (Vec<_>, Vec<_>) = known.partition(|(at, _)| *at <= now);
+        (begun.last().map_or(plan, |(_, successor)| successor), upcoming)
     }
 }
 

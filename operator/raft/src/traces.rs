@@ -33,7 +33,7 @@ impl Traces {
     }
 
     fn of(&self, class: &ClassKey, node: &str) -> Vec<String> {
-        if place(node) > self.up_to {
+        if node_hash(node) > self.up_to {
             return Vec::new();
         }
         self.classes.get(class).cloned().unwrap_or_default()
@@ -48,9 +48,9 @@ impl State {
     }
 }
 
-fn place(node: &str) -> u64 {
+fn node_hash(node: &str) -> u64 {
     let Hash(bytes) = Hash::of(node.as_bytes());
-    bytes.iter().take(8).fold(0, |place, byte| place << 8 | u64::from(*byte))
+    bytes.iter().take(8).fold(0, |hash, byte| (hash << 8) | u64::from(*byte))
 }
 
 #[cfg(test)]

@@ -54,17 +54,20 @@ impl StoredSnapshot {
 
 impl Machine {
     pub(super) fn apply(&mut self, entry: Entry, changes: &mut Changes) -> Applied {
-        let at = entry.log_id;
-        self.applied = Some(at);
+        let log_id = entry.log_id;
+        self.applied = Some(log_id);
         let mut void = false;
         match entry.payload {
             EntryPayload::Blank => {}
             EntryPayload::Normal(command) => {
                 let state = Arc::make_mut(&mut self.state);
-                let outcome = state.apply(command, at.leader_id.term, at.index, &mut changes.blobs);
-                (void, changes.any) = (outcome.void, changes.any || outcome.changed);
+                let outcome = state.apply(command, log_id.leader_id.term, log_id.index, &mut changes.blobs);
+                void = outcome.void;
+                changes.any |= outcome.changed;
             }
-            EntryPayload::Membership(membership) => self.membership = Membership::new(Some(at), membership),
+            EntryPayload::Membership(membership) => {
+                self.membership = Membership::new(Some(log_id), membership)
+            }
         }
         Applied { epoch: self.state.epoch, void }
     }

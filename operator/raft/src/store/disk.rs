@@ -11,7 +11,7 @@ use redb::{BackendError, Database, StorageBackend};
 use crate::seeded_runtime::Drawn;
 
 /// The unit of atomic writes, in bytes.
-const SECTOR: usize = 512;
+const SECTOR_BYTES: usize = 512;
 
 /// A disk that outlives the replica that uses it.
 #[derive(Clone, Debug, Default)]
@@ -111,10 +111,11 @@ impl Image {
             self.synced.resize(self.cached.len(), 0);
         }
         for (start, data) in self.unsynced.drain(..) {
-            for (at, sector) in (start..).step_by(SECTOR).zip(data.chunks(SECTOR)) {
-                let room = self.synced.get_mut(at..at + sector.len());
-                if let Some(room) = room.filter(|_| Drawn.random_bool(0.5)) {
-                    room.copy_from_slice(sector);
+            for (at, sector) in (start..).step_by(SECTOR_BYTES).zip(data.chunks(SECTOR_BYTES)) {
+                if let Some(target) = self.synced.get_mut(at..at + sector.len())
+                    && Drawn.random_bool(0.5)
+                {
+                    target.copy_from_slice(sector);
                 }
             }
         }
@@ -137,8 +138,8 @@ impl StorageBackend for Open {
     fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let image = self.image()?;
         let start = usize::try_from(offset).map_err(io::Error::other)?;
-        let found = image.cached.get(start..start + out.len());
-        out.copy_from_slice(found.ok_or(io::Error::from(io::ErrorKind::UnexpectedEof))?);
+        let stored = image.cached.get(start..start + out.len());
+        out.copy_from_slice(stored.ok_or(io::Error::from(io::ErrorKind::UnexpectedEof))?);
         Ok(())
     }
 
@@ -166,8 +167,8 @@ impl StorageBackend for Open {
     fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let mut image = self.image()?;
         let start = usize::try_from(offset).map_err(io::Error::other)?;
-        let room = image.cached.get_mut(start..start + data.len());
-        room.ok_or(io::Error::from(io::ErrorKind::UnexpectedEof))?.copy_from_slice(data);
+        let target = image.cached.get_mut(start..start + data.len());
+        target.ok_or(io::Error::from(io::ErrorKind::UnexpectedEof))?.copy_from_slice(data);
         image.unsynced.push((start, data.to_vec()));
         Ok(())
     }

@@ -16,7 +16,7 @@ use super::writer::{Done, Op, Writer};
 use crate::config::{Entry, LogId, SnapshotMeta, TypeConfig, Vote};
 
 /// The size limit of one replication batch, in bytes.
-const BATCH: usize = 4 << 20;
+const MAX_BATCH_BYTES: usize = 4 << 20;
 
 #[derive(Clone)]
 pub struct LogStore {
@@ -67,16 +67,21 @@ impl RaftLogReader<TypeConfig> for LogStore {
         Ok(self.lock().vote)
     }
 
-    /// Returns the entries for one append call: the first entry, and as many more as fit into [`BATCH`].
+    /// Returns the entries for an append call: the first entry, and as many more as fit into [`MAX_BATCH_BYTES`].
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        let (log, mut bytes) = (self.lock(), 0);
-        let fitting = log.entries.range(start..end).take_while(|(index, entry)| {
+        let log = self.lock();
+        let mut batch = Vec::new();
+        let mut bytes = 0;
+        for (index, entry) in log.entries.range(start..end) {
             if let EntryPayload::Normal(command) = &entry.payload {
                 bytes += command.size();
             }
-            **index == start || bytes <= BATCH
-        });
-        Ok(fitting.map(|(_, entry)| entry.clone()).collect())
+            if *index != start && bytes > MAX_BATCH_BYTES {
+                break;
+            }
+            batch.push(entry.clone());
+        }
+        Ok(batch)
     }
 }
 

@@ -45,12 +45,12 @@ impl StateMachine {
     }
 
     /// Publishes a state. Call it only after the state is on disk.
-    fn take_over(&mut self, machine: Machine) {
+    fn publish_machine(&mut self, machine: Machine) {
         let state = machine.state.clone();
         self.machine = machine;
-        self.publish.send_if_modified(|shown| {
-            let changed = !Arc::ptr_eq(shown, &state);
-            *shown = state;
+        self.publish.send_if_modified(|published| {
+            let changed = !Arc::ptr_eq(published, &state);
+            *published = state;
             changed
         });
     }
@@ -88,7 +88,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         {
             before_publish(after.state.clone()).await;
         }
-        self.take_over(after);
+        self.publish_machine(after);
         // A proposal returns only when its result is on disk and visible to readers.
         for (responder, applied) in responses {
             responder.send(applied);
@@ -112,7 +112,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let op = Op::Install { machine: machine.clone(), snapshot: snapshot.clone() };
         self.writer.write(op).await?;
         set(&self.snapshot, snapshot);
-        self.take_over(machine);
+        self.publish_machine(machine);
         Ok(())
     }
 

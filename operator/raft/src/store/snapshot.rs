@@ -21,14 +21,14 @@ pub fn encode(state: &State) -> Vec<u8> {
 pub fn decode(bytes: &[u8]) -> Result<State, Error> {
     match bytes.strip_prefix(&VERSION) {
         Some(state) => codec::decode("snapshot", state),
-        None => codec::decode::<First>("snapshot", bytes).map(State::from),
+        None => codec::decode::<Version1>("snapshot", bytes).map(State::from),
     }
 }
 
 /// Version 1, which predates address sets.
 #[derive(Deserialize)]
 #[cfg_attr(test, derive(serde::Serialize))]
-struct First {
+struct Version1 {
     epoch: Epoch,
     classes: BTreeMap<ClassKey, (Hash, Bytes)>,
     node_class: BTreeMap<String, ClassKey>,
@@ -36,9 +36,9 @@ struct First {
     blobs: BTreeMap<String, Bytes>,
 }
 
-impl From<First> for State {
-    fn from(first: First) -> State {
-        let First { epoch, classes, node_class, rings, blobs } = first;
+impl From<Version1> for State {
+    fn from(first: Version1) -> State {
+        let Version1 { epoch, classes, node_class, rings, blobs } = first;
         let plan = |(hash, bytes)| Plan { hash, bytes, sets: Vec::new() };
         State {
             epoch,
@@ -78,7 +78,7 @@ mod tests {
     #[test]
     fn version_1_snapshot_is_readable() {
         let State { epoch, classes, node_class, rings, blobs, sets: _, .. } = state();
-        let first = First {
+        let first = Version1 {
             epoch,
             classes: classes
                 .iter()

@@ -38,7 +38,7 @@ pub fn load(db: &Database, expected: Option<&Identity>) -> Result<Loaded, Error>
     let identity = identify(db, expected)?;
     let txn = db.begin_read()?;
     let meta = txn.open_table(META)?;
-    let get = |key: &'static str| meta.get(key).map(|found| found.map(|value| value.value().to_vec()));
+    let get = |key: &'static str| meta.get(key).map(|stored| stored.map(|value| value.value().to_vec()));
     let mut entries = BTreeMap::new();
     let mut bytes = 0;
     for item in txn.open_table(LOG)?.iter()? {
@@ -50,11 +50,14 @@ pub fn load(db: &Database, expected: Option<&Identity>) -> Result<Loaded, Error>
     let state = State {
         epoch: decode_or(get("epoch")?, "epoch", State::default().epoch)?,
         rings: get("rings")?.unwrap_or_default().into(),
-        classes: Arc::new(plans(strings(&txn, CLASSES)?, &strings(&txn, CLASS_SETS)?)?),
+        classes: Arc::new(plans(read_table(&txn, CLASSES)?, &read_table(&txn, CLASS_SETS)?)?),
         node_class: Arc::new(nodes(&txn.open_table(NODES)?)?),
-        blobs: strings(&txn, BLOBS)?.into_iter().collect(),
+        blobs: read_table(&txn, BLOBS)?.into_iter().collect(),
         sets: Arc::new(
-            strings(&txn, SETS)?.into_iter().map(|(name, bytes)| (name, SetManifest::new(bytes))).collect(),
+            read_table(&txn, SETS)?
+                .into_iter()
+                .map(|(name, bytes)| (name, SetManifest::new(bytes)))
+                .collect(),
         ),
         step: Step::default(),
         read: BlobCache::default(),
@@ -131,9 +134,9 @@ pub fn put_machine<'k>(
         let mut table = txn.open_table(BLOBS)?;
         for key in blobs {
             match state.blobs.get(key) {
-                Some(bytes) => _ = table.insert(key.as_str(), &**bytes)?,
-                None => _ = table.remove(key.as_str())?,
-            }
+                Some(bytes) => table.insert(key.as_str(), &**bytes)?,
+                None => table.remove(key.as_str())?,
+            };
         }
     }
     if !Arc::ptr_eq(&before.sets, &state.sets) {
@@ -169,14 +172,14 @@ fn clear_machine(txn: &WriteTransaction) -> Result<(), Error> {
 
 /// Installs a received snapshot that is ahead of the state machine, after a crash interrupted the installation. Returns true if
 /// there was one.
-pub fn install_received(db: &Database, found: &Loaded) -> Result<bool, Error> {
-    let Some(snapshot) = &found.snapshot else { return Ok(false) };
-    let Some(last) = snapshot.meta.last_log_id.filter(|last| Some(*last) > found.machine.applied) else {
+pub fn install_received(db: &Database, loaded: &Loaded) -> Result<bool, Error> {
+    let Some(snapshot) = &loaded.snapshot else { return Ok(false) };
+    let Some(last) = snapshot.meta.last_log_id.filter(|last| Some(*last) > loaded.machine.applied) else {
         return Ok(false);
     };
     let txn = db.begin_write()?;
     // The log conflicts with the snapshot here, so none of its later entries were committed either.
-    if found.log.entries.get(&last.index).is_some_and(|entry| entry.log_id != last) {
+    if loaded.log.entries.get(&last.index).is_some_and(|entry| entry.log_id != last) {
         truncate(&txn, 0)?;
     }
     purge(&txn, last)?;
@@ -186,24 +189,25 @@ pub fn install_received(db: &Database, found: &Loaded) -> Result<bool, Error> {
 }
 
 /// Appends two entries that make this replica the only member and raise the incarnation. Returns the new identity.
-pub fn stand_alone(db: &Database, former: &Identity, own: &str) -> Result<Identity, Error> {
+pub fn stand_alone(db: &Database, former: &Identity, own_address: &str) -> Result<Identity, Error> {
     let Loaded { identity, log, machine, .. } = load(db, Some(former))?;
     if identity != *former {
         return Ok(identity);
     }
     // The node id can stay, because the new cluster id makes the identity unique.
     let identity = Identity { node_id: former.node_id, ..Identity::new_cluster() };
-    let (id, term) = (identity.node_id, log.vote.map_or(0, |vote| vote.leader_id.term) + 1);
+    let id = identity.node_id;
+    let term = log.vote.map_or(0, |vote| vote.leader_id.term) + 1;
     let last =
         log.entries.last_key_value().map(|(_, entry)| entry.log_id).or(log.purged).max(machine.applied);
     let next = last.map_or(0, |last| last.index + 1);
-    let only = single_member(id, own);
-    let agreed = [
-        EntryPayload::Membership(only),
+    let membership = single_member(id, own_address);
+    let payloads = [
+        EntryPayload::Membership(membership),
         EntryPayload::Normal(Command::Recover { seen_incarnation: machine.state.epoch.incarnation }),
     ];
     let entry = |(index, payload)| (index, encode(&Entry { log_id: log_id(term, id, index), payload }));
-    let entries: Vec<_> = (next..).zip(agreed).map(entry).collect();
+    let entries: Vec<_> = (next..).zip(payloads).map(entry).collect();
     let txn = db.begin_write()?;
     append(&txn, &entries)?;
     put_vote(&txn, &Vote::new(term, id))?;
@@ -213,10 +217,10 @@ pub fn stand_alone(db: &Database, former: &Identity, own: &str) -> Result<Identi
 }
 
 /// Gives an empty store a snapshot of `state`, which the next start installs. Replicas that join later receive it too.
-pub fn seed(db: &Database, id: u64, state: &State, own: &str) -> Result<(), Error> {
+pub fn seed(db: &Database, id: u64, state: &State, own_address: &str) -> Result<(), Error> {
     let last_log_id = Some(log_id(state.epoch.term, id, state.epoch.index + 1));
-    let only = single_member(id, own);
-    let last_membership = StoredMembership::new(last_log_id, only);
+    let membership = single_member(id, own_address);
+    let last_membership = StoredMembership::new(last_log_id, membership);
     let meta = SnapshotMeta { last_log_id, last_membership };
     let txn = db.begin_write()?;
     put_snapshot(&txn, &StoredSnapshot { meta, bytes: super::snapshot::encode(state).into() })?;
@@ -246,9 +250,9 @@ fn identify(db: &Database, expected: Option<&Identity>) -> Result<Identity, Erro
     match txn.open_table(META) {
         Ok(meta) => {
             let format = meta.get("format")?.map(|value| value.value().to_vec());
-            let found = decode_or(format, "format", FORMAT)?;
-            if found > FORMAT {
-                return Err(Error::Later { found });
+            let format = decode_or(format, "format", FORMAT)?;
+            if format > FORMAT {
+                return Err(Error::Later { found: format });
             }
             let stored = meta.get("identity")?.map(|value| value.value().to_vec());
             return decode("identity", &stored.unwrap_or_default());
@@ -285,18 +289,18 @@ fn put_strings(
 ) -> Result<(), Error> {
     let mut table = txn.open_table(definition)?;
     // Both maps are sorted, so merge them in one pass.
-    let mut former = before.iter().peekable();
+    let mut old_rows = before.iter().peekable();
     for (key, bytes) in after {
-        while let Some((gone, _)) = former.next_if(|(other, _)| *other < key) {
-            table.remove(gone.as_str())?;
+        while let Some((removed, _)) = old_rows.next_if(|(other, _)| *other < key) {
+            table.remove(removed.as_str())?;
         }
-        let known = former.next_if(|(other, _)| *other == key);
-        if known.is_none_or(|(_, known)| known != bytes) {
+        let old = old_rows.next_if(|(other, _)| *other == key);
+        if old.is_none_or(|(_, old)| old != bytes) {
             table.insert(key.as_str(), &**bytes)?;
         }
     }
-    for (gone, _) in former {
-        table.remove(gone.as_str())?;
+    for (removed, _) in old_rows {
+        table.remove(removed.as_str())?;
     }
     Ok(())
 }
@@ -317,7 +321,7 @@ fn put_nodes(
 }
 
 /// Returns an empty map if the table does not exist.
-fn strings(
+fn read_table(
     txn: &ReadTransaction,
     definition: TableDefinition<&'static str, &'static [u8]>,
 ) -> Result<BTreeMap<String, Bytes>, Error> {
@@ -325,12 +329,12 @@ fn strings(
         Err(TableError::TableDoesNotExist(_)) => return Ok(BTreeMap::new()),
         opened => opened?,
     };
-    let mut all = BTreeMap::new();
+    let mut rows = BTreeMap::new();
     for item in table.iter()? {
         let (key, value) = item?;
-        all.insert(key.value().to_owned(), Bytes::copy_from_slice(value.value()));
+        rows.insert(key.value().to_owned(), Bytes::copy_from_slice(value.value()));
     }
-    Ok(all)
+    Ok(rows)
 }
 
 fn plans(
@@ -352,10 +356,10 @@ fn class_sets(state: &State) -> BTreeMap<String, Bytes> {
 fn nodes(
     table: &impl ReadableTable<&'static str, &'static str>,
 ) -> Result<BTreeMap<String, ClassKey>, Error> {
-    let mut all = BTreeMap::new();
+    let mut rows = BTreeMap::new();
     for item in table.iter()? {
         let (node, class) = item?;
-        all.insert(node.value().to_owned(), ClassKey(class.value().to_owned()));
+        rows.insert(node.value().to_owned(), ClassKey(class.value().to_owned()));
     }
-    Ok(all)
+    Ok(rows)
 }

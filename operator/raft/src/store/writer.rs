@@ -18,6 +18,12 @@ use super::tables;
 use crate::State;
 use crate::config::{LogId, TypeConfig, Vote};
 
+/// The delay before an apply is written. Under load the next append arrives within this time, so both share one fsync, which
+/// takes far longer.
+const APPLY_DELAY: Duration = Duration::from_micros(200);
+/// The maximum number of operations in one commit.
+const MAX_GROUP_OPS: usize = 256;
+
 pub enum Op {
     Vote(Vote),
     Append(Vec<(u64, Vec<u8>)>),
@@ -58,7 +64,8 @@ impl Writer {
     /// Queues `op`, and notifies `done` once it is on disk.
     pub fn send(&self, op: Op, done: Done) {
         if let Err(refused) = self.0.send((op, done)) {
-            refused.0.1.tell(Err(&stopped()));
+            let (_, done) = refused.0;
+            done.notify(Err(&stopped()));
         }
     }
 }
@@ -86,8 +93,8 @@ pub fn start(db: Database) -> (Writer, Stop) {
     let run = move || {
         let mut store = Some(db);
         while let Some(first) = jobs.blocking_recv() {
-            if matches!(first.0, Op::Apply { .. }) {
-                thread::sleep(FOLLOWS);
+            if matches!(first, (Op::Apply { .. }, _)) {
+                thread::sleep(APPLY_DELAY);
             }
             if !write(&mut store, &mut jobs, first) {
                 return;
@@ -120,9 +127,9 @@ pub fn start_simulated(db: Database, disk: super::disk::Disk) -> (Writer, Stop) 
 /// Group commit: all queued operations share one fsync. Returns false when the writer must stop.
 fn write(store: &mut Option<Database>, jobs: &mut UnboundedReceiver<(Op, Done)>, first: (Op, Done)) -> bool {
     let mut group = vec![first];
-    group.extend(std::iter::from_fn(|| jobs.try_recv().ok()).take(GROUP - 1));
+    group.extend(std::iter::from_fn(|| jobs.try_recv().ok()).take(MAX_GROUP_OPS - 1));
     let stop = group.iter().position(|(op, _)| matches!(op, Op::Stop));
-    let late = stop.map(|at| group.split_off(at)).unwrap_or_default();
+    let after_stop = stop.map(|at| group.split_off(at)).unwrap_or_default();
     // After a failure, the file may lack data that later changes depend on, so nothing more is written.
     let written = match store {
         Some(db) => commit(db, &group).map_err(io::Error::other),
@@ -132,16 +139,17 @@ fn write(store: &mut Option<Database>, jobs: &mut UnboundedReceiver<(Op, Done)>,
         *store = None;
     }
     for (_, done) in group {
-        done.tell(match &written {
-            Ok(()) => Ok(()),
-            Err(error) => Err(error),
-        });
+        done.notify(written.as_ref().copied());
     }
-    if stop.is_some() {
-        *store = None;
-        late.into_iter().for_each(|(_, done)| done.tell(Err(&stopped())));
+
+    if stop.is_none() {
+        return true;
     }
-    stop.is_none()
+    *store = None;
+    for (_, done) in after_stop {
+        done.notify(Err(&stopped()));
+    }
+    false
 }
 
 fn commit(db: &Database, group: &[(Op, Done)]) -> Result<(), Error> {
@@ -169,12 +177,14 @@ fn commit(db: &Database, group: &[(Op, Done)]) -> Result<(), Error> {
 }
 
 impl Done {
-    fn tell(self, result: Result<(), &io::Error>) {
+    fn notify(self, result: Result<(), &io::Error>) {
         let result = result.map_err(|error| io::Error::new(error.kind(), error.to_string()));
         match self {
             Done::Flushed(callback) => callback.io_completed(result),
             // The caller may have stopped waiting, which does not affect the write.
-            Done::Written(waiter) => drop(waiter.send(result)),
+            Done::Written(waiter) => {
+                let _ = waiter.send(result);
+            }
         }
     }
 }
@@ -182,12 +192,6 @@ impl Done {
 fn stopped() -> io::Error {
     io::Error::other("the store is closed")
 }
-
-/// The delay before an apply is written. Under load the next append arrives within this time, so both share one fsync, which
-/// takes far longer.
-const FOLLOWS: Duration = Duration::from_micros(200);
-/// The maximum number of operations in one commit.
-const GROUP: usize = 256;
 
 #[cfg(test)]
 #[cfg(feature = "simulation")]

@@ -35,13 +35,13 @@ async fn acknowledged_writes_survive_in_order() {
             }
             stop.stop();
         }
-        let Some(found) = disk.found() else {
+        let Some(loaded) = disk.loaded() else {
             assert_eq!(confirmed, 0, "{syncs} syncs");
             continue;
         };
-        let last = found.log.entries.last_key_value().map_or(0, |(index, _)| *index);
+        let last = loaded.log.entries.last_key_value().map_or(0, |(index, _)| *index);
         assert!(last >= confirmed, "entry {confirmed} was confirmed, {last} is there after {syncs} syncs");
-        let term = found.log.vote.map_or(0, |vote| vote.leader_id().term);
+        let term = loaded.log.vote.map_or(0, |vote| vote.leader_id().term);
         assert!(term >= last, "entry {last} is there without the vote before it ({syncs} syncs)");
     }
 }
@@ -65,9 +65,9 @@ async fn applied_position_and_data_are_atomic() {
             }
             stop.stop();
         }
-        let Some(found) = disk.found() else { continue };
-        let at = found.machine.applied.map_or(0, |at| at.index);
-        let blob = found.machine.state.blobs.get("at").map_or(0, |bytes| u64::from(bytes[0]));
+        let Some(loaded) = disk.loaded() else { continue };
+        let at = loaded.machine.applied.map_or(0, |at| at.index);
+        let blob = loaded.machine.state.blobs.get("at").map_or(0, |bytes| u64::from(bytes[0]));
         assert_eq!(at, blob, "after {syncs} syncs");
     }
 }
@@ -89,10 +89,10 @@ async fn installed_snapshot_leaves_no_old_keys() {
     let snapshot = StoredSnapshot { meta: Default::default(), bytes: encode(&new).into() };
     writer.write(Op::Install { machine, snapshot }).await.unwrap();
     stop.stop();
-    let found = disk.found().unwrap();
-    assert_eq!(*found.machine.state, new);
-    assert_eq!(found.machine.applied, Some(at(9)));
-    assert!(found.snapshot.is_some());
+    let loaded = disk.loaded().unwrap();
+    assert_eq!(*loaded.machine.state, new);
+    assert_eq!(loaded.machine.applied, Some(at(9)));
+    assert!(loaded.snapshot.is_some());
 }
 
 /// openraft purges the log up to a snapshot before it installs the snapshot, and appends later entries meanwhile.
@@ -100,7 +100,8 @@ async fn installed_snapshot_leaves_no_old_keys() {
 async fn snapshot_is_installed_after_a_crash_that_follows_the_purge() {
     for syncs in 0..12 {
         let disk = failing(syncs);
-        let (old, new) = (step(&Machine::default(), 3), step(&Machine::default(), 20));
+        let old = step(&Machine::default(), 3);
+        let new = step(&Machine::default(), 20);
         let snapshot = StoredSnapshot {
             meta: SnapshotMeta { last_log_id: Some(at(20)), ..SnapshotMeta::default() },
             bytes: snapshot::encode(&new.1.state).into(),
@@ -125,13 +126,13 @@ async fn snapshot_is_installed_after_a_crash_that_follows_the_purge() {
             }
             stop.stop();
         }
-        let Some(found) = disk.found() else { continue };
-        let applied = found.machine.applied.map_or(0, |at| at.index);
-        let purged = found.log.purged.map_or(0, |at| at.index);
+        let Some(loaded) = disk.loaded() else { continue };
+        let applied = loaded.machine.applied.map_or(0, |at| at.index);
+        let purged = loaded.log.purged.map_or(0, |at| at.index);
         assert!(applied >= purged, "entries {applied} to {purged} are lost after {syncs} syncs");
-        let blob = found.machine.state.blobs.get("at").map_or(0, |bytes| u64::from(bytes[0]));
+        let blob = loaded.machine.state.blobs.get("at").map_or(0, |bytes| u64::from(bytes[0]));
         assert_eq!(applied, blob, "after {syncs} syncs");
-        let last = found.log.entries.last_key_value().map_or(purged, |(index, _)| *index);
+        let last = loaded.log.entries.last_key_value().map_or(purged, |(index, _)| *index);
         assert!(last >= confirmed, "entry {confirmed} was confirmed, {last} is there after {syncs} syncs");
     }
 }
@@ -149,9 +150,9 @@ async fn snapshot_replaces_conflicting_entries() {
     let bytes = snapshot::encode(&new.state).into();
     writer.write(Op::Snapshot(StoredSnapshot { meta, bytes })).await.unwrap();
     stop.stop();
-    let found = disk.found().unwrap();
-    assert_eq!((found.machine.applied, found.log.purged), (Some(agreed), Some(agreed)));
-    assert!(found.log.entries.is_empty(), "they are of another leader");
+    let loaded = disk.loaded().unwrap();
+    assert_eq!((loaded.machine.applied, loaded.log.purged), (Some(agreed), Some(agreed)));
+    assert!(loaded.log.entries.is_empty(), "they are of another leader");
 }
 
 #[tokio::test]
@@ -159,15 +160,16 @@ async fn queued_writes_share_a_sync_and_keep_their_order() {
     let disk = Disk::default();
     let (writer, stop) = disk.start().unwrap();
     let before = disk.syncs();
-    let (first, rest) = (writer.write(append(1)), (2..=100).map(|index| writer.write(append(index))));
+    let first = writer.write(append(1));
+    let rest = (2..=100).map(|index| writer.write(append(index)));
     // Polled together, so that most are queued while the first is being synced.
     let all = join_all(std::iter::once(first).chain(rest)).await;
     assert!(all.iter().all(Result::is_ok));
     let used = disk.syncs() - before;
     assert!(used < 100, "{used} syncs for 100 appends");
     stop.stop();
-    let found = disk.found().unwrap();
-    assert_eq!(found.log.entries.keys().copied().collect::<Vec<_>>(), (1..=100).collect::<Vec<_>>());
+    let loaded = disk.loaded().unwrap();
+    assert_eq!(loaded.log.entries.keys().copied().collect::<Vec<_>>(), (1..=100).collect::<Vec<_>>());
 }
 
 fn step(machine: &Machine, index: u64) -> (Arc<State>, Machine) {
@@ -190,7 +192,7 @@ fn at(index: u64) -> LogId {
 trait Powered {
     fn start(&self) -> Result<(Writer, super::Stop), String>;
     /// Reboots and loads the store. Returns `None` if not even the file's header was synced.
-    fn found(&self) -> Option<Loaded>;
+    fn loaded(&self) -> Option<Loaded>;
 }
 
 impl Powered for Disk {
@@ -200,7 +202,7 @@ impl Powered for Disk {
         Ok(start(db))
     }
 
-    fn found(&self) -> Option<Loaded> {
+    fn loaded(&self) -> Option<Loaded> {
         self.reboot();
         if self.is_empty() {
             return None;
