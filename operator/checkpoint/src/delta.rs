@@ -18,13 +18,16 @@ pub const MAX_BYTES: usize = 192 << 20;
 /// The new chunks, and the offset and length of each piece of the output. Offsets run through the base and then the new chunks.
 type Recipe = (Bytes, Vec<(usize, usize)>);
 
+/// Cuts the bytes into content-defined chunks, and returns each with its offset.
 fn chunks(bytes: &[u8]) -> impl Iterator<Item = (&[u8], usize)> {
-    FastCDC::new(bytes, 256, 1024, 8192).map(|chunk| (&bytes[chunk.offset..][..chunk.length], chunk.offset))
+    let chunker = FastCDC::new(bytes, 256, 1024, 8192);
+    chunker.map(|chunk| (&bytes[chunk.offset..chunk.offset + chunk.length], chunk.offset))
 }
 
 pub fn encode(base: &[u8], contents: &[u8]) -> std::io::Result<Vec<u8>> {
     let mut offsets: HashMap<&[u8], usize> = chunks(base).collect();
-    let (mut new, mut pieces) = (Vec::new(), Vec::<(usize, usize)>::new());
+    let mut new = Vec::new();
+    let mut pieces = Vec::<(usize, usize)>::new();
     for (chunk, _) in chunks(contents) {
         let offset = *offsets.entry(chunk).or_insert_with(|| {
             new.extend_from_slice(chunk);
@@ -37,7 +40,9 @@ pub fn encode(base: &[u8], contents: &[u8]) -> std::io::Result<Vec<u8>> {
             _ => pieces.push((offset, chunk.len())),
         }
     }
-    let (recipe, mut compressed) = (sluice_plan::encode::<Recipe>(&(new.into(), pieces)), Vec::new());
+
+    let recipe = sluice_plan::encode::<Recipe>(&(new.into(), pieces));
+    let mut compressed = Vec::new();
     ZlibEncoder::new(&recipe[..], Compression::new(3)).read_to_end(&mut compressed)?;
     Ok(compressed)
 }
@@ -50,11 +55,11 @@ pub fn decode(base: &[u8], compressed: &[u8]) -> anyhow::Result<Vec<u8>> {
 
 /// Resolves the references of an uncompressed recipe.
 pub fn expand(base: &[u8], recipe: &[u8]) -> anyhow::Result<Vec<u8>> {
-    let ((new, pieces), mut contents) = (sluice_plan::decode::<Recipe>(recipe)?, Vec::new());
+    let (new, pieces) = sluice_plan::decode::<Recipe>(recipe)?;
+    let mut contents = Vec::new();
     for (offset, length) in pieces {
-        contents.extend_from_slice(
-            tail(base, &new, offset).get(..length).context("a reference is out of range")?,
-        );
+        let piece = tail(base, &new, offset).get(..length).context("a reference is out of range")?;
+        contents.extend_from_slice(piece);
         ensure!(contents.len() <= MAX_BYTES, "it expands to more than {} MiB", MAX_BYTES >> 20);
     }
     Ok(contents)
@@ -62,9 +67,10 @@ pub fn expand(base: &[u8], recipe: &[u8]) -> anyhow::Result<Vec<u8>> {
 
 /// Returns the rest of the buffer that contains `offset`.
 fn tail<'a>(base: &'a [u8], new: &'a [u8], offset: usize) -> &'a [u8] {
-    offset
-        .checked_sub(base.len())
-        .map_or_else(|| &base[offset..], |offset| new.get(offset..).unwrap_or_default())
+    match offset.checked_sub(base.len()) {
+        Some(offset_in_new) => new.get(offset_in_new..).unwrap_or_default(),
+        None => &base[offset..],
+    }
 }
 
 #[cfg(test)]

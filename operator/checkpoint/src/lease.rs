@@ -21,7 +21,9 @@ use crate::request::bounded;
 
 const NAME: &str = "sluice-operator";
 /// A successor takes a Lease that it has seen unchanged for this many seconds.
-const DURATION: i32 = 15;
+const DURATION_SECONDS: i32 = 15;
+/// The duration of a Lease that its holder has released.
+const RELEASED_SECONDS: i32 = 1;
 /// The holder stops writing this long after it began its last renewal. The rest of the duration is for requests in flight.
 const VALIDITY: Duration = Duration::from_secs(12);
 const RENEW_INTERVAL: Duration = Duration::from_secs(3);
@@ -56,7 +58,7 @@ impl Lease {
         *self.valid_until.borrow() > Instant::now()
     }
 
-    /// Whether this pod has found the Lease in the hands of another.
+    /// Whether this pod has had to wait for another holder.
     pub fn has_waited(&self) -> bool {
         self.has_waited.load(Ordering::Relaxed)
     }
@@ -78,20 +80,25 @@ impl Lease {
                     seen_version = lease.resource_version();
                     seen_at = Instant::now();
                 }
-                let seconds =
-                    lease.spec.as_ref().and_then(|spec| spec.lease_duration_seconds).unwrap_or(DURATION);
-                match self.other_holder(&lease) {
-                    Some(other) if seen_at.elapsed().as_secs_f64() < seconds.into() => {
-                        // A released Lease is free in a moment, and its holder has already stopped.
-                        if seconds == DURATION {
-                            self.has_waited.store(true, Ordering::Relaxed);
-                        }
-                        Err(anyhow!("{other} holds it"))
+                let seconds = lease
+                    .spec
+                    .as_ref()
+                    .and_then(|spec| spec.lease_duration_seconds)
+                    .unwrap_or(DURATION_SECONDS);
+                let is_released = seconds != DURATION_SECONDS;
+                let has_expired = seen_at.elapsed().as_secs_f64() >= f64::from(seconds);
+                let other_holder = self.other_holder(&lease);
+                if let Some(other) = &other_holder
+                    && !has_expired
+                {
+                    // A released Lease is free in a moment, and its holder has already stopped.
+                    if !is_released {
+                        self.has_waited.store(true, Ordering::Relaxed);
                     }
-                    other => {
-                        self.write(lease, DURATION).await.map(|()| other.filter(|_| seconds == DURATION))
-                    }
+                    return Err(anyhow!("{other} holds it"));
                 }
+                self.write(lease, DURATION_SECONDS).await?;
+                Ok(if is_released { None } else { other_holder })
             };
             match attempt.await.map_err(|error| format!("{error:#}")) {
                 Ok(previous) => return previous,
@@ -107,13 +114,16 @@ impl Lease {
 
     /// Fails only if the Lease has another holder. An operator keeps serving its nodes while the API server is down.
     pub async fn renew(&self) -> Result<(), Superseded> {
-        if let Err(error) = self.extend(DURATION).await {
-            let error = error.downcast::<Superseded>().err().ok_or(Superseded)?;
+        if let Err(error) = self.extend(DURATION_SECONDS).await {
+            if error.is::<Superseded>() {
+                return Err(Superseded);
+            }
             tracing::warn!(error = format!("{error:#}"), "cannot renew the Lease {NAME}");
         }
         Ok(())
     }
 
+    /// Renews the Lease until another pod has taken it.
     pub async fn keep(self) -> Superseded {
         while self.renew().await.is_ok() {
             sleep(RENEW_INTERVAL).await;
@@ -123,20 +133,26 @@ impl Lease {
 
     /// Lets a successor begin after one second. The holder stays, which tells a restarted process that no other has written.
     pub async fn release(&self) -> anyhow::Result<()> {
-        // A cancelled renewal can still arrive and cause a conflict.
-        if self.extend(1).await.is_ok() { Ok(()) } else { self.extend(1).await }
+        if self.extend(RELEASED_SECONDS).await.is_ok() {
+            return Ok(());
+        }
+        // A cancelled renewal can still arrive and cause a conflict, so try once more.
+        self.extend(RELEASED_SECONDS).await
     }
 
     /// Returns a client that sends writes only while the Lease is valid.
     pub fn guard(&self, client: Client) -> Client {
-        let (valid_until, namespace) = (self.valid_until.subscribe(), client.default_namespace().to_owned());
+        let valid_until = self.valid_until.subscribe();
+        let namespace = client.default_namespace().to_owned();
         let service = tower::service_fn(move |request: http::Request<Body>| {
-            let (client, mut valid_until) = (client.clone(), valid_until.clone());
+            let client = client.clone();
+            let mut valid_until = valid_until.clone();
             async move {
                 if request.method().is_safe() {
                     return Ok(client.send(request).await?);
                 }
-                _ = timeout(RENEW_INTERVAL, valid_until.wait_for(|until| *until > Instant::now())).await;
+                // An expired Lease gets the time of one renewal to become valid again.
+                let _ = timeout(RENEW_INTERVAL, valid_until.wait_for(|until| *until > Instant::now())).await;
                 tokio::select! {
                     biased;
                     () = expiry(valid_until) => Err(BoxError::from(format!("this pod does not hold the Lease {NAME}"))),
@@ -178,14 +194,18 @@ impl Lease {
         if *self.uid.borrow() != written.uid() {
             self.uid.send_replace(written.uid());
         }
-        self.valid_until.send_replace(if seconds == DURATION { begun + VALIDITY } else { begun });
+        self.valid_until.send_replace(if seconds == DURATION_SECONDS { begun + VALIDITY } else { begun });
         Ok(())
     }
 }
 
+/// Waits until the Lease is no longer valid.
 async fn expiry(valid_until: watch::Receiver<Instant>) {
-    let remaining = || Some(*valid_until.borrow()).filter(|until| *until > Instant::now());
-    while let Some(until) = remaining() {
+    loop {
+        let until = *valid_until.borrow();
+        if until <= Instant::now() {
+            return;
+        }
         sleep_until(until).await;
     }
 }

@@ -56,7 +56,10 @@ impl Secrets {
 
     /// Returns `None` if there is no checkpoint. Call it before the first `save`, and after a failed one.
     pub async fn load(&mut self) -> anyhow::Result<Option<Result<Backup, Unreadable>>> {
-        (self.versions, self.base, self.hash) = (self.list().await?, Base::default(), None);
+        self.versions = self.list().await?;
+        self.base = Base::default();
+        self.hash = None;
+
         let Some(head) = bounded(self.api.get_opt(HEAD)).await? else { return Ok(None) };
         self.versions.insert(HEAD.to_owned(), head.resource_version().unwrap_or_default());
         let parts = Vec::from_iter(String::from_utf8_lossy(value(&head, "parts")).lines().map(str::to_owned));
@@ -65,7 +68,8 @@ impl Secrets {
             if !self.versions.contains_key(name) {
                 return Ok(Some(Err(Unreadable(anyhow::anyhow!("its part {name:?} is missing")))));
             }
-            compressed.extend_from_slice(value(&bounded(self.api.get(name)).await?, "base"));
+            let part = bounded(self.api.get(name)).await?;
+            compressed.extend_from_slice(value(&part, "base"));
         }
         Ok(Some(self.decode(&head, parts, &compressed).map_err(Unreadable)))
     }
@@ -82,33 +86,38 @@ impl Secrets {
         let hash = Hash::of(&contents);
         ensure!(value(head, "hash") == hash.0, "its contents do not match their hash");
         let backup = Backup::decode(&contents).map_err(anyhow::Error::msg)?;
-        (self.base, self.hash) =
-            (Base { parts, contents: base.into(), compressed_bytes: compressed.len() }, Some(hash));
+        self.base = Base { parts, contents: base.into(), compressed_bytes: compressed.len() };
+        self.hash = Some(hash);
         Ok(backup)
     }
 
     /// Returns the size as a percentage of the nearer limit. From 100 on, it removes the checkpoint, because an outdated one would
     /// undo changes.
     pub async fn save(&mut self, backup: Backup) -> anyhow::Result<usize> {
-        let (contents, mut base) =
-            (Bytes::from(spawn_blocking(move || backup.encode()).await?), self.base.clone());
-        let percent = |base: &Base| {
+        let contents = Bytes::from(spawn_blocking(move || backup.encode()).await?);
+        let mut base = self.base.clone();
+        let percent_of_limit = |base: &Base| {
             (base.compressed_bytes * 100 / MAX_BYTES).max(contents.len() * 100 / delta::MAX_BYTES)
         };
         self.remove_unused_parts().await?;
         let hash = Hash::of(&contents);
         if self.hash == Some(hash) {
-            return Ok(percent(&base));
+            return Ok(percent_of_limit(&base));
         }
-        let (mut delta, mut new_parts) = (compress(&base.contents, &contents).await?, Vec::new());
-        if delta.len() > MAX_DELTA_BYTES || contents.len() < base.contents.len() / 4 * 3 {
+
+        let mut delta = compress(&base.contents, &contents).await?;
+        let mut new_parts = Vec::new();
+        let has_shrunk_by_a_quarter = contents.len() < base.contents.len() / 4 * 3;
+        if delta.len() > MAX_DELTA_BYTES || has_shrunk_by_a_quarter {
             new_parts = compress(&Bytes::new(), &contents).await?;
             base = Base { parts: Vec::new(), contents: contents.clone(), compressed_bytes: new_parts.len() };
             delta = compress(&contents, &contents).await?;
         }
-        if percent(&base) >= 100 {
-            return self.remove().await.map(|()| percent(&base));
+        if percent_of_limit(&base) >= 100 {
+            self.remove().await?;
+            return Ok(percent_of_limit(&base));
         }
+
         for part in new_parts.chunks(PART_BYTES) {
             let name = format!("{HEAD}-{:016x}", rand::random::<u64>());
             self.write(&name, &[("base", part)]).await?;
@@ -122,9 +131,11 @@ impl Secrets {
             ("hash", &hash.0),
         ];
         self.write(HEAD, &head).await?;
-        (self.base, self.hash) = (base, Some(hash));
+        self.base = base;
+        self.hash = Some(hash);
+
         self.remove_unused_parts().await?;
-        Ok(percent(&self.base))
+        Ok(percent_of_limit(&self.base))
     }
 
     /// Deletes the checkpoint. The head sorts first, so it never outlives its parts.
@@ -132,7 +143,9 @@ impl Secrets {
         for name in self.list().await?.keys() {
             bounded(self.api.delete(name, &DeleteParams::default())).await?;
         }
-        (self.versions, self.base, self.hash) = Default::default();
+        self.versions.clear();
+        self.base = Base::default();
+        self.hash = None;
         Ok(())
     }
 
@@ -178,7 +191,8 @@ fn value<'a>(secret: &'a Secret, key: &str) -> &'a [u8] {
 }
 
 async fn compress(base: &Bytes, contents: &Bytes) -> anyhow::Result<Vec<u8>> {
-    let (base, contents) = (base.clone(), contents.clone());
+    let base = base.clone();
+    let contents = contents.clone();
     Ok(spawn_blocking(move || delta::encode(&base, &contents)).await??)
 }
 

@@ -45,49 +45,75 @@ pub struct Writer {
 
 impl Writer {
     pub fn new(secrets: Secrets, has_volume: bool) -> Writer {
-        let ((committed, risk), saved) =
-            (Default::default(), watch::Sender::new((!has_volume).then(Arc::default)));
-        Writer { secrets, has_volume, is_loaded: false, committed, saved, risk }
+        // With a volume, commits never wait for the checkpoint.
+        let saved = if has_volume { None } else { Some(Arc::default()) };
+        Writer {
+            secrets,
+            has_volume,
+            is_loaded: false,
+            committed: watch::Sender::default(),
+            saved: watch::Sender::new(saved),
+            risk: watch::Sender::default(),
+        }
     }
 
+    /// Returns the hook that hands each commit to [`Writer::run`], and waits until it is saved.
     pub fn before_publish(&self) -> BeforePublish {
-        let (committed, saved) = (self.committed.clone(), self.saved.clone());
+        let committed = self.committed.clone();
+        let saved = self.saved.clone();
         Box::new(move |state| {
             committed.send_replace(Some(state.clone()));
-            let (mut progress, saved) = (saved.subscribe(), saved.clone());
+            let mut progress = saved.subscribe();
+            let saved = saved.clone();
             Box::pin(async move {
                 let is_done =
                     |saved: &Option<_>| saved.as_ref().is_none_or(|saved| Arc::ptr_eq(saved, &state));
-                _ = timeout(COMMIT_DELAY, progress.wait_for(is_done)).await;
-                saved.send_if_modified(|saved| !is_done(saved) && saved.take().is_some());
+                let _ = timeout(COMMIT_DELAY, progress.wait_for(is_done)).await;
+                // After a timeout, later commits do not wait until the checkpoint has caught up.
+                saved.send_if_modified(|saved| {
+                    if is_done(saved) {
+                        return false;
+                    }
+                    *saved = None;
+                    true
+                });
             })
         })
     }
 
     /// Runs until the API server has the checkpoint of a successor.
     pub async fn run(&mut self, raft: &Raft) -> Superseded {
-        let (mut committed, mut budget_until) = (self.committed.subscribe(), Instant::now() - BURST);
+        let mut committed = self.committed.subscribe();
+        let mut budget_until = Instant::now() - BURST;
         loop {
             let state =
                 committed.borrow_and_update().clone().unwrap_or_else(|| raft.state().borrow().clone());
             let result = self.save(raft, state.clone()).await;
-            let cost = Duration::from_secs_f64(
-                std::mem::take(&mut self.secrets.sent_bytes) as f64 / BYTES_PER_SECOND,
-            );
+
+            let sent_bytes = std::mem::take(&mut self.secrets.sent_bytes);
+            let cost = Duration::from_secs_f64(sent_bytes as f64 / BYTES_PER_SECOND);
             budget_until = budget_until.max(Instant::now() - BURST) + cost;
+
             let (risk, pause) = match result {
                 Err(error) if error.is::<Superseded>() => return Superseded,
                 Err(error) => (Some(Risk::Unsaved(format!("{error:#}"))), RETRY_INTERVAL),
                 Ok(percent @ 100..) => (Some(Risk::Large(percent)), SLOW_INTERVAL),
-                Ok(percent) => ((percent >= WARNING_PERCENT).then_some(Risk::Large(percent)), Duration::ZERO),
+                Ok(percent @ WARNING_PERCENT..) => (Some(Risk::Large(percent)), Duration::ZERO),
+                Ok(_) => (None, Duration::ZERO),
             };
             if let Some(Risk::Unsaved(error)) = &risk {
                 tracing::warn!(error, "cannot save the checkpoint");
             }
             if !self.has_volume {
-                self.saved.send_replace(pause.is_zero().then_some(state));
-                self.risk.send_if_modified(|shown| std::mem::replace(shown, risk) != *shown);
+                let is_saved = pause.is_zero();
+                self.saved.send_replace(if is_saved { Some(state) } else { None });
+                self.risk.send_if_modified(|published| {
+                    let has_changed = *published != risk;
+                    *published = risk;
+                    has_changed
+                });
             }
+
             sleep(if self.has_volume { SLOW_INTERVAL } else { pause }).await;
             sleep_until(budget_until).await;
             while self.is_loaded && timeout(SLOW_INTERVAL, committed.changed()).await.is_err() {
@@ -106,9 +132,9 @@ impl Writer {
     /// A failed or cancelled write may have taken effect, so the next call reads the Secrets again.
     async fn save(&mut self, raft: &Raft, state: Arc<State>) -> anyhow::Result<usize> {
         let backup = Backup { cluster_id: raft.identity().cluster_id.clone(), state };
-        if !std::mem::take(&mut self.is_loaded)
-            && let Some(Ok(stored)) = self.secrets.load().await?
-        {
+        let was_loaded = self.is_loaded;
+        self.is_loaded = false;
+        if !was_loaded && let Some(Ok(stored)) = self.secrets.load().await? {
             anyhow::ensure!(!stored.supersedes(&backup), Superseded);
         }
         let percent = self.secrets.save(backup).await?;
