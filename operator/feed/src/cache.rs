@@ -45,20 +45,20 @@ impl CachedFeed {
         let asns: String = feed.asns.iter().map(|asn| format!(" AS{asn}")).collect();
         let lookup = if feed.lookup_only { " lookup" } else { "" };
         let columns: String = feed.columns.iter().map(|column| format!(" {column:?}")).collect();
-        Hash::of(format!("{format} {}{countries}{asns}{lookup}{columns}", feed.url).as_bytes()).to_hex()[..32]
-            .to_owned()
+        let description = format!("{format} {}{countries}{asns}{lookup}{columns}", feed.url);
+        Hash::of(description.as_bytes()).to_hex()[..32].to_owned()
     }
 
     /// `set` is the hash of the addresses' manifest.
-    pub fn of(known: &FeedState, list: &AddressList, set: Hash) -> CachedFeed {
+    pub fn of(feed: &FeedState, list: &AddressList, set: Hash) -> CachedFeed {
         CachedFeed {
             entries: list.entries,
             normalised: list.normalised,
             skipped: list.skipped,
             warnings: list.warnings.clone(),
             absent: list.absent.clone(),
-            fetched: known.state.fetched,
-            validators: known.validators.clone(),
+            fetched: feed.state.fetched,
+            validators: feed.validators.clone(),
             set: set.to_hex(),
         }
     }
@@ -71,14 +71,14 @@ impl FeedCache {
 }
 
 impl FromIterator<(String, FeedState)> for FeedCache {
-    fn from_iter<I: IntoIterator<Item = (String, FeedState)>>(known: I) -> FeedCache {
-        FeedCache(known.into_iter().collect())
+    fn from_iter<I: IntoIterator<Item = (String, FeedState)>>(states: I) -> FeedCache {
+        FeedCache(states.into_iter().collect())
     }
 }
 
 /// Restores a feed from its stored record and its selected addresses. A database is not stored, and returns with the next download.
-pub fn read_kept(kept: CachedFeed, addresses: AddressSet) -> FeedState {
-    let CachedFeed { entries, normalised, skipped, warnings, absent, fetched, validators, set: _ } = kept;
+pub fn read_kept(cached: CachedFeed, addresses: AddressSet) -> FeedState {
+    let CachedFeed { entries, normalised, skipped, warnings, absent, fetched, validators, set: _ } = cached;
     let list =
         AddressList { addresses, entries, normalised, skipped, warnings, absent, ..AddressList::default() };
     FeedState {

@@ -57,7 +57,10 @@ pub async fn connect(
             let authorities = proxy_destinations(url, targets).await?;
             // A proxy takes the Host header from the URL, so a name that was replaced by its address needs a tunnel.
             if url.scheme() == "http" && authorities == [authority(url)] {
-                return Ok(Connection { stream: open(&proxy, tls).await?, forwarded_by: Some(proxy) });
+                return Ok(Connection {
+                    stream: connect_to_proxy(&proxy, tls).await?,
+                    forwarded_by: Some(proxy),
+                });
             }
             tunnel_to_any(url, &authorities, &proxy, tls).await?
         }
@@ -84,14 +87,14 @@ async fn tunnel_to_any(
     proxy: &Proxy,
     tls: &Arc<ClientConfig>,
 ) -> Result<Box<dyn Stream>, FetchError> {
-    let mut last = FetchError::Connect { host: host(url), source: no_address() };
+    let mut last_error = FetchError::Connect { host: host(url), source: no_address() };
     for authority in authorities {
-        match tunnel(url, authority, proxy, open(proxy, tls).await?).await {
+        match tunnel(url, authority, proxy, connect_to_proxy(proxy, tls).await?).await {
             Ok(stream) => return Ok(stream),
-            Err(error) => last = error,
+            Err(error) => last_error = error,
         }
     }
-    Err(last)
+    Err(last_error)
 }
 
 async fn tunnel(
@@ -123,7 +126,7 @@ async fn tunnel(
 }
 
 /// Connects to the proxy itself. The administrator chose it, so its address is not checked.
-async fn open(proxy: &Proxy, tls: &Arc<ClientConfig>) -> Result<Box<dyn Stream>, FetchError> {
+async fn connect_to_proxy(proxy: &Proxy, tls: &Arc<ClientConfig>) -> Result<Box<dyn Stream>, FetchError> {
     let opened = async {
         let stream = dial(&proxy.url, &resolve(&proxy.url).await?).await?;
         secure(&proxy.url, Box::new(stream), tls).await
@@ -148,20 +151,20 @@ async fn secure(
 
 /// Resolves the URL's host and drops the addresses that feeds must not be fetched from.
 async fn allowed_addresses(url: &Url, targets: &Targets) -> Result<Vec<SocketAddr>, FetchError> {
-    let found = resolve(url).await?;
+    let addresses = resolve(url).await?;
     if is_trusted(url, targets) {
-        return Ok(found);
+        return Ok(addresses);
     }
-    let mut refused = None;
+    let mut refusal = None;
     let mut allowed = Vec::new();
-    for address in found {
+    for address in addresses {
         match targets.check(address) {
             Ok(()) => allowed.push(address),
-            Err(kind) => refused = Some(FetchError::Forbidden { host: host(url), address, kind }),
+            Err(kind) => refusal = Some(FetchError::Forbidden { host: host(url), address, kind }),
         }
     }
-    match refused {
-        Some(refused) if allowed.is_empty() => Err(refused),
+    match refusal {
+        Some(refusal) if allowed.is_empty() => Err(refusal),
         _ => Ok(allowed),
     }
 }
@@ -179,14 +182,14 @@ async fn resolve(url: &Url) -> Result<Vec<SocketAddr>, FetchError> {
 }
 
 async fn dial(url: &Url, addresses: &[SocketAddr]) -> Result<TcpStream, FetchError> {
-    let mut last = no_address();
+    let mut last_error = no_address();
     for address in addresses {
         match TcpStream::connect(address).await {
             Ok(stream) => return Ok(stream),
-            Err(error) => last = error,
+            Err(error) => last_error = error,
         }
     }
-    Err(FetchError::Connect { host: host(url), source: last })
+    Err(FetchError::Connect { host: host(url), source: last_error })
 }
 
 fn no_address() -> std::io::Error {

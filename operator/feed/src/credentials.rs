@@ -31,7 +31,7 @@ impl Credential {
             return Ok(None);
         };
         let secret = read_secret(entry).await.map_err(FetchError::Credential)?;
-        let header = entry.placeholder.is_none().then(|| header(entry, &secret)).transpose()?;
+        let header = if entry.placeholder.is_none() { Some(header(entry, &secret)?) } else { None };
         Ok(Some(Credential { scope, secret, placeholder: entry.placeholder.clone(), header }))
     }
 
@@ -57,30 +57,47 @@ impl Credential {
             text.contains(&self.secret)
                 || decoded.any(|(name, value)| format!("{name}={value}").contains(&self.secret))
         };
-        let kept = url
-            .query()
-            .map(|query| Vec::from_iter(query.split('&').filter(|pair| !has_secret(pair))).join("&"));
-        url.set_query(kept.as_deref());
+        if let Some(query) = url.query() {
+            let harmless: Vec<&str> = query.split('&').filter(|pair| !has_secret(pair)).collect();
+            let query = harmless.join("&");
+            url.set_query(Some(&query));
+        }
         if has_secret(url.as_str()) { Err(FetchError::SecretInRedirect) } else { Ok(()) }
     }
 }
 
 /// Hides the secret and the URL's own keys in a message, which may quote a server that repeats them.
 pub(crate) fn scrub(message: &str, url: &str, credential: Option<&Credential>) -> String {
-    let values =
-        url.split(['?', '&']).skip(1).map(|pair| pair.split_once('=').map_or(pair, |(_, value)| value));
+    let mut message = message.to_owned();
+    for key in keys_to_hide(url, credential) {
+        message = message.replace(&key, "***");
+        // A quotation may end in the middle of the key.
+        for length in (MIN_QUOTED_CHARS..key.len()).rev() {
+            if let Some(start) = key.get(..length) {
+                message = message.replace(&format!("{start}\""), "***\"");
+            }
+        }
+    }
+    message
+}
+
+/// Returns the long values of the URL's query, and the secret in each form in which it is sent.
+fn keys_to_hide(url: &str, credential: Option<&Credential>) -> Vec<String> {
+    let pairs = url.split(['?', '&']).skip(1);
+    let values = pairs.map(|pair| pair.split_once('=').map_or(pair, |(_, value)| value));
     let mut keys: Vec<String> =
         values.filter(|value| value.len() >= MIN_KEY_CHARS).map(str::to_owned).collect();
     if let Some(Credential { secret, header, .. }) = credential {
-        let sent = header.as_ref().and_then(|(_, value)| value.to_str().ok()?.rsplit(' ').next());
-        keys.extend([secret.clone(), encoded(secret)].into_iter().chain(sent.map(str::to_owned)));
+        keys.push(secret.clone());
+        keys.push(encoded(secret));
+        if let Some((_, value)) = header
+            && let Ok(value) = value.to_str()
+            && let Some(last_word) = value.rsplit(' ').next()
+        {
+            keys.push(last_word.to_owned());
+        }
     }
-    keys.iter().fold(message.to_owned(), |message, key| {
-        let starts = (MIN_QUOTED_CHARS..key.len()).rev().filter_map(|length| key.get(..length));
-        starts.fold(message.replace(key, "***"), |message, start| {
-            message.replace(&format!("{start}\""), "***\"")
-        })
-    })
+    keys
 }
 
 fn is_within(url: &Url, scope: &Url) -> bool {

@@ -1,4 +1,4 @@
-//! One fetch, redirects included.
+//! Downloads a feed once, and follows its redirects.
 
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -66,19 +66,19 @@ impl Fetcher {
     pub(crate) async fn fetch(
         &self,
         feed: &Feed,
-        known: &Validators,
+        cached: &Validators,
         targets: &Targets,
         credential: Option<&Credential>,
     ) -> Result<Fetched, FetchError> {
-        let whole = timeout(feed.timeout, self.follow(feed, known, targets, credential)).await;
-        whole.unwrap_or(Err(FetchError::Timeout(feed.timeout)))
+        let outcome = timeout(feed.timeout, self.follow(feed, cached, targets, credential)).await;
+        outcome.unwrap_or(Err(FetchError::Timeout(feed.timeout)))
     }
 
     /// Follows redirects itself, so that the target of each one is checked.
     async fn follow(
         &self,
         feed: &Feed,
-        known: &Validators,
+        cached: &Validators,
         targets: &Targets,
         credential: Option<&Credential>,
     ) -> Result<Fetched, FetchError> {
@@ -95,22 +95,17 @@ impl Fetcher {
                 request.headers_mut().extend(header.clone());
                 request
             };
-            let response = self.send(&url, known, targets, authorize).await?;
+            let response = self.send(&url, cached, targets, authorize).await?;
             match response.status() {
-                StatusCode::OK => {
-                    let validators = validators(response.headers());
-                    let is_whole = says_its_end(response.headers());
-                    let mut bytes = body::read(response.into_body(), feed.max_bytes).await?;
-                    if is_whole {
-                        // The body is complete, so its last line is not truncated.
-                        bytes.push(b'\n');
-                    }
-                    return Ok(Fetched::New { bytes, validators });
+                StatusCode::OK => return read_response(response, feed.max_bytes).await,
+                StatusCode::NOT_MODIFIED if *cached != Validators::default() => {
+                    return Ok(Fetched::Unchanged);
                 }
-                StatusCode::NOT_MODIFIED if *known != Validators::default() => return Ok(Fetched::Unchanged),
                 status if status.is_redirection() && status != StatusCode::NOT_MODIFIED => {
-                    url = next(&url, &response)?;
-                    if let Some(credential) = credential.filter(|credential| !credential.covers(&url)) {
+                    url = redirect_target(&url, &response)?;
+                    if let Some(credential) = credential
+                        && !credential.covers(&url)
+                    {
                         // The header is never restored, so that another server cannot redirect to an authenticated request
                         // of its choice.
                         header = None;
@@ -137,7 +132,7 @@ impl Fetcher {
     pub(crate) async fn send(
         &self,
         url: &Url,
-        known: &Validators,
+        cached: &Validators,
         targets: &Targets,
         adapt: impl FnOnce(Request<Full<Bytes>>) -> Request<Full<Bytes>>,
     ) -> Result<Response<Incoming>, FetchError> {
@@ -146,11 +141,22 @@ impl Fetcher {
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
         // The task ends with the response, or when the request is dropped.
         tokio::spawn(connection);
-        Ok(sender.send_request(adapt(request(url, known, forwarded_by)?)).await?)
+        Ok(sender.send_request(adapt(request(url, cached, forwarded_by)?)).await?)
     }
 }
 
-fn request(url: &Url, known: &Validators, proxy: Option<Proxy>) -> Result<Request<Full<Bytes>>, FetchError> {
+async fn read_response(response: Response<Incoming>, max_bytes: u64) -> Result<Fetched, FetchError> {
+    let validators = validators(response.headers());
+    let is_whole = delimits_body(response.headers());
+    let mut bytes = body::read(response.into_body(), max_bytes).await?;
+    if is_whole {
+        // The body is complete, so its last line is not truncated.
+        bytes.push(b'\n');
+    }
+    Ok(Fetched::New { bytes, validators })
+}
+
+fn request(url: &Url, cached: &Validators, proxy: Option<Proxy>) -> Result<Request<Full<Bytes>>, FetchError> {
     let target = match proxy {
         Some(_) => format!("http://{}", &url[Position::BeforeHost..Position::AfterQuery]),
         None => url[Position::BeforePath..Position::AfterQuery].to_owned(),
@@ -160,7 +166,7 @@ fn request(url: &Url, known: &Validators, proxy: Option<Proxy>) -> Result<Reques
         .header(USER_AGENT, concat!("sluice/", env!("CARGO_PKG_VERSION")))
         .header(ACCEPT_ENCODING, "gzip")
         .header(CONNECTION, "close");
-    for (name, value) in [(IF_NONE_MATCH, &known.etag), (IF_MODIFIED_SINCE, &known.last_modified)] {
+    for (name, value) in [(IF_NONE_MATCH, &cached.etag), (IF_MODIFIED_SINCE, &cached.last_modified)] {
         if let Some(value) = value {
             request = request.header(name, value);
         }
@@ -171,7 +177,7 @@ fn request(url: &Url, known: &Validators, proxy: Option<Proxy>) -> Result<Reques
     request.body(Full::default()).map_err(|_| FetchError::Url(url.to_string()))
 }
 
-fn next(url: &Url, response: &Response<Incoming>) -> Result<Url, FetchError> {
+fn redirect_target(url: &Url, response: &Response<Incoming>) -> Result<Url, FetchError> {
     let location = text(response.headers(), LOCATION).ok_or(FetchError::NoLocation)?;
     let next = url.join(&location).map_err(|_| FetchError::NoLocation)?;
     if url.scheme() == "https" && next.scheme() != "https" {
@@ -185,7 +191,7 @@ fn validators(headers: &HeaderMap) -> Validators {
 }
 
 /// Whether the headers delimit the body. Otherwise a broken connection looks like the end of the body.
-fn says_its_end(headers: &HeaderMap) -> bool {
+fn delimits_body(headers: &HeaderMap) -> bool {
     headers.contains_key(CONTENT_LENGTH) || headers.contains_key(TRANSFER_ENCODING)
 }
 

@@ -1,4 +1,4 @@
-//! Polls each feed at its interval.
+//! Polls task feed at its interval.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,9 +25,9 @@ pub fn follow(
     kept: FeedCache,
 ) -> watch::Receiver<Arc<FeedStates>> {
     let (sender, receiver) = watch::channel(Arc::default());
-    let (news, heard) = mpsc::channel(16);
-    let follower = Follower { fetcher, targets, kept, news, tasks: BTreeMap::new() };
-    tokio::spawn(follower.run(wanted, heard, sender));
+    let (results, finished) = mpsc::channel(16);
+    let poller = Poller { fetcher, targets, kept, results, tasks: BTreeMap::new() };
+    tokio::spawn(poller.run(wanted, finished, sender));
     receiver
 }
 
@@ -48,13 +48,14 @@ pub async fn fetch_once(
         Ok(credential) => (fetcher.fetch(feed, &validators, targets, credential.as_ref()).await, credential),
         Err(error) => (Err(error), None),
     };
+
     let scrub = |message: &String| scrub(message, &feed.url, credential.as_ref());
     let retry_after = match fetched {
         Err(FetchError::RetryAfter { delay, .. }) => Some(delay),
         _ => None,
     };
     let has_list = matches!(fetched, Ok(_) | Err(FetchError::TooLarge { .. }));
-    let reading = match fetched {
+    let download = match fetched {
         Err(error) => Err(error.to_string()),
         Ok(Fetched::Unchanged) => Ok(None),
         Ok(Fetched::New { bytes, validators }) => read(fetcher, feed, bytes).await.and_then(|list| {
@@ -62,17 +63,16 @@ pub async fn fetch_once(
             Ok(Some((list, validators)))
         }),
     };
-    let mut after = FeedState { retry_after, is_rejected: has_list && reading.is_err(), ..known.clone() };
-    match reading {
+
+    let mut after = FeedState { retry_after, is_rejected: has_list && download.is_err(), ..known.clone() };
+    match download {
         Ok(new) => {
             after.state.fault = None;
             after.state.fetched = Some(now);
             if let Some((list, validators)) = new {
                 after.validators = validators;
-                take(
-                    &mut after.state,
-                    AddressList { warnings: list.warnings.iter().map(scrub).collect(), ..list },
-                );
+                let warnings = list.warnings.iter().map(scrub).collect();
+                store_list(&mut after.state, AddressList { warnings, ..list });
             }
         }
         Err(fault) => after.state.fault = Some(scrub(&fault)),
@@ -82,35 +82,38 @@ pub async fn fetch_once(
 
 /// Runs on another thread, because a database takes long enough to delay raft's heartbeats.
 async fn read(fetcher: &Fetcher, feed: &Feed, bytes: Vec<u8>) -> Result<AddressList, String> {
-    let (feed, shared) = (feed.clone(), fetcher.databases.clone());
+    let feed = feed.clone();
+    let shared = fetcher.databases.clone();
     let read = spawn_blocking(move || {
         let mut list = read_download(&bytes, &feed)?;
-        list.databases.iter_mut().for_each(|database| shared.share(database));
+        for database in &mut list.databases {
+            shared.share(database);
+        }
         Ok(list)
     });
     read.await.map_err(|error| format!("cannot be read: {error}"))?
 }
 
 /// An unchanged list keeps its `Arc`, so that the sets that use it are not rebuilt.
-fn take(state: &mut ListState, list: AddressList) {
+fn store_list(state: &mut ListState, list: AddressList) {
     if state.good.as_ref().is_none_or(|good| **good != list) {
         state.good = Some(Arc::new(list));
     }
 }
 
-struct Follower {
+struct Poller {
     fetcher: Fetcher,
     targets: watch::Receiver<Targets>,
     kept: FeedCache,
-    news: mpsc::Sender<(Feed, FeedState)>,
+    results: mpsc::Sender<(Feed, FeedState)>,
     tasks: BTreeMap<Feed, JoinHandle<()>>,
 }
 
-impl Follower {
+impl Poller {
     async fn run(
         mut self,
         mut wanted: watch::Receiver<BTreeSet<Feed>>,
-        mut heard: mpsc::Receiver<(Feed, FeedState)>,
+        mut finished: mpsc::Receiver<(Feed, FeedState)>,
         sender: watch::Sender<Arc<FeedStates>>,
     ) {
         wanted.mark_changed();
@@ -122,15 +125,15 @@ impl Follower {
                         break;
                     }
                     let feeds = wanted.borrow_and_update().clone();
-                    self.want(feeds, &sender);
+                    self.set_wanted(feeds, &sender);
                 }
-                Some((feed, known)) = heard.recv() => self.hear(feed, known, &sender),
+                Some((feed, known)) = finished.recv() => self.on_result(feed, known, &sender),
             }
         }
         self.tasks.values().for_each(JoinHandle::abort);
     }
 
-    fn hear(&mut self, feed: Feed, known: FeedState, sender: &watch::Sender<Arc<FeedStates>>) {
+    fn on_result(&mut self, feed: Feed, known: FeedState, sender: &watch::Sender<Arc<FeedStates>>) {
         // Ignore a late result from an aborted task.
         if !self.tasks.contains_key(&feed) {
             return;
@@ -142,12 +145,12 @@ impl Follower {
                 "feed update failed; keeping its last valid version"
             );
         }
-        sender.send_modify(|all| {
-            Arc::make_mut(all).insert(feed, known);
+        sender.send_modify(|states| {
+            Arc::make_mut(states).insert(feed, known);
         });
     }
 
-    fn want(&mut self, wanted: BTreeSet<Feed>, sender: &watch::Sender<Arc<FeedStates>>) {
+    fn set_wanted(&mut self, wanted: BTreeSet<Feed>, sender: &watch::Sender<Arc<FeedStates>>) {
         let before = sender.borrow().clone();
         self.tasks.retain(|feed, task| {
             let stays = wanted.contains(feed);
@@ -156,46 +159,48 @@ impl Follower {
             }
             stays
         });
-        let mut all = FeedStates::new();
+        let mut states = FeedStates::new();
         for feed in wanted {
             // A feed whose guards or interval changed continues from the last download of the same list.
-            let of_list = before.iter().filter(|(old, _)| same_list(old, &feed));
-            let of_list = of_list.map(|(_, known)| known).reduce(FeedState::more_cautious);
-            let known = match before.get(&feed).or(of_list) {
+            let same_lists = before.iter().filter(|(old, _)| same_list(old, &feed));
+            let inherited = same_lists.map(|(_, known)| known).reduce(FeedState::more_cautious);
+            let known = match before.get(&feed).or(inherited) {
                 Some(known) => known.clone(),
                 None => self.kept.get(&feed).cloned().unwrap_or_default(),
             };
-            all.insert(feed.clone(), known.clone());
+            states.insert(feed.clone(), known.clone());
             if !self.tasks.contains_key(&feed) {
-                let each = Each {
+                let task = FeedTask {
                     fetcher: self.fetcher.clone(),
                     targets: self.targets.clone(),
-                    news: self.news.clone(),
+                    results: self.results.clone(),
                 };
-                self.tasks.insert(feed.clone(), tokio::spawn(each.run(feed, known)));
+                self.tasks.insert(feed.clone(), tokio::spawn(task.run(feed, known)));
             }
         }
         if !self.tasks.is_empty() {
             // The cache would be stale for a feed that is added again later.
             self.kept = FeedCache::default();
         }
-        sender.send_replace(Arc::new(all));
+        sender.send_replace(Arc::new(states));
     }
 }
 
-fn same_list(one: &Feed, other: &Feed) -> bool {
-    (&one.url, one.format, Selection::from(one), &one.columns)
-        == (&other.url, other.format, Selection::from(other), &other.columns)
+fn same_list(left: &Feed, right: &Feed) -> bool {
+    left.url == right.url
+        && left.format == right.format
+        && Selection::from(left) == Selection::from(right)
+        && left.columns == right.columns
 }
 
 /// The task of one feed.
-struct Each {
+struct FeedTask {
     fetcher: Fetcher,
     targets: watch::Receiver<Targets>,
-    news: mpsc::Sender<(Feed, FeedState)>,
+    results: mpsc::Sender<(Feed, FeedState)>,
 }
 
-impl Each {
+impl FeedTask {
     async fn run(mut self, feed: Feed, mut known: FeedState) {
         let mut failures = 0;
         loop {
@@ -203,7 +208,7 @@ impl Each {
             let now = jiff::Timestamp::now().as_millisecond();
             known = fetch_once(&self.fetcher, &feed, &known, &targets, now).await;
             failures = if known.state.fault.is_some() && !known.is_rejected { failures + 1 } else { 0 };
-            if self.news.send((feed.clone(), known.clone())).await.is_err() {
+            if self.results.send((feed.clone(), known.clone())).await.is_err() {
                 return;
             }
             let requested = known.retry_after.unwrap_or_default();
@@ -211,7 +216,7 @@ impl Each {
             tokio::select! {
                 () = sleep(pause(feed.interval, failures).saturating_sub(requested)) => {}
                 // A target that was forbidden may be allowed now.
-                true = allows_other(&mut self.targets, &targets), if known.state.fault.is_some() => {}
+                true = targets_changed(&mut self.targets, &targets), if known.state.fault.is_some() => {}
             }
         }
     }
@@ -219,7 +224,7 @@ impl Each {
 
 /// Waits until the allowed targets or the credentials change. Returns false if the sender was dropped. The fleet's own
 /// addresses are ignored, because they change often and rarely cause a download to fail.
-async fn allows_other(targets: &mut watch::Receiver<Targets>, before: &Targets) -> bool {
+async fn targets_changed(targets: &mut watch::Receiver<Targets>, before: &Targets) -> bool {
     targets
         .wait_for(|now| now.allowed != before.allowed || now.credentials != before.credentials)
         .await
@@ -241,10 +246,10 @@ mod tests {
         let (sender, before) = (watch::Sender::new(Targets::default()), Targets::default());
         let mut targets = sender.subscribe();
         sender.send_modify(|now| now.own.extend([IpAddr::from([1, 1, 1, 1])]));
-        let tries = timeout(Duration::ZERO, allows_other(&mut targets, &before)).await;
+        let tries = timeout(Duration::ZERO, targets_changed(&mut targets, &before)).await;
         assert!(tries.is_err(), "the poller keeps waiting");
         let target = FeedTarget { prefix: "127.0.0.1/32".to_owned(), ..FeedTarget::default() };
         sender.send_modify(|now| now.allowed.push(target));
-        assert!(allows_other(&mut targets, &before).await);
+        assert!(targets_changed(&mut targets, &before).await);
     }
 }

@@ -53,11 +53,11 @@ impl Proxies {
         let intercept =
             |no_proxy: &str| Matcher::builder().all(value).no(no_proxy).build_lossy().intercept(&origin);
         let invalid = || FetchError::ProxyVariable(variable);
-        let found = intercept("").ok_or_else(invalid)?;
+        let matched = intercept("").ok_or_else(invalid)?;
         if intercept(&self.no_proxy).is_none() {
             return Ok(None);
         }
-        let proxy = Url::parse(&found.uri().to_string()).map_err(|_| invalid())?;
+        let proxy = Url::parse(&matched.uri().to_string()).map_err(|_| invalid())?;
         if !matches!(proxy.scheme(), "http" | "https") {
             return Err(invalid());
         }
@@ -65,7 +65,7 @@ impl Proxies {
         if is_loopback(url) && !is_loopback(&proxy) {
             return Ok(None);
         }
-        Ok(Some(Proxy { url: proxy, authorization: found.basic_auth().cloned() }))
+        Ok(Some(Proxy { url: proxy, authorization: matched.basic_auth().cloned() }))
     }
 }
 

@@ -15,9 +15,11 @@ pub fn retry_after(headers: &HeaderMap, now: SystemTime) -> Option<Duration> {
     let text = |name| headers.get(name)?.to_str().ok().map(str::trim);
     let date = |text| httpdate::parse_http_date(text).ok();
     let value = text(RETRY_AFTER).filter(|value| !value.is_empty())?;
-    let delay = match value.bytes().all(|byte| byte.is_ascii_digit()) {
-        true => Duration::from_secs(value.parse().unwrap_or(u64::MAX)),
-        false => date(value)?.duration_since(text(DATE).and_then(date).unwrap_or(now)).ok()?,
+    let delay = if value.bytes().all(|byte| byte.is_ascii_digit()) {
+        Duration::from_secs(value.parse().unwrap_or(u64::MAX))
+    } else {
+        let server_now = text(DATE).and_then(date).unwrap_or(now);
+        date(value)?.duration_since(server_now).ok()?
     };
     Some(delay.min(MAX_RETRY_AFTER))
 }

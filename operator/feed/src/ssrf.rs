@@ -30,18 +30,18 @@ impl Targets {
 
     /// # Errors
     /// The address is forbidden. The error describes its kind.
-    pub fn check(&self, to: SocketAddr) -> Result<(), &'static str> {
-        let named = |target: &FeedTarget| {
-            let inside = target.prefix.parse::<IpNet>().is_ok_and(|prefix| prefix.contains(&to.ip()));
-            inside && target.allows_port(to.port())
+    pub fn check(&self, address: SocketAddr) -> Result<(), &'static str> {
+        let is_listed = |target: &FeedTarget| {
+            let inside = target.prefix.parse::<IpNet>().is_ok_and(|prefix| prefix.contains(&address.ip()));
+            inside && target.allows_port(address.port())
         };
-        if self.allowed.iter().any(named) {
+        if self.allowed.iter().any(is_listed) {
             return Ok(());
         }
-        if self.own.contains(&to.ip()) {
+        if self.own.contains(&address.ip()) {
             return Err("an address of the fleet itself");
         }
-        match forbidden(to.ip()) {
+        match forbidden(address.ip()) {
             Some(kind) => Err(kind),
             None => Ok(()),
         }
