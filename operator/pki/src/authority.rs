@@ -43,7 +43,7 @@ impl CertificateAuthority {
 
     /// Generates a CA. The caller must store the returned key.
     pub fn generate(now: SystemTime) -> Result<(CertificateAuthority, KeyAndCertificate), PkiError> {
-        let key = KeyPair::generate().map_err(refused)?.serialize_pem();
+        let key = KeyPair::generate().map_err(request_error)?.serialize_pem();
         let authority = Self::of_key(&key, now)?;
         let certificate = authority.pem.clone();
         Ok((authority, KeyAndCertificate { certificate, key }))
@@ -53,11 +53,11 @@ impl CertificateAuthority {
     pub(crate) fn of_key(key: &str, now: SystemTime) -> Result<CertificateAuthority, PkiError> {
         let pair = KeyPair::from_pem(key)
             .map_err(|error| PkiError::Authority { part: "key", reason: error.to_string() })?;
-        let mut params = validity(now, 10 * YEAR, NODE_CLOCK_LAG);
+        let mut params = base_params(now, 10 * YEAR, NODE_CLOCK_LAG);
         params.distinguished_name = subject("sluice-ca", "sluice");
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let certificate = params.self_signed(&pair).map_err(refused)?.pem();
+        let certificate = params.self_signed(&pair).map_err(request_error)?.pem();
         Self::from_pem(&certificate, key)
     }
 
@@ -91,40 +91,41 @@ impl CertificateAuthority {
         node: &NodeName,
         series: u64,
         now: SystemTime,
-        valid: Duration,
+        lifetime: Duration,
     ) -> Result<NodeCertificate, PkiError> {
-        let request = CertificateSigningRequestParams::from_der(&request.into()).map_err(refused)?;
-        let mut params = client(now, valid, node.as_str(), Peer::NODE);
+        let request = CertificateSigningRequestParams::from_der(&request.into()).map_err(request_error)?;
+        let mut params = client_params(now, lifetime, node.as_str(), Peer::NODE);
         if series > 0 {
             params.distinguished_name.push(DnType::OrganizationalUnitName, series.to_string());
         }
-        let leaf = params.signed_by(&request.public_key, &self.issuer).map_err(refused)?;
+        let leaf = params.signed_by(&request.public_key, &self.issuer).map_err(request_error)?;
         let chain = vec![leaf.der().to_vec(), self.der.clone()];
-        Ok(NodeCertificate { chain, not_after: now + valid })
+        Ok(NodeCertificate { chain, not_after: now + lifetime })
     }
 
     /// Issues a new key for signing the plans of the store with this ID.
     pub fn issue_signer(&self, cluster_id: &str, now: SystemTime) -> Result<Signer, PkiError> {
-        let key = KeyPair::generate_for(&PKCS_ED25519).map_err(refused)?;
-        let mut params = validity(now, Self::SIGNER_VALIDITY, NODE_CLOCK_LAG);
+        let key = KeyPair::generate_for(&PKCS_ED25519).map_err(request_error)?;
+        let mut params = base_params(now, Self::SIGNER_VALIDITY, NODE_CLOCK_LAG);
         params.distinguished_name = subject(cluster_id, sluice_seal::ROLE);
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::CodeSigning];
-        let certificate = params.signed_by(&key, &self.issuer).map_err(refused)?;
+        let certificate = params.signed_by(&key, &self.issuer).map_err(request_error)?;
         let signer = Signer::new(key.serialize_der(), certificate.der().to_vec());
         signer.ok_or_else(|| PkiError::Request("the new key does not match its certificate".into()))
     }
 
     /// Returns trust anchors with only this CA, without any further certificates in `ca.crt`.
     pub fn trust(&self) -> Result<TrustAnchors, PkiError> {
-        let own = self.pem.split_inclusive("-----END CERTIFICATE-----").next().unwrap_or_default();
-        TrustAnchors::from_pem(own)
+        let first_certificate =
+            self.pem.split_inclusive("-----END CERTIFICATE-----").next().unwrap_or_default();
+        TrustAnchors::from_pem(first_certificate)
             .map_err(|error| PkiError::Authority { part: "certificate", reason: error.to_string() })
     }
 
     /// Issues a client certificate for the CLI.
     pub fn issue_admin(&self, name: &str, now: SystemTime) -> Result<KeyAndCertificate, PkiError> {
-        self.issue(client(now, YEAR, name, Peer::ADMIN))
+        self.issue(client_params(now, YEAR, name, Peer::ADMIN))
     }
 
     /// Issues a replica's certificate, which it uses as a server and as a client of other replicas. `names` are its DNS names and
@@ -133,9 +134,9 @@ impl CertificateAuthority {
         &self,
         names: &[String],
         now: SystemTime,
-        valid: Duration,
+        lifetime: Duration,
     ) -> Result<KeyAndCertificate, PkiError> {
-        let mut params = validity(now, valid, NODE_CLOCK_LAG);
+        let mut params = base_params(now, lifetime, NODE_CLOCK_LAG);
         for name in names {
             let named = CertificateParams::new(vec![name.clone()]);
             let named = named.map_err(|_| PkiError::ServerName { found: name.clone() })?;
@@ -151,22 +152,21 @@ impl CertificateAuthority {
     /// Whether this CA signed the PEM certificate, and it stays valid for at least `margin`.
     pub(crate) fn vouches_for(&self, certificate: &str, now: SystemTime, margin: Duration) -> bool {
         let Ok((_, pem)) = x509_parser::pem::parse_x509_pem(certificate.as_bytes()) else { return false };
-        let (Ok(leaf), Ok((_, own))) = (pem.parse_x509(), X509Certificate::from_der(&self.der)) else {
-            return false;
-        };
+        let Ok(leaf) = pem.parse_x509() else { return false };
+        let Ok((_, authority)) = X509Certificate::from_der(&self.der) else { return false };
         let until = SystemTime::UNIX_EPOCH + seconds(leaf.validity().not_after.timestamp());
-        leaf.verify_signature(Some(own.public_key())).is_ok() && now + margin < until
+        leaf.verify_signature(Some(authority.public_key())).is_ok() && now + margin < until
     }
 
     fn issue(&self, params: CertificateParams) -> Result<KeyAndCertificate, PkiError> {
-        let key = KeyPair::generate().map_err(refused)?;
-        let certificate = params.signed_by(&key, &self.issuer).map_err(refused)?.pem();
+        let key = KeyPair::generate().map_err(request_error)?;
+        let certificate = params.signed_by(&key, &self.issuer).map_err(request_error)?.pem();
         Ok(KeyAndCertificate { certificate, key: key.serialize_pem() })
     }
 }
 
-fn client(now: SystemTime, valid: Duration, name: &str, role: &str) -> CertificateParams {
-    let mut params = validity(now, valid, OPERATOR_CLOCK_LAG);
+fn client_params(now: SystemTime, lifetime: Duration, name: &str, role: &str) -> CertificateParams {
+    let mut params = base_params(now, lifetime, OPERATOR_CLOCK_LAG);
     params.distinguished_name = subject(name, role);
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
@@ -180,10 +180,10 @@ const NODE_CLOCK_LAG: Duration = Duration::from_secs(24 * 60 * 60);
 const OPERATOR_CLOCK_LAG: Duration = Duration::from_secs(300);
 
 /// Backdates the certificate for peers whose clock is behind.
-fn validity(now: SystemTime, valid: Duration, behind: Duration) -> CertificateParams {
+fn base_params(now: SystemTime, lifetime: Duration, clock_lag: Duration) -> CertificateParams {
     let mut params = CertificateParams::default();
-    params.not_before = (now - behind.min(valid / 4)).into();
-    params.not_after = (now + valid).into();
+    params.not_before = (now - clock_lag.min(lifetime / 4)).into();
+    params.not_after = (now + lifetime).into();
     params.use_authority_key_identifier_extension = true;
     // One key is certified more than once (renewal); a serial made from the key would repeat.
     params.serial_number = Some(SerialNumber::from_slice(&rand::random::<[u8; 16]>()));
@@ -197,7 +197,7 @@ fn subject(name: &str, role: &str) -> DistinguishedName {
     subject
 }
 
-fn refused(error: rcgen::Error) -> PkiError {
+fn request_error(error: rcgen::Error) -> PkiError {
     PkiError::Request(error.to_string())
 }
 

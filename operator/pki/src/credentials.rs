@@ -17,7 +17,7 @@ use crate::{CertificateAuthority, KeyAndCertificate, PkiError};
 pub struct Credentials {
     authority: Arc<CertificateAuthority>,
     names: Vec<String>,
-    valid: Duration,
+    lifetime: Duration,
     clock: fn() -> SystemTime,
     current: Mutex<Current>,
 }
@@ -25,7 +25,7 @@ pub struct Credentials {
 #[derive(Clone)]
 struct Current {
     pair: Arc<KeyAndCertificate>,
-    shown: Arc<CertifiedKey>,
+    certified_key: Arc<CertifiedKey>,
     issued: SystemTime,
     replace_at: SystemTime,
 }
@@ -38,11 +38,17 @@ impl Credentials {
     pub fn new(
         authority: Arc<CertificateAuthority>,
         names: &[String],
-        valid: Duration,
+        lifetime: Duration,
         clock: fn() -> SystemTime,
     ) -> Result<Arc<Credentials>, PkiError> {
-        let current = issue(&authority, names, valid, clock())?;
-        Ok(Arc::new(Credentials { authority, names: names.to_vec(), valid, clock, current: current.into() }))
+        let current = issue(&authority, names, lifetime, clock())?;
+        Ok(Arc::new(Credentials {
+            authority,
+            names: names.to_vec(),
+            lifetime,
+            clock,
+            current: current.into(),
+        }))
     }
 
     pub fn authority(&self) -> &CertificateAuthority {
@@ -60,7 +66,7 @@ impl Credentials {
         let now = (self.clock)();
         // Issuing has succeeded with these names before. If it fails now, the old certificate has up to half its lifetime left.
         if !(current.issued..current.replace_at).contains(&now)
-            && let Ok(next) = issue(&self.authority, &self.names, self.valid, now)
+            && let Ok(next) = issue(&self.authority, &self.names, self.lifetime, now)
         {
             *current = next;
         }
@@ -70,7 +76,7 @@ impl Credentials {
 
 impl ResolvesServerCert for Credentials {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        Some(self.current().shown)
+        Some(self.current().certified_key)
     }
 }
 
@@ -84,14 +90,15 @@ impl fmt::Debug for Credentials {
 fn issue(
     authority: &CertificateAuthority,
     names: &[String],
-    valid: Duration,
+    lifetime: Duration,
     now: SystemTime,
 ) -> Result<Current, PkiError> {
-    let pair = authority.issue_operator(names, now, valid)?;
-    let unfit = |error: &dyn fmt::Display| PkiError::Request(error.to_string());
+    let pair = authority.issue_operator(names, now, lifetime)?;
+    let request_error = |error: &dyn fmt::Display| PkiError::Request(error.to_string());
     let chain = CertificateDer::pem_slice_iter(pair.certificate.as_bytes()).collect::<Result<_, _>>();
-    let key = PrivateKeyDer::from_pem_slice(pair.key.as_bytes()).map_err(|error| unfit(&error))?;
-    let shown = CertifiedKey::from_der(chain.map_err(|error| unfit(&error))?, key, &crypto_provider());
-    let shown = Arc::new(shown.map_err(|error| unfit(&error))?);
-    Ok(Current { pair: Arc::new(pair), shown, issued: now, replace_at: now + valid / 2 })
+    let key = PrivateKeyDer::from_pem_slice(pair.key.as_bytes()).map_err(|error| request_error(&error))?;
+    let certified_key =
+        CertifiedKey::from_der(chain.map_err(|error| request_error(&error))?, key, &crypto_provider());
+    let certified_key = Arc::new(certified_key.map_err(|error| request_error(&error))?);
+    Ok(Current { pair: Arc::new(pair), certified_key, issued: now, replace_at: now + lifetime / 2 })
 }

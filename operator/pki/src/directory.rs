@@ -26,7 +26,7 @@ impl Directory {
         make_private(&path)?;
         let authority = authority(&path, now)?;
         let tokens = tokens(&path)?;
-        admin(&path, &authority, now)?;
+        ensure_admin(&path, &authority, now)?;
         Ok(Directory { authority, tokens, path })
     }
 
@@ -53,7 +53,8 @@ fn make_private(path: &Path) -> Result<(), PkiError> {
 /// Loads or creates the CA. The key is written first, because a certificate alone would look like a lost key after a crash.
 /// A lost certificate is reissued for the same key, so nodes with the old one keep working.
 fn authority(dir: &Path, now: SystemTime) -> Result<CertificateAuthority, PkiError> {
-    let (cert_path, key_path) = (dir.join("ca.crt"), dir.join("ca.key"));
+    let cert_path = dir.join("ca.crt");
+    let key_path = dir.join("ca.key");
     match (files::read(&cert_path)?, files::read(&key_path)?) {
         (Some(certificate), Some(key)) => CertificateAuthority::from_pem(&certificate, &key)
             .map_err(|error| PkiError::Damaged { path: cert_path, reason: error.to_string() }),
@@ -88,10 +89,13 @@ fn tokens(dir: &Path) -> Result<Tokens, PkiError> {
     Ok(Tokens::new(&key))
 }
 
-fn admin(dir: &Path, authority: &CertificateAuthority, now: SystemTime) -> Result<(), PkiError> {
-    let (cert_path, key_path) = (dir.join("admin.crt"), dir.join("admin.key"));
-    let kept = files::read(&cert_path)?.is_some_and(|found| authority.vouches_for(&found, now, YEAR / 3));
-    if kept && files::read(&key_path)?.is_some_and(|key| rcgen::KeyPair::from_pem(&key).is_ok()) {
+/// Issues the administrator's certificate, unless a usable one exists.
+fn ensure_admin(dir: &Path, authority: &CertificateAuthority, now: SystemTime) -> Result<(), PkiError> {
+    let cert_path = dir.join("admin.crt");
+    let key_path = dir.join("admin.key");
+    let is_current = files::read(&cert_path)?
+        .is_some_and(|certificate| authority.vouches_for(&certificate, now, YEAR / 3));
+    if is_current && files::read(&key_path)?.is_some_and(|key| rcgen::KeyPair::from_pem(&key).is_ok()) {
         return Ok(());
     }
     let KeyAndCertificate { certificate, key } = authority.issue_admin("admin", now)?;

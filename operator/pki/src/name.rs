@@ -8,8 +8,11 @@ pub struct NodeName(String);
 
 impl NodeName {
     pub fn parse(name: &str) -> Result<NodeName, PkiError> {
-        let whole = (1..=253).contains(&name.len()) && name.split('.').all(is_label);
-        whole.then(|| NodeName(name.to_owned())).ok_or_else(|| PkiError::NodeName { found: name.to_owned() })
+        let is_valid = (1..=253).contains(&name.len()) && name.split('.').all(is_label);
+        if !is_valid {
+            return Err(PkiError::NodeName { found: name.to_owned() });
+        }
+        Ok(NodeName(name.to_owned()))
     }
 
     pub fn as_str(&self) -> &str {
@@ -25,11 +28,11 @@ impl fmt::Display for NodeName {
 
 fn is_label(label: &str) -> bool {
     let bytes = label.as_bytes();
-    let plain = |byte: &u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
+    let is_alphanumeric = |byte: &u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
     (1..=63).contains(&bytes.len())
-        && bytes.iter().all(|byte| plain(byte) || *byte == b'-')
-        && bytes.first().is_some_and(plain)
-        && bytes.last().is_some_and(plain)
+        && bytes.iter().all(|byte| is_alphanumeric(byte) || *byte == b'-')
+        && bytes.first().is_some_and(is_alphanumeric)
+        && bytes.last().is_some_and(is_alphanumeric)
 }
 
 #[cfg(test)]

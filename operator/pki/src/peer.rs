@@ -3,6 +3,7 @@
 use tonic::Request;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::{ASN1Time, FromDer};
+use x509_parser::x509::AttributeTypeAndValue;
 
 use crate::PkiError;
 
@@ -33,7 +34,8 @@ impl Peer {
     /// Returns `None` for a caller without a certificate. Checks the expiry again, because a connection can outlive its certificate.
     pub fn of<T>(request: &Request<T>) -> Result<Option<Peer>, PkiError> {
         let chain = request.peer_certs().unwrap_or_default();
-        let Some(leaf) = chain.first().map(|leaf| parse(leaf)).transpose()? else { return Ok(None) };
+        let Some(leaf) = chain.first() else { return Ok(None) };
+        let leaf = parse(leaf)?;
         if leaf.validity().not_after.timestamp() < ASN1Time::now().timestamp() {
             return Err(unreadable("it has expired"));
         }
@@ -46,19 +48,16 @@ impl Peer {
 
     fn named_by(leaf: &X509Certificate) -> Result<Peer, PkiError> {
         let subject = leaf.subject();
-        let one =
-            |mut values: Box<dyn Iterator<Item = &x509_parser::x509::AttributeTypeAndValue<'_>> + '_>| {
-                let value = values.next().and_then(|value| value.as_str().ok()).map(str::to_owned);
-                value.filter(|_| values.next().is_none())
-            };
         let name =
-            one(Box::new(subject.iter_common_name())).ok_or_else(|| unreadable("no single common name"))?;
+            single_value(subject.iter_common_name()).ok_or_else(|| unreadable("no single common name"))?;
         let role =
-            one(Box::new(subject.iter_organization())).ok_or_else(|| unreadable("no single organization"))?;
+            single_value(subject.iter_organization()).ok_or_else(|| unreadable("no single organization"))?;
         match role.as_str() {
             Peer::NODE => {
-                let series = subject.iter_organizational_unit().next().map_or(Ok("0"), |unit| unit.as_str());
-                let series = series.ok().and_then(|series| series.parse().ok());
+                let series = match subject.iter_organizational_unit().next() {
+                    Some(unit) => unit.as_str().ok().and_then(|text| text.parse().ok()),
+                    None => Some(0),
+                };
                 let series =
                     series.ok_or_else(|| unreadable("the organizational unit is not a series number"))?;
                 Ok(Peer::Node(NodeIdentity { node: name, series }))
@@ -68,6 +67,17 @@ impl Peer {
             other => Err(unreadable(&format!("organization {other:?} is not a known role"))),
         }
     }
+}
+
+/// Returns the text of an attribute that occurs exactly once.
+fn single_value<'a, 'der: 'a>(
+    mut values: impl Iterator<Item = &'a AttributeTypeAndValue<'der>>,
+) -> Option<String> {
+    let first = values.next()?;
+    if values.next().is_some() {
+        return None;
+    }
+    first.as_str().ok().map(str::to_owned)
 }
 
 fn parse(certificate: &[u8]) -> Result<X509Certificate<'_>, PkiError> {

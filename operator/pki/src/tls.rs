@@ -41,17 +41,17 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// TLS for the operator's port. A client certificate is verified when it is given and may be absent, because an agent
 /// that joins has none yet: each service decides by [`Peer::of`](crate::Peer::of).
 pub fn server_tls(credentials: Arc<Credentials>) -> Result<Arc<ServerConfig>, PkiError> {
-    let unfit = |reason: String| PkiError::Authority { part: "certificate", reason };
+    let unusable_ca = |reason: String| PkiError::Authority { part: "certificate", reason };
     let mut roots = RootCertStore::empty();
     for root in CertificateDer::pem_slice_iter(credentials.authority().pem().as_bytes()) {
-        let root = root.map_err(|error| unfit(error.to_string()))?;
-        roots.add(root).map_err(|error| unfit(error.to_string()))?;
+        let root = root.map_err(|error| unusable_ca(error.to_string()))?;
+        roots.add(root).map_err(|error| unusable_ca(error.to_string()))?;
     }
     let provider = Arc::new(crypto_provider());
     let clients = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider.clone());
-    let clients = clients.allow_unauthenticated().build().map_err(|error| unfit(error.to_string()))?;
+    let clients = clients.allow_unauthenticated().build().map_err(|error| unusable_ca(error.to_string()))?;
     let config = ServerConfig::builder_with_provider(provider).with_protocol_versions(&[&TLS13]);
-    let config = config.map_err(|error| unfit(error.to_string()))?;
+    let config = config.map_err(|error| unusable_ca(error.to_string()))?;
     let mut config = config.with_client_cert_verifier(clients).with_cert_resolver(credentials);
     config.alpn_protocols = vec![b"h2".to_vec()];
     // Disable session resumption, so that every connection presents its certificate.
@@ -87,13 +87,13 @@ pub fn accept(
 /// Gives a rejected client time to read the alert. The client is already sending, so closing at once would reset the connection
 /// before it learns that its certificate is at fault.
 async fn drain(mut stream: TcpStream) {
-    let listen = async {
-        _ = stream.shutdown().await;
+    let discard_input = async {
+        let _ = stream.shutdown().await;
         let mut discarded = [0; 4096];
         while stream.read(&mut discarded).await.is_ok_and(|read| read > 0) {}
     };
     // Disconnect a client that keeps sending.
-    _ = timeout(DRAIN_TIMEOUT, listen).await;
+    let _ = timeout(DRAIN_TIMEOUT, discard_input).await;
 }
 
 /// Disables Nagle's algorithm, and lets the kernel detect dead peers at no cost to this process.
@@ -110,8 +110,8 @@ fn set_socket_options(stream: &TcpStream) -> io::Result<()> {
 /// delay the clients that still wait.
 fn has_hung_up(client: &TcpStream) -> bool {
     // Poll the socket directly, because tokio has no readiness events for a new connection yet.
-    let mut asked = [PollFd::new(client.as_fd(), PollFlags::from_bits_retain(POLLRDHUP))];
-    poll(&mut asked, PollTimeout::ZERO).is_ok_and(|answered| answered > 0)
+    let mut sockets = [PollFd::new(client.as_fd(), PollFlags::from_bits_retain(POLLRDHUP))];
+    poll(&mut sockets, PollTimeout::ZERO).is_ok_and(|ready_sockets| ready_sockets > 0)
 }
 
 async fn accept_all(
@@ -133,11 +133,14 @@ async fn accept_all(
             tracing::debug!(%error, "the connection closed immediately");
             continue;
         }
-        let (acceptor, ready) = (acceptor.clone(), ready.clone());
+        let acceptor = acceptor.clone();
+        let ready = ready.clone();
         tokio::spawn(async move {
             match timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream).into_fallible()).await {
                 // Sending fails only while the listener closes.
-                Ok(Ok(stream)) => _ = ready.send(Ok(stream)).await,
+                Ok(Ok(stream)) => {
+                    let _ = ready.send(Ok(stream)).await;
+                }
                 Ok(Err((_, stream))) => drain(stream).await,
                 Err(_) => {}
             }

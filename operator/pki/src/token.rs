@@ -10,6 +10,9 @@ use ring::hmac;
 
 use crate::{NodeName, PkiError};
 
+/// The length of the expiry and the random number.
+const HEAD_BYTES: usize = 8 + 16;
+
 /// Makes and checks tokens with one secret key.
 #[derive(Clone)]
 pub struct Tokens(hmac::Key);
@@ -45,7 +48,7 @@ impl Tokens {
         let (node, rest) = split(token).ok_or(PkiError::Token)?;
         let node = NodeName::parse(node).map_err(|_| PkiError::Token)?;
         let rest = hex::decode(rest).map_err(|_| PkiError::Token)?;
-        let (head, tag) = rest.split_at_checked(HEAD).ok_or(PkiError::Token)?;
+        let (head, tag) = rest.split_at_checked(HEAD_BYTES).ok_or(PkiError::Token)?;
         hmac::verify(&self.0, &signed(head, &node), tag).map_err(|_| PkiError::Token)?;
         let (until, number) = head.split_first_chunk().ok_or(PkiError::Token)?;
         let until = Duration::from_secs(u64::from_be_bytes(*until));
@@ -78,8 +81,6 @@ fn split(token: &str) -> Option<(&str, &str)> {
 fn signed(head: &[u8], node: &NodeName) -> Vec<u8> {
     [head, node.as_str().as_bytes()].concat()
 }
-
-const HEAD: usize = 8 + 16;
 
 #[cfg(test)]
 mod tests {

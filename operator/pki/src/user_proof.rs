@@ -79,12 +79,13 @@ struct Proof {
 
 /// Makes a proof for the operator whose CA certificates are in the PEM text `operator_ca`.
 pub fn sign(identity: &CertifiedKey, operator_ca: &str, now: SystemTime) -> Result<Vec<u8>, ProofError> {
-    let signer = identity.key.choose_scheme(&SCHEMES).ok_or_else(|| signing("unsupported key type"))?;
+    let signer = identity.key.choose_scheme(&SCHEMES).ok_or_else(|| signing_error("unsupported key type"))?;
     let chain = identity.cert.iter().map(|certificate| certificate.to_vec()).collect();
     let statement = Statement { chain, audience: fingerprints(operator_ca), issued_at: seconds(now) };
-    let statement = postcard::to_stdvec(&statement).map_err(signing)?;
-    let signature = signer.sign(&[DOMAIN, &statement].concat()).map_err(signing)?;
-    postcard::to_stdvec(&Proof { statement, scheme: signer.scheme().into(), signature }).map_err(signing)
+    let statement = postcard::to_stdvec(&statement).map_err(signing_error)?;
+    let signature = signer.sign(&[DOMAIN, &statement].concat()).map_err(signing_error)?;
+    postcard::to_stdvec(&Proof { statement, scheme: signer.scheme().into(), signature })
+        .map_err(signing_error)
 }
 
 /// Verifies a proof for the operator with `operator_ca`, and the certificate in it against `client_ca`. Both are PEM.
@@ -95,7 +96,7 @@ pub fn verify(proof: &[u8], operator_ca: &str, client_ca: &str, now: SystemTime)
     let (leaf, intermediates) = chain.split_first().ok_or(ProofError::Malformed)?;
     let certificate = parse(leaf).ok_or(ProofError::Malformed)?;
     verify_signature(&proof, &certificate)?;
-    if !fingerprints(operator_ca).iter().any(|own| statement.audience.contains(own)) {
+    if !fingerprints(operator_ca).iter().any(|fingerprint| statement.audience.contains(fingerprint)) {
         return Err(ProofError::OtherOperator);
     }
     if seconds(now).abs_diff(statement.issued_at) > MAX_SKEW.as_secs() {
@@ -108,14 +109,14 @@ pub fn verify(proof: &[u8], operator_ca: &str, client_ca: &str, now: SystemTime)
 
 fn verify_signature(proof: &Proof, certificate: &X509Certificate<'_>) -> Result<(), ProofError> {
     let scheme = SignatureScheme::from(proof.scheme);
-    let (key, message) =
-        (&certificate.public_key().subject_public_key.data, [DOMAIN, &proof.statement].concat());
+    let key = &certificate.public_key().subject_public_key.data;
+    let message = [DOMAIN, &proof.statement].concat();
     let supported = crypto_provider().signature_verification_algorithms.mapping;
     let matching = supported.iter().filter(|(known, _)| *known == scheme && SCHEMES.contains(known));
     let mut algorithms = matching.flat_map(|(_, algorithms)| algorithms.iter());
     let is_valid =
         algorithms.any(|algorithm| algorithm.verify_signature(key, &message, &proof.signature).is_ok());
-    is_valid.then_some(()).ok_or(ProofError::BadSignature)
+    if is_valid { Ok(()) } else { Err(ProofError::BadSignature) }
 }
 
 fn user(certificate: &X509Certificate<'_>) -> Result<User, ProofError> {
@@ -146,6 +147,6 @@ fn seconds(time: SystemTime) -> u64 {
     time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 
-fn signing(error: impl ToString) -> ProofError {
+fn signing_error(error: impl ToString) -> ProofError {
     ProofError::Signing(error.to_string())
 }

@@ -50,7 +50,7 @@ fn verify_version_1(
             && leaf.verify_signature(Some(root.public_key())).is_ok()
     };
     let is_trusted = roots.iter().filter_map(|root| parse(root)).any(is_issuer);
-    is_trusted.then_some(()).ok_or_else(|| "unknown issuer".to_owned())
+    if is_trusted { Ok(()) } else { Err("unknown issuer".to_owned()) }
 }
 
 fn is_current(certificate: &X509Certificate<'_>, now: u64) -> bool {
