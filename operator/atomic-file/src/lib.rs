@@ -48,9 +48,10 @@ pub fn options_with_mode(mode: u32) -> OpenOptions {
 fn replace(path: &Path, bytes: &[u8], mode: u32, sync: fn(&File) -> io::Result<()>) -> io::Result<()> {
     let temporary = path.with_extension("tmp");
     // A file left by a crash may have another mode.
-    match fs::remove_file(&temporary) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
+    if let Err(error) = fs::remove_file(&temporary)
+        && error.kind() != io::ErrorKind::NotFound
+    {
+        return Err(error);
     }
     let mut file = options_with_mode(mode).create_new(true).open(&temporary)?;
     file.write_all(bytes)?;
@@ -80,7 +81,8 @@ mod tests {
     #[test]
     fn a_leftover_temporary_file_does_not_widen_the_mode() {
         let directory = tempfile::tempdir().unwrap();
-        let (key, leftover) = (directory.path().join("ca.key"), directory.path().join("ca.tmp"));
+        let key = directory.path().join("ca.key");
+        let leftover = directory.path().join("ca.tmp");
         fs::write(&leftover, "left by a crash").unwrap();
         write_durably(&key, b"secret", 0o600).unwrap();
         assert_eq!(fs::read(&key).unwrap(), b"secret");
