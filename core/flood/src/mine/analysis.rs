@@ -20,6 +20,10 @@ const DEFAULT_MAX_PAYLOAD_ENTRIES: usize = 8;
 const NOTABLE_SHARE: f64 = 0.1;
 /// The share of ordinary traffic that is assumed for that report if the excess is unknown.
 const ASSUMED_ORDINARY_SHARE: f64 = 0.1;
+/// The excess counts as covered once the patterns match this share of it.
+const COVERED_PERCENT: usize = 98;
+/// A pattern gets a second one for later fragments if it matches this many first fragments.
+const MIN_FIRST_FRAGMENTS: usize = 2;
 
 #[derive(Clone, Debug, Default)]
 pub struct Options {
@@ -52,7 +56,9 @@ pub fn mine(attack: &[Packet], baseline: &[Packet], options: &Options) -> Analys
     let limit = options.max_payload_entries.unwrap_or(DEFAULT_MAX_PAYLOAD_ENTRIES);
     let mut budget = EntryBudget { used: BTreeSet::new(), limit };
     let mut uncovered: Vec<&Packet> = attack.iter().collect();
-    let (mut patterns, mut accepted) = (Vec::new(), Vec::new());
+    let mut patterns = Vec::new();
+    let mut accepted = Vec::new();
+
     let reason = loop {
         if patterns.len() >= options.max_patterns.unwrap_or(DEFAULT_MAX_PATTERNS) {
             break "the limit on the number of patterns is reached";
@@ -70,24 +76,31 @@ pub fn mine(attack: &[Packet], baseline: &[Packet], options: &Options) -> Analys
             Err(None) => break "too few of them have anything in common",
         };
         let pattern = Pattern::new(&candidate, attack, baseline.samples, options.uses_reactions);
-        let first_fragments =
-            candidate.members.iter().filter(|packet| packet.fragment == Fragment::First).count();
         budget.used.extend(candidate.conditions.payload_entries().cloned());
-        accepted.push(Accepted { conditions: candidate.conditions, has_fragments: first_fragments >= 2 });
+        accepted.push(Accepted::of(candidate));
         uncovered.retain(|packet| !pattern.matches(packet));
         patterns.push(pattern);
     };
     let covered = counts::share(attack.len() - uncovered.len(), attack.len());
-    let expected = excess_share.unwrap_or(1.0 - ASSUMED_ORDINARY_SHARE);
-    let remainder = (!attack.is_empty() && covered < expected * (1.0 - NOTABLE_SHARE)).then(|| {
-        format!("{:.0}% of the sampled packets have no safe pattern: {reason}", (1.0 - covered) * 100.0)
-    });
+    let flood_share = excess_share.unwrap_or(1.0 - ASSUMED_ORDINARY_SHARE);
+    let has_remainder = !attack.is_empty() && covered < flood_share * (1.0 - NOTABLE_SHARE);
+    let uncovered_percent = (1.0 - covered) * 100.0;
+    let remainder = has_remainder
+        .then(|| format!("{uncovered_percent:.0}% of the sampled packets have no safe pattern: {reason}"));
     Analysis { patterns, covered, remainder }
 }
 
 struct Accepted {
     conditions: Conditions,
     has_fragments: bool,
+}
+
+impl Accepted {
+    fn of(candidate: Candidate) -> Accepted {
+        let first_fragments =
+            counts::count_where(&candidate.members, |packet| packet.fragment == Fragment::First);
+        Accepted { conditions: candidate.conditions, has_fragments: first_fragments >= MIN_FIRST_FRAGMENTS }
+    }
 }
 
 /// Searches the specific seeds before the general ones, so that two vectors do not merge into one vague pattern.
@@ -100,15 +113,20 @@ fn next_candidate<'a>(
     let mut specific: Vec<Seed> = Vec::new();
     for seeds in &families {
         specific.extend(seeds.known(samples.baseline));
-        specific
-            .extend(accepted.iter().flat_map(|one| seeds.side_effects(&one.conditions, one.has_fragments)));
-    }
-    search::best(specific, samples, budget).or_else(|refusal| {
-        // Once the excess is covered, the rest is ordinary traffic.
-        let covered = samples.total - samples.uncovered.len();
-        if samples.excess.is_some_and(|excess| covered * 100 >= excess * 98) {
-            return Err(refusal);
+        for pattern in accepted {
+            specific.extend(seeds.side_effects(&pattern.conditions, pattern.has_fragments));
         }
-        search::best(families.iter().flat_map(Seeds::frequent).collect(), samples, budget)
-    })
+    }
+    let refusal = match search::best(specific, samples, budget) {
+        Ok(candidate) => return Ok(candidate),
+        Err(refusal) => refusal,
+    };
+
+    // Once the excess is covered, the rest is ordinary traffic.
+    let covered = samples.total - samples.uncovered.len();
+    if samples.excess.is_some_and(|excess| covered * 100 >= excess * COVERED_PERCENT) {
+        return Err(refusal);
+    }
+    let general = families.iter().flat_map(Seeds::frequent).collect();
+    search::best(general, samples, budget)
 }

@@ -16,21 +16,21 @@ const HEADER_DIFFERENCE: u16 = 20;
 
 pub(crate) struct Baseline<'a> {
     pub samples: &'a [Packet],
-    /// The packets for IPv4 and for IPv6, each sorted by protocol. TCP and UDP packets are in both, because a service that
-    /// has clients in one family may get them in the other.
-    families: [Vec<Packet>; 2],
+    /// Each family is sorted by protocol. TCP and UDP packets are in both, because a service that has clients in one family may get
+    /// them in the other.
+    ipv4: Vec<Packet>,
+    ipv6: Vec<Packet>,
+    /// The number of packets from each source.
     sources: BTreeMap<IpAddr, usize>,
 }
 
 impl<'a> Baseline<'a> {
     pub fn new(samples: &'a [Packet]) -> Baseline<'a> {
-        let families = [false, true].map(|is_ipv6| {
-            let mut sorted: Vec<&Packet> = samples.iter().collect();
-            sorted.sort_by_key(|packet| packet.protocol);
-            sorted.into_iter().filter_map(|packet| in_family(packet, is_ipv6)).collect()
-        });
+        let mut sorted: Vec<&Packet> = samples.iter().collect();
+        sorted.sort_by_key(|packet| packet.protocol);
+        let family = |is_ipv6| sorted.iter().filter_map(|packet| in_family(packet, is_ipv6)).collect();
         let sources = counts::ranked(samples.iter().map(Packet::source)).into_iter().collect();
-        Baseline { samples, families, sources }
+        Baseline { samples, ipv4: family(false), ipv6: family(true), sources }
     }
 
     pub fn is_thin(&self) -> bool {
@@ -47,7 +47,7 @@ impl<'a> Baseline<'a> {
 
     /// Returns the packets that match, or would match if they had been sent in the family of the conditions.
     pub fn matching<'s>(&'s self, conditions: &Conditions) -> impl Iterator<Item = &'s Packet> {
-        let mut packets = &self.families[usize::from(conditions.is_ipv6())][..];
+        let mut packets = if conditions.is_ipv6() { self.ipv6.as_slice() } else { self.ipv4.as_slice() };
         if let Some(protocol) = conditions.protocol() {
             packets = &packets[packets.partition_point(|packet| packet.protocol < protocol)..];
             packets = &packets[..packets.partition_point(|packet| packet.protocol == protocol)];
@@ -60,13 +60,21 @@ impl<'a> Baseline<'a> {
     }
 }
 
+/// Returns the packet as it would be in this address family. Only TCP and UDP packets can change their family.
 fn in_family(packet: &Packet, is_ipv6: bool) -> Option<Packet> {
     if packet.source.is_ipv6() == is_ipv6 {
         return Some(packet.clone());
     }
-    let (source, length) = match is_ipv6 {
-        true => (Ipv6Addr::UNSPECIFIED.into(), packet.length.saturating_add(HEADER_DIFFERENCE)),
-        false => (Ipv4Addr::UNSPECIFIED.into(), packet.length.saturating_sub(HEADER_DIFFERENCE)),
-    };
-    [TCP, UDP].contains(&packet.protocol).then(|| Packet { source, length, ..packet.clone() })
+    if !matches!(packet.protocol, TCP | UDP) {
+        return None;
+    }
+    let mut converted = packet.clone();
+    if is_ipv6 {
+        converted.source = Ipv6Addr::UNSPECIFIED.into();
+        converted.length = packet.length.saturating_add(HEADER_DIFFERENCE);
+    } else {
+        converted.source = Ipv4Addr::UNSPECIFIED.into();
+        converted.length = packet.length.saturating_sub(HEADER_DIFFERENCE);
+    }
+    Some(converted)
 }

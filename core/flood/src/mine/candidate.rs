@@ -21,6 +21,18 @@ pub(crate) enum Origin {
     Frequent,
 }
 
+impl Origin {
+    /// Whether the packets come from the attacker, and not by way of a reflector.
+    pub fn is_direct(self) -> bool {
+        matches!(self, Origin::Frequent | Origin::Abnormal)
+    }
+
+    /// Whether clients may send such packets too, so that only a baseline can make a pattern safe.
+    pub fn needs_baseline(self) -> bool {
+        matches!(self, Origin::Frequent | Origin::ReflectorPort)
+    }
+}
+
 /// The starting point of a search.
 #[derive(Debug)]
 pub(crate) struct Seed {

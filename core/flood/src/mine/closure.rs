@@ -3,15 +3,23 @@
 use crate::mine::baseline::Baseline;
 use crate::mine::candidate::{Candidate, Origin};
 use crate::mine::condition::{Condition, Conditions, Form, MAX_U16};
-use crate::mine::counts;
+use crate::mine::counts::{self, count_where};
 use crate::mine::field::{Bytes, Field, Range};
 use crate::mine::packet::{CONTROL_FLAGS, EXTENSIONS, Fragment, Packet, TCP, UDP};
 use crate::mine::signature::Signature;
 use crate::mine::tolerances::{MIN_SAMPLES, TTL_MARGIN, is_nearly_all};
 
 /// A lower limit on the length up to this one excludes too few packets to be worth a condition.
-const SHORT_PACKET: u32 = 48;
+const SHORT_PACKET_BYTES: u32 = 48;
+/// The range of lengths has no upper limit if the flood has packets of this length.
+const LONG_PACKET_BYTES: u32 = 1200;
 const MAX_LISTED_PORTS: usize = 4;
+/// A listed port has at least this many samples, and this share of all. A rarer one suggests that the sample lacks further ports.
+const MIN_PORT_SAMPLES: usize = 3;
+const MIN_PORT_PERCENT: usize = 5;
+const FIRST_UNPRIVILEGED_PORT: u32 = 1024;
+/// A pattern leaves out the well-known source ports if this share of the flood comes from others.
+const UNPRIVILEGED_SHARE: f64 = 0.95;
 /// A pattern stops taking optional `payload` entries once it has this many.
 const MAX_ENTRIES_PER_PATTERN: usize = 2;
 /// TTLs that started at 255, which few clients use.
@@ -33,7 +41,9 @@ pub(crate) fn close<'a>(
     if let Some(protocol) = shared(&closed.members, Field::Protocol) {
         closed.narrow(protocol);
     }
-    header_conditions(&closed).into_iter().for_each(|condition| closed.narrow(condition));
+    for condition in header_conditions(&closed) {
+        closed.narrow(condition);
+    }
     let wants_bytes = match closed.conditions.protocol() {
         Some(TCP | UDP) => true,
         protocol => protocol.is_some() && has_neighbours,
@@ -45,7 +55,9 @@ pub(crate) fn close<'a>(
         closed.narrow(condition);
     }
     // Ranges come last, because the ordinary packets that the other fields remove would widen them.
-    range_conditions(&closed).into_iter().for_each(|condition| closed.narrow(condition));
+    for condition in range_conditions(&closed) {
+        closed.narrow(condition);
+    }
     closed
 }
 
@@ -68,16 +80,15 @@ fn content_condition(candidate: &Candidate) -> Option<Condition> {
     if conditions.names().is_some() {
         return shared(members, Field::DnsType);
     }
-    let is_direct = matches!(seed.origin, Origin::Frequent | Origin::Abnormal);
-    if !is_direct || conditions.protocol() != Some(TCP) || conditions.signature().is_some() {
+    if !seed.origin.is_direct() || conditions.protocol() != Some(TCP) || conditions.signature().is_some() {
         return None;
     }
     let signature = Signature::frequent(members, 1, members.len() / 2).pop()?;
-    let count = members.iter().filter(|packet| signature.matches(packet)).count();
+    let count = count_where(members, |packet| signature.matches(packet));
     is_nearly_all(count, members.len()).then(|| Condition::of(Form::Signature(signature)))
 }
 
-/// The seed's protocol and source port.
+/// Returns the seed's family, protocol and source port.
 fn neighbourhood(candidate: &Candidate) -> Conditions {
     let is_kept = |field| matches!(field, Field::Family | Field::Protocol | Field::SourcePort);
     candidate.seed.conditions.iter().filter(|condition| is_kept(condition.field)).cloned().collect()
@@ -85,21 +96,28 @@ fn neighbourhood(candidate: &Candidate) -> Conditions {
 
 fn header_conditions(candidate: &Candidate) -> Vec<Condition> {
     let Candidate { conditions, members, seed } = candidate;
-    let mut found: Vec<Condition> = shared(members, Field::IpOptions).into_iter().collect();
-    // A match can require only one extension header.
-    if conditions.is_ipv6() && !conditions.iter().any(|one| matches!(one.field, Field::Extension(_))) {
-        found.extend(EXTENSIONS.into_iter().find_map(|number| shared(members, Field::Extension(number))));
-    }
-    let fragment = shared(members, Field::Fragment).filter(|kind| !kind.contains(Fragment::None as u32));
+    let mut additions: Vec<Condition> = shared(members, Field::IpOptions).into_iter().collect();
 
-    found.extend(fragment);
+    // A match can require only one extension header.
+    let has_extension = conditions.iter().any(|condition| matches!(condition.field, Field::Extension(_)));
+    if conditions.is_ipv6() && !has_extension {
+        additions.extend(EXTENSIONS.into_iter().find_map(|number| shared(members, Field::Extension(number))));
+    }
+    if let Some(fragment) = shared(members, Field::Fragment)
+        && !fragment.contains(Fragment::None as u32)
+    {
+        additions.push(fragment);
+    }
+
     // Transport fields are valid in a match only together with their protocol.
     if conditions.protocol().is_some() {
-        found.extend(shared(members, Field::TcpFlags(CONTROL_FLAGS)));
-        found.extend(shared(members, Field::Icmp).filter(|_| seed.origin != Origin::SideEffect));
-        found.extend(ports(candidate));
+        additions.extend(shared(members, Field::TcpFlags(CONTROL_FLAGS)));
+        if seed.origin != Origin::SideEffect {
+            additions.extend(shared(members, Field::Icmp));
+        }
+        additions.extend(port_conditions(candidate));
     }
-    found
+    additions
 }
 
 fn range_conditions(candidate: &Candidate) -> Vec<Condition> {
@@ -107,57 +125,80 @@ fn range_conditions(candidate: &Candidate) -> Vec<Condition> {
     let is_fragment =
         conditions.get(Field::Fragment).is_some_and(|kind| !kind.contains(Fragment::None as u32));
     let is_stable = members.len() >= MIN_SAMPLES && !is_fragment;
-    let is_open = conditions.get(Field::Length).is_none()
-        && (seed.origin != Origin::SideEffect || conditions.get(Field::Icmp).is_none());
-    let length = shared(members, Field::Length).filter(|_| is_stable).or_else(|| {
-        let (first, last) = length_range(members).filter(|_| is_open)?;
-        (first > SHORT_PACKET || last < MAX_U16).then(|| Condition::between(Field::Length, first, last))
-    });
-    // The TTL describes the path of a sender. UDP reflectors come and go, and each has its own path.
-    let is_direct = matches!(seed.origin, Origin::Frequent | Origin::Abnormal);
-    let wants_ttl = (is_direct && is_stable) || conditions.protocol() == Some(TCP);
-    length.into_iter().chain(ttl(members).filter(|_| wants_ttl)).collect()
-}
 
-fn ports(candidate: &Candidate) -> Vec<Condition> {
-    let Candidate { conditions, members, .. } = candidate;
-    let fields = [Field::SourcePort, Field::DestinationPort];
-    let open = fields.into_iter().filter(|field| conditions.exact(*field).is_none());
-    let mut found: Vec<Condition> = open.filter_map(|field| few_values(members, field)).collect();
-    // A flood between random ports loses little if replies from well-known ports stay exempt.
-    let unprivileged = Condition::between(Field::SourcePort, 1024, MAX_U16);
-    if found.is_empty()
-        && fields.iter().all(|field| conditions.exact(*field).is_none())
-        && counts::share(members.iter().filter(|packet| unprivileged.holds(packet)).count(), members.len())
-            >= 0.95
-    {
-        found.push(unprivileged);
+    let mut additions = Vec::new();
+    if is_stable && let Some(exact_length) = shared(members, Field::Length) {
+        additions.push(exact_length);
+    } else {
+        additions.extend(length_range_condition(candidate));
     }
-    found
+    // The TTL describes the path of a sender. UDP reflectors come and go, and each has its own path.
+    if (seed.origin.is_direct() && is_stable) || conditions.protocol() == Some(TCP) {
+        additions.extend(ttl_condition(members));
+    }
+    additions
 }
 
-/// The conditions that take a `payload` entry, the most telling first.
+fn length_range_condition(candidate: &Candidate) -> Option<Condition> {
+    let Candidate { conditions, members, seed } = candidate;
+    let is_icmp_error = seed.origin == Origin::SideEffect && conditions.get(Field::Icmp).is_some();
+    if conditions.get(Field::Length).is_some() || is_icmp_error {
+        return None;
+    }
+    let (first, last) = length_range(members)?;
+    let is_selective = first > SHORT_PACKET_BYTES || last < MAX_U16;
+    is_selective.then(|| Condition::between(Field::Length, first, last))
+}
+
+fn port_conditions(candidate: &Candidate) -> Vec<Condition> {
+    let Candidate { conditions, members, .. } = candidate;
+    let mut has_exact_port = false;
+    let mut additions = Vec::new();
+    for field in [Field::SourcePort, Field::DestinationPort] {
+        if conditions.exact(field).is_some() {
+            has_exact_port = true;
+        } else {
+            additions.extend(few_ports(members, field));
+        }
+    }
+
+    // A flood between random ports loses little if replies from well-known ports stay exempt.
+    if additions.is_empty() && !has_exact_port {
+        let unprivileged = Condition::between(Field::SourcePort, FIRST_UNPRIVILEGED_PORT, MAX_U16);
+        let matching = count_where(members, |packet| unprivileged.holds(packet));
+        if counts::share(matching, members.len()) >= UNPRIVILEGED_SHARE {
+            additions.push(unprivileged);
+        }
+    }
+    additions
+}
+
+/// Returns the conditions that take a `payload` entry, the most telling first.
 fn byte_conditions(members: &[&Packet]) -> Vec<Condition> {
     let non_zero = |field| shared(members, field).filter(|condition| !condition.contains(0));
     let payload =
         shared(members, Field::PAYLOAD_START).or_else(|| shared(members, Field::Payload(Bytes::at(0, 1))));
-    let found =
+    let by_priority =
         [shared(members, Field::TcpWindow), non_zero(Field::IpId), non_zero(Field::TcpSequence), payload];
-    found.into_iter().flatten().collect()
+    by_priority.into_iter().flatten().collect()
 }
 
+/// Returns a condition on the value that nearly all members have in this field.
 fn shared(members: &[&Packet], field: Field) -> Option<Condition> {
     let (value, count) = counts::majority(members, field)?;
     is_nearly_all(count, members.len()).then(|| Condition::equal(field, value))
 }
 
-fn few_values(members: &[&Packet], field: Field) -> Option<Condition> {
-    let mut values = counts::values(members, field);
-    values.truncate(MAX_LISTED_PORTS);
-    // A rare value suggests that there are more, which the sample lacks.
-    values.retain(|(_, count)| *count >= 3 && count * 20 >= members.len());
-    is_nearly_all(values.iter().map(|(_, count)| count).sum(), members.len())
-        .then(|| Condition::one_of(field, values.iter().map(|(value, _)| *value)))
+fn few_ports(members: &[&Packet], field: Field) -> Option<Condition> {
+    let mut ports = counts::values(members, field);
+    ports.truncate(MAX_LISTED_PORTS);
+    ports.retain(|(_, count)| *count >= MIN_PORT_SAMPLES && count * 100 >= members.len() * MIN_PORT_PERCENT);
+
+    let covered = ports.iter().map(|(_, count)| count).sum();
+    if !is_nearly_all(covered, members.len()) {
+        return None;
+    }
+    Some(Condition::one_of(field, ports.iter().map(|(port, _)| *port)))
 }
 
 /// Returns the lengths of the samples, widened by a quarter for those that the sample missed.
@@ -165,14 +206,17 @@ pub(crate) fn length_range(members: &[&Packet]) -> Option<Range> {
     let (shortest, longest) = counts::span(members, Field::Length)?;
     let spacing = (longest - shortest) / members.len() as u32;
     let first = shortest.saturating_sub((shortest / 4).max(2 * spacing));
-    Some((first, if longest >= 1200 { MAX_U16 } else { longest + longest / 4 }))
+    let last = if longest >= LONG_PACKET_BYTES { MAX_U16 } else { longest + longest / 4 };
+    Some((first, last))
 }
 
-fn ttl(members: &[&Packet]) -> Option<Condition> {
+fn ttl_condition(members: &[&Packet]) -> Option<Condition> {
     let (lowest, highest) = counts::span(members, Field::Ttl)?;
     if lowest >= HIGH_TTL.0 {
         return Some(Condition::between(Field::Ttl, HIGH_TTL.0, HIGH_TTL.1));
     }
-    (highest - lowest <= TTL_MARGIN)
-        .then(|| Condition::between(Field::Ttl, lowest.saturating_sub(TTL_MARGIN), highest + TTL_MARGIN))
+    if highest - lowest > TTL_MARGIN {
+        return None;
+    }
+    Some(Condition::between(Field::Ttl, lowest.saturating_sub(TTL_MARGIN), highest + TTL_MARGIN))
 }

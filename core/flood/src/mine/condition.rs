@@ -60,7 +60,8 @@ impl Condition {
     /// Joins adjacent ranges.
     pub fn merged(self) -> Condition {
         let whole = (0, MAX_U16);
-        Condition::within(self.field, gaps(whole, gaps(whole, self.ranges)))
+        let complement = gaps(whole, self.ranges);
+        Condition::within(self.field, gaps(whole, complement))
     }
 
     pub fn holds(&self, packet: &Packet) -> bool {
@@ -172,20 +173,28 @@ impl Conditions {
 impl FromIterator<Condition> for Conditions {
     fn from_iter<T: IntoIterator<Item = Condition>>(all: T) -> Conditions {
         let mut conditions = Conditions::default();
-        all.into_iter().for_each(|condition| conditions.insert(condition));
+        for condition in all {
+            conditions.insert(condition);
+        }
         conditions
     }
 }
 
 /// Returns the parts of `whole` that none of the `excluded` ranges covers.
 pub(crate) fn gaps(whole: Range, mut excluded: Vec<Range>) -> Vec<Range> {
+    let (start, end) = whole;
     excluded.sort_unstable();
-    let (mut next, mut gaps) = (whole.0, Vec::new());
-    for (first, last) in excluded.into_iter().chain([(whole.1 + 1, whole.1 + 1)]) {
-        if next < first && next <= whole.1 {
-            gaps.push((next, whole.1.min(first - 1)));
+
+    let mut gaps = Vec::new();
+    let mut next = start;
+    for (first, last) in excluded {
+        if next < first && next <= end {
+            gaps.push((next, end.min(first - 1)));
         }
         next = next.max(last + 1);
+    }
+    if next <= end {
+        gaps.push((next, end));
     }
     gaps
 }

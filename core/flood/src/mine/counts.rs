@@ -6,6 +6,18 @@ use std::net::IpAddr;
 use crate::mine::field::Field;
 use crate::mine::packet::Packet;
 
+/// [`span`] ignores one in this many values at each end.
+const OUTLIER_ONE_IN: usize = 200;
+
+pub(crate) fn count_where(packets: &[&Packet], holds: impl Fn(&Packet) -> bool) -> usize {
+    packets.iter().filter(|packet| holds(packet)).count()
+}
+
+/// Whether the predicate holds for more than half of the packets.
+pub(crate) fn holds_for_most(packets: &[&Packet], holds: impl Fn(&Packet) -> bool) -> bool {
+    count_where(packets, holds) * 2 > packets.len()
+}
+
 /// Counts equal items. The most frequent come first, and ties are in the order of the items.
 pub(crate) fn ranked<T: Ord + Copy>(items: impl Iterator<Item = T>) -> Vec<(T, usize)> {
     let mut items: Vec<T> = items.collect();
@@ -15,10 +27,12 @@ pub(crate) fn ranked<T: Ord + Copy>(items: impl Iterator<Item = T>) -> Vec<(T, u
     counts
 }
 
+/// Returns each value of the field with its count, the most frequent first.
 pub(crate) fn values(packets: &[&Packet], field: Field) -> Vec<(u32, usize)> {
     ranked(packets.iter().filter_map(|packet| field.read(packet)))
 }
 
+/// Returns each source with its number of packets, the busiest first.
 pub(crate) fn sources(packets: &[&Packet]) -> Vec<(IpAddr, usize)> {
     ranked(packets.iter().map(|packet| packet.source))
 }
@@ -33,21 +47,23 @@ pub(crate) fn flow_sizes(packets: &[&Packet]) -> Vec<usize> {
 
 /// Returns the only value that can be in a majority, and its count. This is the Boyer-Moore vote, which needs no sorting.
 pub(crate) fn majority(packets: &[&Packet], field: Field) -> Option<(u32, usize)> {
-    let (mut leader, mut lead) = (None, 0);
+    let mut leader = None;
+    let mut lead = 0;
     for value in packets.iter().map(|packet| field.read(packet)) {
         if lead == 0 {
             leader = value;
         }
         lead += if value == leader { 1 } else { -1 };
     }
-    Some((leader?, packets.iter().filter(|packet| field.read(packet) == leader).count()))
+    let leader = leader?;
+    Some((leader, count_where(packets, |packet| field.read(packet) == Some(leader))))
 }
 
-/// Returns the lowest and the highest value, ignoring the outer 0.5% at each end.
+/// Returns the lowest and the highest value, ignoring the outliers at each end.
 pub(crate) fn span(packets: &[&Packet], field: Field) -> Option<(u32, u32)> {
     let mut values: Vec<u32> = packets.iter().filter_map(|packet| field.read(packet)).collect();
     values.sort_unstable();
-    let outliers = values.len() / 200;
+    let outliers = values.len() / OUTLIER_ONE_IN;
     Some((*values.get(outliers)?, values[values.len() - 1 - outliers]))
 }
 

@@ -6,6 +6,9 @@ use crate::mine::counts;
 use crate::mine::packet::Packet;
 use crate::mine::reaction::ReactionCounts;
 
+/// No match among n samples bounds the share of matching packets at 3/n, with 95% confidence.
+const RULE_OF_THREE: usize = 3;
+
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Evidence {
@@ -25,7 +28,7 @@ pub struct Evidence {
 impl Evidence {
     pub(crate) fn set_baseline_samples(&mut self, samples: usize) {
         self.baseline_samples = samples as u64;
-        self.benign_bound = counts::share(self.baseline_matches as usize + 3, samples).min(1.0);
+        self.benign_bound = counts::share(self.baseline_matches as usize + RULE_OF_THREE, samples).min(1.0);
     }
 }
 
@@ -47,7 +50,8 @@ pub(crate) struct Measurement<'a> {
 
 impl Measurement<'_> {
     pub fn field(&self, field: String, value: String, holds: impl Fn(&Packet) -> bool) -> FieldEvidence {
-        let (attack_share, baseline_share) = (share(self.attack, &holds), share(self.baseline, &holds));
+        let attack_share = share(self.attack, &holds);
+        let baseline_share = share(self.baseline, &holds);
         FieldEvidence { field, value, attack_share, baseline_share }
     }
 

@@ -68,8 +68,7 @@ impl Field {
 
     pub fn read(self, packet: &Packet) -> Option<u32> {
         let has_ports = || packet.has_header && PORTED.contains(&packet.protocol);
-        let transport =
-            |is_valid: bool, offset, width| packet.transport.number(offset, width).filter(|_| is_valid);
+        let has_tcp_flags = || packet.has_header && packet.protocol == TCP;
         match self {
             Field::Family => Some(if packet.source.is_ipv4() { 4 } else { 6 }),
             Field::Protocol => packet.has_protocol.then_some(packet.protocol.into()),
@@ -79,18 +78,22 @@ impl Field {
             }
             Field::IpOptions => packet.has_ip_options.then_some(1),
             Field::Fragment => Some(packet.fragment as u32),
-            Field::SourcePort => transport(has_ports(), 0, 2),
-            Field::DestinationPort => transport(has_ports(), 2, 2),
-            Field::TcpFlags(mask) => {
-                Some(transport(packet.has_header && packet.protocol == TCP, 13, 1)? & u32::from(mask))
+            Field::SourcePort if has_ports() => packet.transport.number(0, 2),
+            Field::DestinationPort if has_ports() => packet.transport.number(2, 2),
+            Field::TcpFlags(mask) if has_tcp_flags() => {
+                Some(packet.transport.number(13, 1)? & u32::from(mask))
             }
-            Field::Icmp => transport(packet.has_header && packet.is_icmp(), 0, 2),
+            Field::Icmp if packet.has_header && packet.is_icmp() => packet.transport.number(0, 2),
+            Field::SourcePort | Field::DestinationPort | Field::TcpFlags(_) | Field::Icmp => None,
             Field::Length => Some(packet.length.into()),
             Field::Ttl => Some(packet.ttl.into()),
             Field::IpId => packet.ip_id.map(u32::from),
             Field::TcpWindow | Field::TcpDataOffset | Field::TcpSequence | Field::TcpAcknowledgment => {
+                if packet.protocol != TCP {
+                    return None;
+                }
                 let bytes = self.tcp_bytes()?;
-                Some(transport(packet.protocol == TCP, bytes.offset, bytes.width)? & bytes.mask)
+                Some(packet.transport.number(bytes.offset, bytes.width)? & bytes.mask)
             }
             Field::Payload(bytes) => Some(packet.payload.number(bytes.offset, bytes.width)? & bytes.mask),
             Field::DnsType => packet.question()?.kind.map(u32::from),
@@ -98,7 +101,7 @@ impl Field {
         }
     }
 
-    /// The place in the TCP header, for fields that a node matches as raw bytes.
+    /// Returns the place in the TCP header, for fields that a node matches as raw bytes.
     pub fn tcp_bytes(self) -> Option<Bytes> {
         match self {
             Field::TcpSequence => Some(Bytes::at(4, 4)),

@@ -2,7 +2,7 @@
 
 use crate::mine::condition::{Condition, MAX_U16, gaps};
 use crate::mine::field::{Bytes, Field};
-use crate::mine::packet::Packet;
+use crate::mine::packet::{Packet, UDP_HEADER_BYTES, ip_header_bytes};
 
 pub(crate) struct Vector {
     name: &'static str,
@@ -82,7 +82,7 @@ pub(crate) fn reflector_port(packet: &Packet) -> Option<u16> {
 
 /// Whether a UDP packet is the kind of reply that attackers ask a reflector for.
 pub(crate) fn is_amplified(packet: &Packet) -> bool {
-    let ip_header = if packet.source.is_ipv4() { 20 } else { 40 };
+    let ip_header = ip_header_bytes(packet.source.is_ipv6());
     let vector = Field::SourcePort.read(packet).and_then(find);
     vector.is_some_and(|vector| vector.guards(ip_header).any(|guard| guard.holds(packet)))
 }
@@ -95,18 +95,21 @@ impl Vector {
     /// Returns the port conditions that every pattern for this vector has.
     pub fn ports(&self) -> Vec<Condition> {
         let port = u32::from(self.port);
-        let others = Condition::within(Field::DestinationPort, gaps((0, MAX_U16), vec![(port, port)]));
-        [Condition::equal(Field::SourcePort, port)]
-            .into_iter()
-            .chain(self.is_symmetric.then_some(others))
-            .collect()
+        let mut conditions = vec![Condition::equal(Field::SourcePort, port)];
+        if self.is_symmetric {
+            let other_ports = gaps((0, MAX_U16), vec![(port, port)]);
+            conditions.push(Condition::within(Field::DestinationPort, other_ports));
+        }
+        conditions
     }
 
     /// Returns the conditions of which each, together with the ports, is safe without a baseline.
     pub fn guards(&self, ip_header: u32) -> impl Iterator<Item = Condition> {
-        let size =
-            self.amplified_size.map(|size| Condition::between(Field::Length, ip_header + 8 + size, MAX_U16));
-        size.into_iter()
-            .chain(self.signature.map(|(bytes, value)| Condition::equal(Field::Payload(bytes), value)))
+        let headers = ip_header + UDP_HEADER_BYTES;
+        let by_size =
+            self.amplified_size.map(|size| Condition::between(Field::Length, headers + size, MAX_U16));
+        let by_signature =
+            self.signature.map(|(bytes, value)| Condition::equal(Field::Payload(bytes), value));
+        by_size.into_iter().chain(by_signature)
     }
 }

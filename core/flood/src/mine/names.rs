@@ -41,7 +41,7 @@ impl Name {
         question.labels().map(|(_, label)| label).eq(self.0.iter().map(Vec::as_slice))
     }
 
-    /// Returns it as a name of a `dns` match.
+    /// Returns the name in the form of a `dns` match.
     pub(crate) fn pattern(&self) -> DnsName {
         DnsName {
             any_prefix: false,
@@ -67,9 +67,16 @@ impl Names {
 
     /// Returns the name as a message has it, if the set has only one.
     pub fn on_the_wire(&self) -> Option<Vec<u8>> {
-        let labels =
-            self.zone.iter().flat_map(|label| [label.len() as u8].into_iter().chain(label.iter().copied()));
-        (self.depths == [0]).then(|| labels.chain([0]).collect())
+        if self.depths != [0] {
+            return None;
+        }
+        let mut bytes = Vec::new();
+        for label in &self.zone {
+            bytes.push(label.len() as u8);
+            bytes.extend_from_slice(label);
+        }
+        bytes.push(0);
+        Some(bytes)
     }
 
     pub fn matches(&self, question: &Question) -> bool {
@@ -81,23 +88,31 @@ impl Names {
 
     /// Also true if the question is truncated and its missing part could make it match.
     pub fn may_match(&self, question: &Question) -> bool {
-        match question.is_whole() {
-            true => self.matches(question),
-            false => self.depths.is_empty() || self.depths.iter().any(|depth| self.fits_at(question, *depth)),
+        if question.is_whole() {
+            return self.matches(question);
         }
+        self.depths.is_empty() || self.depths.iter().any(|depth| self.fits_at(question, *depth))
     }
 
     /// True if the captured labels agree with a name that has `depth` labels in front of the zone.
     fn fits_at(&self, question: &Question, depth: usize) -> bool {
-        let fits = |(at, (length, bytes)): (usize, (u8, &[u8]))| match at.checked_sub(depth) {
-            Some(at) => self
-                .zone
-                .get(at)
-                .is_some_and(|own| own.len() == usize::from(length) && own.starts_with(bytes)),
-            None => at + 1 < depth || self.lengths.iter().any(|(min, max)| (*min..=*max).contains(&length)),
-        };
-        ((self.depths.is_empty() && depth > 0) || self.depths.contains(&depth))
-            && question.labels().enumerate().all(fits)
+        let allows_depth = if self.depths.is_empty() { depth > 0 } else { self.depths.contains(&depth) };
+        if !allows_depth {
+            return false;
+        }
+        question.labels().enumerate().all(|(position, (length, captured))| {
+            if position >= depth {
+                let zone_label = self.zone.get(position - depth);
+                return zone_label
+                    .is_some_and(|label| label.len() == usize::from(length) && label.starts_with(captured));
+            }
+            let is_next_to_zone = position + 1 == depth;
+            !is_next_to_zone || self.allows_length(length)
+        })
+    }
+
+    fn allows_length(&self, length: u8) -> bool {
+        self.lengths.iter().any(|(min, max)| (*min..=*max).contains(&length))
     }
 
     /// Returns the same set as the names of a `dns` match, without its exceptions.
@@ -107,17 +122,23 @@ impl Names {
             DnsName { any_prefix, labels: front.into_iter().chain(zone).collect(), any_suffix: false }
         };
         let mut names = Vec::new();
-        for &(min, max) in &self.lengths {
-            let front = |depth: usize| {
-                let outer = std::iter::repeat_n(DnsLabel::ANY, depth.saturating_sub(1));
-                outer.chain([DnsLabel::Any { min, max }]).take(depth).collect()
-            };
+        for &lengths in &self.lengths {
+            let front = |depth| wildcards(depth, lengths);
             match &self.depths[..] {
-                [] if (min, max) == ANY_LENGTH => names.push(name(true, Vec::new())),
+                [] if lengths == ANY_LENGTH => names.push(name(true, Vec::new())),
                 [] => names.extend([name(false, front(1)), name(true, front(1))]),
                 depths => names.extend(depths.iter().map(|depth| name(false, front(*depth)))),
             }
         }
         names
     }
+}
+
+/// Returns `depth` arbitrary labels, of which the last has one of these lengths.
+fn wildcards(depth: usize, (min, max): Lengths) -> Vec<DnsLabel> {
+    let mut labels = vec![DnsLabel::ANY; depth];
+    if let Some(last) = labels.last_mut() {
+        *last = DnsLabel::Any { min, max };
+    }
+    labels
 }

@@ -3,7 +3,10 @@
 use crate::mine::condition::Conditions;
 use crate::mine::field::Field;
 use crate::mine::library;
-use crate::mine::packet::{ACK, FIN, Fragment, GRE, ICMP, ICMPV6, RST, SYN, TCP, UDP};
+use crate::mine::packet::{
+    ACK, ECHO_REQUEST, ECHO_REQUEST_V6, ESP, FIN, FRAGMENT_HEADER, Fragment, GRE, ICMP, ICMPV6, RST, SYN,
+    TCP, UDP,
+};
 
 /// Returns a name that is valid as a DNS label.
 pub(crate) fn vector(conditions: &Conditions) -> String {
@@ -13,7 +16,7 @@ pub(crate) fn vector(conditions: &Conditions) -> String {
         Some(ICMP) => "icmp",
         Some(ICMPV6) => "icmpv6",
         Some(GRE) => "gre",
-        Some(50) => "esp",
+        Some(ESP) => "esp",
         _ => "ip-protocol",
     };
     if conditions.get(Field::Fragment).is_some_and(|kinds| kinds.contains(Fragment::Later as u32)) {
@@ -26,20 +29,21 @@ pub(crate) fn vector(conditions: &Conditions) -> String {
     if let (Some(UDP), Some(vector)) = (conditions.protocol(), reflector) {
         return vector.name();
     }
-    if conditions.iter().any(|condition| matches!(condition.field, Field::Extension(number) if number != 44))
-    {
+    let is_unusual_extension = |field| matches!(field, Field::Extension(number) if number != FRAGMENT_HEADER);
+    if conditions.iter().any(|condition| is_unusual_extension(condition.field)) {
         return "ipv6-extension-header-flood".to_owned();
     }
     let flags = conditions.tcp_flags().map(|(_, set)| set & (SYN | ACK | RST | FIN));
     let is_from_servers = conditions.exact(Field::SourcePort).is_some();
-    let name = match (flags, conditions.value(Field::Icmp).map(|kind| kind >> 8)) {
+    let icmp_type = conditions.value(Field::Icmp).map(|type_and_code| type_and_code >> 8);
+    let name = match (flags, icmp_type) {
         (Some(SYN), _) => "syn-flood",
         (Some(ACK), _) => "ack-flood",
         (Some(set), _) if set == SYN | ACK && is_from_servers => "syn-ack-reflection",
         (Some(set), _) if set == SYN | ACK => "syn-ack-flood",
         (Some(set), _) if set & RST != 0 => "rst-flood",
         (Some(set), _) if set & FIN != 0 => "fin-flood",
-        (_, Some(8 | 128)) => return format!("{protocol}-echo-flood"),
+        (_, Some(ECHO_REQUEST | ECHO_REQUEST_V6)) => return format!("{protocol}-echo-flood"),
         _ => return format!("{protocol}-flood"),
     };
     name.to_owned()

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-pub(crate) use sluice_plan::protocol::{GRE, ICMP, ICMPV6, TCP, UDP};
+pub(crate) use sluice_plan::protocol::{GRE, ICMP, ICMPV6, SCTP, TCP, UDP};
 
 use crate::mine::reaction::Reaction;
 pub(crate) use question::Question;
@@ -21,11 +21,24 @@ pub(crate) const PSH: u8 = 0x08;
 pub(crate) const ACK: u8 = 0x10;
 /// All TCP flags except the two of ECN, which routers and clients set independently of the others.
 pub(crate) const CONTROL_FLAGS: u8 = 0x3f;
+/// The data offset of a TCP header without options, in its place in the header.
+pub(crate) const PLAIN_DATA_OFFSET: u32 = 0x50;
 
 pub(crate) const DNS_PORT: u16 = 53;
 
-/// Protocols whose header starts with two ports: TCP, UDP, DCCP, SCTP and UDP-Lite.
-pub(crate) const PORTED: [u8; 5] = [TCP, UDP, 33, 132, 136];
+pub(crate) const DCCP: u8 = 33;
+pub(crate) const FRAGMENT_HEADER: u8 = 44;
+pub(crate) const ESP: u8 = 50;
+const UDP_LITE: u8 = 136;
+
+/// The types of an echo request in ICMP and ICMPv6.
+pub(crate) const ECHO_REQUEST: u32 = 8;
+pub(crate) const ECHO_REQUEST_V6: u32 = 128;
+
+pub(crate) const UDP_HEADER_BYTES: u32 = 8;
+
+/// Protocols whose header starts with two ports.
+pub(crate) const PORTED: [u8; 5] = [TCP, UDP, DCCP, SCTP, UDP_LITE];
 /// IPv6 extension headers. The position in this list is the bit in [`Packet::extensions`].
 pub(crate) const EXTENSIONS: [u8; 8] = [0, 43, 44, 51, 60, 135, 139, 140];
 
@@ -64,7 +77,7 @@ pub struct Packet {
     pub(crate) name_exists: Option<bool>,
 }
 
-/// What `dns` and `p0f` matches read. Most packets have neither, so it is kept outside of [`Packet`].
+/// The data that `dns` and `p0f` matches read. Most packets have neither, so it is kept outside of [`Packet`].
 #[derive(Debug)]
 pub(crate) enum Content {
     Question(Question),
@@ -134,30 +147,42 @@ impl Packet {
     }
 
     pub fn source_port(&self) -> Option<u16> {
-        self.destination_port().and(self.transport.number(0, 2)).map(|port| port as u16)
+        // A sample that ends between the two ports has neither.
+        self.destination_port()?;
+        self.transport.number(0, 2).map(|port| port as u16)
     }
 
     pub fn destination_port(&self) -> Option<u16> {
-        let has_ports = self.has_header && PORTED.contains(&self.protocol);
-        self.transport.number(2, 2).filter(|_| has_ports).map(|port| port as u16)
+        if !self.has_header || !PORTED.contains(&self.protocol) {
+            return None;
+        }
+        self.transport.number(2, 2).map(|port| port as u16)
     }
 
     /// Whether it asks for a TCP connection.
     pub fn is_syn(&self) -> bool {
-        self.protocol == TCP
-            && self.has_header
-            && self.transport.bytes().get(13).is_some_and(|flags| flags & (SYN | ACK) == SYN)
+        self.tcp_flags().is_some_and(|flags| flags & (SYN | ACK) == SYN)
     }
 
     pub fn is_reset(&self) -> bool {
-        self.protocol == TCP
-            && self.has_header
-            && self.transport.bytes().get(13).is_some_and(|flags| flags & RST != 0)
+        self.tcp_flags().is_some_and(|flags| flags & RST != 0)
+    }
+
+    fn tcp_flags(&self) -> Option<u8> {
+        if self.protocol != TCP || !self.has_header {
+            return None;
+        }
+        self.transport.bytes().get(13).copied()
     }
 
     /// Whether it is a DNS query that asks for recursion and has no additional record, as those of stub resolvers are.
     pub(crate) fn is_stub_query(&self) -> bool {
-        matches!(self.payload.bytes(), [_, _, flags, _, _, _, _, _, _, _, 0, 0, ..] if flags & 0xf9 == 1)
+        /// The response bit, the opcode and the bit "recursion desired".
+        const KIND_MASK: u8 = 0xf9;
+        const RECURSIVE_QUERY: u8 = 0x01;
+        let Some(header) = self.payload.bytes().first_chunk::<12>() else { return false };
+        let has_additional_records = header[10..] != [0, 0];
+        header[2] & KIND_MASK == RECURSIVE_QUERY && !has_additional_records
     }
 
     pub fn reaction(&self) -> Reaction {
@@ -173,7 +198,8 @@ impl Packet {
     #[must_use]
     pub fn with_dns_answer(self, no_such_name: Option<bool>) -> Packet {
         let is_known = self.reaction.is_reply() && self.destination_port() == Some(DNS_PORT);
-        Packet { name_exists: no_such_name.filter(|_| is_known).map(|is_missing| !is_missing), ..self }
+        let name_exists = if is_known { no_such_name.map(|is_missing| !is_missing) } else { None };
+        Packet { name_exists, ..self }
     }
 
     pub(crate) fn question(&self) -> Option<&Question> {
@@ -193,4 +219,9 @@ impl Packet {
     pub(crate) fn is_icmp(&self) -> bool {
         self.protocol == if self.source.is_ipv4() { ICMP } else { ICMPV6 }
     }
+}
+
+/// Returns the length of an IP header without options or extension headers.
+pub(crate) fn ip_header_bytes(is_ipv6: bool) -> u32 {
+    if is_ipv6 { 40 } else { 20 }
 }

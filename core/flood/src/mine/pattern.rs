@@ -64,10 +64,11 @@ impl Pattern {
         let conditions = candidate.conditions.clone();
         let sources = few_sources(candidate);
         let measure = Measurement { attack, baseline };
-        let mut fields: Vec<_> = conditions
-            .iter()
-            .map(|one| measure.field(one.field.name(), render::describe(one), |packet| one.holds(packet)))
-            .collect();
+        let mut fields = Vec::new();
+        for condition in conditions.iter() {
+            let value = render::describe(condition);
+            fields.push(measure.field(condition.field.name(), value, |packet| condition.holds(packet)));
+        }
         if !sources.is_empty() {
             fields.push(measure.field(SOURCE.to_owned(), list(&sources), |packet| is_from(&sources, packet)));
         }
@@ -76,7 +77,8 @@ impl Pattern {
             measure.pattern(fields, |packet| conditions.holds(packet) && is_from(&sources, packet));
         let reactions = uses_reactions.then(|| candidate.reactions());
         let is_harmless = matches!(candidate.seed.origin, Origin::Amplified | Origin::Abnormal);
-        let needs_flow = !is_harmless && reactions.is_some_and(|found| found.typical() != Reaction::Unknown);
+        let needs_flow =
+            !is_harmless && reactions.is_some_and(|reactions| reactions.typical() != Reaction::Unknown);
         Pattern {
             needs_flow,
             may_refine: needs_flow,
@@ -153,39 +155,50 @@ impl Pattern {
     }
 
     fn add_field(&mut self, field: &str, sources: &[IpAddr]) {
-        let (field, value, attack_share) = (field.to_owned(), list(sources), self.evidence.attack_share);
-        self.evidence.fields.push(FieldEvidence { field, value, attack_share, baseline_share: 0.0 });
+        self.evidence.fields.push(FieldEvidence {
+            field: field.to_owned(),
+            value: list(sources),
+            attack_share: self.evidence.attack_share,
+            baseline_share: 0.0,
+        });
     }
 
     /// Adapts a pattern that was mined without the baseline's unwanted packets, which may have been probes. It then spares those of
     /// their senders that use the same ports. Returns `None` if that does not make it safe.
     pub fn despite(self, unwanted: &[&Packet], attack: &[Packet]) -> Option<Pattern> {
-        let is_ignored =
-            matches!(self.evidence.reactions?.typical(), Reaction::Unanswered | Reaction::Rejected);
+        if !self.evidence.reactions?.typical().is_ignored_or_rejected() {
+            return None;
+        }
         let mut ports = clients::service(&self.conditions);
-        self.conditions.exact(Field::SourcePort).into_iter().for_each(|port| ports.insert(port.clone()));
+        if let Some(source_ports) = self.conditions.exact(Field::SourcePort) {
+            ports.insert(source_ports.clone());
+        }
         let usual: Vec<&Packet> = unwanted.iter().copied().filter(|packet| ports.holds(packet)).collect();
         let flood: Vec<&Packet> = attack.iter().filter(|packet| self.matches(packet)).collect();
+
         // No service receives reflected or abnormal packets, and the kernel answers pings.
         let expects_answers = !self.needs_flow || flood.first()?.is_icmp();
-        let spared = one_way::senders(&usual, &flood, expects_answers).filter(|_| is_ignored)?;
+        let spared = one_way::senders(&usual, &flood, expects_answers)?;
         Some(self.sparing(spared))
     }
 
     /// Returns the defence that a node arms against the same packets, if the pattern rests on the node's reactions.
     pub(crate) fn refines(&self) -> Option<Defence> {
-        let (conditions, reactions) = (&self.conditions, self.evidence.reactions?);
+        if !self.may_refine {
+            return None;
+        }
+        let conditions = &self.conditions;
+        let reactions = self.evidence.reactions?;
         let is_direct = conditions.exact(Field::SourcePort).is_none()
             && conditions.get(Field::Fragment).is_none()
             && conditions.names().is_none();
-        let is_ignored = matches!(reactions.typical(), Reaction::Unanswered | Reaction::Rejected);
-        let is_open = conditions.exact(Field::DestinationPort).is_some() && reactions.rejected == 0;
+        let is_junk = is_direct && reactions.typical().is_ignored_or_rejected();
+        let is_port_open = conditions.exact(Field::DestinationPort).is_some() && reactions.rejected == 0;
         match (conditions.protocol()?, conditions.tcp_flags()) {
-            _ if !self.may_refine => None,
             (TCP, Some((_, set))) if set & (SYN | ACK | RST) == SYN => Some(Defence::SynChallenge),
-            (TCP, Some((mask, set))) if mask & !set & SYN != 0 => Some(Defence::OutOfStateTcp),
-            (UDP, _) if is_direct && is_ignored && is_open => Some(Defence::UnrequestedUdp),
-            (UDP, _) if is_direct && is_ignored => Some(Defence::NoReceiver),
+            (TCP, Some((mask, set))) if mask & SYN != 0 && set & SYN == 0 => Some(Defence::OutOfStateTcp),
+            (UDP, _) if is_junk && is_port_open => Some(Defence::UnrequestedUdp),
+            (UDP, _) if is_junk => Some(Defence::NoReceiver),
             _ => None,
         }
     }
@@ -203,16 +216,24 @@ impl Pattern {
 
     /// Adds a sender that has turned out to be real. Returns `None` if the pattern has it already, or has no room.
     pub fn also_sparing(&self, source: IpAddr) -> Option<Pattern> {
-        (!self.spared.contains(&source) && self.spared.len() < one_way::MAX_SPARED).then_some(())?;
-        Some(self.clone().sparing(self.spared.iter().copied().chain([source]).collect()))
+        if self.spared.contains(&source) || self.spared.len() >= one_way::MAX_SPARED {
+            return None;
+        }
+        let mut spared = self.spared.clone();
+        spared.push(source);
+        Some(self.clone().sparing(spared))
     }
 
     /// Leaves out a name that has turned out to exist. Returns `None` if the pattern has no names, has this one already, or has no
     /// room.
     pub fn also_passing(&self, name: &Name) -> Option<Pattern> {
         let mut names = self.conditions.names()?.clone();
-        (names.except.len() < MAX_EXCEPTIONS && names.except.insert(name.clone())).then_some(())?;
-        Some(Pattern { conditions: self.conditions.with(Condition::of(Form::Names(names))), ..self.clone() })
+        if names.except.contains(name) || names.except.len() >= MAX_EXCEPTIONS {
+            return None;
+        }
+        names.except.insert(name.clone());
+        let conditions = self.conditions.with(Condition::of(Form::Names(names)));
+        Some(Pattern { conditions, ..self.clone() })
     }
 
     /// Returns the DNS names that must not meet the rule with [`Pattern::to_match`].
@@ -223,7 +244,10 @@ impl Pattern {
     /// Returns the name that a matching packet asks for, if the pattern is for names and the server knows this one.
     pub(crate) fn existing_name(&self, packet: &Packet) -> Option<Name> {
         let is_for_random_names = self.conditions.names().is_some_and(|names| names.on_the_wire().is_none());
-        packet.question().filter(|_| is_for_random_names && packet.name_exists == Some(true)).map(Name::of)
+        if !is_for_random_names || packet.name_exists != Some(true) {
+            return None;
+        }
+        packet.question().map(Name::of)
     }
 
     /// Whether it is for UDP to many ports, among which a new one-way stream can begin.
@@ -261,8 +285,11 @@ impl Pattern {
     /// with the header chains of the attack sample, because the language cannot skip arbitrary ones. Returns `None`
     /// for DNS names with wildcards, and for a p0f signature whose options have no fixed offsets.
     pub fn tcpdump(&self) -> Option<String> {
-        let spared = self.spared.iter().map(|source| format!(" and not src host {source}"));
-        Some(render::tcpdump(&self.conditions, &self.sources, &self.chains)? + &spared.collect::<String>())
+        let mut expression = render::tcpdump(&self.conditions, &self.sources, &self.chains)?;
+        for source in &self.spared {
+            expression += &format!(" and not src host {source}");
+        }
+        Some(expression)
     }
 
     pub fn flowspec(&self) -> FlowSpec {
@@ -306,11 +333,13 @@ fn is_from(sources: &[IpAddr], packet: &Packet) -> bool {
 /// Returns the sources of a direct flood if they are few. Reflectors are left out, because an attacker rotates them.
 fn few_sources(candidate: &Candidate) -> Vec<IpAddr> {
     let sources = counts::sources(&candidate.members);
-    let are_few = matches!(candidate.seed.origin, Origin::Frequent | Origin::Abnormal)
+    let are_few = candidate.seed.origin.is_direct()
         && sources.len() <= MAX_SOURCES
         && sources.iter().all(|(_, count)| *count >= MIN_SAMPLES_PER_SOURCE);
-    let mut addresses: Vec<IpAddr> =
-        sources.into_iter().filter(|_| are_few).map(|(source, _)| source).collect();
+    if !are_few {
+        return Vec::new();
+    }
+    let mut addresses: Vec<IpAddr> = sources.into_iter().map(|(source, _)| source).collect();
     addresses.sort_unstable();
     addresses
 }

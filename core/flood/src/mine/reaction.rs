@@ -2,6 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
+/// A group counts as unknown if it has at least this many unknown reactions for each known one.
+const UNKNOWN_PER_KNOWN: u64 = 4;
+/// A group counts as answered if one in this many of its known reactions is an answer.
+const ANSWERED_ONE_IN: u64 = 8;
+
 /// The node's reaction to one packet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Reaction {
@@ -31,6 +36,10 @@ impl Reaction {
         !matches!(self, Reaction::Unknown | Reaction::Unanswered | Reaction::Prevented)
     }
 
+    pub(crate) fn is_ignored_or_rejected(self) -> bool {
+        matches!(self, Reaction::Unanswered | Reaction::Rejected)
+    }
+
     pub(crate) fn is_reply(self) -> bool {
         self.is_welcome() || self == Reaction::Answered
     }
@@ -49,9 +58,9 @@ impl ReactionCounts {
     /// Returns the reaction that stands for the whole group. A small share of answers is enough, because those may go to clients.
     pub fn typical(&self) -> Reaction {
         let known = self.answered + self.unanswered + self.rejected;
-        if known * 4 <= self.unknown {
+        if known * UNKNOWN_PER_KNOWN <= self.unknown {
             Reaction::Unknown
-        } else if self.answered * 8 >= known {
+        } else if self.answered * ANSWERED_ONE_IN >= known {
             Reaction::Answered
         } else if self.rejected * 2 > known {
             Reaction::Rejected
@@ -65,13 +74,13 @@ impl FromIterator<Reaction> for ReactionCounts {
     fn from_iter<T: IntoIterator<Item = Reaction>>(reactions: T) -> ReactionCounts {
         let mut counts = ReactionCounts::default();
         for reaction in reactions {
-            *match reaction {
-                Reaction::Prevented => continue,
-                Reaction::Unknown => &mut counts.unknown,
-                Reaction::Wanted | Reaction::Accepted | Reaction::Answered => &mut counts.answered,
-                Reaction::Unanswered => &mut counts.unanswered,
-                Reaction::Rejected => &mut counts.rejected,
-            } += 1;
+            match reaction {
+                Reaction::Prevented => {}
+                Reaction::Unknown => counts.unknown += 1,
+                Reaction::Wanted | Reaction::Accepted | Reaction::Answered => counts.answered += 1,
+                Reaction::Unanswered => counts.unanswered += 1,
+                Reaction::Rejected => counts.rejected += 1,
+            }
         }
         counts
     }

@@ -9,17 +9,17 @@ use crate::mine::packet::DNS_PORT;
 
 const TRANSACTION_ID: Field = Field::Payload(Bytes::at(0, 2));
 const MAX_VALUES: usize = 4;
-/// A host asks far fewer servers than this for one name, and its ids are random.
+/// A host asks far fewer servers than this for the same name, and its ids are random.
 const MANY_SERVERS: usize = 32;
 
-fn is_of_dns(candidate: &Candidate) -> bool {
+fn has_dns_replies(candidate: &Candidate) -> bool {
     candidate.seed.origin == Origin::ReflectorPort
         && candidate.conditions.value(Field::SourcePort) == Some(DNS_PORT.into())
 }
 
 /// Returns a condition for each name and each id that at least `min_support` replies have.
 pub(crate) fn splits(candidate: &Candidate, min_support: usize) -> Vec<Condition> {
-    if !is_of_dns(candidate) {
+    if !has_dns_replies(candidate) {
         return Vec::new();
     }
     let questions = candidate
@@ -29,19 +29,24 @@ pub(crate) fn splits(candidate: &Candidate, min_support: usize) -> Vec<Condition
         .filter(|question| question.is_whole());
     let names: Vec<Vec<&[u8]>> =
         questions.map(|question| question.labels().map(|(_, label)| label).collect()).collect();
-    let names =
-        counts::ranked(names.iter()).into_iter().take(MAX_VALUES).filter(|(_, count)| *count >= min_support);
-    let ids = counts::values(&candidate.members, TRANSACTION_ID).into_iter().take(MAX_VALUES);
-    // Some stubs always use the id 0.
-    let ids = ids
-        .filter(|(id, count)| *count >= min_support && *id != 0)
-        .map(|(id, _)| Condition::equal(TRANSACTION_ID, id));
-    names.map(|(labels, _)| Condition::of(Form::Names(Names::exactly(labels)))).chain(ids).collect()
+    let mut splits = Vec::new();
+    for (labels, count) in counts::ranked(names.iter()).into_iter().take(MAX_VALUES) {
+        if count >= min_support {
+            splits.push(Condition::of(Form::Names(Names::exactly(labels))));
+        }
+    }
+    for (id, count) in counts::values(&candidate.members, TRANSACTION_ID).into_iter().take(MAX_VALUES) {
+        // Some stubs always use the id 0.
+        if count >= min_support && id != 0 {
+            splits.push(Condition::equal(TRANSACTION_ID, id));
+        }
+    }
+    splits
 }
 
-/// True if the candidate has such a condition, and more servers send its replies than a host would ask.
+/// True if the candidate has a condition on the name or the id, and more servers send its replies than a host would ask.
 pub(crate) fn is_shared(candidate: &Candidate) -> bool {
     let Candidate { conditions, members, .. } = candidate;
     let has_condition = conditions.names().is_some() || conditions.get(TRANSACTION_ID).is_some();
-    is_of_dns(candidate) && has_condition && counts::sources(members).len() >= MANY_SERVERS
+    has_dns_replies(candidate) && has_condition && counts::sources(members).len() >= MANY_SERVERS
 }

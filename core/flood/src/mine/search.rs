@@ -10,6 +10,10 @@ use crate::mine::{closure, refine};
 
 /// The most candidates that one search examines. This bounds the time that mining takes.
 const MAX_CANDIDATES: usize = 120;
+/// Each `payload` entry lowers a candidate's score by this much, so the entry must be worth that coverage.
+const ENTRY_PENALTY_PERCENT: usize = 1;
+/// So does a reflector's port without a guard.
+const REFLECTOR_PORT_PENALTY_PERCENT: usize = 2;
 
 /// The `payload` entries that accepted patterns use, and their limit.
 pub(crate) struct EntryBudget {
@@ -19,8 +23,8 @@ pub(crate) struct EntryBudget {
 
 impl EntryBudget {
     fn fits(&self, conditions: &Conditions) -> bool {
-        self.used.len() + conditions.payload_entries().filter(|entry| !self.used.contains(entry)).count()
-            <= self.limit
+        let new_entries = conditions.payload_entries().filter(|entry| !self.used.contains(entry)).count();
+        self.used.len() + new_entries <= self.limit
     }
 }
 
@@ -47,19 +51,10 @@ pub(crate) fn best<'a>(
         if reason.is_none() || (reason == Some(Refusal::InBaseline) && is_large) {
             reason = Some(refusal);
         }
-        if matches!(refusal, Refusal::ThinBaseline | Refusal::NoReactions | Refusal::PayloadEntries) {
-            continue;
-        }
-        let min_support = min_support(candidate.seed.origin, samples);
-        for narrower in refine::by_content(&candidate, samples.baseline, min_support) {
-            queue.push(narrower);
-        }
-        for condition in refine::splits(&candidate, &closed, samples.baseline, min_support) {
-            let narrower = candidate.narrowed(condition);
-            // A condition that removes no sample helps only if the closure cannot find it.
-            if narrower.members.len() < candidate.members.len() || !is_implied(&narrower, &closed) {
-                queue.push(narrower);
-            }
+        let may_pass_if_narrower =
+            !matches!(refusal, Refusal::ThinBaseline | Refusal::NoReactions | Refusal::PayloadEntries);
+        if may_pass_if_narrower {
+            queue.push_splits(&candidate, &closed);
         }
     }
     Err(reason)
@@ -73,12 +68,19 @@ fn is_implied(narrower: &Candidate, closed: &Candidate) -> bool {
 
 /// The fewest samples for a pattern. Less suspicious packets need more, so that ordinary traffic does not qualify by chance.
 fn min_support(origin: Origin, samples: &Samples) -> usize {
-    let (count, per_mille) = match origin {
-        Origin::SideEffect => (4, 5),
-        Origin::Amplified | Origin::ReflectorPort | Origin::Abnormal => (8, 20),
-        Origin::Frequent => (20, 50),
+    struct Support {
+        samples: usize,
+        per_mille_of_flood: usize,
+    }
+    let support = match origin {
+        Origin::SideEffect => Support { samples: 4, per_mille_of_flood: 5 },
+        Origin::Amplified | Origin::ReflectorPort | Origin::Abnormal => {
+            Support { samples: 8, per_mille_of_flood: 20 }
+        }
+        Origin::Frequent => Support { samples: 20, per_mille_of_flood: 50 },
     };
-    count.max(samples.excess.unwrap_or(samples.total) * per_mille / 1000)
+    let flood_samples = samples.excess.unwrap_or(samples.total);
+    support.samples.max(flood_samples * support.per_mille_of_flood / 1000)
 }
 
 struct Queue<'s, 'a> {
@@ -90,15 +92,36 @@ struct Queue<'s, 'a> {
 
 impl<'a> Queue<'_, 'a> {
     fn push(&mut self, candidate: Candidate<'a>) {
-        let origin = candidate.seed.origin;
-        if candidate.members.len() < min_support(origin, self.samples)
-            || !self.seen.insert(candidate.conditions.clone())
-        {
+        if candidate.members.len() < min_support(candidate.seed.origin, self.samples) {
             return;
         }
-        // A `payload` entry or a reflector's port without a guard must be worth a few percent of coverage.
-        let entries = candidate.conditions.payload_entries().count();
-        let percent = 100 - entries - if origin == Origin::ReflectorPort { 2 } else { 0 };
-        self.waiting.insert((Reverse(candidate.members.len() * percent), self.seen.len()), candidate);
+        let is_new = self.seen.insert(candidate.conditions.clone());
+        if is_new {
+            self.waiting.insert((Reverse(score(&candidate)), self.seen.len()), candidate);
+        }
     }
+
+    /// Adds the narrower forms of a refused candidate. `closed` is its closure.
+    fn push_splits(&mut self, candidate: &Candidate<'a>, closed: &Candidate) {
+        let baseline = self.samples.baseline;
+        let min_support = min_support(candidate.seed.origin, self.samples);
+        for narrower in refine::by_content(candidate, baseline, min_support) {
+            self.push(narrower);
+        }
+        for condition in refine::splits(candidate, closed, baseline, min_support) {
+            let narrower = candidate.narrowed(condition);
+            // A condition that removes no sample helps only if the closure cannot find it.
+            if narrower.members.len() < candidate.members.len() || !is_implied(&narrower, closed) {
+                self.push(narrower);
+            }
+        }
+    }
+}
+
+fn score(candidate: &Candidate) -> usize {
+    let mut percent = 100 - candidate.conditions.payload_entries().count() * ENTRY_PENALTY_PERCENT;
+    if candidate.seed.origin == Origin::ReflectorPort {
+        percent -= REFLECTOR_PORT_PENALTY_PERCENT;
+    }
+    candidate.members.len() * percent
 }

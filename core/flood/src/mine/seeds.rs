@@ -4,7 +4,10 @@ use crate::mine::baseline::Baseline;
 use crate::mine::candidate::{Origin, Seed};
 use crate::mine::condition::{Condition, Conditions};
 use crate::mine::field::{Bytes, Field};
-use crate::mine::packet::{ACK, EXTENSIONS, FIN, Fragment, GRE, ICMP, ICMPV6, Packet, RST, SYN, TCP, UDP};
+use crate::mine::packet::{
+    ACK, EXTENSIONS, FIN, Fragment, GRE, ICMP, ICMPV6, PLAIN_DATA_OFFSET, Packet, RST, SYN, TCP, UDP,
+    ip_header_bytes,
+};
 use crate::mine::{counts, library};
 
 /// Flag combinations that no TCP stack sends, as mask and value.
@@ -16,6 +19,8 @@ const COMMON_PROTOCOLS: [u8; 15] = [1, 2, 4, 6, 17, 41, 47, 50, 51, 58, 89, 103,
 const MANY_PEERS: usize = 32;
 /// This many uncommon protocols in one sample show that the protocol number is random.
 const MANY_PROTOCOLS: usize = 5;
+const TCP_HEADER_BYTES: u32 = 20;
+const MSS_OPTION_BYTES: u32 = 4;
 
 /// Creates seeds for the packets of one address family.
 pub(crate) struct Seeds<'a> {
@@ -29,7 +34,7 @@ impl<'a> Seeds<'a> {
         Seeds { packets: packets.collect(), is_ipv6 }
     }
 
-    /// Reflection vectors and abnormal packets.
+    /// Returns the seeds for reflection vectors and abnormal packets.
     pub fn known(&self, baseline: &Baseline) -> Vec<Seed> {
         let mut seeds = self.reflections();
         seeds.extend(self.abnormal_headers());
@@ -37,7 +42,7 @@ impl<'a> Seeds<'a> {
         seeds
     }
 
-    /// One seed for each protocol and each extension header.
+    /// Returns one seed for each protocol and each extension header.
     pub fn frequent(&self) -> Vec<Seed> {
         let protocols = counts::values(&self.packets, Field::Protocol);
         let protocols = protocols.into_iter().map(|(number, _)| Condition::equal(Field::Protocol, number));
@@ -45,22 +50,20 @@ impl<'a> Seeds<'a> {
         protocols.chain(extensions).map(|condition| self.seed(Origin::Frequent, None, [condition])).collect()
     }
 
-    /// The packets that accompany an accepted pattern: later fragments, and the errors and resets of reflectors.
+    /// Returns seeds for the packets that accompany an accepted pattern: later fragments, and the errors and resets of reflectors.
     pub fn side_effects(&self, accepted: &Conditions, has_fragments: bool) -> Vec<Seed> {
-        let Some(number) = accepted.protocol().filter(|_| accepted.is_ipv6() == self.is_ipv6) else {
+        if accepted.is_ipv6() != self.is_ipv6 {
             return Vec::new();
-        };
+        }
+        let Some(number) = accepted.protocol() else { return Vec::new() };
         let mut seeds = Vec::new();
         if has_fragments {
             seeds.push(self.seed(Origin::SideEffect, None, [protocol(number), later_fragments()]));
         }
         let Some(ports) = accepted.exact(Field::SourcePort) else { return seeds };
-        let (icmp, quoted_port) = if self.is_ipv6 { (ICMPV6, 42) } else { (ICMP, 22) };
         // Errors that quote TCP are left out, because the host's own connections to web servers cause the same ones.
-        for port in ports.values().filter(|_| number == UDP) {
-            let quote = Condition::equal(Field::Payload(Bytes::at(quoted_port, 2)), port);
-            let conditions = [protocol(icmp), self.icmp_errors(), quote];
-            seeds.push(self.seed(Origin::SideEffect, Some("reflector-icmp-errors"), conditions));
+        if number == UDP {
+            seeds.extend(ports.values().map(|port| self.errors_of_reflectors(port)));
         }
         if number == TCP && accepted.tcp_flags().is_some_and(|(_, set)| set == SYN | ACK) {
             let conditions = [protocol(TCP), ports.clone(), flags(SYN | FIN | RST, RST)];
@@ -69,15 +72,30 @@ impl<'a> Seeds<'a> {
         seeds
     }
 
+    /// Returns the seed for the ICMP errors that quote a datagram to this port.
+    fn errors_of_reflectors(&self, port: u32) -> Seed {
+        let icmp = if self.is_ipv6 { ICMPV6 } else { ICMP };
+        let quoted_port_offset = self.ip_header() as u8 + 2;
+        let quote = Condition::equal(Field::Payload(Bytes::at(quoted_port_offset, 2)), port);
+        self.seed(
+            Origin::SideEffect,
+            Some("reflector-icmp-errors"),
+            [protocol(icmp), self.icmp_errors(), quote],
+        )
+    }
+
     fn reflections(&self) -> Vec<Seed> {
-        let ports = counts::values(&self.packets, Field::SourcePort);
         let mut seeds = Vec::new();
-        for vector in ports.into_iter().filter_map(|(port, _)| library::find(port)) {
-            let guards = vector.guards(self.ip_header()).map(|guard| (Origin::Amplified, Some(guard)));
-            for (origin, guard) in guards.chain([(Origin::ReflectorPort, None)]) {
-                let conditions = vector.ports().into_iter().chain([protocol(UDP)]).chain(guard);
-                seeds.push(self.seed(origin, Some(&vector.name()), conditions));
+        for (port, _) in counts::values(&self.packets, Field::SourcePort) {
+            let Some(vector) = library::find(port) else { continue };
+            let name = vector.name();
+            let mut conditions = vector.ports();
+            conditions.push(protocol(UDP));
+            for guard in vector.guards(self.ip_header()) {
+                let guarded = conditions.iter().cloned().chain([guard]);
+                seeds.push(self.seed(Origin::Amplified, Some(&name), guarded));
             }
+            seeds.push(self.seed(Origin::ReflectorPort, Some(&name), conditions));
         }
         seeds
     }
@@ -90,8 +108,11 @@ impl<'a> Seeds<'a> {
             seeds.push(abnormal(Some("invalid-tcp-flags"), &[protocol(TCP), flags(mask, set)]));
         }
         // Current TCP stacks offer at least two options in a SYN.
-        let length = |options: u32| Condition::equal(Field::Length, self.ip_header() + 20 + options);
-        for shape in [length(0), length(4), Condition::equal(Field::TcpDataOffset, 0x50u8)] {
+        let length =
+            |options: u32| Condition::equal(Field::Length, self.ip_header() + TCP_HEADER_BYTES + options);
+        for shape in
+            [length(0), length(MSS_OPTION_BYTES), Condition::equal(Field::TcpDataOffset, PLAIN_DATA_OFFSET)]
+        {
             seeds.push(abnormal(None, &[protocol(TCP), flags(SYN | ACK | RST | FIN, SYN), shape]));
         }
         let acknowledges_nothing = Condition::equal(Field::TcpAcknowledgment, 0u8);
@@ -113,15 +134,19 @@ impl<'a> Seeds<'a> {
                 && !baseline.matches(&seed(protocol(*number as u8)).conditions)
         };
         let seen = counts::values(&self.packets, Field::Protocol).into_iter().map(|(number, _)| number);
-        let mut unused: Vec<u32> = seen.filter(is_unused).collect();
-        let mut per_seed = 1;
-        if unused.len() >= MANY_PROTOCOLS {
-            (unused, per_seed) = ((0..=255).filter(is_unused).collect(), sluice_policy::limits::MAX_ENTRIES);
+        let seen_unused: Vec<u32> = seen.filter(is_unused).collect();
+
+        let mut seeds = Vec::new();
+        if seen_unused.len() >= MANY_PROTOCOLS {
+            let all_unused: Vec<u32> = (0..=255).filter(is_unused).collect();
+            for numbers in all_unused.chunks(sluice_policy::limits::MAX_ENTRIES) {
+                seeds.push(seed(Condition::one_of(Field::Protocol, numbers.to_vec()).merged()));
+            }
+        } else {
+            for number in seen_unused {
+                seeds.push(seed(Condition::equal(Field::Protocol, number)));
+            }
         }
-        let lists = unused
-            .chunks(per_seed)
-            .map(|numbers| Condition::one_of(Field::Protocol, numbers.to_vec()).merged());
-        let mut seeds: Vec<Seed> = lists.map(seed).collect();
         let gre: Vec<&Packet> =
             self.packets.iter().copied().filter(|packet| packet.protocol == GRE).collect();
         if counts::sources(&gre).len() >= MANY_PEERS {
@@ -130,19 +155,19 @@ impl<'a> Seeds<'a> {
         seeds
     }
 
-    /// ICMP errors except "packet too big", which path MTU discovery needs.
+    /// Matches the ICMP errors except "packet too big", which path MTU discovery needs.
     fn icmp_errors(&self) -> Condition {
-        let ranges = match self.is_ipv6 {
-            true => vec![(0x0100, 0x01ff), (0x0300, 0x03ff)],
-            false => {
-                vec![(0x0300, 0x0303), (0x0309, 0x030a), (0x030d, 0x030d), (0x0500, 0x05ff), (0x0b00, 0x0bff)]
-            }
+        // Each value has the type in its high byte, and the code in its low byte.
+        let ranges = if self.is_ipv6 {
+            vec![(0x0100, 0x01ff), (0x0300, 0x03ff)]
+        } else {
+            vec![(0x0300, 0x0303), (0x0309, 0x030a), (0x030d, 0x030d), (0x0500, 0x05ff), (0x0b00, 0x0bff)]
         };
         Condition::within(Field::Icmp, ranges)
     }
 
     fn ip_header(&self) -> u32 {
-        if self.is_ipv6 { 40 } else { 20 }
+        ip_header_bytes(self.is_ipv6)
     }
 
     fn seed(

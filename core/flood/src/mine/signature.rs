@@ -24,10 +24,13 @@ impl Signature {
     /// Returns the signatures of up to `limit` stacks with at least `min_support` packets each, the most frequent first.
     pub fn frequent(packets: &[&Packet], limit: usize, min_support: usize) -> Vec<Signature> {
         let stacks = counts::ranked(packets.iter().filter_map(|packet| Some(&packet.syn()?.stack)));
-        let stacks = stacks.into_iter().take(limit);
-        let stacks =
-            stacks.filter(|(stack, count)| *count >= min_support.max(MIN_SAMPLES) && !stack.is_bare());
-        stacks.filter_map(|(stack, _)| Signature::of(stack, packets)).collect()
+        let mut signatures = Vec::new();
+        for (stack, count) in stacks.into_iter().take(limit) {
+            if count >= min_support.max(MIN_SAMPLES) && !stack.is_bare() {
+                signatures.extend(Signature::of(stack, packets));
+            }
+        }
+        signatures
     }
 
     fn of(stack: &Stack, packets: &[&Packet]) -> Option<Signature> {

@@ -1,4 +1,4 @@
-//! How many samples support a conclusion, and how far a flood may differ from its sample.
+//! The numbers of samples that support a conclusion, and the margins by which a flood may differ from its sample.
 
 /// With fewer samples, equal lengths or TTLs may be chance.
 pub(crate) const MIN_SAMPLES: usize = 20;

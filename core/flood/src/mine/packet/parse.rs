@@ -5,30 +5,41 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use sluice_plan::protocol::SCTP;
-
-use super::{Chain, Content, EXTENSIONS, Fragment, PORTED, Packet, Prefix, Question, SYN, Syn, TCP, UDP};
+use super::{
+    Chain, Content, DCCP, EXTENSIONS, FRAGMENT_HEADER, Fragment, PORTED, Packet, Prefix, Question, SCTP, SYN,
+    Syn, TCP, UDP,
+};
 use crate::mine::reaction::Reaction;
 
 const VLAN_TAGS: [u16; 3] = [0x8100, 0x88a8, 0x9100];
 const MAX_EXTENSIONS: usize = 8;
-const FRAGMENT_HEADER: u8 = 44;
 const AUTHENTICATION_HEADER: u8 = 51;
 const UDP_HEADER: usize = 8;
-const DCCP: u8 = 33;
+const ETHER_TYPE_IPV4: u16 = 0x0800;
+const ETHER_TYPE_IPV6: u16 = 0x86dd;
+
+/// The lengths of a transport header, in bytes.
+struct HeaderLengths {
+    /// The part that rules read.
+    needed: usize,
+    /// The shortest valid header.
+    shortest: usize,
+    /// This packet's header.
+    whole: usize,
+}
 
 pub(super) fn ethernet(frame: &[u8], wire: usize) -> Option<Packet> {
-    let mut at = 12;
+    let mut offset = 12;
     for _ in 0..2 {
-        if VLAN_TAGS.contains(&u16_at(frame, at)?) {
-            at += 4;
+        if VLAN_TAGS.contains(&u16_at(frame, offset)?) {
+            offset += 4;
         }
     }
-    let ether_type = u16_at(frame, at)?;
-    let (bytes, wire) = (&frame[at + 2..], wire - at - 2);
+    let ether_type = u16_at(frame, offset)?;
+    let ip_start = offset + 2;
     match ether_type {
-        0x0800 => ipv4(bytes, wire),
-        0x86dd => ipv6(bytes, wire),
+        ETHER_TYPE_IPV4 => ipv4(&frame[ip_start..], wire - ip_start),
+        ETHER_TYPE_IPV6 => ipv6(&frame[ip_start..], wire - ip_start),
         _ => None,
     }
 }
@@ -39,7 +50,8 @@ fn ipv4(bytes: &[u8], wire: usize) -> Option<Packet> {
     if header[0] >> 4 != 4 || header_length < 20 || header_length > wire {
         return None;
     }
-    let (source, destination) = (*header[12..].first_chunk::<4>()?, *header[16..].first_chunk::<4>()?);
+    let source = *header[12..].first_chunk::<4>()?;
+    let destination = *header[16..].first_chunk::<4>()?;
     let mut packet = bare(source.into(), destination.into(), header[9], header[8], u16_at(header, 2)?);
     let fragment = u16_at(header, 6)?;
     packet.fragment = fragment_kind(fragment & 0x1fff, fragment & 0x2000 != 0);
@@ -52,11 +64,15 @@ fn ipv4(bytes: &[u8], wire: usize) -> Option<Packet> {
 }
 
 fn ipv6(bytes: &[u8], wire: usize) -> Option<Packet> {
-    let header = bytes.first_chunk::<40>().filter(|header| header[0] >> 4 == 6)?;
+    let header = bytes.first_chunk::<40>()?;
+    if header[0] >> 4 != 6 {
+        return None;
+    }
     let payload_length = usize::from(u16_at(header, 4)?);
     let is_jumbogram = payload_length == 0 && header[6] == 0;
     let length = if is_jumbogram { wire } else { 40 + payload_length };
-    let (source, destination) = (*header[8..].first_chunk::<16>()?, *header[24..].first_chunk::<16>()?);
+    let source = *header[8..].first_chunk::<16>()?;
+    let destination = *header[24..].first_chunk::<16>()?;
     let stated = u16::try_from(length).unwrap_or(u16::MAX);
     let mut packet = bare(source.into(), destination.into(), header[6], header[7], stated);
     let end = length.min(wire);
@@ -73,20 +89,21 @@ fn ipv6(bytes: &[u8], wire: usize) -> Option<Packet> {
 /// Advances `packet.protocol` and `packet.chain` over every whole extension header.
 fn skip_extensions(packet: &mut Packet, bytes: &[u8], wire: usize) -> Option<()> {
     for _ in 0..MAX_EXTENSIONS {
-        let (number, start) = (packet.protocol, packet.chain.transport_at);
+        let number = packet.protocol;
+        let start = packet.chain.transport_at;
         let bit = EXTENSIONS.iter().position(|extension| *extension == number)?;
-        let at = usize::from(start);
-        let [next, units] = *bytes.get(at..)?.first_chunk()?;
+        let offset = usize::from(start);
+        let [next, units] = *bytes.get(offset..)?.first_chunk()?;
         let length = match number {
             FRAGMENT_HEADER => 8,
             AUTHENTICATION_HEADER => (u16::from(units) + 2) * 4,
             _ => (u16::from(units) + 1) * 8,
         };
-        if at + usize::from(length) > wire {
+        if offset + usize::from(length) > wire {
             return None;
         }
         if number == FRAGMENT_HEADER {
-            let field = u16_at(bytes, at + 2)?;
+            let field = u16_at(bytes, offset + 2)?;
             packet.chain.fragment_at = Some(start);
             match fragment_kind(field >> 3, field & 1 != 0) {
                 Fragment::None => {}
@@ -96,7 +113,8 @@ fn skip_extensions(packet: &mut Packet, bytes: &[u8], wire: usize) -> Option<()>
         packet.extensions |= 1 << bit;
         packet.protocol = next;
         packet.chain.first_extension.get_or_insert(number);
-        (packet.chain.protocol_at, packet.chain.transport_at) = (start, start + length);
+        packet.chain.protocol_at = start;
+        packet.chain.transport_at = start + length;
         if packet.fragment == Fragment::Later {
             break;
         }
@@ -109,25 +127,31 @@ fn transport(packet: &mut Packet, bytes: &[u8], wire: usize) {
         return;
     }
     packet.transport = Prefix::of(bytes);
-    let words = |at: usize, shift: u8| bytes.get(at).map_or(0, |byte| usize::from(byte >> shift) * 4);
-    // The bytes that rules need, the shortest valid header, and this packet's header.
-    let (needed, shortest, whole) = match packet.protocol {
-        TCP => (14, 20, words(12, 4)),
-        DCCP => (4, 12, words(4, 0)),
-        SCTP => (4, 12, 12),
-        protocol if PORTED.contains(&protocol) => (4, 8, 8),
-        _ if packet.is_icmp() => (2, if packet.source.is_ipv4() { 8 } else { 4 }, 8),
-        _ => (0, 0, 0),
-    };
+    let HeaderLengths { needed, shortest, whole } = header_lengths(packet, bytes);
     let is_intact = wire >= shortest && (packet.protocol != TCP || (shortest..=wire).contains(&whole));
     // A first fragment counts with its ports and flags even if the rest of the header is in the next fragment.
-    let is_begun = packet.fragment == Fragment::First
-        && !packet.is_icmp()
-        && wire >= if packet.protocol == TCP { 16 } else { 4 };
+    let shortest_start = if packet.protocol == TCP { 16 } else { 4 };
+    let is_begun = packet.fragment == Fragment::First && !packet.is_icmp() && wire >= shortest_start;
     packet.has_header = needed > 0 && bytes.len() >= needed && (is_intact || is_begun);
     if is_intact && whole >= shortest {
         packet.payload = Prefix::of(captured(bytes, whole, wire));
         packet.has_data = wire > whole;
+    }
+}
+
+fn header_lengths(packet: &Packet, bytes: &[u8]) -> HeaderLengths {
+    let stated_length =
+        |offset: usize, shift: u8| bytes.get(offset).map_or(0, |words| usize::from(words >> shift) * 4);
+    match packet.protocol {
+        TCP => HeaderLengths { needed: 14, shortest: 20, whole: stated_length(12, 4) },
+        DCCP => HeaderLengths { needed: 4, shortest: 12, whole: stated_length(4, 0) },
+        SCTP => HeaderLengths { needed: 4, shortest: 12, whole: 12 },
+        protocol if PORTED.contains(&protocol) => HeaderLengths { needed: 4, shortest: 8, whole: 8 },
+        _ if packet.is_icmp() => {
+            let shortest = if packet.source.is_ipv4() { 8 } else { 4 };
+            HeaderLengths { needed: 2, shortest, whole: 8 }
+        }
+        _ => HeaderLengths { needed: 0, shortest: 0, whole: 0 },
     }
 }
 
@@ -184,6 +208,6 @@ fn captured(bytes: &[u8], start: usize, end: usize) -> &[u8] {
     bytes.get(start..end.min(bytes.len())).unwrap_or_default()
 }
 
-fn u16_at(bytes: &[u8], at: usize) -> Option<u16> {
-    Some(u16::from_be_bytes(*bytes.get(at..)?.first_chunk()?))
+fn u16_at(bytes: &[u8], offset: usize) -> Option<u16> {
+    Some(u16::from_be_bytes(*bytes.get(offset..)?.first_chunk()?))
 }

@@ -32,7 +32,7 @@ impl Question {
             return None;
         }
         let kind = body.get(end + 1..end + 3).map(|kind| u16::from_be_bytes([kind[0], kind[1]]));
-        // No length is the code of a letter.
+        // Lower-casing leaves the length bytes alone, because none of them is as high as the code of a letter.
         Some(Question { name: body[..end.min(body.len())].to_ascii_lowercase().into(), kind })
     }
 
@@ -45,8 +45,8 @@ impl Question {
         let mut rest = &self.name[..];
         std::iter::from_fn(move || {
             let (&length, behind) = rest.split_first()?;
-            let label;
-            (label, rest) = behind.split_at(behind.len().min(length.into()));
+            let (label, after_label) = behind.split_at(behind.len().min(length.into()));
+            rest = after_label;
             Some((length, label))
         })
     }

@@ -1,4 +1,4 @@
-//! What a SYN reveals about the TCP stack that sent it, in the terms of p0f.
+//! Describes the TCP stack that sent a SYN, in the terms of p0f.
 
 use std::collections::BTreeSet;
 
@@ -59,10 +59,15 @@ pub(crate) struct Syn {
 impl Syn {
     /// Returns `None` if the IP packet is not a SYN, or if its headers were not captured.
     pub fn parse(ip_packet: &[u8], has_payload: bool) -> Option<Syn> {
-        let own = sluice_pattern::p0f::of_packet(ip_packet)?;
-        let (version, ip_options_length) = (own.version?, own.ip_options_length);
-        let stack = Stack { version, ip_options_length, layout: own.layout, quirks: own.quirks, has_payload };
-        Some(Syn { stack, mss: own.mss?, scale: own.scale? })
+        let signature = sluice_pattern::p0f::of_packet(ip_packet)?;
+        let stack = Stack {
+            version: signature.version?,
+            ip_options_length: signature.ip_options_length,
+            layout: signature.layout,
+            quirks: signature.quirks,
+            has_payload,
+        };
+        Some(Syn { stack, mss: signature.mss?, scale: signature.scale? })
     }
 }
 

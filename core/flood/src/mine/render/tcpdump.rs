@@ -6,13 +6,15 @@ use std::net::IpAddr;
 
 use crate::mine::condition::{Condition, Conditions, MAX_U16};
 use crate::mine::field::{Bytes, Field};
-use crate::mine::packet::{Chain, Fragment, ICMP, ICMPV6, PORTED, TCP, UDP};
+use crate::mine::packet::{Chain, DCCP, Fragment, ICMP, ICMPV6, PORTED, SCTP, TCP, UDP};
 
 const IPV4_HEADER: &str = "(ip[0] & 0xf) * 4";
+const IPV6_HEADER_BYTES: u32 = 40;
 
 /// Returns `None` if no expression selects exactly the same packets.
 pub(crate) fn tcpdump(conditions: &Conditions, sources: &[IpAddr], chains: &[Chain]) -> Option<String> {
-    let has_fixed_offsets = conditions.signature().is_none_or(|one| signature::is_expressible(&one.stack));
+    let has_fixed_offsets =
+        conditions.signature().is_none_or(|signature| signature::is_expressible(&signature.stack));
     if conditions.names().is_some_and(|names| names.on_the_wire().is_none()) || !has_fixed_offsets {
         return None;
     }
@@ -22,17 +24,22 @@ pub(crate) fn tcpdump(conditions: &Conditions, sources: &[IpAddr], chains: &[Cha
         terms.extend(Writer { conditions, chain: None }.terms().unwrap_or_default());
         return Some(terms.join(" and "));
     }
-    let others = chains.iter().filter(|chain| **chain != Chain::PLAIN);
-    let writers =
-        [&Chain::PLAIN].into_iter().chain(others).map(|chain| Writer { conditions, chain: Some(*chain) });
-    match &writers.filter_map(|writer| Some(writer.terms()?.join(" and "))).collect::<Vec<_>>()[..] {
+    let other_chains = chains.iter().copied().filter(|chain| *chain != Chain::PLAIN);
+    let mut alternatives = Vec::new();
+    for chain in std::iter::once(Chain::PLAIN).chain(other_chains) {
+        let writer = Writer { conditions, chain: Some(chain) };
+        if let Some(chain_terms) = writer.terms() {
+            alternatives.push(chain_terms.join(" and "));
+        }
+    }
+    match &alternatives[..] {
         [only] => terms.push(only.clone()),
-        several => terms.extend(any(several.iter().map(|one| format!("({one})")).collect())),
+        several => terms.extend(any(several.iter().map(|alternative| format!("({alternative})")).collect())),
     }
     Some(terms.join(" and "))
 }
 
-/// Writes the terms for IPv4, or for one IPv6 header chain.
+/// Writes the terms for IPv4, or for a single IPv6 header chain.
 struct Writer<'a> {
     conditions: &'a Conditions,
     chain: Option<Chain>,
@@ -42,9 +49,9 @@ impl Writer<'_> {
     /// Returns `None` if no packet with this chain matches.
     fn terms(&self) -> Option<Vec<String>> {
         let mut terms = Vec::new();
-        terms.extend(
-            self.chain.and_then(|chain| chain.first_extension).map(|number| format!("ip6[6] = {number}")),
-        );
+        if let Some(number) = self.chain.and_then(|chain| chain.first_extension) {
+            terms.push(format!("ip6[6] = {number}"));
+        }
         let mut reads_transport = false;
         for condition in self.conditions.iter() {
             if !reads_transport && is_transport(condition.field) {
@@ -67,7 +74,7 @@ impl Writer<'_> {
                 ip("ip[9]", &format!("ip6[{}]", chain.unwrap_or(Chain::PLAIN).protocol_at))
             }
             (Field::IpOptions, _) => "ip[0] & 0xf > 5".to_owned(),
-            (Field::Length, Some(_)) => compare("ip6[4:2]", condition, 40),
+            (Field::Length, Some(_)) => compare("ip6[4:2]", condition, IPV6_HEADER_BYTES),
             (Field::Length, None) => compare("ip[2:2]", condition, 0),
             (Field::Ttl, _) => ip("ip[8]", "ip6[7]"),
             (Field::IpId, _) => compare("ip[4:2]", condition, 0),
@@ -85,43 +92,47 @@ impl Writer<'_> {
 
     /// Compares the first DNS question with one name in any case, and with its type if there is a condition on that.
     fn question(&self) -> Option<Vec<String>> {
-        const QUESTIONS: u16 = 8 + 4;
+        // The offsets count from the UDP header.
+        const QUESTION_COUNT: u16 = 8 + 4;
         const NAME: u16 = 8 + 12;
-        let load = |offset: u16, width: usize| {
-            let (layer, start) = self.chain.map_or(("udp", 0), |chain| ("ip6", chain.transport_at));
-            format!("{layer}[{}:{width}]", start + offset)
+        const LOWER_CASE_BIT: u8 = 0x20;
+        let load = |offset: u16, width: usize| match self.chain {
+            Some(chain) => format!("ip6[{}:{width}]", chain.transport_at + offset),
+            None => format!("udp[{offset}:{width}]"),
         };
         let name = self.conditions.names()?.on_the_wire()?;
-        let number = |bytes: &mut dyn Iterator<Item = u8>| {
-            bytes.fold(0u32, |number, byte| number << 8 | u32::from(byte))
-        };
+        // A load has one, two or four bytes.
         let words = name.chunks(4).flat_map(|word| word.chunks(if word.len() == 3 { 2 } else { 4 }));
-        let (mut terms, mut offset) = (vec![format!("{} != 0", load(QUESTIONS, 2))], NAME);
+
+        let mut terms = vec![format!("{} != 0", load(QUESTION_COUNT, 2))];
+        let mut offset = NAME;
         for word in words {
-            let case = number(&mut word.iter().map(|byte| if byte.is_ascii_lowercase() { 0x20 } else { 0 }));
-            terms.push(format!(
-                "{} | {case:#x} = {:#x}",
-                load(offset, word.len()),
-                number(&mut word.iter().copied())
-            ));
+            let value = big_endian(word.iter().copied());
+            let case_bits = big_endian(
+                word.iter().map(|byte| if byte.is_ascii_lowercase() { LOWER_CASE_BIT } else { 0 }),
+            );
+            terms.push(format!("{} | {case_bits:#x} = {value:#x}", load(offset, word.len())));
             offset += word.len() as u16;
         }
-        terms.extend(
-            self.conditions.value(Field::DnsType).map(|kind| format!("{} = {kind}", load(offset, 2))),
-        );
+        if let Some(query_type) = self.conditions.value(Field::DnsType) {
+            terms.push(format!("{} = {query_type}", load(offset, 2)));
+        }
         Some(terms)
     }
 
     fn fragment(&self, kind: u32) -> Option<Vec<String>> {
-        let (field, offset, more) = match self.chain.map(|chain| chain.fragment_at) {
+        let (load, offset_mask, more_flag) = match self.chain {
             None => ("ip[6:2]".to_owned(), 0x1fff, 0x2000),
-            Some(Some(at)) => (format!("ip6[{}:2]", at + 2), 0xfff8, 1),
-            Some(None) => return (kind == Fragment::None as u32).then(Vec::new),
+            Some(Chain { fragment_at: Some(start), .. }) => (format!("ip6[{}:2]", start + 2), 0xfff8, 1),
+            // Without a fragment header, the packet is whole.
+            Some(_) if kind == Fragment::None as u32 => return Some(Vec::new()),
+            Some(_) => return None,
         };
-        Some(vec![match kind == Fragment::Later as u32 {
-            true => format!("{field} & {offset:#x} != 0"),
-            false => format!("{field} & {:#x} = {:#x}", offset | more, more * kind),
-        }])
+        if kind == Fragment::Later as u32 {
+            return Some(vec![format!("{load} & {offset_mask:#x} != 0")]);
+        }
+        let expected = if kind == Fragment::First as u32 { more_flag } else { 0 };
+        Some(vec![format!("{load} & {:#x} = {expected:#x}", offset_mask | more_flag)])
     }
 
     /// Excludes later fragments. Loads such as `udp[0]` do so by themselves.
@@ -134,12 +145,13 @@ impl Writer<'_> {
 
     fn payload(&self, bytes: Bytes, value: u32) -> Vec<String> {
         let icmp = if self.chain.is_some() { ICMPV6 } else { ICMP };
+        // The transport header has a fixed length, or an expression reads its length from the packet.
         let (fixed, variable) = match self.conditions.protocol().unwrap_or_default() {
             TCP => {
                 (0, Some(format!("({}) / 4", self.load(Bytes { offset: 12, width: 1, mask: 0xf0 }, None))))
             }
-            33 => (0, Some(format!("{} * 4", self.load(Bytes::at(4, 1), None)))),
-            132 => (12, None),
+            DCCP => (0, Some(format!("{} * 4", self.load(Bytes::at(4, 1), None)))),
+            SCTP => (12, None),
             protocol if protocol == icmp || PORTED.contains(&protocol) => (8, None),
             _ => (0, None),
         };
@@ -204,6 +216,11 @@ fn compare(load: &str, condition: &Condition, bias: u32) -> String {
     any(ranges.collect()).unwrap_or_else(|| "len = 0".to_owned())
 }
 
+fn big_endian(bytes: impl Iterator<Item = u8>) -> u32 {
+    bytes.fold(0, |number, byte| number << 8 | u32::from(byte))
+}
+
+/// Joins the alternatives with `or`.
 fn any(mut alternatives: Vec<String>) -> Option<String> {
     match alternatives.len() {
         0 | 1 => alternatives.pop(),

@@ -5,12 +5,13 @@ use crate::mine::field::{Field, Range};
 
 /// In the order of their bits.
 const FLAG_NAMES: [&str; 8] = ["FIN", "SYN", "RST", "PSH", "ACK", "URG", "ECE", "CWR"];
+const MAX_NAMED_PROTOCOLS: usize = 4;
 
 pub(crate) fn describe(condition: &Condition) -> String {
     let value = condition.value().unwrap_or_default();
     let list = |items: Vec<String>| items.join(", ");
     match condition.field {
-        Field::Protocol if condition.values().count() > 4 => {
+        Field::Protocol if condition.values().count() > MAX_NAMED_PROTOCOLS => {
             format!("one of {} unused numbers", condition.values().count())
         }
         Field::Protocol => list(condition.values().map(protocol).collect()),
@@ -26,37 +27,39 @@ pub(crate) fn describe(condition: &Condition) -> String {
         },
         Field::IpOptions => "present".to_owned(),
         Field::Fragment => ["none", "first", "later"][value.min(2) as usize].to_owned(),
-        Field::TcpFlags(mask) => {
-            let (set, unset) =
-                (flag_names(value as u8).join("+"), flag_names(mask & !value as u8).join(", "));
-            match (set.is_empty(), unset.is_empty()) {
-                (_, true) => set,
-                (true, _) => format!("without {unset}"),
-                _ => format!("{set} without {unset}"),
-            }
-        }
-        Field::Icmp => list(
-            icmp_kinds(condition)
-                .into_iter()
-                .map(|(kind, code)| code.map_or(kind.to_string(), |code| format!("{kind}/{code}")))
-                .collect(),
-        ),
+        Field::TcpFlags(mask) => tcp_flags(mask, value as u8),
+        Field::Icmp => list(icmp_kinds(condition).into_iter().map(icmp_kind).collect()),
         Field::TcpDataOffset => ((value >> 4) * 4).to_string(),
         Field::Payload(bytes) if bytes.is_masked() => {
             format!("{} under mask {}", bytes.hex(value), bytes.hex(bytes.mask))
         }
         Field::Payload(bytes) => bytes.hex(value),
-        Field::Length => {
-            list(
-                (condition.ranges.iter())
-                    .map(|lengths| {
-                        if lengths.1 == MAX_U16 { format!("{} or more", lengths.0) } else { range(*lengths) }
-                    })
-                    .collect(),
-            )
-        }
+        Field::Length => list(condition.ranges.iter().copied().map(length_range).collect()),
         _ => list(condition.ranges.iter().copied().map(range).collect()),
     }
+}
+
+fn tcp_flags(mask: u8, value: u8) -> String {
+    let set = flag_names(value).join("+");
+    let unset = flag_names(mask & !value).join(", ");
+    if unset.is_empty() {
+        set
+    } else if set.is_empty() {
+        format!("without {unset}")
+    } else {
+        format!("{set} without {unset}")
+    }
+}
+
+fn icmp_kind((icmp_type, code): (u8, Option<u8>)) -> String {
+    match code {
+        Some(code) => format!("{icmp_type}/{code}"),
+        None => icmp_type.to_string(),
+    }
+}
+
+fn length_range((first, last): Range) -> String {
+    if last == MAX_U16 { format!("{first} or more") } else { range((first, last)) }
 }
 
 pub(super) fn range((first, last): Range) -> String {

@@ -5,11 +5,15 @@ use sluice_policy::pattern::P0fQuirk;
 use super::{IPV4_HEADER, Writer, compare};
 use crate::mine::condition::Condition;
 use crate::mine::field::{Bytes, Field};
-use crate::mine::packet::{Chain, Stack, option};
+use crate::mine::packet::{Chain, PSH, SYN, Stack, option};
 use crate::mine::signature::Signature;
 
 const TCP_HEADER: u8 = 20;
 const MAX_SCALE: u32 = 14;
+const URG: u8 = 0x20;
+/// Flags of the IPv4 header.
+const RESERVED_FLAG: u16 = 0x8000;
+const DONT_FRAGMENT: u16 = 0x4000;
 
 /// False if the offsets of the options are unknown, or if an option occurs twice.
 pub(super) fn is_expressible(stack: &Stack) -> bool {
@@ -40,21 +44,26 @@ impl Writer<'_> {
         let ttl = Condition::between(Field::Ttl, lowest, highest);
         let mut terms = vec![compare(if self.chain.is_some() { "ip6[7]" } else { "ip[8]" }, &ttl, 0)];
         terms.extend(self.ip_header(stack, length));
-        let flags = 0x02
-            | u8::from(stack.has(P0fQuirk::PushFlag)) << 3
-            | u8::from(stack.has(P0fQuirk::UrgentFlag)) << 5;
+        let mut flags = SYN;
+        if stack.has(P0fQuirk::PushFlag) {
+            flags |= PSH;
+        }
+        if stack.has(P0fQuirk::UrgentFlag) {
+            flags |= URG;
+        }
         let offset_and_flags = self.load(Bytes { offset: 12, width: 2, mask: 0xf03f }, None);
         terms.push(format!("{offset_and_flags} = {:#x}", u16::from(length / 4) << 12 | u16::from(flags)));
         let ip_ecn = if self.chain.is_some() { "ip6[1] & 0x30" } else { "ip[1] & 3" };
         let tcp_ecn = self.load(Bytes { offset: 12, width: 2, mask: 0x01c0 }, None);
-        terms.push(match stack.has(P0fQuirk::Ecn) {
-            true => format!("({ip_ecn} != 0 or {tcp_ecn} != 0)"),
-            false => format!("{ip_ecn} = 0 and {tcp_ecn} = 0"),
-        });
-        terms.push(zero(&self.tcp(4, 4), stack.has(P0fQuirk::ZeroSequence)));
-        terms.push(zero(&self.tcp(8, 4), !stack.has(P0fQuirk::NonZeroAck)));
+        if stack.has(P0fQuirk::Ecn) {
+            terms.push(format!("({ip_ecn} != 0 or {tcp_ecn} != 0)"));
+        } else {
+            terms.push(format!("{ip_ecn} = 0 and {tcp_ecn} = 0"));
+        }
+        terms.push(zero_test(&self.tcp(4, 4), stack.has(P0fQuirk::ZeroSequence)));
+        terms.push(zero_test(&self.tcp(8, 4), !stack.has(P0fQuirk::NonZeroAck)));
         if !stack.has(P0fQuirk::UrgentFlag) {
-            terms.push(zero(&self.tcp(18, 2), !stack.has(P0fQuirk::UrgentPointer)));
+            terms.push(zero_test(&self.tcp(18, 2), !stack.has(P0fQuirk::UrgentPointer)));
         }
         terms.extend(signature.window.map(|window| format!("{} = {window}", self.tcp(14, 2))));
         terms.extend(options);
@@ -62,59 +71,67 @@ impl Writer<'_> {
     }
 
     fn ip_header(&self, stack: &Stack, tcp_length: u8) -> Vec<String> {
-        let size = if stack.has_payload { ">" } else { "=" };
+        let comparison = if stack.has_payload { ">" } else { "=" };
         if let Some(chain) = self.chain {
             let headers = chain.transport_at - Chain::PLAIN.transport_at + u16::from(tcp_length);
             return vec![
-                format!("ip6[4:2] {size} {headers}"),
-                zero("ip6[0:4] & 0xfffff", !stack.has(P0fQuirk::FlowLabel)),
+                format!("ip6[4:2] {comparison} {headers}"),
+                zero_test("ip6[0:4] & 0xfffff", !stack.has(P0fQuirk::FlowLabel)),
             ];
         }
         let has_df = stack.has(P0fQuirk::DontFragment);
-        let flags = u16::from(stack.has(P0fQuirk::ReservedFlag)) << 15 | u16::from(has_df) << 14;
+        let has_zero_id = if has_df { !stack.has(P0fQuirk::NonZeroId) } else { stack.has(P0fQuirk::ZeroId) };
+        let mut flags = 0;
+        if stack.has(P0fQuirk::ReservedFlag) {
+            flags |= RESERVED_FLAG;
+        }
+        if has_df {
+            flags |= DONT_FRAGMENT;
+        }
         vec![
             format!("ip[0] & 0xf = {}", 5 + stack.ip_options_length / 4),
-            format!("ip[2:2] {size} {IPV4_HEADER} + {tcp_length}"),
+            format!("ip[2:2] {comparison} {IPV4_HEADER} + {tcp_length}"),
             format!("ip[6:2] = {flags:#x}"),
-            zero(
-                "ip[4:2]",
-                if has_df { !stack.has(P0fQuirk::NonZeroId) } else { stack.has(P0fQuirk::ZeroId) },
-            ),
+            zero_test("ip[4:2]", has_zero_id),
         ]
     }
 
     /// Returns the terms for the options, and the length of the TCP header.
     fn options(&self, signature: &Signature) -> (Vec<String>, u8) {
         let stack = &signature.stack;
-        let (mut terms, mut at) = (Vec::new(), TCP_HEADER);
-        for (kind, length) in stack.layout.kinds.iter().filter_map(|kind| Some((*kind, length(*kind)?))) {
+        let mut terms = Vec::new();
+        let mut offset = TCP_HEADER;
+        for &kind in &stack.layout.kinds {
+            let Some(length) = length(kind) else { continue };
             match kind {
-                option::NOP => terms.push(format!("{} = {kind}", self.tcp(at, 1))),
-                _ => terms.push(format!("{} = 0x{kind:02x}{length:02x}", self.tcp(at, 2))),
+                option::NOP => terms.push(format!("{} = {kind}", self.tcp(offset, 1))),
+                _ => terms.push(format!("{} = 0x{kind:02x}{length:02x}", self.tcp(offset, 2))),
             }
             match kind {
                 option::MSS => {
-                    terms.extend(signature.mss.map(|mss| format!("{} = {mss}", self.tcp(at + 2, 2))))
+                    terms.extend(signature.mss.map(|mss| format!("{} = {mss}", self.tcp(offset + 2, 2))))
                 }
-                option::SCALE => terms.push(match (self.tcp(at + 2, 1), signature.scale) {
+                option::SCALE => terms.push(match (self.tcp(offset + 2, 1), signature.scale) {
                     (load, Some(scale)) => format!("{load} = {scale}"),
                     (load, None) if stack.has(P0fQuirk::ExcessiveScale) => format!("{load} > {MAX_SCALE}"),
                     (load, None) => format!("{load} <= {MAX_SCALE}"),
                 }),
                 option::TIMESTAMPS => terms.extend([
-                    zero(&self.tcp(at + 2, 4), stack.has(P0fQuirk::ZeroTimestamp)),
-                    zero(&self.tcp(at + 6, 4), !stack.has(P0fQuirk::NonZeroEchoedTimestamp)),
+                    zero_test(&self.tcp(offset + 2, 4), stack.has(P0fQuirk::ZeroTimestamp)),
+                    zero_test(&self.tcp(offset + 6, 4), !stack.has(P0fQuirk::NonZeroEchoedTimestamp)),
                 ]),
                 _ => {}
             }
-            at += length;
+            offset += length;
         }
         if let Some(padding) = stack.layout.padding {
             // The end-of-list option is a zero too. p0f does not examine the last byte of the padding.
-            terms.extend((at..at + padding.max(1)).map(|at| zero(&self.tcp(at, 1), true)));
-            at += 1 + padding;
+            terms.extend(
+                (offset..offset + padding.max(1)).map(|offset| zero_test(&self.tcp(offset, 1), true)),
+            );
+            offset += 1 + padding;
         }
-        (terms, at)
+        (terms, offset)
     }
 
     fn tcp(&self, offset: u8, width: u8) -> String {
@@ -122,6 +139,6 @@ impl Writer<'_> {
     }
 }
 
-fn zero(load: &str, is_zero: bool) -> String {
+fn zero_test(load: &str, is_zero: bool) -> String {
     format!("{load} {} 0", if is_zero { "=" } else { "!=" })
 }
