@@ -26,13 +26,19 @@ pub struct Report {
     pub baseline_samples: BTreeMap<String, u64>,
     /// By protection uid, for those that have any.
     pub usual: BTreeMap<String, Vec<UsualRates>>,
-    /// The [lowered thresholds](Detector::lowered), likewise.
+    /// The [lowered thresholds](Detector::lowered) by protection uid, for those that have any.
     pub lowered: BTreeMap<String, Vec<(IpNet, u32)>>,
 }
 
 pub struct Monitor {
-    detectors: BTreeMap<String, (Detector, Arc<WatchedProtection>)>,
+    /// By protection uid.
+    detectors: BTreeMap<String, ProtectionDetector>,
     capacity: Capacity,
+}
+
+struct ProtectionDetector {
+    detector: Detector,
+    protection: Arc<WatchedProtection>,
 }
 
 impl Monitor {
@@ -43,26 +49,29 @@ impl Monitor {
 
     /// Replaces the protections. One that remains keeps its rates and its baseline.
     pub fn configure(&mut self, watched: &Watched, now: i64) {
-        let mut known = std::mem::take(&mut self.detectors);
+        let mut previous = std::mem::take(&mut self.detectors);
         for (uid, protection) in watched {
-            let new = || Detector::new(Settings::default(), self.capacity, now).inheriting(&protection.usual);
-            let mut detector = known.remove(uid).map_or_else(new, |(detector, _)| detector);
+            let mut detector = match previous.remove(uid) {
+                Some(kept) => kept.detector,
+                None => Detector::new(Settings::default(), self.capacity, now).inheriting(&protection.usual),
+            };
             detector.configure(protection.settings.clone());
-            self.detectors.insert(uid.clone(), (detector, protection.clone()));
+            self.detectors
+                .insert(uid.clone(), ProtectionDetector { detector, protection: protection.clone() });
         }
     }
 
     pub fn protections(&self) -> impl Iterator<Item = &WatchedProtection> {
-        self.detectors.values().map(|(_, protection)| &**protection)
+        self.detectors.values().map(|watched| &*watched.protection)
     }
 
     /// Whether the protection with this uid selects the node.
     pub fn selects(&self, uid: &str, node: &str) -> bool {
-        self.detectors.get(uid).is_some_and(|(_, protection)| protection.nodes.contains(node))
+        self.detectors.get(uid).is_some_and(|watched| watched.protection.nodes.contains(node))
     }
 
     pub fn observe(&mut self, sender: &Sender, samples: &[Sample], now: i64) {
-        for (detector, protection) in self.detectors.values_mut() {
+        for ProtectionDetector { detector, protection } in self.detectors.values_mut() {
             if sender.is_switch || protection.nodes.contains(&*sender.name) {
                 detector.observe(sender, samples, now);
             }
@@ -71,20 +80,29 @@ impl Monitor {
 
     /// Returns each suspect with the uid of its protection. [`Suspect::analyse`] is slow, so call it on another thread.
     pub fn tick(&mut self, now: i64) -> Vec<(String, Suspect)> {
-        let detectors = self.detectors.iter_mut();
-        detectors
-            .flat_map(|(uid, (detector, _))| std::iter::repeat(uid).cloned().zip(detector.tick(now)))
-            .collect()
+        let mut suspects = Vec::new();
+        for (uid, watched) in &mut self.detectors {
+            for suspect in watched.detector.tick(now) {
+                suspects.push((uid.clone(), suspect));
+            }
+        }
+        suspects
     }
 
     pub fn report(&self) -> Report {
         let mut report = Report::default();
-        for (uid, (detector, _)) in &self.detectors {
-            report.floods.extend(detector.known_floods().map(|(name, flood)| (name.to_owned(), flood)));
-            report
-                .usual
-                .extend(Some((uid.clone(), detector.usual_rates())).filter(|(_, usual)| !usual.is_empty()));
-            report.lowered.extend(Some((uid.clone(), detector.lowered())).filter(|(_, all)| !all.is_empty()));
+        for (uid, ProtectionDetector { detector, .. }) in &self.detectors {
+            for (name, flood) in detector.known_floods() {
+                report.floods.insert(name.to_owned(), flood);
+            }
+            let usual = detector.usual_rates();
+            if !usual.is_empty() {
+                report.usual.insert(uid.clone(), usual);
+            }
+            let lowered = detector.lowered();
+            if !lowered.is_empty() {
+                report.lowered.insert(uid.clone(), lowered);
+            }
             report.baseline_samples.insert(uid.clone(), detector.baseline_samples() as u64);
         }
         report

@@ -13,7 +13,7 @@ pub struct Tuning {
     pub dominant_share: f64,
     /// A server that answers this share of its requests is overloaded. Junk gets far fewer answers.
     pub overload_answer_share: f64,
-    /// A source with this many new flows per second comes near the data plane's limits for one source, so rules spare it.
+    /// A source with this many new flows per second comes near the data plane's limits for a single source, so rules spare it.
     pub busy_source_per_second: f64,
     /// A sender is known after this time, which is longer than a node needs to arm a rule against it.
     pub known_after_ms: i64,
@@ -31,7 +31,7 @@ pub struct Tuning {
     pub baseline_factor: f64,
     /// The time constant of a usual rate. It spans bursts, and follows the time of day.
     pub baseline_ms: i64,
-    /// The same during a doubt. A crowd that stays is usual after about a third of this time.
+    /// The time constant of a usual rate during a doubt. A crowd that stays is usual after about a third of this time.
     pub baseline_in_doubt_ms: i64,
     /// A doubt ends unless its traffic shows again within this time. An excess trips more often.
     pub doubt_timeout_ms: i64,

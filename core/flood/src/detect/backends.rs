@@ -5,8 +5,8 @@ use std::net::IpAddr;
 
 use crate::detect::sample::{Fate, Sample};
 
-/// A backend speaks for its load balancer for this long after each sample.
-const BACKEND_MS: i64 = 2_000;
+/// A backend's samples replace those of its load balancer for this long after each one.
+const REPLACEMENT_MS: i64 = 2_000;
 const MAX_VIPS: usize = 16_384;
 
 /// The time of the last sample from a backend, by VIP.
@@ -23,6 +23,6 @@ impl Backends {
     }
 
     pub fn forget_silent(&mut self, now: i64) {
-        self.0.retain(|_, at| now - *at < BACKEND_MS);
+        self.0.retain(|_, sampled_at| now - *sampled_at < REPLACEMENT_MS);
     }
 }

@@ -17,7 +17,7 @@ pub(crate) use snapshot::Snapshot;
 
 const QUARANTINE_MS: i64 = 3_000;
 /// Once the reservoir is full, this many samples per second replace random ones. It then spans about ten minutes.
-const TURNOVER: f64 = 100.0;
+const REPLACEMENTS_PER_SECOND: f64 = 100.0;
 
 /// The result of a sample's quarantine.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -30,11 +30,17 @@ pub(crate) enum Standing {
 
 pub(crate) struct Baseline {
     samples: Vec<Arc<Learned>>,
-    quarantine: VecDeque<(i64, Packet)>,
-    /// Probability that an offered sample is taken.
+    quarantine: VecDeque<Quarantined>,
+    /// The probability that an offered sample is taken.
     admission: f64,
+    /// The number of samples that were offered since the last tick.
     offered: u64,
     capacity: usize,
+}
+
+struct Quarantined {
+    arrived: i64,
+    packet: Packet,
 }
 
 impl Baseline {
@@ -54,7 +60,7 @@ impl Baseline {
 
     pub fn offer(&mut self, packet: Packet, now: i64, random: &mut SmallRng) {
         if self.admits(random) && self.quarantine.len() < self.capacity {
-            self.quarantine.push_back((now, packet));
+            self.quarantine.push_back(Quarantined { arrived: now, packet });
         }
     }
 
@@ -80,26 +86,28 @@ impl Baseline {
 
     /// Discards the target's samples that are still in quarantine.
     pub fn discard_recent(&mut self, target: &IpNet) {
-        self.quarantine.retain(|(_, packet)| !target.contains(&packet.destination()));
+        self.quarantine.retain(|sample| !target.contains(&sample.packet.destination()));
     }
 
-    /// Ends the quarantine of the samples that are old enough. `standing` gets each with the time of its arrival.
+    /// Ends the quarantine of the samples that are old enough. `standing_of` gets each packet with the time of its arrival.
     pub fn tick(
         &mut self,
         now: i64,
         interval: Interval,
         random: &mut SmallRng,
-        standing: impl Fn(i64, &Packet) -> Standing,
+        standing_of: impl Fn(i64, &Packet) -> Standing,
     ) {
-        while let Some((at, packet)) = self.quarantine.pop_front_if(|(at, _)| now - *at >= QUARANTINE_MS) {
-            let standing = standing(at, &packet);
+        let is_due = |sample: &mut Quarantined| now - sample.arrived >= QUARANTINE_MS;
+        while let Some(Quarantined { arrived, packet }) = self.quarantine.pop_front_if(is_due) {
+            let standing = standing_of(arrived, &packet);
             if standing != Standing::Tainted {
                 self.insert(Learned { is_doubtful: standing == Standing::Doubtful, packet }, random);
             }
         }
+
         let offered = std::mem::take(&mut self.offered).max(1) as f64;
-        self.admission =
-            if self.samples.len() < self.capacity { 1.0 } else { TURNOVER * interval.seconds / offered };
+        let has_room = self.samples.len() < self.capacity;
+        self.admission = if has_room { 1.0 } else { REPLACEMENTS_PER_SECOND * interval.seconds / offered };
     }
 
     pub fn snapshot(&self, random: &mut SmallRng) -> Snapshot {

@@ -1,6 +1,8 @@
 //! A packet that is kept as evidence.
 
-/// The packets that a record keeps. Nodes report half as many, because they do so every second.
+use crate::mine::Packet;
+
+/// The number of packets that a record keeps. Nodes report half as many, because they do so every second.
 pub(crate) const MAX_EVIDENCE: usize = 64;
 
 /// The start of a sampled frame.
@@ -9,6 +11,12 @@ pub struct CapturedPacket {
     /// Length of the whole frame.
     pub length: u32,
     pub bytes: Vec<u8>,
+}
+
+impl CapturedPacket {
+    pub(crate) fn parse(&self) -> Option<Packet> {
+        Packet::parse(&self.bytes, self.length)
+    }
 }
 
 /// Stores each packet as its length and its bytes in hexadecimal.
@@ -27,9 +35,11 @@ pub(crate) mod hex_packets {
     pub fn deserialize<'de, D: Deserializer<'de>>(
         deserializer: D,
     ) -> Result<Arc<[CapturedPacket]>, D::Error> {
-        let packet = |(length, text)| {
-            Ok(CapturedPacket { length, bytes: hex::decode::<String>(text).map_err(D::Error::custom)? })
-        };
-        Vec::deserialize(deserializer)?.into_iter().map(packet).collect()
+        let mut packets = Vec::new();
+        for (length, text) in Vec::<(u32, String)>::deserialize(deserializer)? {
+            let bytes = hex::decode(text).map_err(D::Error::custom)?;
+            packets.push(CapturedPacket { length, bytes });
+        }
+        Ok(packets.into())
     }
 }

@@ -12,11 +12,14 @@ use crate::detect::sample::{Fate, SAMPLE_DELAY_MS, Sample, Witness};
 use crate::mine::{MAX_EXCEPTIONS, Name, Packet, Pattern, Reaction};
 use crate::tuning::TUNING;
 
-/// A rule is wrong if the node takes up this many of the last 32 packets that got through. Below the threshold, fewer are enough.
-const ACCEPTED: u32 = 8;
-const ACCEPTED_WITHOUT_FLOOD: u32 = 3;
+/// A rule is wrong if the node accepts this many of the last 32 packets that got through.
+const MIN_ACCEPTED_DURING_FLOOD: u32 = 8;
+/// While the flood is below the threshold, this many are enough.
+const MIN_ACCEPTED_WITHOUT_FLOOD: u32 = 3;
 /// The retry test admits clients on purpose, and they can hide its trickle. It is wrong only below this many ignored samples per second.
-const IGNORED_BY_DEFENCE: f64 = 10.0;
+const MAX_IGNORED_PER_SECOND: f64 = 10.0;
+/// A defence has dropped one packet of each client before it let the next one in.
+const PACKETS_PER_CLIENT: f64 = 2.0;
 /// The failsafe is worth a mention if it passes this share of a flood.
 const FAILSAFE_SHARE: f64 = 0.1;
 
@@ -46,8 +49,10 @@ impl KnownFlood {
             RuleKind::Armed => is_defended,
             RuleKind::Proposed => !packet.reaction().is_welcome(),
         };
-        let patterns = (applies && self.target.contains(&packet.destination())).then_some(&self.patterns)?;
-        patterns.iter().find(|pattern| pattern.matches(packet))
+        if !applies || !self.target.contains(&packet.destination()) {
+            return None;
+        }
+        self.patterns.iter().find(|pattern| pattern.matches(packet))
     }
 
     pub(crate) fn overlaps(&self, net: &IpNet) -> bool {
@@ -79,7 +84,7 @@ pub struct FloodReport {
 /// Why a flood's rules turn out to be wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mistake {
-    /// The node takes up the packets that get through.
+    /// The node accepts the packets that get through.
     Accepted,
     /// The node used to reject the packets, and now something receives them.
     NoLongerRejected,
@@ -94,7 +99,7 @@ pub(crate) struct FloodWatch {
     of_failsafe: Meter,
     /// The clients that a defence has let in.
     of_clients: Meter,
-    /// Counts the samples that got through and were not taken up, each as one packet.
+    /// Counts the samples that got through and were not accepted, each as one packet.
     ignored_samples: Meter,
     has_new_reactions: bool,
     /// The last interval had too few matching packets for a flood.
@@ -104,7 +109,7 @@ pub(crate) struct FloodWatch {
     is_defence: bool,
     regulars: Regulars,
     existing_names: BTreeSet<Name>,
-    /// One bit for each of the last packets that got through.
+    /// Each has one bit for each of the last packets that got through.
     accepted: u32,
     no_longer_rejected: u32,
 }
@@ -121,58 +126,77 @@ impl FloodWatch {
     }
 
     pub fn add(&mut self, sample: &Sample, witness: &Witness, packet: &Packet, pattern: &Pattern) {
-        let before = pattern.evidence().reactions.unwrap_or_default().typical();
         self.is_defence = pattern.defence().is_some();
-        let was_ignored = matches!(before, Reaction::Unanswered | Reaction::Rejected);
-        let existing = pattern.existing_name(packet);
-        let is_accepted = existing.is_some()
-            || (packet.name_exists != Some(false)
-                && (sample.reaction == Reaction::Accepted
-                    || (was_ignored && sample.reaction == Reaction::Answered)));
-        let has_room = self.existing_names.len() < MAX_EXCEPTIONS;
-        self.existing_names.extend(existing.filter(|_| has_room));
+        let reaction_before_rule = pattern.evidence().reactions.unwrap_or_default().typical();
+        let existing_name = pattern.existing_name(packet);
+        let is_accepted = existing_name.is_some() || is_accepted(sample, packet, reaction_before_rule);
+        if let Some(name) = existing_name
+            && self.existing_names.len() < MAX_EXCEPTIONS
+        {
+            self.existing_names.insert(name);
+        }
+
         let has_passed = !matches!(sample.fate, Fate::Dropped | Fate::Defended);
-        let meters = [
-            (&mut self.all, true),
-            (&mut self.of_nodes, *witness != Witness::Switches),
-            // A defence applies at the failsafe too.
-            (&mut self.of_failsafe, sample.fate == Fate::Failsafe && !self.is_defence),
-            (&mut self.of_clients, self.is_defence && is_accepted && has_passed),
-        ];
-        for (meter, _) in meters.into_iter().filter(|(_, applies)| *applies) {
-            meter.add(sample.packets(), sample.length);
-        }
+        let is_from_client = is_accepted && has_passed;
+        self.add_to_meters(sample, witness, is_from_client);
         if pattern.admits_retries() {
-            self.regulars.add(packet, sample.packets(), is_accepted && has_passed, pattern);
+            self.regulars.add(packet, sample.packets(), is_from_client, pattern);
         }
+
         // Between two pulses, only clients pass the retry test. Their reactions say nothing about the flood.
         let admits_only_clients = self.is_quiet && pattern.admits_retries();
-        if !has_passed || sample.reaction == Reaction::Unknown || admits_only_clients {
-            return;
+        if has_passed && sample.reaction != Reaction::Unknown && !admits_only_clients {
+            let is_no_longer_rejected =
+                reaction_before_rule == Reaction::Rejected && sample.reaction != Reaction::Rejected;
+            self.add_reaction(is_accepted, is_no_longer_rejected);
         }
+    }
+
+    fn add_to_meters(&mut self, sample: &Sample, witness: &Witness, is_from_client: bool) {
+        let packets = sample.packets();
+        self.all.add(packets, sample.length);
+        if *witness != Witness::Switches {
+            self.of_nodes.add(packets, sample.length);
+        }
+        // A defence applies at the failsafe too.
+        if sample.fate == Fate::Failsafe && !self.is_defence {
+            self.of_failsafe.add(packets, sample.length);
+        }
+        if self.is_defence && is_from_client {
+            self.of_clients.add(packets, sample.length);
+        }
+    }
+
+    /// Takes the node's reaction to a packet that got through.
+    fn add_reaction(&mut self, is_accepted: bool, is_no_longer_rejected: bool) {
         self.has_new_reactions = true;
-        self.ignored_samples.add(f64::from(!is_accepted), 0);
-        let is_received = before == Reaction::Rejected && sample.reaction != Reaction::Rejected;
+        if !is_accepted {
+            self.ignored_samples.add(1.0, 0);
+        }
         self.accepted = self.accepted << 1 | u32::from(is_accepted);
-        self.no_longer_rejected = self.no_longer_rejected << 1 | u32::from(is_received);
+        self.no_longer_rejected = self.no_longer_rejected << 1 | u32::from(is_no_longer_rejected);
     }
 
     /// `floor` is the protection's threshold.
     pub fn tick(&mut self, interval: Interval, floor: Rate) {
-        self.is_quiet = !self.all.latest(interval).exceeds(floor.scaled(TUNING.release_share));
-        self.flooded_seconds += if self.is_quiet { 0.0 } else { interval.seconds };
-        [
-            &mut self.all,
-            &mut self.of_nodes,
-            &mut self.of_other_witnesses,
-            &mut self.of_failsafe,
-            &mut self.of_clients,
-        ]
-        .into_iter()
-        .for_each(|meter| meter.tick(interval));
-        let is_flooded = !self.is_quiet && self.all.rate.exceeds(floor.scaled(TUNING.release_share));
-        let longer = self.quiet_ms.map(|quiet| quiet + (interval.seconds * 1e3) as i64);
-        self.quiet_ms = is_flooded.then_some(SAMPLE_DELAY_MS).or(longer);
+        let release_rate = floor.scaled(TUNING.release_share);
+        self.is_quiet = !self.all.latest(interval).exceeds(release_rate);
+        if !self.is_quiet {
+            self.flooded_seconds += interval.seconds;
+        }
+
+        self.all.tick(interval);
+        self.of_nodes.tick(interval);
+        self.of_other_witnesses.tick(interval);
+        self.of_failsafe.tick(interval);
+        self.of_clients.tick(interval);
+
+        if !self.is_quiet && self.all.rate.exceeds(release_rate) {
+            self.quiet_ms = Some(SAMPLE_DELAY_MS);
+        } else if let Some(quiet_ms) = &mut self.quiet_ms {
+            *quiet_ms += (interval.seconds * 1e3) as i64;
+        }
+
         // The reactions pause while an agent waits for slow answers.
         if std::mem::take(&mut self.has_new_reactions) {
             self.ignored_samples.tick(interval);
@@ -185,41 +209,60 @@ impl FloodWatch {
         if kind != RuleKind::Mined {
             // A pattern makes a narrower FlowSpec rule, so the miner goes first.
             let flow_spec = if self.awaits_miner(kind) { Vec::new() } else { self.flow_spec.clone() };
-            let (rate, at_nodes) = (self.all.rate, self.of_nodes.rate);
             return FloodReport {
-                rate,
-                at_nodes,
+                rate: self.all.rate,
+                at_nodes: self.of_nodes.rate,
                 flow_spec,
                 quiet_ms: self.quiet_ms,
                 ..FloodReport::default()
             };
         }
-        // A defence has dropped one packet of each client before it let the next one in.
-        let rate = self.all.rate.plus(self.of_clients.rate.scaled(-2.0)).max(Rate::default());
-        let (accepted, ignored) = (self.accepted.count_ones(), self.ignored_samples.rate.packets_per_second);
-        let is_accepted = match self.is_defence {
-            false => accepted >= if rate.exceeds(floor) { ACCEPTED } else { ACCEPTED_WITHOUT_FLOOD },
-            true => {
-                f64::from(accepted) >= TUNING.false_positive_share * f64::from(u32::BITS)
-                    && ignored < IGNORED_BY_DEFENCE
-            }
-        };
-        let mistake = if is_accepted {
-            Some(Mistake::Accepted)
-        } else {
-            (self.no_longer_rejected == u32::MAX).then_some(Mistake::NoLongerRejected)
-        };
+
+        let rate_without_clients = self.all.rate.plus(self.of_clients.rate.scaled(-PACKETS_PER_CLIENT));
+        let rate = rate_without_clients.max(Rate::default());
         FloodReport {
             rate,
             at_nodes: self.of_nodes.rate.min(rate),
             is_confirmed: self.of_other_witnesses.rate.exceeds(floor.scaled(TUNING.confirmation_share)),
             is_overridden: self.of_failsafe.rate.packets_per_second
                 > rate.packets_per_second * FAILSAFE_SHARE,
-            mistake,
+            mistake: self.mistake(rate.exceeds(floor)),
             quiet_ms: self.quiet_ms,
             existing_names: self.existing_names.clone(),
             flow_spec: self.flow_spec.clone(),
-            regulars: self.regulars.found(self.all.rate.packets_per_second),
+            regulars: self.regulars.sources_to_spare(self.all.rate.packets_per_second),
         }
+    }
+
+    fn mistake(&self, is_above_threshold: bool) -> Option<Mistake> {
+        let accepted = self.accepted.count_ones();
+        let accepts_too_many = if self.is_defence {
+            f64::from(accepted) >= TUNING.false_positive_share * f64::from(u32::BITS)
+                && self.ignored_samples.rate.packets_per_second < MAX_IGNORED_PER_SECOND
+        } else if is_above_threshold {
+            accepted >= MIN_ACCEPTED_DURING_FLOOD
+        } else {
+            accepted >= MIN_ACCEPTED_WITHOUT_FLOOD
+        };
+
+        if accepts_too_many {
+            Some(Mistake::Accepted)
+        } else if self.no_longer_rejected == u32::MAX {
+            Some(Mistake::NoLongerRejected)
+        } else {
+            None
+        }
+    }
+}
+
+/// Whether the node treats the packet as a client's. A single answer counts if the node ignored or rejected the flood at first.
+fn is_accepted(sample: &Sample, packet: &Packet, reaction_before_rule: Reaction) -> bool {
+    if packet.name_exists == Some(false) {
+        return false;
+    }
+    match sample.reaction {
+        Reaction::Accepted => true,
+        Reaction::Answered => reaction_before_rule.is_ignored_or_rejected(),
+        _ => false,
     }
 }

@@ -2,17 +2,25 @@
 
 use super::rate::Rate;
 
+const READINGS: usize = 5;
+/// Readings are steady if the lowest exceeds this share of the highest.
+const STEADY_SHARE: f64 = 0.5;
+/// Steady readings replace the estimate if they exceed this share of it.
+const MIN_STEADY_SHARE_OF_ESTIMATE: f64 = 0.05;
+/// The measured peak replaces the estimate if it exceeds this share of it.
+const MIN_PEAK_SHARE_OF_ESTIMATE: f64 = 0.5;
+
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Peak {
-    recent: [Rate; 5],
+    recent: [Rate; READINGS],
     highest: Rate,
     /// The estimate at detection, which stands for a flood that is too short for three readings.
-    first: Rate,
+    estimate: Rate,
 }
 
 impl Peak {
-    pub fn estimated(first: Rate) -> Peak {
-        Peak { first, ..Peak::default() }
+    pub fn estimated(estimate: Rate) -> Peak {
+        Peak { estimate, ..Peak::default() }
     }
 
     pub fn add(&mut self, reading: Rate) {
@@ -20,10 +28,13 @@ impl Peak {
         self.recent[0] = reading;
         let mut sorted = self.recent;
         sorted.sort_by(|a, b| a.packets_per_second.total_cmp(&b.packets_per_second));
-        self.raise(sorted[2]);
-        // Steady readings replace an estimate of any size.
-        if sorted[0].exceeds(self.first.scaled(0.05).max(sorted[4].scaled(0.5))) {
-            self.first = Rate::default();
+        let [lowest, _, median, _, highest] = sorted;
+        self.raise(median);
+
+        let steady_floor =
+            self.estimate.scaled(MIN_STEADY_SHARE_OF_ESTIMATE).max(highest.scaled(STEADY_SHARE));
+        if lowest.exceeds(steady_floor) {
+            self.estimate = Rate::default();
         }
     }
 
@@ -33,6 +44,10 @@ impl Peak {
     }
 
     pub fn rate(&self) -> Rate {
-        if self.highest.exceeds(self.first.scaled(0.5)) { self.highest } else { self.first }
+        if self.highest.exceeds(self.estimate.scaled(MIN_PEAK_SHARE_OF_ESTIMATE)) {
+            self.highest
+        } else {
+            self.estimate
+        }
     }
 }

@@ -92,6 +92,7 @@ impl Meter {
 #[derive(Clone, Copy)]
 pub(crate) struct Interval {
     pub seconds: f64,
+    /// The weight of the interval in a smoothed rate.
     weight: f64,
 }
 

@@ -15,9 +15,9 @@ use crate::mine::{Packet, Reaction};
 const MAX_AGE_MS: i64 = 5_000;
 /// Longer headers from switches are cut.
 const HEADER_BYTES: usize = 128;
-/// The size of an attack sample, and the number of candidates that it is drawn from.
-const FOR_MINING: usize = 2_000;
-const CANDIDATES: usize = 8 * FOR_MINING;
+const MAX_ATTACK_SAMPLES: usize = 2_000;
+/// An attack sample is drawn from at most this many of the newest samples.
+const MAX_CANDIDATES: usize = 8 * MAX_ATTACK_SAMPLES;
 
 pub(crate) struct Recent {
     samples: VecDeque<RecentSample>,
@@ -25,7 +25,7 @@ pub(crate) struct Recent {
 }
 
 pub(crate) struct RecentSample {
-    pub at: i64,
+    pub arrived: i64,
     pub destination: IpAddr,
     pub class: Class,
     witness: Witness,
@@ -35,41 +35,48 @@ pub(crate) struct RecentSample {
     no_such_name: Option<bool>,
     rate: u32,
     length: u32,
-    captured: u8,
+    captured_length: u8,
     bytes: [u8; HEADER_BYTES],
 }
 
 impl RecentSample {
     /// `is_early` says that the sender is still warming up.
-    pub fn new(at: i64, sample: &Sample, packet: &Packet, witness: Witness, is_early: bool) -> RecentSample {
-        let (Sample { header, length, rate, .. }, reaction) = (*sample, packet.reaction());
-        let (captured, mut bytes) = (header.len().min(HEADER_BYTES), [0; HEADER_BYTES]);
-        bytes[..captured].copy_from_slice(&header[..captured]);
-        let (destination, class, captured) = (packet.destination(), Class::of(packet), captured as u8);
+    pub fn new(
+        arrived: i64,
+        sample: &Sample,
+        packet: &Packet,
+        witness: Witness,
+        is_early: bool,
+    ) -> RecentSample {
+        let captured_length = sample.header.len().min(HEADER_BYTES);
+        let mut bytes = [0; HEADER_BYTES];
+        bytes[..captured_length].copy_from_slice(&sample.header[..captured_length]);
         RecentSample {
-            at,
-            destination,
-            class,
+            arrived,
+            destination: packet.destination(),
+            class: Class::of(packet),
             witness,
             is_early,
             fate: sample.fate,
-            reaction,
+            reaction: packet.reaction(),
             no_such_name: sample.no_such_name,
-            rate,
-            length,
-            captured,
+            rate: sample.rate,
+            length: sample.length,
+            captured_length: captured_length as u8,
             bytes,
         }
     }
 
     fn to_attack_sample(&self) -> Option<AttackSample> {
-        let captured =
-            CapturedPacket { length: self.length, bytes: self.bytes[..usize::from(self.captured)].to_vec() };
-        let packet = Packet::parse(&captured.bytes, captured.length)?
-            .with_reaction(self.reaction)
-            .with_dns_answer(self.no_such_name);
-        let (witness, is_defended) = (self.witness.clone(), self.fate == Fate::Defended);
-        Some(AttackSample { packet, captured, witness, is_early: self.is_early, is_defended })
+        let bytes = self.bytes[..usize::from(self.captured_length)].to_vec();
+        let packet = Packet::parse(&bytes, self.length)?;
+        Some(AttackSample {
+            packet: packet.with_reaction(self.reaction).with_dns_answer(self.no_such_name),
+            captured: CapturedPacket { length: self.length, bytes },
+            witness: self.witness.clone(),
+            is_early: self.is_early,
+            is_defended: self.fate == Fate::Defended,
+        })
     }
 }
 
@@ -86,10 +93,12 @@ impl Recent {
     }
 
     pub fn expire(&mut self, now: i64) {
-        while self.samples.pop_front_if(|sample| now - sample.at > MAX_AGE_MS).is_some() {}
+        while self.samples.front().is_some_and(|sample| now - sample.arrived > MAX_AGE_MS) {
+            self.samples.pop_front();
+        }
     }
 
-    /// Returns the newest wanted samples since `start`.
+    /// Returns the newest samples since `start` that satisfy `is_chosen`.
     ///
     /// Nodes sample at different rates, and a quiet node samples everything. Samples with a lower rate than the bulk of the
     /// traffic are therefore thinned, so that shares in the result are shares of packets.
@@ -97,24 +106,27 @@ impl Recent {
         &self,
         start: i64,
         random: &mut SmallRng,
-        is_wanted: impl Fn(&RecentSample) -> bool,
+        is_chosen: impl Fn(&RecentSample) -> bool,
     ) -> Vec<AttackSample> {
-        let newest = self.samples.iter().rev().take_while(|sample| sample.at >= start);
+        let newest = self.samples.iter().rev().take_while(|sample| sample.arrived >= start);
         let candidates: Vec<&RecentSample> =
-            newest.filter(|sample| is_wanted(sample)).take(CANDIDATES).collect();
+            newest.filter(|sample| is_chosen(sample)).take(MAX_CANDIDATES).collect();
         let typical = typical_rate(candidates.iter().map(|sample| sample.rate).collect());
         let kept = candidates.into_iter().filter(|sample| random.random_range(0..typical) < sample.rate);
-        kept.take(FOR_MINING).filter_map(RecentSample::to_attack_sample).collect()
+        kept.take(MAX_ATTACK_SAMPLES).filter_map(RecentSample::to_attack_sample).collect()
     }
 }
 
 /// Returns the sampling rate of the median packet. Each sample stands for as many packets as its rate.
 fn typical_rate(mut rates: Vec<u32>) -> u32 {
     rates.sort_unstable();
-    let (half, mut sum) = (rates.iter().map(|rate| u64::from(*rate)).sum::<u64>() / 2, 0);
-    let median = rates.into_iter().find(|rate| {
-        sum += u64::from(*rate);
-        sum > half
-    });
-    median.unwrap_or(1).max(1)
+    let total_packets: u64 = rates.iter().copied().map(u64::from).sum();
+    let mut packets = 0;
+    for rate in rates {
+        packets += u64::from(rate);
+        if packets > total_packets / 2 {
+            return rate.max(1);
+        }
+    }
+    1
 }

@@ -1,6 +1,6 @@
 //! Finds the real senders that a defence holds back, so that its rule can spare them.
 //!
-//! A proxy or resolver can exceed the data plane's rate for one source. A one-way stream never becomes a wanted flow.
+//! A proxy or resolver can exceed the data plane's rate for a single source. A one-way stream never becomes a wanted flow.
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::net::IpAddr;
@@ -11,14 +11,18 @@ use crate::tuning::TUNING;
 const SLOTS: usize = 4_096;
 /// A sender is judged after this time.
 const MIN_SECONDS: f64 = 1.0;
-/// A busy client's accepted packets are this share of all from its address.
-const OWN_SHARE: f64 = 0.1;
-/// A stream has this many packets per second. All streams together are at most this share of a flood, or they are part of it.
-const STREAM: f64 = 10.0;
-const STREAMS_SHARE: f64 = 0.1;
+/// A busy client's accepted packets are at least this share of the other packets from its address.
+const MIN_ACCEPTED_SHARE: f64 = 0.1;
+const MIN_STREAM_PACKETS_PER_SECOND: f64 = 10.0;
+/// All streams together are at most this share of a flood, or they are part of it.
+const MAX_STREAMS_SHARE: f64 = 0.1;
 
-/// The source of accepted packets, or a source with the port to which it streams.
-type Key = (IpAddr, Option<u16>);
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+struct Key {
+    source: IpAddr,
+    /// The port to which the source streams. `None` for a client, whose packets the node accepts.
+    stream_port: Option<u16>,
+}
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Regulars {
@@ -31,6 +35,7 @@ pub(crate) struct Regulars {
 struct Tally {
     key: Key,
     votes: usize,
+    /// The value of [`Regulars::seconds`] at the first vote.
     since: f64,
     packets: f64,
     /// The packets from a client's address that were not accepted.
@@ -40,15 +45,20 @@ struct Tally {
 impl Regulars {
     /// Takes a sample that stands for this many packets.
     pub fn add(&mut self, packet: &Packet, packets: f64, is_accepted: bool, pattern: &Pattern) {
-        let client = (packet.source(), None);
+        let client = Key { source: packet.source(), stream_port: None };
         if is_accepted {
-            return self.vote(client, packets);
+            self.vote(client, packets);
+            return;
         }
-        if let Some(tally) = self.slot(client).as_mut().filter(|tally| tally.key == client) {
+        if let Some(tally) = self.slot(client)
+            && tally.key == client
+        {
             tally.others += packets;
         }
-        if let Some(port) = packet.destination_port().filter(|_| pattern.covers_many_ports()) {
-            self.vote((packet.source(), Some(port)), packets);
+        if let Some(port) = packet.destination_port()
+            && pattern.covers_many_ports()
+        {
+            self.vote(Key { source: packet.source(), stream_port: Some(port) }, packets);
         }
     }
 
@@ -56,23 +66,32 @@ impl Regulars {
         self.seconds += seconds;
     }
 
-    /// `flood` is the rate of all packets that match the rule.
-    pub fn found(&self, flood: f64) -> Vec<IpAddr> {
-        let rate = |tally: &Tally| tally.packets / (self.seconds - tally.since);
-        let judged =
-            self.slots.iter().flatten().filter(|tally| {
-                tally.votes >= TUNING.min_samples && self.seconds - tally.since >= MIN_SECONDS
-            });
-        let (mut streams, mut clients): (Vec<&Tally>, Vec<&Tally>) =
-            judged.partition(|tally| tally.key.1.is_some());
-        clients.retain(|tally| {
-            rate(tally) >= TUNING.busy_source_per_second && tally.packets >= OWN_SHARE * tally.others
-        });
-        streams.retain(|tally| rate(tally) >= STREAM);
-        if streams.iter().copied().map(rate).sum::<f64>() <= STREAMS_SHARE * flood {
-            clients.extend(streams);
+    /// Returns the busy clients, and then the senders of streams. `flood_rate` is the packets per second that match the rule.
+    pub fn sources_to_spare(&self, flood_rate: f64) -> Vec<IpAddr> {
+        let mut sources = Vec::new();
+        let mut stream_sources = Vec::new();
+        let mut rate_of_streams = 0.0;
+        for tally in self.slots.iter().flatten() {
+            let age_seconds = self.seconds - tally.since;
+            if tally.votes < TUNING.min_samples || age_seconds < MIN_SECONDS {
+                continue;
+            }
+            let rate = tally.packets / age_seconds;
+            if rate < tally.key.min_rate() {
+                continue;
+            }
+            if tally.key.stream_port.is_some() {
+                stream_sources.push(tally.key.source);
+                rate_of_streams += rate;
+            } else if tally.packets >= MIN_ACCEPTED_SHARE * tally.others {
+                sources.push(tally.key.source);
+            }
         }
-        clients.into_iter().map(|tally| tally.key.0).collect()
+
+        if rate_of_streams <= MAX_STREAMS_SHARE * flood_rate {
+            sources.extend(stream_sources);
+        }
+        sources
     }
 
     fn vote(&mut self, key: Key, packets: f64) {
@@ -80,12 +99,14 @@ impl Regulars {
         let slot = self.slot(key);
         let tally = slot.get_or_insert(Tally { key, votes: 0, since: now, packets: 0.0, others: 0.0 });
         // A sender that has been slow so far begins anew, so that its past does not hide a burst.
-        let least = if key.1.is_some() { STREAM } else { TUNING.busy_source_per_second };
-        let is_stale = now - tally.since > MIN_SECONDS && tally.packets < least / 2.0 * (now - tally.since);
-        if is_stale || (tally.key != key && tally.votes == 1) {
+        let age_seconds = now - tally.since;
+        let is_stale = age_seconds > MIN_SECONDS && tally.packets < key.min_rate() / 2.0 * age_seconds;
+        let is_outvoted = tally.key != key && tally.votes == 1;
+        if is_stale || is_outvoted {
             *slot = None;
         } else if tally.key == key {
-            (tally.votes, tally.packets) = (tally.votes + 1, tally.packets + packets);
+            tally.votes += 1;
+            tally.packets += packets;
         } else {
             tally.votes -= 1;
         }
@@ -93,6 +114,14 @@ impl Regulars {
 
     fn slot(&mut self, key: Key) -> &mut Option<Tally> {
         self.slots.resize(SLOTS, None);
-        &mut self.slots[BuildHasherDefault::<DefaultHasher>::default().hash_one(key) as usize % SLOTS]
+        let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(key);
+        &mut self.slots[hash as usize % SLOTS]
+    }
+}
+
+impl Key {
+    /// Returns the packets per second from which the sender is spared.
+    fn min_rate(self) -> f64 {
+        if self.stream_port.is_some() { MIN_STREAM_PACKETS_PER_SECOND } else { TUNING.busy_source_per_second }
     }
 }

@@ -57,8 +57,10 @@ impl Fate {
 ///
 /// A load balancer's drop counts as a closed port, and a filter's as silence. A rate limit also drops the packets of clients.
 pub fn reaction_after(output: Output, reported: Reaction) -> Reaction {
+    if !matches!(reported, Reaction::Unknown | Reaction::Unanswered) {
+        return reported;
+    }
     match output {
-        _ if !matches!(reported, Reaction::Unknown | Reaction::Unanswered) => reported,
         Output::Discarded(discard_reason::UNKNOWN) => Reaction::Rejected,
         Output::Discarded(discard_reason::ACL) => Reaction::Unanswered,
         Output::Discarded(_) => Reaction::Unknown,
@@ -69,9 +71,11 @@ pub fn reaction_after(output: Output, reported: Reaction) -> Reaction {
 impl Sample<'_> {
     /// Returns the packets that it adds to a current rate. A late sample has faded as if it had come on time.
     pub(crate) fn packets(&self) -> f64 {
-        let faded =
-            if self.late_ms == 0 { 1.0 } else { (f64::from(self.late_ms) / -1e3 / SMOOTHING_SECONDS).exp() };
-        f64::from(self.rate) * faded
+        if self.late_ms == 0 {
+            return f64::from(self.rate);
+        }
+        let weight = (f64::from(self.late_ms) / -1e3 / SMOOTHING_SECONDS).exp();
+        f64::from(self.rate) * weight
     }
 }
 

@@ -9,22 +9,26 @@ pub(crate) const WARM_UP_MS: i64 = 3_000;
 const SILENCE_MS: i64 = 12_000;
 
 #[derive(Default)]
-pub(crate) struct Senders(HashMap<Arc<str>, Heard>);
+pub(crate) struct Senders(HashMap<Arc<str>, Activity>);
 
-struct Heard {
+struct Activity {
+    /// The end of the sender's warm-up.
     warm_at: i64,
-    last: i64,
+    last_batch_at: i64,
 }
 
 impl Senders {
     /// Records a batch. Returns the end of the sender's warm-up, unless that has passed.
-    pub fn hear(&mut self, sender: &Arc<str>, now: i64) -> Option<i64> {
-        let heard = self.0.entry(sender.clone()).or_insert(Heard { warm_at: now + WARM_UP_MS, last: now });
-        heard.last = now;
-        (now < heard.warm_at).then_some(heard.warm_at)
+    pub fn record_batch(&mut self, sender: &Arc<str>, now: i64) -> Option<i64> {
+        let activity = self
+            .0
+            .entry(sender.clone())
+            .or_insert(Activity { warm_at: now + WARM_UP_MS, last_batch_at: now });
+        activity.last_batch_at = now;
+        (now < activity.warm_at).then_some(activity.warm_at)
     }
 
     pub fn forget_silent(&mut self, now: i64) {
-        self.0.retain(|_, heard| now - heard.last < SILENCE_MS);
+        self.0.retain(|_, activity| now - activity.last_batch_at < SILENCE_MS);
     }
 }

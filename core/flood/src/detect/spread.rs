@@ -14,8 +14,13 @@ pub(crate) fn divisor(target: &Target, newest: &[AttackSample], floor: Rate) -> 
     let is_testable =
         |sample: &AttackSample| sample.is_unwanted() || sample.packet.destination_port() == Some(DNS_PORT);
     let passed = Vec::from_iter(newest.iter().filter(|sample| !sample.is_defended && is_testable(sample)));
-    let (_, of_busiest) = *ranked(passed.iter().map(|sample| &sample.witness)).first()?;
+    let (_, passed_at_busiest) = *ranked(passed.iter().map(|sample| &sample.witness)).first()?;
+
     let rate = target.affected_rate().scaled(passed.len() as f64 / newest.len() as f64);
     let is_flood = rate.exceeds(floor) && rate.packets_per_second > TUNING.surge_factor * target.surge();
-    is_flood.then(|| (passed.len() as f64 / of_busiest as f64 / TUNING.second_vector_share) as u32)
+    if !is_flood {
+        return None;
+    }
+    let sharing_nodes = passed.len() as f64 / passed_at_busiest as f64;
+    Some((sharing_nodes / TUNING.second_vector_share) as u32)
 }

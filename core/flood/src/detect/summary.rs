@@ -2,34 +2,54 @@
 
 use std::collections::BTreeMap;
 
+use sluice_plan::protocol::{ICMP, ICMPV6, TCP, UDP};
+
 use crate::mine::{Packet, Reaction, ReactionCounts};
 
-/// Returns a sentence about the most frequent service, or about its protocol if no port has a fifth of the packets.
-pub(crate) fn summary<'a>(packets: impl Iterator<Item = &'a Packet> + Clone) -> Option<String> {
-    let total = packets.clone().count();
-    let largest = |with_port: bool| {
-        let mut groups = BTreeMap::<_, Vec<Reaction>>::new();
-        for packet in packets.clone() {
-            let service = (packet.protocol(), packet.destination_port().filter(|_| with_port));
-            groups.entry(service).or_default().push(packet.reaction());
+/// A summary names a port only if that gets this share of the packets.
+const MIN_PORT_PERCENT: usize = 20;
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Service {
+    protocol: u8,
+    port: Option<u16>,
+}
+
+/// Returns a sentence about the most frequent service, or about the most frequent protocol if no port stands out.
+pub(crate) fn summary(packets: &[&Packet]) -> Option<String> {
+    let (service, reactions) = match busiest_service(packets, Packet::destination_port) {
+        Some((service, reactions)) if reactions.len() * 100 >= packets.len() * MIN_PORT_PERCENT => {
+            (service, reactions)
         }
-        groups.into_iter().max_by_key(|(_, reactions)| reactions.len())
+        _ => busiest_service(packets, |_| None)?,
     };
-    let of_port = largest(true).filter(|(_, reactions)| reactions.len() * 5 >= total);
-    let ((protocol, port), reactions) = of_port.or_else(|| largest(false))?;
-    let protocol = match protocol {
-        1 | 58 => "ICMP".to_owned(),
-        6 => "TCP".to_owned(),
-        17 => "UDP".to_owned(),
+
+    let protocol = match service.protocol {
+        ICMP | ICMPV6 => "ICMP".to_owned(),
+        TCP => "TCP".to_owned(),
+        UDP => "UDP".to_owned(),
         number => format!("IP protocol {number}"),
     };
-    let port = port.map_or_else(String::new, |port| format!(" to port {port}"));
-    let share = reactions.len() * 100 / total;
+    let port = service.port.map_or_else(String::new, |port| format!(" to port {port}"));
+    let percent = reactions.len() * 100 / packets.len();
     let reaction = match ReactionCounts::from_iter(reactions).typical() {
         Reaction::Unknown => "",
         Reaction::Unanswered => ", which the node does not answer",
         Reaction::Rejected => ", which the node rejects",
         _ => ", which the node answers once",
     };
-    Some(format!("{share}% of the unwanted packets are {protocol}{port}{reaction}"))
+    Some(format!("{percent}% of the unwanted packets are {protocol}{port}{reaction}"))
+}
+
+/// Returns the service with the most packets, and the node's reaction to each of them.
+fn busiest_service(
+    packets: &[&Packet],
+    port_of: fn(&Packet) -> Option<u16>,
+) -> Option<(Service, Vec<Reaction>)> {
+    let mut services = BTreeMap::<Service, Vec<Reaction>>::new();
+    for packet in packets {
+        let service = Service { protocol: packet.protocol(), port: port_of(packet) };
+        services.entry(service).or_default().push(packet.reaction());
+    }
+    services.into_iter().max_by_key(|(_, reactions)| reactions.len())
 }

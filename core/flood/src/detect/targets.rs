@@ -4,6 +4,7 @@ use std::collections::HashMap;
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
+use sluice_plan::protocol::{TCP, UDP};
 
 use crate::detect::rate::{Interval, Meter, Rate};
 use crate::detect::sample::Sample;
@@ -14,23 +15,27 @@ use crate::mine::Packet;
 const USUAL_SECONDS: f64 = 300.0;
 /// A usual rate that raises the threshold takes at least this long to double. A flood cannot ramp up below a rising limit.
 const DOUBLING_SECONDS: f64 = 600.0;
-/// A class grows fast while its mean over this time exceeds its usual rate by this factor, and this share of the threshold.
+/// Time constant of the mean that shows whether a class grows fast.
 const GROWTH_SECONDS: f64 = 5.0;
+/// A class grows fast while that mean exceeds both this multiple of its usual rate and this share of the threshold.
 const GROWTH_FACTOR: f64 = 1.5;
-const GROWTH_FLOOR: f64 = 0.005;
+const GROWTH_THRESHOLD_SHARE: f64 = 0.005;
 /// An anomaly that lasts this long without a pattern is learned as ordinary traffic, unless the node's reactions rule that out.
 const NEW_NORMAL_MS: i64 = 300_000;
 /// The rest of an anomaly crosses its limit again within this time.
 const RESUMES_MS: i64 = 600;
 /// A target below this many packets per second is forgotten.
-const IDLE: f64 = 0.001;
-/// Targets whose usual rates are kept for the next leader.
+const IDLE_PACKETS_PER_SECOND: f64 = 0.001;
+/// The number of targets whose usual rates are kept for the next leader.
 const MAX_KEPT: usize = 256;
+/// Two usual rates resemble each other if neither exceeds the other by this factor.
+const RESEMBLANCE_FACTOR: f64 = 1.5;
 
-/// Packets that the node may not want count in their [`Class`] and in `ALL`. Wanted packets have a class of their own, which is never
-/// an anomaly.
+/// A target has one rate for each [`Class`], followed by those at the two positions below.
 const CLASSES: usize = 6;
-const ALL: usize = 4;
+/// The sum of the classes, which count the packets that the node may not want.
+const UNWANTED: usize = 4;
+/// The wanted packets, which are never an anomaly.
 const WANTED: usize = 5;
 
 /// Traffic that is measured apart, so that a flood cannot hide behind a busy service of another class.
@@ -45,9 +50,9 @@ pub(crate) enum Class {
 impl Class {
     pub fn of(packet: &Packet) -> Class {
         match packet.protocol() {
-            6 if packet.is_syn() => Class::Syn,
-            6 => Class::OtherTcp,
-            17 => Class::Udp,
+            TCP if packet.is_syn() => Class::Syn,
+            TCP => Class::OtherTcp,
+            UDP => Class::Udp,
             _ => Class::Other,
         }
     }
@@ -66,13 +71,13 @@ pub(crate) struct Target {
     anomalous: [bool; CLASSES],
     /// When the current anomaly began.
     pub since: Option<i64>,
-    /// When the last anomaly began, and when a mitigation took a part of it away.
-    interrupted: Option<(i64, i64)>,
+    interruption: Option<Interruption>,
     /// The anomaly cannot be ordinary traffic, however long it lasts.
     pub is_hostile: bool,
-    /// Each class's mean over [`GROWTH_SECONDS`], and the last tick at which it was growing fast.
-    means: [Rate; ALL],
-    grew_at: [Option<i64>; ALL],
+    /// Each class's mean over [`GROWTH_SECONDS`].
+    means: [Rate; UNWANTED],
+    /// The last tick at which each class was growing fast.
+    grew_at: [Option<i64>; UNWANTED],
     /// The last tick of an anomaly that must not be learned.
     pub tainted_at: Option<i64>,
     /// The target is not analysed again before this time.
@@ -84,6 +89,13 @@ pub(crate) struct Target {
     is_inherited: bool,
 }
 
+/// An anomaly of which a mitigation has taken a part away.
+#[derive(Clone, Copy, Debug)]
+struct Interruption {
+    anomaly_start: i64,
+    mitigated_at: i64,
+}
+
 /// The usual rates of one target, as a leader keeps them for the next. Its JSON is a stored format.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct UsualRates {
@@ -93,22 +105,25 @@ pub struct UsualRates {
 
 impl UsualRates {
     /// Whether the targets are the same, and no total differs by more than half.
-    pub fn resemble(ones: &[UsualRates], others: &[UsualRates]) -> bool {
-        let is_near = |a: Rate, b: Rate| !a.exceeds(b.scaled(1.5)) && !b.exceeds(a.scaled(1.5));
-        let is_alike = |(one, other): (&UsualRates, &UsualRates)| {
-            one.target == other.target && is_near(one.rates[ALL], other.rates[ALL])
+    pub fn resemble(left: &[UsualRates], right: &[UsualRates]) -> bool {
+        let is_near = |a: Rate, b: Rate| {
+            !a.exceeds(b.scaled(RESEMBLANCE_FACTOR)) && !b.exceeds(a.scaled(RESEMBLANCE_FACTOR))
         };
-        ones.len() == others.len() && ones.iter().zip(others).all(is_alike)
+        let is_alike = |(a, b): (&UsualRates, &UsualRates)| {
+            a.target == b.target && is_near(a.rates[UNWANTED], b.rates[UNWANTED])
+        };
+        left.len() == right.len() && left.iter().zip(right).all(is_alike)
     }
 }
 
-/// What a tick compares a target with.
+/// The values with which a tick compares a target.
 #[derive(Clone, Copy)]
 pub(crate) struct Limits {
     pub floor: Rate,
-    pub factor: f64,
-    /// Seconds since the first batch of samples.
-    pub age: f64,
+    /// An anomaly exceeds this multiple of the usual rate.
+    pub baseline_factor: f64,
+    /// The time since the first batch of samples.
+    pub age_seconds: f64,
     pub may_learn: bool,
 }
 
@@ -126,33 +141,31 @@ impl Targets {
             self.by_net.get_mut(&net)
         };
         let Some(target) = target else { return };
-        let (packets, unwanted) = (sample.packets(), [class as usize, ALL]);
-        for &class in if sample.reaction.is_welcome() { &[WANTED][..] } else { &unwanted } {
-            target.meters[class].add(packets, sample.length);
-            if warm_at.is_some() {
-                target.early[class] =
-                    target.early[class].plus(Rate::of(packets * 1e3 / WARM_UP_MS as f64, sample.length));
-            }
+        if sample.reaction.is_welcome() {
+            target.add(&[WANTED], sample, warm_at);
+        } else {
+            target.add(&[class as usize, UNWANTED], sample, warm_at);
         }
-        target.settles_at = target.settles_at.into_iter().chain(warm_at).min();
     }
 
     /// Returns the usual rates that exceed `least`, in the order of their targets.
-    pub fn usual_rates(&self, least: Rate) -> Vec<UsualRates> {
-        let busy = self.by_net.iter().filter(|(_, target)| target.usual[ALL].exceeds(least));
+    pub fn usual_rates(&self, min_rate: Rate) -> Vec<UsualRates> {
+        let busy = self.by_net.iter().filter(|(_, target)| target.usual[UNWANTED].exceeds(min_rate));
         let mut kept: Vec<_> =
             busy.map(|(net, target)| UsualRates { target: *net, rates: target.usual }).collect();
-        kept.sort_by(|a, b| b.rates[ALL].packets_per_second.total_cmp(&a.rates[ALL].packets_per_second));
+        kept.sort_by(|a, b| {
+            b.rates[UNWANTED].packets_per_second.total_cmp(&a.rates[UNWANTED].packets_per_second)
+        });
         kept.truncate(MAX_KEPT);
         kept.sort_by_key(|usual| usual.target);
         kept
     }
 
     pub fn inherit(&mut self, kept: &[UsualRates]) {
-        let target = |usual: &UsualRates| {
-            (usual.target, Target { usual: usual.rates, is_inherited: true, ..Target::default() })
-        };
-        self.by_net.extend(kept.iter().map(target));
+        for usual in kept {
+            let target = Target { usual: usual.rates, is_inherited: true, ..Target::default() };
+            self.by_net.insert(usual.target, target);
+        }
     }
 
     pub fn get(&self, net: &IpNet) -> Option<&Target> {
@@ -172,31 +185,32 @@ impl Targets {
         let was_full = self.by_net.len() >= self.capacity;
         self.by_net.retain(|net, target| {
             target.tick(now, interval, limits(net));
-            target.weight() >= IDLE
+            target.weight() >= IDLE_PACKETS_PER_SECOND
         });
         if was_full && !self.by_net.is_empty() {
-            let mut weights: Vec<f64> = self.by_net.values().map(Target::weight).collect();
-            let mut excess = self.by_net.len() / 4;
-            let (_, &mut cutoff, _) = weights.select_nth_unstable_by(excess, f64::total_cmp);
-            self.by_net.retain(|_, target| {
-                let is_evicted = excess > 0 && target.weight() <= cutoff;
-                excess -= usize::from(is_evicted);
-                !is_evicted
-            });
+            self.evict_quietest_quarter();
         }
+    }
+
+    fn evict_quietest_quarter(&mut self) {
+        let mut weights: Vec<f64> = self.by_net.values().map(Target::weight).collect();
+        let mut to_evict = self.by_net.len() / 4;
+        let (_, &mut cutoff, _) = weights.select_nth_unstable_by(to_evict, f64::total_cmp);
+        self.by_net.retain(|_, target| {
+            let is_evicted = to_evict > 0 && target.weight() <= cutoff;
+            if is_evicted {
+                to_evict -= 1;
+            }
+            !is_evicted
+        });
     }
 
     /// Restarts the measurement of the targets that overlap `net`, because a part of their traffic now counts elsewhere.
     pub fn restart(&mut self, net: &IpNet, now: i64) {
-        for (_, target) in
-            self.by_net.iter_mut().filter(|(other, _)| other.contains(net) || net.contains(*other))
-        {
-            for (meter, usual) in target.meters[..WANTED].iter_mut().zip(target.usual) {
-                *meter = Meter::default();
-                meter.rate = usual;
+        for (other, target) in &mut self.by_net {
+            if other.contains(net) || net.contains(other) {
+                target.restart(now);
             }
-            let since = target.since.take().map(|since| target.interrupted_since(since).unwrap_or(since));
-            (target.interrupted, target.not_before) = (since.map(|since| (since, now)), 0);
         }
     }
 }
@@ -204,7 +218,7 @@ impl Targets {
 impl Target {
     /// Returns the rate of the packets that the node may not want.
     pub fn rate(&self) -> Rate {
-        self.meters[ALL].rate
+        self.meters[UNWANTED].rate
     }
 
     /// Returns the rate of the classes that are part of the anomaly.
@@ -213,16 +227,16 @@ impl Target {
     }
 
     fn affected(&self) -> impl Iterator<Item = usize> {
-        (0..ALL).filter(|class| self.anomalous[ALL] || self.anomalous[*class])
+        (0..UNWANTED).filter(|class| self.anomalous[UNWANTED] || self.anomalous[*class])
     }
 
     /// Returns the usual rate of the packets that the node may not want.
     pub fn usual(&self) -> Rate {
-        self.usual[ALL]
+        self.usual[UNWANTED]
     }
 
     pub fn usual_total(&self) -> Rate {
-        self.usual[ALL].plus(self.usual[WANTED])
+        self.usual[UNWANTED].plus(self.usual[WANTED])
     }
 
     /// Returns the wanted packets per second above the usual.
@@ -232,21 +246,30 @@ impl Target {
 
     /// Whether packets of this class are part of the anomaly.
     pub fn is_affected(&self, class: Class) -> bool {
-        self.anomalous[ALL] || self.anomalous[class as usize]
+        self.anomalous[UNWANTED] || self.anomalous[class as usize]
     }
 
     /// Returns the share of the affected packets that is above the usual rate.
     pub fn excess_share(&self) -> f64 {
-        let (now, usual) = self.affected().fold((0.0, 0.0), |(now, usual), class| {
-            (now + self.meters[class].rate.packets_per_second, usual + self.usual[class].packets_per_second)
-        });
-        if now > usual { 1.0 - usual / now } else { 0.0 }
+        let mut current = 0.0;
+        let mut usual = 0.0;
+        for class in self.affected() {
+            current += self.meters[class].rate.packets_per_second;
+            usual += self.usual[class].packets_per_second;
+        }
+        if current > usual { 1.0 - usual / current } else { 0.0 }
     }
 
-    /// Returns the start of the anomaly that a mitigation has interrupted, if the one that began at `since` is its rest. The other
-    /// vectors of a flood then need not wait again.
-    pub fn interrupted_since(&self, since: i64) -> Option<i64> {
-        self.interrupted.filter(|(_, at)| since - at <= RESUMES_MS).map(|(start, _)| start)
+    /// Returns the start of the current anomaly. If that is the rest of one that a mitigation has interrupted, the earlier start
+    /// counts. The other vectors of a flood then need not wait again.
+    pub fn anomaly_start(&self) -> Option<i64> {
+        let since = self.since?;
+        match self.interruption {
+            Some(interruption) if since - interruption.mitigated_at <= RESUMES_MS => {
+                Some(interruption.anomaly_start)
+            }
+            _ => Some(since),
+        }
     }
 
     /// Whether the class has grown fast since this time.
@@ -254,63 +277,110 @@ impl Target {
         self.grew_at[class as usize] >= Some(since)
     }
 
+    /// Counts the sample in the rates at these positions.
+    fn add(&mut self, classes: &[usize], sample: &Sample, warm_at: Option<i64>) {
+        let packets = sample.packets();
+        for &class in classes {
+            self.meters[class].add(packets, sample.length);
+        }
+
+        let Some(warm_at) = warm_at else { return };
+        let early_rate = Rate::of(packets * 1e3 / WARM_UP_MS as f64, sample.length);
+        for &class in classes {
+            self.early[class] = self.early[class].plus(early_rate);
+        }
+        self.settles_at = Some(self.settles_at.map_or(warm_at, |settles_at| settles_at.min(warm_at)));
+    }
+
+    fn restart(&mut self, now: i64) {
+        for (meter, usual) in self.meters[..WANTED].iter_mut().zip(self.usual) {
+            *meter = Meter::default();
+            meter.rate = usual;
+        }
+        self.interruption =
+            self.anomaly_start().map(|anomaly_start| Interruption { anomaly_start, mitigated_at: now });
+        self.since = None;
+        self.not_before = 0;
+    }
+
     /// The traffic of a sender that warms up is no growth.
     fn watch_growth(&mut self, now: i64, interval: Interval, floor: Rate) {
-        for class in 0..ALL {
-            let (mean, usual) = (&mut self.means[class], self.usual[class]);
+        for class in 0..UNWANTED {
+            let usual = self.usual[class];
+            let mean = &mut self.means[class];
             if self.settles_at.is_none() {
                 mean.approach(self.meters[class].rate, (interval.seconds / GROWTH_SECONDS).min(1.0));
             }
             *mean = mean.max(usual);
-            if mean.packets_per_second
-                > usual.scaled(GROWTH_FACTOR).max(floor.scaled(GROWTH_FLOOR)).packets_per_second
-            {
+
+            let limit = usual.scaled(GROWTH_FACTOR).max(floor.scaled(GROWTH_THRESHOLD_SHARE));
+            if mean.packets_per_second > limit.packets_per_second {
                 self.grew_at[class] = Some(now);
             }
         }
     }
 
+    /// Returns the current and the usual packets per second together. The target with the least is evicted first.
     fn weight(&self) -> f64 {
         self.rate().plus(self.meters[WANTED].rate).plus(self.usual_total()).packets_per_second
     }
 
     /// Adds the traffic of the senders that have warmed up to the usual rates, as far as it is still there.
     fn settle(&mut self) {
-        for ((usual, early), meter) in
-            self.usual.iter_mut().zip(std::mem::take(&mut self.early)).zip(self.meters)
-        {
-            *usual = usual.max(usual.plus(early).min(meter.rate));
+        self.settles_at = None;
+        let early = std::mem::take(&mut self.early);
+        for (class, usual) in self.usual.iter_mut().enumerate() {
+            let with_early = usual.plus(early[class]).min(self.meters[class].rate);
+            *usual = usual.max(with_early);
         }
     }
 
     fn tick(&mut self, now: i64, interval: Interval, limits: Limits) {
-        self.meters.iter_mut().for_each(|meter| meter.tick(interval));
-        let is_settling = self.settles_at.take_if(|at| *at <= now).is_some();
+        for meter in &mut self.meters {
+            meter.tick(interval);
+        }
+        let is_settling = self.settles_at.is_some_and(|settles_at| settles_at <= now);
         if is_settling {
             self.settle();
         }
         self.watch_growth(now, interval, limits.floor);
+
         for class in 0..WANTED {
-            let limit = limits.floor.max(self.usual[class].scaled(limits.factor));
+            let limit = limits.floor.max(self.usual[class].scaled(limits.baseline_factor));
             self.anomalous[class] = self.meters[class].rate.exceeds(limit);
         }
-        let is_anomalous = self.anomalous.contains(&true);
-        if is_settling && self.since.is_some() && !is_anomalous {
-            self.tainted_at = None;
+        if self.anomalous.contains(&true) {
+            self.since.get_or_insert(now);
+        } else {
+            // The anomaly was only the usual traffic of a sender that was warming up.
+            if is_settling && self.since.is_some() {
+                self.tainted_at = None;
+            }
+            self.since = None;
         }
-        self.since = is_anomalous.then(|| self.since.unwrap_or(now));
-        if self.since.is_some_and(|since| self.is_hostile || now - since < NEW_NORMAL_MS) {
+
+        let is_tainted = self.since.is_some_and(|since| self.is_hostile || now - since < NEW_NORMAL_MS);
+        if is_tainted {
             self.tainted_at = Some(now);
         } else if limits.may_learn {
-            let seconds = if self.is_inherited { USUAL_SECONDS } else { limits.age.min(USUAL_SECONDS) };
-            let weight = (interval.seconds / seconds).min(1.0);
-            let growth = (interval.seconds / DOUBLING_SECONDS).exp2();
-            for (class, (usual, meter)) in self.usual.iter_mut().zip(&self.meters).enumerate() {
-                let ceiling = usual.scaled(growth).max(limits.floor.scaled(1.0 / limits.factor));
-                usual.approach(meter.rate, weight);
-                if class != WANTED && !is_anomalous {
-                    *usual = usual.min(ceiling);
-                }
+            self.learn_usual_rates(interval, limits);
+        }
+    }
+
+    fn learn_usual_rates(&mut self, interval: Interval, limits: Limits) {
+        let is_anomalous = self.since.is_some();
+        let memory_seconds =
+            if self.is_inherited { USUAL_SECONDS } else { limits.age_seconds.min(USUAL_SECONDS) };
+        let weight = (interval.seconds / memory_seconds).min(1.0);
+        let max_growth = (interval.seconds / DOUBLING_SECONDS).exp2();
+        // A usual rate up to this one does not raise the threshold.
+        let harmless_rate = limits.floor.scaled(1.0 / limits.baseline_factor);
+
+        for (class, usual) in self.usual.iter_mut().enumerate() {
+            let ceiling = usual.scaled(max_growth).max(harmless_rate);
+            usual.approach(self.meters[class].rate, weight);
+            if class != WANTED && !is_anomalous {
+                *usual = usual.min(ceiling);
             }
         }
     }
@@ -325,7 +395,8 @@ mod tests {
     #[test]
     fn a_spray_of_destinations_neither_grows_the_table_nor_evicts_a_busy_target() {
         let host = |number: u128| IpNet::from(IpAddr::from(Ipv6Addr::from(number)));
-        let limits = Limits { floor: Rate::default(), factor: 4.0, age: 1.0, may_learn: true };
+        let limits =
+            Limits { floor: Rate::default(), baseline_factor: 4.0, age_seconds: 1.0, may_learn: true };
         const CAPACITY: usize = crate::detect::Capacity::FLEET.targets;
         let mut targets = Targets::new(CAPACITY);
         for tick in 0..4 {

@@ -1,16 +1,15 @@
 //! Follows one armed rule: its flood, the senders that it must spare, and the moment to end it.
 
+mod reporting;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::ops::Range;
 use std::sync::Arc;
 
-use sluice_plan::Standby;
-
-use super::limits::{Limit, Origin};
+use super::limit::Limit;
 use super::node::{Node, NodeSample, Treatment};
 use super::proposal::Proposal;
-use super::report::Report;
 use super::rule::Rule;
 use super::signs::Warning;
 use super::trickle::Trickle;
@@ -19,8 +18,12 @@ use crate::detect::{CapturedPacket, Interval, MAX_EVIDENCE, Meter, Peak, Rate, R
 use crate::mine::{MAX_SPARED, Packet, Pattern, Reaction, ReactionCounts};
 use crate::tuning::TUNING;
 
-/// The sources that one rule can list.
+/// The number of sources that one rule can list.
 pub(crate) const MAX_LISTED: usize = 1_024;
+/// Each reading of the peak covers at least this time.
+const READING_MS: i64 = SECOND / 4;
+/// A busy client loses its exemption if the node ignores more than this load from its address in a second.
+const MAX_IGNORED_LOAD: f64 = 1.0;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ending {
@@ -54,6 +57,21 @@ pub(super) struct Tested<'a> {
     pub now: i64,
 }
 
+/// A new source that got in by repeating a truncated query. Forged ones do so only by chance, and once.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Repeater {
+    source: IpAddr,
+    /// Some stub resolvers have no TCP.
+    pub is_stub: bool,
+}
+
+/// The flood's traffic since the last reading of its peak.
+#[derive(Default)]
+struct OpenReading {
+    volume: Rate,
+    covered_ms: i64,
+}
+
 /// A defence's own reason to end its rule. It may also adjust the rule.
 type EndCheck = Box<dyn FnMut(&mut Armed, &Tested) -> Option<Ending> + Send>;
 
@@ -69,9 +87,8 @@ pub struct Armed {
     pub passed_lengths: Range<u16>,
     /// The queries of stub resolvers are not truncated.
     pub passes_stubs: bool,
-    /// The last new sources that got in by repeating a truncated query. Forged ones do so only by chance, and once.
-    /// The flag marks stubs, some of which have no TCP.
-    pub(super) repeaters: Vec<(IpAddr, bool)>,
+    /// The oldest first.
+    pub(super) repeaters: Vec<Repeater>,
     /// The packets that have passed as stubs, or for their length although the node has ignored them.
     leaked: Meter,
     pub has_trickle: bool,
@@ -104,17 +121,19 @@ pub struct Armed {
     /// The last reading of the flood.
     rate: Rate,
     peak: Peak,
-    /// The flood's packets and bits for the next reading of the peak, and the time that they cover.
-    window: (Rate, i64),
-    total: u64,
-    /// The samples that it has dropped in this interval, and those that it has let through meanwhile.
-    tested: Vec<NodeSample>,
-    trickled: Vec<NodeSample>,
+    open_reading: OpenReading,
+    /// An estimate of all packets that the rule has dropped.
+    total_dropped: u64,
+    /// The samples that it has dropped in this interval.
+    dropped_samples: Vec<NodeSample>,
+    /// The samples that it has let through in this interval.
+    trickled_samples: Vec<NodeSample>,
     pub(super) trickle: Trickle,
     regulars: Regulars,
-    /// The spared sources that are clients, and the load that the node has ignored from each in this second.
+    /// The spared sources that are clients.
     pub(super) busy: BTreeSet<IpAddr>,
-    forged: BTreeMap<IpAddr, f64>,
+    /// The load that the node has ignored from each of them in this second.
+    ignored_load: BTreeMap<IpAddr, f64>,
 }
 
 impl Armed {
@@ -126,7 +145,7 @@ impl Armed {
             rule,
             spared: BTreeSet::new(),
             busy: BTreeSet::new(),
-            forged: BTreeMap::new(),
+            ignored_load: BTreeMap::new(),
             banned: BTreeSet::new(),
             began,
             regulars_per_second: 0,
@@ -155,10 +174,10 @@ impl Armed {
             admitted: Meter::default(),
             rate,
             peak: Peak::estimated(rate),
-            window: Default::default(),
-            total: 0,
-            tested: Vec::new(),
-            trickled: Vec::new(),
+            open_reading: OpenReading::default(),
+            total_dropped: 0,
+            dropped_samples: Vec::new(),
+            trickled_samples: Vec::new(),
             trickle: Trickle::default(),
             regulars: Regulars::default(),
         }
@@ -183,14 +202,15 @@ impl Armed {
     }
 
     /// Takes the same rule for a new excess, which may have further sources.
-    pub(super) fn renew(&mut self, again: Armed, now: i64) {
-        self.banned.extend(again.banned.into_iter().take(MAX_LISTED.saturating_sub(self.banned.len())));
+    pub(super) fn renew(&mut self, renewal: Armed, now: i64) {
+        let room = MAX_LISTED.saturating_sub(self.banned.len());
+        self.banned.extend(renewal.banned.into_iter().take(room));
         self.flooded_at = now;
         // An armed rule measures its flood itself.
         if self.is_proposed {
-            self.rate = again.rate;
+            self.rate = renewal.rate;
             self.peak.add(self.rate);
-            self.limit = again.limit;
+            self.limit = renewal.limit;
         }
     }
 
@@ -202,19 +222,22 @@ impl Armed {
             && (self.banned.is_empty() || self.banned.contains(&packet.source()))
     }
 
+    /// Whether it is a limit that the node only proposes.
     pub(super) fn is_doubt(&self) -> bool {
         self.is_proposed && self.limit.is_some()
     }
 
+    /// Whether it truncates only a few queries, to see whether their sources come back over TCP.
     pub fn is_trial(&self) -> bool {
         !self.is_proposed && matches!(self.truncated, Some(Truncated::Few | Truncated::None))
     }
 
     /// Takes a matching sample of a flow that the node does not want yet.
     pub(super) fn add(&mut self, sample: &NodeSample) {
-        let (packets, length) = (f64::from(sample.rate), sample.captured.length);
+        let packets = f64::from(sample.rate);
+        let length = sample.captured.length;
         if self.rule.is_capacity() || !matches!(sample.treatment, Treatment::Passed | Treatment::Balanced) {
-            self.window.0 = self.window.0.plus(Rate::of(packets, length));
+            self.open_reading.volume = self.open_reading.volume.plus(Rate::of(packets, length));
         }
         match sample.treatment {
             Treatment::OverCapacity if !self.rule.is_capacity() => {}
@@ -224,12 +247,12 @@ impl Armed {
                 if self.limit.is_none() {
                     self.regulars.add(&sample.packet, packets, false, &self.pattern);
                 }
-                self.total += u64::from(sample.rate);
-                self.tested.push(sample.clone());
+                self.total_dropped += u64::from(sample.rate);
+                self.dropped_samples.push(sample.clone());
             }
             Treatment::DroppedByMitigation => self.flood.add(packets, length),
             Treatment::Dropped => {}
-            Treatment::Trickled => self.trickled.push(sample.clone()),
+            Treatment::Trickled => self.trickled_samples.push(sample.clone()),
             Treatment::Passed | Treatment::Balanced | Treatment::Wanted => self.admitted.add(packets, length),
         }
     }
@@ -238,58 +261,92 @@ impl Armed {
     pub(super) fn add_admitted(&mut self, sample: &NodeSample, is_served: bool, is_new: bool) {
         let source = sample.packet.source();
         if self.passes_stubs && sample.packet.is_stub_query() {
-            self.leaked.add(f64::from(sample.rate * u32::from(is_new)), sample.captured.length);
+            if is_new {
+                self.leaked.add(sample.rate.into(), sample.captured.length);
+            }
         } else if is_served {
-            self.repeaters.extend(is_new.then(|| (source, sample.packet.is_stub_query())));
+            if is_new {
+                self.repeaters.push(Repeater { source, is_stub: sample.packet.is_stub_query() });
+            }
             self.repeaters.drain(..self.repeaters.len().saturating_sub(MAX_SPARED));
             self.regulars.add(&sample.packet, sample.rate.into(), true, &self.pattern);
         } else if self.passed_lengths.contains(&sample.packet.length) {
             self.leaked.add(sample.rate.into(), sample.captured.length);
         } else if self.busy.contains(&source) && sample.packet.reaction() != Reaction::Unknown {
-            *self.forged.entry(source).or_default() += sample.load(self.threshold);
+            *self.ignored_load.entry(source).or_default() += sample.load(self.threshold);
         }
     }
 
     /// Ends an interval. Returns the reason to end the rule, if there is one.
-    pub(super) fn tick(&mut self, node: &dyn Node, hold_down: i64, elapsed: i64, now: i64) -> Option<Ending> {
+    pub(super) fn tick(
+        &mut self,
+        node: &dyn Node,
+        hold_down_ms: i64,
+        elapsed: i64,
+        now: i64,
+    ) -> Option<Ending> {
         let interval = Interval::of(elapsed);
-        let least = self.threshold.scaled(TUNING.release_share);
-        let has_flood = self.flood.latest(interval).exceeds(least);
+        let release_rate = self.threshold.scaled(TUNING.release_share);
+        let had_flood_in_interval = self.flood.latest(interval).exceeds(release_rate);
         for meter in [&mut self.dropped, &mut self.flood, &mut self.admitted, &mut self.leaked] {
             meter.tick(interval);
         }
         self.regulars.tick(interval.seconds);
-        self.window.1 += elapsed;
-        if self.window.1 >= SECOND / 4 && !self.is_proposed {
-            let (volume, covered) = std::mem::take(&mut self.window);
-            self.rate = volume.scaled(1e3 / covered as f64);
-            self.peak.add(self.rate);
-        }
-        let (dropped, trickled) = (std::mem::take(&mut self.tested), std::mem::take(&mut self.trickled));
-        let load: f64 = dropped.iter().map(|sample| sample.load(self.threshold)).sum();
-        let is_flooded = load > TUNING.release_share * interval.seconds;
-        let tolerated = self.dropped.rate.max(self.threshold).scaled(TUNING.leak_share);
-        if self.leaked.rate.packets_per_second > tolerated.packets_per_second {
-            (self.passed_lengths, self.passes_stubs) = (0..0, false);
-        }
-        if self.is_trial() || (has_flood && self.flood.rate.exceeds(least)) {
+        self.read_peak(elapsed);
+        self.close_leaks();
+        if self.is_trial() || (had_flood_in_interval && self.flood.rate.exceeds(release_rate)) {
             self.flooded_at = now;
         }
-        let (tested, mut check) =
-            (Tested { dropped, trickled, is_flooded, node, now }, self.end_check.take());
-        let ending = match &mut check {
-            Some(check) => check(self, &tested),
-            None => self.follow(&tested.trickled, &tested),
-        };
-        self.end_check = check;
-        let hold_down = if self.is_doubt() { TUNING.doubt_timeout_ms } else { hold_down };
-        ending.or((now - self.flooded_at > hold_down).then_some(Ending::Expired))
+
+        let tested = self.take_tested(node, interval, now);
+        if let Some(ending) = self.check_ending(&tested) {
+            return Some(ending);
+        }
+        let timeout_ms = if self.is_doubt() { TUNING.doubt_timeout_ms } else { hold_down_ms };
+        (now - self.flooded_at > timeout_ms).then_some(Ending::Expired)
+    }
+
+    fn read_peak(&mut self, elapsed: i64) {
+        self.open_reading.covered_ms += elapsed;
+        if self.open_reading.covered_ms >= READING_MS && !self.is_proposed {
+            let OpenReading { volume, covered_ms } = std::mem::take(&mut self.open_reading);
+            self.rate = volume.scaled(1e3 / covered_ms as f64);
+            self.peak.add(self.rate);
+        }
+    }
+
+    /// Ends the exemptions for lengths and for stub resolvers once too much of the flood uses them.
+    fn close_leaks(&mut self) {
+        let tolerated = self.dropped.rate.max(self.threshold).scaled(TUNING.leak_share);
+        if self.leaked.rate.packets_per_second > tolerated.packets_per_second {
+            self.passed_lengths = 0..0;
+            self.passes_stubs = false;
+        }
+    }
+
+    fn take_tested<'a>(&mut self, node: &'a dyn Node, interval: Interval, now: i64) -> Tested<'a> {
+        let dropped = std::mem::take(&mut self.dropped_samples);
+        let trickled = std::mem::take(&mut self.trickled_samples);
+        let dropped_load: f64 = dropped.iter().map(|sample| sample.load(self.threshold)).sum();
+        let is_flooded = dropped_load > TUNING.release_share * interval.seconds;
+        Tested { dropped, trickled, is_flooded, node, now }
+    }
+
+    /// Runs the defence's own check if it has one, and otherwise follows the trickle.
+    fn check_ending(&mut self, tested: &Tested) -> Option<Ending> {
+        let Some(mut check) = self.end_check.take() else { return self.follow(&tested.trickled, tested) };
+        let ending = check(self, tested);
+        self.end_check = Some(check);
+        ending
     }
 
     /// Follows the flows of these samples, and lifts the rule if the node accepts most of them.
     pub(super) fn follow(&mut self, samples: &[NodeSample], tested: &Tested) -> Option<Ending> {
-        for sample in samples.iter().filter(|_| tested.is_flooded) {
-            self.trickle.add(sample, self.reactions.typical() == Reaction::Answered, tested.now);
+        if tested.is_flooded {
+            let was_answered = self.reactions.typical() == Reaction::Answered;
+            for sample in samples {
+                self.trickle.add(sample, was_answered, tested.now);
+            }
         }
         self.trickle.poll(tested.node, tested.now);
         self.trickle.is_accepted().then_some(Ending::Lifted)
@@ -300,66 +357,26 @@ impl Armed {
         if self.rule.is_capacity() || !self.banned.is_empty() {
             return;
         }
-        for (source, _) in std::mem::take(&mut self.forged).iter().filter(|(_, load)| **load > 1.0) {
-            self.spared.remove(source);
-            self.regulars = Regulars::default();
+        for (source, load) in std::mem::take(&mut self.ignored_load) {
+            if load > MAX_IGNORED_LOAD {
+                self.spared.remove(&source);
+                self.regulars = Regulars::default();
+            }
         }
-        let found = self.regulars.found(self.dropped.rate.packets_per_second);
-        let new: Vec<IpAddr> = found.into_iter().filter(|source| !self.spared.contains(source)).collect();
-        self.busy.extend(new.iter().filter(|_| !self.pattern.covers_many_ports()));
-        self.spared.extend(new.into_iter().take(MAX_SPARED - self.spared.len()));
+
+        let mut new_regulars = self.regulars.sources_to_spare(self.dropped.rate.packets_per_second);
+        new_regulars.retain(|source| !self.spared.contains(source));
+        if !self.pattern.covers_many_ports() {
+            self.busy.extend(&new_regulars);
+        }
+        let room = MAX_SPARED - self.spared.len();
+        self.spared.extend(new_regulars.into_iter().take(room));
         self.busy.retain(|source| self.spared.contains(source));
     }
 
     pub(super) fn end(&mut self, ending: Ending, now: i64) {
-        (self.ended, self.reported_at, self.regulars) = (Some((ending, now)), None, Regulars::default());
-    }
-
-    /// Whether the leader is to hear of the rule. A proposal that asks for a person waits until its flood has lasted.
-    pub(super) fn is_worth_reporting(&self, settings: &Standby) -> bool {
-        let lasted = self.flooded_at - self.armed_at;
-        match self.limit.as_ref().map(|limit| limit.origin) {
-            // Sparse samples may have armed it below the capacity.
-            Some(Origin::User | Origin::Automatic) => self.total > 0,
-            Some(Origin::Unapproved) => true,
-            // Another rule may yet describe the traffic.
-            Some(Origin::Proposed) => lasted >= TUNING.report_delay_ms,
-            None if self.is_proposed => settings.defences.is_empty() || lasted >= SECOND,
-            None => !self.is_trial(),
-        }
-    }
-
-    /// Returns a report if one is due.
-    pub(super) fn take_report(&mut self, settings: &Standby, now: i64) -> Option<Report> {
-        let is_due = self.reported_at.is_none_or(|at| now - at >= SECOND);
-        if !is_due || !self.is_worth_reporting(settings) {
-            return None;
-        }
-        let limit = self.limit.as_ref();
-        self.reported_at = Some(now);
-        self.final_reports += u32::from(self.ended.is_some());
-        let ago = |at: i64| u32::try_from(now - at).unwrap_or(u32::MAX);
-        Some(Report {
-            protection: settings.protection.clone(),
-            rule: self.rule,
-            id: self.armed_at,
-            armed_ms_ago: ago(self.armed_at),
-            ended_ms_ago: self.ended.map(|(_, at)| ago(at)),
-            is_lifted: self.ended.is_some_and(|(ending, _)| ending != Ending::Expired),
-            rate: self.rate.scaled(f64::from(now - self.flooded_at < SECOND)),
-            peak: self.peak.rate(),
-            flood_ms_ago: Some([self.began, self.flooded_at].map(ago)),
-            dropped: self.total,
-            reactions: self.reactions,
-            limit: limit.map(|limit| limit.rate),
-            is_automatic: limit.is_some_and(|limit| limit.origin == Origin::Automatic),
-            breakdown: limit.map(|limit| limit.breakdown.clone()).unwrap_or_default(),
-            share: None,
-            usual: limit.filter(|limit| limit.origin != Origin::User).map(|limit| limit.estimate.usual),
-            evidence: self.evidence.clone(),
-            is_proposed: self.is_proposed,
-            banned: self.banned.iter().copied().collect(),
-            spared: self.spared.iter().copied().collect(),
-        })
+        self.ended = Some((ending, now));
+        self.reported_at = None;
+        self.regulars = Regulars::default();
     }
 }

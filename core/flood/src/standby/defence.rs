@@ -27,7 +27,7 @@ pub(super) trait Defence {
     fn observe(&mut self, _arrival: &Arrival, _context: &mut Context) {}
 
     /// Claims a sample that may belong to this defence's flood. The first defence that claims it gets it.
-    fn suspect(&self, _arrival: &Arrival, _known: &Knowledge, _node: &dyn Node) -> Option<Suspicion> {
+    fn suspect(&self, _arrival: &Arrival, _knowledge: &Knowledge, _node: &dyn Node) -> Option<Suspicion> {
         None
     }
 
@@ -35,12 +35,12 @@ pub(super) trait Defence {
     fn learn(&mut self, _judged: &Judged, _context: &mut Context) {}
 
     /// Returns what a claimed sample adds to its excess, in seconds at the threshold. By default it counts if the node has not replied.
-    fn load(&mut self, sample: &NodeSample, _excess: &mut Excess, known: &Knowledge, _now: i64) -> f64 {
+    fn load(&mut self, sample: &NodeSample, _excess: &mut Excess, knowledge: &Knowledge, _now: i64) -> f64 {
         match sample.packet.reaction() {
             // The node has only forwarded the packet.
             Reaction::Unknown => 0.0,
             reaction if reaction.is_reply() => 0.0,
-            _ => known.load_of(sample),
+            _ => knowledge.load_of(sample),
         }
     }
 
@@ -70,17 +70,23 @@ pub(super) trait Defence {
     fn propose(&self, case: &mut Case) -> Option<Armed>;
 
     /// Returns a reason to end an armed rule that its own samples do not show.
-    fn check(&self, _armed: &Armed, _known: &mut Knowledge, _node: &dyn Node, _now: i64) -> Option<Ending> {
+    fn check(
+        &self,
+        _armed: &Armed,
+        _knowledge: &mut Knowledge,
+        _node: &dyn Node,
+        _now: i64,
+    ) -> Option<Ending> {
         None
     }
 
     /// Runs once per second.
-    fn tidy(&mut self, _known: &mut Knowledge, _node: &dyn Node, _now: i64) {}
+    fn tidy(&mut self, _knowledge: &mut Knowledge, _node: &dyn Node, _now: i64) {}
 }
 
 /// The parts of the guard that a defence may change while it looks at a sample.
 pub(super) struct Context<'a> {
-    pub known: &'a mut Knowledge,
+    pub knowledge: &'a mut Knowledge,
     pub excesses: &'a mut Excesses,
     pub armed: &'a mut [Armed],
     pub node: &'a dyn Node,
@@ -104,16 +110,17 @@ impl Arrival<'_> {
     /// Returns the destination port of a UDP datagram.
     pub fn udp_port(&self) -> Option<u16> {
         let packet = &self.sample.packet;
-        packet.destination_port().filter(|_| self.class == packet_class::OTHER && packet.protocol() == UDP)
+        let is_datagram = self.class == packet_class::OTHER && packet.protocol() == UDP;
+        if is_datagram { packet.destination_port() } else { None }
     }
 
-    /// The same, if the datagram has passed although the node had not sent on its flow.
+    /// Returns the destination port of a UDP datagram that has passed although the node had not sent on its flow.
     pub fn passed_udp_port(&self) -> Option<u16> {
-        self.udp_port().filter(|_| self.sample.treatment == Treatment::Passed)
+        if self.sample.treatment == Treatment::Passed { self.udp_port() } else { None }
     }
 }
 
-/// A sample's way through the wait.
+/// A defence's claim on a sample, which then waits for the node's reaction.
 pub(super) struct Suspicion {
     /// The widest rule for its flood, which names the excess. `None` if the guard only learns from the sample.
     pub wide: Option<Rule>,
@@ -132,7 +139,7 @@ impl Suspicion {
     }
 }
 
-/// A sample that has had its wait. Its packet has the node's reaction.
+/// A sample whose wait is over. Its packet has the node's reaction.
 pub(super) struct Judged<'a> {
     pub sample: &'a NodeSample,
     /// The traffic of the defence that has claimed it.
@@ -145,7 +152,8 @@ pub(super) struct Judged<'a> {
 
 impl Judged<'_> {
     pub fn udp_port(&self) -> Option<u16> {
-        self.sample.packet.destination_port().filter(|_| self.sample.packet.protocol() == UDP)
+        let packet = &self.sample.packet;
+        if packet.protocol() == UDP { packet.destination_port() } else { None }
     }
 }
 
@@ -153,7 +161,7 @@ impl Judged<'_> {
 pub(super) struct Case<'a> {
     pub proposal: Proposal,
     pub excess: &'a Excess,
-    pub known: &'a mut Knowledge,
+    pub knowledge: &'a mut Knowledge,
     pub node: &'a dyn Node,
     /// The rules that are already armed or proposed.
     pub armed: &'a [Armed],
@@ -163,10 +171,11 @@ pub(super) struct Case<'a> {
 impl Case<'_> {
     /// Whether the server ignores the flood by choice. A crowd at a stalled server must lose nothing once the server is back.
     pub fn is_server_running(&self) -> bool {
-        self.excess.is_ignored_by_choice() || self.known.requests.differs(&self.proposal)
+        self.excess.is_ignored_by_choice() || self.knowledge.requests.differs(&self.proposal)
     }
 
-    pub fn rule(&self) -> Armed {
+    /// Returns the proposal's rule with the default settings.
+    pub fn armed_rule(&self) -> Armed {
         Armed::new(&self.proposal, self.now)
     }
 }

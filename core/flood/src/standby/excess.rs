@@ -15,8 +15,10 @@ use crate::tuning::TUNING;
 /// The excess must also amount to this many samples.
 const MIN_SAMPLES: f64 = 12.0;
 const KEPT_SAMPLES: usize = 64;
+/// The traffic exceeds the threshold while the excess amounts to more than this many samples.
+const EXCEEDING_SAMPLES: f64 = 2.0;
 /// The history of handshakes counts for this long. After a longer pause, a flood counts as a new one.
-const FRESH: i64 = 1_000;
+const FRESH_MS: i64 = 1_000;
 const MAX_EXCESSES: usize = 256;
 /// An excess without samples is forgotten after this time.
 const IDLE_MS: i64 = 5_000;
@@ -37,7 +39,8 @@ impl Excesses {
     }
 
     pub fn with_wait(&mut self, wait: Wait) -> impl Iterator<Item = (Rule, &mut Excess)> {
-        self.0.iter_mut().filter(move |((_, own), _)| *own == wait).map(|((wide, _), excess)| (*wide, excess))
+        let matching = self.0.iter_mut().filter(move |((_, excess_wait), _)| *excess_wait == wait);
+        matching.map(|((wide, _), excess)| (*wide, excess))
     }
 
     /// Yields the rules whose traffic exceeds the threshold at present.
@@ -59,15 +62,15 @@ impl Excesses {
 
 #[derive(Default)]
 pub(super) struct Excess {
+    /// The excess, in seconds of traffic at the threshold.
     seconds: f64,
     /// The load of the last sample.
-    step: f64,
-    /// The last samples that added to it, each with its time of arrival.
-    pub samples: VecDeque<(NodeSample, i64)>,
+    last_load: f64,
+    /// The last samples that added to it.
+    pub samples: VecDeque<ExcessSample>,
     /// One-way senders that have been here before. Their traffic is no flood.
     pub known_senders: BTreeSet<IpAddr>,
-    /// One bit for each of the last SYNs with a known outcome, set if it completed no handshake, and the time of the last.
-    handshakes: Option<(u16, i64)>,
+    handshakes: Option<Handshakes>,
     /// The arrival of the first and of the last sample of the current flood.
     pub began: i64,
     latest: i64,
@@ -77,27 +80,53 @@ pub(super) struct Excess {
     exceeded_at: Option<i64>,
     /// Its packets and bits so far.
     volume: Rate,
-    /// The arrival of the flood's first sample before which its UDP port had sent something during the flood.
+    /// The arrival of the first sample which showed that its UDP port had sent something during the flood.
     active_at: Option<i64>,
     used_at: i64,
     /// No rule is proposed before this time.
     pub not_before: i64,
 }
 
+pub(super) struct ExcessSample {
+    pub sample: NodeSample,
+    pub arrived: i64,
+}
+
+/// The outcomes of the last SYNs.
+#[derive(Clone, Copy)]
+struct Handshakes {
+    /// One bit for each, set if it completed no handshake.
+    failures: u16,
+    last_at: i64,
+}
+
 impl Excess {
     pub fn add(&mut self, sample: NodeSample, arrived: i64, load: f64) {
-        if load > 0.0 && !self.known_senders.contains(&sample.packet.source()) {
-            if arrived != self.began && self.exceeded_at.is_none_or(|at| arrived - at > FRESH) {
-                self.volume = Rate::default();
-                (self.began, self.latest, self.first_interval, self.active_at) = (arrived, arrived, 0, None);
-            }
-            // Samples that have waited for a reaction come after newer ones.
-            (self.began, self.latest) = (self.began.min(arrived), self.latest.max(arrived));
-            self.volume = self.volume.plus(Rate::of(sample.rate.into(), sample.captured.length));
-            (self.seconds, self.step) = (self.seconds + load, load);
-            self.samples.push_back((sample, arrived));
-            self.samples.drain(..self.samples.len().saturating_sub(KEPT_SAMPLES));
+        let counts = load > 0.0 && !self.known_senders.contains(&sample.packet.source());
+        if !counts {
+            return;
         }
+        let follows_pause = self.exceeded_at.is_none_or(|exceeded_at| arrived - exceeded_at > FRESH_MS);
+        if follows_pause && arrived != self.began {
+            self.begin_flood(arrived);
+        }
+
+        // Samples that have waited for a reaction come after newer ones.
+        self.began = self.began.min(arrived);
+        self.latest = self.latest.max(arrived);
+        self.volume = self.volume.plus(Rate::of(sample.rate.into(), sample.captured.length));
+        self.seconds += load;
+        self.last_load = load;
+        self.samples.push_back(ExcessSample { sample, arrived });
+        self.samples.drain(..self.samples.len().saturating_sub(KEPT_SAMPLES));
+    }
+
+    fn begin_flood(&mut self, arrived: i64) {
+        self.volume = Rate::default();
+        self.began = arrived;
+        self.latest = arrived;
+        self.first_interval = 0;
+        self.active_at = None;
     }
 
     pub fn subtract(&mut self, load: f64) {
@@ -110,14 +139,17 @@ impl Excess {
             self.first_interval = interval;
         }
         self.seconds = (self.seconds - allowed).max(0.0);
-        let last = self.samples.back().filter(|_| self.seconds > 2.0 * self.step);
-        self.exceeded_at = last.map(|(_, arrived)| *arrived).or(self.exceeded_at);
-        self.seconds > TUNING.excess_seconds.max(MIN_SAMPLES * self.step)
+        if self.seconds > EXCEEDING_SAMPLES * self.last_load
+            && let Some(last) = self.samples.back()
+        {
+            self.exceeded_at = Some(last.arrived);
+        }
+        self.seconds > TUNING.excess_seconds.max(MIN_SAMPLES * self.last_load)
     }
 
     /// Returns the rule with the samples that it matches.
     pub fn proposal(&self, rule: Rule) -> Proposal {
-        let samples = self.samples.iter().map(|(sample, _)| sample);
+        let samples = self.samples.iter().map(|kept| &kept.sample);
         let samples = samples.filter(|sample| rule.matches(&sample.packet)).cloned().collect();
         let lasted = self.first_interval.max(1) + self.latest - self.began;
         Proposal { rule, samples, began: self.began, rate: self.volume.scaled(1e3 / lasted as f64) }
@@ -125,14 +157,15 @@ impl Excess {
 
     /// Notes when the port of a sample had last sent, as of the sample's arrival.
     pub fn note_activity(&mut self, sent_at: i64, arrived: i64) {
-        self.active_at = self.active_at.or((sent_at > self.began).then_some(arrived));
+        if self.active_at.is_none() && sent_at > self.began {
+            self.active_at = Some(arrived);
+        }
     }
 
     /// Whether the server has ignored the flood while it was running. A stalled or restarting server sends nothing at all.
     pub fn is_ignored_by_choice(&self) -> bool {
-        self.active_at
-            .zip(self.samples.back())
-            .is_some_and(|(active, (_, last))| last - active >= Wait::Handshake.milliseconds())
+        let (Some(active_at), Some(last)) = (self.active_at, self.samples.back()) else { return false };
+        last.arrived - active_at >= Wait::Handshake.milliseconds()
     }
 
     fn is_positive(&self) -> bool {
@@ -145,13 +178,18 @@ impl Excess {
     }
 
     pub fn note_handshake(&mut self, has_failed: bool, now: i64) {
-        let before = self.handshakes.filter(|(_, at)| now - at < FRESH).map_or(0, |(history, _)| history);
-        self.handshakes = Some((before << 1 | u16::from(has_failed), now));
+        let earlier = self.fresh_failures(now).unwrap_or(0);
+        self.handshakes = Some(Handshakes { failures: earlier << 1 | u16::from(has_failed), last_at: now });
     }
 
     /// Returns the share of failed handshakes, if the node has lately seen the outcome of any.
     pub fn failed_share(&self, now: i64) -> Option<f64> {
-        let (history, _) = self.handshakes.filter(|(_, at)| now - at < FRESH)?;
-        Some(f64::from(history.count_ones()) / f64::from(u16::BITS))
+        let failures = self.fresh_failures(now)?;
+        Some(f64::from(failures.count_ones()) / f64::from(u16::BITS))
+    }
+
+    fn fresh_failures(&self, now: i64) -> Option<u16> {
+        let handshakes = self.handshakes?;
+        (now - handshakes.last_at < FRESH_MS).then_some(handshakes.failures)
     }
 }

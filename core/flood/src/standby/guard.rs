@@ -12,21 +12,22 @@ use super::armed::{Armed, Ending};
 use super::defences::Defences;
 use super::excess::Excesses;
 use super::knowledge::Knowledge;
-use super::limits::{Limits, MAX_LIMITS, Origin};
+use super::limit::Origin;
+use super::limits::{Limits, MAX_LIMITS};
 use super::node::{Node, NodeSample};
 use super::report::Report;
 use super::signs::{Sign, Warning};
 use super::waiting::{SECOND, Wait, Waiting};
 use crate::tuning::TUNING;
 
-/// The defences of one protection, besides its limits. As many ended ones wait for their reports.
+/// The number of defences that one protection can have, besides its limits. As many ended ones wait for their reports.
 const MAX_RULES: usize = 32;
 /// An ended rule is reported this often, because nothing confirms a report.
 const FINAL_REPORTS: u32 = 30;
 
 #[derive(Default)]
 pub struct Guard {
-    known: Knowledge,
+    knowledge: Knowledge,
     waiting: Waiting,
     excesses: Excesses,
     armed: Vec<Armed>,
@@ -42,15 +43,15 @@ pub struct Guard {
 impl Guard {
     /// Keeps what it has learned, and ends the rules that the settings do not allow.
     pub fn configure(&mut self, settings: &Standby, now: i64) {
-        self.known.settings.clone_from(settings);
-        self.known.targets.targets.clone_from(&settings.targets);
+        self.knowledge.settings.clone_from(settings);
+        self.knowledge.targets.targets.clone_from(&settings.targets);
         self.limits.configure(settings);
         let mut endings = Vec::new();
         for armed in &mut self.armed {
-            let stays = self.known.allows(&armed.rule)
+            let stays = self.knowledge.allows(&armed.rule)
                 && armed.limit.as_mut().is_none_or(|limit| limit.adapt(&armed.rule, settings));
             if stays {
-                armed.is_proposed = !is_enforced(armed, &self.known);
+                armed.is_proposed = !is_enforced(armed, &self.knowledge);
             }
             endings.push((!stays).then_some(Ending::Expired));
         }
@@ -58,7 +59,7 @@ impl Guard {
     }
 
     pub fn settings(&self) -> &Standby {
-        &self.known.settings
+        &self.knowledge.settings
     }
 
     /// Takes the samples of the last `elapsed`. Call it about every 50 ms. Returns true if the data plane needs the rules again,
@@ -73,7 +74,7 @@ impl Guard {
         self.waiting.begin(elapsed, now);
         self.limits.begin(elapsed, now);
         let samples = Vec::from_iter(samples);
-        let threshold = self.known.settings.packets_per_second;
+        let threshold = self.knowledge.settings.packets_per_second;
         let spares_more =
             self.defences.syn_challenge.find_shared_sources(&samples, threshold, node, elapsed, now);
         self.has_changed |= spares_more && !self.armed.is_empty();
@@ -82,14 +83,8 @@ impl Guard {
         }
         self.follow_rules(node, elapsed, now);
         for wait in Wait::ALL {
-            let mut covered = 0;
-            while let Some(batch) = self.waiting.next_due(wait, now) {
-                covered += batch.elapsed;
-                for waiter in batch.waiters {
-                    self.judge(waiter, wait, batch.read_at, node, now);
-                }
-            }
-            self.arm_tripped(wait, covered, elapsed, node, now);
+            let covered_ms = self.judge_due(wait, node, now);
+            self.arm_tripped(wait, covered_ms, elapsed, node, now);
         }
         self.arm_limits(elapsed, now);
         if now - self.tidied_at >= SECOND {
@@ -122,7 +117,7 @@ impl Guard {
     pub fn take_reports(&mut self, limit: usize, now: i64) -> Vec<Report> {
         let mut rules = Vec::from_iter(self.ended.iter_mut().chain(&mut self.armed));
         rules.sort_by_key(|armed| armed.reported_at);
-        let due = rules.into_iter().filter_map(|armed| armed.take_report(&self.known.settings, now));
+        let due = rules.into_iter().filter_map(|armed| armed.take_report(&self.knowledge.settings, now));
         let reports = Vec::from_iter(due.take(limit));
         self.ended.retain(|armed| armed.final_reports < FINAL_REPORTS);
         reports
@@ -130,21 +125,33 @@ impl Guard {
 
     /// Yields the reasons why recent floods had no defence, and why a defence may drop clients.
     pub fn warnings(&self) -> impl Iterator<Item = Warning> {
-        self.known.signs.warnings().chain(self.armed.iter().filter_map(|armed| armed.warning))
+        self.knowledge.signs.warnings().chain(self.armed.iter().filter_map(|armed| armed.warning))
+    }
+
+    /// Judges the samples whose wait is over. Returns the time in which they arrived.
+    fn judge_due(&mut self, wait: Wait, node: &dyn Node, now: i64) -> i64 {
+        let mut covered_ms = 0;
+        while let Some(batch) = self.waiting.next_due(wait, now) {
+            covered_ms += batch.elapsed;
+            for waiter in batch.waiters {
+                self.judge(waiter, wait, batch.read_at, node, now);
+            }
+        }
+        covered_ms
     }
 
     fn follow_rules(&mut self, node: &dyn Node, elapsed: i64, now: i64) {
-        let hold_down = i64::try_from(self.known.settings.hold_down_ms).unwrap_or(i64::MAX);
-        let settings_of = |armed: &Armed| {
+        let hold_down_ms = i64::try_from(self.knowledge.settings.hold_down_ms).unwrap_or(i64::MAX);
+        let data_plane_settings = |armed: &Armed| {
             (armed.has_trickle, armed.truncated, armed.passed_lengths.clone(), armed.passes_stubs)
         };
         let mut endings = Vec::new();
         for armed in &mut self.armed {
-            let before = settings_of(armed);
-            let own_ending = armed.tick(node, hold_down, elapsed, now);
-            self.has_changed |= settings_of(armed) != before;
+            let before = data_plane_settings(armed);
+            let own_ending = armed.tick(node, hold_down_ms, elapsed, now);
+            self.has_changed |= data_plane_settings(armed) != before;
             let defence = self.defences.against(armed.rule.traffic);
-            let ending = defence.and_then(|defence| defence.check(armed, &mut self.known, node, now));
+            let ending = defence.and_then(|defence| defence.check(armed, &mut self.knowledge, node, now));
             endings.push(ending.or(own_ending));
         }
         self.end(endings, now);
@@ -153,28 +160,29 @@ impl Guard {
     /// Arms or proposes a rule, or renews its proposal. Returns false if it does none of that.
     fn arm(&mut self, mut armed: Armed, now: i64) -> bool {
         let rule = armed.rule;
-        if let Some(known) = self.armed.iter_mut().find(|armed| armed.rule == rule) {
-            self.has_changed |= !known.is_proposed && !armed.banned.is_subset(&known.banned);
-            known.renew(armed, now);
-            known.is_proposed = !is_enforced(known, &self.known);
-            return known.is_proposed || !known.banned.is_empty();
+        if let Some(existing) = self.armed.iter_mut().find(|existing| existing.rule == rule) {
+            let bans_more = !armed.banned.is_subset(&existing.banned);
+            self.has_changed |= !existing.is_proposed && bans_more;
+            existing.renew(armed, now);
+            existing.is_proposed = !is_enforced(existing, &self.knowledge);
+            return existing.is_proposed || !existing.banned.is_empty();
         }
         let alike = self.armed.iter().filter(|armed| armed.rule.is_capacity() == rule.is_capacity());
         let room = if rule.is_capacity() { MAX_LIMITS } else { MAX_RULES };
-        if !self.known.allows(&rule) || alike.count() >= room {
+        if !self.knowledge.allows(&rule) || alike.count() >= room {
             return false;
         }
-        armed.threshold = self.known.threshold_of(&rule);
-        armed.is_proposed = !is_enforced(&armed, &self.known);
+        armed.threshold = self.knowledge.threshold_of(&rule);
+        armed.is_proposed = !is_enforced(&armed, &self.knowledge);
         armed.regulars_per_second =
-            self.limits.allowance_of_regulars(&rule.new_flows(), &self.known.settings);
+            self.limits.allowance_of_regulars(&rule.new_flows(), &self.knowledge.settings);
         self.armed.push(armed);
         self.has_changed = true;
         true
     }
 
     fn arm_limits(&mut self, elapsed: i64, now: i64) {
-        for armed in self.limits.tick(&mut self.armed, &self.known.settings, elapsed, now) {
+        for armed in self.limits.tick(&mut self.armed, &self.knowledge.settings, elapsed, now) {
             let is_guess = armed
                 .limit
                 .as_ref()
@@ -192,54 +200,55 @@ impl Guard {
     }
 
     fn find_open_ports(&mut self, node: &dyn Node, now: i64) {
-        let endings = self.defences.no_receiver.update(&self.armed, &self.known, node);
+        let endings = self.defences.no_receiver.update(&self.armed, &self.knowledge, node);
         self.end(endings, now);
     }
 
     /// `endings` is empty, or has one element for each armed rule.
     fn end(&mut self, endings: Vec<Option<Ending>>, now: i64) {
-        for (mut armed, ending) in std::mem::take(&mut self.armed)
-            .into_iter()
-            .zip(endings.into_iter().chain(std::iter::repeat(None)))
-        {
-            let Some(ending) = ending else {
-                self.armed.push(armed);
-                continue;
-            };
-            self.has_changed = true;
-            if armed.is_trial() {
-                self.known.signs.confirm(Sign::NeedsNoTruncation(armed.rule.target.addr()), now);
-                continue;
-            }
-            if ending == Ending::Lifted {
-                self.known.mistakes.insert(armed.rule, now);
-            }
-            armed.end(ending, now);
-            if !armed.is_doubt() && armed.is_worth_reporting(&self.known.settings) {
-                self.ended.push(armed);
+        let mut endings = endings.into_iter();
+        for armed in std::mem::take(&mut self.armed) {
+            match endings.next().flatten() {
+                Some(ending) => self.end_rule(armed, ending, now),
+                None => self.armed.push(armed),
             }
         }
         self.ended.drain(..self.ended.len().saturating_sub(MAX_RULES));
     }
 
+    fn end_rule(&mut self, mut armed: Armed, ending: Ending, now: i64) {
+        self.has_changed = true;
+        if armed.is_trial() {
+            self.knowledge.signs.confirm(Sign::NeedsNoTruncation(armed.rule.target.addr()), now);
+            return;
+        }
+        if ending == Ending::Lifted {
+            self.knowledge.mistakes.insert(armed.rule, now);
+        }
+        armed.end(ending, now);
+        if !armed.is_doubt() && armed.is_worth_reporting(&self.knowledge.settings) {
+            self.ended.push(armed);
+        }
+    }
+
     fn tidy(&mut self, node: &dyn Node, now: i64) {
         self.tidied_at = now;
-        self.known.signs.expire(now);
-        self.known.senders.expire(now);
+        self.knowledge.signs.expire(now);
+        self.knowledge.senders.expire(now);
         for defence in self.defences.all() {
-            defence.tidy(&mut self.known, node, now);
+            defence.tidy(&mut self.knowledge, node, now);
         }
         self.excesses.forget_idle(now);
-        self.known.mistakes.retain(|_, at| now - *at < TUNING.probation_ms);
+        self.knowledge.mistakes.retain(|_, lifted_at| now - *lifted_at < TUNING.probation_ms);
         self.find_open_ports(node, now);
         self.armed.iter_mut().for_each(Armed::spare_regulars);
         self.has_changed |= !self.armed.is_empty();
     }
 }
 
-fn is_enforced(armed: &Armed, known: &Knowledge) -> bool {
+fn is_enforced(armed: &Armed, knowledge: &Knowledge) -> bool {
     match &armed.limit {
         Some(limit) => limit.is_enforced(),
-        None => known.enforces(&armed.rule),
+        None => knowledge.enforces(&armed.rule),
     }
 }

@@ -1,4 +1,4 @@
-//! The settings of one guard, and what it has learned about the node. All defences share it.
+//! The settings of one guard, and the facts that it has learned about the node. All defences share them.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -9,7 +9,7 @@ use sluice_abi::armed_flags::{CLOSED_PORTS, TRUNCATES};
 use sluice_plan::protocol::{TCP, UDP};
 use sluice_plan::{Standby, StandbyDefence};
 
-use super::limits::Planned;
+use super::limit::Planned;
 use super::node::{Node, NodeSample};
 use super::requests::Requests;
 use super::rule::Rule;
@@ -22,7 +22,7 @@ use crate::mine::{Packet, Reaction};
 #[derive(Default)]
 pub(super) struct Knowledge {
     pub settings: Standby,
-    /// Has only the targets.
+    /// A detector's settings, of which only the targets are set.
     pub targets: Settings,
     pub signs: Signs,
     pub senders: Senders,
@@ -49,10 +49,11 @@ impl Knowledge {
         Some(Rule { target: self.targets.nets_of(packet.destination())?.whole, traffic })
     }
 
+    /// Returns the number by which the leader has divided the threshold for this target.
     pub fn divisor(&self, target: IpNet) -> u32 {
         let lowered = self.settings.guard.lowered.iter();
-        let own = lowered.filter(|(net, _)| net.contains(&target) || target.contains(net));
-        own.map(|(_, divisor)| *divisor).fold(1, u32::max)
+        let overlapping = lowered.filter(|(net, _)| net.contains(&target) || target.contains(net));
+        overlapping.map(|(_, divisor)| *divisor).fold(1, u32::max)
     }
 
     pub fn allows(&self, rule: &Rule) -> bool {
@@ -94,12 +95,12 @@ impl Knowledge {
     }
 
     pub fn is_never_dropped(&self, packet: &Packet, node: &dyn Node) -> bool {
-        let (source, settings) = (packet.source(), &self.settings);
-        settings.never_drop.iter().any(|net| net.contains(&source))
-            || settings.exempt_sets.iter().any(|set| node.is_in_set(set, source))
+        let source = packet.source();
+        self.settings.never_drop.iter().any(|net| net.contains(&source))
+            || self.settings.exempt_sets.iter().any(|set| node.is_in_set(set, source))
     }
 
-    /// Exempt are the sources that no rule drops, and the traffic whose mitigation a user has rejected.
+    /// Whether no rule drops the packet's source, or a user has rejected the mitigation of its traffic.
     pub fn is_exempt(&self, packet: &Packet, node: &dyn Node) -> bool {
         self.is_never_dropped(packet, node)
             || self.settings.rejections.iter().any(|rejection| {
@@ -108,7 +109,9 @@ impl Knowledge {
     }
 
     pub fn has_receiver(&self, address: IpAddr, port: u16) -> bool {
-        [Sign::Serves, Sign::Receives, Sign::Listened].iter().any(|sign| self.signs.has(sign(address, port)))
+        self.signs.has(Sign::Serves(address, port))
+            || self.signs.has(Sign::Receives(address, port))
+            || self.signs.has(Sign::Listened(address, port))
     }
 
     pub fn learn(&mut self, packet: &Packet, reaction: Reaction, now: i64) {

@@ -6,7 +6,7 @@ use crate::detect::{Interval, Meter, Rate};
 use crate::tuning::TUNING;
 
 /// The rules stay while their flood pauses for at most this long.
-const PAUSE: i64 = 5_000;
+const MAX_PAUSE_MS: i64 = 5_000;
 
 /// It covers all mitigations of the node, because they share their deadline.
 #[derive(Default)]
@@ -26,20 +26,24 @@ impl LeaderRules {
         elapsed: i64,
         now: i64,
     ) -> bool {
-        let with = |treatment| samples.iter().filter(move |sample| sample.treatment == treatment);
-        let (interval, mut load) = (Interval::of(elapsed), 0.0);
-        for sample in with(Treatment::DroppedByMitigation) {
+        let samples_with = |treatment| samples.iter().filter(move |sample| sample.treatment == treatment);
+        let interval = Interval::of(elapsed);
+        let mut load = 0.0;
+        for sample in samples_with(Treatment::DroppedByMitigation) {
             self.dropped.add(sample.rate.into(), sample.captured.length);
             load += sample.load(threshold);
         }
         self.dropped.tick(interval);
         if load > TUNING.release_share * interval.seconds {
-            with(Treatment::Trickled).for_each(|sample| self.trickle.add(sample, false, now));
+            for sample in samples_with(Treatment::Trickled) {
+                self.trickle.add(sample, false, now);
+            }
         }
         self.trickle.poll(node, now);
         if self.dropped.rate.exceeds(threshold.scaled(TUNING.release_share)) {
             self.flooded_at = Some(now);
         }
-        self.flooded_at.is_some_and(|at| now - at <= PAUSE) && !self.trickle.is_accepted()
+        self.flooded_at.is_some_and(|flooded_at| now - flooded_at <= MAX_PAUSE_MS)
+            && !self.trickle.is_accepted()
     }
 }

@@ -5,9 +5,6 @@
 //!                    └─ Usual: the rate in quiet times, which stands in for a missing capacity
 //! ```
 
-mod breakdown;
-mod limit;
-mod planned;
 mod service;
 mod usual;
 mod window;
@@ -19,16 +16,14 @@ use sluice_plan::protocol::{TCP, UDP};
 use sluice_plan::{Load, Standby};
 
 use super::armed::Armed;
+use super::limit::Planned;
 use super::node::{Node, NodeSample, Treatment};
 use super::rule::Rule;
 use crate::mine::{Field, Fragment, PSH, RST, Reaction, SYN};
-pub use breakdown::{Breakdown, HeavySource, source_of};
-pub use limit::{Limit, Origin};
-pub(super) use planned::Planned;
 use service::Service;
 use usual::Usual;
 
-/// The limits that one protection can have on a node.
+/// The number of limits that one protection can have on a node.
 pub(super) const MAX_LIMITS: usize = 1_024;
 
 #[derive(Default)]
@@ -105,7 +100,7 @@ impl Limits {
 
     pub fn add(&mut self, rule: Rule, sample: &NodeSample, settings: &Standby, arrived: i64) {
         let counted_at = self.interval_start;
-        if let Some(service) = self.follow(rule, settings, arrived) {
+        if let Some(service) = self.service_of(rule, settings, arrived) {
             service.add(sample, settings, counted_at, arrived);
         }
     }
@@ -113,7 +108,7 @@ impl Limits {
     /// Takes a SYN that the node has answered. Its port is a service, even if the client is too far away for its handshake to count.
     pub fn note_listener(&mut self, syn: &NodeSample, settings: &Standby, arrived: i64) {
         if let Some(rule) = Rule::for_service(&syn.packet, Load::NewFlows) {
-            self.follow(rule, settings, arrived);
+            self.service_of(rule, settings, arrived);
         }
     }
 
@@ -121,15 +116,15 @@ impl Limits {
     pub fn tick(&mut self, armed: &mut [Armed], settings: &Standby, elapsed: i64, now: i64) -> Vec<Armed> {
         let enforced = armed.iter_mut().filter(|armed| armed.limit.is_some() && !armed.is_proposed);
         let mut enforced: BTreeMap<Rule, &mut Armed> = enforced.map(|armed| (armed.rule, armed)).collect();
-        let mut wanted = Vec::new();
+        let mut needed = Vec::new();
         self.services.retain(|rule, service| {
             match enforced.get_mut(rule) {
                 Some(armed) => service.follow_limit(armed, elapsed, now),
-                None => wanted.extend(service.watch(*rule, settings, elapsed, now)),
+                None => needed.extend(service.watch(*rule, settings, elapsed, now)),
             }
             !service.is_idle(now)
         });
-        wanted
+        needed
     }
 
     /// Returns the new flows per second that a service's regulars may open during a flood.
@@ -138,8 +133,8 @@ impl Limits {
         unusual.max(settings.packets_per_second)
     }
 
-    /// Returns `None` if a new service has no room.
-    fn follow(&mut self, rule: Rule, settings: &Standby, arrived: i64) -> Option<&mut Service> {
+    /// Returns the rule's service, which it adds if necessary. Returns `None` if a new service has no room.
+    fn service_of(&mut self, rule: Rule, settings: &Standby, arrived: i64) -> Option<&mut Service> {
         if !self.services.contains_key(&rule) {
             let planned = Planned::of(&rule, settings);
             // Services without a capacity leave room for those with one.
@@ -150,7 +145,10 @@ impl Limits {
             let usual = match self.services.get(&rule.new_flows()) {
                 // The node has watched the port, and has seen no request so far.
                 Some(new_flows) => new_flows.usual.without_traffic(),
-                None => Usual::new(self.age_ms - (self.interval_start - arrived).max(0)),
+                None => {
+                    let waited_ms = (self.interval_start - arrived).max(0);
+                    Usual::new(self.age_ms - waited_ms)
+                }
             };
             self.services.insert(rule, Service::new(planned, usual));
         }

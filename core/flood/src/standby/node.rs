@@ -34,12 +34,16 @@ pub trait Node {
 
     /// Whether the node has given this UDP packet another destination. Returns `None` if it cannot know.
     fn is_translated(&self, packet: &Packet) -> Option<bool>;
+
     /// Returns how long before the sample its source has proved its address over TCP, or `None` if the source is not trusted.
     fn trust_age(&self, sample: &NodeSample) -> Option<i64>;
+
     /// Returns the time since the node last sent from this UDP port, or `None` if it cannot know.
     fn silence_of(&self, port: u16) -> Option<i64>;
+
     /// Whether TCP port 53 of the address accepts the node's own connections. It may block for a moment.
     fn serves_dns_over_tcp(&self, address: IpAddr) -> bool;
+
     /// Whether a client has connected to TCP port 53 of the address in the last few seconds.
     fn has_dns_over_tcp_clients(&self, address: IpAddr) -> bool;
 }
@@ -78,8 +82,8 @@ pub enum Treatment {
 impl NodeSample {
     /// Returns the seconds of traffic at the threshold that the sample stands for.
     pub(super) fn load(&self, threshold: Rate) -> f64 {
-        let own = Rate::of(self.rate.into(), self.captured.length);
-        (own.packets_per_second / threshold.packets_per_second)
-            .max(own.bits_per_second / threshold.bits_per_second)
+        let volume = Rate::of(self.rate.into(), self.captured.length);
+        (volume.packets_per_second / threshold.packets_per_second)
+            .max(volume.bits_per_second / threshold.bits_per_second)
     }
 }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use sluice_plan::FlowLimit;
 
-use super::limits::Breakdown;
+use super::limit::Breakdown;
 use super::rule::Rule;
 use crate::detect::{CapturedPacket, Rate, hex_packets};
 use crate::mine::{MAX_SPARED, Packet, Pattern, ReactionCounts};
@@ -19,7 +19,7 @@ pub struct Report {
     /// The protection's uid.
     pub protection: String,
     pub rule: Rule,
-    /// Tells apart the times at which the node has armed the same rule.
+    /// Distinguishes the times at which the node has armed the same rule.
     pub id: i64,
     pub armed_ms_ago: u32,
     pub ended_ms_ago: Option<u32>,

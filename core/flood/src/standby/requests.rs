@@ -10,54 +10,82 @@ use crate::mine::{Packet, speaks_protocol};
 use crate::tuning::TUNING;
 
 const MAX_SERVICES: usize = 256;
+/// A service keeps this many requests, with at least [`MIN_SPACING_MS`] between them. They then span about eight seconds or more.
+const KEPT_REQUESTS: usize = 32;
+const MIN_SPACING_MS: i64 = 250;
+/// A request counts as usual if it arrived more than this long before the flood.
+const FLOOD_MARGIN_MS: i64 = 100;
+/// The lengths tell a flood from a crowd if a crowd would show them with less than this probability.
+const MAX_CHANCE: f64 = 1e-3;
 
-/// The samples of each address and port, with their arrival. They span at least eight seconds.
+/// By address and port.
 #[derive(Default)]
-pub(super) struct Requests(HashMap<(IpAddr, u16), VecDeque<(NodeSample, i64)>>);
+pub(super) struct Requests(HashMap<(IpAddr, u16), VecDeque<Request>>);
+
+struct Request {
+    sample: NodeSample,
+    arrived: i64,
+}
 
 impl Requests {
     pub fn add(&mut self, sample: &NodeSample, port: u16, arrived: i64) {
-        let kept = self.0.entry((sample.packet.destination(), port)).or_default();
-        if kept.back().is_none_or(|(_, at)| arrived - at >= 250) {
-            kept.push_back((sample.clone(), arrived));
-            kept.drain(..kept.len().saturating_sub(32));
+        let requests = self.0.entry((sample.packet.destination(), port)).or_default();
+        if requests.back().is_none_or(|last| arrived - last.arrived >= MIN_SPACING_MS) {
+            requests.push_back(Request { sample: sample.clone(), arrived });
+            requests.drain(..requests.len().saturating_sub(KEPT_REQUESTS));
         }
         if self.0.len() > MAX_SERVICES {
-            let least_used = self.0.iter().min_by_key(|(_, kept)| kept.back().map(|(_, at)| *at));
-            least_used.map(|(key, _)| *key).and_then(|key| self.0.remove(&key));
+            self.forget_least_recent_service();
+        }
+    }
+
+    fn forget_least_recent_service(&mut self) {
+        let least_recent = self.0.iter().min_by_key(|(_, requests)| requests.back().map(|last| last.arrived));
+        if let Some((&service, _)) = least_recent {
+            self.0.remove(&service);
         }
     }
 
     /// Returns the requests to the proposal's service from before its flood.
-    pub fn before(&self, Proposal { rule, began, .. }: &Proposal) -> Vec<&NodeSample> {
-        let kept = rule.traffic.port().and_then(|port| self.0.get(&(rule.target.addr(), port)));
-        kept.into_iter().flatten().filter(|(_, at)| at + 100 < *began).map(|(sample, _)| sample).collect()
+    fn usual_requests(&self, proposal: &Proposal) -> Vec<&Packet> {
+        let Some(port) = proposal.rule.traffic.port() else { return Vec::new() };
+        let Some(requests) = self.0.get(&(proposal.rule.target.addr(), port)) else { return Vec::new() };
+        let before_flood =
+            requests.iter().filter(|request| request.arrived + FLOOD_MARGIN_MS < proposal.began);
+        before_flood.map(|request| &request.sample.packet).collect()
     }
 
-    /// Returns the lengths of those requests, if few packets of the flood have them.
+    /// Returns the lengths of the usual requests, if few packets of the flood have them.
     pub fn rare_lengths(&self, proposal: &Proposal) -> Option<Range<u16>> {
-        let (lengths, share) = self.lengths(proposal)?;
+        let (lengths, share) = lengths_of(&self.usual_requests(proposal), proposal)?;
         (share <= TUNING.leak_share).then_some(lengths)
     }
 
     /// Whether the flood clearly is no crowd of the service's clients.
     pub fn differs(&self, proposal: &Proposal) -> bool {
-        let usual: Vec<&Packet> = self.before(proposal).into_iter().map(|one| &one.packet).collect();
-        // This bounds the chance that so many of a crowd's requests span the lengths of so small a share of it.
-        let chance =
-            |share: f64| usual.len() as f64 * share.max(TUNING.leak_share).powi(usual.len() as i32 - 1);
-        self.lengths(proposal)
-            .is_some_and(|(_, share)| share < 1.0 - TUNING.false_positive_share && chance(share) < 1e-3)
-            || (usual.len() >= TUNING.min_samples / 2
-                && speaks_protocol(&usual, &usual)
-                && !speaks_protocol(&proposal.packets(), &usual))
+        let usual = self.usual_requests(proposal);
+        differs_in_length(&usual, proposal) || differs_in_protocol(&usual, proposal)
     }
+}
 
-    /// Also returns the share of the flood that has these lengths.
-    fn lengths(&self, proposal: &Proposal) -> Option<(Range<u16>, f64)> {
-        let usual = self.before(proposal).into_iter().map(|one| one.packet.length);
-        let lengths = usual.clone().min()?..usual.max()?.saturating_add(1);
-        let within = proposal.samples.iter().filter(|one| lengths.contains(&one.packet.length)).count();
-        Some((lengths, within as f64 / proposal.samples.len() as f64))
-    }
+fn differs_in_length(usual: &[&Packet], proposal: &Proposal) -> bool {
+    let Some((_, share)) = lengths_of(usual, proposal) else { return false };
+    // This bounds the chance that so many of a crowd's requests span the lengths of so small a share of it.
+    let chance = usual.len() as f64 * share.max(TUNING.leak_share).powi(usual.len() as i32 - 1);
+    share < 1.0 - TUNING.false_positive_share && chance < MAX_CHANCE
+}
+
+/// Whether the usual requests share constant bytes that the flood lacks.
+fn differs_in_protocol(usual: &[&Packet], proposal: &Proposal) -> bool {
+    let has_protocol = usual.len() >= TUNING.min_samples / 2 && speaks_protocol(usual, usual);
+    has_protocol && !speaks_protocol(&proposal.packets(), usual)
+}
+
+/// Returns the range of the usual requests' lengths, and the share of the flood that has such a length.
+fn lengths_of(usual: &[&Packet], proposal: &Proposal) -> Option<(Range<u16>, f64)> {
+    let shortest = usual.iter().map(|packet| packet.length).min()?;
+    let longest = usual.iter().map(|packet| packet.length).max()?;
+    let lengths = shortest..longest.saturating_add(1);
+    let within = proposal.samples.iter().filter(|sample| lengths.contains(&sample.packet.length)).count();
+    Some((lengths, within as f64 / proposal.samples.len() as f64))
 }

@@ -11,12 +11,16 @@ use sluice_policy::pattern::Connection;
 
 use super::traffic::{Traffic, class_of};
 use crate::mine::{
-    ACK, Condition, Conditions, Field, Fragment, PSH, Packet, Pattern, RST, ReactionCounts, SYN,
+    ACK, Condition, Conditions, ECHO_REQUEST, ECHO_REQUEST_V6, Field, Fragment, PSH, Packet, Pattern, RST,
+    ReactionCounts, SYN,
 };
+
+/// During a flood, echo requests pass at the threshold divided by this number.
+const ECHO_LIMIT_DIVISOR: u64 = 50;
 
 /// Returns the echo requests per second that pass during a flood, for a threshold in packets per second.
 pub fn echo_limit(threshold: u64) -> u64 {
-    (threshold / 50).max(1)
+    (threshold / ECHO_LIMIT_DIVISOR).max(1)
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -79,7 +83,7 @@ impl Rule {
         let ports = rejection.destination_port.zip(self.traffic.port());
         self.overlaps(&rejection.target)
             && rejection.protocol.is_none_or(|protocol| protocol == self.protocol())
-            && ports.is_none_or(|(rejected, own)| rejected == own)
+            && ports.is_none_or(|(rejected, rule_port)| rejected == rule_port)
     }
 
     /// Whether the rule tests the packet, if its flow is unknown. A rule for closed ports also leaves out the open ones. A capacity
@@ -93,8 +97,10 @@ impl Rule {
         let port = packet.destination_port();
         packet.protocol() == self.protocol()
             && class_of(packet) == Some(description.class)
-            && description.port.is_none_or(|own| port == Some(own))
-            && description.source_port.is_none_or(|own| source_port == Some(own) && port != source_port)
+            && description.port.is_none_or(|rule_port| port == Some(rule_port))
+            && description
+                .source_port
+                .is_none_or(|rule_port| source_port == Some(rule_port) && port != source_port)
     }
 
     pub(super) fn overlaps(&self, net: &IpNet) -> bool {
@@ -127,7 +133,7 @@ impl Rule {
 
     fn condition_of_class(&self) -> Option<Condition> {
         let flags = |mask, value: u8| Condition::equal(Field::TcpFlags(mask), value);
-        let echo_type: u16 = if self.target.addr().is_ipv4() { 8 } else { 128 };
+        let echo_type = if self.target.addr().is_ipv4() { ECHO_REQUEST } else { ECHO_REQUEST_V6 };
         match self.traffic.description().class {
             packet_class::SYN => Some(flags(SYN | ACK | RST, SYN)),
             packet_class::SYN_ACK => Some(flags(SYN | ACK, SYN | ACK)),

@@ -7,7 +7,9 @@ use crate::mine::Packet;
 
 const CAPACITY: usize = 16_384;
 /// One sighting may be a collision in the flow table.
-const ENOUGH: u8 = 3;
+const MIN_SIGHTINGS: u8 = 3;
+/// A sign counts as rare once it has not been seen for its lifetime divided by this number.
+const RARE_LIFETIME_DIVISOR: i64 = 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Sign {
@@ -48,7 +50,7 @@ impl Sign {
         Sign::Rejects(packet.destination(), packet.protocol(), packet.destination_port())
     }
 
-    fn lifetime(self) -> i64 {
+    fn lifetime_ms(self) -> i64 {
         match self {
             Sign::Sends(_) | Sign::Accepts(..) | Sign::Serves(..) | Sign::IsSlow(..) => 600_000,
             Sign::BlocksDnsOverTcp(_) | Sign::IsTranslated(_) | Sign::CannotTruncate(_) => 600_000,
@@ -60,21 +62,29 @@ impl Sign {
     }
 }
 
-/// The number of sightings of each sign, and the time of the last.
 #[derive(Default)]
-pub(super) struct Signs(HashMap<Sign, (u8, i64)>);
+pub(super) struct Signs(HashMap<Sign, Sightings>);
+
+#[derive(Default)]
+struct Sightings {
+    count: u8,
+    last_at: i64,
+}
 
 impl Signs {
     pub fn see(&mut self, sign: Sign, now: i64) {
         if self.0.len() < CAPACITY || self.0.contains_key(&sign) {
-            let (sightings, at) = self.0.entry(sign).or_default();
-            (*sightings, *at) = (sightings.saturating_add(1), now);
+            let sightings = self.0.entry(sign).or_default();
+            sightings.count = sightings.count.saturating_add(1);
+            sightings.last_at = now;
         }
     }
 
     /// Notes a sign that needs no further sighting.
     pub fn confirm(&mut self, sign: Sign, now: i64) {
-        (0..ENOUGH).for_each(|_| self.see(sign, now));
+        for _ in 0..MIN_SIGHTINGS {
+            self.see(sign, now);
+        }
     }
 
     pub fn forget(&mut self, sign: Sign) {
@@ -82,7 +92,7 @@ impl Signs {
     }
 
     pub fn has(&self, sign: Sign) -> bool {
-        self.0.get(&sign).is_some_and(|(sightings, _)| *sightings >= ENOUGH)
+        self.0.get(&sign).is_some_and(|sightings| sightings.count >= MIN_SIGHTINGS)
     }
 
     /// Yields the UDP ports that have a receiver at any address.
@@ -106,12 +116,13 @@ impl Signs {
     /// A resolver's own requests leave a sign at every port. In a crowded table, the rarely seen ones therefore make room.
     pub fn expire(&mut self, now: i64) {
         let is_crowded = self.0.len() > CAPACITY / 2;
-        self.0.retain(|sign, (sightings, at)| {
-            let is_rare = *sightings < ENOUGH || now - *at > sign.lifetime() / 10;
-            now - *at < sign.lifetime()
-                && !(is_crowded
-                    && is_rare
-                    && matches!(sign, Sign::Accepts(..) | Sign::Serves(..) | Sign::Sends(_)))
+        self.0.retain(|sign, sightings| {
+            let age_ms = now - sightings.last_at;
+            let is_rare =
+                sightings.count < MIN_SIGHTINGS || age_ms > sign.lifetime_ms() / RARE_LIFETIME_DIVISOR;
+            let is_dispensable =
+                is_rare && matches!(sign, Sign::Accepts(..) | Sign::Serves(..) | Sign::Sends(_));
+            age_ms < sign.lifetime_ms() && !(is_crowded && is_dispensable)
         });
     }
 }

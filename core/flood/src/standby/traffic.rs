@@ -38,7 +38,7 @@ pub enum Traffic {
     Junk {
         port: u16,
     },
-    /// The same from a few sources that are no clients.
+    /// Junk from a few sources that are no clients.
     HeavySources {
         port: u16,
     },
@@ -81,8 +81,9 @@ pub struct Description {
     pub class: u8,
     pub port: Option<u16>,
     pub source_port: Option<u16>,
-    /// One of [`sluice_abi::armed_action`], and bits of [`sluice_abi::armed_flags`].
+    /// One of [`sluice_abi::armed_action`].
     pub action: u32,
+    /// Bits of [`sluice_abi::armed_flags`].
     pub flags: u32,
 }
 
@@ -91,14 +92,14 @@ impl Traffic {
         let tcp = |vector, switch, class, action| Description::new(vector, switch, TCP, class, action);
         let udp = |vector, switch, action| Description::new(vector, switch, UDP, OTHER, action);
         match self {
-            Traffic::Syns { port } => tcp("syn-challenge", SynChallenge, SYN, CHALLENGE).at(port),
+            Traffic::Syns { port } => tcp("syn-challenge", SynChallenge, SYN, CHALLENGE).at_port(port),
             Traffic::SynAcks => tcp("unrequested-syn-ack", OutOfStateTcp, SYN_ACK, DROP_UNREQUESTED),
             Traffic::Segments { port } => {
-                tcp("out-of-state-tcp", OutOfStateTcp, SEGMENT, DROP_UNKNOWN).at(port)
+                tcp("out-of-state-tcp", OutOfStateTcp, SEGMENT, DROP_UNKNOWN).at_port(port)
             }
             Traffic::Replies { source_port } => Description {
                 source_port,
-                ..udp("unrequested-udp", UnrequestedUdp, DROP_UNREQUESTED).with(DIFFERENT_PORTS)
+                ..udp("unrequested-udp", UnrequestedUdp, DROP_UNREQUESTED).with_flags(DIFFERENT_PORTS)
             },
             Traffic::Fragments => Description::new(
                 "unrequested-fragments",
@@ -107,33 +108,33 @@ impl Traffic {
                 LATER_FRAGMENT,
                 DROP_UNREQUESTED,
             ),
-            Traffic::Junk { port } => {
-                udp("unknown-udp", UnrequestedUdp, DROP_UNKNOWN).at(port).with(SPARES_REGULARS | SLOW_TRICKLE)
-            }
+            Traffic::Junk { port } => udp("unknown-udp", UnrequestedUdp, DROP_UNKNOWN)
+                .at_port(port)
+                .with_flags(SPARES_REGULARS | SLOW_TRICKLE),
             Traffic::HeavySources { port } => udp("heavy-sources", HeavySources, DROP_UNREQUESTED)
-                .at(port)
-                .with(LISTED_SOURCES | SPARES_REGULARS | SLOW_TRICKLE),
+                .at_port(port)
+                .with_flags(LISTED_SOURCES | SPARES_REGULARS | SLOW_TRICKLE),
             Traffic::Queries => udp("dns-truncation", DnsTruncation, DROP_UNKNOWN)
-                .at(DNS_PORT)
-                .with(TRUNCATES | SPARES_REGULARS),
+                .at_port(DNS_PORT)
+                .with_flags(TRUNCATES | SPARES_REGULARS),
             // Among many ports, the node may overlook a receiver. Its clients then get in with their retry.
             Traffic::ClosedPorts { port: None } => {
-                udp("no-receiver", NoReceiver, DROP_UNKNOWN).with(CLOSED_PORTS)
+                udp("no-receiver", NoReceiver, DROP_UNKNOWN).with_flags(CLOSED_PORTS)
             }
-            Traffic::ClosedPorts { port } => udp("no-receiver", NoReceiver, DROP_UNREQUESTED).at(port),
+            Traffic::ClosedPorts { port } => udp("no-receiver", NoReceiver, DROP_UNREQUESTED).at_port(port),
             Traffic::EchoRequests => Description::new("echo-limit", EchoLimit, ICMP, ECHO_REQUEST, LIMIT),
             Traffic::Protocol(protocol) => {
                 Description::new("no-receiver", NoReceiver, protocol, OTHER, DROP_UNREQUESTED)
             }
             Traffic::NewFlows { protocol, port } => {
                 let class = if protocol == TCP { SYN } else { OTHER };
-                Description::new("new-flows", Capacity, protocol, class, CAPACITY).at(port)
+                Description::new("new-flows", Capacity, protocol, class, CAPACITY).at_port(port)
             }
             Traffic::Requests { protocol, port } => {
-                Description::new(REQUESTS_VECTOR, Capacity, protocol, REQUEST, CAPACITY).at(port)
+                Description::new(REQUESTS_VECTOR, Capacity, protocol, REQUEST, CAPACITY).at_port(port)
             }
             Traffic::FairShare { protocol, port } => {
-                Description::new("heavy-sources", HeavySources, protocol, OTHER, LIMIT).at(port)
+                Description::new("heavy-sources", HeavySources, protocol, OTHER, LIMIT).at_port(port)
             }
         }
     }
@@ -154,11 +155,11 @@ impl Description {
         Description { vector, switch, protocol, class, port: None, source_port: None, action, flags: 0 }
     }
 
-    fn at(self, port: impl Into<Option<u16>>) -> Description {
+    fn at_port(self, port: impl Into<Option<u16>>) -> Description {
         Description { port: port.into(), ..self }
     }
 
-    fn with(self, flags: u32) -> Description {
+    fn with_flags(self, flags: u32) -> Description {
         Description { flags, ..self }
     }
 
@@ -169,8 +170,6 @@ impl Description {
 
 /// Returns the packet's [`packet_class`], or `None` if no rule can match it.
 pub(super) fn class_of(packet: &Packet) -> Option<u8> {
-    const ECHO_TYPE: u32 = 8;
-    const ECHO_TYPE_V6: u32 = 128;
     let is_later_fragment = packet.fragment == Fragment::Later;
     match packet.protocol() {
         UDP if is_later_fragment => Some(LATER_FRAGMENT),
@@ -178,7 +177,7 @@ pub(super) fn class_of(packet: &Packet) -> Option<u8> {
         UDP => packet.destination_port().map(|_| OTHER),
         TCP => Field::TcpFlags(mine::SYN | mine::RST | mine::ACK).read(packet).map(packet_class::of_tcp),
         protocol @ (ICMP | ICMPV6) => {
-            let echo_type = if protocol == ICMP { ECHO_TYPE } else { ECHO_TYPE_V6 };
+            let echo_type = if protocol == ICMP { mine::ECHO_REQUEST } else { mine::ECHO_REQUEST_V6 };
             let type_and_code = Field::Icmp.read(packet)?;
             (type_and_code >> 8 == echo_type).then_some(ECHO_REQUEST)
         }

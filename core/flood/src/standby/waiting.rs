@@ -38,7 +38,7 @@ pub(super) struct Waiter {
     pub sample: NodeSample,
     /// The rule of the excess to which it adds if the node ignores it. `None` if the guard only learns from it.
     pub wide: Option<Rule>,
-    /// For junk, when its port had last sent as the sample arrived.
+    /// For junk, the time at which its port had last sent before the sample arrived.
     pub sent_at: i64,
 }
 
@@ -57,9 +57,9 @@ pub(super) struct Waiting([VecDeque<Batch>; Wait::ALL.len()]);
 impl Waiting {
     /// Starts the batches of an interval. An empty batch still accounts for its time.
     pub fn begin(&mut self, elapsed: i64, now: i64) {
-        self.0
-            .iter_mut()
-            .for_each(|queue| queue.push_back(Batch { read_at: now, elapsed, waiters: Vec::new() }));
+        for queue in &mut self.0 {
+            queue.push_back(Batch { read_at: now, elapsed, waiters: Vec::new() });
+        }
     }
 
     /// Adds a sample to the batch that was read at this time.

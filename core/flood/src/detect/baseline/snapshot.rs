@@ -12,12 +12,14 @@ use sluice_plan::protocol::TCP;
 
 use crate::mine::{Analysis, Options, Packet, Pattern, Reaction, mine};
 
-/// The miner gets this many samples: the target's own first, and at least some of the others.
-const FOR_MINING: usize = 8_000;
-const OWN_FOR_MINING: usize = 6_000;
-/// The miner runs at most this often for one analysis. Each run adds at most this many samples for the next.
-const RUNS: usize = 3;
-const COUNTEREXAMPLES: usize = 500;
+/// The miner gets at most this many samples, which bounds its time.
+const MAX_MINED_SAMPLES: usize = 8_000;
+/// The target's samples have precedence up to this number. The rest of the room is for other destinations.
+const MAX_TARGET_SAMPLES: usize = 6_000;
+/// The miner runs at most this often in each analysis.
+const MAX_RUNS: usize = 3;
+/// Each run adds at most this many of the samples that its patterns match to the next run.
+const MAX_COUNTEREXAMPLES: usize = 500;
 
 pub(super) struct Learned {
     pub is_doubtful: bool,
@@ -30,21 +32,33 @@ pub(crate) struct Snapshot {
 }
 
 /// The senders that use a service without getting answers, as syslog clients do.
-pub(crate) struct OneWaySenders(HashSet<Use>);
+pub(crate) struct OneWaySenders(HashSet<ServiceUse>);
 
-/// A source, a destination, a protocol and a destination port.
-type Use = (IpAddr, IpAddr, u8, Option<u16>);
+#[derive(PartialEq, Eq, Hash)]
+struct ServiceUse {
+    source: IpAddr,
+    destination: IpAddr,
+    protocol: u8,
+    destination_port: Option<u16>,
+}
 
 impl OneWaySenders {
     pub fn contains(&self, packet: &Packet) -> bool {
-        one_way_use(packet).is_some_and(|found| self.0.contains(&found))
+        one_way_use(packet).is_some_and(|service_use| self.0.contains(&service_use))
     }
 }
 
-fn one_way_use(packet: &Packet) -> Option<Use> {
-    let is_one_way =
-        packet.protocol() != TCP && matches!(packet.reaction(), Reaction::Unanswered | Reaction::Unknown);
-    is_one_way.then(|| (packet.source(), packet.destination(), packet.protocol(), packet.destination_port()))
+fn one_way_use(packet: &Packet) -> Option<ServiceUse> {
+    let is_silent = matches!(packet.reaction(), Reaction::Unanswered | Reaction::Unknown);
+    if packet.protocol() == TCP || !is_silent {
+        return None;
+    }
+    Some(ServiceUse {
+        source: packet.source(),
+        destination: packet.destination(),
+        protocol: packet.protocol(),
+        destination_port: packet.destination_port(),
+    })
 }
 
 impl Snapshot {
@@ -64,20 +78,19 @@ impl Snapshot {
     /// Finds patterns that match no ordinary sample. Failing that, it finds patterns that match only a few unwanted samples, and spares
     /// their senders.
     pub fn mine(&self, target: &IpNet, attack: &[Packet], options: &Options) -> Analysis {
-        let miner = |samples| Miner { samples, target, seed: self.seed }.mine(attack, options);
-        let strict = miner(self.ordinary().collect());
-        let is_unwanted =
-            |packet: &&Packet| matches!(packet.reaction(), Reaction::Unanswered | Reaction::Rejected);
-        let (unwanted, others): (Vec<_>, Vec<_>) = self.ordinary().partition(is_unwanted);
-        if !strict.patterns.is_empty() || unwanted.is_empty() {
+        let mine_against = |samples| Miner { samples, target, seed: self.seed }.mine(attack, options);
+        let strict = mine_against(self.ordinary().collect());
+        let (mut ignored, others): (Vec<_>, Vec<_>) =
+            self.ordinary().partition(|packet| packet.reaction().is_ignored_or_rejected());
+        if !strict.patterns.is_empty() || ignored.is_empty() {
             return strict;
         }
-        let own: Vec<&Packet> =
-            unwanted.into_iter().filter(|packet| target.contains(&packet.destination())).collect();
-        let mut bold = miner(others);
-        bold.patterns =
-            bold.patterns.into_iter().filter_map(|pattern| pattern.despite(&own, attack)).collect();
-        if bold.patterns.is_empty() { strict } else { bold }
+
+        ignored.retain(|packet| target.contains(&packet.destination()));
+        let mut lenient = mine_against(others);
+        lenient.patterns =
+            lenient.patterns.into_iter().filter_map(|pattern| pattern.despite(&ignored, attack)).collect();
+        if lenient.patterns.is_empty() { strict } else { lenient }
     }
 }
 
@@ -90,44 +103,46 @@ struct Miner<'a> {
 impl Miner<'_> {
     /// Finds patterns that match none of the samples.
     ///
-    /// The miner gets only a part, which bounds its time. If a pattern matches samples outside of that part, it runs again with them.
+    /// The miner gets only a subset, which bounds its time. If a pattern matches samples outside of that subset, it runs again with them.
     fn mine(&self, attack: &[Packet], options: &Options) -> Analysis {
-        let mut part = self.part();
-        let mut analysis = mine(attack, &part, options);
-        for _ in 1..RUNS {
+        let mut subset = self.random_subset();
+        let mut analysis = mine(attack, &subset, options);
+        for _ in 1..MAX_RUNS {
             let matches = |packet: &&Packet| analysis.patterns.iter().any(|pattern| pattern.matches(packet));
-            let before = part.len();
-            part.extend(self.samples.iter().copied().filter(matches).take(COUNTEREXAMPLES).cloned());
-            if part.len() == before {
-                return self.verified(analysis);
+            let counterexamples = self.samples.iter().copied().filter(matches).take(MAX_COUNTEREXAMPLES);
+            let size_before = subset.len();
+            subset.extend(counterexamples.cloned());
+            if subset.len() == size_before {
+                return self.with_baseline_size(analysis);
             }
-            analysis = mine(attack, &part, options);
+            analysis = mine(attack, &subset, options);
         }
+
         let is_safe = |pattern: &Pattern| !self.samples.iter().any(|packet| pattern.matches(packet));
         if !analysis.patterns.iter().all(is_safe) {
             analysis.patterns.retain(is_safe);
             analysis.remainder =
                 Some("every pattern for a part of the flood also matches ordinary traffic".to_owned());
         }
-        self.verified(analysis)
+        self.with_baseline_size(analysis)
     }
 
-    fn verified(&self, mut analysis: Analysis) -> Analysis {
-        analysis.patterns.iter_mut().for_each(|pattern| pattern.set_baseline_samples(self.samples.len()));
+    fn with_baseline_size(&self, mut analysis: Analysis) -> Analysis {
+        for pattern in &mut analysis.patterns {
+            pattern.set_baseline_samples(self.samples.len());
+        }
         analysis
     }
 
-    fn part(&self) -> Vec<Packet> {
+    fn random_subset(&self) -> Vec<Packet> {
         let random = &mut SmallRng::seed_from_u64(self.seed);
-        let of = |is_own| {
-            self.samples
-                .iter()
-                .copied()
-                .filter(move |packet| self.target.contains(&packet.destination()) == is_own)
-        };
-        let others = of(false).count().min(FOR_MINING - OWN_FOR_MINING);
-        let mut chosen = of(true).sample(random, FOR_MINING - others);
-        chosen.extend(of(false).sample(random, FOR_MINING - chosen.len()));
+        let is_to_target = |packet: &&Packet| self.target.contains(&packet.destination());
+        let to_target = self.samples.iter().copied().filter(is_to_target);
+        let to_others = self.samples.iter().copied().filter(|packet| !is_to_target(packet));
+
+        let reserved_for_others = to_others.clone().count().min(MAX_MINED_SAMPLES - MAX_TARGET_SAMPLES);
+        let mut chosen = to_target.sample(random, MAX_MINED_SAMPLES - reserved_for_others);
+        chosen.extend(to_others.sample(random, MAX_MINED_SAMPLES - chosen.len()));
         chosen.into_iter().cloned().collect()
     }
 }

@@ -9,6 +9,7 @@ use crate::mine::{DNS_PORT, Packet, Reaction, has_recurring_flows, ranked, refle
 use crate::standby::armed::{Armed, Ending, Tested, Truncated};
 use crate::standby::defence::{Arrival, Case, Context, Defence, Judged};
 use crate::standby::knowledge::Knowledge;
+use crate::standby::limit::network_of;
 use crate::standby::node::{Node, NodeSample, Treatment};
 use crate::standby::rule::Rule;
 use crate::standby::senders::Senders;
@@ -19,8 +20,13 @@ use crate::tuning::TUNING;
 
 /// A trial truncates about this many queries. That tells a crowd from a flood, and delays few resolvers.
 const TRIAL_QUERIES: usize = 8;
+/// The rule is judged by this many of the last truncated queries.
+const KEPT_OUTCOMES: usize = 2 * TRIAL_QUERIES;
+/// Up to this many sources that keep their sockets may be forwarders or a load test.
+const MAX_FORWARDERS: usize = 16;
 /// The rule warns if new clients use only UDP for this long, which exceeds a resolver's timeouts.
 const UNANSWERED_MS: i64 = 10_000;
+const LONGEST_WAIT_MS: i64 = Wait::SlowApplication.milliseconds();
 
 #[derive(Default)]
 pub struct DnsTruncation;
@@ -28,7 +34,7 @@ pub struct DnsTruncation;
 impl Defence for DnsTruncation {
     fn observe(&mut self, arrival: &Arrival, context: &mut Context) {
         if arrival.sample.treatment == Treatment::Dropped {
-            note_failure(&arrival.sample.packet, &mut context.known.signs, context.now);
+            note_failure(&arrival.sample.packet, &mut context.knowledge.signs, context.now);
         }
         if !arrival.is_tested && arrival.udp_port() == Some(DNS_PORT) {
             count_query(arrival.sample, context);
@@ -37,9 +43,9 @@ impl Defence for DnsTruncation {
 
     fn learn(&mut self, judged: &Judged, context: &mut Context) {
         let sample = judged.sample;
-        let has_failed = matches!(sample.packet.reaction(), Reaction::Unanswered | Reaction::Rejected);
+        let has_failed = sample.packet.reaction().is_ignored_or_rejected();
         if sample.treatment == Treatment::Passed && has_failed {
-            note_failure(&sample.packet, &mut context.known.signs, context.now);
+            note_failure(&sample.packet, &mut context.knowledge.signs, context.now);
         }
     }
 
@@ -51,8 +57,8 @@ impl Defence for DnsTruncation {
         start_trial(case)
     }
 
-    fn check(&self, armed: &Armed, known: &mut Knowledge, node: &dyn Node, now: i64) -> Option<Ending> {
-        is_tcp_blocked(armed.rule.target.addr(), &mut known.signs, node, now).then_some(Ending::Blocked)
+    fn check(&self, armed: &Armed, knowledge: &mut Knowledge, node: &dyn Node, now: i64) -> Option<Ending> {
+        is_tcp_blocked(armed.rule.target.addr(), &mut knowledge.signs, node, now).then_some(Ending::Blocked)
     }
 }
 
@@ -72,22 +78,29 @@ fn count_query(sample: &NodeSample, context: &mut Context) {
         }
         None => context.now - TUNING.known_after_ms,
     };
-    if counts(sample, &rule, began, context.known, context.node)
+    if counts_as_flood(sample, &rule, began, context.knowledge, context.node)
         && let Some(excess) = context.excesses.of(rule, Wait::Kernel, context.now)
     {
-        excess.add(sample.clone(), context.now, sample.load(context.known.threshold_of(&rule)));
+        excess.add(sample.clone(), context.now, sample.load(context.knowledge.threshold_of(&rule)));
     }
 }
 
 /// The server's reaction does not matter, because it answers forged queries too. The clients from before `began` are no flood.
-fn counts(sample: &NodeSample, rule: &Rule, began: i64, known: &Knowledge, node: &dyn Node) -> bool {
+fn counts_as_flood(
+    sample: &NodeSample,
+    rule: &Rule,
+    began: i64,
+    knowledge: &Knowledge,
+    node: &dyn Node,
+) -> bool {
     let is_query = sample.treatment == Treatment::Wanted && sample.packet.question().is_some();
-    (is_query
-        || matches!(sample.treatment, Treatment::Passed | Treatment::Balanced | Treatment::OverCapacity))
-        && !known.senders.is_client(sample.packet.source(), rule, began)
-        && known.allows(rule)
-        && !known.signs.has(Sign::NeedsNoTruncation(rule.target.addr()))
-        && !known.is_never_dropped(&sample.packet, node)
+    let is_new_flow =
+        matches!(sample.treatment, Treatment::Passed | Treatment::Balanced | Treatment::OverCapacity);
+    (is_query || is_new_flow)
+        && !knowledge.senders.is_client(sample.packet.source(), rule, began)
+        && knowledge.allows(rule)
+        && !knowledge.signs.has(Sign::NeedsNoTruncation(rule.target.addr()))
+        && !knowledge.is_never_dropped(&sample.packet, node)
         && node.trust_age(sample).is_none()
 }
 
@@ -119,10 +132,10 @@ fn start_trial(case: &mut Case) -> Option<Armed> {
     let samples = &case.proposal.samples;
     let packets = case.proposal.packets();
 
-    // A few sources that keep their sockets may be forwarders or a load test. A limit for requests applies to them.
-    let kept = samples.iter().filter(|sample| sample.treatment == Treatment::Wanted).count();
+    // A limit for requests applies to forwarders and load tests.
+    let on_kept_sockets = samples.iter().filter(|sample| sample.treatment == Treatment::Wanted).count();
     let sources = ranked(packets.iter().map(|packet| packet.source())).len();
-    if kept * 2 >= samples.len() && sources <= 2 * TRIAL_QUERIES {
+    if on_kept_sockets * 2 >= samples.len() && sources <= MAX_FORWARDERS {
         return None;
     }
 
@@ -131,7 +144,7 @@ fn start_trial(case: &mut Case) -> Option<Armed> {
             || sample.flow.is_some_and(|flow| node.reaction(flow, 0) == Reaction::Unknown)
     });
     let address = rule.target.addr();
-    let signs = &mut case.known.signs;
+    let signs = &mut case.knowledge.signs;
     let has_tcp = node.serves_dns_over_tcp(address) && !is_tcp_blocked(address, signs, node, now);
     if !has_tcp {
         signs.confirm(Sign::CannotTruncate(address), now);
@@ -144,9 +157,9 @@ fn start_trial(case: &mut Case) -> Option<Armed> {
 
     let stubs = packets.iter().filter(|packet| packet.is_stub_query()).count() as f64;
     let wait =
-        if case.known.mistakes.contains_key(&rule) { Wait::SlowApplication } else { Wait::Application };
+        if case.knowledge.mistakes.contains_key(&rule) { Wait::SlowApplication } else { Wait::Application };
     let mut probes = Probes { wait_ms: wait.milliseconds(), reached_at: now, ..Probes::default() };
-    let mut armed = case.rule().ended_by(move |armed, tested| probes.tick(armed, tested));
+    let mut armed = case.armed_rule().ended_by(move |armed, tested| probes.tick(armed, tested));
     armed.truncated = Some(Truncated::Few);
     armed.has_trickle = false;
     // If the node does not see the server's SYN-ACKs, only a challenge can prove a source.
@@ -160,10 +173,10 @@ fn start_trial(case: &mut Case) -> Option<Armed> {
 struct Probes {
     /// The time that the sources of a trial get.
     wait_ms: i64,
-    probes: VecDeque<(NodeSample, i64)>,
-    /// For each of the last probes, its source's network and whether the source has come back.
-    outcomes: VecDeque<(IpNet, bool)>,
-    /// The probes that have not come back so far.
+    pending: VecDeque<Probe>,
+    /// The results of the last probes.
+    outcomes: VecDeque<Outcome>,
+    /// The number of probes since the trial whose sources have not come back.
     missing: usize,
     /// When a client last connected over TCP, or when the trial began.
     reached_at: i64,
@@ -171,56 +184,109 @@ struct Probes {
     is_reached: bool,
 }
 
+/// A truncated query whose source may yet come back over TCP.
+struct Probe {
+    sample: NodeSample,
+    truncated_at: i64,
+}
+
+#[derive(PartialEq, Eq)]
+struct Outcome {
+    network: IpNet,
+    has_returned: bool,
+}
+
 impl Probes {
     fn tick(&mut self, armed: &mut Armed, tested: &Tested) -> Option<Ending> {
-        let (&Tested { ref dropped, is_flooded, node, now, .. }, address) =
-            (tested, armed.rule.target.addr());
         if armed.is_proposed {
-            self.reached_at = now;
+            self.reached_at = tested.now;
             return None;
         }
-        let longest = Wait::SlowApplication.milliseconds();
-        // Between two pulses only resolvers are truncated.
-        let (taken, wait) =
-            if armed.is_trial() { (TRIAL_QUERIES, self.wait_ms) } else { (is_flooded.into(), longest) };
-        self.probes.extend(dropped.iter().take(taken).map(|sample| (sample.clone(), now)));
-        while let Some((probe, _)) = self.probes.pop_front_if(|(_, at)| now - *at >= wait) {
-            let (source, has_returned) = (probe.packet.source(), node.trust_age(&probe).is_some());
-            let network = IpNet::new_assert(source, if source.is_ipv4() { 24 } else { 48 }).trunc();
-            self.outcomes.push_back((network, has_returned));
-            self.missing += usize::from(!has_returned && !armed.is_trial());
+        let is_trial = armed.is_trial();
+        self.add_probes(is_trial, tested);
+        self.resolve_probes(is_trial, tested);
+        if is_trial && self.outcomes.len() < TRIAL_QUERIES {
+            return self.continue_trial(armed, tested.now);
         }
-        self.outcomes.drain(..self.outcomes.len().saturating_sub(2 * TRIAL_QUERIES));
-        // A busy network exceeds its budget for answers, so its returning sources stand for the others.
-        let of_live_networks =
-            self.outcomes.iter().filter(|(network, _)| self.outcomes.contains(&(*network, true)));
-        let returned = of_live_networks.count() as f64 / self.outcomes.len() as f64;
-        if armed.is_trial() && self.outcomes.len() < TRIAL_QUERIES {
-            let has_enough = self.probes.len() + self.outcomes.len() >= TRIAL_QUERIES;
-            armed.truncated = Some(if has_enough { Truncated::None } else { Truncated::Few });
-            return (!has_enough && now - self.reached_at > longest).then_some(Ending::Lifted);
-        }
-        if returned
-            > if armed.is_trial() { 1.0 - TUNING.false_positive_share } else { TUNING.false_positive_share }
-        {
+
+        let max_returned_share =
+            if is_trial { 1.0 - TUNING.false_positive_share } else { TUNING.false_positive_share };
+        if self.returned_share() > max_returned_share {
             // After many forged sources, the rule was right, and only its flood has ended.
-            return Some(if self.missing > 2 * TRIAL_QUERIES { Ending::Expired } else { Ending::Lifted });
+            return Some(if self.missing > KEPT_OUTCOMES { Ending::Expired } else { Ending::Lifted });
         }
+        self.watch_tcp(armed, tested);
+        None
+    }
+
+    fn add_probes(&mut self, is_trial: bool, tested: &Tested) {
+        let max_probes = if is_trial {
+            TRIAL_QUERIES
+        } else if tested.is_flooded {
+            1
+        } else {
+            // Between two pulses only resolvers are truncated.
+            0
+        };
+        for sample in tested.dropped.iter().take(max_probes) {
+            self.pending.push_back(Probe { sample: sample.clone(), truncated_at: tested.now });
+        }
+    }
+
+    /// Turns the probes whose sources have had their time into outcomes.
+    fn resolve_probes(&mut self, is_trial: bool, tested: &Tested) {
+        let wait_ms = if is_trial { self.wait_ms } else { LONGEST_WAIT_MS };
+        while let Some(probe) = self.pending.pop_front_if(|probe| tested.now - probe.truncated_at >= wait_ms)
+        {
+            let has_returned = tested.node.trust_age(&probe.sample).is_some();
+            self.outcomes
+                .push_back(Outcome { network: network_of(probe.sample.packet.source()), has_returned });
+            if !has_returned && !is_trial {
+                self.missing += 1;
+            }
+        }
+        self.outcomes.drain(..self.outcomes.len().saturating_sub(KEPT_OUTCOMES));
+    }
+
+    /// Truncates queries until the trial has enough. The trial ends if too few arrive in time.
+    fn continue_trial(&self, armed: &mut Armed, now: i64) -> Option<Ending> {
+        if self.pending.len() + self.outcomes.len() >= TRIAL_QUERIES {
+            armed.truncated = Some(Truncated::None);
+            return None;
+        }
+        armed.truncated = Some(Truncated::Few);
+        (now - self.reached_at > LONGEST_WAIT_MS).then_some(Ending::Lifted)
+    }
+
+    /// A busy network exceeds its budget for answers, so its returning sources stand for the others.
+    fn returned_share(&self) -> f64 {
+        let is_live = |network| self.outcomes.contains(&Outcome { network, has_returned: true });
+        let from_live_networks = self.outcomes.iter().filter(|outcome| is_live(outcome.network)).count();
+        from_live_networks as f64 / self.outcomes.len() as f64
+    }
+
+    /// Ends a trial by truncating all unknown sources. Warns, and stops answering, if resolvers seem unable to use TCP.
+    fn watch_tcp(&mut self, armed: &mut Armed, tested: &Tested) {
+        let address = armed.rule.target.addr();
         // A handshake proves nothing for long. It may come from a monitor inside the firewall.
-        let has_tcp = node.has_dns_over_tcp_clients(address);
+        let has_tcp = tested.node.has_dns_over_tcp_clients(address);
         if has_tcp || armed.is_trial() {
-            (self.reached_at, self.is_reached) = (now, has_tcp);
+            self.reached_at = tested.now;
+            self.is_reached = has_tcp;
         }
+        let without_tcp_ms = tested.now - self.reached_at;
         // The guard is still judging the queries that passed before.
-        armed.repeaters.retain(|_| now - self.reached_at > longest);
-        let mut clients = ranked(armed.repeaters.iter());
-        clients.retain(|(_, count)| *count > 1);
+        if without_tcp_ms <= LONGEST_WAIT_MS {
+            armed.repeaters.clear();
+        }
+
+        let mut udp_clients = ranked(armed.repeaters.iter());
+        udp_clients.retain(|(_, repeats)| *repeats > 1);
         // A resolver repeats a truncated query over UDP only if TCP has failed.
-        let has_failed = clients.iter().any(|((_, is_stub), _)| !is_stub);
+        let has_failed = udp_clients.iter().any(|(client, _)| !client.is_stub);
         let is_silenced = !self.is_reached && (has_failed || armed.truncated == Some(Truncated::Silenced));
-        let is_unanswered = is_silenced || (now - self.reached_at > UNANSWERED_MS && !clients.is_empty());
+        let is_unanswered = is_silenced || (without_tcp_ms > UNANSWERED_MS && !udp_clients.is_empty());
         armed.warning = is_unanswered.then_some(Warning::TruncationUnanswered(address));
         armed.truncated = Some(if is_silenced { Truncated::Silenced } else { Truncated::Unknown });
-        None
     }
 }

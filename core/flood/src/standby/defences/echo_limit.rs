@@ -19,17 +19,17 @@ use crate::standby::waiting::Wait;
 pub struct EchoLimit;
 
 impl Defence for EchoLimit {
-    fn suspect(&self, arrival: &Arrival, known: &Knowledge, _: &dyn Node) -> Option<Suspicion> {
+    fn suspect(&self, arrival: &Arrival, knowledge: &Knowledge, _: &dyn Node) -> Option<Suspicion> {
         let has_arrived = matches!(arrival.sample.treatment, Treatment::Passed | Treatment::Balanced);
         if arrival.class != packet_class::ECHO_REQUEST || !has_arrived {
             return None;
         }
-        let wide = known.rule_for_network(&arrival.sample.packet, Traffic::EchoRequests)?;
+        let wide = knowledge.rule_for_network(&arrival.sample.packet, Traffic::EchoRequests)?;
         Some(Suspicion::of(wide, Wait::Kernel))
     }
 
-    fn load(&mut self, sample: &NodeSample, _: &mut Excess, known: &Knowledge, _: i64) -> f64 {
-        known.load_of(sample)
+    fn load(&mut self, sample: &NodeSample, _: &mut Excess, knowledge: &Knowledge, _: i64) -> f64 {
+        knowledge.load_of(sample)
     }
 
     /// Monitors send a few pings at a steady pace.
@@ -38,6 +38,6 @@ impl Defence for EchoLimit {
     }
 
     fn propose(&self, case: &mut Case) -> Option<Armed> {
-        Some(case.rule())
+        Some(case.armed_rule())
     }
 }

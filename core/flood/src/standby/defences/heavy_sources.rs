@@ -38,8 +38,8 @@ impl Defence for HeavySources {
         else {
             return;
         };
-        let Context { known, excesses, node, now, .. } = context;
-        if !known.signs.has(Sign::Serves(sample.packet.destination(), port)) {
+        let Context { knowledge, excesses, node, now, .. } = context;
+        if !knowledge.signs.has(Sign::Serves(sample.packet.destination(), port)) {
             return;
         }
         if !node.is_ignored(flow) {
@@ -47,19 +47,23 @@ impl Defence for HeavySources {
             return;
         }
         self.answers.add_ignored(sample);
-        if !known.is_exempt(&sample.packet, *node)
+        if !knowledge.is_exempt(&sample.packet, *node)
             && let Some(excess) = excesses.of(ban_rule(&sample.packet, port), Wait::Kernel, *now)
         {
             let packet = sample.packet.clone().with_reaction(Reaction::Unanswered);
-            excess.add(NodeSample { packet, ..sample.clone() }, *now, known.load_of(sample));
-            excess.note_activity(*now - node.silence_of(port).unwrap_or(0), *now);
+            excess.add(NodeSample { packet, ..sample.clone() }, *now, knowledge.load_of(sample));
+            let sent_at = *now - node.silence_of(port).unwrap_or(0);
+            excess.note_activity(sent_at, *now);
         }
     }
 
     /// The bots that no answer has reached yet join the ban of the others.
     fn learn(&mut self, judged: &Judged, context: &mut Context) {
         let sample = judged.sample;
-        let Some(Traffic::Junk { port }) = judged.suspected.filter(|_| !judged.is_tested) else { return };
+        if judged.is_tested {
+            return;
+        }
+        let Some(Traffic::Junk { port }) = judged.suspected else { return };
         let reaction = sample.packet.reaction();
         if reaction.is_reply() {
             self.answers.add_answered(sample);
@@ -72,7 +76,7 @@ impl Defence for HeavySources {
         if context.armed.iter().any(|armed| armed.rule == ban)
             && let Some(excess) = context.excesses.of(ban, Wait::Kernel, context.now)
         {
-            excess.add(sample.clone(), judged.arrived, context.known.load_of(sample));
+            excess.add(sample.clone(), judged.arrived, context.knowledge.load_of(sample));
         }
     }
 
@@ -84,8 +88,8 @@ impl Defence for HeavySources {
     fn propose(&self, case: &mut Case) -> Option<Armed> {
         let packets = case.proposal.packets();
         let sends_junk = |source| {
-            let own = packets.iter().copied().filter(|packet| packet.source() == source);
-            !is_stream(&Vec::from_iter(own))
+            let from_source = packets.iter().copied().filter(|packet| packet.source() == source);
+            !is_stream(&Vec::from_iter(from_source))
         };
         let ban = self.ban(&case.proposal, sends_junk)?;
         let is_safe = !is_stream(&ban.proposal.packets()) && case.is_server_running();
@@ -105,8 +109,8 @@ impl HeavySources {
         if !matches!(proposal.rule.traffic, Traffic::Junk { .. }) {
             return None;
         }
-        let ban = self
-            .ban(proposal, |source| !case.known.senders.is_client(source, &proposal.rule, proposal.began))?;
+        let is_stranger = |source| !case.knowledge.senders.is_client(source, &proposal.rule, proposal.began);
+        let ban = self.ban(proposal, is_stranger)?;
         let is_most =
             ban.proposal.samples.len() as f64 >= TUNING.dominant_share * proposal.samples.len() as f64;
         is_most.then(|| ban.into_rule(case.now))

@@ -21,9 +21,12 @@ const KERNEL_PROTOCOLS: [u8; 15] = [2, 4, 33, 41, 47, 50, 51, 103, 108, 115, 132
 /// The default node ports of Kubernetes.
 const NODE_PORTS: RangeInclusive<u16> = 30_000..=32_767;
 /// A port with this many of the samples is not hit at random.
-const CHOSEN_PORT: usize = 3;
-/// The silent ports that are checked for a listener at a time, and the pause between two checks.
+const MIN_CHOSEN_PORT_SAMPLES: usize = 3;
+/// The ports get no rule if at least this share of the flood has a receiver.
+const MAX_RECEIVED_PERCENT: usize = 25;
+/// The number of silent ports that are checked for a listener at a time.
 const MAX_SILENT: usize = 16;
+/// The pause between two of those checks.
 const LISTENERS_INTERVAL_MS: i64 = 3 * SECOND;
 
 /// Keeps track of the UDP ports that have a receiver, or had one a moment ago.
@@ -40,24 +43,24 @@ pub struct NoReceiver {
 pub struct Receivers {
     /// The number of packets that have one.
     pub packets: usize,
-    /// The node knows of every packet whether it has one.
+    /// For every packet, the node knows whether it has a receiver.
     is_certain: bool,
 }
 
 impl Defence for NoReceiver {
-    fn suspect(&self, arrival: &Arrival, known: &Knowledge, _: &dyn Node) -> Option<Suspicion> {
+    fn suspect(&self, arrival: &Arrival, knowledge: &Knowledge, _: &dyn Node) -> Option<Suspicion> {
         let packet = &arrival.sample.packet;
         if !arrival.has_passed_as(packet_class::OTHER) {
             return None;
         }
         let traffic = match arrival.udp_port() {
-            Some(port) if known.has_receiver(packet.destination(), port) => {
+            Some(port) if knowledge.has_receiver(packet.destination(), port) => {
                 return Some(Suspicion::only_to_learn(Wait::Application));
             }
             Some(_) => Traffic::ClosedPorts { port: None },
             None => Traffic::Protocol(packet.protocol()),
         };
-        Some(Suspicion::of(known.rule_for_network(packet, traffic)?, Wait::Kernel))
+        Some(Suspicion::of(knowledge.rule_for_network(packet, traffic)?, Wait::Kernel))
     }
 
     /// Notes whether a UDP port is silent, whether it has closed, and whether the node has begun to translate it.
@@ -65,7 +68,7 @@ impl Defence for NoReceiver {
         let Some(port) = judged.udp_port() else { return };
         let packet = &judged.sample.packet;
         let address = packet.destination();
-        let signs = &mut context.known.signs;
+        let signs = &mut context.knowledge.signs;
         let is_silent = packet.reaction() == Reaction::Unanswered && !signs.has(Sign::Serves(address, port));
         if is_silent && self.silent.len() < MAX_SILENT {
             self.silent.insert((address, port), packet.clone());
@@ -99,7 +102,7 @@ impl Defence for NoReceiver {
     }
 
     /// Finds the one-way services among the silent ports, so that their senders are no flood during a restart.
-    fn tidy(&mut self, known: &mut Knowledge, node: &dyn Node, now: i64) {
+    fn tidy(&mut self, knowledge: &mut Knowledge, node: &dyn Node, now: i64) {
         if self.silent.is_empty() || now < self.not_before {
             return;
         }
@@ -108,7 +111,7 @@ impl Defence for NoReceiver {
         for ((address, port), packet) in std::mem::take(&mut self.silent) {
             let has_socket = node.is_local(address) && sockets.contains(&port);
             if has_socket || node.is_translated(&packet) == Some(true) {
-                known.signs.confirm(Sign::Listened(address, port), now);
+                knowledge.signs.confirm(Sign::Listened(address, port), now);
             }
         }
     }
@@ -125,7 +128,7 @@ impl NoReceiver {
     pub(in crate::standby) fn update(
         &mut self,
         armed: &[Armed],
-        known: &Knowledge,
+        knowledge: &Knowledge,
         node: &dyn Node,
     ) -> Vec<Option<Ending>> {
         let is_for_closed = |rule: Rule| matches!(rule.traffic, Traffic::ClosedPorts { .. });
@@ -134,12 +137,12 @@ impl NoReceiver {
             return Vec::new();
         }
         let sockets = node.udp_ports().unwrap_or_else(|| self.open_ports.clone());
-        self.open_ports = sockets.iter().copied().chain(known.signs.open_ports()).collect();
+        self.open_ports = sockets.iter().copied().chain(knowledge.signs.open_ports()).collect();
         let ending = |armed: &Armed| {
             let Traffic::ClosedPorts { port: Some(port) } = armed.rule.traffic else { return None };
             let address = armed.rule.target.addr();
             let has_socket = sockets.contains(&port) && node.is_local(address);
-            (has_socket || known.has_receiver(address, port)).then_some(Ending::Lifted)
+            (has_socket || knowledge.has_receiver(address, port)).then_some(Ending::Lifted)
         };
         armed.iter().map(ending).collect()
     }
@@ -151,10 +154,10 @@ fn propose_for_ports(case: &mut Case, port: Option<u16>) -> Option<Armed> {
     let rejected = packets.iter().filter(|packet| packet.reaction() == Reaction::Rejected).count();
     let is_local = packets.iter().all(|packet| case.node.is_local(packet.destination()));
     let is_closed = port.is_some() || is_local || rejected * 2 > packets.len();
-    if !is_closed || receivers.packets * 4 >= packets.len() {
+    if !is_closed || receivers.packets * 100 >= packets.len() * MAX_RECEIVED_PERCENT {
         return None;
     }
-    Some(rule(case, receivers.is_certain || (port.is_none() && is_local)))
+    Some(rule_without_receiver(case, receivers.is_certain || (port.is_none() && is_local)))
 }
 
 fn propose_for_protocol(case: &Case, number: u8) -> Option<Armed> {
@@ -162,13 +165,13 @@ fn propose_for_protocol(case: &Case, number: u8) -> Option<Armed> {
     let is_certain = !KERNEL_PROTOCOLS.contains(&number)
         && packets.iter().all(|packet| case.node.is_local(packet.destination()))
         && !case.node.may_have_raw_socket(number);
-    let is_rejected = packets.iter().any(|packet| case.known.signs.has(Sign::rejects(packet)));
-    (is_certain || is_rejected).then(|| rule(case, is_certain))
+    let is_rejected = packets.iter().any(|packet| case.knowledge.signs.has(Sign::rejects(packet)));
+    (is_certain || is_rejected).then(|| rule_without_receiver(case, is_certain))
 }
 
 /// If only the node's rejections show that there is no receiver, the rule is lifted when they stop.
-fn rule(case: &Case, is_certain: bool) -> Armed {
-    case.rule().ended_by(move |armed, tested| {
+fn rule_without_receiver(case: &Case, is_certain: bool) -> Armed {
+    case.armed_rule().ended_by(move |armed, tested| {
         let ending = armed.follow(&tested.trickled, tested);
         if !is_certain && armed.trickle.is_never_rejected() { Some(Ending::Lifted) } else { ending }
     })
@@ -176,34 +179,37 @@ fn rule(case: &Case, is_certain: bool) -> Armed {
 
 /// Notes the receivers of the chosen UDP packets. Returns `None` if the node cannot list its sockets.
 ///
-/// With `assumes`, a port has a receiver wherever the node cannot know, unless the node rejects it or it is hit at random.
+/// With `assumes_receivers`, a port has a receiver wherever the node cannot know, unless the node rejects it or it is hit at random.
 pub(super) fn find_receivers(
     case: &mut Case,
-    choose: fn(&Packet) -> bool,
-    assumes: bool,
+    is_chosen: fn(&Packet) -> bool,
+    assumes_receivers: bool,
 ) -> Option<Receivers> {
     let node = case.node;
-    let packets = Vec::from_iter(case.proposal.packets().into_iter().filter(|packet| choose(packet)));
+    let packets = Vec::from_iter(case.proposal.packets().into_iter().filter(|packet| is_chosen(packet)));
     let sockets = if packets.is_empty() { BTreeSet::new() } else { node.udp_ports()? };
     let mut receivers = Receivers { packets: 0, is_certain: true };
     for packet in &packets {
         let address = packet.destination();
         let port = packet.destination_port()?;
-        let known = if !node.is_local(address) {
+        let has_receiver = if !node.is_local(address) {
             None
         } else if sockets.contains(&port) {
             Some(true)
         } else {
             node.is_translated(packet)
         };
+        if has_receiver.is_none() {
+            receivers.is_certain = false;
+        }
+
         let is_assumed = || {
             let at_same_port = packets.iter().filter(|other| other.destination_port() == Some(port));
-            let is_plausible = NODE_PORTS.contains(&port) || at_same_port.count() >= CHOSEN_PORT;
-            assumes && is_plausible && !case.known.signs.has(Sign::rejects(packet))
+            let is_plausible = NODE_PORTS.contains(&port) || at_same_port.count() >= MIN_CHOSEN_PORT_SAMPLES;
+            assumes_receivers && is_plausible && !case.knowledge.signs.has(Sign::rejects(packet))
         };
-        receivers.is_certain &= known.is_some();
-        if known.unwrap_or_else(is_assumed) {
-            case.known.signs.confirm(Sign::Receives(address, port), case.now);
+        if has_receiver.unwrap_or_else(is_assumed) {
+            case.knowledge.signs.confirm(Sign::Receives(address, port), case.now);
             receivers.packets += 1;
         }
     }

@@ -14,7 +14,7 @@ use crate::standby::waiting::Wait;
 pub struct OutOfStateTcp;
 
 impl Defence for OutOfStateTcp {
-    fn suspect(&self, arrival: &Arrival, known: &Knowledge, _: &dyn Node) -> Option<Suspicion> {
+    fn suspect(&self, arrival: &Arrival, knowledge: &Knowledge, _: &dyn Node) -> Option<Suspicion> {
         let traffic = if arrival.has_passed_as(packet_class::SYN_ACK) {
             Traffic::SynAcks
         } else if arrival.has_passed_as(packet_class::SEGMENT) {
@@ -22,7 +22,7 @@ impl Defence for OutOfStateTcp {
         } else {
             return None;
         };
-        Some(Suspicion::of(known.rule_for_network(&arrival.sample.packet, traffic)?, Wait::Kernel))
+        Some(Suspicion::of(knowledge.rule_for_network(&arrival.sample.packet, traffic)?, Wait::Kernel))
     }
 
     fn narrow(&self, wide: Traffic, samples: &mut Vec<NodeSample>) -> Traffic {
@@ -33,13 +33,15 @@ impl Defence for OutOfStateTcp {
     }
 
     fn propose(&self, case: &mut Case) -> Option<Armed> {
-        sees_answers(case).then(|| case.rule())
+        sees_answers(case).then(|| case.armed_rule())
     }
 }
 
 /// A server may answer by a path that the node does not record, so the node must have sent from the attacked address.
 pub fn sees_answers(case: &Case) -> bool {
-    let mut samples = case.proposal.samples.iter();
-    samples
-        .any(|sample| sample.flow.is_none() || case.known.signs.has(Sign::Sends(sample.packet.destination())))
+    let has_sent_from = |address| case.knowledge.signs.has(Sign::Sends(address));
+    case.proposal
+        .samples
+        .iter()
+        .any(|sample| sample.flow.is_none() || has_sent_from(sample.packet.destination()))
 }

@@ -16,11 +16,11 @@ use crate::standby::waiting::Wait;
 pub struct Reflection;
 
 impl Defence for Reflection {
-    fn suspect(&self, arrival: &Arrival, known: &Knowledge, _: &dyn Node) -> Option<Suspicion> {
+    fn suspect(&self, arrival: &Arrival, knowledge: &Knowledge, _: &dyn Node) -> Option<Suspicion> {
         let packet = &arrival.sample.packet;
         let is_reflected = arrival.passed_udp_port().is_some_and(|port| {
             reflector_port(packet).is_some()
-                && (is_amplified(packet) || !known.has_receiver(packet.destination(), port))
+                && (is_amplified(packet) || !knowledge.has_receiver(packet.destination(), port))
         });
         let traffic = if is_reflected {
             Traffic::Replies { source_port: None }
@@ -29,7 +29,7 @@ impl Defence for Reflection {
         } else {
             return None;
         };
-        Some(Suspicion::of(known.rule_for_network(packet, traffic)?, Wait::Kernel))
+        Some(Suspicion::of(knowledge.rule_for_network(packet, traffic)?, Wait::Kernel))
     }
 
     /// Each kind of reflector gets a rule of its own, the most frequent first.
@@ -54,7 +54,7 @@ impl Defence for Reflection {
             let receivers = find_receivers(case, |packet| !is_amplified(packet), false)?;
             receivers.packets * 2 < case.proposal.samples.len()
         };
-        is_safe.then(|| case.rule())
+        is_safe.then(|| case.armed_rule())
     }
 }
 

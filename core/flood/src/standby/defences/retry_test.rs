@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use crate::mine::{DNS_PORT, Reaction};
 use crate::standby::armed::{Armed, Ending, Tested};
 use crate::standby::defence::{Arrival, Case, Context, Defence, Judged, Suspicion};
-use crate::standby::excess::Excess;
+use crate::standby::excess::{Excess, ExcessSample};
 use crate::standby::knowledge::Knowledge;
 use crate::standby::node::{Node, NodeSample};
 use crate::standby::rule::Rule;
@@ -28,14 +28,14 @@ const WATCHED_DROPS: usize = 3;
 pub struct RetryTest;
 
 impl Defence for RetryTest {
-    fn suspect(&self, arrival: &Arrival, known: &Knowledge, node: &dyn Node) -> Option<Suspicion> {
+    fn suspect(&self, arrival: &Arrival, knowledge: &Knowledge, node: &dyn Node) -> Option<Suspicion> {
         let port = arrival.passed_udp_port()?;
         let address = arrival.sample.packet.destination();
-        if !known.signs.has(Sign::Serves(address, port)) {
+        if !knowledge.signs.has(Sign::Serves(address, port)) {
             return None;
         }
         // The test delays every new client. The leader may find a pattern that delays none.
-        let waits_longer = node.has_leader() || known.signs.has(Sign::IsSlow(address, port));
+        let waits_longer = node.has_leader() || knowledge.signs.has(Sign::IsSlow(address, port));
         Some(Suspicion {
             // Another address may receive a one-way stream at the same port.
             wide: Some(Rule { target: address.into(), traffic: Traffic::Junk { port } }),
@@ -47,26 +47,29 @@ impl Defence for RetryTest {
     /// Notes how fast a port answers.
     fn learn(&mut self, judged: &Judged, context: &mut Context) {
         let packet = &judged.sample.packet;
-        let Some(port) = judged.udp_port().filter(|_| packet.reaction().is_reply()) else { return };
+        let Some(port) = judged.udp_port() else { return };
+        if !packet.reaction().is_reply() {
+            return;
+        }
         let is_slow = Sign::IsSlow(packet.destination(), port);
         match judged.wait {
-            // The sample had no answer at its first look.
+            // The sample had no answer after its first wait.
             Wait::SlowApplication if judged.suspected.is_none() => {
-                context.known.signs.see(is_slow, context.now)
+                context.knowledge.signs.see(is_slow, context.now)
             }
-            Wait::Application => context.known.signs.forget(is_slow),
+            Wait::Application => context.knowledge.signs.forget(is_slow),
             _ => {}
         }
     }
 
     /// Each answer offsets several ignored datagrams, so that an overloaded server gets no rule.
-    fn load(&mut self, sample: &NodeSample, _: &mut Excess, known: &Knowledge, _: i64) -> f64 {
+    fn load(&mut self, sample: &NodeSample, _: &mut Excess, knowledge: &Knowledge, _: i64) -> f64 {
         let weight = match sample.packet.reaction() {
             Reaction::Unknown => 0.0,
             reaction if reaction.is_reply() => 1.0 - 1.0 / TUNING.overload_answer_share,
             _ => 1.0,
         };
-        weight * known.load_of(sample)
+        weight * knowledge.load_of(sample)
     }
 
     fn clients_to_spare(&self, rule: &Rule, senders: &Senders) -> BTreeSet<IpAddr> {
@@ -78,15 +81,15 @@ impl Defence for RetryTest {
             return None;
         }
         let mut answers = Answers::default();
-        let mut armed = case.rule().ended_by(move |armed, tested| answers.tick(armed, tested));
-        armed.passed_lengths = case.known.requests.rare_lengths(&case.proposal).unwrap_or_default();
+        let mut armed = case.armed_rule().ended_by(move |armed, tested| answers.tick(armed, tested));
+        armed.passed_lengths = case.knowledge.requests.rare_lengths(&case.proposal).unwrap_or_default();
         Some(armed)
     }
 }
 
 /// A server whose queue grows answers ever later, and so after the samples have been judged.
 fn is_answering_late(case: &Case) -> bool {
-    let answered = case.excess.samples.iter().filter(|(sample, arrived)| {
+    let answered = case.excess.samples.iter().filter(|ExcessSample { sample, arrived }| {
         sample.flow.is_some_and(|flow| case.node.reaction(flow, case.now - arrived).is_reply())
     });
     answered.count() as f64 >= TUNING.overload_answer_share * case.proposal.samples.len() as f64
@@ -101,38 +104,56 @@ fn is_truncated(case: &Case) -> bool {
 /// The node's answers to the trickle.
 #[derive(Default)]
 struct Answers {
-    /// The flow and the time of each trickled packet whose outcome is open, and whether it came during the flood.
-    pending: Vec<(u64, i64, bool)>,
+    pending: Vec<Trickled>,
     /// One bit for each of the last outcomes, set if the node answered once.
     answered: u8,
+    /// The trickle stops until this time.
     closed_until: i64,
+}
+
+/// A trickled packet whose outcome is open.
+struct Trickled {
+    flow: u64,
+    arrived: i64,
+    is_during_flood: bool,
 }
 
 impl Answers {
     fn tick(&mut self, armed: &mut Armed, tested: &Tested) -> Option<Ending> {
-        let &Tested { node, now, is_flooded, .. } = tested;
-        let mut may_hold_slot = false;
-        self.pending
-            .extend(tested.trickled.iter().filter_map(|sample| Some((sample.flow?, now, is_flooded))));
-        self.pending.retain(|&(flow, at, is_flooded)| {
-            match node.reaction(flow, now - at) {
-                Reaction::Accepted => {
-                    self.answered = 0;
-                    self.closed_until = now + SESSION_TIMEOUT_MS;
-                }
-                reaction if now - at < Wait::SlowApplication.milliseconds() => {
-                    may_hold_slot |= reaction.is_reply();
-                    return true;
-                }
-                reaction => self.answered = self.answered << 1 | u8::from(is_flooded && reaction.is_reply()),
+        for flow in tested.trickled.iter().filter_map(|sample| sample.flow) {
+            self.pending.push(Trickled { flow, arrived: tested.now, is_during_flood: tested.is_flooded });
+        }
+        let has_pending_answer = self.resolve_pending(tested.node, tested.now);
+        let may_hold_slot = has_pending_answer && self.answered == 0;
+        armed.has_trickle = tested.now >= self.closed_until && !may_hold_slot;
+
+        // The node accepts the flow of a dropped packet only if its sender retries.
+        let watched = &tested.dropped[..tested.dropped.len().min(WATCHED_DROPS)];
+        let ending = armed.follow(watched, tested);
+        let is_mostly_answered =
+            f64::from(self.answered.count_ones()) >= TUNING.false_positive_share * f64::from(u8::BITS);
+        ending.or(is_mostly_answered.then_some(Ending::Lifted))
+    }
+
+    /// Notes the outcomes that are final. Returns true if the node has answered a packet that is still pending.
+    fn resolve_pending(&mut self, node: &dyn Node, now: i64) -> bool {
+        let mut has_pending_answer = false;
+        self.pending.retain(|packet| {
+            let age_ms = now - packet.arrived;
+            let reaction = node.reaction(packet.flow, age_ms);
+            if reaction == Reaction::Accepted {
+                self.answered = 0;
+                self.closed_until = now + SESSION_TIMEOUT_MS;
+                return false;
             }
+            if age_ms < Wait::SlowApplication.milliseconds() {
+                has_pending_answer |= reaction.is_reply();
+                return true;
+            }
+            let is_answered = packet.is_during_flood && reaction.is_reply();
+            self.answered = self.answered << 1 | u8::from(is_answered);
             false
         });
-        armed.has_trickle = now >= self.closed_until && !(may_hold_slot && self.answered == 0);
-        let is_answered =
-            f64::from(self.answered.count_ones()) >= TUNING.false_positive_share * f64::from(u8::BITS);
-        // The node accepts the flow of a dropped packet only if its sender retries.
-        let ending = armed.follow(&tested.dropped[..tested.dropped.len().min(WATCHED_DROPS)], tested);
-        ending.or(is_answered.then_some(Ending::Lifted))
+        has_pending_answer
     }
 }

@@ -42,7 +42,7 @@ pub struct SynChallenge {
 struct SharedSource {
     seen_at: i64,
     /// The load of its failed handshakes in this second.
-    failed: f64,
+    failed_load: f64,
 }
 
 impl Defence for SynChallenge {
@@ -53,15 +53,15 @@ impl Defence for SynChallenge {
             && arrival.class == packet_class::SEGMENT
             && sample.captured.length <= SMALL_SEGMENT_BYTES;
         if follows_handshake
-            && let Some(wide) = wide_rule(&sample.packet, context.known)
+            && let Some(wide) = wide_rule(&sample.packet, context.knowledge)
             && let Some(excess) = context.excesses.of(wide, Wait::Handshake, context.now)
             && excess.failed_share(context.now).is_none()
         {
-            excess.subtract(HANDSHAKES_PER_SMALL_SEGMENT * context.known.load_of(sample));
+            excess.subtract(HANDSHAKES_PER_SMALL_SEGMENT * context.knowledge.load_of(sample));
         }
     }
 
-    fn suspect(&self, arrival: &Arrival, known: &Knowledge, _: &dyn Node) -> Option<Suspicion> {
+    fn suspect(&self, arrival: &Arrival, knowledge: &Knowledge, _: &dyn Node) -> Option<Suspicion> {
         let sample = arrival.sample;
         let counts = match sample.treatment {
             Treatment::Passed | Treatment::Balanced => true,
@@ -72,22 +72,22 @@ impl Defence for SynChallenge {
         if arrival.class != packet_class::SYN || !counts {
             return None;
         }
-        Some(Suspicion::of(wide_rule(&sample.packet, known)?, Wait::Handshake))
+        Some(Suspicion::of(wide_rule(&sample.packet, knowledge)?, Wait::Handshake))
     }
 
-    fn load(&mut self, sample: &NodeSample, excess: &mut Excess, known: &Knowledge, now: i64) -> f64 {
+    fn load(&mut self, sample: &NodeSample, excess: &mut Excess, knowledge: &Knowledge, now: i64) -> f64 {
         if let Some(shared) = self.shared.get_mut(&sample.packet.source()) {
             if sample.packet.reaction() == Reaction::Answered {
-                shared.failed += known.load_of(sample);
+                shared.failed_load += knowledge.load_of(sample);
             }
             return 0.0;
         }
         // A load balancer that serves no share itself cannot tell forged SYNs from those that a backend's limit drops.
         let sees_handshakes = sample.treatment != Treatment::Balanced || excess.failed_share(now).is_some();
         let load = if sees_handshakes {
-            sample.load(known.threshold_of(&rule_for_service(&sample.packet)))
+            sample.load(knowledge.threshold_of(&rule_for_service(&sample.packet)))
         } else {
-            known.load_of(sample)
+            knowledge.load_of(sample)
         };
         load * chance_of_failure(sample, excess, now)
     }
@@ -102,15 +102,15 @@ impl Defence for SynChallenge {
 
     fn propose(&self, case: &mut Case) -> Option<Armed> {
         let is_safe = sees_answers(case) && !is_server_restarting(case);
-        is_safe.then(|| case.rule().ended_by(lift_for_clients))
+        is_safe.then(|| case.armed_rule().ended_by(lift_for_clients))
     }
 
-    fn tidy(&mut self, known: &mut Knowledge, _: &dyn Node, now: i64) {
+    fn tidy(&mut self, knowledge: &mut Knowledge, _: &dyn Node, now: i64) {
         self.shared.retain(|address, source| {
-            if source.failed > TUNING.second_vector_share {
-                known.signs.confirm(Sign::IsTranslated(*address), now);
+            if source.failed_load > TUNING.second_vector_share {
+                knowledge.signs.confirm(Sign::IsTranslated(*address), now);
             }
-            source.failed = 0.0;
+            source.failed_load = 0.0;
             now - source.seen_at < SECOND
         });
     }
@@ -135,18 +135,22 @@ impl SynChallenge {
         for sample in samples.iter().filter(|sample| sample.packet.is_syn()) {
             syns.entry(sample.packet.source()).or_default().push(sample);
         }
-        let known_before = self.shared.len();
-        let mut room = COOKIES_PER_SECOND.max(threshold as f64);
-        for (source, own) in syns.into_iter().filter(|(_, own)| own.len() >= MIN_SHARED_SAMPLES) {
-            let rate = own.iter().map(|sample| f64::from(sample.rate)).sum::<f64>() * 1e3 / elapsed as f64;
+        let shared_before = self.shared.len();
+        let mut spare_rate = COOKIES_PER_SECOND.max(threshold as f64);
+        for (source, source_syns) in syns {
+            if source_syns.len() < MIN_SHARED_SAMPLES {
+                continue;
+            }
+            let rate =
+                source_syns.iter().map(|sample| f64::from(sample.rate)).sum::<f64>() * 1e3 / elapsed as f64;
             let has_room =
-                rate < room && (self.shared.len() < MAX_SPARED || self.shared.contains_key(&source));
-            if has_room && node.trust_age(own[0]).is_some_and(|age| age < SHARED_MS) {
-                room -= rate;
+                rate < spare_rate && (self.shared.len() < MAX_SPARED || self.shared.contains_key(&source));
+            if has_room && node.trust_age(source_syns[0]).is_some_and(|age| age < SHARED_MS) {
+                spare_rate -= rate;
                 self.shared.entry(source).or_default().seen_at = now;
             }
         }
-        self.shared.len() > known_before
+        self.shared.len() > shared_before
     }
 }
 
@@ -155,10 +159,10 @@ fn rule_for_service(packet: &Packet) -> Rule {
 }
 
 /// A service with a low capacity has an excess of its own, so that it does not get other services challenged.
-fn wide_rule(packet: &Packet, known: &Knowledge) -> Option<Rule> {
+fn wide_rule(packet: &Packet, knowledge: &Knowledge) -> Option<Rule> {
     let service = rule_for_service(packet);
-    if known.threshold_of(&service) == known.threshold(service.target) {
-        known.rule_for_network(packet, Traffic::Syns { port: None })
+    if knowledge.threshold_of(&service) == knowledge.threshold(service.target) {
+        knowledge.rule_for_network(packet, Traffic::Syns { port: None })
     } else {
         Some(service)
     }
@@ -185,8 +189,9 @@ fn is_server_restarting(case: &Case) -> bool {
     let rule = case.proposal.rule;
     let mut refused = case.proposal.packets();
     refused.retain(|packet| packet.reaction() == Reaction::Rejected);
+    let address = rule.target.addr();
     let had_server =
-        rule.traffic.port().is_some_and(|port| case.known.signs.has(Sign::Accepts(rule.target.addr(), port)));
+        rule.traffic.port().is_some_and(|port| case.knowledge.signs.has(Sign::Accepts(address, port)));
     had_server && refused.len() * 2 >= case.proposal.samples.len() && has_recurring_senders(&refused)
 }
 

@@ -19,40 +19,40 @@ impl Guard {
     pub(super) fn receive(&mut self, sample: &NodeSample, node: &dyn Node, now: i64) {
         let packet = &sample.packet;
         let Some(class) = class_of(packet) else { return };
-        if self.known.targets.nets_of(packet.destination()).is_none() {
+        if self.knowledge.targets.nets_of(packet.destination()).is_none() {
             return;
         }
         self.count_arrival(sample, node, now);
 
         let is_wanted = sample.treatment == Treatment::Wanted;
-        let testing = if is_wanted { None } else { self.rule_of(packet) };
-        if let Some(position) = testing {
+        let testing_rule = if is_wanted { None } else { self.rule_of(packet) };
+        if let Some(position) = testing_rule {
             self.armed[position].add(sample);
         }
-        let arrival = Arrival { sample, class, is_tested: testing.is_some() };
-        let (defences, mut context) = self.consult(node, now);
+        let arrival = Arrival { sample, class, is_tested: testing_rule.is_some() };
+        let (defences, mut context) = self.defences_and_context(node, now);
         for defence in defences.all() {
             defence.observe(&arrival, &mut context);
         }
 
         if is_wanted {
-            self.known.learn(packet, Reaction::Wanted, now);
+            self.knowledge.learn(packet, Reaction::Wanted, now);
         } else if let Some(suspicion) = self.suspect(&arrival, node) {
             self.enqueue(&arrival, suspicion, node, now);
         }
     }
 
-    /// Takes a sample that was read at `arrived`, and has now had its wait.
+    /// Takes a sample that was read at `arrived`, and whose wait is now over.
     pub(super) fn judge(&mut self, waiter: Waiter, wait: Wait, arrived: i64, node: &dyn Node, now: i64) {
         let Waiter { mut sample, wide, sent_at } = waiter;
         let reaction = sample.flow.map_or(Reaction::Unknown, |flow| node.reaction(flow, now - arrived));
         sample.packet = sample.packet.with_reaction(reaction);
-        self.known.learn(&sample.packet, reaction, now);
+        self.knowledge.learn(&sample.packet, reaction, now);
 
-        let testing = self.rule_of(&sample.packet);
+        let testing_rule = self.rule_of(&sample.packet);
         let suspected = wide.map(|wide| wide.traffic);
-        let judged = Judged { sample: &sample, suspected, wait, arrived, is_tested: testing.is_some() };
-        let (defences, mut context) = self.consult(node, now);
+        let judged = Judged { sample: &sample, suspected, wait, arrived, is_tested: testing_rule.is_some() };
+        let (defences, mut context) = self.defences_and_context(node, now);
         for defence in defences.all() {
             defence.learn(&judged, &mut context);
         }
@@ -62,15 +62,17 @@ impl Guard {
         let is_served = sample.treatment == Treatment::Passed
             && (reaction == Reaction::Accepted || (is_datagram && reaction.is_reply()));
         // The start of a flood of queries is no crowd.
-        if is_served && testing.is_none_or(|position| self.armed[position].truncated.is_none()) {
+        let is_under_truncation =
+            testing_rule.is_some_and(|position| self.armed[position].truncated.is_some());
+        if is_served && !is_under_truncation {
             self.count_served(&judged, node);
         }
         if sample.packet.is_syn() && reaction == Reaction::Answered {
-            self.limits.note_listener(&sample, &self.known.settings, arrived);
+            self.limits.note_listener(&sample, &self.knowledge.settings, arrived);
         }
-        if let Some(position) = testing {
+        if let Some(position) = testing_rule {
             let armed = &mut self.armed[position];
-            let is_new = !self.known.senders.is_client(sample.packet.source(), &armed.rule, armed.began);
+            let is_new = !self.knowledge.senders.is_client(sample.packet.source(), &armed.rule, armed.began);
             armed.add_admitted(&sample, is_served, is_new);
             return;
         }
@@ -78,7 +80,7 @@ impl Guard {
         let opens_flow =
             matches!(class_of(&sample.packet), Some(packet_class::SYN | packet_class::ECHO_REQUEST));
         if sample.packet.protocol() == UDP || (opens_flow && wide.is_some()) {
-            self.known.senders.add(&sample, reaction, arrived);
+            self.knowledge.senders.add(&sample, reaction, arrived);
         }
         self.add_to_excess(Waiter { sample, wide, sent_at }, wait, arrived, now);
     }
@@ -93,7 +95,7 @@ impl Guard {
                 .defences
                 .all()
                 .into_iter()
-                .find_map(|defence| defence.suspect(arrival, &self.known, node)),
+                .find_map(|defence| defence.suspect(arrival, &self.knowledge, node)),
         }
     }
 
@@ -102,16 +104,16 @@ impl Guard {
         let sample = arrival.sample;
         let needs_reaction =
             sample.treatment != Treatment::Balanced && arrival.class != packet_class::ECHO_REQUEST;
-        if (needs_reaction && sample.flow.is_none()) || self.known.is_exempt(&sample.packet, node) {
+        if (needs_reaction && sample.flow.is_none()) || self.knowledge.is_exempt(&sample.packet, node) {
             return;
         }
         let Suspicion { mut wide, mut wait, silence_ms } = suspicion;
-        let mistakes = self.known.mistakes.iter().filter(|(rule, _)| rule.matches(&sample.packet));
+        let mistakes = self.knowledge.mistakes.iter().filter(|(rule, _)| rule.matches(&sample.packet));
         match mistakes.map(|(_, lifted_at)| *lifted_at).max() {
             Some(lifted_at) if now - lifted_at < TUNING.rearm_delay_ms => wide = None,
             Some(_) if needs_reaction => wait = Wait::SlowApplication,
             // A proposal is not urgent, and has no trickle that would correct it.
-            None if needs_reaction && !self.known.settings.is_automatic() => {
+            None if needs_reaction && !self.knowledge.settings.is_automatic() => {
                 wait = wait.max(Wait::Application)
             }
             _ => {}
@@ -119,11 +121,11 @@ impl Guard {
         self.waiting.add(wait, now, Waiter { sample: sample.clone(), wide, sent_at: now - silence_ms });
     }
 
-    /// Gives an unanswered datagram a second look, from which the guard learns that its port is slow.
+    /// Lets an unanswered datagram wait again. A late answer shows the guard that its port is slow.
     fn wait_for_slow_answer(&mut self, judged: &Judged) {
         let packet = &judged.sample.packet;
         let has_receiver =
-            judged.udp_port().is_some_and(|port| self.known.has_receiver(packet.destination(), port));
+            judged.udp_port().is_some_and(|port| self.knowledge.has_receiver(packet.destination(), port));
         if has_receiver && packet.reaction() == Reaction::Unanswered && judged.wait < Wait::SlowApplication {
             let waiter = Waiter { sample: judged.sample.clone(), wide: None, sent_at: judged.arrived };
             self.waiting.add(Wait::SlowApplication, judged.arrived, waiter);
@@ -135,7 +137,7 @@ impl Guard {
         let Some(defence) = self.defences.against(wide.traffic) else { return };
         let Some(excess) = self.excesses.of(wide, wait, now) else { return };
         excess.note_activity(waiter.sent_at, arrived);
-        let load = defence.load(&waiter.sample, excess, &self.known, now);
+        let load = defence.load(&waiter.sample, excess, &self.knowledge, now);
         if load < 0.0 {
             excess.subtract(-load);
         } else {
@@ -147,14 +149,15 @@ impl Guard {
     fn count_arrival(&mut self, sample: &NodeSample, node: &dyn Node, now: i64) {
         let Some(rule) = limits::rule_for(sample, node) else { return };
         let enforced = self.enforced(&rule);
-        let counts = enforced.is_some() || self.limits.counts_on_arrival(&rule, sample, &self.known.settings);
-        if !counts || self.known.is_never_dropped(&sample.packet, node) {
+        let counts =
+            enforced.is_some() || self.limits.counts_on_arrival(&rule, sample, &self.knowledge.settings);
+        if !counts || self.knowledge.is_never_dropped(&sample.packet, node) {
             return;
         }
         if let Some(position) = enforced {
             self.armed[position].add(sample);
         }
-        self.limits.add(rule, sample, &self.known.settings, now);
+        self.limits.add(rule, sample, &self.knowledge.settings, now);
     }
 
     /// Takes a new flow that the node has served. It counts towards a limit, unless it did so on arrival.
@@ -162,12 +165,12 @@ impl Guard {
         let sample = judged.sample;
         if let Some(rule) = limits::rule_for(sample, node)
             && self.enforced(&rule).is_none()
-            && self.limits.counts_when_served(&rule, &self.known.settings)
+            && self.limits.counts_when_served(&rule, &self.knowledge.settings)
         {
-            self.limits.add(rule, sample, &self.known.settings, judged.arrived);
+            self.limits.add(rule, sample, &self.knowledge.settings, judged.arrived);
         }
         if let Some(port) = judged.udp_port() {
-            self.known.requests.add(sample, port, judged.arrived);
+            self.knowledge.requests.add(sample, port, judged.arrived);
         }
     }
 
@@ -187,8 +190,13 @@ impl Guard {
         matching.max_by_key(|(_, armed)| is_strict(armed)).map(|(position, _)| position)
     }
 
-    fn consult<'a>(&'a mut self, node: &'a dyn Node, now: i64) -> (&'a mut Defences, Context<'a>) {
-        let Guard { defences, known, excesses, armed, .. } = self;
-        (defences, Context { known, excesses, armed, node, now })
+    /// Splits the guard into its defences and the parts that they may change.
+    fn defences_and_context<'a>(
+        &'a mut self,
+        node: &'a dyn Node,
+        now: i64,
+    ) -> (&'a mut Defences, Context<'a>) {
+        let Guard { defences, knowledge, excesses, armed, .. } = self;
+        (defences, Context { knowledge, excesses, armed, node, now })
     }
 }

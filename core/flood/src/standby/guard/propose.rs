@@ -25,19 +25,29 @@ const MITIGATION_SETTLES_MS: i64 = 300;
 const CAUSING_SHARE: f64 = 0.25;
 
 impl Guard {
-    /// `covered` is the time in which the samples arrived that have just been judged.
-    pub(super) fn arm_tripped(&mut self, wait: Wait, covered: i64, elapsed: i64, node: &dyn Node, now: i64) {
+    /// `covered_ms` is the time in which the samples arrived that have just been judged.
+    pub(super) fn arm_tripped(
+        &mut self,
+        wait: Wait,
+        covered_ms: i64,
+        elapsed: i64,
+        node: &dyn Node,
+        now: i64,
+    ) {
         let mut excesses = std::mem::take(&mut self.excesses);
         let is_fragments = |rule: &Rule| rule.traffic.description().class == packet_class::LATER_FRAGMENT;
         let fragments = Vec::from_iter(excesses.positive().filter(is_fragments));
         for (wide, excess) in excesses.with_wait(wait) {
             let share = self.threshold_share(&wide, &fragments);
-            let allowed_seconds = share * covered as f64 / 1e3;
-            if !excess.trips_after(allowed_seconds, covered.max(elapsed)) || now < excess.not_before {
+            let allowed_seconds = share * covered_ms as f64 / 1e3;
+            if !excess.trips_after(allowed_seconds, covered_ms.max(elapsed)) || now < excess.not_before {
                 continue;
             }
             // The samples that wait for an application may be older than a mitigation that drops their flood.
-            let mitigation_age = self.mitigation_at.filter(|_| wait >= Wait::Application).map(|at| now - at);
+            let mitigation_age = match self.mitigation_at {
+                Some(mitigation_at) if wait >= Wait::Application => Some(now - mitigation_at),
+                _ => None,
+            };
             if mitigation_age.is_some_and(|age| age < MITIGATION_SETTLES_MS) {
                 continue;
             }
@@ -47,18 +57,26 @@ impl Guard {
                 excess.reset();
                 continue;
             }
-            let armed_before = self.rules().count();
-            let rules = self.propose(wide, excess, node, now);
-            excess.reset();
-            if rules.into_iter().any(|rule| self.arm(rule, now)) {
-                self.find_open_ports(node, now);
-            }
-            if self.rules().count() == armed_before {
-                excess.not_before = now + RETRY_AFTER_MS;
-            }
+            self.arm_mildest(wide, excess, node, now);
         }
         excesses.make_room();
         self.excesses = excesses;
+    }
+
+    /// Arms or proposes the first rule for a tripped excess that the guard can take, and resets the excess.
+    fn arm_mildest(&mut self, wide: Rule, excess: &mut Excess, node: &dyn Node, now: i64) {
+        let armed_before = self.rules().count();
+        let rules = self.propose(wide, excess, node, now);
+        excess.reset();
+        for rule in rules {
+            if self.arm(rule, now) {
+                self.find_open_ports(node, now);
+                break;
+            }
+        }
+        if self.rules().count() == armed_before {
+            excess.not_before = now + RETRY_AFTER_MS;
+        }
     }
 
     /// Returns the share of the threshold above which this traffic adds to its excess. It is lower at an attacked target.
@@ -73,42 +91,42 @@ impl Guard {
         }
         let mut attacks = armed.iter().chain(fragments.iter().filter(|rule| *rule != wide));
         let is_attacked = attacks.any(|rule| rule.overlaps(&wide.target));
-        if is_attacked && self.known.divisor(wide.target) == 1 { TUNING.second_vector_share } else { 1.0 }
+        if is_attacked && self.knowledge.divisor(wide.target) == 1 { TUNING.second_vector_share } else { 1.0 }
     }
 
     /// Returns the multiple of the threshold at which unanswered traffic has lately passed. Its newest samples have no reactions yet.
     fn recent_load(&self, wide: Rule, wait: Wait, node: &dyn Node, now: i64) -> f64 {
         let mut load = 0.0;
-        let mut covered = 0;
+        let mut covered_ms = 0;
         for batch in self.waiting.read_within(wait, now - MITIGATION_SETTLES_MS..now) {
-            covered += batch.elapsed;
-            let own = batch.waiters.iter().filter(|waiter| waiter.wide == Some(wide));
-            for sample in own.map(|waiter| &waiter.sample) {
+            covered_ms += batch.elapsed;
+            let of_excess = batch.waiters.iter().filter(|waiter| waiter.wide == Some(wide));
+            for sample in of_excess.map(|waiter| &waiter.sample) {
                 let reaction =
                     sample.flow.map_or(Reaction::Unknown, |flow| node.reaction(flow, now - batch.read_at));
                 let is_served =
                     if sample.packet.is_syn() { reaction.is_welcome() } else { reaction.is_reply() };
                 if !is_served {
-                    load += self.known.load_of(sample);
+                    load += self.knowledge.load_of(sample);
                 }
             }
         }
-        load * 1e3 / covered.max(1) as f64
+        load * 1e3 / covered_ms.max(1) as f64
     }
 
     /// `wide` is the rule for all traffic that adds to the excess. Known senders that it finds no longer add to the excess, so that they
     /// cannot hide a flood.
     fn propose(&mut self, wide: Rule, excess: &mut Excess, node: &dyn Node, now: i64) -> Vec<Armed> {
         let Some(defence) = self.defences.against(wide.traffic) else { return Vec::new() };
-        let mut samples = Vec::from_iter(excess.samples.iter().map(|(sample, _)| sample.clone()));
+        let mut samples = Vec::from_iter(excess.samples.iter().map(|kept| kept.sample.clone()));
         let traffic = defence.narrow(wide.traffic, &mut samples);
         if samples.is_empty() {
             return Vec::new();
         }
-        let rule = Rule { target: main_target(&samples, &self.known).unwrap_or(wide.target), traffic };
+        let rule = Rule { target: main_target(&samples, &self.knowledge).unwrap_or(wide.target), traffic };
         let proposal = excess.proposal(rule);
 
-        let senders = &self.known.senders;
+        let senders = &self.knowledge.senders;
         let one_way =
             if defence.spares_one_way_senders(&rule) { senders.one_way(&rule) } else { BTreeSet::new() };
         if share_of(&proposal.samples, |source| one_way.contains(&source)) > CAUSING_SHARE {
@@ -118,7 +136,8 @@ impl Guard {
         let mut busy = defence.clients_to_spare(&rule, senders);
         busy.retain(|client| share_of(&proposal.samples, |source| source == *client) <= CAUSING_SHARE);
 
-        let mut case = Case { proposal, excess, known: &mut self.known, node, armed: &self.armed, now };
+        let mut case =
+            Case { proposal, excess, knowledge: &mut self.knowledge, node, armed: &self.armed, now };
         let mut rules = self.defences.propose(&mut case);
         for armed in &mut rules {
             armed.spared = one_way.iter().chain(&busy).copied().take(MAX_SPARED).collect();
@@ -129,8 +148,8 @@ impl Guard {
 }
 
 /// Returns the host or else the prefix to which most samples go.
-fn main_target(samples: &[NodeSample], known: &Knowledge) -> Option<IpNet> {
-    let nets = |sample: &NodeSample| known.targets.nets_of(sample.packet.destination());
+fn main_target(samples: &[NodeSample], knowledge: &Knowledge) -> Option<IpNet> {
+    let nets = |sample: &NodeSample| knowledge.targets.nets_of(sample.packet.destination());
     let host = main_value(samples, |sample| nets(sample).map(|nets| nets.host));
     host.or_else(|| main_value(samples, |sample| nets(sample).map(|nets| nets.prefix)))
 }

@@ -4,13 +4,11 @@ use std::collections::VecDeque;
 
 use sluice_plan::{Load, Standby};
 
-use super::breakdown::Breakdown;
-use super::limit::Limit;
-use super::planned::Planned;
 use super::usual::Usual;
 use super::window::{Overload, WINDOW_MS, Window};
 use crate::detect::MAX_EVIDENCE;
 use crate::standby::armed::Armed;
+use crate::standby::limit::{Breakdown, Limit, Planned};
 use crate::standby::node::NodeSample;
 use crate::standby::proposal::Proposal;
 use crate::standby::rule::Rule;
@@ -21,6 +19,8 @@ use crate::tuning::TUNING;
 const UNCERTAIN_WAIT_MS: i64 = 300;
 /// Ranks apply while new sources ask for this share of the limit.
 const CROWDED_SHARE: f64 = 0.75;
+/// Samples are kept as evidence from this share of the limit on.
+const EVIDENCE_SHARE: f64 = 0.5;
 
 pub struct Service {
     pub planned: Planned,
@@ -56,7 +56,7 @@ impl Service {
     pub fn add(&mut self, sample: &NodeSample, settings: &Standby, counted_at: i64, arrived: i64) {
         self.window.add(sample, counted_at, arrived);
         let lowest_rate = self.source_rate().unwrap_or_else(|| self.total_rate(settings));
-        if self.window.packets_per_second() < lowest_rate / 2.0 {
+        if self.window.packets_per_second() < lowest_rate * EVIDENCE_SHARE {
             self.evidence = VecDeque::new();
             return;
         }
@@ -73,9 +73,9 @@ impl Service {
     /// Ends an interval in which the service had no limit. Returns the rule that it needs.
     pub fn watch(&mut self, rule: Rule, settings: &Standby, elapsed: i64, now: i64) -> Option<Armed> {
         self.advance(true, elapsed, now);
-        let of_total = self.window.overload(self.total_rate(settings));
-        let of_source = self.source_rate().map(|rate| self.window.overload_by_one_source(rate));
-        let overload = of_total.max(of_source.unwrap_or(Overload::None));
+        let total_overload = self.window.overload(self.total_rate(settings));
+        let source_overload = self.source_rate().map(|rate| self.window.overload_by_one_source(rate));
+        let overload = total_overload.max(source_overload.unwrap_or(Overload::None));
         if overload == Overload::None {
             self.overloaded_since = None;
             return None;
@@ -84,7 +84,7 @@ impl Service {
         let has_waited =
             self.planned.enforced_rate().is_some() && now - overloaded_since >= UNCERTAIN_WAIT_MS;
         let is_justified = overload == Overload::Certain || has_waited;
-        if !is_justified || !self.takes_turn(now) {
+        if !is_justified || !self.start_examination(now) {
             return None;
         }
         // One busy flow is a download, a tunnel or a session with a database.
@@ -95,8 +95,8 @@ impl Service {
         self.doubted_at = Some(now);
         let mut limit = Limit::new(&rule, self.planned, self.usual.estimate(settings), settings)?;
         // A steep overload uses up the burst by itself, and separate bursts are entitled to it.
-        limit.starts_exhausted =
-            of_total == Overload::Certain && self.window.is_steadily_above(limit.rate.per_second.into(), now);
+        limit.starts_exhausted = total_overload == Overload::Certain
+            && self.window.is_steadily_above(limit.rate.per_second.into(), now);
         self.describe_sources(&mut limit);
         let samples = self.evidence.iter().cloned().collect();
         let proposal = Proposal { rule, samples, began: self.window.began()?, rate: self.window.rate() };
@@ -109,7 +109,7 @@ impl Service {
         // The traffic that a limit drops must never become usual.
         self.advance(!self.is_doubtful(now), elapsed, now);
         if let Some(limit) = &mut armed.limit
-            && self.takes_turn(now)
+            && self.start_examination(now)
         {
             self.describe_sources(limit);
         }
@@ -131,11 +131,12 @@ impl Service {
     fn is_doubtful(&self, now: i64) -> bool {
         // A restarted agent knows of the surge only from its plan.
         let is_limited_elsewhere = matches!(self.planned, Planned::Automatic(_));
-        is_limited_elsewhere || self.doubted_at.is_some_and(|at| now - at <= TUNING.doubt_timeout_ms)
+        is_limited_elsewhere || self.doubted_at.is_some_and(|time| now - time <= TUNING.doubt_timeout_ms)
     }
 
-    fn takes_turn(&mut self, now: i64) -> bool {
-        let is_due = self.examined_at.is_none_or(|at| now - at >= SECOND);
+    /// Returns false if the window has already been examined within the last second.
+    fn start_examination(&mut self, now: i64) -> bool {
+        let is_due = self.examined_at.is_none_or(|time| now - time >= SECOND);
         if is_due {
             self.examined_at = Some(now);
         }

@@ -2,9 +2,9 @@
 
 use sluice_plan::{Standby, StandbyDefence};
 
-use super::limit::Estimate;
 use super::window::WINDOW_MS;
 use crate::detect::Rate;
+use crate::standby::limit::Estimate;
 use crate::tuning::TUNING;
 
 /// No limit is proposed below this rate, however low the threshold is.
@@ -74,13 +74,14 @@ impl Usual {
     }
 
     fn limit(&self, settings: &Standby) -> f64 {
-        let least = TUNING.min_limit_share * settings.packets_per_second as f64;
-        self.unusual_rate().max(least).max(MIN_LIMIT_PER_SECOND)
+        let min_limit = TUNING.min_limit_share * settings.packets_per_second as f64;
+        self.unusual_rate().max(min_limit).max(MIN_LIMIT_PER_SECOND)
     }
 }
 
 /// Keeps two significant digits.
 fn rounded_up(rate: f64) -> u32 {
     let rate = (rate.ceil() as u32).clamp(1, u32::MAX / 2);
-    rate.next_multiple_of(10u32.pow(rate.ilog10().saturating_sub(1)))
+    let step = 10u32.pow(rate.ilog10().saturating_sub(1));
+    rate.next_multiple_of(step)
 }

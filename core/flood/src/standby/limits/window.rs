@@ -5,9 +5,9 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-use super::breakdown::source_of;
 use crate::detect::Rate;
 use crate::mine::ranked;
+use crate::standby::limit::source_of;
 use crate::standby::node::NodeSample;
 use crate::tuning::TUNING;
 
@@ -67,7 +67,7 @@ impl Window {
             arrived,
             source,
             source_port: sample.packet.source_port(),
-            is_of_new_source: seen_at.is_none_or(|at| counted_at - at > NEW_AFTER_MS),
+            is_of_new_source: seen_at.is_none_or(|seen_at| counted_at - seen_at > NEW_AFTER_MS),
             packets: sample.rate,
             length: sample.captured.length,
         });

@@ -43,13 +43,13 @@ pub fn source_of(address: IpAddr) -> IpNet {
 }
 
 /// Returns the addresses that get one share together.
-fn network_of(address: IpAddr) -> IpNet {
+pub(in crate::standby) fn network_of(address: IpAddr) -> IpNet {
     IpNet::new_assert(address, if address.is_ipv4() { 24 } else { 48 }).trunc()
 }
 
 impl Breakdown {
     /// `samples` yields the source of each sample, and the packets per second for which it stands.
-    pub(super) fn of(samples: impl Iterator<Item = (IpAddr, f64)>, limit: u32) -> Breakdown {
+    pub(in crate::standby) fn of(samples: impl Iterator<Item = (IpAddr, f64)>, limit: u32) -> Breakdown {
         let mut networks = BTreeMap::<IpNet, Network>::new();
         for (address, per_second) in samples {
             let network = networks.entry(network_of(address)).or_default();
@@ -58,7 +58,7 @@ impl Breakdown {
             *network.sources.entry(source_of(address)).or_default() += per_second;
         }
         let mut networks = Vec::from_iter(networks);
-        networks.sort_by(|(_, one), (_, other)| other.per_second.total_cmp(&one.per_second));
+        networks.sort_by(|(_, a), (_, b)| b.per_second.total_cmp(&a.per_second));
         let rates = Vec::from_iter(networks.iter().map(|(_, network)| network.per_second));
         let Some(share) = equal_share(&rates, limit.into()) else { return Breakdown::default() };
         networks.retain(|(_, network)| network.per_second > share && network.samples >= MIN_SAMPLES);
@@ -66,7 +66,7 @@ impl Breakdown {
             heaviest: networks
                 .iter()
                 .take(MAX_NAMED)
-                .map(|(prefix, network)| network.named(*prefix))
+                .map(|(prefix, network)| network.heavy_source(*prefix))
                 .collect(),
             equal_share: (!networks.is_empty()).then_some(share.ceil() as u32),
         }
@@ -85,10 +85,10 @@ impl Breakdown {
 }
 
 impl Network {
-    fn named(&self, own_prefix: IpNet) -> HeavySource {
+    fn heavy_source(&self, network_prefix: IpNet) -> HeavySource {
         let dominant =
             self.sources.iter().find(|(_, rate)| **rate >= TUNING.dominant_share * self.per_second);
-        let (prefix, per_second) = dominant.unwrap_or((&own_prefix, &self.per_second));
+        let (prefix, per_second) = dominant.unwrap_or((&network_prefix, &self.per_second));
         HeavySource { prefix: *prefix, per_second: per_second.round() as u32 }
     }
 }

@@ -1,4 +1,4 @@
-//! Finds the limit that a node's plan has for one service.
+//! Finds the limit that a node's plan has for a service.
 
 use sluice_plan::{Capacity, FlowLimit, Load, Standby, StandbyDefence};
 
@@ -28,10 +28,12 @@ impl Planned {
             }
         };
         let may_enforce = settings.defences.contains(&StandbyDefence::Capacity);
-        let approved = lowest(rule, approved).filter(|_| may_enforce);
+        let approved = if may_enforce { lowest(rule, approved) } else { None };
         if let Some(stated) = lowest(rule, stated) {
+            if may_enforce && !settings.needs_approval {
+                return Planned::Enforced(stated);
+            }
             return match approved {
-                _ if may_enforce && !settings.needs_approval => Planned::Enforced(stated),
                 Some(approved) => Planned::Enforced(stated.lowest(approved)),
                 None => Planned::Unapproved(stated),
             };
@@ -42,7 +44,7 @@ impl Planned {
         if let Some(approved) = approved {
             return Planned::Enforced(approved);
         }
-        let automatic = settings.limits.automatic.iter().filter(|(own, _)| *own == load);
+        let automatic = settings.limits.automatic.iter().filter(|(limited_load, _)| *limited_load == load);
         match lowest(rule, automatic.map(|(_, capacity)| capacity)) {
             Some(limit) if allows_automatic_limit(rule, settings) => Planned::Automatic(limit.per_second),
             _ => Planned::Nothing,

@@ -1,11 +1,16 @@
 //! A limit that a node has armed or proposes.
 
+mod breakdown;
+mod planned;
+
 use sluice_plan::{FlowLimit, Standby};
 
-use super::breakdown::Breakdown;
-use super::planned::{Planned, allows_automatic_limit};
+use super::rule::Rule;
 use crate::detect::Rate;
-use crate::standby::rule::Rule;
+pub(super) use breakdown::network_of;
+pub use breakdown::{Breakdown, HeavySource, source_of};
+pub(super) use planned::Planned;
+use planned::allows_automatic_limit;
 
 /// The data plane passes this much more than the limit, so that a service never gets less while the limiter settles.
 const HEADROOM: f64 = 1.05;
