@@ -8,16 +8,16 @@ use crate::mitigation::record::{Mitigation, MitigationPhase, Route};
 impl Mitigation {
     /// Returns `None` unless the record has the phase Announced.
     pub fn to_announcement(&self, upstream: &Upstream) -> Option<Announcement> {
-        let discard =
-            match &self.escalation.as_ref().filter(|_| self.phase == MitigationPhase::Announced)?.route {
-                Route::FlowSpec(rules) => {
-                    Discard::Flows(rules.iter().map(|(_, rule)| rule.clone()).collect())
-                }
-                Route::Blackhole => {
-                    let Blackhole { communities, large_communities, .. } = upstream.blackhole.clone()?;
-                    Discard::Blackhole { address: self.target.addr(), communities, large_communities }
-                }
-            };
+        if self.phase != MitigationPhase::Announced {
+            return None;
+        }
+        let discard = match &self.escalation.as_ref()?.route {
+            Route::FlowSpec(rules) => Discard::Flows(rules.iter().map(|(_, rule)| rule.clone()).collect()),
+            Route::Blackhole => {
+                let Blackhole { communities, large_communities, .. } = upstream.blackhole.clone()?;
+                Discard::Blackhole { address: self.target.addr(), communities, large_communities }
+            }
+        };
         Some(Announcement {
             uid: self.uid.clone(),
             generation: self.revision,

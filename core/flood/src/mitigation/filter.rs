@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use sluice_pattern::{dns, p0f};
 use sluice_plan::protocol::UDP;
 use sluice_policy::limits::MAX_ENTRIES;
-use sluice_policy::pattern::{Connection, DnsMatch};
+use sluice_policy::pattern::{Connection, DnsMatch, DnsName};
 use sluice_policy::{
     Action, Defence, Filter, Hook, LaterFragments, LimitKey, Match, Mode, ObjectRef, Patterns, PortRange,
     PrefixSet, Protection, Rate, RateLimit, Rule, Sparing,
@@ -29,9 +29,9 @@ pub struct InvalidRule {
 impl Mitigation {
     /// Returns the name and match of each pattern, restricted to the target.
     pub fn matches(&self) -> impl Iterator<Item = (String, Match)> {
-        self.patterns.iter().enumerate().map(|(at, pattern)| {
+        self.patterns.iter().enumerate().map(|(position, pattern)| {
             let earlier =
-                self.patterns[..at].iter().filter(|other| other.vector() == pattern.vector()).count();
+                self.patterns[..position].iter().filter(|other| other.vector() == pattern.vector()).count();
             let name = if earlier == 0 {
                 pattern.vector().to_owned()
             } else {
@@ -43,46 +43,56 @@ impl Mitigation {
 
     /// Returns the exemptions for `neverDrop`, known senders and existing DNS names, then one rule for each pattern.
     pub fn rules(&self, protection: &Protection) -> Vec<Rule> {
+        let mut rules = Vec::new();
         // `except` cannot name a set, so packets from the sets leave the filter first.
         let sets = PrefixSet { sets: protection.never_drop_sets.clone(), ..PrefixSet::default() };
-        let never_drop = (!sets.is_open()).then(|| exemption("never-drop".to_owned(), sets));
-        let spared =
-            Vec::from_iter(self.patterns.iter().flat_map(Pattern::spared).copied().collect::<BTreeSet<_>>());
-        let known_senders = spared.chunks(MAX_ENTRIES).zip(1..).map(|(senders, number)| {
-            exemption(format!("known-senders-{number}"), senders.iter().copied().collect())
-        });
-        let names: Vec<_> = self.patterns.iter().flat_map(Pattern::passed_names).collect();
-        let existing_names = (!names.is_empty()).then(|| {
-            let dns = Some(DnsMatch { names, types: Vec::new(), ignore_case: true, malformed: false });
-            let destination_ports = vec![PortRange { first: DNS_PORT, last: DNS_PORT }];
-            let patterns = Patterns { dns, ..Patterns::default() };
-            rule(
-                "existing-names".to_owned(),
-                Action::Next,
-                Match { protocols: vec![UDP], destination_ports, patterns, ..Match::default() },
-            )
-        });
+        if !sets.is_open() {
+            rules.push(exemption("never-drop".to_owned(), sets));
+        }
+
+        let spared: BTreeSet<_> = self.patterns.iter().flat_map(Pattern::spared).copied().collect();
+        for (senders, number) in Vec::from_iter(spared).chunks(MAX_ENTRIES).zip(1..) {
+            rules.push(exemption(format!("known-senders-{number}"), senders.iter().copied().collect()));
+        }
+
+        let existing_names: Vec<_> = self.patterns.iter().flat_map(Pattern::passed_names).collect();
+        if !existing_names.is_empty() {
+            rules.push(exemption_for_names(existing_names));
+        }
+
+        for ((name, matches), pattern) in self.matches().zip(&self.patterns) {
+            if !pattern.is_for_routers {
+                rules.push(self.rule_for_pattern(pattern, name, matches, protection));
+            }
+        }
+        rules
+    }
+
+    fn rule_for_pattern(
+        &self,
+        pattern: &Pattern,
+        name: String,
+        mut matches: Match,
+        protection: &Protection,
+    ) -> Rule {
         let is_ipv4 = self.target.addr().is_ipv4();
-        let for_nodes = self.matches().zip(&self.patterns).filter(|(_, pattern)| !pattern.is_for_routers);
-        let drops = for_nodes.map(|((name, mut matches), pattern)| {
-            for net in protection.never_drop.iter().filter(|net| net.addr().is_ipv4() == is_ipv4) {
-                matches.sources.get_or_insert_default().push_exception(*net);
-            }
-            // A mined rule applies the test of the defence that it refines.
-            let refined = pattern.refines().filter(|defence| !protection.disabled_defences.contains(defence));
-            if refined == Some(Defence::OutOfStateTcp) {
-                matches.patterns.connection = Some(Connection::Unknown);
-            }
-            let action = match pattern.defence().or(refined) {
-                Some(Defence::SynChallenge) => Action::Challenge,
-                Some(Defence::EchoLimit) => limit_to(echo_limit(protection.threshold.packets_per_second)),
-                Some(Defence::Capacity) => limit_to(self.limit.map_or(1, |limit| limit.per_second.into())),
-                _ => Action::Drop,
-            };
-            let sparing = if pattern.needs_flow() { Sparing::WantedAndForwarded } else { Sparing::Wanted };
-            Rule { sparing, ..rule(name, action, matches) }
-        });
-        never_drop.into_iter().chain(known_senders).chain(existing_names).chain(drops).collect()
+        for net in protection.never_drop.iter().filter(|net| net.addr().is_ipv4() == is_ipv4) {
+            matches.sources.get_or_insert_default().push_exception(*net);
+        }
+
+        // A mined rule applies the test of the defence that it refines.
+        let refined = pattern.refines().filter(|defence| !protection.disabled_defences.contains(defence));
+        if refined == Some(Defence::OutOfStateTcp) {
+            matches.patterns.connection = Some(Connection::Unknown);
+        }
+        let action = match pattern.defence().or(refined) {
+            Some(Defence::SynChallenge) => Action::Challenge,
+            Some(Defence::EchoLimit) => limit_to(echo_limit(protection.threshold.packets_per_second)),
+            Some(Defence::Capacity) => limit_to(self.limit.map_or(1, |limit| limit.per_second.into())),
+            _ => Action::Drop,
+        };
+        let sparing = if pattern.needs_flow() { Sparing::WantedAndForwarded } else { Sparing::Wanted };
+        Rule { sparing, ..rule(name, action, matches) }
     }
 
     /// Returns the filter that nodes load. It spares the cluster's own addresses, and only counts while the mitigation awaits approval.
@@ -126,6 +136,17 @@ fn exemption(name: String, sources: PrefixSet) -> Rule {
     rule(name, Action::Next, Match { sources: Some(sources), ..Match::default() })
 }
 
+fn exemption_for_names(names: Vec<DnsName>) -> Rule {
+    let dns = DnsMatch { names, types: Vec::new(), ignore_case: true, malformed: false };
+    let matches = Match {
+        protocols: vec![UDP],
+        destination_ports: vec![PortRange { first: DNS_PORT, last: DNS_PORT }],
+        patterns: Patterns { dns: Some(dns), ..Patterns::default() },
+        ..Match::default()
+    };
+    rule("existing-names".to_owned(), Action::Next, matches)
+}
+
 fn rule(name: String, action: Action, matches: Match) -> Rule {
     Rule {
         name,
@@ -138,12 +159,16 @@ fn rule(name: String, action: Action, matches: Match) -> Rule {
 }
 
 /// Patterns come from an attacker's packets, so they get the limits of a user's rule. The parsers hold those of names and signatures.
-fn validate(Rule { name, matches, .. }: &Rule) -> Result<(), InvalidRule> {
-    let names = matches.patterns.dns.iter().flat_map(|dns| &dns.names);
-    let names = names.filter_map(|name| dns::parse_name(&name.to_string()).err());
-    let signatures =
-        matches.patterns.p0f.iter().filter_map(|signature| p0f::parse(&signature.to_string()).err());
-    let overlong = matches.overlong_list().map(|list| format!("{list} has too many entries"));
-    let problem = overlong.or_else(|| names.chain(signatures).next().map(|error| error.to_string()));
-    problem.map_or(Ok(()), |problem| Err(InvalidRule { rule: name.clone(), problem }))
+fn validate(rule: &Rule) -> Result<(), InvalidRule> {
+    let invalid = |problem: String| InvalidRule { rule: rule.name.clone(), problem };
+    if let Some(list) = rule.matches.overlong_list() {
+        return Err(invalid(format!("{list} has too many entries")));
+    }
+    for name in rule.matches.patterns.dns.iter().flat_map(|dns| &dns.names) {
+        dns::parse_name(&name.to_string()).map_err(|error| invalid(error.to_string()))?;
+    }
+    for signature in &rule.matches.patterns.p0f {
+        p0f::parse(&signature.to_string()).map_err(|error| invalid(error.to_string()))?;
+    }
+    Ok(())
 }

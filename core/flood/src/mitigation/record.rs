@@ -1,5 +1,7 @@
 //! The record of one mitigation. Its JSON is a stored format.
 
+mod node_decisions;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
@@ -7,15 +9,18 @@ use std::sync::Arc;
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
-use sluice_plan::{Approval, Capacity, FlowLimit, FlowRule, Hash, Load, Rejection, StandbyDefence};
-use sluice_policy::{Protection, StandbyDecisions};
+use sluice_plan::{FlowLimit, FlowRule, Hash, Load};
+use sluice_policy::Protection;
 
 use crate::detect::{CapturedPacket, Finding, KnownFlood, Rate, RuleKind, Sources, Witness, hex_packets};
 use crate::mine::{DEFAULT_MAX_PATTERNS, Pattern};
 use crate::standby::{Breakdown, REQUESTS_VECTOR};
 
-/// Characters of the protection's name and of the vector in a mitigation's name, which has at most 63.
-const NAME_PART: usize = 27;
+/// A mitigation's name has at most 63 characters. The protection's name and the vector each get this many.
+const NAME_PART_LENGTH: usize = 27;
+/// The name ends with this many digits of the uid.
+const NAME_SUFFIX_LENGTH: usize = 6;
+const UID_LENGTH: usize = 32;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -178,13 +183,20 @@ impl Mitigation {
     /// The ledger sets the phase and the deadline.
     pub(crate) fn new(protection: &Protection, finding: Finding, now: i64) -> Mitigation {
         let Finding { target, patterns, rate, usual, evidence, sole_witness, sources, .. } = finding;
-        let sole_witness = sole_witness.filter(|_| !patterns.is_empty()).as_ref().map(name_of);
+        let sole_witness = if patterns.is_empty() { None } else { sole_witness.as_ref().map(name_of) };
         let identity = format!("{} {target} {now} {patterns:?}", protection.object.uid);
         let (name, uid) =
             name_and_uid(protection, patterns.first().map_or("flood", Pattern::vector), &identity);
-        let (id, began) = (name.clone(), now - finding.lasted_ms);
+        let began = now - finding.lasted_ms;
         Mitigation {
-            attack: Some(Attack { id, target, began, last_seen: now, is_over: false, peak: rate }),
+            attack: Some(Attack {
+                id: name.clone(),
+                target,
+                began,
+                last_seen: now,
+                is_over: false,
+                peak: rate,
+            }),
             name,
             uid,
             protection: protection.object.name.clone(),
@@ -233,9 +245,14 @@ impl Mitigation {
         now: i64,
     ) -> Mitigation {
         let (name, uid) = name_and_uid(protection, route.vector(), &format!("{} {now} {route:?}", self.uid));
-        let Mitigation { target, peak: rate, usual, .. } = *self;
-        let (evidence, sources) = (self.evidence.to_vec(), self.sources.clone());
-        let finding = Finding { target, rate, usual, evidence, sources, ..Finding::default() };
+        let finding = Finding {
+            target: self.target,
+            rate: self.peak,
+            usual: self.usual,
+            evidence: self.evidence.to_vec(),
+            sources: self.sources.clone(),
+            ..Finding::default()
+        };
         let escalation = Some(Escalation { parent: self.name.clone(), route, hold_ms });
         Mitigation {
             name,
@@ -262,7 +279,10 @@ impl Mitigation {
 
     /// Returns its attack, unless the traffic may be clients or has turned out to be.
     pub fn certain_attack(&self) -> Option<&Attack> {
-        self.attack.as_ref().filter(|_| !self.is_in_doubt() && !self.is_lifted)
+        if self.is_in_doubt() || self.is_lifted {
+            return None;
+        }
+        self.attack.as_ref()
     }
 
     /// Whether it records a rule that nodes have armed by themselves.
@@ -272,14 +292,15 @@ impl Mitigation {
 
     /// Whether the finding has further patterns for the same flood. Rules that a user has seen and decided stay as they are.
     pub(crate) fn can_take(&self, finding: &Finding) -> bool {
-        let kind = |one: &Pattern| (one.vector().to_owned(), one.service(), one.admits_retries());
-        let is_open =
+        let kind =
+            |pattern: &Pattern| (pattern.vector().to_owned(), pattern.service(), pattern.admits_retries());
+        let is_undecided =
             matches!(self.phase, MitigationPhase::Enforced | MitigationPhase::Observed) && !self.is_approved;
-        is_open
+        is_undecided
             && self.target == finding.target
             && self.sole_witness == finding.sole_witness.as_ref().map(name_of)
             && self.patterns.len() + finding.patterns.len() <= DEFAULT_MAX_PATTERNS
-            && finding.patterns.iter().all(|new| self.patterns.iter().any(|own| kind(own) == kind(new)))
+            && finding.patterns.iter().all(|new| self.patterns.iter().any(|old| kind(old) == kind(new)))
     }
 
     /// Whether it limits traffic that the nodes serve.
@@ -290,17 +311,6 @@ impl Mitigation {
     /// Whether it records a defence that nodes would arm if they were allowed to.
     pub(crate) fn is_proposal(&self) -> bool {
         self.known_flood().is_some_and(|flood| flood.kind == RuleKind::Proposed)
-    }
-
-    /// Returns the traffic against which nodes must arm no defence, because a user has rejected this mitigation.
-    pub fn rejections(&self) -> impl Iterator<Item = Rejection> {
-        let is_rejected = self.is_active() && self.phase == MitigationPhase::Rejected && self.limit.is_none();
-        let services = self.patterns.iter().filter(move |_| is_rejected).map(Pattern::service);
-        services.map(|(protocol, destination_port)| Rejection {
-            target: self.target,
-            protocol,
-            destination_port,
-        })
     }
 
     /// Whether it describes traffic that may be real clients, and nobody has approved a limit.
@@ -315,53 +325,6 @@ impl Mitigation {
         if counts_requests { Load::Requests } else { Load::NewFlows }
     }
 
-    /// Adds what the nodes must do because of this record.
-    pub fn add_decisions(&self, decisions: &mut StandbyDecisions) {
-        decisions.rejections.extend(self.rejections());
-        decisions.approvals.extend(self.approval());
-        let Some(capacity) = self.unstated_capacity().filter(|_| self.is_active()) else { return };
-        match self.phase {
-            MitigationPhase::Enforced if self.is_approved => {
-                decisions.approved_limits.push((self.load(), capacity))
-            }
-            MitigationPhase::Enforced => decisions.automatic_limits.push((self.load(), capacity)),
-            MitigationPhase::Rejected => decisions.rejected_limits.push(Rejection {
-                target: capacity.target,
-                protocol: Some(capacity.protocol),
-                destination_port: Some(*capacity.ports.start()),
-            }),
-            _ => {}
-        }
-    }
-
-    /// Returns its limit, unless the nodes enforce that because a policy states it.
-    fn unstated_capacity(&self) -> Option<Capacity> {
-        if !self.is_doubtful {
-            return None;
-        }
-        let (protocol, port) = self.patterns.first()?.service();
-        Some(Capacity {
-            target: self.target,
-            protocol: protocol?,
-            ports: port?..=port?,
-            limit: self.limit?,
-            smaller_shares: Vec::new(),
-        })
-    }
-
-    /// Returns the defence that nodes may arm because a user has approved this record.
-    pub fn approval(&self) -> Option<Approval> {
-        let is_approved = self.is_standby() && self.is_approved && self.phase == MitigationPhase::Enforced;
-        let pattern = self.patterns.first().filter(|_| is_approved && self.limit.is_none())?;
-        let defence = StandbyDefence::ALL.into_iter().find(|one| pattern.defence() == Some((*one).into()))?;
-        Some(Approval {
-            target: self.target,
-            defence,
-            vector: self.vector(),
-            destination_port: pattern.service().1,
-        })
-    }
-
     /// Whether nodes should have its filter.
     pub fn is_on_nodes(&self) -> bool {
         self.escalation.is_none()
@@ -372,13 +335,19 @@ impl Mitigation {
     /// Returns what the detector needs in order to recognize the flood. A rejected flood stays known, so that it is not proposed
     /// again.
     pub fn known_flood(&self) -> Option<KnownFlood> {
-        let kind = match self.phase {
-            _ if !self.is_standby() || self.rejections().next().is_some() => RuleKind::Mined,
-            MitigationPhase::Enforced => RuleKind::Armed,
-            _ if !self.is_limit() => RuleKind::Proposed,
-            _ => return None,
+        if !self.is_active() || self.patterns.is_empty() {
+            return None;
+        }
+        let kind = if !self.is_standby() || self.rejections().next().is_some() {
+            RuleKind::Mined
+        } else if self.phase == MitigationPhase::Enforced {
+            RuleKind::Armed
+        } else if self.is_limit() {
+            return None;
+        } else {
+            RuleKind::Proposed
         };
-        (self.is_active() && !self.patterns.is_empty()).then(|| KnownFlood {
+        Some(KnownFlood {
             kind,
             name: self.name.clone(),
             target: self.target,
@@ -392,7 +361,8 @@ impl Mitigation {
 
     /// Returns the distinct vectors, separated by commas.
     pub fn vector(&self) -> String {
-        let mut vectors: Vec<&str> = self.escalation.iter().map(|one| one.route.vector()).collect();
+        let mut vectors: Vec<&str> =
+            self.escalation.iter().map(|escalation| escalation.route.vector()).collect();
         for vector in self.patterns.iter().map(Pattern::vector) {
             if !vectors.contains(&vector) {
                 vectors.push(vector);
@@ -417,8 +387,17 @@ fn name_of(witness: &Witness) -> String {
 }
 
 fn name_and_uid(protection: &Protection, vector: &str, identity: &str) -> (String, String) {
-    let uid = Hash::of(identity.as_bytes()).to_hex()[..32].to_owned();
-    let part =
-        |text: &str| text.chars().take(NAME_PART).collect::<String>().trim_end_matches(['-', '.']).to_owned();
-    (format!("{}-{}-{}", part(&protection.object.name), part(vector), &uid[..6]), uid)
+    let uid = Hash::of(identity.as_bytes()).to_hex()[..UID_LENGTH].to_owned();
+    let name = format!(
+        "{}-{}-{}",
+        name_part(&protection.object.name),
+        name_part(vector),
+        &uid[..NAME_SUFFIX_LENGTH]
+    );
+    (name, uid)
+}
+
+fn name_part(text: &str) -> String {
+    let shortened: String = text.chars().take(NAME_PART_LENGTH).collect();
+    shortened.trim_end_matches(['-', '.']).to_owned()
 }

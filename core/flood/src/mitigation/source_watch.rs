@@ -45,22 +45,15 @@ impl SourceWatch {
             return;
         }
         for sample in samples.iter().filter(|sample| !sample.reaction.is_welcome()) {
-            if self.random.random_range(0..THINNING) == 0
-                && let Some(packet) = Packet::parse(sample.header, sample.length)
-                && let Some((at, _)) = settings.flood_of(&packet, sample.fate == Fate::Defended)
-            {
-                let window = self.windows.entry(settings.known[at].name.clone()).or_default();
-                window.volume =
-                    window.volume.plus(Rate::of(f64::from(sample.rate) * f64::from(THINNING), sample.length));
-                window.seen += 1;
-                if window.packets.len() < MAX_SAMPLES {
-                    window.packets.push(packet);
-                } else if let Some(replaced) =
-                    window.packets.get_mut(self.random.random_range(0..window.seen))
-                {
-                    *replaced = packet;
-                }
+            if self.random.random_range(0..THINNING) != 0 {
+                continue;
             }
+            let Some(packet) = Packet::parse(sample.header, sample.length) else { continue };
+            let Some((position, _)) = settings.flood_of(&packet, sample.fate == Fate::Defended) else {
+                continue;
+            };
+            let window = self.windows.entry(settings.known[position].name.clone()).or_default();
+            window.add(sample, packet, &mut self.random);
         }
     }
 
@@ -74,16 +67,37 @@ impl SourceWatch {
         if now - self.began < SOURCES_MS {
             return BTreeMap::new();
         }
-        let seconds = (now - std::mem::replace(&mut self.began, now)) as f64 / 1e3;
+        let seconds = (now - self.began) as f64 / 1e3;
+        self.began = now;
         let windows = std::mem::take(&mut self.windows);
-        let floods =
-            protections.flat_map(|settings| settings.known.iter().map(|flood| (flood, settings.floor())));
-        let described = floods.filter_map(|(flood, floor)| {
-            let Window { packets, seen, volume } = windows.get(&flood.name)?;
-            let continues =
-                *seen >= MIN_SAMPLES && volume.exceeds(floor.scaled(TUNING.release_share * seconds));
-            continues.then(|| (flood.name.clone(), Sources::of(&Vec::from_iter(packets), &flood.patterns)))
-        });
-        described.collect()
+
+        let mut sources = BTreeMap::new();
+        for settings in protections {
+            let min_volume = settings.floor().scaled(TUNING.release_share * seconds);
+            for flood in &settings.known {
+                if let Some(window) = windows.get(&flood.name)
+                    && window.seen >= MIN_SAMPLES
+                    && window.volume.exceeds(min_volume)
+                {
+                    let packets = Vec::from_iter(&window.packets);
+                    sources.insert(flood.name.clone(), Sources::of(&packets, &flood.patterns));
+                }
+            }
+        }
+        sources
+    }
+}
+
+impl Window {
+    /// Keeps the packet by reservoir sampling.
+    fn add(&mut self, sample: &Sample, packet: Packet, random: &mut SmallRng) {
+        let packets = f64::from(sample.rate) * f64::from(THINNING);
+        self.volume = self.volume.plus(Rate::of(packets, sample.length));
+        self.seen += 1;
+        if self.packets.len() < MAX_SAMPLES {
+            self.packets.push(packet);
+        } else if let Some(replaced) = self.packets.get_mut(random.random_range(0..self.seen)) {
+            *replaced = packet;
+        }
     }
 }

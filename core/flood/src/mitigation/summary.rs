@@ -15,21 +15,16 @@ impl Mitigation {
 
     /// Returns one sentence on the current phase, for Events, logs and chat messages.
     pub fn summary(&self) -> String {
-        let Mitigation { name, target, dropped, .. } = self;
-        let [packets_per_second, bits_per_second] =
-            [self.peak.packets_per_second, self.peak.bits_per_second].map(|rate| rate.round() as i64);
-        let vector = if self.patterns.is_empty() { "flood".to_owned() } else { self.vector() };
-        let flood = format!(
-            "{vector} to {target} (peak {packets_per_second} packets/s, {} Mbit/s)",
-            bits_per_second / 1_000_000
-        );
+        let Mitigation { name, dropped, .. } = self;
+        let flood = self.flood_text();
         if let Some(escalation) = &self.escalation {
             return self.upstream_summary(&escalation.route, &flood);
         }
         if let Some(pause) = self.node_pause.as_ref().filter(|pause| pause.is_total) {
             return format!("Detected {flood}; it is not dropped, because {}", pause.message);
         }
-        let (limit, reason) = (self.limit_text(), self.message.as_deref().unwrap_or("no pattern is safe"));
+        let limit = self.limit_text();
+        let reason = self.message.as_deref().unwrap_or("no pattern is safe");
         match self.phase {
             MitigationPhase::Enforced | MitigationPhase::Announced => match self.obstacle() {
                 Some(failure) => format!("Cannot drop {flood} everywhere: {failure}"),
@@ -82,6 +77,16 @@ impl Mitigation {
         }
     }
 
+    fn flood_text(&self) -> String {
+        let vector = if self.patterns.is_empty() { "flood".to_owned() } else { self.vector() };
+        let packets_per_second = self.peak.packets_per_second.round() as i64;
+        let megabits_per_second = self.peak.bits_per_second.round() as i64 / 1_000_000;
+        format!(
+            "{vector} to {} (peak {packets_per_second} packets/s, {megabits_per_second} Mbit/s)",
+            self.target
+        )
+    }
+
     fn upstream_summary(&self, route: &Route, flood: &str) -> String {
         let route = if *route == Route::Blackhole { "a blackhole route" } else { "FlowSpec rules" };
         let message = self.message.as_ref().map(|message| format!("; {message}")).unwrap_or_default();
@@ -98,11 +103,24 @@ impl Mitigation {
 
     /// Returns why rules that should be on the nodes do not drop everything that they match.
     fn obstacle(&self) -> Option<&str> {
-        let only_switches = (self.sole_witness.as_deref() == Some("")).then_some(ONLY_SWITCHES);
-        let obstacle =
-            self.load_failure.as_deref().or(only_switches).or(self.is_overridden.then_some(OVERRIDDEN));
-        let obstacle = obstacle.filter(|_| self.is_on_nodes());
-        let pause = self.node_pause.as_ref().filter(|pause| pause.is_total || obstacle.is_none());
-        pause.map(|pause| pause.message.as_str()).or(obstacle)
+        match &self.node_pause {
+            Some(pause) if pause.is_total => Some(&pause.message),
+            Some(pause) => self.obstacle_of_filter().or(Some(&pause.message)),
+            None => self.obstacle_of_filter(),
+        }
+    }
+
+    fn obstacle_of_filter(&self) -> Option<&str> {
+        if !self.is_on_nodes() {
+            None
+        } else if let Some(failure) = &self.load_failure {
+            Some(failure)
+        } else if self.sole_witness.as_deref() == Some("") {
+            Some(ONLY_SWITCHES)
+        } else if self.is_overridden {
+            Some(OVERRIDDEN)
+        } else {
+            None
+        }
     }
 }

@@ -21,75 +21,76 @@ pub(super) struct Peaks {
     read_at: i64,
 }
 
+/// Two measurements of the same floods.
+#[derive(Default)]
+struct Totals {
+    /// From the leader's samples.
+    sampled: Rate,
+    /// From the nodes' reports.
+    reported: Rate,
+}
+
 impl Ledger {
     /// Updates a record's peak. It is committed with the next renewal.
-    pub(super) fn measure(&mut self, at: usize, update: impl FnOnce(&mut Peak)) {
-        let record = Arc::make_mut(&mut self.records[at]);
-        let mut known = Peak::default();
-        known.raise(record.peak);
-        let is_active = record.is_active();
-        let peak = if is_active {
-            self.peaks.of_records.entry(record.name.clone()).or_insert(known)
+    pub(super) fn update_peak(&mut self, position: usize, update: impl FnOnce(&mut Peak)) {
+        let record = Arc::make_mut(&mut self.records[position]);
+        let mut recorded_peak = Peak::default();
+        recorded_peak.raise(record.peak);
+        let peak = if record.is_active() {
+            self.peaks.of_records.entry(record.name.clone()).or_insert(recorded_peak)
         } else {
-            &mut known
+            &mut recorded_peak
         };
         update(peak);
         record.peak = peak.rate();
     }
 
     /// Notes that the record's flood was there at this time.
-    pub(super) fn see(&mut self, at: usize, time: i64) {
-        if let Some(attack) = &mut Arc::make_mut(&mut self.records[at]).attack {
-            (attack.began, attack.last_seen) = (attack.began.min(time), attack.last_seen.max(time));
+    pub(super) fn note_flood_seen(&mut self, position: usize, time: i64) {
+        if let Some(attack) = &mut Arc::make_mut(&mut self.records[position]).attack {
+            attack.began = attack.began.min(time);
+            attack.last_seen = attack.last_seen.max(time);
         }
     }
 
     /// Gives each record the figures of its whole attack.
     pub(super) fn group_attacks(&mut self, now: i64) {
-        let is_due = std::mem::replace(&mut self.peaks.read_at, now) / READING_MS != now / READING_MS;
-        let mut totals = std::mem::take(&mut self.peaks.of_attacks);
+        let is_reading_due = self.peaks.read_at / READING_MS != now / READING_MS;
+        self.peaks.read_at = now;
+
+        let mut previous_peaks = std::mem::take(&mut self.peaks.of_attacks);
         for members in self.groups(now) {
-            let records = || members.iter().map(|at| &*self.records[*at]);
-            let Some(mut attack) = records().filter_map(|one| one.attack.clone()).reduce(merge) else {
+            let records = || members.iter().map(|position| &*self.records[*position]);
+            let Some(mut attack) = records().filter_map(|record| record.attack.clone()).reduce(merge) else {
                 continue;
             };
-            let mut total = totals.remove(&attack.id).unwrap_or_else(|| {
-                let mut total = Peak::default();
-                // A new attack's peak is only an estimate.
-                total.raise(attack.peak.scaled(f64::from(attack.is_over || now - attack.began > PAUSE_MS)));
-                total
-            });
-            if is_due {
-                total.add(self.total_rate(records(), now));
+
+            let mut total_peak =
+                previous_peaks.remove(&attack.id).unwrap_or_else(|| initial_peak(&attack, now));
+            if is_reading_due {
+                total_peak.add(self.total_rate(records(), now));
             }
-            attack.peak = records()
-                .filter(|one| one.escalation.is_none())
-                .map(|one| one.peak)
-                .fold(total.rate(), Rate::max);
+            let floods = records().filter(|record| record.escalation.is_none());
+            attack.peak = floods.map(|record| record.peak).fold(total_peak.rate(), Rate::max);
             attack.is_over = now - attack.last_seen > PAUSE_MS || !records().any(Mitigation::is_active);
-            self.peaks.of_attacks.extend((!attack.is_over).then(|| (attack.id.clone(), total)));
-            members.into_iter().for_each(|at| self.set_attack(at, &attack));
+
+            if !attack.is_over {
+                self.peaks.of_attacks.insert(attack.id.clone(), total_peak);
+            }
+            for position in members {
+                self.set_attack(position, &attack);
+            }
         }
     }
 
     /// Returns the positions of each attack's records. A record that starts before an earlier one has ended belongs to its attack.
     fn groups(&self, now: i64) -> Vec<Vec<usize>> {
-        let are_one = |one: &Mitigation, other: &Mitigation| {
-            let reaches =
-                |record: &Mitigation, attack: &Attack| attack.began < record.ended.unwrap_or(now) + PAUSE_MS;
-            one.attack.as_ref().zip(other.attack.as_ref()).is_some_and(|(a, b)| {
-                let overlap = (a.target.contains(&b.target) || b.target.contains(&a.target))
-                    && reaches(one, b)
-                    && reaches(other, a);
-                a.id == b.id || (overlap && !one.is_in_doubt() && !other.is_in_doubt())
-            })
-        };
         let mut groups = Vec::<Vec<usize>>::new();
-        for (at, record) in self.records.iter().enumerate() {
-            let joined = groups
-                .extract_if(.., |group| group.iter().any(|other| are_one(record, &self.records[*other])));
-            let group = joined.flatten().chain([at]).collect();
-            groups.push(group);
+        for (position, record) in self.records.iter().enumerate() {
+            let is_related = |other: &usize| share_attack(record, &self.records[*other], now);
+            let related_groups = groups.extract_if(.., |group| group.iter().any(is_related));
+            let merged_group = related_groups.flatten().chain([position]).collect();
+            groups.push(merged_group);
         }
         groups
     }
@@ -98,37 +99,67 @@ impl Ledger {
     pub(super) fn count_passed(&mut self, now: i64) {
         use MitigationPhase::{AwaitingApproval, Observed};
         let seconds = (now - self.now).clamp(0, PAUSE_MS) as f64 / 1e3;
-        for at in self.active(|one| matches!(one.phase, Observed | AwaitingApproval) && !one.is_in_doubt()) {
-            let record = &self.records[at];
+        for position in self.active_positions(|record| {
+            matches!(record.phase, Observed | AwaitingApproval) && !record.is_in_doubt()
+        }) {
+            let record = &self.records[position];
             let allowed =
                 f64::from(record.limit.map_or(0, |limit| limit.per_second)) * record.armed_by.len() as f64;
             // A report is up to two seconds old.
             let is_sampled = self.readings.contains_key(&record.name);
             let rate = if is_sampled { self.rate(record, now) } else { self.armed.rate(&record.name, now) };
             let packets = (rate.packets_per_second - allowed) * seconds;
-            Arc::make_mut(&mut self.records[at]).would_drop += packets.round() as u64;
+            Arc::make_mut(&mut self.records[position]).would_drop += packets.round() as u64;
         }
     }
 
     /// Two protections may see the same packets, so only the records of one add up. The leader gets only some of the nodes' samples,
     /// so their own reports may be higher.
     fn total_rate<'a>(&self, records: impl Iterator<Item = &'a Mitigation>, now: i64) -> Rate {
-        let mut sums = BTreeMap::<&str, [Rate; 2]>::new();
+        let mut by_protection = BTreeMap::<&str, Totals>::new();
         for record in records {
-            let [sampled, reported] = sums.entry(&record.protection_uid).or_default();
-            (*sampled, *reported) =
-                (sampled.plus(self.rate(record, now)), reported.plus(self.armed.rate(&record.name, now)));
+            let totals = by_protection.entry(&record.protection_uid).or_default();
+            totals.sampled = totals.sampled.plus(self.rate(record, now));
+            totals.reported = totals.reported.plus(self.armed.rate(&record.name, now));
         }
-        sums.into_values().flatten().fold(Rate::default(), Rate::max)
+        by_protection
+            .into_values()
+            .fold(Rate::default(), |highest, totals| highest.max(totals.sampled).max(totals.reported))
     }
 
     /// The figures of a running attack are committed with the next renewal.
-    fn set_attack(&mut self, at: usize, attack: &Attack) {
-        let Some(old) = self.records[at].attack.as_ref().filter(|old| *old != attack) else { return };
-        let is_news = old.is_over || attack.is_over || old.id != attack.id;
-        let record = if is_news { self.edit(at) } else { Arc::make_mut(&mut self.records[at]) };
+    fn set_attack(&mut self, position: usize, attack: &Attack) {
+        let Some(old) = &self.records[position].attack else { return };
+        if old == attack {
+            return;
+        }
+        let must_commit = old.is_over || attack.is_over || old.id != attack.id;
+        let record =
+            if must_commit { self.edit(position) } else { Arc::make_mut(&mut self.records[position]) };
         record.attack = Some(attack.clone());
     }
+}
+
+/// Whether two records belong to the same attack.
+fn share_attack(first: &Mitigation, second: &Mitigation, now: i64) -> bool {
+    let (Some(first_attack), Some(second_attack)) = (&first.attack, &second.attack) else { return false };
+    if first_attack.id == second_attack.id {
+        return true;
+    }
+    let targets_overlap = first_attack.target.contains(&second_attack.target)
+        || second_attack.target.contains(&first_attack.target);
+    let lasts_until = |record: &Mitigation, began: i64| began < record.ended.unwrap_or(now) + PAUSE_MS;
+    let times_overlap = lasts_until(first, second_attack.began) && lasts_until(second, first_attack.began);
+    targets_overlap && times_overlap && !first.is_in_doubt() && !second.is_in_doubt()
+}
+
+/// A new attack's peak is only an estimate, so the measurement of its peak starts at zero.
+fn initial_peak(attack: &Attack, now: i64) -> Peak {
+    let mut peak = Peak::default();
+    if attack.is_over || now - attack.began > PAUSE_MS {
+        peak.raise(attack.peak);
+    }
+    peak
 }
 
 fn merge(first: Attack, other: Attack) -> Attack {

@@ -32,45 +32,35 @@ impl Ledger {
     /// rejection.
     pub fn decide(&mut self, name: &str, approve: bool) -> Result<MitigationPhase, DecisionError> {
         use MitigationPhase::{Announced, AwaitingApproval, Doubtful, Enforced, Rejected};
-        let at = self.records.iter().position(|record| record.name == name);
-        let at = at.ok_or_else(|| DecisionError::NotFound(name.to_owned()))?;
-        let record = &self.records[at];
+        let position = self.position_of(name)?;
+        let record = &self.records[position];
         match (approve, record.phase) {
             (true, Enforced | Announced) | (false, Rejected) => {}
             (true, AwaitingApproval | Rejected) | (false, _)
                 if record.escalation.is_some() && record.is_active() =>
             {
-                self.decide_escalation(at, approve)
+                self.decide_escalation(position, approve)
             }
             (true, AwaitingApproval | Rejected | Doubtful)
                 if record.is_active() && !record.patterns.is_empty() =>
             {
-                self.edit(at).is_approved = true;
+                self.edit(position).is_approved = true;
                 self.last_seen.insert(name.to_owned(), self.now);
-                self.set_phase(at, Enforced);
+                self.set_phase(position, Enforced);
             }
             (true, phase) => return Err(DecisionError::NotAwaiting { name: name.to_owned(), phase }),
             (false, Enforced) if record.limit.is_some() && !record.is_doubtful => {
                 return Err(DecisionError::StatedCapacity(name.to_owned()));
             }
-            (false, _) => {
-                let has_rules = |other: &Mitigation| other.name == name && !other.patterns.is_empty();
-                let rejected = self.active(|other| has_rules(other) || standby::replaces(other, record));
-                rejected.iter().for_each(|at| self.set_phase(*at, Rejected));
-                return rejected
-                    .first()
-                    .map(|_| Rejected)
-                    .ok_or_else(|| DecisionError::NothingToReject(name.to_owned()));
-            }
+            (false, _) => return self.reject(position),
         }
-        Ok(self.records[at].phase)
+        Ok(self.records[position].phase)
     }
 
     /// Approves a limit at a lower rate than the nodes propose, and returns its phase. A later call can change the rate again.
     pub fn approve_limit(&mut self, name: &str, per_second: u32) -> Result<MitigationPhase, DecisionError> {
-        let at = self.records.iter().position(|record| record.name == name);
-        let at = at.ok_or_else(|| DecisionError::NotFound(name.to_owned()))?;
-        let record = &self.records[at];
+        let position = self.position_of(name)?;
+        let record = &self.records[position];
         let limit = record.limit.ok_or_else(|| DecisionError::NoLimit(name.to_owned()))?;
         if !record.is_doubtful {
             return Err(DecisionError::LimitIsStated(name.to_owned()));
@@ -80,7 +70,7 @@ impl Ledger {
             return Err(DecisionError::LimitOutOfRange { name: name.to_owned(), proposed });
         }
         let phase = self.decide(name, true)?;
-        let record = self.edit(at);
+        let record = self.edit(position);
         record.is_approved = true;
         record.proposed_limit = Some(proposed);
         record.limit = Some(FlowLimit { per_second, ..limit });
@@ -90,10 +80,31 @@ impl Ledger {
 
     /// Applies the value of an approval annotation once. The annotation stays on its object, and must not undo a later command.
     pub fn apply_annotation(&mut self, name: &str, approve: bool) {
-        let at =
-            self.records.iter().position(|record| record.name == name && record.annotation != Some(approve));
-        if let Some(at) = at.filter(|_| self.decide(name, approve).is_ok()) {
-            self.edit(at).annotation = Some(approve);
+        let is_pending = |record: &Mitigation| record.name == name && record.annotation != Some(approve);
+        let Some(position) = self.records.iter().position(|record| is_pending(record)) else { return };
+        if self.decide(name, approve).is_ok() {
+            self.edit(position).annotation = Some(approve);
         }
+    }
+
+    /// Rejects the record, and the mined rules for the same flood.
+    fn reject(&mut self, position: usize) -> Result<MitigationPhase, DecisionError> {
+        let record = &self.records[position];
+        let is_itself_with_rules =
+            |other: &Mitigation| other.name == record.name && !other.patterns.is_empty();
+        let rejected =
+            self.active_positions(|other| is_itself_with_rules(other) || standby::replaces(other, record));
+        if rejected.is_empty() {
+            return Err(DecisionError::NothingToReject(record.name.clone()));
+        }
+        for position in rejected {
+            self.set_phase(position, MitigationPhase::Rejected);
+        }
+        Ok(MitigationPhase::Rejected)
+    }
+
+    fn position_of(&self, name: &str) -> Result<usize, DecisionError> {
+        let position = self.records.iter().position(|record| record.name == name);
+        position.ok_or_else(|| DecisionError::NotFound(name.to_owned()))
     }
 }

@@ -4,15 +4,18 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use sluice_plan::FlowRule;
 use sluice_policy::{Blackhole, FlowSpecLimits, Protection, ProtectionMode, Upstream};
 
 use super::Ledger;
-use super::escalations::NOTABLE;
+use super::escalations::NOTABLE_SHARE;
+use crate::detect::FlowSpecVerdict;
 use crate::mine::Pattern;
 use crate::mitigation::record::{Mitigation, MitigationPhase, Route};
 
 /// A blackhole waits this long, so that bursts end and FlowSpec rules take effect.
 const BLACKHOLE_DELAY_MS: i64 = 10_000;
+/// The hold time grows up to this multiple of `spec.upstream.duration`.
 const MAX_HOLD_FACTOR: i64 = 16;
 const UNCERTAIN: &str = "the rules could also match future clients; spec.upstream.flowSpec.uncertainRules: Auto skips this approval";
 const ONE_WITNESS: &str = "only one node reports the flood, and it has no BGP session";
@@ -35,154 +38,199 @@ struct Context<'a> {
 impl Context<'_> {
     /// A node with a session could announce any route itself. Other lone witnesses must not gain that power through their samples.
     fn trusts(&self, flood: &Mitigation) -> bool {
-        let lone = if let [node] = &flood.armed_by[..] { Some(node) } else { flood.sole_witness.as_ref() };
-        lone.is_none_or(|node| self.network.is_speaker(node, &self.upstream.peers))
+        let lone_witness =
+            if let [node] = &flood.armed_by[..] { Some(node) } else { flood.sole_witness.as_ref() };
+        lone_witness.is_none_or(|node| self.network.is_speaker(node, &self.upstream.peers))
     }
 }
 
 impl Ledger {
     /// Escalates the protection's floods, the largest first.
     pub fn escalate(&mut self, protection: &Protection, network: &dyn Network, now: i64) {
-        let Some(upstream) =
-            protection.upstream.as_ref().filter(|_| protection.mode != ProtectionMode::Observe)
-        else {
+        if protection.mode == ProtectionMode::Observe {
             return;
-        };
+        }
+        let Some(upstream) = &protection.upstream else { return };
         let context = Context { protection, upstream, network, now };
-        let mut floods = self.active(|record| {
+        let mut floods = self.active_positions(|record| {
             record.protection_uid == protection.object.uid && record.phase != MitigationPhase::Rejected
         });
-        floods
-            .sort_by(|a, b| self.bits(&self.records[*b], now).total_cmp(&self.bits(&self.records[*a], now)));
-        for at in floods {
-            let mut obstacles = upstream
-                .flow_spec
-                .as_ref()
-                .map(|limits| self.try_flow_spec(at, limits, &context))
-                .unwrap_or_default();
-            obstacles.extend(
-                upstream.blackhole.as_ref().and_then(|limits| self.try_blackhole(at, limits, &context)),
-            );
+        floods.sort_by(|a, b| {
+            self.bits_per_second(&self.records[*b], now)
+                .total_cmp(&self.bits_per_second(&self.records[*a], now))
+        });
+        for position in floods {
+            let mut obstacles = Vec::new();
+            if let Some(limits) = &upstream.flow_spec {
+                obstacles.extend(self.try_flow_spec(position, limits, &context));
+            }
+            if let Some(limits) = &upstream.blackhole {
+                obstacles.extend(self.try_blackhole(position, limits, &context));
+            }
             let text = Some(obstacles.join("; "));
-            if !obstacles.is_empty() && self.records[at].not_announced != text {
-                self.edit(at).not_announced = text;
+            if !obstacles.is_empty() && self.records[position].not_announced != text {
+                self.edit(position).not_announced = text;
             }
         }
     }
 
-    /// Returns the obstacles.
-    fn try_flow_spec(&mut self, at: usize, limits: &FlowSpecLimits, context: &Context) -> Vec<String> {
-        let verdicts = self
-            .readings
-            .get(&self.records[at].name)
-            .map(|reading| reading.flow_spec.clone())
-            .unwrap_or_default();
-        for (position, verdict) in verdicts.iter().enumerate() {
-            if let Err(why) = verdict
-                && !self.records[at].unsafe_upstream.contains_key(&position)
-            {
-                self.edit(at).unsafe_upstream.insert(position, why.clone());
-            }
-        }
-        let flood = self.records[at].clone();
+    /// Starts FlowSpec escalations if the flood needs them. Returns the reasons why patterns get none.
+    fn try_flow_spec(&mut self, position: usize, limits: &FlowSpecLimits, context: &Context) -> Vec<String> {
+        let reading = self.readings.get(&self.records[position].name);
+        let verdicts = reading.map(|reading| reading.flow_spec.clone()).unwrap_or_default();
+        self.note_unsafe_patterns(position, &verdicts);
+        let flood = self.records[position].clone();
         if flood.phase != MitigationPhase::Enforced || !self.needs_flow_spec(&flood, limits, context.now) {
             return Vec::new();
         }
-        let (mut by_doubt, mut obstacles) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
-        let own = self.escalations(&flood.protection_uid).filter(|(_, one)| one.parent == flood.name);
-        let escalated: Vec<usize> =
-            own.flat_map(|(_, one)| one.route.rules()).map(|(position, _)| *position).collect();
-        let counted = self
-            .escalations(&flood.protection_uid)
-            .filter(|(record, _)| record.phase != MitigationPhase::Rejected);
+
+        let escalated = self.escalated_patterns(&flood);
         let mut room =
-            (limits.max_rules as usize).saturating_sub(counted.map(|(_, one)| one.route.rules().len()).sum());
-        for (position, (pattern, verdict)) in flood.patterns.iter().zip(verdicts).enumerate() {
-            let (rules, vector) = (verdict.unwrap_or_default(), pattern.vector());
-            match flood.unsafe_upstream.get(&position) {
-                Some(why) => obstacles.push(format!("{vector}: {why}")),
-                None if escalated.contains(&position) => {}
-                None if rules.len() > room => {
-                    obstacles.push(format!("{vector}: too many rules: raise spec.upstream.flowSpec.maxRules"))
-                }
-                None => {
-                    room -= rules.len();
-                    let is_certain =
-                        pattern.is_unmistakable() || rules.iter().all(|rule| rule.source.is_some());
-                    let doubt = (!is_certain && !limits.announces_uncertain).then_some(UNCERTAIN);
-                    let doubt = doubt.or((!context.trusts(&flood)).then_some(ONE_WITNESS));
-                    by_doubt.entry(doubt).or_default().extend(rules.into_iter().map(|rule| (position, rule)));
-                }
+            (limits.max_rules as usize).saturating_sub(self.flow_rules_in_use(&flood.protection_uid));
+        let mut rules_by_doubt = BTreeMap::<_, Vec<_>>::new();
+        let mut obstacles = Vec::new();
+        for (pattern_index, (pattern, verdict)) in flood.patterns.iter().zip(verdicts).enumerate() {
+            let vector = pattern.vector();
+            if let Some(reason) = flood.unsafe_upstream.get(&pattern_index) {
+                obstacles.push(format!("{vector}: {reason}"));
+                continue;
+            }
+            if escalated.contains(&pattern_index) {
+                continue;
+            }
+            let rules = verdict.unwrap_or_default();
+            if rules.len() > room {
+                obstacles.push(format!("{vector}: too many rules: raise spec.upstream.flowSpec.maxRules"));
+                continue;
+            }
+            room -= rules.len();
+            let doubt = flow_spec_doubt(&flood, pattern, &rules, limits, context);
+            rules_by_doubt
+                .entry(doubt)
+                .or_default()
+                .extend(rules.into_iter().map(|rule| (pattern_index, rule)));
+        }
+
+        for (doubt, rules) in rules_by_doubt {
+            self.start_escalation(position, Route::FlowSpec(rules), doubt, context);
+        }
+        obstacles
+    }
+
+    /// Records the first reason against each pattern's FlowSpec rules.
+    fn note_unsafe_patterns(&mut self, position: usize, verdicts: &[FlowSpecVerdict]) {
+        for (pattern_index, verdict) in verdicts.iter().enumerate() {
+            if let Err(reason) = verdict
+                && !self.records[position].unsafe_upstream.contains_key(&pattern_index)
+            {
+                self.edit(position).unsafe_upstream.insert(pattern_index, reason.clone());
             }
         }
-        by_doubt
-            .into_iter()
-            .for_each(|(doubt, rules)| self.start(at, Route::FlowSpec(rules), doubt, context));
-        obstacles
+    }
+
+    /// Returns the indices of the flood's patterns that an active escalation covers.
+    fn escalated_patterns(&self, flood: &Mitigation) -> Vec<usize> {
+        let mut indices = Vec::new();
+        for (_, escalation) in self.escalations(&flood.protection_uid) {
+            if escalation.parent == flood.name {
+                indices.extend(escalation.route.rules().iter().map(|(pattern_index, _)| *pattern_index));
+            }
+        }
+        indices
+    }
+
+    fn flow_rules_in_use(&self, protection_uid: &str) -> usize {
+        let escalations = self.escalations(protection_uid);
+        let in_use = escalations.filter(|(record, _)| record.phase != MitigationPhase::Rejected);
+        in_use.map(|(_, escalation)| escalation.route.rules().len()).sum()
     }
 
     fn needs_flow_spec(&self, flood: &Mitigation, limits: &FlowSpecLimits, now: i64) -> bool {
         let threshold = limits.above_bits_per_second as f64;
-        self.bits(flood, now) > NOTABLE * threshold && self.bits_to(flood, |_| true, now) > threshold
+        self.bits_per_second(flood, now) > NOTABLE_SHARE * threshold
+            && self.bits_at_target(flood, |_| true, now) > threshold
     }
 
-    /// Returns the obstacle.
-    fn try_blackhole(&mut self, at: usize, limits: &Blackhole, context: &Context) -> Option<String> {
-        let (flood, threshold, now) =
-            (self.records[at].clone(), limits.above_bits_per_second as f64, context.now);
-        let is_overloaded = self.bits_to(&flood, |_| true, now) > threshold;
-        let since = &mut self.readings.get_mut(&flood.name)?.overloaded_since;
-        *since = since.or(Some(now)).filter(|_| is_overloaded);
-        since.filter(|since| now - since >= BLACKHOLE_DELAY_MS)?;
-        let others = self.escalations(&flood.protection_uid).filter(|(_, one)| one.route == Route::Blackhole);
-        let others: Vec<&Mitigation> = others.map(|(record, _)| record).collect();
-        let is_full = others.iter().filter(|one| one.phase != MitigationPhase::Rejected).count()
-            >= limits.max_routes as usize;
-        let obstacle = match flood.target {
-            target if others.iter().any(|one| one.target == target) => return None,
-            target if target.prefix_len() < target.max_prefix_len() => {
-                Some("the flood is spread over a prefix")
-            }
-            target if !limits.cidrs.iter().any(|cidr| cidr.contains(&target)) => {
-                Some("spec.upstream.blackhole.cidrs lacks the address")
-            }
-            target if context.network.is_infrastructure(target.addr()) => {
-                Some("the address belongs to the cluster or a BGP peer")
-            }
-            _ => is_full.then_some("too many routes: raise spec.upstream.blackhole.maxRoutes"),
-        };
-        if obstacle.is_none() {
-            let is_certain = |one: &Mitigation| {
-                one.phase == MitigationPhase::Enforced
-                    && context.trusts(one)
-                    && one.patterns.iter().all(Pattern::is_unmistakable)
-            };
-            let doubt = if !limits.is_automatic || context.protection.mode == ProtectionMode::Approve {
-                Some("a blackhole also drops the traffic of all clients")
-            } else {
-                (self.bits_to(&flood, is_certain, now) <= threshold)
-                    .then_some("the traffic could come from clients, or only one node reports it")
-            };
-            self.start(at, Route::Blackhole, doubt, context);
+    /// Starts a blackhole if the flood needs one. Returns the reason why it cannot have one.
+    fn try_blackhole(&mut self, position: usize, limits: &Blackhole, context: &Context) -> Option<String> {
+        let flood = self.records[position].clone();
+        if !self.has_lasting_overload(&flood, limits, context.now) {
+            return None;
         }
-        obstacle.map(|why| format!("blackhole: {why}"))
+
+        let escalations = self.escalations(&flood.protection_uid);
+        let blackholes: Vec<&Mitigation> = escalations
+            .filter(|(_, escalation)| escalation.route == Route::Blackhole)
+            .map(|(record, _)| record)
+            .collect();
+        let target = flood.target;
+        if blackholes.iter().any(|record| record.target == target) {
+            return None;
+        }
+        let routes_in_use =
+            blackholes.iter().filter(|record| record.phase != MitigationPhase::Rejected).count();
+
+        let obstacle = if target.prefix_len() < target.max_prefix_len() {
+            "the flood is spread over a prefix"
+        } else if !limits.cidrs.iter().any(|cidr| cidr.contains(&target)) {
+            "spec.upstream.blackhole.cidrs lacks the address"
+        } else if context.network.is_infrastructure(target.addr()) {
+            "the address belongs to the cluster or a BGP peer"
+        } else if routes_in_use >= limits.max_routes as usize {
+            "too many routes: raise spec.upstream.blackhole.maxRoutes"
+        } else {
+            let doubt = self.blackhole_doubt(&flood, limits, context);
+            self.start_escalation(position, Route::Blackhole, doubt, context);
+            return None;
+        };
+        Some(format!("blackhole: {obstacle}"))
+    }
+
+    /// Notes whether the flood's target is above the threshold. Returns true once it has been for [`BLACKHOLE_DELAY_MS`].
+    fn has_lasting_overload(&mut self, flood: &Mitigation, limits: &Blackhole, now: i64) -> bool {
+        let is_overloaded = self.bits_at_target(flood, |_| true, now) > limits.above_bits_per_second as f64;
+        let Some(reading) = self.readings.get_mut(&flood.name) else { return false };
+        if !is_overloaded {
+            reading.overloaded_since = None;
+            return false;
+        }
+        let overloaded_since = *reading.overloaded_since.get_or_insert(now);
+        now - overloaded_since >= BLACKHOLE_DELAY_MS
+    }
+
+    /// Returns the reason why a blackhole must wait for approval.
+    fn blackhole_doubt(
+        &self,
+        flood: &Mitigation,
+        limits: &Blackhole,
+        context: &Context,
+    ) -> Option<&'static str> {
+        if !limits.is_automatic || context.protection.mode == ProtectionMode::Approve {
+            return Some("a blackhole also drops the traffic of all clients");
+        }
+        let is_certain = |record: &Mitigation| {
+            record.phase == MitigationPhase::Enforced
+                && context.trusts(record)
+                && record.patterns.iter().all(Pattern::is_unmistakable)
+        };
+        if self.bits_at_target(flood, is_certain, context.now) <= limits.above_bits_per_second as f64 {
+            return Some("the traffic could come from clients, or only one node reports it");
+        }
+        None
     }
 
     /// `doubt` is the reason to wait for approval. The hold time doubles if the flood has outlasted an earlier escalation.
-    fn start(&mut self, at: usize, route: Route, doubt: Option<&str>, context: &Context) {
-        let (flood, duration, now) =
-            (&self.records[at], context.upstream.duration.as_millis() as i64, context.now);
-        let outlasted = self.records.iter().filter_map(|old| {
-            let earlier = old
-                .escalation
-                .as_ref()
-                .filter(|one| old.target == flood.target && one.route.vector() == route.vector())?;
-            let ended = old.ended.filter(|ended| *ended >= old.deadline && old.is_approved)?;
-            (now - ended < earlier.hold_ms).then_some(earlier.hold_ms)
-        });
-        let hold_ms = (2 * outlasted.max().unwrap_or_default()).clamp(duration, MAX_HOLD_FACTOR * duration);
+    fn start_escalation(&mut self, position: usize, route: Route, doubt: Option<&str>, context: &Context) {
+        let flood = &self.records[position];
+        let now = context.now;
+        let duration_ms = context.upstream.duration.as_millis() as i64;
+        let outlasted_holds =
+            self.records.iter().filter_map(|earlier| outlasted_hold_ms(earlier, flood, &route, now));
+        let longest_outlasted_ms = outlasted_holds.max().unwrap_or_default();
+        let hold_ms = (2 * longest_outlasted_ms).clamp(duration_ms, MAX_HOLD_FACTOR * duration_ms);
+
         let record = flood.escalated(context.protection, route, hold_ms, now);
-        self.edit(at).not_announced = None;
+        self.edit(position).not_announced = None;
         self.last_seen.insert(record.name.clone(), now);
         self.records.push(Arc::new(Mitigation {
             message: doubt.map(str::to_owned),
@@ -193,4 +241,32 @@ impl Ledger {
             if doubt.is_some() { MitigationPhase::AwaitingApproval } else { MitigationPhase::Announced };
         self.set_phase(self.records.len() - 1, phase);
     }
+}
+
+/// Returns the reason why a pattern's FlowSpec rules must wait for approval.
+fn flow_spec_doubt(
+    flood: &Mitigation,
+    pattern: &Pattern,
+    rules: &[FlowRule],
+    limits: &FlowSpecLimits,
+    context: &Context,
+) -> Option<&'static str> {
+    let is_certain = pattern.is_unmistakable() || rules.iter().all(|rule| rule.source.is_some());
+    if !is_certain && !limits.announces_uncertain {
+        Some(UNCERTAIN)
+    } else if !context.trusts(flood) {
+        Some(ONE_WITNESS)
+    } else {
+        None
+    }
+}
+
+/// Returns the hold time of an earlier escalation of the same kind, if that was announced until its deadline and has ended recently.
+fn outlasted_hold_ms(earlier: &Mitigation, flood: &Mitigation, route: &Route, now: i64) -> Option<i64> {
+    let escalation = earlier.escalation.as_ref()?;
+    let ended = earlier.ended?;
+    let is_same_kind = earlier.target == flood.target && escalation.route.vector() == route.vector();
+    let ran_until_deadline = earlier.is_approved && ended >= earlier.deadline;
+    let is_recent = now - ended < escalation.hold_ms;
+    (is_same_kind && ran_until_deadline && is_recent).then_some(escalation.hold_ms)
 }

@@ -4,20 +4,20 @@
 
 use sluice_policy::{Protection, ProtectionMode};
 
-use super::{Ledger, hold_down, is_target};
+use super::{Ledger, hold_down_ms, is_target, protection_of};
 use crate::detect::{FlowSpecVerdict, Rate};
 use crate::mitigation::record::{Escalation, Mitigation, MitigationPhase, Route};
 
 /// Older readings count as zero.
 const FRESH_MS: i64 = 2_000;
 /// A vector needs a FlowSpec rule only while it has this share of the threshold.
-pub(super) const NOTABLE: f64 = 0.1;
+pub(super) const NOTABLE_SHARE: f64 = 0.1;
 
 /// The latest facts about a flood, which decide on its escalation.
 #[derive(Debug, Default)]
 pub(super) struct Reading {
     rate: Rate,
-    at: i64,
+    taken_at: i64,
     pub flow_spec: Vec<FlowSpecVerdict>,
     /// When its target exceeded the threshold for a blackhole.
     pub overloaded_since: Option<i64>,
@@ -25,38 +25,41 @@ pub(super) struct Reading {
 
 impl Ledger {
     pub(super) fn advance_escalations(&mut self, protections: &[&Protection], now: i64) {
-        for at in 0..self.records.len() {
-            let record = self.records[at].clone();
-            let Some(escalation) = record.escalation.as_ref().filter(|_| record.is_active()) else {
-                continue;
-            };
-            let protection =
-                protections.iter().find(|protection| protection.object.uid == record.protection_uid);
-            let Some((protection, threshold)) =
-                protection.and_then(|one| Some((one, threshold(one, &record, &escalation.route)?)))
-            else {
-                self.end(at, now);
-                continue;
-            };
-            let is_own =
-                |flood: &Mitigation| escalation.route == Route::Blackhole || flood.name == escalation.parent;
-            let is_visible = self.bits_to(&record, |_| true, now) > threshold
-                && self.bits_to(&record, is_own, now) > NOTABLE * threshold;
-            if is_visible {
-                self.last_seen.insert(record.name.clone(), now);
-            }
-            let is_awaiting = record.phase == MitigationPhase::AwaitingApproval;
-            if let Some(why) = self.mistake(escalation) {
-                let record = self.edit(at);
-                (record.is_lifted, record.message) = (true, Some(format!("lifted, because {why}")));
-                self.end(at, now);
-            } else if is_visible && record.deadline - now < escalation.hold_ms / 2 {
-                self.edit(at).deadline = now + escalation.hold_ms;
-            } else if record.deadline <= now
-                || (is_awaiting && self.idle_for(at, now) >= hold_down(protection))
-            {
-                self.end(at, now.min(record.deadline));
-            }
+        for position in 0..self.records.len() {
+            self.advance_escalation(position, protections, now);
+        }
+    }
+
+    /// Does nothing unless the record is an active escalation.
+    fn advance_escalation(&mut self, position: usize, protections: &[&Protection], now: i64) {
+        let record = self.records[position].clone();
+        let Some(escalation) = &record.escalation else { return };
+        if !record.is_active() {
+            return;
+        }
+        let protection = protection_of(&record, protections);
+        let threshold = protection.and_then(|protection| threshold(protection, &record, &escalation.route));
+        let (Some(protection), Some(threshold)) = (protection, threshold) else {
+            self.end(position, now);
+            return;
+        };
+
+        let is_covered =
+            |flood: &Mitigation| escalation.route == Route::Blackhole || flood.name == escalation.parent;
+        let is_visible = self.bits_at_target(&record, |_| true, now) > threshold
+            && self.bits_at_target(&record, is_covered, now) > NOTABLE_SHARE * threshold;
+        if is_visible {
+            self.last_seen.insert(record.name.clone(), now);
+        }
+
+        let is_stale_proposal = record.phase == MitigationPhase::AwaitingApproval
+            && self.idle_ms(position, now) >= hold_down_ms(protection);
+        if let Some(reason) = self.mistake(escalation) {
+            self.lift(position, &reason, now);
+        } else if is_visible && record.deadline - now < escalation.hold_ms / 2 {
+            self.edit(position).deadline = now + escalation.hold_ms;
+        } else if record.deadline <= now || is_stale_proposal {
+            self.end(position, now.min(record.deadline));
         }
     }
 
@@ -68,34 +71,33 @@ impl Ledger {
         if parent.is_lifted || parent.phase == MitigationPhase::Rejected || is_held_back {
             return Some(format!("the nodes no longer enforce {}", parent.name));
         }
-        escalation
-            .route
-            .rules()
-            .iter()
-            .find_map(|(position, _)| parent.unsafe_upstream.get(position).cloned())
+        let mut rules = escalation.route.rules().iter();
+        rules.find_map(|(pattern_index, _)| parent.unsafe_upstream.get(pattern_index).cloned())
     }
 
     /// The hold time starts again. A rejected escalation keeps a new one from starting during that time.
-    pub(super) fn decide_escalation(&mut self, at: usize, approve: bool) {
+    pub(super) fn decide_escalation(&mut self, position: usize, approve: bool) {
         let now = self.now;
-        let record = self.edit(at);
+        let record = self.edit(position);
         record.deadline = now + record.escalation.as_ref().map_or(0, |escalation| escalation.hold_ms);
-        (record.is_approved, record.message) = (approve, None);
-        self.set_phase(at, if approve { MitigationPhase::Announced } else { MitigationPhase::Rejected });
+        record.is_approved = approve;
+        record.message = None;
+        self.set_phase(
+            position,
+            if approve { MitigationPhase::Announced } else { MitigationPhase::Rejected },
+        );
     }
 
     /// Whether a router may have dropped the flood after `since`. Its rules then stay on the nodes, ready for its return.
     pub(super) fn is_hidden(&self, flood: &Mitigation, since: i64) -> bool {
-        let hides = |record: &Mitigation, one: &Escalation| {
-            let covers =
-                one.parent == flood.name || (one.route == Route::Blackhole && record.target == flood.target);
-            covers && record.is_approved && record.ended.is_none_or(|ended| ended > since)
+        let hides_flood = |record: &Mitigation| {
+            let Some(escalation) = &record.escalation else { return false };
+            let is_blackhole_of_target =
+                escalation.route == Route::Blackhole && record.target == flood.target;
+            let covers_flood = escalation.parent == flood.name || is_blackhole_of_target;
+            covers_flood && record.is_approved && record.ended.is_none_or(|ended| ended > since)
         };
-        flood.phase == MitigationPhase::Enforced
-            && self
-                .records
-                .iter()
-                .any(|record| record.escalation.as_ref().is_some_and(|one| hides(record, one)))
+        flood.phase == MitigationPhase::Enforced && self.records.iter().any(|record| hides_flood(record))
     }
 
     /// Returns the active escalations of a protection.
@@ -111,46 +113,52 @@ impl Ledger {
     }
 
     /// Records a flood's current rate.
-    pub(super) fn read(&mut self, at: usize, rate: Rate, now: i64) -> &mut Reading {
-        let reading = self.readings.entry(self.records[at].name.clone()).or_default();
-        (reading.rate, reading.at) = (rate, now);
+    pub(super) fn note_rate(&mut self, position: usize, rate: Rate, now: i64) -> &mut Reading {
+        let reading = self.readings.entry(self.records[position].name.clone()).or_default();
+        reading.rate = rate;
+        reading.taken_at = now;
         reading
     }
 
     /// Returns the flood's current bits per second.
-    pub(super) fn bits(&self, flood: &Mitigation, now: i64) -> f64 {
+    pub(super) fn bits_per_second(&self, flood: &Mitigation, now: i64) -> f64 {
         self.rate(flood, now).bits_per_second
     }
 
     pub(super) fn rate(&self, flood: &Mitigation, now: i64) -> Rate {
-        let reading = self.readings.get(&flood.name).filter(|reading| now - reading.at < FRESH_MS);
+        let reading = self.readings.get(&flood.name).filter(|reading| now - reading.taken_at < FRESH_MS);
         reading.map(|reading| reading.rate).unwrap_or_default()
     }
 
-    /// Sums the floods within the record's target that satisfy `counts` and were not rejected.
-    pub(super) fn bits_to(&self, record: &Mitigation, counts: impl Fn(&Mitigation) -> bool, now: i64) -> f64 {
-        let own = self.records.iter().filter(|flood| {
+    /// Sums the floods within the record's target that satisfy `is_counted` and were not rejected.
+    pub(super) fn bits_at_target(
+        &self,
+        record: &Mitigation,
+        is_counted: impl Fn(&Mitigation) -> bool,
+        now: i64,
+    ) -> f64 {
+        let within_target = self.records.iter().filter(|flood| {
             flood.protection_uid == record.protection_uid && record.target.contains(&flood.target)
         });
-        own.filter(|flood| flood.phase != MitigationPhase::Rejected && counts(flood))
-            .map(|flood| self.bits(flood, now))
+        within_target
+            .filter(|flood| flood.phase != MitigationPhase::Rejected && is_counted(flood))
+            .map(|flood| self.bits_per_second(flood, now))
             .sum()
     }
 }
 
 /// Returns the bits per second above which the route is needed, or `None` if the protection no longer allows it.
 fn threshold(protection: &Protection, record: &Mitigation, route: &Route) -> Option<f64> {
-    let is_protected = protection.mode != ProtectionMode::Observe && is_target(protection, record);
-    let upstream = protection.upstream.as_ref().filter(|_| is_protected)?;
-    let bits = match route {
-        Route::FlowSpec(_) => upstream.flow_spec.as_ref()?.above_bits_per_second,
+    if protection.mode == ProtectionMode::Observe || !is_target(protection, record) {
+        return None;
+    }
+    let upstream = protection.upstream.as_ref()?;
+    match route {
+        Route::FlowSpec(_) => Some(upstream.flow_spec.as_ref()?.above_bits_per_second as f64),
         Route::Blackhole => {
-            upstream
-                .blackhole
-                .as_ref()
-                .filter(|one| one.cidrs.iter().any(|cidr| cidr.contains(&record.target)))?
-                .above_bits_per_second
+            let blackhole = upstream.blackhole.as_ref()?;
+            let is_listed = blackhole.cidrs.iter().any(|cidr| cidr.contains(&record.target));
+            is_listed.then_some(blackhole.above_bits_per_second as f64)
         }
-    };
-    Some(bits as f64)
+    }
 }

@@ -11,21 +11,22 @@ impl Ledger {
         protection_uid: &str,
         nodes: impl Iterator<Item = (&'a str, bool)>,
     ) {
-        let enforced = self.active(|record| {
+        let enforced = self.active_positions(|record| {
             record.protection_uid == protection_uid && record.phase == MitigationPhase::Enforced
         });
         if enforced.is_empty() {
             return;
         }
         let nodes = Vec::from_iter(nodes);
-        for at in enforced {
-            let (pause, before) = (pause_of(&self.records[at], &nodes), self.records[at].shown_phase());
-            if pause != self.records[at].node_pause {
-                self.edit(at).node_pause = pause;
+        for position in enforced {
+            let pause = pause_of(&self.records[position], &nodes);
+            let phase_before = self.records[position].shown_phase();
+            if pause != self.records[position].node_pause {
+                self.edit(position).node_pause = pause;
             }
-            if before != self.records[at].shown_phase() {
-                self.edit(at).revision += 1;
-                self.changes.transitions.push(self.records[at].clone());
+            if phase_before != self.records[position].shown_phase() {
+                self.edit(position).revision += 1;
+                self.changes.transitions.push(self.records[position].clone());
             }
         }
     }
@@ -34,14 +35,16 @@ impl Ledger {
 fn pause_of(record: &Mitigation, nodes: &[(&str, bool)]) -> Option<NodePause> {
     let named = if record.is_standby() { &record.armed_by } else { record.sole_witness.as_slice() };
     let may_be_on_all = named.is_empty() || named.len() >= MAX_NAMED;
-    let mut own = nodes.iter().filter(|(node, _)| may_be_on_all || named.iter().any(|name| name == node));
-    let mut paused = own.clone().filter(|(_, is_paused)| *is_paused);
-    let ((first, _), others) = (paused.next()?, paused.count());
+    let mut with_rules =
+        nodes.iter().filter(|(node, _)| may_be_on_all || named.iter().any(|name| name == node));
+    let mut paused = with_rules.clone().filter(|(_, is_paused)| *is_paused);
+    let (first, _) = paused.next()?;
+    let others = paused.count();
     let others = if others == 0 { String::new() } else { format!(" and {others} more") };
     Some(NodePause {
         message: format!(
             "automatic dropping is paused on node {first}{others}: run `sluice-agent resume` there"
         ),
-        is_total: own.all(|(_, is_paused)| *is_paused),
+        is_total: with_rules.all(|(_, is_paused)| *is_paused),
     })
 }

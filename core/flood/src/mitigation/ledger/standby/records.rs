@@ -1,0 +1,161 @@
+//! Finds or starts the record for a node's report.
+
+use sluice_policy::{Match, Protection, ProtectionMode};
+
+use super::{REPORT_GAP_MS, describes};
+use crate::detect::{CapturedPacket, Finding, MAX_EVIDENCE, Sources};
+use crate::mine::{Packet, Pattern};
+use crate::mitigation::ledger::Ledger;
+use crate::mitigation::record::Mitigation;
+use crate::standby::{Report, Traffic};
+
+/// A protection can have this many active records for defences, and as many for limits.
+const MAX_RECORDS: usize = 32;
+const UNTRIED_TRUNCATION: &str =
+    "an armed node first truncates a few queries, and stops if their sources come back over TCP";
+
+/// A report in the terms of a record.
+struct ReportedRule<'a> {
+    protection: &'a Protection,
+    report: &'a Report,
+    evidence: &'a [CapturedPacket],
+    /// The parsed evidence.
+    packets: Vec<Packet>,
+    pattern: Pattern,
+    started: i64,
+    ended: Option<i64>,
+}
+
+impl Ledger {
+    /// Returns the position of the report's record, which it starts if that is due.
+    pub(super) fn record_of(
+        &mut self,
+        protection: &Protection,
+        node: &str,
+        report: &Report,
+        now: i64,
+    ) -> Option<usize> {
+        let reported = ReportedRule::new(protection, report, now);
+        let existing = self
+            .records
+            .iter()
+            .rposition(|record| reported.is_concurrent(record) && reported.has_rule_of(record));
+        if existing.is_some() {
+            return existing;
+        }
+
+        let is_consistent = report.rule.is_capacity() == report.limit.is_some();
+        if !is_consistent
+            || !reported.fits_mode()
+            || !self.has_room_for(&reported)
+            || self.has_mined_rule_for(&reported)
+        {
+            return None;
+        }
+        self.start_record(protection, reported.into_record(node), now);
+        Some(self.records.len() - 1)
+    }
+
+    fn has_room_for(&self, reported: &ReportedRule) -> bool {
+        let is_limit = reported.report.rule.is_capacity() || reported.report.share.is_some();
+        let alike = self.active_positions(|record| {
+            record.is_standby()
+                && record.protection_uid == reported.protection.object.uid
+                && record.is_limit() == is_limit
+        });
+        alike.len() < MAX_RECORDS
+    }
+
+    /// A rule that is still armed drops the part of the flood that the mined rules miss, so it needs a record of its own.
+    fn has_mined_rule_for(&self, reported: &ReportedRule) -> bool {
+        let is_armed = !reported.report.is_proposed && reported.ended.is_none();
+        !is_armed
+            && self
+                .records
+                .iter()
+                .any(|record| reported.is_concurrent(record) && describes(record, reported.evidence))
+    }
+}
+
+impl<'a> ReportedRule<'a> {
+    fn new(protection: &'a Protection, report: &'a Report, now: i64) -> ReportedRule<'a> {
+        let evidence = &report.evidence[..report.evidence.len().min(MAX_EVIDENCE)];
+        let packets: Vec<Packet> = evidence.iter().filter_map(CapturedPacket::parse).collect();
+        ReportedRule {
+            protection,
+            report,
+            evidence,
+            pattern: report.pattern(&packets),
+            packets,
+            started: now - i64::from(report.armed_ms_ago),
+            ended: report.ended_ms_ago.map(|ms_ago| now - i64::from(ms_ago)),
+        }
+    }
+
+    /// Whether the record belongs to the same protection, and overlaps the rule in time.
+    fn is_concurrent(&self, record: &Mitigation) -> bool {
+        if record.protection_uid != self.protection.object.uid {
+            return false;
+        }
+        let Some(ended) = self.ended else { return record.is_active() };
+        record.started <= ended + REPORT_GAP_MS
+            && record.ended.is_none_or(|record_ended| record_ended >= self.started)
+    }
+
+    fn has_rule_of(&self, record: &Mitigation) -> bool {
+        // Each node lists the sources that it sees.
+        let match_of = |pattern: &Pattern| Match { sources: None, ..pattern.to_match() };
+        record.is_standby()
+            && record.limit.is_some() == self.report.rule.is_capacity()
+            && (record.is_doubtful == self.is_doubtful() || record.is_approved)
+            && record.target == self.report.rule.target.trunc()
+            && record.patterns.iter().map(match_of).eq([match_of(&self.pattern)])
+    }
+
+    /// Outside the mode Auto, an agent of release 0.7.0 only proposes a share that it would otherwise arm.
+    fn is_doubtful(&self) -> bool {
+        let is_automatic_share = self.report.share.is_some() && self.protection.has_automatic_share;
+        self.report.is_doubtful() && !is_automatic_share
+    }
+
+    /// An approved limit for DNS queries brings the truncation with it.
+    fn is_approved(&self) -> bool {
+        self.report.rule.traffic == Traffic::Queries
+            && self.protection.mode == ProtectionMode::Approve
+            && !self.report.is_proposed
+    }
+
+    /// A node may still have the plan of another mode.
+    fn fits_mode(&self) -> bool {
+        let expects_proposal = self.protection.mode != ProtectionMode::Auto;
+        self.report.is_doubtful() || self.is_approved() || self.report.is_proposed == expects_proposal
+    }
+
+    fn into_record(self, node: &str) -> Mitigation {
+        let report = self.report;
+        let is_doubtful = self.is_doubtful();
+        let is_approved = self.is_approved();
+        let is_proposed_truncation = report.rule.traffic == Traffic::Queries && report.is_proposed;
+        let patterns = vec![self.pattern];
+        let finding = Finding {
+            target: report.rule.target.trunc(),
+            sources: Sources::of(&Vec::from_iter(&self.packets), &patterns),
+            patterns,
+            rate: report.peak,
+            remainder: is_proposed_truncation.then(|| UNTRIED_TRUNCATION.to_owned()),
+            usual: report.usual.unwrap_or_default(),
+            is_doubtful,
+            evidence: self.evidence.to_vec(),
+            ..Finding::default()
+        };
+        Mitigation {
+            armed_by: vec![node.to_owned()],
+            limit: report.limit,
+            is_automatic: report.is_automatic && self.protection.limits_automatically(),
+            breakdown: report.breakdown.bounded(),
+            share: report.share,
+            is_approved,
+            ..Mitigation::new(self.protection, finding, self.started)
+        }
+    }
+}
