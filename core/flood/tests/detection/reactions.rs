@@ -133,7 +133,7 @@ fn a_burst_from_a_known_one_way_sender_is_no_finding() {
 }
 
 #[test]
-fn a_rule_is_wrong_once_the_node_takes_up_what_gets_through() {
+fn a_rule_is_wrong_once_the_node_accepts_the_packets_that_get_through() {
     // The rule for UDP admits retries, so a few clients are what it expects.
     for (kind, admits_clients) in [(Flood::Gre, false), (Flood::RandomUdp, true)] {
         let mut world = world();

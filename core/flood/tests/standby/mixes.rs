@@ -187,7 +187,7 @@ fn adding_a_flood_or_a_mined_rule_helps_no_other_flood_and_locks_out_no_client()
 
 mod slow {
     #[test]
-    fn the_same_holds_in_many_more_mixes() {
+    fn many_more_mixes_help_no_flood_and_lock_out_no_client() {
         super::check(20..400);
     }
 }

@@ -189,7 +189,7 @@ fn a_rule_stays_between_pulses_and_ends_after_the_hold_down() {
 }
 
 #[test]
-fn a_challenge_for_a_distant_crowd_is_lifted_once_and_for_all() {
+fn a_challenge_for_a_distant_crowd_is_lifted_and_not_armed_again() {
     let mut world = World::new();
     let (_, last) = world.run(&[Stream { reaction: (Accepted, 300), ..SYNS }], 40_000).unwrap();
     assert!(last < 2_000, "{last}");

@@ -56,9 +56,13 @@ fn a_busy_agent_does_not_overestimate_the_peak() {
 fn a_crowd_of_resolvers_stays_on_udp() {
     let mut world = name_server();
     world.facts.sources_come_back = true;
+    // After a quiet start, the node reports the crowd as a surge.
+    world.run(&[Stream { per_second: 1_000, ..QUERIES }], 4_000);
     assert_eq!(world.run(&[QUERIES], 10_000), None);
     assert!((8..30).contains(&count(&world, Treatment::DroppedByStandby)));
-    assert!(world.guard.take_reports(4, world.now).iter().all(|report| report.is_doubtful()));
+    let reports = world.guard.take_reports(4, world.now);
+    assert!(!reports.is_empty());
+    assert!(reports.iter().all(|report| report.is_doubtful()));
 }
 
 #[test]
