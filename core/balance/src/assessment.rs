@@ -1,6 +1,7 @@
 //! Turns the results of this node's checks into the state of each load balancer's backends.
 
 mod backend;
+mod balancer;
 mod outages;
 mod proxies;
 mod release;
@@ -13,11 +14,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use sluice_abi::proxy::{CILIUM, KUBE_PROXY};
-use sluice_plan::protocol::{TCP, UDP};
 use sluice_plan::{BalancerPart, NodePlan};
 
-use crate::checks::kube_proxy::{THIS_NODE, healthz_id, pod_check_id};
+use crate::checks::kube_proxy::{healthz_id, pod_check_id};
 use crate::checks::routes::{check_id, is_ping};
 use crate::checks::{CheckId, Checks, Health, Paths};
 use crate::forwarding::Detours;
@@ -70,7 +69,7 @@ pub enum BackendState {
     Dead,
 }
 
-/// The state of this node's Service proxy for one Service.
+/// The state of this node's Service proxy for a Service.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Proxy {
     #[default]
@@ -109,7 +108,7 @@ pub struct Assessor {
     /// The checks that passed before the agent restarted.
     reached_before: BTreeSet<CheckId>,
     /// No backend answered in the previous round.
-    heard_nobody: bool,
+    had_no_answer: bool,
     /// The start of each running wait: for a backend's first pong, or for the leader to notice that a backend has no pod.
     awaited: BTreeMap<CheckId, Instant>,
     /// The time at which kube-proxy's port closed, if it had answered before.
@@ -128,8 +127,7 @@ struct Round<'a> {
     checks: &'a Checks,
     paths: &'a Paths,
     results: Results<'a>,
-    /// This node's addresses.
-    own: &'a [IpAddr],
+    own_addresses: &'a [IpAddr],
     proxies: Proxies,
     /// The shared checks that some other node has passed, which shows that the network passes their tunnel.
     working_tunnels: BTreeSet<String>,
@@ -137,7 +135,7 @@ struct Round<'a> {
     was_absent: bool,
     /// Several nodes are silent and none answers, so the fault is probably this node's.
     is_cut_off: bool,
-    /// The assessor's state after the previous round.
+    /// This field and the next have the assessor's state after the previous round.
     troubles: BTreeMap<Key, Trouble>,
     awaited: BTreeMap<CheckId, Instant>,
     now: Instant,
@@ -162,13 +160,15 @@ impl Assessor {
         let mut assessor = Assessor::default();
         assessor.adopt(plan, detours, now);
         for part in plan.balancers.parts.iter().filter(|part| part.balances) {
-            let (planned, detours) = (Planned::of(part), detours.get(&part.policy.uid));
-            let was_reached = |backend: &&IpAddr| {
-                planned.uses(**backend) && detours.is_none_or(|detours| !detours.is_unreached(**backend))
-            };
-            assessor
-                .reached_before
-                .extend(planned.backends.iter().filter(was_reached).map(|backend| check_id(part, *backend)));
+            let planned = Planned::of(part);
+            let detours = detours.get(&part.policy.uid);
+            for &backend in &planned.backends {
+                let was_reached =
+                    planned.uses(backend) && detours.is_none_or(|detours| !detours.is_unreached(backend));
+                if was_reached {
+                    assessor.reached_before.insert(check_id(part, backend));
+                }
+            }
         }
         assessor
     }
@@ -176,7 +176,8 @@ impl Assessor {
     /// Continues the detours that the kernel has, also those of a load balancer that the plan has replaced.
     pub fn adopt(&mut self, plan: &NodePlan, detours: &BTreeMap<String, Detours>, since: Instant) {
         for part in &plan.balancers.parts {
-            for (&backend, &detour) in Detours::find(detours, part).iter().flat_map(|found| &found.backends) {
+            let Some(detours) = Detours::find(detours, part) else { continue };
+            for (&backend, &detour) in &detours.backends {
                 self.troubles.entry((part.policy.uid.clone(), backend)).or_insert(Trouble { since, detour });
             }
         }
@@ -187,144 +188,84 @@ impl Assessor {
         !self.troubles.is_empty() || self.proxy_closed_at.is_some() || !self.awaited.is_empty()
     }
 
-    /// `own` are this node's addresses.
+    /// Draws the conclusions from the current results of the checks.
     pub fn assess(
         &mut self,
         plan: &NodePlan,
         checks: &Checks,
         paths: &Paths,
-        found: &[Health],
-        own: &[IpAddr],
+        healths: &[Health],
+        own_addresses: &[IpAddr],
         now: Instant,
     ) -> Findings {
-        let mut results: Results = found.iter().map(|health| (health.check_id(), health)).collect();
+        let mut results: Results = healths.iter().map(|health| (health.check_id(), health)).collect();
         results.retain(|id, _| checks.contains_key(id));
-        self.reached_before.retain(|id| checks.contains_key(id) && !self.passed.contains(id));
-        self.passed.retain(|id| checks.contains_key(id));
-        self.passed.extend(results.iter().filter(|(_, health)| health.healthy).map(|(id, _)| id.clone()));
-        let is_closed = |health: &&Health| !health.healthy && health.cannot_connect();
-        self.forget_removed_proxy(results.get(&healthz_id()).is_some_and(is_closed), now);
-        let of_others =
-            self.passed.iter().chain(&self.reached_before).filter(|id| !own.contains(&id.backend));
-        let working_tunnels: BTreeSet<String> = of_others.map(|id| id.policy.clone()).collect();
-        let is_remote_ping =
-            |id: &CheckId| is_ping(id) && working_tunnels.contains(&id.policy) && !own.contains(&id.backend);
+        self.note_passed_checks(checks, &results);
+        self.forget_removed_proxy(&results, now);
+
+        let working_tunnels = self.working_tunnels(own_addresses);
+        let is_remote_ping = |id: &CheckId| {
+            is_ping(id) && working_tunnels.contains(&id.policy) && !own_addresses.contains(&id.backend)
+        };
         let pings = results.iter().filter(|(id, _)| is_remote_ping(id));
-        let hears_nobody = pings.clone().map(|(_, health)| health.healthy).max() == Some(false);
-        if std::mem::replace(&mut self.heard_nobody, hears_nobody) && !hears_nobody {
+        let pinged_backends = BTreeSet::from_iter(pings.clone().map(|(id, _)| id.backend));
+        let has_no_answer = !pinged_backends.is_empty() && pings.clone().all(|(_, health)| !health.healthy);
+        if self.had_no_answer && !has_no_answer {
             // This node's own outage does not count as another's silence.
-            self.troubles.values_mut().for_each(|trouble| trouble.since = now);
+            for trouble in self.troubles.values_mut() {
+                trouble.since = now;
+            }
         }
+        self.had_no_answer = has_no_answer;
+
         let round = Round {
             proxies: Proxies::of(&results, &self.passed, self.has_cni_program),
-            was_absent: std::mem::take(&mut self.has_booted) || hears_nobody,
-            is_cut_off: hears_nobody && BTreeSet::from_iter(pings.map(|(id, _)| id.backend)).len() > 1,
+            was_absent: std::mem::take(&mut self.has_booted) || has_no_answer,
+            is_cut_off: has_no_answer && pinged_backends.len() > 1,
             working_tunnels,
             troubles: std::mem::take(&mut self.troubles),
             awaited: std::mem::take(&mut self.awaited),
             checks,
             paths,
             results,
-            own,
+            own_addresses,
             now,
         };
         let mut findings = Findings { proxies: round.proxies.own, ..Findings::default() };
-        plan.balancers.parts.iter().for_each(|part| self.assess_balancer(part, &round, &mut findings));
+        for part in &plan.balancers.parts {
+            self.assess_balancer(part, &round, &mut findings);
+        }
         self.outages.retain(|ping| checks.contains_key(ping));
         findings
     }
 
-    fn assess_balancer(&mut self, part: &BalancerPart, round: &Round, findings: &mut Findings) {
-        let (uid, planned) = (&part.policy.uid, Planned::of(part));
-        let mut own_targets = part.targets.iter().filter(|target| round.own.contains(&target.backend));
-        let mut state = BalancerState {
-            proxy: self.proxy(part, round),
-            has_kube_proxy: self.passed.contains(&healthz_id()),
-            has_cilium: round.proxies.own & CILIUM != 0,
-            has_pod: round.has_pod(part, THIS_NODE),
-            has_tcp_strays: self.own_strays_in(part, TCP) != 0,
-            has_udp_strays: self.own_strays_in(part, UDP) != 0,
-            is_admitted: own_targets.any(|target| part.is_admitted(target)),
-            own_backend: planned.backends.iter().copied().find(|backend| round.own.contains(backend)),
-            ..BalancerState::default()
-        };
-        let mut detours = Detours { may_hand_off: may_hand_off(part, &state.proxy), ..Detours::default() };
-        detours.strays.insert(THIS_NODE, self.own_strays_in(part, TCP) | self.own_strays_in(part, UDP));
-        for &address in &planned.backends {
-            let Some(backend) = self.observe(&planned, address, &state.proxy, round) else { continue };
-            state.lacks_answers |= backend.owes_answer;
-            state.backends.extend(backend.will_be_checked.then_some((address, backend.state)));
-            let has_pod = part.service.health_port == 0 || round.has_pod(part, address) == Some(true);
-            let is_open = has_pod && backend.state == BackendState::Open;
-            state.recovered.extend((is_open && part.fallback.excludes(address)).then_some(address));
-            let trouble = self.update_trouble(&planned, &backend, round);
-            let may_return =
-                backend.is_silent && trouble.is_some_and(|trouble| trouble.may_return(round.now));
-            state.silent.extend(may_return.then_some(address));
-            detours.strays.insert(address, strays::of_backend(part, &backend, may_return, round));
-            // A vote against the backend ends its connections.
-            findings.votes.extend(round.results.get(&backend.check).map(|health| Health {
-                policy: uid.clone(),
-                healthy: health.healthy || may_return,
-                proxies: None,
-                strays: None,
-                ..Health::clone(health)
-            }));
-            let Some(Trouble { detour, .. }) = trouble else { continue };
-            detours.backends.insert(address, detour);
-            detours.answering.extend((backend.answers && !detour.is_over).then_some(address));
-            state.bypassed.extend((detour.has_connections && !may_return).then_some(address));
-        }
-        detours.strays.retain(|_, groups| *groups != 0);
-        detours.without_pods = self.find_without_pods(part, &state, round);
-        let has_fallback = planned.with_slots.is_empty() && !state.recovered.is_empty();
-        if !detours.backends.is_empty() || !detours.strays.is_empty() || has_fallback {
-            (detours.recovered, detours.vips) = (state.recovered.clone(), part.vips.clone());
-            findings.detours.insert(uid.clone(), detours);
-        }
-        findings.assessment.insert(uid.clone(), state);
+    /// Adds the checks that pass now, and forgets those that the plan no longer has.
+    fn note_passed_checks(&mut self, checks: &Checks, results: &Results) {
+        self.reached_before.retain(|id| checks.contains_key(id) && !self.passed.contains(id));
+        self.passed.retain(|id| checks.contains_key(id));
+        let passing = results.iter().filter(|(_, health)| health.healthy);
+        self.passed.extend(passing.map(|(id, _)| id.clone()));
     }
 
-    fn forget_removed_proxy(&mut self, is_closed: bool, now: Instant) {
-        let is_missed = is_closed && self.passed.contains(&healthz_id());
-        self.proxy_closed_at = is_missed.then(|| self.proxy_closed_at.unwrap_or(now));
-        if self.proxy_closed_at.is_some_and(|since| now >= since + PROXY_REMOVAL_TIME) {
-            self.passed.remove(&healthz_id());
-        }
+    /// Returns the names of the checks that some other node has passed.
+    fn working_tunnels(&self, own_addresses: &[IpAddr]) -> BTreeSet<String> {
+        let ever_passed = self.passed.iter().chain(&self.reached_before);
+        let of_others = ever_passed.filter(|id| !own_addresses.contains(&id.backend));
+        of_others.map(|id| id.policy.clone()).collect()
     }
 
-    fn proxy(&self, part: &BalancerPart, round @ Round { results, proxies, .. }: &Round) -> Proxy {
-        if !part.settings.is_service {
-            return Proxy::Unknown;
+    fn forget_removed_proxy(&mut self, results: &Results, now: Instant) {
+        let healthz = healthz_id();
+        let is_port_closed =
+            results.get(&healthz).is_some_and(|health| !health.healthy && health.cannot_connect());
+        if !is_port_closed || !self.passed.contains(&healthz) {
+            self.proxy_closed_at = None;
+            return;
         }
-        let pods = results.get(&pod_check_id(part, THIS_NODE)).filter(|_| part.service.health_port != 0);
-        match (pods, results.get(&healthz_id())) {
-            _ if proxies.lacks(CILIUM) => Proxy::Closed(
-                "Cilium has not attached its programs, or does not answer on its health port".to_owned(),
-            ),
-            (Some(pods), _) if pods.healthy => Proxy::Open,
-            (Some(pods), _) if has_refused(pods) => {
-                Proxy::Closed(format!("kube-proxy has no ready pod here: {}", pods.detail))
-            }
-            (_, Some(healthz)) if !healthz.healthy => {
-                let reason = format!("kube-proxy is not healthy: {}", healthz.detail);
-                let is_expected = self.passed.contains(&healthz_id()) || proxies.lacks(KUBE_PROXY);
-                let is_absent = healthz.cannot_connect() && !is_expected;
-                if is_absent { Proxy::Absent(reason) } else { Proxy::Closed(reason) }
-            }
-            (Some(pods), _) if self.lacks_service(part, round) => Proxy::Closed(format!(
-                "kube-proxy has not opened the Service's health check port: {}",
-                pods.detail
-            )),
-            (_, Some(_)) if part.service.health_port == 0 => Proxy::Open,
-            _ => Proxy::Unknown,
+        let closed_at = *self.proxy_closed_at.get_or_insert(now);
+        if now >= closed_at + PROXY_REMOVAL_TIME {
+            self.passed.remove(&healthz);
         }
-    }
-
-    /// Whether the Service's health check port has never passed on this node, although it passes on another one.
-    fn lacks_service(&self, part: &BalancerPart, round: &Round) -> bool {
-        !self.passed.contains(&pod_check_id(part, THIS_NODE))
-            && part.targets.iter().any(|target| round.has_pod(part, target.backend) == Some(true))
     }
 }
 

@@ -49,7 +49,7 @@ pub enum Rank {
     /// The node can serve the VIP, but its plan may be outdated.
     HeldBack,
     LastResort,
-    /// Both of those apply.
+    /// The node is a last resort, and its plan may be outdated.
     Joining,
 }
 
@@ -94,26 +94,20 @@ impl Attractor {
         now: Instant,
     ) -> Attraction {
         let is_starting = now < self.started + STARTUP_GRACE;
-        let has_path = |backend: IpAddr| {
-            paths.get(&backend).map(|path| path.is_usable()).filter(|is_usable| *is_usable || !is_starting)
+        let has_path = |backend: IpAddr| match paths.get(&backend)?.is_usable() {
+            false if is_starting => None,
+            is_usable => Some(is_usable),
         };
-        self.connected_at = if self.is_connected { now } else { self.connected_at };
+        if self.is_connected {
+            self.connected_at = now;
+        }
         let is_alone = now >= self.connected_at + VERDICT_LIFETIME;
         let readiness = Readiness::of(view, &Backends { has_path: &has_path, assessment, is_alone });
         let serving = readiness.serving(self.served.as_ref().unwrap_or(&readiness.unknown));
         self.served = Some(serving.clone());
         let held_back = self.standing.held_back(view, assessment, self.is_connected, now);
-        // Losing the operator does not by itself make the plan outdated, because all nodes may have lost it.
-        let is_outdated = self.is_behind && !self.is_connected;
         let routes = held_back.as_ref().map(|held_back| {
-            let rank =
-                |vip| match (is_outdated || held_back.contains(vip), readiness.last_resort.contains(vip)) {
-                    (true, true) => Rank::Joining,
-                    (true, false) => Rank::HeldBack,
-                    (false, true) => Rank::LastResort,
-                    (false, false) => Rank::Normal,
-                };
-            serving.iter().map(|vip| (*vip, rank(vip))).collect()
+            serving.iter().map(|vip| (*vip, self.rank(vip, held_back, &readiness))).collect()
         });
         let has_tunnel = has_working_tunnel(&view.plan, assessment);
         // A node with an outdated plan could take a VIP whose slots it has lost.
@@ -131,6 +125,19 @@ impl Attractor {
             readiness,
             serving,
             routes,
+        }
+    }
+
+    fn rank(&self, vip: &IpAddr, held_back: &BTreeSet<IpAddr>, readiness: &Readiness) -> Rank {
+        // Losing the operator does not by itself make the plan outdated, because all nodes may have lost it.
+        let is_outdated = self.is_behind && !self.is_connected;
+        let holds_back = is_outdated || held_back.contains(vip);
+        let is_last_resort = readiness.last_resort.contains(vip);
+        match (holds_back, is_last_resort) {
+            (true, true) => Rank::Joining,
+            (true, false) => Rank::HeldBack,
+            (false, true) => Rank::LastResort,
+            (false, false) => Rank::Normal,
         }
     }
 }

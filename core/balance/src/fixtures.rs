@@ -16,8 +16,8 @@ pub fn ip(text: &str) -> IpAddr {
 
 /// Returns a node that balances [`VIP`] to [`BACKEND`].
 pub fn view(edit: impl FnOnce(&mut BalancerPart)) -> View {
-    let (mut plan, mut part) =
-        (NodePlan::default(), BalancerPart { balances: true, ..BalancerPart::default() });
+    let mut plan = NodePlan::default();
+    let mut part = BalancerPart { balances: true, ..BalancerPart::default() };
     part.vips.push(VipRef { address: ip(VIP), port: 80, protocol: 6, name: "http".into() });
     part.targets.push(TargetRef { vip: 0, backend: ip(BACKEND), healthy: true });
     edit(&mut part);

@@ -108,13 +108,14 @@ impl Node {
     }
 
     pub fn handle(&mut self, input: Input) {
-        self.outdated = self.outdated.max(match &input {
+        let step = match &input {
             Input::Programs(programs) if *programs == self.programs => None,
             Input::Strays(strays) if *strays == self.assessor.own_strays => None,
             Input::View(_) | Input::Paths(_) | Input::Programs(_) => Some(Step::DeriveChecks),
             Input::Results(_) | Input::Strays(_) => Some(Step::Assess),
             Input::Connected(_) | Input::Behind(_) | Input::Router(_) => Some(Step::Attract),
-        });
+        };
+        self.outdated = self.outdated.max(step);
         match input {
             Input::View(view) => self.view = view,
             Input::Paths(paths) => self.paths = paths,
@@ -128,9 +129,8 @@ impl Node {
     }
 
     pub fn poll_output(&mut self, now: Instant) -> Option<Output> {
-        if self.outputs.is_empty()
-            && (self.outdated.is_some() || self.next_timeout().is_some_and(|at| at <= now))
-        {
+        let is_due = self.outdated.is_some() || self.next_timeout().is_some_and(|timeout| timeout <= now);
+        if self.outputs.is_empty() && is_due {
             self.decide(now);
         }
         self.outputs.pop_front()
@@ -148,7 +148,9 @@ impl Node {
         self.decided_at = now;
         if outdated >= Some(Step::DeriveChecks) {
             self.derive_checks();
-            self.published.detours.iter().for_each(|all| self.assessor.adopt(&self.view.plan, all, now));
+            if let Some(detours) = &self.published.detours {
+                self.assessor.adopt(&self.view.plan, detours, now);
+            }
         }
         if outdated >= Some(Step::Assess) || self.assessor.has_timers() {
             self.assess(now);
@@ -195,5 +197,9 @@ impl Node {
 
 /// Stores and returns the value if it differs from the `last` one.
 fn if_changed<T: Clone + PartialEq>(last: &mut Option<T>, value: T) -> Option<T> {
-    (last.as_ref() != Some(&value)).then(|| last.insert(value).clone())
+    if last.as_ref() == Some(&value) {
+        return None;
+    }
+    *last = Some(value.clone());
+    Some(value)
 }

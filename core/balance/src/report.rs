@@ -42,7 +42,7 @@ impl BalancerReport {
         let (proxy_failure, proxy_is_absent) = match (&state.proxy, state.own_backend) {
             (Proxy::Closed(reason), Some(_)) => (reason.clone(), false),
             (Proxy::Absent(reason), Some(_)) => (reason.clone(), true),
-            _ => Default::default(),
+            _ => (String::new(), false),
         };
         BalancerReport {
             proxy_failure,

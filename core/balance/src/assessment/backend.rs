@@ -7,7 +7,7 @@ use std::time::Duration;
 use sluice_abi::proxy::KUBE_PROXY;
 use sluice_plan::{BalancerPart, Probe};
 
-use super::troubles::{Trouble, follow};
+use super::troubles::{Trouble, next_trouble};
 use super::{Assessor, BackendState, Proxy, Round, has_refused};
 use crate::checks::kube_proxy::pod_check_id;
 use crate::checks::routes::{check_id, sends_pings};
@@ -46,11 +46,15 @@ impl Planned<'_> {
 
     /// Whether all other static backends in use fail this node's checks. They get no pings, so only this reveals a partition.
     fn fails_elsewhere(&self, round: &Round) -> bool {
-        let others = self.with_slots.iter().filter(|backend| !round.own.contains(backend));
-        let may_pass = |other: &IpAddr| {
-            round.results.get(&check_id(self.part, *other)).is_none_or(|health| health.healthy)
+        if self.part.settings.is_service {
+            return false;
+        }
+        let fails = |other: &IpAddr| {
+            round.results.get(&check_id(self.part, *other)).is_some_and(|health| !health.healthy)
         };
-        !self.part.settings.is_service && others.map(may_pass).max() == Some(false)
+        let mut others =
+            self.with_slots.iter().filter(|backend| !round.own_addresses.contains(backend)).peekable();
+        others.peek().is_some() && others.all(fails)
     }
 
     fn sends_pings(&self) -> bool {
@@ -82,9 +86,13 @@ impl Assessor {
         proxy: &Proxy,
         round: &Round,
     ) -> Option<Observed> {
-        let (part, is_own) = (planned.part, round.own.contains(&address));
+        let part = planned.part;
+        if !part.balances {
+            return None;
+        }
+        let is_own = round.own_addresses.contains(&address);
         let check = check_id(part, address);
-        let route = &round.checks.get(&check).filter(|_| part.balances)?.route;
+        let route = &round.checks.get(&check)?.route;
         let will_be_checked = *route != Route::Unknown || !round.paths.contains_key(&address);
         let has_passed = self.passed.contains(&check);
         let is_awaited = will_be_checked && planned.uses(address) && !is_own && !has_passed;
@@ -102,13 +110,13 @@ impl Assessor {
         let is_silent = state == BackendState::Dead && part.settings.probe == Probe::Tunnel;
         let has_connections = !part.settings.is_service || has_passed || is_missed;
         let answers = round.results.get(&check).is_some_and(|health| health.healthy);
+        let owes_first_check = is_awaited && !part.settings.is_service && state == BackendState::Unknown;
         Some(Observed {
             answers,
             check,
             state,
             will_be_checked,
-            owes_answer: owes_pong
-                || (is_awaited && !part.settings.is_service && state == BackendState::Unknown),
+            owes_answer: owes_pong || owes_first_check,
             is_silent,
             is_own,
             has_connections,
@@ -141,15 +149,19 @@ impl Assessor {
         backend: &Observed,
         round: &Round,
     ) -> Option<Trouble> {
-        let (uid, address, now) = (&planned.part.policy.uid, backend.check.backend, round.now);
-        let key = (uid.clone(), address);
+        let address = backend.check.backend;
+        let now = round.now;
+        let key = (planned.part.policy.uid.clone(), address);
         // The other nodes may have routed around this one. Only pongs would show that.
         let is_returning = backend.is_own
             && planned.has_slots(address)
             && (round.was_absent || planned.fails_elsewhere(round))
             && !planned.part.service.without_tunnel
             && !planned.sends_pings();
-        let trouble = round.troubles.get(&key).copied().or(is_returning.then(|| Trouble::recovered(now)));
+        let before = match round.troubles.get(&key) {
+            None if is_returning => Some(Trouble::recovered(now)),
+            before => before.copied(),
+        };
         if planned.part.settings.is_service && planned.sends_pings() && backend.has_connections {
             let is_cut_off =
                 if backend.is_own { round.is_cut_off } else { backend.is_silent && !round.was_absent };
@@ -158,7 +170,7 @@ impl Assessor {
         let is_catching_up =
             backend.state == BackendState::Open && self.has_fresher_peer(planned, backend, round);
         let state = if is_catching_up { BackendState::Closed } else { backend.state };
-        let trouble = follow(trouble, state, backend.has_connections, now)?;
+        let trouble = next_trouble(before, state, backend.has_connections, now)?;
         if planned.sends_pings() && trouble.has_expired(now) {
             return None;
         }
@@ -168,7 +180,8 @@ impl Assessor {
 
     /// Whether the backend's Service proxy may be outdated, and that of a usable backend is current or catches up sooner.
     fn has_fresher_peer(&self, planned: &Planned, backend: &Observed, round: &Round) -> bool {
-        let (part, until) = (planned.part, self.outages.outdated_until(&backend.check, round.now));
+        let part = planned.part;
+        let until = self.outages.outdated_until(&backend.check, round.now);
         let is_fresher = |&other: &IpAddr| {
             !round.avoids(&part.policy.uid, other)
                 && self.outages.outdated_until(&check_id(part, other), round.now) < until

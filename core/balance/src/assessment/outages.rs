@@ -30,7 +30,9 @@ impl Outages {
         let Some(outage) = self.0.get_mut(ping) else { return };
         let Some(since) = outage.since else { return };
         outage.caught_up_at = outage.caught_up_at.max(now + MAX_WAIT.min(now - since));
-        outage.since = is_cut_off.then_some(since);
+        if !is_cut_off {
+            outage.since = None;
+        }
     }
 
     /// Returns `None` if the node has caught up.

@@ -21,26 +21,34 @@ pub struct Proxies {
 impl Proxies {
     /// `passed` are the checks that have ever passed.
     pub fn of(results: &Results, passed: &BTreeSet<CheckId>, has_cni_program: bool) -> Proxies {
-        let (kube_proxy, cilium) = (results.get(&healthz_id()), results.get(&cilium_id()));
+        let kube_proxy = results.get(&healthz_id());
+        let cilium = results.get(&cilium_id());
         // Cilium answers before it has attached its programs, and reports an error while the API server is down.
         let runs_cilium =
             passed.contains(&cilium_id()) && cilium.is_some_and(|health| !health.cannot_connect());
-        let flags = [
-            (KUBE_PROXY, kube_proxy.is_some_and(|health| health.healthy)),
-            (CILIUM, runs_cilium && has_cni_program),
-            (CHECKED, kube_proxy.and(cilium).is_some()),
-        ];
-        let own = flags.into_iter().filter(|(_, is_set)| *is_set).fold(0, |all, (flag, _)| all | flag);
+        let mut own = 0;
+        if kube_proxy.is_some_and(|health| health.healthy) {
+            own |= KUBE_PROXY;
+        }
+        if runs_cilium && has_cni_program {
+            own |= CILIUM;
+        }
+        if kube_proxy.is_some() && cilium.is_some() {
+            own |= CHECKED;
+        }
         let others = results.values().filter(|health| health.healthy).filter_map(|health| health.proxies);
         Proxies { own, expected: others.fold(own, |all, flags| all | flags) & !CHECKED }
     }
 
     /// Returns the state of a node with these flags.
     pub fn state(self, flags: u16) -> BackendState {
-        match (self.expected & !flags, flags & CHECKED) {
-            (0, _) => BackendState::Open,
-            (_, 0) => BackendState::Unknown,
-            _ => BackendState::Closed,
+        let missing = self.expected & !flags;
+        if missing == 0 {
+            BackendState::Open
+        } else if flags & CHECKED == 0 {
+            BackendState::Unknown
+        } else {
+            BackendState::Closed
         }
     }
 

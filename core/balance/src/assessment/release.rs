@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 
 use sluice_plan::NodePlan;
 
+use super::Assessor;
 use super::troubles::Trouble;
-use super::{Assessor, Key};
 use crate::checks::routes::sends_pings;
 use crate::forwarding::TcpRing;
 
@@ -16,19 +16,30 @@ impl Assessor {
     pub fn release(&mut self, plan: &NodePlan) -> bool {
         let is_pinged =
             |uid: &str| plan.balancers.parts.iter().any(|part| part.policy.uid == uid && sends_pings(part));
-        let may_go = |(uid, _): &Key, trouble: &Trouble| trouble.detour.is_over && !is_pinged(uid);
-        let uids = BTreeSet::from_iter(
-            self.troubles.iter().filter(|(key, trouble)| may_go(key, trouble)).map(|(key, _)| key.0.as_str()),
-        );
-        if uids.is_empty() {
+        let has_ended = |uid: &str, trouble: &Trouble| trouble.detour.is_over && !is_pinged(uid);
+
+        let mut affected_uids = BTreeSet::new();
+        for ((uid, _), trouble) in &self.troubles {
+            if has_ended(uid, trouble) {
+                affected_uids.insert(uid.as_str());
+            }
+        }
+        if affected_uids.is_empty() {
             return false;
         }
+
         let mut settled = BTreeSet::new();
-        for ring in TcpRing::all(&plan.balancers).filter(|ring| uids.contains(ring.part.policy.uid.as_str()))
-        {
-            settled.extend(ring.settled_owners().map(|owner| (ring.part.policy.uid.as_str(), owner)));
+        for ring in TcpRing::all(&plan.balancers) {
+            let uid = ring.part.policy.uid.as_str();
+            if affected_uids.contains(uid) {
+                settled.extend(ring.settled_owners().map(|owner| (uid, owner)));
+            }
         }
-        let is_planned = |(uid, backend): &Key| !settled.contains(&(uid.as_str(), *backend));
-        self.troubles.extract_if(.., |key, trouble| may_go(key, trouble) && is_planned(key)).count() > 0
+
+        let troubles_before = self.troubles.len();
+        self.troubles.retain(|(uid, backend), trouble| {
+            !has_ended(uid, trouble) || settled.contains(&(uid.as_str(), *backend))
+        });
+        self.troubles.len() < troubles_before
     }
 }

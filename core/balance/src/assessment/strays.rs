@@ -39,7 +39,7 @@ impl Assessor {
 
     /// Returns the backends of a Service with the policy Local whose UDP sessions must move, although the plan gives them a pod.
     ///
-    /// The health check port does not tell a terminating pod from none. Only a leader that this node can hear does.
+    /// The health check port does not tell a terminating pod from none. Only the leader does, while this node is connected.
     pub(super) fn find_without_pods(
         &mut self,
         part: &BalancerPart,
@@ -55,7 +55,7 @@ impl Assessor {
         }
         let is_udp = |position: u32| part.vips.get(position as usize).is_some_and(|vip| vip.protocol == UDP);
         for target in part.targets.iter().filter(|target| is_udp(target.vip)) {
-            let node = if round.own.contains(&target.backend) { THIS_NODE } else { target.backend };
+            let node = if round.own_addresses.contains(&target.backend) { THIS_NODE } else { target.backend };
             let check = pod_check_id(part, node);
             // A port that closes after a refusal does not show that the pod is back.
             let had_refused = round.awaited.contains_key(&check);

@@ -1,10 +1,11 @@
-use sluice_abi::proxy::CHECKED;
+use sluice_abi::proxy::{CHECKED, CILIUM, KUBE_PROXY};
+use sluice_plan::protocol::TCP;
 use sluice_plan::{Drain, Probe, TargetRef};
 
 use super::*;
 use crate::checks::Cause;
 use crate::checks::Path;
-use crate::checks::kube_proxy::cilium_id;
+use crate::checks::kube_proxy::{THIS_NODE, cilium_id};
 use crate::checks::{kube_proxy, routes};
 use crate::fixtures::{BACKEND, ip, view};
 use crate::forwarding::Detour;

@@ -33,7 +33,7 @@ impl Trouble {
 }
 
 /// Returns a backend's next failure state.
-pub fn follow(
+pub fn next_trouble(
     before: Option<Trouble>,
     state: BackendState,
     has_connections: bool,
@@ -41,12 +41,11 @@ pub fn follow(
 ) -> Option<Trouble> {
     let running = before.filter(|trouble| !trouble.detour.is_over);
     let has_connections = has_connections || before.is_some_and(|trouble| trouble.detour.has_connections);
-    let since = running.filter(|_| state == BackendState::Dead).map_or(now, |trouble| trouble.since);
-    match state {
-        BackendState::Unknown => before,
-        BackendState::Open => running.map(|_| Trouble::recovered(now)).or(before),
-        BackendState::Closed | BackendState::Dead => {
-            Some(Trouble { since, detour: Detour { is_over: false, has_connections } })
-        }
+    let detour = Detour { is_over: false, has_connections };
+    match (state, running) {
+        (BackendState::Open, Some(_)) => Some(Trouble::recovered(now)),
+        (BackendState::Open | BackendState::Unknown, _) => before,
+        (BackendState::Dead, Some(running)) => Some(Trouble { since: running.since, detour }),
+        (BackendState::Closed | BackendState::Dead, _) => Some(Trouble { since: now, detour }),
     }
 }

@@ -25,7 +25,7 @@ pub fn preferred_vips(plan: &Balancers, assessment: &Assessment) -> BTreeSet<IpA
         if part.service.is_empty {
             continue;
         }
-        if serving_backend(state).is_some_and(|own| sole_owner(plan, &ring) == Some(own)) {
+        if serving_backend(state).is_some_and(|backend| sole_owner(plan, &ring) == Some(backend)) {
             held_here.insert(vip);
         } else {
             ruled_out.insert(vip);
@@ -62,7 +62,7 @@ fn can_move(part: &BalancerPart, state: &BalancerState) -> bool {
 
 /// Returns the backend that is this node, if it takes new connections.
 fn serving_backend(state: &BalancerState) -> Option<IpAddr> {
-    state.own_backend.filter(|own| state.backends.get(own) == Some(&BackendState::Open))
+    state.own_backend.filter(|backend| state.backends.get(backend) == Some(&BackendState::Open))
 }
 
 /// Returns the backend that has all slots of the ring, if there is one.
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_service_without_a_pod_has_no_say() {
+    fn a_service_without_a_pod_does_not_affect_the_preference() {
         let mut node = Node::with_rings(&[[HERE, HERE], [ELSEWHERE, ELSEWHERE]]);
         node.plan.parts[1].service.is_empty = true;
         assert!(node.is_preferred());

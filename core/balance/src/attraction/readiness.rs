@@ -17,7 +17,7 @@ pub struct Backends<'a> {
     pub is_alone: bool,
 }
 
-/// How well this node can serve a VIP, from worst to best.
+/// This node's ability to serve a VIP, from the worst to the best.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Fitness {
     Unfit,
@@ -50,7 +50,8 @@ impl Backends<'_> {
 
     /// `planned` holds the VIP's backends that have slots in the plan.
     fn fitness(&self, part: &BalancerPart, planned: &BTreeSet<IpAddr>) -> Fitness {
-        let (is_service, unassessed) = (part.settings.is_service, BalancerState::default());
+        let is_service = part.settings.is_service;
+        let unassessed = BalancerState::default();
         let state = match self.assessment.get(&part.policy.uid) {
             None if is_service => return Fitness::Unknown,
             state => state.unwrap_or(&unassessed),
@@ -76,15 +77,12 @@ impl Backends<'_> {
 
     /// Returns how well this node's own kube-proxy serves a Service. The plan counts only where the node's checks cannot tell.
     fn own_fitness(&self, part: &BalancerPart, state: &BalancerState, planned: &BTreeSet<IpAddr>) -> Fitness {
-        let is_excluded = !self.is_alone && state.own_backend.is_some_and(|own| part.fallback.excludes(own));
+        if may_hand_off(part, &state.proxy) {
+            let is_excluded =
+                !self.is_alone && state.own_backend.is_some_and(|backend| part.fallback.excludes(backend));
+            return if is_excluded { Fitness::LastResort } else { Fitness::Fit };
+        }
         match state.proxy {
-            _ if may_hand_off(part, &state.proxy) => {
-                if is_excluded {
-                    Fitness::LastResort
-                } else {
-                    Fitness::Fit
-                }
-            }
             Proxy::Unknown if state.is_admitted => Fitness::Fit,
             _ if state.is_admitted || planned.is_empty() => Fitness::LastResort,
             _ => Fitness::Unfit,
@@ -93,44 +91,63 @@ impl Backends<'_> {
 
     /// Whether a Service that the plan calls empty may have a pod again.
     fn has_revived(&self, part: &BalancerPart) -> bool {
-        part.service.is_empty
-            && self
-                .assessment
-                .get(&part.policy.uid)
-                .is_some_and(|state| state.has_pod.unwrap_or(self.is_alone))
+        let Some(state) = self.assessment.get(&part.policy.uid) else { return false };
+        part.service.is_empty && state.has_pod.unwrap_or(self.is_alone)
     }
 }
 
 impl Readiness {
     /// A VIP is ready if one of its load balancers has a backend. A node that cannot serve all of them is its last resort.
     pub(super) fn of(view: &View, backends: &Backends<'_>) -> Readiness {
-        let (mut best, mut incomplete) = (BTreeMap::new(), BTreeSet::new());
+        let mut best_fitness = BTreeMap::new();
+        let mut incomplete = BTreeSet::new();
         for part in view.balanced() {
-            let mut planned: BTreeMap<IpAddr, BTreeSet<IpAddr>> =
-                part.vips.iter().map(|vip| (vip.address, BTreeSet::new())).collect();
-            for target in part.targets.iter().filter(|target| target.healthy) {
-                let Some(vip) = part.vips.get(target.vip as usize) else { continue };
-                planned.entry(vip.address).or_default().insert(target.backend);
-            }
-            planned.retain(|vip, _| !part.advertising.withdrawn.contains(vip) || backends.has_revived(part));
-            for (vip, planned) in planned {
-                let (own, fitness) =
-                    (backends.fitness(part, &planned), best.entry(vip).or_insert(Fitness::Unfit));
-                *fitness = own.max(*fitness);
-                incomplete.extend((own <= Fitness::LastResort && !part.service.is_empty).then_some(vip));
+            for (vip, planned) in planned_backends(part) {
+                if part.advertising.withdrawn.contains(&vip) && !backends.has_revived(part) {
+                    continue;
+                }
+                let fitness = backends.fitness(part, &planned);
+                let best = best_fitness.entry(vip).or_insert(Fitness::Unfit);
+                *best = fitness.max(*best);
+                if fitness <= Fitness::LastResort && !part.service.is_empty {
+                    incomplete.insert(vip);
+                }
             }
         }
-        let with = |wanted: Fitness| -> BTreeSet<IpAddr> {
-            best.iter().filter(|(_, fitness)| **fitness == wanted).map(|(vip, _)| *vip).collect()
-        };
-        let last_resort = &with(Fitness::LastResort) | &(&with(Fitness::Fit) & &incomplete);
-        Readiness { ready: &with(Fitness::Fit) | &last_resort, last_resort, unknown: with(Fitness::Unknown) }
+
+        let mut readiness = Readiness::default();
+        for (vip, fitness) in best_fitness {
+            match fitness {
+                Fitness::Unfit => {}
+                Fitness::Unknown => {
+                    readiness.unknown.insert(vip);
+                }
+                Fitness::LastResort | Fitness::Fit => {
+                    readiness.ready.insert(vip);
+                    if fitness == Fitness::LastResort || incomplete.contains(&vip) {
+                        readiness.last_resort.insert(vip);
+                    }
+                }
+            }
+        }
+        readiness
     }
 
     /// Returns the VIPs to advertise, given those that were advertised before.
     pub fn serving(&self, before: &BTreeSet<IpAddr>) -> BTreeSet<IpAddr> {
-        &self.ready | &(&self.unknown & before)
+        let unchanged = self.unknown.intersection(before);
+        self.ready.iter().chain(unchanged).copied().collect()
     }
+}
+
+/// Returns the backends that have slots in the plan, for each VIP of the load balancer.
+fn planned_backends(part: &BalancerPart) -> BTreeMap<IpAddr, BTreeSet<IpAddr>> {
+    let mut planned: BTreeMap<_, _> = part.vips.iter().map(|vip| (vip.address, BTreeSet::new())).collect();
+    for target in part.targets.iter().filter(|target| target.healthy) {
+        let Some(vip) = part.vips.get(target.vip as usize) else { continue };
+        planned.entry(vip.address).or_default().insert(target.backend);
+    }
+    planned
 }
 
 #[cfg(test)]

@@ -24,10 +24,11 @@ const SETTLING_TIME: Duration = Duration::from_secs(5);
 pub struct Standing {
     /// The connection to the operator has been through an outage. TCP may be in a long backoff, so its silence proves nothing.
     is_backed_off: bool,
-    /// The start of the wait, and the node's epoch at that time.
+    /// The start of the wait for a current plan.
     since: Instant,
+    /// The node's epoch at that time.
     stored_epoch: Epoch,
-    /// The node has no connections to lose. `None` until it has such a load balancer.
+    /// The node has no connections to lose. `None` until it has a load balancer for which it could hold back.
     is_new: Option<bool>,
     tunnels_have_worked: bool,
     connected_at: Option<Instant>,
@@ -35,9 +36,11 @@ pub struct Standing {
     isolated_at: Option<Instant>,
     epoch_before_isolation: Epoch,
     has_current_plan: bool,
+    /// The node has finished holding back.
     has_joined: bool,
     /// Several backends have stopped answering, and no other one answered. The fault was then most likely this node's.
     was_cut_off: bool,
+    /// The node knows whether to hold back.
     has_decided: bool,
     /// Whether a BGP session is established. `None` until the first one is.
     has_router: Option<bool>,
@@ -47,6 +50,44 @@ pub struct Standing {
     had_router_outage: bool,
 }
 
+/// The states of the load balancers that matter for holding back. A load balancer has `None` until it is assessed.
+struct States<'a>(Vec<Option<&'a BalancerState>>);
+
+impl States<'_> {
+    fn assessed(&self) -> impl Iterator<Item = &BalancerState> {
+        self.0.iter().flatten().copied()
+    }
+
+    fn backends_in(&self, wanted: BackendState) -> impl Iterator<Item = IpAddr> {
+        let backends = self.assessed().flat_map(|state| &state.backends);
+        backends.filter(move |(_, state)| **state == wanted).map(|(backend, _)| *backend)
+    }
+
+    fn has_backend_in(&self, wanted: BackendState) -> bool {
+        self.backends_in(wanted).next().is_some()
+    }
+
+    fn is_checking(&self) -> bool {
+        self.0.contains(&None) || self.has_backend_in(BackendState::Unknown)
+    }
+
+    fn has_other_backend(&self) -> bool {
+        self.assessed().any(|state| state.backends.keys().any(|backend| Some(*backend) != state.own_backend))
+    }
+
+    /// Whether this node has or had a detour around another backend.
+    fn has_detour(&self) -> bool {
+        self.assessed().any(|state| {
+            state.silent.iter().chain(&state.bypassed).any(|backend| Some(*backend) != state.own_backend)
+        })
+    }
+
+    /// Whether this node has a pod that its plan lacks.
+    fn has_new_pod(&self) -> bool {
+        self.assessed().any(|state| state.has_pod == Some(true) && !state.is_admitted)
+    }
+}
+
 impl Standing {
     /// `stored` has the plan from before the agent's start.
     pub fn new(stored: &View, now: Instant) -> Standing {
@@ -54,7 +95,7 @@ impl Standing {
             is_backed_off: false,
             since: now,
             stored_epoch: stored.epoch,
-            is_new: relevant(&stored.plan).next().map(|_| false),
+            is_new: if relevant(&stored.plan).next().is_some() { Some(false) } else { None },
             tunnels_have_worked: false,
             connected_at: None,
             isolated_at: None,
@@ -104,63 +145,96 @@ impl Standing {
         is_connected: bool,
         now: Instant,
     ) -> Option<BTreeSet<IpAddr>> {
-        let states: Vec<Option<&BalancerState>> =
-            relevant(&view.plan).map(|part| assessment.get(&part.policy.uid)).collect();
-        let any = |holds: &dyn Fn(&BalancerState) -> bool| states.iter().flatten().any(|state| holds(state));
-        let has_backend = |wanted| any(&|state| state.backends.values().any(|backend| *backend == wanted));
-        let lacks_answers = any(&|state| state.lacks_answers);
-        if self.is_new.is_none() && any(&|_| true) {
+        let states = States(relevant(&view.plan).map(|part| assessment.get(&part.policy.uid)).collect());
+        let lacks_answers = states.assessed().any(|state| state.lacks_answers);
+        if self.is_new.is_none() && states.assessed().next().is_some() {
             // Only the first nodes of a new Service are admitted before they have confirmed it.
-            (self.since, self.is_new) = (now, Some(lacks_answers && !any(&|state| state.is_admitted)));
+            let is_admitted = states.assessed().any(|state| state.is_admitted);
+            self.is_new = Some(lacks_answers && !is_admitted);
+            self.since = now;
         }
-        let tunnels_work = has_working_tunnel(&view.plan, assessment);
-        // An agent that starts during an outage knows that from its detours.
-        self.tunnels_have_worked |= tunnels_work
-            || any(&|state| {
-                state.silent.iter().chain(&state.bypassed).any(|backend| Some(*backend) != state.own_backend)
-            });
-        let is_isolated = self.tunnels_have_worked && !tunnels_work && has_backend(BackendState::Dead);
+        self.watch_isolation(view, &states, has_working_tunnel(&view.plan, assessment), now);
+        self.watch_router(view, &states, now);
+        self.watch_plan(view, is_connected, now);
+
+        let may_hold_back = self.tunnels_have_worked || self.had_router_outage;
+        let awaits_answers = lacks_answers && self.is_patient(now);
+        if may_hold_back && self.has_current_plan && !awaits_answers {
+            self.has_joined = true;
+        }
+        // A node that is cut off learns of no new pod. If it has one, the others have failed.
+        if self.has_joined || states.has_new_pod() || now >= self.since + SETTLING_TIME {
+            self.was_cut_off = false;
+        }
+
+        let is_new_and_waiting = self.is_new == Some(true) && awaits_answers;
+        let is_last_node = self.isolated_at.is_some_and(|since| now >= since + PATIENCE);
+        let holds_back = !self.has_joined && !is_last_node && (may_hold_back || is_new_and_waiting);
+        if self.has_current_plan || holds_back || !states.is_checking() {
+            self.has_decided = true;
+        }
+        if !self.has_decided {
+            return None;
+        }
+        Some(if holds_back { tunnelled_vips(&view.plan) } else { BTreeSet::new() })
+    }
+
+    /// Notes an outage while no other backend answers, provided that the tunnel has worked before.
+    fn watch_isolation(&mut self, view: &View, states: &States, tunnels_work: bool, now: Instant) {
+        // An agent that starts during an outage knows from its detours that the tunnel has worked.
+        if tunnels_work || states.has_detour() {
+            self.tunnels_have_worked = true;
+        }
         if self.isolated_at.is_none() {
             self.epoch_before_isolation = view.epoch;
         }
-        self.isolated_at = is_isolated.then(|| self.isolated_at.unwrap_or(now));
-        if is_isolated {
-            let backends = states.iter().flatten().flat_map(|state| &state.backends);
-            let dead =
-                backends.filter(|(_, state)| **state == BackendState::Dead).map(|(backend, _)| backend);
-            let has_lost_several = BTreeSet::from_iter(dead).len() > 1;
-            self.was_cut_off |= has_lost_several;
-            // If only one backend is silent, a new plan shows that the fault is that backend's.
-            if has_lost_several || view.epoch == self.epoch_before_isolation {
-                self.note_outage(view, now);
-            }
+        let is_isolated =
+            self.tunnels_have_worked && !tunnels_work && states.has_backend_in(BackendState::Dead);
+        if !is_isolated {
+            self.isolated_at = None;
+            return;
         }
-        let has_other_backend =
-            any(&|state| state.backends.keys().any(|backend| Some(*backend) != state.own_backend));
-        if std::mem::take(&mut self.has_router_changed) && !has_other_backend {
+        self.isolated_at.get_or_insert(now);
+
+        let has_lost_several = BTreeSet::from_iter(states.backends_in(BackendState::Dead)).len() > 1;
+        self.was_cut_off |= has_lost_several;
+        // If only one backend is silent, a new plan shows that the fault is that backend's.
+        if has_lost_several || view.epoch == self.epoch_before_isolation {
+            self.note_outage(view, now);
+        }
+    }
+
+    /// A node without another backend pings nobody, so only its BGP sessions show an outage.
+    fn watch_router(&mut self, view: &View, states: &States, now: Instant) {
+        let has_router_changed = std::mem::take(&mut self.has_router_changed);
+        if has_router_changed && !states.has_other_backend() {
             self.had_router_outage = true;
             self.note_outage(view, now);
         }
-        let may_hold_back = self.tunnels_have_worked || self.had_router_outage;
-        let is_patient = now < self.since + PATIENCE;
-        self.is_backed_off &= is_connected;
-        self.connected_at = (is_connected && !self.is_backed_off).then(|| self.connected_at.unwrap_or(now));
+    }
+
+    /// The plan counts as current once a new one has arrived, a fresh connection has brought none, or the wait has lasted too long.
+    fn watch_plan(&mut self, view: &View, is_connected: bool, now: Instant) {
+        if !is_connected {
+            self.is_backed_off = false;
+        }
+        if is_connected && !self.is_backed_off {
+            self.connected_at.get_or_insert(now);
+        } else {
+            self.connected_at = None;
+        }
         let has_waited = self.connected_at.is_some_and(|since| now >= since + UPDATE_WAIT);
-        self.has_current_plan |= view.epoch != self.stored_epoch || has_waited || !is_patient;
-        let expects_more = is_patient && lacks_answers;
-        self.has_joined |= may_hold_back && self.has_current_plan && !expects_more;
-        // A node that is cut off learns of no new pod. If it has one, the others have failed.
-        let has_new_pod = any(&|state| state.has_pod == Some(true) && !state.is_admitted);
-        self.was_cut_off &= !self.has_joined && !has_new_pod && now < self.since + SETTLING_TIME;
-        let is_waiting = self.is_new == Some(true) && is_patient && lacks_answers;
-        let is_last = self.isolated_at.is_some_and(|since| now >= since + PATIENCE);
-        let holds_back = !self.has_joined && !is_last && (may_hold_back || is_waiting);
-        let is_checking = states.contains(&None) || has_backend(BackendState::Unknown);
-        self.has_decided |= self.has_current_plan || holds_back || !is_checking;
-        self.has_decided.then(|| if holds_back { tunnelled_vips(&view.plan) } else { BTreeSet::new() })
+        if view.epoch != self.stored_epoch || has_waited || !self.is_patient(now) {
+            self.has_current_plan = true;
+        }
+    }
+
+    fn is_patient(&self, now: Instant) -> bool {
+        now < self.since + PATIENCE
     }
 }
 
+/// Yields the load balancers for which a node may hold back.
 fn relevant(plan: &NodePlan) -> impl Iterator<Item = &BalancerPart> {
     plan.balancers.parts.iter().filter(|part| part.balances && (part.settings.is_service || is_movable(part)))
 }

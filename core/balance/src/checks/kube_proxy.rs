@@ -29,6 +29,7 @@ const HEALTHZ_FALL: u32 = 10;
 const HEALTHZ_RISE: u32 = 3;
 /// A kube-proxy that has not answered since the agent's start may have no rules, so its absence counts after a second.
 const FIRST_INTERVAL: Duration = Duration::from_millis(100);
+/// The consecutive failures after which a health check port counts as failed.
 const POD_FALL: u32 = 2;
 
 pub fn healthz_id() -> CheckId {
@@ -43,40 +44,65 @@ pub fn pod_check_id(part: &BalancerPart, node: IpAddr) -> CheckId {
     CheckId { policy: format!("kube-proxy {}", part.policy.uid), backend: node }
 }
 
-/// `own` is an address of this node, for Services whose backends reveal none.
-pub fn checks(plan: &NodePlan, paths: &BTreeMap<IpAddr, Path>, own: &[IpAddr]) -> Checks {
+/// `own_addresses` also gives an address of this node for the Services whose backends reveal none.
+pub fn checks(plan: &NodePlan, paths: &BTreeMap<IpAddr, Path>, own_addresses: &[IpAddr]) -> Checks {
     let services = || plan.balancers.parts.iter().filter(|part| part.settings.is_service);
-    let mut addresses = BTreeMap::new();
+    let mut health_ports = BTreeMap::new();
     for part in services().filter(|part| part.service.health_port != 0) {
-        let at = |address: IpAddr| SocketAddr::new(address, part.service.health_port);
-        addresses.extend(own_address(part, paths, own).map(|own| (pod_check_id(part, THIS_NODE), at(own))));
-        let asks_backends = part.balances && !part.service.without_tunnel;
-        let with_pods =
-            part.targets.iter().filter(|target| has_weight(part, target) || drains_udp(part, target));
-        let remote =
-            with_pods.map(|target| target.backend).filter(|backend| asks_backends && !own.contains(backend));
-        addresses.extend(remote.map(|backend| (pod_check_id(part, backend), at(backend))));
+        health_ports.extend(health_ports_of(part, paths, own_addresses));
     }
+
     // Rounding keeps the other checks' settings when one is added.
-    let interval = INTERVAL.max(INTERVAL_PER_CHECK * addresses.len().next_power_of_two() as u32);
-    let mut checks: Checks =
-        addresses.into_iter().map(|(id, address)| (id, get(address, interval, POD_FALL))).collect();
-    checks.extend(services().filter_map(|part| {
-        let address = SocketAddr::new(
-            part.fallback.cluster_ip?,
-            part.vips.iter().find(|vip| vip.protocol == TCP)?.port,
-        );
-        Some((pod_check_id(part, THIS_NODE), Check { probe: Probe::Tcp, ..get(address, interval, 1) }))
-    }));
+    let interval = INTERVAL.max(INTERVAL_PER_CHECK * health_ports.len().next_power_of_two() as u32);
+    let mut checks = Checks::new();
+    for (id, address) in health_ports {
+        checks.insert(id, http_check(address, interval, POD_FALL));
+    }
+    for part in services() {
+        if let Some(address) = cluster_ip_address(part) {
+            let check = Check { probe: Probe::Tcp, ..http_check(address, interval, 1) };
+            checks.insert(pod_check_id(part, THIS_NODE), check);
+        }
+    }
     if services().next().is_some() {
-        let healthz = |address| Check {
-            pace: Some(INTERVAL),
-            rise: HEALTHZ_RISE,
-            ..get(address, FIRST_INTERVAL, HEALTHZ_FALL)
-        };
-        checks.extend([(healthz_id(), healthz(HEALTHZ)), (cilium_id(), healthz(CILIUM_HEALTHZ))]);
+        checks.insert(healthz_id(), proxy_check(HEALTHZ));
+        checks.insert(cilium_id(), proxy_check(CILIUM_HEALTHZ));
     }
     checks
+}
+
+/// Returns the Service's health check port on this node, and on each other backend that may have a pod.
+fn health_ports_of(
+    part: &BalancerPart,
+    paths: &BTreeMap<IpAddr, Path>,
+    own_addresses: &[IpAddr],
+) -> Vec<(CheckId, SocketAddr)> {
+    let port = part.service.health_port;
+    let mut health_ports = Vec::new();
+    if let Some(address) = own_address(part, paths, own_addresses) {
+        health_ports.push((pod_check_id(part, THIS_NODE), SocketAddr::new(address, port)));
+    }
+    if !part.balances || part.service.without_tunnel {
+        return health_ports;
+    }
+    for target in &part.targets {
+        let may_have_pod = has_weight(part, target) || drains_udp(part, target);
+        if may_have_pod && !own_addresses.contains(&target.backend) {
+            health_ports.push((pod_check_id(part, target.backend), SocketAddr::new(target.backend, port)));
+        }
+    }
+    health_ports
+}
+
+/// Returns the cluster IP of a withdrawn Service, with its first TCP port.
+fn cluster_ip_address(part: &BalancerPart) -> Option<SocketAddr> {
+    let cluster_ip = part.fallback.cluster_ip?;
+    let tcp_vip = part.vips.iter().find(|vip| vip.protocol == TCP)?;
+    Some(SocketAddr::new(cluster_ip, tcp_vip.port))
+}
+
+fn proxy_check(address: SocketAddr) -> Check {
+    Check { pace: Some(INTERVAL), rise: HEALTHZ_RISE, ..http_check(address, FIRST_INTERVAL, HEALTHZ_FALL) }
 }
 
 /// Whether the plan gives a Service with the policy Local a pod on this backend for new flows.
@@ -91,19 +117,23 @@ fn drains_udp(part: &BalancerPart, target: &TargetRef) -> bool {
 }
 
 /// kube-proxy may serve health check ports only on the node's primary address.
-fn own_address(part: &BalancerPart, paths: &BTreeMap<IpAddr, Path>, own: &[IpAddr]) -> Option<IpAddr> {
+fn own_address(
+    part: &BalancerPart,
+    paths: &BTreeMap<IpAddr, Path>,
+    own_addresses: &[IpAddr],
+) -> Option<IpAddr> {
     let backends = || part.targets.iter().map(|target| target.backend);
     let source = |backend: IpAddr| match paths.get(&backend)? {
         Path::Resolved { hop, .. } => Some(from_abi(hop.source)),
         Path::Local | Path::Unresolved(_) => None,
     };
     backends()
-        .find(|backend| own.contains(backend))
+        .find(|backend| own_addresses.contains(backend))
         .or_else(|| backends().find_map(source))
-        .or(own.first().copied())
+        .or(own_addresses.first().copied())
 }
 
-fn get(address: SocketAddr, interval: Duration, fall: u32) -> Check {
+fn http_check(address: SocketAddr, interval: Duration, fall: u32) -> Check {
     let probe = Probe::Http { path: "/healthz".to_owned(), host: String::new(), tls: false };
     Check { probe, route: Route::Direct(address), interval, timeout: INTERVAL, rise: 1, fall, pace: None }
 }

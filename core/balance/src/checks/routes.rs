@@ -30,11 +30,14 @@ pub fn sends_pings(part: &BalancerPart) -> bool {
 
 /// Returns the id of a backend's check. Services share the default check, because it tests only the path to the node.
 pub fn check_id(part: &BalancerPart, backend: IpAddr) -> CheckId {
-    let policy = match (&part.settings.probe, part.service.without_tunnel, part.settings.is_gue) {
-        (_, true, _) => "no tunnel",
-        (Probe::Tunnel, _, false) => IPIP,
-        (Probe::Tunnel, _, true) => GUE,
-        _ => &part.policy.uid,
+    let policy = if part.service.without_tunnel {
+        "no tunnel"
+    } else if part.settings.probe != Probe::Tunnel {
+        &part.policy.uid
+    } else if part.settings.is_gue {
+        GUE
+    } else {
+        IPIP
     };
     CheckId { policy: policy.to_owned(), backend }
 }
@@ -65,16 +68,17 @@ pub fn checks(plan: &NodePlan, paths: &BTreeMap<IpAddr, Path>, interfaces: &BTre
             checks.insert(id, check);
         }
     }
-    let is_ping = |check: &Check| matches!(check.route, Route::Ping(_));
+    pace_pings(&mut checks);
+    checks
+}
+
+fn pace_pings(checks: &mut Checks) {
+    let pings = Vec::from_iter(checks.values_mut().filter(|check| matches!(check.route, Route::Ping(_))));
     // Rounding keeps the other checks' settings when one is added.
-    let pace = PING_PACE.max(
-        PACE_PER_PING * checks.values().filter(|check| is_ping(check)).count().next_power_of_two() as u32,
-    );
-    checks
-        .values_mut()
-        .filter(|check| is_ping(check))
-        .for_each(|check| check.pace = Some(pace.min(check.interval)));
-    checks
+    let pace = PING_PACE.max(PACE_PER_PING * pings.len().next_power_of_two() as u32);
+    for ping in pings {
+        ping.pace = Some(pace.min(ping.interval));
+    }
 }
 
 /// Fails the pings of a node that cannot use the tunnel. The node then hands packets to its own kube-proxy.
@@ -105,11 +109,13 @@ pub struct Destination<'a> {
 
 impl Destination<'_> {
     pub fn route(&self, path: Option<&Path>, interfaces: &BTreeSet<u32>) -> Route {
+        if self.part.service.without_tunnel {
+            return Route::Pass;
+        }
         let is_ping = self.part.settings.probe == Probe::Tunnel;
         let on_vip = SocketAddr::new(self.vip.address, self.port);
         let on_backend = SocketAddr::new(self.backend, self.port);
-        let way = match path {
-            _ if self.part.service.without_tunnel => return Route::Pass,
+        let tunnel = match path {
             None => return Route::Unknown,
             Some(Path::Unresolved(reason)) => {
                 return Route::Fail(format!("no next hop to {}: {reason}", self.backend));
@@ -118,17 +124,16 @@ impl Destination<'_> {
             Some(Path::Local) => return Route::Direct(if self.is_balanced() { on_vip } else { on_backend }),
             Some(path) => self.tunnel(path, interfaces),
         };
-        let Some(way) = way else {
+        let Some(tunnel) = tunnel else {
             return if is_ping { Route::Unknown } else { Route::Direct(on_backend) };
         };
-        let tunnel = |port| Tunnel { vip: SocketAddr::new(self.vip.address, port), ..way };
-        let tcp_port = self.tcp_port();
+        let to_port = |port| Tunnel { vip: SocketAddr::new(self.vip.address, port), ..tunnel };
         if is_ping {
-            Route::Ping(way)
+            Route::Ping(tunnel)
         } else if self.is_balanced() {
-            Route::Tunnel(tunnel(self.port))
+            Route::Tunnel(to_port(self.port))
         } else {
-            Route::DirectAndTunnel(on_backend, tunnel(tcp_port.unwrap_or(self.port)))
+            Route::DirectAndTunnel(on_backend, to_port(self.tcp_port().unwrap_or(self.port)))
         }
     }
 

@@ -13,16 +13,16 @@ pub struct CheckState {
     /// `None` until the first success, or until `fall` failures.
     healthy: Option<bool>,
     /// The consecutive results that contradict `healthy`.
-    against: u32,
+    contradictions: u32,
     last_failure: Failure,
     /// The start of the last attempt that counted towards `rise` or `fall`.
-    counted: Option<Instant>,
+    counted_at: Option<Instant>,
     retry: Duration,
 }
 
 impl CheckState {
     pub fn paced(&self, check: &Check) -> Check {
-        let pace = check.pace.filter(|_| self.health().is_some());
+        let pace = if self.health().is_some() { check.pace } else { None };
         Check {
             interval: pace.unwrap_or(check.interval),
             timeout: pace.unwrap_or(check.timeout),
@@ -33,10 +33,10 @@ impl CheckState {
     /// The quick retries of a new backend count as at most one failure per interval.
     pub fn record(&mut self, check: &Check, started: Instant, result: Result<(), Failure>) {
         let is_retry =
-            self.health().is_none() && self.counted.is_some_and(|last| started < last + check.interval);
+            self.health().is_none() && self.counted_at.is_some_and(|last| started < last + check.interval);
         if result.is_ok() || !is_retry {
             self.count(result.is_ok(), check.rise, check.fall);
-            self.counted = Some(started);
+            self.counted_at = Some(started);
         }
         if let Err(failure) = result {
             self.last_failure = failure;
@@ -46,9 +46,15 @@ impl CheckState {
 
     /// A new backend is healthy after one success. It needs as many failures as any other to become unhealthy.
     fn count(&mut self, success: bool, rise: u32, fall: u32) {
-        self.against = if self.healthy == Some(success) { 0 } else { self.against + 1 };
-        if self.against >= if success { self.healthy.map_or(1, |_| rise) } else { fall } {
-            (self.healthy, self.against) = (Some(success), 0);
+        self.contradictions = if self.healthy == Some(success) { 0 } else { self.contradictions + 1 };
+        let needed = match (success, self.healthy) {
+            (true, None) => 1,
+            (true, Some(_)) => rise,
+            (false, _) => fall,
+        };
+        if self.contradictions >= needed {
+            self.healthy = Some(success);
+            self.contradictions = 0;
         }
     }
 

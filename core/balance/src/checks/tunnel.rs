@@ -19,7 +19,8 @@ pub struct Tunnel {
 impl Tunnel {
     pub fn target(&self) -> Target {
         let family = if self.backend.is_ipv6() { target::IPV6 } else { 0 };
-        let flags = family | if self.is_gue { target::GUE } else { 0 };
+        let encapsulation = if self.is_gue { target::GUE } else { 0 };
+        let flags = family | encapsulation;
         Target { address: to_abi(self.backend), hop: self.hop, flags, ..Target::default() }
     }
 

@@ -19,8 +19,12 @@ pub struct Port<'a> {
 }
 
 impl Port<'_> {
+    fn position_in_part(&self) -> u32 {
+        self.position.0
+    }
+
     pub(super) fn vip(&self) -> &VipRef {
-        &self.part.vips[self.position.0 as usize]
+        &self.part.vips[self.position_in_part() as usize]
     }
 
     pub(super) fn is_udp(&self) -> bool {
@@ -28,7 +32,7 @@ impl Port<'_> {
     }
 
     pub(super) fn drains(&self) -> impl Iterator<Item = &Drain> {
-        self.part.settings.drains.iter().filter(|drain| drain.vip == self.position.0)
+        self.part.settings.drains.iter().filter(|drain| drain.vip == self.position_in_part())
     }
 
     /// Whether the backend returns the packets of flows that it does not have.
@@ -38,9 +42,9 @@ impl Port<'_> {
 
     /// Returns the position of a planned slot's owner among the port's targets.
     pub(super) fn number_of(&self, slot: [u8; 4]) -> Option<u16> {
-        let found =
-            self.targets.binary_search_by_key(&(u32::from_ne_bytes(slot) as usize), |(_, index)| *index);
-        found.ok().map(|number| number as u16)
+        let position_in_plan = u32::from_ne_bytes(slot) as usize;
+        let number = self.targets.binary_search_by_key(&position_in_plan, |(_, position)| *position).ok()?;
+        Some(number as u16)
     }
 }
 
@@ -79,28 +83,19 @@ impl TcpRing<'_> {
             .iter()
             .flat_map(|part| (0..).zip(&part.vips).map(move |(position, vip)| (part, position, vip)));
         (0..).zip(ports).filter_map(move |(index, (part, position, vip))| {
-            let location =
-                *rings.get(&index).filter(|_| vip.protocol == TCP && !part.service.without_tunnel)?;
-            Some(TcpRing { plan, part, position, location })
+            if vip.protocol != TCP || part.service.without_tunnel {
+                return None;
+            }
+            Some(TcpRing { plan, part, position, location: *rings.get(&index)? })
         })
     }
 
     pub fn owner(&self, slot: u32) -> Option<IpAddr> {
-        let target = self
-            .plan
-            .tables
-            .ring
-            .as_chunks()
-            .0
-            .get((self.location.ring + (slot & self.location.mask)) as usize)?;
-        self.plan
-            .tables
-            .targets
-            .as_chunks()
-            .0
-            .get(u32::from_ne_bytes(*target) as usize)
-            .copied()
-            .map(from_abi)
+        let (all_slots, _) = self.plan.tables.ring.as_chunks();
+        let (all_targets, _) = self.plan.tables.targets.as_chunks();
+        let slot_index = self.location.ring + (slot & self.location.mask);
+        let target_index = u32::from_ne_bytes(*all_slots.get(slot_index as usize)?);
+        all_targets.get(target_index as usize).copied().map(from_abi)
     }
 
     /// Returns the owner of each settled slot.

@@ -1,4 +1,4 @@
-//! Decides who gets an unsettled slot's new flows, and who is asked for its old ones.
+//! Chooses the backend for an unsettled slot's new flows, and the backends that are asked for its old ones.
 //!
 //! No balancer remembers where each flow went. A slot names the likely holders, and every other backend in use is asked after them.
 //! Each new UDP flow is searched for too, so UDP asks only the backends that drain or have strays, and only while they have a pod.
@@ -40,13 +40,14 @@ pub struct Receivers<'a> {
 }
 
 impl<'a> Receivers<'a> {
-    pub fn of(port: &'a Port, detours: &'a Detours, own: Option<IpAddr>) -> Receivers<'a> {
+    /// `own_backend` is the backend that is this node.
+    pub fn of(port: &'a Port, detours: &'a Detours, own_backend: Option<IpAddr>) -> Receivers<'a> {
         let targets = || port.targets.iter().map(|(target, _)| *target);
         let numbers: BTreeMap<IpAddr, u16> = targets().map(|target| target.backend).zip(0..).collect();
         let with_slots = || targets().filter(|target| target.healthy).map(|target| target.backend);
         let kube_proxy = port.part.settings.is_service.then_some(port.targets.len() as u16);
         let needs_spares =
-            port.part.settings.is_service && port.part.service.health_port == 0 && own.is_none();
+            port.part.settings.is_service && port.part.service.health_port == 0 && own_backend.is_none();
         let spares = targets().filter(|target| needs_spares && !has_weight(port.part, target));
         let mut receivers = Receivers {
             port,
@@ -55,7 +56,7 @@ impl<'a> Receivers<'a> {
             untroubled: with_slots().filter(|backend| !detours.backends.contains_key(backend)).collect(),
             spares: spares.map(|spare| spare.backend).filter(|spare| !detours.avoids(*spare)).collect(),
             agentless: with_slots().filter(|backend| !port.has_agent(*backend)).collect(),
-            own: own.map(|own| numbers[&own]).or(kube_proxy),
+            own: own_backend.map(|backend| numbers[&backend]).or(kube_proxy),
             numbers,
             with_strays: Vec::new(),
             without_pods: BTreeSet::new(),
@@ -64,10 +65,13 @@ impl<'a> Receivers<'a> {
         };
         receivers.without_pods = receivers.find_without_pods();
         receivers.with_strays = receivers.find_with_strays();
-        let in_use = receivers.find_in_use().into_iter();
-        let silent: Vec<IpAddr>;
-        (silent, receivers.holders) = in_use.partition(|backend| detours.is_silent(*backend));
-        receivers.is_incomplete = !silent.is_empty();
+        for backend in receivers.find_in_use() {
+            if detours.is_silent(backend) {
+                receivers.is_incomplete = true;
+            } else {
+                receivers.holders.push(backend);
+            }
+        }
         receivers
     }
 
@@ -86,7 +90,11 @@ impl<'a> Receivers<'a> {
             }
         }
         // This node sees a pod of its own, also one that the plan lacks.
-        without_pods.retain(|number| !(self.detours.may_hand_off && Some(*number) == self.own));
+        if self.detours.may_hand_off
+            && let Some(own_number) = self.own
+        {
+            without_pods.remove(&own_number);
+        }
         without_pods
     }
 
@@ -107,11 +115,13 @@ impl<'a> Receivers<'a> {
         if part.check.is_some() {
             in_use.extend(self.port.drains().flat_map(|drain| &drain.previous));
         }
-        for (target, _) in self.port.targets.iter().filter(|_| !self.port.is_udp()) {
-            // A substitute or a node's own kube-proxy may have taken connections that this node has not heard of.
-            let is_spare = part.settings.is_service || part.fallback.excludes(target.backend);
-            if target.healthy || (is_spare && !self.detours.is_silent(target.backend)) {
-                in_use.insert(target.backend);
+        if !self.port.is_udp() {
+            for (target, _) in &self.port.targets {
+                // A substitute or a node's own kube-proxy may have taken connections that this node does not know of.
+                let is_spare = part.settings.is_service || part.fallback.excludes(target.backend);
+                if target.healthy || (is_spare && !self.detours.is_silent(target.backend)) {
+                    in_use.insert(target.backend);
+                }
             }
         }
         in_use.retain(|backend| {
@@ -144,53 +154,66 @@ impl<'a> Receivers<'a> {
     /// Returns the receiver of a slot's new flows.
     pub fn first(&self, slot: u32, owner: u16) -> u16 {
         let is_avoided = self.address(owner).is_none_or(|owner| self.detours.avoids(owner));
-        is_avoided.then(|| self.substitute(slot, owner, &self.usable)).flatten().unwrap_or(owner)
+        if is_avoided { self.substitute(slot, owner, &self.usable).unwrap_or(owner) } else { owner }
     }
 
     /// Returns the backends that a slot names, starting with the [first](Self::first), and its last receiver.
     ///
     /// The last receiver owned the slot while it was settled. It takes the unclaimed TCP segments, in case it has no record of them.
     pub fn named(&self, slot: u32, owner: u16, previous: &[u16]) -> (Vec<u16>, u16) {
-        let (first, last) = (self.first(slot, owner), previous.last().copied().unwrap_or(owner));
-        let is_unreached =
-            |number| self.address(number).is_some_and(|backend| self.detours.is_unreached(backend));
-        // A backend without an agent has no records of the connections that it gets as the last receiver.
-        let is_needless = |number| number == last && !self.runs_sluice(number);
-        // The present substitute may have been failing at the same time as the owner.
-        let substitutes = [&self.usable, &self.untroubled].into_iter().filter(|_| self.has_detour(owner));
-        let substitutes = substitutes.filter_map(|among| self.substitute(slot, owner, among));
-        // Without a usable backend, the open connections of the others must not wait for a silent owner.
-        let answering = || {
-            previous.iter().copied().chain(self.holders.iter().map(|one| self.numbers[one])).chain(self.own)
-        };
-        let mut named = vec![
-            [first].into_iter().chain(answering()).find(|number| !self.is_silent(*number)).unwrap_or(first),
-        ];
-        for number in [owner].into_iter().chain(previous.iter().copied()).chain(substitutes) {
-            if named.len() < NAMED
-                && !named.contains(&number)
-                && !self.is_silent(number)
-                && !is_needless(number)
-                && self.may_claim(number)
-            {
+        let first = self.first(slot, owner);
+        let last = previous.last().copied().unwrap_or(owner);
+        let mut named = vec![self.first_answering(first, previous)];
+
+        let mut add_if_useful = |number: u16| {
+            // A backend without an agent has no records of the connections that it gets as the last receiver.
+            let is_needless = number == last && !self.runs_sluice(number);
+            let can_be_asked = !self.is_silent(number) && self.may_claim(number);
+            if named.len() < NAMED && !named.contains(&number) && can_be_asked && !is_needless {
                 named.push(number);
             }
+        };
+        add_if_useful(owner);
+        for &number in previous {
+            add_if_useful(number);
         }
+        if self.has_detour(owner) {
+            // The present substitute may have been failing at the same time as the owner.
+            for candidates in [&self.usable, &self.untroubled] {
+                if let Some(substitute) = self.substitute(slot, owner, candidates) {
+                    add_if_useful(substitute);
+                }
+            }
+        }
+
         // A slot that is unsettled without a move has had a detour. Its substitute may have failed too.
-        while named.len() < NAMED
-            && last == owner
-            && !self.port.is_udp()
-            && let Some(next) = self.next_agentless(slot, owner, &named)
-        {
-            named.push(next);
+        if last == owner && !self.port.is_udp() {
+            while named.len() < NAMED
+                && let Some(next) = self.next_agentless(slot, owner, &named)
+            {
+                named.push(next);
+            }
         }
-        (named, if is_unreached(last) { first } else { last })
+
+        let is_last_unreached = self.address(last).is_some_and(|backend| self.detours.is_unreached(backend));
+        (named, if is_last_unreached { first } else { last })
+    }
+
+    /// Without a usable backend, `first` may be silent. The open connections of the others must not wait for it.
+    fn first_answering(&self, first: u16, previous: &[u16]) -> u16 {
+        if !self.is_silent(first) {
+            return first;
+        }
+        let holders = self.holders.iter().map(|holder| self.numbers[holder]);
+        let mut others = previous.iter().copied().chain(holders).chain(self.own);
+        others.find(|number| !self.is_silent(*number)).unwrap_or(first)
     }
 
     /// Returns the owner's most likely substitute among the backends without an agent that are not `named`.
     fn next_agentless(&self, slot: u32, owner: u16, named: &[u16]) -> Option<u16> {
-        let known = Vec::from_iter(named.iter().chain([&owner]).filter_map(|number| self.address(*number)));
-        let others = self.agentless.iter().copied().filter(|backend| !known.contains(backend));
+        let excluded =
+            Vec::from_iter(named.iter().chain([&owner]).filter_map(|number| self.address(*number)));
+        let others = self.agentless.iter().copied().filter(|backend| !excluded.contains(backend));
         substitute(slot, others).map(|backend| self.numbers[&backend])
     }
 
@@ -211,9 +234,10 @@ impl<'a> Receivers<'a> {
                 .filter(|other| Some(*other) != self.address(owner) && self.numbers.contains_key(other));
             substitute(slot, others).map(|backend| self.numbers[&backend])
         };
+        let own_proxy = if self.detours.may_hand_off { self.own } else { None };
         choose(&mut among.iter())
             .or_else(|| choose(&mut self.spares.iter()))
-            .or(self.own.filter(|_| self.detours.may_hand_off))
+            .or(own_proxy)
             .or_else(|| choose(&mut self.detours.recovered.iter()))
     }
 

@@ -26,12 +26,12 @@ pub struct SlotTable {
 }
 
 impl SlotTable {
-    /// `planned` has each slot's position among the targets of all parts. `own` is the backend that is this node.
+    /// `planned` has each slot's position among the targets of all parts. `own_backend` is the backend that is this node.
     pub fn new(
         port: &Port,
         planned: &[[u8; 4]],
         detours: Option<&Detours>,
-        own: Option<IpAddr>,
+        own_backend: Option<IpAddr>,
     ) -> SlotTable {
         let this_node = port.targets.len() as u16;
         let mut table = SlotTable { previous: vec![u64::MAX], ..SlotTable::default() };
@@ -44,7 +44,7 @@ impl SlotTable {
             planned.iter().map(|slot| Slot::settled(port.number_of(*slot).unwrap_or(fallback))).collect();
         table.hands_off = table.slots.contains(&Slot::settled(this_node));
         if detours.is_some() || port.drains().next().is_some() {
-            table.unsettle(port, &Receivers::of(port, detours.unwrap_or(&Detours::default()), own));
+            table.unsettle(port, &Receivers::of(port, detours.unwrap_or(&Detours::default()), own_backend));
         }
         table
     }
@@ -58,13 +58,16 @@ impl SlotTable {
             Vec::from_iter(backends.iter().filter_map(|backend| receivers.numbers.get(backend).copied()))
         };
         let drains: Vec<_> = port.drains().map(|drain| (&drain.slots, numbers(&drain.previous))).collect();
-        let mut lists = vec![&[][..]; size];
+        let mut previous_by_slot = vec![&[][..]; size];
         for (slots, previous) in &drains {
-            slots.iter().for_each(|slot| lists[*slot as usize % size] = previous);
+            for slot in slots.iter() {
+                previous_by_slot[*slot as usize % size] = previous;
+            }
         }
+
         let has_agents = receivers.own.is_some() || !port.part.settings.agents.is_empty();
         let can_search = has_agents || !port.is_udp();
-        for (slot, previous) in (0..).zip(lists) {
+        for (slot, previous) in (0..).zip(previous_by_slot) {
             let planned = self.slots[slot as usize].first();
             let has_owner = usize::from(planned) < port.targets.len();
             let first = receivers.first(slot, planned);
@@ -75,11 +78,13 @@ impl SlotTable {
             if !can_search || (!has_owner && !port.part.settings.is_service) {
                 self.slots[slot as usize] = Slot::settled(first);
             } else if needs_search {
-                let (named, last) = receivers.named(slot, if has_owner { planned } else { first }, previous);
-                let has_substitute = receivers.runs_sluice(named[0]) && (!has_owner || named[0] != planned);
+                let owner = if has_owner { planned } else { first };
+                let (named, last) = receivers.named(slot, owner, previous);
+                let receiver = named[0];
+                let has_substitute = receivers.runs_sluice(receiver) && (!has_owner || receiver != planned);
                 self.slots[slot as usize] = match self.position_of(&named[1..], last) {
-                    Some(position) => Slot::unsettled(named[0], position, has_substitute),
-                    None => Slot::settled(named[0]),
+                    Some(position) => Slot::unsettled(receiver, position, has_substitute),
+                    None => Slot::settled(receiver),
                 };
             }
         }
@@ -90,10 +95,11 @@ impl SlotTable {
         }
     }
 
-    /// Returns `None` if there are too many lists.
+    /// Returns the position of this list in `previous`, and adds it if necessary. Returns `None` if there are too many lists.
     fn position_of(&mut self, asked: &[u16], last: u16) -> Option<u16> {
-        let list = asked.iter().rfold(u64::MAX, |later, number| later << 16 | u64::from(*number)) << 16
-            | u64::from(last);
+        // Each number takes 16 bits. From the lowest on, the list has the last receiver, the asked backends, and then only ones.
+        let packed_asked = asked.iter().rfold(u64::MAX, |later, number| later << 16 | u64::from(*number));
+        let list = packed_asked << 16 | u64::from(last);
         if let Some(position) = self.positions.get(&list) {
             return Some(*position);
         }
@@ -105,11 +111,12 @@ impl SlotTable {
 }
 
 fn holders(receivers: &Receivers) -> Vec<u64> {
-    let own = receivers.own.filter(|own| receivers.may_claim(*own));
-    let header = Header::new(receivers.holders.len() as u16, own.unwrap_or(NO_BACKEND));
-    let entry =
-        |backend: &IpAddr| search::entry(bytemuck::cast(to_abi(*backend)), receivers.numbers[backend]);
-    let mut list = Vec::from_iter([header.0].into_iter().chain(receivers.holders.iter().map(entry)));
+    let own_number = receivers.own.filter(|number| receivers.may_claim(*number));
+    let header = Header::new(receivers.holders.len() as u16, own_number.unwrap_or(NO_BACKEND));
+    let mut list = vec![header.0];
+    for backend in &receivers.holders {
+        list.push(search::entry(bytemuck::cast(to_abi(*backend)), receivers.numbers[backend]));
+    }
     list[1..].sort_unstable();
     list.resize(header.span() as usize + 1, search::END);
     list

@@ -55,28 +55,38 @@ impl Evidence {
 
     /// Returns the worst objection. A node without any qualifies.
     pub fn objection(&self) -> Option<Objection> {
-        let objections = [
-            (self.is_silent, Objection::Silent),
-            (self.lacks_pod_network, Objection::NoPodNetwork),
-            (self.is_unconfirmed(), Objection::Unconfirmed),
-            (matches!(self.proxy, Some(Err(_))), Objection::ProxyFailed),
-            (self.proxy.is_none() && !self.is_in_use, Objection::ProxyUnknown),
-            (self.is_unready, Objection::Unready),
-            (self.is_agent_unreachable, Objection::AgentUnreachable),
-            (self.is_avoidable, Objection::Cordoned),
-            (self.has_lost_pods && !self.is_in_use, Objection::PodsReplaced),
-        ];
-        objections.into_iter().find_map(|(holds, objection)| holds.then_some(objection))
+        if self.is_silent {
+            Some(Objection::Silent)
+        } else if self.lacks_pod_network {
+            Some(Objection::NoPodNetwork)
+        } else if self.is_unconfirmed() {
+            Some(Objection::Unconfirmed)
+        } else if matches!(self.proxy, Some(Err(_))) {
+            Some(Objection::ProxyFailed)
+        } else if self.proxy.is_none() && !self.is_in_use {
+            Some(Objection::ProxyUnknown)
+        } else if self.is_unready {
+            Some(Objection::Unready)
+        } else if self.is_agent_unreachable {
+            Some(Objection::AgentUnreachable)
+        } else if self.is_avoidable {
+            Some(Objection::Cordoned)
+        } else if self.has_lost_pods && !self.is_in_use {
+            Some(Objection::PodsReplaced)
+        } else {
+            None
+        }
     }
 }
 
 /// Returns the backends that get no new connections. If none qualifies, those with the mildest objection keep serving.
 /// Spares count only if no other node has loaded the Service's current ports, which the nodes' own checks cannot see.
 pub fn excluded(backends: &BTreeMap<IpAddr, Evidence>) -> impl Iterator<Item = IpAddr> {
-    let needs_spares = backends.values().all(|one| one.is_spare || one.is_unconfirmed());
-    let serving = backends.values().filter(|one| !one.is_spare || (needs_spares && !one.is_leaving));
-    let best = serving.map(Evidence::objection).min().flatten();
-    backends.iter().filter(move |(_, evidence)| evidence.objection() > best).map(|(backend, _)| *backend)
+    let needs_spares = backends.values().all(|backend| backend.is_spare || backend.is_unconfirmed());
+    let serving =
+        backends.values().filter(|backend| !backend.is_spare || (needs_spares && !backend.is_leaving));
+    let mildest = serving.map(Evidence::objection).min().flatten();
+    backends.iter().filter(move |(_, evidence)| evidence.objection() > mildest).map(|(backend, _)| *backend)
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use sluice_policy::{Backend, Balancer};
+use sluice_policy::Balancer;
 
 use crate::rings::Rings;
 
@@ -65,8 +65,9 @@ impl Ballot {
         let vote = votes.entry(backend).or_default();
         vote.may_be_reachable |= voter == Voter::Unreachable || (voter == Voter::Other && failure.is_none());
         vote.all += 1;
-        vote.down += usize::from(failure.is_some());
-        if let Some(failure) = failure.filter(|_| vote.reason.is_empty()) {
+        let Some(failure) = failure else { return };
+        vote.down += 1;
+        if vote.reason.is_empty() {
             failure.clone_into(&mut vote.reason);
         }
     }
@@ -83,41 +84,72 @@ impl Ballot {
 pub fn unhealthy<'a>(
     balancer: &Balancer,
     leaving: impl Iterator<Item = &'a IpAddr>,
-    said: &BackendVotes,
+    votes: &BackendVotes,
     rings: Option<&Rings>,
     held: Option<&BTreeSet<IpAddr>>,
 ) -> BTreeSet<IpAddr> {
-    let (mut unhealthy, mut needs_all) = (BTreeSet::new(), false);
+    let is_new = |backend: IpAddr| {
+        held.is_none_or(|held| !held.contains(&backend))
+            && rings.is_some_and(|rings| holds_no_slot(backend, rings))
+    };
+
+    let mut unhealthy = BTreeSet::new();
+    let mut needs_all = false;
     for is_ipv4 in [true, false] {
         let Some(vip) = balancer.addresses.iter().find(|vip| vip.is_ipv4() == is_ipv4) else { continue };
-        let backends: Vec<&Backend> = balancer.backends_of(*vip).collect();
-        let weighted = backends.iter().filter(|backend| backend.weight > 0);
-        let votes: Vec<&Vote> = weighted.filter_map(|backend| said.get(&backend.address)).collect();
-        // A Service's new backend waits for the slowest node, which needs a detour if its tunnel fails.
-        let voters = votes.iter().map(|vote| vote.all).max().unwrap_or_default();
-        let is_complete = |vote: &Vote| balancer.options.service.is_none() || vote.all >= voters;
-        // Otherwise the slower nodes could vote a new backend out again after it has taken connections.
-        let is_admitted = |vote: &Vote| is_complete(vote) && vote.all * 2 >= voters;
-        // If no backend would be left, the checking nodes have most likely lost their routes.
-        let all_fail = votes.iter().filter(|vote| is_complete(vote)).all(|vote| vote.fails_half());
-        let one_is_healthy = votes.iter().any(|vote| !vote.is_down(all_fail));
-        // A new backend waits for its first passed check while another one is healthy. A backend that has connections may
-        // lack votes too, if its check or a voter is new.
-        let waits = |backend: &Backend| {
-            one_is_healthy
-                && backend.weight > 0
-                && held.is_none_or(|held| !held.contains(&backend.address))
-                && rings.is_some_and(|rings| holds_no_slot(backend.address, rings))
-        };
-        let is_out = |backend: &Backend| match said.get(&backend.address) {
-            Some(vote) => vote.is_down(all_fail) || (!is_admitted(vote) && waits(backend)),
-            None => waits(backend),
-        };
-        unhealthy.extend(backends.iter().filter(|backend| is_out(backend)).map(|backend| backend.address));
-        needs_all |= all_fail;
+        let quorum = Quorum::of(balancer, *vip, votes);
+        needs_all |= quorum.needs_all;
+        for backend in balancer.backends_of(*vip) {
+            let vote = votes.get(&backend.address);
+            let is_down = vote.is_some_and(|vote| vote.is_down(quorum.needs_all));
+            let is_admitted = vote.is_some_and(|vote| quorum.admits(vote));
+            // A new backend waits for its first passed check while another one is healthy. A backend that has connections may
+            // lack votes too, if its check or a voter is new.
+            let must_wait =
+                !is_admitted && quorum.has_healthy_backend && backend.weight > 0 && is_new(backend.address);
+            if is_down || must_wait {
+                unhealthy.insert(backend.address);
+            }
+        }
     }
-    unhealthy.extend(leaving.filter(|backend| said.get(backend).is_some_and(|vote| vote.is_down(needs_all))));
     unhealthy
+        .extend(leaving.filter(|backend| votes.get(backend).is_some_and(|vote| vote.is_down(needs_all))));
+    unhealthy
+}
+
+/// The state of the vote on the weighted backends of one VIP family.
+struct Quorum {
+    is_service: bool,
+    /// The most votes that any backend has.
+    voters: usize,
+    /// Half of the votes would leave no backend, so the checking nodes have most likely lost their routes.
+    needs_all: bool,
+    has_healthy_backend: bool,
+}
+
+impl Quorum {
+    fn of(balancer: &Balancer, vip: IpAddr, all_votes: &BackendVotes) -> Quorum {
+        let weighted = balancer.backends_of(vip).filter(|backend| backend.weight > 0);
+        let votes: Vec<&Vote> = weighted.filter_map(|backend| all_votes.get(&backend.address)).collect();
+        let is_service = balancer.options.service.is_some();
+        let voters = votes.iter().map(|vote| vote.all).max().unwrap_or_default();
+
+        let mut complete_votes = votes.iter().filter(|vote| !is_service || vote.all >= voters);
+        let needs_all = complete_votes.all(|vote| vote.fails_half());
+        let has_healthy_backend = votes.iter().any(|vote| !vote.is_down(needs_all));
+        Quorum { is_service, voters, needs_all, has_healthy_backend }
+    }
+
+    /// Whether enough nodes have checked a new backend.
+    fn admits(&self, vote: &Vote) -> bool {
+        if self.is_service {
+            // It waits for the slowest node, which needs a detour if its tunnel fails.
+            vote.all >= self.voters
+        } else {
+            // With fewer votes, the slower nodes could vote it out again after it has taken connections.
+            vote.all * 2 >= self.voters
+        }
+    }
 }
 
 pub fn holds_no_slot(backend: IpAddr, rings: &Rings) -> bool {

@@ -5,18 +5,18 @@ use std::net::IpAddr;
 
 use sluice_policy::Balancer;
 
-use super::drain_rules::DrainRules;
+use super::drain_rules::{DrainRules, RingChange};
 use super::drains::{Drains, LiveBackends, draining_backends};
 use super::hash;
 use super::placement::{KeptRing, Placement};
-use super::rebalance::repair;
+use super::rebalance::{Weighted, repair};
 use super::ring::Ring;
 use super::vip::Vip;
 
 /// The committed ring of each VIP.
 pub type Rings = BTreeMap<Vip, Ring>;
 
-/// The virtual addresses of a balancer: each address with each port, in the object's order.
+/// Yields the virtual addresses of a balancer: each address with each port, in the object's order.
 pub fn vips(balancer: &Balancer) -> impl Iterator<Item = Vip> + '_ {
     balancer.addresses.iter().flat_map(|&address| {
         balancer.ports.iter().map(move |port| Vip { address, port: port.port, protocol: port.protocol })
@@ -25,7 +25,8 @@ pub fn vips(balancer: &Balancer) -> impl Iterator<Item = Vip> + '_ {
 
 /// Repairs every ring of a balancer without draining. The rings of VIPs that it no longer has are dropped.
 pub fn repair_all(previous: &Rings, balancer: &Balancer, unhealthy: &BTreeSet<IpAddr>) -> Rings {
-    advance(previous, &Drains::new(), balancer, unhealthy, &LiveBackends::default(), 0).0
+    let (rings, _) = advance(previous, &Drains::new(), balancer, unhealthy, &LiveBackends::default(), 0);
+    rings
 }
 
 /// Repairs every ring of a balancer, and determines which slots are unsettled. `unhealthy` backends lose their slots, and their
@@ -51,19 +52,19 @@ pub fn advance_with(
     live: &LiveBackends,
     now: i64,
 ) -> (Rings, Drains) {
-    let (mut next_rings, mut next_drains) = (Rings::new(), Drains::new());
+    let mut next_rings = Rings::new();
+    let mut next_drains = Drains::new();
     for vip in vips(balancer) {
-        let open =
-            balancer.backends_of(vip.address).filter(|backend| !live.closed.contains(&backend.address));
-        let mut backends = Vec::from_iter(open.map(|backend| (backend.address, backend.weight)));
-        if backends.iter().all(|(_, weight)| *weight == 0) {
-            backends.iter_mut().for_each(|(spare, weight)| *weight = live.serving.contains(spare).into());
-        }
+        let backends = open_backends(balancer, vip, live);
         let predecessor = predecessor(rings, balancer, vip);
         let before = rings.get(&predecessor);
         // The port of another protocol has none of this one's flows.
         let has_flows = predecessor.protocol == vip.protocol;
-        let drains = drains.get(&predecessor).filter(|_| has_flows).map_or(&[][..], Vec::as_slice);
+        let drains = match drains.get(&predecessor) {
+            Some(drains) if has_flows => drains.as_slice(),
+            _ => &[],
+        };
+
         let seed = seed(balancer, vip);
         let slots = balancer.slots;
         let ring = if placement == Placement::ByWeight {
@@ -72,14 +73,32 @@ pub fn advance_with(
             let bypassed = &live.bypassed;
             KeptRing { placement, backends: &backends, unhealthy, bypassed, seed, slots }.next(before)
         };
-        let balancer = &placement.with_spares(balancer, &ring);
-        let rules = before
-            .filter(|_| has_flows)
-            .map(|before| DrainRules::new(balancer, vip, [before, &ring], drains, (unhealthy, live), now));
-        next_drains.extend(rules.map(|rules| (vip, rules.next())).filter(|(_, drains)| !drains.is_empty()));
+
+        if has_flows && let Some(before) = before {
+            let balancer = &placement.with_spares(balancer, &ring);
+            let change = RingChange { before, drains, after: &ring };
+            let vip_drains = DrainRules::new(balancer, vip, change, unhealthy, live, now).next();
+            if !vip_drains.is_empty() {
+                next_drains.insert(vip, vip_drains);
+            }
+        }
         next_rings.insert(vip, ring);
     }
     (next_rings, next_drains)
+}
+
+/// Returns the backends that take new connections. If none of them has a weight, each spare that can serve gets the weight 1.
+fn open_backends(balancer: &Balancer, vip: Vip, live: &LiveBackends) -> Vec<Weighted> {
+    let open = balancer.backends_of(vip.address).filter(|backend| !live.closed.contains(&backend.address));
+    let mut backends = Vec::from_iter(open.map(|backend| (backend.address, backend.weight)));
+    if backends.iter().all(|(_, weight)| *weight == 0) {
+        for (spare, weight) in &mut backends {
+            if live.serving.contains(spare) {
+                *weight = 1;
+            }
+        }
+    }
+    backends
 }
 
 /// Returns the VIP whose ring this one continues. A Service's new entry may have been part of a port range, so it continues the closest
@@ -103,5 +122,6 @@ pub fn held_backends(rings: &Rings, drains: &Drains) -> BTreeSet<IpAddr> {
 /// The ports of a Service have one seed. Their rings are then equal, and a node stores only one.
 fn seed(balancer: &Balancer, vip: Vip) -> u64 {
     let port = u64::from(vip.port) << 8 | u64::from(vip.protocol);
-    hash::mix(hash::address(0, vip.address) ^ if balancer.options.service.is_some() { 0 } else { port })
+    let salt = if balancer.options.service.is_some() { 0 } else { port };
+    hash::mix(hash::address(0, vip.address) ^ salt)
 }

@@ -1,6 +1,6 @@
 //! Determines which ring slots are unsettled, and which backends each of them names.
 //!
-//! A slot is unsettled once it moves. Balancers then ask the backends for its flows, so the slot's list only says whom to ask first.
+//! A slot is unsettled once it moves. Balancers then ask the backends for its flows, so the slot's list only names the backends to ask first.
 //! Its last entry owned the slot when it was last settled, and takes the TCP segments that no backend claims.
 //!
 //! A drain ends at its deadline. That of a Service lasts until even an idle flow must have sent a packet, and then while any backend
@@ -19,7 +19,15 @@ use super::ring::Ring;
 use super::unsearchable::held_by;
 use super::vip::Vip;
 
-/// The drain rules for one VIP at a given time.
+/// Two consecutive versions of a ring.
+pub(crate) struct RingChange<'a> {
+    pub before: &'a Ring,
+    /// The drains of the ring `before`.
+    pub drains: &'a [Drain],
+    pub after: &'a Ring,
+}
+
+/// The drain rules of a VIP at a given time.
 pub(crate) struct DrainRules<'a> {
     balancer: &'a Balancer,
     before: &'a Ring,
@@ -41,25 +49,27 @@ pub(crate) struct DrainRules<'a> {
 }
 
 impl<'a> DrainRules<'a> {
-    /// `drains` belong to the ring `before`.
     pub fn new(
         balancer: &'a Balancer,
         vip: Vip,
-        [before, after]: [&'a Ring; 2],
-        drains: &'a [Drain],
-        (unhealthy, live): (&'a BTreeSet<IpAddr>, &'a LiveBackends),
+        change: RingChange<'a>,
+        unhealthy: &'a BTreeSet<IpAddr>,
+        live: &'a LiveBackends,
         now: i64,
     ) -> DrainRules<'a> {
+        let RingChange { before, drains, after } = change;
         let is_service = balancer.options.service.is_some();
         let timeout = timeout(balancer, vip);
         let mut holders = draining_backends(drains);
         holders.extend(before.backends());
         // New UDP flows pass a draining backend too, and no reset ends its claims. It must therefore be known to serve.
         let is_listed = |address: IpAddr| balancer.backends.iter().any(|backend| backend.address == address);
-        holders.retain(|backend| match (vip.is_udp(), is_service) {
-            (false, _) => !unhealthy.contains(backend) || live.disputed.contains(backend),
-            (true, true) => live.serving.contains(backend),
-            (true, false) => {
+        holders.retain(|backend| {
+            if !vip.is_udp() {
+                !unhealthy.contains(backend) || live.disputed.contains(backend)
+            } else if is_service {
+                live.serving.contains(backend)
+            } else {
                 !unhealthy.contains(backend) && (balancer.health_check.is_some() || is_listed(*backend))
             }
         });
@@ -93,26 +103,37 @@ impl<'a> DrainRules<'a> {
         if self.is_unchanged() {
             return self.drains.to_vec();
         }
-        let mut groups = BTreeMap::<Vec<Previous>, Vec<u32>>::new();
+        let mut slots_by_list = BTreeMap::<Vec<Previous>, Vec<u32>>::new();
         for (slot, list) in (0..).zip(Drain::by_slot(self.drains, self.before.len(), self.after.len())) {
-            let owners =
-                self.before.owner(slot as usize % self.before.len()).zip(self.after.owner(slot as usize));
-            let Some((former, owner)) = owners else { continue };
-            if list.is_some() || former != owner || self.is_bypassed(owner) {
-                let rule = if self.is_held() { Self::held } else { Self::searched };
-                groups
-                    .entry(rule(self, slot, former, owner, list.unwrap_or_default()))
-                    .or_default()
-                    .push(slot);
+            let next_list = self.next_list(slot, list);
+            if !next_list.is_empty() {
+                slots_by_list.entry(next_list).or_default().push(slot);
             }
         }
-        groups.remove(&Vec::new());
         let mut drains: Vec<Drain> =
-            groups.into_iter().map(|(previous, slots)| Drain { previous, slots }).collect();
+            slots_by_list.into_iter().map(|(previous, slots)| Drain { previous, slots }).collect();
         if !self.is_held() {
             drains.extend(self.departed(&drains));
         }
         drains
+    }
+
+    /// Returns a slot's previous backends in the ring `after`, given its `list` in the ring `before`. A settled slot has none.
+    fn next_list(&self, slot: u32, list: Option<&[Previous]>) -> Vec<Previous> {
+        let former = self.before.owner(slot as usize % self.before.len());
+        let (Some(former), Some(owner)) = (former, self.after.owner(slot as usize)) else {
+            return Vec::new();
+        };
+        let stays_settled = list.is_none() && former == owner && !self.is_bypassed(owner);
+        if stays_settled {
+            return Vec::new();
+        }
+        let list = list.unwrap_or_default();
+        if self.is_held() {
+            self.held_list(former, owner, list)
+        } else {
+            self.searched_list(slot, former, owner, list)
+        }
     }
 
     /// While a Service's ring is empty, each node hands new connections to its own kube-proxy. Any of them may therefore hold some.
@@ -142,6 +163,7 @@ impl<'a> DrainRules<'a> {
             && self.drains.iter().flat_map(|drain| &drain.previous).all(is_running)
     }
 
+    /// Whether a draining slot stays with its previous backend as a whole, because no search would find its UDP sessions.
     fn is_held(&self) -> bool {
         self.vip.is_udp() && self.live.unsearchable.holds_udp_slots()
     }
@@ -150,26 +172,14 @@ impl<'a> DrainRules<'a> {
         !self.has_pongs && self.live.bypassed.contains(&backend)
     }
 
-    fn held(&self, _: u32, former: IpAddr, owner: IpAddr, list: &[Previous]) -> Vec<Previous> {
+    fn held_list(&self, former: IpAddr, owner: IpAddr, list: &[Previous]) -> Vec<Previous> {
         let running = list.first().map(|entry| self.updated(*entry));
         held_by(owner, running, self.starting(former)).into_iter().filter(|entry| self.lasts(entry)).collect()
     }
 
-    fn searched(&self, slot: u32, former: IpAddr, owner: IpAddr, list: &[Previous]) -> Vec<Previous> {
-        let substitute = |of| self.substitute(slot, of).unwrap_or(owner);
-        let has_failed = self.is_bypassed(former) || (!self.has_pongs && self.unhealthy.contains(&former));
-        let new = [
-            self.is_bypassed(owner).then(|| Previous { backend: substitute(owner), deadline: OPEN_ENDED }),
-            (former != owner).then(|| self.starting(former)),
-            (former != owner && has_failed).then(|| self.starting(substitute(former))),
-        ];
-        let mut entries = Vec::<Previous>::new();
-        for entry in new.into_iter().flatten().chain(list.iter().map(|entry| self.updated(*entry))) {
-            match entries.iter_mut().find(|known| known.backend == entry.backend) {
-                Some(known) => known.deadline = known.deadline.max(entry.deadline),
-                None => entries.push(entry),
-            }
-        }
+    /// Returns the previous backends of a slot whose flows the balancers search for.
+    fn searched_list(&self, slot: u32, former: IpAddr, owner: IpAddr, list: &[Previous]) -> Vec<Previous> {
+        let mut entries = self.possible_holders(slot, former, owner, list);
         let deadline = entries.iter().map(|entry| entry.deadline).max().unwrap_or(self.now);
         let mut others = self.holders.iter().chain(&self.spares).filter(|other| **other != owner);
         if deadline <= self.now && !others.any(|other| self.may_have_strays(*other)) {
@@ -179,6 +189,8 @@ impl<'a> DrainRules<'a> {
         if entries.is_empty() && self.has_pongs {
             return entries;
         }
+
+        // The backend that owned the slot when it was last settled stays at the end.
         let oldest = list.last().map_or(former, |entry| entry.backend);
         let last = entries.extract_if(.., |entry| entry.backend == oldest).next();
         if entries.len() >= MAX_PREVIOUS {
@@ -188,28 +200,57 @@ impl<'a> DrainRules<'a> {
         entries
     }
 
+    /// Returns each backend that may have flows in the slot once, the newest first.
+    fn possible_holders(&self, slot: u32, former: IpAddr, owner: IpAddr, list: &[Previous]) -> Vec<Previous> {
+        let substitute_of = |backend| self.substitute(slot, backend).unwrap_or(owner);
+        let mut entries = Vec::<Previous>::new();
+        let mut add =
+            |entry: Previous| match entries.iter_mut().find(|listed| listed.backend == entry.backend) {
+                Some(listed) => listed.deadline = listed.deadline.max(entry.deadline),
+                None => entries.push(entry),
+            };
+
+        if self.is_bypassed(owner) {
+            add(Previous { backend: substitute_of(owner), deadline: OPEN_ENDED });
+        }
+        if former != owner {
+            add(self.starting(former));
+            let has_failed =
+                self.is_bypassed(former) || (!self.has_pongs && self.unhealthy.contains(&former));
+            if has_failed {
+                add(self.starting(substitute_of(former)));
+            }
+        }
+        for entry in list {
+            add(self.updated(*entry));
+        }
+        entries
+    }
+
     /// Returns a drain without slots for each backend that has left the ring and may have a flow in an `unsettled` slot.
     fn departed(&self, unsettled: &[Drain]) -> Vec<Drain> {
-        let known =
-            self.drains.iter().filter(|drain| drain.slots.is_empty()).flat_map(|drain| &drain.previous);
-        let entries = known
-            .map(|entry| self.updated(*entry))
-            .chain(self.before.backends().iter().map(|one| self.starting(*one)));
-        entries
-            .filter(|entry| self.after.backends().binary_search(&entry.backend).is_err())
-            .filter(|entry| !unsettled.is_empty() && self.lasts(entry))
-            .map(|entry| Drain { previous: vec![entry], slots: Vec::new() })
-            .collect()
+        if unsettled.is_empty() {
+            return Vec::new();
+        }
+        let slotless_drains = self.drains.iter().filter(|drain| drain.slots.is_empty());
+        let departed_earlier =
+            slotless_drains.flat_map(|drain| &drain.previous).map(|entry| self.updated(*entry));
+        let former_owners = self.before.backends().iter().map(|backend| self.starting(*backend));
+
+        let mut drains = Vec::new();
+        for entry in departed_earlier.chain(former_owners) {
+            let has_left = self.after.backends().binary_search(&entry.backend).is_err();
+            if has_left && self.lasts(&entry) {
+                drains.push(Drain { previous: vec![entry], slots: Vec::new() });
+            }
+        }
+        drains
     }
 
     /// Returns the backend to which the nodes have most likely given the new connections of a failed one.
     fn substitute(&self, slot: u32, failed: IpAddr) -> Option<IpAddr> {
-        let others = self
-            .before
-            .backends()
-            .iter()
-            .copied()
-            .filter(|other| *other != failed && !self.unhealthy.contains(other));
+        let backends = self.before.backends().iter().copied();
+        let others = backends.filter(|other| *other != failed && !self.unhealthy.contains(other));
         substitute(slot % self.before.len() as u32, others)
     }
 

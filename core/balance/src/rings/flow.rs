@@ -1,3 +1,5 @@
+//! Hashes a flow as the eBPF program does.
+
 use std::net::IpAddr;
 
 use super::ring::Ring;
@@ -14,8 +16,8 @@ pub struct Flow {
 }
 
 /// Multipliers of MurmurHash3's 64-bit finaliser (Appleby, public domain).
-const FIRST: u64 = 0xff51_afd7_ed55_8ccd;
-const SECOND: u64 = 0xc4ce_b9fe_1a85_ec53;
+const FIRST_MULTIPLIER: u64 = 0xff51_afd7_ed55_8ccd;
+const SECOND_MULTIPLIER: u64 = 0xc4ce_b9fe_1a85_ec53;
 
 impl Flow {
     /// Returns the flow as the eBPF program hashes it under client affinity: without its ports and protocol.
@@ -38,7 +40,8 @@ impl Flow {
 impl Ring {
     /// Returns the slot that the eBPF program picks for the flow, or `None` if the ring has size 0.
     pub fn slot_of(&self, flow: &Flow) -> Option<usize> {
-        Some((hash(flow, 0) >> 32) as usize & self.len().checked_sub(1)?)
+        let mask = self.len().checked_sub(1)?;
+        Some((hash(flow, 0) >> 32) as usize & mask)
     }
 
     /// Returns the current backend of the flow's slot.
@@ -50,16 +53,18 @@ impl Ring {
 fn hash(flow: &Flow, seed: u64) -> u64 {
     let ports =
         u64::from(flow.source_port) << 32 | u64::from(flow.destination_port) << 16 | u64::from(flow.protocol);
-    let ([source_high, source_low], [high, low]) = (halves(flow.source), halves(flow.destination));
-    let mixed = [source_low, source_high, low, high].into_iter().fold(ports ^ seed, |hash, word| {
-        let mixed = (hash ^ word).wrapping_mul(FIRST);
-        mixed ^ mixed >> 32
-    });
-    let finished = (mixed ^ mixed >> 33).wrapping_mul(SECOND);
+    let [source_high, source_low] = halves(flow.source);
+    let [destination_high, destination_low] = halves(flow.destination);
+    let mut mixed = ports ^ seed;
+    for word in [source_low, source_high, destination_low, destination_high] {
+        mixed = (mixed ^ word).wrapping_mul(FIRST_MULTIPLIER);
+        mixed ^= mixed >> 32;
+    }
+    let finished = (mixed ^ mixed >> 33).wrapping_mul(SECOND_MULTIPLIER);
     finished ^ finished >> 33
 }
 
-/// IPv4 as `::ffff:a.b.c.d`.
+/// Returns the high and the low 64 bits. IPv4 counts as `::ffff:a.b.c.d`.
 fn halves(address: IpAddr) -> [u64; 2] {
     let bits = match address {
         IpAddr::V4(v4) => v4.to_ipv6_mapped().to_bits(),

@@ -1,3 +1,5 @@
+//! Gives each backend its weighted share of a ring, and moves as few slots as possible.
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
@@ -81,20 +83,21 @@ fn held(owners: &[Option<IpAddr>]) -> Held {
     held
 }
 
+/// Returns the number of slots that each backend should have.
 fn targets(weights: &Counts, held: &Counts, slots: usize) -> Counts {
-    let had = |address: &IpAddr| held.get(address).copied().unwrap_or(u64::MAX);
-    let previous: Vec<u64> = weights.keys().map(had).collect();
+    let previous_count = |address: &IpAddr| held.get(address).copied().unwrap_or(u64::MAX);
+    let previous: Vec<u64> = weights.keys().map(previous_count).collect();
     let weighted: Vec<u64> = weights.values().copied().collect();
     weights.keys().copied().zip(shares(&weighted, &previous, slots as u64)).collect()
 }
 
 /// Returns how many slots each backend lacks. Backends that have their target are left out.
 fn missing(targets: &Counts, held: &Counts) -> Counts {
-    let misses = |(address, target): (&IpAddr, &u64)| {
+    let shortfall = |(address, target): (&IpAddr, &u64)| {
         let missing = target.saturating_sub(held.get(address).copied().unwrap_or(0));
         (missing > 0).then_some((*address, missing))
     };
-    targets.iter().filter_map(misses).collect()
+    targets.iter().filter_map(shortfall).collect()
 }
 
 /// Returns each slot's home: its owner in a new ring with all backends healthy. This depends only on the
@@ -129,8 +132,10 @@ fn release(
         let mut slots = slots.clone();
         slots.sort_by_cached_key(|&slot| {
             let is_missed = home[slot].is_some_and(|home| missing.contains_key(&home));
-            let (has_room, is_steady) = (depths[slot] < MAX_PREVIOUS, depths[slot] == 0);
-            (has_room, home[slot] != Some(*address), is_missed, is_steady, hash::mix(key ^ slot as u64))
+            let is_away_from_home = home[slot] != Some(*address);
+            let has_room = depths[slot] < MAX_PREVIOUS;
+            let is_settled = depths[slot] == 0;
+            (has_room, is_away_from_home, is_missed, is_settled, hash::mix(key ^ slot as u64))
         });
         for &slot in &slots[kept..] {
             owners[slot] = None;

@@ -1,3 +1,5 @@
+//! A ring in its stored form.
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
@@ -20,8 +22,9 @@ impl Ring {
         let backends: Vec<IpAddr> =
             owners.iter().flatten().copied().collect::<BTreeSet<_>>().into_iter().collect();
         let index = |address: &IpAddr| {
-            let found = backends.binary_search(address).expect("the backends were collected from the owners");
-            u16::try_from(found).expect("a balancer has at most 4096 backends")
+            let position =
+                backends.binary_search(address).expect("the backends were collected from the owners");
+            u16::try_from(position).expect("a balancer has at most 4096 backends")
         };
         let slots = owners.iter().flatten().map(index).collect();
         let size = u32::try_from(owners.len()).expect("a ring has at most 131072 slots");

@@ -4,6 +4,7 @@ use std::fmt;
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
+use sluice_plan::protocol::UDP;
 
 /// A virtual address with the port and protocol that are balanced on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -16,7 +17,7 @@ pub struct Vip {
 
 impl Vip {
     pub fn is_udp(&self) -> bool {
-        self.protocol == 17
+        self.protocol == UDP
     }
 }
 

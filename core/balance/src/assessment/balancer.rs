@@ -1,0 +1,143 @@
+//! Assesses one load balancer: this node's Service proxy, the state of each backend, and the detours that follow.
+
+use std::net::IpAddr;
+
+use sluice_abi::proxy::{CILIUM, KUBE_PROXY};
+use sluice_plan::BalancerPart;
+use sluice_plan::protocol::{TCP, UDP};
+
+use super::backend::{Observed, Planned};
+use super::troubles::Trouble;
+use super::{
+    Assessor, BackendState, BalancerState, Findings, Proxy, Round, has_refused, may_hand_off, strays,
+};
+use crate::checks::Health;
+use crate::checks::kube_proxy::{THIS_NODE, healthz_id, pod_check_id};
+use crate::forwarding::Detours;
+
+impl Assessor {
+    pub(super) fn assess_balancer(&mut self, part: &BalancerPart, round: &Round, findings: &mut Findings) {
+        let planned = Planned::of(part);
+        let mut state = self.own_state(part, &planned, round);
+        let mut detours = Detours { may_hand_off: may_hand_off(part, &state.proxy), ..Detours::default() };
+        detours.strays.insert(THIS_NODE, self.own_strays_in(part, TCP) | self.own_strays_in(part, UDP));
+
+        for &address in &planned.backends {
+            let Some(backend) = self.observe(&planned, address, &state.proxy, round) else { continue };
+            state.add_backend(part, address, &backend, round);
+
+            let trouble = self.update_trouble(&planned, &backend, round);
+            let may_return =
+                backend.is_silent && trouble.is_some_and(|trouble| trouble.may_return(round.now));
+            if may_return {
+                state.silent.push(address);
+            }
+            detours.strays.insert(address, strays::of_backend(part, &backend, may_return, round));
+            if let Some(health) = round.results.get(&backend.check) {
+                findings.votes.push(vote(part, health, may_return));
+            }
+
+            let Some(Trouble { detour, .. }) = trouble else { continue };
+            detours.backends.insert(address, detour);
+            if backend.answers && !detour.is_over {
+                detours.answering.insert(address);
+            }
+            if detour.has_connections && !may_return {
+                state.bypassed.push(address);
+            }
+        }
+        detours.strays.retain(|_, groups| *groups != 0);
+        detours.without_pods = self.find_without_pods(part, &state, round);
+
+        let uid = &part.policy.uid;
+        let has_fallback = planned.with_slots.is_empty() && !state.recovered.is_empty();
+        if !detours.backends.is_empty() || !detours.strays.is_empty() || has_fallback {
+            detours.recovered = state.recovered.clone();
+            detours.vips = part.vips.clone();
+            findings.detours.insert(uid.clone(), detours);
+        }
+        findings.assessment.insert(uid.clone(), state);
+    }
+
+    /// Returns the part of the load balancer's state that describes this node.
+    fn own_state(&self, part: &BalancerPart, planned: &Planned, round: &Round) -> BalancerState {
+        let mut own_targets =
+            part.targets.iter().filter(|target| round.own_addresses.contains(&target.backend));
+        BalancerState {
+            proxy: self.proxy(part, round),
+            has_kube_proxy: self.passed.contains(&healthz_id()),
+            has_cilium: round.proxies.own & CILIUM != 0,
+            has_pod: round.has_pod(part, THIS_NODE),
+            has_tcp_strays: self.own_strays_in(part, TCP) != 0,
+            has_udp_strays: self.own_strays_in(part, UDP) != 0,
+            is_admitted: own_targets.any(|target| part.is_admitted(target)),
+            own_backend: planned
+                .backends
+                .iter()
+                .copied()
+                .find(|backend| round.own_addresses.contains(backend)),
+            ..BalancerState::default()
+        }
+    }
+
+    fn proxy(&self, part: &BalancerPart, round: &Round) -> Proxy {
+        if !part.settings.is_service {
+            return Proxy::Unknown;
+        }
+        if round.proxies.lacks(CILIUM) {
+            let reason = "Cilium has not attached its programs, or does not answer on its health port";
+            return Proxy::Closed(reason.to_owned());
+        }
+
+        let has_health_port = part.service.health_port != 0;
+        let pods = if has_health_port { round.results.get(&pod_check_id(part, THIS_NODE)) } else { None };
+        match (pods, round.results.get(&healthz_id())) {
+            (Some(pods), _) if pods.healthy => Proxy::Open,
+            (Some(pods), _) if has_refused(pods) => {
+                Proxy::Closed(format!("kube-proxy has no ready pod here: {}", pods.detail))
+            }
+            (_, Some(healthz)) if !healthz.healthy => {
+                let reason = format!("kube-proxy is not healthy: {}", healthz.detail);
+                let is_expected = self.passed.contains(&healthz_id()) || round.proxies.lacks(KUBE_PROXY);
+                let is_absent = healthz.cannot_connect() && !is_expected;
+                if is_absent { Proxy::Absent(reason) } else { Proxy::Closed(reason) }
+            }
+            (Some(pods), _) if self.lacks_service(part, round) => Proxy::Closed(format!(
+                "kube-proxy has not opened the Service's health check port: {}",
+                pods.detail
+            )),
+            (_, Some(_)) if !has_health_port => Proxy::Open,
+            _ => Proxy::Unknown,
+        }
+    }
+
+    /// Whether the Service's health check port has never passed on this node, although it passes on another one.
+    fn lacks_service(&self, part: &BalancerPart, round: &Round) -> bool {
+        !self.passed.contains(&pod_check_id(part, THIS_NODE))
+            && part.targets.iter().any(|target| round.has_pod(part, target.backend) == Some(true))
+    }
+}
+
+impl BalancerState {
+    fn add_backend(&mut self, part: &BalancerPart, address: IpAddr, backend: &Observed, round: &Round) {
+        self.lacks_answers |= backend.owes_answer;
+        if backend.will_be_checked {
+            self.backends.insert(address, backend.state);
+        }
+        let reaches_pod = part.service.health_port == 0 || round.has_pod(part, address) == Some(true);
+        if reaches_pod && backend.state == BackendState::Open && part.fallback.excludes(address) {
+            self.recovered.insert(address);
+        }
+    }
+}
+
+/// A vote against a backend ends its connections, so a silent backend counts as healthy while it `may_return`.
+fn vote(part: &BalancerPart, health: &Health, may_return: bool) -> Health {
+    Health {
+        policy: part.policy.uid.clone(),
+        healthy: health.healthy || may_return,
+        proxies: None,
+        strays: None,
+        ..health.clone()
+    }
+}
