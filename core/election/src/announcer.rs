@@ -20,8 +20,8 @@ use crate::{Announcements, Binding, Conflict, Epoch, Mac, Outcome};
 const BACKEND_BROADCASTS: [Duration; 3] =
     [Duration::ZERO, Duration::from_millis(250), Duration::from_secs(1)];
 
-/// The frames of each family in one poll, if bursts are allowed.
-const BURST: usize = 25;
+/// The number of frames of each family in one poll, if bursts are allowed.
+const BURST_FRAMES: usize = 25;
 
 pub struct Announcer {
     /// By interface index.
@@ -65,7 +65,8 @@ impl Announcer {
             let settings = settings.remove(&(*ifindex, link.mac())).unwrap_or_default();
             link.update(Settings { epoch, revision: wanted.plan_revision, ..settings }, now);
         }
-        (self.allows_bursts, self.was_cut_off) = (wanted.allows_bursts, wanted.was_cut_off);
+        self.allows_bursts = wanted.allows_bursts;
+        self.was_cut_off = wanted.was_cut_off;
         self.reserved.clone_from(&wanted.reserved);
         self.backend_broadcasts.retain(|(_, backend)| wanted.backends.contains(backend));
         for gained in wanted.backends.difference(&self.backends) {
@@ -77,7 +78,10 @@ impl Announcer {
     /// Handles a received frame and returns the reply to it.
     pub fn receive(&mut self, ifindex: u32, frame: &[u8], now: Instant) -> Option<Vec<u8>> {
         let message = frames::parse(frame)?;
-        let link = self.links.get_mut(&ifindex).filter(|link| link.mac() != message.sender())?;
+        let link = self.links.get_mut(&ifindex)?;
+        if message.sender() == link.mac() {
+            return None;
+        }
         let reply = link.receive(&message, now)?;
         if let Message::Request(request) = message {
             self.pacer(request.target.is_ipv4()).on_reply();
@@ -93,14 +97,24 @@ impl Announcer {
             due.extend(link.poll(now, unix_time).into_iter().map(|frame| (*ifindex, frame)));
         }
         for is_ipv4 in [true, false] {
-            let budget = if self.allows_bursts { BURST } else { self.pacer(is_ipv4).allows(now).into() };
-            for _ in 0..budget {
+            for _ in 0..self.frame_budget(is_ipv4, now) {
                 let Some(frame) = self.most_urgent_frame(is_ipv4, now) else { break };
                 self.pacer(is_ipv4).on_sent(now);
                 due.push(frame);
             }
         }
         due
+    }
+
+    /// Returns the number of ARP or NDP frames that one poll may send.
+    fn frame_budget(&mut self, is_ipv4: bool, now: Instant) -> usize {
+        if self.allows_bursts {
+            BURST_FRAMES
+        } else if self.pacer(is_ipv4).allows(now) {
+            1
+        } else {
+            0
+        }
     }
 
     fn most_urgent_frame(&mut self, is_ipv4: bool, now: Instant) -> Option<(u32, Vec<u8>)> {
@@ -120,7 +134,8 @@ impl Announcer {
         if job.task == Task::Refresh && (self.was_cut_off || !self.pacer(is_ipv4).allows_refresh(now)) {
             return None;
         }
-        Some((ifindex, self.links.get_mut(&ifindex)?.perform(&job, now)?))
+        let frame = self.links.get_mut(&ifindex)?.perform(&job, now)?;
+        Some((ifindex, frame))
     }
 
     fn pacer(&mut self, is_ipv4: bool) -> &mut Pacer {

@@ -37,6 +37,14 @@ impl Claim {
     }
 }
 
+/// Returns a table's digest after the VIP's claim has changed from `old` to `new`.
+pub fn updated_digest(mut digest: u64, vip: IpAddr, old: Option<Claim>, new: Option<Claim>) -> u64 {
+    for claim in [old, new].into_iter().flatten() {
+        digest ^= claim.digest(vip);
+    }
+    digest
+}
+
 /// A claim and the node that makes it.
 #[derive(Clone, Copy, Debug)]
 pub struct Contender {
@@ -53,15 +61,10 @@ impl Contender {
 
     /// A node that can serve the VIP beats a last resort, even one with a newer plan.
     pub fn outranks(&self, other: &Contender, vip: IpAddr) -> bool {
-        let rank = |one @ Contender { mac, claim, .. }: &Contender, rival: &Contender| {
-            (
-                claim.is_fit,
-                one.has_newer_plan_than(rival),
-                claim.stage,
-                Reverse(claim.since),
-                priority(vip, *mac),
-                *mac,
-            )
+        let rank = |contender: &Contender, rival: &Contender| {
+            let Contender { mac, claim, .. } = *contender;
+            let has_newer_plan = contender.has_newer_plan_than(rival);
+            (claim.is_fit, has_newer_plan, claim.stage, Reverse(claim.since), priority(vip, mac), mac)
         };
         rank(self, other) > rank(other, self)
     }

@@ -61,8 +61,14 @@ pub struct Election {
     candidate_since: Instant,
     role: Role,
     asked_at: Option<Instant>,
-    /// The last agent of release 0.3.0 that owned the VIP, and the time of its last heartbeat.
-    legacy_owner: Option<(Mac, Instant)>,
+    legacy_owner: Option<LegacyOwner>,
+}
+
+/// The last agent of release 0.3.0 that owned the VIP.
+#[derive(Clone, Copy, Debug)]
+struct LegacyOwner {
+    mac: Mac,
+    heartbeat_at: Instant,
 }
 
 #[derive(Debug)]
@@ -70,6 +76,7 @@ enum Role {
     Candidate(Candidate),
     Owner {
         tenure: Tenure,
+        /// The Unix time of the claim, in seconds.
         since: u32,
         /// The stage of another claim that has redirected the neighbours.
         rival: Option<Stage>,
@@ -86,8 +93,14 @@ struct Candidate {
     notice_until: Option<Instant>,
     vacant_since: Option<Instant>,
     unfit_since: Option<Instant>,
-    /// An epoch of this node that the owner has not reached, and the time at which that was first seen.
-    behind: Option<(Epoch, Instant)>,
+    behind: Option<Lag>,
+}
+
+/// An epoch of this node that the owner has not reached.
+#[derive(Clone, Copy, Debug)]
+struct Lag {
+    epoch: Epoch,
+    since: Instant,
 }
 
 impl Election {
@@ -124,7 +137,7 @@ impl Election {
 
     /// Returns the time of the last request, if the VIP is in demand.
     pub fn demand(&self, now: Instant) -> Option<Instant> {
-        self.asked_at.filter(|at| now < *at + DEMAND)
+        self.asked_at.filter(|asked_at| now < *asked_at + DEMAND)
     }
 
     pub fn on_request(&mut self, now: Instant) {
@@ -141,14 +154,16 @@ impl Election {
 
     /// An agent of release 0.3.0 cannot hear this node's claims, so it always wins. Returns true if this node was the owner.
     pub fn on_legacy_heartbeat(&mut self, sender: Mac, now: Instant) -> bool {
-        self.legacy_owner = Some((sender, now));
-        matches!(std::mem::replace(&mut self.role, Role::Candidate(Candidate::default())), Role::Owner { .. })
+        let was_owner = self.tenure().is_some();
+        self.legacy_owner = Some(LegacyOwner { mac: sender, heartbeat_at: now });
+        self.role = Role::Candidate(Candidate::default());
+        was_owner
     }
 
     /// Handles a frame in which `sender` uses the VIP as its own address. Returns true if this node is the owner.
     pub fn on_use(&mut self, sender: Mac, peers: &Peers, now: Instant) -> bool {
         let Role::Owner { tenure, .. } = &mut self.role else { return false };
-        if peers.is_sluice_node(sender) || self.legacy_owner.is_some_and(|(mac, _)| mac == sender) {
+        if peers.is_sluice_node(sender) || self.legacy_owner.is_some_and(|legacy| legacy.mac == sender) {
             // After a partition, the winner's broadcast can arrive before its claim.
             if !self.candidacy.holds_back {
                 tenure.defend(now);
@@ -164,22 +179,23 @@ impl Election {
         match &self.role {
             Role::Owner { tenure, rejoined_at, .. } => rejoined_at.is_some() || tenure.has_work_by(time),
             Role::Candidate(candidate) => {
-                candidate.vacant_since.or(candidate.unfit_since).is_some()
-                    || candidate.behind.is_some_and(|(_, since)| since + STALE_AFTER <= time)
-                    || (candidate.owner.is_none()
-                        && self.legacy_owner.is_some_and(|(_, at)| at + SILENCE <= time))
+                let is_waiting = candidate.vacant_since.is_some() || candidate.unfit_since.is_some();
+                let is_owner_stale = candidate.behind.is_some_and(|lag| lag.since + STALE_AFTER <= time);
+                let is_legacy_owner_silent = candidate.owner.is_none()
+                    && self.legacy_owner.is_some_and(|legacy| legacy.heartbeat_at + SILENCE <= time);
+                is_waiting || is_owner_stale || is_legacy_owner_silent
             }
         }
     }
 
     /// Advances the election, and returns this node's claim.
     pub fn poll(&mut self, context: &Context) -> Option<Claim> {
-        let own = Contender { mac: context.mac, epoch: context.epoch, claim: self.claim(context.now) };
+        let this_node = Contender { mac: context.mac, epoch: context.epoch, claim: self.claim(context.now) };
         if self.tenure().is_some() {
-            self.poll_owner(&own, context);
+            self.poll_owner(&this_node, context);
         } else {
-            self.poll_candidate(&own, context);
-            self.use_preference(&own, context);
+            self.poll_candidate(&this_node, context);
+            self.use_preference(&this_node, context);
         }
         let has_claim = match &self.role {
             Role::Owner { .. } => true,
@@ -199,9 +215,10 @@ impl Election {
         Claim { stage, is_fit, is_in_demand: self.demand(now).is_some(), since, revision }
     }
 
-    fn poll_owner(&mut self, own: &Contender, &Context { peers, now, .. }: &Context) {
+    fn poll_owner(&mut self, this_node: &Contender, &Context { peers, now, .. }: &Context) {
         let Role::Owner { tenure, rival, rejoined_at, .. } = &mut self.role else { return };
-        let wins = |other: &Contender| other.claim.stage != Stage::Yielded && other.outranks(own, self.vip);
+        let wins =
+            |other: &Contender| other.claim.stage != Stage::Yielded && other.outranks(this_node, self.vip);
         if let Some(winner) = peers.contenders(self.vip).find(wins) {
             let notice_until = tenure.answers(now).then(|| now + YIELD_NOTICE);
             self.role =
@@ -210,59 +227,79 @@ impl Election {
         }
         let stages = peers.contenders(self.vip).map(|other| other.claim.stage);
         let redirecting = stages.filter(|stage| *stage != Stage::Pending).max();
-        let before = std::mem::replace(rival, redirecting);
+        let before = *rival;
+        *rival = redirecting;
         // A rival that disappears without yielding has answered requests until then.
         let may_be_redirected =
             before != redirecting && (redirecting.is_some() || before == Some(Stage::Active));
-        let has_rejoined = rejoined_at.take_if(|at| now >= *at + REJOIN_WAIT).is_some();
+        let has_rejoined = rejoined_at.is_some_and(|rejoined_at| now >= rejoined_at + REJOIN_WAIT);
+        if has_rejoined {
+            *rejoined_at = None;
+        }
         if may_be_redirected || has_rejoined {
             tenure.rebroadcast();
         }
         // The end of a conflict starts broadcasts, so it waits until the holder is known to have no better claim.
-        if tenure
-            .holder()
-            .is_some_and(|holder| peers.is_sluice_node(holder) && peers.has_all_claims_of(holder))
+        if let Some(holder) = tenure.holder()
+            && peers.is_sluice_node(holder)
+            && peers.has_all_claims_of(holder)
         {
             tenure.dismiss_conflict(now);
         }
         tenure.advance(now);
     }
 
-    fn poll_candidate(&mut self, own: &Contender, context: &Context) {
-        let (Role::Candidate(candidate), now) = (&mut self.role, context.now) else { return };
-        if self.legacy_owner.is_some_and(|(_, at)| now < at + SILENCE) {
+    fn poll_candidate(&mut self, this_node: &Contender, context: &Context) {
+        let Role::Candidate(candidate) = &mut self.role else { return };
+        let now = context.now;
+        if self.legacy_owner.is_some_and(|legacy| now < legacy.heartbeat_at + SILENCE) {
             return;
         }
         let claims = context.peers.contenders(self.vip).filter(|other| other.claim.stage != Stage::Yielded);
         let owner = claims.reduce(|best, other| if other.outranks(&best, self.vip) { other } else { best });
-        let Some(due) = candidate.observe(owner, own, context) else { return };
+        let Some(due) = candidate.observe(owner, this_node, context) else { return };
         if self.candidacy.holds_back && owner.is_some_and(|owner| owner.claim.is_fit) {
             return;
         }
-        let listened = self.candidate_since + if context.has_all_claims { LISTEN } else { MAX_LISTEN };
-        // All fit candidates with a current plan get their turn before the others.
-        let is_worse =
-            !own.claim.is_fit || candidate.owner.is_some_and(|owner| owner.has_newer_plan_than(own));
-        let handicap = MAX_SKEW * if self.candidacy.holds_back { 2 } else { is_worse.into() };
-        let skew = MAX_SKEW * u32::from(u16::MAX - priority(self.vip, own.mac)) / u32::from(u16::MAX);
-        if now < due.max(listened) + handicap + skew {
+        let listen_time = if context.has_all_claims { LISTEN } else { MAX_LISTEN };
+        let listened_at = self.candidate_since + listen_time;
+        let previous_owner = candidate.owner;
+        if now < due.max(listened_at) + self.claim_delay(this_node, previous_owner) {
             return;
         }
-        let previous = candidate.owner.map(|owner| owner.claim);
-        if previous.is_some_and(|claim| claim.is_in_demand) {
+
+        let previous_claim = previous_owner.map(|owner| owner.claim);
+        if previous_claim.is_some_and(|claim| claim.is_in_demand) {
             self.inherit_demand(now);
         }
-        let is_inherited = previous.map_or(self.legacy_owner.is_some(), |claim| claim.stage == Stage::Active);
+        let is_inherited = match previous_claim {
+            Some(claim) => claim.stage == Stage::Active,
+            None => self.legacy_owner.is_some(),
+        };
         let tenure = Tenure::new(is_inherited, now);
         self.role = Role::Owner { tenure, since: context.unix_time, rival: None, rejoined_at: None };
     }
 
+    /// Returns the wait that lets better candidates claim first. All fit candidates with a current plan come before the others.
+    fn claim_delay(&self, this_node: &Contender, previous_owner: Option<Contender>) -> Duration {
+        let has_older_plan = previous_owner.is_some_and(|owner| owner.has_newer_plan_than(this_node));
+        let handicap = if self.candidacy.holds_back {
+            2 * MAX_SKEW
+        } else if !this_node.claim.is_fit || has_older_plan {
+            MAX_SKEW
+        } else {
+            Duration::ZERO
+        };
+        let skew = MAX_SKEW * u32::from(u16::MAX - priority(self.vip, this_node.mac)) / u32::from(u16::MAX);
+        handicap + skew
+    }
+
     /// Takes the VIP from its owner if this node is preferred. The former owner forwards the packets that still reach it.
-    fn use_preference(&mut self, own: &Contender, &Context { peers, now, .. }: &Context) {
+    fn use_preference(&mut self, this_node: &Contender, &Context { peers, now, .. }: &Context) {
         let Role::Candidate(Candidate { owner: Some(owner), vacant_since: None, .. }) = self.role else {
             return;
         };
-        let Some(since) = self.preference.winning_date(own, &owner, now) else { return };
+        let Some(since) = self.preference.winning_date(this_node, &owner, now) else { return };
         if !peers.has_all_claims_of(owner.mac) {
             return;
         }
@@ -275,30 +312,56 @@ impl Election {
 
     /// The previous owner got requests that this node did not see. Those that it saw still come first.
     fn inherit_demand(&mut self, now: Instant) {
-        self.asked_at = self.demand(now).or(now.checked_sub(DEMAND / 2)).or(Some(now));
+        if self.demand(now).is_none() {
+            self.asked_at = Some(now.checked_sub(DEMAND / 2).unwrap_or(now));
+        }
     }
 }
 
 impl Candidate {
     /// Records the current owner. Returns the time from which this node may claim the VIP if nothing changes.
-    fn observe(&mut self, owner: Option<Contender>, own: &Contender, context: &Context) -> Option<Instant> {
+    fn observe(
+        &mut self,
+        owner: Option<Contender>,
+        this_node: &Contender,
+        context: &Context,
+    ) -> Option<Instant> {
         let now = context.now;
         let Some(owner) = owner else {
-            (self.unfit_since, self.behind) = (None, None);
+            self.forget_faults_of_owner();
             return Some(*self.vacant_since.get_or_insert(now));
         };
-        if self.owner.replace(owner).is_none_or(|before| before.mac != owner.mac) {
-            (self.unfit_since, self.behind) = (None, None);
+        if self.owner.is_none_or(|before| before.mac != owner.mac) {
+            self.forget_faults_of_owner();
         }
+        self.owner = Some(owner);
         self.vacant_since = None;
-        let is_unfit = own.claim.is_fit && !owner.claim.is_fit;
-        self.unfit_since = is_unfit.then(|| self.unfit_since.unwrap_or(now));
-        // An owner that follows a series of updates with a delay keeps reaching the awaited epoch.
-        let awaited = self.behind.filter(|(epoch, _)| owner.epoch < *epoch);
-        self.behind = (own.has_newer_plan_than(&owner) && own.claim.is_fit >= owner.claim.is_fit)
-            .then(|| awaited.unwrap_or((own.epoch, now)));
-        let unfit = self.unfit_since.map(|since| since + UNFIT_AFTER);
-        let stale = self.behind.map(|(_, since)| since + STALE_AFTER);
-        unfit.into_iter().chain(stale).min().filter(|_| context.peers.has_all_claims_of(owner.mac))
+
+        let is_owner_unfit = this_node.claim.is_fit && !owner.claim.is_fit;
+        if is_owner_unfit {
+            self.unfit_since.get_or_insert(now);
+        } else {
+            self.unfit_since = None;
+        }
+
+        let is_as_fit = this_node.claim.is_fit || !owner.claim.is_fit;
+        if !is_as_fit || !this_node.has_newer_plan_than(&owner) {
+            self.behind = None;
+        } else if self.behind.is_none_or(|lag| owner.epoch >= lag.epoch) {
+            // An owner that follows a series of updates with a delay keeps reaching the awaited epoch.
+            self.behind = Some(Lag { epoch: this_node.epoch, since: now });
+        }
+
+        if !context.peers.has_all_claims_of(owner.mac) {
+            return None;
+        }
+        let unfit_at = self.unfit_since.map(|since| since + UNFIT_AFTER);
+        let stale_at = self.behind.map(|lag| lag.since + STALE_AFTER);
+        unfit_at.into_iter().chain(stale_at).min()
+    }
+
+    fn forget_faults_of_owner(&mut self) {
+        self.unfit_since = None;
+        self.behind = None;
     }
 }

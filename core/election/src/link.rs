@@ -13,7 +13,7 @@ use crate::peers::{Peers, STARTUP};
 use crate::tenure::Task;
 use crate::{Conflict, Epoch, Mac, Outcome};
 
-const HEARTBEAT: Duration = Duration::from_millis(500);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 /// Limits the rate at which peers can cause extra heartbeats.
 const MIN_HEARTBEAT_GAP: Duration = Duration::from_millis(100);
 /// Limits bursts of claims, which could overflow the peers' socket buffers.
@@ -96,8 +96,15 @@ impl Link {
 
     pub fn update(&mut self, Settings { epoch, revision, address, vips }: Settings, now: Instant) {
         let is_unused = address.is_none() && vips.is_empty();
-        self.unused_since = is_unused.then(|| self.unused_since.unwrap_or(now));
-        (self.epoch, self.revision, self.address, self.has_work) = (epoch, revision, address, true);
+        if is_unused {
+            self.unused_since.get_or_insert(now);
+        } else {
+            self.unused_since = None;
+        }
+        self.epoch = epoch;
+        self.revision = revision;
+        self.address = address;
+        self.has_work = true;
         for (vip, _) in self.elections.extract_if(.., |vip, _| !vips.contains_key(vip)) {
             self.own_claims.set(vip, None);
         }
@@ -134,7 +141,9 @@ impl Link {
             self.own_claims.request_resend();
         }
         if self.peers.is_empty() {
-            self.elections.values_mut().for_each(|election| election.on_first_peer(now));
+            for election in self.elections.values_mut() {
+                election.on_first_peer(now);
+            }
         }
         let effects = self.peers.on_heartbeat(sender, heartbeat, now);
         self.has_work |= effects.affects_elections;
@@ -168,25 +177,42 @@ impl Link {
     /// Advances the timers, and returns the heartbeats that are due.
     pub fn poll(&mut self, now: Instant, unix_time: u32) -> Vec<Vec<u8>> {
         self.has_work |= self.peers.expire(now);
-        if self.has_work || self.elected_at.is_none_or(|at| now >= at + IDLE_INTERVAL) {
+        if self.has_work || self.elected_at.is_none_or(|elected_at| now >= elected_at + IDLE_INTERVAL) {
             self.run_elections(now, unix_time);
         }
         self.end_startup(now);
         let mut due: Vec<Heartbeat> =
             std::iter::from_fn(|| self.own_claims.next_entries(now)).take(HEARTBEATS_PER_POLL).collect();
+        due.extend(self.periodic_heartbeat(now));
+        due.into_iter().map(|heartbeat| self.frame_of(heartbeat)).collect()
+    }
+
+    /// Returns the heartbeat without entries, if it is due.
+    fn periodic_heartbeat(&mut self, now: Instant) -> Option<Heartbeat> {
         let is_urgent = self.is_heartbeat_urgent || !self.alive.is_empty();
-        let gap = if is_urgent { MIN_HEARTBEAT_GAP } else { HEARTBEAT };
-        if self.heartbeat_at.is_none_or(|at| now >= at + gap) {
-            (self.heartbeat_at, self.is_heartbeat_urgent) = (Some(now), false);
-            let (resend, alive) = (self.peers.incomplete(), std::mem::take(&mut self.alive));
-            due.push(Heartbeat { resend, alive, ..self.own_claims.summary() });
+        let gap = if is_urgent { MIN_HEARTBEAT_GAP } else { HEARTBEAT_INTERVAL };
+        if self.heartbeat_at.is_some_and(|sent_at| now < sent_at + gap) {
+            return None;
         }
-        let (is_starting, epoch, address) = (self.starting_since.is_some(), self.epoch, self.address);
-        due.into_iter()
-            .map(|part| {
-                Heartbeat { is_starting, epoch, address, revision: self.revision, ..part }.frame(self.mac)
-            })
-            .collect()
+        self.heartbeat_at = Some(now);
+        self.is_heartbeat_urgent = false;
+        Some(Heartbeat {
+            resend: self.peers.incomplete(),
+            alive: std::mem::take(&mut self.alive),
+            ..self.own_claims.summary()
+        })
+    }
+
+    /// Adds the link's own fields to a heartbeat, and encodes it.
+    fn frame_of(&self, heartbeat: Heartbeat) -> Vec<u8> {
+        let heartbeat = Heartbeat {
+            is_starting: self.starting_since.is_some(),
+            epoch: self.epoch,
+            address: self.address,
+            revision: self.revision,
+            ..heartbeat
+        };
+        heartbeat.frame(self.mac)
     }
 
     /// Returns the time before which a poll does nothing, unless a frame or an update arrives. It may be in the past.
@@ -201,25 +227,27 @@ impl Link {
         if is_busy {
             return now;
         }
-        let own_timer = (heartbeat_at + HEARTBEAT).min(elected_at + IDLE_INTERVAL);
+        let own_timer = (heartbeat_at + HEARTBEAT_INTERVAL).min(elected_at + IDLE_INTERVAL);
         self.peers.first_overdue_at().map_or(own_timer, |overdue_at| overdue_at.min(own_timer))
     }
 
     /// Ends the startup once every VIP has an owner, and then withdraws the earlier claims that this agent has not renewed.
     fn end_startup(&mut self, now: Instant) {
-        let is_over = |since: &mut Instant| {
-            now >= *since + STARTUP
-                || (now >= *since + MIN_STARTUP && !self.elections.values().any(Election::is_vacant))
-        };
-        if self.starting_since.take_if(is_over).is_some() {
+        let Some(since) = self.starting_since else { return };
+        let is_over = now >= since + STARTUP
+            || (now >= since + MIN_STARTUP && !self.elections.values().any(Election::is_vacant));
+        if is_over {
+            self.starting_since = None;
             self.own_claims.request_resend();
         }
     }
 
     fn run_elections(&mut self, now: Instant, unix_time: u32) {
-        let (peers, has_all_claims) = (&self.peers, self.peers.incomplete().is_empty());
+        let peers = &self.peers;
+        let has_all_claims = peers.incomplete().is_empty();
         let context = Context { mac: self.mac, epoch: self.epoch, peers, has_all_claims, now, unix_time };
-        (self.elected_at, self.has_work) = (Some(now), false);
+        self.elected_at = Some(now);
+        self.has_work = false;
         for (vip, election) in &mut self.elections {
             self.own_claims.set(*vip, election.poll(&context));
             self.has_work |= election.has_work_by(now + IDLE_INTERVAL);
@@ -240,14 +268,14 @@ impl Link {
         Some(frames::liveness_check(node, address, self.mac))
     }
 
-    /// Returns the most urgent job of this family. An idle link looks for one only when it runs its elections.
+    /// Returns the most urgent job of this family. An idle link looks for jobs only when it runs its elections.
     pub fn next_job(&self, is_ipv4: bool, now: Instant) -> Option<Job> {
         if !self.ran_elections_at(now) {
             return None;
         }
         let job = |(vip, election): (&IpAddr, &Election)| {
             let (task, due) = election.tenure()?.task(now)?;
-            let asked_at = election.demand(now).filter(|_| task < Task::Recheck);
+            let asked_at = if task < Task::Recheck { election.demand(now) } else { None };
             Some(Job { can_wait: asked_at.is_none(), task, asked_at: Reverse(asked_at), due, vip: *vip })
         };
         self.elections.iter().filter(|(vip, _)| vip.is_ipv4() == is_ipv4).filter_map(job).min()
@@ -267,11 +295,14 @@ impl Link {
     pub fn add_to(&self, outcome: &mut Outcome) {
         let Some(now) = self.elected_at else { return };
         outcome.is_behind |= self.revision != 0 && self.peers.has_newer_plan(self.epoch, self.revision);
-        for (vip, tenure) in
-            self.elections.iter().filter_map(|(vip, election)| Some((*vip, election.tenure()?)))
-        {
-            outcome.announced.extend(tenure.answers(now).then_some(vip));
-            outcome.conflicts.extend(tenure.holder().map(|holder| (vip, Conflict::Host(holder))));
+        for (vip, election) in &self.elections {
+            let Some(tenure) = election.tenure() else { continue };
+            if tenure.answers(now) {
+                outcome.announced.insert(*vip);
+            }
+            if let Some(holder) = tenure.holder() {
+                outcome.conflicts.insert(*vip, Conflict::Host(holder));
+            }
         }
     }
 }

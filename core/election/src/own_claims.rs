@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::ops::Bound;
 use std::time::{Duration, Instant};
 
-use crate::claim::Claim;
+use crate::claim::{Claim, updated_digest};
 use crate::frames::heartbeat::{Heartbeat, MAX_ENTRIES, Page};
 
 /// Limits how often peers can make this node send all its claims.
@@ -57,23 +57,26 @@ impl OwnClaims {
                 Some(claim) => self.sent.insert(vip, claim),
                 None => self.sent.remove(&vip),
             };
-            self.digest = replaced.iter().chain(&claim).fold(self.digest, |sum, one| sum ^ one.digest(vip));
+            self.digest = updated_digest(self.digest, vip, replaced, claim);
         }
         (!entries.is_empty()).then(|| Heartbeat { entries, ..self.summary() })
     }
 
     fn page(&mut self, now: Instant) -> Option<Heartbeat> {
-        let may_start = self.next_page.is_none() && self.resent_at.is_none_or(|at| now >= at + RESEND_GAP);
+        let may_start =
+            self.next_page.is_none() && self.resent_at.is_none_or(|resent_at| now >= resent_at + RESEND_GAP);
         if self.is_resend_requested && may_start {
             self.is_resend_requested = false;
-            (self.resent_at, self.next_page) = (Some(now), Some(Bound::Unbounded));
+            self.resent_at = Some(now);
+            self.next_page = Some(Bound::Unbounded);
         }
         let start = self.next_page?;
         let mut rest = self.sent.range((start, Bound::Unbounded)).map(|(vip, claim)| (*vip, Some(*claim)));
         let entries: Vec<_> = rest.by_ref().take(MAX_ENTRIES).collect();
         let page = Page { is_first: start == Bound::Unbounded, is_last: rest.next().is_none() };
         // Pages overlap by one entry, so that together they cover every address.
-        self.next_page = entries.last().filter(|_| !page.is_last).map(|(vip, _)| Bound::Included(*vip));
+        self.next_page =
+            if page.is_last { None } else { entries.last().map(|(vip, _)| Bound::Included(*vip)) };
         Some(Heartbeat { entries, page: Some(page), ..self.summary() })
     }
 }

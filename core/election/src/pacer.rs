@@ -25,15 +25,16 @@ impl Pacer {
 
     pub fn allows(&self, now: Instant) -> bool {
         let gap = self.gap.saturating_mul(self.replies.saturating_add(1)).min(MAX_GAP);
-        self.sent_at.is_none_or(|at| now >= at + gap)
+        self.sent_at.is_none_or(|sent_at| now >= sent_at + gap)
     }
 
     pub fn allows_refresh(&self, now: Instant) -> bool {
-        self.sent_at.is_none_or(|at| now >= at + REFRESH_GAP)
+        self.sent_at.is_none_or(|sent_at| now >= sent_at + REFRESH_GAP)
     }
 
     pub fn on_sent(&mut self, now: Instant) {
-        (self.sent_at, self.replies) = (Some(now), 0);
+        self.sent_at = Some(now);
+        self.replies = 0;
     }
 
     /// Replies are never delayed, but the switch counts them too.

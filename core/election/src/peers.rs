@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::ops::Bound;
 use std::time::{Duration, Instant};
 
-use crate::claim::{Claim, Contender, Stage};
+use crate::claim::{Claim, Contender, Stage, updated_digest};
 use crate::frames::heartbeat::{EVERY_NODE, Heartbeat, MAX_NAMED_NODES};
 use crate::{Epoch, Mac};
 
@@ -57,26 +57,21 @@ pub struct Effects {
 impl Peers {
     pub fn on_heartbeat(&mut self, sender: Mac, heartbeat: &Heartbeat, now: Instant) -> Effects {
         for node in &heartbeat.alive {
-            self.extend(*node, now);
+            self.keep_alive(*node, now);
         }
         let is_new = !self.live.contains_key(&sender);
         if is_new && self.live.len() >= MAX_PEERS {
             return Effects::default();
         }
         let peer = self.live.entry(sender).or_insert_with(|| Peer::new(now));
-        let (was_complete, has_new_epoch) = (peer.is_complete, peer.epoch != heartbeat.epoch);
-        (peer.epoch, peer.revision, peer.address) = (heartbeat.epoch, heartbeat.revision, heartbeat.address);
-        (peer.heard_at, peer.expires_at, peer.checked_at) = (now, now + SILENCE, None);
-        if !heartbeat.is_starting {
-            peer.steady_at = Some(now);
-        }
-        // An agent in a crash loop must not hold claims that it never renews.
-        let is_resuming =
-            heartbeat.is_starting && peer.steady_at.is_some_and(|at| now < at + RESTART_GRACE + STARTUP);
-        let omitted = if is_resuming { Vec::new() } else { peer.omitted_from(heartbeat) };
-        for (vip, claim) in
-            omitted.into_iter().map(|vip| (vip, None)).chain(heartbeat.entries.iter().copied())
-        {
+        let was_complete = peer.is_complete;
+        let has_new_epoch = peer.epoch != heartbeat.epoch;
+        peer.note_heartbeat(heartbeat, now);
+
+        let omitted =
+            if peer.is_resuming(heartbeat, now) { Vec::new() } else { peer.omitted_from(heartbeat) };
+        let removals = omitted.into_iter().map(|vip| (vip, None));
+        for (vip, claim) in removals.chain(heartbeat.entries.iter().copied()) {
             let replaced = match claim {
                 Some(_) if self.claimants.len() >= MAX_CLAIMS && !peer.claims.contains_key(&vip) => continue,
                 Some(claim) => {
@@ -88,7 +83,7 @@ impl Peers {
                     peer.claims.remove(&vip)
                 }
             };
-            peer.digest = replaced.iter().chain(&claim).fold(peer.digest, |sum, one| sum ^ one.digest(vip));
+            peer.digest = updated_digest(peer.digest, vip, replaced, claim);
         }
         peer.is_complete = peer.digest == heartbeat.digest;
         Effects {
@@ -105,12 +100,13 @@ impl Peers {
         let is_checked = |peer: &Peer| peer.checked_at.is_some() && peer.address == Some(address);
         let is_answer = self.live.get(&sender).is_some_and(is_checked);
         if is_answer {
-            self.extend(sender, now);
+            self.keep_alive(sender, now);
         }
         is_answer
     }
 
-    fn extend(&mut self, node: Mac, now: Instant) {
+    /// Keeps the claims of a node whose kernel has answered, for at most [`RESTART_GRACE`] after its last heartbeat.
+    fn keep_alive(&mut self, node: Mac, now: Instant) {
         if let Some(peer) = self.live.get_mut(&node) {
             peer.expires_at = (now + SILENCE).min(peer.heard_at + RESTART_GRACE);
         }
@@ -138,16 +134,16 @@ impl Peers {
     /// Returns an overdue owner whose kernel must be checked now, with its address of this family.
     ///
     /// Only the node with the lowest MAC address checks. Answers to all nodes could exceed the ARP limit of the owner's port.
-    pub fn next_check(&mut self, own: Mac, is_ipv4: bool, now: Instant) -> Option<(Mac, IpAddr)> {
+    pub fn next_check(&mut self, own_mac: Mac, is_ipv4: bool, now: Instant) -> Option<(Mac, IpAddr)> {
         let is_overdue = |peer: &Peer| now >= peer.heard_at + OVERDUE;
-        if !self.live.range(..own).all(|(_, peer)| is_overdue(peer)) {
+        if !self.live.range(..own_mac).all(|(_, peer)| is_overdue(peer)) {
             return None;
         }
         let is_due = |peer: &Peer| {
             is_overdue(peer)
                 && !peer.claims.is_empty()
                 && peer.address.is_some_and(|address| address.is_ipv4() == is_ipv4)
-                && peer.checked_at.is_none_or(|at| now >= at + CHECK_INTERVAL)
+                && peer.checked_at.is_none_or(|checked_at| now >= checked_at + CHECK_INTERVAL)
         };
         let due = self.live.iter_mut().filter(|(_, peer)| is_due(peer));
         let (mac, peer) = due.min_by_key(|(_, peer)| peer.checked_at)?;
@@ -158,12 +154,17 @@ impl Peers {
     /// Returns the VIP's owner if its agent is down and this node must answer in its place.
     ///
     /// The two nodes with the lowest MAC addresses answer, because the first may be no candidate for the VIP.
-    pub fn owner_without_agent(&self, vip: IpAddr, own: Mac, now: Instant) -> Option<Mac> {
-        let is_down = |peer: &Peer| peer.steady_at.is_none_or(|at| now >= at + OVERDUE);
+    pub fn owner_without_agent(&self, vip: IpAddr, own_mac: Mac, now: Instant) -> Option<Mac> {
+        let is_down = |peer: &Peer| peer.steady_at.is_none_or(|steady_at| now >= steady_at + OVERDUE);
         let mut owners = self.contenders(vip).filter(|other| other.claim.stage == Stage::Active);
-        let owner = owners.next().filter(|owner| self.live.get(&owner.mac).is_some_and(is_down))?;
-        let is_among_lowest = self.live.range(..own).filter(|(_, peer)| !is_down(peer)).nth(1).is_none();
-        (is_among_lowest && owners.next().is_none()).then_some(owner.mac)
+        let owner = owners.next()?;
+        let has_rival = owners.next().is_some();
+        if has_rival || !self.live.get(&owner.mac).is_some_and(is_down) {
+            return None;
+        }
+        let mut lower_nodes = self.live.range(..own_mac).filter(|(_, peer)| !is_down(peer));
+        let is_among_lowest_two = lower_nodes.nth(1).is_none();
+        is_among_lowest_two.then_some(owner.mac)
     }
 
     pub fn contenders(&self, vip: IpAddr) -> impl Iterator<Item = Contender> {
@@ -174,7 +175,7 @@ impl Peers {
     }
 
     pub fn has_newer_plan(&self, epoch: Epoch, revision: u32) -> bool {
-        self.live.values().any(|peer| peer.epoch > epoch && ![0, revision].contains(&peer.revision))
+        self.live.values().any(|peer| peer.epoch > epoch && peer.revision != 0 && peer.revision != revision)
     }
 
     pub fn is_empty(&self) -> bool {
@@ -213,17 +214,33 @@ impl Peer {
         }
     }
 
+    fn note_heartbeat(&mut self, heartbeat: &Heartbeat, now: Instant) {
+        self.epoch = heartbeat.epoch;
+        self.revision = heartbeat.revision;
+        self.address = heartbeat.address;
+        self.heard_at = now;
+        self.expires_at = now + SILENCE;
+        self.checked_at = None;
+        if !heartbeat.is_starting {
+            self.steady_at = Some(now);
+        }
+    }
+
+    /// Whether a restarted agent may still renew the node's claims. An agent in a crash loop must not hold claims that it never renews.
+    fn is_resuming(&self, heartbeat: &Heartbeat, now: Instant) -> bool {
+        heartbeat.is_starting
+            && self.steady_at.is_some_and(|steady_at| now < steady_at + RESTART_GRACE + STARTUP)
+    }
+
     /// Returns the known claims that lie within the heartbeat's page and that it does not list.
     fn omitted_from(&self, Heartbeat { page, entries, .. }: &Heartbeat) -> Vec<IpAddr> {
         let Some(page) = page else { return Vec::new() };
         let bound = |is_open: bool, entry: Option<&(IpAddr, Option<Claim>)>| {
             if is_open { Some(Bound::Unbounded) } else { entry.map(|(vip, _)| Bound::Included(*vip)) }
         };
-        let Some(range) = bound(page.is_first, entries.first()).zip(bound(page.is_last, entries.last()))
-        else {
-            return Vec::new();
-        };
-        let covered = self.claims.range(range).map(|(vip, _)| *vip);
+        let Some(start) = bound(page.is_first, entries.first()) else { return Vec::new() };
+        let Some(end) = bound(page.is_last, entries.last()) else { return Vec::new() };
+        let covered = self.claims.range((start, end)).map(|(vip, _)| *vip);
         covered.filter(|vip| entries.binary_search_by_key(vip, |(listed, _)| *listed).is_err()).collect()
     }
 }

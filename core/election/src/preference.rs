@@ -31,10 +31,12 @@ impl Preference {
     }
 
     /// Returns the date of a claim that displaces the owner, if this node may make one now.
-    pub fn winning_date(self, own: &Contender, owner: &Contender, now: Instant) -> Option<u32> {
+    pub fn winning_date(self, this_node: &Contender, owner: &Contender, now: Instant) -> Option<u32> {
         let Preference::Since(since) = self else { return None };
         // A pending owner may still find that another host uses the address.
-        if now < since + STEADY_AFTER || owner.claim.stage != Stage::Active || owner.has_newer_plan_than(own)
+        if now < since + STEADY_AFTER
+            || owner.claim.stage != Stage::Active
+            || owner.has_newer_plan_than(this_node)
         {
             return None;
         }

@@ -85,8 +85,8 @@ impl Tenure {
     /// Returns true if a request gets a reply. The first request for an unprobed address only moves its probes to the front of the
     /// queue, and the broadcast that follows them serves as the reply.
     pub fn on_request(&mut self, now: Instant) -> bool {
-        let first = *self.asked_at.get_or_insert(now);
-        self.is_active || (self.answers(now) && now >= first + MAX_REPLY_DELAY)
+        let first_request_at = *self.asked_at.get_or_insert(now);
+        self.is_active || (self.answers(now) && now >= first_request_at + MAX_REPLY_DELAY)
     }
 
     pub fn holder(&self) -> Option<Mac> {
@@ -101,7 +101,8 @@ impl Tenure {
 
     /// Ends a conflict with a host that has turned out to be a Sluice node.
     pub fn dismiss_conflict(&mut self, now: Instant) {
-        (self.holder, self.probing) = (None, Some(Probing { left: 0, due: now }));
+        self.holder = None;
+        self.probing = Some(Probing { left: 0, due: now });
     }
 
     /// Starts the broadcasts again, because another owner has redirected the neighbours.
@@ -111,14 +112,17 @@ impl Tenure {
 
     /// Corrects the neighbours after another Sluice node has used the address.
     pub fn defend(&mut self, now: Instant) {
-        if self.broadcast_at.is_some_and(|at| now >= at + DEFEND_GAP) {
+        if self.broadcast_at.is_some_and(|broadcast_at| now >= broadcast_at + DEFEND_GAP) {
             self.broadcasts_left = self.broadcasts_left.max(1);
         }
     }
 
     pub fn advance(&mut self, now: Instant) {
-        if self.probing.take_if(|probing| probing.left == 0 && now >= probing.due).is_some() {
-            (self.is_active, self.holder) = (true, None);
+        let is_found_free = self.probing.is_some_and(|probing| probing.left == 0 && now >= probing.due);
+        if is_found_free {
+            self.probing = None;
+            self.holder = None;
+            self.is_active = true;
             self.rebroadcast();
         }
     }
@@ -130,7 +134,7 @@ impl Tenure {
 
     /// Returns the frame that is due, and the time since which it has been due.
     pub fn task(&self, now: Instant) -> Option<(Task, Instant)> {
-        let after = |gap| self.broadcast_at.map_or(self.began, |at| at + gap);
+        let after = |gap| self.broadcast_at.map_or(self.began, |broadcast_at| broadcast_at + gap);
         let (task, due) = match (self.probing, self.broadcasts_left) {
             (Some(Probing { left: 0, .. }), _) => return None,
             (Some(Probing { due, .. }), _) if self.holder.is_some() => (Task::Recheck, due),
@@ -148,7 +152,8 @@ impl Tenure {
             let wait = if self.holder.is_some() { RECHECK_WAIT } else { PROBE_WAIT };
             *probing = Probing { left: probing.left.saturating_sub(1), due: now + wait };
         } else {
-            (self.broadcasts_left, self.broadcast_at) = (self.broadcasts_left.saturating_sub(1), Some(now));
+            self.broadcasts_left = self.broadcasts_left.saturating_sub(1);
+            self.broadcast_at = Some(now);
         }
     }
 }

@@ -62,9 +62,17 @@ pub fn ipv4_vips(count: u32) -> Vec<IpAddr> {
 
 impl Lan {
     pub fn new(vips: Vec<IpAddr>, nodes: usize) -> Lan {
-        let (now, (cache, hosts, heartbeats)) = (Instant::now(), Default::default());
-        let mut lan =
-            Lan { start: now, now, vips, nodes: vec![], cache, hosts, lost_of_three: 0, heartbeats };
+        let now = Instant::now();
+        let mut lan = Lan {
+            start: now,
+            now,
+            vips,
+            nodes: vec![],
+            cache: BTreeMap::new(),
+            hosts: BTreeMap::new(),
+            lost_of_three: 0,
+            heartbeats: BTreeMap::new(),
+        };
         for _ in 0..nodes {
             lan.join();
         }
@@ -113,7 +121,8 @@ impl Lan {
         let end = self.now + Duration::from_millis(milliseconds);
         while self.now < end {
             self.now += STEP;
-            let (now, unix_time) = (self.now, START_TIME + (self.now - self.start).as_secs() as u32);
+            let now = self.now;
+            let unix_time = START_TIME + (now - self.start).as_secs() as u32;
             // All nodes poll before any frame arrives, so simultaneous claims collide.
             let sent: Vec<_> = self.nodes.iter_mut().map(|node| node.poll(now, unix_time)).collect();
             for (node, frames) in sent.into_iter().enumerate() {
@@ -212,7 +221,8 @@ impl Lan {
 
     pub fn reset_counters(&mut self) {
         for node in &mut self.nodes {
-            (node.arp, node.heartbeat_bytes) = (vec![], 0);
+            node.arp.clear();
+            node.heartbeat_bytes = 0;
         }
     }
 }

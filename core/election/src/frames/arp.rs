@@ -13,8 +13,9 @@ const PREFIX: [u8; 7] = [0, 1, 8, 0, 6, 4, 0];
 const MIN_FRAME_BYTES: usize = 60;
 
 pub fn frame(destination: Mac, operation: u8, sender: (Mac, Ipv4Addr), target: (Mac, Ipv4Addr)) -> Vec<u8> {
+    let (sender_mac, _) = sender;
     let mut frame =
-        [&destination[..], &sender.0, &ETHER_TYPE_ARP.to_be_bytes(), &PREFIX, &[operation]].concat();
+        [&destination[..], &sender_mac, &ETHER_TYPE_ARP.to_be_bytes(), &PREFIX, &[operation]].concat();
     for (mac, address) in [sender, target] {
         frame.extend(mac);
         frame.extend(address.octets());
@@ -28,10 +29,10 @@ pub fn parse(packet: &[u8], is_heartbeat: bool) -> Option<Message> {
     let (&sender, rest) = rest.split_first_chunk::<6>()?;
     let (&sender_address, rest) = rest.split_first_chunk::<4>()?;
     let &target = rest.get(6..)?.first_chunk::<4>()?;
+    if is_heartbeat {
+        return (sender_address == target).then(|| Message::LegacyHeartbeat { vip: target.into(), sender });
+    }
     match operation {
-        _ if is_heartbeat => {
-            (sender_address == target).then(|| Message::LegacyHeartbeat { vip: target.into(), sender })
-        }
         REQUEST if sender_address != target => Some(Message::Request(Request {
             target: target.into(),
             sender_address: sender_address.into(),

@@ -30,11 +30,13 @@ pub const EVERY_NODE: Mac = [0xff; 6];
 const PREFIX: [u8; 5] = *b"SLCE\x01";
 const MIN_FRAME_BYTES: usize = 60;
 
+/// The flags of a heartbeat.
 const STARTING: u8 = 1;
 const PAGE: u8 = 2;
 const FIRST_PAGE: u8 = 4;
 const LAST_PAGE: u8 = 8;
 
+/// The flags of an entry. The two bits of the stage are 0 if the claim is removed.
 const STAGE: u8 = 3;
 const FIT: u8 = 4;
 const IN_DEMAND: u8 = 8;
@@ -72,7 +74,10 @@ impl Heartbeat {
         let mut frame = [&HEARTBEAT_MAC[..], &sender, &ETHER_TYPE_HEARTBEAT.to_be_bytes(), &PREFIX].concat();
         let page = |page: Page| PAGE | flag(page.is_first, FIRST_PAGE) | flag(page.is_last, LAST_PAGE);
         frame.push(flag(self.is_starting, STARTING) | self.page.map_or(0, page));
-        frame.extend(self.epoch.iter().chain([&self.digest]).flat_map(|number| number.to_be_bytes()));
+        for number in self.epoch {
+            frame.extend(number.to_be_bytes());
+        }
+        frame.extend(self.digest.to_be_bytes());
         write_address(&mut frame, self.address);
         for nodes in [&self.resend, &self.alive] {
             frame.push(nodes.len() as u8);
@@ -83,7 +88,9 @@ impl Heartbeat {
             write_address(&mut frame, Some(*vip));
             write_claim(&mut frame, *claim);
         }
-        frame.extend(self.revision.to_be_bytes().into_iter().filter(|_| self.revision != 0));
+        if self.revision != 0 {
+            frame.extend(self.revision.to_be_bytes());
+        }
         frame.resize(frame.len().max(MIN_FRAME_BYTES), 0);
         frame
     }
@@ -103,7 +110,7 @@ impl Heartbeat {
             entries: reader.list(MAX_ENTRIES, Reader::entry)?,
             revision: reader.take().map_or(0, u32::from_be_bytes),
         };
-        heartbeat.entries.is_sorted_by(|a, b| a.0 < b.0).then_some(heartbeat)
+        heartbeat.entries.is_sorted_by(|(vip, _), (next_vip, _)| vip < next_vip).then_some(heartbeat)
     }
 }
 
@@ -120,7 +127,10 @@ fn write_address(frame: &mut Vec<u8>, address: Option<IpAddr>) {
 }
 
 fn write_claim(frame: &mut Vec<u8>, claim: Option<Claim>) {
-    let Some(claim) = claim else { return frame.push(0) };
+    let Some(claim) = claim else {
+        frame.push(0);
+        return;
+    };
     frame.push(claim.stage as u8 | flag(claim.is_fit, FIT) | flag(claim.is_in_demand, IN_DEMAND));
     frame.extend(claim.since.to_be_bytes());
     frame.extend(claim.revision.to_be_bytes());
@@ -136,7 +146,9 @@ impl Reader<'_> {
     }
 
     fn skip_zero(&mut self) -> bool {
-        self.0.strip_prefix(&[0]).map(|rest| self.0 = rest).is_some()
+        let Some(rest) = self.0.strip_prefix(&[0]) else { return false };
+        self.0 = rest;
+        true
     }
 
     fn number(&mut self) -> Option<u64> {
@@ -152,12 +164,16 @@ impl Reader<'_> {
     }
 
     fn list<T>(&mut self, limit: usize, item: impl Fn(&mut Self) -> Option<T>) -> Option<Vec<T>> {
-        let [count] = self.take().filter(|[count]| usize::from(*count) <= limit)?;
+        let [count] = self.take()?;
+        if usize::from(count) > limit {
+            return None;
+        }
         (0..count).map(|_| item(self)).collect()
     }
 
     fn entry(&mut self) -> Option<(IpAddr, Option<Claim>)> {
-        let (vip, [flags]) = (self.address()?, self.take()?);
+        let vip = self.address()?;
+        let [flags] = self.take()?;
         let stage = match flags & STAGE {
             0 => return Some((vip, None)),
             1 => Stage::Yielded,

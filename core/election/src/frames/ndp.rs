@@ -51,7 +51,8 @@ pub fn unicast_solicitation(destination: Mac, mac: Mac, target: Ipv6Addr) -> Vec
 }
 
 fn frame((mac, from): (Mac, Ipv6Addr), (destination, to): (Mac, Ipv6Addr), mut message: Vec<u8>) -> Vec<u8> {
-    let (from, to) = (from.octets(), to.octets());
+    let from = from.octets();
+    let to = to.octets();
     let sum = checksum(from, to, &message);
     message[2..4].copy_from_slice(&sum);
     let header = [0x60, 0, 0, 0, 0, message.len() as u8, ICMPV6, HOP_LIMIT];
