@@ -1,6 +1,6 @@
 //! The index of the [armed rules](crate::ArmedRules). `docs/design/standby.md` explains its use.
 //!
-//! Each rule has one bit, and a lower bit wins. A table gives, for one byte of the packet, the rules that cannot match. An index of
+//! Each rule has one bit, and a lower bit wins. A table gives, for a single byte of the packet, the rules that cannot match. An index of
 //! zeros therefore excludes no rule, and every packet then needs a search of the table.
 
 use crate::standby::MAX_ARMED;
@@ -85,7 +85,8 @@ pub const fn position(bit: u64) -> usize {
 /// Returns the number of an IPv4 /16, or a hash of an IPv6 /32. `start` has the first 32 bits of the address.
 #[inline(always)]
 pub const fn network(is_v6: bool, start: u32) -> u16 {
-    (start >> 16 ^ if is_v6 { start } else { 0 }) as u16
+    let folded_in = if is_v6 { start } else { 0 };
+    (start >> 16 ^ folded_in) as u16
 }
 
 #[cfg(test)]

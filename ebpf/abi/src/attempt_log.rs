@@ -5,13 +5,13 @@
 
 use crate::retry::Retry;
 
-/// They take 56 MiB.
+/// The number of buckets. They take 56 MiB.
 pub const LOG_BUCKETS: u32 = 14 << 16;
 /// The buckets for TCP segments follow the others. TCP retransmits those soon, so 1 MiB suffices, which stays in the CPU's cache.
 pub const SEGMENT_BUCKETS: u32 = 1 << 14;
 pub const LOG_WAYS: usize = 16;
 
-/// The newest entry is the first. They fill one cache line.
+/// The newest entry is the first. The entries fill one cache line.
 pub type LogBucket = [u32; LOG_WAYS];
 
 /// A [`Retry`] in 32 bits: 14 for the sender, 8 for the flow, 8 for the time and 2 for the phase. The time wraps after 17 s.
@@ -25,7 +25,7 @@ impl LogEntry {
 
     #[inline(always)]
     pub const fn of(retry: Retry) -> LogEntry {
-        // Almost only a tag without a flow becomes 0 here.
+        // This scales the flow from 16 bits to 8. A tag without a flow becomes 0, and hardly any other does.
         let flow = (((retry.tag() & Retry::FLOW) + 256) * 255) >> 16;
         LogEntry(retry.tag() & LogEntry::SENDER | flow << 10 | retry.0 as u32 & LogEntry::TIME_AND_PHASE)
     }
@@ -34,10 +34,13 @@ impl LogEntry {
     #[inline(always)]
     pub const fn to_retry(self, tag: u32, now: u32) -> Retry {
         let is_other_flow = (self.0 ^ LogEntry::of(Retry::first(tag, 0)).0) & LogEntry::FLOW != 0;
-        // This keeps the two values that count denials.
-        let other = tag & !Retry::FLOW | (((self.0 & LogEntry::FLOW) >> 10) * 257);
+        // Multiplying by 257 repeats the byte. That restores the flows 0 and 0xffff, which count denials.
+        let tag_of_other_flow = tag & !Retry::FLOW | (((self.0 & LogEntry::FLOW) >> 10) * 257);
+        let stored_tag = if is_other_flow { tag_of_other_flow } else { tag };
+
         let age = now.wrapping_sub(self.0 >> 2) & 0xff;
-        Retry::new(if is_other_flow { other } else { tag }, now.wrapping_sub(age), self.0 & 3)
+        let phase = self.0 & 3;
+        Retry::new(stored_tag, now.wrapping_sub(age), phase)
     }
 }
 
@@ -46,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_entry_gives_the_steps_of_its_retry() {
+    fn a_log_entry_gives_the_same_steps_as_the_retry_that_it_stores() {
         let tag = 0x1234_5678;
         for (stored, start) in
             [(tag, 1_000), (tag + 0x400, 250), (tag & !Retry::FLOW, u32::MAX - 3), (tag | Retry::FLOW, 7)]

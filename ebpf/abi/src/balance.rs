@@ -40,7 +40,7 @@ pub struct ImageHeader {
 }
 
 impl ImageHeader {
-    /// `end` has the last four bytes of an address, the last one highest.
+    /// Returns the number of an address's bit in [`ImageHeader::vip_filter`]. `end` has its last four bytes, the last one highest.
     pub const fn filter_bit(end: u32) -> u32 {
         end.wrapping_mul(0x9e37_79b1) >> 21
     }
@@ -206,6 +206,7 @@ impl Target {
     #[inline(always)]
     pub fn overhead(&self) -> u32 {
         const { assert!(target::IPV6 == 1 && target::GUE == 2) };
+        // The flags serve as factors, which avoids branches. IPv6 adds 20 bytes to IPv4's header, and GUE adds 8.
         20 + (self.flags & target::IPV6) * 20 + (self.flags & target::GUE) * 4
     }
 }

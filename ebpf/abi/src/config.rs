@@ -1,4 +1,4 @@
-//! Constants that specialise one loaded program. They are read-only data, so the verifier removes what they turn off.
+//! Constants that specialise one loaded program. They are read-only data, so the verifier removes the code that they turn off.
 
 use crate::ban::{self, BanRule};
 use crate::classify::WORDS;
@@ -185,7 +185,7 @@ pub struct Config {
     pub last: [u32; crate::table::COUNT],
     /// The position of each table in their map, in bytes.
     pub table_offsets: [u32; crate::table::COUNT],
-    /// By rate limit.
+    /// The ban settings of each rate limit.
     pub bans: [BanRule; ban::MAX_RULES],
     /// The map slot of the set whose addresses are never banned.
     pub never_banned: u64,
@@ -257,8 +257,9 @@ impl Config {
 
     /// Whether the plan has a bit that is neither a dimension nor a feature of this release.
     pub fn has_unknown_features(&self) -> bool {
-        let known = Feature::ALL.iter().filter(|feature| feature.origin() == Origin::Plan);
-        self.features & !known.fold(features::DIMENSIONS, |bits, feature| bits | feature.bits()) != 0
+        let plan_features = Feature::ALL.iter().filter(|feature| feature.origin() == Origin::Plan);
+        let known_bits = plan_features.fold(features::DIMENSIONS, |bits, feature| bits | feature.bits());
+        self.features & !known_bits != 0
     }
 }
 

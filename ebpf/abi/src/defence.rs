@@ -1,6 +1,6 @@
 //! The tables of the SYN challenge and of the match `connection`. `docs/design/defences.md` explains their use.
 
-/// Each holds one [`TrustedSource`]. They take 4 MiB.
+/// The slots of the table of trusted sources. Each holds one [`TrustedSource`]. They take 4 MiB.
 pub const TRUSTED_SLOTS: u32 = 1 << 18;
 /// Token buckets for the challenges to a /24 or a /48.
 pub const NETWORK_BUCKETS: u32 = 1 << 18;
@@ -15,7 +15,9 @@ pub const SYNS_PER_TRUSTED_SOURCE: u64 = 200;
 pub const INITIAL_SYNS: u32 = 16;
 /// A handshake earns more than its SYN has cost, so a NAT gateway keeps its allowance even if half of its handshakes fail.
 pub const SYNS_PER_HANDSHAKE: u32 = 2;
+/// The challenges and truncated answers that a /24 or a /48 may get per second.
 pub const REPLIES_PER_NETWORK: u64 = 100;
+/// A source stays trusted for this long after it has proved its address.
 pub const TRUST_SECONDS: u32 = 300;
 
 /// The words of the map `DEFENCE`.
@@ -109,7 +111,9 @@ impl<const C: usize, const D: usize> SipHash<C, D> {
     #[must_use]
     pub fn with(mut self, word: u64) -> Self {
         self.0[3] ^= word;
-        (0..C).for_each(|_| self.round());
+        for _ in 0..C {
+            self.round();
+        }
         self.0[0] ^= word;
         self
     }
@@ -117,19 +121,30 @@ impl<const C: usize, const D: usize> SipHash<C, D> {
     /// `tail` holds the last bytes of the message, at most seven. `length` counts all of its bytes.
     #[inline(always)]
     pub fn finish(self, tail: u64, length: u8) -> u64 {
-        let mut last = self.with((length as u64) << 56 | tail);
-        last.0[2] ^= 0xff;
-        (0..D).for_each(|_| last.round());
-        last.0[0] ^ last.0[1] ^ last.0[2] ^ last.0[3]
+        let mut state = self.with((length as u64) << 56 | tail);
+        state.0[2] ^= 0xff;
+        for _ in 0..D {
+            state.round();
+        }
+        state.0[0] ^ state.0[1] ^ state.0[2] ^ state.0[3]
     }
 
     #[inline(always)]
     fn round(&mut self) {
-        let [a, b, c, d] = self.0;
-        let (a, c) = (a.wrapping_add(b), c.wrapping_add(d));
-        let (b, d) = (b.rotate_left(13) ^ a, d.rotate_left(16) ^ c);
-        let (a, c) = (a.rotate_left(32).wrapping_add(d), c.wrapping_add(b));
-        self.0 = [a, b.rotate_left(17) ^ c, c.rotate_left(32), d.rotate_left(21) ^ a];
+        let [mut v0, mut v1, mut v2, mut v3] = self.0;
+
+        v0 = v0.wrapping_add(v1);
+        v2 = v2.wrapping_add(v3);
+        v1 = v1.rotate_left(13) ^ v0;
+        v3 = v3.rotate_left(16) ^ v2;
+
+        v0 = v0.rotate_left(32).wrapping_add(v3);
+        v2 = v2.wrapping_add(v1);
+        v1 = v1.rotate_left(17) ^ v2;
+        v2 = v2.rotate_left(32);
+        v3 = v3.rotate_left(21) ^ v0;
+
+        self.0 = [v0, v1, v2, v3];
     }
 }
 

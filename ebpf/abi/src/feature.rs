@@ -122,9 +122,11 @@ mod tests {
 
     #[test]
     fn no_two_features_share_a_bit() {
-        for (position, one) in Feature::ALL.iter().enumerate() {
-            let same_word = Feature::ALL[..position].iter().filter(|other| other.origin() == one.origin());
-            same_word.for_each(|other| assert_eq!(one.bits() & other.bits(), 0, "{one:?} and {other:?}"));
+        for (position, feature) in Feature::ALL.iter().enumerate() {
+            let same_word =
+                Feature::ALL[..position].iter().filter(|other| other.origin() == feature.origin());
+            same_word
+                .for_each(|other| assert_eq!(feature.bits() & other.bits(), 0, "{feature:?} and {other:?}"));
         }
     }
 

@@ -53,7 +53,7 @@ pub mod flow_state {
     pub const EMPTY: u64 = 0;
     /// A RST or an ICMP error.
     pub const REJECTED: u64 = 1;
-    /// Nothing, but it has forwarded the flow to another host, whose answers may take another way.
+    /// No packet of its own. The node has forwarded the flow to another host, whose answers may take another way.
     pub const FORWARDED: u64 = 2;
     /// A SYN-ACK. The source may be forged.
     pub const ACKNOWLEDGED: u64 = 3;
@@ -81,10 +81,11 @@ const LIFETIMES: u64 = 3 << (4 * REJECTED)
     | 9 << (4 * CONVERSING)
     | 13 << (4 * CONNECTED)
     | 7 << (4 * CLOSING);
-/// A new entry must keep its time for a few seconds, so that a second datagram makes it `CONVERSING`.
-const RENEW_BELOW: u64 = 27;
+/// An entry is renewed once it has fewer seconds left than this. A new entry must keep its time for a few seconds, so that a second
+/// datagram makes it `CONVERSING`.
+const RENEW_BELOW_SECONDS: u64 = 27;
 /// The load balancer stops finding a closing connection this many seconds after the node's last segment, because clients reuse ports.
-const CLOSING_CLAIM: u64 = 8;
+const CLOSING_CLAIM_SECONDS: u64 = 8;
 /// The ranks of [`FlowEntry::retention`] are this far apart.
 const RANK: u64 = 1 << 14;
 /// A rejection may replace only entries whose retention is below this.
@@ -188,7 +189,13 @@ impl FlowEntry {
     #[inline(always)]
     const fn remaining(self, now: u64) -> u64 {
         let lifetime: u64 = 1 << (LIFETIMES >> (4 * self.state()) & 15);
-        lifetime.saturating_sub((now + CLOCK_SLACK).wrapping_sub(self.time()) & TIME_MASK)
+        lifetime.saturating_sub(self.age(now))
+    }
+
+    /// Returns the seconds since the last packet, plus [`CLOCK_SLACK`].
+    #[inline(always)]
+    const fn age(self, now: u64) -> u64 {
+        (now + CLOCK_SLACK).wrapping_sub(self.time()) & TIME_MASK
     }
 
     /// Returns the state, or `EMPTY` if the entry has expired.
@@ -200,21 +207,26 @@ impl FlowEntry {
     /// Whether the node wants an incoming packet of this flow. `request` has [`flow_request`] flags. A repeated SYN proves nothing.
     #[inline(always)]
     pub const fn wants(self, request: u32, now: u64) -> bool {
-        let least = ACKNOWLEDGED - ((request / flow_request::OR_FORWARDED) & 1) as u64;
-        let is_refused = (self.0 / ONE_SIDED) & (request / flow_request::TWO_SIDED) as u64 & 1 != 0;
-        self.state_at(now) >= if request & flow_request::SYN != 0 { SENT } else { least } && !is_refused
+        // The divisions move single flags to the lowest bit, which avoids branches. `FORWARDED` is one below `ACKNOWLEDGED`.
+        let accepts_forwarded = (request / flow_request::OR_FORWARDED) & 1;
+        let least_without_syn = ACKNOWLEDGED - accepts_forwarded as u64;
+        let is_too_one_sided = (self.0 / ONE_SIDED) & (request / flow_request::TWO_SIDED) as u64 & 1 != 0;
+
+        let state = self.state_at(now);
+        let least_state = if request & flow_request::SYN != 0 { SENT } else { least_without_syn };
+        state >= least_state && !is_too_one_sided
     }
 
     /// Whether the flow belongs to this node, when a load balancer searches for it. `or_forwarded` also accepts a flow whose answers
     /// may leave from another host.
     #[inline(always)]
     pub const fn is_claimed(self, or_forwarded: bool, now: u64) -> bool {
-        let age = (now + CLOCK_SLACK).wrapping_sub(self.time()) & TIME_MASK;
+        let age = self.age(now);
         match self.state_at(now) {
             EMPTY | REJECTED => false,
             FORWARDED => or_forwarded,
             CONVERSING => age < crate::strays::UDP_LIFETIME as u64,
-            CLOSING => age < CLOSING_CLAIM + CLOCK_SLACK,
+            CLOSING => age < CLOSING_CLAIM_SECONDS + CLOCK_SLACK,
             _ => true,
         }
     }
@@ -222,7 +234,7 @@ impl FlowEntry {
     /// Whether the node has sent on the flow, but not in this second or the last.
     #[inline(always)]
     pub const fn is_ignored(self, now: u64) -> bool {
-        let is_old = (now + CLOCK_SLACK).wrapping_sub(self.time()) & TIME_MASK >= CLOCK_SLACK + 2;
+        let is_old = self.age(now) >= CLOCK_SLACK + 2;
         self.state_at(now) >= SENT && (is_old || self.0 & ONE_SIDED != 0)
     }
 
@@ -230,7 +242,7 @@ impl FlowEntry {
     /// datagram thus stays wanted while it lasts.
     #[inline(always)]
     pub const fn renewed(self, now: u64) -> Option<FlowEntry> {
-        if self.remaining(now) >= RENEW_BELOW {
+        if self.remaining(now) >= RENEW_BELOW_SECONDS {
             return None;
         }
         Some(FlowEntry(self.0 & !(TIME_MASK << TIME_SHIFT) | (now & TIME_MASK) << TIME_SHIFT | ONE_SIDED))
@@ -278,9 +290,9 @@ impl FlowEntry {
 pub enum Reaction {
     /// The node had sent on the flow before the packet arrived.
     Wanted,
-    /// The same, but the node has not sent on the flow for a second or two.
+    /// The node had sent on the flow, but not for a second or two.
     Ignored,
-    /// The same, and only incoming packets keep the entry alive.
+    /// The node had sent on the flow, but only incoming packets keep the entry alive.
     Tolerated,
     /// The packet began a connection or a conversation.
     Accepted,
@@ -305,6 +317,7 @@ impl SampledFlow {
 
     #[inline(always)]
     pub const fn new(key: FlowKey, now: u64, was_wanted: bool, was_decapsulated: bool) -> SampledFlow {
+        // The products avoid branches in the kernel program.
         let flags = was_wanted as u64 * Self::WANTED + was_decapsulated as u64 * Self::DECAPSULATED;
         SampledFlow(Self::PRESENT | flags | (now & TIME_MASK) << KEY_BITS | key.0)
     }
@@ -312,7 +325,8 @@ impl SampledFlow {
     #[inline(always)]
     #[must_use]
     pub const fn trickled(self, has_trickled: bool) -> SampledFlow {
-        SampledFlow(self.0 | (has_trickled as u64 * Self::TRICKLED))
+        let trickled = if has_trickled { Self::TRICKLED } else { 0 };
+        SampledFlow(self.0 | trickled)
     }
 
     /// Whether a rule would have dropped the packet, and let it through to see the node's reaction.
@@ -354,22 +368,26 @@ impl SampledFlow {
         let now = (self.0 >> KEY_BITS & TIME_MASK) + waited;
         let entry =
             bucket.iter().map(|word| FlowEntry(*word)).find(|entry| entry.has_tag_of(self.key().tag()));
-        Some(match entry.map_or(EMPTY, |entry| entry.state_at(now)) {
-            _ if self.was_wanted() && entry.is_some_and(|entry| entry.0 & ONE_SIDED != 0) => {
-                Reaction::Tolerated
+        let has_flag = |flag: u64| entry.is_some_and(|entry| entry.0 & flag != 0);
+
+        if self.was_wanted() {
+            if has_flag(ONE_SIDED) {
+                return Some(Reaction::Tolerated);
             }
-            _ if self.was_wanted() && entry.is_some_and(|entry| entry.is_ignored(now)) => Reaction::Ignored,
-            _ if self.was_wanted() => Reaction::Wanted,
-            FORWARDED if entry.is_some_and(|entry| entry.0 & flow_state::HALF_OPEN != 0) => {
-                Reaction::Answered
-            }
+            let is_ignored = entry.is_some_and(|entry| entry.is_ignored(now));
+            return Some(if is_ignored { Reaction::Ignored } else { Reaction::Wanted });
+        }
+
+        let reaction = match entry.map_or(EMPTY, |entry| entry.state_at(now)) {
+            FORWARDED if has_flag(flow_state::HALF_OPEN) => Reaction::Answered,
             FORWARDED => return None,
             EMPTY => Reaction::Unanswered,
             REJECTED => Reaction::Rejected,
-            _ if entry.is_some_and(|entry| entry.0 & flow_state::NO_SUCH_NAME != 0) => Reaction::NoSuchName,
+            _ if has_flag(flow_state::NO_SUCH_NAME) => Reaction::NoSuchName,
             ACKNOWLEDGED | SENT => Reaction::Answered,
             _ => Reaction::Accepted,
-        })
+        };
+        Some(reaction)
     }
 }
 

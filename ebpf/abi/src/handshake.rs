@@ -36,16 +36,18 @@ pub fn find(group: impl IntoIterator<Item = u64>, key: u64) -> Option<usize> {
 /// Returns the position for a new entry: an empty one, or else the oldest. Returns `None` if all entries are protected.
 #[inline(always)]
 pub fn vacancy(group: impl IntoIterator<Item = u64>, now: u16) -> Option<usize> {
-    let (mut oldest, mut position) = (PROTECTED_TICKS, WAYS);
-    for (at, entry) in group.into_iter().enumerate() {
+    let mut oldest_age = PROTECTED_TICKS;
+    let mut oldest_position = WAYS;
+    for (position, entry) in group.into_iter().enumerate() {
         if entry == 0 {
-            return Some(at);
+            return Some(position);
         }
-        if age(entry, now) > oldest {
-            (oldest, position) = (age(entry, now), at);
+        if age(entry, now) > oldest_age {
+            oldest_age = age(entry, now);
+            oldest_position = position;
         }
     }
-    (position < WAYS).then_some(position)
+    (oldest_position < WAYS).then_some(oldest_position)
 }
 
 /// Returns the entry with this time of use. The entry of a SYN is the key itself.
@@ -69,8 +71,8 @@ pub const fn is_opening(entry: u64, now: u16) -> bool {
 /// Whether a segment may belong to the closing connection. An entry of release 0.4.0 has no sequence number, and admits any segment.
 #[inline(always)]
 pub const fn admits(entry: u64, key: u64, sequence: u32) -> bool {
-    let last = ((entry ^ key) >> 32) as u16;
-    last == 0 || last.wrapping_sub((sequence >> 16) as u16) <= REPEATED_BLOCKS
+    let last_block = ((entry ^ key) >> 32) as u16;
+    last_block == 0 || last_block.wrapping_sub((sequence >> 16) as u16) <= REPEATED_BLOCKS
 }
 
 #[inline(always)]

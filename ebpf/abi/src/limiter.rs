@@ -1,6 +1,6 @@
 //! The limiter of a service's capacity. `docs/design/capacities.md` explains it.
 //!
-//! A service has one token bucket. A source may drain it the deeper, the less its network has lately got through. The bucket of an
+//! A service has one token bucket. The less a source's network has recently used it, the deeper the source may drain it. The bucket of an
 //! overloaded service therefore settles at a depth where the heavy networks get equal shares, and lighter ones still find tokens.
 
 /// The heaviest source may overdraw the bucket by this many nanoseconds of the capacity.
@@ -23,7 +23,7 @@ pub const ROW_WORDS: u32 = 1 << 15;
 pub const NETWORKS: u32 = 0;
 pub const SOURCES: u32 = 2 * ROW_WORDS;
 pub const HEAVIEST_SOURCES: u32 = 4 * ROW_WORDS;
-/// They take 1.25 MiB.
+/// The words of the whole map. They take 1.25 MiB.
 pub const WORDS: u32 = 5 * ROW_WORDS;
 
 /// Usage halves in 2^31 ns, about two seconds.
@@ -35,7 +35,7 @@ const MAX_LEVEL: u64 = DOUBLINGS * HALF_LIFE;
 /// The heaviest source of a network is forgotten after about this many packets of lighter ones.
 const HEAVIEST_PACKETS: u64 = 64;
 
-/// The part of a service's capacity that a source or a network has lately got, on a logarithmic scale.
+/// The part of a service's capacity that a source or a network has recently used, on a logarithmic scale.
 ///
 /// The level is the time in which the usage decays to nothing. The map holds the end of that time, so decay needs no write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn half_the_rate_gets_one_step_more_at_any_capacity() {
+    fn half_the_rate_may_overdraw_one_step_further_at_any_capacity() {
         for (per_second, capacity) in [(10, 50), (30, 1_000), (700, 1_000), (20_000, 10_000_000)] {
             let step = steady(per_second / 2, capacity).depth() - steady(per_second, capacity).depth();
             assert!(step.abs_diff(STEP_NS) < STEP_NS / 5, "{per_second} of {capacity}: {step}");

@@ -1,4 +1,4 @@
-//! The map `PROOFS`, an array of words that says whom the node has served. `docs/design/defences.md` explains its use.
+//! The map `PROOFS`, an array of words that records the clients that the node has served. `docs/design/defences.md` explains its use.
 //!
 //! Several small tables share it, because a program can use only 64 maps. Each constant is the index of a table's first word.
 
@@ -28,10 +28,10 @@ pub const RETRIED_WORDS: u32 = 1 << 15;
 pub const SERVED_TAGS: u32 = RETRIED + RETRIED_WORDS;
 /// The same for each [`TrustedSource`](crate::TrustedSource).
 pub const TRUSTED_TAGS: u32 = SERVED_TAGS + SERVED_WAYS * SERVED_BUCKETS / 8;
-/// They take 6.5 MiB.
+/// The words of the whole map. They take 6.5 MiB.
 pub const WORDS: u32 = TRUSTED_TAGS + crate::defence::TRUSTED_SLOTS / 8;
 
-/// It is never 0, which marks an unused place.
+/// Returns one byte of a hash. It is never 0, because 0 marks an unused byte.
 #[inline(always)]
 pub const fn short_tag(hash: u64) -> u8 {
     hash as u8 | 1
@@ -43,13 +43,14 @@ pub const fn syn_ack_index(ack: u32) -> u32 {
     SYN_ACKS + (ack & 0xffff)
 }
 
-/// The index has the lowest bit, so that bit can tell an entry from an empty word.
+/// Returns the stored form of an acknowledgment number. Its lowest bit is always set, which tells an entry from an empty word. The
+/// word's index already holds that bit of the number.
 #[inline(always)]
 pub const fn expected_ack(ack: u32) -> u32 {
     ack | 1
 }
 
-/// A tag of an address, and the times of the first and the last datagram to it.
+/// A tag of an address, and the times of the first and the last datagram to it, in this order from the highest bit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Served(pub u64);
 
@@ -57,6 +58,8 @@ impl Served {
     /// Times are in units of 2^28 ns of CLOCK_MONOTONIC. They wrap after 78 hours.
     pub const TIME_SHIFT: u32 = 28;
     const TIME: u64 = (1 << 20) - 1;
+    const TAG_SHIFT: u32 = 41;
+    const FIRST_TIME_SHIFT: u32 = 20;
     /// An hour and ten minutes.
     const LIFETIME: u64 = 15_646;
     /// The first time of an entry is never older than twice this, and the start of a flood must not be older than this.
@@ -77,13 +80,14 @@ impl Served {
 
     #[inline(always)]
     pub const fn has_tag_of(self, peer: u64) -> bool {
-        (self.0 ^ peer << 41) >> 41 == 0
+        (self.0 ^ peer << Served::TAG_SHIFT) >> Served::TAG_SHIFT == 0
     }
 
     /// Whether the node first sent to the address before this time.
     #[inline(always)]
     pub const fn is_older_than(self, time: u64) -> bool {
-        time.wrapping_sub((self.0 >> 20) + 1) & Served::TIME < Served::TIME / 2
+        let first = self.0 >> Served::FIRST_TIME_SHIFT;
+        time.wrapping_sub(first + 1) & Served::TIME < Served::TIME / 2
     }
 
     /// Ranks the words of a bucket. A datagram to `peer` overwrites the highest.
@@ -102,12 +106,17 @@ impl Served {
     #[must_use]
     pub const fn after(self, peer: u64, now: u64) -> Served {
         let age = if self.is_of(peer, now) { self.age(now) } else { 1 };
-        let first =
-            (now + 1).wrapping_sub(if age < 2 * Served::MAX_FLOOD { age } else { 2 * Served::MAX_FLOOD });
-        Served(peer << 41 | (first & Served::TIME) << 20 | now & Served::TIME)
+        let capped_age = if age < 2 * Served::MAX_FLOOD { age } else { 2 * Served::MAX_FLOOD };
+        let first = (now + 1).wrapping_sub(capped_age);
+        Served(
+            peer << Served::TAG_SHIFT
+                | (first & Served::TIME) << Served::FIRST_TIME_SHIFT
+                | now & Served::TIME,
+        )
     }
 
-    /// This and the age count from one unit ahead, because another CPU may have read its clock later.
+    /// Returns the time since the last datagram. Like the age, it counts from one unit ahead, because another CPU may have read its
+    /// clock later.
     #[inline(always)]
     const fn idle(self, now: u64) -> u64 {
         (now + 1).wrapping_sub(self.0) & Served::TIME
@@ -115,7 +124,7 @@ impl Served {
 
     #[inline(always)]
     const fn age(self, now: u64) -> u64 {
-        (now + 1).wrapping_sub(self.0 >> 20) & Served::TIME
+        (now + 1).wrapping_sub(self.0 >> Served::FIRST_TIME_SHIFT) & Served::TIME
     }
 }
 

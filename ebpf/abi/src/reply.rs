@@ -37,7 +37,8 @@ pub struct Tokens {
     pub services: [u64; Budget::SERVICE_ROWS as usize],
 }
 
-/// `mac` has the address in its low six bytes, the first byte lowest. No key is 0, which marks a free word.
+/// Returns the key of an interface's MAC address. `mac` has the address in its low six bytes, the first byte lowest. No key is 0,
+/// which marks a free word.
 #[inline(always)]
 pub const fn key(ingress: u32, mac: u64) -> u64 {
     mac << 16 | (ingress as u16 | 0x8000) as u64

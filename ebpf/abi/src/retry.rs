@@ -43,16 +43,20 @@ pub mod flow_rank {
 impl Retry {
     /// Times are in ticks of 2^26 ns, about 67 ms.
     pub const TICK_SHIFT: u32 = 26;
-    /// The delay of a retry that counts. A SYN that is repeated sooner is the client's reaction to the challenge.
+    /// A retry counts only after this many ticks.
     pub const SOONEST: u32 = 2;
+    /// The same for a challenged SYN. A SYN that is repeated sooner is the client's reaction to the challenge.
     pub const SOONEST_SYN: u32 = 11;
-    /// Most clients retry within the first of these times. The second exceeds the 5 s that a stub resolver waits.
+    /// Most clients retry within this many ticks.
     const PROMPT: u32 = 32;
+    /// An attempt expires after this many ticks, which exceeds the 5 s that a stub resolver waits.
     const LATEST: u32 = 96;
-    /// An admitted flow passes for the first of these times. If the node does not answer, it gets one chance in each of the second.
+    /// An admitted flow passes for this many ticks.
     const FOLLOW: u32 = 4;
+    /// If the node does not answer, the flow gets one more chance after each pause of this many ticks.
     const PAUSE: u32 = 13;
 
+    /// The phases.
     const FIRST: u32 = 0;
     const ADMITTED: u32 = 1;
     const REPEATED: u32 = 2;
@@ -95,7 +99,12 @@ impl Retry {
     /// third attempt, and hardly ever a fourth.
     #[inline(always)]
     pub const fn denials(self) -> u32 {
-        if self.phase() == Retry::DENIED { 1 + (self.tag() & Retry::FLOW == Retry::FLOW) as u32 } else { 0 }
+        if self.phase() != Retry::DENIED {
+            return 0;
+        }
+        // A second denial sets all bits of the flow.
+        let is_denied_twice = self.tag() & Retry::FLOW == Retry::FLOW;
+        if is_denied_twice { 2 } else { 1 }
     }
 
     #[inline(always)]
@@ -103,6 +112,8 @@ impl Retry {
         (self.tag() ^ tag) & !Retry::FLOW == 0
     }
 
+    /// Returns the treatment of a packet with this tag, if this value is its sender's last attempt.
+    ///
     /// A sender uses the budget for retries at most twice while it keeps sending. A flood that repeats itself therefore leaves that
     /// budget to new clients.
     #[inline(always)]
@@ -139,7 +150,8 @@ impl Retry {
     /// Returns the [`flow_rank`] of an attempt, and the value to store. Here the phase counts the retries, up to three.
     #[inline(always)]
     pub const fn rank(self, tag: u32, now: u32) -> (u32, Option<Retry>) {
-        let (age, retries) = (self.age(now), self.phase());
+        let age = self.age(now);
+        let retries = self.phase();
         let (rank, retries) = match retries {
             _ if self.is_unrelated(tag, now) => (flow_rank::FIRST, 0),
             0 if age < Retry::SOONEST => return (flow_rank::FIRST, None),
@@ -172,13 +184,19 @@ impl Retry {
     /// Whether a packet is a first attempt, because this value is another sender's or has expired.
     #[inline(always)]
     const fn is_unrelated(self, tag: u32, now: u32) -> bool {
-        !self.has_sender_of(tag)
-            || self.age(now) > if self.tag() == tag { Retry::LATEST } else { Retry::PROMPT }
+        if !self.has_sender_of(tag) {
+            return true;
+        }
+        let age = self.age(now);
+        let lifetime = if self.tag() == tag { Retry::LATEST } else { Retry::PROMPT };
+        age > lifetime
     }
 
     #[inline(always)]
     const fn age(self, now: u32) -> u32 {
-        (now << 2).wrapping_sub(self.0 as u32 & !3) << 1 >> 3
+        let difference = (now << 2).wrapping_sub(self.0 as u32 & !3);
+        // The shifts remove the flag `PROTECTED` and the two bits of the phase.
+        difference << 1 >> 3
     }
 
     #[inline(always)]

@@ -6,7 +6,7 @@
 pub const NAMED: usize = 4;
 /// Each CPU starts searches for this many asks per second, which bounds the work that forged packets cause.
 pub const ASKS_PER_SECOND: u64 = 200_000;
-/// Enough for one search of the longest list.
+/// The burst allows a whole search of the longest list.
 pub const BURST: u64 = 1 << MAX_BITS;
 pub const END: u64 = u64::MAX >> 1;
 /// The list's span is at most this power of two.
@@ -18,7 +18,8 @@ pub struct Header(pub u64);
 impl Header {
     /// `own` is the target that is this node, or [`NO_BACKEND`](crate::NO_BACKEND). It has no entry.
     pub const fn new(count: u16, own: u16) -> Header {
-        Header((count as u64 + 1).next_power_of_two() << 32 | (count as u64) << 16 | own as u64)
+        let span = (count as u64 + 1).next_power_of_two();
+        Header(span << 32 | (count as u64) << 16 | own as u64)
     }
 
     #[inline(always)]
@@ -42,6 +43,8 @@ impl Header {
 #[inline(always)]
 pub const fn entry([first, second]: [u64; 2], number: u16) -> u64 {
     const MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
-    (first.wrapping_mul(MULTIPLIER).rotate_left(32) ^ second).wrapping_mul(MULTIPLIER) >> 17 << 16
-        | number as u64
+    let folded = first.wrapping_mul(MULTIPLIER).rotate_left(32) ^ second;
+    // The hash has 47 bits, so that no entry is above `END`.
+    let hash = folded.wrapping_mul(MULTIPLIER) >> 17;
+    hash << 16 | number as u64
 }

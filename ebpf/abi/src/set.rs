@@ -37,7 +37,7 @@ pub const SET_SEARCH_STEPS: u32 = 22;
 /// Cells in a bucket.
 pub const SET_CELLS: u32 = u32::BITS;
 
-/// Returns the index in the map `SETS` for one family of a slot.
+/// Returns the index in the map `SETS` for a slot's IPv4 or IPv6 addresses.
 #[inline(always)]
 pub const fn set_place(place: u32, is_v6: bool) -> u32 {
     2 * place + is_v6 as u32

@@ -111,7 +111,8 @@ impl Shape {
             Fragment::First => kind::FIRST,
             Fragment::Later => kind::LATER,
         };
-        (if self.is_v6 { kind::FAMILY_V6 } else { kind::FAMILY_V4 }, fragment)
+        let family = if self.is_v6 { kind::FAMILY_V6 } else { kind::FAMILY_V4 };
+        (family, fragment)
     }
 
     pub fn ether_type(self) -> u16 {
@@ -136,7 +137,10 @@ impl Shape {
     pub fn allows(self, number: u8) -> bool {
         let has_fields = protocol_has_ports(number) || number == self.icmp_protocol();
         let is_extension = self.is_v6 && protocol::EXTENSIONS.contains(&number);
-        self.only_protocol().map_or(!is_extension && (self.is_later() || !has_fields), |only| only == number)
+        match self.only_protocol() {
+            Some(only) => only == number,
+            None => !is_extension && (self.is_later() || !has_fields),
+        }
     }
 
     /// Returns the end of the fixed IP header.

@@ -164,44 +164,58 @@ const INCOMING_FLOW_TABLE: MapShape<'static> =
 const ATTEMPT_LOG: MapShape<'static> =
     MapShape { flags: MMAPABLE, ..array::<LogBucket>(LOG_BUCKETS + SEGMENT_BUCKETS) };
 
+/// Values of the kernel's `enum bpf_map_type`.
+mod map_type {
+    pub const HASH: u32 = 1;
+    pub const ARRAY: u32 = 2;
+    pub const PERCPU_ARRAY: u32 = 6;
+    pub const LRU_HASH: u32 = 9;
+    pub const LPM_TRIE: u32 = 11;
+    pub const ARRAY_OF_MAPS: u32 = 12;
+    pub const XSKMAP: u32 = 17;
+    pub const RINGBUF: u32 = 27;
+}
+
+/// The kernel's map flags `BPF_F_*`.
 const NO_PREALLOC: u32 = 1;
 const RDONLY_PROG: u32 = 1 << 7;
 const MMAPABLE: u32 = 1 << 10;
 const INNER_MAP: u32 = 1 << 12;
 
 const fn shape<Key, Value>(kind: u32, entries: u32) -> MapShape<'static> {
-    let (key, value) = (size_of::<Key>() as u32, size_of::<Value>() as u32);
+    let key = size_of::<Key>() as u32;
+    let value = size_of::<Value>() as u32;
     MapShape { kind, key, value, entries, flags: 0, inner: None }
 }
 
 const fn hash<Key, Value>(entries: u32) -> MapShape<'static> {
-    MapShape { flags: NO_PREALLOC, ..shape::<Key, Value>(1, entries) }
+    MapShape { flags: NO_PREALLOC, ..shape::<Key, Value>(map_type::HASH, entries) }
 }
 
 const fn array<Value>(entries: u32) -> MapShape<'static> {
-    shape::<u32, Value>(2, entries)
+    shape::<u32, Value>(map_type::ARRAY, entries)
 }
 
 const fn per_cpu<Value>(entries: u32) -> MapShape<'static> {
-    shape::<u32, Value>(6, entries)
+    shape::<u32, Value>(map_type::PERCPU_ARRAY, entries)
 }
 
 const fn lru<Key, Value>(entries: u32) -> MapShape<'static> {
-    shape::<Key, Value>(9, entries)
+    shape::<Key, Value>(map_type::LRU_HASH, entries)
 }
 
 const fn prefixes<Key, Value>(entries: u32) -> MapShape<'static> {
-    MapShape { flags: NO_PREALLOC, ..shape::<Key, Value>(11, entries) }
+    MapShape { flags: NO_PREALLOC, ..shape::<Key, Value>(map_type::LPM_TRIE, entries) }
 }
 
 const fn of_maps(entries: u32, inner: &'static MapShape<'static>) -> MapShape<'static> {
-    MapShape { inner: Some(inner), ..shape::<u32, u32>(12, entries) }
+    MapShape { inner: Some(inner), ..shape::<u32, u32>(map_type::ARRAY_OF_MAPS, entries) }
 }
 
 const fn sockets(entries: u32) -> MapShape<'static> {
-    shape::<u32, u32>(17, entries)
+    shape::<u32, u32>(map_type::XSKMAP, entries)
 }
 
 const fn ring(bytes: u32) -> MapShape<'static> {
-    shape::<(), ()>(27, bytes)
+    shape::<(), ()>(map_type::RINGBUF, bytes)
 }

@@ -88,7 +88,7 @@ pub mod armed_flags {
     pub const SPARES_REGULARS: u32 = 1 << 7;
     /// A DNS query gets a truncated answer instead of the retry test.
     pub const TRUNCATES: u32 = 1 << 8;
-    /// Only as many queries are truncated as would trickle.
+    /// The rule is a trial, which truncates only a sample of the queries.
     pub const PROBES: u32 = 1 << 9;
     /// The queries of stub resolvers pass a truncation. They ask for recursion and have no additional record.
     pub const PASSES_STUBS: u32 = 1 << 10;

@@ -1,4 +1,4 @@
-//! A node's knowledge of its **strays**: the flows that it has in ring slots which it does not own.
+//! A node's record of its **strays**: the flows that it has in ring slots which it does not own.
 //!
 //! The program keeps one deadline for each group of VIPs and each protocol. Its pongs carry a bit for each deadline that has not passed.
 //! Nodes of different releases exchange those bits, so the groups never change.
@@ -21,13 +21,16 @@ pub type Deadlines = [u32; GROUPS];
 pub const fn group([high, low]: [u64; 2], is_udp: bool) -> usize {
     // Consecutive addresses get different groups.
     let folded = high ^ low;
-    (folded ^ folded >> 8 ^ folded >> 32) as usize % (GROUPS / 2) * 2 + is_udp as usize
+    let pair = (folded ^ folded >> 8 ^ folded >> 32) as usize % (GROUPS / 2);
+    // TCP has the even group of the pair, and UDP the odd one.
+    pair * 2 + is_udp as usize
 }
 
 /// Returns a group's deadline after a packet of a stray.
 #[inline(always)]
 pub const fn deadline(now: u32, is_udp: bool) -> u32 {
-    now + if is_udp { UDP_LIFETIME } else { TCP_LIFETIME }
+    let lifetime = if is_udp { UDP_LIFETIME } else { TCP_LIFETIME };
+    now + lifetime
 }
 
 /// Returns 1 if the deadline has not passed. It has no branch for the verifier to walk.
@@ -72,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_or_short_payload_says_nothing() {
+    fn an_empty_or_short_payload_is_not_decoded() {
         for length in 0..=PAYLOAD {
             assert_eq!(decode(&[0; PAYLOAD][..length]), None);
         }

@@ -45,7 +45,9 @@ pub mod signal {
             QUIET => 128,
             _ => 64,
         };
-        full - (signal & STRAY) / STRAY * 32
+        // The division moves the flag to the lowest bit, which avoids a branch.
+        let is_stray = (signal & STRAY) / STRAY;
+        full - is_stray * 32
     }
 
     /// Returns the hop limit of an outer IPv6 header.
@@ -154,7 +156,7 @@ pub struct ClientEnd {
     pub port: u64,
 }
 
-/// Capacities of the balancer's state. The arrays' are powers of two.
+/// The capacities of the balancer's maps. Those of arrays must be powers of two.
 pub const MAX_CONNECTIONS: u32 = 1 << 17;
 pub const MAX_CLAIMS: u32 = 1 << 14;
 pub const MAX_FRAGMENTED: u32 = 1 << 14;

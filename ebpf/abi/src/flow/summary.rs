@@ -7,7 +7,7 @@ use super::{FLOW_BUCKETS, FlowEntry, PEER_BUCKETS, TAG_SHIFT, flow_state};
 
 const BITS: u32 = 8;
 const BUCKETS_PER_WORD: u32 = u64::BITS / BITS;
-/// They take 320 KiB.
+/// The words of the summary. They take 320 KiB.
 pub const SUMMARY_WORDS: u32 = (FLOW_BUCKETS + PEER_BUCKETS) / BUCKETS_PER_WORD;
 /// The buckets that one run of the program `sluice_summary` summarises.
 pub const SUMMARY_BATCH: u32 = 512;
@@ -34,8 +34,11 @@ impl SummaryPlace {
     /// Whether the word has one of [`SummaryPlace::bits`]. This takes fewer instructions than building those.
     #[inline(always)]
     pub const fn rules_out(self, word: u64, entry: FlowEntry) -> bool {
-        let (own, tag) = (word >> self.shift, entry.0 >> TAG_SHIFT);
-        (own >> (tag % BITS as u64) | own >> (tag / BITS as u64 % BITS as u64)) & 1 != 0
+        let bucket_bits = word >> self.shift;
+        let tag = entry.0 >> TAG_SHIFT;
+        let first_position = tag % BITS as u64;
+        let second_position = tag / BITS as u64 % BITS as u64;
+        (bucket_bits >> first_position | bucket_bits >> second_position) & 1 != 0
     }
 
     /// Returns the bits of the entry's tag.
