@@ -31,8 +31,9 @@ use crate::tunnel::encapsulate::encapsulate;
 use choice::Choice;
 use hash::Flow;
 use own_flows::has_own_flow;
+use search::Receiver;
 
-/// Returns a [`Choice`].
+/// Balances a packet if it goes to a VIP. Returns a [`Choice`].
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn balance(context: *mut xdp_md, packet: *mut Packet) -> u64 {
@@ -42,6 +43,7 @@ pub extern "C" fn balance(context: *mut xdp_md, packet: *mut Packet) -> u64 {
     if !enabled(Feature::Balancer) {
         return 0;
     }
+
     choose(context, packet).unwrap_or(Choice::NONE).0
 }
 
@@ -49,32 +51,39 @@ pub extern "C" fn balance(context: *mut xdp_md, packet: *mut Packet) -> u64 {
 #[inline(always)]
 fn choose(context: *mut xdp_md, packet: &mut Packet) -> Option<Choice> {
     let image = Image::current()?;
-    let vip = image.vip(packet.destination).filter(|_| !packet.poses_as_v4(packet.destination))?;
-    let is_plain = packet.fragment == kind::WHOLE && packet.destination_port & SPECIAL == 0;
-    if packet.malformed != 0 || (!is_plain && identify::identify_flow(context, packet) == 0) {
-        return without_flow(context, packet, vip);
+    let vip = image.vip(packet.destination)?;
+    if packet.poses_as_v4(packet.destination) {
+        return None;
     }
+
+    let shows_its_flow = packet.fragment == kind::WHOLE && packet.destination_port & SPECIAL == 0;
+    if packet.malformed != 0 || (!shows_its_flow && identify::identify_flow(context, packet) == 0) {
+        return handle_without_flow(context, packet, vip);
+    }
+
     let Some(service) = image.service(vip, packet.protocol, packet.destination_port) else {
-        return Some(at_vip(packet, vip.slot, XDP_DROP));
+        return Some(count_without_backend(packet, vip.slot, XDP_DROP));
     };
     if is_delivered(packet) || service.roles & role::BALANCED == 0 {
-        return as_backend(context, packet, service);
+        return handle_as_backend(context, packet, service);
     }
+
     let hash = Flow::of(packet).ring_hash(service);
     let slot = image.slot(service, hash);
     if slot.first() == NO_BACKEND {
         count_stat(packet, Stat::NoBackend);
     }
-    let (number, signal) = if slot.is_settled() {
-        (slot.first(), signal::NONE)
-    } else if let Some(step) = search::remembered(packet, image) {
-        step
+    let Receiver { number, signal } = if slot.is_settled() {
+        Receiver { number: slot.first(), signal: signal::NONE }
+    } else if let Some(receiver) = search::remembered(packet, image) {
+        receiver
     } else {
         search::next_receiver(context, packet, image, service, slot)
     };
     if number == NO_BACKEND {
-        return Some(at_vip(packet, service.slot as u32, XDP_DROP));
+        return Some(count_without_backend(packet, service.slot as u32, XDP_DROP));
     }
+
     let target = image.target(service, number);
     let (verdict, counted) = forward(context, packet, service, target, hash as u32, signal);
     count(packet, target.slot as u32, counted);
@@ -87,24 +96,34 @@ fn is_delivered(packet: &Packet) -> bool {
     packet.decapsulated != 0 && packet.decapsulated != signal::RETURNED
 }
 
-/// Answers ping and drops the rest. Passing it would expose the node's other services, or send it back to the router in a loop.
+/// Answers ping, and drops any other packet without a flow. Passing such a packet would expose the node's other services, or
+/// send it back to the router in a loop.
 #[inline(always)]
-fn without_flow(context: *mut xdp_md, packet: &Packet, vip: &AddressEntry) -> Option<Choice> {
+fn handle_without_flow(context: *mut xdp_md, packet: &Packet, vip: &AddressEntry) -> Option<Choice> {
     let is_for_stack = is_delivered(packet) || vip.roles & role::BALANCED == 0;
     if ping::is_request(packet) {
-        return (!is_for_stack).then(|| at_vip(packet, vip.slot, ping::answer_ping(context, packet)));
+        if is_for_stack {
+            return None;
+        }
+        let verdict = ping::answer_ping(context, packet);
+        return Some(count_without_backend(packet, vip.slot, verdict));
     }
-    // The stack can only reassemble it if the first fragment was allowed.
-    (!(is_for_stack && packet.is_later())).then(|| at_vip(packet, vip.slot, XDP_DROP))
+
+    // The stack can reassemble a later fragment only if the first fragment was allowed.
+    if is_for_stack && packet.is_later() {
+        return None;
+    }
+    Some(count_without_backend(packet, vip.slot, XDP_DROP))
 }
 
 /// Keeps the packet, or returns it to a balancer that asked about a flow that this node does not have.
 #[inline(always)]
-fn as_backend(context: *mut xdp_md, packet: &Packet, service: &Service) -> Option<Choice> {
+fn handle_as_backend(context: *mut xdp_md, packet: &Packet, service: &Service) -> Option<Choice> {
     if signal::without_flag(packet.decapsulated) != signal::ASK || has_own_flow(context, packet) != 0 {
         delivery::record(context, packet, packet.decapsulated);
         return None;
     }
+
     let entropy = Flow::of(packet).ring_hash(service) as u32;
     let verdict = encapsulate(context, packet, scratch::tunnel_sender()?, entropy, signal::RETURNED);
     let (verdict, counted) =
@@ -113,7 +132,7 @@ fn as_backend(context: *mut xdp_md, packet: &Packet, service: &Service) -> Optio
     Some(Choice::new(verdict, service.slot as u32, NO_BACKEND))
 }
 
-/// Returns the verdict, and what the target's counter records.
+/// Sends the packet to the target. Returns the verdict, and the outcome that the target's counter records.
 #[inline(always)]
 fn forward(
     context: *mut xdp_md,
@@ -133,10 +152,12 @@ fn forward(
     if packet.hop_limit <= 1 && packet.decapsulated == 0 {
         return refuse(packet, Stat::HopLimitExceeded);
     }
-    let is_oversize = packet.end - packet.network + target.overhead() > target.hop.mtu as u32;
-    let follows = packet.fragment != kind::WHOLE
+
+    let tunnel_length = packet.end - packet.network + target.overhead();
+    let is_oversize = tunnel_length > target.hop.mtu as u32;
+    let follows_oversize_fragment = packet.fragment != kind::WHOLE
         && identify::follows_oversize(context, packet, is_oversize as u32) != 0;
-    if is_oversize || follows {
+    if is_oversize || follows_oversize_fragment {
         let verdict = oversize::handle_oversize(context, packet, target, entropy, signal);
         if verdict == XDP_PASS {
             return (verdict, Counted::Pass);
@@ -145,6 +166,7 @@ fn forward(
         count_stat(packet, Stat::Oversize);
         return (verdict, Counted::Drop);
     }
+
     match encapsulate(context, packet, target, entropy, signal) {
         XDP_ABORTED => refuse(packet, Stat::NoNextHop),
         verdict => {
@@ -156,8 +178,9 @@ fn forward(
 
 /// Counts a packet for which no backend was chosen.
 #[inline(always)]
-fn at_vip(packet: &Packet, slot: u32, verdict: u32) -> Choice {
-    count(packet, slot, if verdict == XDP_DROP { Counted::Drop } else { Counted::Pass });
+fn count_without_backend(packet: &Packet, slot: u32, verdict: u32) -> Choice {
+    let counted = if verdict == XDP_DROP { Counted::Drop } else { Counted::Pass };
+    count(packet, slot, counted);
     Choice::new(verdict, slot, NO_BACKEND)
 }
 

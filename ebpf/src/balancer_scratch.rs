@@ -14,10 +14,18 @@ pub struct Scratch {
     pub icmp: [RateLimit; ICMP_BUCKETS],
     pub fragmenting: RateLimit,
     pub searching: RateLimit,
-    /// The version of the image in the last search that found nothing, and the time at which such a search first saw it.
-    pub image: [u64; 2],
+    pub searched_image: SearchedImage,
     pub step: Step,
+    /// Room for an ICMP error, or for a copy of a packet's headers.
     pub words: [u32; 44],
+}
+
+/// The image of the last search that found no backend.
+#[repr(C)]
+pub struct SearchedImage {
+    pub version: u64,
+    /// The time at which such a search first saw this version.
+    pub since_ns: u64,
 }
 
 /// The next step of the current packet's search.
@@ -29,6 +37,13 @@ pub struct Step {
     pub signal: u32,
 }
 
+/// The settings of a [`RateLimit`], in tokens.
+#[derive(Clone, Copy)]
+pub struct Rate {
+    pub per_second: u64,
+    pub burst: u64,
+}
+
 /// A token bucket, stored as the time in nanoseconds at which it is full again.
 #[repr(transparent)]
 pub struct RateLimit(u64);
@@ -36,18 +51,18 @@ pub struct RateLimit(u64);
 impl RateLimit {
     /// Takes one token. Returns false if there is none.
     #[inline(always)]
-    pub fn take(&mut self, per_second: u64, burst: u64) -> bool {
-        self.take_many(1, per_second, burst)
+    pub fn take(&mut self, rate: Rate) -> bool {
+        self.take_many(1, rate)
     }
 
     /// Takes all of the tokens or none.
     #[inline(always)]
-    pub fn take_many(&mut self, count: u64, per_second: u64, burst: u64) -> bool {
+    pub fn take_many(&mut self, count: u64, rate: Rate) -> bool {
         // SAFETY: a helper without arguments.
         let now = unsafe { bpf_ktime_get_ns() };
-        let cost = 1_000_000_000 / per_second;
+        let cost = 1_000_000_000 / rate.per_second;
         let full_at = self.0.max(now) + count * cost;
-        let is_allowed = full_at - now <= burst * cost;
+        let is_allowed = full_at - now <= rate.burst * cost;
         if is_allowed {
             self.0 = full_at;
         }

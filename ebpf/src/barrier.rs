@@ -26,12 +26,12 @@ pub fn computed(number: u64) -> u64 {
 /// an odd address of the stack.
 #[inline(always)]
 pub fn untracked(byte: u8) -> u8 {
-    let mut place = 0u16;
-    let odd = computed((&raw mut place) as u64) as *mut u8;
+    let mut buffer = 0u16;
+    let address = computed((&raw mut buffer) as u64) as *mut u8;
     // SAFETY: the second byte of the local.
     unsafe {
-        odd.add(1).write_volatile(byte);
-        odd.add(1).read_volatile()
+        address.add(1).write_volatile(byte);
+        address.add(1).read_volatile()
     }
 }
 

@@ -14,11 +14,11 @@ pub fn flag(bit: u64) -> u32 {
     opaque(bit) as u32
 }
 
-/// 1 if `one - other - carried` is below zero (Hacker's Delight, 2-13).
+/// Returns 1 if `minuend - subtrahend - carried` is below zero (Hacker's Delight, 2-13).
 #[inline(always)]
-pub fn borrow(one: u64, other: u64, carried: u64) -> u64 {
-    let difference = opaque(one.wrapping_sub(other).wrapping_sub(carried));
-    opaque(((!one & other) | ((!one | other) & difference)) >> 63)
+pub fn borrow(minuend: u64, subtrahend: u64, carried: u64) -> u64 {
+    let difference = opaque(minuend.wrapping_sub(subtrahend).wrapping_sub(carried));
+    opaque(((!minuend & subtrahend) | ((!minuend | subtrahend) & difference)) >> 63)
 }
 
 /// Returns the index of the lowest set bit by a branchless count of the bits below it. Without the barrier,

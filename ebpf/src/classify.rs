@@ -39,28 +39,31 @@ const DROP: u64 = 2;
 const EXEMPT: u64 = 3;
 const NO_ENTRY: u64 = u16::MAX as u64;
 
-/// Returns verdict, deciding entry and first audited entry; see [`drops`], [`decided_by`], [`audited`].
+/// Returns a decision: one word with the verdict, the deciding entry and the first audited entry, in 16 bits each. [`drops`],
+/// [`decided_by`] and [`audited`] read them.
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn classify(context: *mut Context, packet: *mut Packet) -> u64 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
-    let Some(packet) = (unsafe { packet.as_mut() }) else { return nothing() };
+    let Some(packet) = (unsafe { packet.as_mut() }) else { return no_decision() };
     // Older kernels verify this function whether it is called or not.
     if !enabled(Feature::Entries) {
-        return nothing();
+        return no_decision();
     }
-    let mut place = MaybeUninit::uninit();
-    let rows = Rows::empty(&mut place);
+
+    let mut storage = MaybeUninit::uninit();
+    let rows = Rows::empty(&mut storage);
     if rows.fill(packet).is_none() {
-        return nothing();
+        return no_decision();
     }
+
     if enabled(Feature::Continuing) {
         checks::begin(packet);
         return non_terminal::decide(context, packet, rows);
     }
     match first(rows) {
         Some(index) => decide(packet, index),
-        None => nothing(),
+        None => no_decision(),
     }
 }
 
@@ -69,16 +72,16 @@ pub extern "C" fn classify(context: *mut Context, packet: *mut Packet) -> u64 {
 #[inline(never)]
 pub extern "C" fn classify_by_words(packet: *mut Packet) -> u64 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
-    let Some(packet) = (unsafe { packet.as_ref() }) else { return nothing() };
+    let Some(packet) = (unsafe { packet.as_ref() }) else { return no_decision() };
     if !enabled(Feature::Entries) {
-        return nothing();
+        return no_decision();
     }
     let first = match words() {
         1 => first_of::<1>(packet),
         2 => first_of::<2>(packet),
         _ => first_of::<MAX_REGISTER_WORDS>(packet),
     };
-    first.map_or(nothing(), |index| decide(packet, index))
+    first.map_or(no_decision(), |index| decide(packet, index))
 }
 
 /// Maximum row length in words for [`classify_by_words`].
@@ -87,8 +90,8 @@ const MAX_REGISTER_WORDS: usize = 4;
 #[inline(always)]
 fn first_of<const COUNT: usize>(packet: &Packet) -> Option<u32> {
     let words = bitmaps::and::<COUNT>(packet)?;
-    let mut found = words.into_iter().enumerate().filter(|(_, bits)| *bits != 0);
-    found.next().map(|(word, bits)| word as u32 * 64 + lowest(bits))
+    let (word, bits) = words.into_iter().enumerate().find(|(_, bits)| *bits != 0)?;
+    Some(word as u32 * 64 + lowest(bits))
 }
 
 /// Whether the plan can use [`classify_by_words`].
@@ -102,20 +105,20 @@ pub fn drops(decision: u64) -> bool {
     decision & 0xffff == DROP
 }
 
-/// Entry that decided, or `u16::MAX`.
+/// Returns the entry that decided, or `u16::MAX`.
 #[inline(always)]
 pub fn decided_by(decision: u64) -> u16 {
     (decision >> 16) as u16
 }
 
-/// First audited entry that would have dropped, or `u16::MAX`.
+/// Returns the first audited entry that would have dropped, or `u16::MAX`.
 #[inline(always)]
 pub fn audited(decision: u64) -> u16 {
     (decision >> 32) as u16
 }
 
 #[inline(always)]
-fn nothing() -> u64 {
+fn no_decision() -> u64 {
     NO_ENTRY << 16 | NO_ENTRY << 32
 }
 
@@ -143,7 +146,7 @@ fn first(rows: &Rows) -> Option<u32> {
 #[inline(always)]
 fn decide(packet: &Packet, index: u32) -> u64 {
     let entry = ENTRIES.get(index);
-    let verdict = if effective(packet, entry) == EntryAction::Drop { DROP } else { PASS };
+    let verdict = if effective_action(packet, entry) == EntryAction::Drop { DROP } else { PASS };
     conclude(packet, entry.slot.into(), decision(verdict, index, NO_ENTRY))
 }
 
@@ -167,8 +170,9 @@ pub fn pass_exempt(packet: &Packet, decided: u64) -> u64 {
     decision(PASS, established_entry(), audited(decided).into())
 }
 
+/// Returns the entry's action for this packet.
 #[inline(always)]
-fn effective(packet: &Packet, entry: &Entry) -> EntryAction {
+fn effective_action(packet: &Packet, entry: &Entry) -> EntryAction {
     if entry.action == EntryAction::Drop as u8
         || (entry.flags & entry_flags::DROP_LATER != 0 && packet.is_later())
     {

@@ -10,24 +10,24 @@ use crate::maps::TRACE;
 #[inline(always)]
 pub fn jiffies_ns() -> u64 {
     // SAFETY: a helper without arguments.
-    unless_tested(|| tick_ns() * unsafe { bpf_jiffies64() })
+    test_clock_or(|| tick_ns() * unsafe { bpf_jiffies64() })
 }
 
 /// Returns the nanoseconds of CLOCK_MONOTONIC, in steps of one jiffy.
 #[inline(always)]
 pub fn coarse_ns() -> u64 {
     // SAFETY: a helper without arguments.
-    unless_tested(|| unsafe { bpf_ktime_get_coarse_ns() })
+    test_clock_or(|| unsafe { bpf_ktime_get_coarse_ns() })
 }
 
 /// Returns the nanoseconds of CLOCK_MONOTONIC.
 #[inline(always)]
 pub fn exact_ns() -> u64 {
     // SAFETY: a helper without arguments.
-    unless_tested(|| unsafe { bpf_ktime_get_ns() })
+    test_clock_or(|| unsafe { bpf_ktime_get_ns() })
 }
 
 #[inline(always)]
-fn unless_tested(clock: impl Fn() -> u64) -> u64 {
+fn test_clock_or(clock: impl Fn() -> u64) -> u64 {
     if enabled(Feature::TestClock) { TRACE.get(0).map_or(0, |trace| trace.now) } else { clock() }
 }

@@ -60,6 +60,7 @@ fn has_any(word: *const u64, bits: u64) -> bool {
     (unsafe { read_volatile(word.cast::<u32>().add(half)) }) & bits != 0
 }
 
+/// Returns the number of words of a row that the plan uses.
 #[inline(always)]
 pub fn words() -> u32 {
     // SAFETY: as above.
@@ -73,6 +74,7 @@ pub fn wide_words() -> u32 {
     unsafe { read_volatile(&raw const (*config()).wide_words) }
 }
 
+/// Returns the root of one of a family's decision trees.
 #[inline(always)]
 pub fn root(family: u32, tree: usize) -> u32 {
     const ROOTS: usize = family::COUNT * TREES;
@@ -83,6 +85,7 @@ pub fn root(family: u32, tree: usize) -> u32 {
     unsafe { read_volatile((&raw const (*config()).roots).cast::<u32>().add(index)) }
 }
 
+/// Whether the plan uses the dimension.
 #[inline(always)]
 pub fn used<const DIMENSION: usize>() -> bool {
     uses_any(features::dimension(DIMENSION))
@@ -150,6 +153,7 @@ pub fn may_be_failsafe(port: u32) -> bool {
     (unsafe { read_volatile(&raw const (*config()).failsafe_filter) }) & failsafe_bit(port) != 0
 }
 
+/// Returns one comparison of the inlined rules.
 #[inline(always)]
 pub fn straight<const INDEX: usize>() -> *const Straight {
     const { assert!(INDEX < MAX_STRAIGHT) };
@@ -157,16 +161,18 @@ pub fn straight<const INDEX: usize>() -> *const Straight {
     unsafe { (&raw const (*config()).straight).cast::<Straight>().add(INDEX) }
 }
 
-/// Packets per second and burst.
+/// Returns the failsafe's limit for each source, in packets per second.
 #[inline(always)]
-pub fn failsafe_rate() -> (u32, u32) {
+pub fn failsafe_rate() -> u32 {
     // SAFETY: `CONFIG` holds a `Config`.
-    unsafe {
-        (
-            read_volatile(&raw const (*config()).failsafe_rate),
-            read_volatile(&raw const (*config()).failsafe_burst),
-        )
-    }
+    unsafe { read_volatile(&raw const (*config()).failsafe_rate) }
+}
+
+/// Returns the packets that a source's bucket of the failsafe holds.
+#[inline(always)]
+pub fn failsafe_burst() -> u32 {
+    // SAFETY: `CONFIG` holds a `Config`.
+    unsafe { read_volatile(&raw const (*config()).failsafe_burst) }
 }
 
 #[inline(always)]
@@ -187,13 +193,14 @@ pub fn tick_ns() -> u64 {
     unsafe { read_volatile(&raw const (*config()).tick_ns) }
 }
 
+/// Returns the number of leading entries that belong to mitigations, and spare wanted flows.
 #[inline(always)]
 pub fn sparing_entries() -> u32 {
     // SAFETY: `CONFIG` holds a `Config`.
     (unsafe { read_volatile(&raw const (*config()).sparing_entries) }) as u32
 }
 
-/// Returns `u32::MAX` if there is none.
+/// Returns the first entry of `allowEstablished`, or `u32::MAX` if there is none.
 #[inline(always)]
 pub fn established_entry() -> u32 {
     // SAFETY: `CONFIG` holds a `Config`.

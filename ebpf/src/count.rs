@@ -49,9 +49,9 @@ pub fn count_live(slot: u32, counted: Counted, length: u32) {
 #[inline(always)]
 pub fn count_unmarked(packet: &Packet) {
     count_stat(packet, Stat::Unmarked);
-    if let Some(place) = STATISTICS.get_ptr_mut(packet.staged * STATS + Stat::UnmarkedAt as u32) {
+    if let Some(interface) = STATISTICS.get_ptr_mut(packet.staged * STATS + Stat::UnmarkedAt as u32) {
         // SAFETY: the element is this CPU's own while the program runs.
-        unsafe { *place = packet.ingress as u64 };
+        unsafe { *interface = packet.ingress as u64 };
     }
 }
 

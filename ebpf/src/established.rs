@@ -45,13 +45,15 @@ pub extern "C" fn look_up_connection(context: *mut Context, packet: *mut Packet)
     if is_egress() && packet.protocol != protocol::TCP {
         return 0;
     }
-    let connection = if packet.icmp & SPECIAL == 0 {
+
+    let connection = if packet.has_icmp_header() {
         icmp_error::connection(Frame::new(context), packet)
     } else {
         Connection::replied_by(packet)
     };
-    packet.connection |=
-        connection.is_some_and(|connection| connection.is_known(context)) as u32 * ESTABLISHED;
+    if connection.is_some_and(|connection| connection.has_connected_socket(context)) {
+        packet.connection |= ESTABLISHED;
+    }
     1
 }
 
@@ -82,8 +84,11 @@ impl Connection {
     fn replied_by(packet: &Packet) -> Option<Connection> {
         let has_ports = (packet.source_port | packet.destination_port) & SPECIAL == 0;
         // A SYN opens a new connection, so it is not a reply.
-        let begins = packet.protocol == protocol::TCP && packet.tcp_flags & (SYN | ACK) == SYN;
-        (has_ports && !begins).then(|| Connection::of_ports(packet))
+        let is_syn = packet.protocol == protocol::TCP && packet.tcp_flags & (SYN | ACK) == SYN;
+        if !has_ports || is_syn {
+            return None;
+        }
+        Some(Connection::of_ports(packet))
     }
 
     /// Returns the connection of a packet that has ports.
@@ -133,14 +138,15 @@ impl Connection {
     }
 
     #[inline(always)]
-    pub fn is_known(&self, context: *mut Context) -> bool {
+    pub fn has_connected_socket(&self, context: *mut Context) -> bool {
         match self.protocol {
             protocol::TCP => self.with_tcp_socket(context, is_connected),
             protocol::UDP => {
-                let is_known = is_udp(context, &mut Tuple::of(self), self.remote_port);
+                let has_connected_socket =
+                    has_connected_udp_socket(context, &mut Tuple::of(self), self.remote_port);
                 #[cfg(not(feature = "tc"))]
-                udp_ports::note_lookup(self.local_port, is_known);
-                is_known
+                udp_ports::note_lookup(self.local_port, has_connected_socket);
+                has_connected_socket
             }
             _ => false,
         }
@@ -150,13 +156,13 @@ impl Connection {
 /// The kernel's `bpf_sock_tuple`, whose source is the remote end.
 struct Tuple {
     /// IPv4 uses only the first three.
-    words: [MaybeUninit<u32>; IPV6 / size_of::<u32>()],
+    words: [MaybeUninit<u32>; IPV6_TUPLE_BYTES / size_of::<u32>()],
     length: u32,
 }
 
 /// Bytes of a tuple: two addresses and two ports.
-const IPV4: usize = 12;
-const IPV6: usize = 36;
+const IPV4_TUPLE_BYTES: usize = 12;
+const IPV6_TUPLE_BYTES: usize = 36;
 
 impl Tuple {
     #[inline(always)]
@@ -164,16 +170,29 @@ impl Tuple {
         const { assert!(cfg!(target_endian = "little")) };
         let port = |number: u16| number.to_be() as u32;
         let ports = port(connection.remote_port) | port(connection.local_port) << 16;
-        let [from, to] = [connection.remote, connection.local];
+        let from = connection.remote;
+        let to = connection.local;
+
         if connection.family == kind::FAMILY_V4 {
             let mut words = [MaybeUninit::uninit(); _];
-            [words[0], words[1], words[2]] = [low(from[1]), low(to[1]), ports].map(MaybeUninit::new);
-            return Tuple { words, length: IPV4 as u32 };
+            words[0].write(low(from[1]));
+            words[1].write(low(to[1]));
+            words[2].write(ports);
+            return Tuple { words, length: IPV4_TUPLE_BYTES as u32 };
         }
-        let [a, b, c, d] = [high(from[0]), low(from[0]), high(from[1]), low(from[1])];
-        let words =
-            [a, b, c, d, high(to[0]), low(to[0]), high(to[1]), low(to[1]), ports].map(MaybeUninit::new);
-        Tuple { words, length: IPV6 as u32 }
+        let words = [
+            high(from[0]),
+            low(from[0]),
+            high(from[1]),
+            low(from[1]),
+            high(to[0]),
+            low(to[0]),
+            high(to[1]),
+            low(to[1]),
+            ports,
+        ];
+        let words = words.map(MaybeUninit::new);
+        Tuple { words, length: IPV6_TUPLE_BYTES as u32 }
     }
 }
 
@@ -197,7 +216,7 @@ fn is_connected(socket: *mut bpf_sock) -> bool {
 }
 
 #[inline(always)]
-fn is_udp(context: *mut Context, tuple: &mut Tuple, remote_port: u16) -> bool {
+fn has_connected_udp_socket(context: *mut Context, tuple: &mut Tuple, remote_port: u16) -> bool {
     let words = (&raw mut tuple.words).cast();
     // SAFETY: the kernel provides a valid context, the tuple has the given length, and the socket is released.
     unsafe {
@@ -214,12 +233,12 @@ fn is_udp(context: *mut Context, tuple: &mut Tuple, remote_port: u16) -> bool {
 /// # Safety
 /// The socket must come from a lookup and must not have been released.
 #[inline(always)]
-unsafe fn test_and_release(socket: *mut bpf_sock, asks: impl FnOnce(*mut bpf_sock) -> bool) -> bool {
+unsafe fn test_and_release(socket: *mut bpf_sock, test: impl FnOnce(*mut bpf_sock) -> bool) -> bool {
     if socket.is_null() {
         return false;
     }
-    let taken = asks(socket);
+    let is_passed = test(socket);
     // SAFETY: the caller guarantees that the socket is held, and it is not used afterwards.
     unsafe { bpf_sk_release(socket.cast()) };
-    taken
+    is_passed
 }

@@ -37,12 +37,13 @@ fn errno(error: i32) -> u32 {
 }
 
 #[inline(always)]
-fn count(first: u32, reason: u32, packets: i32) {
+fn count(first_of_kind: u32, reason: u32, packets: i32) {
     if packets <= 0 {
         return;
     }
-    let last = ERRNOS - 1;
-    if let Some(counter) = EXCEPTIONS.get_ptr_mut(first + if reason < last { reason } else { last }) {
+    let last_reason = ERRNOS - 1;
+    let index = first_of_kind + if reason < last_reason { reason } else { last_reason };
+    if let Some(counter) = EXCEPTIONS.get_ptr_mut(index) {
         // SAFETY: the element is this CPU's own while the program runs.
         unsafe { *counter += packets as u64 };
     }

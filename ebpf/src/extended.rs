@@ -29,10 +29,11 @@ pub extern "C" fn look_up(context: *mut Context, packet: *mut Packet) -> u32 {
     if !uses_any(features::DETAILS) {
         return 0;
     }
-    let Some(row) = Details::all() else { return 0 };
+
+    let Some(row) = Details::with_all_bits() else { return 0 };
     // If a map lookup fails, no entry matches.
     if row.fill(Frame::new(context), packet).is_none() {
-        row.none();
+        row.clear();
         return 0;
     }
     1
@@ -44,15 +45,15 @@ struct Details(*mut Row);
 impl Details {
     /// Returns the row with all bits set.
     #[inline(always)]
-    fn all() -> Option<Details> {
+    fn with_all_bits() -> Option<Details> {
         let details = Details(scratch::details()?);
-        details.each(|_, _| u64::MAX);
+        details.update_words(|_, _| u64::MAX);
         Some(details)
     }
 
     #[inline(always)]
-    fn none(&self) {
-        self.each(|_, _| 0);
+    fn clear(&self) {
+        self.update_words(|_, _| 0);
     }
 
     #[inline(always)]
@@ -72,18 +73,18 @@ impl Details {
     fn and(&self, index: u32) {
         let row: *const Row = ROWS.get(index);
         // SAFETY: the word is within the row.
-        self.each(|word, bits| bits & unsafe { *row.cast::<u64>().add(word) });
+        self.update_words(|word, bits| bits & unsafe { *row.cast::<u64>().add(word) });
     }
 
     #[inline(always)]
-    fn each(&self, change: impl Fn(usize, u64) -> u64) {
+    fn update_words(&self, change: impl Fn(usize, u64) -> u64) {
         let words = words() as usize;
         let mut word = 0;
         while word < words && word < WORDS {
             // SAFETY: the word is within the row, which is this CPU's own while the program runs.
             unsafe {
-                let place = self.0.cast::<u64>().add(word);
-                *place = change(word, *place);
+                let bits_in_row = self.0.cast::<u64>().add(word);
+                *bits_in_row = change(word, *bits_in_row);
             }
             word += 1;
         }

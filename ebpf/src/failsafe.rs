@@ -37,26 +37,31 @@ pub fn may_be_failsafe(packet: &Packet) -> bool {
 fn may_be_from_peer(packet: &Packet) -> bool {
     packet.protocol == protocol::TCP
         && (enabled(Feature::Egress) || packet.tcp_flags & ACK != 0)
-        && PEER_PORTS.get(0).is_some_and(|ports| *ports & failsafe_bit(remote(packet).1) != 0)
+        && PEER_PORTS.get(0).is_some_and(|ports| *ports & failsafe_bit(remote(packet).port) != 0)
 }
 
-/// Returns the local address and port: the source at egress, otherwise the destination.
+/// One end of a connection.
+struct Endpoint {
+    address: [u64; 2],
+    port: u32,
+}
+
+/// Returns this node's end: the source at egress, otherwise the destination.
 #[inline(always)]
-fn local(packet: &Packet) -> ([u64; 2], u32) {
+fn local(packet: &Packet) -> Endpoint {
     if enabled(Feature::Egress) {
-        (packet.source, packet.source_port)
+        Endpoint { address: packet.source, port: packet.source_port }
     } else {
-        (packet.destination, packet.destination_port)
+        Endpoint { address: packet.destination, port: packet.destination_port }
     }
 }
 
-/// Returns the remote address and port.
 #[inline(always)]
-fn remote(packet: &Packet) -> ([u64; 2], u32) {
+fn remote(packet: &Packet) -> Endpoint {
     if enabled(Feature::Egress) {
-        (packet.destination, packet.destination_port)
+        Endpoint { address: packet.destination, port: packet.destination_port }
     } else {
-        (packet.source, packet.source_port)
+        Endpoint { address: packet.source, port: packet.source_port }
     }
 }
 
@@ -79,6 +84,7 @@ pub extern "C" fn failsafe(context: *mut Context, packet: *mut Packet) -> u32 {
     if !enabled(Feature::Failsafe) || packet.malformed != 0 || packet.is_later() {
         return 0;
     }
+
     let frame = Frame::new(context);
     let passes = match packet.ether_type {
         ether_type::IPV4 | ether_type::IPV6 => is_exempt_ip(frame, packet),
@@ -122,18 +128,18 @@ fn is_exempt_ip(frame: Frame, packet: &Packet) -> bool {
 /// source.
 #[inline(always)]
 fn is_for_node(packet: &Packet) -> bool {
-    let kept = matching_ports(packet);
-    let reply = exempts(exempt::CONTROL_REPLIES) && may_be_from_peer(packet);
-    if (kept == 0 && !reply) || !is_to_node(packet) {
+    let port_bits = matching_ports(packet);
+    let may_be_reply = exempts(exempt::CONTROL_REPLIES) && may_be_from_peer(packet);
+    if (port_bits == 0 && !may_be_reply) || !is_to_node(packet) {
         return false;
     }
-    if reply && is_from_peer(packet) {
+    if may_be_reply && is_from_peer(packet) {
         return true;
     }
     if enabled(Feature::Egress) && opens_connection(packet) {
         return false;
     }
-    is_reached(packet, kept) && is_within_rate(packet)
+    is_open_to_source(packet, port_bits) && is_within_rate(packet)
 }
 
 /// An outgoing SYN answers nothing. If it passed, any container could reach any server by choosing the source port 22.
@@ -150,9 +156,10 @@ fn opens_connection(packet: &Packet) -> bool {
 pub extern "C" fn charge_at_open_port(packet: *const Packet) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let packet = unsafe { packet.as_ref() };
-    packet.is_some_and(|packet| {
+    let is_charged = packet.is_some_and(|packet| {
         enabled(Feature::Failsafe) && is_at_open_port(packet) && rate::has_token(packet, true)
-    }) as u32
+    });
+    is_charged as u32
 }
 
 /// Checks the rate limit of the packet's source, and charges it unless `charge_at_open_port` will. Egress packets are not limited.
@@ -161,46 +168,50 @@ fn is_within_rate(packet: &Packet) -> bool {
     if enabled(Feature::Egress) {
         return true;
     }
-    let within = rate::has_token(packet, cfg!(feature = "tc") || !is_at_open_port(packet));
-    if !within {
+    let is_charged = cfg!(feature = "tc") || !is_at_open_port(packet);
+    let is_within = rate::has_token(packet, is_charged);
+    if !is_within {
         count_stat(packet, Stat::FailsafeLimited);
     }
-    within
+    is_within
 }
 
 /// Returns a bitmask, by index, of the failsafe ports that match the packet. Branches would give the verifier
 /// up to 2^8 paths.
 #[inline(always)]
 fn matching_ports(packet: &Packet) -> u64 {
-    let wanted = local(packet).1 | packet.protocol << 16;
-    let mut kept = 0;
+    let port_and_protocol = local(packet).port | packet.protocol << 16;
+    let mut port_bits = 0;
     for index in 0..MAX_FAILSAFE_PORTS {
         let port = failsafe_port(index);
         if port.port == 0 {
             break;
         }
-        let difference = (port.port as u32 | (port.protocol as u32) << 16) ^ wanted;
-        kept |= is_zero(difference as u64) << index;
+        let difference = (port.port as u32 | (port.protocol as u32) << 16) ^ port_and_protocol;
+        port_bits |= is_zero(difference as u64) << index;
     }
-    kept
+    port_bits
 }
 
 /// Whether one of these ports is open to the packet's source.
 #[inline(always)]
-fn is_reached(packet: &Packet, ports: u64) -> bool {
-    let ([address_high, address_low], _) = remote(packet);
-    let mut open = failsafe_open() as u64;
+fn is_open_to_source(packet: &Packet, ports: u64) -> bool {
+    let [address_high, address_low] = remote(packet).address;
+    let mut open_ports = failsafe_open() as u64;
     for index in 0..MAX_FAILSAFE_SOURCES {
-        let from = failsafe_source(index);
-        if from.ports == 0 {
+        let allowed = failsafe_source(index);
+        if allowed.ports == 0 {
             break;
         }
-        let high = (address_high ^ from.address[0]) & from.mask[0];
-        let low = (address_low ^ from.address[1]) & from.mask[1];
-        let family = (packet.family ^ from.family) as u64;
-        open |= opaque(is_zero(high | low | family).wrapping_neg()) & from.ports as u64;
+        let high_difference = (address_high ^ allowed.address[0]) & allowed.mask[0];
+        let low_difference = (address_low ^ allowed.address[1]) & allowed.mask[1];
+        let family_difference = (packet.family ^ allowed.family) as u64;
+        // A mask replaces the branch, which would multiply the verifier's paths.
+        let ones_if_in_prefix =
+            opaque(is_zero(high_difference | low_difference | family_difference).wrapping_neg());
+        open_ports |= ones_if_in_prefix & allowed.ports as u64;
     }
-    ports & open != 0
+    ports & open_ports != 0
 }
 
 /// Returns 1 if the number is 0, else 0, without a branch.
@@ -212,7 +223,7 @@ fn is_zero(number: u64) -> u64 {
 
 #[inline(always)]
 pub fn is_to_node(packet: &Packet) -> bool {
-    let Some(address) = packet.key(local(packet).0) else { return false };
+    let Some(address) = packet.key(local(packet).address) else { return false };
     let key = NodeAddress { address };
     // SAFETY: the value is never read.
     unsafe { NODE_ADDRS.get(&key) }.is_some()
@@ -220,7 +231,7 @@ pub fn is_to_node(packet: &Packet) -> bool {
 
 #[inline(always)]
 fn is_from_peer(packet: &Packet) -> bool {
-    let (address, port) = remote(packet);
+    let Endpoint { address, port } = remote(packet);
     let Some(address) = packet.key(address) else { return false };
     let key = ControlPeer { address, port: port as u16, reserved: [0; 2] };
     // SAFETY: the value is never read.

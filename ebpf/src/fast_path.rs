@@ -23,7 +23,7 @@ use crate::headers::Headers;
 use passage::Passage;
 use programs::programs;
 
-/// Defines the programs of a stage, whose function takes a [`Passage`] and the stage's own word.
+/// Defines the programs of a stage, one for each listed shape number. The stage's function takes a [`Passage`] and the stage's own word.
 macro_rules! stage {
     ($name:ident for $numbers:tt ($word:ty) = $function:path) => {
         #[inline(always)]

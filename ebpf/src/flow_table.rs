@@ -37,14 +37,27 @@ pub struct Flow {
     protocol: u32,
 }
 
+#[derive(Clone, Copy)]
+struct Keys {
+    flow: FlowKey,
+    /// The key of the flow's remote address.
+    peer: FlowKey,
+}
+
 impl Flow {
-    /// Takes the fields as a [`Packet`](crate::packet::Packet) has them.
+    /// Takes the fields as a [`Packet`](crate::packet::Packet) has them. The ports are an array, because a struct enlarges some
+    /// stack frames.
     #[inline(always)]
-    fn of_parsed(family: u32, [high, low]: [u64; 2], protocol: u32, [remote, local]: [u16; 2]) -> Flow {
+    fn of_parsed(
+        family: u32,
+        [high, low]: [u64; 2],
+        protocol: u32,
+        [remote_port, local_port]: [u16; 2],
+    ) -> Flow {
         let has_ports = matches!(protocol, protocol::TCP | protocol::UDP);
         Flow {
             remote: [high, if family == kind::FAMILY_V4 { low as u32 as u64 } else { low }],
-            ports: if has_ports { (remote as u32) << 16 | local as u32 } else { 0 },
+            ports: if has_ports { (remote_port as u32) << 16 | local_port as u32 } else { 0 },
             protocol,
         }
     }
@@ -53,12 +66,8 @@ impl Flow {
     #[inline(always)]
     pub fn incoming(packet: &Packet) -> Flow {
         let ports = [packet.source_port as u16, packet.destination_port as u16];
-        Flow::of_parsed(
-            packet.family,
-            packet.source,
-            packet.protocol,
-            if packet.is_later() { [0; 2] } else { ports },
-        )
+        let ports = if packet.is_later() { [0; 2] } else { ports };
+        Flow::of_parsed(packet.family, packet.source, packet.protocol, ports)
     }
 
     /// Returns the flow of a packet whose destination is the remote end.
@@ -69,27 +78,33 @@ impl Flow {
         Flow::of_parsed(packet.family, packet.destination, packet.protocol, ports)
     }
 
-    /// Returns the keys of the flow and of its remote address.
     #[inline(always)]
-    fn keys(&self) -> [FlowKey; 2] {
+    fn keys(&self) -> Keys {
         let sum = sum_of_words(self.remote);
-        let peer = mix(sum >> 32, sum);
-        [mix(peer, (self.protocol as u64) << 32 | self.ports as u64), peer].map(FlowKey::from_hash)
+        let peer_hash = mix(sum >> 32, sum);
+        let flow_hash = mix(peer_hash, (self.protocol as u64) << 32 | self.ports as u64);
+        let [flow, peer] = [flow_hash, peer_hash].map(FlowKey::from_hash);
+        Keys { flow, peer }
     }
 
     /// Returns the key under which the load balancer and outgoing filters find the flow. A CNI's program may translate the local port.
     #[inline(always)]
     fn claim_key(&self) -> FlowKey {
-        let [own, peer] = self.keys();
-        if enabled(Feature::RemoteEnds) { remote_end(peer, self.protocol, self.ports) } else { own }
+        let keys = self.keys();
+        if enabled(Feature::RemoteEnds) {
+            remote_end(keys.peer, self.protocol, self.ports)
+        } else {
+            keys.flow
+        }
     }
 }
 
-/// Returns the key of a flow's remote end. `peer` is the key of its remote address, and the low byte of `protocol` counts.
+/// Returns the key of a flow's remote end. `peer` is the key of its remote address, and only the low byte of `protocol` is used.
 /// `node-agent/datapath/src/flow_recorders/audit.rs` has a copy.
 #[inline(always)]
 fn remote_end(peer: FlowKey, protocol: u32, ports: u32) -> FlowKey {
-    FlowKey::from_hash(mix(peer.bits(), (protocol as u64) << 56 | ((ports >> 16) as u64) << 40))
+    let remote_port = (ports >> 16) as u64;
+    FlowKey::from_hash(mix(peer.bits(), (protocol as u64) << 56 | remote_port << 40))
 }
 
 /// Returns the table's time.

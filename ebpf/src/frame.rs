@@ -22,6 +22,9 @@ pub const LOOPBACK: u32 = 1;
 /// Covers every header offset: 22 bytes of Ethernet and tags, an IP header and eight extension headers.
 pub const OFFSET_MASK: usize = 0x7fff;
 
+/// Covers every offset of an IP header: 14 bytes of Ethernet and two VLAN tags. The mask shows the verifier that the offset is small.
+pub const NETWORK_MASK: usize = 0x1f;
+
 /// The verifier rejects misaligned stack accesses, and packed headers have no alignment of their own.
 #[repr(C, align(8))]
 struct Aligned<T>(T);
@@ -84,7 +87,8 @@ impl Frame {
         // SAFETY: the kernel provides a valid context.
         unsafe {
             let start = read_volatile(&raw const (*self.context).data) as usize;
-            (start as *mut u8, read_volatile(&raw const (*self.context).data_end) as usize as *mut u8)
+            let end = read_volatile(&raw const (*self.context).data_end) as usize;
+            (start as *mut u8, end as *mut u8)
         }
     }
 
@@ -119,12 +123,14 @@ impl Frame {
         if !matches!(self.access, Access::Either | Access::Helper) {
             return None;
         }
+
         let mut value = MaybeUninit::<Aligned<T>>::uninit();
         let is_loaded = self.load(offset as u32, value.as_mut_ptr().cast(), size_of::<T>() as u32);
         // SAFETY: the helper filled every byte of `T`, which is plain data.
         is_loaded.then(|| unsafe { value.assume_init_ref().0 })
     }
 
+    /// Returns a pointer to a header, if the frame's [`Access`] allows that and the header is in the first buffer.
     #[inline(always)]
     fn direct<T>(self, offset: usize) -> Option<*mut T> {
         match self.access {
@@ -142,7 +148,8 @@ impl Frame {
     #[inline(always)]
     pub fn header_from<T>(self, start: *mut u8, offset: usize) -> Option<*mut T> {
         // The compiler could otherwise split off a negative constant, which Linux 6.1 rejects.
-        let header = computed(start.wrapping_add(computed(offset as u64) as usize) as u64) as usize;
+        let offset = computed(offset as u64) as usize;
+        let header = computed(start.wrapping_add(offset) as u64) as usize;
         // SAFETY: the kernel provides a valid context.
         let end = unsafe { read_volatile(&raw const (*self.context).data_end) } as usize;
         (header + size_of::<T>() <= end).then_some(header as *mut T)
@@ -152,33 +159,35 @@ impl Frame {
     #[cfg(not(feature = "tc"))]
     #[inline(always)]
     pub fn write<T: Copy>(self, offset: usize, value: T) -> Option<()> {
-        if let Some(place) = self.direct::<T>(offset) {
-            // SAFETY: the place lies within the first buffer.
-            unsafe { place.write_unaligned(value) };
+        if let Some(destination) = self.direct::<T>(offset) {
+            // SAFETY: the destination lies within the first buffer.
+            unsafe { destination.write_unaligned(value) };
             return Some(());
         }
         if !matches!(self.access, Access::Either | Access::Helper) {
             return None;
         }
-        let mut place = MaybeUninit::<Aligned<T>>::uninit();
-        // SAFETY: the place is aligned and as large as `T`. Volatile, or the compiler joins fields into misaligned stores.
-        unsafe { place.as_mut_ptr().cast::<T>().write_volatile(value) };
-        self.store(offset as u32, place.as_ptr().cast(), size_of::<T>() as u32).then_some(())
+
+        let mut destination = MaybeUninit::<Aligned<T>>::uninit();
+        // SAFETY: the destination is aligned and as large as `T`. Volatile, or the compiler joins fields into misaligned stores.
+        unsafe { destination.as_mut_ptr().cast::<T>().write_volatile(value) };
+        let is_stored = self.store(offset as u32, destination.as_ptr().cast(), size_of::<T>() as u32);
+        if is_stored { Some(()) } else { None }
     }
 
     /// Like [`Frame::write`]. The words go to the frame one by one, and not through the stack.
     #[cfg(not(feature = "tc"))]
     #[inline(always)]
     pub fn write_words<T: Copy, const WORDS: usize>(self, offset: usize, words: [T; WORDS]) -> Option<()> {
-        let Some(place) = self.direct::<[T; WORDS]>(offset) else { return self.write(offset, words) };
+        let Some(destination) = self.direct::<[T; WORDS]>(offset) else { return self.write(offset, words) };
         for (position, word) in words.into_iter().enumerate() {
-            // SAFETY: the place lies within the first buffer.
-            unsafe { place.cast::<T>().add(position).write_unaligned(word) };
+            // SAFETY: the destination lies within the first buffer.
+            unsafe { destination.cast::<T>().add(position).write_unaligned(word) };
         }
         Some(())
     }
 
-    /// Turns the frame around for a reply.
+    /// Swaps the two MAC addresses for a reply. Each consists of three 16-bit words.
     #[cfg(not(feature = "tc"))]
     #[inline(always)]
     pub fn swap_macs(self) -> Option<()> {

@@ -3,12 +3,12 @@
 use crate::constants::multiplier;
 
 /// The first multiplier of MurmurHash3's 64-bit finaliser (Appleby, public domain).
-const FIRST: u64 = 0xff51_afd7_ed55_8ccd;
+const MURMUR_MULTIPLIER: u64 = 0xff51_afd7_ed55_8ccd;
 
 /// Mixes a word into the hash. Each input bit changes about half of the upper 32 bits.
 #[inline(always)]
 pub fn mix(hash: u64, word: u64) -> u64 {
-    let mixed = (hash ^ word).wrapping_mul(FIRST);
+    let mixed = (hash ^ word).wrapping_mul(MURMUR_MULTIPLIER);
     mixed ^ mixed >> 32
 }
 

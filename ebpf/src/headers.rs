@@ -4,52 +4,82 @@ use sluice_abi::shape::{Field, Fragment, Shape, Transport, protocol::FRAGMENT};
 
 use crate::barrier::computed;
 use crate::frame::{Access, Context, Frame, LOOPBACK, interface};
-use crate::packet::{FIELD_ABSENT, FIELD_LATER, Packet, ether_type, mapped};
+use crate::packet::{FIELD_ABSENT, FIELD_LATER, Packet, ether_type, header_length, mapped};
 
 /// The offset of the IP header in the results of [`Headers::packet`] and [`Headers::frame`], even behind a VLAN tag.
 pub const NETWORK: usize = 14;
 /// The EtherTypes of 802.1Q and 802.1ad.
 const TAGS: [u32; 2] = [0x8100, 0x88a8];
 const TAG_LENGTH: usize = 4;
+/// Offsets from the transport header.
+const TCP_DATA_OFFSET: i16 = 12;
 const TCP_FLAGS: i16 = 13;
+const UDP_LENGTH: i16 = 4;
+/// The offset of the next header in an IPv6 header.
+const IPV6_NEXT_HEADER: i16 = 6;
+/// The first byte of an IPv4 header without options.
+const PLAIN_IPV4: u8 = 0x45;
 
-/// Only the address of the IP header is a variable.
+/// The layout of the 16 bits that hold a fragment's offset and flags.
+struct FragmentField {
+    /// The position of the field, counted from the IP header.
+    offset: i16,
+    more_fragments: u16,
+    /// The bits of a fragment offset of 16 bytes or more.
+    later: u16,
+    /// The bits that do not make a packet a fragment.
+    ignored: u16,
+}
+
+impl FragmentField {
+    const IPV4: FragmentField =
+        FragmentField { offset: 6, more_fragments: 0x2000, later: 0x1ffe, ignored: 0xc000 };
+    const IPV6: FragmentField = FragmentField { offset: 42, more_fragments: 1, later: 0xfff0, ignored: 6 };
+}
+
+/// The headers of a packet in the frame's first buffer. The shape is always a constant, so only the address is a variable.
 #[derive(Clone, Copy)]
 pub struct Headers {
     pub network: *mut u8,
     pub shape: Shape,
 }
 
-/// Calls `then` with the packet's headers. Without `ALL`, it accepts only unfragmented TCP and UDP without a VLAN tag.
+/// Calls `handle` with the packet's headers. Without `ALL_SHAPES`, it accepts only unfragmented TCP and UDP without a VLAN tag.
 #[inline(always)]
-pub fn find<const ALL: bool, T>(
+pub fn find<const ALL_SHAPES: bool, T>(
     context: *mut Context,
-    mut then: impl FnMut(Headers) -> Option<T>,
+    mut handle: impl FnMut(Headers) -> Option<T>,
 ) -> Option<T> {
     let (start, end) = Frame::new(context).bounds();
     let mut network = start.wrapping_add(NETWORK);
-    let ether_type = |network: *mut u8| {
+    let read_ether_type = |network: *mut u8| {
         let headers = Headers { network, shape: Shape::numbered(0) };
-        headers.has_bytes(20, end).then(|| u16::from_be(headers.read(-2)) as u32)
+        if !headers.has_bytes(header_length::IPV4 as i16, end) {
+            return None;
+        }
+        Some(u16::from_be(headers.read(-2)) as u32)
     };
-    let mut found = ether_type(network)?;
-    if ALL && found != ether_type::IPV4 && (found == TAGS[0] || found == TAGS[1]) {
+    let mut network_type = read_ether_type(network)?;
+    if ALL_SHAPES && network_type != ether_type::IPV4 && (network_type == TAGS[0] || network_type == TAGS[1])
+    {
         core::intrinsics::cold_path();
         network = computed(network.wrapping_add(TAG_LENGTH) as u64) as *mut u8;
-        found = ether_type(network)?;
+        network_type = read_ether_type(network)?;
     }
+
     macro_rules! first_of {
         ($($number:literal)*) => {{
             $(let headers = Headers { network, shape: const { Shape::numbered($number) } };
-            if (ALL || headers.shape.is_ordinary()) && headers.has_shape(end)? {
-                return if headers.has_sound_lengths(end) { then(headers) } else { None };
+            if (ALL_SHAPES || headers.shape.is_ordinary()) && headers.has_shape(end)? {
+                return if headers.has_sound_lengths(end) { handle(headers) } else { None };
             })*
             None
         }};
     }
-    // SAFETY: `ether_type` has checked the length.
-    match (found, unsafe { network.read() }) {
-        (ether_type::IPV4, 0x45) => first_of!(0 1 2 3 4 5 6),
+
+    // SAFETY: `read_ether_type` has checked the length.
+    match (network_type, unsafe { network.read() }) {
+        (ether_type::IPV4, PLAIN_IPV4) => first_of!(0 1 2 3 4 5 6),
         (ether_type::IPV6, 0x60..0x70) => first_of!(7 8 9 10 11 12 13),
         _ => None,
     }
@@ -61,46 +91,56 @@ impl Headers {
     fn has_shape(self, end: *mut u8) -> Option<bool> {
         let shape = self.shape;
         if shape.has_fragment_header() {
-            if self.read::<u8>(6) != FRAGMENT {
+            if self.read::<u8>(IPV6_NEXT_HEADER) != FRAGMENT {
                 return Some(false);
             }
-            self.has_bytes(shape.transport(), end).then_some(())?;
+            if !self.has_bytes(shape.transport(), end) {
+                return None;
+            }
         }
-        // The offset of the fragment field, its flag More Fragments, and the bits of an offset of 16 bytes or more.
-        let (at, more, later, unused) =
-            if shape.is_v6 { (42, 1u16, 0xfff0u16, 6u16) } else { (6, 0x2000, 0x1ffe, 0xc000) };
-        let fragment = |mask: u16| self.read::<u16>(at) & mask.to_be();
+
         let has_protocol =
             shape.only_protocol().is_none_or(|only| self.read::<u8>(shape.protocol().offset) == only);
-        Some(
-            has_protocol
-                && match shape.fragment {
-                    Fragment::Whole => shape.is_v6 || fragment(!unused) == 0,
-                    Fragment::First => fragment(!unused) == more.to_be(),
-                    Fragment::Later => fragment(later) != 0,
-                },
-        )
+        Some(has_protocol && self.has_fragment_kind())
+    }
+
+    /// Whether the packet is whole, a first fragment or a later one, as its shape says.
+    #[inline(always)]
+    fn has_fragment_kind(self) -> bool {
+        let field = if self.shape.is_v6 { FragmentField::IPV6 } else { FragmentField::IPV4 };
+        let masked = |mask: u16| self.read::<u16>(field.offset) & mask.to_be();
+        match self.shape.fragment {
+            Fragment::Whole => self.shape.is_v6 || masked(!field.ignored) == 0,
+            Fragment::First => masked(!field.ignored) == field.more_fragments.to_be(),
+            Fragment::Later => masked(field.later) != 0,
+        }
     }
 
     /// Whether the transport header fits the IP packet, and the IP packet fits the frame's first buffer.
     #[inline(always)]
     fn has_sound_lengths(self, end: *mut u8) -> bool {
-        let (shape, size) = (self.shape, self.size() as u64);
+        let shape = self.shape;
+        let size = self.size() as u64;
         if !self.has_bytes(shape.headers(), end) || size > end as u64 - self.network as u64 {
             return false;
         }
+
         let transport_end = match shape.transport {
             Transport::Tcp => {
-                shape.transport() as u64 + (self.read::<u8>(shape.transport() + 12) as u64 >> 4) * 4
+                let header_words = self.read::<u8>(shape.transport() + TCP_DATA_OFFSET) as u64 >> 4;
+                shape.transport() as u64 + header_words * 4
             }
             _ if shape.is_ordinary() => {
-                shape.transport() as u64 + u16::from_be(self.read(shape.transport() + 4)) as u64
+                let udp_length = u16::from_be(self.read(shape.transport() + UDP_LENGTH)) as u64;
+                shape.transport() as u64 + udp_length
             }
             _ => size,
         };
         transport_end >= shape.headers() as u64 && transport_end <= size
     }
 
+    /// Whether the buffer has this many bytes from the IP header on.
+    ///
     /// The barrier keeps the compiler from inverting the comparison, which would give the verifier one byte less.
     #[inline(always)]
     pub fn has_bytes(self, bytes: i16, end: *mut u8) -> bool {
@@ -145,11 +185,13 @@ impl Headers {
     /// less stack than a kept result.
     #[inline(always)]
     pub fn packet(self) -> Packet {
-        let (this, shape) =
-            (Headers { network: computed(self.network as u64) as *mut u8, ..self }, self.shape);
-        let ((family, fragment), missing) =
-            (shape.kind(), if shape.is_later() { FIELD_LATER } else { FIELD_ABSENT });
-        let (byte, network) = (|offset| this.read::<u8>(offset) as u32, NETWORK as u32);
+        // The barrier keeps the compiler from reusing the reads of an earlier call, which would have to stay on the stack.
+        let this = Headers { network: computed(self.network as u64) as *mut u8, ..self };
+        let shape = self.shape;
+        let (family, fragment) = shape.kind();
+        let missing = if shape.is_later() { FIELD_LATER } else { FIELD_ABSENT };
+        let network = NETWORK as u32;
+        let byte = |offset| this.read::<u8>(offset) as u32;
         let port = |field: Field| {
             if shape.has_ports() { u16::from_be(this.read(field.offset)) as u32 } else { missing }
         };
@@ -177,7 +219,8 @@ impl Headers {
     /// Returns the packet for the pipeline. It fits the first buffer, so that buffer is the whole frame.
     #[inline(always)]
     pub fn whole_packet(self, context: *mut Context) -> Packet {
-        let (length, ingress) = (Frame::new(context).first_length(), interface(context));
+        let length = Frame::new(context).first_length();
+        let ingress = interface(context);
         Packet { length, ingress, staged: (ingress == LOOPBACK) as u32, ..self.packet() }
     }
 

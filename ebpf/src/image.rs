@@ -25,8 +25,10 @@ impl Image {
             return None;
         }
         let image = Image::current()?;
-        let bit = ImageHeader::filter_bit((fields.packet().destination[1] as u32).swap_bytes());
-        let word = image.header().vip_filter[opaque(bit as u64 / 64) as usize % 32];
+        let address_end = (fields.packet().destination[1] as u32).swap_bytes();
+        let bit = ImageHeader::filter_bit(address_end);
+        let filter = &image.header().vip_filter;
+        let word = filter[opaque(bit as u64 / 64) as usize % filter.len()];
         (word >> (bit % 64) & 1 != 0).then_some(image)
     }
 
@@ -57,21 +59,27 @@ impl Image {
         self.find(&self.header().vips, address).filter(|entry| entry.roles != 0)
     }
 
-    /// A binary search that the verifier walks once: no step branches on the packet, and the offset is unknown from the start.
+    /// Returns the VIP's service for a protocol and a port.
+    ///
+    /// The verifier walks this binary search once: no step branches on the packet, and the offset is unknown from the start.
     #[inline(always)]
     pub fn service(self, vip: &AddressEntry, protocol: u32, port: u32) -> Option<&'static Service> {
-        let (wanted, mut offset) = (protocol << 16 | port, vip.services);
+        let wanted = protocol << 16 | port;
+        let mut offset = vip.services;
         if vip.service_count > 1 {
             for bit in (0..MAX_SERVICES.ilog2()).rev() {
                 if vip.service_count >> bit > 1 {
                     let first = self.at::<Service>(offset, 1 << bit).first;
-                    let is_behind = (opaque((wanted as u64).wrapping_sub(first as u64)) >> 63) as u32 ^ 1;
-                    offset = offset.wrapping_add((is_behind << bit) * size_of::<Service>() as u32);
+                    let is_at_or_above =
+                        (opaque((wanted as u64).wrapping_sub(first as u64)) >> 63) as u32 ^ 1;
+                    offset = offset.wrapping_add((is_at_or_above << bit) * size_of::<Service>() as u32);
                 }
             }
         }
-        Some(self.at::<Service>(offset, 0))
-            .filter(|service| wanted.wrapping_sub(service.first) <= service.span as u32)
+
+        let service = self.at::<Service>(offset, 0);
+        let is_in_range = wanted.wrapping_sub(service.first) <= service.span as u32;
+        if is_in_range { Some(service) } else { None }
     }
 
     #[inline(always)]
@@ -79,6 +87,7 @@ impl Image {
         *self.at(service.ring, (hash >> 32) as u32 & service.mask)
     }
 
+    /// Returns four 16-bit target numbers of an unsettled slot. See [`Service::previous`].
     #[inline(always)]
     pub fn previous(self, service: &Service, position: u32) -> u64 {
         *self.at(service.previous, position)
@@ -98,20 +107,22 @@ impl Image {
     #[inline(always)]
     fn find(self, table: &AddressTable, address: [u64; 2]) -> Option<&'static AddressEntry> {
         let [first, second] = table.positions(address);
-        let holds = |entry: &AddressEntry| entry.address[1] == address[1] && entry.address[0] == address[0];
+        let has_address =
+            |entry: &AddressEntry| entry.address[1] == address[1] && entry.address[0] == address[0];
         let entry = self.at::<AddressEntry>(table.offset, first);
-        if holds(entry) {
+        if has_address(entry) {
             return Some(entry);
         }
-        Some(self.at::<AddressEntry>(table.offset, second)).filter(|entry| holds(entry))
+        let entry = self.at::<AddressEntry>(table.offset, second);
+        if has_address(entry) { Some(entry) } else { None }
     }
 
     /// Returns an element of the array at `offset`. The mask proves to the verifier that it is inside the image.
     #[inline(always)]
     fn at<T>(self, offset: u32, index: u32) -> &'static T {
         const { assert!(size_of::<T>() <= IMAGE_SLACK as usize) };
-        let place = opaque((offset as u64 + index as u64 * size_of::<T>() as u64) & image_mask());
+        let byte_offset = opaque((offset as u64 + index as u64 * size_of::<T>() as u64) & image_mask());
         // SAFETY: the loader sizes the value for the mask plus the slack, and the value is immutable.
-        unsafe { &*self.0.add(place as usize).cast() }
+        unsafe { &*self.0.add(byte_offset as usize).cast() }
     }
 }

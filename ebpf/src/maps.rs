@@ -179,7 +179,7 @@ pub static IMAGE: ArrayOfMaps<ImageMap, 1> = ArrayOfMaps::new();
 /// Fingerprints of the connections in unsettled ring slots.
 #[btf_map]
 pub static CONNECTIONS: LruHashMap<u64, u8, { MAX_CONNECTIONS as usize }> = LruHashMap::new();
-/// The same while a connection opens or closes. A SYN flood fills only these.
+/// The fingerprints of connections that are opening or closing. A SYN flood fills only these.
 #[btf_map]
 pub static HANDSHAKES: Array<handshake::Group, { handshake::GROUPS as usize }> = Array::new();
 /// The segments that must not cause a reset, by acknowledgment number.
@@ -200,7 +200,5 @@ pub static PROBES: HashMap<ProbeKey, u8, { MAX_PROBES as usize }, BPF_F_NO_PREAL
 /// The largest MSS of each VIP. Only the program `sluice_clamp` has this map.
 #[cfg(not(feature = "tc"))]
 #[btf_map]
-pub static VIP_MSS: HashMap<[u64; 2], u32, { sluice_abi::MAX_SLOTS as usize }, NO_PREALLOCATION> =
+pub static VIP_MSS: HashMap<[u64; 2], u32, { sluice_abi::MAX_SLOTS as usize }, BPF_F_NO_PREALLOC> =
     HashMap::new();
-#[cfg(not(feature = "tc"))]
-const NO_PREALLOCATION: usize = 1;

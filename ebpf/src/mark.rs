@@ -17,22 +17,21 @@ const CONTINUE: i32 = -1;
 
 /// Stores the mark of a passed packet. The caller must not access the frame afterwards.
 #[inline(always)]
-pub fn leave(context: *mut xdp_md, packet: &Packet) {
+pub fn store(context: *mut xdp_md, packet: &Packet) {
     // A test run reports the mark in its trace. Metadata would become part of the returned frame.
     if packet.mark_mask == 0 || packet.staged != 0 {
         return;
     }
     // SAFETY: the kernel provides a valid context, and the packet pointers are reloaded after the call.
-    let (start, end) = unsafe {
-        if bpf_xdp_adjust_meta(context, -(size_of::<MarkMetadata>() as i32)) != 0 {
-            count_unmarked(packet);
-            return;
-        }
-        (
-            read_volatile(&raw const (*context).data_meta) as usize,
-            read_volatile(&raw const (*context).data) as usize,
-        )
-    };
+    if unsafe { bpf_xdp_adjust_meta(context, -(size_of::<MarkMetadata>() as i32)) } != 0 {
+        count_unmarked(packet);
+        return;
+    }
+
+    // SAFETY: the kernel provides a valid context.
+    let start = unsafe { read_volatile(&raw const (*context).data_meta) } as usize;
+    // SAFETY: as above.
+    let end = unsafe { read_volatile(&raw const (*context).data) } as usize;
     if start + size_of::<MarkMetadata>() > end {
         return;
     }
@@ -47,12 +46,9 @@ pub fn sluice_mark(context: TcContext) -> i32 {
     let buffer = context.skb.skb;
     link_header::restore(buffer);
     // SAFETY: the kernel provides a valid context.
-    let (start, end) = unsafe {
-        (
-            read_volatile(&raw const (*buffer).data_meta) as usize,
-            read_volatile(&raw const (*buffer).data) as usize,
-        )
-    };
+    let start = unsafe { read_volatile(&raw const (*buffer).data_meta) } as usize;
+    // SAFETY: as above.
+    let end = unsafe { read_volatile(&raw const (*buffer).data) } as usize;
     if start + size_of::<MarkMetadata>() > end {
         return CONTINUE;
     }

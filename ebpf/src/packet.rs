@@ -5,7 +5,7 @@ use core::mem::{MaybeUninit, offset_of};
 use sluice_abi::{ABSENT, Address, LATER, handover, kind};
 
 use crate::barrier::opaque;
-use crate::frame::{self, Context};
+use crate::frame::{self, Context, LOOPBACK, NETWORK_MASK};
 
 /// Set in a field that has no value; the low bits are then the offset of its special row.
 pub const SPECIAL: u32 = 1 << 31;
@@ -87,6 +87,23 @@ pub mod ether_type {
     pub const LONG: u32 = 0x8870;
 }
 
+/// The lengths of headers without options, in bytes.
+pub mod header_length {
+    pub const IPV4: u32 = 20;
+    pub const IPV6: u32 = 40;
+}
+
+/// Values of [`Packet::icmp_type`].
+pub mod icmp_type {
+    /// Distinguishes the types of ICMPv6 from those of ICMP.
+    const V6: u32 = 0x100;
+
+    pub const ECHO_REPLY: u32 = 0;
+    pub const ECHO_REQUEST: u32 = 8;
+    pub const ECHO_REQUEST_V6: u32 = V6 | 128;
+    pub const ECHO_REPLY_V6: u32 = V6 | 129;
+}
+
 /// IANA, Assigned Internet Protocol Numbers.
 pub mod protocol {
     pub const ICMP: u32 = 1;
@@ -103,6 +120,8 @@ pub mod protocol {
     pub const UDP_LITE: u32 = 136;
 }
 
+/// The fields of a parsed packet, and the notes that the stages leave for each other.
+///
 /// The struct has no padding, because older kernels refuse to pass uninitialised bytes to a function.
 #[repr(C)]
 #[derive(Clone, Copy)]
@@ -158,7 +177,7 @@ pub struct Packet {
 }
 
 impl Packet {
-    /// The first rule that matches wins.
+    /// Sets [`Packet::chosen`], unless an earlier rule has set it.
     #[inline(always)]
     pub fn choose(&mut self, chosen: u32) {
         if self.chosen == 0 {
@@ -166,10 +185,10 @@ impl Packet {
         }
     }
 
-    /// Sets the fields that the parser leaves alone. Call it before [`Packet::unread`] or [`Packet::set`].
+    /// Sets the fields that the parser leaves alone. Call it before [`Packet::reset`] or [`Packet::set`].
     #[inline(always)]
-    pub fn hand_over(place: &mut MaybeUninit<Packet>, handover: u32) {
-        let packet = place.as_mut_ptr();
+    pub fn hand_over(storage: &mut MaybeUninit<Packet>, handover: u32) {
+        let packet = storage.as_mut_ptr();
         // SAFETY: fields of the packet.
         unsafe {
             (&raw mut (*packet).chosen).write_volatile(0);
@@ -191,8 +210,8 @@ impl Packet {
 
     /// Clears the parser's fields. The stores are volatile, or the compiler would call `memset`.
     #[inline(always)]
-    pub fn unread(place: &mut MaybeUninit<Packet>, context: *mut Context) {
-        let packet = place.as_mut_ptr();
+    pub fn reset(storage: &mut MaybeUninit<Packet>, context: *mut Context) {
+        let packet = storage.as_mut_ptr();
         for word in 0..offset_of!(Packet, chosen) / size_of::<u64>() {
             // SAFETY: within the packet.
             unsafe { packet.cast::<u64>().add(word).write_volatile(0) };
@@ -205,15 +224,14 @@ impl Packet {
         packet.tcp_flags = FIELD_ABSENT;
         packet.icmp = FIELD_ABSENT;
         packet.ingress = frame::interface(context);
-        // Test runs use interface 1, the loopback, to which no program is ever attached.
-        packet.staged = (packet.ingress == 1) as u32;
+        packet.staged = (packet.ingress == LOOPBACK) as u32;
     }
 
     /// Stores each field with a volatile write. The compiler would otherwise merge them into misaligned stack
     /// stores, which the verifier rejects.
     #[inline(always)]
-    pub fn set(place: &mut MaybeUninit<Packet>, value: Packet) {
-        let packet = place.as_mut_ptr();
+    pub fn set(storage: &mut MaybeUninit<Packet>, value: Packet) {
+        let packet = storage.as_mut_ptr();
         macro_rules! set {
             ($($field:ident $([$half:literal])?),*) => {
                 // SAFETY: fields of the packet.
@@ -234,12 +252,36 @@ impl Packet {
         opaque(address) ^ address
     }
 
+    /// Whether the packet is a fragment other than the first.
     #[inline(always)]
     pub fn is_later(&self) -> bool {
         self.fragment >= kind::LATER
     }
 
-    /// Returns one of its addresses in the form of the maps' keys, unless it [poses as IPv4](poses_as_v4).
+    /// Returns [`Packet::network`] as an offset that the verifier knows to be small.
+    #[inline(always)]
+    pub fn network_offset(&self) -> usize {
+        self.network as usize & NETWORK_MASK
+    }
+
+    /// Whether the packet has an ICMP or ICMPv6 header.
+    #[inline(always)]
+    pub fn has_icmp_header(&self) -> bool {
+        self.icmp & SPECIAL == 0
+    }
+
+    /// Returns a value of [`icmp_type`]. Without an ICMP header, the result matches no type.
+    #[inline(always)]
+    pub fn icmp_type(&self) -> u32 {
+        self.icmp >> 8
+    }
+
+    #[inline(always)]
+    pub fn is_echo_request(&self) -> bool {
+        matches!(self.icmp_type(), icmp_type::ECHO_REQUEST | icmp_type::ECHO_REQUEST_V6)
+    }
+
+    /// Returns one of the packet's addresses in the form of the maps' keys, unless it [poses as IPv4](poses_as_v4).
     #[inline(always)]
     pub fn key(&self, halves: [u64; 2]) -> Option<Address> {
         (!self.poses_as_v4(halves)).then(|| address(halves))

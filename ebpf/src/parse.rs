@@ -26,14 +26,14 @@ pub extern "C" fn parse(context: *mut Context, packet: *mut Packet) -> u32 {
     let Some(packet) = (unsafe { packet.as_mut() }) else { return 0 };
     let frame = Frame::new(context);
     packet.length = frame.length();
-    if layers(frame, packet).is_err() {
+    if read_layers(frame, packet).is_err() {
         packet.malformed |= 1;
     }
     packet.malformed
 }
 
 #[inline(always)]
-fn layers(frame: Frame, packet: &mut Packet) -> Result<(), Broken> {
+fn read_layers(frame: Frame, packet: &mut Packet) -> Result<(), Broken> {
     ethernet::read(frame, packet)?;
     match packet.ether_type {
         ether_type::IPV4 => ipv4::read(frame, packet)?,
@@ -46,7 +46,7 @@ fn layers(frame: Frame, packet: &mut Packet) -> Result<(), Broken> {
 /// Reloads a field so that the verifier forgets its value. The verifier then checks the following code once,
 /// instead of once for each number of VLAN tags or options.
 #[inline(always)]
-fn forget(number: &u32) -> u32 {
+fn reload(number: &u32) -> u32 {
     // SAFETY: the pointer comes from a reference.
     unsafe { read_volatile(number) }
 }

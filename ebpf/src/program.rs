@@ -64,8 +64,8 @@ pub fn sluice_xdp(context: XdpContext) -> u32 {
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn pipeline(context: *mut Context, handover: u32) -> u32 {
-    let mut place = MaybeUninit::uninit();
-    Packet::hand_over(&mut place, handover);
+    let mut storage = MaybeUninit::uninit();
+    Packet::hand_over(&mut storage, handover);
     if enabled(Feature::Capture) {
         capture::begin_capture(context);
     }
@@ -73,11 +73,13 @@ pub extern "C" fn pipeline(context: *mut Context, handover: u32) -> u32 {
     if is_sampled {
         flows::begin_flow_sample(context);
     }
-    let packet = read(context, &mut place);
+
+    let packet = read(context, &mut storage);
     if is_sampled && enabled(Feature::Balancer) && packet.decapsulated != 0 {
         // The sample shows the packet that the rules see.
         flows::begin_flow_sample(context);
     }
+
     let outcome = evaluate(context, packet);
     if is_sampled {
         flows::finish_flow_sample(packet, outcome.origin());
@@ -89,7 +91,7 @@ pub extern "C" fn pipeline(context: *mut Context, handover: u32) -> u32 {
         capture::finish_capture(outcome.origin(), outcome.audited().into());
     }
     if enabled(Feature::Marks) && outcome.verdict == XDP_PASS {
-        mark::leave(context, packet);
+        mark::store(context, packet);
     }
     if outcome.verdict == XDP_DROP && drops::is_wanted() {
         drops::sample_drop(context, packet.length, outcome.origin(), drops::sender(packet));
@@ -100,6 +102,7 @@ pub extern "C" fn pipeline(context: *mut Context, handover: u32) -> u32 {
     if packet.staged != 0 {
         outcome.trace(packet);
     }
+
     // Samples and captures show a challenged SYN or a truncated query as dropped.
     if may_challenge() && packet.connection & GETS_CHALLENGE != 0 {
         return send_challenge(context, packet);
@@ -110,32 +113,35 @@ pub extern "C" fn pipeline(context: *mut Context, handover: u32) -> u32 {
     outcome.verdict
 }
 
+/// Parses the frame into `storage`, and counts it. The result is the inner packet if the frame came through a balancer's tunnel.
 #[inline(always)]
-pub fn read(context: *mut Context, place: &mut MaybeUninit<Packet>) -> &mut Packet {
+pub fn read(context: *mut Context, storage: &mut MaybeUninit<Packet>) -> &mut Packet {
     let is_common = !lacks_ethernet()
         && headers::find::<false, _>(
             context,
             #[inline(always)]
-            |headers| Some(Packet::set(place, headers.whole_packet(context))),
+            |headers| Some(Packet::set(storage, headers.whole_packet(context))),
         )
         .is_some();
     if !is_common {
-        Packet::unread(place, context);
-        parse(context, place.as_mut_ptr());
+        Packet::reset(storage, context);
+        parse(context, storage.as_mut_ptr());
     }
+
     #[cfg(not(feature = "tc"))]
     // SAFETY: the packet was just set.
-    if enabled(Feature::Balancer) && may_be_tunnel(unsafe { place.assume_init_ref() }) {
-        let decapsulated = decapsulate(context, place.as_ptr());
+    if enabled(Feature::Balancer) && may_be_tunnel(unsafe { storage.assume_init_ref() }) {
+        let decapsulated = decapsulate(context, storage.as_ptr());
         if decapsulated != 0 {
-            Packet::unread(place, context);
+            Packet::reset(storage, context);
             // SAFETY: as above.
-            unsafe { place.assume_init_mut() }.decapsulated = decapsulated;
-            parse(context, place.as_mut_ptr());
+            unsafe { storage.assume_init_mut() }.decapsulated = decapsulated;
+            parse(context, storage.as_mut_ptr());
         }
     }
+
     // SAFETY: as above.
-    let packet = unsafe { place.assume_init_mut() };
+    let packet = unsafe { storage.assume_init_mut() };
     count_stat(packet, if enabled(Feature::Sampling) { Stat::SamplePool } else { Stat::Packets });
     if packet.malformed != 0 {
         count_stat(packet, Stat::Malformed);
@@ -143,6 +149,7 @@ pub fn read(context: *mut Context, place: &mut MaybeUninit<Packet>) -> &mut Pack
     packet
 }
 
+/// Runs the stages that decide a parsed packet.
 #[inline(always)]
 pub fn evaluate(context: *mut Context, packet: &mut Packet) -> Outcome {
     if packet.malformed & EVASIVE != 0 {
@@ -155,6 +162,7 @@ pub fn evaluate(context: *mut Context, packet: &mut Packet) -> Outcome {
             return Outcome::of(verdict, Stage::Balancer);
         }
     }
+
     #[cfg(not(feature = "tc"))]
     if reads_flows() && packet.icmp & SPECIAL == 0 {
         note_quoted_flow(context, packet);
@@ -167,47 +175,18 @@ pub fn evaluate(context: *mut Context, packet: &mut Packet) -> Outcome {
     if may_challenge() && may_complete_handshake(context, packet) {
         accept_handshake(context, packet);
     }
+
     if enabled(Feature::Failsafe) && !packet.is_filtered() && may_be_failsafe(packet) {
         note_connection(context, packet);
         if failsafe(context, packet) != 0 {
             return pass_failsafe(context, packet);
         }
     }
+
     let mut outcome = Outcome::of(XDP_PASS, Stage::None);
     if enabled(Feature::Entries) && !packet.is_filtered() {
-        if enabled(Feature::Sets) {
-            look_up_sets(packet);
-        }
-        if enabled(Feature::Established) {
-            note_reply(context, packet);
-            look_up_connection(context, packet);
-        }
-        #[cfg(not(feature = "tc"))]
-        if (sparing_entries() != 0 || enabled(Feature::Connections) || enabled(Feature::Bans))
-            && Image::with_vip_like(&*packet).is_some()
-        {
-            note_forwarding(context, packet);
-        }
-        #[cfg(not(feature = "tc"))]
-        if enabled(Feature::Connections) {
-            note_unknown_flow(packet);
-        }
-        #[cfg(not(feature = "tc"))]
-        if enabled(Feature::Bans) {
-            classify::ban::note_bannable(packet);
-        }
-        if uses_any(features::DETAILS) && !enabled(Feature::Straight) {
-            look_up(context, packet);
-        }
-        let decision = if enabled(Feature::Straight) {
-            classify_among_few(packet)
-        } else if enabled(Feature::Large) {
-            classify_among_many(context, packet)
-        } else if classify::has_few_words() {
-            classify_by_words(packet)
-        } else {
-            classify(context, packet)
-        };
+        prepare_for_filters(context, packet);
+        let decision = run_classifier(context, packet);
         let decision = classify::pass_exempt(packet, decision);
         outcome = outcome.by_filters(decision);
         if enabled(Feature::Continuing) && drops::is_wanted() && outcome.audited() != u16::MAX {
@@ -218,6 +197,7 @@ pub fn evaluate(context: *mut Context, packet: &mut Packet) -> Outcome {
             outcome.verdict = XDP_DROP;
             return outcome;
         }
+
         #[cfg(not(feature = "tc"))]
         if enabled(Feature::Challenge) && packet.chosen != 0 && challenge(context, packet) != 0 {
             return outcome.by_entry(packet.chosen as u16 - 1, XDP_DROP);
@@ -241,6 +221,7 @@ pub fn evaluate(context: *mut Context, packet: &mut Packet) -> Outcome {
     {
         return dropped;
     }
+
     #[cfg(not(feature = "tc"))]
     if Image::with_vip_like(&*packet).is_some() {
         let choice = Choice(balance(context, packet));
@@ -251,6 +232,51 @@ pub fn evaluate(context: *mut Context, packet: &mut Packet) -> Outcome {
     outcome
 }
 
+/// Looks up the facts that the plan's rules match on, and notes them in the packet.
+#[inline(always)]
+fn prepare_for_filters(context: *mut Context, packet: &mut Packet) {
+    if enabled(Feature::Sets) {
+        look_up_sets(packet);
+    }
+    if enabled(Feature::Established) {
+        note_reply(context, packet);
+        look_up_connection(context, packet);
+    }
+    #[cfg(not(feature = "tc"))]
+    if (sparing_entries() != 0 || enabled(Feature::Connections) || enabled(Feature::Bans))
+        && Image::with_vip_like(&*packet).is_some()
+    {
+        note_forwarding(context, packet);
+    }
+    #[cfg(not(feature = "tc"))]
+    if enabled(Feature::Connections) {
+        note_unknown_flow(packet);
+    }
+    #[cfg(not(feature = "tc"))]
+    if enabled(Feature::Bans) {
+        classify::ban::note_bannable(packet);
+    }
+    if uses_any(features::DETAILS) && !enabled(Feature::Straight) {
+        look_up(context, packet);
+    }
+}
+
+/// Returns the decision of the classifier that suits the plan's size.
+#[inline(always)]
+fn run_classifier(context: *mut Context, packet: &mut Packet) -> u64 {
+    if enabled(Feature::Straight) {
+        classify_among_few(packet)
+    } else if enabled(Feature::Large) {
+        classify_among_many(context, packet)
+    } else if classify::has_few_words() {
+        classify_by_words(packet)
+    } else {
+        classify(context, packet)
+    }
+}
+
+/// Passes a packet for the failsafe, unless an armed rule drops it.
+///
 /// The armed rules admit clients that retry, so they also apply at the ports that the failsafe opens to all sources. Capacities do not.
 #[inline(always)]
 #[cfg_attr(feature = "tc", allow(unused_variables, reason = "only XDP programs have armed rules"))]

@@ -8,13 +8,15 @@ pub fn get(index: u32) -> u64 {
     PROOFS.get_ptr(index).map_or(0, |word| unsafe { word.read_volatile() })
 }
 
-/// Skips an unchanged word, so that CPUs can share its cache line.
+/// Writes a word. It skips an unchanged word, so that CPUs can share its cache line.
 #[inline(always)]
 pub fn set(index: u32, value: u64) {
+    let Some(word) = PROOFS.get_ptr_mut(index) else { return };
     // SAFETY: an aligned word of the map.
-    if let Some(word) = PROOFS.get_ptr_mut(index).filter(|word| unsafe { word.read_volatile() } != value) {
-        // SAFETY: as above.
-        unsafe { word.write_volatile(value) };
+    unsafe {
+        if word.read_volatile() != value {
+            word.write_volatile(value);
+        }
     }
 }
 
@@ -22,17 +24,18 @@ pub fn set(index: u32, value: u64) {
 #[inline(always)]
 pub fn element<T>(first: u32, number: u32) -> Option<*mut T> {
     let per_word = (size_of::<u64>() / size_of::<T>()) as u32;
-    Some(
-        PROOFS.get_ptr_mut(first + number / per_word)?.cast::<T>().wrapping_add((number % per_word) as usize),
-    )
+    let word = PROOFS.get_ptr_mut(first + number / per_word)?;
+    Some(word.cast::<T>().wrapping_add((number % per_word) as usize))
 }
 
 /// Like [`set`], for an [`element`].
 #[inline(always)]
 pub fn set_byte(first: u32, number: u32, value: u8) {
+    let Some(byte) = element::<u8>(first, number) else { return };
     // SAFETY: a byte of the map.
-    if let Some(byte) = element::<u8>(first, number).filter(|byte| unsafe { byte.read_volatile() } != value) {
-        // SAFETY: as above.
-        unsafe { byte.write_volatile(value) };
+    unsafe {
+        if byte.read_volatile() != value {
+            byte.write_volatile(value);
+        }
     }
 }

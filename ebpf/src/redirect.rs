@@ -26,6 +26,7 @@ pub extern "C" fn redirect(context: *mut xdp_md, packet: *const Packet, entry: u
         return XDP_PASS;
     }
     let Some(settings) = REDIRECTS.get(entry.setting as u32) else { return XDP_PASS };
+
     // Test runs assume that the target exists.
     let (verdict, counted) = if packet.staged != 0 || send(context, packet, settings) {
         (XDP_REDIRECT, Counted::REDIRECT)
@@ -55,9 +56,10 @@ fn send(context: *mut xdp_md, packet: &Packet, settings: &Redirect) -> bool {
         // SAFETY: a helper that takes only numbers.
         return unsafe { bpf_redirect(index, 0) } as u32 == XDP_REDIRECT;
     }
+
     let is_open = SOCKETS.redirect(index, 0).is_ok();
     if !is_open {
-        // The kernel removed the socket when it closed. The agent cannot read that map, so it learns of it from this one.
+        // The kernel removed the socket when it closed. The agent cannot read `SOCKETS`, so it learns of that from `TARGETS`.
         _ = TARGETS.remove(&key);
     }
     is_open

@@ -19,6 +19,10 @@ use queue::FastAttempt;
 pub use service::{Service, fold};
 use slot::Slot;
 
+/// Values for the last argument of [`judge_attempt`].
+const ALREADY_DROPPED: u32 = 0;
+const MAY_PASS: u32 = 1;
+
 /// A packet of an unknown sender. The high half of its hash selects the places in both tables, and the low half is the tag.
 #[derive(Clone, Copy)]
 pub struct Attempt {
@@ -45,8 +49,9 @@ pub extern "C" fn drops_attempt(hash: u64, service: u32) -> u32 {
 #[inline(never)]
 pub extern "C" fn previous_attempt(hash: u64, service: u32) -> u64 {
     let attempt = Attempt { hash, service: Service(service) };
-    let found = tests_retries().then(|| Slot::of_sender(hash).or_else(|| Log::of(attempt)?.find(now())));
-    found.flatten().unwrap_or(Retry::none(hash as u32)).0
+    let previous =
+        if tests_retries() { Slot::of_sender(hash).or_else(|| Log::of(attempt)?.find(now())) } else { None };
+    previous.unwrap_or(Retry::none(hash as u32)).0
 }
 
 /// Remembers an attempt that follows `previous`. Returns 1 if it `may_pass` and has been charged to a budget.
@@ -87,10 +92,12 @@ pub extern "C" fn record_attempt(hash: u64, service: u32, next: u64) -> u32 {
 }
 
 impl Attempt {
-    /// Makes all flows of a UDP sender one, because a resolver repeats its query from another port.
+    /// Treats all flows of a UDP sender as one flow, because a resolver repeats its query from another port.
     #[inline(always)]
     pub fn at_any_port(self) -> Attempt {
-        Attempt { hash: self.hash & !0xffff | 0x5353, ..self }
+        // The low 16 bits identify the flow.
+        const ANY_FLOW: u64 = 0x5353;
+        Attempt { hash: self.hash & !0xffff | ANY_FLOW, ..self }
     }
 
     /// Applies the retry test.
@@ -100,16 +107,19 @@ impl Attempt {
         if drops_attempt(hash, service) != 0 {
             return false;
         }
-        judge_attempt(hash, service, previous_attempt(hash, service), 1) != 0
+        let previous = previous_attempt(hash, service);
+        judge_attempt(hash, service, previous, MAY_PASS) != 0
     }
 
     /// Remembers an attempt that has been dropped already.
     #[inline(always)]
     fn deny(self) {
         let Attempt { hash, service: Service(service) } = self;
-        judge_attempt(hash, service, previous_attempt(hash, service), 0);
+        let previous = previous_attempt(hash, service);
+        judge_attempt(hash, service, previous, ALREADY_DROPPED);
     }
 
+    /// Charges the budget that the attempt's step asks for. Returns false if that budget is empty, or if the step drops the packet.
     #[inline(always)]
     fn takes_budget(self, previous: Retry) -> bool {
         let step = computed(self.step(previous) as u64);
@@ -158,18 +168,20 @@ impl Attempt {
     fn is_early(self, log: Log) -> Option<bool> {
         let is_logged = log.has_sender();
         // A datagram's sender is only an address, so random sources repeat often. A client's third attempt must outlast the log.
-        if (self.service.is_udp() || is_logged || (self.service.is_challenged() && recent::has(self.hash)))
-            && let Some(previous) = Slot::of_sender(self.hash)
-        {
+        let may_have_slot =
+            self.service.is_udp() || is_logged || (self.service.is_challenged() && recent::has(self.hash));
+        if may_have_slot && let Some(previous) = Slot::of_sender(self.hash) {
             return Some(self.step(previous) == RetryStep::Wait);
         }
-        is_logged.then_some(false)
+        if is_logged { Some(false) } else { None }
     }
 
     /// Begins the reads of [`Attempt::is_dropped_at_once`], so that their cache misses overlap.
     #[inline(always)]
     pub fn prefetch(self) {
-        Log::of(self).into_iter().for_each(Log::prefetch);
+        if let Some(log) = Log::of(self) {
+            log.prefetch();
+        }
         if self.service.is_udp() {
             Slot::prefetch(self.hash);
         } else if self.service.is_challenged() {
@@ -186,7 +198,8 @@ impl Attempt {
     /// Returns the packet's [`sluice_abi::flow_rank`], and remembers the attempt.
     #[inline(always)]
     pub fn rank(self) -> u32 {
-        let (rank, next) = Retry(previous_attempt(self.hash, self.service.0)).rank(self.hash as u32, now());
+        let previous = Retry(previous_attempt(self.hash, self.service.0));
+        let (rank, next) = previous.rank(self.hash as u32, now());
         if let Some(next) = next {
             record_attempt(self.hash, self.service.0, next.0);
         }

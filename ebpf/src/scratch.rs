@@ -6,9 +6,10 @@ use sluice_abi::Row;
 
 use crate::balancer_scratch;
 use crate::clock::jiffies_ns;
-use crate::tree_scratch::Found;
+use crate::tree_scratch::Candidates;
 
 pub const QUEUED_ATTEMPTS: usize = 128;
+const SECOND_NS: u64 = 1_000_000_000;
 
 #[btf_map]
 static SCRATCH: PerCpuArray<Scratch, 1> = PerCpuArray::new();
@@ -17,9 +18,11 @@ static SCRATCH: PerCpuArray<Scratch, 1> = PerCpuArray::new();
 pub struct Scratch {
     /// Rows of the current packet: the AND of the extended fields, and the OR of one address's sets.
     pub details: [Row; 2],
-    pub found: Found,
+    pub candidates: Candidates,
     pub balancer: balancer_scratch::Scratch,
+    /// The rate of flow samples.
     pub sampled: Pace,
+    /// The UDP socket lookups that fail.
     pub socket_misses: Surge,
     pub queue: Queue,
 }
@@ -30,15 +33,22 @@ pub struct Queue {
     /// The CPU uses the queue during a surge of dropped attempts.
     pub dropped: Surge,
     pub length: u64,
-    /// The hash and the service of each.
-    pub attempts: [[u64; 2]; QUEUED_ATTEMPTS],
+    pub attempts: [QueuedAttempt; QUEUED_ATTEMPTS],
+}
+
+/// The fields of a `retry::Attempt`.
+#[repr(C)]
+#[derive(Clone, Copy)]
+pub struct QueuedAttempt {
+    pub hash: u64,
+    pub service: u64,
 }
 
 /// Tells whether events have come fast within the last second.
 #[repr(C)]
 pub struct Surge {
     pace: Pace,
-    until: u64,
+    until_ns: u64,
 }
 
 impl Surge {
@@ -46,13 +56,13 @@ impl Surge {
     #[inline(always)]
     pub fn count<const GROUP: u64, const PER_SECOND: u64>(&mut self) {
         if self.pace.exceeds::<GROUP, PER_SECOND>() {
-            self.until = jiffies_ns() + 1_000_000_000;
+            self.until_ns = jiffies_ns() + SECOND_NS;
         }
     }
 
     #[inline(always)]
-    pub fn lasts(&self) -> bool {
-        jiffies_ns() < self.until
+    pub fn is_ongoing(&self) -> bool {
+        jiffies_ns() < self.until_ns
     }
 }
 
@@ -60,7 +70,7 @@ impl Surge {
 #[repr(C)]
 pub struct Pace {
     count: u64,
-    since: u64,
+    since_ns: u64,
 }
 
 impl Pace {
@@ -70,24 +80,25 @@ impl Pace {
         let position = self.count % GROUP;
         self.count += 1;
         if position == 0 {
-            self.since = jiffies_ns();
+            self.since_ns = jiffies_ns();
         }
-        position == GROUP - 1 && jiffies_ns() - self.since < GROUP * 1_000_000_000 / PER_SECOND
+        position == GROUP - 1 && jiffies_ns() - self.since_ns < GROUP * SECOND_NS / PER_SECOND
     }
 }
 
 /// Returns this CPU's element, which no other code uses while the program runs.
 #[inline(always)]
-fn all() -> Option<*mut Scratch> {
+fn element() -> Option<*mut Scratch> {
     SCRATCH.get_ptr_mut(0)
 }
 
+/// Defines a function for each part of this CPU's element, which returns a pointer to that part.
 macro_rules! parts {
     ($($name:ident: $part:ty = $field:ident $([$index:literal])?;)*) => { $(
         #[inline(always)]
         pub fn $name() -> Option<*mut $part> {
             // SAFETY: a field of the element.
-            all().map(|all| unsafe { &raw mut (*all).$field$([$index])? })
+            element().map(|element| unsafe { &raw mut (*element).$field$([$index])? })
         }
     )* };
 }
@@ -95,7 +106,7 @@ macro_rules! parts {
 parts! {
     details: Row = details[0];
     details_of_sets: Row = details[1];
-    found: Found = found;
+    candidates: Candidates = candidates;
     balancer: balancer_scratch::Scratch = balancer;
     sampled: Pace = sampled;
     socket_misses: Surge = socket_misses;

@@ -13,7 +13,7 @@ use sluice_abi::{
 use crate::branchless::lowest;
 use crate::constants::{self, dimension, enabled, used};
 use crate::packet::Packet;
-use address::{Address, V4, V6};
+use address::{Address, BucketHead, V4, V6};
 use blocks::Blocks;
 
 /// Records in the packet which sets contain its source and its destination.
@@ -26,30 +26,32 @@ pub extern "C" fn look_up_sets(packet: *mut Packet) -> u32 {
     if !enabled(Feature::Sets) {
         return 0;
     }
+
     packet.source_sets = sets_of::<SOURCE_SETS>(packet.family, packet.source);
     packet.destination_sets = sets_of::<DESTINATION_SETS>(packet.family, packet.destination);
     1
 }
 
-/// Searches only the sets that an entry uses in this dimension.
+/// Returns a bit for each set that contains the address. It searches only the sets that an entry uses in this dimension.
 #[inline(always)]
 fn sets_of<const DIMENSION: usize>(family: u32, [high, low]: [u64; 2]) -> u32 {
     if !used::<DIMENSION>() || family == kind::FAMILY_NONE {
         return 0;
     }
-    let mut left = dimension::<DIMENSION>().intervals;
-    let mut found = 0;
-    while left != 0 {
-        let set = lowest(left as u64);
-        left &= left - 1;
+    let mut remaining_sets = dimension::<DIMENSION>().intervals;
+    let mut containing_sets = 0;
+    while remaining_sets != 0 {
+        let set = lowest(remaining_sets as u64);
+        remaining_sets &= remaining_sets - 1;
         let place = constants::set_place(set);
-        found |= if family == kind::FAMILY_V6 {
+        let is_member = if family == kind::FAMILY_V6 {
             is_in_v6(set_place(place, true), high, low)
         } else {
             is_in_v4(set_place(place, false), low as u32, NO_FRONT)
-        } << set;
+        };
+        containing_sets |= is_member << set;
     }
-    found
+    containing_sets
 }
 
 /// Returns 1 if the packet's source is in the set with this map slot.
@@ -81,6 +83,7 @@ pub extern "C" fn is_in_v6(place: u32, high: u64, low: u64) -> u32 {
     bounds_up_to(place, V6([high, low]), true) & 1
 }
 
+/// Counts the set's bounds at or below the address. The address is in the set if that number is odd.
 #[inline(always)]
 fn bounds_up_to<A: Address>(place: u32, address: A, tests_cells: bool) -> u32 {
     if !enabled(Feature::Sets) && !enabled(Feature::Standby) && !enabled(Feature::Bans) {
@@ -108,13 +111,15 @@ fn descend<A: Address>(blocks: Blocks, address: A, tests_cells: bool) -> Option<
                 address.is_at_or_above_searched(blocks, head.bounds, node.first + bound)
             });
         }
+
         let cell = (address.above(node) * node.scale >> 32) as u32;
-        let number = node.first + cell / SET_CELLS;
-        if tests_cells && blocks.cells(head, number)? >> (cell % SET_CELLS) & 1 == 0 {
+        let bucket_number = node.first + cell / SET_CELLS;
+        if tests_cells && blocks.cells(head, bucket_number)? >> (cell % SET_CELLS) & 1 == 0 {
             return Some(0);
         }
-        let bucket = blocks.element(head.buckets, number)?;
-        let (below, count) = A::head(bucket);
+
+        let bucket = blocks.element(head.buckets, bucket_number)?;
+        let BucketHead { below, count } = A::head(bucket);
         if count != CUT_BUCKET {
             let up_to = address.up_to(bucket);
             // Unused bounds hold the highest address, so a lookup of that address would count them too.
@@ -129,7 +134,8 @@ fn descend<A: Address>(blocks: Blocks, address: A, tests_cells: bool) -> Option<
 /// Returns `below` plus the number of the next `length` bounds for which `is_at_or_above` returns 1.
 #[inline(always)]
 fn search(below: u32, length: u32, is_at_or_above: impl Fn(u32) -> Option<u32>) -> Option<u32> {
-    let (mut low, mut length) = (0, length);
+    let mut low = 0;
+    let mut length = length;
     if length == 0 {
         return Some(below);
     }

@@ -1,6 +1,6 @@
 //! The defences' token buckets for single sources. Each holds the packets of one second.
 //!
-//! A flood meets another bucket with each packet, so they have no lock. Two CPUs that race for a bucket let one more packet pass.
+//! A flood meets another bucket with each packet, so they have no lock. Two CPUs that race for a bucket let an extra packet pass.
 
 use sluice_abi::CLIENT_BUCKETS;
 

@@ -28,7 +28,7 @@ use crate::image::Image;
 use crate::packet::connection::{GETS_CHALLENGE, GETS_TRUNCATED, MAY_BE_OFFLOADED, RETRY_TESTED, TRICKLED};
 use crate::packet::{Packet, protocol};
 use crate::tap::flows::was_chosen;
-use index::{Found, any_rule_has};
+use index::{Lookup, any_rule_has};
 
 /// With this bit, a result of [`take_shortcut`] is not a slot, but the number of the rule that must decide.
 const UNDECIDED: u32 = 1 << 30;
@@ -42,6 +42,7 @@ pub fn standby(context: *mut xdp_md, packet: &mut Packet) -> u32 {
     if result == NO_SLOT || result & UNDECIDED == 0 {
         return result;
     }
+
     let number = if result == UNKNOWN_RULE { table::find_defence(packet) } else { Some(result & !UNDECIDED) };
     let Some(number) = number else { return NO_SLOT };
     if Image::with_vip_like(&*packet).is_some() {
@@ -60,18 +61,21 @@ pub extern "C" fn take_shortcut(context: *mut xdp_md, packet: *mut Packet) -> u3
     if !enabled(Feature::Standby) || packet.staged != 0 || packet.family == kind::FAMILY_NONE {
         return NO_SLOT;
     }
+
     // A mitigation must see the node's reaction to its trickle.
     if packet.connection & TRICKLED != 0 {
         return NO_SLOT;
     }
+
     let rule = match index::find(context, packet) {
-        Found::Nothing => return NO_SLOT,
-        Found::Rule(rule) => rule,
-        Found::Unknown => return UNKNOWN_RULE,
+        Lookup::NoRule => return NO_SLOT,
+        Lookup::Rule(rule) => rule,
+        Lookup::Unknown => return UNKNOWN_RULE,
     };
     if needs_whole_rule(packet) {
         return undecided(rule);
     }
+
     let next = shortcut::next_step(rule, &*packet);
     match next & step::MASK {
         step::PASS => return NO_SLOT,
@@ -79,8 +83,9 @@ pub extern "C" fn take_shortcut(context: *mut xdp_md, packet: *mut Packet) -> u3
         step::REPLY if is_answered_at_once(context, packet) => {}
         _ => return undecided(rule),
     }
-    count_live(next >> step::SLOT_SHIFT, Counted::Drop, packet.length);
-    next >> step::SLOT_SHIFT
+    let slot = next >> step::SLOT_SHIFT;
+    count_live(slot, Counted::Drop, packet.length);
+    slot
 }
 
 /// Marks the packet for its challenge or its truncated answer, unless it may pass.
@@ -94,24 +99,31 @@ fn is_answered_at_once(context: *mut xdp_md, packet: &mut Packet) -> bool {
         }
         return is_dropped;
     }
+
     let is_dropped = truncation::is_dropped_at_once(&*packet, any_rule_has(PASSES_STUBS), || {
         Some(Frame::new(context).by(Access::Helper))
     });
     if is_dropped {
-        packet.connection |= GETS_TRUNCATED | any_rule_has(GENERIC) as u32 * MAY_BE_OFFLOADED;
+        // The product avoids a branch.
+        let offload_flag = any_rule_has(GENERIC) as u32 * MAY_BE_OFFLOADED;
+        packet.connection |= GETS_TRUNCATED | offload_flag;
     }
     is_dropped
 }
 
-/// A sampled packet may trickle. The others have been tested already, by a filter or by a load balancer.
+/// The shortcut takes neither a sampled packet, which may trickle, nor one that a filter or a load balancer has already tested.
 #[inline(always)]
 fn needs_whole_rule(packet: &Packet) -> bool {
-    packet.chosen | packet.decapsulated | packet.connection & RETRY_TESTED != 0 || was_chosen()
+    // One comparison serves all three conditions.
+    let was_tested = packet.chosen | packet.decapsulated | (packet.connection & RETRY_TESTED) != 0;
+    was_tested || was_chosen()
 }
 
+/// Returns the result of [`take_shortcut`] that leaves the packet to this rule.
 #[inline(always)]
 fn undecided(rule: &IndexedRule) -> u32 {
     let Some(number) = (rule.number as u32).checked_sub(1) else { return UNKNOWN_RULE };
     // The index puts the capacities last, so no defence matches.
-    if table::table().capacities >> (number % 64) & 1 != 0 { NO_SLOT } else { UNDECIDED | number }
+    let is_capacity = table::table().capacities >> (number % 64) & 1 != 0;
+    if is_capacity { NO_SLOT } else { UNDECIDED | number }
 }

@@ -27,10 +27,10 @@ impl<T: 'static, const NUMBER: usize> Table<T, NUMBER> {
     /// that the access is in bounds.
     #[inline(always)]
     pub fn get(&self, index: u32) -> &'static T {
-        let place = opaque((index & last::<NUMBER>()) as u64);
+        let position = opaque((index & last::<NUMBER>()) as u64);
         // Without the barrier, the compiler would assume that the table has the placeholder's size.
-        let first = opaque(&raw const TABLES as u64) + table_offset::<NUMBER>() as u64;
+        let table_start = opaque(&raw const TABLES as u64) + table_offset::<NUMBER>() as u64;
         // SAFETY: the loader sizes the table to match the mask.
-        unsafe { &*((first + place * size_of::<T>() as u64) as *const T) }
+        unsafe { &*((table_start + position * size_of::<T>() as u64) as *const T) }
     }
 }

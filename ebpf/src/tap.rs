@@ -28,8 +28,8 @@ fn state() -> Option<&'static mut TapState> {
 fn copy_header(context: *mut Context, length: u32, sample: &mut Sample) {
     const { assert!(SAMPLE_BYTES.is_power_of_two()) };
     // The mask shows the verifier that the length is between 1 and the buffer's size.
-    let captured =
-        (opaque(length.min(SAMPLE_BYTES as u32) as u64 - 1) as u32 & (SAMPLE_BYTES as u32 - 1)) + 1;
+    let last_index = opaque(length.min(SAMPLE_BYTES as u32) as u64 - 1) as u32;
+    let captured = (last_index & (SAMPLE_BYTES as u32 - 1)) + 1;
     let is_copied = Frame::new(context).load_start(sample.bytes.as_mut_ptr(), captured);
     sample.captured = if is_copied { captured } else { 0 };
     sample.length = length;
@@ -46,7 +46,7 @@ fn publish(sample: &mut Sample, ingress: u32, origin: u64) -> bool {
     SAMPLES.output(&*sample, 0).is_ok()
 }
 
-/// Returns the slot that counted the packet, or `NO_SLOT`.
+/// Returns the slot that counted the packet, or `NO_SLOT`. `origin` is a [`sluice_abi::sample_origin`].
 #[inline(always)]
 fn slot(origin: u64) -> u32 {
     let entry = (origin >> 16) as u16;

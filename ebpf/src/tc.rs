@@ -33,6 +33,7 @@ pub fn sluice_tc(context: TcContext) -> i32 {
         record_incoming(context);
         return CONTINUE;
     }
+
     if !lacks_ethernet() {
         pull(context);
     }
@@ -42,9 +43,10 @@ pub fn sluice_tc(context: TcContext) -> i32 {
     if enabled(Feature::Capture) {
         capture::begin_capture(context);
     }
-    let mut place = MaybeUninit::uninit();
-    Packet::hand_over(&mut place, 0);
-    let packet = read(context, &mut place);
+
+    let mut storage = MaybeUninit::uninit();
+    Packet::hand_over(&mut storage, 0);
+    let packet = read(context, &mut storage);
     let outcome = evaluate(context, packet);
     if enabled(Feature::Capture) {
         capture::finish_capture(outcome.origin(), outcome.audited().into());
@@ -58,6 +60,7 @@ pub fn sluice_tc(context: TcContext) -> i32 {
     if outcome.verdict == XDP_DROP {
         return TC_ACT_SHOT;
     }
+
     if records_flows {
         record_incoming(context);
     }
@@ -79,12 +82,14 @@ pub fn sluice_tc(context: TcContext) -> i32 {
 #[inline(always)]
 fn is_for_agent(context: *mut Context) -> bool {
     // SAFETY: the kernel provides a valid context.
-    let packet = match u16::from_be(unsafe { read_volatile(&raw const (*context).protocol) } as u16) {
+    let network = match u16::from_be(unsafe { read_volatile(&raw const (*context).protocol) } as u16) {
         PROBE_ETHER_TYPE => ETHERNET,
         FRAGMENT_ETHER_TYPE => ETHERNET + size_of::<Diverted>(),
         _ => return false,
     };
-    matches!(Frame::new(context).by(Access::Helper).read::<u8>(packet), Some(0x45..=0x4f | 0x60..=0x6f))
+    // The first byte has the IP version, and in IPv4 a header length of at least five words.
+    let first_byte = Frame::new(context).by(Access::Helper).read::<u8>(network);
+    matches!(first_byte, Some(0x45..=0x4f | 0x60..=0x6f))
 }
 
 #[inline(always)]

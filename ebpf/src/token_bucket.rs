@@ -38,8 +38,8 @@ pub fn take<const TRIES: u32>(bucket: *mut FullAt, burst: u64, cost: u64, now: u
     loop {
         // SAFETY: an aligned word of the map.
         let full_at = unsafe { bucket.read_volatile() };
-        let next = debt(full_at, burst, now) + cost;
-        if next > burst {
+        let new_debt = debt(full_at, burst, now) + cost;
+        if new_debt > burst {
             return false;
         }
         if tries == TRIES {
@@ -48,14 +48,14 @@ pub fn take<const TRIES: u32>(bucket: *mut FullAt, burst: u64, cost: u64, now: u
             return true;
         }
         // SAFETY: as above.
-        let (_, taken) = unsafe {
+        let (_, is_swapped) = unsafe {
             atomic_cxchg::<_, { AtomicOrdering::SeqCst }, { AtomicOrdering::SeqCst }>(
                 bucket,
                 full_at,
-                now + next,
+                now + new_debt,
             )
         };
-        if taken {
+        if is_swapped {
             return true;
         }
         tries += 1;

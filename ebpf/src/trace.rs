@@ -40,8 +40,13 @@ impl Outcome {
     #[cfg(not(feature = "tc"))]
     #[inline(always)]
     pub fn by_balancer(self, choice: Choice) -> Outcome {
-        let (verdict, target, slot) = (choice.verdict(), choice.target(), choice.slot());
-        Outcome { verdict, target, slot, stage: Stage::Balancer, ..self }
+        Outcome {
+            verdict: choice.verdict(),
+            target: choice.target(),
+            slot: choice.slot(),
+            stage: Stage::Balancer,
+            ..self
+        }
     }
 
     /// Returns the outcome of a packet that the armed rule with this counter slot has dropped.
@@ -57,7 +62,7 @@ impl Outcome {
         self.audited
     }
 
-    /// Returns what decided the packet, for its sample.
+    /// Returns the stage, the verdict, the entry and the slot in one word, for the packet's sample.
     #[inline(always)]
     pub fn origin(&self) -> u64 {
         // The balancer decides after a rule has passed the packet.

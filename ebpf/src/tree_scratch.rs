@@ -8,7 +8,8 @@ pub type Matched = [u64; WORDS];
 /// Lookup results that all evaluation steps of a packet reuse. They are in a per-CPU map, because stack space
 /// is scarce.
 #[repr(C)]
-pub struct Found {
+pub struct Candidates {
     pub matched: Matched,
+    /// The packet's leaf in each tree.
     pub leaves: [u32; TREES],
 }

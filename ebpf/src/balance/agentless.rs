@@ -51,6 +51,7 @@ pub extern "C" fn has_connection(context: *mut xdp_md, packet: *const Packet, ba
     if !enabled(Feature::Balancer) || packet.protocol != protocol::TCP {
         return Answer::NO;
     }
+
     let key = packet_key(packet, backend);
     if is_syn(packet) {
         return if handshakes::store(key, key) { Answer::YES } else { Answer::NO_ROOM };
@@ -58,7 +59,7 @@ pub extern "C" fn has_connection(context: *mut xdp_md, packet: *const Packet, ba
     if has_record(context, packet, key) { Answer::YES } else { Answer::NO }
 }
 
-/// Returns whether a live connection is recorded for `backend`, or `None` if a packet with these flags changes the record.
+/// Returns whether a live connection is recorded for `backend`, or `None` if the packet may change the record.
 #[inline(always)]
 pub fn is_recorded(flow: &Flow, flags: u32, backend: u64) -> Option<bool> {
     if flags & (SYN | FIN | RST) != 0 {
@@ -66,21 +67,33 @@ pub fn is_recorded(flow: &Flow, flags: u32, backend: u64) -> Option<bool> {
     }
     let key = key(flow, backend);
     if CONNECTIONS.get_ptr(&key).is_some() {
-        Some(true)
-    } else {
-        handshakes::entry(key).is_none().then_some(false)
+        return Some(true);
     }
+    if handshakes::entry(key).is_some() {
+        return None;
+    }
+    Some(false)
 }
 
-/// Removes the records of an earlier connection with the SYN's ports, for the listed backends. The result is unused.
+/// Removes the records of an earlier connection with the SYN's ports, for the listed backends. `list` holds 16-bit target numbers.
+/// The result is unused.
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn forget_earlier(packet: *const Packet, service: *const Service, list: u64) -> u32 {
     // SAFETY: the caller passes valid pointers. The verifier requires the null checks.
     let (Some(packet), Some(service)) = (unsafe { (packet.as_ref(), service.as_ref()) }) else { return 0 };
-    let Some(image) = enabled(Feature::Balancer).then(Image::current).flatten() else { return 0 };
-    let listed = rolled(NAMED as u32).map(|place| (list >> (16 * place)) as u16);
-    for number in listed.take_while(|number| *number != NO_BACKEND) {
+    // Older kernels verify this function whether it is called or not.
+    if !enabled(Feature::Balancer) {
+        return 0;
+    }
+
+    let Some(image) = Image::current() else { return 0 };
+
+    for position in rolled(NAMED as u32) {
+        let number = (list >> (16 * position)) as u16;
+        if number == NO_BACKEND {
+            break;
+        }
         let target = image.target(service, number);
         if target.flags & target::RETURNS == 0 {
             forget(packet_key(packet, id(target)));
@@ -107,8 +120,9 @@ fn key(flow: &Flow, backend: u64) -> u64 {
 #[inline(never)]
 pub extern "C" fn packet_key(packet: *const Packet, backend: u64) -> u64 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
-    unsafe { packet.as_ref() }
-        .map_or(0, |packet| key(&Flow::of(packet), backend ^ (packet.staged as u64) << 63))
+    let Some(packet) = (unsafe { packet.as_ref() }) else { return 0 };
+    let test_run_bit = (packet.staged as u64) << 63;
+    key(&Flow::of(packet), backend ^ test_run_bit)
 }
 
 /// Moves the record of a SYN to `CONNECTIONS`, at the client's second packet. Returns false for any other entry.
@@ -124,19 +138,20 @@ fn establish(key: u64, entry: &mut u64) -> bool {
 /// Updates the connection's record, and returns whether the packet belongs to it.
 #[inline(always)]
 fn has_record(context: *mut xdp_md, packet: &Packet, key: u64) -> bool {
-    let mut closing = None;
+    let mut closing_entry = None;
     if CONNECTIONS.get_ptr(&key).is_none() {
         let Some(entry) = handshakes::entry(key) else { return false };
         if *entry & handshake::CLOSING != 0 {
-            closing = Some(entry);
+            closing_entry = Some(entry);
         } else if !establish(key, entry) {
             return false;
         }
     }
+
     // ICMP errors and later fragments have no sequence numbers, so their ports decide.
     let Some(segment) = Segment::of(context, packet) else { return true };
-    match closing {
-        Some(entry) if handshake::admits(*entry, key, segment.first) => {
+    match closing_entry {
+        Some(entry) if handshake::admits(*entry, key, segment.sequence) => {
             *entry = handshake::stamped(*entry, handshakes::now())
         }
         Some(_) => return false,
@@ -148,8 +163,8 @@ fn has_record(context: *mut xdp_md, packet: &Packet, key: u64) -> bool {
 
 /// Moves a record back to `HANDSHAKES` at the client's FIN or RST. The server may still be sending, so the record must stay.
 #[inline(always)]
-fn close(key: u64, last: &Segment) {
-    if handshakes::store(key, handshake::closing(key, last.end.wrapping_add(1))) {
+fn close(key: u64, last_segment: &Segment) {
+    if handshakes::store(key, handshake::closing(key, last_segment.end.wrapping_add(1))) {
         _ = CONNECTIONS.remove(&key);
     }
 }

@@ -12,7 +12,21 @@ use sluice_abi::{Claim, MAX_CLAIMS};
 use crate::maps::CLAIMS;
 use crate::packet::{ether_type, protocol};
 
+/// Offsets from the start of a frame without VLAN tags and IP options.
+const ETHER_TYPE: usize = 12;
 const NETWORK: usize = 14;
+const IPV4_TRANSPORT: usize = NETWORK + 20;
+const IPV6_TRANSPORT: usize = NETWORK + 40;
+/// Offsets from the IP header.
+const IPV4_PROTOCOL: usize = 9;
+const IPV6_NEXT_HEADER: usize = 6;
+/// Offsets from the TCP header.
+const TCP_SEQUENCE: usize = 4;
+const TCP_ACKNOWLEDGMENT: usize = 8;
+const TCP_FLAGS: usize = 13;
+
+/// The first byte of an IPv4 header without options.
+const PLAIN_IPV4: u8 = 0x45;
 const RST: u8 = 0x04;
 const ACK: u8 = 0x10;
 
@@ -27,33 +41,46 @@ pub fn note(key: u64, acknowledgment: u32) {
 
 /// Returns the noted key for a departing reset.
 #[inline(always)]
-pub fn refuted(context: &TcContext) -> Option<u64> {
-    // SAFETY: the bounds are checked. The flags of TCP over IPv4 end at byte 48.
-    let start = (context.data() + 48 <= context.data_end())
-        .then(|| unsafe { &*(context.data() as *const [u8; 48]) })?;
-    let transport = match u16::from_be_bytes([start[12], start[13]]) as u32 {
+pub fn key_of_reset(context: &TcContext) -> Option<u64> {
+    const PREFIX_BYTES: usize = IPV4_TRANSPORT + TCP_FLAGS + 1;
+    if context.data() + PREFIX_BYTES > context.data_end() {
+        return None;
+    }
+    // SAFETY: the bounds are checked.
+    let bytes = unsafe { &*(context.data() as *const [u8; PREFIX_BYTES]) };
+
+    let transport = match u16::from_be_bytes([bytes[ETHER_TYPE], bytes[ETHER_TYPE + 1]]) as u32 {
         ether_type::IPV4
-            if start[14] == 0x45 && start[23] as u32 == protocol::TCP && start[47] & RST != 0 =>
+            if bytes[NETWORK] == PLAIN_IPV4
+                && bytes[NETWORK + IPV4_PROTOCOL] as u32 == protocol::TCP
+                && bytes[IPV4_TRANSPORT + TCP_FLAGS] & RST != 0 =>
         {
-            NETWORK + 20
+            IPV4_TRANSPORT
         }
-        ether_type::IPV6 if start[20] as u32 == protocol::TCP => NETWORK + 40,
+        ether_type::IPV6 if bytes[NETWORK + IPV6_NEXT_HEADER] as u32 == protocol::TCP => IPV6_TRANSPORT,
         _ => return None,
     };
-    (context.load::<u8>(transport + 13).ok()? & (RST | ACK) == RST).then_some(())?;
-    find(u32::from_be(context.load(transport + 4).ok()?))
+    let flags = context.load::<u8>(transport + TCP_FLAGS).ok()?;
+    if flags & (RST | ACK) != RST {
+        return None;
+    }
+
+    let sequence = u32::from_be(context.load(transport + TCP_SEQUENCE).ok()?);
+    find(sequence)
 }
 
 /// Returns the noted key for a client's segment that the node routes back out.
 #[inline(always)]
-pub fn unserved(context: &TcContext) -> Option<u64> {
-    let is_tcp = |at| context.load::<u8>(NETWORK + at).is_ok_and(|number| number as u32 == protocol::TCP);
+pub fn key_of_routed_segment(context: &TcContext) -> Option<u64> {
+    let is_tcp =
+        |field| context.load::<u8>(NETWORK + field).is_ok_and(|number| number as u32 == protocol::TCP);
     let transport = match context.load::<u8>(NETWORK).ok()? {
-        0x45 if is_tcp(9) => NETWORK + 20,
-        0x60..=0x6f if is_tcp(6) => NETWORK + 40,
+        PLAIN_IPV4 if is_tcp(IPV4_PROTOCOL) => IPV4_TRANSPORT,
+        0x60..=0x6f if is_tcp(IPV6_NEXT_HEADER) => IPV6_TRANSPORT,
         _ => return None,
     };
-    find(u32::from_be(context.load(transport + 8).ok()?))
+    let acknowledgment = u32::from_be(context.load(transport + TCP_ACKNOWLEDGMENT).ok()?);
+    find(acknowledgment)
 }
 
 #[inline(always)]

@@ -28,9 +28,12 @@ pub fn record(context: *mut xdp_md, packet: &Packet, signal: u32) {
 #[inline(never)]
 pub extern "C" fn record_syn(packet: *const Packet) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
-    let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| enabled(Feature::Deliveries)) else {
+    let Some(packet) = (unsafe { packet.as_ref() }) else { return 0 };
+    // Older kernels verify this function whether it is called or not.
+    if !enabled(Feature::Deliveries) {
         return 0;
-    };
+    }
+
     let client = ClientEnd { address: address(packet.source), port: packet.source_port as u64 };
     VIP_SYNS.insert(&client, &address(packet.destination), 0).is_ok() as u32
 }

@@ -13,8 +13,8 @@ use crate::image::Image;
 use crate::packet::connection::{FORWARDED, LOCATED, SEARCHED};
 use crate::packet::{Packet, SPECIAL};
 
-/// The way of a packet, as far as its ring slot shows it.
-pub enum Way {
+/// Where a packet goes, as far as its ring slot shows it.
+pub enum Route {
     Stays,
     Forwarded,
     /// The slot is unsettled, and this node takes the next step of its search.
@@ -35,15 +35,16 @@ pub extern "C" fn note_forwarding(context: *mut xdp_md, packet: *mut Packet) -> 
     if !enabled(Feature::Balancer) || packet.connection & LOCATED != 0 {
         return 0;
     }
+
     packet.connection |= LOCATED;
-    match way_of(packet) {
-        Way::Stays => {}
-        Way::Forwarded => packet.connection |= FORWARDED,
-        Way::Searched { image, service, slot } => {
-            let (number, signal) = search::next_receiver(context, packet, image, service, slot);
-            search::remember(image, number, signal);
+    match route_of(packet) {
+        Route::Stays => {}
+        Route::Forwarded => packet.connection |= FORWARDED,
+        Route::Searched { image, service, slot } => {
+            let receiver = search::next_receiver(context, packet, image, service, slot);
+            search::remember(image, receiver);
             packet.connection |= SEARCHED;
-            if is_remote(image, service, number) {
+            if is_remote(image, service, receiver.number) {
                 packet.connection |= FORWARDED;
             }
         }
@@ -52,39 +53,41 @@ pub extern "C" fn note_forwarding(context: *mut xdp_md, packet: *mut Packet) -> 
 }
 
 #[inline(always)]
-pub fn way_of(packet: &Packet) -> Way {
-    let Some(image) = Image::current() else { return Way::Stays };
-    let Some(vip) = image.vip(packet.destination) else { return Way::Stays };
+pub fn route_of(packet: &Packet) -> Route {
+    let Some(image) = Image::current() else { return Route::Stays };
+    let Some(vip) = image.vip(packet.destination) else { return Route::Stays };
     if is_delivered(packet) {
         // The backend returns such a packet if another one has its flow.
-        return Way::forwarded_if(
+        return Route::forwarded_if(
             signal::without_flag(packet.decapsulated) == signal::ASK && !is_syn(packet),
         );
     }
-    // The stage sends a later fragment or an ICMP error after its flow, and drops it if it finds none.
+    // The stage sends a later fragment or an ICMP error to the backend of its flow, and drops it if it finds no flow.
     if packet.fragment >= kind::LATER || packet.destination_port & SPECIAL != 0 {
-        return Way::forwarded_if(vip.roles & role::BALANCED != 0);
+        return Route::forwarded_if(vip.roles & role::BALANCED != 0);
     }
+
     let Some(service) = image.service(vip, packet.protocol, packet.destination_port) else {
-        return Way::Stays;
+        return Route::Stays;
     };
     if service.roles & role::BALANCED == 0 {
-        return Way::Stays;
+        return Route::Stays;
     }
+
     let slot = image.slot(service, Flow::of(packet).ring_hash(service));
     if slot.is_settled() || is_syn(packet) {
-        return Way::forwarded_if(is_remote(image, service, slot.first()));
+        return Route::forwarded_if(is_remote(image, service, slot.first()));
     }
-    if packet.decapsulated == 0 && is_asked(image, service, slot.first()) {
-        return Way::Forwarded;
+    if packet.decapsulated == 0 && can_be_asked(image, service, slot.first()) {
+        return Route::Forwarded;
     }
-    Way::Searched { image, service, slot }
+    Route::Searched { image, service, slot }
 }
 
-impl Way {
+impl Route {
     #[inline(always)]
-    fn forwarded_if(is_forwarded: bool) -> Way {
-        if is_forwarded { Way::Forwarded } else { Way::Stays }
+    fn forwarded_if(is_forwarded: bool) -> Route {
+        if is_forwarded { Route::Forwarded } else { Route::Stays }
     }
 }
 
@@ -93,7 +96,8 @@ fn is_remote(image: Image, service: &Service, number: u16) -> bool {
     number != NO_BACKEND && image.target(service, number).hop.state != HopState::Local as u8
 }
 
+/// Whether the target is another node, and returns the packets of flows that it does not have.
 #[inline(always)]
-fn is_asked(image: Image, service: &Service, number: u16) -> bool {
+fn can_be_asked(image: Image, service: &Service, number: u16) -> bool {
     is_remote(image, service, number) && image.target(service, number).flags & target::RETURNS != 0
 }

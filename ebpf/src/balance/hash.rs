@@ -7,7 +7,7 @@ use crate::hash::mix;
 use crate::packet::Packet;
 
 /// The second multiplier of MurmurHash3's 64-bit finaliser (Appleby, public domain).
-const SECOND: u64 = 0xc4ce_b9fe_1a85_ec53;
+const MURMUR_MULTIPLIER: u64 = 0xc4ce_b9fe_1a85_ec53;
 
 #[derive(Clone, Copy)]
 pub struct Flow {
@@ -28,9 +28,12 @@ impl Flow {
     /// Returns the hash that selects the ring slot with its high half.
     #[inline(always)]
     pub fn ring_hash(&self, service: &Service) -> u64 {
-        self.hash(if service.roles & role::AFFINITY == 0 { self.ports() } else { 0 })
+        let has_client_affinity = service.roles & role::AFFINITY != 0;
+        let ports = if has_client_affinity { 0 } else { self.ports() };
+        self.hash(ports)
     }
 
+    /// Packs both ports and the protocol into one word.
     #[inline(always)]
     pub fn ports(&self) -> u64 {
         (self.source_port as u64) << 32 | (self.destination_port as u64) << 16 | self.protocol as u64
@@ -44,7 +47,7 @@ impl Flow {
         hash = mix(hash, self.destination[1]);
         hash = mix(hash, self.destination[0]);
         hash ^= hash >> 33;
-        hash = hash.wrapping_mul(SECOND);
+        hash = hash.wrapping_mul(MURMUR_MULTIPLIER);
         hash ^ hash >> 33
     }
 }

@@ -31,15 +31,18 @@ pub extern "C" fn has_own_flow(context: *mut xdp_md, packet: *const Packet) -> u
     if !enabled(Feature::Balancer) {
         return 0;
     }
+
     if is_syn(packet) {
         return 1;
     }
+
     if let Some((key, entry)) = claiming_entry(packet)
         && (entry.state() != CLOSING || is_of_later_connection(context, packet, key.to_hash()) == 0)
     {
         withhold_reset(context, packet, key.to_hash());
         return 1;
     }
+
     if packet.protocol != protocol::TCP || packet.staged != 0 {
         return 0;
     }
@@ -90,16 +93,16 @@ fn has_socket(context: *mut xdp_md, packet: &Packet) -> bool {
 /// Whether the packet completes a handshake that the listener answered with a SYN cookie, as it does during a SYN flood.
 #[inline(always)]
 fn has_syn_cookie(context: *mut xdp_md, packet: &Packet, listener: *mut bpf_sock) -> bool {
-    const IP: u32 = 40;
-    const TCP: u32 = 20;
+    const IP_BYTES: u32 = 40;
+    const TCP_BYTES: u32 = 20;
     let Some(scratch) = scratch::balancer() else { return false };
     // SAFETY: the element is this CPU's own, and its words have room for both headers.
     unsafe {
         let frame = Frame::new(context);
         let ip = (&raw mut (*scratch).words).cast::<u8>();
-        let tcp = ip.add(IP as usize);
-        frame.load(packet.network, ip, IP)
-            && frame.load(packet.transport, tcp, TCP)
-            && bpf_tcp_check_syncookie(listener.cast(), ip.cast(), IP, tcp.cast(), TCP) == 0
+        let tcp = ip.add(IP_BYTES as usize);
+        frame.load(packet.network, ip, IP_BYTES)
+            && frame.load(packet.transport, tcp, TCP_BYTES)
+            && bpf_tcp_check_syncookie(listener.cast(), ip.cast(), IP_BYTES, tcp.cast(), TCP_BYTES) == 0
     }
 }

@@ -10,7 +10,7 @@ pub const SYN: u32 = 0x02;
 pub const RST: u32 = 0x04;
 pub const ACK: u32 = 0x10;
 
-/// Datagrams, ICMP errors and later fragments have no flags.
+/// Returns the TCP flags. Datagrams, ICMP errors and later fragments have no flags.
 #[inline(always)]
 pub fn flags(packet: &Packet) -> u32 {
     if packet.tcp_flags & SPECIAL == 0 { packet.tcp_flags } else { 0 }
@@ -22,8 +22,8 @@ pub fn is_syn(packet: &Packet) -> bool {
 }
 
 pub struct Segment {
-    pub first: u32,
-    /// The number after the segment's data.
+    pub sequence: u32,
+    /// The sequence number after the segment's data.
     pub end: u32,
     pub acknowledgment: u32,
 }
@@ -34,10 +34,12 @@ impl Segment {
         if packet.tcp_flags & SPECIAL != 0 {
             return None;
         }
+
         let frame = Frame::new(context).by(Access::Helper);
-        let [first, acknowledgment, offset] =
+        let [sequence, acknowledgment, offset_and_flags] =
             frame.read::<[u32; 3]>(packet.transport as usize + 4)?.map(u32::from_be);
-        let length = packet.end.wrapping_sub(packet.transport + (offset >> 28) * 4);
-        Some(Segment { first, end: first.wrapping_add(length), acknowledgment })
+        let header_length = (offset_and_flags >> 28) * 4;
+        let data_length = packet.end.wrapping_sub(packet.transport + header_length);
+        Some(Segment { sequence, end: sequence.wrapping_add(data_length), acknowledgment })
     }
 }

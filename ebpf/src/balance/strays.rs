@@ -19,13 +19,14 @@ pub extern "C" fn note_stray(packet: *const Packet) -> u32 {
     if !enabled(Feature::Balancer) || packet.staged != 0 {
         return 0;
     }
+
     let is_udp = packet.protocol == protocol::UDP;
-    let Some(place) = place(strays::group(packet.destination, is_udp) as u64) else { return 0 };
+    let Some(stored) = deadline_of(strays::group(packet.destination, is_udp) as u64) else { return 0 };
     let deadline = strays::deadline(now(), is_udp);
     // SAFETY: an aligned word, which other CPUs may overwrite. One write per second keeps its cache line shared.
     unsafe {
-        if place.read_volatile() != deadline {
-            place.write_volatile(deadline);
+        if stored.read_volatile() != deadline {
+            stored.write_volatile(deadline);
         }
     }
     1
@@ -39,20 +40,22 @@ pub extern "C" fn stray_groups() -> u64 {
     if !enabled(Feature::Balancer) {
         return 0;
     }
+
     let now = now();
     let mut groups = 0;
     for group in rolled(GROUPS as u32) {
-        let Some(place) = place(group as u64) else { return 0 };
+        let Some(stored) = deadline_of(group as u64) else { return 0 };
         // SAFETY: an aligned word, which other CPUs may overwrite.
-        let deadline = unsafe { place.read_volatile() };
+        let deadline = unsafe { stored.read_volatile() };
         groups |= computed(strays::is_running(deadline, now)) << group;
     }
     groups
 }
 
 #[inline(always)]
-fn place(group: u64) -> Option<*mut u32> {
-    Some(STRAYS.get_ptr_mut(0)?.cast::<u32>().wrapping_add(opaque(group) as usize % GROUPS))
+fn deadline_of(group: u64) -> Option<*mut u32> {
+    let deadlines = STRAYS.get_ptr_mut(0)?.cast::<u32>();
+    Some(deadlines.wrapping_add(opaque(group) as usize % GROUPS))
 }
 
 #[inline(always)]

@@ -4,7 +4,7 @@ use aya_ebpf::bindings::xdp_md;
 use sluice_abi::proof;
 
 use super::permit::NetworkBucket;
-use super::segment::{ACK, RST, SYN, Segment, period, sequence};
+use super::segment::{ACK, RST, SYN, Segment, WaitedWord, period, sequence};
 use super::truncation;
 use super::trust::Trust;
 use crate::clock::coarse_ns;
@@ -13,6 +13,13 @@ use crate::flow_table::handshake::{completes, is_expected};
 use crate::frame::{Frame, OFFSET_MASK};
 use crate::packet::{Packet, SPECIAL};
 use crate::proofs;
+
+/// The word of `PROOFS` with the time of the last handshake that [`proof::UNANSWERED`] has counted.
+const LAST_UNANSWERED_AT: u32 = proof::UNANSWERED + 1;
+/// A resolver that comes back over TCP has had two replies: a truncated answer and a challenge.
+const REPLIES_PER_RESOLVER: u16 = 2;
+/// The offset of the acknowledgment number in a TCP header.
+const TCP_ACKNOWLEDGMENT: usize = 8;
 
 #[inline(always)]
 pub fn may_be_answer(packet: &Packet) -> bool {
@@ -24,20 +31,27 @@ pub fn may_be_answer(packet: &Packet) -> bool {
 #[inline(never)]
 pub extern "C" fn accept_answer(context: *mut xdp_md, packet: *const Packet) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
-    let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| may_challenge()) else { return 0 };
+    let Some(packet) = (unsafe { packet.as_ref() }) else { return 0 };
+    // Older kernels verify this function whether it is called or not.
+    if !may_challenge() {
+        return 0;
+    }
+
     let Some(answer) = sequence(context, packet) else { return 0 };
     let segment = Segment::of(packet);
     let period = period();
-    // The cookie's lowest bit is that of its period.
-    if segment.cookie(period.wrapping_sub((period ^ answer) & 1)) != answer {
+    // The cookie's lowest bit is that of its period, which is the current one or the one before.
+    let periods_ago = (period ^ answer) & 1;
+    if segment.cookie(period.wrapping_sub(periods_ago)) != answer {
         return 0;
     }
+
     if let Some(trust) = Trust::of(packet) {
         // Forged SYNs provoke answers too, so an answer does not extend the trust. An entry of release 0.5.0 lacks its tag.
         if trust.is_confirmed() {
             trust.store_tag()
         } else {
-            trust.store(false)
+            trust.store_unconfirmed()
         }
         trust.note_answer();
     }
@@ -56,7 +70,7 @@ pub fn may_complete_handshake(context: *mut xdp_md, packet: &Packet) -> bool {
 /// Returns the number in network byte order.
 #[inline(always)]
 fn acknowledgment(context: *mut xdp_md, packet: &Packet) -> Option<u32> {
-    Frame::new(context).read((packet.transport as usize + 8) & OFFSET_MASK)
+    Frame::new(context).read((packet.transport as usize + TCP_ACKNOWLEDGMENT) & OFFSET_MASK)
 }
 
 /// Trusts the source if the segment acknowledges the node's SYN-ACK. The result is unused.
@@ -64,25 +78,32 @@ fn acknowledgment(context: *mut xdp_md, packet: &Packet) -> Option<u32> {
 #[inline(never)]
 pub extern "C" fn accept_handshake(context: *mut xdp_md, packet: *const Packet) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
-    let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| may_challenge()) else { return 0 };
+    let Some(packet) = (unsafe { packet.as_ref() }) else { return 0 };
+    // Older kernels verify this function whether it is called or not.
+    if !may_challenge() {
+        return 0;
+    }
+
     if !acknowledgment(context, packet).is_some_and(|ack| completes(packet, ack)) {
         return 0;
     }
+
     let Some(trust) = Trust::of(packet) else { return 0 };
-    let (index, hash) = Segment::of(packet).waiting_place();
+    let WaitedWord { index, hash } = Segment::of(packet).waited_word();
     if proofs::get(index) == hash {
         proofs::set(index, 0);
         if !trust.has_answered() {
             proofs::set(proof::UNANSWERED, proofs::get(proof::UNANSWERED) + 1);
-            proofs::set(proof::UNANSWERED + 1, coarse_ns());
+            proofs::set(LAST_UNANSWERED_AT, coarse_ns());
         }
     }
-    trust.store(true);
+
+    trust.store_confirmed();
     trust.note_handshake();
     note_dns_client(packet);
-    // The network has wanted its truncated answer and its challenge, so many resolvers there do not use up its budget.
+    // The handshake proves that the replies were wanted. The refund keeps many resolvers in one network from using up its budget.
     if packet.destination_port == truncation::DNS_PORT {
-        NetworkBucket::of(&Segment::of(packet)).refund(2);
+        NetworkBucket::of(&Segment::of(packet)).refund(REPLIES_PER_RESOLVER);
     }
     1
 }
@@ -90,6 +111,7 @@ pub extern "C" fn accept_handshake(context: *mut xdp_md, packet: *const Packet) 
 #[inline(always)]
 fn note_dns_client(packet: &Packet) {
     if packet.destination_port == truncation::DNS_PORT {
-        proofs::set(proof::DNS_HANDSHAKES + packet.destination[1] as u8 as u32, coarse_ns());
+        let last_address_byte = packet.destination[1] as u8 as u32;
+        proofs::set(proof::DNS_HANDSHAKES + last_address_byte, coarse_ns());
     }
 }

@@ -30,18 +30,22 @@ impl NetworkBucket {
         unsafe { prefetch(self.0) }
     }
 
-    /// A bucket that has been idle for so long that its time wraps seems to be in debt for one second.
+    /// Takes the token for a reply. Returns false if the bucket is empty.
+    ///
+    /// A bucket that has been idle for so long that its time wraps seems to be in debt for a second.
     #[inline(always)]
     pub fn take(self) -> bool {
-        // This divides by 10 ms.
+        // The time is in units of 10 ms: 429 / 2^32 is about 1 / 10^7.
         let now = ((jiffies_ns() >> 16) * 429 >> 16) as u16;
         // SAFETY: an aligned word of the map.
         let debt = unsafe { self.0.read_volatile() }.wrapping_sub(now) as u64;
-        if debt != REPLIES_PER_NETWORK {
+        let has_token = debt != REPLIES_PER_NETWORK;
+        if has_token {
+            let new_debt = 1 + unless_wrapped(debt, REPLIES_PER_NETWORK) as u16;
             // SAFETY: as above.
-            unsafe { self.0.write_volatile(now.wrapping_add(1 + up_to(debt, REPLIES_PER_NETWORK) as u16)) };
+            unsafe { self.0.write_volatile(now.wrapping_add(new_debt)) };
         }
-        debt != REPLIES_PER_NETWORK
+        has_token
     }
 
     #[inline(always)]
@@ -51,15 +55,18 @@ impl NetworkBucket {
     }
 }
 
-/// Returns the debt, or 0 if it exceeds `most` because it has wrapped around. A branch would double the verifier's work.
+/// Returns the debt, or 0 if it exceeds `max_debt` because it has wrapped around. A branch would double the verifier's work.
 #[inline(always)]
-fn up_to(debt: u64, most: u64) -> u64 {
-    debt & !((opaque(most.wrapping_sub(debt) | debt) as i64 >> 63) as u64)
+fn unless_wrapped(debt: u64, max_debt: u64) -> u64 {
+    let ones_if_wrapped = (opaque(max_debt.wrapping_sub(debt) | debt) as i64 >> 63) as u64;
+    debt & !ones_if_wrapped
 }
 
-/// The state of the node's budget for one service.
+/// The state of the node's budget for a service.
 struct Budget {
+    /// The node's row of `REPLIES`.
     row: *mut u64,
+    /// The service's level, which its replies move ahead of the clock.
     level: *mut u64,
     /// The part of the service's window that its recent replies leave free, in nanoseconds.
     room: u64,
@@ -69,11 +76,13 @@ impl Budget {
     /// Returns `None` if the service must wait.
     #[inline(always)]
     fn available(segment: &Segment) -> Option<Budget> {
-        let (row, now) = (REPLIES.get_ptr_mut(reply::BUDGET_ROW)?.cast::<u64>(), jiffies_ns());
+        let row = REPLIES.get_ptr_mut(reply::BUDGET_ROW)?.cast::<u64>();
+        let now = jiffies_ns();
         // SAFETY: aligned words of the maps.
         unsafe {
             let level = &raw mut (*tokens()).services[segment.service().row()];
-            let room = SERVICE_WINDOW - up_to(level.read_volatile().wrapping_sub(now), SERVICE_WINDOW);
+            let room =
+                SERVICE_WINDOW - unless_wrapped(level.read_volatile().wrapping_sub(now), SERVICE_WINDOW);
             let depth = (BURST + reply::RESERVE * room / SERVICE_WINDOW) * UNITS_PER_NS;
             let debt = debt(row.add(reply::BUCKET).read_volatile(), depth, now * UNITS_PER_NS);
             (debt <= depth).then_some(Budget { row, level, room })
@@ -89,13 +98,17 @@ impl Budget {
     /// A secret hash and the time choose the reply that pays for its whole batch.
     #[inline(always)]
     fn charge(&self, hash: u64) {
-        let (now, batch) = (jiffies_ns(), self.word(reply::BATCH_MASK));
-        if (hash ^ now >> 20) & batch != 0 {
+        let now = jiffies_ns();
+        let batch_mask = self.word(reply::BATCH_MASK);
+        let pays_for_batch = (hash ^ now >> 20) & batch_mask == 0;
+        if !pays_for_batch {
             return;
         }
-        let cost = self.word(reply::INTERVAL) * (batch + 1);
-        let most = (BURST + reply::RESERVE + cost) * UNITS_PER_NS;
-        take::<1>(self.row.wrapping_add(reply::BUCKET), most, cost * UNITS_PER_NS, now * UNITS_PER_NS);
+
+        let cost = self.word(reply::INTERVAL) * (batch_mask + 1);
+        let max_debt = (BURST + reply::RESERVE + cost) * UNITS_PER_NS;
+        take::<1>(self.row.wrapping_add(reply::BUCKET), max_debt, cost * UNITS_PER_NS, now * UNITS_PER_NS);
+
         let used = (cost * reply::QUIET_SHARES).min(SERVICE_WINDOW / 2) * self.room / SERVICE_WINDOW;
         // SAFETY: an aligned word of the map. A race forgives one batch.
         unsafe { self.level.write_volatile(now + SERVICE_WINDOW - self.room + used) };
@@ -113,18 +126,37 @@ pub fn has_budget(segment: &Segment) -> bool {
     Budget::available(segment).is_some()
 }
 
-/// Charges the node's budget and, with `limits_network`, the bucket of the source's network. It also checks that the source is unicast,
-/// and that the frame's destination MAC address may be the source of a reply.
+/// Returns whether the node may reply, and charges the node's budget. With `limits_network`, it also charges the bucket of the source's
+/// network.
+///
+/// The source must be unicast, and the frame's destination MAC address must be allowed as the source of a reply.
 #[inline(always)]
-pub fn take_permit(frame: Frame, segment: &Segment, limits_network: bool) -> Option<()> {
-    let budget = Budget::available(segment)?;
-    (!segment.is_from_multicast() && (!limits_network || NetworkBucket::of(segment).take())).then_some(())?;
+pub fn take_permit(frame: Frame, segment: &Segment, limits_network: bool) -> bool {
+    let Some(budget) = Budget::available(segment) else { return false };
+    if segment.is_from_multicast() {
+        return false;
+    }
+    if limits_network && !NetworkBucket::of(segment).take() {
+        return false;
+    }
+    // A program without an agent ignores the map `REPLIES`.
     if budget.word(reply::INTERVAL) == 0 {
-        return Some(());
+        return true;
     }
     budget.charge(segment.source_hash());
-    let key = reply::key(interface(frame.context()), u64::from_le(frame.read(0)?));
-    let row = REPLIES.get_ptr(reply::row(key))?.cast::<u64>();
+    may_reply_from_mac(frame)
+}
+
+/// Whether the interface may send replies from the frame's destination MAC address.
+#[inline(always)]
+fn may_reply_from_mac(frame: Frame) -> bool {
+    let ingress = interface(frame.context());
+    let Some(mac) = frame.read::<u64>(0) else { return false };
+    let key = reply::key(ingress, u64::from_le(mac));
+
+    let Some(row) = REPLIES.get_ptr(reply::row(key)) else { return false };
+    let words = row.cast::<u64>();
     // SAFETY: aligned words of the row.
-    (0..size_of::<reply::Row>() / 8).any(|word| unsafe { row.add(word).read_volatile() } == key).then_some(())
+    (0..size_of::<reply::Row>() / size_of::<u64>())
+        .any(|word| unsafe { words.add(word).read_volatile() } == key)
 }

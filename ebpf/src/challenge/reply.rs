@@ -10,11 +10,11 @@ use crate::constants::may_challenge;
 use crate::fields::Fields;
 use crate::frame::{Access, Frame};
 use crate::packet::connection::IS_OF_CHECK;
-use crate::packet::{Packet, protocol};
+use crate::packet::{Packet, header_length, protocol};
 use crate::tunnel::headers::{checksum, ipv4, ipv6_start};
 
 const TCP_HEADER: u32 = 20;
-/// The options of macOS, which has the longest.
+/// The length of the options in a SYN of macOS, which has the longest.
 const MAX_PADDING: u32 = 24;
 /// The first two words of the IPv4 header: no options, 40 bytes in all, and the flag Don't Fragment.
 const IPV4_START: [u32; 2] = [0x4500_0028u32.to_be(), 0x0000_4000u32.to_be()];
@@ -38,8 +38,10 @@ pub extern "C" fn challenge_in_place(context: *mut xdp_md, packet: *const Packet
     if !may_challenge() {
         return XDP_DROP;
     }
+
     let frame = Frame::new(context).by(Access::FirstBuffer);
-    challenge(frame, frame, network_of(packet), packet, packet.connection & IS_OF_CHECK == 0)
+    let limits_network = packet.connection & IS_OF_CHECK == 0;
+    challenge(frame, frame, packet.network_offset(), packet, limits_network)
 }
 
 /// Only helpers can reach a frame in several buffers.
@@ -47,15 +49,15 @@ pub extern "C" fn challenge_in_place(context: *mut xdp_md, packet: *const Packet
 #[inline(never)]
 pub extern "C" fn challenge_by_helpers(context: *mut xdp_md, packet: *const Packet) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
-    let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| may_challenge()) else { return XDP_DROP };
-    let frame = Frame::new(context).by(Access::Helper);
-    challenge(frame, frame, network_of(packet), packet, packet.connection & IS_OF_CHECK == 0)
-}
+    let Some(packet) = (unsafe { packet.as_ref() }) else { return XDP_DROP };
+    // Older kernels verify this function whether it is called or not.
+    if !may_challenge() {
+        return XDP_DROP;
+    }
 
-/// The mask shows the verifier that the offset is small.
-#[inline(always)]
-fn network_of(packet: &Packet) -> usize {
-    packet.network as usize & 0x1f
+    let frame = Frame::new(context).by(Access::Helper);
+    let limits_network = packet.connection & IS_OF_CHECK == 0;
+    challenge(frame, frame, packet.network_offset(), packet, limits_network)
 }
 
 /// Turns the SYN into its challenge if the budgets allow that, and returns the verdict.
@@ -69,7 +71,7 @@ pub fn challenge(
     fields: impl Fields,
     limits_network: bool,
 ) -> u32 {
-    if take_permit(whole, &Segment::of(fields), limits_network).is_none() {
+    if !take_permit(whole, &Segment::of(fields), limits_network) {
         return XDP_DROP;
     }
     rewrite(whole, frame, network, fields).map_or(XDP_DROP, |()| XDP_TX)
@@ -79,13 +81,15 @@ pub fn challenge(
 fn rewrite(whole: Frame, frame: Frame, network: usize, fields: impl Fields) -> Option<()> {
     let syn = Segment::of(fields);
     let length = fields.packet().length;
-    let transport = network + if syn.is_v6 { 40 } else { 20 };
+    let ip_header = if syn.is_v6 { header_length::IPV6 } else { header_length::IPV4 };
+    let transport = network + ip_header as usize;
     frame.write_words(transport, tcp_header(&syn))?;
     if syn.is_v6 {
         frame.write_words(network, ipv6_header(&syn))?;
     } else {
         frame.write_words(network, ipv4_header(&syn))?;
     }
+
     let end = transport + TCP_HEADER as usize;
     let excess = length - end as u32;
     let is_padded = pad(frame, end, excess).is_some();
@@ -109,7 +113,10 @@ fn pad(frame: Frame, start: usize, excess: u32) -> Option<()> {
 pub(super) fn finish(frame: Frame, excess: i32) -> Option<()> {
     frame.swap_macs()?;
     // SAFETY: the kernel provides a valid context, and no pointer into the frame is used afterwards.
-    (excess <= 0 || unsafe { bpf_xdp_adjust_tail(frame.context(), -excess) } == 0).then_some(())
+    if excess > 0 && unsafe { bpf_xdp_adjust_tail(frame.context(), -excess) } != 0 {
+        return None;
+    }
+    Some(())
 }
 
 #[inline(always)]
@@ -120,7 +127,8 @@ fn ipv4_header(syn: &Segment) -> [u32; 5] {
 
 #[inline(always)]
 fn ipv6_header(syn: &Segment) -> [u64; 5] {
-    let (from, to) = (syn.destination.map(u64::to_be), syn.source.map(u64::to_be));
+    let from = syn.destination.map(u64::to_be);
+    let to = syn.source.map(u64::to_be);
     [ipv6_start(0, TCP_HEADER, protocol::TCP), from[0], from[1], to[0], to[1]]
 }
 
@@ -128,13 +136,17 @@ fn ipv6_header(syn: &Segment) -> [u64; 5] {
 /// checksum field. The window is chosen so that this sum is also the final checksum, which makes the reply valid with and without offload.
 #[inline(always)]
 fn tcp_header(syn: &Segment) -> [u32; 5] {
-    let (acknowledged, ports, flags) = (syn.cookie(period()), syn.ports.rotate_left(16), 5 << 28 | ACK << 16);
-    let partial = checksum(address_sum(syn) + (protocol::TCP + TCP_HEADER) as u64) ^ 0xffff;
-    let window = checksum(2 * partial as u64 + ports as u64 + acknowledged as u64 + flags as u64);
-    [ports, 0, acknowledged, flags | window, partial << 16].map(u32::to_be)
+    let acknowledgment = syn.cookie(period());
+    let ports = syn.ports.rotate_left(16);
+    let offset_and_flags = (TCP_HEADER / 4) << 28 | ACK << 16;
+
+    let pseudo_header = checksum(address_sum(syn) + (protocol::TCP + TCP_HEADER) as u64) ^ 0xffff;
+    let window =
+        checksum(2 * pseudo_header as u64 + ports as u64 + acknowledgment as u64 + offset_and_flags as u64);
+    [ports, 0, acknowledgment, offset_and_flags | window, pseudo_header << 16].map(u32::to_be)
 }
 
-/// The 0xffff of an IPv4-mapped address is zero in ones' complement, so one sum serves both families.
+/// Adds both addresses for a checksum. The 0xffff of an IPv4-mapped address is zero in ones' complement, so one sum serves both families.
 #[inline(always)]
 pub(super) fn address_sum(Segment { source, destination, .. }: &Segment) -> u64 {
     let halves = |word: u64| (word >> 32) + (word as u32 as u64);

@@ -16,8 +16,19 @@ pub const RST: u32 = 0x04;
 pub const ACK: u32 = 0x10;
 /// A cookie is valid in its period of 2^36 ns, about a minute, and in the next.
 const PERIOD_SHIFT: u32 = 36;
+/// A cookie hashes the sum of the addresses, the destination port and the period.
+const COOKIE_INPUT_BYTES: u8 = 8 + 2 + 4;
+/// The offset of the sequence number in a TCP header.
+const TCP_SEQUENCE: usize = 4;
 
-/// The addresses are those of a [`Packet`].
+/// A source's word in [`proof::WAITED`].
+pub struct WaitedWord {
+    pub index: u32,
+    /// The word has this value if the source got in by a retransmission.
+    pub hash: u64,
+}
+
+/// The addresses and ports of a packet. The addresses are encoded as in a [`Packet`].
 #[derive(Clone, Copy)]
 pub struct Segment {
     pub is_v6: bool,
@@ -44,8 +55,11 @@ impl Segment {
     #[inline(always)]
     pub fn cookie(&self, period: u32) -> u32 {
         let addresses = sum_of_words(self.source) ^ sum_of_words(self.destination).rotate_left(32);
-        let hash = SipHash::<1, 3>::new([limit_seed(), multiplier::<0>()]).with(addresses);
-        hash.finish((self.ports as u16 as u64) << 32 | period as u64, 14) as u32 & !1 | period & 1
+        let hasher = SipHash::<1, 3>::new([limit_seed(), multiplier::<0>()]).with(addresses);
+        let port_and_period = (self.ports as u16 as u64) << 32 | period as u64;
+        let hash = hasher.finish(port_and_period, COOKIE_INPUT_BYTES) as u32;
+        // The lowest bit tells the receiver of an answer which period to check.
+        hash & !1 | period & 1
     }
 
     /// A NAT may give the retransmission another port and address, so the hash has only the /8 or the IPv6 /32 of the source.
@@ -67,7 +81,8 @@ impl Segment {
     #[inline(always)]
     pub fn network_hash(&self) -> u64 {
         let [high, low] = self.source;
-        address_hash(if self.is_v6 { [high >> 16, 0] } else { [0, low as u32 as u64 >> 8] })
+        let network = if self.is_v6 { [high >> 16, 0] } else { [0, low as u32 as u64 >> 8] };
+        address_hash(network)
     }
 
     #[inline(always)]
@@ -80,17 +95,16 @@ impl Segment {
         address_hash(self.source)
     }
 
-    /// Returns the index and the value of the source's word in [`proof::WAITED`].
     #[inline(always)]
-    pub fn waiting_place(&self) -> (u32, u64) {
+    pub fn waited_word(&self) -> WaitedWord {
         let hash = self.source_hash();
-        (proof::WAITED + (hash >> 32) as u32 % proof::WAITED_SLOTS, hash)
+        WaitedWord { index: proof::WAITED + (hash >> 32) as u32 % proof::WAITED_SLOTS, hash }
     }
 }
 
 #[inline(always)]
 pub fn sequence(context: *mut xdp_md, packet: &Packet) -> Option<u32> {
-    Frame::new(context).read((packet.transport as usize + 4) & OFFSET_MASK).map(u32::from_be)
+    Frame::new(context).read((packet.transport as usize + TCP_SEQUENCE) & OFFSET_MASK).map(u32::from_be)
 }
 
 #[inline(always)]

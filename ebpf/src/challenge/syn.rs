@@ -4,7 +4,7 @@ use aya_ebpf::bindings::xdp_md;
 use sluice_abi::{Budget, Counted, Feature, kind};
 
 use super::permit::NetworkBucket;
-use super::segment::{ACK, RST, SYN, Segment, sequence};
+use super::segment::{ACK, RST, SYN, Segment, WaitedWord, sequence};
 use super::trust::Trust;
 use crate::constants::{enabled, may_challenge};
 use crate::count::count;
@@ -13,6 +13,7 @@ use crate::maps::ENTRIES;
 use crate::packet::connection::GETS_CHALLENGE;
 use crate::packet::{Packet, SPECIAL};
 use crate::proofs;
+use crate::retry::Attempt;
 use crate::retry::queue::FastAttempt;
 
 /// Counts a packet that a Challenge entry has chosen. Returns 1 if it must be dropped.
@@ -25,6 +26,7 @@ pub extern "C" fn challenge(context: *mut xdp_md, packet: *mut Packet) -> u32 {
     if !enabled(Feature::Challenge) {
         return 0;
     }
+
     let is_dropped = challenge_syn(context, packet) != 0;
     let slot = ENTRIES.get(packet.chosen.wrapping_sub(1)).slot;
     count(packet, slot as u32, if is_dropped { Counted::Drop } else { Counted::Continue });
@@ -36,8 +38,13 @@ pub extern "C" fn challenge(context: *mut xdp_md, packet: *mut Packet) -> u32 {
 #[inline(never)]
 pub extern "C" fn challenge_syn(context: *mut xdp_md, packet: *mut Packet) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
-    let Some(packet) = (unsafe { packet.as_mut() }).filter(|_| may_challenge()) else { return 0 };
-    // A load balancer has already challenged what comes out of its tunnel.
+    let Some(packet) = (unsafe { packet.as_mut() }) else { return 0 };
+    // Older kernels verify this function whether it is called or not.
+    if !may_challenge() {
+        return 0;
+    }
+
+    // A load balancer has already challenged the SYNs that come out of its tunnel.
     let is_syn = packet.tcp_flags & (SPECIAL | SYN | RST | ACK) == SYN && packet.decapsulated == 0;
     if !is_syn || sequence(context, packet).is_some_and(|sequence| is_admitted(packet, sequence)) {
         return 0;
@@ -62,25 +69,30 @@ fn is_admitted(packet: &Packet, sequence: u32) -> bool {
     let attempt = Segment::of(packet).attempt(sequence);
     let may_be_trusted = Trust::may_exist(Segment::of(packet).source_hash());
     let trust = Trust::of(packet).filter(|trust| may_be_trusted && trust.has_answered());
-    let is_trusted = trust.is_some_and(|trust| {
-        let is_repeat = (trust.awaits_repeat() || !trust.is_confirmed()) && attempt.is_repeat();
-        if is_repeat {
-            trust.note_repeat();
-        }
-        if trust.is_confirmed() {
-            return trust.take_syn();
-        }
-        if is_repeat {
-            trust.store(true);
-        }
-        // A firewall may give the retransmission another sequence number.
-        is_repeat || attempt.service.take(Budget::Repeats, 0)
-    });
+    let is_trusted = trust.is_some_and(|trust| admits_after_answer(trust, attempt));
+
     // A retransmission lets a client in whose challenge or answer was lost or filtered.
     let has_waited = !is_trusted && attempt.is_admitted();
     if has_waited {
-        let (index, hash) = Segment::of(packet).waiting_place();
+        let WaitedWord { index, hash } = Segment::of(packet).waited_word();
         proofs::set(index, hash);
     }
     is_trusted || has_waited
+}
+
+/// Whether the SYN of a source that has answered a challenge passes. A repeated SYN confirms the source.
+#[inline(always)]
+fn admits_after_answer(trust: Trust, attempt: Attempt) -> bool {
+    let is_repeat = (trust.awaits_repeat() || !trust.is_confirmed()) && attempt.is_repeat();
+    if is_repeat {
+        trust.note_repeat();
+    }
+    if trust.is_confirmed() {
+        return trust.take_syn();
+    }
+    if is_repeat {
+        trust.store_confirmed();
+    }
+    // A firewall may give the retransmission another sequence number.
+    is_repeat || attempt.service.take(Budget::Repeats, 0)
 }

@@ -46,13 +46,19 @@ impl Trust {
         let hash = Segment::of(packet).source_hash();
         let source = TRUSTED.get_ptr_mut(slot(hash))?;
         // SAFETY: an aligned word of the map.
-        Some(Trust { source, identity: unsafe { (&raw const (*source).identity).read_volatile() }, hash })
+        let identity = unsafe { (&raw const (*source).identity).read_volatile() };
+        Some(Trust { source, identity, hash })
     }
 
     #[inline(always)]
     pub fn has_answered(self) -> bool {
-        (self.identity >> 32) as u32 == self.hash as u32
-            && now().wrapping_sub(self.identity as u32 & !1) >> 1 < TRUST_SECONDS
+        let is_same_source = (self.identity >> 32) as u32 == self.hash as u32;
+        is_same_source && self.age_seconds() < TRUST_SECONDS
+    }
+
+    #[inline(always)]
+    fn age_seconds(self) -> u32 {
+        now().wrapping_sub(self.identity as u32 & !(CONFIRMED as u32)) >> 1
     }
 
     #[inline(always)]
@@ -60,9 +66,20 @@ impl Trust {
         self.has_answered() && self.identity & CONFIRMED != 0
     }
 
-    /// Notes an answer, or with `is_confirmed` the SYN that follows it or a completed handshake.
+    /// Notes an answer to a challenge.
     #[inline(always)]
-    pub fn store(self, is_confirmed: bool) {
+    pub fn store_unconfirmed(self) {
+        self.store(false);
+    }
+
+    /// Notes the SYN that follows an answer, or a completed handshake.
+    #[inline(always)]
+    pub fn store_confirmed(self) {
+        self.store(true);
+    }
+
+    #[inline(always)]
+    fn store(self, is_confirmed: bool) {
         let identity = self.hash << 32 | now() as u64 | is_confirmed as u64;
         if !self.has_answered() {
             self.update(|_, _| (INITIAL_SYNS, 0));
@@ -116,7 +133,8 @@ impl Trust {
     /// Charges a SYN to the source's allowance and to its rate.
     #[inline(always)]
     pub fn take_syn(self) -> bool {
-        self.update(|allowance, answers| (allowance.saturating_sub(1), answers)) != 0
+        let allowance_before = self.update(|allowance, answers| (allowance.saturating_sub(1), answers));
+        allowance_before != 0
             && SourceBucket::of_client(self.hash).is_some_and(SourceBucket::take::<SYNS_PER_TRUSTED_SOURCE>)
     }
 
@@ -125,13 +143,16 @@ impl Trust {
     fn update(self, change: impl FnOnce(u32, u32) -> (u32, u32)) -> u32 {
         // SAFETY: aligned fields of the map.
         unsafe {
-            let places = [&raw mut (*self.source).allowance, &raw mut (*self.source).answers];
-            let read = |place: *mut u32| place.read_volatile().min(SYNS_PER_TRUSTED_SOURCE as u32);
-            let before = read(places[0]);
-            let (allowance, answers) = change(before, read(places[1]));
-            places[0].write_volatile(allowance);
-            places[1].write_volatile(answers);
-            before
+            let allowance_field = &raw mut (*self.source).allowance;
+            let answers_field = &raw mut (*self.source).answers;
+            // Older releases keep a time in both fields, so any value can occur.
+            let read = |field: *mut u32| field.read_volatile().min(SYNS_PER_TRUSTED_SOURCE as u32);
+
+            let allowance_before = read(allowance_field);
+            let (allowance, answers) = change(allowance_before, read(answers_field));
+            allowance_field.write_volatile(allowance);
+            answers_field.write_volatile(answers);
+            allowance_before
         }
     }
 }
@@ -141,7 +162,7 @@ fn slot(hash: u64) -> u32 {
     (hash >> 32) as u32 % TRUSTED_SLOTS
 }
 
-/// Returns the second in its place in an identity.
+/// Returns the current second, shifted past the bit [`CONFIRMED`] as in an identity.
 #[inline(always)]
 fn now() -> u32 {
     ((jiffies_ns() >> SECOND_SHIFT) as u32) << 1

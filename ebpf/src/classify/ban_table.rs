@@ -8,7 +8,7 @@ use sluice_abi::ban::{Ban, BanGroup, GROUPS, WAYS};
 use crate::barrier::computed;
 use crate::maps::BANS;
 
-/// The places that one source can use.
+/// The entries of the table that one source can use.
 pub struct Group {
     group: &'static mut BanGroup,
     fingerprint: u16,
@@ -18,8 +18,9 @@ impl Group {
     /// `tag` is that of the source's token bucket.
     #[inline(always)]
     pub fn of(tag: u64) -> Option<Group> {
+        let index = (tag >> (u64::BITS - GROUPS.ilog2())) as u32;
         // SAFETY: an element of the map. It holds only numbers.
-        let group = unsafe { &mut *BANS.get_ptr_mut((tag >> (u64::BITS - GROUPS.ilog2())) as u32)? };
+        let group = unsafe { &mut *BANS.get_ptr_mut(index)? };
         Some(Group { group, fingerprint: tag as u16 | 1 })
     }
 
@@ -33,8 +34,8 @@ impl Group {
 
     #[inline(always)]
     pub fn find(&self, rule: u32, [high, low]: [u64; 2]) -> Option<usize> {
-        let is_own = |ban: &Ban| ban.source[1] == low && ban.source[0] == high && ban.rule == rule;
-        self.group.bans.iter().position(is_own)
+        let is_of_source = |ban: &Ban| ban.source[1] == low && ban.source[0] == high && ban.rule == rule;
+        self.group.bans.iter().position(is_of_source)
     }
 
     #[inline(always)]
@@ -48,11 +49,17 @@ impl Group {
         self.group.fingerprints[computed(way as u64) as usize % WAYS] = 0;
     }
 
-    /// Gives the source the place with the lowest [`Ban::retention`].
+    /// Gives the source the entry with the lowest [`Ban::retention`].
     #[inline(always)]
     pub fn claim(&mut self, now: u64) -> &mut Ban {
-        let rank = |way: usize| self.group.bans[way].retention(now) * WAYS as u64 + way as u64;
-        let way = (0..WAYS).fold(u64::MAX, |lowest, way| computed(lowest.min(rank(way)))) as usize % WAYS;
+        // The lowest retention, with its position in the lowest bits.
+        let mut lowest = u64::MAX;
+        for way in 0..WAYS {
+            let rank = self.group.bans[way].retention(now) * WAYS as u64 + way as u64;
+            lowest = computed(lowest.min(rank));
+        }
+
+        let way = lowest as usize % WAYS;
         self.group.fingerprints[way] = self.fingerprint;
         self.get(way)
     }

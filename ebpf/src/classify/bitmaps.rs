@@ -14,71 +14,59 @@ use crate::scratch;
 
 /// Calls `add` with the slot in [`Rows`] and the row of each dimension that the plan uses. Returns `None` if a map is missing.
 #[inline(always)]
-pub fn each(packet: &Packet, mut add: impl FnMut(usize, *const Row)) -> Option<()> {
-    let mut row = |dimension, index| add(slot(dimension), ROWS.get(index));
+pub fn for_each_row(packet: &Packet, mut add: impl FnMut(usize, *const Row)) -> Option<()> {
+    let mut add_row = |dimension, index| add(slot(dimension), ROWS.get(index));
     if used::<KIND>() {
         let kind = (packet.family * 5 + packet.fragment) * 2 + packet.malformed;
-        row(KIND, *DIRECT.get(DIRECT_KIND + kind));
+        add_row(KIND, *DIRECT.get(DIRECT_KIND + kind));
     }
     if used::<PROTOCOL>() {
-        row(PROTOCOL, *DIRECT.get(DIRECT_PROTOCOL + packet.protocol));
+        add_row(PROTOCOL, *DIRECT.get(DIRECT_PROTOCOL + packet.protocol));
     }
     if used::<SOURCE_V4>() {
-        row(
-            SOURCE_V4,
-            match packet.family {
-                kind::FAMILY_V4 => search_v4::<SOURCE_V4, _, _>(&SRC4, &SOURCE_TRIE, packet.source[1] as u32),
-                kind::FAMILY_V6 => search128::<SOURCE_V6, _>(&SRC6, packet.source),
-                _ => special::<SOURCE_V4>(packet, ABSENT),
-            },
-        );
+        let row = match packet.family {
+            kind::FAMILY_V4 => search_v4::<SOURCE_V4, _, _>(&SRC4, &SOURCE_TRIE, packet.source[1] as u32),
+            kind::FAMILY_V6 => search128::<SOURCE_V6, _>(&SRC6, packet.source),
+            _ => special::<SOURCE_V4>(packet, ABSENT),
+        };
+        add_row(SOURCE_V4, row);
     }
     if used::<DESTINATION_V4>() {
         let address = packet.destination[1] as u32;
-        row(
-            DESTINATION_V4,
-            match packet.family {
-                kind::FAMILY_V4 => search_v4::<DESTINATION_V4, _, _>(&DST4, &DESTINATION_TRIE, address),
-                kind::FAMILY_V6 => search128::<DESTINATION_V6, _>(&DST6, packet.destination),
-                _ => special::<DESTINATION_V4>(packet, ABSENT),
-            },
-        );
+        let row = match packet.family {
+            kind::FAMILY_V4 => search_v4::<DESTINATION_V4, _, _>(&DST4, &DESTINATION_TRIE, address),
+            kind::FAMILY_V6 => search128::<DESTINATION_V6, _>(&DST6, packet.destination),
+            _ => special::<DESTINATION_V4>(packet, ABSENT),
+        };
+        add_row(DESTINATION_V4, row);
     }
     if used::<SOURCE_PORT>() {
-        row(
-            SOURCE_PORT,
-            match packet.source_port {
-                field if field & SPECIAL != 0 => special::<SOURCE_PORT>(packet, field & 1),
-                port => *SPORT.get(port),
-            },
-        );
+        let row = match packet.source_port {
+            field if field & SPECIAL != 0 => special::<SOURCE_PORT>(packet, field & 1),
+            port => *SPORT.get(port),
+        };
+        add_row(SOURCE_PORT, row);
     }
     if used::<DESTINATION_PORT>() {
-        row(
-            DESTINATION_PORT,
-            match packet.destination_port {
-                field if field & SPECIAL != 0 => special::<DESTINATION_PORT>(packet, field & 1),
-                port => *DPORT.get(port),
-            },
-        );
+        let row = match packet.destination_port {
+            field if field & SPECIAL != 0 => special::<DESTINATION_PORT>(packet, field & 1),
+            port => *DPORT.get(port),
+        };
+        add_row(DESTINATION_PORT, row);
     }
     if used::<TCP_FLAGS>() {
-        row(
-            TCP_FLAGS,
-            match packet.tcp_flags {
-                field if field & SPECIAL != 0 => special::<TCP_FLAGS>(packet, field & 1),
-                flags => *DIRECT.get(DIRECT_TCP_FLAGS + flags),
-            },
-        );
+        let row = match packet.tcp_flags {
+            field if field & SPECIAL != 0 => special::<TCP_FLAGS>(packet, field & 1),
+            flags => *DIRECT.get(DIRECT_TCP_FLAGS + flags),
+        };
+        add_row(TCP_FLAGS, row);
     }
     if used::<ICMP>() {
-        row(
-            ICMP,
-            match packet.icmp {
-                field if field & SPECIAL != 0 => special::<ICMP>(packet, field & 1),
-                icmp => search32::<ICMP, _>(&ICMP_BOUNDS, icmp),
-            },
-        );
+        let row = match packet.icmp {
+            field if field & SPECIAL != 0 => special::<ICMP>(packet, field & 1),
+            icmp => search32::<ICMP, _>(&ICMP_BOUNDS, icmp),
+        };
+        add_row(ICMP, row);
     }
     if uses_any(features::DETAILS) {
         add(DETAILS_SLOT, scratch::details()?.cast_const());
@@ -90,7 +78,7 @@ pub fn each(packet: &Packet, mut add: impl FnMut(usize, *const Row)) -> Option<(
 #[inline(always)]
 pub fn and<const WORDS: usize>(packet: &Packet) -> Option<[u64; WORDS]> {
     let mut bits = core::array::from_fn(|word| mask(word as u32));
-    each(packet, |_, row| {
+    for_each_row(packet, |_, row| {
         for (word, bits) in bits.iter_mut().enumerate() {
             // SAFETY: the word is within the row.
             *bits &= unsafe { *row.cast::<u64>().add(word) };
@@ -113,16 +101,16 @@ pub struct Rows([MaybeUninit<*const Row>; DETAILS_SLOT + 1]);
 
 impl Rows {
     #[inline(always)]
-    pub fn empty(place: &mut MaybeUninit<Rows>) -> &mut Rows {
+    pub fn empty(storage: &mut MaybeUninit<Rows>) -> &mut Rows {
         // SAFETY: every slot may be uninitialised.
-        unsafe { place.assume_init_mut() }
+        unsafe { storage.assume_init_mut() }
     }
 
     /// Fills the slots in place: the verifier loses what it knows of a copied pointer.
     #[inline(always)]
     pub fn fill(&mut self, packet: &Packet) -> Option<()> {
         // SAFETY: the slot is this value's own. Volatile, so that the rows stay on the stack until they are used.
-        each(packet, |slot, row| unsafe { self.0[slot].as_mut_ptr().write_volatile(row) })
+        for_each_row(packet, |slot, row| unsafe { self.0[slot].as_mut_ptr().write_volatile(row) })
     }
 
     /// Returns the AND of `bits` and one word of every row. `word` is below `WORDS`. There is no loop: the loader removes the
@@ -130,20 +118,22 @@ impl Rows {
     #[inline(always)]
     pub fn and(&self, word: u32, bits: u64) -> u64 {
         // SAFETY: `fill` set the slot under the same condition as below, and the word is within the row.
-        let of =
+        let word_of_row =
             |slot: usize| unsafe { *self.0[slot].as_ptr().read_volatile().cast::<u64>().add(word as usize) };
         let mut bits = bits;
         macro_rules! and {
-            ($($dimension:ident),*) => { $(if used::<$dimension>() { bits &= of(slot($dimension)) })* };
+            ($($dimension:ident),*) => { $(if used::<$dimension>() { bits &= word_of_row(slot($dimension)) })* };
         }
         and!(KIND, PROTOCOL, SOURCE_V4, DESTINATION_V4, SOURCE_PORT, DESTINATION_PORT, TCP_FLAGS, ICMP);
         if uses_any(features::DETAILS) {
-            bits &= of(DETAILS_SLOT);
+            bits &= word_of_row(DETAILS_SLOT);
         }
         bits
     }
 }
 
+/// Returns the row for a packet without a value in this dimension. `offset` is `ABSENT` or `LATER`. [`Packet::zero`] hides the constant
+/// from the verifier.
 #[inline(always)]
 pub fn special<const DIMENSION: usize>(packet: &Packet, offset: u32) -> u32 {
     (constants::<DIMENSION>().special + offset) ^ packet.zero() as u32

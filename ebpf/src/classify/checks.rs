@@ -21,11 +21,13 @@ const _: () = assert!(
         && offset_of!(Packet, destination_sets) == packet_field::UNMATCHED + 4
 );
 
-/// Clears the cached result. Call it after the address sets have been looked up.
+/// Clears the cached result of the match programs, which reuses the fields of the address sets. Call it after the address sets have
+/// been looked up.
 #[inline(always)]
 pub fn begin(packet: &mut Packet) {
     if enabled(Feature::Checks) {
-        (packet.source_sets, packet.destination_sets) = (0, 0);
+        packet.source_sets = 0;
+        packet.destination_sets = 0;
     }
 }
 

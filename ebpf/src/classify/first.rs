@@ -6,11 +6,11 @@ use crate::packet::Packet;
 
 /// No entry matches. This value is greater than every entry's index.
 pub const NONE: u64 = u16::MAX as u64;
-const RECORD: u64 = 1 << 40;
+const HAS_RECORD: u64 = 1 << 40;
 
 #[inline(always)]
-pub fn by(record: &Record) -> u64 {
-    record.entry as u64 | (record.slot as u64) << 16 | (record.flags as u64) << 32 | RECORD
+pub fn of_record(record: &Record) -> u64 {
+    record.entry as u64 | (record.slot as u64) << 16 | (record.flags as u64) << 32 | HAS_RECORD
 }
 
 #[inline(always)]
@@ -20,7 +20,7 @@ pub fn entry(first: u64) -> u32 {
 
 #[inline(always)]
 pub fn has_record(first: u64) -> bool {
-    first & RECORD != 0
+    first & HAS_RECORD != 0
 }
 
 #[inline(always)]
@@ -30,6 +30,6 @@ pub fn slot(first: u64) -> u32 {
 
 #[inline(always)]
 pub fn drops(first: u64, packet: &Packet) -> bool {
-    let later = if packet.is_later() { record_flags::DROPS_LATER } else { 0 };
-    first >> 32 & (record_flags::DROPS | later) as u64 != 0
+    let drops_later = if packet.is_later() { record_flags::DROPS_LATER } else { 0 };
+    first >> 32 & (record_flags::DROPS | drops_later) as u64 != 0
 }

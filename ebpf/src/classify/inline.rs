@@ -5,7 +5,7 @@ use core::ptr::read_volatile;
 
 use sluice_abi::{EntryAction, Feature, MAX_STRAIGHT, Straight, kind, tests};
 
-use super::{DROP, NO_ENTRY, PASS, conclude, decision, nothing};
+use super::{DROP, NO_ENTRY, PASS, conclude, decision, no_decision};
 use crate::barrier::computed;
 use crate::constants::{enabled, straight};
 use crate::established::matches_entry;
@@ -17,11 +17,11 @@ use crate::packet::{FIELD_LATER, Packet};
 #[inline(never)]
 pub extern "C" fn classify_among_few(packet: *mut Packet) -> u64 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
-    let Some(packet) = (unsafe { packet.as_ref() }) else { return nothing() };
+    let Some(packet) = (unsafe { packet.as_ref() }) else { return no_decision() };
     if !enabled(Feature::Straight) {
-        return nothing();
+        return no_decision();
     }
-    let Some((slot, decision)) = decide(packet) else { return nothing() };
+    let Some((slot, decision)) = decide(packet) else { return no_decision() };
     conclude(packet, slot as u32, decision)
 }
 
@@ -32,7 +32,7 @@ fn decide(packet: &Packet) -> Option<(u64, u64)> {
         ($($index:literal)*) => { $(
             let entry = straight::<$index>();
             if matches(packet, entry) {
-                return Some(decided(entry));
+                return Some(slot_and_decision(entry));
             }
         )* };
     }
@@ -51,51 +51,55 @@ macro_rules! constant {
 
 #[inline(always)]
 fn matches(packet: &Packet, entry: *const Straight) -> bool {
-    let asks = |test: u16| constant!(entry, tests) & test != 0;
-    if !asks(tests::APPLIES)
-        || (asks(tests::MALFORMED) && packet.malformed == 0)
-        || (asks(tests::ESTABLISHED) && !matches_entry(packet))
-        || (asks(tests::FAMILY_V4) && packet.family != kind::FAMILY_V4)
-        || (asks(tests::FAMILY_V6) && packet.family != kind::FAMILY_V6)
-        || (asks(tests::PROTOCOL) && packet.protocol != constant!(entry, protocol) as u32)
+    let has_test = |test: u16| constant!(entry, tests) & test != 0;
+    if !has_test(tests::APPLIES)
+        || (has_test(tests::MALFORMED) && packet.malformed == 0)
+        || (has_test(tests::ESTABLISHED) && !matches_entry(packet))
+        || (has_test(tests::FAMILY_V4) && packet.family != kind::FAMILY_V4)
+        || (has_test(tests::FAMILY_V6) && packet.family != kind::FAMILY_V6)
+        || (has_test(tests::PROTOCOL) && packet.protocol != constant!(entry, protocol) as u32)
     {
         return false;
     }
+
     // The set masks are constants, so each test takes one instruction.
-    if (asks(tests::SOURCE_SETS) && packet.source_sets & constant!(entry, source_sets) == 0)
-        || (asks(tests::DESTINATION_SETS)
+    if (has_test(tests::SOURCE_SETS) && packet.source_sets & constant!(entry, source_sets) == 0)
+        || (has_test(tests::DESTINATION_SETS)
             && packet.destination_sets & constant!(entry, destination_sets) == 0)
     {
         return false;
     }
-    if asks(tests::DESTINATION_PORT) {
-        let (first, last) =
-            (constant!(entry, destination_ports[0]) as u32, constant!(entry, destination_ports[1]) as u32);
-        if !is_between(packet.destination_port, first, last, asks(tests::LATER)) {
+
+    if has_test(tests::DESTINATION_PORT) {
+        let first = constant!(entry, destination_ports[0]) as u32;
+        let last = constant!(entry, destination_ports[1]) as u32;
+        if !is_between(packet.destination_port, first, last, has_test(tests::LATER)) {
             return false;
         }
     }
-    if asks(tests::SOURCE_PORT) {
-        let (first, last) =
-            (constant!(entry, source_ports[0]) as u32, constant!(entry, source_ports[1]) as u32);
-        if !is_between(packet.source_port, first, last, asks(tests::LATER)) {
+    if has_test(tests::SOURCE_PORT) {
+        let first = constant!(entry, source_ports[0]) as u32;
+        let last = constant!(entry, source_ports[1]) as u32;
+        if !is_between(packet.source_port, first, last, has_test(tests::LATER)) {
             return false;
         }
     }
-    let prefixes = |offset: usize| (entry as usize + offset) as *const Words;
+
     const { assert!(cfg!(target_endian = "little")) };
-    (!asks(tests::SOURCE)
-        || is_in(
-            packet.source,
-            prefixes(offset_of!(Straight, source)),
-            prefixes(offset_of!(Straight, source_mask)),
-        ))
-        && (!asks(tests::DESTINATION)
-            || is_in(
-                packet.destination,
-                prefixes(offset_of!(Straight, destination)),
-                prefixes(offset_of!(Straight, destination_mask)),
-            ))
+    let field = |offset: usize| (entry as usize + offset) as *const Words;
+    if has_test(tests::SOURCE) {
+        let prefix = field(offset_of!(Straight, source));
+        let mask = field(offset_of!(Straight, source_mask));
+        if !is_in_prefix(packet.source, prefix, mask) {
+            return false;
+        }
+    }
+    if has_test(tests::DESTINATION) {
+        let prefix = field(offset_of!(Straight, destination));
+        let mask = field(offset_of!(Straight, destination_mask));
+        return is_in_prefix(packet.destination, prefix, mask);
+    }
+    true
 }
 
 /// An address as 32-bit words, with the low word of each half first.
@@ -103,7 +107,7 @@ type Words = [u32; 4];
 
 /// Compares 32 bits at a time, because such constants fit in an instruction. IPv4 needs only one comparison.
 #[inline(always)]
-fn is_in([high, low]: [u64; 2], prefix: *const Words, mask: *const Words) -> bool {
+fn is_in_prefix([high, low]: [u64; 2], prefix: *const Words, mask: *const Words) -> bool {
     let is_same = |word: usize, bits: u32| {
         // SAFETY: both pointers point into `CONFIG`.
         let [prefix, mask] =
@@ -118,13 +122,13 @@ fn is_in([high, low]: [u64; 2], prefix: *const Words, mask: *const Words) -> boo
 
 /// An absent port has a value above 65535, so no range contains it.
 #[inline(always)]
-fn is_between(port: u32, first: u32, last: u32, later: bool) -> bool {
-    (port >= first && port <= last) || (later && port == FIELD_LATER)
+fn is_between(port: u32, first: u32, last: u32, matches_later_fragments: bool) -> bool {
+    (port >= first && port <= last) || (matches_later_fragments && port == FIELD_LATER)
 }
 
 /// The barriers keep the reads with their entry, where the loader can replace them with constants.
 #[inline(always)]
-fn decided(entry: *const Straight) -> (u64, u64) {
+fn slot_and_decision(entry: *const Straight) -> (u64, u64) {
     let verdict = if constant!(entry, action) == EntryAction::Drop as u8 { DROP } else { PASS };
     let decision = decision(verdict, constant!(entry, entry) as u32, NO_ENTRY);
     (computed(constant!(entry, slot) as u64), computed(decision))

@@ -18,7 +18,7 @@ use crate::token_bucket::{debt, take};
 /// The offset of the source address in the Ethernet header.
 const SOURCE_MAC: usize = 6;
 /// A bucket that fills faster than this needs the exact clock. The coarse clock is cheaper, but advances by up to 10 ms at once.
-const FINE_BELOW: u64 = 50_000_000 * UNITS_PER_NS;
+const EXACT_CLOCK_BELOW: u64 = 50_000_000 * UNITS_PER_NS;
 /// The attempts to charge a bucket exactly while other CPUs compete for it.
 const TRIES: u32 = 2;
 /// The bit of a tag that says that its key has exceeded the rate.
@@ -33,19 +33,21 @@ pub extern "C" fn charge_packet(context: *mut Context, packet: *const Packet, se
     let (Some(packet), Some(limit)) = (unsafe { packet.as_ref() }, LIMITS.get(setting)) else { return 0 };
     let mut request = setting | packet.staged * limit_request::STAGED;
     let [high, low] = if limit.key == LimitKey::SourceMac as u32 {
-        // The Ethernet header is always in the first buffer.
-        [
-            0,
-            Frame::new(context)
-                .by(Access::FirstBuffer)
-                .read::<u64>(SOURCE_MAC)
-                .map_or(0, |bytes| u64::from_be(bytes) >> 16),
-        ]
+        [0, source_mac(context)]
     } else {
-        request |= if packet.family == kind::FAMILY_V4 { limit_request::IPV4 } else { 0 };
+        if packet.family == kind::FAMILY_V4 {
+            request |= limit_request::IPV4;
+        }
         if limit.key == LimitKey::Destination as u32 { packet.destination } else { packet.source }
     };
     is_over_limit(request, high, low, packet.length)
+}
+
+/// Returns the source MAC address as a number. The Ethernet header is always in the first buffer.
+#[inline(always)]
+fn source_mac(context: *mut Context) -> u64 {
+    let frame = Frame::new(context).by(Access::FirstBuffer);
+    frame.read::<u64>(SOURCE_MAC).map_or(0, |bytes| u64::from_be(bytes) >> 16)
 }
 
 /// Charges a frame of `length` bytes with the key `high` and `low`. Returns 1 if it exceeds the rate.
@@ -58,20 +60,19 @@ pub extern "C" fn is_over_limit(request: u32, high: u64, low: u64, length: u32) 
 /// Returns whether the packet is within the rate, or `None` if that cannot be known.
 #[inline(always)]
 pub fn charge(request: u32, high: u64, low: u64, length: u32) -> Option<bool> {
-    let limit = LIMITS.get(request & 0xffff)?;
+    let setting = request & 0xffff;
+    let limit = LIMITS.get(setting)?;
     let cost = cost(limit, length);
     let now = now(request, limit)?;
-    let region = *REGIONS.get(request & 0xffff)?;
+    let region = *REGIONS.get(setting)?;
+
     if !limit.has_keys() {
         // Released programs use the same word, so the bucket survives an upgrade.
         let word = (mix(mix(limit_seed(), 0), 0) >> 32) as u32 % LIMIT_BUCKETS;
-        return Some(take::<TRIES>(
-            TOKENS.get_ptr_mut(region * LIMIT_BUCKETS + word)?,
-            limit.burst,
-            cost,
-            now,
-        ));
+        let bucket = TOKENS.get_ptr_mut(region * LIMIT_BUCKETS + word)?;
+        return Some(take::<TRIES>(bucket, limit.burst, cost, now));
     }
+
     let tag = tag(request, limit, high, low);
     if enabled(Feature::Bans)
         && request & limit_request::BANS != 0
@@ -79,15 +80,20 @@ pub fn charge(request: u32, high: u64, low: u64, length: u32) -> Option<bool> {
     {
         return Some(false);
     }
+
     let group = group(region, tag)?;
-    let Some(own) = owned(group, tag) else { return Some(admit(group, tag, limit.burst, cost, now)) };
+    let Some(bucket) = bucket_with_tag(group, tag) else {
+        return Some(admit_new_key(group, tag, limit.burst, cost, now));
+    };
     // SAFETY: aligned words of the map, which other CPUs may overwrite.
-    let (own_tag, full_at) = unsafe { (&raw mut (*own).tag, &raw mut (*own).full_at) };
+    let stored_tag = unsafe { &raw mut (*bucket).tag };
+    // SAFETY: as above.
+    let full_at = unsafe { &raw mut (*bucket).full_at };
     let is_within = take::<TRIES>(full_at, limit.burst, cost, now);
     // SAFETY: as above. A flood writes only once, so that the CPUs can share the cache line.
     unsafe {
-        if !is_within && own_tag.read_volatile() == tag {
-            own_tag.write_volatile(tag | EXCEEDED);
+        if !is_within && stored_tag.read_volatile() == tag {
+            stored_tag.write_volatile(tag | EXCEEDED);
         }
     }
     Some(is_within)
@@ -100,17 +106,26 @@ pub fn charge(request: u32, high: u64, low: u64, length: u32) -> Option<bool> {
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn exceeds(setting: u32, hash: u64, length: u32, charges_excess: u32) -> u32 {
-    let Some(limit) = LIMITS.get(setting).filter(|_| enabled(Feature::Bans)) else { return 0 };
-    let (tag, cost) = (computed(hash & !EXCEEDED), computed(cost(limit, length)));
+    let Some(limit) = LIMITS.get(setting) else { return 0 };
+    // Older kernels verify this function whether it is called or not.
+    if !enabled(Feature::Bans) {
+        return 0;
+    }
+
+    let tag = computed(hash & !EXCEEDED);
+    let cost = computed(cost(limit, length));
     let Some(group) = REGIONS.get(setting).and_then(|region| group(*region, tag)) else { return 0 };
     let Some(now) = now(0, limit) else { return 0 };
-    let Some(own) = owned(group, tag) else { return !admit(group, tag, limit.burst, cost, now) as u32 };
+    let Some(bucket) = bucket_with_tag(group, tag) else {
+        let is_within = admit_new_key(group, tag, limit.burst, cost, now);
+        return !is_within as u32;
+    };
     // SAFETY: an aligned word of the map. A race forgives one packet.
     unsafe {
-        let debt = debt((&raw const (*own).full_at).read_volatile(), limit.burst, now) + cost;
+        let debt = debt((&raw const (*bucket).full_at).read_volatile(), limit.burst, now) + cost;
         if debt <= limit.burst || charges_excess != 0 {
             // The overdraft outlasts a step of the coarse clock.
-            (&raw mut (*own).full_at).write_volatile(now + debt.min(limit.burst + FINE_BELOW));
+            (&raw mut (*bucket).full_at).write_volatile(now + debt.min(limit.burst + EXACT_CLOCK_BELOW));
         }
         (debt > limit.burst) as u32
     }
@@ -121,12 +136,13 @@ pub extern "C" fn exceeds(setting: u32, hash: u64, length: u32, charges_excess: 
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn refill(setting: u32, tag: u64) -> u32 {
-    let Some(own) = find(setting, tag) else { return 0 };
+    let Some(bucket) = find(setting, tag) else { return 0 };
     // SAFETY: an aligned word of the map.
-    unsafe { (&raw mut (*own).full_at).write_volatile(0) };
+    unsafe { (&raw mut (*bucket).full_at).write_volatile(0) };
     1
 }
 
+/// Returns 1 if the key with this hash owns a bucket.
 #[cfg(not(feature = "tc"))]
 #[unsafe(no_mangle)]
 #[inline(never)]
@@ -137,7 +153,11 @@ pub extern "C" fn has_bucket(setting: u32, hash: u64) -> u32 {
 #[cfg(not(feature = "tc"))]
 #[inline(always)]
 fn find(setting: u32, tag: u64) -> Option<*mut TaggedBucket> {
-    owned(group(*REGIONS.get(setting).filter(|_| enabled(Feature::Bans))?, tag)?, tag)
+    let region = REGIONS.get(setting)?;
+    if !enabled(Feature::Bans) {
+        return None;
+    }
+    bucket_with_tag(group(*region, tag)?, tag)
 }
 
 #[inline(always)]
@@ -168,7 +188,7 @@ fn buckets(group: *mut BucketGroup) -> impl Iterator<Item = *mut TaggedBucket> {
 }
 
 #[inline(always)]
-fn owned(group: *mut BucketGroup, tag: u64) -> Option<*mut TaggedBucket> {
+fn bucket_with_tag(group: *mut BucketGroup, tag: u64) -> Option<*mut TaggedBucket> {
     // SAFETY: an aligned word of the map, which other CPUs may overwrite.
     buckets(group).find(|bucket| unsafe { (&raw const (**bucket).tag).read_volatile() } & !EXCEEDED == tag)
 }
@@ -179,24 +199,28 @@ fn owned(group: *mut BucketGroup, tag: u64) -> Option<*mut TaggedBucket> {
 /// the rate keeps its bucket until that is full, which matters when the burst is one packet. A displaced key loses only its debt.
 /// The stores need no lock for the same reason: a race forgives one packet.
 #[inline(always)]
-fn admit(group: *mut BucketGroup, tag: u64, burst: u64, cost: u64, now: u64) -> bool {
+fn admit_new_key(group: *mut BucketGroup, tag: u64, burst: u64, cost: u64, now: u64) -> bool {
     if cost > burst {
         return false;
     }
+
     // The least debt, with the number of its bucket in the lowest bits.
-    let mut least = u64::MAX;
+    let mut least_debt = u64::MAX;
     for (way, bucket) in buckets(group).enumerate() {
         // SAFETY: aligned words of the map, which other CPUs may overwrite.
-        let (owner, full_at) = unsafe {
-            ((&raw const (*bucket).tag).read_volatile(), (&raw const (*bucket).full_at).read_volatile())
-        };
+        let owner = unsafe { (&raw const (*bucket).tag).read_volatile() };
+        // SAFETY: as above.
+        let full_at = unsafe { (&raw const (*bucket).full_at).read_volatile() };
         let debt = debt(full_at, burst, now);
-        // This has no branch, which would multiply the verifier's work.
-        let debt = debt + cost * (owner & EXCEEDED & opaque(debt.wrapping_neg()) >> 63);
-        least = computed(least.min(debt * WAYS + way as u64));
+        // These are bits and not conditions, because a branch would multiply the verifier's work.
+        let has_debt = opaque(debt.wrapping_neg()) >> 63;
+        let is_kept = owner & EXCEEDED & has_debt;
+        let debt = debt + cost * is_kept;
+        least_debt = computed(least_debt.min(debt * WAYS + way as u64));
     }
-    if least / WAYS <= cost {
-        let fullest = group.cast::<TaggedBucket>().wrapping_add((least % WAYS) as usize);
+
+    if least_debt / WAYS <= cost {
+        let fullest = group.cast::<TaggedBucket>().wrapping_add((least_debt % WAYS) as usize);
         // SAFETY: as above.
         unsafe {
             (&raw mut (*fullest).tag).write_volatile(tag);
@@ -206,12 +230,12 @@ fn admit(group: *mut BucketGroup, tag: u64, burst: u64, cost: u64, now: u64) -> 
     true
 }
 
-/// Returns the time in units. A test run without a time of its own has none.
+/// Returns the time in the units of [`UNITS_PER_NS`], or `None` for a test run that brings no time.
 #[inline(always)]
 fn now(request: u32, limit: &Limit) -> Option<u64> {
     let ns = if request & limit_request::STAGED != 0 {
         TRACE.get(0).map(|trace| trace.now).filter(|now| *now != 0)?
-    } else if limit.burst < FINE_BELOW {
+    } else if limit.burst < EXACT_CLOCK_BELOW {
         exact_ns()
     } else if limit.has_keys() && tick_ns() != 0 {
         // This clock needs no call. A rule without keys cannot use it, because released programs share that rule's bucket.

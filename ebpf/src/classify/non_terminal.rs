@@ -1,4 +1,4 @@
-//! Evaluation where the first entry that the tables accept may not decide: its checks can fail, or its action can continue.
+//! Evaluates the plans in which the first entry that the tables accept may not decide: its checks can fail, or its action can continue.
 
 use core::ffi::c_void;
 
@@ -9,7 +9,7 @@ use super::bitmaps::Rows;
 use super::checks::checks_hold;
 use super::first;
 use super::limit;
-use super::{DROP, EXEMPT, NO_ENTRY, PASS, decision, effective};
+use super::{DROP, EXEMPT, NO_ENTRY, PASS, decision, effective_action};
 use crate::barrier::opaque;
 use crate::branchless::lowest;
 use crate::constants::{enabled, mask, words};
@@ -18,7 +18,7 @@ use crate::established::is_exempt_from;
 use crate::frame::Context;
 use crate::maps::{ENTRIES, MARKS};
 use crate::packet::Packet;
-use crate::tree_scratch::Found;
+use crate::tree_scratch::Candidates;
 #[cfg(not(feature = "tc"))]
 use crate::{
     constants::{defends_failsafe, sparing_entries},
@@ -43,6 +43,7 @@ struct EvalState {
     decided: u64,
 }
 
+/// The loop state for a plan without decision trees.
 #[repr(C)]
 struct Walk<'p> {
     eval: EvalState,
@@ -52,17 +53,19 @@ struct Walk<'p> {
     word: u64,
 }
 
+/// The loop state for a plan with decision trees.
 #[repr(C)]
 struct Search<'p> {
     eval: EvalState,
-    found: &'p mut Found,
+    candidates: &'p mut Candidates,
+    /// The first entry that has not been visited yet.
     from: u64,
 }
 
 /// Visits the matching entries in order, from the one at which the fast path stopped.
 #[inline(always)]
 pub fn decide(context: *mut Context, packet: *mut Packet, rows: &Rows) -> u64 {
-    let eval = EvalState::open(context, packet);
+    let eval = EvalState::new(context, packet);
     let first = eval.packet().first_entry() ^ eval.packet().zero() as u32;
     let mut walk = Walk { eval, rows, bits: 0, word: 0 };
     if walk.go_to(first / 64, u64::MAX << (first % 64)) == CONTINUE {
@@ -72,11 +75,12 @@ pub fn decide(context: *mut Context, packet: *mut Packet, rows: &Rows) -> u64 {
     walk.eval.decision()
 }
 
+/// Like [`decide`], for a plan with decision trees.
 #[inline(always)]
-pub fn decide_among_many(context: *mut Context, packet: *mut Packet, found: &mut Found) -> u64 {
-    let eval = EvalState::open(context, packet);
+pub fn decide_among_many(context: *mut Context, packet: *mut Packet, candidates: &mut Candidates) -> u64 {
+    let eval = EvalState::new(context, packet);
     let from = eval.packet().zero();
-    let mut search = Search { eval, found, from };
+    let mut search = Search { eval, candidates, from };
     // SAFETY: the callback's argument is the search.
     unsafe { bpf_loop(MAX_STEPS, step_among_many as *mut c_void, (&raw mut search).cast(), 0) };
     search.eval.decision()
@@ -93,12 +97,12 @@ unsafe extern "C" fn step(_number: u64, walk: *mut Walk<'_>) -> i64 {
     walk.bits &= walk.bits - 1;
     let entry = ENTRIES.get(index);
     match walk.eval.apply_entry(index, entry) {
-        Then::NextEntry => CONTINUE,
-        Then::NextFilter => {
+        NextStep::NextEntry => CONTINUE,
+        NextStep::NextFilter => {
             let next = entry.next_filter as u32;
             walk.go_to(next / 64, u64::MAX << (next % 64))
         }
-        Then::Nothing => STOP,
+        NextStep::Stop => STOP,
     }
 }
 
@@ -106,15 +110,15 @@ unsafe extern "C" fn step(_number: u64, walk: *mut Walk<'_>) -> i64 {
 unsafe extern "C" fn step_among_many(_number: u64, search: *mut Search<'_>) -> i64 {
     // SAFETY: `decide_among_many` passes its search.
     let search = unsafe { &mut *search };
-    let index = first::entry(search.found.first(search.eval.packet, search.from as u32));
+    let index = first::entry(search.candidates.first(search.eval.packet, search.from as u32));
     if index == first::NONE as u32 {
         return STOP;
     }
     let entry = ENTRIES.get(index);
     search.from = match search.eval.apply_entry(index, entry) {
-        Then::NextEntry => index as u64 + 1,
-        Then::NextFilter => entry.next_filter as u64,
-        Then::Nothing => return STOP,
+        NextStep::NextEntry => index as u64 + 1,
+        NextStep::NextFilter => entry.next_filter as u64,
+        NextStep::Stop => return STOP,
     };
     CONTINUE
 }
@@ -122,21 +126,22 @@ unsafe extern "C" fn step_among_many(_number: u64, search: *mut Search<'_>) -> i
 #[inline(always)]
 fn simply_passes(packet: &Packet, entry: &Entry) -> bool {
     let conditions = entry_flags::AUDIT_RULE | entry_flags::AUDIT_FILTER | entry_flags::CONNECTION;
-    effective(packet, entry) == EntryAction::Pass && entry.flags & conditions == 0
+    effective_action(packet, entry) == EntryAction::Pass && entry.flags & conditions == 0
 }
 
 /// The next step of the evaluation.
-enum Then {
+enum NextStep {
     NextEntry,
     NextFilter,
-    Nothing,
+    Stop,
 }
 
 impl EvalState {
     #[inline(always)]
-    fn open(context: *mut Context, packet: *mut Packet) -> EvalState {
+    fn new(context: *mut Context, packet: *mut Packet) -> EvalState {
         let mut eval =
             EvalState { context, packet, audited: NO_ENTRY, decided: decision(0, NO_ENTRY as u32, 0) };
+        // The verifier must not know the initial values, or it would track each value that they take.
         let zero = eval.packet().zero();
         eval.audited ^= zero;
         eval.decided ^= zero;
@@ -156,54 +161,57 @@ impl EvalState {
 
     /// Applies a matching entry. It counts last and in one place, so that few values have to survive a call on the stack.
     #[inline(always)]
-    fn apply_entry(&mut self, index: u32, entry: &Entry) -> Then {
+    fn apply_entry(&mut self, index: u32, entry: &Entry) -> NextStep {
         #[cfg(not(feature = "tc"))]
-        if let Some(then) = self.skip_for_failsafe(index, entry) {
-            return then;
+        if let Some(next_step) = self.skip_for_failsafe(index, entry) {
+            return next_step;
         }
         let is_checked = enabled(Feature::Checks) && entry.flags & entry_flags::CHECKED != 0;
         if is_checked && checks_hold(self.context, self.packet, index) == 0 {
-            return Then::NextEntry;
+            return NextStep::NextEntry;
         }
         if is_exempt_from(self.packet(), index) && !simply_passes(self.packet(), entry) {
             self.decided = decision(EXEMPT, index, 0);
-            return Then::Nothing;
+            return NextStep::Stop;
         }
         #[cfg(not(feature = "tc"))]
         if enabled(Feature::Connections) && !self.has_connection(entry) {
-            return Then::NextEntry;
+            return NextStep::NextEntry;
         }
-        let action = match effective(self.packet(), entry) {
+
+        let action = match effective_action(self.packet(), entry) {
             EntryAction::RateLimit if self.is_over_limit(entry) => EntryAction::Drop,
             // A spared packet continues like one that is within a rate.
             #[cfg(not(feature = "tc"))]
             EntryAction::Drop if self.is_spared(index, entry) => EntryAction::RateLimit,
             action => action,
         };
-        let (counted, then) = if entry.flags & (entry_flags::AUDIT_RULE | entry_flags::AUDIT_FILTER) != 0 {
+        let (counted, next_step) = if entry.flags & (entry_flags::AUDIT_RULE | entry_flags::AUDIT_FILTER) != 0
+        {
             self.audit(index, entry, action)
         } else {
             self.enforce(index, entry, action)
         };
+
         if let Some(counted) = counted {
             count(self.packet(), entry.slot as u32, counted);
         }
-        then
+        next_step
     }
 
     /// A packet for the failsafe meets only the defences of mitigations, and their exemptions.
     #[cfg(not(feature = "tc"))]
     #[inline(always)]
-    fn skip_for_failsafe(&self, index: u32, entry: &Entry) -> Option<Then> {
+    fn skip_for_failsafe(&self, index: u32, entry: &Entry) -> Option<NextStep> {
         if !defends_failsafe() || self.packet().connection & connection::DEFENDED_FAILSAFE == 0 {
-            None
-        } else if index >= sparing_entries() {
-            Some(Then::Nothing)
-        } else {
-            let is_pattern =
-                entry.action == EntryAction::Drop as u8 && entry.flags & entry_flags::CONNECTION == 0;
-            is_pattern.then_some(Then::NextEntry)
+            return None;
         }
+        if index >= sparing_entries() {
+            return Some(NextStep::Stop);
+        }
+        let is_pattern =
+            entry.action == EntryAction::Drop as u8 && entry.flags & entry_flags::CONNECTION == 0;
+        if is_pattern { Some(NextStep::NextEntry) } else { None }
     }
 
     /// Evaluates the match `connection`.
@@ -215,7 +223,8 @@ impl EvalState {
         if entry.flags & entry_flags::UNKNOWN != 0 && is_untested {
             test_retry(self.packet);
         }
-        entry.flags & entry_flags::CONNECTION & !self.packet().connection as u8 == 0
+        let required = entry.flags & entry_flags::CONNECTION;
+        required & !self.packet().connection as u8 == 0
     }
 
     #[inline(always)]
@@ -247,35 +256,35 @@ impl EvalState {
             && super::spare::is_spared(self.packet, entry.filter.into(), entry.flags.into()) != 0
     }
 
-    /// `RateLimit` here means that the packet is within the rate.
+    /// Applies an entry in Audit mode. The action `RateLimit` here means that the packet is within the rate.
     #[inline(always)]
-    fn audit(&mut self, index: u32, entry: &Entry, action: EntryAction) -> (Option<Counted>, Then) {
+    fn audit(&mut self, index: u32, entry: &Entry, action: EntryAction) -> (Option<Counted>, NextStep) {
         if action == EntryAction::Drop && self.audited == NO_ENTRY {
             self.audited = index as u64 ^ self.packet().zero();
         }
         match action {
-            EntryAction::RateLimit => (Some(Counted::Continue), Then::NextEntry),
+            EntryAction::RateLimit => (Some(Counted::Continue), NextStep::NextEntry),
             EntryAction::Count | EntryAction::Mark | EntryAction::Shape | EntryAction::Challenge => {
-                (Some(Counted::Audited), Then::NextEntry)
+                (Some(Counted::Audited), NextStep::NextEntry)
             }
-            _ if entry.flags & entry_flags::AUDIT_RULE != 0 => (Some(Counted::Audited), Then::NextEntry),
-            _ => (Some(Counted::Audited), Then::NextFilter),
+            _ if entry.flags & entry_flags::AUDIT_RULE != 0 => (Some(Counted::Audited), NextStep::NextEntry),
+            _ => (Some(Counted::Audited), NextStep::NextFilter),
         }
     }
 
     #[inline(always)]
-    fn enforce(&mut self, index: u32, entry: &Entry, action: EntryAction) -> (Option<Counted>, Then) {
+    fn enforce(&mut self, index: u32, entry: &Entry, action: EntryAction) -> (Option<Counted>, NextStep) {
         let (verdict, counted) = match action {
             EntryAction::Drop => (DROP, Some(Counted::Drop)),
             EntryAction::Pass => (PASS, Some(Counted::Pass)),
             // A redirect is counted once its target has been looked up.
             EntryAction::Redirect => (PASS, None),
-            EntryAction::Next => return (Some(Counted::Next), Then::NextFilter),
+            EntryAction::Next => return (Some(Counted::Next), NextStep::NextFilter),
             // The challenge stage counts the packet that an entry chooses.
             EntryAction::Challenge if self.packet().chosen == 0 && self.packet().staged == 0 => {
                 // SAFETY: the caller passes a valid packet.
                 unsafe { &mut *self.packet }.choose(index + 1);
-                return (None, Then::NextEntry);
+                return (None, NextStep::NextEntry);
             }
             EntryAction::Count
             | EntryAction::RateLimit
@@ -288,11 +297,11 @@ impl EvalState {
                     // SAFETY: the caller passes a valid packet.
                     unsafe { &mut *self.packet }.choose(entry.setting as u32 + 1);
                 }
-                return (Some(Counted::Continue), Then::NextEntry);
+                return (Some(Counted::Continue), NextStep::NextEntry);
             }
         };
         self.decided = decision(verdict, index, 0);
-        (counted, Then::Nothing)
+        (counted, NextStep::Stop)
     }
 
     #[inline(always)]
@@ -309,6 +318,7 @@ impl EvalState {
 }
 
 impl Walk<'_> {
+    /// Loads the matching entries of a word, as far as `remaining` has their bits. Returns [`STOP`] behind the last word.
     #[inline(always)]
     fn go_to(&mut self, word: u32, remaining: u64) -> i64 {
         if word >= words() || word >= WORDS as u32 {

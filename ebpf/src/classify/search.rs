@@ -9,7 +9,7 @@ use crate::branchless::{borrow, flag, starts_at_or_below};
 use crate::constants::dimension;
 use crate::table::Table;
 
-/// The row of the last interval that starts at or below `value`.
+/// Returns the row of the last interval that starts at or below `value`.
 #[inline(always)]
 pub fn search32<const DIMENSION: usize, const TABLE: usize>(
     table: &Table<Bound32, TABLE>,
@@ -36,14 +36,14 @@ pub fn search_v4<const DIMENSION: usize, const TABLE: usize, const TRIE: usize>(
     if trie.is_absent() {
         return search32::<DIMENSION, TABLE>(table, address);
     }
-    let mut found = *trie.get(address >> 16);
-    if found & trie::BLOCK != 0 {
-        found = *trie.get((found & !trie::BLOCK) + (address >> 8 & 0xff));
-        if found & trie::BLOCK != 0 {
-            found = *trie.get((found & !trie::BLOCK) + (address & 0xff));
+    let mut element = *trie.get(address >> 16);
+    if element & trie::BLOCK != 0 {
+        element = *trie.get((element & !trie::BLOCK) + (address >> 8 & 0xff));
+        if element & trie::BLOCK != 0 {
+            element = *trie.get((element & !trie::BLOCK) + (address & 0xff));
         }
     }
-    found
+    element
 }
 
 /// As [`search32`], for numbers below 2^63.
@@ -74,8 +74,8 @@ pub fn search128<const DIMENSION: usize, const TABLE: usize>(
     while length > 1 {
         let half = length >> 1;
         let bound = table.get(first + half);
-        let below = borrow(low, bound.low, 0);
-        first += half * flag(borrow(high, bound.high, below) ^ 1);
+        let borrowed = borrow(low, bound.low, 0);
+        first += half * flag(borrow(high, bound.high, borrowed) ^ 1);
         length -= half;
     }
     table.get(first).row

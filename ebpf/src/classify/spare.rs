@@ -12,6 +12,9 @@ use crate::packet::connection::{FORWARDED, TRICKLED};
 use crate::tap::flows::was_chosen;
 use crate::token_bucket::take_packet;
 
+/// The packets that the bucket of a trickle holds.
+const TRICKLE_BURST: u64 = 5;
+
 /// Returns 1 if the mitigation at this position of the plan must not drop the packet. `flags` are those of its entry. A test run
 /// is never spared.
 ///
@@ -21,7 +24,12 @@ use crate::token_bucket::take_packet;
 #[inline(never)]
 pub extern "C" fn is_spared(packet: *mut Packet, filter: u32, flags: u32) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
-    let Some(packet) = (unsafe { packet.as_mut() }).filter(|packet| packet.staged == 0) else { return 0 };
+    let Some(packet) = (unsafe { packet.as_mut() }) else { return 0 };
+    if packet.staged != 0 {
+        return 0;
+    }
+
+    // This is 0 or 1. It serves as a factor below, which avoids a branch.
     let needs_flow = (flags / entry_flags::NEEDS_FLOW as u32) & 1;
     if needs_flow != 0 && packet.connection & FORWARDED != 0 {
         return 1;
@@ -32,7 +40,9 @@ pub extern "C" fn is_spared(packet: *mut Packet, filter: u32, flags: u32) -> u32
     if flags & entry_flags::UNKNOWN as u32 != 0 && find_served(packet) != 0 {
         return 1;
     }
+
     let is_trickle = was_chosen() && trickles(filter);
+    // The product takes fewer instructions than an `if`.
     packet.connection |= is_trickle as u32 * TRICKLED;
     is_trickle as u32
 }
@@ -41,6 +51,6 @@ pub extern "C" fn is_spared(packet: *mut Packet, filter: u32, flags: u32) -> u32
 fn trickles(filter: u32) -> bool {
     TRICKLE.get_ptr_mut(filter % TRICKLE_BUCKETS).is_some_and(|bucket| {
         // SAFETY: a helper without arguments.
-        take_packet::<TRICKLE_PER_SECOND, 5>(bucket, unsafe { bpf_ktime_get_coarse_ns() })
+        take_packet::<TRICKLE_PER_SECOND, TRICKLE_BURST>(bucket, unsafe { bpf_ktime_get_coarse_ns() })
     })
 }

@@ -12,14 +12,14 @@ use core::mem::MaybeUninit;
 use sluice_abi::{Feature, TREES, WORDS, kind, leaf};
 
 use super::bitmaps::{self, Rows};
-use super::{DROP, NO_ENTRY, PASS, checks, conclude, decide, decision, first, non_terminal, nothing};
+use super::{DROP, NO_ENTRY, PASS, checks, conclude, decide, decision, first, no_decision, non_terminal};
 use crate::branchless::lowest;
 use crate::constants::{enabled, mask, root, wide_words, words};
 use crate::frame::Context;
 use crate::maps::{BITS, RANKS};
 use crate::packet::Packet;
 use crate::scratch;
-use crate::tree_scratch::{Found, Matched};
+use crate::tree_scratch::{Candidates, Matched};
 use descend::descend;
 use records::{first_v4, first_v6};
 
@@ -28,25 +28,27 @@ use records::{first_v4, first_v6};
 #[inline(never)]
 pub extern "C" fn classify_among_many(context: *mut Context, packet: *mut Packet) -> u64 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
-    let Some(packet) = (unsafe { packet.as_mut() }) else { return nothing() };
+    let Some(packet) = (unsafe { packet.as_mut() }) else { return no_decision() };
     if !enabled(Feature::Large) {
-        return nothing();
+        return no_decision();
     }
-    let Some(found) = scratch::found() else { return nothing() };
+    let Some(candidates) = scratch::candidates() else { return no_decision() };
     // SAFETY: the element is this CPU's own while the program runs.
-    let found = unsafe { &mut *found };
-    found.leaves = [leaf::EMPTY; TREES];
-    if match_bits(packet, &mut found.matched) == 0 {
-        return nothing();
+    let candidates = unsafe { &mut *candidates };
+
+    candidates.leaves = [leaf::EMPTY; TREES];
+    if match_bits(packet, &mut candidates.matched) == 0 {
+        return no_decision();
     }
     if packet.family != kind::FAMILY_NONE {
-        found.descend(packet);
+        candidates.descend(packet);
     }
+
     if enabled(Feature::Continuing) {
         checks::begin(packet);
-        return non_terminal::decide_among_many(context, packet, found);
+        return non_terminal::decide_among_many(context, packet, candidates);
     }
-    let first = found.first(packet, 0);
+    let first = candidates.first(packet, 0);
     decide_first(packet, first)
 }
 
@@ -54,7 +56,7 @@ pub extern "C" fn classify_among_many(context: *mut Context, packet: *mut Packet
 #[inline(always)]
 fn decide_first(packet: &Packet, first: u64) -> u64 {
     if !first::has_record(first) {
-        return if first == first::NONE { nothing() } else { decide(packet, first::entry(first)) };
+        return if first == first::NONE { no_decision() } else { decide(packet, first::entry(first)) };
     }
     let verdict = if first::drops(first, packet) { DROP } else { PASS };
     conclude(packet, first::slot(first), decision(verdict, first::entry(first), NO_ENTRY))
@@ -69,26 +71,28 @@ pub extern "C" fn match_bits(packet: *mut Packet, matched: *mut Matched) -> u64 
     if !enabled(Feature::Large) {
         return 0;
     }
-    let done = match words() {
-        1 => put::<1>(packet, matched),
-        2 => put::<2>(packet, matched),
-        3 | 4 => put::<4>(packet, matched),
-        _ => put_all(packet, matched),
+    let stored = match words() {
+        1 => store_few_words::<1>(packet, matched),
+        2 => store_few_words::<2>(packet, matched),
+        3 | 4 => store_few_words::<4>(packet, matched),
+        _ => store_all_words(packet, matched),
     };
-    done.is_some() as u64
+    stored.is_some() as u64
 }
 
 #[inline(always)]
-fn put<const COUNT: usize>(packet: &Packet, matched: &mut Matched) -> Option<()> {
+fn store_few_words<const COUNT: usize>(packet: &Packet, matched: &mut Matched) -> Option<()> {
     let words = bitmaps::and::<COUNT>(packet)?;
-    matched.iter_mut().zip(words).for_each(|(word, bits)| *word = bits);
+    for (word, bits) in matched.iter_mut().zip(words) {
+        *word = bits;
+    }
     Some(())
 }
 
 #[inline(always)]
-fn put_all(packet: &Packet, matched: &mut Matched) -> Option<()> {
-    let mut place = MaybeUninit::uninit();
-    let rows = Rows::empty(&mut place);
+fn store_all_words(packet: &Packet, matched: &mut Matched) -> Option<()> {
+    let mut storage = MaybeUninit::uninit();
+    let rows = Rows::empty(&mut storage);
     rows.fill(packet)?;
     let mut word = 0;
     while word < words() && word < WORDS as u32 {
@@ -99,7 +103,8 @@ fn put_all(packet: &Packet, matched: &mut Matched) -> Option<()> {
     Some(())
 }
 
-impl Found {
+impl Candidates {
+    /// Finds the packet's leaf in each tree of its family.
     #[inline(always)]
     fn descend(&mut self, packet: &mut Packet) {
         let mut tree = 0;
@@ -117,7 +122,7 @@ impl Found {
     /// Returns the first matching entry at or after `from`, in the encoding of [`first`].
     #[inline(always)]
     pub fn first(&mut self, packet: *mut Packet, from: u32) -> u64 {
-        let mut best = self.wide(from);
+        let mut best = self.first_wide(from);
         let mut tree = 0;
         while tree < TREES {
             // SAFETY: the index is within the array.
@@ -134,8 +139,9 @@ impl Found {
         best
     }
 
+    /// Returns the first wide entry at or after `from` that matches, or [`first::NONE`].
     #[inline(always)]
-    fn wide(&self, from: u32) -> u64 {
+    fn first_wide(&self, from: u32) -> u64 {
         let rank = match from {
             0 => 0,
             from => *RANKS.get(from),

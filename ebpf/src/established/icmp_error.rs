@@ -8,8 +8,8 @@ use crate::frame::{Frame, OFFSET_MASK};
 use crate::packet::{Packet, mapped};
 
 /// Bytes of the ICMP or ICMPv6 header before the quoted packet.
-const HEADER: u32 = 8;
-const PORTS: u32 = 4;
+const ICMP_HEADER: u32 = 8;
+const PORTS_BYTES: u32 = 4;
 const IPV6_HEADER: u32 = 40;
 
 #[derive(Clone, Copy)]
@@ -45,6 +45,7 @@ struct Quoted {
     protocol: u32,
     source: [u64; 2],
     destination: [u64; 2],
+    /// The length of the header.
     length: u32,
 }
 
@@ -53,20 +54,21 @@ pub fn connection(frame: Frame, packet: &Packet) -> Option<Connection> {
     if !is_error(packet.icmp) {
         return None;
     }
-    let at = packet.transport + HEADER;
-    let quoted = if packet.family == kind::FAMILY_V6 { v6(frame, at)? } else { v4(frame, at)? };
-    let ports_at = at + quoted.length;
-    if quoted.source != packet.destination || ports_at + PORTS > packet.end {
+    let offset = packet.transport + ICMP_HEADER;
+    let quoted =
+        if packet.family == kind::FAMILY_V6 { read_ipv6(frame, offset)? } else { read_ipv4(frame, offset)? };
+    let ports_offset = offset + quoted.length;
+    if quoted.source != packet.destination || ports_offset + PORTS_BYTES > packet.end {
         return None;
     }
-    let [local, remote] = frame.read::<[u16; 2]>(ports_at as usize & OFFSET_MASK)?;
+    let [local_port, remote_port] = frame.read::<[u16; 2]>(ports_offset as usize & OFFSET_MASK)?;
     Some(Connection {
         family: packet.family,
         protocol: quoted.protocol,
         remote: quoted.destination,
         local: packet.destination,
-        remote_port: u16::from_be(remote),
-        local_port: u16::from_be(local),
+        remote_port: u16::from_be(remote_port),
+        local_port: u16::from_be(local_port),
     })
 }
 
@@ -78,11 +80,14 @@ fn is_error(icmp: u32) -> bool {
 }
 
 #[inline(always)]
-fn v4(frame: Frame, at: u32) -> Option<Quoted> {
-    let header = frame.read::<V4>(at as usize & OFFSET_MASK)?;
+fn read_ipv4(frame: Frame, offset: u32) -> Option<Quoted> {
+    let header = frame.read::<V4>(offset as usize & OFFSET_MASK)?;
     let length = (header.version & 0x0f) as u32 * 4;
     let is_later = u16::from_be(header.fragment) & 0x1fff != 0;
-    (header.version >> 4 == 4 && length >= size_of::<V4>() as u32 && !is_later).then(|| Quoted {
+    if header.version >> 4 != 4 || length < size_of::<V4>() as u32 || is_later {
+        return None;
+    }
+    Some(Quoted {
         protocol: header.protocol as u32,
         source: mapped(u32::from_be(header.source)),
         destination: mapped(u32::from_be(header.destination)),
@@ -91,11 +96,14 @@ fn v4(frame: Frame, at: u32) -> Option<Quoted> {
 }
 
 #[inline(always)]
-fn v6(frame: Frame, at: u32) -> Option<Quoted> {
+fn read_ipv6(frame: Frame, offset: u32) -> Option<Quoted> {
     const { assert!(size_of::<V6>() == IPV6_HEADER as usize) };
-    let header = frame.read::<V6>(at as usize & OFFSET_MASK)?;
+    let header = frame.read::<V6>(offset as usize & OFFSET_MASK)?;
     let halves = |[high, low]: [u64; 2]| [u64::from_be(high), u64::from_be(low)];
-    (header.version >> 4 == 6).then(|| Quoted {
+    if header.version >> 4 != 6 {
+        return None;
+    }
+    Some(Quoted {
         protocol: header.next_header as u32,
         source: halves(header.source),
         destination: halves(header.destination),

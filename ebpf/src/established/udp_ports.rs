@@ -7,13 +7,13 @@ use sluice_abi::proof::UDP_PORTS;
 use crate::{proofs, scratch};
 
 /// A CPU on which this many lookups fail at more than this rate skips the unused ports for a second.
-const MEASURED: u64 = 1 << 12;
-const PER_SECOND: u64 = 200_000;
+const FLOOD_MISSES: u64 = 1 << 12;
+const FLOOD_MISSES_PER_SECOND: u64 = 200_000;
 
 #[inline(always)]
 pub fn is_flooded() -> bool {
     // SAFETY: the element is this CPU's own while the program runs.
-    scratch::socket_misses().is_some_and(|misses| unsafe { (*misses).lasts() })
+    scratch::socket_misses().is_some_and(|misses| unsafe { (*misses).is_ongoing() })
 }
 
 #[inline(always)]
@@ -22,21 +22,22 @@ pub fn needs_lookup(port: u16) -> bool {
 }
 
 #[inline(always)]
-pub fn note_lookup(port: u16, has_found: bool) {
+pub fn note_lookup(port: u16, has_socket: bool) {
     if proofs::get(UDP_PORTS + port as u32) != 0 {
         return;
     }
-    if has_found {
+    if has_socket {
         // For the defences, this time is too old to count as an answer.
-        return proofs::set(UDP_PORTS + port as u32, 1);
+        proofs::set(UDP_PORTS + port as u32, 1);
+    } else {
+        note_miss();
     }
-    note_miss();
 }
 
 #[inline(always)]
 pub fn note_miss() {
-    // SAFETY: the element is this CPU's own while the program runs.
-    scratch::socket_misses()
-        .into_iter()
-        .for_each(|misses| unsafe { (*misses).count::<MEASURED, PER_SECOND>() });
+    if let Some(misses) = scratch::socket_misses() {
+        // SAFETY: the element is this CPU's own while the program runs.
+        unsafe { (*misses).count::<FLOOD_MISSES, FLOOD_MISSES_PER_SECOND>() };
+    }
 }

@@ -15,7 +15,9 @@ use crate::parse::is_tag;
 use crate::table::Table;
 
 /// Offset of the first EtherType, after the two MAC addresses.
-const TYPE: usize = 12;
+const TYPE_OFFSET: usize = 12;
+const FIRST_TAG: usize = TYPE_OFFSET + size_of::<u16>();
+/// Offsets of the MAC addresses.
 const SOURCE: usize = 6;
 const DESTINATION: usize = 0;
 const VLAN_ID: u32 = 0x0fff;
@@ -43,22 +45,22 @@ pub fn fill(row: &Details, frame: Frame, packet: &Packet) {
         });
     }
     if used::<OUTER_VLAN>() || used::<INNER_VLAN>() {
-        let (outer, inner) = vlans(frame);
+        let VlanIds { outer, inner } = vlans(frame);
         if used::<OUTER_VLAN>() {
-            row.and(searched::<OUTER_VLAN, _>(packet, &OUTER_BOUNDS, outer));
+            row.and(row_of_field::<OUTER_VLAN, _>(packet, &OUTER_BOUNDS, outer));
         }
         if used::<INNER_VLAN>() {
-            row.and(searched::<INNER_VLAN, _>(packet, &INNER_BOUNDS, inner));
+            row.and(row_of_field::<INNER_VLAN, _>(packet, &INNER_BOUNDS, inner));
         }
     }
     if used::<ETHER_TYPE>() {
         let number = if packet.ether_type < ether_type::FIRST { FIELD_ABSENT } else { packet.ether_type };
-        row.and(searched::<ETHER_TYPE, _>(packet, &ETHER_TYPE_BOUNDS, number));
+        row.and(row_of_field::<ETHER_TYPE, _>(packet, &ETHER_TYPE_BOUNDS, number));
     }
 }
 
 #[inline(always)]
-fn searched<const DIMENSION: usize, const TABLE: usize>(
+fn row_of_field<const DIMENSION: usize, const TABLE: usize>(
     packet: &Packet,
     table: &Table<Bound32, TABLE>,
     field: u32,
@@ -72,34 +74,44 @@ fn searched<const DIMENSION: usize, const TABLE: usize>(
 
 /// Reads a MAC address as a number. In a complete Ethernet header, eight bytes can be read at either address.
 #[inline(always)]
-fn address(frame: Frame, at: usize) -> Option<u64> {
-    frame.read::<u64>(at).map(|bytes| u64::from_be(bytes) >> 16)
+fn address(frame: Frame, offset: usize) -> Option<u64> {
+    frame.read::<u64>(offset).map(|bytes| u64::from_be(bytes) >> 16)
 }
 
-/// Returns the outer and the inner VLAN id. A missing tag gives `NO_VLAN`, and a truncated one
-/// `FIELD_ABSENT`.
+/// A missing tag has the id `NO_VLAN`, and a truncated one `FIELD_ABSENT`.
+struct VlanIds {
+    outer: u32,
+    inner: u32,
+}
+
+impl VlanIds {
+    const UNTAGGED: VlanIds = VlanIds { outer: NO_VLAN, inner: NO_VLAN };
+    const TRUNCATED: VlanIds = VlanIds { outer: FIELD_ABSENT, inner: FIELD_ABSENT };
+}
+
 #[inline(always)]
-fn vlans(frame: Frame) -> (u32, u32) {
-    let Some(first) = frame.read::<u16>(TYPE) else { return (FIELD_ABSENT, FIELD_ABSENT) };
+fn vlans(frame: Frame) -> VlanIds {
+    let Some(first_type) = frame.read::<u16>(TYPE_OFFSET) else { return VlanIds::TRUNCATED };
     if let Some(control) = frame.outer_tag() {
-        let inner = if is_tag(u16::from_be(first)) { inner_id(frame, TYPE + 2) } else { NO_VLAN };
-        return (control as u32 & VLAN_ID, inner);
+        let inner = if is_tag(u16::from_be(first_type)) { inner_id(frame, FIRST_TAG) } else { NO_VLAN };
+        return VlanIds { outer: control as u32 & VLAN_ID, inner };
     }
-    if !is_tag(u16::from_be(first)) {
-        return (NO_VLAN, NO_VLAN);
+    if !is_tag(u16::from_be(first_type)) {
+        return VlanIds::UNTAGGED;
     }
-    let Some(outer) = frame.read::<Tag>(TYPE + 2) else { return (FIELD_ABSENT, FIELD_ABSENT) };
+
+    let Some(outer) = frame.read::<Tag>(FIRST_TAG) else { return VlanIds::TRUNCATED };
     let inner = if !is_tag(u16::from_be(outer.ether_type)) {
         NO_VLAN
     } else {
-        inner_id(frame, TYPE + 2 + size_of::<Tag>())
+        inner_id(frame, FIRST_TAG + size_of::<Tag>())
     };
-    (id(outer), inner)
+    VlanIds { outer: id(outer), inner }
 }
 
 #[inline(always)]
-fn inner_id(frame: Frame, at: usize) -> u32 {
-    frame.read::<Tag>(at).map_or(FIELD_ABSENT, id)
+fn inner_id(frame: Frame, offset: usize) -> u32 {
+    frame.read::<Tag>(offset).map_or(FIELD_ABSENT, id)
 }
 
 #[inline(always)]

@@ -11,7 +11,7 @@ use crate::packet::Packet;
 
 const HOP_BY_HOP: u8 = 0;
 const IPV6_HEADER: u32 = 40;
-const LONGEST: u32 = u16::MAX as u32;
+const MAX_LENGTH: u32 = u16::MAX as u32;
 
 /// The first bytes of an IPv4 or IPv6 header.
 #[derive(Clone, Copy)]
@@ -38,7 +38,7 @@ pub fn fill(row: &Details, frame: Frame, packet: &Packet) {
         });
     }
     if used::<TRAFFIC_CLASS>() || used::<LENGTH>() {
-        let start = if has_header { frame.read::<Start>(packet.network as usize & 0x1f) } else { None };
+        let start = if has_header { frame.read::<Start>(packet.network_offset()) } else { None };
         if used::<TRAFFIC_CLASS>() {
             row.and(match &start {
                 Some(start) => *DIRECT.get(DIRECT_TRAFFIC_CLASS + traffic_class(packet, start)),
@@ -74,5 +74,5 @@ fn length(frame: Frame, packet: &Packet, start: &Start) -> u32 {
     } else {
         declared
     };
-    if length > LONGEST { LONGEST } else { length }
+    if length > MAX_LENGTH { MAX_LENGTH } else { length }
 }

@@ -18,9 +18,9 @@ const IPV4_HEADER: u32 = 20;
 const IPV6_HEADER: u32 = 40;
 const NEXT_HEADER: usize = 6;
 /// Maximum number of options: a header has up to 40 bytes of them, and an option can be a single byte.
-const MOST: u32 = 40;
+const MAX_OPTIONS: u32 = 40;
 /// Covers every option offset: 22 bytes of Ethernet and tags, plus 60 of IPv4.
-const MASK: u64 = 0x7f;
+const OPTION_OFFSET_MASK: u64 = 0x7f;
 const END: u8 = 0;
 const NO_OPERATION: u8 = 1;
 
@@ -53,22 +53,23 @@ extern "C" fn options(context: *mut Context, start: u32, end: u32) -> u32 {
     if !uses_any(features::dimension(IP_OPTIONS)) || start + IPV4_HEADER >= end {
         return ip_options::NONE;
     }
+
     let start = start as u64;
     // The verifier must not know the initial value, or it would track every value of the accumulator.
     let zero = opaque(start) ^ start;
-    let mut walk = Walk { context, at: start + IPV4_HEADER as u64, end: end as u64, found: zero };
+    let mut walk = Walk { context, offset: start + IPV4_HEADER as u64, end: end as u64, option_bits: zero };
     // SAFETY: the callback's argument is the walk.
-    unsafe { bpf_loop(MOST, step as *mut c_void, (&raw mut walk).cast(), 0) };
-    ip_options::PRESENT + (walk.found as u32 & 0xff)
+    unsafe { bpf_loop(MAX_OPTIONS, step as *mut c_void, (&raw mut walk).cast(), 0) };
+    ip_options::PRESENT + (walk.option_bits as u32 & 0xff)
 }
 
 #[repr(C)]
 struct Walk {
     context: *mut Context,
-    at: u64,
+    offset: u64,
     end: u64,
     /// Bits of `ip_options`.
-    found: u64,
+    option_bits: u64,
 }
 
 /// Reads one option. A malformed option is recorded and ends the loop.
@@ -76,26 +77,28 @@ unsafe extern "C" fn step(_number: u64, walk: *mut Walk) -> i64 {
     // SAFETY: `options` passes its walk.
     let walk = unsafe { &mut *walk };
     let frame = Frame::new(walk.context);
-    if walk.at >= walk.end {
+    if walk.offset >= walk.end {
         return STOP;
     }
-    let at = walk.at & MASK;
-    // Also read the preceding byte, because the verifier does not accept a bounds check for one byte. The
+    let offset = walk.offset & OPTION_OFFSET_MASK;
+    // Also read the preceding byte, because the verifier does not accept a bounds check for a single byte. The
     // barrier keeps the compiler from applying the `- 1` after the check.
-    let Some([_, kind]) = frame.read::<[u8; 2]>((opaque(at - 1) & MASK) as usize) else { return STOP };
+    let Some([_, kind]) = frame.read::<[u8; 2]>((opaque(offset - 1) & OPTION_OFFSET_MASK) as usize) else {
+        return STOP;
+    };
     match kind {
         END => return STOP,
         NO_OPERATION => {
-            walk.at = at + 1;
+            walk.offset = offset + 1;
             return CONTINUE;
         }
-        _ => walk.found |= bit(kind) as u64,
+        _ => walk.option_bits |= bit(kind) as u64,
     }
-    let Some([_, length]) = frame.read::<[u8; 2]>(at as usize) else { return STOP };
-    if length < 2 || at + 1 >= walk.end {
+    let Some([_, length]) = frame.read::<[u8; 2]>(offset as usize) else { return STOP };
+    if length < 2 || offset + 1 >= walk.end {
         return STOP;
     }
-    walk.at = at + length as u64;
+    walk.offset = offset + length as u64;
     CONTINUE
 }
 

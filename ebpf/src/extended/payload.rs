@@ -29,13 +29,13 @@ pub fn fill(row: &Details, frame: Frame, packet: &Packet) {
     if !uses_any(features::PAYLOADS) {
         return;
     }
-    let held = held(frame.context(), (&raw const *packet).cast_mut());
-    let later = if packet.is_later() { PAYLOAD_LATER } else { 0 };
+    let matching = held(frame.context(), (&raw const *packet).cast_mut());
+    let later_offset = if packet.is_later() { PAYLOAD_LATER } else { 0 };
     macro_rules! group {
         ($($group:literal)*) => { $(
             if used::<{ PAYLOADS + $group }>() {
-                let bits = held >> ($group * PATTERNS_OF_GROUP) & (PAYLOAD_LATER - 1);
-                row.and(*DIRECT.get(payload_group($group) + later + bits));
+                let bits = matching >> ($group * PATTERNS_OF_GROUP) & (PAYLOAD_LATER - 1);
+                row.and(*DIRECT.get(payload_group($group) + later_offset + bits));
             }
         )* };
     }
@@ -55,7 +55,8 @@ extern "C" fn held(context: *mut Context, packet: *mut Packet) -> u32 {
     }
     let frame = Frame::new(context);
     let has_ip = packet.family != kind::FAMILY_NONE;
-    let (network, length) = (packet.network as u64, packet.length as u64);
+    let network = packet.network as u64;
+    let length = packet.length as u64;
     // The verifier must not know the initial value, or it would track every value of the accumulator.
     let zero = opaque(length) ^ length;
     let mut walk = Walk {
@@ -63,11 +64,11 @@ extern "C" fn held(context: *mut Context, packet: *mut Packet) -> u32 {
         starts: [zero, network, transport(packet).into(), payload(frame, packet).into()],
         length,
         end: if has_ip { packet.end.into() } else { length },
-        found: zero,
+        matching: zero,
     };
     // SAFETY: the callback's argument is the walk.
     unsafe { bpf_loop(dimension::<PAYLOADS>().intervals, step as *mut c_void, (&raw mut walk).cast(), 0) };
-    walk.found as u32
+    walk.matching as u32
 }
 
 #[repr(C)]
@@ -79,7 +80,8 @@ struct Walk {
     length: u64,
     /// End offset of the IP packet.
     end: u64,
-    found: u64,
+    /// A bit for each pattern that matches.
+    matching: u64,
 }
 
 /// Evaluates one pattern.
@@ -90,6 +92,7 @@ unsafe extern "C" fn step(number: u64, walk: *mut Walk) -> i64 {
         return STOP;
     }
     let Some(pattern) = PATTERNS.get(number as u32) else { return STOP };
+
     let [frame, network, transport, payload] = walk.starts;
     let is_frame = pattern.layer == PatternLayer::L2 as u32;
     let start = if is_frame {
@@ -101,26 +104,29 @@ unsafe extern "C" fn step(number: u64, walk: *mut Walk) -> i64 {
     } else {
         payload
     };
+
     let end = if is_frame { walk.length } else { walk.end };
-    let at = start + pattern.offset as u64;
-    if (!is_frame && start == NO_LAYER.into()) || at + pattern.length as u64 > end {
+    let offset = start + pattern.offset as u64;
+    if (!is_frame && start == NO_LAYER.into()) || offset + pattern.length as u64 > end {
         return CONTINUE;
     }
-    if holds(Frame::new(walk.context), pattern, at as u32) {
-        walk.found |= 1 << number;
+    if matches_pattern(Frame::new(walk.context), pattern, offset as u32) {
+        walk.matching |= 1 << number;
     }
     CONTINUE
 }
 
 #[inline(always)]
-fn holds(frame: Frame, pattern: &Pattern, at: u32) -> bool {
+fn matches_pattern(frame: Frame, pattern: &Pattern, offset: u32) -> bool {
     const { assert!(PATTERN_BYTES == 16) };
     let mut bytes = [0u64; 2];
     // The mask shows the verifier that the length is between 1 and `PATTERN_BYTES`.
     let length = (opaque(pattern.length as u64 - 1) & (PATTERN_BYTES as u64 - 1)) as u32 + 1;
-    frame.load(at, (&raw mut bytes).cast(), length)
-        && (bytes[0] & pattern.mask[0]) ^ pattern.value[0] | (bytes[1] & pattern.mask[1]) ^ pattern.value[1]
-            == 0
+    if !frame.load(offset, (&raw mut bytes).cast(), length) {
+        return false;
+    }
+    let differences = |word: usize| (bytes[word] & pattern.mask[word]) ^ pattern.value[word];
+    differences(0) | differences(1) == 0
 }
 
 /// Returns the offset of the upper-layer header.
@@ -137,28 +143,33 @@ fn payload(frame: Frame, packet: &Packet) -> u32 {
         return NO_LAYER;
     }
     let is_v6 = packet.family == kind::FAMILY_V6;
-    let (field, length) = match packet.protocol {
-        protocol::TCP => (packet.tcp_flags, (byte(frame, start + TCP_LENGTH) >> 4) * 4),
+    // The parsed field has the bit `SPECIAL` if the parser could not read the header.
+    let (parsed_field, header_length) = match packet.protocol {
+        protocol::TCP => (packet.tcp_flags, (read_byte(frame, start + TCP_LENGTH) >> 4) * 4),
         protocol::UDP | protocol::UDP_LITE => (packet.source_port, 8),
         protocol::SCTP => (packet.source_port, 12),
-        protocol::DCCP => (packet.source_port, dccp(byte(frame, start + DCCP_LENGTH))),
+        protocol::DCCP => (packet.source_port, dccp_header_length(read_byte(frame, start + DCCP_LENGTH))),
         protocol::ICMP if !is_v6 => (packet.icmp, 8),
         protocol::ICMPV6 if is_v6 => (packet.icmp, 8),
         _ => (0, 0),
     };
-    if field & SPECIAL != 0 || length == INVALID_LENGTH { NO_LAYER } else { start + length }
+    if parsed_field & SPECIAL != 0 || header_length == INVALID_LENGTH {
+        NO_LAYER
+    } else {
+        start + header_length
+    }
 }
 
 /// Marks a header that declares less than its minimum length.
 const INVALID_LENGTH: u32 = u32::MAX;
 
 #[inline(always)]
-fn dccp(words: u32) -> u32 {
+fn dccp_header_length(words: u32) -> u32 {
     if words < 3 { INVALID_LENGTH } else { words * 4 }
 }
 
-/// Returns 0 beyond the frame's end. Reads two bytes, because the verifier does not accept a bounds check for one.
+/// Returns 0 beyond the frame's end. Reads two bytes, because the verifier does not accept a bounds check for a single byte.
 #[inline(always)]
-fn byte(frame: Frame, at: u32) -> u32 {
-    frame.read::<[u8; 2]>(at as usize & OFFSET_MASK).map_or(0, |[byte, _]| byte as u32)
+fn read_byte(frame: Frame, offset: u32) -> u32 {
+    frame.read::<[u8; 2]>(offset as usize & OFFSET_MASK).map_or(0, |[byte, _]| byte as u32)
 }

@@ -12,12 +12,12 @@ use crate::scratch;
 
 #[inline(always)]
 pub fn fill(row: &Details, packet: &Packet) -> Option<()> {
-    side::<SOURCE_SETS>(row, packet.source_sets, DIRECT_SOURCE_SETS)?;
-    side::<DESTINATION_SETS>(row, packet.destination_sets, DIRECT_DESTINATION_SETS)
+    fill_for_address::<SOURCE_SETS>(row, packet.source_sets, DIRECT_SOURCE_SETS)?;
+    fill_for_address::<DESTINATION_SETS>(row, packet.destination_sets, DIRECT_DESTINATION_SETS)
 }
 
 #[inline(always)]
-fn side<const DIMENSION: usize>(row: &Details, sets: u32, first: u32) -> Option<()> {
+fn fill_for_address<const DIMENSION: usize>(row: &Details, sets: u32, first_direct: u32) -> Option<()> {
     if !used::<DIMENSION>() {
         return Some(());
     }
@@ -26,21 +26,24 @@ fn side<const DIMENSION: usize>(row: &Details, sets: u32, first: u32) -> Option<
         row.and(constants.special);
         return Some(());
     }
-    let any = Details(scratch::details_of_sets()?);
-    let none: *const Row = ROWS.get(constants.special);
+
+    let union = Details(scratch::details_of_sets()?);
+    let without_sets: *const Row = ROWS.get(constants.special);
     // SAFETY: the word is within the row.
-    any.each(|word, _| unsafe { *none.cast::<u64>().add(word) });
-    let mut left = constants.intervals;
-    while left != 0 {
-        let set = lowest(left as u64);
-        left &= left - 1;
+    union.update_words(|word, _| unsafe { *without_sets.cast::<u64>().add(word) });
+
+    let mut remaining_sets = constants.intervals;
+    while remaining_sets != 0 {
+        let set = lowest(remaining_sets as u64);
+        remaining_sets &= remaining_sets - 1;
         if sets >> set & 1 != 0 {
-            let asking: *const Row = ROWS.get(*DIRECT.get(first + set));
+            let using_set: *const Row = ROWS.get(*DIRECT.get(first_direct + set));
             // SAFETY: as above.
-            any.each(|word, bits| bits | unsafe { *asking.cast::<u64>().add(word) });
+            union.update_words(|word, bits| bits | unsafe { *using_set.cast::<u64>().add(word) });
         }
     }
+
     // SAFETY: as above.
-    row.each(|word, bits| bits & unsafe { *any.0.cast::<u64>().add(word) });
+    row.update_words(|word, bits| bits & unsafe { *union.0.cast::<u64>().add(word) });
     Some(())
 }

@@ -42,11 +42,11 @@ pub fn is_dhcp(frame: Frame, packet: &Packet) -> bool {
     }
 }
 
-/// Accepts a broadcast, a reply to the MAC address that it names, and an outgoing request from the one that it names.
+/// Accepts a broadcast, a reply that is sent to the client's MAC address, and an outgoing request that comes from that address.
 #[inline(always)]
-fn is_message(frame: Frame, packet: &Packet, start: u64) -> bool {
+fn is_message(frame: Frame, packet: &Packet, expected_start: u64) -> bool {
     let message = packet.transport + UDP_HEADER_BYTES;
-    if message + MIN_MESSAGE_BYTES > packet.end || six_bytes(frame, message) >> 24 != start {
+    if message + MIN_MESSAGE_BYTES > packet.end || six_bytes(frame, message) >> 24 != expected_start {
         return false;
     }
     let destination = six_bytes(frame, 0);
@@ -54,7 +54,7 @@ fn is_message(frame: Frame, packet: &Packet, start: u64) -> bool {
         return true;
     }
     let client = six_bytes(frame, message + CLIENT_MAC_OFFSET);
-    if start == REPLY {
+    if expected_start == REPLY {
         return client == destination;
     }
     enabled(Feature::Egress) && client == six_bytes(frame, SOURCE_MAC_OFFSET)

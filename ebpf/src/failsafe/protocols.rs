@@ -8,9 +8,15 @@ use sluice_abi::{exempt, kind};
 use super::{is_to_node, is_within_rate};
 use crate::constants::exempts;
 use crate::frame::Frame;
-use crate::packet::{Packet, SPECIAL, ether_type};
+use crate::packet::{Packet, ether_type};
 
 const BFD_PORT: u32 = 3784;
+/// ICMPv6 types. Those of neighbour discovery go from the router solicitation to the redirect.
+const MLD_QUERY: u32 = 130;
+const MLD_DONE: u32 = 132;
+const NDP_FIRST_TYPE: u32 = 133;
+const NDP_LAST_TYPE: u32 = 137;
+const MLD_V2_REPORT: u32 = 143;
 /// The group addresses that bridges do not forward (IEEE 802.1Q).
 const FIRST_BRIDGE_GROUP: u64 = 0x0180_c200_0000;
 const LAST_BRIDGE_GROUP: u64 = 0x0180_c200_000f;
@@ -43,12 +49,14 @@ pub fn is_link_protocol(frame: Frame, packet: &Packet) -> bool {
 /// address (RFC 3810, RFC 3590).
 #[inline(always)]
 pub fn is_neighbour_or_listener_discovery(packet: &Packet) -> bool {
-    if packet.icmp & SPECIAL != 0 {
+    if !packet.has_icmp_header() {
         return false;
     }
     match packet.icmp >> 8 & 0xff {
-        133..=137 if exempts(exempt::NDP) => packet.hop_limit == 255 && packet.fragment == kind::WHOLE,
-        130..=132 | 143 if exempts(exempt::MLD) => {
+        NDP_FIRST_TYPE..=NDP_LAST_TYPE if exempts(exempt::NDP) => {
+            packet.hop_limit == 255 && packet.fragment == kind::WHOLE
+        }
+        MLD_QUERY..=MLD_DONE | MLD_V2_REPORT if exempts(exempt::MLD) => {
             let is_unspecified = packet.source[0] | packet.source[1] == 0;
             packet.hop_limit == 1
                 && is_to_multicast(packet)

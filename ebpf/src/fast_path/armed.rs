@@ -5,16 +5,16 @@ use sluice_abi::fast_path::{Decision, Stage};
 use sluice_abi::handover;
 
 use super::passage::Passage;
-use crate::standby::index::{Found, first_match};
+use crate::standby::index::{Lookup, first_match};
 use crate::standby::shortcut::next_step;
 
-/// Takes a packet that some rules may match.
+/// Applies the armed rules to a packet. `excluded` has a bit for each rule that cannot match.
 #[inline(always)]
 pub fn apply(passage: Passage, excluded: u64) -> u32 {
     let next = match first_match(passage.context, passage.headers, !excluded) {
-        Found::Nothing => step::PASS,
-        Found::Rule(rule) => next_step(rule, passage.headers),
-        Found::Unknown => step::DEFER,
+        Lookup::NoRule => step::PASS,
+        Lookup::Rule(rule) => next_step(rule, passage.headers),
+        Lookup::Unknown => step::DEFER,
     };
     let decision = Decision::new(handover::END, next >> step::SLOT_SHIFT);
     match next & step::MASK {

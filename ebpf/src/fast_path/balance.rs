@@ -16,6 +16,12 @@ use crate::packet::{poses_as_v4, protocol};
 use crate::tunnel::headers::{self, Inner, decrement_ttl};
 use crate::tunnel::inner_sum::implied_sum;
 
+/// The offset of the EtherType in a frame without VLAN tags.
+const ETHER_TYPE: usize = 12;
+/// The offset of the flags in a TCP header.
+const TCP_FLAGS: usize = 13;
+
+/// The headers of a tunnel packet. Only GUE has the field `udp`.
 #[repr(C, packed)]
 struct Outer<Network> {
     first_macs: u64,
@@ -25,7 +31,7 @@ struct Outer<Network> {
     udp: u64,
 }
 
-/// The headers have the shape of UDP, also for TCP.
+/// Forwards a packet to its backend, or leaves it to the pipeline. The passage has the shape of UDP, even for a TCP packet.
 #[inline(always)]
 pub fn balance(passage: Passage, image: *const u8) -> u32 {
     let length = passage.length();
@@ -35,21 +41,27 @@ pub fn balance(passage: Passage, image: *const u8) -> u32 {
     }
 }
 
-/// Returns the verdict, or `None` having changed nothing.
+/// Returns the verdict, or `None` if the pipeline must balance the packet. In that case, nothing has been changed.
 #[inline(always)]
 fn forward(frame: Frame, image: Image, packet: Headers) -> Option<u32> {
-    let (shape, destination) = (packet.shape, packet.address(packet.shape.destination()));
+    let shape = packet.shape;
+    let destination = packet.address(shape.destination());
     // SAFETY: the EtherType lies within the frame.
     let is_untagged =
-        unsafe { frame.header::<u16>(12)?.read_unaligned() } == headers::ether_type_of(shape.is_v6);
-    (is_untagged && !(shape.is_v6 && poses_as_v4(destination))).then_some(())?;
+        unsafe { frame.header::<u16>(ETHER_TYPE)?.read_unaligned() } == headers::ether_type_of(shape.is_v6);
+    if !is_untagged || (shape.is_v6 && poses_as_v4(destination)) {
+        return None;
+    }
+
     let Some(vip) = image.vip(destination) else { return Some(XDP_PASS) };
     let [source_port, destination_port] = [shape.source_port(), shape.destination_port()]
         .map(|port| u16::from_be(packet.read(port.offset)) as u32);
     let protocol = packet.last_byte(shape.protocol()) as u32;
-    let service = image
-        .service(vip, protocol, destination_port)
-        .filter(|service| service.roles & role::BALANCED != 0)?;
+    let service = image.service(vip, protocol, destination_port)?;
+    if service.roles & role::BALANCED == 0 {
+        return None;
+    }
+
     let flow =
         Flow { source: packet.address(shape.source()), destination, source_port, destination_port, protocol };
     let hash = flow.ring_hash(service);
@@ -57,6 +69,7 @@ fn forward(frame: Frame, image: Image, packet: Headers) -> Option<u32> {
     if slot.first() == NO_BACKEND {
         return None;
     }
+
     let mut target = image.target(service, slot.first());
     let mut signal = signal::NONE;
     if !slot.is_settled() {
@@ -68,30 +81,45 @@ fn forward(frame: Frame, image: Image, packet: Headers) -> Option<u32> {
         } else if protocol != protocol::TCP {
             return None;
         } else if !agentless::is_recorded(&flow, tcp_flags(frame, packet)?, agentless::id(target))? {
-            let older = image.previous(service, slot.position());
+            let previous = image.previous(service, slot.position());
             // The pipeline asks any further backends.
-            if service.holders | service.roles & role::INCOMPLETE != 0 || (older >> 16) as u16 != NO_BACKEND {
+            let has_unnamed_backends = service.holders | service.roles & role::INCOMPLETE != 0;
+            if has_unnamed_backends || (previous >> 16) as u16 != NO_BACKEND {
                 return None;
             }
-            target = image.target(service, older as u16);
+            target = image.target(service, previous as u16);
         }
     }
-    let (size, hop) = (packet.size(), &target.hop);
+    send(frame, packet, target, hash as u32, signal)
+}
+
+/// Delivers the packet to this node, or sends it through the target's tunnel. The result is that of [`forward`].
+#[inline(always)]
+fn send(frame: Frame, packet: Headers, target: &Target, entropy: u32, signal: u32) -> Option<u32> {
+    let shape = packet.shape;
+    let size = packet.size();
+    let hop = &target.hop;
     if hop.state != HopState::Resolved as u8 {
         // Only the pipeline records deliveries.
-        (hop.state == HopState::Local as u8 && !enabled(Feature::Deliveries)).then_some(())?;
+        if hop.state != HopState::Local as u8 || enabled(Feature::Deliveries) {
+            return None;
+        }
         count_live(target.slot as u32, Counted::Pass, frame.first_length());
         return Some(XDP_PASS);
     }
-    (hop.tag == 0 && size + target.overhead() <= hop.mtu as u32).then_some(())?;
+    if hop.tag != 0 || size + target.overhead() > hop.mtu as u32 {
+        return None;
+    }
+
     let class = count_hop(packet)?;
     count_live(target.slot as u32, Counted::Pass, frame.first_length());
     let sum = implied_sum(frame, headers::ETHERNET, shape.is_v6, target);
-    let inner = Inner { is_v6: shape.is_v6, size, class, entropy: hash as u32, signal, sum };
+    let inner = Inner { is_v6: shape.is_v6, size, class, entropy, signal, sum };
     if encapsulate(frame, &inner, target).is_none() {
         count_live_stat(Stat::NoNextHop);
         return Some(XDP_DROP);
     }
+
     count_live_stat(Stat::Transmitted);
     if hop.ifindex == interface(frame.context()) {
         return Some(XDP_TX);
@@ -102,27 +130,30 @@ fn forward(frame: Frame, image: Image, packet: Headers) -> Option<u32> {
 
 #[inline(always)]
 fn tcp_flags(frame: Frame, packet: Headers) -> Option<u32> {
+    let offset = headers::ETHERNET + packet.shape.transport() as usize + TCP_FLAGS;
     // SAFETY: the byte lies within the frame.
-    Some(unsafe { *frame.header::<u8>(headers::ETHERNET + packet.shape.transport() as usize + 13)? } as u32)
+    Some(unsafe { *frame.header::<u8>(offset)? } as u32)
 }
 
 /// Decrements the hop limit and returns the traffic class. It changes nothing if no hop is left.
 #[inline(always)]
 fn count_hop(packet: Headers) -> Option<u32> {
-    let at = packet.shape.hop_limit().offset;
-    let left = packet.read::<u8>(at).checked_sub(1).filter(|left| *left > 0)?;
+    let offset = packet.shape.hop_limit().offset;
+    let hops_left = packet.read::<u8>(offset).checked_sub(1).filter(|hops_left| *hops_left > 0)?;
     if packet.shape.is_v6 {
-        packet.write(at, [left]);
+        packet.write(offset, [hops_left]);
         return Some(u32::from_be(packet.read(0)) >> 20 & 0xff);
     }
-    packet.write(at, [decrement_ttl(packet.read(at))]);
+    packet.write(offset, [decrement_ttl(packet.read(offset))]);
     Some(packet.read::<u8>(1).into())
 }
 
 #[inline(always)]
 fn encapsulate(frame: Frame, inner: &Inner, target: &Target) -> Option<()> {
     // SAFETY: the kernel provides a valid context.
-    (unsafe { bpf_xdp_adjust_head(frame.context(), -(target.overhead() as i32)) } == 0).then_some(())?;
+    if unsafe { bpf_xdp_adjust_head(frame.context(), -(target.overhead() as i32)) } != 0 {
+        return None;
+    }
     if target.flags & target::IPV6 == 0 {
         write(frame, inner, target, false, inner.ipv4(target))
     } else {
@@ -134,8 +165,11 @@ fn encapsulate(frame: Frame, inner: &Inner, target: &Target) -> Option<()> {
 fn write<N>(frame: Frame, inner: &Inner, target: &Target, is_v6: bool, network: N) -> Option<()> {
     // SAFETY: the headers lie within the frame, and they are packed.
     let outer = unsafe { &mut *frame.header::<Outer<N>>(0)? };
-    (outer.first_macs, outer.last_macs) = headers::macs(target);
-    (outer.ether_type, outer.network) = (headers::ether_type_of(is_v6), network);
+    let (first_macs, last_macs) = headers::macs(target);
+    outer.first_macs = first_macs;
+    outer.last_macs = last_macs;
+    outer.ether_type = headers::ether_type_of(is_v6);
+    outer.network = network;
     if target.flags & target::GUE != 0 {
         outer.udp = inner.udp(target);
     }

@@ -14,6 +14,9 @@ use crate::image::Image;
 use crate::packet::mapped;
 use crate::tap::drops;
 
+/// The offset of the acknowledgment number in a TCP header.
+const TCP_ACKNOWLEDGMENT: i16 = 8;
+
 /// A packet on its way through the stages. Nothing has counted it or its decision yet.
 #[derive(Clone, Copy)]
 pub struct Passage {
@@ -50,7 +53,10 @@ impl Passage {
     #[inline(always)]
     pub fn leave(self) -> u32 {
         let shape = self.headers.shape;
-        if shape.is_tcp() && may_challenge() && is_expected(self.headers.read(shape.transport() + 8)) {
+        if shape.is_tcp()
+            && may_challenge()
+            && is_expected(self.headers.read(shape.transport() + TCP_ACKNOWLEDGMENT))
+        {
             return self.resume();
         }
         match Image::with_vip_like(self.headers) {

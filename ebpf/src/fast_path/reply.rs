@@ -11,12 +11,16 @@ use crate::frame::{Access, Frame};
 use crate::headers::NETWORK;
 use crate::standby::index::any_rule_has;
 
+/// The offset of the sequence number in a TCP header.
+const TCP_SEQUENCE: i16 = 4;
+
 /// `rule` has the slot that counts the packet, and the entry of a Challenge rule. An armed rule has [`handover::END`] instead.
 #[inline(always)]
 pub fn reply(passage: Passage, rule: Decision) -> u32 {
     let Passage { context, headers, .. } = passage;
     let is_dropped = if headers.shape.is_tcp() {
-        syn::is_dropped_at_once(headers, u32::from_be(headers.read(headers.shape.transport() + 4)))
+        let sequence = u32::from_be(headers.read(headers.shape.transport() + TCP_SEQUENCE));
+        syn::is_dropped_at_once(headers, sequence)
     } else {
         truncation::is_dropped_at_once(headers, any_rule_has(PASSES_STUBS), || {
             headers.frame::<{ truncation::QUESTION }>(context)
@@ -25,11 +29,13 @@ pub fn reply(passage: Passage, rule: Decision) -> u32 {
     if !is_dropped {
         return if rule.entry() == handover::END { passage.resume() } else { defer(context, rule.entry()) };
     }
+
     let length = passage.length();
     count_live(rule.slot(), Counted::Drop, length);
     passage.count_decision(length);
     passage.count_packet();
     passage.show_drop(rule.slot());
+
     if headers.shape.is_tcp() {
         let whole = Frame::new(context).by(Access::FirstBuffer);
         reply::challenge(whole, headers.checked_frame(context), NETWORK, headers, true)

@@ -25,17 +25,23 @@ extern "C" fn fast_enter(context: *mut Context) -> u32 {
 
 #[inline(always)]
 fn enter(context: *mut Context) -> Option<u32> {
-    (!enabled(Feature::Capture) || capture::is_captured(context) == 0).then_some(())?;
+    if enabled(Feature::Capture) && capture::is_captured(context) != 0 {
+        return None;
+    }
+
     let statistic = if enabled(Feature::Sampling) { Stat::SamplePool } else { Stat::Packets };
     let packets = STATISTICS.get_ptr_mut(statistic as u32)?;
     // SAFETY: the element is this CPU's own while the program runs.
-    (!flows::chooses(unsafe { *packets }) || is_test_run(context)).then_some(())?;
+    if flows::chooses(unsafe { *packets }) && !is_test_run(context) {
+        return None;
+    }
+
     headers::find::<true, _>(
         context,
         #[inline(always)]
         |headers| {
             let passage = Passage { context, headers, packets, decision: Decision::NONE };
-            if may_be_taken(headers) {
+            if needs_pipeline(headers) {
                 return None;
             }
             if let Some(excluded) = excluded_at_open_port(passage) {
@@ -68,15 +74,28 @@ fn excluded_at_open_port(Passage { context, headers, .. }: Passage) -> Option<u6
 
 /// Whether a segment may be a control peer's reply, which the failsafe passes, or the answer to a challenge.
 #[inline(always)]
-fn may_be_taken(headers: Headers) -> bool {
-    // SAFETY: an aligned word of the map.
-    let peer_ports = || unsafe { direct_value!(PEER_PORTS => u64).read_volatile() };
-    let is_from_peer =
-        || peer_ports() & failsafe_bit(headers.last_byte(headers.shape.source_port()) as u32) != 0;
-    (headers.shape.is_tcp() && enabled(Feature::Failsafe) && is_from_peer() && headers.has_flags(ACK, ACK))
-        || (headers.has_flags(RST, RST) && (enabled(Feature::Challenge) || may_answer_challenge()))
+fn needs_pipeline(headers: Headers) -> bool {
+    may_be_control_reply(headers) || may_be_challenge_answer(headers)
 }
 
+#[inline(always)]
+fn may_be_control_reply(headers: Headers) -> bool {
+    if !headers.shape.is_tcp() || !enabled(Feature::Failsafe) {
+        return false;
+    }
+    // SAFETY: an aligned word of the map.
+    let peer_ports = unsafe { direct_value!(PEER_PORTS => u64).read_volatile() };
+    let port_bit = failsafe_bit(headers.last_byte(headers.shape.source_port()) as u32);
+    peer_ports & port_bit != 0 && headers.has_flags(ACK, ACK)
+}
+
+#[inline(always)]
+fn may_be_challenge_answer(headers: Headers) -> bool {
+    headers.has_flags(RST, RST) && (enabled(Feature::Challenge) || may_answer_challenge())
+}
+
+/// Continues with a packet that the rules have passed. `chosen` is the decision of a Challenge rule that has chosen it.
+///
 /// No rule counts or charges a packet between the `chosen` entry and here, so the pipeline can take it over at that entry.
 #[inline(always)]
 pub fn passed(passage: Passage, chosen: Decision) -> u32 {

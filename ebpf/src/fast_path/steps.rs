@@ -83,7 +83,7 @@ fn limit(context: *mut Context, headers: Headers, high: u64, low: u64, request: 
     )
 }
 
-/// The same with a call, which keeps the code small.
+/// Like [`limit`], but with a call, which keeps the code small.
 #[inline(always)]
 fn called_limit(context: *mut Context, headers: Headers, high: u64, low: u64, request: u64) -> u32 {
     limit_by(
@@ -108,13 +108,15 @@ fn limit_by(
         return NO_MATCH;
     }
     let length = Frame::new(context).first_length();
-    let (flags, high, low) =
-        if headers.shape.is_v6 { (0, high, low) } else { (limit_request::IPV4, 0, high) };
+    // The generated code passes an IPv4 address in `high`, and the limit expects it in the low half.
+    let flags = if headers.shape.is_v6 { 0 } else { limit_request::IPV4 };
+    let [high, low] = if headers.shape.is_v6 { [high, low] } else { [0, high] };
     if exceeds(request as u32 | flags, high, low, length) {
         // The pipeline decides the packets of banned sources, and adds the bans.
         return if request as u32 & limit_request::BANS == 0 { MATCH } else { UNDECIDED };
     }
-    count_live((request >> 32) as u32, Counted::Pass, length);
+    let counter = (request >> 32) as u32;
+    count_live(counter, Counted::Pass, length);
     NO_MATCH
 }
 
@@ -165,11 +167,13 @@ fn established(context: *mut Context, headers: Headers) -> u32 {
     if is_test_run(context) || headers.has_flags(SYN | ACK, SYN) {
         return NO_MATCH;
     }
-    let (packet, shape) = (headers.packet(), headers.shape);
+    let packet = headers.packet();
+    let shape = headers.shape;
     let may_have_socket =
         || shape.is_tcp() || (shape.has_ports() && udp_ports::needs_lookup(headers.ports() as u16));
-    (is_reply(Flow::incoming(&packet), request_of(&packet))
-        || (may_have_socket() && Connection::of_ports(&headers.packet()).is_known(context))) as u32
+    let is_established = is_reply(Flow::incoming(&packet), request_of(&packet))
+        || (may_have_socket() && Connection::of_ports(&headers.packet()).has_connected_socket(context));
+    if is_established { MATCH } else { NO_MATCH }
 }
 
 /// Returns the result of a match program, which the agent puts in place of the placeholder.
@@ -179,5 +183,7 @@ fn run_program(context: *mut Context, headers: Headers, transport: u64) -> u64 {
     let (start, end) = Frame::new(context).bounds();
     let network = headers.network as u64 - start as u64;
     let transport = if transport == 0 { 0 } else { network + transport };
-    match_program(context, network, transport, network + headers.size() as u64, end as u64 - start as u64)
+    let packet_end = network + headers.size() as u64;
+    let frame_length = end as u64 - start as u64;
+    match_program(context, network, transport, packet_end, frame_length)
 }

@@ -20,8 +20,8 @@ pub fn claiming_entry(packet: &Packet) -> Option<(FlowKey, FlowEntry)> {
 /// Removes a flow that the node's stack has turned out not to have.
 #[inline(always)]
 pub fn forget(key: FlowKey) {
-    if let Some((place, _)) = find(key.flow_bucket(), key) {
+    if let Some((word, _)) = find(key.flow_bucket(), key) {
         // SAFETY: an aligned word of the map.
-        unsafe { place.write_volatile(0) };
+        unsafe { word.write_volatile(0) };
     }
 }

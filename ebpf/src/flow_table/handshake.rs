@@ -6,7 +6,7 @@ use sluice_abi::proof::{expected_ack, syn_ack_index};
 use super::Flow;
 use crate::proofs;
 
-/// Leaves the local port out, because a CNI may translate it.
+/// Returns the word that records a SYN-ACK to this remote end. It leaves the local port out, because a CNI may translate it.
 #[inline(always)]
 fn entry(end: FlowKey, ack: u32) -> u64 {
     end.bits() << 32 | expected_ack(ack) as u64
@@ -17,7 +17,8 @@ fn entry(end: FlowKey, ack: u32) -> u64 {
 #[inline(always)]
 pub(super) fn note_syn_ack(flow: Flow, sequence: u32) {
     let ack = u32::from_be(sequence).wrapping_add(1).to_be();
-    proofs::set(syn_ack_index(ack), entry(super::remote_end(flow.keys()[1], flow.protocol, flow.ports), ack));
+    let end = super::remote_end(flow.keys().peer, flow.protocol, flow.ports);
+    proofs::set(syn_ack_index(ack), entry(end, ack));
 }
 
 /// Whether the node has sent a SYN-ACK that this number acknowledges. `ack` is in network byte order.
@@ -38,20 +39,22 @@ pub fn completes(packet: &crate::packet::Packet, ack: u32) -> bool {
     if !is_expected(ack) {
         return false;
     }
+
     let flow = Flow::incoming(packet);
-    let [own, peer] = flow.keys();
-    let end = super::remote_end(peer, flow.protocol, flow.ports);
+    let keys = flow.keys();
+    let end = super::remote_end(keys.peer, flow.protocol, flow.ports);
     if proofs::get(syn_ack_index(ack)) != entry(end, ack) {
         return false;
     }
     proofs::set(syn_ack_index(ack), 0);
-    let key = if enabled(RemoteEnds) { end } else { own };
+
+    let key = if enabled(RemoteEnds) { end } else { keys.flow };
     if enabled(FlowTable)
-        && let Some((place, known)) = super::lookup::find(key.flow_bucket(), key)
-        && known.state() == ACKNOWLEDGED
+        && let Some((word, flow_entry)) = super::lookup::find(key.flow_bucket(), key)
+        && flow_entry.state() == ACKNOWLEDGED
     {
         // SAFETY: an aligned word of the map.
-        unsafe { place.write_volatile(known.with_state(CONNECTED).0) };
+        unsafe { word.write_volatile(flow_entry.with_state(CONNECTED).0) };
     }
     true
 }

@@ -14,28 +14,24 @@ use super::{Bucket, Flow, now};
 use crate::constants::enabled;
 use crate::frame::{Context, LOOPBACK, interface};
 use crate::maps::INCOMING_FLOWS;
-use crate::packet::{SPECIAL, protocol};
+use crate::packet::protocol;
 
-/// The types of an echo request in ICMP and in ICMPv6, as a parsed packet has them.
-const ECHO_REQUEST: u32 = 8;
-const ECHO_REQUEST_V6: u32 = 0x180;
-
-/// The result is unused.
+/// Records the flow of a packet that the incoming filters have passed. The result is unused.
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn record_incoming(context: *mut Context) -> u32 {
     if !enabled(Feature::IncomingFlows) || interface(context) == LOOPBACK {
         return 0;
     }
-    let mut place = MaybeUninit::uninit();
-    let Some(packet) = read(context, &mut place) else { return 0 };
+    let mut storage = MaybeUninit::uninit();
+    let Some(packet) = read(context, &mut storage) else { return 0 };
     if packet.family == kind::FAMILY_NONE || packet.is_later() {
         return 0;
     }
-    let is_icmp = packet.icmp & SPECIAL == 0;
-    if is_icmp && !matches!(packet.icmp >> 8, ECHO_REQUEST | ECHO_REQUEST_V6) {
+    if packet.has_icmp_header() && !packet.is_echo_request() {
         return 0;
     }
+
     let flow = Flow::incoming(packet);
     let state = if packet.protocol == protocol::TCP { state_of_segment(packet.tcp_flags) } else { SENT };
     update_incoming(flow.claim_key().to_hash(), packet.destination_port, state);
@@ -53,12 +49,12 @@ pub extern "C" fn record_incoming(context: *mut Context) -> u32 {
 pub extern "C" fn update_incoming(hash: u64, local_port: u32, state: u64) -> u32 {
     let key = FlowKey::from_hash(hash);
     let Some(bucket) = bucket_of(key) else { return 0 };
-    let packet = FlowEntry::new(key, local_port as u16, now(), state);
-    let Some((way, entry)) = bucket.find(|entry| entry.has_tag_of(packet)) else {
-        insert(bucket, packet);
+    let new_entry = FlowEntry::new(key, local_port as u16, now(), state);
+    let Some((way, entry)) = bucket.find(|entry| entry.has_tag_of(new_entry)) else {
+        insert(bucket, new_entry);
         return 1;
     };
-    let updated = entry.after(packet);
+    let updated = entry.after(new_entry);
     if updated != entry {
         bucket.set(way, updated);
     }
@@ -83,6 +79,7 @@ pub extern "C" fn has_received_on(ports: u32, high: u64, low: u64, protocol: u32
         }
         return 1;
     }
+
     // The flow table also has the connections that are older than the filter, and no flood can displace them there.
     let is_connected = protocol == protocol::TCP
         && find(key.flow_bucket(), key).is_some_and(|(_, entry)| entry.state_at(now) >= CONNECTED);

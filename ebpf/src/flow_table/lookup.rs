@@ -20,14 +20,16 @@ pub(super) fn has_remote_end(peer: FlowKey, ports: u32, request: u32) -> bool {
 /// Whether the key's entry wants the packet. It renews the entry of a datagram's flow.
 #[inline(always)]
 pub(super) fn has_flow(flow: FlowKey, request: u32) -> bool {
-    let Some((place, entry)) = find(flow.flow_bucket(), flow) else { return false };
+    let Some((word, entry)) = find(flow.flow_bucket(), flow) else { return false };
     let now = now();
     if !entry.wants(request, now) {
         return false;
     }
-    if let Some(renewed) = entry.renewed(now).filter(|_| request & 0xff != protocol::TCP) {
+    if let Some(renewed) = entry.renewed(now)
+        && request & 0xff != protocol::TCP
+    {
         // SAFETY: an aligned word of the map.
-        unsafe { place.write_volatile(renewed.0) };
+        unsafe { word.write_volatile(renewed.0) };
     }
     true
 }
@@ -35,18 +37,24 @@ pub(super) fn has_flow(flow: FlowKey, request: u32) -> bool {
 /// Returns the entry of a UDP packet's source, if the node has recently sent UDP to it.
 #[inline(always)]
 pub(super) fn live_peer(peer: FlowKey, request: u32) -> Option<FlowEntry> {
-    (request & 0xff == protocol::UDP).then_some(())?;
-    find(peer.peer_bucket(), peer).map(|(_, entry)| entry).filter(|entry| entry.wants(0, now()))
+    if request & 0xff != protocol::UDP {
+        return None;
+    }
+    let (_, entry) = find(peer.peer_bucket(), peer)?;
+    if entry.wants(0, now()) { Some(entry) } else { None }
 }
 
 /// Returns the key's entry, and its address in the table. It may miss an entry that cannot be wanted.
 #[inline(always)]
 pub(super) fn find(index: u32, key: FlowKey) -> Option<(*mut u64, FlowEntry)> {
-    (!is_ruled_out(index, key.tag())).then_some(())?;
+    if is_ruled_out(index, key.tag()) {
+        return None;
+    }
     let bucket = Bucket::at(index)?;
     let (way, entry) = bucket.find(|entry| entry.has_tag_of(key.tag()))?;
-    // One value instead of two survives the next call, which saves stack.
-    Some((computed(bucket.0.wrapping_add(way) as u64) as *mut u64, entry))
+    // The barrier makes the compiler keep the address across the next call, and not the bucket and the way. That saves stack.
+    let word = computed(bucket.0.wrapping_add(way) as u64) as *mut u64;
+    Some((word, entry))
 }
 
 /// Whether the summary says that the bucket has no wanted entry with this one's tag.

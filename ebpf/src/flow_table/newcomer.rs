@@ -12,7 +12,9 @@ use crate::constants::enabled;
 use crate::packet::connection::{FORWARDED, RETRY_TESTED};
 use crate::packet::{Packet, protocol};
 
-/// Of TCP, a capacity matches only SYNs. Each opens a new connection, even if the table has an earlier one with the same ports.
+/// Whether the packet opens a flow on this node.
+///
+/// The only TCP packets that get here are SYNs. Each opens a new connection, even if the table has an earlier one with the same ports.
 #[inline(always)]
 pub fn is_new_flow(packet: &Packet) -> bool {
     packet.connection & FORWARDED == 0
@@ -25,17 +27,25 @@ pub fn is_new_flow(packet: &Packet) -> bool {
 #[inline(never)]
 pub extern "C" fn rank_new_flow(packet: *const Packet) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
-    let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| enabled(Feature::Standby)) else { return 0 };
+    let Some(packet) = (unsafe { packet.as_ref() }) else { return 0 };
+    // Older kernels verify this function whether it is called or not.
+    if !enabled(Feature::Standby) {
+        return 0;
+    }
+
     let flow = Flow::incoming(packet);
-    let [_, peer] = flow.keys();
-    if let Some((place, entry)) = find(peer.peer_bucket(), peer).filter(|_| flow.protocol == protocol::UDP) {
+    let peer = flow.keys().peer;
+    if let Some((word, entry)) = find(peer.peer_bucket(), peer)
+        && flow.protocol == protocol::UDP
+    {
         if entry.state_at(now()) == CONVERSING {
             return flow_rank::KNOWN;
         }
         // A forged source must not become known because two of its flows were admitted.
         // SAFETY: an aligned word of the map.
-        unsafe { place.write_volatile(0) };
+        unsafe { word.write_volatile(0) };
     }
+
     // The retry test has admitted the packet, and has already remembered the attempt.
     if packet.connection & RETRY_TESTED != 0 {
         return flow_rank::RETRY;

@@ -8,14 +8,14 @@ use sluice_abi::defence_word::RECORDED_INTERFACES;
 use sluice_abi::flow_state::{
     ACKNOWLEDGED, CLOSING, CONNECTED, CONVERSING, FORWARDED, HALF_OPEN, NO_SUCH_NAME, REJECTED, SENT,
 };
-use sluice_abi::{FLOW_WAYS, Feature, FlowEntry, FlowKey, REJECTION_REPLACES, kind};
+use sluice_abi::{FLOW_WAYS, Feature, FlowEntry, REJECTION_REPLACES, kind};
 
 use super::closing::note_fin;
 use super::handshake::note_syn_ack;
 use super::lookup::is_ruled_out;
 use super::served::note_served;
 use super::summarise::summarise;
-use super::{Bucket, Flow, now, remote_end};
+use super::{Bucket, Flow, Keys, now, remote_end};
 use crate::barrier::computed;
 use crate::constants::enabled;
 use crate::established::icmp_error;
@@ -31,6 +31,14 @@ const TCP_FLAGS: usize = 13;
 const DNS_PORT: u16 = 53;
 /// Counted from the UDP header.
 const DNS_FLAGS: usize = 10;
+/// The DNS flags QR and RCODE, and their value in the response NXDOMAIN.
+const DNS_RESPONSE_AND_CODE: u16 = 0x800f;
+const DNS_NXDOMAIN: u16 = 0x8003;
+/// The first byte of an IPv4 header without options.
+const PLAIN_IPV4: u8 = 0x45;
+/// The flag More Fragments and the fragment offset of IPv4.
+const FRAGMENT_BITS: u16 = 0x3fff;
+const TCP_SEQUENCE: usize = 4;
 const FIN: u32 = 0x01;
 const SYN: u32 = 0x02;
 const RST: u32 = 0x04;
@@ -45,9 +53,12 @@ pub fn sluice_record(context: TcContext) -> i32 {
     if ingress != 0 && has_recorder(ingress) {
         record_forwarded(context);
     }
-    match plain(Frame::new(context).by(Access::FirstBuffer)) {
+    // Only `record_parsed` notes the sequence number of a SYN-ACK or a FIN.
+    match plain_flow(Frame::new(context).by(Access::FirstBuffer)) {
         Some((flow, state)) if state != ACKNOWLEDGED && state != CLOSING => record(flow, state),
-        _ => _ = record_parsed(context),
+        _ => {
+            record_parsed(context);
+        }
     }
     CONTINUE
 }
@@ -63,59 +74,69 @@ fn has_recorder(interface: u32) -> bool {
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn record_forwarded(context: *mut Context) -> u32 {
-    let mut place = MaybeUninit::uninit();
-    let Some(packet) = read(context, &mut place).filter(|packet| packet.family != kind::FAMILY_NONE) else {
+    let mut storage = MaybeUninit::uninit();
+    let Some(packet) = read(context, &mut storage).filter(|packet| packet.family != kind::FAMILY_NONE) else {
         return 0;
     };
+
     let flow = Flow::incoming(packet);
     let is_syn = packet.tcp_flags & (SPECIAL | SYN | RST | ACK) == SYN;
-    refresh_flow(flow, flow.keys(), now(), FORWARDED | is_syn as u64 * HALF_OPEN);
+    let state = if is_syn { FORWARDED | HALF_OPEN } else { FORWARDED };
+    refresh_flow(flow, flow.keys(), now(), state);
     1
 }
 
 /// Returns `None` if the packet is malformed.
 #[inline(always)]
-pub(super) fn read(context: *mut Context, place: &mut MaybeUninit<Packet>) -> Option<&Packet> {
-    Packet::hand_over(place, 0);
-    Packet::unread(place, context);
+pub(super) fn read(context: *mut Context, storage: &mut MaybeUninit<Packet>) -> Option<&Packet> {
+    Packet::hand_over(storage, 0);
+    Packet::reset(storage, context);
+    if parse(context, storage.as_mut_ptr()) != 0 {
+        return None;
+    }
     // SAFETY: the packet was just set.
-    (parse(context, place.as_mut_ptr()) == 0).then(|| unsafe { place.assume_init_ref() })
+    Some(unsafe { storage.assume_init_ref() })
 }
 
 /// Reads unfragmented TCP or UDP without VLAN tags, IP options or extension headers. Returns its flow and its state.
 #[inline(always)]
-fn plain(frame: Frame) -> Option<(Flow, u64)> {
+fn plain_flow(frame: Frame) -> Option<(Flow, u64)> {
     match u16::from_be(frame.read(NETWORK - 2)?) as u32 {
         ether_type::IPV4 => {
             let header: Ipv4 = frame.read(NETWORK)?;
-            (header.version_length == 0x45 && u16::from_be(header.fragment) & 0x3fff == 0).then_some(())?;
-            transport::<Ipv4>(frame, [0, u32::from_be(header.destination) as u64], header.protocol)
+            if header.version_length != PLAIN_IPV4 || u16::from_be(header.fragment) & FRAGMENT_BITS != 0 {
+                return None;
+            }
+            read_transport::<Ipv4>(frame, [0, u32::from_be(header.destination) as u64], header.protocol)
         }
         ether_type::IPV6 => {
             let Ipv6 { destination, next_header, .. } = frame.read(NETWORK)?;
-            transport::<Ipv6>(frame, destination.map(u64::from_be), next_header)
+            read_transport::<Ipv6>(frame, destination.map(u64::from_be), next_header)
         }
         _ => None,
     }
 }
 
 #[inline(always)]
-fn transport<Network>(frame: Frame, remote: [u64; 2], protocol: u8) -> Option<(Flow, u64)> {
-    let (at, protocol) = (NETWORK + size_of::<Network>(), protocol as u32);
-    let ports = u32::from_be(frame.read(at)?).rotate_left(16);
+fn read_transport<Network>(frame: Frame, remote: [u64; 2], protocol: u8) -> Option<(Flow, u64)> {
+    let offset = NETWORK + size_of::<Network>();
+    let protocol = protocol as u32;
+    let ports = u32::from_be(frame.read(offset)?).rotate_left(16);
     let state = match protocol {
-        protocol::TCP => state_of_segment(frame.read::<u8>(at + TCP_FLAGS)? as u32),
-        protocol::UDP if ports as u16 == DNS_PORT && is_nxdomain(frame, at) => SENT | NO_SUCH_NAME,
+        protocol::TCP => state_of_segment(frame.read::<u8>(offset + TCP_FLAGS)? as u32),
+        protocol::UDP if ports as u16 == DNS_PORT && is_nxdomain(frame, offset) => SENT | NO_SUCH_NAME,
         protocol::UDP => SENT,
         _ => return None,
     };
     Some((Flow { remote, ports, protocol }, state))
 }
 
-/// Whether the datagram whose header begins at `at` is a DNS response with the code 3.
+/// Whether the datagram whose header begins at `offset` is a DNS response with the code 3.
 #[inline(always)]
-fn is_nxdomain(frame: Frame, at: usize) -> bool {
-    frame.read::<u16>(at + DNS_FLAGS).is_some_and(|flags| u16::from_be(flags) & 0x800f == 0x8003)
+fn is_nxdomain(frame: Frame, offset: usize) -> bool {
+    frame
+        .read::<u16>(offset + DNS_FLAGS)
+        .is_some_and(|flags| u16::from_be(flags) & DNS_RESPONSE_AND_CODE == DNS_NXDOMAIN)
 }
 
 #[inline(always)]
@@ -133,11 +154,14 @@ pub(super) fn state_of_segment(flags: u32) -> u64 {
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn record_parsed(context: *mut Context) -> u32 {
-    let mut place = MaybeUninit::uninit();
-    let Some(packet) = read(context, &mut place) else { return 0 };
-    if let Some((flow, state)) = parsed(Frame::new(context), packet) {
-        let sequence =
-            || Frame::new(context).by(Access::Helper).read((packet.transport as usize + 4) & OFFSET_MASK);
+    let mut storage = MaybeUninit::uninit();
+    let Some(packet) = read(context, &mut storage) else { return 0 };
+    if let Some((flow, state)) = parsed_flow(Frame::new(context), packet) {
+        let sequence = || {
+            Frame::new(context)
+                .by(Access::Helper)
+                .read((packet.transport as usize + TCP_SEQUENCE) & OFFSET_MASK)
+        };
         if state == ACKNOWLEDGED
             && let Some(sequence) = sequence()
         {
@@ -154,40 +178,53 @@ pub extern "C" fn record_parsed(context: *mut Context) -> u32 {
 }
 
 #[inline(always)]
-fn parsed(frame: Frame, packet: &Packet) -> Option<(Flow, u64)> {
+fn parsed_flow(frame: Frame, packet: &Packet) -> Option<(Flow, u64)> {
     if packet.family == kind::FAMILY_NONE || packet.is_later() {
         return None;
     }
     let flow = |protocol, ports| Flow::of_parsed(packet.family, packet.destination, protocol, ports);
-    // The kernel answers every echo request, so of ICMP only the node's own requests show that it wants a reply.
-    if packet.icmp & SPECIAL == 0 && !matches!(packet.icmp >> 8, 8 | 0x180) {
-        // The protocol or port is unreachable, or a firewall has rejected the packet. IPv6 has the same at other codes.
-        matches!(packet.icmp, 0x302 | 0x303 | 0x309 | 0x30a | 0x30d | 0x1_0101 | 0x1_0104 | 0x1_0401)
-            .then_some(())?;
+    // The kernel answers every echo request, so among ICMP packets only the node's own requests show that it wants a reply.
+    if packet.has_icmp_header() && !packet.is_echo_request() {
+        if !is_rejection(packet.icmp) {
+            return None;
+        }
         // The quoted packet is an incoming one here, so its two ends are swapped.
         let quoted = icmp_error::connection(frame, packet)?;
-        return Some((flow(quoted.protocol, [quoted.local_port, quoted.remote_port]), REJECTED));
+        let ports = [quoted.local_port, quoted.remote_port];
+        return Some((flow(quoted.protocol, ports), REJECTED));
     }
+
     let state = if packet.protocol == protocol::TCP { state_of_segment(packet.tcp_flags) } else { SENT };
-    Some((flow(packet.protocol, [packet.destination_port as u16, packet.source_port as u16]), state))
+    let ports = [packet.destination_port as u16, packet.source_port as u16];
+    Some((flow(packet.protocol, ports), state))
+}
+
+/// Whether a value of [`Packet::icmp`] says that the protocol or the port is unreachable, or that a firewall has rejected a packet.
+/// The values above 0x1_0000 are those of ICMPv6.
+#[inline(always)]
+fn is_rejection(icmp: u32) -> bool {
+    matches!(icmp, 0x302 | 0x303 | 0x309 | 0x30a | 0x30d | 0x1_0101 | 0x1_0104 | 0x1_0401)
 }
 
 #[inline(always)]
 fn record(flow: Flow, state: u64) {
-    let (keys @ [_, peer], now) = (flow.keys(), now());
+    let keys = flow.keys();
+    let now = now();
     let was_stale = refresh_flow(flow, keys, now, state);
     if flow.protocol == protocol::UDP && state & !NO_SUCH_NAME == SENT {
-        refresh(peer.peer_bucket(), FlowEntry::new(peer, (flow.ports >> 16) as u16, now, SENT));
+        let peer = keys.peer;
+        let remote_port = (flow.ports >> 16) as u16;
+        refresh(peer.peer_bucket(), FlowEntry::new(peer, remote_port, now, SENT));
         if was_stale {
             computed(note_served(peer.bits(), flow.ports).into());
         }
     }
 }
 
-/// Updates the remote end only together with the flow's own entry, so a busy flow pays for it once per second. Returns
-/// whether it did.
+/// Updates the flow's entry, and returns whether it was stale. The entry of the remote end is updated only then, so a busy flow pays
+/// for that once per second.
 #[inline(always)]
-fn refresh_flow(flow: Flow, [key, peer]: [FlowKey; 2], now: u64, state: u64) -> bool {
+fn refresh_flow(flow: Flow, Keys { flow: key, peer }: Keys, now: u64, state: u64) -> bool {
     let was_stale = refresh(key.flow_bucket(), FlowEntry::new(key, flow.ports as u16, now, state));
     if was_stale && enabled(Feature::RemoteEnds) {
         let end = remote_end(peer, flow.protocol, flow.ports);
@@ -200,9 +237,9 @@ fn refresh_flow(flow: Flow, [key, peer]: [FlowKey; 2], now: u64, state: u64) -> 
 #[inline(always)]
 fn refresh(index: u32, packet: FlowEntry) -> bool {
     // A datagram changes neither of these two states, which differ in one bit.
-    let ignored = if packet.state() == SENT { SENT ^ CONVERSING } else { 0 };
-    let is_stale = Bucket::at(index)
-        .is_some_and(|bucket| bucket.find(|entry| entry.0 | ignored == packet.0 | ignored).is_none());
+    let ignored_bit = if packet.state() == SENT { SENT ^ CONVERSING } else { 0 };
+    let is_current = |entry: FlowEntry| entry.0 | ignored_bit == packet.0 | ignored_bit;
+    let is_stale = Bucket::at(index).is_some_and(|bucket| bucket.find(is_current).is_none());
     if is_stale {
         update_flow(index, packet.0);
     }
@@ -214,7 +251,8 @@ fn refresh(index: u32, packet: FlowEntry) -> bool {
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn update_flow(index: u32, packet: u64) -> u32 {
-    let (Some(bucket), packet) = (Bucket::at(index), FlowEntry(packet)) else { return 0 };
+    let Some(bucket) = Bucket::at(index) else { return 0 };
+    let packet = FlowEntry(packet);
     if let Some((way, entry)) = bucket.find(|entry| entry.has_tag_of(packet)) {
         let updated = entry.after(packet);
         if updated != entry {
@@ -226,6 +264,7 @@ pub extern "C" fn update_flow(index: u32, packet: u64) -> u32 {
         }
         return 0;
     }
+
     insert(bucket, packet);
     if packet.state() != REJECTED {
         summarise(index);
@@ -240,7 +279,9 @@ pub(super) fn insert(bucket: Bucket, packet: FlowEntry) {
     // The lowest retention, with its position in the lowest bits.
     let mut lowest = u64::MAX;
     for way in 0..FLOW_WAYS {
-        lowest = computed(lowest.min(flow_retention(bucket.get(way).0, packet.0) * ways + way as u64));
+        let retention = flow_retention(bucket.get(way).0, packet.0);
+        lowest = computed(lowest.min(retention * ways + way as u64));
+        // No entry has a lower retention than an empty one.
         if lowest < ways {
             break;
         }

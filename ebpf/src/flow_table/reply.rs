@@ -12,7 +12,7 @@ use crate::constants::{enabled, is_egress};
 use crate::established::icmp_error;
 use crate::frame::{Context, Frame};
 use crate::packet::connection::ESTABLISHED;
-use crate::packet::{Packet, SPECIAL, protocol};
+use crate::packet::{Packet, SPECIAL, icmp_type, protocol};
 
 /// Sets [`ESTABLISHED`] if the packet answers a recorded flow. The result is unused.
 #[unsafe(no_mangle)]
@@ -34,8 +34,9 @@ pub extern "C" fn note_reply(context: *mut Context, packet: *mut Packet) -> u32 
         }
         return 1;
     }
-    let later = if packet.is_later() { LATER_FRAGMENT } else { 0 };
-    if has_sent_on(ports, high, low, protocol & 0xff | later) != 0 {
+
+    let fragment_flag = if packet.is_later() { LATER_FRAGMENT } else { 0 };
+    if has_sent_on(ports, high, low, protocol & 0xff | fragment_flag) != 0 {
         packet.connection |= ESTABLISHED;
     }
     1
@@ -47,8 +48,10 @@ fn answered_flow(context: *mut Context, packet: &Packet) -> Option<Flow> {
     if packet.family == kind::FAMILY_NONE {
         return None;
     }
-    // Of ICMP, only echo replies and errors are answers.
-    if packet.icmp & SPECIAL == 0 && !matches!(packet.icmp >> 8, 0 | 0x181) {
+    // Among ICMP packets, only echo replies and errors are answers.
+    if packet.has_icmp_header()
+        && !matches!(packet.icmp_type(), icmp_type::ECHO_REPLY | icmp_type::ECHO_REPLY_V6)
+    {
         let quoted = icmp_error::connection(Frame::new(context), packet)?;
         if is_egress() {
             // The quoted packet is an incoming one, so its two ends are swapped.
@@ -58,10 +61,11 @@ fn answered_flow(context: *mut Context, packet: &Packet) -> Option<Flow> {
         let ports = [quoted.remote_port, quoted.local_port];
         return Some(Flow::of_parsed(packet.family, quoted.remote, quoted.protocol, ports));
     }
+
     if matches!(packet.protocol, protocol::TCP | protocol::UDP) && !packet.is_later() {
         let has_ports = (packet.source_port | packet.destination_port) & SPECIAL == 0;
         let flags = packet.tcp_flags << TCP_FLAGS_SHIFT & (SYN | ACK);
-        if !has_ports || packet.protocol == protocol::TCP && flags == SYN {
+        if !has_ports || (packet.protocol == protocol::TCP && flags == SYN) {
             return None;
         }
     }
@@ -78,15 +82,16 @@ pub extern "C" fn has_sent_on(ports: u32, high: u64, low: u64, request: u32) -> 
 
 #[inline(always)]
 pub fn is_reply(flow: Flow, request: u32) -> bool {
-    let ([flow, peer], ports) = (flow.keys(), flow.ports);
+    let keys = flow.keys();
+    let ports = flow.ports;
     // With these flags a SYN-ACK of the node does not count, so the rules decide the whole handshake of an incoming connection.
     let request = request | SYN | ACK;
-    if has_flow(flow, request) {
+    if has_flow(keys.flow, request) {
         return true;
     }
     if request & LATER_FRAGMENT != 0 {
-        return live_peer(peer, request).is_some();
+        return live_peer(keys.peer, request).is_some();
     }
     let may_be_translated = request & 0xff != protocol::UDP || ports as u16 >= FIRST_TRANSLATED_PORT;
-    may_be_translated && has_remote_end(peer, ports, request)
+    may_be_translated && has_remote_end(keys.peer, ports, request)
 }

@@ -12,12 +12,17 @@ use crate::{constants::may_test_connection, packet::Packet};
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn note_served(peer: u64, port: u32) -> u32 {
-    let (time, ways) = (coarse_ns(), SERVED_WAYS as u64);
-    proofs::set(sluice_abi::proof::UDP_PORTS + port as u16 as u32, time);
-    let (now, mut best) = (time >> Served::TIME_SHIFT, 0);
+    let now_ns = coarse_ns();
+    proofs::set(sluice_abi::proof::UDP_PORTS + port as u16 as u32, now_ns);
+
+    let now = now_ns >> Served::TIME_SHIFT;
+    let ways = SERVED_WAYS as u64;
+    // The highest fitness, with its position in the lowest bits.
+    let mut best = 0;
     for way in 0..SERVED_WAYS {
         best = best.max(served_fitness(peer, way, now) * ways + way as u64);
     }
+
     let index = Served::index(peer) + (best % ways) as u32;
     proofs::set(index, Served(proofs::get(index)).after(peer, now).0);
     proofs::set_byte(SERVED_TAGS, index - SERVED, short_tag(peer));
@@ -42,20 +47,22 @@ pub(super) fn has_tag(peer: u64) -> bool {
     };
     // SAFETY: an aligned part of the map, which other CPUs may overwrite.
     let differences = unsafe { tags.read_volatile() } ^ (short_tag(peer) as u32 * EACH_BYTE);
-    differences.wrapping_sub(EACH_BYTE) & !differences & EACH_BYTE << 7 != 0
+    // This tests whether any byte is 0: only such a byte gains its highest bit in the subtraction.
+    differences.wrapping_sub(EACH_BYTE) & !differences & (EACH_BYTE << 7) != 0
 }
 
 #[cfg(not(feature = "tc"))]
 #[inline(always)]
 pub fn may_be_served(packet: &Packet) -> bool {
-    has_tag(super::Flow::incoming(packet).keys()[1].bits())
+    has_tag(super::Flow::incoming(packet).keys().peer.bits())
 }
 
 /// Returns the index of the address's entry, or 0.
 #[cfg(not(feature = "tc"))]
 #[inline(always)]
 fn find(peer: u64) -> u32 {
-    let (first, now) = (Served::index(peer), coarse_ns() >> Served::TIME_SHIFT);
+    let first = Served::index(peer);
+    let now = coarse_ns() >> Served::TIME_SHIFT;
     (0..SERVED_WAYS)
         .map(|way| first + way)
         .find(|index| Served(proofs::get(*index)).is_of(peer, now))
@@ -68,11 +75,12 @@ fn find(peer: u64) -> u32 {
 #[inline(never)]
 pub extern "C" fn find_served(packet: *const Packet) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
-    let packet = unsafe { packet.as_ref() }.filter(|_| may_test_connection());
-    let Some(packet) = packet.filter(|packet| packet.protocol == crate::packet::protocol::UDP) else {
+    let Some(packet) = (unsafe { packet.as_ref() }) else { return 0 };
+    if !may_test_connection() || packet.protocol != crate::packet::protocol::UDP {
         return 0;
-    };
-    find(crate::barrier::computed(super::Flow::incoming(packet).keys()[1].bits()))
+    }
+    let peer = super::Flow::incoming(packet).keys().peer;
+    find(crate::barrier::computed(peer.bits()))
 }
 
 /// Whether the node has served a datagram's source before the flood of a rule with these flags. It forgets a later source, which
@@ -84,8 +92,8 @@ pub fn is_regular(packet: &Packet, flags: u32) -> bool {
     if index == 0 {
         return false;
     }
-    let is_older =
-        Served(proofs::get(index)).is_older_than((flags >> sluice_abi::armed_flags::BEGAN_SHIFT).into());
+    let flood_start = flags >> sluice_abi::armed_flags::BEGAN_SHIFT;
+    let is_older = Served(proofs::get(index)).is_older_than(flood_start.into());
     if !is_older {
         proofs::set(index, 0);
     }

@@ -43,11 +43,16 @@ pub extern "C" fn summarise(index: u32) -> u32 {
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn bits_in_use(index: u32) -> u64 {
-    let (place, now) = (SummaryPlace::of(index), now());
+    let place = SummaryPlace::of(index);
+    let now = now();
     let Some(bucket) = Bucket::at(index) else { return 0 };
-    let add = |bits, way| {
+    let mut bits = 0;
+    for way in 0..FLOW_WAYS {
         let entry = bucket.get(way);
-        computed(if entry.may_be_wanted(now) { bits | place.bits(entry) } else { bits })
-    };
-    (0..FLOW_WAYS).fold(0, add)
+        if entry.may_be_wanted(now) {
+            bits |= place.bits(entry);
+        }
+        bits = computed(bits);
+    }
+    bits
 }

@@ -2,11 +2,11 @@
 
 use sluice_abi::defence_result::{KNOWN, UNDECIDED};
 use sluice_abi::flow_request::{ADMITS_RETRIES, LATER_FRAGMENT, OR_FORWARDED, TCP_FLAGS_SHIFT};
-use sluice_abi::{FlowKey, NEW_FLOWS_PER_PEER, defence_result, defence_word, kind};
+use sluice_abi::{NEW_FLOWS_PER_PEER, defence_result, defence_word, kind};
 
 use super::lookup::{has_flow, has_remote_end, live_peer};
 use super::wanted::{covers, is_wanted};
-use super::{Flow, served};
+use super::{Flow, Keys, served};
 use crate::barrier::computed;
 use crate::constants::may_test_connection;
 use crate::hash::mix;
@@ -28,12 +28,14 @@ pub extern "C" fn note_unknown_flow(packet: *mut Packet) -> u32 {
     if !may_test_connection() || packet.family == kind::FAMILY_NONE {
         return 0;
     }
+
     if packet.staged != 0 {
         packet.connection |= UNREQUESTED | UNKNOWN | RETRY_TESTED;
     } else if packet.connection & FORWARDED == 0 && is_complete() && !is_wanted(packet, OR_FORWARDED) {
         // The node wants a later fragment from any of its peers.
         let is_of_peer = packet.protocol == protocol::UDP && is_wanted(packet, LATER_FRAGMENT);
-        packet.connection |= UNREQUESTED | UNKNOWN | is_of_peer as u32 * OF_PEER;
+        let peer_flag = if is_of_peer { OF_PEER } else { 0 };
+        packet.connection |= UNREQUESTED | UNKNOWN | peer_flag;
     }
     1
 }
@@ -44,9 +46,12 @@ pub extern "C" fn note_unknown_flow(packet: *mut Packet) -> u32 {
 #[inline(never)]
 pub extern "C" fn test_retry(packet: *mut Packet) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
-    let Some(packet) = (unsafe { packet.as_mut() }).filter(|_| may_test_connection()) else {
+    let Some(packet) = (unsafe { packet.as_mut() }) else { return 0 };
+    // Older kernels verify this function whether it is called or not.
+    if !may_test_connection() {
         return 0;
-    };
+    }
+
     packet.connection |= RETRY_TESTED;
     let attempt = attempt_of(packet);
     let is_new_flow = packet.connection & OF_PEER != 0
@@ -67,28 +72,32 @@ pub fn test_connection(
     has_all_flows: impl FnOnce() -> bool,
     spares_served: impl FnOnce() -> bool,
 ) -> u32 {
-    let (keys @ [own, peer], ports) = (flow.keys(), flow.ports);
-    // The cache misses of the attempt log and of the flow table then overlap.
+    let keys = flow.keys();
+    let ports = flow.ports;
+    // The prefetch makes the cache misses of the attempt log and of the flow table overlap.
     if flow.protocol == protocol::TCP
         && let Some(service) = service()
     {
         Attempt { hash: sender_hash(keys, ports, flow.protocol), service }.prefetch();
     }
-    if has_flow(own, request) || has_remote_end(peer, ports, request) || !has_all_flows() {
+
+    if has_flow(keys.flow, request) || has_remote_end(keys.peer, ports, request) || !has_all_flows() {
         return KNOWN;
     }
-    match live_peer(peer, request) {
+    match live_peer(keys.peer, request) {
         Some(peer) if covers(peer, ports, request) => return KNOWN,
         _ if request & ADMITS_RETRIES == 0 => return defence_result::UNKNOWN,
         Some(_) => return UNDECIDED,
         None => {}
     }
+
     let Some(service) = service() else { return UNDECIDED };
     let attempt = FastAttempt::begin(Attempt { hash: sender_hash(keys, ports, flow.protocol), service });
-    let is_spared = service.is_udp() && spares_served() && served::has_tag(peer.bits());
+    let is_spared = service.is_udp() && spares_served() && served::has_tag(keys.peer.bits());
     if !is_spared && attempt.is_dropped() { defence_result::UNKNOWN } else { UNDECIDED }
 }
 
+/// Returns the packet as an attempt for the retry test.
 #[inline(always)]
 pub fn attempt_of(packet: &Packet) -> Attempt {
     let port = if matches!(packet.protocol, protocol::TCP | protocol::UDP) && !packet.is_later() {
@@ -105,11 +114,15 @@ pub fn attempt_of(packet: &Packet) -> Attempt {
 
 /// A UDP client may retry from another port, so the sender is its address at the local port. Any other flow is a sender itself.
 #[inline(always)]
-fn sender_hash([flow, peer]: [FlowKey; 2], ports: u32, protocol: u32) -> u64 {
+fn sender_hash(Keys { flow, peer }: Keys, ports: u32, protocol: u32) -> u64 {
     let sender = if protocol == protocol::UDP { peer } else { flow };
-    mix(sender.bits(), (ports as u64) << 48) & !0xffff | flow.bits() & 0xffff
+    // The shift keeps only the local port.
+    let hash = mix(sender.bits(), (ports as u64) << 48);
+    // The low 16 bits tell the sender's flows apart.
+    hash & !0xffff | flow.bits() & 0xffff
 }
 
+/// Whether the flow table has every open connection.
 #[inline(always)]
 pub fn is_complete() -> bool {
     // SAFETY: an aligned word of the map, which the agent writes.

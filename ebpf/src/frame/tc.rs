@@ -16,7 +16,7 @@ const ETHER_TYPE_OFFSET: u32 = 12;
 const ETHERNET_LENGTH: u32 = 14;
 
 /// Bytes to pull into the first buffer, where headers are read fastest.
-const HEADERS: u32 = 512;
+const PULLED_BYTES: u32 = 512;
 
 /// Returns the frame's length, excluding a VLAN tag in the metadata.
 #[inline(always)]
@@ -79,8 +79,10 @@ pub fn interface(context: *mut Context) -> u32 {
 pub fn outer_tag(context: *mut Context) -> Option<u16> {
     // SAFETY: the kernel provides a valid context.
     unsafe {
-        (read_volatile(&raw const (*context).vlan_present) != 0)
-            .then(|| read_volatile(&raw const (*context).vlan_tci) as u16)
+        if read_volatile(&raw const (*context).vlan_present) == 0 {
+            return None;
+        }
+        Some(read_volatile(&raw const (*context).vlan_tci) as u16)
     }
 }
 
@@ -95,11 +97,11 @@ pub fn is_merged(context: *mut Context) -> bool {
 #[inline(always)]
 pub fn pull(context: *mut Context) {
     let length = length(context);
-    let wanted = if length < HEADERS { length } else { HEADERS };
+    let wanted = if length < PULLED_BYTES { length } else { PULLED_BYTES };
     // SAFETY: the kernel provides a valid context, and every later access reloads the packet pointers.
     unsafe {
-        let (start, end) =
-            (read_volatile(&raw const (*context).data), read_volatile(&raw const (*context).data_end));
+        let start = read_volatile(&raw const (*context).data);
+        let end = read_volatile(&raw const (*context).data_end);
         if end - start < wanted {
             bpf_skb_pull_data(context, wanted);
         }

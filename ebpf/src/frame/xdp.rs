@@ -41,7 +41,9 @@ pub fn outer_tag(context: *mut Context) -> Option<u16> {
     if !enabled(Feature::VlanMetadata) {
         return None;
     }
-    let (mut protocol, mut control) = (0u16, 0u16);
+
+    let mut protocol = 0u16;
+    let mut control = 0u16;
     // SAFETY: a call by number, as of any helper. The kfunc that replaces it has this signature and writes only the two values.
     let result = unsafe {
         let rx_vlan_tag: unsafe extern "C" fn(*mut Context, *mut u16, *mut u16) -> i32 =

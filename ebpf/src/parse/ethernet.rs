@@ -5,7 +5,7 @@ use crate::frame::Frame;
 use crate::packet::{EVASIVE, Packet};
 
 /// Offset of the first EtherType, behind the two MAC addresses.
-const TYPE: usize = 12;
+const TYPE_OFFSET: usize = 12;
 const MAX_TAGS: usize = 2;
 const VLAN_ID: u16 = 0x0fff;
 
@@ -18,26 +18,28 @@ struct Tag {
 
 #[inline(always)]
 pub fn read(frame: Frame, packet: &mut Packet) -> Result<(), Broken> {
-    let mut ether_type = u16::from_be(frame.read(TYPE).ok_or(Broken)?);
-    let mut offset = TYPE + size_of::<u16>();
+    let mut ether_type = u16::from_be(frame.read(TYPE_OFFSET).ok_or(Broken)?);
+    let mut offset = TYPE_OFFSET + size_of::<u16>();
+
     // A tag in the metadata counts towards the limit.
-    let beside = frame.outer_tag();
-    let most = if beside.is_some() { MAX_TAGS - 1 } else { MAX_TAGS };
+    let metadata_tag = frame.outer_tag();
+    let max_frame_tags = if metadata_tag.is_some() { MAX_TAGS - 1 } else { MAX_TAGS };
     // The product of the VLAN ids, which is zero if any tag is a priority tag.
-    let mut ids = beside.map_or(1, id);
+    let mut id_product = metadata_tag.map_or(1, id);
     for number in 0..MAX_TAGS {
-        if number == most || !is_tag(ether_type) {
+        if number == max_frame_tags || !is_tag(ether_type) {
             break;
         }
         let Tag { control, ether_type: inner } = frame.read(offset).ok_or(Broken)?;
-        ids *= id(u16::from_be(control));
+        id_product *= id(u16::from_be(control));
         ether_type = u16::from_be(inner);
         offset += size_of::<Tag>();
     }
+
     packet.ether_type = ether_type as u32;
     packet.network = offset as u32;
     // Linux strips any number of priority tags and continues parsing.
-    if is_tag(ether_type) && ids == 0 {
+    if is_tag(ether_type) && id_product == 0 {
         packet.malformed = EVASIVE;
     }
     Ok(())

@@ -8,13 +8,13 @@ use crate::constants::uses_any;
 use crate::frame::{Access, Context, Frame, OFFSET_MASK};
 use crate::packet::UNKNOWN_PROTOCOL;
 
-const MOST: usize = 8;
+const MAX_HEADERS: usize = 8;
 const FRAGMENT: u32 = 44;
 const AUTHENTICATION: u32 = 51;
 const BROKEN: u64 = 1 << 63;
 /// The chain has more headers than the parser reads. `BROKEN` is also set.
 const ENDLESS: u64 = 1 << 62;
-const HEADERS: u32 = 40;
+const HEADERS_SHIFT: u32 = 40;
 
 /// Hop-by-Hop, Routing, Fragment, AH, Destination Options, Mobility, HIP, Shim6.
 #[inline(always)]
@@ -33,6 +33,8 @@ struct Extension {
 }
 
 /// Walks the chain that begins with header `number` at `offset`; the packet ends at `end`.
+///
+/// The result is packed into one word. [`protocol`], [`offset`], [`fragment`], [`headers`], [`is_broken`] and [`is_endless`] read it.
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn walk(context: *mut Context, offset: u32, end: u32, number: u32) -> u64 {
@@ -44,40 +46,44 @@ pub extern "C" fn walk(context: *mut Context, offset: u32, end: u32, number: u32
     // exceeds the instruction limit of Linux 6.1.
     let zero = (opaque(end as u64) as u32) ^ end;
     let mut headers = zero;
-    for _ in 0..MOST {
+
+    for _ in 0..MAX_HEADERS {
         if !is_extension(number) {
-            return packed(number, offset, fragment) | noted(headers);
+            return packed(number, offset, fragment) | packed_headers(headers);
         }
-        let Some(next) = frame.read::<Extension>(offset as usize) else {
-            return broken(fragment) | noted(headers);
+        let Some(header) = frame.read::<Extension>(offset as usize) else {
+            return broken(fragment) | packed_headers(headers);
         };
         let length = match number {
             FRAGMENT => 8,
-            AUTHENTICATION => (next.length as u32 + 2) * 4,
-            _ => (next.length as u32 + 1) * 8,
+            AUTHENTICATION => (header.length as u32 + 2) * 4,
+            _ => (header.length as u32 + 1) * 8,
         };
         if offset + length > end {
-            return broken(fragment) | noted(headers);
+            return broken(fragment) | packed_headers(headers);
         }
         if uses_any(features::dimension(dimension::EXTENSION_HEADERS)) {
             headers |= bit(number) ^ zero;
         }
         if number == FRAGMENT {
-            let field = u16::from_be(next.offset_more);
-            match (field >> 3, field & 1) {
+            let field = u16::from_be(header.offset_more);
+            let fragment_offset = field >> 3;
+            let more_fragments = field & 1;
+            match (fragment_offset, more_fragments) {
                 // An atomic fragment (RFC 6946) is a complete packet.
                 (0, 0) => {}
                 (0, _) => fragment = kind::FIRST,
-                (1, _) => return later(next.next, kind::LATER_TINY) | noted(headers),
-                _ => return later(next.next, kind::LATER) | noted(headers),
+                (1, _) => return later(header.next, kind::LATER_TINY) | packed_headers(headers),
+                _ => return later(header.next, kind::LATER) | packed_headers(headers),
             }
         }
-        number = next.next as u32;
+        number = header.next as u32;
         offset += length;
     }
-    let end =
+
+    let chain =
         if is_extension(number) { broken(fragment) | ENDLESS } else { packed(number, offset, fragment) };
-    end | noted(headers)
+    chain | packed_headers(headers)
 }
 
 #[inline(always)]
@@ -98,12 +104,12 @@ pub fn fragment(chain: u64) -> u32 {
 /// Returns the complete headers as bits of `extension_headers`, or 0 if the plan does not match on them.
 #[inline(always)]
 pub fn headers(chain: u64) -> u32 {
-    (chain >> HEADERS) as u32 & 0xff
+    (chain >> HEADERS_SHIFT) as u32 & 0xff
 }
 
 #[inline(always)]
-fn noted(headers: u32) -> u64 {
-    (headers as u64) << HEADERS
+fn packed_headers(headers: u32) -> u64 {
+    (headers as u64) << HEADERS_SHIFT
 }
 
 #[inline(always)]

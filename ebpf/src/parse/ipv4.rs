@@ -2,12 +2,12 @@
 
 use sluice_abi::kind;
 
-use super::{Broken, forget};
-use crate::frame::Frame;
+use super::{Broken, reload};
+use crate::frame::{Frame, NETWORK_MASK};
 use crate::packet::{Packet, mapped};
 
 const MORE_FRAGMENTS: u16 = 0x2000;
-const OFFSET: u16 = 0x1fff;
+const FRAGMENT_OFFSET: u16 = 0x1fff;
 
 #[derive(Clone, Copy)]
 #[repr(C, packed)]
@@ -26,26 +26,31 @@ pub struct Ipv4 {
 
 #[inline(always)]
 pub fn read(frame: Frame, packet: &mut Packet) -> Result<(), Broken> {
-    let offset = forget(&packet.network) & 0x1f;
+    let offset = reload(&packet.network) & NETWORK_MASK as u32;
     let header = frame.read::<Ipv4>(offset as usize).ok_or(Broken)?;
-    let length = (header.version_length as u32 & 0x0f) * 4;
-    let present = packet.length - offset;
-    if header.version_length >> 4 != 4 || length < 20 || length > present {
+    let header_length = (header.version_length as u32 & 0x0f) * 4;
+    let bytes_in_frame = packet.length - offset;
+    if header.version_length >> 4 != 4
+        || header_length < size_of::<Ipv4>() as u32
+        || header_length > bytes_in_frame
+    {
         return Err(Broken);
     }
+
     packet.family = kind::FAMILY_V4;
     packet.source = mapped(u32::from_be(header.source));
     packet.destination = mapped(u32::from_be(header.destination));
     packet.hop_limit = header.time_to_live as u32;
     packet.protocol = header.protocol as u32;
     packet.fragment = fragment(u16::from_be(header.fragment));
-    packet.transport = offset + length;
+    packet.transport = offset + header_length;
+
     let total = match u16::from_be(header.total_length) as u32 {
-        0 if frame.is_merged() => present,
+        0 if frame.is_merged() => bytes_in_frame,
         total => total,
     };
-    packet.end = offset + if total > present { present } else { total };
-    if total < length || total > present {
+    packet.end = offset + if total > bytes_in_frame { bytes_in_frame } else { total };
+    if total < header_length || total > bytes_in_frame {
         packet.malformed = 1;
     }
     Ok(())
@@ -53,7 +58,7 @@ pub fn read(frame: Frame, packet: &mut Packet) -> Result<(), Broken> {
 
 #[inline(always)]
 fn fragment(field: u16) -> u32 {
-    match field & OFFSET {
+    match field & FRAGMENT_OFFSET {
         0 if field & MORE_FRAGMENTS == 0 => kind::WHOLE,
         0 => kind::FIRST,
         1 => kind::LATER_TINY,

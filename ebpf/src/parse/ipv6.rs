@@ -3,8 +3,8 @@
 use sluice_abi::kind;
 
 use super::extensions::{self, is_extension};
-use super::{Broken, forget};
-use crate::frame::{Context, Frame};
+use super::{Broken, reload};
+use crate::frame::{Context, Frame, NETWORK_MASK};
 use crate::packet::{EVASIVE, Packet, UNKNOWN_PROTOCOL};
 
 const HEADER: u32 = size_of::<Ipv6>() as u32;
@@ -24,31 +24,34 @@ pub struct Ipv6 {
 
 #[inline(always)]
 pub fn read(frame: Frame, packet: &mut Packet) -> Result<(), Broken> {
-    let offset = forget(&packet.network) & 0x1f;
+    let offset = reload(&packet.network) & NETWORK_MASK as u32;
     let header = frame.read::<Ipv6>(offset as usize).ok_or(Broken)?;
     if u32::from_be(header.version_class_flow) >> 28 != 6 {
         return Err(Broken);
     }
+
     packet.family = kind::FAMILY_V6;
     packet.source = halves(header.source);
     packet.destination = halves(header.destination);
     packet.hop_limit = header.hop_limit as u32;
-    let behind = packet.length - offset - HEADER;
-    let payload = u16::from_be(header.payload_length) as u32;
-    if payload > behind {
+
+    let bytes_behind_header = packet.length - offset - HEADER;
+    let payload_length = u16::from_be(header.payload_length) as u32;
+    if payload_length > bytes_behind_header {
         packet.malformed = 1;
     }
     // A jumbogram (RFC 2675) has its length in the hop-by-hop header. Assume that it ends with the frame.
     let is_undeclared = header.next_header == HOP_BY_HOP || frame.is_merged();
-    let whole = payload > behind || (payload == 0 && is_undeclared);
+    let ends_with_frame = payload_length > bytes_behind_header || (payload_length == 0 && is_undeclared);
     packet.transport = offset + HEADER;
-    packet.end = packet.transport + if whole { behind } else { payload };
+    packet.end = packet.transport + if ends_with_frame { bytes_behind_header } else { payload_length };
+
     packet.protocol = header.next_header as u32;
-    if is_extension(packet.protocol) { chain(frame.context(), packet) } else { Ok(()) }
+    if is_extension(packet.protocol) { read_extensions(frame.context(), packet) } else { Ok(()) }
 }
 
 #[inline(always)]
-fn chain(context: *mut Context, packet: &mut Packet) -> Result<(), Broken> {
+fn read_extensions(context: *mut Context, packet: &mut Packet) -> Result<(), Broken> {
     let chain = extensions::walk(context, packet.transport, packet.end, packet.protocol);
     packet.fragment = extensions::fragment(chain);
     packet.protocol = extensions::protocol(chain);

@@ -4,13 +4,17 @@ use core::mem::offset_of;
 
 use sluice_abi::kind;
 
-use super::{Broken, forget};
+use super::{Broken, reload};
 use crate::frame::{Frame, OFFSET_MASK};
 use crate::packet::{EVASIVE, FIELD_LATER, Packet, UNKNOWN_PROTOCOL, protocol};
 
 const UDP_HEADER: u32 = 8;
+const ICMP_HEADER: u32 = 8;
+const ICMPV6_HEADER: u32 = 4;
+/// The bit of [`Packet::icmp`] that marks ICMPv6.
+const IS_ICMPV6: u32 = 0x1_0000;
 /// Minimum TCP bytes in a first fragment that includes the flags. Fragments are multiples of eight bytes.
-const TCP_START: u32 = 16;
+const TCP_BYTES_WITH_FLAGS: u32 = 16;
 
 #[derive(Clone, Copy)]
 #[repr(C, packed)]
@@ -46,16 +50,16 @@ struct Truncated;
 #[inline(always)]
 pub fn read(frame: Frame, packet: &mut Packet) -> Result<(), Broken> {
     if packet.is_later() {
-        in_first_fragment(packet);
+        mark_fields_as_later(packet);
         return Ok(());
     }
-    let offset = forget(&packet.transport) & OFFSET_MASK as u32;
-    let available = forget(&packet.end).saturating_sub(offset);
-    match fields(frame, packet, offset as usize, available) {
+    let offset = reload(&packet.transport) & OFFSET_MASK as u32;
+    let available = reload(&packet.end).saturating_sub(offset);
+    match read_fields(frame, packet, offset as usize, available) {
         Ok(()) => Ok(()),
         Err(Truncated) if packet.fragment == kind::FIRST => {
             packet.fragment = kind::FIRST_TINY;
-            begun(frame, packet, offset as usize, available);
+            read_partial_header(frame, packet, offset as usize, available);
             Ok(())
         }
         Err(Truncated) => Err(Broken),
@@ -63,7 +67,7 @@ pub fn read(frame: Frame, packet: &mut Packet) -> Result<(), Broken> {
 }
 
 #[inline(always)]
-fn fields(frame: Frame, packet: &mut Packet, offset: usize, available: u32) -> Result<(), Truncated> {
+fn read_fields(frame: Frame, packet: &mut Packet, offset: usize, available: u32) -> Result<(), Truncated> {
     match packet.protocol {
         protocol::TCP => tcp(frame, packet, offset, available),
         protocol::UDP => udp(frame, packet, offset, available),
@@ -78,7 +82,7 @@ fn fields(frame: Frame, packet: &mut Packet, offset: usize, available: u32) -> R
 fn tcp(frame: Frame, packet: &mut Packet, offset: usize, available: u32) -> Result<(), Truncated> {
     let header = frame.read::<Tcp>(offset).ok_or(Truncated)?;
     let length = (header.data_offset as u32 >> 4) * 4;
-    if length < 20 || length > available {
+    if length < size_of::<Tcp>() as u32 || length > available {
         return Err(Truncated);
     }
     set_ports(packet, &header.ports);
@@ -119,7 +123,7 @@ fn ports<const LENGTH: usize>(
 /// Reads the available fields of a header that continues in the next fragment. Otherwise the whole datagram
 /// could bypass a rule.
 #[inline(always)]
-fn begun(frame: Frame, packet: &mut Packet, offset: usize, available: u32) {
+fn read_partial_header(frame: Frame, packet: &mut Packet, offset: usize, available: u32) {
     if has_ports(packet.protocol) && available >= size_of::<Ports>() as u32 {
         if let Some(ports) = frame.read::<Ports>(offset) {
             set_ports(packet, &ports);
@@ -127,7 +131,7 @@ fn begun(frame: Frame, packet: &mut Packet, offset: usize, available: u32) {
     }
     if packet.protocol == protocol::TCP {
         match frame.read::<[u8; 2]>((offset + offset_of!(Tcp, data_offset)) & OFFSET_MASK) {
-            Some([_, flags]) if available >= TCP_START => packet.tcp_flags = flags as u32,
+            Some([_, flags]) if available >= TCP_BYTES_WITH_FLAGS => packet.tcp_flags = flags as u32,
             // The flags are in the next fragment, where no rule can match them (RFC 1858).
             _ => packet.malformed |= EVASIVE,
         }
@@ -142,13 +146,15 @@ fn set_ports(packet: &mut Packet, ports: &Ports) {
 
 #[inline(always)]
 fn icmp(frame: Frame, packet: &mut Packet, offset: usize, available: u32) -> Result<(), Truncated> {
-    let (length, family) = if packet.family == kind::FAMILY_V6 { (4, 0x1_0000) } else { (8, 0) };
+    let is_v6 = packet.family == kind::FAMILY_V6;
+    let length = if is_v6 { ICMPV6_HEADER } else { ICMP_HEADER };
+    let family_bit = if is_v6 { IS_ICMPV6 } else { 0 };
     // Read the four bytes that both versions have. A length comparison covers the longer IPv4 header.
     let type_code = frame.read::<u32>(offset).ok_or(Truncated)?;
     if available < length || packet.length < offset as u32 + length {
         return Err(Truncated);
     }
-    packet.icmp = family | u32::from_be(type_code) >> 16;
+    packet.icmp = family_bit | u32::from_be(type_code) >> 16;
     Ok(())
 }
 
@@ -160,17 +166,17 @@ fn icmp_of(family: u32) -> u32 {
 
 /// Marks the fields of a later fragment that may be in the first fragment.
 #[inline(always)]
-fn in_first_fragment(packet: &mut Packet) {
+fn mark_fields_as_later(packet: &mut Packet) {
     let number = packet.protocol;
-    let unknown = number == UNKNOWN_PROTOCOL;
-    if unknown || has_ports(number) {
+    let is_unknown = number == UNKNOWN_PROTOCOL;
+    if is_unknown || has_ports(number) {
         packet.source_port = FIELD_LATER;
         packet.destination_port = FIELD_LATER;
     }
-    if unknown || number == protocol::TCP {
+    if is_unknown || number == protocol::TCP {
         packet.tcp_flags = FIELD_LATER;
     }
-    if unknown || number == icmp_of(packet.family) {
+    if is_unknown || number == icmp_of(packet.family) {
         packet.icmp = FIELD_LATER;
     }
 }

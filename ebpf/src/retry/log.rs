@@ -7,8 +7,8 @@ use crate::barrier::{computed, opaque, prefetch};
 use crate::maps::ATTEMPTS;
 
 /// Repeats 32 bits in both halves of a word.
-const BOTH: u64 = 1 << 32 | 1;
-const SIGNS: u64 = BOTH << 31;
+const BOTH_HALVES: u64 = 1 << 32 | 1;
+const SIGN_BITS: u64 = BOTH_HALVES << 31;
 
 /// The bucket of one sender.
 #[derive(Clone, Copy)]
@@ -37,32 +37,43 @@ impl Log {
         unsafe { prefetch(self.bucket) }
     }
 
-    /// Compares two entries at a time, without a branch.
+    /// Whether the bucket has an entry of the sender. It compares two entries at a time, without a branch.
     #[inline(always)]
     pub fn has_sender(self) -> bool {
-        let (wanted, mask, mut equal) = (self.wanted() as u64 * BOTH, self.mask as u64 * BOTH, 0);
+        let sender_entry = self.sender_entry() as u64 * BOTH_HALVES;
+        let mask = self.mask as u64 * BOTH_HALVES;
+        let mut equal = 0;
         for pair in 0..LOG_WAYS / 2 {
             // SAFETY: an aligned word of the bucket, which other CPUs may overwrite.
             let entries = unsafe { self.bucket.cast::<u64>().add(pair).read_volatile() };
-            // The sign of a half survives only if nothing is subtracted from it.
-            equal = computed(equal | SIGNS - (((entries ^ wanted) & mask) >> 1));
+            let differences = ((entries ^ sender_entry) & mask) >> 1;
+            // The sign bit of a half survives only if nothing is subtracted from it.
+            equal = computed(equal | (SIGN_BITS - differences));
         }
-        equal & SIGNS != 0
+        equal & SIGN_BITS != 0
     }
 
     /// Returns the sender's newest attempt. It has no branches, which would multiply the verifier's work.
     #[inline(always)]
     pub fn find(self, now: u32) -> Option<Retry> {
-        let (wanted, mut found) = (self.wanted(), 0);
+        let sender_entry = self.sender_entry();
+        let mut newest = 0;
         for way in (0..LOG_WAYS).rev() {
             // SAFETY: an entry of the bucket, which other CPUs may overwrite.
             let entry = unsafe { self.bucket.add(way).read_volatile() };
-            let if_equal = opaque((((entry ^ wanted) & self.mask) as u64).wrapping_sub(1)) >> 32;
-            found = computed(found ^ (found ^ entry as u64) & if_equal);
+            let difference = ((entry ^ sender_entry) & self.mask) as u64;
+            let ones_if_equal = opaque(difference.wrapping_sub(1)) >> 32;
+            // This replaces the value with the entry if that is the sender's.
+            newest = computed(newest ^ ((newest ^ entry as u64) & ones_if_equal));
         }
-        (found != 0).then(|| LogEntry(found as u32).to_retry(self.tag, now))
+        if newest == 0 {
+            return None;
+        }
+        Some(LogEntry(newest as u32).to_retry(self.tag, now))
     }
 
+    /// Adds an entry at the front, and pushes the oldest one out. The entries move in pairs.
+    ///
     /// Two CPUs that race for a bucket may lose an entry, which costs its client another retry.
     #[inline(always)]
     pub fn push(self, retry: Retry) {
@@ -78,7 +89,7 @@ impl Log {
     }
 
     #[inline(always)]
-    fn wanted(self) -> u32 {
+    fn sender_entry(self) -> u32 {
         LogEntry::of(Retry::first(self.tag, 0)).0
     }
 }

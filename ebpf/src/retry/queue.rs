@@ -9,12 +9,12 @@ use super::log::Log;
 use super::{Attempt, Service, now, recent};
 use crate::barrier::{computed, opaque};
 use crate::constants::tests_retries;
-use crate::scratch::{self, QUEUED_ATTEMPTS, Queue};
+use crate::scratch::{self, QUEUED_ATTEMPTS, Queue, QueuedAttempt};
 
 /// From this rate on, waiting for main memory would take a large share of the CPU. A slow CPU still reaches it without the queue.
-const PER_SECOND: u64 = 1_200_000;
+const SURGE_PER_SECOND: u64 = 1_200_000;
 /// The rate is measured over this many packets, so that a burst does not count.
-const MEASURED: u64 = 1 << 18;
+const SURGE_PACKETS: u64 = 1 << 18;
 /// A CPU can wait for about this many cache lines at a time.
 const GROUP: u64 = 16;
 
@@ -32,20 +32,21 @@ impl FastAttempt {
     pub fn begin(attempt: Attempt) -> FastAttempt {
         let queue = if attempt.service.is_segment() { None } else { queue() };
         let is_queued =
-            queue.as_ref().is_some_and(|queue| queue.dropped.lasts()) && !recent::has(attempt.hash);
+            queue.as_ref().is_some_and(|queue| queue.dropped.is_ongoing()) && !recent::has(attempt.hash);
         if !is_queued && queue.is_some() {
             attempt.prefetch();
         }
         FastAttempt { attempt, queue, is_queued }
     }
 
-    /// Returns false if the packet needs the pipeline. So does one that finds the queue full, and the pipeline then empties it.
+    /// Returns false if the packet needs the pipeline. That includes a packet that finds the queue full, which the pipeline then empties.
     #[inline(always)]
     pub fn is_dropped(self) -> bool {
         let FastAttempt { attempt, queue, is_queued } = self;
         if attempt.service.is_segment() {
             return attempt.is_dropped_at_once();
         }
+
         let Some(queue) = queue else { return false };
         // The barrier keeps the compiler from copying the shared steps into both branches.
         let is_queued = || computed(is_queued.into()) != 0;
@@ -58,14 +59,15 @@ impl FastAttempt {
         if !attempt.service.is_flooded(false) {
             return false;
         }
+
         if is_queued() {
-            let Some(place) = queue.attempts.get_mut(queue.length as usize) else { return false };
-            *place = [attempt.hash, attempt.service.0.into()];
+            let Some(queued) = queue.attempts.get_mut(queue.length as usize) else { return false };
+            *queued = QueuedAttempt { hash: attempt.hash, service: attempt.service.0.into() };
             queue.length += 1;
         } else if let Some(log) = Log::of(attempt) {
             log.push(Retry::first(attempt.hash as u32, now()));
         }
-        queue.dropped.count::<MEASURED, PER_SECOND>();
+        queue.dropped.count::<SURGE_PACKETS, SURGE_PER_SECOND>();
         true
     }
 }
@@ -79,39 +81,49 @@ fn queue() -> Option<&'static mut Queue> {
 /// Whether the pipeline must call [`flush_attempts`]. A sampled packet does, so that no attempt waits for long once a flood has ended.
 #[inline(always)]
 pub fn is_due(is_sampled: bool) -> bool {
-    tests_retries()
-        && queue().is_some_and(|queue| {
-            queue.length != 0
-                && (is_sampled || queue.length >= QUEUED_ATTEMPTS as u64 || !queue.dropped.lasts())
-        })
+    tests_retries() && queue().is_some_and(|queue| needs_flush(queue, is_sampled))
+}
+
+#[inline(always)]
+fn needs_flush(queue: &Queue, is_sampled: bool) -> bool {
+    queue.length != 0 && (is_sampled || queue.length >= QUEUED_ATTEMPTS as u64 || !queue.dropped.is_ongoing())
 }
 
 /// Moves the queue into the log. The result is unused.
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn flush_attempts() -> u32 {
-    let Some(length) = queue().map(|queue| core::mem::take(&mut queue.length)) else { return 0 };
+    let Some(queue) = queue() else { return 0 };
+    let length = core::mem::take(&mut queue.length);
     for first in (0..QUEUED_ATTEMPTS as u64).step_by(GROUP as usize).take_while(|first| *first < length) {
         flush_group(first, length - first);
     }
     1
 }
 
-/// Logs up to [`GROUP`] of the `left` attempts from this position on. The result is unused.
+/// Logs up to [`GROUP`] of the `remaining` attempts from this position on. The result is unused.
 #[unsafe(no_mangle)]
 #[inline(never)]
-pub extern "C" fn flush_group(first: u64, left: u64) -> u32 {
+pub extern "C" fn flush_group(first: u64, remaining: u64) -> u32 {
+    let Some(queue) = queue() else { return 0 };
     // Older kernels verify this function whether it is called or not.
-    let Some(queue) = queue().filter(|_| tests_retries()) else { return 0 };
+    if !tests_retries() {
+        return 0;
+    }
+
     let attempt = |number: u64| {
-        let [hash, service] = queue.attempts[opaque(first + number) as usize % QUEUED_ATTEMPTS];
+        let QueuedAttempt { hash, service } =
+            queue.attempts[opaque(first + number) as usize % QUEUED_ATTEMPTS];
         Attempt { hash, service: Service(service as u32).without_segments() }
     };
     for number in 0..opaque(GROUP) {
-        Log::of(attempt(number)).into_iter().for_each(Log::prefetch);
+        if let Some(log) = Log::of(attempt(number)) {
+            log.prefetch();
+        }
     }
+
     let now = now();
-    for number in (0..opaque(GROUP)).take_while(|number| computed(*number) < left) {
+    for number in (0..opaque(GROUP)).take_while(|number| computed(*number) < remaining) {
         let attempt = attempt(number);
         match Log::of(attempt) {
             Some(log) if !log.has_sender() => log.push(Retry::first(attempt.hash as u32, now)),

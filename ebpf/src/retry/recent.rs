@@ -12,27 +12,29 @@ const LIFETIME: u8 = 10;
 
 #[inline(always)]
 pub fn mark_retry(hash: u64) {
-    if let Some(place) = place(hash) {
+    if let Some(byte) = byte_of_sender(hash) {
         // SAFETY: a byte of the map.
-        unsafe { place.write_volatile(now()) };
+        unsafe { byte.write_volatile(now()) };
     }
 }
 
 #[inline(always)]
 pub fn has(hash: u64) -> bool {
     // SAFETY: a byte of the map, which other CPUs may overwrite.
-    let time = place(hash).map_or(0, |place| unsafe { place.read_volatile() });
+    let time = byte_of_sender(hash).map_or(0, |byte| unsafe { byte.read_volatile() });
     time != 0 && now().wrapping_sub(time) <= LIFETIME
 }
 
 #[inline(always)]
 pub fn prefetch(hash: u64) {
-    // SAFETY: a byte of the map.
-    place(hash).into_iter().for_each(|place| unsafe { crate::barrier::prefetch(place) });
+    if let Some(byte) = byte_of_sender(hash) {
+        // SAFETY: a byte of the map.
+        unsafe { crate::barrier::prefetch(byte) };
+    }
 }
 
 #[inline(always)]
-fn place(hash: u64) -> Option<*mut u8> {
+fn byte_of_sender(hash: u64) -> Option<*mut u8> {
     let word = PROOFS.get_ptr_mut(RETRIED + (hash >> 32) as u32 % RETRIED_WORDS)?;
     Some(word.cast::<u8>().wrapping_add((hash >> 61) as usize))
 }

@@ -37,9 +37,11 @@ impl Service {
 
     #[inline(always)]
     fn new(destination: u64, port: u16, kind: u32) -> Service {
-        let sum = (destination ^ destination >> 32).wrapping_mul(multiplier::<1>());
-        let sum = sum.wrapping_add((((port as u32) << 3 | kind) as u64).wrapping_mul(multiplier::<2>()));
-        Service((sum >> 32) as u32 >> ROW_SHIFT << ROW_SHIFT | kind)
+        let address_product = (destination ^ destination >> 32).wrapping_mul(multiplier::<1>());
+        let port_and_kind = ((port as u32) << 3 | kind) as u64;
+        let sum = address_product.wrapping_add(port_and_kind.wrapping_mul(multiplier::<2>()));
+        let row = (sum >> 32) as u32 >> ROW_SHIFT;
+        Service(row << ROW_SHIFT | kind)
     }
 
     #[inline(always)]
@@ -76,8 +78,8 @@ impl Service {
         self.all_buckets(budget, |bucket, cost| take::<1>(bucket, depth, cost, now()))
     }
 
-    /// Whether the service or the node gets more attempts than its budget. A flood keeps the bucket empty, so it counts as flooded from
-    /// half empty on. The packet is always charged to such a bucket, and to others only if `is_stored`.
+    /// Whether the service or the node gets more attempts than its budget. A flood keeps the bucket empty, so a bucket that is at
+    /// least half empty counts as flooded. The packet is always charged to such a bucket, and to others only if `is_stored`.
     #[inline(always)]
     pub fn is_flooded(self, is_stored: bool) -> bool {
         let depth = depth(Budget::Attempts);
@@ -93,17 +95,16 @@ impl Service {
         })
     }
 
-    /// `test` gets a bucket and the cost of a packet in it.
+    /// Whether `test` holds for the service's bucket and then for the node's. It gets a bucket and the cost of a packet in it.
     #[inline(always)]
     fn all_buckets(self, budget: Budget, test: impl Fn(*mut u64, u64) -> bool) -> bool {
-        let holds = |row, cost| {
+        let passes_test = |row, cost| {
             BUDGETS.get_ptr_mut(row * Budget::COUNT + budget as u32).is_some_and(|bucket| test(bucket, cost))
         };
-        holds(self.0 >> ROW_SHIFT, cost(budget))
-            && holds(
-                Budget::SERVICE_ROWS + (self.0 & IS_CHALLENGED),
-                cost(budget) / Budget::SERVICES_PER_NODE,
-            )
+        let service_row = self.0 >> ROW_SHIFT;
+        let node_row = Budget::SERVICE_ROWS + (self.0 & IS_CHALLENGED);
+        passes_test(service_row, cost(budget))
+            && passes_test(node_row, cost(budget) / Budget::SERVICES_PER_NODE)
     }
 }
 

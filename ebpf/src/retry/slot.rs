@@ -12,18 +12,21 @@ impl Slot {
     /// Returns the sender's attempt, if it has a slot.
     #[inline(always)]
     pub fn of_sender(hash: u64) -> Option<Retry> {
-        let own = |way| Some(Slot::at(hash, way)?.get()).filter(|found| found.has_sender_of(hash as u32));
-        own(0).or_else(|| own(1))
+        let in_way = |way| {
+            let stored = Slot::at(hash, way)?.get();
+            if stored.has_sender_of(hash as u32) { Some(stored) } else { None }
+        };
+        in_way(0).or_else(|| in_way(1))
     }
 
-    /// Overwrites the fitter of the two slots, unless that would replace a protected attempt with an unprotected one.
+    /// Overwrites the slot with the higher [`Retry::fitness`], unless that would replace a protected attempt with an unprotected one.
     #[inline(always)]
     pub fn store(hash: u64, retry: Retry, now: u32) {
-        let (Some(one), Some(other)) = (Slot::at(hash, 0), Slot::at(hash, 1)) else { return };
+        let (Some(first), Some(second)) = (Slot::at(hash, 0), Slot::at(hash, 1)) else { return };
         let fitness = |slot: Slot| computed(slot.get().fitness(retry.tag(), now) as u64);
-        let slot = if fitness(one) >= fitness(other) { one } else { other };
-        let found = slot.get();
-        if found.has_sender_of(retry.tag()) || retry.is_protected(now) || !found.is_protected(now) {
+        let slot = if fitness(first) >= fitness(second) { first } else { second };
+        let stored = slot.get();
+        if stored.has_sender_of(retry.tag()) || retry.is_protected(now) || !stored.is_protected(now) {
             // SAFETY: an aligned word of the map. Two CPUs that race lose one update, which costs the client another retry.
             unsafe { slot.0.write_volatile(retry.0) }
         }
@@ -31,8 +34,10 @@ impl Slot {
 
     #[inline(always)]
     pub fn prefetch(hash: u64) {
-        // SAFETY: the slot is in the map.
-        Slot::at(hash, 0).into_iter().for_each(|slot| unsafe { prefetch(slot.0) });
+        if let Some(slot) = Slot::at(hash, 0) {
+            // SAFETY: the slot is in the map.
+            unsafe { prefetch(slot.0) };
+        }
     }
 
     #[inline(always)]

@@ -6,6 +6,14 @@ use super::blocks::Blocks;
 use crate::barrier::opaque;
 use crate::branchless::{borrow, flag, starts_at_or_below};
 
+/// The fields that the buckets of both families have.
+pub struct BucketHead {
+    /// The number of the set's bounds below the bucket.
+    pub below: u32,
+    /// The number of bounds in the bucket, or `CUT_BUCKET`.
+    pub count: u32,
+}
+
 pub trait Address: Copy {
     type Bound: Copy;
     type Bucket;
@@ -18,8 +26,7 @@ pub trait Address: Copy {
     /// Returns 1 if the address is at or above the bound, else 0, without a branch.
     fn is_not_below(self, bound: Self::Bound) -> u32;
 
-    /// Returns the number of bounds below the bucket and the number in it.
-    fn head(bucket: *const Self::Bucket) -> (u32, u32);
+    fn head(bucket: *const Self::Bucket) -> BucketHead;
 
     /// Counts the bucket's bounds that are at or below the address. There is no branch to mispredict, so the CPU can work on the
     /// next packets while it waits for the bucket.
@@ -59,18 +66,19 @@ impl Address for V4 {
     #[inline(always)]
     fn up_to(self, bucket: *const BucketV4) -> u32 {
         // SAFETY: the bucket is in a block, and no index below exceeds 13.
-        let above = |at: u64| unsafe {
-            let bound = *(&raw const (*bucket).bounds).cast::<u32>().add(at as usize);
+        let above = |index: u64| unsafe {
+            let bound = *(&raw const (*bucket).bounds).cast::<u32>().add(index as usize);
             opaque((self.0 as u64).wrapping_sub(bound as u64)) >> 63
         };
-        let pair = 3 * opaque(4 - (above(2) + above(5) + above(8) + above(11)));
+        let separators_above = above(2) + above(5) + above(8) + above(11);
+        let pair = 3 * opaque(4 - separators_above);
         flag(pair + 2 - above(pair) - above(pair + 1))
     }
 
     #[inline(always)]
-    fn head(bucket: *const BucketV4) -> (u32, u32) {
+    fn head(bucket: *const BucketV4) -> BucketHead {
         // SAFETY: the bucket is in a block.
-        unsafe { ((*bucket).below, (*bucket).count) }
+        unsafe { BucketHead { below: (*bucket).below, count: (*bucket).count } }
     }
 }
 
@@ -91,14 +99,14 @@ impl Address for V6 {
     fn above(self, node: &SetNode) -> u64 {
         let [high, low] = self.0;
         let borrowed = borrow(low, node.lowest[1], 0);
-        let above =
-            [high.wrapping_sub(node.lowest[0]).wrapping_sub(borrowed), low.wrapping_sub(node.lowest[1])];
+        let distance_high = high.wrapping_sub(node.lowest[0]).wrapping_sub(borrowed);
+        let distance_low = low.wrapping_sub(node.lowest[1]);
         // A shift by 64 has no effect, so the high half is shifted left in two steps.
-        let last = node.shift & 63;
+        let shift = node.shift & 63;
         if node.shift >= u64::BITS {
-            above[0] >> last
+            distance_high >> shift
         } else {
-            above[0] << 1 << (63 - last) | above[1] >> last
+            distance_high << 1 << (63 - shift) | distance_low >> shift
         }
     }
 
@@ -117,8 +125,8 @@ impl Address for V6 {
     }
 
     #[inline(always)]
-    fn head(bucket: *const BucketV6) -> (u32, u32) {
+    fn head(bucket: *const BucketV6) -> BucketHead {
         // SAFETY: the bucket is in a block.
-        unsafe { ((*bucket).below, (*bucket).count) }
+        unsafe { BucketHead { below: (*bucket).below, count: (*bucket).count } }
     }
 }

@@ -39,9 +39,9 @@ impl Blocks {
     /// Returns an element of the array that starts at block `first`.
     #[inline(always)]
     pub fn element<T>(self, first: u32, number: u32) -> Option<*const T> {
-        let of_block = const { (SET_BLOCK / size_of::<T>()) as u32 };
-        let block = self.0.get_ptr(first + number / of_block)?.cast::<T>();
+        let per_block = const { (SET_BLOCK / size_of::<T>()) as u32 };
+        let block = self.0.get_ptr(first + number / per_block)?.cast::<T>();
         // SAFETY: the element is within the block.
-        Some(unsafe { block.add((number % of_block) as usize) })
+        Some(unsafe { block.add((number % per_block) as usize) })
     }
 }

@@ -5,7 +5,7 @@ use sluice_abi::{
     SetNode,
 };
 
-use super::address::{Address, V4, V6};
+use super::address::{Address, BucketHead, V4, V6};
 use crate::barrier::opaque;
 use crate::maps::{LARGE_FRONTS, SET_FRONTS, SETS};
 
@@ -35,14 +35,16 @@ pub fn may_contain(element: u32, address: [u64; 2]) -> bool {
 #[inline(always)]
 fn find_bucket<const SIZE: usize>(front: *const u8, address: impl Address) -> Result<u64, u32> {
     // SAFETY: the front begins with the head and the first node, and is immutable.
-    let (head, node) =
-        unsafe { (&*front.cast::<SetHead>(), &*front.add(size_of::<SetHead>()).cast::<SetNode>()) };
+    let head = unsafe { &*front.cast::<SetHead>() };
+    // SAFETY: as above.
+    let node = unsafe { &*front.add(size_of::<SetHead>()).cast::<SetNode>() };
     if address.is_below(node.lowest) {
         return Err(0);
     }
     if !address.is_below(node.highest) {
         return Err(node.bounds & 1);
     }
+
     let cell = address.above(node) * node.scale >> 32;
     let number = cell / SET_CELLS as u64;
     // SAFETY: `element` stays within the front.
@@ -66,8 +68,12 @@ fn search<const SIZE: usize>(front: *const u8, address: V4) -> u32 {
         return NOT_IN_FRONT;
     }
     let bucket = element::<_, SIZE>(front, offset);
-    let (below, count) = V4::head(bucket);
-    if count == CUT_BUCKET { NOT_IN_FRONT } else { (below + address.up_to(bucket).min(count)) & 1 }
+    let BucketHead { below, count } = V4::head(bucket);
+    if count == CUT_BUCKET {
+        return NOT_IN_FRONT;
+    }
+    let bounds_up_to_address = below + address.up_to(bucket).min(count);
+    bounds_up_to_address & 1
 }
 
 #[inline(always)]

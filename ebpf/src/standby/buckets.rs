@@ -8,27 +8,35 @@ use crate::maps::ARMED_TOKENS;
 use crate::token_bucket::take;
 
 /// The bucket of a limit or a trickle holds the packets of this many nanoseconds.
-const BURST: u64 = 100_000_000;
+const BURST_NS: u64 = 100_000_000;
 
 #[inline(always)]
 pub fn trickles(rule: &ArmedRule, number: u32) -> bool {
-    let cost =
-        if rule.flags & armed_flags::SLOW_TRICKLE != 0 { BURST } else { 1_000_000_000 / TRICKLE_PER_SECOND };
-    take_armed_token(2 * number, BURST, cost) != 0
+    let cost = if rule.flags & armed_flags::SLOW_TRICKLE != 0 {
+        BURST_NS
+    } else {
+        1_000_000_000 / TRICKLE_PER_SECOND
+    };
+    let trickle_bucket = 2 * number;
+    take_armed_token(trickle_bucket, BURST_NS, cost) != 0
 }
 
 #[inline(always)]
 pub fn is_within_limit(rule: &ArmedRule, number: u32) -> bool {
-    take_armed_token(2 * number + 1, BURST + rule.interval as u64, rule.interval as u64) != 0
+    let limit_bucket = 2 * number + 1;
+    take_armed_token(limit_bucket, BURST_NS + rule.interval as u64, rule.interval as u64) != 0
 }
 
 /// Returns 1 if the bucket has room. `depth` and `cost` are in nanoseconds.
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn take_armed_token(bucket: u32, depth: u64, cost: u64) -> u32 {
-    let Some(bucket) = enabled(Feature::Standby).then(|| ARMED_TOKENS.get_ptr_mut(bucket)).flatten() else {
+    // Older kernels verify this function whether it is called or not.
+    if !enabled(Feature::Standby) {
         return 0;
-    };
+    }
+
+    let Some(bucket) = ARMED_TOKENS.get_ptr_mut(bucket) else { return 0 };
     // SAFETY: a helper without arguments.
     let now = unsafe { bpf_ktime_get_coarse_ns() };
     take::<1>(bucket, depth * UNITS_PER_NS, cost * UNITS_PER_NS, now * UNITS_PER_NS) as u32

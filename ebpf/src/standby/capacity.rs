@@ -28,10 +28,10 @@ use crate::packet::{Packet, SPECIAL, protocol};
 use crate::source_bucket::{SECOND, SourceBucket};
 use crate::token_bucket::{debt, take};
 
-/// Retries outrank known sources for one in this many flows.
+/// Retries outrank known sources in a share of one in this many flows.
 const RESERVED_FOR_RETRIES: u64 = 4;
 const RESERVED_RETRY: u32 = flow_rank::KNOWN + 1;
-/// No packet may leave a bucket with more debt than this. The dearest packet costs a second.
+/// No packet may leave a bucket with more debt than this. The most expensive packet costs a second.
 const MAX_DEBT_NS: u64 = Usage::NONE.depth() + advantage_of(RESERVED_RETRY) + SECOND;
 const TCP_SYN: u32 = 0x02;
 const TCP_PSH: u32 = 0x08;
@@ -49,20 +49,24 @@ pub fn apply_capacities(context: *mut xdp_md, packet: &mut Packet) -> u32 {
     limit_service(packet)
 }
 
-/// Has the result of [`apply_capacities`].
+/// Charges the packet to its capacity, if it has one. The result is that of [`apply_capacities`].
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn limit_service(packet: *mut Packet) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
-    let Some(packet) = (unsafe { packet.as_mut() }).filter(|_| enabled(Feature::Standby)) else {
+    let Some(packet) = (unsafe { packet.as_mut() }) else { return NO_SLOT };
+    // Older kernels verify this function whether it is called or not.
+    if !enabled(Feature::Standby) {
         return NO_SLOT;
-    };
+    }
+
     if packet.staged != 0 || packet.family == kind::FAMILY_NONE || packet.connection & TRICKLED != 0 {
         return NO_SLOT;
     }
     if !is_valid() {
         end_expired_lease();
     }
+
     let Some(number) = find_for_new_flow(packet).or_else(|| find_for_request(packet)) else {
         return NO_SLOT;
     };
@@ -114,11 +118,17 @@ fn rank(packet: &Packet, rule: &ArmedRule) -> u32 {
         flow_rank::FIRST
     } else if is_regular(packet, rule.flags) {
         flow_rank::KNOWN
-    } else if (rule.signature >> 40) as u8 == packet_class::REQUEST {
+    } else if limits_requests(rule) {
         flow_rank::FIRST
     } else {
         rank_new_flow(packet)
     }
+}
+
+/// Whether the packet class in the rule's signature is that of requests.
+#[inline(always)]
+fn limits_requests(rule: &ArmedRule) -> bool {
+    (rule.signature >> 40) as u8 == packet_class::REQUEST
 }
 
 /// Returns 1 if the source and the service have room. Only an admitted packet is charged, so forged sources fill no table.
@@ -126,24 +136,31 @@ fn rank(packet: &Packet, rule: &ArmedRule) -> u32 {
 #[inline(never)]
 pub extern "C" fn admits(packet: *const Packet, number: u32, rank: u32) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
-    let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| enabled(Feature::Standby)) else { return 0 };
+    let Some(packet) = (unsafe { packet.as_ref() }) else { return 0 };
+    // Older kernels verify this function whether it is called or not.
+    if !enabled(Feature::Standby) {
+        return 0;
+    }
+
     let rule = rule(number);
     let service = service_hash(packet, rule);
     let network = computed(network_hash(packet, service));
     let source = computed(source_hash(packet, service));
-    let buckets = match rule.flags & armed_flags::LISTED_SERVICES {
-        0 => 2 * number,
-        _ => proof::SERVICES + 2 * (service as u32 % proof::SERVICE_SLOTS),
+    let buckets = if rule.flags & armed_flags::LISTED_SERVICES == 0 {
+        2 * number
+    } else {
+        proof::SERVICES + 2 * (service as u32 % proof::SERVICE_SLOTS)
     };
-    let Some(own_bucket) = SourceBucket::of_client(source) else { return 0 };
-    if rule.ceiling_interval != 0 && own_bucket.debt() + rule.ceiling_interval as u64 > SECOND {
+
+    let Some(source_bucket) = SourceBucket::of_client(source) else { return 0 };
+    if rule.ceiling_interval != 0 && source_bucket.debt() + rule.ceiling_interval as u64 > SECOND {
         return 0;
     }
     if take_service_token(buckets, rule.interval, rank, usage_level(network, source)) == 0 {
         return 0;
     }
     if rule.ceiling_interval != 0 {
-        own_bucket.charge(rule.ceiling_interval as u64);
+        source_bucket.charge(rule.ceiling_interval as u64);
     }
     charge_usage(network, source, rule.interval)
 }
@@ -158,10 +175,13 @@ pub extern "C" fn take_service_token(buckets: u32, cost: u32, rank: u32, level: 
     let now = coarse_ns() * UNITS_PER_NS;
     let cost = cost as u64 * UNITS_PER_NS;
     let (Some(retries), Some(service)) = (bucket(buckets), bucket(buckets + 1)) else { return 0 };
+
     let retry_cost = RESERVED_FOR_RETRIES * cost;
     let is_reserved =
         rank == flow_rank::RETRY && take::<2>(retries, RANK_NS * UNITS_PER_NS + retry_cost, retry_cost, now);
-    let depth = Usage { level }.depth() + advantage_of(if is_reserved { RESERVED_RETRY } else { rank });
+    let rank = if is_reserved { RESERVED_RETRY } else { rank };
+
+    let depth = Usage { level }.depth() + advantage_of(rank);
     let max_debt = MAX_DEBT_NS * UNITS_PER_NS;
     // SAFETY: an aligned word of the map.
     if debt(unsafe { service.read_volatile() }, max_debt, now) > depth * UNITS_PER_NS {
@@ -193,14 +213,16 @@ fn service_hash(packet: &Packet, rule: &ArmedRule) -> u64 {
 #[inline(always)]
 fn source_hash(packet: &Packet, service: u64) -> u64 {
     let [high, low] = packet.source;
-    prefix_hash(if packet.is_v6() { [high, 0] } else { [0, low] }, service)
+    let prefix = if packet.is_v6() { [high, 0] } else { [0, low] };
+    prefix_hash(prefix, service)
 }
 
 /// A network is a /24 or a /48.
 #[inline(always)]
 fn network_hash(packet: &Packet, service: u64) -> u64 {
     let [high, low] = packet.source;
-    prefix_hash(if packet.is_v6() { [high & !0xffff, 0] } else { [0, low & !0xff] }, service)
+    let prefix = if packet.is_v6() { [high & !0xffff, 0] } else { [0, low & !0xff] };
+    prefix_hash(prefix, service)
 }
 
 #[inline(always)]

@@ -14,7 +14,12 @@ use crate::packet::{Packet, protocol};
 #[inline(never)]
 pub extern "C" fn note_check_drop(packet: *mut Packet, number: u32, action: u32) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
-    let Some(packet) = (unsafe { packet.as_mut() }).filter(|_| enabled(Feature::Standby)) else { return 0 };
+    let Some(packet) = (unsafe { packet.as_mut() }) else { return 0 };
+    // Older kernels verify this function whether it is called or not.
+    if !enabled(Feature::Standby) {
+        return 0;
+    }
+
     if packet.protocol != protocol::TCP {
         end_trust(packet);
     } else if action == armed_action::CHECK_DROP {

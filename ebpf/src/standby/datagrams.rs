@@ -19,20 +19,31 @@ use crate::packet::connection::{GETS_TRUNCATED, MAY_BE_OFFLOADED, RETRY_TESTED, 
 use crate::source_bucket::SourceBucket;
 use crate::tap::flows::is_sampled_if_dropped;
 
+/// A trial considers one in this many queries.
+const TRIAL_ONE_IN: u32 = 8;
+
 /// Returns 1 if the rule passes the datagram of an unknown flow. Otherwise the rule's action applies.
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn spares_datagram(packet: *const Packet, number: u32) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
-    let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| enabled(Feature::Standby)) else { return 0 };
+    let Some(packet) = (unsafe { packet.as_ref() }) else { return 0 };
+    // Older kernels verify this function whether it is called or not.
+    if !enabled(Feature::Standby) {
+        return 0;
+    }
+
     // A ban does not spare the flows that the node has stopped answering.
     if packet.connection & UNREQUESTED == 0 {
         return 0;
     }
     let rule = rule(number);
-    ((rule.share_interval..rule.ceiling_interval).contains(&(packet.end - packet.network))
-        || (is_regular(packet, rule.flags) && source_has_room(packet) != 0 && is_within_limit(rule, number)))
-        as u32
+    // This kind of rule keeps the lengths of the usual requests in these two fields.
+    let usual_lengths = rule.share_interval..rule.ceiling_interval;
+    if usual_lengths.contains(&(packet.end - packet.network)) {
+        return 1;
+    }
+    (is_regular(packet, rule.flags) && source_has_room(packet) != 0 && is_within_limit(rule, number)) as u32
 }
 
 /// Returns 1 if a truncation passes the packet untested. An answer alone proves nothing, because the node answers forged queries too.
@@ -40,22 +51,29 @@ pub extern "C" fn spares_datagram(packet: *const Packet, number: u32) -> u32 {
 #[inline(never)]
 pub extern "C" fn spares_query(context: *mut xdp_md, packet: *const Packet, number: u32) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
-    let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| enabled(Feature::Standby)) else { return 0 };
+    let Some(packet) = (unsafe { packet.as_ref() }) else { return 0 };
+    // Older kernels verify this function whether it is called or not.
+    if !enabled(Feature::Standby) {
+        return 0;
+    }
+
     let rule = rule(number);
     let is_trial = rule.flags & PROBES != 0;
     // A trial picks at random. The trickle's budget alone would favour evenly paced clients over a flood that comes in bursts.
     // SAFETY: the helper has no arguments and no preconditions.
-    if is_trial && (unsafe { bpf_get_prandom_u32() } & 7 != 0 || !is_sampled_if_dropped()) {
+    if is_trial && (unsafe { bpf_get_prandom_u32() } % TRIAL_ONE_IN != 0 || !is_sampled_if_dropped()) {
         return 1;
     }
     if rule.flags & PASSES_STUBS != 0 && is_of_stub(Frame::new(context).by(Access::Helper), packet) {
         return 1;
     }
+
     // A flow that the node wants may also carry the replies to its own queries.
     let is_unlimited = is_trial || packet.connection & UNREQUESTED == 0;
     if packet.connection & UNREQUESTED == 0 && question_end(context, packet) == 0 {
         return 1;
     }
+
     let is_known = if is_trusted(packet) {
         is_unlimited || source_has_room(packet) != 0
     } else {
@@ -71,8 +89,15 @@ pub extern "C" fn spares_query(context: *mut xdp_md, packet: *const Packet, numb
 #[inline(never)]
 pub extern "C" fn test_query(packet: *mut Packet, flags: u32) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
-    let Some(packet) = (unsafe { packet.as_mut() }).filter(|_| enabled(Feature::Standby)) else { return 0 };
-    packet.connection |= RETRY_TESTED | UNKNOWN | (flags & GENERIC) / GENERIC * MAY_BE_OFFLOADED;
+    let Some(packet) = (unsafe { packet.as_mut() }) else { return 0 };
+    // Older kernels verify this function whether it is called or not.
+    if !enabled(Feature::Standby) {
+        return 0;
+    }
+
+    // The arithmetic moves the flag without a branch, which would double the verifier's work on the retry test.
+    let offload_flag = (flags & GENERIC) / GENERIC * MAY_BE_OFFLOADED;
+    packet.connection |= RETRY_TESTED | UNKNOWN | offload_flag;
     if attempt_of(packet).at_any_port().is_admitted() {
         packet.connection &= !UNKNOWN;
     } else if flags & SILENT == 0 {
@@ -86,7 +111,12 @@ pub extern "C" fn test_query(packet: *mut Packet, flags: u32) -> u32 {
 #[inline(never)]
 pub extern "C" fn has_socket(context: *mut xdp_md, packet: *const Packet) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
-    let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| enabled(Feature::Standby)) else { return 0 };
+    let Some(packet) = (unsafe { packet.as_ref() }) else { return 0 };
+    // Older kernels verify this function whether it is called or not.
+    if !enabled(Feature::Standby) {
+        return 0;
+    }
+
     let has_socket = Connection::of_ports(packet).has_udp_socket(context);
     if !has_socket {
         udp_ports::note_miss();
@@ -99,7 +129,12 @@ pub extern "C" fn has_socket(context: *mut xdp_md, packet: *const Packet) -> u32
 #[inline(never)]
 pub extern "C" fn source_has_room(packet: *const Packet) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
-    let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| enabled(Feature::Standby)) else { return 0 };
+    let Some(packet) = (unsafe { packet.as_ref() }) else { return 0 };
+    // Older kernels verify this function whether it is called or not.
+    if !enabled(Feature::Standby) {
+        return 0;
+    }
+
     SourceBucket::of_client(attempt_of(packet).hash).is_some_and(SourceBucket::take::<NEW_FLOWS_PER_PEER>)
         as u32
 }

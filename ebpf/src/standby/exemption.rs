@@ -9,7 +9,7 @@ use crate::constants::enabled;
 use crate::packet::Packet;
 use crate::sets::has_source;
 
-/// The index rules most sources out, except for a traffic check, which exempts nearly all.
+/// Whether the rule exempts the packet's source. The index rules out most sources, except for a traffic check, which exempts nearly all.
 #[inline(always)]
 pub fn is_exempt(packet: &Packet, number: u32) -> bool {
     if rule(number).action < armed_action::CHECK_DROP && is_valid() && !may_be_exempt(packet) {
@@ -23,20 +23,25 @@ pub fn is_exempt(packet: &Packet, number: u32) -> bool {
 #[inline(never)]
 pub extern "C" fn exempts_source(packet: *const Packet, number: u32) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
-    let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| enabled(Feature::Standby)) else { return 0 };
+    let Some(packet) = (unsafe { packet.as_ref() }) else { return 0 };
+    // Older kernels verify this function whether it is called or not.
+    if !enabled(Feature::Standby) {
+        return 0;
+    }
+
     let rule = rule(number);
     if rule.flags & armed_flags::HAS_EXEMPTIONS != 0 && is_in_trie(number, packet.source) {
         return 1;
     }
-    let mut left = rule.exempt_sets;
+    let mut remaining_sets = rule.exempt_sets;
     for _ in 0..MAX_EXEMPT_SETS {
-        if left == 0 {
+        if remaining_sets == 0 {
             break;
         }
-        if has_source(lowest(left), packet) != 0 {
+        if has_source(lowest(remaining_sets), packet) != 0 {
             return 1;
         }
-        left &= left - 1;
+        remaining_sets &= remaining_sets - 1;
     }
     0
 }

@@ -15,11 +15,11 @@ use crate::frame::{Context, interface};
 use crate::maps::{ARMED, ARMED_INDEX};
 use crate::packet::{Packet, SPECIAL, protocol};
 
-/// The tables rarely leave more rules than this.
+/// The index's tables rarely leave more candidates than this. With more, the result is [`Lookup::Unknown`].
 const MAX_COMPARED: u64 = 4;
 
-pub enum Found {
-    Nothing,
+pub enum Lookup {
+    NoRule,
     Rule(&'static IndexedRule),
     /// The index cannot tell.
     Unknown,
@@ -52,17 +52,18 @@ pub fn may_answer_challenge() -> bool {
 
 /// Finds the rule of a packet in the pipeline. The index serves only unfragmented TCP and UDP there.
 #[inline(always)]
-pub fn find(context: *mut Context, packet: &Packet) -> Found {
+pub fn find(context: *mut Context, packet: &Packet) -> Lookup {
+    // The shift moves `malformed` to the bit `SPECIAL`, so that one test covers all three fields.
     let has_ports = (packet.source_port | packet.destination_port | packet.malformed << 31) & SPECIAL == 0;
     if !has_ports
         || packet.fragment != kind::WHOLE
         || !matches!(packet.protocol, protocol::TCP | protocol::UDP)
     {
-        return Found::Unknown;
+        return Lookup::Unknown;
     }
     match excluded_rules(packet) {
         Some(excluded) => first_match(context, packet, !excluded),
-        None => Found::Nothing,
+        None => Lookup::NoRule,
     }
 }
 
@@ -73,40 +74,47 @@ pub fn excluded_rules(fields: impl Fields) -> Option<u64> {
     let packet = fields.packet();
     let family = packet.is_v6() as usize;
     let low_byte = |value: u32| value as u8 as usize;
-    let add = |excluded: u64, more: u64| Some(excluded | more).filter(|all| *all != u64::MAX);
+
     let excluded = if packet.is_later() {
-        add(0, index.by_fragment_protocol[low_byte(packet.protocol)])?
+        exclude(0, index.by_fragment_protocol[low_byte(packet.protocol)])?
     } else if packet.protocol == protocol::TCP {
-        let by_port = add(0, index.by_tcp_port[family][low_byte(packet.destination_port)])?;
-        add(by_port, index.by_tcp_flags[low_byte(packet.tcp_flags)])?
+        let by_port = exclude(0, index.by_tcp_port[family][low_byte(packet.destination_port)])?;
+        exclude(by_port, index.by_tcp_flags[low_byte(packet.tcp_flags)])?
     } else {
-        let by_port = add(0, index.by_udp_port[family][low_byte(packet.destination_port)])?;
-        add(by_port, index.by_source_port[low_byte(packet.source_port)])?
+        let by_port = exclude(0, index.by_udp_port[family][low_byte(packet.destination_port)])?;
+        exclude(by_port, index.by_source_port[low_byte(packet.source_port)])?
     };
-    add(excluded, index.by_address[low_byte(packet.destination[1] as u32)])
+    exclude(excluded, index.by_address[low_byte(packet.destination[1] as u32)])
 }
 
-/// Returns the first of the rules `left` that matches.
+/// Joins two sets of excluded rules. Returns `None` if no rule is left.
 #[inline(always)]
-pub fn first_match(context: *mut Context, fields: impl Fields, mut left: u64) -> Found {
+fn exclude(excluded: u64, more: u64) -> Option<u64> {
+    let union = excluded | more;
+    if union == u64::MAX { None } else { Some(union) }
+}
+
+/// Returns the first rule that matches. `candidates` has a bit for each rule to compare.
+#[inline(always)]
+pub fn first_match(context: *mut Context, fields: impl Fields, mut candidates: u64) -> Lookup {
     if !is_valid() {
-        return Found::Unknown;
+        return Lookup::Unknown;
     }
     for _ in 0..opaque(MAX_COMPARED) {
-        let bit = left & left.wrapping_neg();
-        let rule = &index().rules[position(bit)];
+        let lowest_bit = candidates & candidates.wrapping_neg();
+        let rule = &index().rules[position(lowest_bit)];
         if matches(rule, fields) && rule.interfaces >> (interface(context) % 64) & 1 != 0 {
-            return Found::Rule(rule);
+            return Lookup::Rule(rule);
         }
-        left ^= bit;
-        if left == 0 {
-            return Found::Nothing;
+        candidates ^= lowest_bit;
+        if candidates == 0 {
+            return Lookup::NoRule;
         }
     }
-    Found::Unknown
+    Lookup::Unknown
 }
 
-/// Reads the clock only once in each jiffy, because that takes a call.
+/// Whether the index has not expired. It reads the clock only once in each jiffy, because that takes a call.
 #[inline(always)]
 pub fn is_valid() -> bool {
     // SAFETY: aligned words of the map, and a helper without arguments.
@@ -128,7 +136,7 @@ pub fn is_valid() -> bool {
 pub fn may_be_exempt(fields: impl Fields) -> bool {
     let packet = fields.packet();
     let start = if packet.is_v6() { packet.source[0] >> 32 } else { packet.source[1] } as u32;
-    has(&index().exempt_networks[packet.is_v6() as usize], network(packet.is_v6(), start))
+    has_bit(&index().exempt_networks[packet.is_v6() as usize], network(packet.is_v6(), start))
 }
 
 #[inline(always)]
@@ -146,12 +154,12 @@ fn matches(rule: &IndexedRule, fields: impl Fields) -> bool {
     if packet.is_later() || packet.protocol != protocol::UDP {
         return true;
     }
-    let is_at_open_port = flags & CLOSED_PORTS != 0 && has(&index().open_ports, ports as u16);
+    let is_at_open_port = flags & CLOSED_PORTS != 0 && has_bit(&index().open_ports, ports as u16);
     let has_equal_ports = flags & DIFFERENT_PORTS != 0 && ports >> 16 == ports & 0xffff;
     !is_at_open_port && !has_equal_ports
 }
 
 #[inline(always)]
-fn has(bits: &Bitmap, number: u16) -> bool {
+fn has_bit(bits: &Bitmap, number: u16) -> bool {
     bits[opaque(number as u64 / 64) as usize % bits.len()] >> (number % 64) & 1 != 0
 }

@@ -27,13 +27,17 @@ const PINGS_PER_TRUSTED_SOURCE: u64 = 10;
 #[inline(never)]
 pub extern "C" fn apply_armed_rule(context: *mut xdp_md, packet: *mut Packet, number: u32) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
-    let Some(packet) = (unsafe { packet.as_mut() }).filter(|_| enabled(Feature::Standby)) else {
-        return NO_SLOT;
-    };
-    let rule = rule(number);
-    if !is_doubtful(packet, rule) || is_exempt(packet, number) {
+    let Some(packet) = (unsafe { packet.as_mut() }) else { return NO_SLOT };
+    // Older kernels verify this function whether it is called or not.
+    if !enabled(Feature::Standby) {
         return NO_SLOT;
     }
+
+    let rule = rule(number);
+    if !needs_test(packet, rule) || is_exempt(packet, number) {
+        return NO_SLOT;
+    }
+
     if rule.flags & armed_flags::TRUNCATES != 0 {
         if datagrams::spares_query(context, packet, number) != 0 {
             return NO_SLOT;
@@ -47,11 +51,13 @@ pub extern "C" fn apply_armed_rule(context: *mut xdp_md, packet: *mut Packet, nu
     if rule.flags & armed_flags::CLOSED_PORTS != 0 && datagrams::has_socket(context, packet) != 0 {
         return NO_SLOT;
     }
+
     let has_trickle = rule.action < armed_action::CHECK_DROP && rule.flags & armed_flags::NO_TRICKLE == 0;
     if has_trickle && was_chosen() && trickles(rule, number) {
         packet.connection |= TRICKLED;
         return NO_SLOT;
     }
+
     if !fails_test(context, packet, rule, number) {
         return NO_SLOT;
     }
@@ -65,14 +71,16 @@ pub extern "C" fn apply_armed_rule(context: *mut xdp_md, packet: *mut Packet, nu
 
 /// Whether the rule must test the packet.
 #[inline(always)]
-fn is_doubtful(packet: &mut Packet, rule: &ArmedRule) -> bool {
+fn needs_test(packet: &mut Packet, rule: &ArmedRule) -> bool {
     match rule.action {
         armed_action::LIMIT | armed_action::CHECK_DROP.. => true,
         // A Challenge rule or a load balancer has already admitted any other SYN.
         armed_action::CHALLENGE => packet.chosen == 0 && packet.decapsulated == 0,
         // The load balancer truncates the queries for its VIPs, because it also sees their clients come back.
         _ if rule.flags & armed_flags::TRUNCATES != 0 => {
-            packet.connection = packet.connection & !UNREQUESTED | !is_wanted(packet, 0) as u32 * UNREQUESTED;
+            let other_bits = packet.connection & !UNREQUESTED;
+            let unrequested_bit = if is_wanted(packet, 0) { 0 } else { UNREQUESTED };
+            packet.connection = other_bits | unrequested_bit;
             packet.decapsulated == 0
         }
         _ => {
@@ -90,7 +98,12 @@ fn is_doubtful(packet: &mut Packet, rule: &ArmedRule) -> bool {
 #[inline(never)]
 pub extern "C" fn is_of_monitor(packet: *const Packet) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
-    let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| enabled(Feature::Standby)) else { return 0 };
+    let Some(packet) = (unsafe { packet.as_ref() }) else { return 0 };
+    // Older kernels verify this function whether it is called or not.
+    if !enabled(Feature::Standby) {
+        return 0;
+    }
+
     let bucket = || SourceBucket::of_client(attempt_of(packet).hash);
     (is_trusted(packet) && bucket().is_some_and(SourceBucket::take::<PINGS_PER_TRUSTED_SOURCE>)) as u32
 }

@@ -8,7 +8,7 @@ use sluice_abi::flow_request::{ADMITS_RETRIES, OR_FORWARDED, SYN};
 use sluice_abi::{defence_result, kind};
 
 use super::index::{index, may_be_exempt};
-use crate::balance::forwarded::{Way, way_of};
+use crate::balance::forwarded::{Route, route_of};
 use crate::established::udp_ports;
 use crate::fields::Fields;
 use crate::flow_table::Flow;
@@ -35,16 +35,18 @@ pub fn next_step(rule: &IndexedRule, fields: impl Fields) -> u32 {
         _ if has_passed_length(rule, fields) => return rule.wanted.into(),
         _ => rule.request & (ADMITS_RETRIES | OR_FORWARDED),
     };
+
     // Truncation needs neither a local flow nor a complete table, because every real resolver passes it.
     let needs_flow = request & OR_FORWARDED != 0;
     if needs_flow && Image::with_vip_like(fields).is_some() {
-        match way_of(&fields.packet()) {
-            Way::Stays => {}
-            Way::Forwarded => return rule.wanted.into(),
-            Way::Searched { .. } => return step::DEFER,
+        match route_of(&fields.packet()) {
+            Route::Stays => {}
+            Route::Forwarded => return rule.wanted.into(),
+            Route::Searched { .. } => return step::DEFER,
         }
     }
     let packet = fields.packet();
+
     match test_connection(
         Flow::incoming(&packet),
         request_of(&packet) | request,
@@ -70,7 +72,7 @@ fn service(fields: impl Fields) -> Option<Service> {
 
 #[inline(always)]
 fn has_passed_length(rule: &IndexedRule, fields: impl Fields) -> bool {
-    let [least, end] = rule.passed_lengths.map(u32::from);
+    let [shortest, end] = rule.passed_lengths.map(u32::from);
     let packet = fields.packet();
-    (least..end).contains(&(packet.end - packet.network))
+    (shortest..end).contains(&(packet.end - packet.network))
 }

@@ -12,6 +12,9 @@ use crate::direct_value::direct_value;
 use crate::maps::{ARMED, EXEMPTIONS};
 use crate::packet::{Packet, SPECIAL, address, protocol};
 
+/// The length of a whole key of `EXEMPTIONS`: the rule and an address.
+const FULL_KEY_BITS: u32 = 32 + 128;
+
 #[inline(always)]
 pub fn table() -> &'static ArmedRules {
     // SAFETY: the map's value. The agent writes a rule before it sets the rule's bit.
@@ -47,6 +50,7 @@ pub fn end_expired_lease() {
     }
 }
 
+/// Returns the number of the rule in a result of [`search_armed`].
 #[inline(always)]
 fn number_of(rank: u32) -> Option<u32> {
     let number = opaque(rank as u64) as u32 % MAX_ARMED as u32;
@@ -58,21 +62,26 @@ fn number_of(rank: u32) -> Option<u32> {
 #[inline(never)]
 pub extern "C" fn search_armed(packet: *const Packet, candidates: u64, class: u32) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
-    let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| enabled(Feature::Standby)) else { return 0 };
+    let Some(packet) = (unsafe { packet.as_ref() }) else { return 0 };
+    // Older kernels verify this function whether it is called or not.
+    if !enabled(Feature::Standby) {
+        return 0;
+    }
+
     let signature = computed(signature(packet) | packet_signature(0, class as u8, 0, 0, 0));
     // SAFETY: an aligned word of the map, which the agent writes.
-    let mut left = unsafe { (&raw const table().armed).read_volatile() } & candidates;
+    let mut remaining_rules = unsafe { (&raw const table().armed).read_volatile() } & candidates;
     let mut best = 0;
     for _ in 0..opaque(MAX_ARMED as u64) {
-        if left == 0 {
+        if remaining_rules == 0 {
             break;
         }
-        let number = lowest(left);
+        let number = lowest(remaining_rules);
         // Most rules differ in their signature, and need no call.
         if signature & rule(number).signature_mask == rule(number).signature {
             best = rank_armed(packet, signature, number, best);
         }
-        left &= left - 1;
+        remaining_rules &= remaining_rules - 1;
     }
     best
 }
@@ -83,25 +92,34 @@ pub extern "C" fn search_armed(packet: *const Packet, candidates: u64, class: u3
 #[inline(never)]
 pub extern "C" fn rank_armed(packet: *const Packet, signature: u64, number: u32, best: u32) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
-    let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| enabled(Feature::Standby)) else { return 0 };
+    let Some(packet) = (unsafe { packet.as_ref() }) else { return 0 };
+    // Older kernels verify this function whether it is called or not.
+    if !enabled(Feature::Standby) {
+        return 0;
+    }
+
     let rule = rule(number);
     let differs =
         |half: usize| packet.destination[half] & rule.destination_mask[half] ^ rule.destination[half];
     if differs(0) | differs(1) != 0 || rule.interfaces >> (packet.ingress % 64) & 1 == 0 {
         return best;
     }
+
     let port = signature as u16;
-    let is_open = table().open_ports[opaque(port as u64 / 64) as usize & 1023] >> (port % 64) & 1 != 0;
+    let open_ports = &table().open_ports;
+    let is_open = open_ports[opaque(port as u64 / 64) as usize % open_ports.len()] >> (port % 64) & 1 != 0;
     let is_symmetric = port == (signature >> 16) as u16;
-    let excluded =
-        is_open as u32 * armed_flags::CLOSED_PORTS | is_symmetric as u32 * armed_flags::DIFFERENT_PORTS;
+    // A rule with one of these flags does not match the packet.
+    let closed_ports_flag = if is_open { armed_flags::CLOSED_PORTS } else { 0 };
+    let different_ports_flag = if is_symmetric { armed_flags::DIFFERENT_PORTS } else { 0 };
+    let excluded = closed_ports_flag | different_ports_flag;
     if rule.flags & excluded != 0 || !is_listed(packet, rule, number) {
         return best;
     }
     best.max(rule.action * MAX_ARMED as u32 + number)
 }
 
-/// Returns true for a rule without a list.
+/// Whether the packet's source or service is on the rule's list. Returns true for a rule without a list.
 #[inline(always)]
 fn is_listed(packet: &Packet, rule: &ArmedRule, number: u32) -> bool {
     let (port, halves) = match rule.flags & (armed_flags::LISTED_SOURCES | armed_flags::LISTED_SERVICES) {
@@ -114,7 +132,7 @@ fn is_listed(packet: &Packet, rule: &ArmedRule, number: u32) -> bool {
 
 #[inline(always)]
 pub fn is_in_trie(rule: u32, halves: [u64; 2]) -> bool {
-    let key = Exemption { prefix_length: 32 + 128, rule, source: address(halves) };
+    let key = Exemption { prefix_length: FULL_KEY_BITS, rule, source: address(halves) };
     // SAFETY: both types are the trie's key, and the library's has a lower alignment.
     EXEMPTIONS.get(unsafe { &*(&raw const key).cast() }).is_some()
 }
@@ -125,7 +143,7 @@ fn signature(packet: &Packet) -> u64 {
         packet_class::LATER_FRAGMENT
     } else if packet.protocol == protocol::TCP && packet.tcp_flags & SPECIAL == 0 {
         packet_class::of_tcp(packet.tcp_flags)
-    } else if matches!(packet.icmp >> 8, 8 | 0x180) {
+    } else if packet.is_echo_request() {
         packet_class::ECHO_REQUEST
     } else {
         packet_class::OTHER

@@ -1,6 +1,6 @@
 //! Remembers how much of a service's capacity each source and network has lately got. `ebpf/abi/src/limiter.rs` describes the table.
 //!
-//! The words have no lock. Two CPUs that race for one count a packet less.
+//! The words have no lock. Two CPUs that race for a word count one packet less.
 
 use sluice_abi::Feature;
 use sluice_abi::limiter::{HEAVIEST_SOURCES, NETWORKS, ROW_WORDS, SOURCES, Usage};
@@ -18,6 +18,7 @@ pub extern "C" fn usage_level(network: u64, source: u64) -> u64 {
     if !enabled(Feature::Standby) {
         return 0;
     }
+
     let now = coarse_ns();
     let of_network = Usage { level: sketched_level(NETWORKS, network, now) };
     let of_source = Usage { level: sketched_level(SOURCES, source, now) };

@@ -77,7 +77,7 @@ pub extern "C" fn is_captured(context: *mut Context) -> u64 {
     }
 }
 
-/// The result is unused.
+/// Copies the packet if the capture's expression matches it. The result is unused.
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn begin_capture(context: *mut Context) -> u64 {
@@ -94,6 +94,7 @@ pub extern "C" fn begin_capture(context: *mut Context) -> u64 {
     if is_captured(context) == 0 {
         return 0;
     }
+
     let (Some(pending), Some(bucket)) = (pending(), CAPTURE_TOKENS.get_ptr_mut(0)) else { return 0 };
     // SAFETY: an aligned word of the map.
     let full_at = unsafe { bucket.read_volatile() };
@@ -105,8 +106,11 @@ pub extern "C" fn begin_capture(context: *mut Context) -> u64 {
     let length = frame.length();
     let captured = within_buffer(length.min(setting!(snap_length)));
     if frame.load_start(pending.bytes.as_mut_ptr(), captured) {
-        (pending.step, pending.captured, pending.now) = (COPIED, captured, now);
-        (pending.header.length, pending.header.interface) = (length, interface(context));
+        pending.step = COPIED;
+        pending.captured = captured;
+        pending.now = now;
+        pending.header.length = length;
+        pending.header.interface = interface(context);
     } else {
         count(capture_count::LOST);
     }
@@ -121,14 +125,17 @@ pub extern "C" fn finish_capture(origin: u64, audited: u32) -> u64 {
     let Some(pending) = pending().filter(|pending| pending.step != IDLE) else { return 0 };
     let step = core::mem::replace(&mut pending.step, IDLE);
     let verdict = (origin >> 8) as u8;
-    if setting!(verdicts) as u32 >> (verdict & 15) & 1 == 0 {
+    let captures_verdict = setting!(verdicts) as u32 >> (verdict & 15) & 1 != 0;
+    if !captures_verdict {
         return 0;
     }
+
     pending.header.slot = slot(origin);
     pending.header.audited_slot = slot(sample_origin(0, 0, audited as u16, NO_SLOT));
     if !is_selected(pending.header.slot) && !is_selected(pending.header.audited_slot) {
         return 0;
     }
+
     let Some(bucket) = CAPTURE_TOKENS.get_ptr_mut(0) else { return 0 };
     if step != COPIED
         || !token_bucket::take::<TRIES>(bucket, setting!(burst), setting!(interval), pending.now)
@@ -136,12 +143,14 @@ pub extern "C" fn finish_capture(origin: u64, audited: u32) -> u64 {
         count(capture_count::SUPPRESSED);
         return 0;
     }
+
     let header = &mut pending.header;
     // SAFETY: a helper without arguments.
     header.time = unsafe { bpf_ktime_get_ns() };
     header.stage = origin as u8;
     header.verdict = verdict;
     header.hook = hook();
+
     let size = size_of::<CapturedHeader>() + within_buffer(pending.captured) as usize;
     let start = (&raw const *pending).cast::<u8>().wrapping_add(core::mem::offset_of!(Pending, header));
     // SAFETY: the bytes follow the header directly, and `size` does not reach beyond them.
@@ -182,7 +191,10 @@ pub extern "C" fn capture_split_expression(
 #[inline(always)]
 fn is_selected(slot: u32) -> bool {
     let word = opaque(slot as u64 / 64) as usize;
-    setting!(has_slots) == 0 || word < CAPTURE_SLOT_WORDS && setting!(slots[word]) >> (slot % 64) & 1 == 1
+    if setting!(has_slots) == 0 {
+        return true;
+    }
+    word < CAPTURE_SLOT_WORDS && setting!(slots[word]) >> (slot % 64) & 1 == 1
 }
 
 /// The mask shows the verifier that a length is between 1 and the buffer's size.
@@ -194,10 +206,12 @@ fn within_buffer(length: u32) -> u32 {
 
 #[inline(always)]
 fn hook() -> u8 {
-    match cfg!(feature = "tc") {
-        false => capture_hook::XDP,
-        true if enabled(Feature::Egress) => capture_hook::TC_EGRESS,
-        true => capture_hook::TC_INGRESS,
+    if cfg!(not(feature = "tc")) {
+        capture_hook::XDP
+    } else if enabled(Feature::Egress) {
+        capture_hook::TC_EGRESS
+    } else {
+        capture_hook::TC_INGRESS
     }
 }
 

@@ -54,6 +54,7 @@ pub extern "C" fn sample_drop(context: *mut Context, length: u32, origin: u64, s
         count_live_stat(Stat::SamplesSuppressed);
         return 0;
     }
+
     let Some(state) = state() else { return 0 };
     // SAFETY: a helper without arguments.
     state.sample.time = unsafe { bpf_ktime_get_ns() };
@@ -141,7 +142,9 @@ impl Bucket {
         if debt <= self.burst {
             return Some(1);
         }
-        let borrowed = ((debt - self.burst - 1).checked_div(self.interval)? + 1) & MAX_BORROWED;
+        // The overdraft is rounded up to whole tokens.
+        let overdraft = debt - self.burst;
+        let borrowed = ((overdraft - 1).checked_div(self.interval)? + 1) & MAX_BORROWED;
         if random > u64::MAX >> borrowed { None } else { Some(1 << borrowed) }
     }
 

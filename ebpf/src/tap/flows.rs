@@ -37,7 +37,7 @@ pub fn chooses(packets: u64) -> bool {
     enabled(Feature::Sampling) && sampling_hash(packets) < threshold()
 }
 
-/// The same for a packet that has been counted.
+/// Like [`is_chosen`], for a packet that has been counted.
 #[inline(always)]
 pub fn was_chosen() -> bool {
     was_below(threshold())
@@ -72,16 +72,26 @@ pub extern "C" fn begin_flow_sample(context: *mut Context) -> u64 {
 #[inline(never)]
 pub extern "C" fn finish_flow_sample(packet: *mut Packet, origin: u64) -> u64 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
-    let Some(packet) = (unsafe { packet.as_ref() }).filter(|packet| packet.staged == 0) else { return 0 };
-    let thinning =
-        if (origin >> 8) as u8 == XDP_DROP as u8 { threshold() & SamplingRate::THINNING } else { 0 };
+    let Some(packet) = (unsafe { packet.as_ref() }) else { return 0 };
+    if packet.staged != 0 {
+        return 0;
+    }
+
+    let is_dropped = (origin >> 8) as u8 == XDP_DROP as u8;
+    let thinning = if is_dropped { threshold() & SamplingRate::THINNING } else { 0 };
     if thinning != 0 {
-        let Some(state) = state().filter(|_| was_below(threshold() >> thinning)) else { return 0 };
+        let Some(state) = state() else { return 0 };
+        if !was_below(threshold() >> thinning) {
+            return 0;
+        }
         state.sample.rate = ((state.sample.rate as u64) << thinning).min(u32::MAX as u64) as u32;
     }
+
     let flow = if enabled(Feature::FlowTable) { sampled_flow(packet) } else { 0 };
     let Some(state) = state() else { return 0 };
-    (state.sample.time, state.sample.slot) = (flow, slot(origin));
+    // A flow sample carries its flow in the field for the time.
+    state.sample.time = flow;
+    state.sample.slot = slot(origin);
     if !publish(&mut state.sample, packet.ingress, origin) {
         state.lost += 1;
         // SAFETY: an aligned word. A lost update costs one more lost sample at most.
@@ -94,7 +104,8 @@ pub extern "C" fn finish_flow_sample(packet: *mut Packet, origin: u64) -> u64 {
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn limit_sampling() -> u64 {
-    let (Some(pace), threshold) = (scratch::sampled(), threshold()) else { return 0 };
+    let Some(pace) = scratch::sampled() else { return 0 };
+    let threshold = threshold();
     // The agent thins dropped packets only once it knows their rate.
     let is_costly = threshold > u64::MAX / CHEAP_RATE && threshold & SamplingRate::THINNING == 0;
     // SAFETY: the element is this CPU's own while the program runs, and the threshold is an aligned word.

@@ -15,6 +15,13 @@ use crate::scratch;
 /// The ECN field (RFC 3168). All bits set mean "congestion experienced".
 const ECN: u32 = 3;
 const UDP_HEADER: u32 = 8;
+/// Bytes of one MAC address, of both, and of a VLAN tag.
+const MAC: u32 = 6;
+const MACS: usize = 12;
+const TAG: usize = 4;
+/// Offsets from the IP header.
+const IPV4_CHECKSUM: usize = 10;
+const IPV6_DESTINATION: usize = 24;
 
 #[inline(always)]
 pub fn may_be_tunnel(packet: &Packet) -> bool {
@@ -33,31 +40,38 @@ pub extern "C" fn decapsulate(context: *mut xdp_md, packet: *const Packet) -> u3
     if !enabled(Feature::Balancer) || packet.fragment != kind::WHOLE || packet.malformed != 0 {
         return 0;
     }
+
     open(Frame::new(context), packet).unwrap_or(0)
 }
 
 #[inline(always)]
 fn open(frame: Frame, packet: &Packet) -> Option<u32> {
-    let network = packet.network as usize & 0x1f;
-    let udp = if packet.protocol == protocol::UDP { UDP_HEADER } else { 0 };
-    let inner = (packet.transport + udp) as usize & OFFSET_MASK;
+    let network = packet.network_offset();
+    let udp_header = if packet.protocol == protocol::UDP { UDP_HEADER } else { 0 };
+    let inner = (packet.transport + udp_header) as usize & OFFSET_MASK;
     let (is_v6, vip) = destination(frame, inner)?;
-    if packet.protocol == if is_v6 { protocol::IPIP } else { protocol::IPV6 } {
+    let protocol_of_other_family = if is_v6 { protocol::IPIP } else { protocol::IPV6 };
+    if packet.protocol == protocol_of_other_family {
         return None;
     }
+
+    // The first eight bytes of the outer header have the traffic class, and the flow label or the identification.
     let start = u64::from_be(frame.read(network)?);
-    let (class, field) = if packet.is_v6() {
-        ((start >> 52) as u32, (start >> 32) as u32 & 0xf_ffff ^ signal::LABEL)
+    let (class, signal_field) = if packet.is_v6() {
+        let flow_label = (start >> 32) as u32 & 0xf_ffff;
+        ((start >> 52) as u32, flow_label ^ signal::LABEL)
     } else {
-        ((start >> 48) as u32, signal::of_ipv4((start >> 16) as u32 & 0xffff, packet.hop_limit))
+        let identification = (start >> 16) as u32 & 0xffff;
+        ((start >> 48) as u32, signal::of_ipv4(identification, packet.hop_limit))
     };
-    let signal = if signal::is_signal(field) { field } else { UNSIGNALLED };
+    let signal = if signal::is_signal(signal_field) { signal_field } else { UNSIGNALLED };
     if !is_trusted(packet, vip, signal)? {
         if !signal::is_answer(signal) {
             count_stat(packet, Stat::DecapRefused);
         }
         return None;
     }
+
     if signal != UNSIGNALLED {
         remember_sender(frame.by(Access::Helper), packet)?;
     }
@@ -66,6 +80,7 @@ fn open(frame: Frame, packet: &Packet) -> Option<u32> {
     }
     strip(frame, network, (inner - network) as u32, headers::ether_type_of(is_v6))?;
     count_stat(packet, Stat::Decapsulated);
+
     let may_be_stray = matches!(signal, signal::ASK | signal::QUIET);
     Some(if may_be_stray { signal | signal::flag_of(packet.hop_limit) } else { signal })
 }
@@ -77,7 +92,7 @@ fn destination(frame: Frame, inner: usize) -> Option<(bool, [u64; 2])> {
     match u32::from_be(first) >> 28 {
         4 => Some((false, mapped(u32::from_be(last)))),
         6 => {
-            let vip = frame.read::<[u64; 2]>(inner + 24)?.map(u64::from_be);
+            let vip = frame.read::<[u64; 2]>(inner + IPV6_DESTINATION)?.map(u64::from_be);
             (!poses_as_v4(vip)).then_some((true, vip))
         }
         _ => None,
@@ -90,15 +105,15 @@ fn destination(frame: Frame, inner: usize) -> Option<(bool, [u64; 2])> {
 #[inline(always)]
 fn is_trusted(packet: &Packet, vip: [u64; 2], signal: u32) -> Option<bool> {
     let image = Image::current()?;
-    let (of_vip, of_sender) = if signal::is_answer(signal) {
+    let (vip_role, sender_role) = if signal::is_answer(signal) {
         (role::BALANCED, role::BACKEND)
     } else {
         (role::SERVED, role::BALANCER)
     };
     let is_ours = !packet.poses_as_v4(packet.destination)
-        && (signal == signal::PING || image.vip(vip)?.roles & of_vip != 0)
+        && (signal == signal::PING || image.vip(vip)?.roles & vip_role != 0)
         && image.peer(packet.destination) & role::OWN != 0;
-    is_ours.then(|| !packet.poses_as_v4(packet.source) && image.peer(packet.source) & of_sender != 0)
+    is_ours.then(|| !packet.poses_as_v4(packet.source) && image.peer(packet.source) & sender_role != 0)
 }
 
 /// Records the way back: the same tunnel and link, with the addresses swapped. It needs neither a route nor a neighbour entry.
@@ -107,31 +122,37 @@ fn remember_sender(frame: Frame, packet: &Packet) -> Option<()> {
     // SAFETY: the element is this CPU's own while the program runs.
     let sender: &mut Target = unsafe { &mut (*scratch::balancer()?).sender };
     let family = if packet.is_v6() { target::IPV6 } else { 0 };
-    sender.flags = family | if packet.protocol == protocol::UDP { target::GUE } else { 0 };
+    let encapsulation = if packet.protocol == protocol::UDP { target::GUE } else { 0 };
+    sender.flags = family | encapsulation;
     sender.address = address(packet.source);
+
     let hop: &mut NextHop = &mut sender.hop;
-    (hop.source, hop.ifindex, hop.state) =
-        (address(packet.destination), packet.ingress, HopState::Resolved as u8);
-    hop.tag = if packet.network as usize > headers::ETHERNET { u32::from_be(frame.read(12)?) } else { 0 };
-    (frame.load(0, hop.source_mac.as_mut_ptr(), 6) && frame.load(6, hop.destination_mac.as_mut_ptr(), 6))
-        .then_some(())
+    hop.source = address(packet.destination);
+    hop.ifindex = packet.ingress;
+    hop.state = HopState::Resolved as u8;
+    let is_tagged = packet.network as usize > headers::ETHERNET;
+    hop.tag = if is_tagged { u32::from_be(frame.read(MACS)?) } else { 0 };
+    let has_macs = frame.load(0, hop.source_mac.as_mut_ptr(), MAC)
+        && frame.load(MAC, hop.destination_mac.as_mut_ptr(), MAC);
+    if has_macs { Some(()) } else { None }
 }
 
 /// Passes congestion in the tunnel on to a sender that supports ECN (RFC 6040).
 #[inline(always)]
 fn mark_congestion(frame: Frame, inner: usize, is_v6: bool) -> Option<()> {
-    let old = u32::from_be(frame.read(inner)?);
-    let field = ECN << if is_v6 { 20 } else { 16 };
-    if old & field == 0 {
+    let first_word = u32::from_be(frame.read(inner)?);
+    let ecn_bits = ECN << if is_v6 { 20 } else { 16 };
+    if first_word & ecn_bits == 0 {
         return Some(());
     }
-    frame.write(inner, (old | field).to_be())?;
+    frame.write(inner, (first_word | ecn_bits).to_be())?;
     if is_v6 {
         return Some(());
     }
     // Subtract the added bits from the checksum (RFC 1624).
-    let sum = u16::from_be(frame.read(inner + 10)?) as u32 + 0xffff - ((!old & field) >> 16);
-    frame.write(inner + 10, (((sum & 0xffff) + (sum >> 16)) as u16).to_be())
+    let sum =
+        u16::from_be(frame.read(inner + IPV4_CHECKSUM)?) as u32 + 0xffff - ((!first_word & ecn_bits) >> 16);
+    frame.write(inner + IPV4_CHECKSUM, (((sum & 0xffff) + (sum >> 16)) as u16).to_be())
 }
 
 /// Removes `outer` bytes behind the link header, and gives the frame the inner packet's EtherType.
@@ -139,20 +160,27 @@ fn mark_congestion(frame: Frame, inner: usize, is_v6: bool) -> Option<()> {
 fn strip(frame: Frame, network: usize, outer: u32, ether_type: u16) -> Option<()> {
     // The kernel can only move the frame's start within the first buffer.
     if frame.first_length() < network as u32 + outer {
-        (shift::remove_bytes(frame.context(), network as u32, outer) != 0).then_some(())?;
+        if shift::remove_bytes(frame.context(), network as u32, outer) == 0 {
+            return None;
+        }
         return frame.by(Access::Helper).write(network - 2, ether_type);
     }
+
     let frame = frame.by(Access::FirstBuffer);
     let macs = frame.read::<[u32; 3]>(0)?;
-    let tags = frame.read::<[u32; 2]>(12)?;
+    let tags = frame.read::<[u32; 2]>(MACS)?;
     // SAFETY: the kernel provides a valid context.
     if unsafe { bpf_xdp_adjust_head(frame.context(), outer as i32) } != 0 {
         return None;
     }
     frame.write(0, macs)?;
-    match network {
-        ..=14 => frame.write(12, ether_type),
-        ..=18 => frame.write(12, tags[0]).and_then(|()| frame.write(16, ether_type)),
-        _ => frame.write(12, tags).and_then(|()| frame.write(20, ether_type)),
+    if network <= headers::ETHERNET {
+        frame.write(MACS, ether_type)
+    } else if network <= headers::ETHERNET + TAG {
+        frame.write(MACS, tags[0])?;
+        frame.write(MACS + TAG, ether_type)
+    } else {
+        frame.write(MACS, tags)?;
+        frame.write(MACS + 2 * TAG, ether_type)
     }
 }

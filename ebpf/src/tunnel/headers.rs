@@ -2,9 +2,10 @@
 
 use sluice_abi::{Address, FIRST_GUE_SOURCE_PORT, GUE_PORT, Target, signal, target};
 
-use crate::packet::{ether_type, protocol};
+use crate::packet::{ether_type, header_length, protocol};
 
 pub const ETHERNET: usize = 14;
+const UDP_HEADER: u32 = 8;
 const HOP_LIMIT: u32 = 64;
 /// The flags field of IPv4 with "don't fragment", as the high half of a little-endian word.
 const DONT_FRAGMENT: u32 = 0x40 << 16;
@@ -54,10 +55,11 @@ impl Inner {
         };
         let first = ipv6_start_with_hop_limit(
             self.class << 20 | label,
-            self.size + target.overhead() - 40,
+            self.size + target.overhead() - header_length::IPV6,
             self.protocol(target) << 8 | signal::hop_limit(self.signal),
         );
-        let (source, destination) = (words(&target.hop.source), words(&target.address));
+        let source = words(&target.hop.source);
+        let destination = words(&target.address);
         [first, source[0], source[1], destination[0], destination[1]]
     }
 
@@ -66,12 +68,13 @@ impl Inner {
     #[inline(always)]
     pub fn udp(&self, target: &Target) -> u64 {
         let source = FIRST_GUE_SOURCE_PORT as u32 | self.entropy & 0xffff;
-        let (ports, length) =
-            ((swapped(source) | swapped(GUE_PORT as u32) << 16) as u64, swapped(self.size + 8) as u64);
+        let ports = (swapped(source) | swapped(GUE_PORT as u32) << 16) as u64;
+        let length = swapped(self.size + UDP_HEADER) as u64;
         let header = ports | length << 32;
         if self.sum == 0 {
             return header;
         }
+
         let halves = |word: u64| (word >> 32) + (word & 0xffff_ffff);
         let address = |[first, last]: [u64; 2]| {
             if target.flags & target::IPV6 == 0 { last >> 32 } else { halves(first) + halves(last) }
@@ -132,7 +135,8 @@ pub fn macs(target: &Target) -> (u64, u32) {
 /// Returns an EtherType in network byte order.
 #[inline(always)]
 pub fn ether_type_of(is_v6: bool) -> u16 {
-    (if is_v6 { ether_type::IPV6 } else { ether_type::IPV4 } as u16).to_be()
+    let ether_type = if is_v6 { ether_type::IPV6 } else { ether_type::IPV4 };
+    (ether_type as u16).to_be()
 }
 
 /// Decrements the TTL in the third word of an IPv4 header, and updates the checksum (RFC 1624).
@@ -140,7 +144,9 @@ pub fn ether_type_of(is_v6: bool) -> u16 {
 pub fn decrement_ttl(word: u32) -> u32 {
     let word = u32::from_be(word);
     let sum = (word & 0xffff) + 0x0100;
-    ((word & !0xffff).wrapping_sub(1 << 24) | (sum + (sum >= 0xffff) as u32) & 0xffff).to_be()
+    let ttl_and_protocol = (word & !0xffff).wrapping_sub(1 << 24);
+    let carry = (sum >= 0xffff) as u32;
+    (ttl_and_protocol | (sum + carry) & 0xffff).to_be()
 }
 
 /// Swaps the bytes of a 16-bit number.

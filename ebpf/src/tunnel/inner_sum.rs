@@ -6,7 +6,7 @@ use sluice_abi::{Target, target};
 
 use super::headers::{checksum, swapped};
 use crate::frame::Frame;
-use crate::packet::protocol;
+use crate::packet::{header_length, protocol};
 
 /// Returns the sum of the packet at offset `network`, in network byte order. Returns 0 if the tunnel needs no sum, or if the packet is
 /// not plain TCP or UDP with a checksum. Call it after the last change to the packet.
@@ -25,9 +25,14 @@ fn ipv4(frame: Frame, network: usize) -> Option<u64> {
     let words = frame.header::<[u32; 7]>(network)?.cast::<u32>();
     // SAFETY: the header and two more words lie within the frame.
     let word = |number| unsafe { words.add(number).read_unaligned() };
+    // The words are in network byte order. A plain header has no options, and is not that of a fragment.
     let is_plain = word(0) & 0xff == 0x45 && word(1) & 0xff3f_0000 == 0;
-    let transport = transport(word(2) >> 8 & 0xff, swapped(word(0) >> 16).wrapping_sub(20), word(6));
-    Some(transport.filter(|_| is_plain)? + !word(3) as u64 + !word(4) as u64)
+    let protocol = word(2) >> 8 & 0xff;
+    let payload_length = swapped(word(0) >> 16).wrapping_sub(header_length::IPV4);
+    // An early return for other headers would compile to more instructions.
+    let transport_sum = transport(protocol, payload_length, word(6)).filter(|_| is_plain)?;
+    // Words 3 and 4 are the addresses.
+    Some(transport_sum + !word(3) as u64 + !word(4) as u64)
 }
 
 /// The addresses are in both the header and the pseudo-header, so they cancel out.
@@ -36,13 +41,16 @@ fn ipv6(frame: Frame, network: usize) -> Option<u64> {
     let words = frame.header::<[u32; 12]>(network)?.cast::<u32>();
     // SAFETY: the header and two more words lie within the frame.
     let word = |number| unsafe { words.add(number).read_unaligned() };
-    Some(transport(word(1) >> 16 & 0xff, swapped(word(1)), word(11))? + word(0) as u64 + word(1) as u64)
+    let next_header = word(1) >> 16 & 0xff;
+    let payload_length = swapped(word(1));
+    let transport_sum = transport(next_header, payload_length, word(11))?;
+    Some(transport_sum + word(0) as u64 + word(1) as u64)
 }
 
 /// Returns the negative of the pseudo-header's protocol and length. In UDP, the `second` word holds the length and the checksum.
 #[inline(always)]
 fn transport(number: u32, length: u32, second: u32) -> Option<u64> {
-    let is_covered = number == protocol::TCP
+    let has_checksum = number == protocol::TCP
         || (number == protocol::UDP && second >> 16 != 0 && swapped(second) == length);
-    is_covered.then(|| !swapped(number) as u64 + !swapped(length) as u64)
+    has_checksum.then(|| !swapped(number) as u64 + !swapped(length) as u64)
 }

@@ -11,7 +11,7 @@ use super::encapsulate::encapsulate;
 use super::vip_reply::reply_from_vip;
 use crate::balance::strays::stray_groups;
 use crate::constants::enabled;
-use crate::frame::{Access, Frame, OFFSET_MASK};
+use crate::frame::{Access, Frame, NETWORK_MASK, OFFSET_MASK};
 use crate::image::Image;
 use crate::maps::PROBES;
 use crate::packet::{Packet, protocol};
@@ -40,49 +40,57 @@ pub extern "C" fn handle_probe(context: *mut xdp_md, packet: *const Packet) -> u
     if !enabled(Feature::Balancer) {
         return NO_PROBE;
     }
+
     if packet.decapsulated == signal::PING {
         return match reply_from_vip(context, packet) {
             XDP_PASS => answer(context, packet).unwrap_or(XDP_DROP),
             verdict => verdict,
         };
     }
+
     let is_pong = packet.decapsulated == signal::PONG;
-    if is_running(packet, is_pong).is_none() {
+    if !is_of_running_check(packet, is_pong) {
         return if is_pong { XDP_DROP } else { NO_PROBE };
     }
-    let ether_type = (packet.network as usize).wrapping_sub(2) & 0x1f;
-    let written = Frame::new(context).by(Access::Helper).write(ether_type, PROBE_ETHER_TYPE.to_be());
+    let ether_type_offset = (packet.network as usize).wrapping_sub(2) & NETWORK_MASK;
+    let written = Frame::new(context).by(Access::Helper).write(ether_type_offset, PROBE_ETHER_TYPE.to_be());
     written.map_or(XDP_DROP, |()| XDP_PASS)
 }
 
 /// Returns a ping to its sender, with the state of this node's Service proxies and its strays.
 #[inline(always)]
 fn answer(context: *mut xdp_md, packet: &Packet) -> Option<u32> {
-    let sender = scratch::tunnel_sender().filter(|_| packet.malformed == 0)?;
+    let sender = scratch::tunnel_sender()?;
+    if packet.malformed != 0 {
+        return None;
+    }
     if packet.protocol == protocol::TCP {
         let proxies = proxy::encode(Image::current()?.header().proxies as u16);
         let offset = (packet.transport as usize + ACKNOWLEDGMENT) & OFFSET_MASK;
         Frame::new(context).by(Access::Helper).write(offset, proxies.to_be())?;
+
         let payload = (packet.transport as usize + TCP_HEADER) & OFFSET_MASK;
         if packet.end as usize == payload + strays::PAYLOAD {
             Frame::new(context).by(Access::Helper).write(payload, strays::encode(stray_groups()))?;
         }
     }
-    Some(encapsulate(context, packet, sender, packet.source_port, signal::PONG))
-        .filter(|verdict| *verdict != XDP_ABORTED)
+
+    let verdict = encapsulate(context, packet, sender, packet.source_port, signal::PONG);
+    if verdict == XDP_ABORTED { None } else { Some(verdict) }
 }
 
-/// A pong carries the check's own packet, and a reply comes from the VIP.
+/// Whether the packet answers a running health check. A pong carries the check's own packet, and a reply comes from the VIP.
 #[inline(always)]
-fn is_running(packet: &Packet, is_pong: bool) -> Option<()> {
+fn is_of_running_check(packet: &Packet, is_pong: bool) -> bool {
     if packet.protocol != protocol::TCP && packet.protocol != protocol::UDP {
-        return None;
+        return false;
     }
     let (vip, local, port) = if is_pong {
         (packet.destination, packet.source, packet.source_port)
     } else {
         (packet.source, packet.destination, packet.destination_port)
     };
-    let key = ProbeKey { vip: packet.key(vip)?, local: packet.key(local)?, port: port as u64 };
-    PROBES.get_ptr(&key).map(drop)
+    let Some(vip) = packet.key(vip) else { return false };
+    let Some(local) = packet.key(local) else { return false };
+    PROBES.get_ptr(&ProbeKey { vip, local, port: port as u64 }).is_some()
 }

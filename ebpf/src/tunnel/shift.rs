@@ -33,6 +33,7 @@ pub extern "C" fn remove_bytes(context: *mut xdp_md, offset: u32, count: u32) ->
     if !enabled(Feature::Balancer) {
         return 0;
     }
+
     let end = Frame::new(context).length() as u64;
     let mut shift = Shift { context, to: offset as u64, from: offset as u64 + count as u64, end };
     // SAFETY: the callback's argument is the shift, and the kernel provides a valid context.
@@ -45,19 +46,23 @@ pub extern "C" fn remove_bytes(context: *mut xdp_md, offset: u32, count: u32) ->
 unsafe extern "C" fn move_chunk(number: u64, shift: *mut Shift) -> i64 {
     // SAFETY: `remove_bytes` passes its shift.
     let shift = unsafe { &*shift };
-    let (to, from) = (shift.to + number * CHUNK, shift.from + number * CHUNK);
+    let to = shift.to + number * CHUNK;
+    let from = shift.from + number * CHUNK;
     if from >= shift.end {
         return STOP;
     }
     // The mask tells the verifier that the length is between 1 and CHUNK.
     let length = (opaque((shift.end - from).min(CHUNK) - 1) & (CHUNK - 1)) as u32 + 1;
+
     const WORDS: usize = CHUNK as usize / size_of::<u64>();
     let mut chunk = MaybeUninit::<[u64; WORDS]>::uninit();
     for word in 0..WORDS {
         // SAFETY: a word of the chunk. Volatile, or the compiler would call `memset`, which takes another stack frame.
         unsafe { chunk.as_mut_ptr().cast::<u64>().add(word).write_volatile(0) };
     }
-    let (frame, bytes) = (Frame::new(shift.context), chunk.as_mut_ptr().cast::<u8>());
+
+    let frame = Frame::new(shift.context);
+    let bytes = chunk.as_mut_ptr().cast::<u8>();
     if frame.load(from as u32, bytes, length) && frame.store(to as u32, bytes, length) {
         CONTINUE
     } else {

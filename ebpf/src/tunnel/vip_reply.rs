@@ -11,6 +11,13 @@ use crate::frame::{Access, Frame, OFFSET_MASK};
 use crate::image::Image;
 use crate::packet::{Packet, protocol};
 
+/// Offsets from the IP header.
+const IPV4_SOURCE: usize = 12;
+const IPV6_SOURCE: usize = 8;
+const IPV6_DESTINATION: usize = 24;
+/// The offset of the fourth word in a TCP header.
+const TCP_FOURTH_WORD: usize = 12;
+
 const ACK: u32 = 0x10;
 /// The fourth word of a TCP header: no options, the flag SYN, and the window.
 const REQUEST: u32 = 0x5002_0000 | signal::WANTS_REPLY as u32;
@@ -22,30 +29,35 @@ const REPLY: u32 = REQUEST + (ACK << 16) - ACK - 1;
 #[inline(never)]
 pub extern "C" fn reply_from_vip(context: *mut xdp_md, packet: *const Packet) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
-    let Some(packet) = (unsafe { packet.as_ref() }).filter(|_| enabled(Feature::Balancer)) else {
+    let Some(packet) = (unsafe { packet.as_ref() }) else { return XDP_PASS };
+    // Older kernels verify this function whether it is called or not.
+    if !enabled(Feature::Balancer) {
         return XDP_PASS;
-    };
+    }
+
     let frame = Frame::new(context).by(Access::Helper);
-    let is_wanted = packet.protocol == protocol::TCP
+    let wants_reply = packet.protocol == protocol::TCP
         && packet.malformed == 0
-        && frame.read((packet.transport as usize + 12) & OFFSET_MASK) == Some(REQUEST.to_be())
+        && frame.read((packet.transport as usize + TCP_FOURTH_WORD) & OFFSET_MASK) == Some(REQUEST.to_be())
         && Image::current().is_some_and(|image| image.peer(packet.source) & role::BALANCER != 0);
-    if is_wanted { turn_around(frame, packet).map_or(XDP_DROP, |()| XDP_TX) } else { XDP_PASS }
+    if wants_reply { turn_around(frame, packet).map_or(XDP_DROP, |()| XDP_TX) } else { XDP_PASS }
 }
 
 /// The sequence number 0 tells the sender that no connection was opened.
 #[inline(always)]
 fn turn_around(frame: Frame, packet: &Packet) -> Option<()> {
-    let (network, transport) = (packet.network as usize & 0x1f, packet.transport as usize & OFFSET_MASK);
+    let network = packet.network_offset();
+    let transport = packet.transport as usize & OFFSET_MASK;
     let [ports, sequence] = frame.read::<[u32; 2]>(transport)?;
     let acknowledged = u32::from_be(sequence).wrapping_add(1);
     frame.write(transport, [ports.rotate_left(16), 0, acknowledged.to_be(), REPLY.to_be()])?;
+
     if packet.is_v6() {
-        frame.write(network + 8, packet.destination.map(u64::to_be))?;
-        frame.write(network + 24, packet.source.map(u64::to_be))?;
+        frame.write(network + IPV6_SOURCE, packet.destination.map(u64::to_be))?;
+        frame.write(network + IPV6_DESTINATION, packet.source.map(u64::to_be))?;
     } else {
-        frame
-            .write(network + 12, [packet.destination[1], packet.source[1]].map(|low| (low as u32).to_be()))?;
+        let addresses = [packet.destination[1], packet.source[1]].map(|low| (low as u32).to_be());
+        frame.write(network + IPV4_SOURCE, addresses)?;
     }
     frame.swap_macs()
 }

@@ -16,7 +16,7 @@ pub fn now() -> u16 {
 #[inline(always)]
 pub fn entry(key: u64) -> Option<&'static mut u64> {
     let group = group(key)?;
-    handshake::find(entries(group), key).map(|position| at(group, position))
+    handshake::find(entries(group), key).map(|position| entry_at(group, position))
 }
 
 /// Writes the key's entry. Returns false if its group has no room.
@@ -25,14 +25,22 @@ pub fn store(key: u64, entry: u64) -> bool {
     store_handshake(key, entry) != 0
 }
 
+/// Returns 1 if the group had room for the entry.
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn store_handshake(key: u64, entry: u64) -> u32 {
     // Older kernels verify this function whether it is called or not.
-    let Some(group) = enabled(Feature::Balancer).then(|| group(key)).flatten() else { return 0 };
+    if !enabled(Feature::Balancer) {
+        return 0;
+    }
+
+    let Some(group) = group(key) else { return 0 };
+
     let now = now();
     let position = handshake::find(entries(group), key).or_else(|| handshake::vacancy(entries(group), now));
-    position.map(|position| *at(group, position) = handshake::stamped(entry, now)).is_some() as u32
+    let Some(position) = position else { return 0 };
+    *entry_at(group, position) = handshake::stamped(entry, now);
+    1
 }
 
 #[inline(always)]
@@ -40,8 +48,9 @@ fn entries(group: &Group) -> impl Iterator<Item = u64> {
     rolled(WAYS as u32).map(|position| group[position as usize % WAYS])
 }
 
+/// The barrier keeps the remainder, which shows the verifier that the position is within the group.
 #[inline(always)]
-fn at(group: &mut Group, position: usize) -> &mut u64 {
+fn entry_at(group: &mut Group, position: usize) -> &mut u64 {
     &mut group[opaque(position as u64) as usize % WAYS]
 }
 

@@ -29,6 +29,7 @@ pub extern "C" fn descend(packet: *mut Packet, root: u32) -> u32 {
         packet.destination_port as u64,
         0,
     ];
+
     let mut child = root;
     let mut depth = 0;
     while depth < MAX_DEPTH {
