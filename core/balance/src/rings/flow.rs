@@ -26,7 +26,7 @@ impl Flow {
         Flow { source_port: 0, destination_port: 0, protocol: 0, ..self }
     }
 
-    /// Returns the key under which a backend with this seed records the connection (`ebpf/src/balance/connections.rs`).
+    /// Returns the key under which a backend with this seed records the connection (`ebpf/src/balance/agentless.rs`).
     pub fn fingerprint(&self, seed: u64) -> u64 {
         hash(self, seed) & !1
     }
