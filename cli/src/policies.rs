@@ -2,6 +2,7 @@
 
 #[cfg(test)]
 mod extreme_values;
+mod field_paths;
 mod files;
 mod fleet;
 mod hosts;
@@ -16,7 +17,7 @@ use anyhow::bail;
 use sluice_address_set::AddressSet;
 use sluice_compile::restrict_ports;
 use sluice_crds::printable;
-use sluice_index::{IndexEntry, ObjectKey, Policy, check_never_drop_sets, check_sets};
+use sluice_index::{IndexEntry, Policy, check_never_drop_sets, check_sets};
 use sluice_lint::machine::Regions;
 use sluice_lint::{Warning, empty_field_warnings};
 use sluice_plan::Fleet;
@@ -80,12 +81,9 @@ pub fn read(args: &PolicyFiles) -> anyhow::Result<Policies> {
                 ));
             }
             let entry = IndexEntry::admit(None, 0, &key, &object);
-            problems.extend(
-                entry
-                    .errors
-                    .iter()
-                    .map(|error| origin.problem(path(error, &key), error.to_string()).to_string()),
-            );
+            if !entry.errors.is_empty() {
+                problems.extend(field_paths::locate(&entry.errors, &object, &origin));
+            }
             let empty_fields = object.filter_spec().map(empty_field_warnings).unwrap_or_default();
             let warnings = empty_fields.into_iter().chain(entry.last_valid.iter().flat_map(name_warnings));
             policies.warnings.extend(warnings.map(|warning| (key.name.clone(), warning)));
@@ -137,12 +135,6 @@ pub fn read(args: &PolicyFiles) -> anyhow::Result<Policies> {
         );
     }
     Ok(policies)
-}
-
-/// Extracts the field path from a validation error, which reads `Kind/name: path: message`.
-fn path<'a>(error: &'a str, key: &ObjectKey) -> &'a str {
-    let rest = error.strip_prefix(&format!("{key}: ")).unwrap_or_default();
-    rest.split(": ").next().unwrap_or_default()
 }
 
 /// Checks the names of other kinds than filters, whose own lint includes these checks.
