@@ -2,6 +2,7 @@
 
 mod bgp;
 mod deletion;
+mod failing_nodes;
 mod hosts;
 mod render;
 mod watch;

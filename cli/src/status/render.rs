@@ -3,9 +3,9 @@
 use comfy_table::Cell;
 use serde_json::{Value, json};
 use sluice_crds::Kind;
-use sluice_proto::v1::{FailingNode, ListPoliciesResponse, PolicyStatus, SetStatus};
+use sluice_proto::v1::{ListPoliciesResponse, PolicyStatus, SetStatus};
 
-use super::{bgp, hosts};
+use super::{bgp, failing_nodes, hosts};
 use crate::block::parts;
 use crate::health;
 use crate::output::{Head, Tone, print_line, print_table, short, table, toned, wide_table};
@@ -56,7 +56,7 @@ pub fn print_tables(found: &ListPoliciesResponse, wide: bool) -> anyhow::Result<
     hosts::print(&found.hosts)?;
     for policy in found.policies.iter().filter(|policy| policy.ready != "True") {
         print_line(format_args!("\n{}: {}", name(policy), policy.message))?;
-        for failing in policy.failing.iter().filter(|failing| !is_named(failing, &policy.message)) {
+        for failing in failing_nodes::not_in_message(policy) {
             print_line(format_args!("  {}: {}: {}", failing.node, failing.reason, failing.message))?;
         }
     }
@@ -94,11 +94,6 @@ pub fn print_tables(found: &ListPoliciesResponse, wide: bool) -> anyhow::Result<
         print_line(format_args!("\nnote: {note}"))?;
     }
     Ok(())
-}
-
-/// Whether the policy's message already lists this node. The leading space rules out names with the same suffix.
-fn is_named(failing: &FailingNode, message: &str) -> bool {
-    message.contains(&format!(" {}: {}: ", failing.node, failing.reason))
 }
 
 fn filter_heads(wide: bool) -> Vec<Head> {
@@ -313,19 +308,6 @@ fn structured_policy(policy: &PolicyStatus) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn failing_nodes_are_matched_by_their_whole_name() {
-        let silent = "its agent is not responding";
-        let message =
-            format!("1 of 4 nodes enforce generation 2, 3 unreachable; old-edge: Unreachable: {silent}");
-        let is_named = |node: &str| {
-            let (reason, silent) = ("Unreachable".to_owned(), silent.to_owned());
-            is_named(&FailingNode { node: node.to_owned(), reason, message: silent }, &message)
-        };
-        assert!(is_named("old-edge"));
-        assert!(!is_named("edge") && !is_named("core"));
-    }
 
     #[test]
     fn the_drop_rate_is_unknown_if_all_nodes_are_unreachable() {

@@ -3,6 +3,7 @@
 use sluice_crds::{BackendHealth, Kind, RolloutStatus};
 use sluice_flood::mitigation::MitigationPhase;
 use sluice_index::ObjectKey;
+use sluice_index::rollout::{Gate, Phase};
 use sluice_lint::Reason;
 use sluice_policy::Mode;
 use sluice_proto::v1::{
@@ -250,6 +251,7 @@ fn rollout(info: &RolloutInfo) -> v1::RolloutStatus {
         generation: info.generation.unwrap_or_default(),
         deleted: info.generation.is_none(),
         hash: info.hash.clone().unwrap_or_default(),
+        halted_by_rejections: info.summary.phase == Phase::Halted(Gate::Rejects),
     }
 }
 
