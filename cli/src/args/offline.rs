@@ -156,6 +156,7 @@ Describe a packet as layers separated by slashes. Each layer is a name followed 
   dns name type class id flags questions
 Omitted fields get typical values, and eth is optional. Numbers are decimal, or hexadecimal with the prefix 0x. \
 The fields options and data are hexadecimal bytes. \
+TCP flags are names or letters, as in flags=SYN,ACK or flags=SA. \
 TCP options can also be a list of mss:SIZE, ws:SCALE, sok, ts, ts:OWN:ECHOED, nop and eol.";
 
 #[derive(Clone, Debug, Args)]

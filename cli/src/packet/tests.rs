@@ -89,6 +89,29 @@ fn named_tcp_options_equal_their_hex_form() {
 }
 
 #[test]
+fn tcp_flags_may_be_joined_letters() {
+    for (joined, names) in [
+        ("SA", "SYN,ACK"),
+        ("S.", "SYN,ACK"),
+        ("FPU", "FIN,PSH,URG"),
+        ("SEC", "SYN,ECE,CWR"),
+        ("SEW", "SYN,ECE,CWR"),
+        ("PA,URG", "PSH,ACK,URG"),
+    ] {
+        let expected = frame(&format!("ip / tcp flags={names}")).expect(names);
+        assert_eq!(frame(&format!("ip / tcp flags={joined}")), Ok(expected), "{joined}");
+    }
+    for (flags, mask) in [("ECE", 0x40), ("CWR", 0x80), ("", 0)] {
+        let transport = parsed(&format!("ip / tcp flags={flags}")).transport;
+        assert!(matches!(transport, Transport::Tcp { flags, .. } if flags == mask), "{flags}: {transport:?}");
+    }
+    for invalid in ["SX", "SS", "sa", "SYNACK"] {
+        let error = frame(&format!("ip / tcp flags={invalid}")).expect_err(invalid);
+        assert!(error.contains("has no such flag"), "{invalid}: {error}");
+    }
+}
+
+#[test]
 fn description_errors_name_the_problem_and_the_fix() {
     for (description, expected) in [
         ("", "the packet is empty: write one such as `ip src=192.0.2.1"),

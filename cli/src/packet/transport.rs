@@ -6,16 +6,10 @@ use super::inner::Inner;
 use super::layer::{Layer, hex, unknown};
 use super::tcp_options;
 
-const FLAGS: [(&str, &str); 8] = [
-    ("F", "FIN"),
-    ("S", "SYN"),
-    ("R", "RST"),
-    ("P", "PSH"),
-    ("A", "ACK"),
-    ("U", "URG"),
-    ("E", "ECE"),
-    ("C", "CWR"),
-];
+/// The TCP flags, from the lowest bit to the highest.
+const FLAG_NAMES: [&str; 8] = ["FIN", "SYN", "RST", "PSH", "ACK", "URG", "ECE", "CWR"];
+/// The same flags as scapy writes them.
+const FLAG_LETTERS: &str = "FSRPAUEC";
 
 fn built(protocol: u8, header: &[u8], inner: &Inner) -> Inner {
     Inner { bytes: [header, &inner.bytes].concat(), protocol: Some(protocol), ..Inner::default() }
@@ -36,15 +30,40 @@ pub fn tcp(layer: &mut Layer, inner: &Inner) -> Result<Inner, String> {
     Ok(built(6, &bytes, inner))
 }
 
+/// Parses a list of names or letters, such as `SYN,ACK` or `S,A`. Letters may also be joined, as in `SA` or `S.`.
 fn tcp_flags(text: &str) -> Result<u8, String> {
     let mut mask = 0;
-    for flag in text.split(',').filter(|flag| !flag.is_empty()) {
-        match FLAGS.iter().position(|(letter, name)| *letter == flag || *name == flag) {
-            Some(bit) => mask |= 1 << bit,
-            None => return Err(unknown("has no such flag", flag, &FLAGS.map(|(_, name)| name))),
+    for word in text.split(',') {
+        match flag_by_name(word).or_else(|| flags_by_letters(word)) {
+            Some(flags) => mask |= flags,
+            None => return Err(unknown("has no such flag", word, &FLAG_NAMES)),
         }
     }
     Ok(mask)
+}
+
+fn flag_by_name(word: &str) -> Option<u8> {
+    let bit = FLAG_NAMES.iter().position(|name| *name == word)?;
+    Some(1 << bit)
+}
+
+/// Rejects a repeated letter, which suggests a misspelt name.
+fn flags_by_letters(word: &str) -> Option<u8> {
+    let mut mask = 0;
+    for letter in word.chars() {
+        // tcpdump writes ACK as a dot, and CWR as W.
+        let letter = match letter {
+            '.' => 'A',
+            'W' => 'C',
+            other => other,
+        };
+        let flag = 1 << FLAG_LETTERS.find(letter)?;
+        if mask & flag != 0 {
+            return None;
+        }
+        mask |= flag;
+    }
+    Some(mask)
 }
 
 pub fn udp(layer: &mut Layer, inner: &Inner) -> Result<Inner, String> {
