@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// The longest IP packet with an Ethernet header and two VLAN tags.
-const MAX_FRAME: usize = (1 << 16) + 22;
+const MAX_FRAME_BYTES: usize = (1 << 16) + 22;
 
 /// A packet with the header of its link type.
 pub(crate) struct Packet {
@@ -29,10 +29,13 @@ impl Frame {
         Frame { captured: bytes.len(), bytes, time: Duration::ZERO }
     }
 
-    /// Pads `data` to the `original` length, so that length matches and byte rates stay correct.
-    pub fn new(data: &[u8], original: u32, time: Duration) -> Frame {
+    /// Pads `data` to its original length, so that length matches and byte rates stay correct.
+    pub fn new(data: &[u8], original_length: u32, time: Duration) -> Frame {
+        let padded_length = (original_length as usize).min(MAX_FRAME_BYTES);
         let mut bytes = data.to_vec();
-        bytes.resize(bytes.len().max((original as usize).min(MAX_FRAME)), 0);
+        if bytes.len() < padded_length {
+            bytes.resize(padded_length, 0);
+        }
         Frame { bytes, captured: data.len(), time }
     }
 

@@ -7,7 +7,7 @@ use pcap_parser::nom::{Err, IResult, Needed};
 use crate::error::CaptureError;
 
 /// The size of the largest record, which is also libpcap's limit for a pcapng block.
-const MAX_RECORD: usize = 16 << 20;
+const MAX_RECORD_BYTES: usize = 16 << 20;
 
 pub(crate) struct Input<'a> {
     source: Box<dyn Read + 'a>,
@@ -44,10 +44,10 @@ impl<'a> Input<'a> {
 
     /// Reads until the record has `length` bytes.
     pub fn fill(&mut self, length: usize) -> Result<(), CaptureError> {
-        self.read_up_to(length.min(MAX_RECORD))?;
+        self.read_up_to(length.min(MAX_RECORD_BYTES))?;
         match self.record.len() {
             read if read >= length => Ok(()),
-            MAX_RECORD => Err(self.damaged("a record is longer than 16 MiB")),
+            MAX_RECORD_BYTES => Err(self.damaged("a record is longer than 16 MiB")),
             _ => Err(CaptureError::Truncated { offset: self.offset }),
         }
     }
@@ -57,7 +57,7 @@ impl<'a> Input<'a> {
         loop {
             match parse(&self.record) {
                 Step::Done(value) => return Ok(value),
-                Step::Needs(more) => self.fill(self.record.len().saturating_add(more))?,
+                Step::Needs(missing_bytes) => self.fill(self.record.len().saturating_add(missing_bytes))?,
             }
         }
     }
@@ -77,7 +77,9 @@ impl<'a> Input<'a> {
 
 /// A parser's result without its borrows.
 pub(crate) enum Step<T> {
+    /// `None` for an invalid record.
     Done(Option<T>),
+    /// The parser needs at least this many more bytes.
     Needs(usize),
 }
 

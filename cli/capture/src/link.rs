@@ -8,7 +8,7 @@ const LINUX_COOKED_V2: u16 = 276;
 /// LINKTYPE_RAW, the two numbers that older systems wrote for it, LINKTYPE_IPV4 and LINKTYPE_IPV6.
 const RAW_IP: [u16; 5] = [101, 12, 14, 228, 229];
 
-const HEADER: usize = 14;
+const ETHERNET_HEADER_BYTES: usize = 14;
 const IPV4: u16 = 0x0800;
 const IPV6: u16 = 0x86dd;
 /// Smaller values are lengths in an Ethernet header, and Linux's own protocol numbers in a cooked header.
@@ -18,63 +18,127 @@ const LLC: u16 = 4;
 /// The packet type of a cooked header for a broadcast.
 const BROADCAST: u8 = 1;
 /// The longest standard frame with a VLAN tag.
-const MAX_STANDARD_FRAME: usize = 1518;
+const MAX_STANDARD_FRAME_BYTES: usize = 1518;
+/// The largest length that an IEEE 802.3 header can state.
+const MAX_LLC_PAYLOAD_BYTES: u32 = 1500;
+const MAC_BYTES: u16 = 6;
+/// The EtherTypes of an 802.1Q tag and an 802.1ad tag.
+const VLAN_TYPES: [u16; 2] = [0x8100, 0x88a8];
+const VLAN_TAG_BYTES: usize = 4;
 const TCP: u8 = 6;
+
+/// The parts of another link type's header that an Ethernet header needs.
+struct LinkHeader<'a> {
+    length: usize,
+    protocol: u16,
+    is_broadcast: bool,
+    source_mac: Option<&'a [u8]>,
+}
 
 /// Returns `None` for another link type, and for a packet that Ethernet could not carry.
 pub(crate) fn to_ethernet(packet: &Packet) -> Option<Frame> {
     let data = &packet.data[..];
-    let word = |at: usize| Some(u16::from_be_bytes(*data.get(at..)?.first_chunk()?));
-    // The length of the link header, the protocol, and for a cooked header the packet type and the sender's address.
-    let (skipped, protocol, cooked) = match packet.link_type {
+    let header = match packet.link_type {
         ETHERNET => return Some(Frame::new(data, packet.length, packet.time)),
-        LINUX_COOKED => (16, word(14)?, Some((data[1], word(4)?, 6))),
-        LINUX_COOKED_V2 if data.len() >= 20 => (20, word(0)?, Some((data[10], data[11].into(), 12))),
-        raw if RAW_IP.contains(&raw) => (0, if data.first()? >> 4 == 6 { IPV6 } else { IPV4 }, None),
+        LINUX_COOKED => cooked_header(data)?,
+        LINUX_COOKED_V2 => cooked_v2_header(data)?,
+        link_type if RAW_IP.contains(&link_type) => raw_ip_header(data)?,
         _ => return None,
     };
-    let payload_length = packet.length.saturating_sub(skipped as u32);
-    let ether_type = match protocol {
-        MIN_ETHER_TYPE.. => protocol,
+
+    let payload_length = packet.length.saturating_sub(header.length as u32);
+    let ether_type = match header.protocol {
+        MIN_ETHER_TYPE.. => header.protocol,
         // Netlink messages use small protocol numbers too, but have no sender address.
-        LLC if cooked.is_some_and(|(_, address_length, _)| address_length == 6) => {
-            payload_length.min(1500) as u16
-        }
+        LLC if header.source_mac.is_some() => payload_length.min(MAX_LLC_PAYLOAD_BYTES) as u16,
         _ => return None,
     };
-    let mut bytes = vec![0; HEADER];
-    if let Some((packet_type, address_length, address_at)) = cooked {
-        if packet_type == BROADCAST {
-            bytes[..6].fill(0xff);
-        }
-        if address_length == 6 {
-            bytes[6..12].copy_from_slice(&data[address_at..address_at + 6]);
-        }
+
+    let mut bytes = vec![0; ETHERNET_HEADER_BYTES];
+    if header.is_broadcast {
+        bytes[..6].fill(0xff);
+    }
+    if let Some(source_mac) = header.source_mac {
+        bytes[6..12].copy_from_slice(source_mac);
     }
     bytes[12..].copy_from_slice(&ether_type.to_be_bytes());
-    bytes.extend_from_slice(&data[skipped..]);
-    Some(Frame::new(&bytes, payload_length.saturating_add(HEADER as u32), packet.time))
+    bytes.extend_from_slice(&data[header.length..]);
+    Some(Frame::new(&bytes, payload_length.saturating_add(ETHERNET_HEADER_BYTES as u32), packet.time))
+}
+
+/// Reads the header of LINKTYPE_LINUX_SLL.
+fn cooked_header(data: &[u8]) -> Option<LinkHeader<'_>> {
+    let header = data.get(..16)?;
+    let address_length = read_u16(header, 4);
+    Some(LinkHeader {
+        length: header.len(),
+        protocol: read_u16(header, 14),
+        is_broadcast: header[1] == BROADCAST,
+        source_mac: (address_length == MAC_BYTES).then_some(&header[6..12]),
+    })
+}
+
+/// Reads the header of LINKTYPE_LINUX_SLL2.
+fn cooked_v2_header(data: &[u8]) -> Option<LinkHeader<'_>> {
+    let header = data.get(..20)?;
+    let address_length = u16::from(header[11]);
+    Some(LinkHeader {
+        length: header.len(),
+        protocol: read_u16(header, 0),
+        is_broadcast: header[10] == BROADCAST,
+        source_mac: (address_length == MAC_BYTES).then_some(&header[12..18]),
+    })
+}
+
+/// A raw IP packet has no link header, so its IP version gives the protocol.
+fn raw_ip_header(data: &[u8]) -> Option<LinkHeader<'_>> {
+    let ip_version = data.first()? >> 4;
+    let protocol = if ip_version == 6 { IPV6 } else { IPV4 };
+    Some(LinkHeader { length: 0, protocol, is_broadcast: false, source_mac: None })
 }
 
 /// Fills in the IP length of a merged TCP packet (TSO, BIG TCP), which a capture shows as 0. The segments on the wire had
 /// valid lengths, so rules apply to them.
 pub(crate) fn restore_merged_length(frame: &mut Frame) {
-    if frame.bytes.len() <= MAX_STANDARD_FRAME {
+    if frame.bytes.len() <= MAX_STANDARD_FRAME_BYTES {
         return;
     }
-    let word = |at: usize| u16::from_be_bytes([frame.bytes[at], frame.bytes[at + 1]]);
-    let tags = [12, 16].into_iter().take_while(|at| matches!(word(*at), 0x8100 | 0x88a8)).count();
-    let ip = HEADER + 4 * tags;
-    let (length_at, protocol_at, counted_from) = match word(ip - 2) {
-        IPV4 => (ip + 2, ip + 9, ip),
-        IPV6 => (ip + 4, ip + 6, ip + 40),
-        _ => return,
-    };
+    let Some(offsets) = IpOffsets::of(&frame.bytes) else { return };
     // A longer packet keeps its 0, which the tc hooks understand.
-    if let Ok(length) = u16::try_from(frame.bytes.len() - counted_from)
-        && word(length_at) == 0
-        && frame.bytes[protocol_at] == TCP
-    {
-        frame.bytes[length_at..length_at + 2].copy_from_slice(&length.to_be_bytes());
+    let Ok(length) = u16::try_from(frame.bytes.len() - offsets.counted_from) else { return };
+
+    let lacks_length = read_u16(&frame.bytes, offsets.length_field) == 0;
+    if lacks_length && frame.bytes[offsets.protocol_field] == TCP {
+        frame.bytes[offsets.length_field..offsets.length_field + 2].copy_from_slice(&length.to_be_bytes());
     }
+}
+
+/// Offsets from the start of an Ethernet frame.
+struct IpOffsets {
+    length_field: usize,
+    protocol_field: usize,
+    /// The first byte that the length field counts.
+    counted_from: usize,
+}
+
+impl IpOffsets {
+    /// Skips up to two VLAN tags. The frame must be long enough for them.
+    fn of(frame: &[u8]) -> Option<IpOffsets> {
+        let ether_type_before = |offset: usize| read_u16(frame, offset - 2);
+        let mut ip = ETHERNET_HEADER_BYTES;
+        for _ in 0..2 {
+            if VLAN_TYPES.contains(&ether_type_before(ip)) {
+                ip += VLAN_TAG_BYTES;
+            }
+        }
+        match ether_type_before(ip) {
+            IPV4 => Some(IpOffsets { length_field: ip + 2, protocol_field: ip + 9, counted_from: ip }),
+            IPV6 => Some(IpOffsets { length_field: ip + 4, protocol_field: ip + 6, counted_from: ip + 40 }),
+            _ => None,
+        }
+    }
+}
+
+fn read_u16(bytes: &[u8], offset: usize) -> u16 {
+    u16::from_be_bytes([bytes[offset], bytes[offset + 1]])
 }

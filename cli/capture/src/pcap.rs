@@ -11,34 +11,43 @@ use crate::error::CaptureError;
 use crate::frame::Packet;
 use crate::input::{Input, Step};
 
-pub(crate) struct Pcap(PcapHeader);
+pub(crate) struct Pcap {
+    header: PcapHeader,
+}
 
 impl Pcap {
     pub fn open(input: &mut Input) -> Result<Pcap, CaptureError> {
-        input.parse(|bytes| Step::of(parse_pcap_header(bytes), Pcap))?.ok_or(CaptureError::UnknownFormat)
+        let pcap = input.parse(|bytes| Step::of(parse_pcap_header(bytes), |header| Pcap { header }))?;
+        pcap.ok_or(CaptureError::UnknownFormat)
     }
 
     pub fn next_packet(&self, input: &mut Input) -> Result<Option<Packet>, CaptureError> {
         if !input.advance()? {
             return Ok(None);
         }
-        let parse = match (self.0.is_modified_format(), self.0.is_bigendian()) {
-            (true, _) => parse_pcap_frame_modified,
-            (false, true) => parse_pcap_frame_be,
-            (false, false) => parse_pcap_frame,
+        let parse = if self.header.is_modified_format() {
+            parse_pcap_frame_modified
+        } else if self.header.is_bigendian() {
+            parse_pcap_frame_be
+        } else {
+            parse_pcap_frame
         };
         let packet = input.parse(|bytes| Step::of(parse(bytes), |record| self.packet(&record)))?;
-        packet.map(Some).ok_or_else(|| input.damaged("invalid packet header"))
+        match packet {
+            Some(packet) => Ok(Some(packet)),
+            None => Err(input.damaged("invalid packet header")),
+        }
     }
 
     fn packet(&self, record: &LegacyPcapBlock) -> Packet {
-        let fraction = match self.0.is_nanosecond_precision() {
-            true => Duration::from_nanos(record.ts_usec.into()),
-            false => Duration::from_micros(record.ts_usec.into()),
+        let fraction = if self.header.is_nanosecond_precision() {
+            Duration::from_nanos(record.ts_usec.into())
+        } else {
+            Duration::from_micros(record.ts_usec.into())
         };
         Packet {
             // The upper bits describe the frame check sequence, which rules ignore like any other trailer.
-            link_type: self.0.network.0 as u16,
+            link_type: self.header.network.0 as u16,
             data: record.data.to_vec(),
             length: record.origlen,
             time: Duration::from_secs(record.ts_sec.into()) + fraction,

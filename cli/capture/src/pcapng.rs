@@ -13,12 +13,12 @@ use crate::frame::Packet;
 use crate::input::Input;
 
 pub(crate) const MAGIC: [u8; 4] = SHB_MAGIC.to_le_bytes();
-const BIG_ENDIAN: [u8; 4] = [0x1a, 0x2b, 0x3c, 0x4d];
+const BIG_ENDIAN_MAGIC: [u8; 4] = [0x1a, 0x2b, 0x3c, 0x4d];
 /// The type of the obsolete Packet Block.
 const OLD_PACKET: u32 = 2;
-/// A block has at least its type and its length, twice.
-const MIN_BLOCK: usize = 12;
-const NANOSECONDS: u128 = 1_000_000_000;
+/// Every block has a type and two copies of its length.
+const MIN_BLOCK_BYTES: usize = 12;
+const NANOSECONDS_PER_SECOND: u128 = 1_000_000_000;
 
 #[derive(Default)]
 pub(crate) struct PcapNg {
@@ -51,23 +51,23 @@ impl PcapNg {
 
     /// Reads one whole block and returns its type.
     fn read_block(&mut self, input: &mut Input) -> Result<u32, CaptureError> {
-        input.fill(MIN_BLOCK)?;
+        input.fill(MIN_BLOCK_BYTES)?;
         if input.record().starts_with(&MAGIC) {
-            *self = PcapNg { big_endian: input.record()[8..12] == BIG_ENDIAN, interfaces: Vec::new() };
+            *self = PcapNg { big_endian: input.record()[8..12] == BIG_ENDIAN_MAGIC, interfaces: Vec::new() };
         }
-        let length = self.word(input.record(), 4) as usize;
-        if length < MIN_BLOCK || !length.is_multiple_of(4) {
+        let length = self.read_u32(input.record(), 4) as usize;
+        if length < MIN_BLOCK_BYTES || !length.is_multiple_of(4) {
             return Err(input.damaged("a block has an invalid length"));
         }
         input.fill(length)?;
-        if self.word(input.record(), length - 4) as usize != length {
+        if self.read_u32(input.record(), length - 4) as usize != length {
             return Err(input.damaged("a block begins and ends with different lengths"));
         }
-        Ok(self.word(input.record(), 0))
+        Ok(self.read_u32(input.record(), 0))
     }
 
-    fn word(&self, bytes: &[u8], at: usize) -> u32 {
-        let word = [bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]];
+    fn read_u32(&self, bytes: &[u8], offset: usize) -> u32 {
+        let word = [bytes[offset], bytes[offset + 1], bytes[offset + 2], bytes[offset + 3]];
         if self.big_endian { u32::from_be_bytes(word) } else { u32::from_le_bytes(word) }
     }
 
@@ -75,11 +75,12 @@ impl PcapNg {
     /// followed by a drop count.
     fn as_enhanced_packet(&self, block: &[u8]) -> Vec<u8> {
         let mut block = block.to_vec();
-        let (kind, interface) = match self.big_endian {
-            true => (EPB_MAGIC.to_be_bytes(), [0, 0, block[8], block[9]]),
-            false => (EPB_MAGIC.to_le_bytes(), [block[8], block[9], 0, 0]),
+        let (block_type, interface) = if self.big_endian {
+            (EPB_MAGIC.to_be_bytes(), [0, 0, block[8], block[9]])
+        } else {
+            (EPB_MAGIC.to_le_bytes(), [block[8], block[9], 0, 0])
         };
-        block[..4].copy_from_slice(&kind);
+        block[..4].copy_from_slice(&block_type);
         block[8..12].copy_from_slice(&interface);
         block
     }
@@ -87,7 +88,7 @@ impl PcapNg {
     fn parse(&mut self, block: &[u8], input: &Input) -> Result<Option<Packet>, CaptureError> {
         let parsed = if self.big_endian { parse_block_be(block) } else { parse_block_le(block) };
         let (_, block) = parsed.map_err(|_| input.damaged("a block is too short for its contents"))?;
-        let (number, ticks, mut data, length) = match &block {
+        let (interface_id, ticks, mut data, length) = match &block {
             Block::EnhancedPacket(packet) => {
                 let ticks = u64::from(packet.ts_high) << 32 | u64::from(packet.ts_low);
                 (packet.if_id, ticks, packet.packet_data(), packet.origlen)
@@ -99,8 +100,9 @@ impl PcapNg {
             }
             _ => return Ok(None),
         };
-        let unknown = CaptureError::UnknownInterface { offset: input.offset(), interface: number };
-        let interface = self.interfaces.get(number as usize).ok_or(unknown)?;
+
+        let unknown = CaptureError::UnknownInterface { offset: input.offset(), interface: interface_id };
+        let interface = self.interfaces.get(interface_id as usize).ok_or(unknown)?;
         // A Simple Packet Block has no captured length, and its padding is not data.
         if matches!(block, Block::SimplePacket(_)) && interface.snap_length > 0 {
             data = &data[..data.len().min(interface.snap_length as usize)];
@@ -122,21 +124,25 @@ impl Interface {
             digits => 10u64.checked_pow(digits.into()),
         };
         // The library reads this option as little-endian in every section.
-        let offset = block.options.iter().find(|option| option.code == OptionCode::IfTsoffset);
-        let offset = offset.and_then(|option| option.value().try_into().ok());
+        let offset_option = block.options.iter().find(|option| option.code == OptionCode::IfTsoffset);
+        let offset_bytes: Option<[u8; 8]> = offset_option.and_then(|option| option.value().try_into().ok());
+        let offset_seconds = match offset_bytes {
+            Some(bytes) if big_endian => i64::from_be_bytes(bytes),
+            Some(bytes) => i64::from_le_bytes(bytes),
+            None => 0,
+        };
         Interface {
             link_type: block.linktype.0 as u16,
             snap_length: block.snaplen,
             ticks_per_second: ticks_per_second.unwrap_or(u64::MAX),
-            offset_seconds: offset
-                .map_or(0, if big_endian { i64::from_be_bytes } else { i64::from_le_bytes }),
+            offset_seconds,
         }
     }
 
     fn time(&self, ticks: u64) -> Duration {
         let seconds = (ticks / self.ticks_per_second).saturating_add_signed(self.offset_seconds);
-        let rest =
-            u128::from(ticks % self.ticks_per_second) * NANOSECONDS / u128::from(self.ticks_per_second);
-        Duration::new(seconds, u32::try_from(rest).unwrap_or_default())
+        let nanoseconds = u128::from(ticks % self.ticks_per_second) * NANOSECONDS_PER_SECOND
+            / u128::from(self.ticks_per_second);
+        Duration::new(seconds, u32::try_from(nanoseconds).unwrap_or_default())
     }
 }

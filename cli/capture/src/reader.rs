@@ -12,13 +12,15 @@ use crate::link::{self, ETHERNET};
 use crate::pcap::Pcap;
 use crate::pcapng::{self, PcapNg};
 
+const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
+
 pub struct Reader<'a> {
     input: Input<'a>,
     format: Format,
     packets: u64,
     /// Packets that got an Ethernet header.
     converted: u64,
-    /// By link type.
+    /// The number of skipped packets, by link type.
     skipped: BTreeMap<u16, u64>,
 }
 
@@ -36,7 +38,7 @@ impl<'a> Reader<'a> {
     /// The source cannot be read or is not a capture.
     pub fn new(source: impl Read + 'a) -> Result<Reader<'a>, CaptureError> {
         let (mut magic, mut source) = peek(Box::new(source))?;
-        if magic.starts_with(&[0x1f, 0x8b]) {
+        if magic.starts_with(&GZIP_MAGIC) {
             let unpacked = peek(Box::new(BufReader::new(MultiGzDecoder::new(source))));
             (magic, source) = unpacked.map_err(|error| match error.kind() {
                 ErrorKind::UnexpectedEof => CaptureError::Truncated { offset: 0 },
@@ -68,11 +70,14 @@ impl<'a> Reader<'a> {
             self.packets += 1;
             if let Some(mut frame) = link::to_ethernet(&packet) {
                 link::restore_merged_length(&mut frame);
-                self.converted += u64::from(packet.link_type != ETHERNET);
+                if packet.link_type != ETHERNET {
+                    self.converted += 1;
+                }
                 return Ok(Some(frame));
             }
             *self.skipped.entry(packet.link_type).or_default() += 1;
         }
+
         match self.describe_skipped() {
             Some(skipped) if self.skipped.values().sum::<u64>() == self.packets => {
                 Err(CaptureError::AllSkipped { skipped })
@@ -88,24 +93,29 @@ impl<'a> Reader<'a> {
 
     /// Describes the packets so far that were skipped or changed.
     pub fn notes(&self) -> Vec<String> {
-        let converted = (self.converted > 0).then(|| {
-            format!(
+        let mut notes = Vec::from_iter(self.describe_skipped());
+        if self.converted > 0 {
+            notes.push(format!(
                 "{} had no Ethernet header: missing MAC addresses count as 00:00:00:00:00:00",
-                count(self.converted)
-            )
-        });
-        self.describe_skipped().into_iter().chain(converted).collect()
+                describe_packet_count(self.converted)
+            ));
+        }
+        notes
     }
 
     fn describe_skipped(&self) -> Option<String> {
-        let describe =
-            |(link_type, packets): (&u16, &u64)| format!("{} of link type {link_type}", count(*packets));
-        let parts: Vec<String> = self.skipped.iter().map(describe).collect();
-        (!parts.is_empty()).then(|| format!("skipped {} (neither Ethernet nor IP)", parts.join(", ")))
+        if self.skipped.is_empty() {
+            return None;
+        }
+        let mut parts = Vec::new();
+        for (link_type, packets) in &self.skipped {
+            parts.push(format!("{} of link type {link_type}", describe_packet_count(*packets)));
+        }
+        Some(format!("skipped {} (neither Ethernet nor IP)", parts.join(", ")))
     }
 }
 
-fn count(packets: u64) -> String {
+fn describe_packet_count(packets: u64) -> String {
     format!("{packets} packet{}", if packets == 1 { "" } else { "s" })
 }
 
