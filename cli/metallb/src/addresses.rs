@@ -29,14 +29,20 @@ fn parse(text: &str) -> Option<Addresses> {
         return range(address(first)?, address(last)?);
     };
     let prefix = IpNet::new(address(start)?, length.trim().parse().ok()?).ok()?.trunc();
-    let whole = range(prefix.network(), prefix.broadcast())?;
+    let addresses = range(prefix.network(), prefix.broadcast())?;
     // MetalLB assigns both ends of a prefix. Sluice does so only in a range, and IPv4 addresses are scarce.
-    Some(if whole.first.is_ipv4() { whole } else { Addresses { text: prefix.to_string(), ..whole } })
+    if addresses.first.is_ipv4() {
+        return Some(addresses);
+    }
+    Some(Addresses { text: prefix.to_string(), ..addresses })
 }
 
 fn range(first: IpAddr, last: IpAddr) -> Option<Addresses> {
+    if first > last || first.is_ipv4() != last.is_ipv4() {
+        return None;
+    }
     let text = if first == last { first.to_string() } else { format!("{first}-{last}") };
-    (first <= last && first.is_ipv4() == last.is_ipv4()).then_some(Addresses { first, last, text })
+    Some(Addresses { first, last, text })
 }
 
 pub fn address(text: &str) -> Option<IpAddr> {

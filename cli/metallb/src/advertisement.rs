@@ -11,6 +11,9 @@ use crate::selector::Selector;
 
 const COMMUNITY: &str = "a community such as \"64512:100\" or \"large:64512:1:100\"";
 
+const MAX_INTERFACE_NAME_BYTES: usize = 127;
+
+/// Communities in Sluice's notation, by the name that a Community object gives them.
 type Aliases<'a> = BTreeMap<&'a str, String>;
 
 #[derive(Default)]
@@ -34,44 +37,58 @@ impl Advertisement<'_> {
 }
 
 pub fn read_all<'a>(input: &'a Input, pools: &[Pool<'a>]) -> Result<Vec<Advertisement<'a>>> {
-    let (aliases, mut all) = (aliases(input)?, Vec::new());
+    let aliases = aliases(input)?;
+    let mut advertisements = Vec::new();
     for object in input.of_kind("L2Advertisement") {
-        let spec = object.spec()?;
-        spec.get("preferredNodeSelectors")?
-            .unsupported("Sluice prefers no node", "narrow the pool's nodeSelector if necessary");
-        let interfaces = spec.get("interfaces")?.list(interface)?;
-        all.push(Advertisement { interfaces, ..common(&spec, input, pools)? });
+        advertisements.push(read_layer2(&object.spec()?, input, pools)?);
     }
     for object in input.of_kind("BGPAdvertisement") {
-        let spec = object.spec()?;
-        for (key, host) in [("aggregationLength", 32), ("aggregationLengthV6", 128)] {
-            let field = spec.get(key)?;
-            if field.number(0..=host)? != Some(host) && !field.value.is_null() {
-                field.note("Sluice announces only host routes", "let the router accept and aggregate them");
-            }
-        }
-        spec.get("asPathPrepend")?.unsupported(
-            "Sluice does not prepend its AS number",
-            "set a community, and let the router do that",
-        );
-        let wanted = format!("{COMMUNITY}, or add the Community that defines this name");
-        let resolve = |text| aliases.get(text).cloned().or_else(|| community(text));
-        all.push(Advertisement {
-            is_bgp: true,
-            communities: spec.get("communities")?.list(|field| field.parse(&wanted, resolve))?,
-            local_preference: spec.get("localPref")?.number(0..=u32::MAX)?,
-            peers: references(&spec.get("peers")?, input, "BGPPeer")?.into_iter().collect(),
-            ..common(&spec, input, pools)?
-        });
+        advertisements.push(read_bgp(&object.spec()?, input, pools, &aliases)?);
     }
-    Ok(all)
+    Ok(advertisements)
+}
+
+fn read_layer2<'a>(spec: &Field<'a>, input: &Input, pools: &[Pool<'a>]) -> Result<Advertisement<'a>> {
+    spec.get("preferredNodeSelectors")?
+        .note_if_enabled("Sluice prefers no node", "narrow the pool's nodeSelector if necessary");
+    let interfaces = spec.get("interfaces")?.list(interface)?;
+    Ok(Advertisement { interfaces, ..read_common_fields(spec, input, pools)? })
+}
+
+fn read_bgp<'a>(
+    spec: &Field<'a>,
+    input: &Input,
+    pools: &[Pool<'a>],
+    aliases: &Aliases,
+) -> Result<Advertisement<'a>> {
+    for (key, host_length) in [("aggregationLength", 32), ("aggregationLengthV6", 128)] {
+        let field = spec.get(key)?;
+        if field.number(0..=host_length)? != Some(host_length) && !field.value.is_null() {
+            field.note("Sluice announces only host routes", "let the router accept and aggregate them");
+        }
+    }
+    spec.get("asPathPrepend")?.note_if_enabled(
+        "Sluice does not prepend its AS number",
+        "set a community, and let the router do that",
+    );
+
+    let expected = format!("{COMMUNITY}, or add the Community that defines this name");
+    let resolve = |text: &str| aliases.get(text).cloned().or_else(|| community(text));
+    Ok(Advertisement {
+        is_bgp: true,
+        communities: spec.get("communities")?.list(|field| field.parse(&expected, resolve))?,
+        local_preference: spec.get("localPref")?.number(0..=u32::MAX)?,
+        peers: references(&spec.get("peers")?, input, "BGPPeer")?.into_iter().collect(),
+        ..read_common_fields(spec, input, pools)?
+    })
 }
 
 /// Reads the fields that both kinds have.
-fn common<'a>(spec: &Field<'a>, input: &Input, pools: &[Pool<'a>]) -> Result<Advertisement<'a>> {
+fn read_common_fields<'a>(spec: &Field<'a>, input: &Input, pools: &[Pool<'a>]) -> Result<Advertisement<'a>> {
     let names = references(&spec.get("ipAddressPools")?, input, "IPAddressPool")?;
     let selectors = spec.get("ipAddressPoolSelectors")?.list(Selector::read)?;
-    let (services, nodes) = (spec.get("serviceSelectors")?, spec.get("nodeSelectors")?);
+    let services = spec.get("serviceSelectors")?;
+    let nodes = spec.get("nodeSelectors")?;
     if !services.list(Selector::read)?.is_empty() {
         services.note(
             "Sluice announces every Service of a pool",
@@ -79,33 +96,42 @@ fn common<'a>(spec: &Field<'a>, input: &Input, pools: &[Pool<'a>]) -> Result<Adv
         );
     }
     Ok(Advertisement {
-        pools: select(pools, &names, &selectors),
+        pools: select_pools(pools, &names, &selectors),
         nodes: Selector::any_of(&nodes.list(Selector::read)?, &nodes),
         ..Advertisement::default()
     })
 }
 
 /// Returns the positions of the selected pools. `pools` is sorted by name.
-fn select(pools: &[Pool], names: &[&str], selectors: &[Selector]) -> BTreeSet<usize> {
+fn select_pools(pools: &[Pool], names: &[&str], selectors: &[Selector]) -> BTreeSet<usize> {
     if names.is_empty() && selectors.is_empty() {
         return (0..pools.len()).collect();
     }
     let mut selected = BTreeSet::new();
     for &name in names {
-        selected.extend(pools.binary_search_by(|pool| pool.object.name.as_str().cmp(name)).ok());
+        if let Ok(index) = pools.binary_search_by(|pool| pool.object.name.as_str().cmp(name)) {
+            selected.insert(index);
+        }
     }
-    for selector in selectors {
-        let matches = |index: &usize| selector.matches(&pools[*index].object.value["metadata"]["labels"]);
-        selected.extend((0..pools.len()).filter(matches));
+    for (index, pool) in pools.iter().enumerate() {
+        let labels = &pool.object.value["metadata"]["labels"];
+        if selectors.iter().any(|selector| selector.matches(labels)) {
+            selected.insert(index);
+        }
     }
     selected
 }
 
 /// Returns the advertisements of each pool, in the order of the pools.
-pub fn by_pool<'a, 'b>(all: &'b [Advertisement<'a>], pools: &[Pool]) -> Vec<Vec<&'b Advertisement<'a>>> {
+pub fn by_pool<'a, 'b>(
+    advertisements: &'b [Advertisement<'a>],
+    pools: &[Pool],
+) -> Vec<Vec<&'b Advertisement<'a>>> {
     let mut lists = vec![Vec::new(); pools.len()];
-    for one in all {
-        one.pools.iter().for_each(|&index| lists[index].push(one));
+    for advertisement in advertisements {
+        for &index in &advertisement.pools {
+            lists[index].push(advertisement);
+        }
     }
     lists
 }
@@ -121,21 +147,25 @@ fn references<'a>(list: &Field<'a>, input: &Input, kind: &'static str) -> Result
 }
 
 fn interface<'a>(field: &Field<'a>) -> Result<&'a str> {
-    field.parse("an interface name such as eth1", |name| {
-        let is_allowed = name.bytes().all(|byte| byte.is_ascii_graphic() && !b"/:".contains(&byte));
-        (is_allowed && name.len() <= 127 && !["", ".", ".."].contains(&name)).then_some(name)
-    })
+    field.text_where("an interface name such as eth1", is_interface_name)
+}
+
+fn is_interface_name(name: &str) -> bool {
+    let has_valid_characters = name.bytes().all(|byte| byte.is_ascii_graphic() && !b"/:".contains(&byte));
+    has_valid_characters && name.len() <= MAX_INTERFACE_NAME_BYTES && !["", ".", ".."].contains(&name)
 }
 
 fn aliases(input: &Input) -> Result<Aliases<'_>> {
     let mut aliases = Aliases::new();
     for object in input.of_kind("Community") {
         object.spec()?.get("communities")?.list(|alias| {
-            let name = alias.get("name")?;
-            match aliases.insert(name.text()?, alias.get("value")?.parse(COMMUNITY, community)?) {
-                Some(_) => Err(name.wrong("a name that no other community has")),
-                None => Ok(()),
+            let name_field = alias.get("name")?;
+            let name = name_field.text()?;
+            let value = alias.get("value")?.parse(COMMUNITY, community)?;
+            if aliases.insert(name, value).is_some() {
+                return Err(name_field.wrong("a name that no other community has"));
             }
+            Ok(())
         })?;
     }
     Ok(aliases)

@@ -15,21 +15,29 @@ use crate::selector::Selector;
 const MAX_PEERS: usize = 16;
 const MAX_INTERFACES: usize = 64;
 
-/// `own` holds the advertisements that cover the pool.
-pub fn add(spec: &mut Value, pool: &Pool, own: &[&Advertisement], peers: &[Peer], exclusion: &Exclusion) {
-    spec["nodeSelector"] = nodes(pool.object, own, exclusion);
-    spec["interfaces"] = interfaces(pool.object, own);
-    spec["bgp"] = bgp(pool.object, own, peers);
-    spec["layer2"] = layer2(pool.object, own, spec["bgp"]["enabled"] == true);
+/// Adds these settings to the pool's `spec`. `advertisements` are those that cover the pool.
+pub fn add(
+    spec: &mut Value,
+    pool: &Pool,
+    advertisements: &[&Advertisement],
+    peers: &[Peer],
+    exclusion: &Exclusion,
+) {
+    spec["nodeSelector"] = nodes(pool.object, advertisements, exclusion);
+    spec["interfaces"] = interfaces(pool.object, advertisements);
+    spec["bgp"] = bgp(pool.object, advertisements, peers);
+    spec["layer2"] = layer2(pool.object, advertisements, spec["bgp"]["enabled"] == true);
     // MetalLB announces no Service without endpoints.
     spec["withoutEndpoints"] = json!("Withdraw");
 }
 
 /// MetalLB answers for any address. The nodes of a routed pool are often on several LANs, which would each elect an owner.
-fn layer2(pool: &Object, own: &[&Advertisement], is_routed: bool) -> Value {
-    let mut on_lans = own.iter().filter(|one| !one.is_bgp).peekable();
-    let is_enabled = on_lans.peek().is_some();
-    if is_routed && on_lans.any(|one| one.interfaces.is_empty()) {
+fn layer2(pool: &Object, advertisements: &[&Advertisement], is_routed: bool) -> Value {
+    let is_enabled = advertisements.iter().any(|advertisement| !advertisement.is_bgp);
+    let uses_all_interfaces = advertisements
+        .iter()
+        .any(|advertisement| !advertisement.is_bgp && advertisement.interfaces.is_empty());
+    if is_routed && uses_all_interfaces {
         pool.note(
             "layer2",
             "the pool also uses BGP, so Sluice answers ARP and NDP only for its addresses in a subnet of the nodes",
@@ -40,9 +48,9 @@ fn layer2(pool: &Object, own: &[&Advertisement], is_routed: bool) -> Value {
     json!({"enabled": is_enabled})
 }
 
-fn nodes(pool: &Object, own: &[&Advertisement], exclusion: &Exclusion) -> Value {
+fn nodes(pool: &Object, advertisements: &[&Advertisement], exclusion: &Exclusion) -> Value {
     let field = Field { path: "nodeSelector".to_owned(), ..pool.root() };
-    let selectors: Vec<_> = own.iter().map(|one| one.nodes.clone()).collect();
+    let selectors: Vec<_> = advertisements.iter().map(|advertisement| advertisement.nodes.clone()).collect();
     let joined = Selector::any_of(&selectors, &field);
     if selectors.iter().any(|selector| *selector != joined) {
         field.note(
@@ -57,8 +65,9 @@ fn nodes(pool: &Object, own: &[&Advertisement], exclusion: &Exclusion) -> Value 
     if joined.is_everything() { Value::Null } else { joined.without_label(exclusion::LABEL).to_json() }
 }
 
-fn interfaces(pool: &Object, own: &[&Advertisement]) -> Value {
-    let names: BTreeSet<_> = own.iter().flat_map(|one| &one.interfaces).collect();
+fn interfaces(pool: &Object, advertisements: &[&Advertisement]) -> Value {
+    let names: BTreeSet<_> =
+        advertisements.iter().flat_map(|advertisement| &advertisement.interfaces).collect();
     let names = pool.at_most(MAX_INTERFACES, "interfaces", names);
     if names.is_empty() {
         pool.note(
@@ -68,7 +77,8 @@ fn interfaces(pool: &Object, own: &[&Advertisement]) -> Value {
         );
         return Value::Null;
     }
-    if own.iter().all(|one| !one.interfaces.is_empty()) {
+
+    if advertisements.iter().all(|advertisement| !advertisement.interfaces.is_empty()) {
         return json!({"names": names});
     }
     pool.note(
@@ -81,11 +91,11 @@ fn interfaces(pool: &Object, own: &[&Advertisement]) -> Value {
 }
 
 /// Names the peers where possible, so that XdpBgpPeers that MetalLB never had do not receive the pool.
-fn bgp(pool: &Object, own: &[&Advertisement], peers: &[Peer]) -> Value {
-    let reached = peers.iter().filter(|peer| own.iter().any(|one| one.reaches(peer)));
-    let names: Vec<_> = reached.map(|peer| peer.object.new_name()).collect();
+fn bgp(pool: &Object, advertisements: &[&Advertisement], peers: &[Peer]) -> Value {
+    let is_reached = |peer: &&Peer| advertisements.iter().any(|advertisement| advertisement.reaches(peer));
+    let names: Vec<_> = peers.iter().filter(is_reached).map(|peer| peer.object.new_name()).collect();
     if names.is_empty() {
-        if own.iter().any(|one| one.is_bgp) {
+        if advertisements.iter().any(|advertisement| advertisement.is_bgp) {
             pool.note(
                 "bgp",
                 "none of the pool's peers was imported, so BGP is off",

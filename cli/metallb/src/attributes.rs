@@ -11,14 +11,22 @@ use crate::pool::Pool;
 const MAX_COMMUNITIES: usize = 32;
 const ON_THE_ROUTER: &str = "set it by prefix in the router's import policy before you apply the peer";
 
-pub fn add(spec: &mut Value, peer: &Peer, advertisements: &[Advertisement], pools: &[Pool]) {
-    let is_used = |one: &&Advertisement| one.reaches(peer) && !one.pools.is_empty();
-    let own: Vec<_> = advertisements.iter().filter(is_used).collect();
-    let reached: BTreeSet<usize> = own.iter().flat_map(|one| one.pools.iter().copied()).collect();
-    spec["communities"] = communities(peer, &own, pools, reached.len());
-    spec["localPreference"] = json!(local_preference(peer, &own));
-    let mut entries = reached.iter().flat_map(|&index| &pools[index].addresses);
-    if !peer.has_explicit_families && entries.any(|entry| entry.first.is_ipv4() != peer.address.is_ipv4()) {
+/// Adds the communities and the local preference to the peer's `spec`.
+pub fn add(spec: &mut Value, peer: &Peer, all_advertisements: &[Advertisement], pools: &[Pool]) {
+    let mut advertisements = Vec::new();
+    let mut announced_pools = BTreeSet::<usize>::new();
+    for advertisement in all_advertisements {
+        if advertisement.reaches(peer) && !advertisement.pools.is_empty() {
+            advertisements.push(advertisement);
+            announced_pools.extend(&advertisement.pools);
+        }
+    }
+    spec["communities"] = communities(peer, &advertisements, pools, announced_pools.len());
+    spec["localPreference"] = json!(local_preference(peer, &advertisements));
+
+    let mut ranges = announced_pools.iter().flat_map(|&index| &pools[index].addresses);
+    let has_other_family = ranges.any(|range| range.first.is_ipv4() != peer.address.is_ipv4());
+    if has_other_family && !peer.has_explicit_families {
         peer.object.note(
             "cidrs",
             "Sluice offers both IP families in one session, which MetalLB does only in some versions and modes",
@@ -27,17 +35,21 @@ pub fn add(spec: &mut Value, peer: &Peer, advertisements: &[Advertisement], pool
     }
 }
 
-/// Keeps the communities that all `reached` pools have. Another pool's community could make the router discard a route.
-fn communities(peer: &Peer, own: &[&Advertisement], pools: &[Pool], reached: usize) -> Value {
-    let mut holders: BTreeMap<&str, BTreeSet<usize>> = BTreeMap::new();
-    for one in own {
-        for community in &one.communities {
-            holders.entry(community.as_str()).or_default().extend(one.pools.iter().copied());
+/// Keeps the communities that all of the peer's pools have. Another pool's community could make the router discard a route.
+fn communities(peer: &Peer, advertisements: &[&Advertisement], pools: &[Pool], pool_count: usize) -> Value {
+    let mut pools_by_community: BTreeMap<&str, BTreeSet<usize>> = BTreeMap::new();
+    for advertisement in advertisements {
+        for community in &advertisement.communities {
+            pools_by_community
+                .entry(community.as_str())
+                .or_default()
+                .extend(advertisement.pools.iter().copied());
         }
     }
+
     let mut common = Vec::new();
-    for (community, indexes) in holders {
-        if indexes.len() == reached {
+    for (community, indexes) in pools_by_community {
+        if indexes.len() == pool_count {
             common.push(community);
             continue;
         }
@@ -52,14 +64,14 @@ fn communities(peer: &Peer, own: &[&Advertisement], pools: &[Pool], reached: usi
     json!(peer.object.at_most(MAX_COMMUNITIES, "communities", common))
 }
 
-fn local_preference(peer: &Peer, own: &[&Advertisement]) -> Option<u32> {
-    let first = own.iter().find_map(|one| one.local_preference)?;
+fn local_preference(peer: &Peer, advertisements: &[&Advertisement]) -> Option<u32> {
+    let preference = advertisements.iter().find_map(|advertisement| advertisement.local_preference)?;
     let cause = if peer.spec["asn"] != peer.spec["localAsn"] {
         "BGP sends it only within one AS"
-    } else if own.iter().any(|one| one.local_preference != Some(first)) {
+    } else if advertisements.iter().any(|advertisement| advertisement.local_preference != Some(preference)) {
         "it differs between the peer's advertisements"
     } else {
-        return Some(first);
+        return Some(preference);
     };
     peer.object.note("localPreference", &format!("localPref was left out because {cause}"), ON_THE_ROUTER);
     None

@@ -13,30 +13,37 @@ const FLAG: &str = "ignore-exclude-lb";
 
 /// The values of the flag in the speakers that the input contains.
 #[derive(Default)]
-pub struct Exclusion(BTreeSet<bool>);
+pub struct Exclusion {
+    flag_values: BTreeSet<bool>,
+}
 
 impl Exclusion {
     /// Records the flag if the DaemonSet runs MetalLB's speaker.
     pub fn read(&mut self, daemon_set: &Value) {
         let containers = daemon_set["spec"]["template"]["spec"]["containers"].as_array();
-        self.0.extend(containers.into_iter().flatten().filter(|one| is_speaker(one)).map(has_flag));
+        for container in containers.into_iter().flatten() {
+            if is_speaker(container) {
+                self.flag_values.insert(has_flag(container));
+            }
+        }
     }
 
     /// Returns true if there are speakers, and all of them ignore the label.
     pub fn is_ignored(&self) -> bool {
-        self.0.len() == 1 && self.0.contains(&true)
+        self.flag_values.len() == 1 && self.flag_values.contains(&true)
     }
 
     /// Returns a note if the input has no speaker, or speakers that disagree.
     pub fn note(&self) -> Option<Note> {
-        (self.0.len() != 1).then(|| {
-            Note::new(
-                "DaemonSet/speaker",
-                "ignoreExcludeLB",
-                &format!("the input does not show this setting, so the pools skip nodes with the label {LABEL}"),
-                "if MetalLB announces from such nodes, add its speaker DaemonSet to the input, or remove the label",
-            )
-        })
+        if self.flag_values.len() == 1 {
+            return None;
+        }
+        Some(Note::new(
+            "DaemonSet/speaker",
+            "ignoreExcludeLB",
+            &format!("the input does not show this setting, so the pools skip nodes with the label {LABEL}"),
+            "if MetalLB announces from such nodes, add its speaker DaemonSet to the input, or remove the label",
+        ))
     }
 }
 

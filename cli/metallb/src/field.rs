@@ -46,15 +46,23 @@ impl<'a> Field<'a> {
         self.value.as_array().into_iter().flatten().enumerate().map(item)
     }
 
-    pub fn keys(&self) -> Result<impl Iterator<Item = &'a str> + use<'a>> {
+    /// A missing field counts as an empty mapping.
+    fn require_mapping(&self) -> Result<()> {
         if !self.value.is_null() && !self.value.is_object() {
             return Err(self.wrong("a mapping, as {key: value}"));
         }
+        Ok(())
+    }
+
+    pub fn keys(&self) -> Result<impl Iterator<Item = &'a str> + use<'a>> {
+        self.require_mapping()?;
         Ok(self.value.as_object().into_iter().flatten().map(|(key, _)| key.as_str()))
     }
 
+    /// Returns a field of this mapping, and records that it was read.
     pub fn get(&self, key: &str) -> Result<Field<'a>> {
-        let child = self.keys().map(|_| self.child(key))?;
+        self.require_mapping()?;
+        let child = self.child(key);
         self.object.read_paths.borrow_mut().insert(child.path.clone());
         Ok(child)
     }
@@ -72,26 +80,33 @@ impl<'a> Field<'a> {
     }
 
     pub fn optional<T>(&self, read: impl FnOnce(&Field<'a>) -> Result<T>) -> Result<Option<T>> {
-        self.is_set().then(|| read(self)).transpose()
+        if !self.is_set() {
+            return Ok(None);
+        }
+        read(self).map(Some)
     }
 
-    pub fn parse<T>(&self, wanted: &str, parse: impl FnOnce(&'a str) -> Option<T>) -> Result<T> {
-        self.value.as_str().and_then(parse).ok_or_else(|| self.wrong(wanted))
+    /// `expected` describes a valid value, for the error message.
+    pub fn parse<T>(&self, expected: &str, parse: impl FnOnce(&'a str) -> Option<T>) -> Result<T> {
+        self.value.as_str().and_then(parse).ok_or_else(|| self.wrong(expected))
     }
 
     pub fn text(&self) -> Result<&'a str> {
         self.parse("text in quotes", Some)
     }
 
+    /// Reads a text that `is_valid` accepts.
+    pub fn text_where(&self, expected: &str, is_valid: impl FnOnce(&str) -> bool) -> Result<&'a str> {
+        match self.value.as_str() {
+            Some(text) if is_valid(text) => Ok(text),
+            _ => Err(self.wrong(expected)),
+        }
+    }
+
     /// Reads the name of a Kubernetes object, which needs no quotes in a shell.
     pub fn name(&self) -> Result<&'a str> {
-        let is_label = |label: &str| {
-            label.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
-                && !(label.is_empty() || label.starts_with('-') || label.ends_with('-'))
-        };
-        self.parse("a name of lowercase letters, digits and hyphens, such as \"edge-1\"", |text| {
-            text.split('.').all(is_label).then_some(text)
-        })
+        let expected = "a name of lowercase letters, digits and hyphens, such as \"edge-1\"";
+        self.text_where(expected, |text| text.split('.').all(is_dns_label))
     }
 
     pub fn flag(&self) -> Result<Option<bool>> {
@@ -102,23 +117,31 @@ impl<'a> Field<'a> {
     }
 
     pub fn number(&self, range: RangeInclusive<u32>) -> Result<Option<u32>> {
-        let number = self.value.as_u64().and_then(|number| number.try_into().ok());
-        let wrong =
-            || self.wrong(&format!("a number from {} to {}, without quotes", range.start(), range.end()));
-        self.optional(|_| number.filter(|number| range.contains(number)).ok_or_else(wrong))
+        if !self.is_set() {
+            return Ok(None);
+        }
+        match self.value.as_u64().and_then(|number| u32::try_from(number).ok()) {
+            Some(number) if range.contains(&number) => Ok(Some(number)),
+            _ => Err(self.wrong(&format!(
+                "a number from {} to {}, without quotes",
+                range.start(),
+                range.end()
+            ))),
+        }
     }
 
-    pub fn wrong(&self, wanted: &str) -> Error {
+    /// Returns the error for an invalid value. `expected` describes a valid one.
+    pub fn wrong(&self, expected: &str) -> Error {
         // A typing mistake can make a password line part of another field's value.
         let is_secret = format!("{}{}", self.path, self.value).contains("password");
-        let found = match self.value {
+        let actual = match self.value {
             Value::Null => "nothing".to_owned(),
             Value::Array(_) => "a list".to_owned(),
             Value::Object(_) => "a mapping".to_owned(),
             _ if is_secret => "a value that may hold a password".to_owned(),
             other => format!("{:.100}", other.to_string()),
         };
-        self.object.error(&self.path, &format!("found {found}: write {wanted}"))
+        self.object.error(&self.path, &format!("found {actual}: write {expected}"))
     }
 
     pub fn note(&self, difference: &str, action: &str) {
@@ -126,14 +149,17 @@ impl<'a> Field<'a> {
     }
 
     /// Adds a note if the field has an effect in MetalLB.
-    pub fn unsupported(&self, difference: &str, action: &str) {
+    pub fn note_if_enabled(&self, difference: &str, action: &str) {
         if self.is_set() && self.value != false && self.value != "0s" {
             self.note(difference, action);
         }
     }
 
+    /// Adds a note for each field below this one that no code has read.
     pub fn note_unread(&self) {
-        self.items().for_each(|item| item.note_unread());
+        for item in self.items() {
+            item.note_unread();
+        }
         for key in self.keys().into_iter().flatten() {
             let child = self.child(key);
             if ["apiVersion", "kind", "metadata", "status"].contains(&child.path.as_str()) {
@@ -144,10 +170,16 @@ impl<'a> Field<'a> {
                 continue;
             }
             // Without a space after the colon, `{password:text}` is one key.
-            self.child(key.split_inclusive([':', '=', ' ']).next().unwrap_or(key)).note(
+            let key_without_value = key.split_inclusive([':', '=', ' ']).next().unwrap_or(key);
+            self.child(key_without_value).note(
                 "the field is unknown and was not imported",
                 "check its spelling, and whether it restricts addresses or announcements",
             );
         }
     }
+}
+
+fn is_dns_label(label: &str) -> bool {
+    let has_valid_characters = label.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'));
+    has_valid_characters && !label.is_empty() && !label.starts_with('-') && !label.ends_with('-')
 }

@@ -41,18 +41,20 @@ impl Input {
     pub fn read(&mut self, file: &str, text: &str) -> Result<()> {
         let text = text.trim_start_matches('\u{feff}').replace("\n\u{feff}", "\n");
         // The limits admit any file without aliases, and stop aliases from expanding to gigabytes.
-        let nodes = text.len() + 10_000;
+        let limit = text.len() + 10_000;
         let options = serde_saphyr::options! {
-            budget: serde_saphyr::budget! { max_nodes: nodes, max_events: 4 * nodes, max_documents: nodes },
+            budget: serde_saphyr::budget! { max_nodes: limit, max_events: 4 * limit, max_documents: limit },
             leading_zero_numbers_as_strings: true,
             emit_comments: false,
             with_snippet: false,
         };
         let documents: Vec<Spanned<Value>> = serde_saphyr::from_str_multiple_with_options(&text, options)
             .map_err(|error| syntax_error(file, &text, &error))?;
-        documents
-            .into_iter()
-            .try_for_each(|one| self.add(&format!("{file}:{}", one.referenced.line()), one.value))
+        for document in documents {
+            let place = format!("{file}:{}", document.referenced.line());
+            self.add(&place, document.value)?;
+        }
+        Ok(())
     }
 
     /// Adds an object or a list, and ignores unrelated kinds. Errors begin with `place`.
@@ -63,12 +65,14 @@ impl Input {
         if let Value::Array(items) = value {
             return items.into_iter().try_for_each(|item| self.add(place, item));
         }
-        let [version, kind] =
-            ["apiVersion", "kind"].map(|key| value[key].as_str().unwrap_or_default().to_owned());
+        let version = value["apiVersion"].as_str().unwrap_or_default().to_owned();
+        let kind = value["kind"].as_str().unwrap_or_default().to_owned();
         if let Some(item_kind) = kind.strip_suffix("List") {
             for item in value["items"].as_array_mut().into_iter().flatten() {
                 // The API server omits the type from the items of a ServiceList.
-                if let Some(fields) = item.as_object_mut().filter(|_| !item_kind.is_empty()) {
+                if !item_kind.is_empty()
+                    && let Some(fields) = item.as_object_mut()
+                {
                     fields.entry("apiVersion").or_insert(version.as_str().into());
                     fields.entry("kind").or_insert(item_kind.into());
                 }
@@ -76,6 +80,7 @@ impl Input {
             }
             return Ok(());
         }
+
         let is_relevant = match kind.as_str() {
             "" if version.starts_with("metallb.io/") => {
                 return Err(Error::new(&format!(
@@ -138,27 +143,43 @@ impl Input {
                 )),
             });
         }
-        let placed = self.objects.values().filter(|object| object.kind != "Service");
-        let placed = placed.filter_map(|object| Some((object, object.namespace.as_ref()?)));
-        if BTreeSet::from_iter(placed.clone().map(|(_, namespace)| namespace)).len() > 1 {
-            for (object, namespace) in placed {
-                object.note(
-                    "metadata.namespace",
-                    "the import reads several namespaces, and MetalLB reads only its own",
-                    &format!("remove the object from the input unless MetalLB runs in {namespace}"),
-                );
-            }
-        }
+        self.note_several_namespaces();
         Ok(())
     }
 
-    pub(crate) fn notes(&self) -> impl Iterator<Item = Note> {
-        self.objects.values().flat_map(|object| {
+    fn note_several_namespaces(&self) {
+        let mut namespaced = Vec::new();
+        for object in self.objects.values() {
+            if object.kind != "Service"
+                && let Some(namespace) = &object.namespace
+            {
+                namespaced.push((object, namespace));
+            }
+        }
+        let namespaces: BTreeSet<&String> = namespaced.iter().map(|(_, namespace)| *namespace).collect();
+        if namespaces.len() <= 1 {
+            return;
+        }
+
+        for (object, namespace) in namespaced {
+            object.note(
+                "metadata.namespace",
+                "the import reads several namespaces, and MetalLB reads only its own",
+                &format!("remove the object from the input unless MetalLB runs in {namespace}"),
+            );
+        }
+    }
+
+    /// Takes the notes of all objects, including those about unread fields.
+    pub(crate) fn take_notes(&self) -> Vec<Note> {
+        let mut notes = Vec::new();
+        for object in self.objects.values() {
             if is_known(&object.kind) && !is_legacy(object) && object.kind != "Service" {
                 object.root().note_unread();
             }
-            object.take_notes()
-        })
+            notes.extend(object.take_notes());
+        }
+        notes
     }
 }
 
@@ -179,16 +200,16 @@ fn conversion(object: &Object) -> &'static str {
 fn syntax_error(file: &str, text: &str, error: &serde_saphyr::Error) -> Error {
     use serde_saphyr::Error::{Budget, DuplicateMappingKey, NonFiniteFloat, UnknownAnchor};
 
-    let (line, column) = error.location().map_or((1, 1), |at| (at.line(), at.column()));
+    let (line, column) = error.location().map_or((1, 1), |location| (location.line(), location.column()));
     // The parser often notices a mistake one line late.
-    let source: String = text.lines().skip(line.saturating_sub(2) as usize).take(2).collect();
+    let nearby_text: String = text.lines().skip(line.saturating_sub(2) as usize).take(2).collect();
     let advice = match error {
         DuplicateMappingKey { .. } => "a field is given twice: remove one, or begin a new object with ---",
         Budget { .. } => "the nesting or the aliases exceed a limit: write the values out",
         NonFiniteFloat { .. } | UnknownAnchor { .. } => "the value has a special meaning: put it in quotes",
-        _ if source.contains("```") => "found a Markdown fence: remove it",
-        _ if source.contains("{{") => "found a template: render it first, as with helm template",
-        _ if source.contains(['\t', '\u{a0}']) => "found a tab or a no-break space: write spaces",
+        _ if nearby_text.contains("```") => "found a Markdown fence: remove it",
+        _ if nearby_text.contains("{{") => "found a template: render it first, as with helm template",
+        _ if nearby_text.contains(['\t', '\u{a0}']) => "found a tab or a no-break space: write spaces",
         _ => "check the indentation, colons, quotes and brackets up to here",
     };
     Error::new(&format!("{file}:{line}:{column}: invalid YAML: {advice}"))

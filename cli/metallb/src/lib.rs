@@ -35,9 +35,9 @@ pub fn convert(input: Input, namespace: &str) -> Result<Import> {
     service::check_all(&input, &pools)?;
 
     let mut objects = Vec::new();
-    for (pool, own) in pools.iter().zip(advertisement::by_pool(&advertisements, &pools)) {
+    for (pool, pool_advertisements) in pools.iter().zip(advertisement::by_pool(&advertisements, &pools)) {
         let mut spec = pool.spec.clone();
-        announcement::add(&mut spec, pool, &own, &peers, &input.exclusion);
+        announcement::add(&mut spec, pool, &pool_advertisements, &peers, &input.exclusion);
         objects.push(pool.object.converted("XdpAddressPool", spec));
     }
     for peer in &peers {
@@ -45,9 +45,12 @@ pub fn convert(input: Input, namespace: &str) -> Result<Import> {
         attributes::add(&mut spec, peer, &advertisements, &pools);
         objects.push(peer.object.converted("XdpBgpPeer", spec));
     }
+    let mut notes = input.take_notes();
+    if !pools.is_empty() {
+        notes.extend(input.exclusion.note());
+    }
     let passwords =
         peers.iter().filter_map(|peer| Some((peer.object.new_name(), peer.password_source.as_ref()?)));
-    let exclusion = input.exclusion.note().filter(|_| !pools.is_empty());
-    let notes = input.notes().chain(exclusion).chain(password::note(passwords, namespace)).collect();
+    notes.extend(password::note(passwords, namespace));
     Ok(Import { objects, notes })
 }

@@ -7,12 +7,13 @@ use serde_json::{Value, json};
 
 use crate::{Error, Note};
 
-const MAX_NAME: usize = 63;
+const MAX_NAME_CHARS: usize = 63;
 /// Holds MetalLB's kind, so that `kubectl apply -l` can apply the pools before the peers.
 const LABEL: &str = "sluice.dev/imported-from";
 
 #[derive(Default)]
 pub struct Object {
+    /// The file and line, or another description of the object's source.
     pub place: String,
     pub kind: String,
     pub name: String,
@@ -56,19 +57,18 @@ impl Object {
 
     /// Returns the name in Sluice. A long name is cut, and ends with its FNV-1a hash to stay distinct.
     pub fn new_name(&self) -> String {
-        if self.name.len() <= MAX_NAME {
+        if self.name.len() <= MAX_NAME_CHARS {
             return self.name.clone();
         }
-        let step = |hash: u32, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
-        let suffix = format!("-{:08x}", self.name.bytes().fold(0x811c_9dc5, step));
-        format!("{}{suffix}", self.name[..MAX_NAME - suffix.len()].trim_end_matches('.'))
+        let suffix = format!("-{:08x}", fnv1a(&self.name));
+        format!("{}{suffix}", self.name[..MAX_NAME_CHARS - suffix.len()].trim_end_matches('.'))
     }
 
     /// Returns Sluice's object, without the null fields and empty lists of `spec`.
     pub fn converted(&self, kind: &str, mut spec: Value) -> Value {
         let name = self.new_name();
         if name != self.name {
-            let difference = format!("Sluice allows {MAX_NAME} characters, so the new name is {name}");
+            let difference = format!("Sluice allows {MAX_NAME_CHARS} characters, so the new name is {name}");
             self.note("metadata.name", &difference, "update annotations and scripts that use the name");
         }
         if let Some(fields) = spec.as_object_mut() {
@@ -77,4 +77,11 @@ impl Object {
         let metadata = json!({"name": name, "labels": {LABEL: self.kind}});
         json!({"apiVersion": "sluice.dev/v1alpha1", "kind": kind, "metadata": metadata, "spec": spec})
     }
+}
+
+/// Returns the 32-bit FNV-1a hash.
+fn fnv1a(text: &str) -> u32 {
+    const OFFSET_BASIS: u32 = 0x811c_9dc5;
+    const PRIME: u32 = 0x0100_0193;
+    text.bytes().fold(OFFSET_BASIS, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(PRIME))
 }

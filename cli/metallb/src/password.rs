@@ -6,11 +6,12 @@ use crate::report::{Result, escaped};
 
 /// Returns a command that prints the peer's password, if it has one.
 pub fn source(spec: &Field) -> Result<Option<String>> {
-    let (inline, reference) = (spec.get("password")?, spec.get("passwordSecret")?);
+    let inline = spec.get("password")?;
+    let reference = spec.get("passwordSecret")?;
     let secret = reference.get("name")?.optional(Field::name)?;
     // MetalLB looks for the Secret in its own namespace, whatever the reference says.
-    let referenced = reference.get("namespace")?.optional(Field::name)?;
-    let namespace = spec.object.namespace.as_deref().or(referenced).unwrap_or("metallb-system");
+    let referenced_namespace = reference.get("namespace")?.optional(Field::name)?;
+    let namespace = spec.object.namespace.as_deref().or(referenced_namespace).unwrap_or("metallb-system");
     let query = match (inline.optional(Field::text)?, secret) {
         (None, None) => return Ok(None),
         (Some(_), None) => {
@@ -25,8 +26,11 @@ pub fn source(spec: &Field) -> Result<Option<String>> {
 /// `sources` has each key of the Secret with the command that prints its password.
 pub fn note<'a>(sources: impl Iterator<Item = (String, &'a String)>, namespace: &str) -> Option<Note> {
     let files: String = sources.map(|(key, command)| format!(" --from-file={key}=<({command})")).collect();
+    if files.is_empty() {
+        return None;
+    }
     let namespace = escaped(namespace).replace('\'', r"'\''");
-    (!files.is_empty()).then(|| Note {
+    Some(Note {
         command: Some(format!("kubectl -n '{namespace}' create secret generic sluice-bgp{files}")),
         ..Note::new(
             "Secret/sluice-bgp",

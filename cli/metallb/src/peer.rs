@@ -37,37 +37,49 @@ pub fn read_all(input: &Input) -> Result<Vec<Peer<'_>>> {
 }
 
 fn read<'a>(object: &'a Object, profiles: &Profiles) -> Result<Option<Peer<'a>>> {
-    let found = object.spec()?;
+    let spec = object.spec()?;
     for [key, difference, action] in UNSUPPORTED {
-        found.get(key)?.unsupported(difference, action);
+        spec.get(key)?.note_if_enabled(difference, action);
     }
-    let flag = |key| Ok(found.get(key)?.flag()? == Some(true));
-    let local_asn = found.get("localASN")?.optional(asn)?.unwrap_or(asn(&found.get("myASN")?)?);
-    let (address, asn) = (router_address(&found)?, router_asn(&found, local_asn)?);
-    let selectors = found.get("nodeSelectors")?;
+    let is_enabled = |key| Ok(spec.get(key)?.flag()? == Some(true));
+    let overriding_asn = spec.get("localASN")?.optional(asn)?;
+    let default_asn = asn(&spec.get("myASN")?)?;
+    let local_asn = overriding_asn.unwrap_or(default_asn);
+    let address = router_address(&spec)?;
+    let asn = router_asn(&spec, local_asn)?;
+    let selectors = spec.get("nodeSelectors")?;
     let nodes = Selector::any_of(&selectors.list(Selector::read)?, &selectors);
-    let password_source = password::source(&found)?;
-    let bfd = found
+    let password_source = password::source(&spec)?;
+    let bfd = spec
         .get("bfdProfile")?
         .optional(|field| field.parse("the name of a BFDProfile in the input", |name| profiles.get(name)))?;
-    let (has_one_family, has_both_families) = (flag("disableMP")?, flag("dualStackAddressFamily")?);
-    let own_family = address.map(|address| [if address.is_ipv4() { "0.0.0.0/0" } else { "::/0" }]);
-    let spec = json!({
+    let has_one_family = is_enabled("disableMP")?;
+    let has_both_families = is_enabled("dualStackAddressFamily")?;
+    let cidrs = match address {
+        Some(address) if has_one_family && !has_both_families => {
+            Some([if address.is_ipv4() { "0.0.0.0/0" } else { "::/0" }])
+        }
+        _ => None,
+    };
+
+    let converted = json!({
         "address": address,
-        "sourceAddress": source_address(&found, address)?,
-        "port": found.get("peerPort")?.number(1..=65535)?,
+        "sourceAddress": source_address(&spec, address)?,
+        "port": spec.get("peerPort")?.number(1..=65535)?,
         "asn": asn,
         "localAsn": local_asn,
         "nodeSelector": (!nodes.is_everything()).then(|| nodes.to_json()),
-        "multihop": flag("ebgpMultiHop")?.then_some(true),
-        "holdTime": timers::hold_time(&found)?,
-        "gracefulRestart": {"enabled": flag("enableGracefulRestart")?},
+        "multihop": is_enabled("ebgpMultiHop")?.then_some(true),
+        "holdTime": timers::hold_time(&spec)?,
+        "gracefulRestart": {"enabled": is_enabled("enableGracefulRestart")?},
         "bfd": bfd,
         "passwordSecret": password_source.as_ref().map(|_| json!({"key": object.new_name()})),
-        "cidrs": own_family.filter(|_| has_one_family && !has_both_families),
+        "cidrs": cidrs,
     });
+    // The functions that found no address or no AS number have added a note.
+    let (Some(address), Some(_)) = (address, asn) else { return Ok(None) };
     let has_explicit_families = has_one_family || has_both_families;
-    Ok(asn.and(address).map(|address| Peer { object, address, spec, password_source, has_explicit_families }))
+    Ok(Some(Peer { object, address, spec: converted, password_source, has_explicit_families }))
 }
 
 fn asn(field: &Field) -> Result<u32> {
@@ -76,7 +88,8 @@ fn asn(field: &Field) -> Result<u32> {
 }
 
 fn router_asn(spec: &Field, local_asn: u32) -> Result<Option<u32>> {
-    let (fixed, dynamic) = (spec.get("peerASN")?, spec.get("dynamicASN")?);
+    let fixed = spec.get("peerASN")?;
+    let dynamic = spec.get("dynamicASN")?;
     match (dynamic.optional(Field::text)?, fixed.is_set()) {
         (None, _) => asn(&fixed).map(Some),
         (Some("internal"), false) => Ok(Some(local_asn)),
@@ -89,10 +102,13 @@ fn router_asn(spec: &Field, local_asn: u32) -> Result<Option<u32>> {
 
 fn router_address(spec: &Field) -> Result<Option<IpAddr>> {
     const USE_ADDRESS: &str = "write a routable address of the router in peerAddress";
-    let (field, interface, vrf) = (spec.get("peerAddress")?, spec.get("interface")?, spec.get("vrf")?);
+    let field = spec.get("peerAddress")?;
+    let interface = spec.get("interface")?;
+    let vrf = spec.get("vrf")?;
     if vrf.is_set() {
         return Ok(left_out(&vrf, "has no sessions in a VRF", "let a routing daemon export the VIPs"));
     }
+
     if interface.is_set() {
         return Ok(left_out(&interface, "has no unnumbered BGP", USE_ADDRESS));
     }
@@ -101,6 +117,7 @@ fn router_address(spec: &Field) -> Result<Option<IpAddr>> {
         IpAddr::V4(address) => address.is_broadcast(),
         IpAddr::V6(address) => address.is_unicast_link_local(),
     };
+
     if is_link_scoped || address.is_loopback() || address.is_multicast() || address.is_unspecified() {
         return Ok(left_out(
             &field,
@@ -112,12 +129,16 @@ fn router_address(spec: &Field) -> Result<Option<IpAddr>> {
 }
 
 fn source_address(spec: &Field, router: Option<IpAddr>) -> Result<Option<IpAddr>> {
-    let fits = |source: &IpAddr| router.is_none_or(|router| router.is_ipv4() == source.is_ipv4());
+    let has_router_family =
+        |source: &IpAddr| router.is_none_or(|router| router.is_ipv4() == source.is_ipv4());
     spec.get("sourceAddress")?.optional(|field| {
-        field.parse("an address in the IP family of peerAddress", |text| address(text).filter(fits))
+        field.parse("an address in the IP family of peerAddress", |text| {
+            address(text).filter(has_router_family)
+        })
     })
 }
 
+/// Adds the note that the peer was not imported. Always returns `None`.
 fn left_out<T>(field: &Field, cause: &str, action: &str) -> Option<T> {
     field.note(&format!("the peer was not imported because Sluice {cause}"), action);
     None

@@ -29,53 +29,65 @@ pub fn read_all(input: &Input) -> Result<Vec<Pool<'_>>> {
     let priorities: BTreeSet<u32> = pools.iter().filter_map(|pool| pool.priority).collect();
     let ranks: BTreeMap<u32, usize> = priorities.into_iter().rev().zip(1..).collect();
     for pool in &mut pools {
-        pool.spec["priority"] = json!(pool.priority.and_then(|own| ranks.get(&own)));
+        pool.spec["priority"] = json!(pool.priority.and_then(|priority| ranks.get(&priority)));
     }
     Ok(pools)
 }
 
 fn read(object: &Object) -> Result<Pool<'_>> {
-    let found = object.spec()?;
-    let (entries, allocation) = (found.get("addresses")?, found.get("serviceAllocation")?);
+    let spec = object.spec()?;
+    let entries = spec.get("addresses")?;
+    let allocation = spec.get("serviceAllocation")?;
     let addresses = object.at_most(MAX_ENTRIES, &entries.path, entries.list(Addresses::read)?);
     if addresses.is_empty() {
         return Err(entries.wrong("at least one prefix or range, as [192.0.2.0/28]"));
     }
+
     let namespaces = allocation.get("namespaces")?;
     let names = BTreeSet::from_iter(namespaces.list(Field::name)?);
-    let mut is_open = names.is_empty();
-    let mut spec = json!({
+    let mut serves_all_services = names.is_empty();
+    let mut converted = json!({
         "addresses": Vec::from_iter(addresses.iter().map(|entry| &entry.text)),
-        "autoAssign": found.get("autoAssign")?.flag()?,
-        "avoidBuggyIPs": found.get("avoidBuggyIPs")?.flag()?,
+        "autoAssign": spec.get("autoAssign")?.flag()?,
+        "avoidBuggyIPs": spec.get("avoidBuggyIPs")?.flag()?,
         "namespaces": object.at_most(MAX_ENTRIES, &namespaces.path, names),
     });
+
     for key in ["namespaceSelectors", "serviceSelectors"] {
         let field = allocation.get(key)?;
         let selectors = field.list(Selector::read)?;
-        is_open &= selectors.is_empty();
-        spec[key] =
+        if !selectors.is_empty() {
+            serves_all_services = false;
+        }
+        converted[key] =
             json!(object.at_most(MAX_SELECTORS, &field.path, selectors.iter().map(Selector::to_json)));
     }
+
     let priority = allocation.get("priority")?;
-    if is_open {
-        priority.unsupported(
+    if serves_all_services {
+        priority.note_if_enabled(
             "Sluice tries pools with namespaces or selectors before this one, whatever their priority",
             "restrict this pool too if it must come first",
         );
     }
-    Ok(Pool { object, addresses, spec, priority: priority.number(0..=u32::MAX)? })
+    Ok(Pool { object, addresses, spec: converted, priority: priority.number(0..=u32::MAX)? })
 }
 
 fn check_overlaps(pools: &[Pool]) -> Result<()> {
     let mut entries: Vec<_> =
         pools.iter().flat_map(|pool| pool.addresses.iter().map(|entry| (entry, pool.object))).collect();
     entries.sort_by_key(|(entry, _)| entry.first);
-    for ((lower, owner), (upper, object)) in entries.iter().zip(entries.iter().skip(1)) {
+    for neighbours in entries.windows(2) {
+        let (lower, lower_pool) = neighbours[0];
+        let (upper, upper_pool) = neighbours[1];
         if upper.first <= lower.last {
-            let message =
-                format!("{} overlaps {} of {}: list each address once", upper.text, lower.text, owner.id());
-            return Err(object.error("spec.addresses", &message));
+            let message = format!(
+                "{} overlaps {} of {}: list each address once",
+                upper.text,
+                lower.text,
+                lower_pool.id()
+            );
+            return Err(upper_pool.error("spec.addresses", &message));
         }
     }
     Ok(())

@@ -46,7 +46,10 @@ impl Note {
 impl fmt::Display for Note {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "{}: {}: {}: {}", self.object, self.field, self.difference, self.action)?;
-        self.command.iter().try_for_each(|command| write!(out, "\n  {command}"))
+        if let Some(command) = &self.command {
+            write!(out, "\n  {command}")?;
+        }
+        Ok(())
     }
 }
 

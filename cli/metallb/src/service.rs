@@ -27,18 +27,21 @@ struct PortCount {
 pub fn check_all(input: &Input, pools: &[Pool]) -> Result<()> {
     // The fields that claim each address or sharing key, with the number of their Service's ports.
     let mut claims: BTreeMap<String, Vec<(Field, PortCount)>> = BTreeMap::new();
-    let names: BTreeSet<String> = pools.iter().map(|pool| pool.object.new_name()).collect();
+    let pool_names: BTreeSet<String> = pools.iter().map(|pool| pool.object.new_name()).collect();
+    // The last address of each range, by its first address.
     let ranges: BTreeMap<IpAddr, IpAddr> =
         pools.iter().flat_map(|pool| &pool.addresses).map(|entry| (entry.first, entry.last)).collect();
     for service in input.of_kind("Service") {
         let ports = check_spec(&service.spec()?)?;
-        check_annotations(service, &names)?;
-        let (addresses, key) = (addresses(service)?, annotation(service, "allow-shared-ip")?);
-        if addresses.is_empty() && key.is_set() {
-            claims.entry(format!("the key {}", key.value)).or_default().push((key, ports));
+        check_annotations(service, &pool_names)?;
+        let addresses = addresses(service)?;
+        let sharing_key = annotation(service, "allow-shared-ip")?;
+        if addresses.is_empty() && sharing_key.is_set() {
+            claims.entry(format!("the key {}", sharing_key.value)).or_default().push((sharing_key, ports));
         }
         for (address, field) in addresses {
-            if ranges.range(..=address).next_back().is_none_or(|(_, last)| *last < address) {
+            let is_in_pool = ranges.range(..=address).next_back().is_some_and(|(_, last)| address <= *last);
+            if !is_in_pool {
                 let difference =
                     format!("no imported pool has {address}, so Sluice would report AddressNotGranted");
                 field.note(&difference, "add the address to a pool");
@@ -46,7 +49,9 @@ pub fn check_all(input: &Input, pools: &[Pool]) -> Result<()> {
             claims.entry(address.to_string()).or_default().push((field, ports));
         }
     }
-    claims.iter().for_each(|(shared, users)| check_sharing(shared, users));
+    for (shared, users) in &claims {
+        check_sharing(shared, users);
+    }
     Ok(())
 }
 
@@ -63,7 +68,9 @@ fn check_sharing(shared: &str, users: &[(Field, PortCount)]) {
     } else {
         return;
     };
-    users.iter().for_each(|(field, _)| field.note(&difference, "give the Services separate addresses"));
+    for (field, _) in users {
+        field.note(&difference, "give the Services separate addresses");
+    }
 }
 
 /// A Service merges its ports only if the earlier Services have left too few entries.
@@ -80,6 +87,7 @@ fn count_ports(ports: &Field) -> Result<PortCount> {
         let is_udp = port.get("protocol")?.value == "UDP";
         Ok((is_udp, port.get("port")?.value.as_u64().unwrap_or_default()))
     })?;
+    // A port that follows another one joins that port's range.
     let successors: BTreeSet<(bool, u64)> =
         listed.iter().map(|(is_udp, port)| (*is_udp, port.saturating_add(1))).collect();
     let merged = listed.iter().filter(|port| !successors.contains(port)).count();
@@ -89,19 +97,21 @@ fn count_ports(ports: &Field) -> Result<PortCount> {
 fn check_spec(spec: &Field) -> Result<PortCount> {
     let class = spec.get("loadBalancerClass")?;
     if class.value != CLASS {
-        class.unsupported(
+        class.note_if_enabled(
             &format!("Sluice ignores the class {}, and the field is immutable", class.value),
             &format!(
                 "if MetalLB serves the Service, recreate it with the class {CLASS} and request its address"
             ),
         );
     }
+
     let ports = spec.get("ports")?;
     let protocols = ports.list(|port| port.get("protocol"))?;
     for protocol in protocols.iter().filter(|protocol| protocol.value != "TCP" && protocol.value != "UDP") {
         let difference = format!("Sluice rejects a Service with the protocol {}", protocol.value);
-        protocol.unsupported(&difference, "move the port to a Service of another load balancer");
+        protocol.note_if_enabled(&difference, "move the port to a Service of another load balancer");
     }
+
     let count = count_ports(&ports)?;
     if count.merged > MAX_PORTS {
         let difference = format!(
@@ -113,22 +123,27 @@ fn check_spec(spec: &Field) -> Result<PortCount> {
 }
 
 fn check_annotations(service: &Object, pool_names: &BTreeSet<String>) -> Result<()> {
-    let all = annotations(service)?;
-    for key in all.keys()? {
+    let annotations = annotations(service)?;
+    for key in annotations.keys()? {
         let name = PREFIXES.iter().find_map(|prefix| key.strip_prefix(prefix));
         if name.is_some_and(|name| !ANNOTATIONS.contains(&name)) {
-            all.get(key)?.note("Sluice ignores this annotation", "check its spelling, or remove it");
+            annotations.get(key)?.note("Sluice ignores this annotation", "check its spelling, or remove it");
         }
     }
+
     if service.spec()?.get("loadBalancerSourceRanges")?.list(Field::text)?.is_empty() {
-        all.get(SOURCE_RANGES)?.unsupported(
+        annotations.get(SOURCE_RANGES)?.note_if_enabled(
             "Sluice rejects this annotation because kube-proxy does not enforce it",
             "write the ranges in spec.loadBalancerSourceRanges",
         );
     }
-    let wanted = annotation(service, "address-pool")?;
-    if !wanted.value.as_str().is_some_and(|name| pool_names.contains(name)) {
-        wanted.unsupported(&format!("no imported pool is named {}", wanted.value), "name an XdpAddressPool");
+
+    let requested_pool = annotation(service, "address-pool")?;
+    if !requested_pool.value.as_str().is_some_and(|name| pool_names.contains(name)) {
+        requested_pool.note_if_enabled(
+            &format!("no imported pool is named {}", requested_pool.value),
+            "name an XdpAddressPool",
+        );
     }
     Ok(())
 }
@@ -136,32 +151,44 @@ fn check_annotations(service: &Object, pool_names: &BTreeSet<String>) -> Result<
 /// Returns the requested and the assigned addresses, each with its field.
 fn addresses(service: &Object) -> Result<BTreeMap<IpAddr, Field<'_>>> {
     let spec = service.spec()?;
-    let (listed, single) = (annotation(service, "loadBalancerIPs")?, spec.get("loadBalancerIP")?);
+    let listed = annotation(service, "loadBalancerIPs")?;
+    let single = spec.get("loadBalancerIP")?;
     if listed.is_set() {
-        single.unsupported(
+        single.note_if_enabled(
             "Sluice rejects this field together with the annotation loadBalancerIPs",
             "remove one",
         );
     }
+
     let request = if listed.is_set() { listed } else { single };
-    let mut families = BTreeSet::from_iter(spec.get("ipFamilies")?.list(Field::text)?);
-    if families.is_empty() {
-        families.extend(["IPv4", "IPv6"]);
+    let mut unused_families = BTreeSet::from_iter(spec.get("ipFamilies")?.list(Field::text)?);
+    if unused_families.is_empty() {
+        unused_families.extend(["IPv4", "IPv6"]);
     }
     let mut addresses = BTreeMap::new();
     let words = request.optional(Field::text)?.unwrap_or_default().split(',');
     for word in words.filter(|word| !word.trim().is_empty()) {
-        match address(word).filter(|found| families.remove(if found.is_ipv4() { "IPv4" } else { "IPv6" })) {
-            Some(address) => _ = addresses.insert(address, request.clone()),
-            None => request
+        match address(word) {
+            Some(address) if unused_families.contains(family_name(address)) => {
+                unused_families.remove(family_name(address));
+                addresses.insert(address, request.clone());
+            }
+            _ => request
                 .note(&format!("Sluice rejects {word:?}"), "write one address for each of spec.ipFamilies"),
         }
     }
+
     let ingress = service.root().get("status")?.get("loadBalancer")?.get("ingress")?;
     for field in ingress.list(|entry| entry.get("ip"))? {
-        addresses.extend(field.value.as_str().and_then(address).map(|address| (address, field)));
+        if let Some(assigned) = field.value.as_str().and_then(address) {
+            addresses.insert(assigned, field);
+        }
     }
     Ok(addresses)
+}
+
+fn family_name(address: IpAddr) -> &'static str {
+    if address.is_ipv4() { "IPv4" } else { "IPv6" }
 }
 
 fn annotations(service: &Object) -> Result<Field<'_>> {
@@ -171,5 +198,6 @@ fn annotations(service: &Object) -> Result<Field<'_>> {
 /// Prefers the current prefix to the deprecated one, as MetalLB does.
 fn annotation<'a>(service: &'a Object, name: &str) -> Result<Field<'a>> {
     let [current, deprecated] = PREFIXES.map(|prefix| annotations(service)?.get(&format!("{prefix}{name}")));
-    current.and_then(|field| if field.value.is_null() { deprecated } else { Ok(field) })
+    let current = current?;
+    if current.value.is_null() { deprecated } else { Ok(current) }
 }

@@ -10,6 +10,9 @@ use crate::report::Result;
 
 /// MetalLB's default. A router with a minimum hold time may reject Sluice's 9 s.
 const DEFAULT_HOLD_SECONDS: u32 = 90;
+const MIN_HOLD_SECONDS: u32 = 3;
+const MAX_HOLD_SECONDS: u32 = 3600;
+const DEFAULT_BFD_MULTIPLIER: u32 = 3;
 const DEFAULT_BFD_MILLISECONDS: u32 = 300;
 const MIN_BFD_MILLISECONDS: u32 = 50;
 /// The units of a Go duration, in seconds.
@@ -21,14 +24,15 @@ pub type Profiles<'a> = BTreeMap<&'a str, Value>;
 
 /// Returns the hold time of a BGPPeer. Without `holdTime`, MetalLB uses three times `keepaliveTime`.
 pub fn hold_time(spec: &Field) -> Result<String> {
-    let (field, keepalive_field) = (spec.get("holdTime")?, spec.get("keepaliveTime")?);
+    let hold_field = spec.get("holdTime")?;
+    let keepalive_field = spec.get("keepaliveTime")?;
     let keepalive = duration(&keepalive_field)?;
-    let found = duration(&field)?.or(keepalive.map(|seconds| seconds * 3.0));
+    let configured = duration(&hold_field)?.or(keepalive.map(|seconds| seconds * 3.0));
     // BGP carries whole seconds.
-    let wanted = found.map_or(DEFAULT_HOLD_SECONDS, |seconds| seconds as u32);
-    let allowed = wanted.clamp(3, 3600);
+    let wanted = configured.map_or(DEFAULT_HOLD_SECONDS, |seconds| seconds as u32);
+    let allowed = wanted.clamp(MIN_HOLD_SECONDS, MAX_HOLD_SECONDS);
     if allowed != wanted {
-        field.note(
+        hold_field.note(
             &format!("Sluice allows 3s to 1h, and uses {allowed}s"),
             "check that the router accepts it",
         );
@@ -42,15 +46,16 @@ pub fn hold_time(spec: &Field) -> Result<String> {
 
 /// Returns the seconds of a duration that is set and not zero.
 fn duration(field: &Field) -> Result<Option<f64>> {
-    let found = field.optional(|field| field.parse("a duration such as 90s or 1m30s", seconds))?;
-    Ok(found.filter(|seconds| *seconds > 0.0))
+    let duration = field.optional(|field| field.parse("a duration such as 90s or 1m30s", seconds))?;
+    Ok(duration.filter(|seconds| *seconds > 0.0))
 }
 
 /// Parses a Go duration.
 fn seconds(mut text: &str) -> Option<f64> {
     let mut total = 0.0;
     while !["", "0"].contains(&text) {
-        let (number, rest) = text.split_at(text.find(|char| !matches!(char, '0'..='9' | '.'))?);
+        let unit_start = text.find(|char| !matches!(char, '0'..='9' | '.'))?;
+        let (number, rest) = text.split_at(unit_start);
         let (unit, factor) = UNITS.iter().find(|(unit, _)| rest.starts_with(unit))?;
         total += number.parse::<f64>().ok()? * factor;
         text = &rest[unit.len()..];
@@ -59,26 +64,39 @@ fn seconds(mut text: &str) -> Option<f64> {
 }
 
 pub fn bfd_profiles(input: &Input) -> Result<Profiles<'_>> {
-    input.of_kind("BFDProfile").map(|object| Ok((object.name.as_str(), bfd(&object.spec()?)?))).collect()
+    let mut profiles = Profiles::new();
+    for object in input.of_kind("BFDProfile") {
+        profiles.insert(object.name.as_str(), bfd(&object.spec()?)?);
+    }
+    Ok(profiles)
 }
 
 fn bfd(spec: &Field) -> Result<Value> {
     for key in ["echoMode", "echoInterval"] {
-        spec.get(key)?.unsupported("Sluice has no BFD echo mode", "check that bfd.interval is short enough");
+        spec.get(key)?
+            .note_if_enabled("Sluice has no BFD echo mode", "check that bfd.interval is short enough");
     }
-    spec.get("passiveMode")?.unsupported("Sluice always starts the BFD session", "let the router accept it");
-    spec.get("minimumTtl")?.unsupported("Sluice has no such setting", "filter multihop BFD in the network");
-    let fields = [spec.get("receiveInterval")?, spec.get("transmitInterval")?];
-    let read = |field: &Field| Ok(field.number(10..=60_000)?.unwrap_or(DEFAULT_BFD_MILLISECONDS));
-    let interval = read(&fields[0])?.max(read(&fields[1])?).max(MIN_BFD_MILLISECONDS);
-    for field in &fields {
-        if read(field)? != interval {
+    spec.get("passiveMode")?
+        .note_if_enabled("Sluice always starts the BFD session", "let the router accept it");
+    spec.get("minimumTtl")?
+        .note_if_enabled("Sluice has no such setting", "filter multihop BFD in the network");
+    let receive_field = spec.get("receiveInterval")?;
+    let transmit_field = spec.get("transmitInterval")?;
+    let receive_ms = bfd_interval_ms(&receive_field)?;
+    let transmit_ms = bfd_interval_ms(&transmit_field)?;
+    let interval = receive_ms.max(transmit_ms).max(MIN_BFD_MILLISECONDS);
+    for (field, configured_ms) in [(receive_field, receive_ms), (transmit_field, transmit_ms)] {
+        if configured_ms != interval {
             let difference = format!(
                 "Sluice has one interval of at least {MIN_BFD_MILLISECONDS}ms for both directions, and uses {interval}ms"
             );
             field.note(&difference, "check that it is short enough");
         }
     }
-    let multiplier = spec.get("detectMultiplier")?.number(2..=255)?.unwrap_or(3);
+    let multiplier = spec.get("detectMultiplier")?.number(2..=255)?.unwrap_or(DEFAULT_BFD_MULTIPLIER);
     Ok(json!({"interval": format!("{interval}ms"), "multiplier": multiplier}))
+}
+
+fn bfd_interval_ms(field: &Field) -> Result<u32> {
+    Ok(field.number(10..=60_000)?.unwrap_or(DEFAULT_BFD_MILLISECONDS))
 }
