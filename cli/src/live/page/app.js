@@ -17,6 +17,14 @@ const PASSED = [
   { name: "Forwarded", tone: "info", value: (traffic) => traffic.forwardedPps, optional: true },
   { name: "Redirected", tone: "plain", value: (traffic) => traffic.redirectedPps, optional: true },
 ];
+const WRONG_TOKEN = {
+  title: "The token is missing or wrong.",
+  message: "Open the whole address that kubectl sluice ui printed.",
+};
+const NO_ANSWER = {
+  title: "kubectl sluice ui does not answer.",
+  message: "Start it again, and open the address that it prints.",
+};
 
 const control = (id) => document.getElementById(id);
 let view = null;
@@ -38,38 +46,51 @@ function token() {
   return encodeURIComponent(sessionStorage.getItem("token") ?? "");
 }
 
+// Returns the latest view and no failure, or else the previous view and the failure.
 async function fetchView() {
   const headers = { Authorization: `Bearer ${token()}` };
   try {
     const response = await fetch("api/view", { headers, signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS) });
-    if (response.status !== 401) return [await response.json(), null];
-    return [view, ["The token is missing or wrong.", "Open the whole address that kubectl sluice ui printed."]];
+    if (response.status === 401) return { view, failure: WRONG_TOKEN };
+    return { view: await response.json(), failure: null };
   } catch {
-    return [view, ["kubectl sluice ui does not answer.", "Start it again, and open the address that it prints."]];
+    return { view, failure: NO_ANSWER };
   }
 }
 
 async function poll() {
-  const [latest, latestFailure] = await fetchView();
+  const latest = await fetchView();
   setTimeout(poll, POLL_MS);
-  const isNew = latest?.timeMs !== view?.timeMs || latestFailure?.[0] !== failure?.[0];
+  const isNew = latest.view?.timeMs !== view?.timeMs || latest.failure !== failure;
   if (isPaused || !isNew) return;
-  [view, failure] = [latest, latestFailure];
+  view = latest.view;
+  failure = latest.failure;
   render();
+}
+
+function connectionState(isStale) {
+  if (isStale) return { state: "Disconnected", tone: "bad" };
+  if (isPaused) return { state: "Paused", tone: "warn" };
+  return { state: "Live", tone: "good" };
+}
+
+function pageTitle(isStale, attackCount) {
+  if (isStale) return "Disconnected · Sluice";
+  return attackCount > 0 ? `(${attackCount}) Attack · Sluice` : "Sluice";
 }
 
 function render() {
   const isStale = failure != null || view?.operator.error != null;
-  const [state, tone] = isStale ? ["Disconnected", "bad"] : isPaused ? ["Paused", "warn"] : ["Live", "good"];
+  const { state, tone } = connectionState(isStale);
   fill("status", pill(view ? `${state} · ${clock(view.operator.answeredMs)}` : state, tone));
-  fill("banners", failure && banner("bad", ...failure), view && banners(view));
+  fill("banners", failure && banner("bad", failure.title, failure.message), view && banners(view));
   if (!view) return;
 
   const main = document.querySelector("main");
   main.hidden = false;
   main.classList.toggle("stale", isStale);
   const attacks = activeAttacks(view);
-  document.title = isStale ? "Disconnected · Sluice" : attacks.length ? `(${attacks.length}) Attack · Sluice` : "Sluice";
+  document.title = pageTitle(isStale, attacks.length);
   fill("tiles", tiles(view));
   fill("attacks", attacks.map((attack) => attackCard(attack, view.operator.answeredMs)));
 
@@ -96,5 +117,7 @@ control("pause").addEventListener("click", () => {
   render();
 });
 for (const id of ["filter", "range", "grouping"]) control(id).addEventListener("input", render);
-addEventListener("resize", () => view && render());
+addEventListener("resize", () => {
+  if (view) render();
+});
 poll();

@@ -9,17 +9,23 @@ const TIME_LABEL_WIDTH = 90;
 // Each series has a name, a tone, and a function from traffic to a rate. An optional series is hidden while it is zero.
 export function drawChart(id, view, rangeMs, allSeries) {
   const box = document.getElementById(id);
-  const [width, height] = [box.clientWidth, box.clientHeight];
+  const width = box.clientWidth;
+  const height = box.clientHeight;
   const start = view.timeMs - rangeMs;
   const points = (view.history ?? []).filter((point) => point.timeMs >= start);
-  const series = allSeries.filter((one) => !one.optional || points.some((point) => valueAt(one, point) > 0));
-  const ticks = rateTicks(Math.max(0, ...series.flatMap((one) => points.map((point) => valueAt(one, point)))));
-  const [right, bottom] = [width - MARGIN.right, height - MARGIN.bottom];
+  const hasTraffic = (series) => points.some((point) => valueAt(series, point) > 0);
+  const shownSeries = allSeries.filter((series) => !series.optional || hasTraffic(series));
+  const rates = shownSeries.flatMap((series) => points.map((point) => valueAt(series, point)));
+  const ticks = rateTicks(Math.max(0, ...rates));
+
+  const right = width - MARGIN.right;
+  const bottom = height - MARGIN.bottom;
   const x = (time) => MARGIN.left + (Math.max(time - start, 0) / rangeMs) * (right - MARGIN.left);
   const y = (rate) => bottom - (rate / ticks.at(-1)) * (bottom - MARGIN.top);
 
   const attacks = view.attacks.filter((attack) => attack.startedMs != null).map((attack) => {
-    const [from, to] = [x(attack.startedMs), x(attack.endedMs ?? view.timeMs)];
+    const from = x(attack.startedMs);
+    const to = x(attack.endedMs ?? view.timeMs);
     return svg("rect", { class: "attack-period", x: from, y: bottom + 1, width: Math.max(to - from, 0), height: 3 });
   });
   const rateAxis = ticks.map((rate) => [
@@ -29,22 +35,24 @@ export function drawChart(id, view, rangeMs, allSeries) {
   const timeAxis = timeTicks(start, rangeMs, right - MARGIN.left)
     .filter((time) => x(time) < width - TIME_LABEL_WIDTH / 3)
     .map((time) => svg("text", { x: x(time), y: height - 4, "text-anchor": "middle" }, clock(time)));
-  const curves = series.map((one) => runs(points, one).map((run) => {
-    const line = run.map((point) => `${x(point.timeMs).toFixed(1)},${y(valueAt(one, point)).toFixed(1)}`).join("L");
-    return svg("g", { class: one.tone },
+  const curve = (series, run) => {
+    const line = run.map((point) => `${x(point.timeMs).toFixed(1)},${y(valueAt(series, point)).toFixed(1)}`).join("L");
+    return svg("g", { class: series.tone },
       svg("path", { class: "area", d: `M${x(run[0].timeMs)},${bottom}L${line}V${bottom}Z` }),
       svg("path", { class: "line", d: `M${line}h0` }));
-  }));
+  };
+  const curves = shownSeries.map((series) => runs(points, series).map((run) => curve(series, run)));
   const cursor = svg("line", { class: "cursor", y1: MARGIN.top, y2: bottom });
-  const label = `Packets per second: ${series.map((one) => one.name).join(", ")}`;
+  const label = `Packets per second: ${shownSeries.map((series) => series.name).join(", ")}`;
   box.replaceChildren(svg("svg", { width, height, role: "img", "aria-label": label }, rateAxis, timeAxis, attacks, curves, cursor));
 
   const showValues = () => {
     const distance = (point) => Math.abs(x(point.timeMs) - box.pointerX);
     const pointed = box.pointerX == null ? null : [...points].sort((a, b) => distance(a) - distance(b))[0];
     for (const end of ["x1", "x2"]) cursor.setAttribute(end, pointed ? x(pointed.timeMs) : -1);
-    const entries = series.map((one) =>
-      el("span", el(`i.${one.tone}`), one.name, " ", el("b", short(valueAt(one, pointed ?? points.at(-1))))));
+    const shownPoint = pointed ?? points.at(-1);
+    const entries = shownSeries.map((series) =>
+      el("span", el(`i.${series.tone}`), series.name, " ", el("b", short(valueAt(series, shownPoint)))));
     fill(`${id}-legend`, el("span", pointed ? clock(pointed.timeMs) : "packets/s"), entries);
   };
   box.onpointermove = box.onpointerleave = (event) => {

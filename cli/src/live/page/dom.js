@@ -2,6 +2,12 @@
 
 // Control characters, and characters that hide or reorder text.
 const UNPRINTABLE = /[\p{Cc}\u200b\u2028-\u202e\u2066-\u2069\ufeff]/gu;
+const UNITS = [
+  { size: 1e12, symbol: "T" },
+  { size: 1e9, symbol: "G" },
+  { size: 1e6, symbol: "M" },
+  { size: 1e3, symbol: "k" },
+];
 
 function printable(text) {
   return String(text).replace(UNPRINTABLE, (char) => `\\u{${char.codePointAt(0).toString(16)}}`);
@@ -59,8 +65,10 @@ export function clipped(text) {
 // Formats 1234567 as 1.2M, and an unknown value as a dash.
 export function short(value) {
   if (value == null) return "–";
-  const [size, unit] = [[1e12, "T"], [1e9, "G"], [1e6, "M"], [1e3, "k"]].find(([size]) => value >= size) ?? [];
-  return size ? (value / size).toFixed(1) + unit : value.toFixed(value > 0 && value < 1 ? 1 : 0);
+  const unit = UNITS.find(({ size }) => value >= size);
+  if (unit) return (value / unit.size).toFixed(1) + unit.symbol;
+  const isFraction = value > 0 && value < 1;
+  return value.toFixed(isFraction ? 1 : 0);
 }
 
 // Formats the country and the autonomous system of an address as "NL, AS64500 Example".

@@ -4,6 +4,7 @@ import { clock, duration, el, originText, percent, pill, short, sum } from "./do
 
 const PART_NAMES = { policies: "Policies", nodes: "Nodes", counters: "Counters", attacks: "Attacks", sources: "Sources" };
 const MAX_PROBLEMS = 3;
+const UNKNOWN_TILE = { value: "–", note: "unknown" };
 const CAUSES = { failed: "out of date", late: "incomplete" };
 // The phase Enforced only means that nodes should load the rules.
 const ENFORCED = {
@@ -53,35 +54,78 @@ export function banners(view) {
   ];
 }
 
-function tile(name, value, note, tone = "plain") {
+function tile(name, { value, note, tone = "plain" }) {
   return el("div.tile", el("h2", name), el(`div.value.${tone}`, value), el("div.muted", note));
 }
 
+// Each tile shows a dash while its part of the view is missing or out of date.
 export function tiles(view) {
-  const known = (part, name, ...rest) => (noticeFor(view, part) ? tile(name, "–", "unknown") : tile(name, ...rest));
-  const ratio = (good, all, note, tone = "bad") => [`${good} / ${all}`, note, good < all ? tone : "plain"];
-  const count = (items, test) => items.filter(test).length;
-  const attacks = activeAttacks(view);
-  const open = count(attacks, (attack) => attack.dropping !== "everywhere");
-  const attackNote = open ? `${open} not fully dropped` : attacks.length ? "rules are enforced" : "none detected";
-  const { receivedPps, receivedBps, droppedPps, droppedBps } = view.traffic ?? {};
-  const share = receivedPps > 0 ? `${percent(Math.min(droppedPps / receivedPps, 1))} · ` : "";
-  const rollouts = count(view.policies, (policy) => policy.rollout);
-  const policyTone = view.policies.some((policy) => !policy.ready && !policy.rollout) ? "bad" : "warn";
-  const findings = sum(view.nodes, (node) => sum(node.nics, (nic) => nic.findings.length));
-  const also = (number, noun) => (number ? ` · ${number} ${noun}${number > 1 ? "s" : ""}` : "");
-  const perSecond = (value) => [short(value), el("small", " packets/s")];
-  return [
-    known("attacks", "Active attacks", attacks.length, attackNote, attacks.length ? "bad" : "plain"),
-    known("nodes", "Received", perSecond(receivedPps), receivedBps == null ? "on interfaces with a policy" : `≈ ${short(receivedBps)} bit/s`),
-    known("counters", "Dropped", perSecond(droppedPps), `${share}${short(droppedBps)} bit/s`),
-    known("nodes", "Nodes",
-      ...ratio(count(view.nodes, (node) => node.agent === "connected"), view.nodes.length, `connected${also(findings, "NIC finding")}`)),
-    known("policies", "Policies",
-      ...ratio(count(view.policies, (policy) => policy.ready), view.policies.length, `ready${also(rollouts, "rollout")}`, policyTone)),
-    known("policies", "Backends",
-      ...ratio(sum(view.balancers, (balancer) => balancer.healthy), sum(view.balancers, (balancer) => balancer.total), "healthy")),
+  const definitions = [
+    { name: "Active attacks", part: "attacks", contents: attackTile },
+    { name: "Received", part: "nodes", contents: receivedTile },
+    { name: "Dropped", part: "counters", contents: droppedTile },
+    { name: "Nodes", part: "nodes", contents: nodeTile },
+    { name: "Policies", part: "policies", contents: policyTile },
+    { name: "Backends", part: "policies", contents: backendTile },
   ];
+  return definitions.map(({ name, part, contents }) => tile(name, noticeFor(view, part) ? UNKNOWN_TILE : contents(view)));
+}
+
+function attackTile(view) {
+  const attacks = activeAttacks(view);
+  if (attacks.length === 0) return { value: 0, note: "none detected" };
+  const notDropped = count(attacks, (attack) => attack.dropping !== "everywhere");
+  const note = notDropped > 0 ? `${notDropped} not fully dropped` : "rules are enforced";
+  return { value: attacks.length, note, tone: "bad" };
+}
+
+function receivedTile(view) {
+  const { receivedPps, receivedBps } = view.traffic ?? {};
+  const note = receivedBps == null ? "on interfaces with a policy" : `≈ ${short(receivedBps)} bit/s`;
+  return { value: packetRate(receivedPps), note };
+}
+
+function droppedTile(view) {
+  const { receivedPps, droppedPps, droppedBps } = view.traffic ?? {};
+  const share = receivedPps > 0 ? `${percent(Math.min(droppedPps / receivedPps, 1))} · ` : "";
+  return { value: packetRate(droppedPps), note: `${share}${short(droppedBps)} bit/s` };
+}
+
+function nodeTile({ nodes }) {
+  const connected = count(nodes, (node) => node.agent === "connected");
+  const findings = sum(nodes, (node) => sum(node.nics, (nic) => nic.findings.length));
+  return ratioTile(connected, nodes.length, `connected${countSuffix(findings, "NIC finding")}`, "bad");
+}
+
+function policyTile({ policies }) {
+  const ready = count(policies, (policy) => policy.ready);
+  const rollouts = count(policies, (policy) => policy.rollout);
+  const hasFailure = policies.some((policy) => !policy.ready && !policy.rollout);
+  return ratioTile(ready, policies.length, `ready${countSuffix(rollouts, "rollout")}`, hasFailure ? "bad" : "warn");
+}
+
+function backendTile({ balancers }) {
+  const healthy = sum(balancers, (balancer) => balancer.healthy);
+  const total = sum(balancers, (balancer) => balancer.total);
+  return ratioTile(healthy, total, "healthy", "bad");
+}
+
+function ratioTile(good, total, note, toneIfIncomplete) {
+  return { value: `${good} / ${total}`, note, tone: good < total ? toneIfIncomplete : "plain" };
+}
+
+function packetRate(pps) {
+  return [short(pps), el("small", " packets/s")];
+}
+
+function count(items, test) {
+  return items.filter(test).length;
+}
+
+// Returns a suffix such as " · 2 rollouts", or nothing for zero.
+function countSuffix(number, noun) {
+  if (number === 0) return "";
+  return ` · ${number} ${noun}${number > 1 ? "s" : ""}`;
 }
 
 export function attackCard(attack, nowMs) {

@@ -10,7 +10,8 @@ const VERDICT_TONES = { drop: "bad", audited: "warn", pass: "good", redirect: "i
 function table(items, filter, emptyText, columns) {
   const matching = filter ? items.filter((item) => searchText(item).includes(filter)) : items;
   if (matching.length === 0) return el("p.empty", items.length ? "No row matches the filter." : emptyText);
-  const row = (tag, content) => el("tr", columns.map((column) => el(`${tag}.${column[2] ?? "text"}`, content(column))));
+  const cellClass = ([, , name = "text"]) => name;
+  const row = (tag, content) => el("tr", columns.map((column) => el(`${tag}.${cellClass(column)}`, content(column))));
   return [
     el("table",
       el("thead", row("th", ([heading]) => heading)),
@@ -45,7 +46,10 @@ function ruleCell(view, rule) {
   const packets = rule.samples.map(({ timeMs, node, packet }) => el("div.note", `${clock(timeMs)} ${node} `, el("code", packet)));
   const cell = el("details", el("summary", rule.rule), packets.length ? packets : el("div.note", withoutSamples));
   cell.open = openRules.has(key);
-  cell.addEventListener("toggle", () => (cell.open ? openRules.add(key) : openRules.delete(key)));
+  cell.addEventListener("toggle", () => {
+    if (cell.open) openRules.add(key);
+    else openRules.delete(key);
+  });
   return [cell, clipped(rule.policy)];
 }
 
@@ -121,7 +125,11 @@ export function backends(view, filter) {
 // Returns a function that tells whether its argument differs from that of the previous call.
 function firstOfGroup() {
   let previous;
-  return (name) => previous !== (previous = name);
+  return (name) => {
+    const isFirst = name !== previous;
+    previous = name;
+    return isFirst;
+  };
 }
 
 export function nodes(view, filter) {
