@@ -28,10 +28,13 @@ pub async fn top(connection: &Connection, args: &Top) -> anyhow::Result<ExitCode
         }
         return Ok(ExitCode::SUCCESS);
     }
+
     loop {
         // A report describes one interval, so it has no history.
         let view = View { history: Vec::new(), ..feed.next().await };
-        if let Some(error) = view.operator.error.as_ref().filter(|_| !args.watch) {
+        if !args.watch
+            && let Some(error) = &view.operator.error
+        {
             anyhow::bail!("{error}");
         }
         match (args.is_json(), args.watch) {

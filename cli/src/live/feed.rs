@@ -14,7 +14,7 @@ use super::view::{Cause, View};
 use crate::args::Connection;
 use crate::connect::{Operator, connect, refusal};
 
-/// The limit for one round of queries, including a new connection.
+/// The time limit for a round of queries, including a new connection.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub struct Feed<'a> {
@@ -89,7 +89,8 @@ impl<'a> Feed<'a> {
             Ok(answers) => self.model.update(now_ms(), answers),
             Err(error) => {
                 // A new connection also reads the kubeconfig again, which replaces an expired token.
-                (self.operator, self.drops) = (None, None);
+                self.operator = None;
+                self.drops = None;
                 self.model.lose_operator(now_ms(), format!("{error:#}"));
             }
         }
@@ -97,8 +98,8 @@ impl<'a> Feed<'a> {
     }
 
     async fn query_in_time(&mut self) -> anyhow::Result<Answers> {
-        let late = |_| anyhow!("the operator did not answer within {ROUND_TIMEOUT:?}");
-        timeout(ROUND_TIMEOUT, self.query()).await.map_err(late)?
+        let timeout_error = |_| anyhow!("the operator did not answer within {ROUND_TIMEOUT:?}");
+        timeout(ROUND_TIMEOUT, self.query()).await.map_err(timeout_error)?
     }
 
     async fn query(&mut self) -> anyhow::Result<Answers> {

@@ -50,7 +50,7 @@ impl Answers {
     /// Returns the failure of the policy list if no list succeeded.
     pub fn total_failure(&self) -> Option<&Failure> {
         let others_failed = self.nodes.is_err() && self.counters.is_err() && self.mitigations.is_err();
-        self.policies.as_ref().err().filter(|_| others_failed)
+        if others_failed { self.policies.as_ref().err() } else { None }
     }
 }
 
@@ -80,6 +80,7 @@ impl Model {
         if let Some(policies) = self.accept(Part::Policies, answers.policies) {
             self.policies = policies;
         }
+
         if let Some(nodes) = self.accept(Part::Nodes, answers.nodes) {
             self.nodes = nodes;
         }
@@ -88,6 +89,7 @@ impl Model {
             let dropping = self.samples.nodes_since(self.now_ms);
             self.rates.update(now_ms, &counters.nodes, &self.nodes.nodes, &dropping);
         }
+
         if let Some(mitigations) = self.accept(Part::Attacks, answers.mitigations) {
             self.mitigations = mitigations;
         }
@@ -96,7 +98,8 @@ impl Model {
         self.traffic_samples.expire(now_ms);
         self.origins.expire(now_ms);
         self.rates.estimate_bits(&self.traffic_samples.mean_lengths());
-        self.record(Point { time_ms: now_ms, traffic: counters.and_then(|_| self.rates.fleet_traffic()) });
+        let traffic = if counters.is_some() { self.rates.fleet_traffic() } else { None };
+        self.record(Point { time_ms: now_ms, traffic });
     }
 
     /// Keeps the last data, marks it as out of date, and leaves a gap in the history.
@@ -131,17 +134,15 @@ impl Model {
     pub fn view(&self) -> View {
         let totals = self.rates.by_counter();
         let (attacks, unreadable) = attacks::list(&self.mitigations.mitigations, &totals);
+        let mut notices = self.notices.clone();
+        notices.extend(unreadable);
+        notices.extend(self.late_notice());
+        notices.extend(self.unsampled_notice());
+
         self.origins.fill(View {
             time_ms: self.now_ms,
             operator: self.operator.clone(),
-            notices: self
-                .notices
-                .iter()
-                .cloned()
-                .chain(unreadable)
-                .chain(self.late_notice())
-                .chain(self.unsampled_notice())
-                .collect(),
+            notices,
             traffic: self.rates.fleet_traffic(),
             history: self.history.iter().copied().collect(),
             attacks,
@@ -166,7 +167,10 @@ impl Model {
 
     fn unsampled_notice(&self) -> Option<Notice> {
         let is_watching = self.notices.iter().all(|notice| notice.part != Part::Sources);
-        let nodes = name_first(&self.rates.unsampled_nodes()).filter(|_| is_watching)?;
+        if !is_watching {
+            return None;
+        }
+        let nodes = abbreviated_list(&self.rates.unsampled_nodes())?;
         let message = format!(
             "all traffic and received bits omit {nodes}; sampling is starting, or needs an XDP hook and release 0.4.0"
         );
@@ -174,7 +178,7 @@ impl Model {
     }
 
     fn late_notice(&self) -> Option<Notice> {
-        let nodes = name_first(&self.rates.late_nodes())?;
+        let nodes = abbreviated_list(&self.rates.late_nodes())?;
         let message = format!(
             "no new counts from {nodes}; an agent is busy or disconnected, or its traffic has stopped"
         );
@@ -183,10 +187,13 @@ impl Model {
 
     /// Returns the new data of a part, which is empty after a denial. `None` means that the earlier data stays.
     fn accept<T: Default>(&mut self, part: Part, answer: Result<T, Failure>) -> Option<T> {
-        answer.map(Some).unwrap_or_else(|Failure { cause, message }| {
-            self.notices.push(Notice { part, cause, message });
-            (cause != Cause::Failed).then(T::default)
-        })
+        match answer {
+            Ok(data) => Some(data),
+            Err(Failure { cause, message }) => {
+                self.notices.push(Notice { part, cause, message });
+                if cause == Cause::Failed { None } else { Some(T::default()) }
+            }
+        }
     }
 
     fn record(&mut self, point: Point) {
@@ -197,7 +204,7 @@ impl Model {
     }
 }
 
-fn name_first(nodes: &[&str]) -> Option<String> {
+fn abbreviated_list(nodes: &[&str]) -> Option<String> {
     match nodes {
         [] => None,
         [node] => Some((*node).to_owned()),

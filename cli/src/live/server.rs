@@ -82,8 +82,8 @@ impl Server {
 }
 
 async fn view(State(shared): State<Arc<Shared>>, headers: HeaderMap) -> Response {
-    let given = headers.get(header::AUTHORIZATION).map(HeaderValue::as_bytes).unwrap_or_default();
-    if !bool::from(given.ct_eq(shared.authorization.as_bytes())) {
+    let authorization = headers.get(header::AUTHORIZATION).map(HeaderValue::as_bytes).unwrap_or_default();
+    if !bool::from(authorization.ct_eq(shared.authorization.as_bytes())) {
         let message = "The token is missing or wrong. Open the address that `kubectl sluice ui` printed.\n";
         return (StatusCode::UNAUTHORIZED, [(header::WWW_AUTHENTICATE, "Bearer")], message).into_response();
     }
@@ -94,11 +94,10 @@ async fn view(State(shared): State<Arc<Shared>>, headers: HeaderMap) -> Response
 async fn guard(request: Request, next: Next) -> Response {
     let is_local =
         request.headers().get(header::HOST).and_then(|host| host.to_str().ok()).is_some_and(is_loopback);
-    let mut response = match is_local {
-        true => next.run(request).await,
-        false => {
-            (StatusCode::FORBIDDEN, "This page is served only as 127.0.0.1 or localhost.\n").into_response()
-        }
+    let mut response = if is_local {
+        next.run(request).await
+    } else {
+        (StatusCode::FORBIDDEN, "This page is served only as 127.0.0.1 or localhost.\n").into_response()
     };
     for (name, value) in SECURITY_HEADERS {
         response.headers_mut().insert(HeaderName::from_static(name), HeaderValue::from_static(value));

@@ -19,8 +19,9 @@ use super::view::View;
 use keys::Key;
 use screen::Screen;
 
-/// Used if the terminal does not report its size.
-const DEFAULT_SIZE: (u16, u16) = (80, 24);
+/// The size of a terminal that does not report one.
+const DEFAULT_COLUMNS: u16 = 80;
+const DEFAULT_ROWS: u16 = 24;
 
 /// Returns every section as text, without a limit on the width.
 pub fn report(view: &View) -> String {
@@ -32,7 +33,8 @@ pub async fn run(mut views: watch::Receiver<View>) -> anyhow::Result<()> {
     let mut signals = signals::listen()?;
     let _full_screen = FullScreen::enter()?;
     let mut keys = read_keys();
-    let (mut screen, mut view) = (Screen::default(), View::default());
+    let mut screen = Screen::default();
+    let mut view = View::default();
     loop {
         if !screen.is_paused {
             view = views.borrow().clone();
@@ -52,8 +54,10 @@ pub async fn run(mut views: watch::Receiver<View>) -> anyhow::Result<()> {
 }
 
 fn draw(screen: &mut Screen, view: &View) -> io::Result<()> {
-    let (width, height) =
-        terminal::size().ok().filter(|(width, height)| *width > 0 && *height > 0).unwrap_or(DEFAULT_SIZE);
+    let (width, height) = match terminal::size() {
+        Ok((width, height)) if width > 0 && height > 0 => (width, height),
+        _ => (DEFAULT_COLUMNS, DEFAULT_ROWS),
+    };
     let mut frame = Vec::new();
     for (row, line) in (0..height).zip(screen.lines(view, width.into(), height.into())) {
         queue!(frame, MoveTo(0, row), Clear(ClearType::CurrentLine), Print(line.render(width.into())))?;
@@ -70,8 +74,10 @@ fn read_keys() -> mpsc::UnboundedReceiver<Key> {
     std::thread::spawn(move || {
         let mut input = [0; 64];
         while let Ok(length @ 1..) = io::stdin().read(&mut input) {
-            if keys::parse(&input[..length]).into_iter().any(|key| sender.send(key).is_err()) {
-                return;
+            for key in keys::parse(&input[..length]) {
+                if sender.send(key).is_err() {
+                    return;
+                }
             }
         }
     });
@@ -93,7 +99,7 @@ impl FullScreen {
 impl Drop for FullScreen {
     fn drop(&mut self) {
         // These fail only if the terminal is gone.
-        _ = execute!(io::stdout(), Show, LeaveAlternateScreen);
-        _ = terminal::disable_raw_mode();
+        let _ = execute!(io::stdout(), Show, LeaveAlternateScreen);
+        let _ = terminal::disable_raw_mode();
     }
 }

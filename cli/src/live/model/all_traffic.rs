@@ -29,10 +29,29 @@ struct Batch {
 }
 
 struct Sample {
-    /// The source and the destination of an IP packet.
-    addresses: Option<(IpAddr, IpAddr)>,
+    /// `None` if the packet is not IP.
+    addresses: Option<Addresses>,
     port: String,
     raw: TrafficSample,
+}
+
+#[derive(Clone, Copy)]
+struct Addresses {
+    source: IpAddr,
+    destination: IpAddr,
+}
+
+/// An estimate of the packets that some samples stand for.
+#[derive(Default)]
+struct Volume {
+    packets: f64,
+    bytes: f64,
+}
+
+#[derive(Default)]
+struct VolumeByVerdict {
+    passed: Volume,
+    dropped: Volume,
 }
 
 impl TrafficSamples {
@@ -59,29 +78,33 @@ impl TrafficSamples {
     /// Returns the mean length of the passed frames on each node that has samples. If a flood takes all samples of a node, the
     /// dropped frames stand in.
     pub fn mean_lengths(&self) -> HashMap<&str, f64> {
-        // Packets and bytes, first of the passed frames and then of the dropped ones.
-        let mut sums = HashMap::<&str, [(f64, f64); 2]>::new();
+        let mut volumes = HashMap::<&str, VolumeByVerdict>::new();
         for (batch, Sample { raw, .. }) in self.all() {
-            let (packets, bytes) = &mut sums.entry(&batch.node).or_default()[usize::from(raw.dropped)];
-            *packets += f64::from(raw.weight);
-            *bytes += f64::from(raw.weight) * f64::from(raw.length);
+            let of_node = volumes.entry(&batch.node).or_default();
+            let volume = if raw.dropped { &mut of_node.dropped } else { &mut of_node.passed };
+            volume.packets += f64::from(raw.weight);
+            volume.bytes += f64::from(raw.weight) * f64::from(raw.length);
         }
-        let means = sums.into_iter().filter_map(|(node, sums)| {
-            let (packets, bytes) = sums.into_iter().find(|(packets, _)| *packets > 0.0)?;
-            Some((node, bytes / packets))
-        });
-        means.collect()
+
+        let mut means = HashMap::new();
+        for (node, VolumeByVerdict { passed, dropped }) in volumes {
+            let volume = if passed.packets > 0.0 { passed } else { dropped };
+            if volume.packets > 0.0 {
+                means.insert(node, volume.bytes / volume.packets);
+            }
+        }
+        means
     }
 
     /// Returns the latest packets that the counter's rule decided and did not drop.
     pub fn latest_passed_by(&self, counter: &CounterKey) -> Vec<RuleSample> {
-        let own = self.all().rev().filter(|(_, Sample { raw, .. })| {
+        let passed = self.all().rev().filter(|(_, Sample { raw, .. })| {
             !raw.dropped
                 && raw.name == counter.rule
                 && raw.kind == counter.kind
                 && qualified_name(&raw.namespace, &raw.policy) == counter.policy
         });
-        let shown = own.take(MAX_RULE_SAMPLES).map(|(batch, Sample { raw, .. })| RuleSample {
+        let shown = passed.take(MAX_RULE_SAMPLES).map(|(batch, Sample { raw, .. })| RuleSample {
             time_ms: batch.received_ms,
             node: batch.node.clone(),
             packet: summary(&raw.packet, raw.length),
@@ -91,31 +114,32 @@ impl TrafficSamples {
 
     /// A backend samples a balanced packet again after it has removed the tunnel header. Only the balancer's samples count.
     pub fn top(&self, is_backend: impl Fn(&str) -> bool) -> AllTraffic {
-        let balanced: HashSet<_> = self
+        let balanced_services: HashSet<_> = self
             .all()
             .filter(|(_, sample)| sample.is_balanced())
             .filter_map(|(_, sample)| sample.service())
             .collect();
-        let mut seconds = HashMap::<&str, f64>::new();
+        let mut seconds_by_node = HashMap::<&str, f64>::new();
         for batch in &self.batches {
-            *seconds.entry(&batch.node).or_default() += batch.seconds;
+            *seconds_by_node.entry(&batch.node).or_default() += batch.seconds;
         }
-        let rated: Vec<_> = self
-            .all()
-            .filter(|&(batch, sample)| {
-                // A node can be both balancer and backend, and its dropped packets may have come directly from the client.
-                let is_repeated = !sample.raw.dropped
-                    && !sample.is_balanced()
-                    && sample.service().is_some_and(|service| balanced.contains(&service))
-                    && is_backend(batch.node.as_str());
-                !is_repeated
-            })
-            .map(|(batch, sample)| (sample, f64::from(sample.raw.weight) / seconds[batch.node.as_str()]))
-            .collect();
+
+        let mut rated = Vec::new();
+        for (batch, sample) in self.all() {
+            // A node can be both balancer and backend, and its dropped packets may have come directly from the client.
+            let is_repeated = !sample.raw.dropped
+                && !sample.is_balanced()
+                && sample.service().is_some_and(|service| balanced_services.contains(&service))
+                && is_backend(batch.node.as_str());
+            if !is_repeated {
+                let pps = f64::from(sample.raw.weight) / seconds_by_node[batch.node.as_str()];
+                rated.push((sample, pps));
+            }
+        }
         AllTraffic {
             samples: self.samples,
-            sources: rank(&rated, |sample| Some(sample.addresses?.0)),
-            targets: rank(&rated, |sample| Some(sample.addresses?.1)),
+            sources: rank(&rated, |sample| Some(sample.addresses?.source)),
+            targets: rank(&rated, |sample| Some(sample.addresses?.destination)),
             ports: rank(&rated, |sample| Some(&sample.port)),
         }
     }
@@ -129,12 +153,14 @@ impl Sample {
     fn new(raw: TrafficSample) -> Sample {
         let sliced = LaxSlicedPacket::from_ethernet(&raw.packet).ok();
         let addresses = match sliced.as_ref().and_then(|sliced| sliced.net.as_ref()) {
-            Some(LaxNetSlice::Ipv4(ip)) => {
-                Some((ip.header().source_addr().into(), ip.header().destination_addr().into()))
-            }
-            Some(LaxNetSlice::Ipv6(ip)) => {
-                Some((ip.header().source_addr().into(), ip.header().destination_addr().into()))
-            }
+            Some(LaxNetSlice::Ipv4(ip)) => Some(Addresses {
+                source: ip.header().source_addr().into(),
+                destination: ip.header().destination_addr().into(),
+            }),
+            Some(LaxNetSlice::Ipv6(ip)) => Some(Addresses {
+                source: ip.header().source_addr().into(),
+                destination: ip.header().destination_addr().into(),
+            }),
             Some(LaxNetSlice::Arp(_)) | None => None,
         };
         let port = sliced.as_ref().and_then(port).unwrap_or_else(|| "not IP".to_owned());
@@ -149,7 +175,7 @@ impl Sample {
 
     /// Returns the destination address, with the protocol and port.
     fn service(&self) -> Option<(IpAddr, &str)> {
-        Some((self.addresses?.1, self.port.as_str()))
+        Some((self.addresses?.destination, self.port.as_str()))
     }
 }
 
@@ -160,10 +186,10 @@ fn port(packet: &LaxSlicedPacket<'_>) -> Option<String> {
         Some(TransportSlice::Tcp(tcp)) => format!("TCP {}", tcp.destination_port()),
         Some(TransportSlice::Udp(udp)) => format!("UDP {}", udp.destination_port()),
         _ if payload.fragmented => "fragments".to_owned(),
-        _ => payload
-            .ip_number
-            .keyword_str()
-            .map_or_else(|| format!("protocol {}", payload.ip_number.0), str::to_owned),
+        _ => match payload.ip_number.keyword_str() {
+            Some(keyword) => keyword.to_owned(),
+            None => format!("protocol {}", payload.ip_number.0),
+        },
     })
 }
 
@@ -179,6 +205,7 @@ where
         bps: f64,
         dropped_pps: f64,
     }
+
     let mut groups = HashMap::<K, Group>::new();
     for &(sample, pps) in rated {
         let Some(key) = key(sample) else { continue };
@@ -186,8 +213,11 @@ where
         group.samples += 1;
         group.pps += pps;
         group.bps += pps * f64::from(sample.raw.length) * 8.0;
-        group.dropped_pps += if sample.raw.dropped { pps } else { 0.0 };
+        if sample.raw.dropped {
+            group.dropped_pps += pps;
+        }
     }
+
     let is_estimated = |group: &Group| group.samples >= MIN_SAMPLES_FOR_ESTIMATE;
     let mut groups: Vec<_> = groups.into_iter().collect();
     groups.sort_by(|(a_key, a), (b_key, b)| {

@@ -13,21 +13,38 @@ use crate::mitigations::state::Dropping;
 
 const MAX_ENDED: usize = 5;
 
+/// Selects the mitigations that the view shows as one attack.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum GroupKey {
+    /// The attack's id.
+    Attack(String),
+    /// The position of a mitigation that names no attack.
+    Single(usize),
+}
+
 /// Also returns a notice if this CLI cannot read a mitigation, so that an attack is never hidden silently.
 pub fn list(mitigations: &[Mitigation], counters: &Counters) -> (Vec<Attack>, Option<Notice>) {
-    let objects = mitigations.iter().filter_map(|mitigation| serde_json::from_str(&mitigation.object).ok());
-    let mut groups = BTreeMap::<_, Vec<XdpMitigation>>::new();
-    objects.for_each(|object: XdpMitigation| {
-        let id = whole(&object).map(|whole| whole.id);
-        groups.entry(id.ok_or(groups.len())).or_default().push(object);
-    });
-    let unreadable = mitigations.len() - groups.values().map(Vec::len).sum::<usize>();
+    let mut groups = BTreeMap::<GroupKey, Vec<XdpMitigation>>::new();
+    let mut unreadable = 0;
+    for (position, mitigation) in mitigations.iter().enumerate() {
+        let Ok(object) = serde_json::from_str::<XdpMitigation>(&mitigation.object) else {
+            unreadable += 1;
+            continue;
+        };
+        let key = match attack_status(&object) {
+            Some(attack) => GroupKey::Attack(attack.id),
+            None => GroupKey::Single(position),
+        };
+        groups.entry(key).or_default().push(object);
+    }
+
     let attacks: Vec<_> = groups.into_values().filter_map(|group| merged(group, counters)).collect();
     let notice = (unreadable > 0).then(|| Notice {
         part: Part::Attacks,
         cause: Cause::Failed,
         message: format!("cannot read {unreadable} of the mitigations: upgrade kubectl-sluice"),
     });
+
     let (mut active, mut ended): (Vec<_>, Vec<_>) =
         attacks.into_iter().partition(|attack| attack.ended_ms.is_none());
     active.sort_by_key(|attack| Reverse(attack.peak.packets_per_second));
@@ -36,40 +53,47 @@ pub fn list(mitigations: &[Mitigation], counters: &Counters) -> (Vec<Attack>, Op
     (active, notice)
 }
 
-fn whole(object: &XdpMitigation) -> Option<AttackStatus> {
+fn attack_status(object: &XdpMitigation) -> Option<AttackStatus> {
     object.status.as_ref()?.attack.clone()
 }
 
 /// Shows the mitigations of one attack as one. While any is active, the ended ones add only their names.
 fn merged(group: Vec<XdpMitigation>, counters: &Counters) -> Option<Attack> {
-    let whole = whole(group.first()?);
+    let overall = attack_status(group.first()?);
     let mut parts = Vec::from_iter(group.into_iter().map(|object| attack(object, counters)));
-    let Some(whole) = whole else { return parts.pop() };
+    let Some(overall) = overall else { return parts.pop() };
     let mitigations = parts.iter().map(|part| part.name.clone()).collect();
     let is_active = parts.iter().any(|part| part.ended_ms.is_none());
-    parts.retain(|part| !is_active || part.ended_ms.is_none());
+    if is_active {
+        parts.retain(|part| part.ended_ms.is_none());
+    }
+
     let urgency = |part: &&Attack| (part.phase == MitigationPhase::AwaitingApproval, part.dropping as u8);
-    let lead = parts.iter().max_by_key(urgency)?.clone();
+    let most_urgent = parts.iter().max_by_key(urgency)?.clone();
+    let ended_ms =
+        if is_active { None } else { overall.ended_at.as_deref().and_then(unix_ms).or(most_urgent.ended_ms) };
     Some(Attack {
         mitigations,
-        target: whole.target,
+        target: overall.target,
         vector: vectors(parts.iter().map(|part| &*part.vector)),
-        started_ms: unix_ms(&whole.started_at),
-        ended_ms: whole.ended_at.as_deref().and_then(unix_ms).or(lead.ended_ms).filter(|_| !is_active),
-        peak: whole.peak,
+        started_ms: unix_ms(&overall.started_at),
+        ended_ms,
+        peak: overall.peak,
         matched_pps: parts.iter().filter_map(|part| part.matched_pps).reduce(|a, b| a + b),
         patterns: parts.into_iter().flat_map(|part| part.patterns).collect(),
-        ..lead
+        ..most_urgent
     })
 }
 
 fn attack(object: XdpMitigation, counters: &Counters) -> Attack {
-    let (name, status) = (object.metadata.name.unwrap_or_default(), object.status.unwrap_or_default());
+    let name = object.metadata.name.unwrap_or_default();
+    let status = object.status.unwrap_or_default();
     let matched = counters.iter().filter(|(key, _)| {
         // Built-in counters, such as `_cluster`, count exempt packets.
         let is_match = matches!(key.verdict.as_str(), "drop" | "audited") && !key.rule.starts_with('_');
         is_match && key.kind == Kind::XdpMitigation.name() && key.policy == name
     });
+
     let matched_pps = matched.filter_map(|(_, counter)| counter.pps).reduce(|a, b| a + b);
     Attack {
         mitigations: vec![name.clone()],

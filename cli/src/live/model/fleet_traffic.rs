@@ -3,14 +3,20 @@
 use super::optional_rate::add;
 use crate::live::view::Traffic;
 
-/// Takes each node's traffic, and the packets per second that the node received from a load balancer's tunnel.
-pub fn sum(nodes: &[(Traffic, f64)]) -> Option<Traffic> {
-    let forwarded: f64 = nodes.iter().filter_map(|(traffic, _)| traffic.forwarded_pps).sum();
-    let decapsulated: f64 = nodes.iter().map(|(_, decapsulated)| decapsulated).sum();
+#[derive(Clone, Copy)]
+pub struct NodeTraffic {
+    pub traffic: Traffic,
+    /// The packets per second that the node received from a load balancer's tunnel.
+    pub decapsulated_pps: f64,
+}
+
+pub fn sum(nodes: &[NodeTraffic]) -> Option<Traffic> {
+    let forwarded: f64 = nodes.iter().filter_map(|node| node.traffic.forwarded_pps).sum();
+    let decapsulated: f64 = nodes.iter().map(|node| node.decapsulated_pps).sum();
     // While the rates of a balancer are unknown, only the backends count its packets.
     let repeated_share = if decapsulated > forwarded { forwarded / decapsulated } else { 1.0 };
-    let own = nodes.iter().map(|&(traffic, decapsulated)| without(traffic, decapsulated * repeated_share));
-    own.reduce(|a, b| Traffic {
+    let counted_once = nodes.iter().map(|node| without(node.traffic, node.decapsulated_pps * repeated_share));
+    counted_once.reduce(|a, b| Traffic {
         received_pps: add(a.received_pps, b.received_pps),
         received_bps: add(a.received_bps, b.received_bps),
         forwarded_pps: add(a.forwarded_pps, b.forwarded_pps),
@@ -23,7 +29,10 @@ pub fn sum(nodes: &[(Traffic, f64)]) -> Option<Traffic> {
 
 /// Subtracts packets of the node's mean length from the received rates.
 fn without(traffic: Traffic, pps: f64) -> Traffic {
-    let Some(received) = traffic.received_pps.filter(|received| *received > 0.0) else { return traffic };
+    let received = match traffic.received_pps {
+        Some(received) if received > 0.0 => received,
+        _ => return traffic,
+    };
     let rest = (received - pps).max(0.0);
     let received_bps = traffic.received_bps.map(|bps| bps * (rest / received));
     Traffic { received_pps: Some(rest), received_bps, ..traffic }
@@ -48,7 +57,8 @@ mod tests {
 
     #[test]
     fn a_backend_counts_balanced_packets_only_while_the_balancer_does_not() {
-        let (balancer, backend) = ((node(300.0, 300.0), 0.0), (node(400.0, 0.0), 300.0));
+        let balancer = NodeTraffic { traffic: node(300.0, 300.0), decapsulated_pps: 0.0 };
+        let backend = NodeTraffic { traffic: node(400.0, 0.0), decapsulated_pps: 300.0 };
         assert_eq!(sum(&[balancer, backend]), Some(node(400.0, 300.0)));
         assert_eq!(sum(&[backend]), Some(node(400.0, 0.0)));
         assert_eq!(sum(&[]), None);

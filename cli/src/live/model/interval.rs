@@ -22,14 +22,29 @@ impl Times {
     pub fn seconds_since(self, previous: Times, was_idle: bool) -> f64 {
         let elapsed_ms = self.queried_ms - previous.queried_ms;
         let longest_ms = REPORT_WAIT_MS.max(elapsed_ms * 2);
-        let between = |now: Option<i64>, before: Option<i64>| Some(now? - before?);
-        let measured = between(self.measured_ms, previous.measured_ms)
-            .filter(|ms| *ms > 0 && (!was_idle || *ms <= longest_ms));
+        if let Some(by_node_ms) = difference(self.measured_ms, previous.measured_ms)
+            && by_node_ms > 0
+            && (!was_idle || by_node_ms <= longest_ms)
+        {
+            return to_seconds(by_node_ms);
+        }
         // A much shorter time between reports ended with a heartbeat.
-        let plausible = (elapsed_ms / 3).max(1)..=longest_ms;
-        let reported = between(self.reported_ms, previous.reported_ms).filter(|ms| plausible.contains(ms));
-        measured.or(reported).unwrap_or(elapsed_ms) as f64 / 1000.0
+        let shortest_ms = (elapsed_ms / 3).max(1);
+        if let Some(by_operator_ms) = difference(self.reported_ms, previous.reported_ms)
+            && (shortest_ms..=longest_ms).contains(&by_operator_ms)
+        {
+            return to_seconds(by_operator_ms);
+        }
+        to_seconds(elapsed_ms)
     }
+}
+
+fn difference(now_ms: Option<i64>, before_ms: Option<i64>) -> Option<i64> {
+    Some(now_ms? - before_ms?)
+}
+
+fn to_seconds(milliseconds: i64) -> f64 {
+    milliseconds as f64 / 1000.0
 }
 
 #[cfg(test)]

@@ -1,10 +1,10 @@
 //! Lists nodes with their traffic, their NICs and the warnings of the NIC diagnosis.
 
-use sluice_proto::v1::NodeStatus;
+use sluice_proto::v1::{self, NodeStatus};
 
 use super::rates::Rates;
 use crate::live::view::{Nic, Node};
-use crate::nodes::findings::{Severity, diagnose};
+use crate::nodes::findings::{Finding, Severity, diagnose};
 
 pub fn list(nodes: &[NodeStatus], rates: &Rates, now_ms: i64) -> Vec<Node> {
     let is_healthy =
@@ -20,34 +20,38 @@ pub fn list(nodes: &[NodeStatus], rates: &Rates, now_ms: i64) -> Vec<Node> {
 fn node(status: &NodeStatus, rates: &Rates, now_ms: i64) -> Node {
     let mut warnings = diagnose(status, now_ms);
     warnings.retain(|finding| finding.severity == Severity::Warning);
-    let nics = status.facts.iter().flat_map(|facts| &facts.nics).filter(|nic| nic.name != "lo").map(|nic| {
-        let own = warnings.iter().filter(|finding| finding.interface.as_ref() == Some(&nic.name));
-        Nic {
-            name: nic.name.clone(),
-            driver: nic.driver.clone(),
-            up: nic.up,
-            speed_mbps: Some(nic.speed_mbps).filter(|speed| *speed > 0),
-            rx_queues: nic.rx_queues,
-            xdp_mode: nic.xdp_mode.clone(),
-            findings: own.map(|finding| finding.message.clone()).collect(),
-        }
-    });
-    let mut nics: Vec<_> = nics.collect();
+    let reported_nics =
+        status.facts.iter().flat_map(|facts| &facts.nics).filter(|reported| reported.name != "lo");
+    let mut nics: Vec<Nic> = reported_nics.map(|reported| nic(reported, &warnings)).collect();
     nics.sort_by_key(|nic| (nic.findings.is_empty(), nic.xdp_mode.is_empty()));
+
+    let agent = if status.connected {
+        "connected"
+    } else if status.last_seen == 0 {
+        "none"
+    } else {
+        "silent"
+    };
+    let kernel = status.capabilities.as_ref().map(|capabilities| capabilities.kernel.clone());
     Node {
         name: status.name.clone(),
-        agent: match status.connected {
-            true => "connected",
-            false if status.last_seen == 0 => "none",
-            false => "silent",
-        },
+        agent,
         version: status.version.clone(),
-        kernel: status
-            .capabilities
-            .as_ref()
-            .map(|capabilities| capabilities.kernel.clone())
-            .unwrap_or_default(),
-        traffic: rates.node_traffic(&status.name).filter(|_| status.connected),
+        kernel: kernel.unwrap_or_default(),
+        traffic: if status.connected { rates.node_traffic(&status.name) } else { None },
         nics,
+    }
+}
+
+fn nic(reported: &v1::Nic, node_warnings: &[Finding]) -> Nic {
+    let warnings = node_warnings.iter().filter(|finding| finding.interface.as_ref() == Some(&reported.name));
+    Nic {
+        name: reported.name.clone(),
+        driver: reported.driver.clone(),
+        up: reported.up,
+        speed_mbps: (reported.speed_mbps > 0).then_some(reported.speed_mbps),
+        rx_queues: reported.rx_queues,
+        xdp_mode: reported.xdp_mode.clone(),
+        findings: warnings.map(|finding| finding.message.clone()).collect(),
     }
 }

@@ -19,11 +19,11 @@ pub struct Origins(HashMap<String, (Origin, i64)>);
 
 impl Origins {
     pub fn add(&mut self, now_ms: i64, origins: &[AddressOrigin]) {
-        for found in origins {
-            let Ok(address) = found.address.parse() else { continue };
-            for key in [found.address.clone(), network_of(address).to_string()] {
+        for reported in origins {
+            let Ok(address) = reported.address.parse() else { continue };
+            for key in [reported.address.clone(), network_of(address).to_string()] {
                 if self.0.len() < MAX_ORIGINS || self.0.contains_key(&key) {
-                    self.0.insert(key, (origin::from_answer(found), now_ms));
+                    self.0.insert(key, (origin::from_answer(reported), now_ms));
                 }
             }
         }

@@ -6,7 +6,7 @@ use sluice_crds::Kind;
 use sluice_proto::v1::{HealthProblem, PolicyStatus};
 
 use super::optional_rate::add;
-use super::rates::{CounterKey, Counters, qualified_name};
+use super::rates::{Counter, CounterKey, Counters, qualified_name};
 use crate::health;
 use crate::live::view::{Backend, Balancer, Policy, Rollout, Rule, RuleSample};
 
@@ -22,7 +22,8 @@ pub fn list(policies: &[PolicyStatus]) -> Vec<Policy> {
 
 /// Omits pending changes, which the policies' rows show and which every edit causes.
 pub fn other_problems(problems: &[HealthProblem]) -> Vec<String> {
-    let shown = health::causes(problems).filter(|one| one.state != "pending" && !health::is_of_source(one));
+    let shown = health::causes(problems)
+        .filter(|problem| problem.state != "pending" && !health::is_of_source(problem));
     shown.map(health::line).collect()
 }
 
@@ -58,10 +59,10 @@ pub fn busiest_rules(
             && !is_exemption
             && (key.kind != Kind::XdpLoadBalancer.name() || key.verdict == "drop")
     });
+
     let mut shown: Vec<_> = shown.collect();
-    shown.sort_by(|(_, a), (_, b)| {
-        b.pps.unwrap_or(0.0).total_cmp(&a.pps.unwrap_or(0.0)).then(b.packets.cmp(&a.packets))
-    });
+    let pps = |counter: &Counter| counter.pps.unwrap_or(0.0);
+    shown.sort_by(|(_, a), (_, b)| pps(b).total_cmp(&pps(a)).then(b.packets.cmp(&a.packets)));
     let rules = shown.into_iter().take(MAX_RULES).map(|(key, counter)| Rule {
         kind: key.kind.clone(),
         policy: key.policy.clone(),
@@ -77,34 +78,52 @@ pub fn busiest_rules(
 
 /// Unhealthy backends and their load balancers come first.
 pub fn balancers(policies: &[PolicyStatus], counters: &Counters) -> Vec<Balancer> {
+    let mut backends_by_balancer = backend_rates(counters);
+    let mut balancers = Vec::new();
+    for policy in policies.iter().filter(|policy| policy.kind == Kind::XdpLoadBalancer.name()) {
+        let name = qualified_name(&policy.namespace, &policy.name);
+        let mut by_address = backends_by_balancer.remove(name.as_str()).unwrap_or_default();
+        for unhealthy in &policy.unhealthy_backends {
+            let backend =
+                by_address.entry(&unhealthy.address).or_insert_with(|| idle_backend(&unhealthy.address));
+            backend.unhealthy = Some(unhealthy.detail.clone());
+        }
+        let mut backends: Vec<_> = by_address.into_values().collect();
+        backends.sort_by_key(|backend| backend.unhealthy.is_none());
+        balancers.push(Balancer {
+            name,
+            healthy: policy.backends_healthy,
+            total: policy.backends_total,
+            backends,
+        });
+    }
+    balancers.sort_by_key(|balancer| balancer.healthy == balancer.total);
+    balancers
+}
+
+fn idle_backend(address: &str) -> Backend {
+    Backend { address: address.to_owned(), ..Backend::default() }
+}
+
+/// Sums the rates of each backend. Returns the backends by load balancer and address.
+fn backend_rates(counters: &Counters) -> BTreeMap<&str, BTreeMap<&str, Backend>> {
     let mut backends = BTreeMap::<&str, BTreeMap<&str, Backend>>::new();
     for (key, counter) in counters.iter().filter(|(key, _)| key.kind == Kind::XdpLoadBalancer.name()) {
         let Some((_, address)) = key.rule.split_once('>') else { continue };
-        let idle = || Backend { address: address.to_owned(), ..Backend::default() };
-        let backend = backends.entry(key.policy.as_str()).or_default().entry(address).or_insert_with(idle);
+        let by_address = backends.entry(key.policy.as_str()).or_default();
+        let backend = by_address.entry(address).or_insert_with(|| idle_backend(address));
         match key.verdict.as_str() {
             "pass" => {
-                (backend.pps, backend.bps) = (add(backend.pps, counter.pps), add(backend.bps, counter.bps))
+                backend.pps = add(backend.pps, counter.pps);
+                backend.bps = add(backend.bps, counter.bps);
             }
             "drop" => backend.dropped_pps = add(backend.dropped_pps, counter.pps),
             _ => {}
         }
         // A backend has a drop counter only after its first drop.
-        backend.dropped_pps = backend.dropped_pps.or(counter.pps.map(|_| 0.0));
+        if backend.dropped_pps.is_none() && counter.pps.is_some() {
+            backend.dropped_pps = Some(0.0);
+        }
     }
-    let balancers =
-        policies.iter().filter(|policy| policy.kind == Kind::XdpLoadBalancer.name()).map(|policy| {
-            let name = qualified_name(&policy.namespace, &policy.name);
-            let mut own = backends.remove(name.as_str()).unwrap_or_default();
-            for found in &policy.unhealthy_backends {
-                let idle = || Backend { address: found.address.clone(), ..Backend::default() };
-                own.entry(&found.address).or_insert_with(idle).unhealthy = Some(found.detail.clone());
-            }
-            let mut backends: Vec<_> = own.into_values().collect();
-            backends.sort_by_key(|backend| backend.unhealthy.is_none());
-            Balancer { name, healthy: policy.backends_healthy, total: policy.backends_total, backends }
-        });
-    let mut balancers: Vec<_> = balancers.collect();
-    balancers.sort_by_key(|balancer| balancer.healthy == balancer.total);
-    balancers
+    backends
 }

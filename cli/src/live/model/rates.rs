@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use sluice_proto::v1::{NodeCounters, NodeStatus};
 
-use super::fleet_traffic;
+use super::fleet_traffic::{self, NodeTraffic};
 use super::interval::{REPORT_WAIT_MS, Times};
 use super::optional_rate::add;
 use crate::counters::MEASURED_AT;
@@ -40,7 +40,9 @@ pub struct Counter {
 pub type Counters = BTreeMap<CounterKey, Counter>;
 
 #[derive(Default)]
-pub struct Rates(HashMap<String, Reading>);
+pub struct Rates {
+    by_node: HashMap<String, Reading>,
+}
 
 /// The totals of one node, and the rates since its previous reading.
 struct Reading {
@@ -68,28 +70,36 @@ impl Rates {
         nodes: &[NodeStatus],
         dropping: &HashSet<&str>,
     ) {
-        let reported: HashMap<_, _> = nodes.iter().map(|node| (&node.name, node.last_seen)).collect();
+        let last_seen: HashMap<_, _> = nodes.iter().map(|node| (&node.name, node.last_seen)).collect();
         let disconnected: HashSet<_> =
             nodes.iter().filter(|node| !node.connected).map(|node| &node.name).collect();
-        let mut previous = std::mem::take(&mut self.0);
+        let mut previous_readings = std::mem::take(&mut self.by_node);
         for node in counters {
-            let reading = Reading::new(now_ms, reported.get(&node.node).copied(), node);
-            let reading = match previous.remove(&node.node).filter(|previous| !previous.is_disconnected) {
-                _ if disconnected.contains(&node.node) => Reading { is_disconnected: true, ..reading.late() },
-                Some(previous) => reading.after(previous, dropping.contains(node.node.as_str())),
-                None => reading,
+            let reading = Reading::new(now_ms, last_seen.get(&node.node).copied(), node);
+            let reading = match previous_readings.remove(&node.node) {
+                _ if disconnected.contains(&node.node) => {
+                    Reading { is_disconnected: true, ..reading.into_late() }
+                }
+                Some(previous) if !previous.is_disconnected => {
+                    reading.with_rates_since(previous, dropping.contains(node.node.as_str()))
+                }
+                _ => reading,
             };
-            self.0.insert(node.node.clone(), reading);
+            self.by_node.insert(node.node.clone(), reading);
         }
     }
 
     /// Sets the received bits of each node whose mean length of passed frames is known. Counters give those of dropped frames.
     pub fn estimate_bits(&mut self, mean_lengths: &HashMap<&str, f64>) {
-        for (node, reading) in &mut self.0 {
+        for (node, reading) in &mut self.by_node {
             let Some(traffic) = &mut reading.traffic else { continue };
-            let passed = traffic.received_pps.map(|received| (received - traffic.dropped_pps).max(0.0));
-            let known = passed.zip(mean_lengths.get(node.as_str()));
-            traffic.received_bps = known.map(|(pps, length)| traffic.dropped_bps + pps * length * 8.0);
+            traffic.received_bps = match (traffic.received_pps, mean_lengths.get(node.as_str())) {
+                (Some(received_pps), Some(mean_length)) => {
+                    let passed_pps = (received_pps - traffic.dropped_pps).max(0.0);
+                    Some(traffic.dropped_bps + passed_pps * mean_length * 8.0)
+                }
+                _ => None,
+            };
         }
     }
 
@@ -103,11 +113,11 @@ impl Rates {
     }
 
     pub fn node_traffic(&self, node: &str) -> Option<Traffic> {
-        self.0.get(node)?.traffic
+        self.by_node.get(node)?.traffic
     }
 
     pub fn pps(&self, node: &str, key: &CounterKey) -> Option<f64> {
-        self.0.get(node)?.counters.get(key)?.pps
+        self.by_node.get(node)?.counters.get(key)?.pps
     }
 
     /// Returns the sorted names of the nodes whose report is overdue.
@@ -116,7 +126,7 @@ impl Rates {
     }
 
     fn nodes_where(&self, is_chosen: impl Fn(&Reading) -> bool) -> Vec<&str> {
-        let chosen = self.0.iter().filter(|(_, reading)| is_chosen(reading));
+        let chosen = self.by_node.iter().filter(|(_, reading)| is_chosen(reading));
         let mut names: Vec<_> = chosen.map(|(name, _)| name.as_str()).collect();
         names.sort_unstable();
         names
@@ -124,21 +134,27 @@ impl Rates {
 
     /// Whether the node has received packets from a load balancer's tunnel.
     pub fn is_backend(&self, node: &str) -> bool {
-        self.0.get(node).is_some_and(|reading| reading.decapsulated > 0)
+        self.by_node.get(node).is_some_and(|reading| reading.decapsulated > 0)
     }
 
     pub fn fleet_traffic(&self) -> Option<Traffic> {
-        let known = self.0.values().filter_map(|reading| Some((reading.traffic?, reading.decapsulated_pps)));
-        fleet_traffic::sum(&known.collect::<Vec<_>>())
+        let mut nodes = Vec::new();
+        for reading in self.by_node.values() {
+            if let Some(traffic) = reading.traffic {
+                nodes.push(NodeTraffic { traffic, decapsulated_pps: reading.decapsulated_pps });
+            }
+        }
+        fleet_traffic::sum(&nodes)
     }
 
     /// Sums each counter over all nodes.
     pub fn by_counter(&self) -> Counters {
         let mut sums = Counters::new();
-        for (key, counter) in self.0.values().flat_map(|reading| &reading.counters) {
+        for (key, counter) in self.by_node.values().flat_map(|reading| &reading.counters) {
             let sum = sums.entry(key.clone()).or_default();
             sum.packets = sum.packets.saturating_add(counter.packets);
-            (sum.pps, sum.bps) = (add(sum.pps, counter.pps), add(sum.bps, counter.bps));
+            sum.pps = add(sum.pps, counter.pps);
+            sum.bps = add(sum.bps, counter.bps);
         }
         sums
     }
@@ -157,6 +173,7 @@ impl Reading {
             };
             (key, Counter { packets: counter.packets, bytes: counter.bytes, ..Counter::default() })
         });
+
         let measured_ms = node.stats.get(MEASURED_AT).and_then(|ms| i64::try_from(*ms).ok());
         Reading {
             times: Times { queried_ms, reported_ms, measured_ms },
@@ -173,20 +190,22 @@ impl Reading {
     }
 
     /// Returns this reading with its rates, or the previous one while the node's next report is due.
-    fn after(mut self, previous: Reading, is_dropping: bool) -> Reading {
+    fn with_rates_since(mut self, previous: Reading, is_dropping: bool) -> Reading {
         let elapsed_ms = self.times.queried_ms - previous.times.queried_ms;
-        let is_unchanged = self.packets() == previous.packets();
+        let is_unchanged = self.packet_sum() == previous.packet_sum();
         if is_unchanged && previous.was_busy && (0..REPORT_WAIT_MS).contains(&elapsed_ms) {
             return previous;
         }
+
         // Rule counters often stand still, but the count of all packets on a busy node hardly does.
         let has_stalled =
             previous.was_busy && self.received.is_some() && (0..IDLE_AFTER_MS).contains(&elapsed_ms);
         if is_unchanged && (has_stalled || is_dropping) {
-            return previous.late();
+            return previous.into_late();
         }
+
         // A new leader has no totals until the agent resends them. Their jump from zero is not traffic.
-        let is_first_report = previous.received.is_none() && previous.packets() == 0 && !is_unchanged;
+        let is_first_report = previous.received.is_none() && previous.packet_sum() == 0 && !is_unchanged;
         if is_first_report || elapsed_ms <= 0 {
             return self;
         }
@@ -205,14 +224,17 @@ impl Reading {
             forwarded_pps: self.forwarded.zip(previous.forwarded).map(|(now, before)| rate(now, before)),
             ..Traffic::default()
         };
+
         for (key, counter) in &mut self.counters {
             let before = previous.counters.get(key).copied().unwrap_or_default();
-            let (pps, bps) = (rate(counter.packets, before.packets), rate(counter.bytes, before.bytes) * 8.0);
+            let pps = rate(counter.packets, before.packets);
+            let bps = rate(counter.bytes, before.bytes) * 8.0;
             // A counter that has just become visible can hold old packets, far more than the node has received since.
             if before.packets == 0 && traffic.received_pps.is_some_and(|received| pps > received * 2.0) {
                 continue;
             }
-            (counter.pps, counter.bps) = (Some(pps), Some(bps));
+            counter.pps = Some(pps);
+            counter.bps = Some(bps);
             match key.verdict.as_str() {
                 "drop" => {
                     traffic.dropped_pps += pps;
@@ -228,13 +250,16 @@ impl Reading {
     }
 
     /// A sum that changes whenever the node counts a packet.
-    fn packets(&self) -> u64 {
+    fn packet_sum(&self) -> u64 {
         self.counters.values().map(|counter| counter.packets).chain(self.received).fold(0, u64::wrapping_add)
     }
 
     /// Forgets the rates but keeps the totals, so that the next report is divided by the whole wait.
-    fn late(mut self) -> Reading {
-        self.counters.values_mut().for_each(|counter| (counter.pps, counter.bps) = (None, None));
+    fn into_late(mut self) -> Reading {
+        for counter in self.counters.values_mut() {
+            counter.pps = None;
+            counter.bps = None;
+        }
         Reading { traffic: None, is_late: true, ..self }
     }
 }

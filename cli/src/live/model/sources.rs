@@ -76,8 +76,8 @@ impl Samples {
     }
 
     pub fn latest_of(&self, counter: &CounterKey) -> Vec<RuleSample> {
-        let own = self.0.iter().rev().filter(|sample| sample.counter == *counter);
-        let shown = own.take(MAX_RULE_SAMPLES).map(|sample| RuleSample {
+        let of_counter = self.0.iter().rev().filter(|sample| sample.counter == *counter);
+        let shown = of_counter.take(MAX_RULE_SAMPLES).map(|sample| RuleSample {
             time_ms: sample.received_ms,
             node: sample.node.clone(),
             packet: summary(&sample.packet, sample.length),
@@ -86,23 +86,24 @@ impl Samples {
     }
 
     pub fn top(&self, rates: &Rates) -> Sources {
-        let mut per_counter = BTreeMap::<_, f64>::new();
+        let mut weight_by_counter = BTreeMap::<_, f64>::new();
         for sample in &self.0 {
-            *per_counter.entry((&sample.node, &sample.counter)).or_default() += sample.weight;
+            *weight_by_counter.entry((&sample.node, &sample.counter)).or_default() += sample.weight;
         }
-        let weight = |sample: &Sample| {
-            let total = *per_counter.get(&(&sample.node, &sample.counter))?;
+        let estimate_pps = |sample: &Sample| {
+            let total = *weight_by_counter.get(&(&sample.node, &sample.counter))?;
             Some(rates.pps(&sample.node, &sample.counter)? * sample.weight / total)
         };
-        let weighted: Vec<_> = self.0.iter().map(|sample| (sample, weight(sample))).collect();
-        let (distinct, addresses) = rank(&weighted, |address| address);
-        let (_, networks) = rank(&weighted, network_of);
+        let rated: Vec<_> = self.0.iter().map(|sample| (sample, estimate_pps(sample))).collect();
+        let (distinct, addresses) = rank(&rated, |address| address);
+        let (_, networks) = rank(&rated, network_of);
         Sources { samples: self.0.len(), distinct, addresses, networks }
     }
 }
 
-/// Groups the samples by a function of their source. Returns the number of groups, and the largest ones.
-fn rank<K>(weighted: &[(&Sample, Option<f64>)], group: impl Fn(IpAddr) -> K) -> (usize, Vec<Source>)
+/// Groups the samples, each with its packets per second, by a function of their source.
+/// Returns the number of groups, and the largest ones.
+fn rank<K>(rated: &[(&Sample, Option<f64>)], group_key: impl Fn(IpAddr) -> K) -> (usize, Vec<Source>)
 where
     K: std::hash::Hash + Ord + ToString,
 {
@@ -111,20 +112,23 @@ where
         pps: Option<f64>,
         latest: &'a Sample,
     }
+
     let mut groups = HashMap::new();
-    for &(sample, weight) in weighted {
+    for &(sample, pps) in rated {
         let group =
-            groups.entry(group(sample.source)).or_insert(Group { samples: 0, pps: None, latest: sample });
+            groups.entry(group_key(sample.source)).or_insert(Group { samples: 0, pps: None, latest: sample });
         group.samples += 1;
-        group.pps = add(group.pps, weight);
+        group.pps = add(group.pps, pps);
         group.latest = sample;
     }
-    let estimate = |group: &Group| group.pps.filter(|_| group.samples >= MIN_SAMPLES_FOR_ESTIMATE);
+
+    let estimate = |group: &Group| if group.samples >= MIN_SAMPLES_FOR_ESTIMATE { group.pps } else { None };
     let mut groups: Vec<_> = groups.into_iter().collect();
     groups.sort_by(|(a_key, a), (b_key, b)| {
         let by_rate = estimate(b).unwrap_or(0.0).total_cmp(&estimate(a).unwrap_or(0.0));
         by_rate.then(b.samples.cmp(&a.samples)).then(a_key.cmp(b_key))
     });
+
     let largest = groups.iter().take(MAX_SOURCES).map(|(key, group)| Source {
         source: key.to_string(),
         origin: None,

@@ -192,10 +192,8 @@ fn a_few_heavy_samples_outweigh_many_light_ones() {
 #[test]
 fn all_traffic_is_summed_over_nodes_and_averaged_over_time() {
     let mut model = Model::default();
-    let (web, telnet) = (
-        "ip src=192.0.2.1 dst=203.0.113.1 / tcp dport=443",
-        "ip src=192.0.2.2 dst=203.0.113.1 / tcp dport=23",
-    );
+    let web = "ip src=192.0.2.1 dst=203.0.113.1 / tcp dport=443";
+    let telnet = "ip src=192.0.2.2 dst=203.0.113.1 / tcp dport=23";
     model.update(1_000, steady(1_000));
     model.add_drops(1_100, traffic("edge-1", &[(web, 100), (telnet, 50)]));
     model.add_drops(1_500, traffic("edge-1", &[]));
@@ -250,7 +248,8 @@ fn the_history_covers_fifteen_minutes() {
 fn sources_and_their_networks_have_the_origins_that_came_with_their_samples() {
     let mut model = Model::default();
     let mut batch = samples("flood", ["198.51.100.1", "203.0.113.1"].map(str::to_owned));
-    let (address, country) = ("198.51.100.1".to_owned(), "NL".to_owned());
+    let address = "198.51.100.1".to_owned();
+    let country = "NL".to_owned();
     batch.origins =
         vec![sluice_proto::v1::AddressOrigin { address, country, asn: 64500, as_name: String::new() }];
     model.add_drops(0, batch);

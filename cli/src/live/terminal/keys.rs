@@ -20,17 +20,22 @@ pub enum Key {
 pub fn parse(mut input: &[u8]) -> Vec<Key> {
     let mut keys = Vec::new();
     while !input.is_empty() {
-        let length = match input {
-            [ESCAPE, b'[' | b'O', rest @ ..] => {
-                rest.iter().position(|byte| (b'@'..=b'~').contains(byte)).map_or(input.len(), |last| last + 3)
-            }
-            _ => 1,
-        };
-        let (sequence, rest) = input.split_at(length);
+        let (sequence, rest) = input.split_at(sequence_length(input));
         keys.extend(key(sequence));
         input = rest;
     }
     keys
+}
+
+/// Returns the number of bytes of the first key. An incomplete escape sequence takes the whole input.
+fn sequence_length(input: &[u8]) -> usize {
+    const INTRODUCER_BYTES: usize = 2;
+    let [ESCAPE, b'[' | b'O', parameters @ ..] = input else { return 1 };
+    let is_final_byte = |byte: &u8| (b'@'..=b'~').contains(byte);
+    match parameters.iter().position(is_final_byte) {
+        Some(position) => INTRODUCER_BYTES + position + 1,
+        None => input.len(),
+    }
 }
 
 fn key(sequence: &[u8]) -> Option<Key> {

@@ -27,6 +27,7 @@ const TABS: usize = SECTIONS.len() + 1;
 const RATE_WIDTH: usize = 40;
 /// A narrower terminal gets shortened names of tabs.
 const FULL_FOOTER_WIDTH: usize = 90;
+const SHORT_TAB_NAME_CHARS: usize = 5;
 /// The lines of a section in a report, including its heading.
 const REPORT_LINES: usize = 21;
 
@@ -43,7 +44,10 @@ impl Screen {
         match key {
             Key::Pause => self.is_paused = !self.is_paused,
             Key::Scroll(rows) => self.scroll = self.scroll.saturating_add_signed(rows),
-            Key::Tab(tab) if tab < TABS => (self.tab, self.scroll) = (tab, 0),
+            Key::Tab(tab) if tab < TABS => {
+                self.tab = tab;
+                self.scroll = 0;
+            }
             Key::NextTab => self.press(Key::Tab((self.tab + 1) % TABS)),
             Key::PreviousTab => self.press(Key::Tab((self.tab + TABS - 1) % TABS)),
             Key::Tab(_) | Key::Quit => {}
@@ -56,30 +60,48 @@ impl Screen {
         if self.is_paused {
             lines[0].0.insert(0, Span::toned("PAUSED  ", Tone::Doubtful).bold());
         }
+        // The footer takes one line.
         let room = height.saturating_sub(lines.len() + 1);
-        let detail = Detail { everything: self.tab > 0, max_cell: (width / 4).max(16) };
-        match self.tab.checked_sub(1).map(|index| SECTIONS[index]) {
-            None => lines.extend(overview(SECTIONS.map(|(_, section)| section(view, detail)), room)),
-            Some((name, section)) => {
-                let mut rows = section(view, detail).into_iter();
-                let heading = rows.next().unwrap_or_else(|| Span::new(format!("No {name} to show.")).into());
-                self.scroll = self.scroll.min(rows.len().saturating_sub(room.saturating_sub(2)));
-                lines.extend([Line::default(), heading].into_iter().chain(rows.skip(self.scroll)));
-            }
+        let is_overview = self.tab == 0;
+        let detail = Detail { everything: !is_overview, max_cell: (width / 4).max(16) };
+        if is_overview {
+            lines.extend(overview(SECTIONS.map(|(_, section)| section(view, detail)), room));
+        } else {
+            lines.extend(self.scrolled_section(view, detail, room));
         }
         lines.resize(height.saturating_sub(1), Line::default());
         lines.push(self.footer(width));
         lines
     }
 
+    /// Returns a blank line, the heading of the current tab's section, and its rows from the scroll position on.
+    fn scrolled_section(&mut self, view: &View, detail: Detail, room: usize) -> Vec<Line> {
+        let (name, section) = SECTIONS[self.tab - 1];
+        let mut rows = section(view, detail).into_iter();
+        let heading = rows.next().unwrap_or_else(|| Span::new(format!("No {name} to show.")).into());
+        let mut lines = vec![Line::default(), heading];
+
+        let visible_rows = room.saturating_sub(lines.len());
+        self.scroll = self.scroll.min(rows.len().saturating_sub(visible_rows));
+        lines.extend(rows.skip(self.scroll));
+        lines
+    }
+
     fn footer(&self, width: usize) -> Line {
-        let letters = if width < FULL_FOOTER_WIDTH { 5 } else { FULL_FOOTER_WIDTH };
         let names = std::iter::once("all").chain(SECTIONS.map(|(name, _)| name));
-        let tabs = names.enumerate().map(|(tab, name)| match tab == self.tab {
-            true => Span::new(format!("[{} {name}] ", tab + 1)).bold(),
-            false => Span::new(format!("{} {name:.letters$} ", tab + 1)),
-        });
-        Line(tabs.chain([Span::new("p pause q quit")]).collect())
+        let mut spans = Vec::new();
+        for (tab, name) in names.enumerate() {
+            let key = tab + 1;
+            if tab == self.tab {
+                spans.push(Span::new(format!("[{key} {name}] ")).bold());
+            } else if width < FULL_FOOTER_WIDTH {
+                spans.push(Span::new(format!("{key} {name:.SHORT_TAB_NAME_CHARS$} ")));
+            } else {
+                spans.push(Span::new(format!("{key} {name} ")));
+            }
+        }
+        spans.push(Span::new("p pause q quit"));
+        Line(spans)
     }
 }
 
@@ -96,17 +118,23 @@ pub fn report(view: &View) -> Vec<Line> {
 
 /// Shares the room between the sections. Attacks get up to a third. Then each section gets a row in turn.
 fn overview(sections: [Vec<Line>; SECTIONS.len()], mut room: usize) -> Vec<Line> {
+    // The number of lines that each section shows. A section that shows any also needs a blank line before them.
     let mut shares = [0; SECTIONS.len()];
-    shares[0] = sections[0].len().min(room / 3);
-    room -= shares[0] + usize::from(shares[0] > 0);
-    let turns = room;
-    for _ in 0..turns {
+    let attack_lines = sections[0].len().min(room / 3);
+    if attack_lines > 0 {
+        shares[0] = attack_lines;
+        room -= attack_lines + 1;
+    }
+
+    let rounds = room;
+    for _ in 0..rounds {
         for (share, section) in shares.iter_mut().zip(&sections) {
-            // A section starts with a blank line.
-            let (more, cost) =
-                if *share == 0 { (section.len().min(2), section.len().min(2) + 1) } else { (1, 1) };
+            // A section starts with its heading and its first row.
+            let is_start = *share == 0;
+            let added_lines = if is_start { section.len().min(2) } else { 1 };
+            let cost = if is_start { added_lines + 1 } else { added_lines };
             if *share < section.len() && cost <= room {
-                *share += more;
+                *share += added_lines;
                 room -= cost;
             }
         }
@@ -115,9 +143,9 @@ fn overview(sections: [Vec<Line>; SECTIONS.len()], mut room: usize) -> Vec<Line>
 }
 
 /// Returns a blank line and the first lines of a section. The heading says how many lines are hidden.
-fn shortened(mut section: Vec<Line>, lines: usize) -> Vec<Line> {
-    let hidden = section.len().saturating_sub(lines);
-    section.truncate(lines);
+fn shortened(mut section: Vec<Line>, max_lines: usize) -> Vec<Line> {
+    let hidden = section.len().saturating_sub(max_lines);
+    section.truncate(max_lines);
     let Some(heading) = section.first_mut() else { return section };
     if hidden > 0 {
         heading.0.push(Span::new(format!("  (+{hidden} more)")));
@@ -131,8 +159,8 @@ fn header(view: &View, chart_width: usize) -> Vec<Line> {
     if let Some(error) = &view.operator.error {
         let stale =
             format!("OPERATOR UNREACHABLE: showing data from {}; retrying", clock(view.operator.answered_ms));
-        lines
-            .extend([Span::toned(stale, Tone::Bad).bold().into(), Line::from(Span::toned(error, Tone::Bad))]);
+        lines.push(Span::toned(stale, Tone::Bad).bold().into());
+        lines.push(Span::toned(error, Tone::Bad).into());
     }
     lines.extend(view.notices.iter().filter(|notice| notice.cause != Cause::Disabled).map(notice));
     lines.extend(traffic(view, chart_width));
@@ -141,18 +169,20 @@ fn header(view: &View, chart_width: usize) -> Vec<Line> {
 
 fn summary(view: &View) -> Line {
     let is_known = |part| view.notices.iter().all(|notice| notice.part != part);
-    let ratio = |good: usize, all: usize, what: &str| {
-        Span::toned(format!("  {good}/{all} {what}"), (good < all).then_some(Tone::Bad))
+    let ratio = |good: usize, all: usize, label: &str| {
+        Span::toned(format!("  {good}/{all} {label}"), (good < all).then_some(Tone::Bad))
     };
     let mut spans = vec![Span::new(format!("Sluice {}", clock(view.time_ms))).bold()];
-    let doubts = view.active_attacks().filter(|attack| attack.phase == MitigationPhase::Doubtful).count();
-    spans.push(match view.active_attacks().count() - doubts {
-        0 if doubts > 0 => Span::toned("  unusual traffic", Tone::Doubtful),
+    let doubtful_attacks =
+        view.active_attacks().filter(|attack| attack.phase == MitigationPhase::Doubtful).count();
+    spans.push(match view.active_attacks().count() - doubtful_attacks {
+        0 if doubtful_attacks > 0 => Span::toned("  unusual traffic", Tone::Doubtful),
         0 if is_known(Part::Attacks) => Span::new("  no active attack"),
         0 => Span::toned("  attacks unknown", Tone::Doubtful),
         1 => Span::toned("  1 active attack", Tone::Bad).bold(),
         attacks => Span::toned(format!("  {attacks} active attacks"), Tone::Bad).bold(),
     });
+
     if is_known(Part::Nodes) {
         let connected = view.nodes.iter().filter(|node| node.agent == "connected").count();
         spans.push(ratio(connected, view.nodes.len(), "nodes connected"));
@@ -179,19 +209,24 @@ fn traffic(view: &View, chart_width: usize) -> [Line; 2] {
     let series = |value: fn(Traffic) -> Option<f64>| -> Vec<_> {
         points.iter().map(|point| point.traffic.and_then(value)).collect()
     };
-    let (received, dropped) =
-        (series(|traffic| traffic.received_pps), series(|traffic| Some(traffic.dropped_pps)));
+    let received = series(|traffic| traffic.received_pps);
+    let dropped = series(|traffic| Some(traffic.dropped_pps));
     let max = received.iter().chain(&dropped).flatten().copied().fold(0.0, f64::max);
     let line = |text: String, values: &[Option<f64>], tone: Option<Tone>| {
         Line(vec![Span::new(format!("{text:RATE_WIDTH$}")), Span::toned(sparkline(values, max), tone)])
     };
-    let now = |value: fn(Traffic) -> Option<f64>| number(view.traffic.and_then(value));
-    let (pps, bps) = (now(|traffic| Some(traffic.dropped_pps)), now(|traffic| Some(traffic.dropped_bps)));
-    let (received_pps, received_bps) =
-        (now(|traffic| traffic.received_pps), now(|traffic| traffic.received_bps));
+
+    let received_pps = number(view.traffic.and_then(|traffic| traffic.received_pps));
+    let received_bps = number(view.traffic.and_then(|traffic| traffic.received_bps));
+    let dropped_pps = number(view.traffic.map(|traffic| traffic.dropped_pps));
+    let dropped_bps = number(view.traffic.map(|traffic| traffic.dropped_bps));
     [
         line(format!("Received {received_pps:>6} packets/s {received_bps:>6} bit/s"), &received, None),
-        line(format!("Dropped  {pps:>6} packets/s {bps:>6} bit/s"), &dropped, Some(Tone::Bad)),
+        line(
+            format!("Dropped  {dropped_pps:>6} packets/s {dropped_bps:>6} bit/s"),
+            &dropped,
+            Some(Tone::Bad),
+        ),
     ]
 }
 
@@ -221,7 +256,8 @@ mod tests {
 
     #[test]
     fn every_tab_fills_any_terminal_exactly() {
-        let (view, mut screen) = (busy_fleet().view(), Screen::default());
+        let view = busy_fleet().view();
+        let mut screen = Screen::default();
         for _ in 0..TABS {
             for (width, height) in [(1, 1), (20, 5), (80, 24), (300, 100)] {
                 assert_eq!(screen.lines(&view, width, height).len(), height);
@@ -232,7 +268,8 @@ mod tests {
 
     #[test]
     fn scrolling_stops_at_the_last_row() {
-        let (view, mut screen) = (busy_fleet().view(), Screen::default());
+        let view = busy_fleet().view();
+        let mut screen = Screen::default();
         screen.press(Key::Tab(2));
         screen.press(Key::Scroll(1_000));
         let lines = screen.lines(&view, 80, 24);

@@ -4,9 +4,15 @@ use sluice_crds::MitigationPhase;
 use sluice_policy::Origin;
 
 use super::text::{Line, Span, columns};
-use crate::live::view::{AllTraffic, Attack, Balancer, Nic, Node, Policy, View};
+use crate::live::view::{AllTraffic, Attack, Balancer, Nic, Node, Policy, Talker, View};
 use crate::output::Head::{Number, Text};
 use crate::output::{Head, Tone, short};
+
+/// The longest IPv6 address. Cells with addresses may be this wide, because a cut address would be useless.
+const ADDRESS_WIDTH: usize = 39;
+/// The rows of each list of all traffic, in its own tab and elsewhere.
+const TALKERS_IN_TAB: usize = 15;
+const TALKERS_IN_OVERVIEW: usize = 3;
 
 /// How much of a table is shown.
 #[derive(Clone, Copy)]
@@ -30,9 +36,9 @@ fn rate(value: impl Into<Option<f64>>) -> Span {
     Span::new(number(value))
 }
 
-/// Returns the cell of the column ORIGIN, which a table has only if one of its rows has an origin.
-fn origin_cell(origin: Option<&Origin>, has_column: bool) -> Option<Span> {
-    has_column.then(|| Span::new(origin.map(ToString::to_string).unwrap_or_default()))
+/// A table has the column ORIGIN only if one of its rows has an origin.
+fn origin_cell(origin: Option<&Origin>) -> Span {
+    Span::new(origin.map(ToString::to_string).unwrap_or_default())
 }
 
 /// Each attack is followed by its patterns, its sources, its message and the command that approves it.
@@ -52,6 +58,7 @@ pub fn attacks(view: &View, detail: Detail) -> Vec<Line> {
             Span::new(format!("{} ({})", attack.vector, attack.name)),
         ]
     });
+
     let mut rows = table(&heads, rows, detail).into_iter();
     let mut lines: Vec<Line> = rows.next().into_iter().collect();
     for (row, attack) in rows.zip(shown) {
@@ -65,24 +72,28 @@ fn attack_notes(attack: &Attack) -> Vec<Span> {
     if attack.ended_ms.is_some() {
         return Vec::new();
     }
-    let patterns = attack.patterns.iter().map(|pattern| {
+    let mut notes = Vec::new();
+    for pattern in &attack.patterns {
         let fields: Vec<_> =
             pattern.fields.iter().map(|field| format!("{}={}", field.field, field.value)).collect();
-        Span::new(format!("  {:.0}% match {}", pattern.attack_share * 100.0, fields.join(" ")))
-    });
-    let approval = (attack.phase == MitigationPhase::AwaitingApproval)
-        .then(|| format!("To drop it: kubectl sluice mitigations approve {}", attack.name));
-    let warnings =
-        attack.message.iter().chain(&approval).map(|text| Span::toned(format!("  {text}"), Tone::Doubtful));
-    // The largest prefix of forged addresses says nothing about the attacker.
-    let sources = attack.sources.iter().map(|sources| {
-        let lines = sources.lines(usize::from(sources.forged.is_none()));
-        Span::new(format!(
-            "  from {}",
-            lines.into_iter().map(|(_, text)| text).collect::<Vec<_>>().join("; ")
-        ))
-    });
-    patterns.chain(sources).chain(warnings).collect()
+        notes.push(Span::new(format!("  {:.0}% match {}", pattern.attack_share * 100.0, fields.join(" "))));
+    }
+
+    if let Some(sources) = &attack.sources {
+        // The largest prefix of forged addresses says nothing about the attacker.
+        let listed = if sources.forged.is_some() { 0 } else { 1 };
+        let texts: Vec<_> = sources.lines(listed).into_iter().map(|(_, text)| text).collect();
+        notes.push(Span::new(format!("  from {}", texts.join("; "))));
+    }
+
+    if let Some(message) = &attack.message {
+        notes.push(Span::toned(format!("  {message}"), Tone::Doubtful));
+    }
+    if attack.phase == MitigationPhase::AwaitingApproval {
+        let advice = format!("  To drop it: kubectl sluice mitigations approve {}", attack.name);
+        notes.push(Span::toned(advice, Tone::Doubtful));
+    }
+    notes
 }
 
 pub fn rules(view: &View, detail: Detail) -> Vec<Line> {
@@ -94,10 +105,9 @@ pub fn rules(view: &View, detail: Detail) -> Vec<Line> {
             "audited" => Some(Tone::Doubtful),
             _ => None,
         };
-        let (name, verdict) = (Span::new(&rule.rule), Span::toned(&rule.verdict, tone));
         vec![
-            name,
-            verdict,
+            Span::new(&rule.rule),
+            Span::toned(&rule.verdict, tone),
             rate(rule.pps),
             rate(rule.bps),
             rate(rule.packets as f64),
@@ -110,7 +120,9 @@ pub fn rules(view: &View, detail: Detail) -> Vec<Line> {
 pub fn sources(view: &View, detail: Detail) -> Vec<Line> {
     let has_origins = view.sources.addresses.iter().any(|source| source.origin.is_some());
     let mut heads = vec![Text("DROPPED SOURCE"), Number("~PPS"), Number("SAMPLES")];
-    heads.extend(has_origins.then_some(Text("ORIGIN")));
+    if has_origins {
+        heads.push(Text("ORIGIN"));
+    }
     heads.extend([Text("RULE"), Text("LATEST PACKET")]);
     let rows = view.sources.addresses.iter().map(|source| {
         let mut cells = vec![
@@ -118,7 +130,9 @@ pub fn sources(view: &View, detail: Detail) -> Vec<Line> {
             rate(source.estimated_pps),
             Span::new(source.samples.to_string()),
         ];
-        cells.extend(origin_cell(source.origin.as_ref(), has_origins));
+        if has_origins {
+            cells.push(origin_cell(source.origin.as_ref()));
+        }
         let rule = if source.audited {
             Span::toned(format!("{} (audited)", source.rule), Some(Tone::Doubtful))
         } else {
@@ -127,58 +141,63 @@ pub fn sources(view: &View, detail: Detail) -> Vec<Line> {
         cells.extend([rule, Span::new(&source.packet)]);
         cells
     });
-    // A cut address would be useless.
-    table(&heads, rows, Detail { max_cell: detail.max_cell.max(39), ..detail })
+
+    table(&heads, rows, Detail { max_cell: detail.max_cell.max(ADDRESS_WIDTH), ..detail })
 }
 
 pub fn all_traffic(view: &View, detail: Detail) -> Vec<Line> {
     let mut heads =
         vec![Text("ALL TRAFFIC"), Text("TOP"), Number("~PPS"), Number("~BIT/S"), Number("DROPPED")];
     let AllTraffic { sources, targets, ports, .. } = &view.all_traffic;
-    let shown = if detail.everything { 15 } else { 3 };
+    let shown = if detail.everything { TALKERS_IN_TAB } else { TALKERS_IN_OVERVIEW };
     let has_origins = sources.iter().take(shown).any(|talker| talker.origin.is_some());
-    heads.extend(has_origins.then_some(Text("ORIGIN")));
-    let rows = [("sources", sources), ("targets", targets), ("ports", ports)].into_iter().flat_map(
-        |(name, talkers)| {
-            let rows = talkers.iter().take(shown).map(|talker| {
-                let dropped = Span::new(format!("{:.0}%", talker.dropped_share * 100.0));
-                let mut cells = vec![
-                    Span::new(&talker.name),
-                    rate(talker.estimated_pps),
-                    rate(talker.estimated_bps),
-                    dropped,
-                ];
-                cells.extend(origin_cell(talker.origin.as_ref(), has_origins));
-                cells
-            });
-            if talkers.is_empty() { Vec::new() } else { grouped(vec![Span::new(name)], rows.collect()) }
-        },
-    );
-    table(&heads, rows, Detail { max_cell: detail.max_cell.max(39), ..detail })
+    if has_origins {
+        heads.push(Text("ORIGIN"));
+    }
+    let mut rows = Vec::new();
+    for (name, talkers) in [("sources", sources), ("targets", targets), ("ports", ports)] {
+        if talkers.is_empty() {
+            continue;
+        }
+        let talker_rows = talkers.iter().take(shown).map(|talker| talker_cells(talker, has_origins));
+        rows.extend(grouped(vec![Span::new(name)], talker_rows.collect()));
+    }
+    table(&heads, rows.into_iter(), Detail { max_cell: detail.max_cell.max(ADDRESS_WIDTH), ..detail })
+}
+
+fn talker_cells(talker: &Talker, has_origins: bool) -> Vec<Span> {
+    let dropped = Span::new(format!("{:.0}%", talker.dropped_share * 100.0));
+    let mut cells =
+        vec![Span::new(&talker.name), rate(talker.estimated_pps), rate(talker.estimated_bps), dropped];
+    if has_origins {
+        cells.push(origin_cell(talker.origin.as_ref()));
+    }
+    cells
 }
 
 pub fn policies(view: &View, detail: Detail) -> Vec<Line> {
+    let heads = [Text("POLICY"), Text("KIND"), Text("NODES"), Text("STATE"), Text("DETAIL")];
     let needs_attention = |policy: &Policy| !policy.ready || policy.rollout.is_some();
-    let rows =
-        view.policies.iter().filter(|policy| detail.everything || needs_attention(policy)).map(|policy| {
-            let (state, message) = match &policy.rollout {
-                Some(rollout) => {
-                    let has_failed = matches!(rollout.phase.as_str(), "Halted" | "RolledBack");
-                    let state =
-                        Span::toned(&rollout.phase, if has_failed { Tone::Bad } else { Tone::Doubtful });
-                    (state, rollout.message.clone())
-                }
-                None if policy.ready => (Span::toned("Ready", Tone::Good), String::new()),
-                None => (Span::toned(&policy.reason, Tone::Bad), policy.message.clone()),
-            };
-            let nodes = Span::new(format!("{}/{}", policy.programmed, policy.desired));
-            vec![Span::new(&policy.name), Span::new(&policy.kind), nodes, state, Span::new(message)]
-        });
-    let mut lines =
-        table(&[Text("POLICY"), Text("KIND"), Text("NODES"), Text("STATE"), Text("DETAIL")], rows, detail);
-    let problems = view.problems.iter().chain(&view.other_problems);
-    lines.extend(problems.map(|problem| Line::from(Span::toned(problem, Tone::Bad))));
+    let shown = view.policies.iter().filter(|policy| detail.everything || needs_attention(policy));
+    let mut lines = table(&heads, shown.map(policy_cells), detail);
+    for problem in view.problems.iter().chain(&view.other_problems) {
+        lines.push(Span::toned(problem, Tone::Bad).into());
+    }
     lines
+}
+
+fn policy_cells(policy: &Policy) -> Vec<Span> {
+    let (state, message) = match &policy.rollout {
+        Some(rollout) => {
+            let has_failed = matches!(rollout.phase.as_str(), "Halted" | "RolledBack");
+            let tone = if has_failed { Tone::Bad } else { Tone::Doubtful };
+            (Span::toned(&rollout.phase, tone), rollout.message.as_str())
+        }
+        None if policy.ready => (Span::toned("Ready", Tone::Good), ""),
+        None => (Span::toned(&policy.reason, Tone::Bad), policy.message.as_str()),
+    };
+    let nodes = Span::new(format!("{}/{}", policy.programmed, policy.desired));
+    vec![Span::new(&policy.name), Span::new(&policy.kind), nodes, state, Span::new(message)]
 }
 
 pub fn backends(view: &View, detail: Detail) -> Vec<Line> {
@@ -192,15 +211,15 @@ pub fn backends(view: &View, detail: Detail) -> Vec<Line> {
     ];
     let rows = view.balancers.iter().flat_map(|Balancer { name, healthy, total, backends }| {
         let tone = if healthy == total && *total > 0 { Tone::Good } else { Tone::Bad };
-        let first = vec![Span::new(name), Span::toned(format!("{healthy}/{total}"), tone)];
-        let rest = backends.iter().map(|backend| {
+        let balancer_cells = vec![Span::new(name), Span::toned(format!("{healthy}/{total}"), tone)];
+        let backend_rows = backends.iter().map(|backend| {
             let address = match &backend.unhealthy {
                 Some(reason) => Span::toned(format!("{} unhealthy: {reason}", backend.address), Tone::Bad),
                 None => Span::new(&backend.address),
             };
             vec![rate(backend.pps), rate(backend.bps), rate(backend.dropped_pps), address]
         });
-        grouped(first, rest.collect())
+        grouped(balancer_cells, backend_rows.collect())
     });
     table(&heads, rows, detail)
 }
@@ -218,31 +237,38 @@ pub fn nodes(view: &View, detail: Detail) -> Vec<Line> {
     ];
     let is_shown = |nic: &&Nic| detail.everything || !nic.xdp_mode.is_empty() || !nic.findings.is_empty();
     let rows = view.nodes.iter().flat_map(|Node { name, agent, traffic, nics, .. }| {
-        let first = vec![
+        let node_cells = vec![
             Span::new(name),
             Span::toned(agent, if *agent == "connected" { Tone::Good } else { Tone::Bad }),
             rate(traffic.and_then(|traffic| traffic.received_pps)),
             rate(traffic.map(|traffic| traffic.dropped_pps)),
         ];
-        grouped(first, nics.iter().filter(is_shown).map(nic_cells).collect())
+        grouped(node_cells, nics.iter().filter(is_shown).map(nic_cells).collect())
     });
     table(&heads, rows, detail)
 }
 
 fn nic_cells(nic: &Nic) -> Vec<Span> {
     let speed = nic.speed_mbps.map(|speed| format!(", {speed} Mbit/s")).unwrap_or_default();
-    let link = match nic.findings.is_empty() {
-        true => Span::new(format!("{}, {}{speed}", if nic.up { "up" } else { "down" }, nic.driver)),
-        false => Span::toned(nic.findings.join("; "), Tone::Doubtful),
+    let link = if nic.findings.is_empty() {
+        Span::new(format!("{}, {}{speed}", if nic.up { "up" } else { "down" }, nic.driver))
+    } else {
+        Span::toned(nic.findings.join("; "), Tone::Doubtful)
     };
     vec![Span::new(&nic.name), Span::new(if nic.xdp_mode.is_empty() { "-" } else { &nic.xdp_mode }), link]
 }
 
-/// Puts `first` before the first row, and blank cells before the others.
-fn grouped(mut first: Vec<Span>, rows: Vec<Vec<Span>>) -> Vec<Vec<Span>> {
+/// Puts `group_cells` before the first row, and blank cells before the others.
+fn grouped(group_cells: Vec<Span>, rows: Vec<Vec<Span>>) -> Vec<Vec<Span>> {
     if rows.is_empty() {
-        return vec![first];
+        return vec![group_cells];
     }
-    let blank = vec![Span::new(""); first.len()];
-    rows.into_iter().map(|row| [std::mem::replace(&mut first, blank.clone()), row].concat()).collect()
+    let blank_cells = vec![Span::new(""); group_cells.len()];
+    let mut grouped = Vec::new();
+    for row in rows {
+        let mut cells = if grouped.is_empty() { group_cells.clone() } else { blank_cells.clone() };
+        cells.extend(row);
+        grouped.push(cells);
+    }
+    grouped
 }

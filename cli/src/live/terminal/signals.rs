@@ -10,14 +10,14 @@ use futures::stream::{self, Stream, StreamExt};
 pub fn listen() -> io::Result<impl Stream<Item = ControlFlow<()>> + Unpin> {
     use tokio::signal::unix::{SignalKind, signal};
 
-    let on = |kind: SignalKind, flow: ControlFlow<()>| {
+    let signal_as = |kind: SignalKind, flow: ControlFlow<()>| {
         let mut signal = signal(kind)?;
         io::Result::Ok(stream::poll_fn(move |context| signal.poll_recv(context)).map(move |()| flow))
     };
     Ok(stream::select_all([
-        on(SignalKind::window_change(), ControlFlow::Continue(()))?,
-        on(SignalKind::terminate(), ControlFlow::Break(()))?,
-        on(SignalKind::interrupt(), ControlFlow::Break(()))?,
+        signal_as(SignalKind::window_change(), ControlFlow::Continue(()))?,
+        signal_as(SignalKind::terminate(), ControlFlow::Break(()))?,
+        signal_as(SignalKind::interrupt(), ControlFlow::Break(()))?,
     ]))
 }
 

@@ -34,16 +34,24 @@ impl Span {
         Span::new(" ".repeat(width))
     }
 
-    fn clipped(mut self, width: usize) -> Span {
-        if self.text.width() > width {
-            let mut used = 0;
-            let fitting = self.text.chars().take_while(|char| {
-                used += char.width().unwrap_or(0);
-                used < width
-            });
-            self.text = fitting.chain((width > 0).then_some('…')).collect();
+    /// Cuts a text that is wider than `width` columns, and ends it with an ellipsis.
+    fn clipped(self, width: usize) -> Span {
+        if self.text.width() <= width {
+            return self;
         }
-        self
+        let mut text = String::new();
+        let mut used_width = 0;
+        for char in self.text.chars() {
+            used_width += char.width().unwrap_or(0);
+            if used_width >= width {
+                break;
+            }
+            text.push(char);
+        }
+        if width > 0 {
+            text.push('…');
+        }
+        Span { text, ..self }
     }
 }
 
@@ -74,28 +82,45 @@ pub fn columns(heads: &[Head], rows: Vec<Vec<Span>>, max_cell: usize) -> Vec<Lin
     let heading =
         heads.iter().map(|(Head::Text(name) | Head::Number(name))| Span::new(name).bold()).collect();
     let rows: Vec<Vec<Span>> = std::iter::once(heading).chain(rows).collect();
-    let width = |column: usize| {
-        let widest = rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.text.width()).max();
-        widest.unwrap_or(0).min(if column + 1 == heads.len() { usize::MAX } else { max_cell })
-    };
-    let widths: Vec<usize> = (0..heads.len()).map(width).collect();
-    let line = |row: Vec<Span>| {
-        let (mut spans, mut pending) = (Vec::new(), 0);
-        for ((cell, head), &width) in row.into_iter().zip(heads).zip(&widths) {
-            let cell = cell.clipped(width);
-            let padding = width.saturating_sub(cell.text.width());
-            let (before, after) = if matches!(head, Head::Number(_)) { (padding, 0) } else { (0, padding) };
-            spans.extend([Span::spaces(pending + before), cell]);
-            pending = after + COLUMN_GAP;
+    let mut widths = Vec::new();
+    for column in 0..heads.len() {
+        let cells = rows.iter().filter_map(|row| row.get(column));
+        let widest = cells.map(|cell| cell.text.width()).max().unwrap_or(0);
+        let is_last = column + 1 == heads.len();
+        widths.push(if is_last { widest } else { widest.min(max_cell) });
+    }
+    rows.into_iter().map(|row| aligned(row, heads, &widths)).collect()
+}
+
+/// Pads each cell to the width of its column. Numbers are right-aligned.
+fn aligned(row: Vec<Span>, heads: &[Head], widths: &[usize]) -> Line {
+    let mut spans = Vec::new();
+    // Spaces are written only before a cell, so that a line does not end with them.
+    let mut pending_spaces = 0;
+    for ((cell, head), &width) in row.into_iter().zip(heads).zip(widths) {
+        let cell = cell.clipped(width);
+        let padding = width.saturating_sub(cell.text.width());
+        match head {
+            Head::Number(_) => {
+                spans.extend([Span::spaces(pending_spaces + padding), cell]);
+                pending_spaces = COLUMN_GAP;
+            }
+            Head::Text(_) => {
+                spans.extend([Span::spaces(pending_spaces), cell]);
+                pending_spaces = padding + COLUMN_GAP;
+            }
         }
-        Line(spans)
-    };
-    rows.into_iter().map(line).collect()
+    }
+    Line(spans)
 }
 
 /// Draws one bar for each value, scaled to `max`. An unknown value is a space.
 pub fn sparkline(values: &[Option<f64>], max: f64) -> String {
-    let bar = |value: f64| BARS[((value / max.max(1.0) * 7.0).round() as usize).min(7)];
+    let highest_bar = BARS.len() - 1;
+    let bar = |value: f64| {
+        let height = (value / max.max(1.0) * highest_bar as f64).round() as usize;
+        BARS[height.min(highest_bar)]
+    };
     values.iter().map(|value| value.map_or(' ', bar)).collect()
 }
 
