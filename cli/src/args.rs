@@ -22,6 +22,8 @@ mod standalone;
 mod status;
 mod why;
 
+use std::path::PathBuf;
+
 use clap::{CommandFactory, Parser, Subcommand};
 
 pub use block::{Block, BlockChange, BlockPlace, Blocked, Unblock};
@@ -152,11 +154,10 @@ pub enum Command {
     Version,
 }
 
-impl Cli {
-    /// # Errors
-    /// The mistakes that clap cannot see, such as two uses of standard input.
-    pub fn check(self) -> Result<Cli, clap::Error> {
-        let files = match &self.command {
+impl Command {
+    /// Returns the files that the command reads. Any of them may be `-`.
+    fn input_files(&self) -> Vec<&PathBuf> {
+        match self {
             Command::Block(args) => args.change.files.iter().collect(),
             Command::Unblock(args) => args.change.files.iter().collect(),
             Command::Compile(args) => args.policies.files.iter().collect(),
@@ -165,14 +166,26 @@ impl Cli {
             Command::Simulate(args) => args.policies.files.iter().chain([&args.pcap]).collect(),
             Command::Pattern(args) => args.baseline.iter().chain([&args.attack]).collect(),
             Command::Import { what: Import::Metallb(args) } => args.files.iter().collect(),
-            Command::Test(args) => args.policies.files.iter().chain(&args.tests).collect::<Vec<_>>(),
-            Command::Why(args) if args.policy.is_none() && args.address().is_none() => {
-                let message = "write one IP address, or a node and a <POLICY>, as in `why 192.0.2.7` or `why edge-1 edge`\n";
-                return Err(Cli::command().error(clap::error::ErrorKind::MissingRequiredArgument, message));
-            }
-            _ => return Ok(self),
-        };
-        if files.into_iter().filter(|file| file.as_os_str() == "-").count() > 1 {
+            Command::Test(args) => args.policies.files.iter().chain(&args.tests).collect(),
+            _ => Vec::new(),
+        }
+    }
+}
+
+impl Cli {
+    /// # Errors
+    /// The mistakes that clap cannot see, such as two uses of standard input.
+    pub fn check(self) -> Result<Cli, clap::Error> {
+        if let Command::Why(args) = &self.command
+            && args.policy.is_none()
+            && args.address().is_none()
+        {
+            let message = "write one IP address, or a node and a <POLICY>, as in `why 192.0.2.7` or `why edge-1 edge`\n";
+            return Err(Cli::command().error(clap::error::ErrorKind::MissingRequiredArgument, message));
+        }
+        let stdin_uses =
+            self.command.input_files().into_iter().filter(|file| file.as_os_str() == "-").count();
+        if stdin_uses > 1 {
             let message = "standard input (`-`) can be read only once: write the other one to a file\n";
             return Err(Cli::command().error(clap::error::ErrorKind::ArgumentConflict, message));
         }
@@ -184,11 +197,11 @@ impl Cli {
     /// # Errors
     /// The flag has probably taken a word of a tcpdump expression, as in `capture -n icmp`.
     pub fn ignored_namespace(&self) -> Result<String, clap::Error> {
-        let word = sluice_crds::printable(&self.connection.namespace);
+        let namespace = sluice_crds::printable(&self.connection.namespace);
         let note =
-            format!("-n takes \"{word}\" as Sluice's namespace, which has no effect without a cluster");
+            format!("-n takes \"{namespace}\" as Sluice's namespace, which has no effect without a cluster");
         if let Command::Capture(capture) = &self.command
-            && sluice_admit::pcap::compile(&format!("{word} {}", capture.expression.join(" "))).is_ok()
+            && sluice_admit::pcap::compile(&format!("{namespace} {}", capture.expression.join(" "))).is_ok()
         {
             let message = format!("{note}: remove -n, because capture never resolves names\n");
             return Err(Cli::command().error(clap::error::ErrorKind::ArgumentConflict, message));

@@ -71,10 +71,10 @@ fn parse_and_run() -> anyhow::Result<ExitCode> {
     }
     let cli = Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut definition()));
     let cli = cli.and_then(Cli::check).unwrap_or_else(|error| error.exit());
-    if matches.value_source("namespace") == Some(ValueSource::CommandLine)
-        && !connect::is_cluster(&cli.connection)
-    {
-        eprintln!("note: {}", cli.ignored_namespace().unwrap_or_else(|error| error.exit()));
+    let has_namespace_flag = matches.value_source("namespace") == Some(ValueSource::CommandLine);
+    if has_namespace_flag && !connect::is_cluster(&cli.connection) {
+        let note = cli.ignored_namespace().unwrap_or_else(|error| error.exit());
+        eprintln!("note: {note}");
     }
     run(cli)
 }
@@ -95,6 +95,7 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Command::Standalone(args) => return standalone::run(&args).map(|()| ExitCode::SUCCESS),
         _ => {}
     }
+
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     if let Command::Check(args) = &cli.command {
         return runtime.block_on(check::run(&cli.connection, args));

@@ -1,47 +1,68 @@
 //! Parses the durations that commands accept.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use jiff::{Span, SpanRelativeTo};
+use jiff::{SignedDuration, Span, SpanRelativeTo};
 
 /// Ten years. A longer time could overflow a clock.
 pub const MAX: Duration = Duration::from_secs(3650 * 24 * 3600);
+const TOKEN_LIFETIME_SECONDS: RangeInclusive<u32> = 60..=24 * 3600;
 
 /// Accepts Go's syntax, as in `1h30m`, and days and weeks.
 pub fn duration(text: &str) -> Result<Duration, String> {
-    Some(unlimited(text)?)
-        .filter(|time| *time <= MAX)
-        .ok_or_else(|| format!("`{text}` is too long: write at most 3650d"))
+    let time = parse_unlimited(text)?;
+    if time > MAX {
+        return Err(format!("`{text}` is too long: write at most 3650d"));
+    }
+    Ok(time)
 }
 
 /// Accepts a time of any length, also in years. The caller shortens it to [`MAX`], because an error would leave the address unblocked.
 pub fn block_duration(text: &str) -> Result<Duration, String> {
     let years = text.strip_suffix('y').and_then(|number| number.parse::<u64>().ok());
-    let in_days = years.map(|years| format!("{}d", years.saturating_mul(365)));
-    positive(text, unlimited(in_days.as_deref().unwrap_or(text))?)
+    let time = match years {
+        Some(years) => parse_unlimited(&format!("{}d", years.saturating_mul(365)))?,
+        None => parse_unlimited(text)?,
+    };
+    require_positive(text, time)
 }
 
-fn unlimited(text: &str) -> Result<Duration, String> {
-    let signed = text
-        .parse::<jiff::SignedDuration>()
-        .ok()
-        .or_else(|| text.parse::<Span>().ok()?.to_duration(SpanRelativeTo::days_are_24_hours()).ok());
-    let parsed =
-        signed.and_then(|signed| Duration::try_from(signed).ok()).or((text == "0").then_some(Duration::ZERO));
+fn parse_unlimited(text: &str) -> Result<Duration, String> {
+    if let Some(signed) = parse_signed(text)
+        && let Ok(time) = Duration::try_from(signed)
+    {
+        return Ok(time);
+    }
+    if text == "0" {
+        return Ok(Duration::ZERO);
+    }
     // A number with a unit fails to parse only if it overflows.
-    let is_number_with_unit = text
-        .strip_suffix(['s', 'm', 'h', 'd', 'w'])
-        .is_some_and(|number| !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit()));
-    parsed
-        .or(is_number_with_unit.then_some(Duration::MAX))
-        .ok_or_else(|| format!("`{text}` is not a duration: write 60s, 2m, 1h30m or 7d"))
+    if is_number_with_unit(text) {
+        return Ok(Duration::MAX);
+    }
+    Err(format!("`{text}` is not a duration: write 60s, 2m, 1h30m or 7d"))
+}
+
+fn parse_signed(text: &str) -> Option<SignedDuration> {
+    if let Ok(signed) = text.parse::<SignedDuration>() {
+        return Some(signed);
+    }
+    // Only a span can have days and weeks.
+    let span: Span = text.parse().ok()?;
+    span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()
+}
+
+fn is_number_with_unit(text: &str) -> bool {
+    let Some(number) = text.strip_suffix(['s', 'm', 'h', 'd', 'w']) else { return false };
+    !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit())
 }
 
 pub fn positive_duration(text: &str) -> Result<Duration, String> {
-    positive(text, duration(text)?)
+    require_positive(text, duration(text)?)
 }
 
-fn positive(text: &str, time: Duration) -> Result<Duration, String> {
+fn require_positive(text: &str, time: Duration) -> Result<Duration, String> {
     if time.is_zero() { Err(format!("`{text}` is too short: write 1s or more")) } else { Ok(time) }
 }
 
@@ -51,8 +72,10 @@ pub fn token_lifetime(text: &str) -> Result<u32, String> {
         Ok(minutes) => u64::from(minutes) * 60,
         Err(_) => duration(text)?.as_secs(),
     };
-    let allowed = u32::try_from(seconds).ok().filter(|seconds| (60..=24 * 3600).contains(seconds));
-    allowed.ok_or_else(|| format!("`{text}` is out of range: write a time from 1m to 24h"))
+    match u32::try_from(seconds) {
+        Ok(seconds) if TOKEN_LIFETIME_SECONDS.contains(&seconds) => Ok(seconds),
+        _ => Err(format!("`{text}` is out of range: write a time from 1m to 24h")),
+    }
 }
 
 #[cfg(test)]

@@ -1,7 +1,5 @@
 //! Arranges `--help`: it groups the commands as kubectl does, and hides the connection flags where they have no effect.
 
-use std::fmt::Write;
-
 use clap::{Arg, Command};
 
 const GROUPS: [(&str, &[&str]); 6] = [
@@ -18,9 +16,9 @@ const OFFLINE: [&str; 8] =
     ["lint", "explain", "test", "simulate", "compile", "pattern", "standalone", "completion"];
 
 pub fn arrange(root: Command) -> Command {
-    let flags = Vec::from_iter(root.get_arguments().filter(|flag| flag.is_global_set()).cloned());
+    let global_flags = Vec::from_iter(root.get_arguments().filter(|flag| flag.is_global_set()).cloned());
     let template = template(&root);
-    root.help_template(template).mut_subcommands(|command| hide_if_offline(command, &flags))
+    root.help_template(template).mut_subcommands(|command| hide_if_offline(command, &global_flags))
 }
 
 fn template(root: &Command) -> String {
@@ -31,16 +29,19 @@ fn template(root: &Command) -> String {
         let commands = commands.map(|(command, order)| command.clone().display_order(order));
         let group = Command::new(heading).subcommands(commands).disable_help_subcommand(true);
         let list = group.help_template("{subcommands}").render_help();
-        _ = write!(text, "\n{style}{heading}:{style:#}\n{}", list.ansi());
+        text += &format!("\n{style}{heading}:{style:#}\n{}", list.ansi());
     }
     format!("{text}\n{style}Options:{style:#}\n{{options}}{{after-help}}")
 }
 
 /// A command's own flag takes the place of the global flag with the same name.
-fn hide_if_offline(command: Command, flags: &[Arg]) -> Command {
-    let is_inherited = |flag: &&Arg| command.get_arguments().all(|own| own.get_id() != flag.get_id());
-    let hidden = Vec::from_iter(flags.iter().filter(is_inherited).map(|flag| flag.clone().hide(true)));
-    if OFFLINE.contains(&command.get_name()) { command.args(hidden) } else { command }
+fn hide_if_offline(command: Command, global_flags: &[Arg]) -> Command {
+    if !OFFLINE.contains(&command.get_name()) {
+        return command;
+    }
+    let is_inherited = |flag: &&Arg| command.get_arguments().all(|local| local.get_id() != flag.get_id());
+    let hidden = Vec::from_iter(global_flags.iter().filter(is_inherited).map(|flag| flag.clone().hide(true)));
+    command.args(hidden)
 }
 
 #[cfg(test)]

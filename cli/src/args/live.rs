@@ -73,6 +73,8 @@ pub struct Refresh {
 
 fn interval(text: &str) -> Result<Duration, String> {
     let allowed = Duration::from_secs(1)..=Duration::from_secs(60);
-    let interval = duration(text).ok().filter(|interval| allowed.contains(interval));
-    interval.ok_or_else(|| format!("`{text}` is not an interval from 1s to 1m: write 2s or 30s"))
+    match duration(text) {
+        Ok(interval) if allowed.contains(&interval) => Ok(interval),
+        _ => Err(format!("`{text}` is not an interval from 1s to 1m: write 2s or 30s")),
+    }
 }

@@ -91,5 +91,8 @@ pub struct Export {
 }
 
 fn rate(text: &str) -> Result<u32, &'static str> {
-    text.parse().ok().filter(|rate| *rate > 0).ok_or("write a whole number per second, such as 300")
+    match text.parse() {
+        Ok(0) | Err(_) => Err("write a whole number per second, such as 300"),
+        Ok(rate) => Ok(rate),
+    }
 }

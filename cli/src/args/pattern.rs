@@ -51,12 +51,13 @@ pub enum PatternOutput {
 }
 
 fn object_name(text: &str) -> Result<String, String> {
-    let is_label = |label: &str| {
-        label.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-')
-            && !(label.is_empty() || label.starts_with('-') || label.ends_with('-'))
-    };
-    match text.split('.').all(is_label) {
-        true => Ok(text.to_owned()),
-        false => Err("use lowercase letters, digits and hyphens, as in ddos-ntp".to_owned()),
+    if !text.split('.').all(is_dns_label) {
+        return Err("use lowercase letters, digits and hyphens, as in ddos-ntp".to_owned());
     }
+    Ok(text.to_owned())
+}
+
+fn is_dns_label(label: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+    label.bytes().all(is_allowed) && !label.is_empty() && !label.starts_with('-') && !label.ends_with('-')
 }

@@ -13,16 +13,16 @@ pub enum Rollout {
     Status(RolloutStatus),
     /// Pause a rollout at its current wave
     #[command(after_help = "Example:\n  kubectl sluice rollout pause edge")]
-    Pause(Order),
+    Pause(RolloutTarget),
     /// Resume a paused rollout
     #[command(after_help = "Example:\n  kubectl sluice rollout resume edge")]
-    Resume(Order),
+    Resume(RolloutTarget),
     /// Apply the latest generation to all nodes at once, ignoring gates and any rollback
     #[command(after_help = "Example:\n  kubectl sluice rollout promote edge")]
-    Promote(Order),
+    Promote(RolloutTarget),
     /// Roll back to the previous generation, even after the rollout has finished
     #[command(after_help = "Example:\n  kubectl sluice rollout undo edge")]
-    Undo(Order),
+    Undo(RolloutTarget),
     /// List the last ten generations, or show the diff of one
     History(History),
 }
@@ -46,7 +46,7 @@ pub struct RolloutStatus {
 }
 
 #[derive(Clone, Debug, Args)]
-pub struct Order {
+pub struct RolloutTarget {
     /// Name of the XdpFilter
     pub filter: String,
 }

@@ -36,10 +36,8 @@ pub struct Why {
 
 impl Why {
     pub fn address(&self) -> Option<IpAddr> {
-        let text = self
-            .node
-            .strip_suffix(if self.node.contains(':') { "/128" } else { "/32" })
-            .unwrap_or(&self.node);
+        let host_length = if self.node.contains(':') { "/128" } else { "/32" };
+        let text = self.node.strip_suffix(host_length).unwrap_or(&self.node);
         text.parse::<IpAddr>().ok().map(|address| address.to_canonical())
     }
 }
@@ -54,8 +52,8 @@ pub struct PolicyName {
 
 impl PolicyName {
     pub fn is(&self, kind: &str, namespace: &str, name: &str) -> bool {
-        let fits = |wanted: &str, found: &str| wanted.is_empty() || wanted == found;
-        fits(&self.kind, kind) && fits(&self.namespace, namespace) && self.name == name
+        let matches = |wanted: &str, actual: &str| wanted.is_empty() || wanted == actual;
+        matches(&self.kind, kind) && matches(&self.namespace, namespace) && self.name == name
     }
 }
 
@@ -72,30 +70,34 @@ impl FromStr for PolicyName {
     type Err = String;
 
     fn from_str(text: &str) -> Result<PolicyName, String> {
-        let parts: Vec<&str> = text.split('/').collect();
-        let kind_of = |word: &str| {
-            let is_meant =
-                |kind: &Kind| [kind.name(), kind.plural()].iter().any(|name| name.eq_ignore_ascii_case(word));
-            Kind::ALL.iter().copied().find(is_meant).map(|kind| kind.name().to_owned())
-        };
-        let name = |kind: Option<String>, namespace: &str, name: &str| PolicyName {
-            kind: kind.unwrap_or_default(),
-            namespace: namespace.to_owned(),
-            name: name.to_owned(),
-        };
-        let found = match parts[..] {
-            [only] => Some(name(None, "", only)),
-            [first, last] => Some(match kind_of(first) {
-                Some(kind) => name(Some(kind), "", last),
-                None => name(None, first, last),
-            }),
-            [kind, namespace, last] => kind_of(kind).map(|kind| name(Some(kind), namespace, last)),
-            _ => None,
-        };
-        found.filter(|_| parts.iter().all(|part| !part.is_empty())).ok_or_else(|| {
+        parse_policy_name(text).ok_or_else(|| {
             format!("`{text}` is not a policy name: write edge, web/shop, XdpFilter/edge or XdpLoadBalancer/web/shop")
         })
     }
+}
+
+fn parse_policy_name(text: &str) -> Option<PolicyName> {
+    let parts: Vec<&str> = text.split('/').collect();
+    if parts.contains(&"") {
+        return None;
+    }
+    let (kind, namespace, name) = match parts[..] {
+        [name] => ("", "", name),
+        [kind_or_namespace, name] => match kind_named(kind_or_namespace) {
+            Some(kind) => (kind.name(), "", name),
+            None => ("", kind_or_namespace, name),
+        },
+        [kind, namespace, name] => (kind_named(kind)?.name(), namespace, name),
+        _ => return None,
+    };
+    Some(PolicyName { kind: kind.to_owned(), namespace: namespace.to_owned(), name: name.to_owned() })
+}
+
+/// Accepts the singular and the plural, in any case.
+fn kind_named(word: &str) -> Option<Kind> {
+    let has_name =
+        |kind: &Kind| kind.name().eq_ignore_ascii_case(word) || kind.plural().eq_ignore_ascii_case(word);
+    Kind::ALL.iter().copied().find(has_name)
 }
 
 #[cfg(test)]
