@@ -41,7 +41,7 @@ pub async fn run(connection: &Connection, args: &Check) -> anyhow::Result<ExitCo
 }
 
 fn evaluate(facts: &Facts) -> Vec<Outcome> {
-    type Checker = fn(&Facts) -> outcome::Judged;
+    type Checker = fn(&Facts) -> outcome::CheckResult;
     let checks: [(_, Checker); 13] = [
         ("kubernetes", cluster::kubernetes),
         ("kernels", cluster::kernels),
@@ -76,8 +76,10 @@ fn print(outcomes: &[Outcome]) -> anyhow::Result<()> {
     }
     print_table(&rows)?;
     // The fixes follow the table, so that no command in them is wrapped.
-    for (name, fix) in outcomes.iter().filter_map(|outcome| Some((outcome.name, outcome.fix.as_ref()?))) {
-        print_line(format_args!("\n{name}: {fix}"))?;
+    for Outcome { name, fix, .. } in outcomes {
+        if let Some(fix) = fix {
+            print_line(format_args!("\n{name}: {fix}"))?;
+        }
     }
     Ok(())
 }

@@ -7,12 +7,12 @@ use kube::api::{Api, PostParams};
 
 use super::facts::Facts;
 use super::installation::agent_set;
-use super::outcome::{Judged, Verdict, passed, problem};
+use super::outcome::{CheckResult, Verdict, passed, problem};
 
 const DEFAULT_TEMPLATE: &str = include_str!("agent-pod.yaml");
 
 /// Takes the pod of the installed agents, or else that of the chart's default values.
-pub async fn check(client: &Client, facts: &Facts) -> Judged {
+pub async fn check(client: &Client, facts: &Facts) -> CheckResult {
     if matches!(facts.namespace_labels, Ok(None)) {
         return Err(format!("the namespace {} does not exist", facts.namespace));
     }
@@ -34,7 +34,7 @@ pub async fn check(client: &Client, facts: &Facts) -> Judged {
     }
 }
 
-fn judge_rejection(message: &str, installed: Option<&DaemonSet>) -> Judged {
+fn judge_rejection(message: &str, installed: Option<&DaemonSet>) -> CheckResult {
     if message.contains("cannot create resource") {
         return Err("you may not create pods, which a dry run needs".to_owned());
     }

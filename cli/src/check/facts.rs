@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use sluice_source::kubernetes::cni;
 
-const SLUICE: &str = "app.kubernetes.io/name=sluice";
+const SLUICE_LABEL: &str = "app.kubernetes.io/name=sluice";
 
 /// A fact, or the reason why it is unreadable.
 pub type Fact<T> = Result<T, String>;
@@ -39,17 +39,26 @@ pub struct Facts {
     pub csi_drivers: Fact<Vec<CSIDriver>>,
     /// `None` if Sluice's namespace does not exist.
     pub namespace_labels: Fact<Option<BTreeMap<String, String>>>,
-    /// The numbers of ready and of wanted operator pods, if Sluice is installed.
-    pub operator: Fact<Option<(i32, i32)>>,
+    /// The operator's pods, if Sluice is installed.
+    pub operator: Fact<Option<PodCounts>>,
     pub claims: Fact<Vec<PersistentVolumeClaim>>,
+}
+
+#[derive(Clone, Copy, Default)]
+pub struct PodCounts {
+    pub ready: i32,
+    pub wanted: i32,
 }
 
 impl Facts {
     /// Fails only if the API server does not answer.
     pub async fn read(client: &Client, namespace: &str) -> anyhow::Result<Facts> {
         let version = client.apiserver_version().await.context("cannot reach the API server")?.git_version;
-        let (all, own) = (ListParams::default(), ListParams::default().labels(SLUICE));
-        let found = Api::<Namespace>::all(client.clone()).get_opt(namespace).await;
+        let all = ListParams::default();
+        let of_sluice = ListParams::default().labels(SLUICE_LABEL);
+        let namespace_object = Api::<Namespace>::all(client.clone()).get_opt(namespace).await;
+        let namespace_labels =
+            namespace_object.map(|object| object.map(|object| object.metadata.labels.unwrap_or_default()));
         Ok(Facts {
             namespace: namespace.to_owned(),
             version,
@@ -62,27 +71,28 @@ impl Facts {
             storage_classes: list(Api::all(client.clone()), &all).await,
             volumes: list(Api::all(client.clone()), &all).await,
             csi_drivers: list(Api::all(client.clone()), &all).await,
-            namespace_labels: fact("the namespace", found)
-                .map(|found| Some(found?.metadata.labels.unwrap_or_default())),
-            operator: operator_pods(client, namespace, &own).await,
-            claims: list(Api::namespaced(client.clone(), namespace), &own).await,
+            namespace_labels: fact("the namespace", namespace_labels),
+            operator: operator_pods(client, namespace, &of_sluice).await,
+            claims: list(Api::namespaced(client.clone(), namespace), &of_sluice).await,
         })
     }
 }
 
-async fn operator_pods(client: &Client, namespace: &str, own: &ListParams) -> Fact<Option<(i32, i32)>> {
-    let counts = match list::<StatefulSet>(Api::namespaced(client.clone(), namespace), own).await?.pop() {
-        Some(set) => {
-            Some((set.status.unwrap_or_default().ready_replicas, set.spec.unwrap_or_default().replicas))
-        }
-        None => {
-            let found = list::<Deployment>(Api::namespaced(client.clone(), namespace), own).await?.pop();
-            found.map(|one| {
-                (one.status.unwrap_or_default().ready_replicas, one.spec.unwrap_or_default().replicas)
-            })
-        }
-    };
-    Ok(counts.map(|(ready, wanted)| (ready.unwrap_or(0), wanted.unwrap_or(1))))
+/// The operator is a StatefulSet or a Deployment.
+async fn operator_pods(client: &Client, namespace: &str, of_sluice: &ListParams) -> Fact<Option<PodCounts>> {
+    let mut stateful_sets =
+        list::<StatefulSet>(Api::namespaced(client.clone(), namespace), of_sluice).await?;
+    if let Some(set) = stateful_sets.pop() {
+        let ready = set.status.unwrap_or_default().ready_replicas.unwrap_or(0);
+        let wanted = set.spec.unwrap_or_default().replicas.unwrap_or(1);
+        return Ok(Some(PodCounts { ready, wanted }));
+    }
+
+    let mut deployments = list::<Deployment>(Api::namespaced(client.clone(), namespace), of_sluice).await?;
+    let Some(deployment) = deployments.pop() else { return Ok(None) };
+    let ready = deployment.status.unwrap_or_default().ready_replicas.unwrap_or(0);
+    let wanted = deployment.spec.unwrap_or_default().replicas.unwrap_or(1);
+    Ok(Some(PodCounts { ready, wanted }))
 }
 
 async fn list<K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned>(
@@ -93,19 +103,21 @@ async fn list<K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned>(
 }
 
 async fn kube_proxy_config(client: &Client) -> Fact<Option<Value>> {
-    let found = Api::<ConfigMap>::namespaced(client.clone(), "kube-system").get_opt("kube-proxy").await;
-    let text = fact("the ConfigMap kube-proxy", found)?.and_then(|found| found.data?.remove("config.conf"));
-    let parse = |text: String| {
-        serde_saphyr::from_str(&text)
-            .map_err(|_| "config.conf in the ConfigMap kube-proxy is not YAML".to_owned())
+    let response = Api::<ConfigMap>::namespaced(client.clone(), "kube-system").get_opt("kube-proxy").await;
+    let config_map = fact("the ConfigMap kube-proxy", response)?;
+    let Some(text) = config_map.and_then(|config_map| config_map.data?.remove("config.conf")) else {
+        return Ok(None);
     };
-    text.map(parse).transpose()
+    match serde_saphyr::from_str(&text) {
+        Ok(config) => Ok(Some(config)),
+        Err(_) => Err("config.conf in the ConfigMap kube-proxy is not YAML".to_owned()),
+    }
 }
 
-fn fact<T>(what: &str, result: kube::Result<T>) -> Fact<T> {
+fn fact<T>(subject: &str, result: kube::Result<T>) -> Fact<T> {
     result.map_err(|error| match error {
-        kube::Error::Api(status) if status.code == 403 => format!("you may not read {what}"),
-        kube::Error::Api(status) => format!("cannot read {what}: {}", status.message),
-        other => format!("cannot read {what}: {other}"),
+        kube::Error::Api(status) if status.code == 403 => format!("you may not read {subject}"),
+        kube::Error::Api(status) => format!("cannot read {subject}: {}", status.message),
+        other => format!("cannot read {subject}: {other}"),
     })
 }

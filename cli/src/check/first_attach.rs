@@ -3,32 +3,39 @@
 use sluice_proto::v1::{Nic, NodeStatus};
 
 use super::facts::Facts;
-use super::outcome::{Judged, passed, some_of};
+use super::outcome::{CheckResult, abbreviated_list, passed};
 
 const EFFECT: &str = "the first policy can interrupt the link for a few seconds, so nodes attach in turns";
 
-pub fn before_installation(facts: &Facts) -> Judged {
+pub fn before_installation(facts: &Facts) -> CheckResult {
     facts.operator.as_ref()?;
     passed(format!("installing attaches nothing; on a physical NIC, {EFFECT}"))
 }
 
+/// Names the nodes on which a first policy will reset a link.
 pub fn expectation(nodes: &[NodeStatus]) -> String {
-    let affected = nodes.iter().filter_map(|node| {
-        let nics = &node.facts.as_ref()?.nics;
-        let will_reset = |nic: &&Nic| {
-            let Some(details) = &nic.details else { return false };
-            // A member runs the program of its bond.
-            let has_program =
-                |one: &Nic| [&nic.name, &details.controller].contains(&&one.name) && one.xdp_mode == "native";
-            nic.up && details.resets_link && !nics.iter().any(has_program)
-        };
-        let nic = nics.iter().filter(will_reset).min_by_key(|nic| !nic.default_route)?;
-        Some(format!("{} ({}, {})", node.name, nic.name, nic.driver))
-    });
-    match &affected.collect::<Vec<_>>()[..] {
-        [] => "no agent reports a link that a new policy would interrupt".to_owned(),
-        names => format!("on {}, {EFFECT}", some_of(names)),
+    let mut affected = Vec::new();
+    for node in nodes {
+        let Some(facts) = &node.facts else { continue };
+        let resetting = facts.nics.iter().filter(|nic| will_reset(nic, &facts.nics));
+        // The NIC with the default route is named if it is among them.
+        if let Some(nic) = resetting.min_by_key(|nic| !nic.default_route) {
+            affected.push(format!("{} ({}, {})", node.name, nic.name, nic.driver));
+        }
     }
+    if affected.is_empty() {
+        return "no agent reports a link that a new policy would interrupt".to_owned();
+    }
+    format!("on {}, {EFFECT}", abbreviated_list(&affected))
+}
+
+fn will_reset(nic: &Nic, node_nics: &[Nic]) -> bool {
+    let Some(details) = &nic.details else { return false };
+    let has_native_program =
+        |name: &str| node_nics.iter().any(|other| other.name == name && other.xdp_mode == "native");
+    // A member runs the program of its bond.
+    let is_attached = has_native_program(&nic.name) || has_native_program(&details.controller);
+    nic.up && details.resets_link && !is_attached
 }
 
 #[cfg(test)]

@@ -2,11 +2,11 @@
 
 use k8s_openapi::api::apps::v1::DaemonSet;
 use kube::ResourceExt;
-use sluice_proto::v1::{ListPoliciesResponse, ListRequest, NodeStatus};
+use sluice_proto::v1::{ListPoliciesResponse, ListRequest, NodeStatus, PolicyStatus};
 
-use super::facts::Facts;
+use super::facts::{Facts, PodCounts};
 use super::first_attach;
-use super::outcome::{HEALTH, Judged, Outcome, Verdict, passed, problem, some_of};
+use super::outcome::{CheckResult, HEALTH, Outcome, Verdict, abbreviated_list, passed, problem};
 use crate::args::Connection;
 use crate::connect::{answer, connect};
 use crate::health;
@@ -17,70 +17,76 @@ pub async fn check(connection: &Connection, facts: &Facts) -> Vec<Outcome> {
     if !matches!(facts.operator, Ok(Some(_))) {
         return vec![pods, Outcome::of("first-attach", first_attach::before_installation(facts))];
     }
-    let text = |error: anyhow::Error| format!("{error:#}");
-    let (nodes, policies) = match connect(connection).await.map_err(text) {
+    let to_text = |error: anyhow::Error| format!("{error:#}");
+    let (nodes, policies) = match connect(connection).await.map_err(to_text) {
         Ok(mut operator) => (
-            answer(operator.list_nodes(ListRequest::default()).await).map_err(text),
-            answer(operator.list_policies(ListRequest::default()).await).map_err(text),
+            answer(operator.list_nodes(ListRequest::default()).await).map_err(to_text),
+            answer(operator.list_policies(ListRequest::default()).await).map_err(to_text),
         ),
         Err(error) => (Err(error.clone()), Err(error)),
     };
-    let expected = nodes
-        .as_ref()
-        .map_err(String::clone)
-        .and_then(|found| passed(first_attach::expectation(&found.nodes)));
-    let nodes = Outcome::of("nodes", nodes.and_then(|found| diagnosis(&found.nodes)));
+
+    let first_attach = match &nodes {
+        Ok(response) => passed(first_attach::expectation(&response.nodes)),
+        Err(error) => Err(error.clone()),
+    };
     vec![
         pods,
-        nodes,
-        Outcome::of("first-attach", expected),
-        Outcome::of(HEALTH, policies.and_then(|found| problems(&found))),
+        Outcome::of("nodes", nodes.and_then(|response| diagnosis(&response.nodes))),
+        Outcome::of("first-attach", first_attach),
+        Outcome::of(HEALTH, policies.and_then(|response| problems(&response))),
     ]
 }
 
-fn problems(found: &ListPoliciesResponse) -> Judged {
-    let Some(worst) = found.health.first() else {
-        let is_unlisted = !found.problems.is_empty()
-            || found
-                .policies
-                .iter()
-                .any(|one| (one.ready == "False" && one.rollout.is_none()) || !one.warnings.is_empty());
-        return match is_unlisted {
-            true => {
-                Err("the operator is too old to list its problems: see `kubectl sluice status`".to_owned())
-            }
-            false => passed("the operator reports no problem"),
-        };
+fn problems(response: &ListPoliciesResponse) -> CheckResult {
+    let Some((worst, others)) = response.health.split_first() else {
+        if has_unlisted_problem(response) {
+            return Err(
+                "the operator is too old to list its problems: see `kubectl sluice status`".to_owned()
+            );
+        }
+        return passed("the operator reports no problem");
     };
-    let named = std::iter::once(worst).chain(health::causes(&found.health[1..]));
-    let names: Vec<String> = named.map(|one| format!("{} ({})", health::subject(one), one.reason)).collect();
+    let named = std::iter::once(worst).chain(health::causes(others));
+    let names: Vec<String> =
+        named.map(|problem| format!("{} ({})", health::subject(problem), problem.reason)).collect();
     let has_failed = matches!(worst.state.as_str(), "failed" | "rejected" | "invalid");
     let fix = format!("{}; `kubectl sluice status` shows all problems", health::line(worst));
-    problem(if has_failed { Verdict::Failed } else { Verdict::Warning }, some_of(&names), fix)
+    problem(if has_failed { Verdict::Failed } else { Verdict::Warning }, abbreviated_list(&names), fix)
 }
 
-/// Returns how many agent pods are ready, and how many should be.
-pub fn agents(sets: &[DaemonSet], namespace: &str) -> Option<(i32, i32)> {
+/// Whether the response shows a problem outside its list `health`, which an older operator leaves empty.
+fn has_unlisted_problem(response: &ListPoliciesResponse) -> bool {
+    let has_problem = |policy: &PolicyStatus| {
+        (policy.ready == "False" && policy.rollout.is_none()) || !policy.warnings.is_empty()
+    };
+    !response.problems.is_empty() || response.policies.iter().any(has_problem)
+}
+
+pub fn agent_pods(sets: &[DaemonSet], namespace: &str) -> Option<PodCounts> {
     let status = agent_set(sets, namespace)?.status.as_ref()?;
-    Some((status.number_ready, status.desired_number_scheduled))
+    Some(PodCounts { ready: status.number_ready, wanted: status.desired_number_scheduled })
 }
 
 pub fn agent_set<'a>(sets: &'a [DaemonSet], namespace: &str) -> Option<&'a DaemonSet> {
-    let is_own = |set: &&DaemonSet| {
+    let is_agent_set = |set: &&DaemonSet| {
         set.namespace().as_deref() == Some(namespace)
             && set.labels().get("app.kubernetes.io/name").is_some_and(|name| name == "sluice")
     };
-    sets.iter().find(is_own)
+    sets.iter().find(is_agent_set)
 }
 
-fn pods(facts: &Facts) -> Judged {
+fn pods(facts: &Facts) -> CheckResult {
     let namespace = &facts.namespace;
-    let Some((operators, replicas)) = *facts.operator.as_ref()? else {
+    let Some(operators) = *facts.operator.as_ref()? else {
         return passed(format!("Sluice is not installed in {namespace}"));
     };
-    let (ready, wanted) = agents(facts.daemon_sets.as_ref()?, namespace).unwrap_or_default();
-    let message = format!("{operators} of {replicas} operator pods and {ready} of {wanted} agents are ready");
-    if operators >= replicas.max(1) && ready >= wanted.max(1) {
+    let agents = agent_pods(facts.daemon_sets.as_ref()?, namespace).unwrap_or_default();
+    let message = format!(
+        "{} of {} operator pods and {} of {} agents are ready",
+        operators.ready, operators.wanted, agents.ready, agents.wanted
+    );
+    if operators.ready >= operators.wanted.max(1) && agents.ready >= agents.wanted.max(1) {
         return passed(message);
     }
     problem(
@@ -90,25 +96,28 @@ fn pods(facts: &Facts) -> Judged {
     )
 }
 
-fn diagnosis(nodes: &[NodeStatus]) -> Judged {
-    let now = jiff::Timestamp::now().as_millisecond();
-    let first_warning =
-        |node| diagnose(node, now).into_iter().find(|finding| finding.severity == Severity::Warning);
-    let troubled: Vec<_> = nodes.iter().filter_map(|node| Some((&node.name, first_warning(node)?))).collect();
-    let Some((first, finding)) = troubled.first() else {
-        return if nodes.is_empty() {
-            Err("the operator knows no node".to_owned())
-        } else {
-            passed("no NIC has a problem")
-        };
-    };
+fn diagnosis(nodes: &[NodeStatus]) -> CheckResult {
+    if nodes.is_empty() {
+        return Err("the operator knows no node".to_owned());
+    }
+    let now_ms = jiff::Timestamp::now().as_millisecond();
+    let mut troubled = Vec::new();
+    for node in nodes {
+        let first_warning =
+            diagnose(node, now_ms).into_iter().find(|finding| finding.severity == Severity::Warning);
+        if let Some(finding) = first_warning {
+            troubled.push((&node.name, finding));
+        }
+    }
+
+    let Some((first, finding)) = troubled.first() else { return passed("no NIC has a problem") };
     let names: Vec<String> =
         troubled.iter().map(|(node, finding)| format!("{node} ({})", finding.reason)).collect();
     let fix = format!(
         "on {first}, {}: {}; `kubectl sluice nodes NODE` shows all findings",
         finding.message, finding.fix
     );
-    problem(Verdict::Warning, some_of(&names), fix)
+    problem(Verdict::Warning, abbreviated_list(&names), fix)
 }
 
 #[cfg(test)]
@@ -131,10 +140,11 @@ mod tests {
             })
             .unwrap()
         };
-        assert_eq!([judge(&[]).0, judge(&["warning"]).0], [Verdict::Passed, Verdict::Warning]);
+        assert_eq!([judge(&[]).verdict, judge(&["warning"]).verdict], [Verdict::Passed, Verdict::Warning]);
         let fails = |state| Outcome::of(HEALTH, Ok(judge(&[state]))).fails_command();
         assert_eq!(["pending", "warning", "invalid", "failed"].map(fails), [false, false, true, true]);
-        let (verdict, message, _) = judge(&["failed", "secondary"]);
+        let Outcome { result: verdict, message, .. } =
+            Outcome::of(HEALTH, Ok(judge(&["failed", "secondary"])));
         assert_eq!((verdict, message.as_str()), (Verdict::Failed, "Service/web/shop (NoNodes)"));
     }
 }

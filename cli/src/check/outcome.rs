@@ -24,32 +24,41 @@ pub struct Outcome {
     pub fix: Option<String>,
 }
 
-/// A verdict with its message and its fix, or the reason why a fact is unreadable.
-pub type Judged = Result<(Verdict, String, Option<String>), String>;
+#[derive(Debug)]
+pub struct Assessment {
+    pub verdict: Verdict,
+    pub message: String,
+    pub fix: Option<String>,
+}
+
+/// The error is the reason why a fact is unreadable.
+pub type CheckResult = Result<Assessment, String>;
 
 impl Outcome {
-    pub fn of(name: &'static str, judged: Judged) -> Outcome {
-        let (result, message, fix) = judged.unwrap_or_else(|reason| (Verdict::Unknown, reason, None));
-        Outcome { name, result, message, fix }
+    pub fn of(name: &'static str, result: CheckResult) -> Outcome {
+        match result {
+            Ok(Assessment { verdict, message, fix }) => Outcome { name, result: verdict, message, fix },
+            Err(reason) => Outcome { name, result: Verdict::Unknown, message: reason, fix: None },
+        }
     }
 
     /// A policy's warning may be intended, and every edit is pending for a moment. Neither may fail a script.
     pub fn fails_command(&self) -> bool {
-        self.result == Verdict::Failed || self.result == Verdict::Warning && self.name != HEALTH
+        self.result == Verdict::Failed || (self.result == Verdict::Warning && self.name != HEALTH)
     }
 }
 
-pub fn passed(message: impl Into<String>) -> Judged {
-    Ok((Verdict::Passed, message.into(), None))
+pub fn passed(message: impl Into<String>) -> CheckResult {
+    Ok(Assessment { verdict: Verdict::Passed, message: message.into(), fix: None })
 }
 
-pub fn problem(verdict: Verdict, message: impl Into<String>, fix: impl Into<String>) -> Judged {
-    Ok((verdict, message.into(), Some(fix.into())))
+pub fn problem(verdict: Verdict, message: impl Into<String>, fix: impl Into<String>) -> CheckResult {
+    Ok(Assessment { verdict, message: message.into(), fix: Some(fix.into()) })
 }
 
 /// Joins the first few names, and counts the others.
-pub fn some_of(names: &[String]) -> String {
-    const NAMED: usize = 3;
-    let named = names[..names.len().min(NAMED)].join(", ");
-    if names.len() > NAMED { format!("{named} and {} more", names.len() - NAMED) } else { named }
+pub fn abbreviated_list(names: &[String]) -> String {
+    const MAX_NAMED: usize = 3;
+    let named = names[..names.len().min(MAX_NAMED)].join(", ");
+    if names.len() > MAX_NAMED { format!("{named} and {} more", names.len() - MAX_NAMED) } else { named }
 }

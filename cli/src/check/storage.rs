@@ -5,9 +5,9 @@ use k8s_openapi::api::storage::v1::{CSIDriver, StorageClass};
 use kube::ResourceExt;
 
 use super::facts::Facts;
-use super::outcome::{Judged, Verdict, passed, problem, some_of};
+use super::outcome::{CheckResult, Verdict, abbreviated_list, passed, problem};
 
-const DEFAULT_CLASS: &str = "storageclass.kubernetes.io/is-default-class";
+const DEFAULT_CLASS_ANNOTATION: &str = "storageclass.kubernetes.io/is-default-class";
 const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
 /// Provisioners that Kubernetes no longer includes, with the CSI drivers that serve their classes.
 const MIGRATED: [(&str, &str); 7] = [
@@ -20,10 +20,15 @@ const MIGRATED: [(&str, &str); 7] = [
     ("kubernetes.io/vsphere-volume", "csi.vsphere.vmware.com"),
 ];
 
-pub fn storage(facts: &Facts) -> Judged {
-    if let Some((_, replicas)) = *facts.operator.as_ref()? {
-        return claims(facts, replicas);
+pub fn storage(facts: &Facts) -> CheckResult {
+    match facts.operator.as_ref()? {
+        Some(operator) => check_claims(facts, operator.wanted),
+        None => check_storage_classes(facts),
     }
+}
+
+/// Predicts whether an operator that is not installed yet will get a volume.
+fn check_storage_classes(facts: &Facts) -> CheckResult {
     let classes = facts.storage_classes.as_ref()?;
     let needs_drivers = classes.iter().any(|class| csi_driver(class).is_some());
     let drivers = if needs_drivers { &facts.csi_drivers.as_ref()?[..] } else { &[] };
@@ -32,16 +37,21 @@ pub fn storage(facts: &Facts) -> Judged {
     let choice = if usable.is_empty() {
         "a new StorageClass".to_owned()
     } else {
-        format!("one of {}", some_of(&usable))
+        format!("one of {}", abbreviated_list(&usable))
     };
+
     let fix = format!(
         "set the Helm value operator.persistence.enabled to false, or operator.persistence.storageClass to {choice}"
     );
-    let is_default =
-        |class: &&StorageClass| class.annotations().get(DEFAULT_CLASS).is_some_and(|value| value == "true");
+    let is_default = |class: &&StorageClass| {
+        class.annotations().get(DEFAULT_CLASS_ANNOTATION).is_some_and(|value| value == "true")
+    };
+
     // Kubernetes uses the newest of several default classes.
     let default = classes.iter().filter(is_default).max_by_key(|class| class.creation_timestamp());
-    if let Some(class) = default.or(classes.first().filter(|_| usable.is_empty()))
+    // Without a default class, a missing driver matters only if no class is usable.
+    let judged_class = if default.is_none() && usable.is_empty() { classes.first() } else { default };
+    if let Some(class) = judged_class
         && let Some(driver) = missing_driver(class, drivers)
     {
         let message = format!(
@@ -50,6 +60,7 @@ pub fn storage(facts: &Facts) -> Judged {
         );
         return problem(Verdict::Warning, message, format!("install that driver, or {fix}"));
     }
+
     match default {
         Some(class)
             if class.provisioner == NO_PROVISIONER && !has_free_volume(class, facts.volumes.as_ref()?) =>
@@ -82,15 +93,20 @@ fn has_free_volume(class: &StorageClass, volumes: &[PersistentVolume]) -> bool {
 /// Returns `None` for other provisioners, such as `rancher.io/local-path`, because no object shows whether they run.
 fn csi_driver(class: &StorageClass) -> Option<&str> {
     let name = class.provisioner.as_str();
-    let migrated = MIGRATED.iter().find(|(provisioner, _)| *provisioner == name).map(|(_, driver)| *driver);
-    migrated.or((!name.contains('/') && name.split(['.', '-']).any(|word| word == "csi")).then_some(name))
+    if let Some((_, driver)) = MIGRATED.iter().find(|(provisioner, _)| *provisioner == name) {
+        return Some(driver);
+    }
+    let is_csi_driver = !name.contains('/') && name.split(['.', '-']).any(|word| word == "csi");
+    is_csi_driver.then_some(name)
 }
 
 fn missing_driver<'a>(class: &'a StorageClass, drivers: &[CSIDriver]) -> Option<&'a str> {
-    csi_driver(class).filter(|name| drivers.iter().all(|driver| driver.name_any() != *name))
+    let name = csi_driver(class)?;
+    let is_registered = drivers.iter().any(|driver| driver.name_any() == name);
+    if is_registered { None } else { Some(name) }
 }
 
-fn claims(facts: &Facts, replicas: i32) -> Judged {
+fn check_claims(facts: &Facts, replicas: i32) -> CheckResult {
     let claims = facts.claims.as_ref()?;
     let unbound = claims
         .iter()

@@ -1,6 +1,7 @@
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use super::outcome::Assessment;
 use super::*;
 
 fn object<T: DeserializeOwned>(value: Value) -> T {
@@ -90,7 +91,7 @@ fn nodes_in_containers_need_the_mount() {
         ("", "minikube.k8s.io/name", "Buildroot 2025.02", false),
     ] {
         let node = json!({"metadata": {"labels": {label: ""}}, "spec": {"providerID": provider}, "status": {"nodeInfo": {"osImage": system}}});
-        let (_, _, fix) = cluster::bpffs(&Facts { nodes: Ok(vec![object(node)]), ..healthy() }).unwrap();
+        let fix = cluster::bpffs(&Facts { nodes: Ok(vec![object(node)]), ..healthy() }).unwrap().fix;
         assert_eq!(fix.is_some(), is_needed, "{provider} {system}");
     }
 }
@@ -103,7 +104,7 @@ fn one_ready_agent_does_not_prove_that_other_nodes_have_bpffs() {
             json!({"metadata": metadata, "status": {"numberReady": ready, "desiredNumberScheduled": 2}});
         let nodes = Ok(vec![object(json!({"spec": {"providerID": "kind://docker/kind/b"}}))]);
         let facts = Facts { nodes, daemon_sets: Ok(vec![object(agents)]), ..healthy() };
-        assert_eq!(cluster::bpffs(&facts).unwrap().2.is_some(), is_needed);
+        assert_eq!(cluster::bpffs(&facts).unwrap().fix.is_some(), is_needed);
     }
 }
 
@@ -162,11 +163,11 @@ fn a_storage_class_without_its_driver_is_not_recommended() {
         let metadata = json!({"name": "gp2", "annotations": {"storageclass.kubernetes.io/is-default-class": is_default}});
         let class = object(json!({"metadata": metadata, "provisioner": provisioner}));
         let mut facts = Facts { storage_classes: Ok(vec![class]), ..healthy() };
-        let (verdict, message, fix) = storage::storage(&facts).unwrap();
+        let Assessment { verdict, message, fix } = storage::storage(&facts).unwrap();
         assert_eq!(verdict, Verdict::Warning);
         assert!(message.contains("ebs.csi.aws.com") && !fix.unwrap().contains("gp2"), "{message}");
         facts.csi_drivers = Ok(vec![object(json!({"metadata": {"name": "ebs.csi.aws.com"}}))]);
-        let (_, message, fix) = storage::storage(&facts).unwrap();
+        let Assessment { message, fix, .. } = storage::storage(&facts).unwrap();
         assert!(!message.contains("driver") && fix.unwrap_or(message).contains("gp2"));
     }
 }

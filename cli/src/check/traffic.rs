@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use sluice_proto::v1::traffic_finding::Verdict;
 use sluice_proto::v1::{CheckEndpoint, CheckTrafficRequest, TrafficFinding};
 
-use super::outcome::some_of;
+use super::outcome::abbreviated_list;
 use crate::args::{Check, Connection, Output};
 use crate::connect::{answer, connect, refusal};
 use crate::output::{Head, Tone, for_terminal, print_line, print_structured, print_table, table, toned};
@@ -64,24 +64,40 @@ fn structured(finding: &TrafficFinding) -> Value {
 }
 
 fn print_rows(findings: &[TrafficFinding], is_wide: bool) -> anyhow::Result<()> {
-    let places = &["NODE", "ADDRESS", "INTERFACE", "DRIVER", "MODE", "KERNEL"][..if is_wide { 6 } else { 2 }];
-    let mut rows =
-        table(&Vec::from_iter(places.iter().copied().chain(["CHECK", "RESULT", "DETAIL"]).map(Head::Text)));
-    let cell = |text: &str| Cell::new(for_terminal(if text.is_empty() { "-" } else { text }, false));
+    let mut heads = Vec::from(["NODE", "ADDRESS"].map(Head::Text));
+    if is_wide {
+        heads.extend(["INTERFACE", "DRIVER", "MODE", "KERNEL"].map(Head::Text));
+    }
+    heads.extend(["CHECK", "RESULT", "DETAIL"].map(Head::Text));
+
+    let mut rows = table(&heads);
     for finding in findings {
-        let at = finding.endpoint.clone().unwrap_or_default();
-        let place =
-            [finding.node.as_str(), address(&at), &at.interface, &at.driver, &at.xdp_mode, &finding.kernel];
+        let endpoint = finding.endpoint.clone().unwrap_or_default();
+        let mut cells = vec![cell(&finding.node), cell(address(&endpoint))];
+        if is_wide {
+            cells.extend([
+                cell(&endpoint.interface),
+                cell(&endpoint.driver),
+                cell(&endpoint.xdp_mode),
+                cell(&finding.kernel),
+            ]);
+        }
         let result = match finding.verdict() {
             Verdict::Passed => toned("Passed", Tone::Good),
             Verdict::Failed => toned("Failed", Tone::Bad),
             Verdict::Unknown => toned("Unknown", Tone::Doubtful),
             Verdict::Skipped => cell("Skipped"),
         };
-        let cells = place.into_iter().take(places.len()).map(cell);
-        rows.add_row(Vec::from_iter(cells.chain([cell(&finding.check), result, cell(&finding.message)])));
+        cells.extend([cell(&finding.check), result, cell(&finding.message)]);
+        rows.add_row(cells);
     }
     Ok(print_table(&rows)?)
+}
+
+/// Shows an empty text as a dash.
+fn cell(text: &str) -> Cell {
+    let text = if text.is_empty() { "-" } else { text };
+    Cell::new(for_terminal(text, false))
 }
 
 /// Prints each fix once, with the nodes that need it.
@@ -91,9 +107,10 @@ fn print_fixes(findings: &[TrafficFinding]) -> anyhow::Result<()> {
         fixes.entry((&finding.check, &finding.fix)).or_default().insert(finding.node.clone());
     }
     for ((check, fix), nodes) in fixes {
-        let nodes = some_of(&Vec::from_iter(nodes));
-        let on = if nodes.is_empty() { "" } else { " on " };
-        print_line(format_args!("\n{}", for_terminal(&format!("{check}{on}{nodes}: {fix}"), false)))?;
+        let nodes = abbreviated_list(&Vec::from_iter(nodes));
+        let line =
+            if nodes.is_empty() { format!("{check}: {fix}") } else { format!("{check} on {nodes}: {fix}") };
+        print_line(format_args!("\n{}", for_terminal(&line, false)))?;
     }
     Ok(())
 }
