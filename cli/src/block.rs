@@ -23,7 +23,7 @@ use ipnet::IpNet;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use sluice_crds::printable;
-use sluice_proto::v1::AddressReport;
+use sluice_proto::v1::{AddressReport, RateBan};
 
 use crate::args::{Block, BlockChange, Blocked, Connection, MAX_DURATION, Output};
 use crate::connect::{Operator, connect, is_cluster};
@@ -37,46 +37,110 @@ use progress::{Enforcement, is_listed, look_up};
 use store::Store;
 pub use unblock::unblock;
 
+/// fail2ban kills its action after 60 s, so the attempts to look addresses up must end well before that.
+const LOOKUP_RETRY_PERIOD: Duration = Duration::from_secs(30);
+const LOOKUP_RETRIES: usize = 4;
+
 pub async fn block(connection: &Connection, args: &Block) -> anyhow::Result<ExitCode> {
-    let named = input::addresses(&args.addresses, &args.change.files, &args.change.columns, args.force)?;
-    let (change, addresses) = (&args.change, &named[..]);
+    let change = &args.change;
+    let addresses = input::addresses(&args.addresses, &change.files, &change.columns, args.force)?;
     let store = Store::open(connection, &change.place).await?;
     let mut operator = connect(connection).await;
     if !args.force {
-        let reports;
-        (operator, reports) = match look_up_patiently(connection, operator, addresses).await {
-            Ok((reached, reports)) => (Ok(reached), reports),
+        let reports = match look_up_with_retries(connection, operator, &addresses).await {
+            Ok((reached, reports)) => {
+                operator = Ok(reached);
+                reports
+            }
             Err(error) => {
-                (Err(anyhow!("it is unreachable")), offline::reports(&store, addresses, error).await?)
+                operator = Err(anyhow!("it is unreachable"));
+                offline::reports(&store, &addresses, error).await?
             }
         };
-        own::refuse_own(addresses, &reports, matches!(store, Store::Directory(_)))?;
+        own::refuse_own(&addresses, &reports, matches!(store, Store::Directory(_)))?;
     }
-    if args.time > Some(MAX_DURATION) {
+
+    let expires = expiry(args.time)?;
+    let outcome = list::block(&store, &addresses, expires, args.reason.as_deref()).await?;
+    let replaced = outcome.replaced(Timestamp::now());
+    // This comes first, because the edit is saved even if a later step fails.
+    print_replaced(&replaced, &addresses, change.output)?;
+    if !store.has_filter().await? {
+        store.create_filter(objects::filter(operator.as_mut().ok()).await).await?;
+    }
+    warn_about_symbolic_link(&store);
+
+    let has_expired = || expires.is_some_and(|expires| expires <= Timestamp::now());
+    let is_done = |prefix: &IpNet, report: &AddressReport| is_listed(prefix, report) || has_expired();
+    let enforcement = wait(operator, change, &addresses, is_done).await?;
+
+    let requested: HashSet<&IpNet> = addresses.iter().collect();
+    let blocked: Vec<&Ban> = outcome.after.iter().filter(|ban| requested.contains(&ban.prefix)).collect();
+    let on_nodes = progress::describe(enforcement.as_ref());
+    if is_structured(change.output) {
+        let nodes = enforcement.as_ref().map(Enforcement::structured);
+        let result =
+            json!({"blocked": structured(blocked), "replaced": structured(replaced), "nodes": nodes});
+        print_structured(&result, change.output)?;
+    } else if is_summarized(change.output, &addresses) {
+        print_line(format_args!(
+            "{} addresses are blocked{}{on_nodes}",
+            addresses.len(),
+            until_suffix(expires)
+        ))?;
+    } else {
+        for ban in blocked {
+            let reason =
+                ban.reason.as_ref().map(|reason| format!(": {}", printable(reason))).unwrap_or_default();
+            print_line(format_args!(
+                "{} is blocked{}{on_nodes}{reason}",
+                ban.prefix,
+                until_suffix(ban.expires)
+            ))?;
+        }
+    }
+
+    let Some(Enforcement { reports, .. }) = &enforcement else { return Ok(ExitCode::SUCCESS) };
+    warn_about_gaps(reports);
+    for (prefix, report) in addresses.iter().zip(reports) {
+        ensure!(
+            is_dropped_by_address(report) || has_expired(),
+            "{prefix} is saved, but a policy keeps it from being dropped: see `kubectl sluice why {}`",
+            prefix.addr()
+        );
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Returns the end of a block that lasts for `time`. Warns if it has to shorten the block.
+fn expiry(time: Option<Duration>) -> anyhow::Result<Option<Timestamp>> {
+    let Some(time) = time else { return Ok(None) };
+    if time > MAX_DURATION {
         eprintln!(
             "warning: --for exceeds the limit, so the block lasts 3650d: omit --for to block without expiry"
         );
     }
+    let end = Timestamp::now() + time.min(MAX_DURATION);
     // Rounding up to a whole second never shortens the block.
-    let expires = args
-        .time
-        .map(|time| Timestamp::from_second((Timestamp::now() + time.min(MAX_DURATION)).as_second() + 1))
-        .transpose()?;
-    let outcome = list::block(&store, addresses, expires, args.reason.as_deref()).await?;
-    let replaced = outcome.replaced(Timestamp::now());
-    // This comes first, because the edit is saved even if a later step fails.
-    let is_brief = is_summarized(change.output, addresses);
-    if is_brief && !replaced.is_empty() {
-        print_line(format_args!("replaced earlier blocks: {}", replaced.len()))?;
+    Ok(Some(Timestamp::from_second(end.as_second() + 1)?))
+}
+
+fn print_replaced(replaced: &[&Ban], addresses: &[IpNet], output: Output) -> std::io::Result<()> {
+    if replaced.is_empty() || is_structured(output) {
+        return Ok(());
     }
-    for ban in replaced.iter().filter(|_| !is_structured(change.output) && !is_brief) {
-        let until = ban.expires.map_or("without expiry".to_owned(), |at| format!("until {at}"));
-        print_line(format_args!("replaced the block of {} {until}{}", ban.prefix, reason_words(ban)))?;
+    if is_summarized(output, addresses) {
+        return print_line(format_args!("replaced earlier blocks: {}", replaced.len()));
     }
-    if !store.has_filter().await? {
-        store.create_filter(objects::filter(operator.as_mut().ok()).await).await?;
+    for ban in replaced {
+        let until = ban.expires.map_or("without expiry".to_owned(), |expires| format!("until {expires}"));
+        print_line(format_args!("replaced the block of {} {until}{}", ban.prefix, reason_suffix(ban)))?;
     }
-    if let Store::Directory(directory) = &store
+    Ok(())
+}
+
+fn warn_about_symbolic_link(store: &Store) {
+    if let Store::Directory(directory) = store
         && let Some(link) = directory.swappable_link()
     {
         eprintln!(
@@ -85,81 +149,57 @@ pub async fn block(connection: &Connection, args: &Block) -> anyhow::Result<Exit
             link.display()
         );
     }
-    let has_expired = || expires.is_some_and(|at| at <= Timestamp::now());
-    let enforcement =
-        wait(operator, change, addresses, |prefix, report| is_listed(prefix, report) || has_expired())
-            .await?;
+}
 
-    let chosen: HashSet<&IpNet> = addresses.iter().collect();
-    let changed: Vec<_> = outcome.after.iter().filter(|ban| chosen.contains(&ban.prefix)).collect();
-    let on_nodes = enforcement.as_ref().map_or(" (saved; not confirmed)".to_owned(), Enforcement::words);
-    if is_structured(change.output) {
-        let nodes = enforcement.as_ref().map(Enforcement::structured);
-        print_structured(
-            &json!({"blocked": structured(changed), "replaced": structured(replaced), "nodes": nodes}),
-            change.output,
-        )?;
-    } else if is_brief {
-        let until = expires.map(|at| format!(" until {at}")).unwrap_or_default();
-        print_line(format_args!("{} addresses are blocked{until}{on_nodes}", addresses.len()))?;
-    } else {
-        for ban in changed {
-            let until = ban.expires.map(|at| format!(" until {at}")).unwrap_or_default();
-            let reason =
-                ban.reason.as_ref().map(|reason| format!(": {}", printable(reason))).unwrap_or_default();
-            print_line(format_args!("{} is blocked{until}{on_nodes}{reason}", ban.prefix))?;
-        }
-    }
-    let reports = enforcement.as_ref().map_or(&[][..], |enforcement| &enforcement.reports);
-    if let Some(words) = reports.iter().find_map(uncovered::words) {
-        eprintln!("warning: {}: add them to spec.interfaces of the XdpFilter {NAME}", printable(&words));
+/// Names the interfaces and the ports through which the blocked addresses still get in.
+fn warn_about_gaps(reports: &[AddressReport]) {
+    if let Some(gap) = reports.iter().find_map(uncovered::describe) {
+        eprintln!("warning: {}: add them to spec.interfaces of the XdpFilter {NAME}", printable(&gap));
     }
     if let Some(note) = ssh_note(reports) {
         eprintln!("note: {note}");
     }
-    // The default action of an allow-list also drops the address, but not on the allowed ports.
-    let is_dropped = |report: &AddressReport| {
-        Verdict::of(report) == Verdict::Blocked && report.rules.iter().any(|rule| rule.by_address)
-    };
-    for (prefix, _) in addresses.iter().zip(reports).filter(|(_, report)| !is_dropped(report)) {
-        ensure!(
-            has_expired(),
-            "{prefix} is saved, but a policy keeps it from being dropped: see `kubectl sluice why {}`",
-            prefix.addr()
-        );
-    }
-    Ok(ExitCode::SUCCESS)
+}
+
+/// The default action of an allow-list does not count, because it spares the allowed ports.
+fn is_dropped_by_address(report: &AddressReport) -> bool {
+    Verdict::of(report) == Verdict::Blocked && report.rules.iter().any(|rule| rule.by_address)
+}
+
+fn until_suffix(expires: Option<Timestamp>) -> String {
+    expires.map(|expires| format!(" until {expires}")).unwrap_or_default()
 }
 
 /// Connects again after a failure. When hundreds of callers start at once, the operator closes the connections whose handshakes
-/// are too slow. A call ends well within the 60 s after which fail2ban kills it.
-async fn look_up_patiently(
+/// are too slow.
+async fn look_up_with_retries(
     connection: &Connection,
-    first: anyhow::Result<Operator>,
+    first_connection: anyhow::Result<Operator>,
     addresses: &[IpNet],
 ) -> anyhow::Result<(Operator, Vec<AddressReport>)> {
-    const RETRIES: usize = 4;
-    const RETRY_FOR: Duration = Duration::from_secs(30);
     let started = Instant::now();
-    let ask = async |operator: anyhow::Result<Operator>| {
+    let attempt = async |operator: anyhow::Result<Operator>| {
         let mut operator = operator?;
         let reports = look_up(&mut operator, addresses).await?;
         anyhow::Ok((operator, reports))
     };
-    let mut result = ask(first).await;
-    for _ in 0..RETRIES {
-        if result.is_ok() || started.elapsed() > RETRY_FOR {
+    let mut result = attempt(first_connection).await;
+    for _ in 0..LOOKUP_RETRIES {
+        if result.is_ok() || started.elapsed() > LOOKUP_RETRY_PERIOD {
             break;
         }
-        result = ask(connect(connection).await).await;
+        result = attempt(connect(connection).await).await;
     }
     result
 }
 
 pub async fn list(connection: &Connection, args: &Blocked) -> anyhow::Result<ExitCode> {
-    let (store, now) = (Store::open(connection, &args.place).await?, Timestamp::now());
+    let store = Store::open(connection, &args.place).await?;
+    let now = Timestamp::now();
     let (expired, mut bans): (Vec<Ban>, Vec<Ban>) =
         list::read(&store).await?.into_iter().partition(|ban| ban.has_expired(now));
+    bans.sort_by_key(|ban| ban.prefix);
+
     let operator = connect(connection).await;
     if let Some(latest) = expired.iter().max_by_key(|ban| ban.expires)
         && !is_cluster(connection)
@@ -171,45 +211,53 @@ pub async fn list(connection: &Connection, args: &Blocked) -> anyhow::Result<Exi
             latest.prefix
         );
     }
-    bans.sort_by_key(|ban| ban.prefix);
     if !bans.is_empty() && !store.has_filter().await? {
         eprintln!(
             "warning: the XdpFilter {NAME} is missing, so these blocks may have no effect: block any address to create it"
         );
     }
     let is_deleted = bans.is_empty() && deleted::warn_if_enforced(connection, &store).await?;
-    let by_rate = rate_bans::unless_unknown(
-        async { rate_bans::list(&mut operator?, &rate_bans::everything()).await }.await,
-    );
-    let (is_known, by_rate) = (by_rate.is_some(), by_rate.unwrap_or_default().bans);
+
+    let response = match operator {
+        Ok(mut operator) => rate_bans::list(&mut operator, &rate_bans::everything()).await,
+        Err(error) => Err(error),
+    };
+    // `None` if the bans of rate limits are unknown.
+    let by_rate = rate_bans::ok_or_warn(response).map(|response| response.bans);
     if is_structured(args.output) {
-        let by_rate = is_known.then(|| rate_bans::structured(&by_rate));
+        let by_rate = by_rate.as_deref().map(rate_bans::structured);
         print_structured(&json!({"blocked": structured(&bans), "rateBans": by_rate}), args.output)?;
-    } else if is_deleted && by_rate.is_empty() {
+        return Ok(ExitCode::SUCCESS);
+    }
+
+    let known_by_rate = by_rate.as_deref().unwrap_or_default();
+    if !bans.is_empty() || !known_by_rate.is_empty() {
+        print_blocked(&bans, known_by_rate, now, args.output)?;
+    } else if is_deleted {
         print_line("The blocked addresses are unknown.")?;
-    } else if bans.is_empty() && by_rate.is_empty() {
-        print_line(if is_known { "No blocked addresses." } else { "The block list is empty." })?;
+    } else if by_rate.is_some() {
+        print_line("No blocked addresses.")?;
     } else {
-        let heads = ["ADDRESS", "LEFT", "EXPIRES", "REASON"].map(Head::Text);
-        let mut rows = if args.output == Output::Wide { wide_table(&heads) } else { table(&heads) };
-        for ban in &bans {
-            let left = ban.seconds_left(now).map_or("-".to_owned(), time_span);
-            let expires = ban.expires.map_or("never".to_owned(), |at| at.to_string());
-            rows.add_row([
-                ban.prefix.to_string(),
-                left,
-                expires,
-                printable(ban.reason.as_deref().unwrap_or("-")).into_owned(),
-            ]);
-        }
-        for ban in &by_rate {
-            let (left, expires) =
-                (time_span(ban.seconds_left.into()), rate_bans::expiry(ban, now).to_string());
-            rows.add_row([ban.prefix.clone(), left, expires, rate_bans::reason(ban)]);
-        }
-        print_table(&rows)?;
+        print_line("The block list is empty.")?;
     }
     Ok(ExitCode::SUCCESS)
+}
+
+fn print_blocked(bans: &[Ban], by_rate: &[RateBan], now: Timestamp, output: Output) -> std::io::Result<()> {
+    let heads = ["ADDRESS", "LEFT", "EXPIRES", "REASON"].map(Head::Text);
+    let mut rows = if output == Output::Wide { wide_table(&heads) } else { table(&heads) };
+    for ban in bans {
+        let time_left = ban.seconds_left(now).map_or("-".to_owned(), time_span);
+        let expires = ban.expires.map_or("never".to_owned(), |expires| expires.to_string());
+        let reason = printable(ban.reason.as_deref().unwrap_or("-")).into_owned();
+        rows.add_row([ban.prefix.to_string(), time_left, expires, reason]);
+    }
+    for ban in by_rate {
+        let time_left = time_span(ban.seconds_left.into());
+        let expires = rate_bans::expiry(ban, now).to_string();
+        rows.add_row([ban.prefix.clone(), time_left, expires, rate_bans::reason(ban)]);
+    }
+    print_table(&rows)
 }
 
 /// Returns `None` if the user does not want to wait, or the operator is unreachable.
@@ -219,8 +267,10 @@ async fn wait(
     addresses: &[IpNet],
     is_done: impl Fn(&IpNet, &AddressReport) -> bool,
 ) -> anyhow::Result<Option<Enforcement>> {
+    if change.timeout.is_zero() {
+        return Ok(None);
+    }
     match operator {
-        _ if change.timeout.is_zero() => Ok(None),
         Ok(mut operator) => progress::wait(&mut operator, addresses, change.timeout, is_done).await.map(Some),
         Err(error) => {
             eprintln!("warning: the change is saved, and takes effect when the operator reads it: {error:#}");
@@ -229,18 +279,20 @@ async fn wait(
     }
 }
 
-/// An own address may be in `adminNetworks`, so it does not show that the setting is missing.
+/// One of the fleet's own addresses may be in `adminNetworks`, so it does not show that the setting is missing.
 fn ssh_note(reports: &[AddressReport]) -> Option<&'static str> {
-    let open = reports.iter().filter(|report| report.open_ports.iter().any(|port| port == "TCP 22"));
-    let has_stranger = open.map(|report| report.own.is_empty()).max()?;
-    Some(if has_stranger {
-        sluice_lint::SSH_NOTE
-    } else {
-        "the failsafe still passes SSH from your own addresses"
-    })
+    let reaches_ssh = |report: &&AddressReport| report.open_ports.iter().any(|port| port == "TCP 22");
+    let with_ssh: Vec<&AddressReport> = reports.iter().filter(reaches_ssh).collect();
+    if with_ssh.is_empty() {
+        return None;
+    }
+    if with_ssh.iter().any(|report| report.own.is_empty()) {
+        return Some(sluice_lint::SSH_NOTE);
+    }
+    Some("the failsafe still passes SSH from your own addresses")
 }
 
-fn reason_words(ban: &Ban) -> String {
+fn reason_suffix(ban: &Ban) -> String {
     ban.reason.as_ref().map(|reason| format!(" ({})", printable(reason))).unwrap_or_default()
 }
 
@@ -256,11 +308,11 @@ fn is_structured(output: Output) -> bool {
 
 fn structured<'a>(bans: impl IntoIterator<Item = &'a Ban>) -> Vec<Value> {
     let now = Timestamp::now();
-    let one = |ban: &Ban| {
-        let expires = ban.expires.map(|at| at.to_string());
+    let to_json = |ban: &Ban| {
+        let expires = ban.expires.map(|expires| expires.to_string());
         json!({"address": ban.prefix.to_string(), "expiresAt": expires, "secondsLeft": ban.seconds_left(now), "reason": ban.reason})
     };
-    bans.into_iter().map(one).collect()
+    bans.into_iter().map(to_json).collect()
 }
 
 #[cfg(test)]

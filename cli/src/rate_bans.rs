@@ -13,7 +13,7 @@ use tonic::Code;
 use crate::connect::{ADDRESSES_PER_REQUEST, Operator, answer};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Question {
+enum Query {
     Running,
     RunningAndEnded,
     Lift,
@@ -26,19 +26,19 @@ pub fn everything() -> Vec<IpNet> {
 
 /// Returns the bans that overlap the prefixes, and warns if the answer is incomplete.
 pub async fn list(operator: &mut Operator, prefixes: &[IpNet]) -> anyhow::Result<RateBansResponse> {
-    let found = ask(operator, prefixes, Question::Running).await?;
-    if found.omitted > 0 {
+    let response = query_bans(operator, prefixes, Query::Running).await?;
+    if response.omitted > 0 {
         eprintln!(
             "warning: {} more bans are not listed: look an address up with `kubectl sluice why ADDRESS`",
-            found.omitted
+            response.omitted
         );
     }
-    Ok(with_warning(found))
+    Ok(warn_about_silent_nodes(response))
 }
 
 /// Returns the running bans of one address, and those that have ended within the last day.
 pub async fn with_history(operator: &mut Operator, address: IpAddr) -> anyhow::Result<RateBansResponse> {
-    ask(operator, &[address.into()], Question::RunningAndEnded).await.map(with_warning)
+    query_bans(operator, &[address.into()], Query::RunningAndEnded).await.map(warn_about_silent_nodes)
 }
 
 /// Lifts the bans that overlap the prefixes, and returns them. It needs no permission to write if there are none.
@@ -46,60 +46,63 @@ pub async fn lift(
     operator: anyhow::Result<Operator>,
     prefixes: &[IpNet],
 ) -> anyhow::Result<RateBansResponse> {
-    let Some(mut operator) = unless_unknown(operator) else { return Ok(RateBansResponse::default()) };
-    let mut found = unless_unknown(ask(&mut operator, prefixes, Question::Running).await).unwrap_or_default();
-    if !found.bans.is_empty() {
-        found = ask(&mut operator, prefixes, Question::Lift)
+    let Some(mut operator) = ok_or_warn(operator) else { return Ok(RateBansResponse::default()) };
+    let mut response =
+        ok_or_warn(query_bans(&mut operator, prefixes, Query::Running).await).unwrap_or_default();
+    if !response.bans.is_empty() {
+        response = query_bans(&mut operator, prefixes, Query::Lift)
             .await
             .context("cannot lift the bans of rate limits")?;
     }
-    Ok(with_warning(found))
+    Ok(warn_about_silent_nodes(response))
 }
 
 /// Turns an error into a warning, because the block list works without the operator.
-pub fn unless_unknown<T>(result: anyhow::Result<T>) -> Option<T> {
-    result
-        .inspect_err(|error| {
-            eprintln!("warning: cannot ask the nodes whether a rate limit has banned an address: {error:#}")
-        })
-        .ok()
+pub fn ok_or_warn<T>(result: anyhow::Result<T>) -> Option<T> {
+    match result {
+        Ok(value) => Some(value),
+        Err(error) => {
+            eprintln!("warning: cannot ask the nodes whether a rate limit has banned an address: {error:#}");
+            None
+        }
+    }
 }
 
-async fn ask(
+async fn query_bans(
     operator: &mut Operator,
     prefixes: &[IpNet],
-    question: Question,
+    query: Query,
 ) -> anyhow::Result<RateBansResponse> {
-    let mut all = RateBansResponse::default();
+    let mut merged = RateBansResponse::default();
     for part in prefixes.chunks(ADDRESSES_PER_REQUEST) {
         let request = RateBansRequest {
             prefixes: part.iter().map(IpNet::to_string).collect(),
-            lift: question == Question::Lift,
-            history: question == Question::RunningAndEnded,
+            lift: query == Query::Lift,
+            history: query == Query::RunningAndEnded,
         };
-        let found = match operator.rate_bans(request).await {
+        let response = match operator.rate_bans(request).await {
             // An older operator has no rules with `banFor`.
             Err(status) if status.code() == Code::Unimplemented => break,
             result => answer(result)?,
         };
-        all.bans.extend(found.bans);
-        all.ended.extend(found.ended);
-        all.omitted += found.omitted;
-        all.silent_nodes.extend(found.silent_nodes);
+        merged.bans.extend(response.bans);
+        merged.ended.extend(response.ended);
+        merged.omitted += response.omitted;
+        merged.silent_nodes.extend(response.silent_nodes);
     }
-    all.silent_nodes.sort_unstable();
-    all.silent_nodes.dedup();
-    Ok(all)
+    merged.silent_nodes.sort_unstable();
+    merged.silent_nodes.dedup();
+    Ok(merged)
 }
 
-fn with_warning(found: RateBansResponse) -> RateBansResponse {
-    if !found.silent_nodes.is_empty() {
+fn warn_about_silent_nodes(response: RateBansResponse) -> RateBansResponse {
+    if !response.silent_nodes.is_empty() {
         eprintln!(
             "warning: {} did not answer, so a ban may remain there: see `kubectl sluice nodes`",
-            printable(&nodes(&found.silent_nodes))
+            printable(&describe_nodes(&response.silent_nodes))
         );
     }
-    found
+    response
 }
 
 pub fn expiry(ban: &RateBan, now: Timestamp) -> Timestamp {
@@ -107,17 +110,13 @@ pub fn expiry(ban: &RateBan, now: Timestamp) -> Timestamp {
 }
 
 pub fn reason(ban: &RateBan) -> String {
+    let RateBan { filter, rule, .. } = ban;
+    let nodes = describe_nodes(&ban.nodes);
     let mode = if ban.audited { " (Audit: only counted)" } else { "" };
-    printable(&format!(
-        "exceeded the rate of XdpFilter/{}, rule {}, on {}{mode}",
-        ban.filter,
-        ban.rule,
-        nodes(&ban.nodes)
-    ))
-    .into_owned()
+    printable(&format!("exceeded the rate of XdpFilter/{filter}, rule {rule}, on {nodes}{mode}")).into_owned()
 }
 
-fn nodes(names: &[String]) -> String {
+fn describe_nodes(names: &[String]) -> String {
     match names {
         [first, others @ ..] if others.len() > 2 => format!("{first} and {} other nodes", others.len()),
         _ => names.join(", "),
@@ -125,11 +124,11 @@ fn nodes(names: &[String]) -> String {
 }
 
 pub fn structured(bans: &[RateBan]) -> Vec<Value> {
-    let one = |ban: &RateBan| {
+    let to_json = |ban: &RateBan| {
         json!({
             "address": ban.prefix, "filter": ban.filter, "rule": ban.rule, "mode": if ban.audited { "Audit" } else { "Enforce" },
             "nodes": ban.nodes, "expiresAt": expiry(ban, Timestamp::now()).to_string(), "secondsLeft": ban.seconds_left,
         })
     };
-    bans.iter().map(one).collect()
+    bans.iter().map(to_json).collect()
 }

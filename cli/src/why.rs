@@ -18,8 +18,8 @@ use crate::output::{Tone, print_line, print_structured, style};
 pub async fn run(connection: &Connection, args: &Why) -> anyhow::Result<ExitCode> {
     let mut operator = connect(connection).await?;
     let Some(PolicyName { kind, namespace, name }) = args.policy.clone() else {
-        return address::run(&mut operator, args.address().context("the address is invalid")?, args.output)
-            .await;
+        let address = args.address().context("the address is invalid")?;
+        return address::run(&mut operator, address, args.output).await;
     };
     let request = WhyRequest { node: args.node.clone(), policy: name, kind, namespace };
     let why = answer(operator.why(request).await)?;
@@ -31,9 +31,9 @@ pub async fn run(connection: &Connection, args: &Why) -> anyhow::Result<ExitCode
 }
 
 fn print(why: &WhyResponse) -> anyhow::Result<()> {
-    let (tone, is) = verdict(why);
+    let (tone, state) = verdict(why);
     let style = style(Some(tone));
-    print_line(format_args!("{} {style}{is}{style:#} on {}: {}", name(why), why.node, why.reason))?;
+    print_line(format_args!("{} {style}{state}{style:#} on {}: {}", name(why), why.node, why.reason))?;
     print_line(format_args!("  {:<10}  {}", why.said_by, why.message))?;
     print_line(format_args!("  generation  {}", generation(why)))?;
     if let Some(epoch) = why.epoch {
@@ -77,8 +77,11 @@ fn generation(why: &WhyResponse) -> String {
 
 /// Returns when the current leader first learned that the node enforces this generation.
 fn since(why: &WhyResponse) -> Option<String> {
-    let at = jiff::Timestamp::from_millisecond(why.since).ok().filter(|_| why.since > 0)?;
-    Some(format!("{at:.0}"))
+    if why.since <= 0 {
+        return None;
+    }
+    let time = jiff::Timestamp::from_millisecond(why.since).ok()?;
+    Some(format!("{time:.0}"))
 }
 
 fn interface(state: &InterfaceState) -> String {

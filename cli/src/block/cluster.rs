@@ -22,8 +22,9 @@ const CONFLICT: u16 = 409;
 /// The status of a failed `test` operation, but also of an invalid object.
 const UNPROCESSABLE: u16 = 422;
 const TOO_MANY_REQUESTS: u16 = 429;
-const TIMEOUT: u16 = 504;
-const RETRY_FOR: Duration = Duration::from_secs(300);
+const GATEWAY_TIMEOUT: u16 = 504;
+const RETRY_PERIOD: Duration = Duration::from_secs(300);
+const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const MAX_PAUSE: Duration = Duration::from_secs(5);
 /// The API server retries concurrent patches of one object against each other, so callers must spread out after a timeout.
 const OVERLOAD_PAUSE: Duration = Duration::from_secs(30);
@@ -46,14 +47,14 @@ impl ClusterStore {
     }
 
     pub async fn exists(&self, name: &str) -> anyhow::Result<bool> {
-        let found = self.sets.get_metadata_opt(name).await;
-        Ok(found.with_context(|| format!("cannot read XdpAddressSet {name}"))?.is_some())
+        let metadata = self.sets.get_metadata_opt(name).await;
+        Ok(metadata.with_context(|| format!("cannot read XdpAddressSet {name}"))?.is_some())
     }
 
     pub async fn include(&self, name: &str, others: &[String]) -> anyhow::Result<()> {
-        let found = self.read(name).await?;
-        let exists = found.is_some();
-        let mut set = found.unwrap_or_else(|| XdpAddressSet::new(name, Default::default()));
+        let existing = self.read(name).await?;
+        let exists = existing.is_some();
+        let mut set = existing.unwrap_or_else(|| XdpAddressSet::new(name, Default::default()));
         let is_changed = objects::include(&mut set, others);
         let saved = if !exists {
             self.sets.create(&PostParams::default(), &set).await
@@ -73,51 +74,48 @@ impl ClusterStore {
     }
 
     pub async fn edit(&self, name: &str, editor: Editor<'_>) -> anyhow::Result<Outcome> {
-        let (deadline, mut pause) = (Instant::now() + RETRY_FOR, Duration::from_millis(50));
+        let deadline = Instant::now() + RETRY_PERIOD;
+        let mut pause = FIRST_PAUSE;
+        // The resourceVersion on which the last write failed. The inner `None` stands for a missing set.
+        let mut rejected_version: Option<Option<String>> = None;
         // A write that timed out may still have removed its entries.
-        let (mut rejected_version, mut in_doubt) = (None, Vec::<Ban>::new());
+        let mut maybe_removed = Vec::<Ban>::new();
         loop {
             let set = match self.read(name).await {
-                Err(error)
-                    if rejected_version.is_some()
-                        && error.downcast_ref().is_some_and(is_timeout)
-                        && Instant::now() < deadline =>
-                {
-                    continue;
+                Ok(set) => set,
+                Err(error) => {
+                    let is_retry = rejected_version.is_some();
+                    if is_retry && error.downcast_ref().is_some_and(is_timeout) && Instant::now() < deadline {
+                        continue;
+                    }
+                    return Err(error);
                 }
-                read => read?,
             };
             let bans: Vec<_> = set.iter().flat_map(|set| &set.spec.entries).map(Ban::parse).collect();
             let edit = editor(&bans)?;
             let saved = self.save(name, set.as_ref(), &edit).await;
             let mut outcome = edit.outcome(bans);
+
             let Err(error) = saved else {
-                in_doubt.retain(|ban| !outcome.after.contains(ban) && !outcome.removed.contains(ban));
-                outcome.removed.extend(in_doubt);
-                if let Some(tool) = set.as_ref().and_then(|set| syncing_tool(&set.metadata)) {
-                    eprintln!(
-                        "warning: {tool} manages XdpAddressSet {name}, and its next sync undoes this change: remove the set from Git"
-                    );
+                maybe_removed.retain(|ban| !outcome.after.contains(ban) && !outcome.removed.contains(ban));
+                outcome.removed.extend(maybe_removed);
+                if let Some(set) = &set {
+                    warn_if_synced_from_git(name, set);
                 }
                 return Ok(outcome);
             };
-            let version = Some(set.and_then(|set| set.metadata.resource_version));
-            let may_succeed = match &error {
-                _ if is_timeout(&error) => {
-                    outcome.removed.retain(|ban| !in_doubt.contains(ban));
-                    in_doubt.extend(outcome.removed);
-                    pause = OVERLOAD_PAUSE;
-                    true
-                }
-                // If one version is rejected twice, no other caller is the cause.
-                Error::Api(status) if status.code == UNPROCESSABLE => version != rejected_version,
-                Error::Api(status) => [CONFLICT, TOO_MANY_REQUESTS].contains(&status.code),
-                _ => false,
-            };
-            if !may_succeed || Instant::now() > deadline {
+
+            if is_timeout(&error) {
+                outcome.removed.retain(|ban| !maybe_removed.contains(ban));
+                maybe_removed.extend(outcome.removed);
+                pause = OVERLOAD_PAUSE;
+            }
+            let version = set.and_then(|set| set.metadata.resource_version);
+            let was_rejected_before = rejected_version.as_ref() == Some(&version);
+            if !may_succeed_later(&error, was_rejected_before) || Instant::now() > deadline {
                 return Err(error).with_context(|| format!("cannot change XdpAddressSet {name}"));
             }
-            rejected_version = version;
+            rejected_version = Some(version);
             sleep(pause.mul_f64(rand::random())).await;
             pause = MAX_PAUSE.min(pause * 2);
         }
@@ -141,24 +139,21 @@ impl ClusterStore {
         self.client.request::<Value>(request).await.map(drop)
     }
 
-    /// Returns none if the user may not list them.
+    /// Returns an empty list if the user may not list them.
     pub async fn nodes(&self) -> Vec<Node> {
-        Api::all(self.client.clone())
-            .list(&ListParams::default())
-            .await
-            .map(|list| list.items)
-            .unwrap_or_default()
+        let listed = Api::all(self.client.clone()).list(&ListParams::default()).await;
+        listed.map(|list| list.items).unwrap_or_default()
     }
 
-    /// Returns none if the user may not list them.
+    /// Returns an empty list if the user may not list them.
     pub async fn balancers(&self) -> Vec<XdpLoadBalancer> {
         let listed = Api::all(self.client.clone()).list(&ListParams::default()).await;
         listed.map(|list| list.items).unwrap_or_default()
     }
 
     pub async fn has_filter(&self) -> anyhow::Result<bool> {
-        let found = self.filters.get_metadata_opt(NAME).await;
-        Ok(found.with_context(|| format!("cannot read XdpFilter {NAME}"))?.is_some())
+        let metadata = self.filters.get_metadata_opt(NAME).await;
+        Ok(metadata.with_context(|| format!("cannot read XdpFilter {NAME}"))?.is_some())
     }
 
     pub async fn create_filter(&self, filter: Value) -> anyhow::Result<()> {
@@ -169,14 +164,28 @@ impl ClusterStore {
     }
 }
 
+fn may_succeed_later(error: &Error, was_rejected_before: bool) -> bool {
+    if is_timeout(error) {
+        return true;
+    }
+    let Error::Api(status) = error else { return false };
+    match status.code {
+        // If one version is rejected twice, no other caller is the cause.
+        UNPROCESSABLE => !was_rejected_before,
+        CONFLICT | TOO_MANY_REQUESTS => true,
+        _ => false,
+    }
+}
+
 fn is_timeout(error: &Error) -> bool {
     match error {
-        Error::Api(status) => status.code == TIMEOUT,
+        Error::Api(status) => status.code == GATEWAY_TIMEOUT,
         Error::Service(cause) => cause.is::<Elapsed>(),
         _ => false,
     }
 }
 
+/// Returns the JSON patch that applies the edit.
 fn operations(set: &XdpAddressSet, edit: &Edit) -> Vec<Value> {
     let mut operations = Vec::new();
     // The field may be absent. Adding it must not replace the entries of a faster caller.
@@ -185,14 +194,16 @@ fn operations(set: &XdpAddressSet, edit: &Edit) -> Vec<Value> {
             .push(json!({"op": "test", "path": "/metadata/generation", "value": set.metadata.generation}));
         operations.push(json!({"op": "add", "path": "/spec/entries", "value": []}));
     }
+
     for &index in edit.remove.iter().rev() {
         let path = format!("/spec/entries/{index}");
         operations.push(json!({"op": "test", "path": path, "value": set.spec.entries[index]}));
         operations.push(json!({"op": "remove", "path": path}));
     }
-    operations.extend(
-        edit.add.iter().map(|ban| json!({"op": "add", "path": "/spec/entries/-", "value": ban.entry()})),
-    );
+    for ban in &edit.add {
+        operations.push(json!({"op": "add", "path": "/spec/entries/-", "value": ban.entry()}));
+    }
+
     if operations.len() <= MAX_OPERATIONS {
         return operations;
     }
@@ -203,6 +214,14 @@ fn operations(set: &XdpAddressSet, edit: &Edit) -> Vec<Value> {
         json!({"op": "test", "path": "/metadata/generation", "value": set.metadata.generation}),
         json!({"op": "add", "path": "/spec/entries", "value": entries}),
     ]
+}
+
+fn warn_if_synced_from_git(name: &str, set: &XdpAddressSet) {
+    if let Some(tool) = syncing_tool(&set.metadata) {
+        eprintln!(
+            "warning: {tool} manages XdpAddressSet {name}, and its next sync undoes this change: remove the set from Git"
+        );
+    }
 }
 
 /// Recognizes the marks that GitOps tools leave on the objects that they apply.

@@ -26,14 +26,17 @@ async fn is_orphaned(
     store: &Store,
     operator_has_objects: impl Future<Output = bool>,
 ) -> anyhow::Result<bool> {
-    Ok(!store.has_set().await? && (store.has_filter().await? || operator_has_objects.await))
+    if store.has_set().await? {
+        return Ok(false);
+    }
+    Ok(store.has_filter().await? || operator_has_objects.await)
 }
 
 /// Returns false if the operator is unreachable.
 async fn operator_has_objects(connection: &Connection) -> bool {
     let Ok(mut operator) = connect(connection).await else { return false };
-    let found = operator.list_policies(ListRequest { name: NAME.to_owned() }).await;
-    found.is_ok_and(|found| !found.get_ref().policies.is_empty())
+    let response = operator.list_policies(ListRequest { name: NAME.to_owned() }).await;
+    response.is_ok_and(|response| !response.get_ref().policies.is_empty())
 }
 
 #[cfg(test)]

@@ -24,10 +24,10 @@ use super::parts;
 use crate::args::Connection;
 use crate::connect::{data_directory, is_default_data};
 
-const SET_HEAD: &str = "# `kubectl sluice block` and `unblock` rewrite this file. They keep its fields, but not its YAML comments.";
-const FILTER_HEAD: &str = "# Created by `kubectl sluice block`, which leaves later edits alone.";
+const SET_COMMENT: &str = "# `kubectl sluice block` and `unblock` rewrite this file. They keep its fields, but not its YAML comments.";
+const FILTER_COMMENT: &str = "# Created by `kubectl sluice block`, which leaves later edits alone.";
 /// The operator may run as another user.
-const MODE: u32 = 0o644;
+const FILE_MODE: u32 = 0o644;
 const PACKAGE_POLICIES: &str = "/etc/sluice/policies";
 
 pub struct DirectoryStore {
@@ -49,18 +49,18 @@ impl DirectoryStore {
             "the block list is a file in the operator's policy directory: run this on the operator's machine, or name \
              the directory with --policies",
         )?;
-        let note = data.join(POLICY_DIRECTORY_FILE);
-        let path = match fs::read(&note) {
+        let path_file = data.join(POLICY_DIRECTORY_FILE);
+        let path = match fs::read(&path_file) {
             Ok(path) if !path.is_empty() => path,
             // A crash may have emptied the file. The packages' services all use one directory.
             Ok(_) if Path::new(PACKAGE_POLICIES).is_dir() && is_default_data(&data) => {
                 PACKAGE_POLICIES.into()
             }
-            Ok(_) => bail!("{} is empty: name the policy directory with --policies", note.display()),
+            Ok(_) => bail!("{} is empty: name the policy directory with --policies", path_file.display()),
             Err(error) => {
                 bail!(
                     "{}: {error}: run this as root, or name the policy directory with --policies",
-                    note.display()
+                    path_file.display()
                 )
             }
         };
@@ -77,6 +77,7 @@ impl DirectoryStore {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             opened => opened.with_context(|| path.display().to_string())?,
         };
+
         let text = read_limited(file).map_err(|error| anyhow!("{}: {error}", path.display()))?;
         // A part that somebody has edited takes the strict parser below.
         if let Ok(set) = serde_json::from_str::<XdpAddressSet>(&text)
@@ -85,6 +86,7 @@ impl DirectoryStore {
         {
             return Ok(Some(set));
         }
+
         let documents = parse_documents(&path, &text).map_err(|problems| {
             anyhow!("{}", problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"))
         })?;
@@ -111,10 +113,14 @@ impl DirectoryStore {
 
     pub fn include(&self, name: &str, others: &[String]) -> anyhow::Result<()> {
         let _lock = self.lock()?;
-        let found = self.read(name)?;
-        let is_new = found.is_none();
-        let mut set = found.unwrap_or_else(|| XdpAddressSet::new(name, Default::default()));
-        if objects::include(&mut set, others) || is_new { self.save(name, &set) } else { Ok(()) }
+        let existing = self.read(name)?;
+        let is_new = existing.is_none();
+        let mut set = existing.unwrap_or_else(|| XdpAddressSet::new(name, Default::default()));
+        let is_changed = objects::include(&mut set, others);
+        if is_changed || is_new {
+            self.save(name, &set)?;
+        }
+        Ok(())
     }
 
     fn save(&self, name: &str, set: &XdpAddressSet) -> anyhow::Result<()> {
@@ -124,7 +130,8 @@ impl DirectoryStore {
             let errors: Vec<_> = errors.iter().map(ToString::to_string).collect();
             bail!("{}: {}", path.display(), errors.join("; "));
         }
-        write(&path, &if name == NAME { yaml_text(SET_HEAD, set)? } else { json_text(set)? })
+        let text = if name == NAME { yaml_text(SET_COMMENT, set)? } else { json_text(set)? };
+        write(&path, &text)
     }
 
     /// Returns a symbolic link on the way to the directory, unless all files of the block list are links to another place.
@@ -133,23 +140,32 @@ impl DirectoryStore {
         let path: PathBuf = self.path.components().collect();
         let link = path.ancestors().find(|part| part.is_symlink())?;
         let parts = parts::all().into_iter().map(|name| self.set_file(&name)).filter(|file| file.exists());
-        (!parts.chain([self.set_file(NAME)]).all(|file| file.is_symlink())).then(|| link.to_owned())
+        let mut files = parts.chain([self.set_file(NAME)]);
+        if files.all(|file| file.is_symlink()) {
+            return None;
+        }
+        Some(link.to_owned())
     }
 
     /// Returns the directory's fleet configuration, if it has a valid one.
     pub fn fleet(&self) -> Option<Fleet> {
         let path = self.path.join(FLEET_FILE);
-        parse_fleet(&path, &read_limited(File::open(&path).ok()?).ok()?).ok()
+        parse_fleet(&path, &read_text(&path)?).ok()
     }
 
     /// Parses only the files that mention the kind, because those of the block list can be large.
     pub fn balancers(&self) -> Vec<XdpLoadBalancer> {
-        let parse = |path: PathBuf| {
-            let text = read_limited(File::open(&path).ok()?).ok()?;
-            text.contains(Kind::XdpLoadBalancer.name()).then(|| parse_documents(&path, &text).ok())?
-        };
-        let files = manifest_files(&self.path).into_iter().filter(|path| path.parent() == Some(&self.path));
-        files.filter_map(parse).flatten().filter_map(|document| document.object.balancer().cloned()).collect()
+        let mut balancers = Vec::new();
+        for path in manifest_files(&self.path) {
+            if path.parent() == Some(&self.path)
+                && let Some(text) = read_text(&path)
+                && text.contains(Kind::XdpLoadBalancer.name())
+                && let Ok(documents) = parse_documents(&path, &text)
+            {
+                balancers.extend(documents.iter().filter_map(|document| document.object.balancer().cloned()));
+            }
+        }
+        balancers
     }
 
     pub fn exists(&self, name: &str) -> bool {
@@ -162,11 +178,15 @@ impl DirectoryStore {
 
     pub fn create_filter(&self, filter: &Value) -> anyhow::Result<()> {
         let _lock = self.lock()?;
-        if self.has_filter() { Ok(()) } else { write(&self.filter_file(), &yaml_text(FILTER_HEAD, filter)?) }
+        if self.has_filter() {
+            return Ok(());
+        }
+        write(&self.filter_file(), &yaml_text(FILTER_COMMENT, filter)?)
     }
 
     fn set_file(&self, name: &str) -> PathBuf {
-        self.path.join(format!("{name}.{}", if name == NAME { "yaml" } else { "json" }))
+        let extension = if name == NAME { "yaml" } else { "json" };
+        self.path.join(format!("{name}.{extension}"))
     }
 
     fn filter_file(&self) -> PathBuf {
@@ -193,8 +213,14 @@ impl DirectoryStore {
     }
 }
 
-fn yaml_text(head: &str, object: &impl Serialize) -> anyhow::Result<String> {
-    Ok(format!("{head}\n{}", serde_saphyr::to_string(object)?))
+/// Returns `None` if the file is unreadable.
+fn read_text(path: &Path) -> Option<String> {
+    let file = File::open(path).ok()?;
+    read_limited(file).ok()
+}
+
+fn yaml_text(comment: &str, object: &impl Serialize) -> anyhow::Result<String> {
+    Ok(format!("{comment}\n{}", serde_saphyr::to_string(object)?))
 }
 
 fn json_text(set: &XdpAddressSet) -> anyhow::Result<String> {
@@ -204,9 +230,9 @@ fn json_text(set: &XdpAddressSet) -> anyhow::Result<String> {
 /// Writes through a symbolic link, so that the file can live outside a directory that deployments replace.
 fn write(path: &Path, text: &str) -> anyhow::Result<()> {
     let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
-    let written = sluice_atomic_file::write_durably(&path, text.as_bytes(), MODE);
+    let written = sluice_atomic_file::write_durably(&path, text.as_bytes(), FILE_MODE);
     #[cfg(unix)]
-    let written = written.and_then(|()| fs::set_permissions(&path, fs::Permissions::from_mode(MODE)));
+    let written = written.and_then(|()| fs::set_permissions(&path, fs::Permissions::from_mode(FILE_MODE)));
     written.with_context(|| format!("cannot write {}", path.display()))
 }
 
@@ -234,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn any_reason_stays_text() {
+    fn a_reason_that_looks_like_yaml_is_read_back_unchanged() {
         let place = tempfile::tempdir().unwrap();
         let store = DirectoryStore::at(place.path().to_owned()).unwrap();
         let long = "a long reason ".repeat(9);

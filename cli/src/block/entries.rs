@@ -20,7 +20,7 @@ impl Ban {
     pub fn parse(entry: &SetEntry) -> Option<Ban> {
         Some(Ban {
             prefix: sluice_admit::parse_prefix(entry.cidr.as_str()).ok()?,
-            expires: entry.expires_at.as_ref().and_then(|at| at.as_str().parse().ok()),
+            expires: entry.expires_at.as_ref().and_then(|expires| expires.as_str().parse().ok()),
             reason: entry.comment.clone(),
         })
     }
@@ -29,16 +29,16 @@ impl Ban {
         SetEntry {
             cidr: self.prefix.to_string().as_str().into(),
             comment: self.reason.clone(),
-            expires_at: self.expires.map(|at| at.to_string().as_str().into()),
+            expires_at: self.expires.map(|expires| expires.to_string().as_str().into()),
         }
     }
 
     pub fn has_expired(&self, now: Timestamp) -> bool {
-        self.expires.is_some_and(|at| at <= now)
+        self.expires.is_some_and(|expires| expires <= now)
     }
 
     pub fn seconds_left(&self, now: Timestamp) -> Option<i64> {
-        self.expires.map(|at| at.duration_since(now).as_secs().max(0))
+        self.expires.map(|expires| expires.duration_since(now).as_secs().max(0))
     }
 }
 
@@ -78,7 +78,9 @@ impl Outcome {
     /// Returns the active blocks that an edit has removed and not added again unchanged.
     pub fn replaced(&self, now: Timestamp) -> Vec<&Ban> {
         let mut gone: HashSet<&Ban> = self.removed.iter().filter(|ban| !ban.has_expired(now)).collect();
-        self.after.iter().for_each(|ban| _ = gone.remove(ban));
+        for ban in &self.after {
+            gone.remove(ban);
+        }
         self.removed.iter().filter(|ban| gone.contains(ban)).collect()
     }
 
@@ -101,23 +103,28 @@ impl Edit {
     ) -> anyhow::Result<Edit> {
         let mut edit = Edit::unblock(bans, addresses, reason, now)?;
         let mut seen = HashSet::new();
-        let new = addresses.iter().filter(|prefix| seen.insert(**prefix));
-        edit.add = new.map(|&prefix| Ban { prefix, expires, reason: reason.map(str::to_owned) }).collect();
+        for &prefix in addresses {
+            if seen.insert(prefix) {
+                edit.add.push(Ban { prefix, expires, reason: reason.map(str::to_owned) });
+            }
+        }
         edit.inherit_reasons(bans, now);
-        ensure!(bans.len() - edit.remove.len() + edit.add.len() <= MAX_SET_ENTRIES, Full);
+        let entries_after = bans.len() - edit.remove.len() + edit.add.len();
+        ensure!(entries_after <= MAX_SET_ENTRIES, Full);
         Ok(edit)
     }
 
-    /// Gives each new block without a reason that of its address's first active block in `bans`.
+    /// A new block without a reason takes the reason of the first active block of its address in `bans`.
     pub fn inherit_reasons(&mut self, bans: &[Option<Ban>], now: Timestamp) {
         let active = bans.iter().flatten().filter(|ban| !ban.has_expired(now));
+        // A later insertion replaces an earlier one, so the reversed order keeps the first block.
         let first: HashMap<IpNet, &Ban> = active.rev().map(|ban| (ban.prefix, ban)).collect();
         for ban in self.add.iter_mut().filter(|ban| ban.reason.is_none()) {
             ban.reason = first.get(&ban.prefix).and_then(|earlier| earlier.reason.clone());
         }
     }
 
-    /// Also removes all expired entries.
+    /// Removes the blocks of `addresses`, or only those with `reason`. Also removes all expired entries.
     pub fn unblock(
         bans: &[Option<Ban>],
         addresses: &[IpNet],
@@ -139,11 +146,11 @@ impl Edit {
         reason: Option<&str>,
         now: Timestamp,
     ) -> Edit {
-        let goes = |ban: &Ban| {
+        let is_removed = |ban: &Ban| {
             let has_reason = reason.is_none_or(|reason| ban.reason.as_deref() == Some(reason));
-            ban.has_expired(now) || has_reason && is_chosen(&ban.prefix)
+            ban.has_expired(now) || (has_reason && is_chosen(&ban.prefix))
         };
-        let remove = (0..bans.len()).filter(|index| bans[*index].as_ref().is_some_and(goes)).collect();
+        let remove = (0..bans.len()).filter(|index| bans[*index].as_ref().is_some_and(is_removed)).collect();
         Edit { remove, add: Vec::new() }
     }
 
@@ -152,23 +159,31 @@ impl Edit {
     }
 
     pub fn apply(&self, entries: &mut Vec<SetEntry>) {
-        let mut indexes = 0..;
-        entries.retain(|_| indexes.next().is_some_and(|index| self.remove.binary_search(&index).is_err()));
+        let mut index = 0;
+        entries.retain(|_| {
+            let is_kept = !self.removes(index);
+            index += 1;
+            is_kept
+        });
         entries.extend(self.add.iter().map(Ban::entry));
     }
 
     pub fn outcome(self, before: Vec<Option<Ban>>) -> Outcome {
         let mut outcome = Outcome { removed: Vec::new(), after: Vec::new() };
         for (index, ban) in before.into_iter().enumerate() {
-            let part = if self.remove.binary_search(&index).is_ok() {
-                &mut outcome.removed
+            let Some(ban) = ban else { continue };
+            if self.removes(index) {
+                outcome.removed.push(ban);
             } else {
-                &mut outcome.after
-            };
-            part.extend(ban);
+                outcome.after.push(ban);
+            }
         }
         outcome.after.extend(self.add);
         outcome
+    }
+
+    fn removes(&self, index: usize) -> bool {
+        self.remove.binary_search(&index).is_ok()
     }
 }
 
@@ -188,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_block_replaces_only_its_own_reason_and_expired_entries_go() {
+    fn a_block_replaces_entries_with_the_same_reason_and_removes_expired_ones() {
         let bans = [
             Some(ban(7, None, "manual")),
             None,

@@ -19,35 +19,36 @@ const MAX_BYTES: u64 = 32 << 20;
 /// # Errors
 /// A file is unreadable or has an invalid line, or the files leave the command with no address or too many.
 pub fn addresses(
-    named: &[IpNet],
+    from_arguments: &[IpNet],
     files: &[PathBuf],
     columns: &[String],
     allows_wide: bool,
 ) -> anyhow::Result<Vec<IpNet>> {
-    let mut all = named.to_vec();
+    let mut addresses = from_arguments.to_vec();
     for path in files {
         let name = if is_stdin(path) { "standard input".to_owned() } else { path.display().to_string() };
         let list = read(path, columns).with_context(|| format!("cannot read the addresses of {name}"))?;
-        if let Some(doubt) = &list.too_wide {
-            ensure!(allows_wide, "{name}: {doubt}; nothing was blocked: add --force if you mean it");
+        if let Some(problem) = &list.too_wide {
+            ensure!(allows_wide, "{name}: {problem}; nothing was blocked: add --force if you mean it");
         }
         for warning in list.warnings.iter().chain(&list.too_wide) {
-            eprintln!("warning: {name}: {}", with_flags(warning));
+            eprintln!("warning: {name}: {}", with_flag_names(warning));
         }
-        all.extend(list.prefixes);
+        addresses.extend(list.prefixes);
     }
+
     let mut seen = HashSet::new();
-    all.retain(|prefix| seen.insert(*prefix));
+    addresses.retain(|prefix| seen.insert(*prefix));
     if !files.is_empty() {
-        ensure!(!all.is_empty(), "the input has no address, so nothing was changed");
+        ensure!(!addresses.is_empty(), "the input has no address, so nothing was changed");
         ensure!(
-            all.len() <= MAX_BLOCKS,
+            addresses.len() <= MAX_BLOCKS,
             "the input has {} addresses, but the block list holds {MAX_BLOCKS}: put long lists into an \
              XdpAddressSet with files, configMaps or feeds",
-            all.len()
+            addresses.len()
         );
     }
-    Ok(all)
+    Ok(addresses)
 }
 
 fn is_stdin(path: &Path) -> bool {
@@ -64,11 +65,11 @@ fn read(path: &Path, columns: &[String]) -> anyhow::Result<UnmergedList> {
         "the input has more than the {} MiB allowed: split it",
         MAX_BYTES >> 20
     );
-    read_unmerged(&bytes, columns, MAX_BYTES).map_err(|error| anyhow!(with_flags(&error)))
+    read_unmerged(&bytes, columns, MAX_BYTES).map_err(|error| anyhow!(with_flag_names(&error)))
 }
 
 /// The reader's advice names the field of an address set.
-fn with_flags(message: &str) -> String {
+fn with_flag_names(message: &str) -> String {
     message.replace("spec.columns", "--columns")
 }
 

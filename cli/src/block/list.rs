@@ -15,9 +15,14 @@ use super::store::Store;
 /// Returns all valid entries.
 pub async fn read(store: &Store) -> anyhow::Result<Vec<Ban>> {
     let main = store.read(NAME).await?;
-    let names = if main.as_ref().is_some_and(parts::is_divided) { parts::all() } else { Vec::new() };
-    let others = try_join_all(names.iter().map(|name| store.read(name))).await?;
-    Ok(std::iter::once(main).chain(others).flat_map(|set| bans(set.as_ref())).flatten().collect())
+    let part_names = if main.as_ref().is_some_and(parts::is_divided) { parts::all() } else { Vec::new() };
+    let part_sets = try_join_all(part_names.iter().map(|name| store.read(name))).await?;
+
+    let mut valid = Vec::new();
+    for set in std::iter::once(main).chain(part_sets) {
+        valid.extend(bans(set.as_ref()).into_iter().flatten());
+    }
+    Ok(valid)
 }
 
 /// Blocks the addresses as [`Edit::block`] does. The outcome covers only the sets that can hold them.
@@ -29,8 +34,8 @@ pub async fn block(
 ) -> anyhow::Result<Outcome> {
     let main = store.read(NAME).await?;
     if !main.as_ref().is_some_and(parts::is_divided) {
-        match store.edit(NAME, &|bans| Edit::block(bans, addresses, expires, reason, Timestamp::now())).await
-        {
+        let editor = |bans: &[Option<Ban>]| Edit::block(bans, addresses, expires, reason, Timestamp::now());
+        match store.edit(NAME, &editor).await {
             Err(error) if error.is::<Full>() => divide(store).await?,
             result => return result,
         }
@@ -38,22 +43,40 @@ pub async fn block(
         eprintln!("warning: a part of the XdpAddressSet {NAME} was deleted, and its blocks are lost");
         divide(store).await?;
     }
-    let (earlier, mut by_part) = (bans(main.as_ref()), BTreeMap::<String, Vec<IpNet>>::new());
-    addresses.iter().for_each(|prefix| by_part.entry(parts::of(prefix)).or_default().push(*prefix));
+    block_in_parts(store, bans(main.as_ref()), addresses, expires, reason).await
+}
+
+/// Adds the blocks to their parts, and removes the blocks that they replace from the main set, whose entries are `main_bans`.
+async fn block_in_parts(
+    store: &Store,
+    main_bans: Vec<Option<Ban>>,
+    addresses: &[IpNet],
+    expires: Option<Timestamp>,
+    reason: Option<&str>,
+) -> anyhow::Result<Outcome> {
+    let mut by_part = BTreeMap::<String, Vec<IpNet>>::new();
+    for prefix in addresses {
+        by_part.entry(parts::of(prefix)).or_default().push(*prefix);
+    }
     let add = async |name: &str, addresses: &[IpNet]| {
         let editor = |bans: &[Option<Ban>]| {
             let mut edit = Edit::block(bans, addresses, expires, reason, Timestamp::now())?;
-            edit.inherit_reasons(&earlier, Timestamp::now());
+            edit.inherit_reasons(&main_bans, Timestamp::now());
             Ok(edit)
         };
         store.edit(name, &editor).await
     };
-    let added = merge(join_all(by_part.iter().map(|(name, addresses)| add(name, addresses))).await)?;
-    // The replaced blocks go last, so that no address is free in between.
+    let outcomes = join_all(by_part.iter().map(|(name, addresses)| add(name, addresses))).await;
+    let added = merge(outcomes)?;
+
+    // The replaced blocks are removed last, so that no address is unblocked in between.
     let remove = |bans: &[Option<Ban>]| Edit::unblock(bans, addresses, reason, Timestamp::now());
-    let is_needed = !remove(&earlier)?.is_empty();
-    let rest = if is_needed { store.edit(NAME, &remove).await? } else { Edit::default().outcome(earlier) };
-    Ok(rest.merge(added))
+    let main_outcome = if remove(&main_bans)?.is_empty() {
+        Edit::default().outcome(main_bans)
+    } else {
+        store.edit(NAME, &remove).await?
+    };
+    Ok(main_outcome.merge(added))
 }
 
 /// Applies an edit to every set of the list.
@@ -63,13 +86,15 @@ pub async fn edit_all(store: &Store, editor: Editor<'_>) -> anyhow::Result<Outco
         return Ok(main);
     }
     let names = parts::all();
-    Ok(main.merge(merge(join_all(names.iter().map(|name| store.edit(name, editor))).await)?))
+    let part_outcomes = join_all(names.iter().map(|name| store.edit(name, editor))).await;
+    Ok(main.merge(merge(part_outcomes)?))
 }
 
 /// One missing part makes the operator reject the whole list.
 async fn has_all_parts(store: &Store) -> anyhow::Result<bool> {
     let names = parts::all();
-    Ok(try_join_all(names.iter().map(|name| store.exists(name))).await?.into_iter().all(|exists| exists))
+    let exists = try_join_all(names.iter().map(|name| store.exists(name))).await?;
+    Ok(!exists.contains(&false))
 }
 
 /// Creates the parts. The main set changes last, so an interrupted call leaves a valid list and the next one completes the work.
@@ -81,7 +106,11 @@ async fn divide(store: &Store) -> anyhow::Result<()> {
 }
 
 fn merge(outcomes: Vec<anyhow::Result<Outcome>>) -> anyhow::Result<Outcome> {
-    outcomes.into_iter().try_fold(Outcome::default(), |all, one| Ok(all.merge(one?)))
+    let mut merged = Outcome::default();
+    for outcome in outcomes {
+        merged = merged.merge(outcome?);
+    }
+    Ok(merged)
 }
 
 fn bans(set: Option<&XdpAddressSet>) -> Vec<Option<Ban>> {
@@ -110,7 +139,8 @@ mod tests {
         block(&store, &hosts(0..MAX_SET_ENTRIES), None, Some("old")).await.unwrap();
         assert_eq!(std::fs::read_dir(&place).unwrap().count(), 1);
 
-        let (total, expires) = (MAX_SET_ENTRIES + 100, Some(Timestamp::constant(4_000_000_000, 0)));
+        let total = MAX_SET_ENTRIES + 100;
+        let expires = Some(Timestamp::constant(4_000_000_000, 0));
         let outcome = block(&store, &hosts(MAX_SET_ENTRIES - 10..total), expires, None).await.unwrap();
         assert_eq!(outcome.replaced(Timestamp::now()).len(), 10);
         let all = read(&store).await.unwrap();

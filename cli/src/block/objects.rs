@@ -15,13 +15,13 @@ const MAX_PATTERNS: usize = 64;
 
 /// Adds `others` to the sets that `set` includes. Returns false if it has them all.
 pub fn include(set: &mut XdpAddressSet, others: &[String]) -> bool {
-    let before = set.spec.sets.len();
+    let count_before = set.spec.sets.len();
     for other in others {
-        if !set.spec.sets.iter().any(|known| known.as_str() == other) {
+        if !set.spec.sets.iter().any(|included| included.as_str() == other) {
             set.spec.sets.push(other.as_str().into());
         }
     }
-    set.spec.sets.len() > before
+    set.spec.sets.len() > count_before
 }
 
 /// Returns a filter that runs before all others, on the outward interfaces of every node.
@@ -67,11 +67,8 @@ fn candidates(node: NodeStatus) -> Vec<Candidate> {
 /// all interfaces that are up instead.
 fn interfaces(candidates: &[Candidate]) -> Value {
     let names_where = |is_wanted: fn(&Candidate) -> bool| -> BTreeSet<&String> {
-        candidates
-            .iter()
-            .filter(|candidate| is_wanted(candidate))
-            .map(|candidate| &candidate.nic.name)
-            .collect()
+        let wanted = candidates.iter().filter(|candidate| is_wanted(candidate));
+        wanted.map(|candidate| &candidate.nic.name).collect()
     };
     let mut names = names_where(|candidate| candidate.nic.up && candidate.nic.name != "lo");
     if candidates.iter().any(|candidate| candidate.nic.default_route) {

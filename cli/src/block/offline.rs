@@ -14,10 +14,13 @@ use super::store::Store;
 const MIN_IPV6_LENGTH: u8 = 64;
 const LOCAL_RANGES: [&str; 4] = ["127.0.0.0/8", "::1/128", "169.254.0.0/16", "fe80::/10"];
 
-/// A prefix that must not be blocked, and the words that describe it.
-type Own = (IpNet, String);
+/// A prefix of the cluster itself, which must not be blocked.
+struct OwnPrefix {
+    prefix: IpNet,
+    description: String,
+}
 
-/// Returns reports with the own addresses that are known without the operator. `cause` is the reason why it gave none.
+/// Returns a report for each address, which names an overlap with the cluster's own addresses. `cause` is the operator's error.
 ///
 /// # Errors
 /// A prefix is wider than one client, so it could cover own addresses that only the operator knows.
@@ -26,9 +29,9 @@ pub async fn reports(
     addresses: &[IpNet],
     cause: anyhow::Error,
 ) -> anyhow::Result<Vec<AddressReport>> {
-    if let Some(wide) =
-        addresses.iter().find(|prefix| prefix.prefix_len() < prefix.max_prefix_len().min(MIN_IPV6_LENGTH))
-    {
+    let is_wider_than_a_client =
+        |prefix: &&IpNet| prefix.prefix_len() < prefix.max_prefix_len().min(MIN_IPV6_LENGTH);
+    if let Some(wide) = addresses.iter().find(is_wider_than_a_client) {
         return Err(cause.context(format!(
             "cannot check {wide} for the cluster's own addresses, so nothing was blocked; --force skips the check"
         )));
@@ -36,43 +39,61 @@ pub async fn reports(
     eprintln!(
         "warning: the operator is unreachable, so only some of the cluster's own addresses are checked: {cause:#}"
     );
-    let mut own = match store {
+    let own_prefixes = own_prefixes(store).await;
+    let mut reports = Vec::new();
+    for address in addresses {
+        let overlap = own_prefixes
+            .iter()
+            .find(|OwnPrefix { prefix, .. }| prefix.contains(address) || address.contains(prefix));
+        let description = overlap.map(|overlap| overlap.description.clone()).unwrap_or_default();
+        reports.push(AddressReport { own: description, ..AddressReport::default() });
+    }
+    Ok(reports)
+}
+
+/// Returns the cluster's prefixes that are known without the operator.
+async fn own_prefixes(store: &Store) -> Vec<OwnPrefix> {
+    let mut prefixes: Vec<OwnPrefix> = match store {
         Store::Directory(directory) => directory.fleet().iter().flat_map(of_fleet).collect(),
-        Store::Cluster(cluster) => cluster.nodes().await.iter().flat_map(of_node).collect::<Vec<Own>>(),
+        Store::Cluster(cluster) => cluster.nodes().await.iter().flat_map(of_node).collect(),
     };
-    own.extend(store.balancers().await.iter().flat_map(of_balancer));
-    let local = LOCAL_RANGES.iter().filter_map(|range| range.parse().ok());
-    own.extend(local.map(|net: IpNet| (net, format!("the loopback or link-local range {net}"))));
-    let report = |prefix: &IpNet| {
-        let found = own.iter().find(|(net, _)| net.contains(prefix) || prefix.contains(net));
-        AddressReport {
-            own: found.map(|(_, words)| words.clone()).unwrap_or_default(),
-            ..AddressReport::default()
-        }
-    };
-    Ok(addresses.iter().map(report).collect())
+    prefixes.extend(store.balancers().await.iter().flat_map(of_balancer));
+    for prefix in LOCAL_RANGES.iter().filter_map(|range| range.parse::<IpNet>().ok()) {
+        prefixes
+            .push(OwnPrefix { prefix, description: format!("the loopback or link-local range {prefix}") });
+    }
+    prefixes
 }
 
-fn of_fleet(fleet: &Fleet) -> Vec<Own> {
-    let admins = fleet.admin_prefixes().map(|net| (net, format!("{net} of adminNetworks")));
-    admins
-        .chain(fleet.cluster_prefixes().map(|net| (net, format!("{net}, which belongs to the cluster"))))
-        .collect()
+fn of_fleet(fleet: &Fleet) -> Vec<OwnPrefix> {
+    let mut prefixes = Vec::new();
+    for prefix in fleet.admin_prefixes() {
+        prefixes.push(OwnPrefix { prefix, description: format!("{prefix} of adminNetworks") });
+    }
+    for prefix in fleet.cluster_prefixes() {
+        prefixes.push(OwnPrefix { prefix, description: format!("{prefix}, which belongs to the cluster") });
+    }
+    prefixes
 }
 
-fn of_node(node: &Node) -> Vec<Own> {
-    let addresses =
-        node.status.iter().flat_map(|status| status.addresses.iter().flatten()).map(|one| &one.address);
+fn of_node(node: &Node) -> Vec<OwnPrefix> {
+    let addresses = node
+        .status
+        .iter()
+        .flat_map(|status| status.addresses.iter().flatten())
+        .map(|node_address| &node_address.address);
     let pods = node.spec.iter().flat_map(|spec| spec.pod_cidrs.iter().flatten());
     let name = node.metadata.name.as_deref().unwrap_or_default();
     let prefixes = addresses.chain(pods).filter_map(|text| sluice_admit::parse_prefix(text).ok());
-    prefixes.map(|net| (net, format!("{net} of node {name}"))).collect()
+    prefixes.map(|prefix| OwnPrefix { prefix, description: format!("{prefix} of node {name}") }).collect()
 }
 
-fn of_balancer(balancer: &XdpLoadBalancer) -> Vec<Own> {
+fn of_balancer(balancer: &XdpLoadBalancer) -> Vec<OwnPrefix> {
     let backends = balancer.spec.backends.listed.iter().flatten().map(|backend| &backend.address);
     let name = balancer.metadata.name.as_deref().unwrap_or_default();
     let addresses = balancer.spec.addresses.iter().chain(backends);
     let prefixes = addresses.filter_map(|text| text.as_str().parse::<IpAddr>().ok()).map(IpNet::from);
-    prefixes.map(|net| (net, format!("{net} of load balancer {name}"))).collect()
+    prefixes
+        .map(|prefix| OwnPrefix { prefix, description: format!("{prefix} of load balancer {name}") })
+        .collect()
 }

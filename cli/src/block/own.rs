@@ -6,29 +6,39 @@ use anyhow::bail;
 use ipnet::IpNet;
 use sluice_proto::v1::AddressReport;
 
-/// An address that the operator does not report, and the words that describe it.
-type Known = (IpAddr, &'static str);
+/// An address that the operator does not report, and its description.
+type LocalAddress = (IpAddr, &'static str);
 
 /// A policy directory is on the operator's machine, so agents reach the operator at one of this machine's addresses.
 pub fn refuse_own(addresses: &[IpNet], reports: &[AddressReport], is_directory: bool) -> anyhow::Result<()> {
-    let mut known: Vec<Known> = Vec::new();
-    known.extend(ssh_client().map(|client| (client, "the address of this SSH session")));
-    if is_directory {
-        known.extend(
-            interface_addresses()?.into_iter().map(|address| (address, "an address of this machine")),
-        );
+    let mut local_addresses: Vec<LocalAddress> = Vec::new();
+    if let Some(client) = ssh_client() {
+        local_addresses.push((client, "the address of this SSH session"));
     }
-    refuse(addresses, reports, &known)
+    if is_directory {
+        for address in interface_addresses()? {
+            local_addresses.push((address, "an address of this machine"));
+        }
+    }
+    refuse(addresses, reports, &local_addresses)
 }
 
-fn refuse(addresses: &[IpNet], reports: &[AddressReport], known: &[Known]) -> anyhow::Result<()> {
+fn refuse(
+    addresses: &[IpNet],
+    reports: &[AddressReport],
+    local_addresses: &[LocalAddress],
+) -> anyhow::Result<()> {
     for (prefix, report) in addresses.iter().zip(reports) {
-        let own = match known.iter().find(|(address, _)| prefix.contains(address)) {
-            _ if !report.own.is_empty() => report.own.clone(),
-            Some((address, words)) => format!("{address}, {words}"),
-            None => continue,
+        let overlap = if !report.own.is_empty() {
+            report.own.clone()
+        } else if let Some((address, description)) =
+            local_addresses.iter().find(|(address, _)| prefix.contains(address))
+        {
+            format!("{address}, {description}")
+        } else {
+            continue;
         };
-        bail!("{prefix} overlaps {own}, so nothing was blocked: add --force if you mean it");
+        bail!("{prefix} overlaps {overlap}, so nothing was blocked: add --force if you mean it");
     }
     Ok(())
 }
@@ -36,7 +46,8 @@ fn refuse(addresses: &[IpNet], reports: &[AddressReport], known: &[Known]) -> an
 /// sshd puts the client's address first in `SSH_CONNECTION`.
 fn ssh_client() -> Option<IpAddr> {
     let session = std::env::var("SSH_CONNECTION").ok()?;
-    Some(session.split(' ').next()?.parse::<IpAddr>().ok()?.to_canonical())
+    let client: IpAddr = session.split(' ').next()?.parse().ok()?;
+    Some(client.to_canonical())
 }
 
 /// Returns the addresses of all interfaces except loopback.
@@ -46,14 +57,20 @@ fn interface_addresses() -> anyhow::Result<Vec<IpAddr>> {
     use nix::ifaddrs::getifaddrs;
     use nix::net::if_::InterfaceFlags;
 
-    let found = getifaddrs().context("cannot list this machine's addresses; --force skips the check")?;
-    let external = found.filter(|one| !one.flags.contains(InterfaceFlags::IFF_LOOPBACK));
-    let addresses = external.filter_map(|one| {
-        let address = one.address?;
-        let v4 = address.as_sockaddr_in().map(|v4| IpAddr::from(v4.ip()));
-        v4.or_else(|| address.as_sockaddr_in6().map(|v6| IpAddr::from(v6.ip())))
-    });
-    Ok(addresses.collect())
+    let interfaces = getifaddrs().context("cannot list this machine's addresses; --force skips the check")?;
+    let mut addresses = Vec::new();
+    for interface in interfaces {
+        if interface.flags.contains(InterfaceFlags::IFF_LOOPBACK) {
+            continue;
+        }
+        let Some(address) = interface.address else { continue };
+        if let Some(v4) = address.as_sockaddr_in() {
+            addresses.push(IpAddr::from(v4.ip()));
+        } else if let Some(v6) = address.as_sockaddr_in6() {
+            addresses.push(IpAddr::from(v6.ip()));
+        }
+    }
+    Ok(addresses)
 }
 
 /// No operator runs on Windows, so agents need none of its addresses.

@@ -13,7 +13,7 @@ pub const MAX_BLOCKS: usize = 100_000;
 /// Stored lists depend on this number and on the hash, so neither may change.
 const PARTS: u32 = 24;
 /// A set includes at most 16 others. The main set therefore includes the first part of each group, and that part the rest.
-const GROUP: usize = 12;
+const PARTS_PER_GROUP: usize = 12;
 
 /// Returns the name of the part that holds the blocks of this prefix.
 pub fn of(prefix: &IpNet) -> String {
@@ -27,8 +27,9 @@ pub fn all() -> Vec<String> {
 
 /// Returns each set with the sets that it includes, in three stages. A set includes only those of earlier stages.
 pub fn stages() -> [Vec<(String, Vec<String>)>; 3] {
-    let (mut leaves, mut heads) = (Vec::new(), Vec::new());
-    for (head, rest) in all().chunks(GROUP).filter_map(<[String]>::split_first) {
+    let mut leaves = Vec::new();
+    let mut heads = Vec::new();
+    for (head, rest) in all().chunks(PARTS_PER_GROUP).filter_map(<[String]>::split_first) {
         leaves.extend(rest.iter().map(|leaf| (leaf.clone(), Vec::new())));
         heads.push((head.clone(), rest.to_vec()));
     }

@@ -12,6 +12,8 @@ use super::objects::NAME;
 use super::parts;
 use crate::connect::{ADDRESSES_PER_REQUEST, Operator, answer};
 
+const FIRST_PAUSE: Duration = Duration::from_millis(15);
+const PAUSE_GROWTH: f64 = 1.4;
 /// The pause between queries grows up to this, so that many callers at once do not slow the operator down.
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 
@@ -23,12 +25,16 @@ pub struct Enforcement {
 }
 
 impl Enforcement {
-    pub fn words(&self) -> String {
-        format!(" on {} of {} nodes", self.programmed, self.desired)
-    }
-
     pub fn structured(&self) -> Value {
         json!({"programmed": self.programmed, "desired": self.desired})
+    }
+}
+
+/// Returns the end of a sentence that says how many nodes enforce a change. `None` stands for a change that was not awaited.
+pub fn describe(enforcement: Option<&Enforcement>) -> String {
+    match enforcement {
+        Some(Enforcement { programmed, desired, .. }) => format!(" on {programmed} of {desired} nodes"),
+        None => " (saved; not confirmed)".to_owned(),
     }
 }
 
@@ -62,13 +68,14 @@ pub async fn wait(
     timeout: Duration,
     is_done: impl Fn(&IpNet, &AddressReport) -> bool,
 ) -> anyhow::Result<Enforcement> {
-    let (deadline, mut pause) = (Instant::now() + timeout, Duration::from_millis(15));
+    let deadline = Instant::now() + timeout;
+    let mut pause = FIRST_PAUSE;
     let mut pending = addresses;
     let policies = loop {
         sleep(pause).await;
-        pause = MAX_PAUSE.min(pause.mul_f64(1.4));
+        pause = MAX_PAUSE.min(pause.mul_f64(PAUSE_GROWTH));
         let is_late = Instant::now() > deadline;
-        match committed(operator, &mut pending, &is_done).await {
+        match committed_statuses(operator, &mut pending, &is_done).await {
             Ok(Some(policies)) if is_late || policies.iter().all(has_settled) => break policies,
             Ok(_) if is_late => {
                 bail!("the change is saved, but the operator has not applied it: see `kubectl sluice status`")
@@ -77,23 +84,26 @@ pub async fn wait(
             Ok(_) | Err(_) => {}
         }
     };
+
+    // In a tie, the filter is reported and not the set.
     let slowest = policies
         .iter()
-        .min_by_key(|policy| (enforcing(policy), policy.set.is_some()))
+        .min_by_key(|policy| (enforcing_nodes(policy), policy.set.is_some()))
         .context("no status")?;
-    if enforcing(slowest) == 0 {
+    if enforcing_nodes(slowest) == 0 {
         bail!("the change is saved, but no node enforces it: {}/{NAME}: {}", slowest.kind, slowest.message);
     }
-    if enforcing(slowest) < slowest.desired {
+
+    if enforcing_nodes(slowest) < slowest.desired {
         eprintln!("warning: {}/{NAME}: {}", slowest.kind, sluice_crds::printable(&slowest.message));
     }
     let reports = look_up(operator, addresses).await.context("the change is saved, but not confirmed")?;
-    Ok(Enforcement { programmed: enforcing(slowest), desired: slowest.desired, reports })
+    Ok(Enforcement { programmed: enforcing_nodes(slowest), desired: slowest.desired, reports })
 }
 
 /// Returns the statuses of the set and the filter once the operator has committed the change. Removes the committed addresses from
 /// the front of `pending`, so that polling costs one request however many addresses there are.
-async fn committed(
+async fn committed_statuses(
     operator: &mut Operator,
     pending: &mut &[IpNet],
     is_done: impl Fn(&IpNet, &AddressReport) -> bool,
@@ -107,11 +117,15 @@ async fn committed(
         *pending = rest;
     }
     let policies = answer(operator.list_policies(ListRequest { name: NAME.to_owned() }).await)?.policies;
-    Ok(Some(policies).filter(|policies| policies.len() >= 2))
+    // The operator must know both the set and the filter.
+    if policies.len() < 2 {
+        return Ok(None);
+    }
+    Ok(Some(policies))
 }
 
 /// A node counts even if one of its interfaces takes no filter. The caller names such interfaces.
-fn enforcing(policy: &PolicyStatus) -> u32 {
+fn enforcing_nodes(policy: &PolicyStatus) -> u32 {
     policy.programmed + policy.partly_programmed
 }
 

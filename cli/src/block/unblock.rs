@@ -5,14 +5,14 @@ use std::process::ExitCode;
 
 use ipnet::IpNet;
 use jiff::Timestamp;
-use serde_json::json;
+use serde_json::{Value, json};
 use sluice_address_set::AddressSet;
-use sluice_proto::v1::{AddressReport, RateBansResponse};
+use sluice_proto::v1::{AddressReport, AddressRule, RateBansResponse};
 
 use super::entries::{Ban, Edit, Outcome};
-use super::progress::{Enforcement, is_listed};
+use super::progress::{self, Enforcement, is_listed};
 use super::store::Store;
-use super::{deleted, input, is_structured, is_summarized, list, reason_words, structured, wait};
+use super::{deleted, input, is_structured, is_summarized, list, reason_suffix, structured, wait};
 use crate::args::{Connection, Unblock};
 use crate::connect::connect;
 use crate::output::{print_line, print_structured};
@@ -20,7 +20,9 @@ use crate::rate_bans;
 use crate::why::address::Verdict;
 
 pub async fn unblock(connection: &Connection, args: &Unblock) -> anyhow::Result<ExitCode> {
-    let (change, reason, now) = (&args.change, args.reason.as_deref(), Timestamp::now());
+    let change = &args.change;
+    let reason = args.reason.as_deref();
+    let now = Timestamp::now();
     let named = input::addresses(&args.addresses, &change.files, &change.columns, true)?;
     let store = Store::open(connection, &change.place).await?;
     let edit = |bans: &[Option<Ban>]| {
@@ -32,14 +34,13 @@ pub async fn unblock(connection: &Connection, args: &Unblock) -> anyhow::Result<
     };
     let Outcome { removed, after } = list::edit_all(&store, &edit).await?;
     let lifted = lift_rate_bans(connection, args, &named).await?;
-    let unbanned: AddressSet =
-        lifted.bans.iter().filter_map(|ban| ban.prefix.parse::<IpNet>().ok()).collect();
+
     let addresses = if args.all { active_prefixes(&removed, now) } else { named };
-    let chosen: HashSet<&IpNet> = addresses.iter().collect();
-    let removed: Vec<_> = removed.iter().filter(|ban| chosen.contains(&ban.prefix)).collect();
-    let freed: HashSet<IpNet> = removed.iter().map(|ban| ban.prefix).collect();
+    let requested: HashSet<&IpNet> = addresses.iter().collect();
+    let removed: Vec<&Ban> = removed.iter().filter(|ban| requested.contains(&ban.prefix)).collect();
     let remaining = Remaining::of(&after, &addresses);
-    let is_deleted = removed.is_empty() && deleted::warn_if_enforced(connection, &store).await?;
+    let is_list_deleted = removed.is_empty() && deleted::warn_if_enforced(connection, &store).await?;
+
     let is_done = |prefix: &IpNet, report: &AddressReport| {
         !is_listed(prefix, report) || remaining.exact.contains_key(prefix)
     };
@@ -49,49 +50,96 @@ pub async fn unblock(connection: &Connection, args: &Unblock) -> anyhow::Result<
         wait(connect(connection).await, change, &addresses, is_done).await?
     };
 
-    let reports = enforcement.as_ref().map_or(&[][..], |enforcement| &enforcement.reports);
-    let on_nodes = enforcement.as_ref().map_or(" (saved; not confirmed)".to_owned(), Enforcement::words);
-    let mut unlisted = 0;
-    for (index, prefix) in addresses.iter().enumerate().filter(|_| !is_structured(change.output)) {
-        let state = if let Some(ban) = remaining.overlap(prefix) {
-            let unmatched = args.reason.as_ref().filter(|_| !freed.contains(prefix));
-            let unmatched = unmatched
-                .map(|reason| format!("has no block with the reason \"{reason}\", and "))
-                .unwrap_or_default();
-            format!("{unmatched}is still affected by the block of {}{}", ban.prefix, reason_words(ban))
-        } else if is_deleted {
-            "may still be blocked".to_owned()
-        } else if !freed.contains(prefix) && unbanned.overlap(*prefix).is_some() {
-            continue;
-        } else if !freed.contains(prefix) {
-            "was not in the block list".to_owned()
-        } else if reports.get(index).is_some_and(has_other_rule) {
-            format!("is removed, but another rule applies to it: see `kubectl sluice why {}`", prefix.addr())
-        } else if is_summarized(change.output, &addresses) {
-            unlisted += 1;
-            continue;
-        } else {
-            format!("is unblocked{on_nodes}")
-        };
-        print_line(format_args!("{prefix} {state}"))?;
-    }
-    if unlisted > 0 {
-        print_line(format_args!("{unlisted} of {} addresses are unblocked{on_nodes}", addresses.len()))?;
-    }
-    if addresses.is_empty() && lifted.bans.is_empty() && !is_deleted && !is_structured(change.output) {
-        print_line("No blocks to remove.")?;
-    }
-    // With a reason, the caller only asked to remove its own block.
-    let is_complete =
-        !is_deleted && lifted.silent_nodes.is_empty() && (remaining.bans.is_empty() || args.reason.is_some());
+    let effects = Effects { removed, remaining, lifted, enforcement, is_list_deleted };
     if is_structured(change.output) {
-        let nodes = enforcement.as_ref().map(Enforcement::structured);
-        print_structured(
-            &json!({"unblocked": structured(removed), "remaining": structured(remaining.bans), "nodes": nodes, "rateBans": rate_bans::structured(&lifted.bans)}),
-            change.output,
-        )?;
+        print_structured(&effects.structured(), change.output)?;
+    } else {
+        effects.print(&addresses, args)?;
     }
-    Ok(if is_complete { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+
+    // With a reason, the caller only asked to remove its own block.
+    let has_unwanted_blocks = !effects.remaining.bans.is_empty() && reason.is_none();
+    if is_list_deleted || has_unwanted_blocks || !effects.lifted.silent_nodes.is_empty() {
+        return Ok(ExitCode::FAILURE);
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+struct Effects<'a> {
+    removed: Vec<&'a Ban>,
+    remaining: Remaining<'a>,
+    /// The bans of rate limits.
+    lifted: RateBansResponse,
+    enforcement: Option<Enforcement>,
+    /// The block list was deleted, but nodes may still enforce it.
+    is_list_deleted: bool,
+}
+
+impl Effects<'_> {
+    fn structured(&self) -> Value {
+        json!({
+            "unblocked": structured(self.removed.iter().copied()),
+            "remaining": structured(self.remaining.bans.iter().copied()),
+            "nodes": self.enforcement.as_ref().map(Enforcement::structured),
+            "rateBans": rate_bans::structured(&self.lifted.bans),
+        })
+    }
+
+    /// Prints the state of each address. For many addresses, it only counts those that are simply unblocked.
+    fn print(&self, addresses: &[IpNet], args: &Unblock) -> std::io::Result<()> {
+        let removed: HashSet<IpNet> = self.removed.iter().map(|ban| ban.prefix).collect();
+        let lifted: AddressSet =
+            self.lifted.bans.iter().filter_map(|ban| ban.prefix.parse::<IpNet>().ok()).collect();
+        let reports = self.enforcement.as_ref().map_or(&[][..], |enforcement| &enforcement.reports);
+        let on_nodes = progress::describe(self.enforcement.as_ref());
+
+        let mut summarized = 0;
+        for (index, prefix) in addresses.iter().enumerate() {
+            let was_removed = removed.contains(prefix);
+            let state = if let Some(ban) = self.remaining.overlap(prefix) {
+                let unmatched_reason = match &args.reason {
+                    Some(reason) if !was_removed => {
+                        format!("has no block with the reason \"{reason}\", and ")
+                    }
+                    _ => String::new(),
+                };
+                format!(
+                    "{unmatched_reason}is still affected by the block of {}{}",
+                    ban.prefix,
+                    reason_suffix(ban)
+                )
+            } else if self.is_list_deleted {
+                "may still be blocked".to_owned()
+            } else if !was_removed && lifted.overlap(*prefix).is_some() {
+                // `lift_rate_bans` has already reported this address.
+                continue;
+            } else if !was_removed {
+                "was not in the block list".to_owned()
+            } else if reports.get(index).is_some_and(has_other_rule) {
+                format!(
+                    "is removed, but another rule applies to it: see `kubectl sluice why {}`",
+                    prefix.addr()
+                )
+            } else if is_summarized(args.change.output, addresses) {
+                summarized += 1;
+                continue;
+            } else {
+                format!("is unblocked{on_nodes}")
+            };
+            print_line(format_args!("{prefix} {state}"))?;
+        }
+
+        if summarized > 0 {
+            print_line(format_args!(
+                "{summarized} of {} addresses are unblocked{on_nodes}",
+                addresses.len()
+            ))?;
+        }
+        if addresses.is_empty() && self.lifted.bans.is_empty() && !self.is_list_deleted {
+            print_line("No blocks to remove.")?;
+        }
+        Ok(())
+    }
 }
 
 /// Prints each lifted ban. A caller with a reason removes only its own blocks.
@@ -104,10 +152,12 @@ async fn lift_rate_bans(
         return Ok(RateBansResponse::default());
     }
     let prefixes = if args.all { &rate_bans::everything() } else { named };
-    let (lifted, output) = (rate_bans::lift(connect(connection).await, prefixes).await?, args.change.output);
+    let lifted = rate_bans::lift(connect(connection).await, prefixes).await?;
+    let output = args.change.output;
     if is_structured(output) {
         return Ok(lifted);
     }
+
     if lifted.omitted > 0 || is_summarized(output, &lifted.bans) {
         print_line(format_args!(
             "{} bans of rate limits are lifted",
@@ -127,11 +177,9 @@ async fn lift_rate_bans(
 
 /// Ignores exemptions, and the default action of an allow-list, which treats the address like any other.
 fn has_other_rule(report: &AddressReport) -> bool {
-    Verdict::of(report) != Verdict::NotBlocked
-        && report
-            .rules
-            .iter()
-            .any(|rule| rule.rule != "_default" && !matches!(rule.action.as_str(), "Pass" | "Next"))
+    let is_block =
+        |rule: &AddressRule| rule.rule != "_default" && !matches!(rule.action.as_str(), "Pass" | "Next");
+    Verdict::of(report) != Verdict::NotBlocked && report.rules.iter().any(is_block)
 }
 
 /// The blocks that still affect some of the unblocked addresses.
@@ -152,10 +200,14 @@ impl<'a> Remaining<'a> {
 
     /// Returns a block of this prefix, or else of a wider or a narrower one.
     fn overlap(&self, prefix: &IpNet) -> Option<&'a Ban> {
+        // This lookup avoids the search below for a prefix that no block overlaps.
         self.covered.overlap(*prefix)?;
-        let wider =
-            std::iter::successors(Some(*prefix), IpNet::supernet).find_map(|net| self.exact.get(&net));
-        wider.or_else(|| self.bans.iter().find(|ban| prefix.contains(&ban.prefix))).copied()
+
+        let mut supernets = std::iter::successors(Some(*prefix), IpNet::supernet);
+        if let Some(same_or_wider) = supernets.find_map(|supernet| self.exact.get(&supernet)) {
+            return Some(*same_or_wider);
+        }
+        self.bans.iter().find(|ban| prefix.contains(&ban.prefix)).copied()
     }
 }
 
@@ -173,7 +225,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_exemption_is_no_other_block() {
+    fn an_exemption_does_not_count_as_another_block() {
         let rule = |name: &str, action: &str| AddressRule {
             rule: name.into(),
             action: action.into(),

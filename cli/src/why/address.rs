@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use sluice_crds::{Kind, printable};
 use sluice_proto::v1::{
     AddressListing, AddressReport, AddressRule, ListRequest, LookUpAddressesRequest, NodeStatus,
-    PolicyStatus, RateBansResponse,
+    PolicyStatus, RateBan, RateBansResponse,
 };
 
 use crate::args::Output;
@@ -60,25 +60,18 @@ pub async fn run(operator: &mut Operator, address: IpAddr, output: Output) -> an
             print_structured(&value, output)?;
         }
         Output::Table | Output::Wide => {
-            let (words, tone) =
-                if is_banned { ("is banned", Tone::Bad) } else { verdict.words(is_confirmed) };
+            let (state, tone) =
+                if is_banned { ("is banned", Tone::Bad) } else { verdict.describe(is_confirmed) };
             let style = style(Some(tone));
-            print_line(format_args!("{address} {style}{words}{style:#}"))?;
+            print_line(format_args!("{address} {style}{state}{style:#}"))?;
             for ban in &bans {
-                let state = if ban.audited { "would be banned" } else { "banned" };
-                let (until, left) =
-                    (rate_bans::expiry(ban, Timestamp::now()), time_span(ban.seconds_left.into()));
-                print_line(format_args!(
-                    "  {} {}: {state} until {until} ({left} left)",
-                    ban.prefix,
-                    rate_bans::reason(ban)
-                ))?;
+                print_line(format_args!("  {}", describe_ban(ban, Timestamp::now())))?;
             }
+
             let limit = if output == Output::Wide { usize::MAX } else { MAX_GENERAL_RULES };
-            lines(&report, limit, Timestamp::now())
-                .iter()
-                .try_for_each(|line| print_line(printable(line)))?;
-            for line in super::history::lines(&history, limit) {
+            let mut details = lines(&report, limit, Timestamp::now());
+            details.extend(super::history::lines(&history, limit));
+            for line in details {
                 print_line(printable(&line))?;
             }
         }
@@ -93,17 +86,17 @@ pub async fn run(operator: &mut Operator, address: IpAddr, output: Output) -> an
 /// A node that lags behind may enforce an earlier version of a policy. A disconnected node may also enforce a deleted one.
 fn all_nodes_confirm(policies: &[PolicyStatus], nodes: &[NodeStatus]) -> bool {
     let can_block = |policy: &&PolicyStatus| policy.kind == Kind::XdpFilter.name() || policy.set.is_some();
+    let is_on_all_nodes =
+        |policy: &PolicyStatus| policy.programmed + policy.partly_programmed >= policy.desired;
     // A node without facts has never had an agent.
-    policies
-        .iter()
-        .filter(can_block)
-        .all(|policy| policy.programmed + policy.partly_programmed >= policy.desired)
-        && nodes.iter().all(|node| node.connected || node.facts.is_none())
+    let has_silent_node = nodes.iter().any(|node| !node.connected && node.facts.is_some());
+    policies.iter().filter(can_block).all(is_on_all_nodes) && !has_silent_node
 }
 
 impl Verdict {
     pub fn of(report: &AddressReport) -> Verdict {
-        let (mut verdict, mut exemptions) = (Verdict::NotBlocked, Vec::new());
+        let mut verdict = Verdict::NotBlocked;
+        let mut exemptions = Vec::new();
         for rule in report.rules.iter().filter(|rule| !rule.audited) {
             if matches!(rule.action.as_str(), "Pass" | "Next") {
                 exemptions.push(rule);
@@ -113,18 +106,23 @@ impl Verdict {
             let is_exempted =
                 exemptions.iter().any(|earlier| earlier.action == "Pass" || earlier.policy == rule.policy);
             let takes_all = rule.conditions.is_empty() && rule.action != "RateLimit";
-            match (takes_all || rule.by_address, rule.programmed) {
-                (false, _) => {}
-                (true, 0) if verdict == Verdict::NotBlocked => verdict = Verdict::Unconfirmed,
-                (true, 0) => {}
-                (true, _) if takes_all && !is_exempted && !rule.egress => return Verdict::Blocked,
-                (true, _) => verdict = Verdict::PartlyBlocked,
+            if !takes_all && !rule.by_address {
+                continue;
+            }
+            if rule.programmed == 0 {
+                if verdict == Verdict::NotBlocked {
+                    verdict = Verdict::Unconfirmed;
+                }
+            } else if takes_all && !is_exempted && !rule.egress {
+                return Verdict::Blocked;
+            } else {
+                verdict = Verdict::PartlyBlocked;
             }
         }
         verdict
     }
 
-    fn words(self, is_confirmed: bool) -> (&'static str, Tone) {
+    fn describe(self, is_confirmed: bool) -> (&'static str, Tone) {
         match self {
             Verdict::Blocked => ("is blocked", Tone::Bad),
             Verdict::PartlyBlocked => ("is partly blocked", Tone::Doubtful),
@@ -142,62 +140,83 @@ impl Verdict {
 }
 
 fn lines(report: &AddressReport, max_general_rules: usize, now: Timestamp) -> Vec<String> {
-    let (mut lines, mut general) = (Vec::new(), 0);
-    lines.extend(
-        report.origin.as_ref().map(|found| format!("  it belongs to {}", origin::from_answer(found))),
-    );
+    let mut lines = Vec::new();
+    if let Some(address_origin) = &report.origin {
+        lines.push(format!("  it belongs to {}", origin::from_answer(address_origin)));
+    }
+
+    let mut general_rules = 0;
     for rule in &report.rules {
         let is_general =
             !rule.by_address && !rule.conditions.is_empty() && rule.kind != Kind::XdpMitigation.name();
-        general += usize::from(is_general);
-        if is_general && general > max_general_rules {
-            continue;
+        if is_general {
+            general_rules += 1;
+            if general_rules > max_general_rules {
+                continue;
+            }
         }
-        lines.push(format!("  {}", rule_words(rule, now)));
-        lines.extend((!rule.shadowed.is_empty()).then(|| format!("    warning: {}", rule.shadowed)));
-        lines.extend((!rule.prefix.is_empty()).then(|| format!("    the rule lists {}", rule.prefix)));
-        for set in &rule.sets {
-            let before = lines.len();
-            lines.extend(
-                report
-                    .listings
-                    .iter()
-                    .filter(|one| one.set == *set)
-                    .map(|one| format!("    {}", listing_words(one, now))),
-            );
-            lines.extend((lines.len() == before).then(|| format!("    set {set}")));
+        lines.extend(rule_lines(rule, &report.listings, now));
+    }
+    if general_rules > max_general_rules {
+        let omitted = general_rules - max_general_rules;
+        lines.push(format!("  {omitted} more rules match some packets of every address: add -o wide"));
+    }
+
+    for listing in &report.listings {
+        let is_used = report.rules.iter().any(|rule| rule.sets.contains(&listing.set));
+        if !is_used {
+            lines.push(format!("  no rule applies because of {}", describe_listing(listing, now)));
         }
     }
-    if general > max_general_rules {
-        lines.push(format!(
-            "  {} more rules match some packets of every address: add -o wide",
-            general - max_general_rules
-        ));
+    if let Some(gap) = super::uncovered::describe(report) {
+        lines.push(format!("  {gap}"));
     }
-    for listing in
-        report.listings.iter().filter(|one| !report.rules.iter().any(|rule| rule.sets.contains(&one.set)))
-    {
-        lines.push(format!("  no rule applies because of {}", listing_words(listing, now)));
-    }
-    lines.extend(super::uncovered::words(report).map(|words| format!("  {words}")));
     if !report.open_ports.is_empty() && Verdict::of(report) != Verdict::NotBlocked {
         lines.push(format!(
             "  the failsafe still passes {} to the nodes' own addresses",
             report.open_ports.join(", ")
         ));
     }
-    lines.extend(report.reachable.iter().map(|found| format!("  {}", ports::summary(found))));
+    lines.extend(report.reachable.iter().map(|interface| format!("  {}", ports::summary(interface))));
     lines
 }
 
-fn rule_words(rule: &AddressRule, now: Timestamp) -> String {
+/// Describes a rule, and the prefix or the listings that make it apply to the address.
+fn rule_lines(rule: &AddressRule, listings: &[AddressListing], now: Timestamp) -> Vec<String> {
+    let mut lines = vec![format!("  {}", describe_rule(rule, now))];
+    if !rule.shadowed.is_empty() {
+        lines.push(format!("    warning: {}", rule.shadowed));
+    }
+    if !rule.prefix.is_empty() {
+        lines.push(format!("    the rule lists {}", rule.prefix));
+    }
+    for set in &rule.sets {
+        let of_set: Vec<&AddressListing> = listings.iter().filter(|listing| listing.set == *set).collect();
+        if of_set.is_empty() {
+            lines.push(format!("    set {set}"));
+        }
+        for listing in of_set {
+            lines.push(format!("    {}", describe_listing(listing, now)));
+        }
+    }
+    lines
+}
+
+fn describe_ban(ban: &RateBan, now: Timestamp) -> String {
+    let state = if ban.audited { "would be banned" } else { "banned" };
+    let until = rate_bans::expiry(ban, now);
+    let time_left = time_span(ban.seconds_left.into());
+    format!("{} {}: {state} until {until} ({time_left} left)", ban.prefix, rate_bans::reason(ban))
+}
+
+fn describe_rule(rule: &AddressRule, now: Timestamp) -> String {
     let AddressRule { kind, policy, action, programmed, desired, .. } = rule;
     let mode = if rule.audited { " (Audit: only counted)" } else { "" };
     let direction = if rule.egress { "to" } else { "from" };
-    let whose = if rule.by_address { "it" } else { "any address" };
+    let peer = if rule.by_address { "it" } else { "any address" };
     let packets = match &rule.conditions[..] {
-        [] => format!("all packets {direction} {whose}"),
-        conditions => format!("packets {direction} {whose} by {}", conditions.join(", ")),
+        [] => format!("all packets {direction} {peer}"),
+        conditions => format!("packets {direction} {peer} by {}", conditions.join(", ")),
     };
     let renewal = if *kind == Kind::XdpMitigation.name() { ", or longer if the flood lasts" } else { "" };
     let until = until(rule.expires, now).map(|until| format!(", {until}{renewal}")).unwrap_or_default();
@@ -207,40 +226,48 @@ fn rule_words(rule: &AddressRule, now: Timestamp) -> String {
     )
 }
 
-fn listing_words(listing: &AddressListing, now: Timestamp) -> String {
+fn describe_listing(listing: &AddressListing, now: Timestamp) -> String {
     let AddressListing { set, list, prefix, expires, comment } = listing;
     let comment = if comment.is_empty() { String::new() } else { format!(" ({comment})") };
-    match list.is_empty() {
-        true => format!(
+    if list.is_empty() {
+        format!(
             "set {set}: entry {prefix}{comment}, {}",
             until(*expires, now).as_deref().unwrap_or("no expiry")
-        ),
-        false => format!("set {set}: {prefix} in {list}{comment}"),
+        )
+    } else {
+        format!("set {set}: {prefix} in {list}{comment}")
     }
 }
 
 fn time(unix_ms: i64) -> Option<Timestamp> {
-    Timestamp::from_second(unix_ms / 1000).ok().filter(|_| unix_ms != 0)
+    if unix_ms == 0 {
+        return None;
+    }
+    Timestamp::from_second(unix_ms / 1000).ok()
 }
 
 fn until(unix_ms: i64, now: Timestamp) -> Option<String> {
-    time(unix_ms).map(|at| format!("until {at} ({} left)", time_span(at.as_second() - now.as_second())))
+    time(unix_ms).map(|end| format!("until {end} ({} left)", time_span(end.as_second() - now.as_second())))
 }
 
 fn structured(address: IpAddr, verdict: Verdict, report: &AddressReport) -> Value {
-    let (text, time) = (
-        |text: &String| Some(text.clone()).filter(|text| !text.is_empty()),
-        |ms| time(ms).map(|at| at.to_string()),
-    );
+    let or_null = |or_null: &String| (!or_null.is_empty()).then(|| or_null.clone());
+    let expiry = |unix_ms| time(unix_ms).map(|time| time.to_string());
     let rule = |rule: &AddressRule| {
         json!({
             "kind": rule.kind, "policy": rule.policy, "rule": rule.rule, "action": rule.action,
             "mode": if rule.audited { "Audit" } else { "Enforce" }, "egress": rule.egress, "byAddress": rule.by_address,
-            "conditions": rule.conditions, "prefix": text(&rule.prefix), "sets": rule.sets, "expiresAt": time(rule.expires),
-            "nodes": {"programmed": rule.programmed, "desired": rule.desired}, "shadowed": text(&rule.shadowed),
+            "conditions": rule.conditions, "prefix": or_null(&rule.prefix), "sets": rule.sets, "expiresAt": expiry(rule.expires),
+            "nodes": {"programmed": rule.programmed, "desired": rule.desired}, "shadowed": or_null(&rule.shadowed),
         })
     };
-    let listing = |one: &AddressListing| json!({"set": one.set, "list": text(&one.list), "prefix": one.prefix, "comment": text(&one.comment), "expiresAt": time(one.expires)});
+
+    let listing = |listing: &AddressListing| {
+        json!({
+            "set": listing.set, "list": or_null(&listing.list), "prefix": listing.prefix, "comment": or_null(&listing.comment),
+            "expiresAt": expiry(listing.expires),
+        })
+    };
     json!({
         "address": address, "verdict": verdict, "failsafePorts": report.open_ports,
         "origin": report.origin.as_ref().map(origin::from_answer),
@@ -287,7 +314,8 @@ mod tests {
     #[test]
     fn a_mitigation_is_always_named_with_its_expiry() {
         let general = rule("Drop", false, &["source ports"]);
-        let (kind, policy) = ("XdpMitigation".to_owned(), "ntp".to_owned());
+        let kind = "XdpMitigation".to_owned();
+        let policy = "ntp".to_owned();
         let mitigation = AddressRule { kind, policy, rule: "r".into(), expires: 90_000, ..general.clone() };
         let report = AddressReport { rules: vec![general, mitigation], ..AddressReport::default() };
         assert_eq!(
@@ -302,7 +330,8 @@ mod tests {
 
     #[test]
     fn a_known_origin_is_named() {
-        let (country, as_name) = ("NL".to_owned(), "Example".to_owned());
+        let country = "NL".to_owned();
+        let as_name = "Example".to_owned();
         let origin =
             Some(sluice_proto::v1::AddressOrigin { country, asn: 64500, as_name, ..Default::default() });
         let report = AddressReport { origin, ..AddressReport::default() };
@@ -322,6 +351,6 @@ mod tests {
         let silent = NodeStatus { facts: Some(Default::default()), ..NodeStatus::default() };
         assert!(all_nodes_confirm(&[filter(2)], &[NodeStatus::default()]));
         assert!(!all_nodes_confirm(&[filter(1)], &[]) && !all_nodes_confirm(&[], &[silent]));
-        assert!(Verdict::NotBlocked.words(false).0.contains("have not confirmed"));
+        assert!(Verdict::NotBlocked.describe(false).0.contains("have not confirmed"));
     }
 }

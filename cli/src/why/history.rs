@@ -11,19 +11,19 @@ pub fn merge(mut bans: Vec<EndedBan>, blocks: Vec<EndedBan>) -> Vec<EndedBan> {
     bans
 }
 
-pub fn lines(history: &[EndedBan], most: usize) -> Vec<String> {
+pub fn lines(history: &[EndedBan], max_lines: usize) -> Vec<String> {
     if history.is_empty() {
         return Vec::new();
     }
     let mut lines = vec!["  in the last day:".to_owned()];
-    lines.extend(history.iter().take(most).map(|ban| format!("    {}", words(ban))));
-    if history.len() > most {
-        lines.push(format!("    {} earlier ones: add -o wide", history.len() - most));
+    lines.extend(history.iter().take(max_lines).map(|ban| format!("    {}", describe(ban))));
+    if history.len() > max_lines {
+        lines.push(format!("    {} earlier ones: add -o wide", history.len() - max_lines));
     }
     lines
 }
 
-fn words(ban: &EndedBan) -> String {
+fn describe(ban: &EndedBan) -> String {
     let EndedBan { prefix, filter, rule, node, reason, .. } = ban;
     let lifted = if ban.lifted { " (lifted)" } else { "" };
     let period = format!("from {} to {}{lifted}", time(ban.began), time(ban.ended));
@@ -41,12 +41,12 @@ fn words(ban: &EndedBan) -> String {
 }
 
 pub fn structured(ban: &EndedBan) -> Value {
-    let text = |text: &String| (!text.is_empty()).then(|| text.clone());
+    let or_null = |or_null: &String| (!or_null.is_empty()).then(|| or_null.clone());
     json!({
         "kind": if is_block(ban) { "Block" } else { "RateBan" }, "address": ban.prefix,
         "beganAt": time(ban.began).to_string(), "endedAt": time(ban.ended).to_string(), "lifted": ban.lifted,
-        "filter": text(&ban.filter), "rule": text(&ban.rule), "mode": if ban.audited { "Audit" } else { "Enforce" },
-        "node": text(&ban.node), "reason": text(&ban.reason),
+        "filter": or_null(&ban.filter), "rule": or_null(&ban.rule), "mode": if ban.audited { "Audit" } else { "Enforce" },
+        "node": or_null(&ban.node), "reason": or_null(&ban.reason),
     })
 }
 

@@ -12,18 +12,25 @@ pub fn interfaces(report: &AddressReport) -> Vec<&str> {
             && rule.programmed > 0
     };
     let has_ban = report.rules.iter().filter(drops_all).any(|rule| rule.by_address);
-    let mut rules = report.rules.iter().filter(drops_all).filter(|rule| rule.by_address == has_ban);
-    let names = rules.next().into_iter().flat_map(|first| &first.uncovered_interfaces);
-    names
-        .filter(|name| rules.clone().all(|rule| rule.uncovered_interfaces.contains(name)))
-        .map(String::as_str)
-        .collect()
+    let rules: Vec<&AddressRule> =
+        report.rules.iter().filter(drops_all).filter(|rule| rule.by_address == has_ban).collect();
+    let Some((first, others)) = rules.split_first() else { return Vec::new() };
+
+    let mut uncovered = Vec::new();
+    for name in &first.uncovered_interfaces {
+        if others.iter().all(|rule| rule.uncovered_interfaces.contains(name)) {
+            uncovered.push(name.as_str());
+        }
+    }
+    uncovered
 }
 
-pub fn words(report: &AddressReport) -> Option<String> {
+pub fn describe(report: &AddressReport) -> Option<String> {
     let names = interfaces(report);
-    (!names.is_empty())
-        .then(|| format!("the block does not cover the outward interfaces {}", names.join(", ")))
+    if names.is_empty() {
+        return None;
+    }
+    Some(format!("the block does not cover the outward interfaces {}", names.join(", ")))
 }
 
 #[cfg(test)]
