@@ -76,7 +76,10 @@ fn print(report: &Report) -> std::io::Result<()> {
         rows.add_row([table.name.clone(), table.elements.to_string(), table.bytes.to_string()]);
     }
     print_table(&rows)?;
-    report.match_programs.as_ref().map_or(Ok(()), programs::Report::print)
+    if let Some(match_programs) = &report.match_programs {
+        match_programs.print()?;
+    }
+    Ok(())
 }
 
 /// Compiles the plan of a node that all the policies select.
@@ -103,6 +106,7 @@ pub fn rings(policies: &Policies) -> Vec<Rings> {
     policies.balancers.iter().map(ring).collect()
 }
 
+/// The index, the name and the bytes per element of each dimension's table.
 const DIMENSIONS: [(usize, &str, usize); dimension::COUNT] = [
     (dimension::KIND, "kind", 4),
     (dimension::PROTOCOL, "protocol", 4),
@@ -145,35 +149,21 @@ fn report(plan: &NodePlan, with_instructions: bool) -> Report {
         bgp_peers: _,
         standby: _,
     } = plan;
-    let used = |index: usize| filters.tables.features & features::dimension(index) != 0;
-    let mut tables = Vec::new();
-    let mut add = |name: &str, bytes: usize, element: usize| {
-        if bytes > 0 {
-            tables.push(Table { name: name.to_owned(), elements: bytes / element, bytes });
+    let mut dimensions = Vec::new();
+    for (index, name, _) in DIMENSIONS {
+        if filters.tables.features & features::dimension(index) != 0 {
+            dimensions.push(name);
         }
-    };
-    add("entries", filters.tables.entries.len(), size_of::<Entry>());
-    add("straight", filters.tables.straight.len(), size_of::<Straight>());
-    add("rows", filters.tables.rows.len(), size_of::<Row>());
-    add("direct", filters.tables.direct.len(), 4);
-    add("patterns", filters.tables.patterns.len(), size_of::<Pattern>());
-    for (index, name, element) in DIMENSIONS {
-        add(name, filters.tables.bounds.get(index).map_or(0, Vec::len), element);
     }
-    let large = &filters.tables.large;
-    add("nodes", large.nodes.len(), size_of::<sluice_abi::Node>());
-    add("children", large.children.len(), 4);
-    add("recordsIPv4", large.records_v4.len(), size_of::<sluice_abi::RecordV4>());
-    add("recordsIPv6", large.records_v6.len(), size_of::<sluice_abi::RecordV6>());
-    add("ring", balancers.tables.ring.len(), 4);
-    add("targets", balancers.tables.targets.len(), size_of::<sluice_abi::Address>());
-    let filter = |part: &sluice_plan::FilterPart| CompiledPolicy {
+
+    let of_filter = |part: &sluice_plan::FilterPart| CompiledPolicy {
         kind: part.policy.kind.clone(),
         name: part.policy.name.clone(),
         rules: part.rules.len(),
         hash: part.policy.hash.short(),
     };
-    let balancer = |part: &sluice_plan::BalancerPart| CompiledPolicy {
+
+    let of_balancer = |part: &sluice_plan::BalancerPart| CompiledPolicy {
         kind: part.policy.kind.clone(),
         name: format!("{}/{}", part.policy.namespace, part.policy.name),
         rules: 0,
@@ -184,9 +174,45 @@ fn report(plan: &NodePlan, with_instructions: bool) -> Report {
         bytes: plan.encode().len(),
         entries: filters.tables.entries.len() / size_of::<Entry>(),
         words_per_row: filters.tables.words,
-        dimensions: DIMENSIONS.iter().filter(|(index, ..)| used(*index)).map(|(_, name, _)| *name).collect(),
-        tables,
-        policies: filters.parts.iter().map(filter).chain(balancers.parts.iter().map(balancer)).collect(),
+        dimensions,
+        tables: tables(plan),
+        policies: filters
+            .parts
+            .iter()
+            .map(of_filter)
+            .chain(balancers.parts.iter().map(of_balancer))
+            .collect(),
         match_programs: programs::Report::of(&filters.tables.programs, with_instructions),
     }
+}
+
+/// Returns the tables that are not empty.
+fn tables(plan: &NodePlan) -> Vec<Table> {
+    let mut tables = Vec::new();
+    let mut add = |name: &str, bytes: usize, element_bytes: usize| {
+        if bytes > 0 {
+            tables.push(Table { name: name.to_owned(), elements: bytes / element_bytes, bytes });
+        }
+    };
+
+    let filters = &plan.filters.tables;
+    add("entries", filters.entries.len(), size_of::<Entry>());
+    add("straight", filters.straight.len(), size_of::<Straight>());
+    add("rows", filters.rows.len(), size_of::<Row>());
+    add("direct", filters.direct.len(), 4);
+    add("patterns", filters.patterns.len(), size_of::<Pattern>());
+    for (index, name, element_bytes) in DIMENSIONS {
+        add(name, filters.bounds.get(index).map_or(0, Vec::len), element_bytes);
+    }
+
+    let large = &filters.large;
+    add("nodes", large.nodes.len(), size_of::<sluice_abi::Node>());
+    add("children", large.children.len(), 4);
+    add("recordsIPv4", large.records_v4.len(), size_of::<sluice_abi::RecordV4>());
+    add("recordsIPv6", large.records_v6.len(), size_of::<sluice_abi::RecordV6>());
+
+    let balancers = &plan.balancers.tables;
+    add("ring", balancers.ring.len(), 4);
+    add("targets", balancers.targets.len(), size_of::<sluice_abi::Address>());
+    tables
 }

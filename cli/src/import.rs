@@ -16,6 +16,8 @@ pub async fn metallb(connection: &Connection, args: &ImportMetallb) -> anyhow::R
         ImportOutput::Yaml => print_line(import.to_yaml()?.trim_end())?,
         ImportOutput::Json => print_structured(&import, Output::Json)?,
     }
-    import.notes.iter().for_each(|note| eprintln!("note: {note}"));
+    for note in &import.notes {
+        eprintln!("note: {note}");
+    }
     Ok(ExitCode::SUCCESS)
 }

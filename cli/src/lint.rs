@@ -35,22 +35,28 @@ struct Line {
 
 pub fn run(args: &Lint) -> anyhow::Result<ExitCode> {
     let policies = policies::read(&args.policies)?;
-    let found = warnings(&policies, &args.node_address, !args.policies.no_kubernetes).into_iter();
-    // Without the nodes' addresses, it is unknown whether they have the other family.
-    let (doubts, lines): (Vec<_>, Vec<_>) =
-        found.partition(|(_, warning)| warning.reason == Reason::FamilyOpen && args.node_address.is_empty());
-    let line =
-        |(policy, Warning { rule, reason, message })| Line { policy, rule, reason: reason.as_str(), message };
-    let mut notes = sluice_lint::failsafe_notes(&Vec::from_iter(&policies.filters), &policies.fleet);
-    notes.extend(
-        doubts.iter().map(|(policy, warning)| printable(&format!("{policy}: {warning}")).into_owned()),
-    );
-    let report = Report { warnings: lines.into_iter().map(line).collect(), notes };
+    let mut report = Report {
+        warnings: Vec::new(),
+        notes: sluice_lint::failsafe_notes(&Vec::from_iter(&policies.filters), &policies.fleet),
+    };
+
+    for (policy, warning) in warnings(&policies, &args.node_address, !args.policies.no_kubernetes) {
+        // Without the nodes' addresses, it is unknown whether they have the other family.
+        if warning.reason == Reason::FamilyOpen && args.node_address.is_empty() {
+            report.notes.push(printable(&format!("{policy}: {warning}")).into_owned());
+        } else {
+            let Warning { rule, reason, message } = warning;
+            report.warnings.push(Line { policy, rule, reason: reason.as_str(), message });
+        }
+    }
+
     match args.output {
         Output::Json | Output::Yaml => print_structured(&report, args.output)?,
         Output::Table | Output::Wide => {
             print(&report, args.output)?;
-            report.notes.iter().for_each(|note| eprintln!("note: {note}"));
+            for note in &report.notes {
+                eprintln!("note: {note}");
+            }
         }
     }
     Ok(if report.warnings.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
@@ -63,22 +69,22 @@ pub fn warnings(
     is_kubernetes: bool,
 ) -> Vec<(String, Warning)> {
     let filters: Vec<_> = policies.filters.iter().collect();
-    let found = sluice_lint::lint_all(&filters, &policies.fleet.unrestricted_failsafe(), node_addresses);
+    let by_filter = sluice_lint::lint_all(&filters, &policies.fleet.unrestricted_failsafe(), node_addresses);
     let cluster = Cluster { pods: policies.fleet.cluster_networks.clone(), ..Cluster::default() }
         .with_sets(policies.sets.iter());
-    let of_filters = filters.iter().zip(found).flat_map(|(filter, mut warnings)| {
+    let mut warnings = Vec::new();
+    for (filter, mut of_filter) in filters.iter().zip(by_filter) {
         if is_kubernetes {
-            warnings.extend(cluster_warning(filter, &sluice_lint::before(filter, &filters), &cluster));
+            of_filter.extend(cluster_warning(filter, &sluice_lint::before(filter, &filters), &cluster));
         }
-        warnings.into_iter().map(|warning| (filter.object.name.clone(), warning))
-    });
-    let others = [
-        machines::warnings(policies, node_addresses),
-        policies.warnings.clone(),
-        limits::warnings(policies),
-        claims::warnings(policies),
-    ];
-    of_filters.chain(others.into_iter().flatten()).chain(ineffective::warnings(policies)).collect()
+        warnings.extend(of_filter.into_iter().map(|warning| (filter.object.name.clone(), warning)));
+    }
+    warnings.extend(machines::warnings(policies, node_addresses));
+    warnings.extend(policies.warnings.iter().cloned());
+    warnings.extend(limits::warnings(policies));
+    warnings.extend(claims::warnings(policies));
+    warnings.extend(ineffective::warnings(policies));
+    warnings
 }
 
 fn print(report: &Report, output: Output) -> std::io::Result<()> {

@@ -11,7 +11,7 @@ use sluice_flood::mine::Options;
 
 use crate::args::{Output, Pattern, PatternOutput};
 use crate::output::{print_line, print_structured};
-use report::{Found, Report};
+use report::{PatternReport, Report};
 use sample::Sample;
 
 /// The most packets that are kept of each capture. A larger baseline gives a tighter bound on false matches.
@@ -36,7 +36,9 @@ pub fn run(args: &Pattern) -> anyhow::Result<()> {
         PatternOutput::Yaml => print_structured(&filter::build(&report, args)?, Output::Yaml)?,
         PatternOutput::Tcpdump => report.patterns.iter().try_for_each(print_expression)?,
         PatternOutput::Flowspec => {
-            report.patterns.iter().try_for_each(|found| print_line(flowspec::rules(found)))?
+            for pattern in &report.patterns {
+                print_line(flowspec::rules(pattern))?;
+            }
         }
     }
     for note in report.remainder.iter().chain(&report.notes) {
@@ -45,10 +47,10 @@ pub fn run(args: &Pattern) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn print_expression(found: &Found) -> anyhow::Result<()> {
-    match &found.tcpdump {
+fn print_expression(pattern: &PatternReport) -> anyhow::Result<()> {
+    match &pattern.tcpdump {
         Some(expression) => print_line(expression)?,
-        None => eprintln!("note: tcpdump cannot express the pattern {}; use -o yaml to get it", found.name),
+        None => eprintln!("note: tcpdump cannot express the pattern {}; use -o yaml to get it", pattern.name),
     }
     Ok(())
 }

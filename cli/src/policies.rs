@@ -11,13 +11,14 @@ mod text;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::bail;
 use sluice_address_set::AddressSet;
 use sluice_compile::restrict_ports;
 use sluice_crds::printable;
-use sluice_index::{IndexEntry, Policy, check_never_drop_sets, check_sets};
+use sluice_index::{IndexEntry, ObjectKey, Policy, check_never_drop_sets, check_sets};
 use sluice_lint::machine::Regions;
 use sluice_lint::{Warning, empty_field_warnings};
 use sluice_plan::Fleet;
@@ -25,7 +26,8 @@ use sluice_policy::{AddressPool, Balancer, CLUSTER, Filter, Protection};
 use sluice_source::directory::Document;
 
 use crate::args::PolicyFiles;
-use files::Found;
+use files::Contents;
+use fleet::FleetFile;
 use sets::SetFiles;
 pub use text::read_text;
 
@@ -61,80 +63,128 @@ impl Policies {
 /// # Errors
 /// A file is unreadable or invalid. The error lists all validation problems.
 pub fn read(args: &PolicyFiles) -> anyhow::Result<Policies> {
-    let mut policies = Policies::default();
-    let mut problems = Vec::new();
-    let mut seen = BTreeMap::new();
-    let mut sets = SetFiles::default();
-    let mut has_default_ports = true;
-    let found = files::read(args, &mut problems)?;
-    let is_only_fleet = matches!(&found[..], [only] if only.fleet.is_some() && !only.file.is_dir());
-    for Found { file, objects, lists, fleet } in found {
-        if let Some(found) = fleet {
-            (policies.fleet, has_default_ports) = found;
-        }
-        for Document { key, object, origin } in objects {
-            if let Some(first) = seen.insert(key.clone(), file.clone()) {
-                problems.push(format!(
-                    "{}: {key} is already in {}: rename or remove one of them",
-                    file.display(),
-                    first.display()
-                ));
-            }
-            let entry = IndexEntry::admit(None, 0, &key, &object);
-            if !entry.errors.is_empty() {
-                problems.extend(field_paths::locate(&entry.errors, &object, &origin));
-            }
-            let empty_fields = object.filter_spec().map(empty_field_warnings).unwrap_or_default();
-            let warnings = empty_fields.into_iter().chain(entry.last_valid.iter().flat_map(name_warnings));
-            policies.warnings.extend(warnings.map(|warning| (key.name.clone(), warning)));
-            match entry.last_valid {
-                Some(Policy::Filter(filter)) => policies.filters.push(filter),
-                Some(Policy::Balancer(balancer)) => policies.balancers.push(balancer),
-                Some(Policy::Set(definition)) => sets.add(definition, &lists),
-                Some(Policy::Protection(protection)) => policies.protections.push(protection),
-                Some(Policy::AddressPool(pool)) => policies.pools.push(pool),
-                Some(Policy::BgpPeer(_)) | None => {}
-            }
-        }
+    let mut loader = Loader::default();
+    let all_contents = files::read(args, &mut loader.problems)?;
+    let is_only_fleet = matches!(&all_contents[..], [only] if only.fleet.is_some() && !only.file.is_dir());
+    for contents in all_contents {
+        loader.add(contents);
     }
-    if let Some(file) = &args.fleet {
-        let (name, text) = read_text(file)?;
-        if let Some(found) = files::or_report(fleet::read(&name, &text), &mut problems) {
-            (policies.fleet, has_default_ports) = found;
-        }
+    loader.choose_fleet(args)?;
+    loader.load_sets(args.fetch)?;
+    loader.check_set_references();
+
+    if !loader.problems.is_empty() {
+        let lines: Vec<_> = loader.problems.iter().map(|problem| printable(problem)).collect();
+        bail!("{}", lines.join("\n"));
     }
-    if args.no_kubernetes && has_default_ports {
-        policies.fleet.failsafe.ports = policies.fleet.ports_without_kubernetes(None);
-    }
-    policies.fleet = hosts::with_admin_addresses(policies.fleet, args.fetch);
-    sets.load(args.fetch, &mut policies, &mut problems)?;
-    policies.regions = Regions::of(&sets.definitions, |name| policies.sets.get(name));
-    if policies.fleet.restrict_failsafe_ports || policies.filters.iter().any(Filter::allows_cluster) {
-        policies.sets.insert(CLUSTER.to_owned(), policies.fleet.cluster_prefixes().collect());
-    }
-    if policies.filters.iter().any(Filter::bans) {
-        let trusted = policies.fleet.cluster_prefixes().chain(policies.fleet.admin_prefixes());
-        policies.sets.insert(sluice_plan::NEVER_BANNED.to_owned(), trusted.collect());
-    }
-    // A set without contents already has an error, so treat every set as resolved.
-    let known = sets.names().map(|name| (name, true)).collect();
-    let refused = policies.filters.iter().filter_map(|filter| Some((filter, check_sets(filter, &known)?)));
-    problems.extend(refused.map(|(filter, refused)| format!("XdpFilter/{}: {refused}", filter.object.name)));
-    for protection in &policies.protections {
-        let error = check_never_drop_sets(protection, &known);
-        problems.extend(error.map(|error| format!("XdpProtection/{}: {error}", protection.object.name)));
-    }
-    if !problems.is_empty() {
-        bail!("{}", problems.iter().map(|problem| printable(problem)).collect::<Vec<_>>().join("\n"));
-    }
-    if seen.is_empty() && !is_only_fleet {
+    if loader.file_by_object.is_empty() && !is_only_fleet {
         let files: Vec<String> = args.files.iter().map(|file| file.display().to_string()).collect();
         bail!(
             "{}: no policies found: add XdpFilter or XdpLoadBalancer objects, or pass another file",
             files.join(", ")
         );
     }
-    Ok(policies)
+    Ok(loader.policies)
+}
+
+/// Collects the policies of all files, and all of their problems.
+#[derive(Default)]
+struct Loader {
+    policies: Policies,
+    problems: Vec<String>,
+    file_by_object: BTreeMap<ObjectKey, PathBuf>,
+    sets: SetFiles,
+    /// The last fleet configuration among the files.
+    fleet: Option<FleetFile>,
+}
+
+impl Loader {
+    fn add(&mut self, Contents { file, objects, lists, fleet }: Contents) {
+        if fleet.is_some() {
+            self.fleet = fleet;
+        }
+        for document in objects {
+            let key = &document.key;
+            if let Some(first) = self.file_by_object.insert(key.clone(), file.clone()) {
+                self.problems.push(format!(
+                    "{}: {key} is already in {}: rename or remove one of them",
+                    file.display(),
+                    first.display()
+                ));
+            }
+            match self.validate(&document) {
+                Some(Policy::Filter(filter)) => self.policies.filters.push(filter),
+                Some(Policy::Balancer(balancer)) => self.policies.balancers.push(balancer),
+                Some(Policy::Set(definition)) => self.sets.add(definition, &lists),
+                Some(Policy::Protection(protection)) => self.policies.protections.push(protection),
+                Some(Policy::AddressPool(pool)) => self.policies.pools.push(pool),
+                Some(Policy::BgpPeer(_)) | None => {}
+            }
+        }
+    }
+
+    /// Records the object's errors and warnings. Returns its policy if it is valid.
+    fn validate(&mut self, Document { key, object, origin }: &Document) -> Option<Policy> {
+        let entry = IndexEntry::admit(None, 0, key, object);
+        if !entry.errors.is_empty() {
+            self.problems.extend(field_paths::locate(&entry.errors, object, origin));
+        }
+
+        let mut warnings = object.filter_spec().map(empty_field_warnings).unwrap_or_default();
+        if let Some(policy) = &entry.last_valid {
+            warnings.extend(name_warnings(policy));
+        }
+        self.policies.warnings.extend(warnings.into_iter().map(|warning| (key.name.clone(), warning)));
+        entry.last_valid
+    }
+
+    /// Takes the configuration of `--fleet`, or else that among the files, or else the default.
+    fn choose_fleet(&mut self, args: &PolicyFiles) -> anyhow::Result<()> {
+        if let Some(file) = &args.fleet {
+            let (name, text) = read_text(file)?;
+            if let Some(fleet) = files::or_report(fleet::read(&name, &text), &mut self.problems) {
+                self.fleet = Some(fleet);
+            }
+        }
+        let default = || FleetFile { fleet: Fleet::default(), has_default_ports: true };
+        let FleetFile { mut fleet, has_default_ports } = self.fleet.take().unwrap_or_else(default);
+        if args.no_kubernetes && has_default_ports {
+            fleet.failsafe.ports = fleet.ports_without_kubernetes(None);
+        }
+        self.policies.fleet = hosts::with_admin_addresses(fleet, args.fetch);
+        Ok(())
+    }
+
+    /// Loads the sets of the files, and adds the built-in sets that the filters need.
+    fn load_sets(&mut self, fetch: bool) -> anyhow::Result<()> {
+        let policies = &mut self.policies;
+        self.sets.load(fetch, policies, &mut self.problems)?;
+        policies.regions = Regions::of(&self.sets.definitions, |name| policies.sets.get(name));
+
+        if policies.fleet.restrict_failsafe_ports || policies.filters.iter().any(Filter::allows_cluster) {
+            policies.sets.insert(CLUSTER.to_owned(), policies.fleet.cluster_prefixes().collect());
+        }
+        if policies.filters.iter().any(Filter::bans) {
+            let trusted = policies.fleet.cluster_prefixes().chain(policies.fleet.admin_prefixes());
+            policies.sets.insert(sluice_plan::NEVER_BANNED.to_owned(), trusted.collect());
+        }
+        Ok(())
+    }
+
+    fn check_set_references(&mut self) {
+        // A set without contents already has an error, so treat every set as resolved.
+        let known_sets = self.sets.names().map(|name| (name, true)).collect();
+        for filter in &self.policies.filters {
+            if let Some(error) = check_sets(filter, &known_sets) {
+                self.problems.push(format!("XdpFilter/{}: {error}", filter.object.name));
+            }
+        }
+        for protection in &self.policies.protections {
+            if let Some(error) = check_never_drop_sets(protection, &known_sets) {
+                self.problems.push(format!("XdpProtection/{}: {error}", protection.object.name));
+            }
+        }
+    }
 }
 
 /// Checks the names of other kinds than filters, whose own lint includes these checks.

@@ -29,25 +29,27 @@ struct Program {
 
 impl Report {
     /// Returns `None` if no rule has a pattern.
-    pub fn of(all: &MatchPrograms, with_instructions: bool) -> Option<Report> {
-        let program = |(index, program): (usize, &MatchProgram)| {
-            let runs_it =
+    pub fn of(compiled: &MatchPrograms, with_instructions: bool) -> Option<Report> {
+        if compiled.programs.is_empty() {
+            return None;
+        }
+        let mut programs = Vec::new();
+        for (index, program) in compiled.programs.iter().enumerate() {
+            let runs_program =
                 |entry: &&EntryChecks| entry.checks.iter().any(|check| usize::from(check.program) == index);
-            let listed = program.code.instructions.iter().filter(|_| with_instructions);
-            Program {
-                kind: match program.kind {
-                    ProgramKind::Dns => "dns",
-                    ProgramKind::P0f => "p0f",
-                    ProgramKind::Pcap => "pcap",
-                    ProgramKind::Queues => "queues",
-                },
-                rules: all.entries.iter().filter(runs_it).count(),
+            let instructions = if with_instructions {
+                program.code.instructions.iter().map(ToString::to_string).collect()
+            } else {
+                Vec::new()
+            };
+            programs.push(Program {
+                kind: kind_name(program),
+                rules: compiled.entries.iter().filter(runs_program).count(),
                 size: program.code.size(),
-                instructions: listed.map(ToString::to_string).collect(),
-            }
-        };
-        let programs: Vec<Program> = all.programs.iter().enumerate().map(program).collect();
-        (!programs.is_empty()).then_some(Report { size: all.size(), limit: MAX_SIZE, programs })
+                instructions,
+            });
+        }
+        Some(Report { size: compiled.size(), limit: MAX_SIZE, programs })
     }
 
     pub fn print(&self) -> std::io::Result<()> {
@@ -73,5 +75,14 @@ impl Report {
             }
         }
         Ok(())
+    }
+}
+
+fn kind_name(program: &MatchProgram) -> &'static str {
+    match program.kind {
+        ProgramKind::Dns => "dns",
+        ProgramKind::P0f => "p0f",
+        ProgramKind::Pcap => "pcap",
+        ProgramKind::Queues => "queues",
     }
 }

@@ -27,7 +27,8 @@ fn manifests(path: &Path) -> io::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for entry in path.read_dir()? {
         let entry = entry?;
-        let (file, name) = (entry.path(), entry.file_name().to_string_lossy().to_lowercase());
+        let file = entry.path();
+        let name = entry.file_name().to_string_lossy().to_lowercase();
         if name.starts_with('.') {
             continue;
         }

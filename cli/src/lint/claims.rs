@@ -19,11 +19,15 @@ pub fn warnings(policies: &Policies) -> Vec<(String, Warning)> {
         let everything = [IpNet::V4(Default::default()), IpNet::V6(Default::default())];
         pools.push(AddressPool { ranges: everything.map(Into::into).into(), ..AddressPool::default() });
     }
+
     let claims = policies.balancers.iter().map(|newest| Claim { newest, active: None });
     let grants = grant_claims(claims, &pools, &Taken::default());
-    let rejected = policies.balancers.iter().filter_map(|balancer| {
-        let message = grants.rejected.get(balancer.object.uid.as_str())?.to_string();
-        Some((balancer.object.name.clone(), Warning { rule: None, reason: Reason::AddressRejected, message }))
-    });
-    rejected.collect()
+    let mut warnings = Vec::new();
+    for balancer in &policies.balancers {
+        if let Some(error) = grants.rejected.get(balancer.object.uid.as_str()) {
+            let warning = Warning { rule: None, reason: Reason::AddressRejected, message: error.to_string() };
+            warnings.push((balancer.object.name.clone(), warning));
+        }
+    }
+    warnings
 }

@@ -8,28 +8,32 @@ use sluice_policy::AddressPool;
 use crate::policies::Policies;
 
 pub fn warnings(policies: &Policies) -> Vec<(String, Warning)> {
-    let mut found = Vec::new();
-    let mut earlier: Vec<AddressPool> = policies.fleet.address_pools.iter().map(AddressPool::from).collect();
+    let mut warnings = Vec::new();
+    let mut earlier_pools: Vec<AddressPool> =
+        policies.fleet.address_pools.iter().map(AddressPool::from).collect();
     for pool in &policies.pools {
-        found.extend(
-            earlier.iter().filter_map(|other| Some((pool.object.name.clone(), overlap(pool, other)?))),
-        );
-        earlier.push(pool.clone());
+        for warning in earlier_pools.iter().filter_map(|other| overlap(pool, other)) {
+            warnings.push((pool.object.name.clone(), warning));
+        }
+        earlier_pools.push(pool.clone());
     }
     let failsafe = policies.fleet.unrestricted_failsafe();
     for protection in &policies.protections {
         let capacities = || protection.capacities.iter().chain(&protection.request_capacities);
         let open = capacities().filter_map(|capacity| at_failsafe_port(capacity, &failsafe.ports));
         let outside = capacities().filter_map(|capacity| outside_targets(capacity, &protection.targets));
-        found.extend(open.chain(outside).map(|warning| (protection.object.name.clone(), warning)));
+        warnings.extend(open.chain(outside).map(|warning| (protection.object.name.clone(), warning)));
     }
     // A service has one capacity for each of its prefixes.
-    found.dedup();
-    found
+    warnings.dedup();
+    warnings
 }
 
 fn overlap(pool: &AddressPool, other: &AddressPool) -> Option<Warning> {
-    let index = pool.ranges.iter().position(|own| other.ranges.iter().any(|range| range.overlaps(own)))?;
+    let index = pool
+        .ranges
+        .iter()
+        .position(|range| other.ranges.iter().any(|other_range| other_range.overlaps(range)))?;
     let message = format!(
         "spec.addresses[{index}]: overlaps the pool {}: remove these addresses from one",
         other.object.name
@@ -39,9 +43,9 @@ fn overlap(pool: &AddressPool, other: &AddressPool) -> Option<Warning> {
 
 fn at_failsafe_port(capacity: &Capacity, ports: &[FailsafeEntry]) -> Option<Warning> {
     let mut open = ports.iter().filter(|entry| entry.sources.is_empty());
-    let port = open
-        .find(|entry| entry.protocol == capacity.protocol && capacity.ports.contains(&entry.port))?
-        .name();
+    let entry =
+        open.find(|entry| entry.protocol == capacity.protocol && capacity.ports.contains(&entry.port))?;
+    let port = entry.name();
     let message = format!(
         "spec.services: the failsafe passes {port} to the nodes' own addresses, so the capacity does not apply there: set \
          restrictFailsafePorts in the fleet configuration"
@@ -54,8 +58,11 @@ fn outside_targets(Capacity { target, .. }: &Capacity, targets: &[IpNet]) -> Opt
     let is_covered = targets.is_empty()
         || target.prefix_len() == 0
         || targets.iter().any(|net| net.contains(target) || target.contains(net));
+    if is_covered {
+        return None;
+    }
     let message = format!(
         "spec.services: {target} is outside spec.targets, so its capacity does not apply: add it there"
     );
-    (!is_covered).then_some(Warning { rule: None, reason: Reason::NeverMatches, message })
+    Some(Warning { rule: None, reason: Reason::NeverMatches, message })
 }

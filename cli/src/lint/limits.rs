@@ -9,7 +9,8 @@ use crate::policies::Policies;
 /// Compiles each group of filters that certainly share a node: those with one selector, and those without any. Returns the
 /// name of each filter that exceeds a limit, with the warning.
 pub fn warnings(policies: &Policies) -> Vec<(String, Warning)> {
-    let (mut selectors, mut found) = (Vec::new(), Vec::new());
+    let mut selectors = Vec::new();
+    let mut warnings = Vec::new();
     let sampling: Vec<Filter> = policies.protections.iter().map(Protection::sampling_filter).collect();
     let filters = || policies.filters.iter().chain(&sampling);
     for filter in filters() {
@@ -17,6 +18,7 @@ pub fn warnings(policies: &Policies) -> Vec<(String, Warning)> {
             selectors.push(&filter.nodes);
         }
     }
+
     for selector in selectors {
         let shares_node =
             |filter: &&Filter| filter.nodes == *selector || filter.nodes == NodeSelector::default();
@@ -32,10 +34,10 @@ pub fn warnings(policies: &Policies) -> Vec<(String, Warning)> {
         };
         let Err(error) = compile(&input) else { continue };
         let warning = Warning { rule: None, reason: Reason::ExceedsLimit, message: error.to_string() };
-        let named = (error.object().name.clone(), warning);
-        if !found.contains(&named) {
-            found.push(named);
+        let named_warning = (error.object().name.clone(), warning);
+        if !warnings.contains(&named_warning) {
+            warnings.push(named_warning);
         }
     }
-    found
+    warnings
 }

@@ -1,4 +1,4 @@
-//! Judges the filters that run together. Files describe no real machine, so each selector stands for one.
+//! Judges the filters that run together. Files describe no real machine, so each selector stands for a machine.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -10,7 +10,9 @@ use crate::policies::Policies;
 
 /// Returns each warning with the name of its filter.
 pub fn warnings(policies: &Policies, addresses: &[IpAddr]) -> Vec<(String, Warning)> {
-    let (mut warnings, mut selectors, mut seen) = (Vec::new(), Vec::new(), BTreeSet::new());
+    let mut warnings = Vec::new();
+    let mut selectors = Vec::new();
+    let mut seen = BTreeSet::new();
     let now = jiff::Timestamp::now().as_millisecond();
     let active = || policies.filters.iter().filter(move |filter| !filter.has_ended(now));
     for selector in active().map(|filter| &filter.nodes) {

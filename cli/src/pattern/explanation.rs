@@ -2,20 +2,21 @@
 
 use sluice_flood::mine::Evidence;
 
-use super::report::{Found, Report, Size};
+use super::report::{PatternReport, Report, Size};
 use crate::output::{Head, print_line, table};
 
 pub fn print(report: &Report) -> anyhow::Result<()> {
     print_line(format_args!("Attack:    {}\nBaseline:  {}", size(&report.attack), size(&report.baseline)))?;
-    for found in &report.patterns {
-        print_pattern(found)?;
+    for pattern in &report.patterns {
+        print_pattern(pattern)?;
     }
-    match report.patterns.is_empty() {
-        true => print_line("\nNo pattern is safe to drop.")?,
-        false => print_line(format_args!(
+    if report.patterns.is_empty() {
+        print_line("\nNo pattern is safe to drop.")?
+    } else {
+        print_line(format_args!(
             "\nThe patterns match {} of the attack capture. Add -o yaml to get an XdpFilter.",
             percent(report.covered)
-        ))?,
+        ))?
     }
     if let Some(remainder) = &report.remainder {
         print_line(format_args!("{remainder}."))?;
@@ -26,9 +27,9 @@ pub fn print(report: &Report) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn print_pattern(found: &Found) -> anyhow::Result<()> {
-    let evidence = &found.evidence;
-    print_line(format_args!("\n{}: {} of the attack capture", found.name, percent(evidence.attack_share)))?;
+fn print_pattern(pattern: &PatternReport) -> anyhow::Result<()> {
+    let evidence = &pattern.evidence;
+    print_line(format_args!("\n{}: {} of the attack capture", pattern.name, percent(evidence.attack_share)))?;
     let mut fields =
         table(&[Head::Text("FIELD"), Head::Text("VALUE"), Head::Number("ATTACK"), Head::Number("BASELINE")]);
     for field in &evidence.fields {
@@ -39,7 +40,7 @@ fn print_pattern(found: &Found) -> anyhow::Result<()> {
     for line in fields.lines() {
         print_line(format_args!("  {}", line.trim_end()))?;
     }
-    print_line(format_args!("  Match:    {}", serde_json::to_string(&found.matches)?))?;
+    print_line(format_args!("  Match:    {}", serde_json::to_string(&pattern.matches)?))?;
     Ok(print_line(format_args!("  Benign:   {}", benign(evidence)))?)
 }
 
@@ -55,9 +56,10 @@ fn benign(evidence: &Evidence) -> String {
 }
 
 fn size(size: &Size) -> String {
-    match size.sampled < size.packets {
-        true => format!("{} IP packets, of which {} were sampled", size.packets, size.sampled),
-        false => format!("{} IP packets", size.packets),
+    if size.sampled < size.packets {
+        format!("{} IP packets, of which {} were sampled", size.packets, size.sampled)
+    } else {
+        format!("{} IP packets", size.packets)
     }
 }
 

@@ -39,21 +39,27 @@ struct Rule<'r> {
 /// # Errors
 /// The operator would reject the name or an interface.
 pub fn build<'r>(report: &'r Report, args: &Pattern) -> anyhow::Result<Manifest<'r>> {
-    let vector = report.patterns.first().map_or("flood", |found| &found.vector);
+    let vector = report.patterns.first().map_or("flood", |pattern| &pattern.vector);
     let interfaces = InterfaceSelector {
         names: args.interfaces.iter().map(|name| name.as_str().into()).collect(),
         default_route: args.interfaces.is_empty(),
         ..InterfaceSelector::default()
     };
+
     let rules = report.patterns.iter();
-    let rules =
-        rules.map(|found| Rule { name: &found.name, action: RuleAction::Drop, matches: &found.matches });
+    let rules = rules.map(|pattern| Rule {
+        name: &pattern.name,
+        action: RuleAction::Drop,
+        matches: &pattern.matches,
+    });
+
     let manifest = Manifest {
         api_version: API_VERSION,
         kind: Kind::XdpFilter.name(),
         metadata: Metadata { name: args.name.clone().unwrap_or_else(|| format!("ddos-{vector}")) },
         spec: Spec { interfaces, rules: rules.collect() },
     };
+
     let filter: XdpFilter = serde_json::from_value(serde_json::to_value(&manifest)?)?;
     sluice_admit::admit_filter(&filter).map_err(|errors| {
         let errors: Vec<String> = errors.iter().map(ToString::to_string).collect();

@@ -12,16 +12,20 @@ use super::sample::Sample;
 
 /// A rule is restricted to the attacked addresses, or else their networks, if there are at most this many.
 const MAX_DESTINATIONS: usize = 8;
-/// Prefix lengths for IPv4 and IPv6.
-const HOSTS: (u8, u8) = (32, 128);
-const NETWORKS: (u8, u8) = (24, 64);
+const HOSTS: PrefixLengths = PrefixLengths { ipv4: 32, ipv6: 128 };
+const NETWORKS: PrefixLengths = PrefixLengths { ipv4: 24, ipv6: 64 };
+
+struct PrefixLengths {
+    ipv4: u8,
+    ipv6: u8,
+}
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Report {
     pub attack: Size,
     pub baseline: Size,
-    pub patterns: Vec<Found>,
+    pub patterns: Vec<PatternReport>,
     pub covered: f64,
     pub remainder: Option<String>,
     pub notes: Vec<String>,
@@ -35,7 +39,7 @@ pub struct Size {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Found {
+pub struct PatternReport {
     /// The vector's name, numbered if an earlier pattern has the same one.
     pub name: String,
     pub vector: String,
@@ -56,20 +60,20 @@ pub struct Found {
 
 impl Report {
     pub fn new(analysis: &Analysis, attack: &Sample, baseline: &Sample) -> Report {
-        let mut uses: BTreeMap<&str, usize> = BTreeMap::new();
-        let patterns = analysis.patterns.iter().map(|pattern| {
+        let mut count_by_vector: BTreeMap<&str, usize> = BTreeMap::new();
+        let mut patterns = Vec::new();
+        for pattern in &analysis.patterns {
             let vector = pattern.vector();
-            let name = match *uses.entry(vector).and_modify(|count| *count += 1).or_insert(1) {
-                1 => vector.to_owned(),
-                count => format!("{vector}-{count}"),
-            };
-            Found::new(name, pattern, &attack.packets, &baseline.packets)
-        });
+            let count = count_by_vector.entry(vector).or_default();
+            *count += 1;
+            let name = if *count == 1 { vector.to_owned() } else { format!("{vector}-{count}") };
+            patterns.push(PatternReport::new(name, pattern, &attack.packets, &baseline.packets));
+        }
         let size = |sample: &Sample| Size { packets: sample.total, sampled: sample.packets.len() };
         Report {
             attack: size(attack),
             baseline: size(baseline),
-            patterns: patterns.collect(),
+            patterns,
             covered: analysis.covered,
             remainder: analysis.remainder.clone(),
             notes: baseline_note(baseline.total).into_iter().collect(),
@@ -77,13 +81,13 @@ impl Report {
     }
 }
 
-impl Found {
-    fn new(name: String, pattern: &Pattern, attack: &[Packet], baseline: &[Packet]) -> Found {
+impl PatternReport {
+    fn new(name: String, pattern: &Pattern, attack: &[Packet], baseline: &[Packet]) -> PatternReport {
         let attacked = attacked_prefixes(pattern, attack);
         let destinations = if attacked.len() <= MAX_DESTINATIONS { attacked.clone() } else { Vec::new() };
         let cidrs: Vec<Cidr> = destinations.iter().map(|prefix| Cidr(prefix.to_string())).collect();
         let addresses = (!cidrs.is_empty()).then(|| AddressMatch { cidrs, ..AddressMatch::default() });
-        Found {
+        PatternReport {
             name,
             vector: pattern.vector().to_owned(),
             destinations,
@@ -102,14 +106,24 @@ impl Found {
 
 /// Returns the attacked hosts if they are few, and otherwise all of their networks.
 fn attacked_prefixes(pattern: &Pattern, attack: &[Packet]) -> Vec<IpNet> {
-    let prefixes = |(v4, v6): (u8, u8)| -> BTreeSet<IpNet> {
-        let addresses = attack.iter().filter(|packet| pattern.matches(packet)).map(Packet::destination);
-        let prefixes =
-            addresses.filter_map(|address| IpNet::new(address, if address.is_ipv4() { v4 } else { v6 }).ok());
-        prefixes.map(|prefix| prefix.trunc()).collect()
-    };
-    let hosts = prefixes(HOSTS);
-    if hosts.len() <= MAX_DESTINATIONS { hosts } else { prefixes(NETWORKS) }.into_iter().collect()
+    let hosts = destination_prefixes(pattern, attack, HOSTS);
+    if hosts.len() <= MAX_DESTINATIONS {
+        return hosts;
+    }
+    destination_prefixes(pattern, attack, NETWORKS)
+}
+
+/// Returns the sorted, distinct prefixes to which the pattern's packets go.
+fn destination_prefixes(pattern: &Pattern, attack: &[Packet], lengths: PrefixLengths) -> Vec<IpNet> {
+    let mut prefixes = BTreeSet::new();
+    for packet in attack.iter().filter(|packet| pattern.matches(packet)) {
+        let address = packet.destination();
+        let length = if address.is_ipv4() { lengths.ipv4 } else { lengths.ipv6 };
+        if let Ok(prefix) = IpNet::new(address, length) {
+            prefixes.insert(prefix.trunc());
+        }
+    }
+    prefixes.into_iter().collect()
 }
 
 fn baseline_note(packets: usize) -> Option<String> {

@@ -23,7 +23,8 @@ fn extremes(value: &Value) -> Vec<Value> {
         }
         Value::String(text) => {
             let digit = |char: char| char.is_ascii_digit();
-            let (nines, zeros) = (text.replace(digit, &"9".repeat(20)), text.replace(digit, "0"));
+            let nines = text.replace(digit, &"9".repeat(20));
+            let zeros = text.replace(digit, "0");
             let texts =
                 [nines, zeros, text.replace(digit, "9"), format!("\u{e9}{text}\u{e9}"), String::new()];
             BTreeSet::from(texts).into_iter().filter(|new| new != text).map(Value::from).collect()
@@ -33,18 +34,18 @@ fn extremes(value: &Value) -> Vec<Value> {
 }
 
 /// Collects the JSON pointer of each scalar.
-fn pointers(value: &Value, path: String, found: &mut Vec<String>) {
+fn pointers(value: &Value, path: String, paths: &mut Vec<String>) {
     match value {
         Value::Object(fields) => {
-            fields.iter().for_each(|(key, value)| pointers(value, format!("{path}/{key}"), found))
+            fields.iter().for_each(|(key, value)| pointers(value, format!("{path}/{key}"), paths))
         }
         Value::Array(items) => {
             items
                 .iter()
                 .enumerate()
-                .for_each(|(index, item)| pointers(item, format!("{path}/{index}"), found));
+                .for_each(|(index, item)| pointers(item, format!("{path}/{index}"), paths));
         }
-        _ => found.push(path),
+        _ => paths.push(path),
     }
 }
 
@@ -67,12 +68,13 @@ fn no_value_causes_a_panic() {
         fetch: false,
         no_kubernetes: false,
     };
-    let (mut fields, mut panics) = (BTreeSet::new(), Vec::new());
+    let mut fields = BTreeSet::new();
+    let mut panics = Vec::new();
     for example in examples() {
-        let mut found = Vec::new();
-        pointers(&example["spec"], "/spec".to_owned(), &mut found);
-        found.retain(|path| fields.insert((example["kind"].to_string(), path.replace(char::is_numeric, ""))));
-        for path in found {
+        let mut paths = Vec::new();
+        pointers(&example["spec"], "/spec".to_owned(), &mut paths);
+        paths.retain(|path| fields.insert((example["kind"].to_string(), path.replace(char::is_numeric, ""))));
+        for path in paths {
             for value in example.pointer(&path).map(extremes).unwrap_or_default() {
                 let mut object = example.clone();
                 *object.pointer_mut(&path).unwrap() = value.clone();

@@ -9,11 +9,14 @@ use sluice_plan::protocol::TCP;
 use sluice_source::directory::{FLEET_FILE, lists_failsafe_ports, parse_fleet};
 use sluice_source::yaml::{Origin, YamlFile};
 
-/// The configuration, and whether it leaves the failsafe ports at their default.
-pub type FleetFile = (Fleet, bool);
+pub struct FleetFile {
+    pub fleet: Fleet,
+    /// The file leaves the failsafe ports at their default.
+    pub has_default_ports: bool,
+}
 
 /// The paths of the values in a parent chart, a values file, a HelmRelease and an Application.
-const VALUES: [&str; 6] = [
+const VALUES_PATHS: [&str; 6] = [
     "/sluice",
     "",
     "/spec/values",
@@ -28,42 +31,59 @@ const CHART_KEYS: [&str; 5] = ["fleet", "image", "operator", "agent", "services"
 /// Reads a file that must have the configuration.
 pub fn read(name: &Path, text: &str) -> Result<FleetFile, Vec<Problem>> {
     let documents = YamlFile::new(name, text).documents().map_err(|problem| vec![problem])?;
-    let of_values = documents.iter().find_map(|(origin, document)| in_values(origin, document));
-    of_values.or_else(|| in_manifests(name, text)).unwrap_or_else(|| match documents.first() {
-        Some((origin, document)) if document["kind"].is_string() => {
-            let message = "found manifests without the chart's values or its ConfigMap sluice-fleet: pass the values file";
-            Err(vec![origin.problem("kind", message.to_owned())])
-        }
-        _ => parse(name, text),
-    })
+    if let Some(parsed) = documents.iter().find_map(|(origin, document)| in_values(origin, document)) {
+        return parsed;
+    }
+    if let Some(parsed) = in_manifests(name, text) {
+        return parsed;
+    }
+    if let Some((origin, document)) = documents.first()
+        && document["kind"].is_string()
+    {
+        let message =
+            "found manifests without the chart's values or its ConfigMap sluice-fleet: pass the values file";
+        return Err(vec![origin.problem("kind", message.to_owned())]);
+    }
+    parse(name, text)
 }
 
 /// Reads the chart's ConfigMap, if the file has it.
 pub fn in_manifests(name: &Path, text: &str) -> Option<Result<FleetFile, Vec<Problem>>> {
-    let documents = text.contains(FLEET_FILE).then(|| YamlFile::new(name, text).documents())?.ok()?;
-    documents.iter().find_map(|(origin, document)| {
-        let name = document["metadata"]["name"].as_str()?;
-        let text = document["data"][FLEET_FILE].as_str().filter(|_| name.ends_with("-fleet"))?;
-        Some(parse_nested(&origin.item("data"), text))
-    })
+    if !text.contains(FLEET_FILE) {
+        return None;
+    }
+    for (origin, document) in YamlFile::new(name, text).documents().ok()? {
+        let has_fleet_name =
+            document["metadata"]["name"].as_str().is_some_and(|name| name.ends_with("-fleet"));
+        if has_fleet_name && let Some(fleet_text) = document["data"][FLEET_FILE].as_str() {
+            return Some(parse_nested(&origin.item("data"), fleet_text));
+        }
+    }
+    None
 }
 
 fn in_values(origin: &Origin, document: &Value) -> Option<Result<FleetFile, Vec<Problem>>> {
     let has_values =
         |path: &&str| CHART_KEYS.iter().any(|key| document.pointer(&format!("{path}/{key}")).is_some());
-    let root = VALUES.into_iter().find(has_values)?;
-    let (values, mut fleet) = (document.pointer(root)?, chart_defaults());
+    let root = VALUES_PATHS.into_iter().find(has_values)?;
+    let values = document.pointer(root)?;
+    let mut fleet = chart_defaults();
     if !values["fleet"].is_null() {
         merge(&mut fleet, &values["fleet"]);
     }
-    let path = format!("{root}/fleet")[1..].replace("/0/", "[0].").replace("/1/", "[1].").replace('/', ".");
-    let mut found = parse_nested(&origin.item(&path), &fleet.to_string());
-    if let (Ok((fleet, _)), Ok(port)) =
-        (&mut found, serde_json::from_value(values["operator"]["port"].clone()))
+    let path = field_path(&format!("{root}/fleet"));
+    let mut parsed = parse_nested(&origin.item(&path), &fleet.to_string());
+    if let Ok(file) = &mut parsed
+        && let Ok(port) = serde_json::from_value(values["operator"]["port"].clone())
     {
-        move_operator_port(fleet, port);
+        move_operator_port(&mut file.fleet, port);
     }
-    Some(found)
+    Some(parsed)
+}
+
+/// Converts a JSON pointer such as `/spec/sources/0/helm` to the field path `spec.sources[0].helm`.
+fn field_path(pointer: &str) -> String {
+    pointer.trim_start_matches('/').replace("/0/", "[0].").replace("/1/", "[1].").replace('/', ".")
 }
 
 /// Returns the chart's values that differ from a fleet's own defaults.
@@ -91,8 +111,10 @@ fn merge(defaults: &mut Value, values: &Value) {
 fn move_operator_port(fleet: &mut Fleet, port: u16) {
     let ports = &mut fleet.failsafe.ports;
     let position = |port| ports.iter().position(|entry| (entry.port, entry.protocol) == (port, TCP));
-    if let (Some(default), None) = (position(OPERATOR_PORT), position(port)) {
-        ports[default].port = port;
+    if let Some(default_entry) = position(OPERATOR_PORT)
+        && position(port).is_none()
+    {
+        ports[default_entry].port = port;
     }
 }
 
@@ -106,7 +128,7 @@ fn parse_nested(origin: &Origin, text: &str) -> Result<FleetFile, Vec<Problem>> 
 }
 
 fn parse(name: &Path, text: &str) -> Result<FleetFile, Vec<Problem>> {
-    Ok((parse_fleet(name, text)?, !lists_failsafe_ports(name, text)))
+    Ok(FleetFile { fleet: parse_fleet(name, text)?, has_default_ports: !lists_failsafe_ports(name, text) })
 }
 
 #[cfg(test)]
@@ -115,7 +137,7 @@ mod tests {
 
     #[test]
     fn values_get_the_charts_defaults_and_its_operator_port() {
-        let fleet = |text| read(Path::new("values.yaml"), text).ok().unwrap().0;
+        let fleet = |text| read(Path::new("values.yaml"), text).ok().unwrap().fleet;
         assert_eq!(fleet("image: {}"), fleet(include_str!("../../../charts/sluice/values.yaml")));
         let moved = fleet("{operator: {port: 9444}, fleet: {failsafe: {burst: 30000}}}").failsafe;
         assert_eq!(

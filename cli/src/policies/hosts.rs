@@ -8,8 +8,8 @@ use sluice_plan::Fleet;
 pub fn resolve(name: &str) -> HostState {
     // The final dot turns the search domains off, as in the operator.
     match (format!("{name}."), 0).to_socket_addrs() {
-        Ok(found) => {
-            HostState { addresses: found.map(|socket| socket.ip()).collect(), ..HostState::default() }
+        Ok(sockets) => {
+            HostState { addresses: sockets.map(|socket| socket.ip()).collect(), ..HostState::default() }
         }
         Err(error) => HostState { error: Some(error.to_string()), ..HostState::default() },
     }

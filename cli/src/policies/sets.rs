@@ -8,7 +8,7 @@ use sluice_feed::{FeedState, Fetcher, Targets, fetch_once};
 use sluice_lint::{Reason, Warning};
 use sluice_plan::Fleet;
 use sluice_policy::{Feed, ListRef, SetDefinition};
-use sluice_sets::{AddressList, ListState, resolve};
+use sluice_sets::{AddressList, ListState, Resolution, resolve};
 
 use super::Policies;
 
@@ -47,50 +47,41 @@ impl SetFiles {
     ) -> anyhow::Result<()> {
         let fetched = if fetch { self.fetch(&policies.fleet)? } else { BTreeMap::new() };
         let is_unfetched = |list: &ListRef| !fetch && matches!(list, ListRef::Feed(_) | ListRef::Host(_));
-        let [empty, full] =
-            [&[][..], &[IpNet::V4(Default::default()), IpNet::V6(Default::default())]].map(|nets| {
-                let list =
-                    AddressList { addresses: nets.iter().copied().collect(), ..AddressList::default() };
-                ListState { good: Some(list.into()), ..ListState::default() }
-            });
+        let empty = list_of(&[]);
+        let full = list_of(&[IpNet::V4(Default::default()), IpNet::V6(Default::default())]);
         // The unfetched lists of the set `filled` have every address, and all others have none.
-        let list = |set: &SetDefinition, wanted: &ListRef, filled: &str| match wanted {
-            _ if is_unfetched(wanted) => Some(if set.object.name == filled { &full } else { &empty }.clone()),
+        let list_state = |set: &SetDefinition, wanted: &ListRef, filled: &str| match wanted {
+            _ if is_unfetched(wanted) && set.object.name == filled => Some(full.clone()),
+            _ if is_unfetched(wanted) => Some(empty.clone()),
             ListRef::Feed(feed) => fetched.get(feed).cloned(),
             ListRef::Host(name) => Some(super::hosts::resolve(name).list()),
             other => self.lists.get(&(set.object.name.clone(), other.clone())).cloned(),
         };
-        let definitions = self.definitions.iter().map(|(name, found)| (name.as_str(), found)).collect();
+        let definitions =
+            self.definitions.iter().map(|(name, definition)| (name.as_str(), definition)).collect();
         let now = jiff::Timestamp::now().as_millisecond();
-        let known = resolve(&definitions, &|set, wanted| list(set, wanted, ""), &BTreeMap::new(), now);
-        for (name, set) in self.definitions.iter().filter(|(_, set)| set.lists.iter().any(is_unfetched)) {
-            for list in set.lists.iter().filter(|list| is_unfetched(list)) {
-                eprintln!(
-                    "note: {}",
-                    printable(&format!(
-                        "XdpAddressSet/{name}: {list} counts as empty: pass --fetch to read it"
-                    ))
-                );
+        let resolutions =
+            resolve(&definitions, &|set, wanted| list_state(set, wanted, ""), &BTreeMap::new(), now);
+
+        for (name, set) in &self.definitions {
+            if !set.lists.iter().any(is_unfetched) {
+                continue;
             }
-            let filled = resolve(&definitions, &|set, wanted| list(set, wanted, name), &known, now);
-            let contents =
-                filled.into_iter().filter_map(|(name, one)| Some((name, one.contents?.addresses.clone())));
-            policies.possible_sets.extend(contents);
-        }
-        for (name, resolution) in known {
-            let faults = resolution.unresolved.iter().map(ToString::to_string).chain(resolution.faults);
-            for fault in faults {
-                // Reading a directory has already reported the errors in its files.
-                if !problems.iter().any(|known| known.ends_with(&fault)) {
-                    problems.push(format!("XdpAddressSet/{name}: {fault}"));
+            for list in set.lists.iter().filter(|list| is_unfetched(list)) {
+                let note = format!("XdpAddressSet/{name}: {list} counts as empty: pass --fetch to read it");
+                eprintln!("note: {}", printable(&note));
+            }
+            let if_filled =
+                resolve(&definitions, &|set, wanted| list_state(set, wanted, name), &resolutions, now);
+            for (name, resolution) in if_filled {
+                if let Some(contents) = resolution.contents {
+                    policies.possible_sets.push((name, contents.addresses.clone()));
                 }
             }
-            let warning =
-                |message| (name.clone(), Warning { rule: None, reason: Reason::ListPartlyRead, message });
-            policies.warnings.extend(resolution.warnings.into_iter().map(warning));
-            if let Some(contents) = resolution.contents {
-                policies.sets.insert(name, (*contents.addresses).clone());
-            }
+        }
+
+        for (name, resolution) in resolutions {
+            record(name, resolution, policies, problems);
         }
         Ok(())
     }
@@ -101,11 +92,36 @@ impl SetFiles {
         let fetcher = Fetcher::default();
         let lists = self.definitions.values().flat_map(|definition| &definition.lists);
         let feeds = lists.filter_map(ListRef::feed);
-        let fetch = |feed: &Feed| {
-            let known = FeedState::default();
+        let mut fetched = BTreeMap::new();
+        for feed in feeds {
+            let previous = FeedState::default();
             let now = jiff::Timestamp::now().as_millisecond();
-            (feed.clone(), runtime.block_on(fetch_once(&fetcher, feed, &known, &targets, now)).state)
-        };
-        Ok(feeds.map(fetch).collect())
+            let current = runtime.block_on(fetch_once(&fetcher, feed, &previous, &targets, now));
+            fetched.insert(feed.clone(), current.state);
+        }
+        Ok(fetched)
+    }
+}
+
+fn list_of(prefixes: &[IpNet]) -> ListState {
+    let list = AddressList { addresses: prefixes.iter().copied().collect(), ..AddressList::default() };
+    ListState { good: Some(list.into()), ..ListState::default() }
+}
+
+/// Adds the contents and the warnings of one set to `policies`, and its errors to `problems`.
+fn record(name: String, resolution: Resolution, policies: &mut Policies, problems: &mut Vec<String>) {
+    let faults = resolution.unresolved.iter().map(ToString::to_string).chain(resolution.faults);
+    for fault in faults {
+        // Reading a directory has already reported the errors in its files.
+        if !problems.iter().any(|problem| problem.ends_with(&fault)) {
+            problems.push(format!("XdpAddressSet/{name}: {fault}"));
+        }
+    }
+    for message in resolution.warnings {
+        let warning = Warning { rule: None, reason: Reason::ListPartlyRead, message };
+        policies.warnings.push((name.clone(), warning));
+    }
+    if let Some(contents) = resolution.contents {
+        policies.sets.insert(name, (*contents.addresses).clone());
     }
 }
