@@ -14,7 +14,7 @@ use anyhow::{Context, anyhow, ensure};
 use sluice_proto::v1::{CaptureEvent, CaptureRequest, PacketVerdict};
 use tonic::Streaming;
 
-use crate::args::{Capture, CaptureVerdict, Connection};
+use crate::args::{Capture, CaptureVerdict, Connection, PolicyName};
 use crate::connect::{answer, connect, refusal};
 use output::Output;
 use signals::Signals;
@@ -27,25 +27,31 @@ pub async fn run(connection: &Connection, args: &Capture) -> anyhow::Result<Exit
     let mut operator = connect(connection).await?;
     let events = answer(operator.capture(request).await)?;
     // An existing file is replaced only once the operator has accepted the capture.
-    let (output, mut tally) = (Output::open(args).await?, Tally::default());
+    let output = Output::open(args).await?;
+    let mut tally = Tally::default();
     let mut signals = Signals::new()?;
     let ended = tokio::select! {
         () = signals.next() => Ok(()),
         ended = follow(events, &output, &mut tally) => ended,
     };
+
     // The packets so far stay valid after an error.
     let finished = tokio::select! {
         () = signals.next() => Err(anyhow!("interrupted before all packets were written")),
         finished = output.finish() => finished,
     };
-    tally.summary(args.rate).iter().for_each(|line| eprintln!("{line}"));
+    for line in tally.summary(args.rate) {
+        eprintln!("{line}");
+    }
+
     if tally.is_empty() && (args.rule.is_some() || args.policy.is_some()) {
         eprintln!(
             "--policy and --rule select only packets that the policy or rule decides, and Audit mode, Count, Mark and Shape \
              decide none: see `kubectl sluice get counters`"
         );
     }
-    ended.context("the capture ended early, so more packets may be lost").and(finished)?;
+    ended.context("the capture ended early, so more packets may be lost")?;
+    finished?;
     ensure!(
         tally.has_captured(),
         "no node has captured: check the messages above and `kubectl sluice nodes`"
@@ -59,16 +65,13 @@ async fn follow(
     output: &Output,
     tally: &mut Tally,
 ) -> anyhow::Result<()> {
-    while let Some(room) = output.reserve().await
-        && let Some(event) = output
-            .unless_failed(events.message())
-            .await
-            .transpose()
-            .map_err(|status| refusal(&status))?
-            .flatten()
-    {
-        tally.add(&event).iter().for_each(|line| eprintln!("{line}"));
-        room.send(event);
+    while let Some(permit) = output.reserve().await {
+        let Some(message) = output.unless_failed(events.message()).await else { break };
+        let Some(event) = message.map_err(|status| refusal(&status))? else { break };
+        for line in tally.add(&event) {
+            eprintln!("{line}");
+        }
+        permit.send(event);
     }
     Ok(())
 }
@@ -80,14 +83,16 @@ fn request(args: &Capture) -> anyhow::Result<CaptureRequest> {
         sluice_admit::pcap::compile(&expression)
             .map_err(|error| anyhow!("invalid expression {expression:?}: {error}"))?;
     }
+
     let verdict = |verdict: &CaptureVerdict| match verdict {
         CaptureVerdict::Pass => PacketVerdict::Pass,
         CaptureVerdict::Drop => PacketVerdict::Drop,
         CaptureVerdict::Tx => PacketVerdict::Tx,
         CaptureVerdict::Redirect => PacketVerdict::Redirect,
     };
-    let policy = args.policy.clone().map(|policy| (policy.kind, policy.namespace, policy.name));
-    let (policy_kind, policy_namespace, policy) = policy.unwrap_or_default();
+
+    let PolicyName { kind: policy_kind, namespace: policy_namespace, name: policy } =
+        args.policy.clone().unwrap_or_default();
     Ok(CaptureRequest {
         expression,
         nodes: args.nodes.clone(),

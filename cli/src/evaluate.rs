@@ -16,7 +16,7 @@ use crate::args::{Hook, NodeArgs, PolicyFiles};
 use crate::policies::{self, Policies};
 
 pub use balanced::Balanced;
-pub use decision::{Decision, Line as DecisionLine};
+pub use decision::{Decision, Line as DecisionLine, WouldDrop};
 pub use interpreted::{Explanation, Interpreter};
 pub use kernel::Kernel;
 
@@ -33,7 +33,7 @@ pub fn read_for(files: &PolicyFiles, place: &NodeArgs) -> anyhow::Result<Policie
     Ok(policies)
 }
 
-/// Points out the filters that would judge an outgoing packet, unless they are the ones that are asked.
+/// Points out the filters that would judge an outgoing packet, unless the user has chosen their hook.
 fn note_outgoing_filters(policies: &Policies, place: &NodeArgs) {
     let outgoing = policies.filters.iter().filter(|filter| filter.hook == sluice_policy::Hook::TcEgress);
     let names: Vec<&str> = outgoing.map(|filter| filter.object.name.as_str()).collect();
@@ -48,7 +48,7 @@ fn note_outgoing_filters(policies: &Policies, place: &NodeArgs) {
 /// Points out policies that have no effect here, often because of a mistyped interface name. Call it after [`narrow`].
 pub fn note_if_unselected(policies: &Policies, place: &NodeArgs) {
     if policies.filters.is_empty() && policies.balancers.is_empty() {
-        match words(place) {
+        match describe_place(place) {
             Some(place) => {
                 eprintln!("note: no policy selects {}: only the failsafe applies", printable(&place))
             }
@@ -93,29 +93,36 @@ pub fn failsafe_note(address: IpAddr, flag: &str) -> String {
 /// Removes the policies that do not select `place`, and points the others at the simulated interface.
 pub fn narrow(policies: &mut Policies, place: &NodeArgs) {
     let labels = place.node_labels.as_ref().map(|labels| labels.iter().cloned().collect());
-    let is_node =
+    let selects_node =
         |nodes: &sluice_policy::NodeSelector| labels.as_ref().is_none_or(|labels| nodes.matches(labels));
-    let is_here = |interfaces: &Interfaces| {
+    let selects_interface = |interfaces: &Interfaces| {
         place.interface.as_ref().is_none_or(|name| selects(interfaces, name, false))
     };
     policies.filters.retain(|filter| {
-        filter.hook == place.hook.into() && is_node(&filter.nodes) && is_here(&filter.interfaces)
+        filter.hook == place.hook.into()
+            && selects_node(&filter.nodes)
+            && selects_interface(&filter.interfaces)
     });
     policies.balancers.retain(|balancer| {
-        place.hook == Hook::Xdp && is_node(&balancer.nodes) && is_here(&balancer.interfaces)
+        place.hook == Hook::Xdp && selects_node(&balancer.nodes) && selects_interface(&balancer.interfaces)
     });
+
     let simulated = Interfaces { names: vec![INTERFACE.to_owned()], ..Interfaces::default() };
-    policies.filters.iter_mut().for_each(|filter| filter.interfaces = simulated.clone());
-    policies.balancers.iter_mut().for_each(|balancer| balancer.interfaces = simulated.clone());
+    for filter in &mut policies.filters {
+        filter.interfaces = simulated.clone();
+    }
+    for balancer in &mut policies.balancers {
+        balancer.interfaces = simulated.clone();
+    }
 }
 
-fn words(place: &NodeArgs) -> Option<String> {
+fn describe_place(place: &NodeArgs) -> Option<String> {
     let labels = place.node_labels.iter().flatten().map(|(key, value)| format!("{key}={value}"));
-    let node = labels.collect::<Vec<_>>().join(",");
+    let labels = labels.collect::<Vec<_>>().join(",");
     match (&place.interface, place.node_labels.is_some()) {
-        (Some(name), true) => Some(format!("{name} by name or pattern on a node with the labels {node}")),
+        (Some(name), true) => Some(format!("{name} by name or pattern on a node with the labels {labels}")),
         (Some(name), false) => Some(format!("{name} by name or pattern")),
-        (None, true) => Some(format!("a node with the labels {node}")),
+        (None, true) => Some(format!("a node with the labels {labels}")),
         (None, false) => None,
     }
 }

@@ -12,7 +12,7 @@ use sluice_interpret::packet::Packet;
 use sluice_policy::Action;
 
 use crate::args::{Explain, LineOutput};
-use crate::evaluate::{self, Decision, Explanation, Interpreter};
+use crate::evaluate::{self, Explanation, Interpreter};
 use crate::output::{Tone, print_json_line, print_line, style};
 use crate::packet;
 use crate::pcap::{self, Frame};
@@ -39,30 +39,36 @@ pub fn run(args: &Explain) -> anyhow::Result<()> {
 /// Without `--node-address`, the packet is taken to be for the node itself, as far as the failsafe is concerned.
 fn explain(interpreter: &Interpreter, output: LineOutput, number: u64, frame: &Frame) -> anyhow::Result<()> {
     let packet = interpreter.parse(&frame.bytes);
-    let (mut explanation, mut note) = (interpreter.explain(&frame.bytes), None);
+    let mut explanation = interpreter.explain(&frame.bytes);
+    let mut note = None;
     if let Some((address, on_node)) = interpreter.explain_failsafe(&frame.bytes) {
-        note = failsafe_note(address, &std::mem::replace(&mut explanation, on_node));
+        note = failsafe_note(address, &explanation);
+        explanation = on_node;
     }
-    explanation.decision =
-        Decision { guess: frame.is_cut(interpreter.reads_to(&packet)), ..explanation.decision };
+    explanation.decision.guess = frame.is_cut(interpreter.reads_to(&packet));
     match output {
         LineOutput::Json => print_json_line(&Line::new(number, &packet, &explanation))?,
         LineOutput::Table => print(number, &packet, &explanation)?,
     }
-    note.inspect(|note| eprintln!("note: {note}"));
+    if let Some(note) = note {
+        eprintln!("note: {note}");
+    }
     Ok(())
 }
 
 /// Returns a note if the rules would do more than pass the packet.
 fn failsafe_note(address: IpAddr, by_rules: &Explanation) -> Option<String> {
-    let acts = |one: &Considered| one.matches() && !matches!(one.rule.action, Action::Pass | Action::Next);
-    (by_rules.decision.verdict != "Pass" || by_rules.considered.iter().any(acts)).then(|| {
-        format!(
-            "this assumes that {address} is the node's own address; name the real ones with --node-address. \
-             Without the failsafe: {}",
-            printable(&by_rules.decision.words())
-        )
-    })
+    let acts = |considered: &Considered| {
+        considered.matches() && !matches!(considered.rule.action, Action::Pass | Action::Next)
+    };
+    if by_rules.decision.verdict == "Pass" && !by_rules.considered.iter().any(acts) {
+        return None;
+    }
+    Some(format!(
+        "this assumes that {address} is the node's own address; name the real ones with --node-address. \
+         Without the failsafe: {}",
+        printable(&by_rules.decision.describe())
+    ))
 }
 
 fn print(number: u64, packet: &Packet, explanation: &Explanation) -> std::io::Result<()> {
@@ -71,30 +77,39 @@ fn print(number: u64, packet: &Packet, explanation: &Explanation) -> std::io::Re
     }
     print_line(format::packet(packet))?;
     for considered in &explanation.considered {
-        let (filter, rule) = (printable(&considered.filter.object.name), &considered.rule.name);
-        print_line(format_args!("\n{filter}: {rule} {}", format::result(considered, packet)))?;
-        for checked in &considered.checked {
-            let (answer, tone) = if checked.fits { ("yes", Tone::Good) } else { ("no", Tone::Bad) };
-            let style = style(Some(tone));
-            let (field, found) =
-                (format::field(checked.field), format::found(checked.field, considered.rule, packet));
-            let wanted = format::wanted(checked.field, considered.rule, packet).join(", ");
-            let wanted = printable(&wanted);
-            print_line(format_args!("  {style}{answer:<3}{style:#}  {field}: {found}; wanted: {wanted}"))?;
+        print_rule(considered, packet)?;
+    }
+
+    if let Some(balanced) = &explanation.balanced {
+        let balancer = explanation.decision.policy.as_deref().unwrap_or_default();
+        print_line(format_args!("\nload balancer {}:", printable(balancer)))?;
+        for reason in &balanced.reasons {
+            print_line(format_args!("  {}", printable(reason)))?;
         }
     }
-    if let Some(balanced) = &explanation.balanced {
-        print_line(format_args!(
-            "\nload balancer {}:",
-            printable(explanation.decision.policy.as_deref().unwrap_or_default())
-        ))?;
-        balanced.reasons.iter().try_for_each(|reason| print_line(format_args!("  {}", printable(reason))))?;
-    }
+
     let tone = if explanation.decision.verdict == "Drop" { Tone::Bad } else { Tone::Good };
     let style = style(Some(tone));
-    let kept = explanation
-        .kept
-        .map(|kept| format!(": the failsafe passes {}", format::failsafe_reason(kept)))
-        .unwrap_or_default();
-    print_line(format_args!("\n{style}{}{style:#}{kept}", printable(&explanation.decision.words())))
+    let failsafe = match explanation.failsafe_reason {
+        Some(reason) => format!(": the failsafe passes {}", format::failsafe_reason(reason)),
+        None => String::new(),
+    };
+    print_line(format_args!("\n{style}{}{style:#}{failsafe}", printable(&explanation.decision.describe())))
+}
+
+/// Prints whether the rule matches, and a line for each of its fields.
+fn print_rule(considered: &Considered, packet: &Packet) -> std::io::Result<()> {
+    let filter = printable(&considered.filter.object.name);
+    let rule = considered.rule;
+    print_line(format_args!("\n{filter}: {} {}", rule.name, format::result(considered, packet)))?;
+    for checked in &considered.checked {
+        let (answer, tone) = if checked.fits { ("yes", Tone::Good) } else { ("no", Tone::Bad) };
+        let style = style(Some(tone));
+        let field = format::field(checked.field);
+        let actual = format::packet_value(checked.field, rule, packet);
+        let wanted = format::wanted(checked.field, rule, packet).join(", ");
+        let wanted = printable(&wanted);
+        print_line(format_args!("  {style}{answer:<3}{style:#}  {field}: {actual}; wanted: {wanted}"))?;
+    }
+    Ok(())
 }

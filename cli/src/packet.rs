@@ -23,7 +23,7 @@ use inner::Inner;
 use layer::Layer;
 
 /// The names of all layers, from outermost to innermost.
-const NAMES: [&str; 21] = [
+const LAYER_NAMES: [&str; 21] = [
     "eth", "vlan", "arp", "ip", "ip6", "hbh", "dest", "routing", "frag", "ah", "tcp", "udp", "udplite",
     "sctp", "dccp", "icmp", "icmp6", "gre", "esp", "dns", "payload",
 ];
@@ -59,14 +59,15 @@ fn build(mut layer: Layer, inner: Inner) -> Result<Inner, String> {
         "hbh" | "dest" | "routing" | "frag" | "ah" => extension::header(&mut layer, &inner)?,
         "tcp" => transport::tcp(&mut layer, &inner)?,
         "udp" => transport::udp(&mut layer, &inner)?,
-        "udplite" | "sctp" | "dccp" => transport::ported(&mut layer, &inner)?,
+        "udplite" | "sctp" | "dccp" => transport::ports_only(&mut layer, &inner)?,
         "icmp" | "icmp6" => transport::icmp(&mut layer, &inner)?,
         "gre" => transport::gre(&mut layer, &inner)?,
         "esp" => transport::esp(&mut layer, &inner)?,
         "dns" => dns::message(&mut layer, &inner)?,
         "payload" => transport::payload(&mut layer, &inner)?,
-        other => return Err(layer::unknown("no such layer", other, &NAMES)),
+        other => return Err(layer::unknown("no such layer", other, &LAYER_NAMES)),
     };
+
     if inner.name == "dns" && name != "udp" {
         return Err("dns cannot follow it: write udp / dns".to_owned());
     }

@@ -24,9 +24,10 @@ pub struct Frames {
 /// Opens a file, or standard input for `-`.
 pub fn open(path: &Path) -> anyhow::Result<Frames> {
     let name = path.display().to_string();
-    let reader = match path == Path::new("-") {
-        true => Reader::new(io::stdin().lock()),
-        false => Reader::new(BufReader::new(File::open(path).with_context(|| name.clone())?)),
+    let reader = if path == Path::new("-") {
+        Reader::new(io::stdin().lock())
+    } else {
+        Reader::new(BufReader::new(File::open(path).with_context(|| name.clone())?))
     };
     Ok(Frames { reader: reader.with_context(|| name.clone())?, name, has_frames: false })
 }
@@ -34,7 +35,9 @@ pub fn open(path: &Path) -> anyhow::Result<Frames> {
 impl Frames {
     pub fn next_frame(&mut self) -> anyhow::Result<Option<Frame>> {
         let frame = self.reader.next_frame()?;
-        self.has_frames |= frame.is_some();
+        if frame.is_some() {
+            self.has_frames = true;
+        }
         Ok(frame)
     }
 
@@ -57,16 +60,20 @@ impl Frames {
                 Ordering::Greater => break,
             }
         }
-        match self.reader.packets() {
-            packets if packets < wanted => bail!("{name} has {packets} packets, and no packet {wanted}"),
-            _ => bail!("{name}: packet {wanted} is neither Ethernet nor IP: choose another packet"),
+        let packets = self.reader.packets();
+        if packets < wanted {
+            bail!("{name} has {packets} packets, and no packet {wanted}");
         }
+        bail!("{name}: packet {wanted} is neither Ethernet nor IP: choose another packet")
     }
 }
 
 impl Drop for Frames {
     fn drop(&mut self) {
-        for note in self.reader.notes().iter().filter(|_| self.has_frames) {
+        if !self.has_frames {
+            return;
+        }
+        for note in self.reader.notes() {
             eprintln!("note: {}: {note}", self.name);
         }
     }

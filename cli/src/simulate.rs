@@ -18,7 +18,7 @@ use printer::Printer;
 pub fn run(args: &Simulate) -> anyhow::Result<()> {
     if let Some(write) = &args.write {
         let name = write.display();
-        ensure!(!is_one_file(&args.pcap, write), "--write {name} is the capture itself: name another file");
+        ensure!(!is_same_file(&args.pcap, write), "--write {name} is the capture itself: name another file");
     }
     let policies = evaluate::read_for(&args.policies, &args.place)?;
     let mut frames = pcap::open(&args.pcap)?;
@@ -30,20 +30,28 @@ pub fn run(args: &Simulate) -> anyhow::Result<()> {
             eprintln!("note: --interpret writes balanced packets without their tunnel headers");
         }
     }
-    let is_piped = args.write.as_deref().map_or(Ok(false), Writer::is_standard_output)?;
+
+    let is_piped = match &args.write {
+        Some(path) => Writer::is_standard_output(path)?,
+        None => false,
+    };
     let mut printer = (!is_piped).then(|| Printer::new(args.output, &policies));
     let outcome = run_packets(&mut frames, &evaluator, printer.as_mut(), writer.as_mut());
     // The verdicts so far stay valid after an error.
-    printer.map(Printer::finish).transpose()?;
+    if let Some(printer) = printer {
+        printer.finish()?;
+    }
     evaluator.report_rejected_frames();
-    writer.map(Writer::finish).transpose()?;
+    if let Some(writer) = writer {
+        writer.finish()?;
+    }
     outcome.with_context(|| args.pcap.display().to_string())
 }
 
 /// Whether both paths lead to the same regular file, so that writing would truncate the capture.
-fn is_one_file(capture: &Path, write: &Path) -> bool {
+fn is_same_file(capture: &Path, write: &Path) -> bool {
     // Opening a named pipe would block.
-    let open = |path: &Path| path.is_file().then(|| Handle::from_path(path).ok()).flatten();
+    let open = |path: &Path| if path.is_file() { Handle::from_path(path).ok() } else { None };
     let capture = if capture == Path::new("-") { Handle::stdin().ok() } else { open(capture) };
     capture.is_some() && capture == open(write)
 }
@@ -54,15 +62,16 @@ fn run_packets(
     mut printer: Option<&mut Printer>,
     mut writer: Option<&mut Writer>,
 ) -> anyhow::Result<()> {
-    let (mut clock, mut has_noted) = (Clock::default(), false);
+    let mut clock = Clock::default();
+    let mut has_noted_failsafe = false;
     while let Some((number, frame)) = frames.next_numbered()? {
         let (decision, transmitted) = evaluator.decide(&frame, clock.since_first(frame.time))?;
-        if !has_noted
+        if !has_noted_failsafe
             && decision.verdict != "Pass"
             && let Some(address) = evaluator.interpreter.failsafe_address(&frame.bytes)
         {
             eprintln!("note: packet {number}: {}", evaluate::failsafe_note(address, "--node-address"));
-            has_noted = true;
+            has_noted_failsafe = true;
         }
         if let Some(printer) = &mut printer {
             printer.print(number, &decision)?;
@@ -111,10 +120,7 @@ struct Evaluator {
 impl Evaluator {
     fn new(policies: &Policies, args: &Simulate) -> anyhow::Result<Evaluator> {
         let place = &args.place;
-        let kernel = match args.interpret {
-            true => None,
-            false => Kernel::load(policies, place)?,
-        };
+        let kernel = if args.interpret { None } else { Kernel::load(policies, place)? };
         Ok(Evaluator { interpreter: Interpreter::new(policies, place), kernel, rejected: Cell::new(0) })
     }
 
@@ -124,7 +130,9 @@ impl Evaluator {
         let by_kernel = match &self.kernel {
             Some(kernel) if kernel.accepts(&frame.bytes) => {
                 let decision = kernel.decide_at(&packet, time)?;
-                self.rejected.set(self.rejected.get() + u64::from(decision.is_none()));
+                if decision.is_none() {
+                    self.rejected.set(self.rejected.get() + 1);
+                }
                 decision
             }
             _ => None,
@@ -161,9 +169,9 @@ mod tests {
         std::os::unix::fs::symlink(&capture, &link).expect("linked");
         fs::hard_link(&capture, &linked).expect("linked");
         for (write, expected) in [(&capture, true), (&link, true), (&linked, true), (&other, false)] {
-            assert_eq!(is_one_file(&capture, write), expected, "{}", write.display());
+            assert_eq!(is_same_file(&capture, write), expected, "{}", write.display());
         }
-        assert!(!is_one_file(&capture, &place.path().join("new")));
-        assert!(!is_one_file(Path::new("/dev/null"), Path::new("/dev/null")), "a device is not truncated");
+        assert!(!is_same_file(&capture, &place.path().join("new")));
+        assert!(!is_same_file(Path::new("/dev/null"), Path::new("/dev/null")), "a device is not truncated");
     }
 }

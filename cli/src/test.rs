@@ -17,17 +17,17 @@ use crate::evaluate::{self, Interpreter};
 use crate::output::{print_line, print_structured};
 use crate::policies::{self, Policies};
 use crate::{packet, pcap};
-use file::{Case, Found};
+use file::{Actual, Case};
 use report::{Report, TestResult};
 
 pub fn run(args: &Test) -> anyhow::Result<ExitCode> {
     let policies = policies::read(&args.policies)?.with_restricted_ports();
     evaluate::note_connections(&policies);
-    let mut places = Places { policies: &policies, interpreters: BTreeMap::new() };
+    let mut interpreters = Interpreters { policies: &policies, by_place: BTreeMap::new() };
     let mut report = Report::default();
     for path in &args.tests {
         for case in file::read(path)? {
-            report.tests.push(run_case(&mut places, path, case)?);
+            report.tests.push(run_case(&mut interpreters, path, case)?);
         }
     }
     match args.output {
@@ -38,21 +38,24 @@ pub fn run(args: &Test) -> anyhow::Result<ExitCode> {
     Ok(if report.failed() == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-fn run_case(places: &mut Places, path: &Path, case: Case) -> anyhow::Result<TestResult> {
+fn run_case(interpreters: &mut Interpreters, path: &Path, case: Case) -> anyhow::Result<TestResult> {
     let frame = frame(path, &case)
         .with_context(|| format!("{}: test \"{}\"", path.display(), printable(&case.name)))?;
-    let policies = places.policies;
-    let interpreter = places.at(&case.place());
+    let policies = interpreters.policies;
+    let interpreter = interpreters.at(&case.place());
     let decision = interpreter.decide(&frame);
-    if let Some(address) = interpreter.failsafe_address(&frame).filter(|_| decision.verdict != "Pass") {
+    if decision.verdict != "Pass"
+        && let Some(address) = interpreter.failsafe_address(&frame)
+    {
         eprintln!(
             "note: test \"{}\": {}",
             printable(&case.name),
             evaluate::failsafe_note(address, "nodeAddresses")
         );
     }
-    let found = Found::of(&decision);
-    let differences = case.expect.differences(&found);
+
+    let actual = Actual::of(&decision);
+    let differences = case.expect.differences(&actual);
     let unfetched = unfetched::deciding_set(policies, interpreter, &frame).map(str::to_owned);
     Ok(TestResult {
         name: case.name,
@@ -60,7 +63,7 @@ fn run_case(places: &mut Places, path: &Path, case: Case) -> anyhow::Result<Test
         passed: differences.is_empty() && unfetched.is_none(),
         unfetched,
         differences,
-        found,
+        found: actual,
     })
 }
 
@@ -76,14 +79,14 @@ fn frame(path: &Path, case: &Case) -> anyhow::Result<Vec<u8>> {
 }
 
 /// Caches an interpreter for each simulated node and interface, because many tests share one.
-struct Places<'a> {
+struct Interpreters<'a> {
     policies: &'a Policies,
-    interpreters: BTreeMap<NodeArgs, Interpreter>,
+    by_place: BTreeMap<NodeArgs, Interpreter>,
 }
 
-impl Places<'_> {
+impl Interpreters<'_> {
     fn at(&mut self, place: &NodeArgs) -> &mut Interpreter {
-        self.interpreters.entry(place.clone()).or_insert_with(|| {
+        self.by_place.entry(place.clone()).or_insert_with(|| {
             let mut policies = self.policies.clone();
             evaluate::narrow(&mut policies, place);
             evaluate::note_if_unselected(&policies, place);

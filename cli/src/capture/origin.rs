@@ -2,7 +2,7 @@
 
 use sluice_proto::v1::{AuditedRule, PacketOrigin, PacketVerdict};
 
-use crate::evaluate::Decision;
+use crate::evaluate::{Decision, WouldDrop};
 
 const STAGES: [&str; 5] = ["Failsafe", "Default", "Malformed", "Established", "LoadBalancer"];
 
@@ -23,7 +23,12 @@ pub fn decision(origin: &PacketOrigin) -> Decision {
         ("", name) => name.to_owned(),
         (namespace, name) => format!("{namespace}/{name}"),
     };
-    let backend = origin.name.split_once('>').filter(|_| stage == "LoadBalancer");
+
+    // A load balancer's counter is named `VIP:PORT/PROTOCOL>BACKEND`.
+    let backend = match origin.name.split_once('>') {
+        Some((_, backend)) if stage == "LoadBalancer" => Some(backend.to_owned()),
+        _ => None,
+    };
     Decision {
         verdict: match origin.verdict() {
             PacketVerdict::Aborted => "Aborted",
@@ -33,18 +38,18 @@ pub fn decision(origin: &PacketOrigin) -> Decision {
             PacketVerdict::Redirect => "Redirect",
         },
         stage,
-        policy: Some(policy).filter(|policy| !policy.is_empty()),
+        policy: (!policy.is_empty()).then_some(policy),
         rule: (stage == "Filter").then(|| origin.name.clone()),
-        backend: backend.map(|(_, backend)| backend.to_owned()),
+        backend,
         would_drop: origin.would_drop.as_ref().map(audited_rule),
         ..Decision::default()
     }
 }
 
-/// Returns the policy, and the rule unless it is the default action.
-fn audited_rule(rule: &AuditedRule) -> (String, Option<String>) {
+fn audited_rule(rule: &AuditedRule) -> WouldDrop {
     let policy = if rule.policy.is_empty() { &rule.policy_uid } else { &rule.policy };
-    (policy.clone(), Some(rule.name.clone()).filter(|name| name != "_default"))
+    let is_default_action = rule.name == "_default";
+    WouldDrop { policy: policy.clone(), rule: (!is_default_action).then(|| rule.name.clone()) }
 }
 
 /// Returns the verdict with its cause, such as `Drop: rule flood of edge`.
@@ -52,7 +57,7 @@ pub fn comment(decision: &Decision) -> String {
     match (decision.stage, &decision.policy) {
         ("Failsafe", _) => format!("{}: failsafe", decision.verdict),
         ("LoadBalancer", None) => format!("{}: load balancer", decision.verdict),
-        _ => decision.words(),
+        _ => decision.describe(),
     }
 }
 

@@ -19,15 +19,19 @@ pub struct Output {
 impl Output {
     pub async fn open(args: &Capture) -> anyhow::Result<Output> {
         let (events, mut queue) = mpsc::channel(QUEUED_EVENTS);
-        let ((report_open, opened), (report_end, result)) = (oneshot::channel(), oneshot::channel());
+        let (report_open, opened) = oneshot::channel();
+        let (report_end, result) = oneshot::channel();
         let args = args.clone();
+        // A report fails only if the command no longer waits for it.
         std::thread::spawn(move || match Sink::open(&args) {
-            Err(error) => _ = report_open.send(Err(error)),
+            Err(error) => {
+                let _ = report_open.send(Err(error));
+            }
             Ok(mut sink) => {
-                _ = report_open.send(Ok(()));
-                let written =
-                    std::iter::from_fn(|| queue.blocking_recv()).try_for_each(|event| sink.write(&event));
-                _ = report_end.send(written.and(sink.finish()));
+                let _ = report_open.send(Ok(()));
+                let written = write_all(&mut sink, &mut queue);
+                let finished = sink.finish();
+                let _ = report_end.send(written.and(finished));
             }
         });
         opened.await.context(STOPPED)??;
@@ -52,4 +56,11 @@ impl Output {
         drop(self.events);
         self.result.await.context(STOPPED)?
     }
+}
+
+fn write_all(sink: &mut Sink, queue: &mut mpsc::Receiver<CaptureEvent>) -> anyhow::Result<()> {
+    while let Some(event) = queue.blocking_recv() {
+        sink.write(&event)?;
+    }
+    Ok(())
 }

@@ -19,14 +19,20 @@ use crate::pcap::{Frame, Writer};
 pub enum Sink {
     Text(TimeZone),
     Json,
-    /// With the number of each interface that the file describes, by name.
-    Pcapng(Box<Writer>, HashMap<String, u32>),
+    Pcapng {
+        writer: Box<Writer>,
+        /// The number of each interface that the file describes, by name.
+        interfaces: HashMap<String, u32>,
+    },
 }
 
 impl Sink {
     /// Refuses to write packets' bytes to a terminal.
     pub fn check(args: &Capture) -> anyhow::Result<()> {
-        args.write.as_deref().map(Writer::is_standard_output).transpose().map(drop)
+        if let Some(path) = &args.write {
+            Writer::is_standard_output(path)?;
+        }
+        Ok(())
     }
 
     pub fn open(args: &Capture) -> anyhow::Result<Sink> {
@@ -35,7 +41,7 @@ impl Sink {
             (None, DropsOutput::Json) => return Ok(Sink::Json),
             (Some(path), _) => Writer::create_private(path)?,
         };
-        Ok(Sink::Pcapng(Box::new(writer), HashMap::new()))
+        Ok(Sink::Pcapng { writer: Box::new(writer), interfaces: HashMap::new() })
     }
 
     /// The output is complete and readable after each event.
@@ -48,25 +54,25 @@ impl Sink {
             match self {
                 Sink::Text(zone) => print_line(printable(&text(zone, node, origin, packet)))?,
                 Sink::Json => print_json_line(&structured(node, origin, packet))?,
-                Sink::Pcapng(writer, interfaces) => {
-                    let interface = describe(writer, interfaces, node, origin)?;
+                Sink::Pcapng { writer, interfaces } => {
+                    let interface = interface_number(writer, interfaces, node, origin)?;
                     let time = Duration::from_nanos(packet.at.try_into().unwrap_or_default());
-                    let (frame, decision) =
-                        (Frame::new(&packet.packet, packet.length, time), decision(origin));
+                    let frame = Frame::new(&packet.packet, packet.length, time);
+                    let decision = decision(origin);
                     writer.write_with_comment(interface, &frame, &decision, comment(&decision))?;
                 }
             }
         }
-        if let Sink::Pcapng(writer, _) = self { writer.flush() } else { Ok(()) }
+        if let Sink::Pcapng { writer, .. } = self { writer.flush() } else { Ok(()) }
     }
 
     pub fn finish(self) -> anyhow::Result<()> {
-        if let Sink::Pcapng(writer, _) = self { writer.finish() } else { Ok(()) }
+        if let Sink::Pcapng { writer, .. } = self { writer.finish() } else { Ok(()) }
     }
 }
 
 /// Returns the number of the packet's interface in the file, after adding the interface if it is new.
-fn describe(
+fn interface_number(
     writer: &mut Writer,
     interfaces: &mut HashMap<String, u32>,
     node: &str,
@@ -84,7 +90,8 @@ fn describe(
 
 fn text(zone: &TimeZone, node: &str, origin: &PacketOrigin, packet: &CapturedPacket) -> String {
     let time = time(packet).to_zoned_datetime(zone.clone()).strftime("%H:%M:%S.%6f");
-    let (headers, length) = (summary(&packet.packet, packet.length), packet.length);
+    let headers = summary(&packet.packet, packet.length);
+    let length = packet.length;
     format!("{time} {node} {} {headers}, length {length} -- {}", place(origin), comment(&decision(origin)))
 }
 

@@ -1,4 +1,4 @@
-//! Counts each node's packets and losses, and words the messages about them.
+//! Counts each node's packets and losses, and formats the messages about them.
 
 use std::collections::BTreeMap;
 
@@ -28,12 +28,17 @@ impl Tally {
                 self.has_captured = true;
                 messages.push(format!("capturing on {}", coverage.interfaces.join(", ")));
             }
-            messages.extend(Some(coverage.problem.clone()).filter(|problem| !problem.is_empty()));
+            if !coverage.problem.is_empty() {
+                messages.push(coverage.problem.clone());
+            }
         }
+
         if event.lost > 0 && counts.lost == 0 {
             messages.push("packets are being lost: lower --rate or --snap-length".to_owned());
         }
-        self.has_captured |= !event.packets.is_empty();
+        if !event.packets.is_empty() {
+            self.has_captured = true;
+        }
         counts.packets += event.packets.len() as u64;
         counts.lost = counts.lost.saturating_add(event.lost);
         counts.suppressed = counts.suppressed.saturating_add(event.suppressed);
@@ -51,10 +56,15 @@ impl Tally {
 
     /// Returns a line for each node whose packets are incomplete, and the totals.
     pub fn summary(&self, rate: u32) -> Vec<String> {
-        let incomplete = self.nodes.iter().filter(|(_, counts)| counts.lost > 0 || counts.suppressed > 0);
-        let line = |(node, Counts { packets, lost, suppressed }): (&String, &Counts)| {
-            format!("{}: {packets} captured, {lost} lost, {suppressed} over the rate", printable(node))
-        };
+        let mut lines = Vec::new();
+        for (node, Counts { packets, lost, suppressed }) in &self.nodes {
+            if *lost > 0 || *suppressed > 0 {
+                lines.push(format!(
+                    "{}: {packets} captured, {lost} lost, {suppressed} over the rate",
+                    printable(node)
+                ));
+            }
+        }
         let total = |count: fn(&Counts) -> u64| self.nodes.values().map(count).fold(0, u64::saturating_add);
         let totals = format!(
             "{} packets captured, {} lost, {} over the rate of {rate} per second and node",
@@ -62,7 +72,8 @@ impl Tally {
             total(|counts| counts.lost),
             total(|counts| counts.suppressed),
         );
-        incomplete.map(line).chain([totals]).collect()
+        lines.push(totals);
+        lines
     }
 }
 

@@ -20,48 +20,53 @@ pub struct Balanced {
 impl Balanced {
     /// `rings` are those of a new load balancer whose backends are all healthy.
     pub fn of(balancer: &Balancer, at_vip: AtVip, rings: &Rings) -> Balanced {
-        let because = |reason: &str| Balanced { reasons: vec![reason.to_owned()], ..Balanced::default() };
+        let with_reason = |reason: &str| Balanced { reasons: vec![reason.to_owned()], ..Balanced::default() };
         let (connection, port) = match at_vip {
             AtVip::Flow { connection, port } => (connection, port),
-            AtVip::Ping => return because("the node answers ping to a VIP"),
-            AtVip::UnlistedPort => return because("spec.ports does not list this protocol and port"),
+            AtVip::Ping => return with_reason("the node answers ping to a VIP"),
+            AtVip::UnlistedPort => return with_reason("spec.ports does not list this protocol and port"),
             AtVip::NoFlow => {
-                return because(
+                return with_reason(
                     "the packet has no usable ports; a later fragment needs its first fragment, which simulate takes into account",
                 );
             }
         };
+
         let Connection { remote, local, .. } = connection;
         let hashed = if balancer.options.client_affinity {
             format!("the client address {} (hashing.affinity: ClientIP)", remote.ip())
         } else {
             format!("the flow {remote} > {local}")
         };
-        let mut found = Balanced {
+
+        let mut balanced = Balanced {
             port: Some(port.name.clone()),
-            ..because(&format!("the packet matches the port {}", port.name))
+            ..with_reason(&format!("the packet matches the port {}", port.name))
         };
-        let chosen = ring_and_flow(balancer, connection, port, rings);
-        let Some((ring, slot, backend)) =
-            chosen.and_then(|(ring, flow)| Some((ring, ring.slot_of(&flow)?, ring.backend(&flow)?)))
-        else {
-            found.reasons.push(match &balancer.options.service {
+        if let Some((ring, flow)) = ring_and_flow(balancer, connection, port, rings)
+            && let Some(slot) = ring.slot_of(&flow)
+            && let Some(backend) = ring.backend(&flow)
+        {
+            let slots_held = ring.owners().filter(|owner| *owner == Some(backend)).count();
+            let listed = balancer.backends.iter().find(|listed| listed.address == backend);
+            let weight = listed.map_or(0, |listed| listed.weight);
+            balanced.slot = Some(slot);
+            balanced.reasons.extend([
+                format!("{hashed} hashes to slot {slot} of {}", ring.len()),
+                format!("{backend} holds that slot; its weight of {weight} gives it {slots_held} slots"),
+                "this assumes a new load balancer with healthy backends; edits and failures move slots"
+                    .to_owned(),
+            ]);
+        } else {
+            let reason = match &balancer.options.service {
                 Some(service) => format!(
                     "the backends come from the Service {service}, whose endpoints are not known here"
                 ),
                 None => "no backend has a weight above 0".to_owned(),
-            });
-            return found;
-        };
-        let held = ring.owners().filter(|owner| *owner == Some(backend)).count();
-        let weight = balancer.backends.iter().find(|one| one.address == backend).map_or(0, |one| one.weight);
-        found.reasons.extend([
-            format!("{hashed} hashes to slot {slot} of {}", ring.len()),
-            format!("{backend} holds that slot; its weight of {weight} gives it {held} slots"),
-            "this assumes a new load balancer with healthy backends; edits and failures move slots"
-                .to_owned(),
-        ]);
-        Balanced { slot: Some(slot), ..found }
+            };
+            balanced.reasons.push(reason);
+        }
+        balanced
     }
 }
 
@@ -81,5 +86,6 @@ pub fn ring_and_flow<'r>(
         protocol,
     };
     let ring = rings.get(&Vip { address: local.ip(), port: port.port, protocol })?;
-    Some((ring, if balancer.options.client_affinity { flow.with_client_affinity() } else { flow }))
+    let hashed_flow = if balancer.options.client_affinity { flow.with_client_affinity() } else { flow };
+    Some((ring, hashed_flow))
 }

@@ -14,8 +14,8 @@ pub struct Decision {
     /// Enforce or Audit, or `None` if no policy decided.
     pub mode: Option<&'static str>,
     pub backend: Option<String>,
-    /// The policy and rule of the first audited Drop, if another entry decided.
-    pub would_drop: Option<(String, Option<String>)>,
+    /// The first audited Drop, if another entry decided.
+    pub would_drop: Option<WouldDrop>,
     /// The capture lacks a part of the headers.
     pub guess: bool,
 }
@@ -33,15 +33,16 @@ pub struct Line<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     backend: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    would_drop: Option<WouldDrop<'a>>,
+    would_drop: Option<&'a WouldDrop>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     guess: bool,
 }
 
-#[derive(Serialize)]
-struct WouldDrop<'a> {
-    policy: &'a str,
-    rule: Option<&'a str>,
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct WouldDrop {
+    pub policy: String,
+    /// `None` for the default action.
+    pub rule: Option<String>,
 }
 
 /// A filter's entry: its policy, its rule and the stage that it stands for.
@@ -67,7 +68,7 @@ impl Decision {
                 policy: Some(decided.policy),
                 rule: decided.rule,
                 mode: Some("Enforce"),
-                would_drop: audited.map(|audited| (audited.policy, audited.rule)),
+                would_drop: audited.map(|audited| WouldDrop { policy: audited.policy, rule: audited.rule }),
                 ..Decision::default()
             },
             (None, Some(audited)) => Decision {
@@ -96,24 +97,18 @@ impl Decision {
             stage: self.stage,
             mode: self.mode,
             backend: self.backend.as_deref(),
-            would_drop: self
-                .would_drop
-                .as_ref()
-                .map(|(policy, rule)| WouldDrop { policy, rule: rule.as_deref() }),
+            would_drop: self.would_drop.as_ref(),
             guess: self.guess,
         }
     }
 
     /// Describes the verdict and its cause.
-    pub fn words(&self) -> String {
+    pub fn describe(&self) -> String {
         let Decision { verdict, stage, .. } = self;
         let policy = self.policy.as_deref().unwrap_or_default();
-        let note = match self.note() {
-            note if note.is_empty() => note,
-            note => format!(" ({note})"),
-        };
+
         let is_audit = self.mode == Some("Audit");
-        let by = match (*stage, &self.rule) {
+        let cause = match (*stage, &self.rule) {
             (_, Some(rule)) if is_audit => format!("rule {rule} of {policy} would drop it (Audit mode)"),
             (_, None) if is_audit => format!("{policy} would drop it (Audit mode)"),
             (_, Some(rule)) => format!("rule {rule} of {policy}"),
@@ -128,17 +123,23 @@ impl Decision {
             ("LoadBalancer", None) => format!("load balancer {policy}"),
             _ => "before every rule".to_owned(),
         };
-        format!("{verdict}: {by}{note}")
+        let note = self.note();
+        if note.is_empty() { format!("{verdict}: {cause}") } else { format!("{verdict}: {cause} ({note})") }
     }
 
     /// Returns the details that have no table column of their own.
     pub fn note(&self) -> String {
-        let backend = self.backend.as_ref().map(|backend| format!("to {backend}"));
-        let would_drop = self.would_drop.as_ref().map(|(policy, rule)| {
+        let mut details = Vec::new();
+        if let Some(backend) = &self.backend {
+            details.push(format!("to {backend}"));
+        }
+        if let Some(WouldDrop { policy, rule }) = &self.would_drop {
             let rule = rule.as_deref().unwrap_or("its default");
-            format!("{policy} would drop it by {rule}")
-        });
-        let guess = self.guess.then(|| "a guess: headers truncated".to_owned());
-        [backend, would_drop, guess].into_iter().flatten().collect::<Vec<_>>().join("; ")
+            details.push(format!("{policy} would drop it by {rule}"));
+        }
+        if self.guess {
+            details.push("a guess: headers truncated".to_owned());
+        }
+        details.join("; ")
     }
 }

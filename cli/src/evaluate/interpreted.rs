@@ -22,10 +22,10 @@ use crate::compile;
 use crate::policies::Policies;
 
 /// The most bytes that an ICMP error quotes up to the end of the ports: an IPv4 header with options, and both ports.
-const QUOTED: usize = 64;
+const MAX_QUOTED_BYTES: usize = 64;
 
 pub struct Interpreter {
-    world: NodeContext,
+    node: NodeContext,
     rings: Rings,
     limits: RefCell<Limits>,
 }
@@ -34,7 +34,7 @@ pub struct Interpreter {
 pub struct Explanation<'w> {
     pub decision: Decision,
     /// The reason, if the failsafe passed the packet before any rule.
-    pub kept: Option<FailsafeReason>,
+    pub failsafe_reason: Option<FailsafeReason>,
     pub considered: Vec<Considered<'w>>,
     pub balanced: Option<Balanced>,
 }
@@ -47,11 +47,12 @@ impl Interpreter {
             protocol: entry.protocol,
             sources: entry.sources.clone(),
         });
+
         let peers = failsafe
             .control_endpoints
             .iter()
             .map(|endpoint| ControlPeer { address: endpoint.address, port: endpoint.port });
-        let world = NodeContext {
+        let node = NodeContext {
             filters: policies.filters.clone(),
             hook: place.hook.into(),
             queue: place.queue,
@@ -68,40 +69,40 @@ impl Interpreter {
             sets: policies.sets.clone(),
         };
         let limits = RefCell::default();
-        Interpreter { world, limits, rings: compile::rings(policies).into_iter().flatten().collect() }
+        Interpreter { node, limits, rings: compile::rings(policies).into_iter().flatten().collect() }
     }
 
     /// Parses a frame as the simulated hook sees it.
     pub fn parse<'f>(&self, frame: &'f [u8]) -> Packet<'f> {
-        Packet::parse_at(self.world.hook, frame).on_queue(self.world.queue)
+        Packet::parse_at(self.node.hook, frame).on_queue(self.node.queue)
     }
 
     /// Decides as if the frame were within every rate limit.
     pub fn decide(&self, frame: &[u8]) -> Decision {
-        self.decision(evaluate(&self.world, INTERFACE, frame))
+        self.decision(evaluate(&self.node, INTERFACE, frame))
     }
 
     /// Like [`Interpreter::decide`], with other contents of the address sets.
     pub fn decide_with_sets(&mut self, frame: &[u8], sets: BTreeMap<String, AddressSet>) -> Decision {
-        let own = std::mem::replace(&mut self.world.sets, sets);
+        let original_sets = std::mem::replace(&mut self.node.sets, sets);
         let decision = self.decide(frame);
-        self.world.sets = own;
+        self.node.sets = original_sets;
         decision
     }
 
     /// Decides with rate limits that count the earlier frames.
     pub fn decide_at(&self, frame: &[u8], time: Duration) -> Decision {
-        let outcome = evaluate_at(&self.world, INTERFACE, frame, time, &mut self.limits.borrow_mut());
+        let outcome = evaluate_at(&self.node, INTERFACE, frame, time, &mut self.limits.borrow_mut());
         self.decision(outcome)
     }
 
     pub fn explain(&self, frame: &[u8]) -> Explanation<'_> {
-        let (outcome, considered) = explain(&self.world, INTERFACE, frame);
-        let balanced = self
-            .balancer(&outcome)
-            .zip(outcome.at_vip)
-            .map(|(balancer, at_vip)| Balanced::of(balancer, at_vip, &self.rings));
-        Explanation { kept: outcome.kept, decision: self.decision(outcome), considered, balanced }
+        let (outcome, considered) = explain(&self.node, INTERFACE, frame);
+        let balanced = match (self.balancer(&outcome), outcome.at_vip) {
+            (Some(balancer), Some(at_vip)) => Some(Balanced::of(balancer, at_vip, &self.rings)),
+            _ => None,
+        };
+        Explanation { failsafe_reason: outcome.kept, decision: self.decision(outcome), considered, balanced }
     }
 
     /// Returns the address that the node would need to have for the failsafe to pass this frame. Returns `None` if the user has
@@ -112,35 +113,50 @@ impl Interpreter {
 
     /// Returns that address, and the explanation on a node that has it.
     pub fn explain_failsafe(&self, frame: &[u8]) -> Option<(IpAddr, Explanation<'_>)> {
-        let NodeContext { hook, services, failsafe, node_addresses, .. } = &self.world;
-        let ip = self.parse(frame).ip.filter(|_| node_addresses.is_empty())?;
-        let own = if *hook == Hook::TcEgress { ip.source } else { ip.destination };
+        let NodeContext { hook, services, failsafe, node_addresses, .. } = &self.node;
+        if !node_addresses.is_empty() {
+            return None;
+        }
+        let ip = self.parse(frame).ip?;
+        let node_address = if *hook == Hook::TcEgress { ip.source } else { ip.destination };
         let node = NodeContext {
             hook: *hook,
             services: services.clone(),
             failsafe: failsafe.clone(),
-            node_addresses: vec![own],
+            node_addresses: vec![node_address],
             ..NodeContext::default()
         };
+
         let outcome = evaluate(&node, INTERFACE, frame);
-        let kept = Some(outcome.kept?);
-        Some((
-            own,
-            Explanation { kept, decision: self.decision(outcome), considered: Vec::new(), balanced: None },
-        ))
+        let reason = outcome.kept?;
+        let explanation = Explanation {
+            failsafe_reason: Some(reason),
+            decision: self.decision(outcome),
+            considered: Vec::new(),
+            balanced: None,
+        };
+        Some((node_address, explanation))
     }
 
     /// Returns the offset after the last byte that can affect the verdict. That covers the headers, the bytes that rules read,
     /// and the packet that an ICMP error quotes to a balancer.
     pub fn reads_to(&self, packet: &Packet) -> usize {
-        let rules = self.world.filters.iter().flat_map(|filter| &filter.rules);
-        let places = rules.flat_map(|rule| {
-            let payload = rule.matches.payload.iter().map(|wanted| packet.place_ends(wanted));
-            payload.chain([packet.pattern_ends(&rule.matches.patterns)])
-        });
-        let is_error = matches!(packet.transport, Transport::Icmp { icmp_type: 1..=4 | 11 | 12, .. });
-        let quoted = packet.layers.payload.filter(|_| is_error && !self.world.services.is_empty());
-        places.chain(quoted.map(|start| start + QUOTED)).fold(packet.headers, usize::max)
+        let mut end = packet.headers;
+        for rule in self.node.filters.iter().flat_map(|filter| &filter.rules) {
+            for payload_match in &rule.matches.payload {
+                end = end.max(packet.place_ends(payload_match));
+            }
+            end = end.max(packet.pattern_ends(&rule.matches.patterns));
+        }
+
+        let is_icmp_error = matches!(packet.transport, Transport::Icmp { icmp_type: 1..=4 | 11 | 12, .. });
+        if is_icmp_error
+            && !self.node.services.is_empty()
+            && let Some(quote_start) = packet.layers.payload
+        {
+            end = end.max(quote_start + MAX_QUOTED_BYTES);
+        }
+        end
     }
 
     fn decision(&self, outcome: Outcome) -> Decision {
@@ -150,6 +166,7 @@ impl Interpreter {
             Verdict::Tx => "Tx",
             Verdict::Redirect => "Redirect",
         };
+
         match outcome.stage {
             Stage::Failsafe => Decision { verdict, stage: "Failsafe", ..Decision::default() },
             Stage::LoadBalancer => Decision {
@@ -178,15 +195,15 @@ impl Interpreter {
     }
 
     fn balancer(&self, outcome: &Outcome) -> Option<&Balancer> {
-        let mut balancers = self.world.services.iter().map(|service| &service.balancer);
+        let mut balancers = self.node.services.iter().map(|service| &service.balancer);
         balancers.find(|balancer| Some(&balancer.object) == outcome.policy)
     }
 
     fn backend(&self, outcome: &Outcome) -> Option<IpAddr> {
-        let AtVip::Flow { connection, port } = outcome.at_vip.filter(|_| outcome.verdict == Verdict::Tx)?
-        else {
+        if outcome.verdict != Verdict::Tx {
             return None;
-        };
+        }
+        let AtVip::Flow { connection, port } = outcome.at_vip? else { return None };
         let (ring, flow) = ring_and_flow(self.balancer(outcome)?, connection, port, &self.rings)?;
         ring.backend(&flow)
     }

@@ -13,7 +13,7 @@ use sluice_datapath::load::{Layout, LoadError, LoadSpec, Loaded, load};
 use sluice_datapath::test_run::{MIN_FRAME, Outcome, XdpAction};
 use sluice_interpret::packet::Packet;
 use sluice_interpret::{Connection, DEFAULT_NAME, ESTABLISHED_NAME, MALFORMED_NAME};
-use sluice_plan::{BalancerPart, NodePlan, VipRef};
+use sluice_plan::{BalancerPart, NodePlan};
 use sluice_policy::AttachMode;
 
 use super::decision::{Decider, Decision};
@@ -35,7 +35,7 @@ impl Kernel {
         plan.failsafe.packets_per_second = 1_000_000_000;
         plan.failsafe.burst = u32::MAX;
         let spec = LoadSpec { hook: place.hook.into(), ..LoadSpec::everything(&plan) };
-        let loaded = load(&plan, &spec).map_err(refused)?;
+        let loaded = load(&plan, &spec).map_err(explain_load_error)?;
         if !plan.balancers.parts.is_empty() {
             loaded.put_balancers(&plan, &spec, &site(&plan, &place.node_address))?;
         }
@@ -62,7 +62,8 @@ impl Kernel {
         match self.loaded.run_at(packet.frame, time, layout) {
             Ok(outcome) => {
                 let decision = self.decision(&outcome, packet.frame);
-                Ok(Some((decision, (outcome.verdict == XdpAction::Tx).then_some(outcome.frame_out))))
+                let transmitted = (outcome.verdict == XdpAction::Tx).then_some(outcome.frame_out);
+                Ok(Some((decision, transmitted)))
             }
             Err(error) if error.is_frame_rejected() => Ok(None),
             Err(error) => Err(error.into()),
@@ -84,7 +85,7 @@ impl Kernel {
         if trace.stage == Stage::Balancer as u8 {
             return self.balanced(verdict, trace.target, frame);
         }
-        let decided = (trace.stage == Stage::Filter as u8).then(|| self.entry(trace.entry)).flatten();
+        let decided = if trace.stage == Stage::Filter as u8 { self.entry(trace.entry) } else { None };
         Decision::of_filters(verdict, decided, self.entry(trace.audited), trace.malformed != 0)
     }
 
@@ -101,52 +102,64 @@ impl Kernel {
         Some(decider(&part.policy.name, name))
     }
 
-    fn balanced(&self, verdict: &'static str, target: u32, frame: &[u8]) -> Decision {
-        let mut targets = self
-            .plan
-            .balancers
-            .parts
-            .iter()
-            .flat_map(|part| part.targets.iter().map(move |target| (part, target)));
-        let chosen = (target != NO_TARGET).then(|| targets.nth(target as usize)).flatten();
-        Decision {
-            verdict,
-            stage: "LoadBalancer",
-            policy: chosen
-                .map(|(part, _)| part)
-                .or_else(|| self.balancer(frame))
-                .map(|part| part.policy.name.clone()),
-            mode: Some("Enforce"),
-            backend: chosen.filter(|_| verdict == "Tx").map(|(_, target)| target.backend.to_string()),
-            ..Decision::default()
+    fn balanced(&self, verdict: &'static str, target_index: u32, frame: &[u8]) -> Decision {
+        let mut decision =
+            Decision { verdict, stage: "LoadBalancer", mode: Some("Enforce"), ..Decision::default() };
+        match self.target(target_index) {
+            Some((balancer, backend)) => {
+                decision.policy = Some(balancer.policy.name.clone());
+                if verdict == "Tx" {
+                    decision.backend = Some(backend.to_string());
+                }
+            }
+            None => decision.policy = self.balancer(frame).map(|balancer| balancer.policy.name.clone()),
         }
+        decision
+    }
+
+    /// Returns the balancer and the backend of a target. The index counts the targets of all balancers.
+    fn target(&self, index: u32) -> Option<(&BalancerPart, IpAddr)> {
+        if index == NO_TARGET {
+            return None;
+        }
+        let balancers = self.plan.balancers.parts.iter();
+        let mut targets =
+            balancers.flat_map(|part| part.targets.iter().map(move |target| (part, target.backend)));
+        targets.nth(index as usize)
     }
 
     /// Finds the balancer of a packet that got no backend, which the trace does not name: that of its port, or else of its VIP.
     fn balancer(&self, frame: &[u8]) -> Option<&BalancerPart> {
         let packet = Packet::parse(frame);
-        let (address, connection) = (packet.ip?.destination, Connection::named_by(&packet));
-        let parts = || self.plan.balancers.parts.iter().filter(|part| part.addresses().contains(&address));
-        let has_port = |part: &&BalancerPart| {
-            let Some(Connection { protocol, local, .. }) = connection else { return false };
-            let ports =
-                |position, vip: &VipRef| vip.port..=part.settings.end_port(position).unwrap_or(vip.port);
-            (0..).zip(&part.vips).any(|(position, vip)| {
-                vip.protocol == protocol && ports(position, vip).contains(&local.port())
-            })
-        };
-        parts().find(has_port).or_else(|| parts().next())
+        let vip = packet.ip?.destination;
+        let with_vip = || self.plan.balancers.parts.iter().filter(|part| part.addresses().contains(&vip));
+        if let Some(connection) = Connection::named_by(&packet)
+            && let Some(balancer) = with_vip().find(|part| has_port(part, &connection))
+        {
+            return Some(balancer);
+        }
+        with_vip().next()
     }
 }
 
-/// Test runs pass no NIC and always arrive on queue 0. Returns policies that give the verdicts of a NIC and its `queue` there.
+fn has_port(balancer: &BalancerPart, connection: &Connection) -> bool {
+    (0..).zip(&balancer.vips).any(|(position, vip)| {
+        let end_port = balancer.settings.end_port(position).unwrap_or(vip.port);
+        vip.protocol == connection.protocol && (vip.port..=end_port).contains(&connection.local.port())
+    })
+}
+
+/// Rewrites the policies, so that a test run gives the verdicts of a packet that a NIC has received on `queue`.
+///
+/// A test run passes no NIC, and always arrives on queue 0.
 fn for_test_runs(policies: &Policies, queue: u16) -> Policies {
     /// Puts a filter before those of users and mitigations.
-    const IN_THE_NIC: i32 = 1 << 30;
+    const OFFLOAD_PRIORITY_BONUS: i32 = 1 << 30;
     let mut policies = policies.clone();
     for filter in &mut policies.filters {
         if filter.attach == AttachMode::Offload {
-            (filter.attach, filter.priority) = (AttachMode::Auto, filter.priority + IN_THE_NIC);
+            filter.attach = AttachMode::Auto;
+            filter.priority += OFFLOAD_PRIORITY_BONUS;
         }
         let lists = filter.rules.iter_mut().map(|rule| &mut rule.matches.patterns.queues);
         for queues in lists.filter(|queues| !queues.is_empty()) {
@@ -171,11 +184,11 @@ fn site(plan: &NodePlan, node_addresses: &[IpAddr]) -> Site {
     Site { next_hops: targets.map(|target| hop(target.backend)).collect(), ..Site::default() }
 }
 
-fn refused(error: LoadError) -> anyhow::Error {
-    let denied = |cause: &(dyn std::error::Error + 'static)| {
+fn explain_load_error(error: LoadError) -> anyhow::Error {
+    let is_permission_error = |cause: &(dyn std::error::Error + 'static)| {
         cause.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::PermissionDenied)
     };
-    if anyhow::Chain::new(&error).any(denied) {
+    if anyhow::Chain::new(&error).any(is_permission_error) {
         return anyhow!(
             "no permission to load the eBPF program: run this as root (or with CAP_BPF, CAP_NET_ADMIN and \
              CAP_PERFMON), or add --interpret, which needs no privileges"

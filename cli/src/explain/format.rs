@@ -3,8 +3,6 @@
 mod details;
 mod patterns;
 
-use std::fmt::Display;
-
 use sluice_crds::protocol_name;
 use sluice_interpret::packet::{Fragment, Packet, Transport};
 use sluice_interpret::{Considered, FailsafeReason, Field};
@@ -45,15 +43,8 @@ pub fn field(field: Field) -> &'static str {
 }
 
 /// Returns the packet's value for the field.
-pub fn found(field: Field, rule: &Rule, packet: &Packet) -> String {
-    let shown = |value: Option<String>| match value {
-        Some(value) => value,
-        None if field.is_layer4(rule) && packet.is_later_fragment() => {
-            "a later fragment carries none".to_owned()
-        }
-        None => "none".to_owned(),
-    };
-    shown(match field {
+pub fn packet_value(field: Field, rule: &Rule, packet: &Packet) -> String {
+    let value = match field {
         Field::Sources => packet.ip.map(|ip| ip.source.to_string()),
         Field::Destinations => packet.ip.map(|ip| ip.destination.to_string()),
         Field::Protocols => packet.protocol.map(protocol),
@@ -72,12 +63,20 @@ pub fn found(field: Field, rule: &Rule, packet: &Packet) -> String {
         | Field::Dscp
         | Field::Ecn
         | Field::IpOptions
-        | Field::ExtensionHeaders => details::found(field, packet),
-        Field::Payload => details::found_bytes(&rule.matches.payload, packet),
+        | Field::ExtensionHeaders => details::packet_value(field, packet),
+        Field::Payload => details::packet_bytes(&rule.matches.payload, packet),
         Field::Dns | Field::P0f | Field::Pcap | Field::Queues | Field::Connection => {
-            patterns::found(field, packet)
+            patterns::packet_value(field, packet)
         }
-    })
+    };
+
+    match value {
+        Some(value) => value,
+        None if field.is_layer4(rule) && packet.is_later_fragment() => {
+            "a later fragment carries none".to_owned()
+        }
+        None => "none".to_owned(),
+    }
 }
 
 fn flags(packet: &Packet) -> Option<String> {
@@ -117,7 +116,7 @@ pub fn wanted(field: Field, rule: &Rule, packet: &Packet) -> Vec<String> {
             .iter()
             .map(|flags| format!("set {}, unset {}", flag_names(flags.set), flag_names(flags.unset)))
             .collect(),
-        Field::Icmp => icmp.iter().map(message).collect(),
+        Field::Icmp => icmp.iter().map(icmp_match).collect(),
         Field::SourceMacs
         | Field::DestinationMacs
         | Field::OuterVlans
@@ -134,6 +133,7 @@ pub fn wanted(field: Field, rule: &Rule, packet: &Packet) -> Vec<String> {
             patterns::wanted(field, &rule.matches.patterns)
         }
     };
+
     if field.is_layer4(rule) && packet.is_later_fragment() {
         let later = match rule.later_fragments {
             LaterFragments::MatchL3 => "laterFragments: MatchL3",
@@ -153,15 +153,19 @@ pub fn result(considered: &Considered, packet: &Packet) -> String {
     let rule = considered.rule;
     let drops_later = rule.later_fragments == LaterFragments::Drop && rule.matches.has_layer4_fields();
     let action = if drops_later && packet.is_later_fragment() { "Drop" } else { action(rule) };
-    if let (Action::Redirect(redirect), "Redirect", "Enforce") = (rule.action, action, mode(considered)) {
-        return format!("matches: Redirect to {}", redirect.target);
+    if mode(considered) == "Audit" {
+        return format!("matches: {action} (Audit: only counted)");
+    }
+
+    if action == "Drop" {
+        return "matches: Drop".to_owned();
     }
     let note = match rule.action {
-        _ if mode(considered) == "Audit" => " (Audit: only counted)",
-        Action::RateLimit(_) if action != "Drop" => " (within the rate: continues)",
-        Action::Challenge if action != "Drop" => " (continues; a SYN passes once its source has answered)",
-        Action::Count | Action::Mark(_) | Action::Shape(_) if action != "Drop" => " (continues)",
-        _ => "",
+        Action::Redirect(redirect) => return format!("matches: Redirect to {}", redirect.target),
+        Action::RateLimit(_) => " (within the rate: continues)",
+        Action::Challenge => " (continues; a SYN passes once its source has answered)",
+        Action::Count | Action::Mark(_) | Action::Shape(_) => " (continues)",
+        Action::Pass | Action::Drop | Action::Next => "",
     };
     format!("matches: {action}{note}")
 }
@@ -216,12 +220,14 @@ pub fn packet(packet: &Packet) -> String {
         (None, Some(number)) => format!("EtherType {number:#06x}"),
         (None, None) => "truncated Ethernet header".to_owned(),
     };
+
     if let Some(number) = packet.protocol {
         line += &format!(", {}", protocol(number));
     }
     if let Some(ports) = packet.ports() {
         line += &format!(" {} -> {}", ports.source, ports.destination);
     }
+
     if let Some(fields) = flags(packet).or_else(|| type_and_code(packet)) {
         line += &format!(", {fields}");
     }
@@ -236,15 +242,15 @@ pub fn packet(packet: &Packet) -> String {
 
 fn prefixes(set: Option<&PrefixSet>) -> Vec<String> {
     let Some(PrefixSet { v4, v6, sets, except_v4, except_v6 }) = set else { return Vec::new() };
-    let except = |net: &dyn Display| format!("except {net}");
-    let mut words: Vec<String> =
-        v4.iter().map(ToString::to_string).chain(v6.iter().map(ToString::to_string)).collect();
-    words.extend(sets.iter().map(|name| format!("set {name}")));
-    if words.is_empty() {
-        words.push("any".to_owned());
+    let mut conditions: Vec<String> = v4.iter().map(ToString::to_string).collect();
+    conditions.extend(v6.iter().map(ToString::to_string));
+    conditions.extend(sets.iter().map(|name| format!("set {name}")));
+    if conditions.is_empty() {
+        conditions.push("any".to_owned());
     }
-    words.extend(except_v4.iter().map(|net| except(net)).chain(except_v6.iter().map(|net| except(net))));
-    words
+    conditions.extend(except_v4.iter().map(|prefix| format!("except {prefix}")));
+    conditions.extend(except_v6.iter().map(|prefix| format!("except {prefix}")));
+    conditions
 }
 
 fn protocol(number: u8) -> String {
@@ -258,18 +264,23 @@ fn range(range: &PortRange) -> String {
     }
 }
 
-fn message(wanted: &IcmpMatch) -> String {
+fn icmp_match(wanted: &IcmpMatch) -> String {
     let family = match wanted.family {
         IcmpFamily::V4 => "IPv4",
         IcmpFamily::V6 => "IPv6",
     };
-    let any = |number: Option<u8>| number.map_or_else(|| "any".to_owned(), |number| number.to_string());
-    format!("{family} type {} code {}", any(wanted.icmp_type), any(wanted.code))
+    let number_or_any =
+        |number: Option<u8>| number.map_or_else(|| "any".to_owned(), |number| number.to_string());
+    format!("{family} type {} code {}", number_or_any(wanted.icmp_type), number_or_any(wanted.code))
 }
 
 fn flag_names(mask: u8) -> String {
-    let names: Vec<&str> =
-        FLAGS.iter().enumerate().filter(|(bit, _)| mask & 1 << bit != 0).map(|(_, name)| *name).collect();
+    let mut names = Vec::new();
+    for (bit, name) in FLAGS.into_iter().enumerate() {
+        if mask & (1 << bit) != 0 {
+            names.push(name);
+        }
+    }
     if names.is_empty() { "none".to_owned() } else { names.join("+") }
 }
 

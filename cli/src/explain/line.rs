@@ -46,7 +46,7 @@ impl<'a> Line<'a> {
         Line {
             decision: explanation.decision.line(number),
             load_balancer: explanation.balanced.as_ref(),
-            failsafe: explanation.kept.map(format::failsafe_reason),
+            failsafe: explanation.failsafe_reason.map(format::failsafe_reason),
             considered: explanation.considered.iter().map(|considered| rule(considered, packet)).collect(),
         }
     }
@@ -56,7 +56,7 @@ fn rule<'a>(considered: &'a Considered, packet: &Packet) -> Rule<'a> {
     let fields = considered.checked.iter().map(|checked| Field {
         field: format::field(checked.field),
         fits: checked.fits,
-        packet: format::found(checked.field, considered.rule, packet),
+        packet: format::packet_value(checked.field, considered.rule, packet),
         wanted: format::wanted(checked.field, considered.rule, packet),
     });
     Rule {

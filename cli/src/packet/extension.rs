@@ -4,21 +4,27 @@ use super::inner::Inner;
 use super::ip::fragment_offset;
 use super::layer::Layer;
 
+const HOP_BY_HOP: u8 = 0;
+const ROUTING: u8 = 43;
+const FRAGMENT: u8 = 44;
+const AUTHENTICATION: u8 = 51;
+const DESTINATION_OPTIONS: u8 = 60;
+
 pub fn header(layer: &mut Layer, inner: &Inner) -> Result<Inner, String> {
     let next = match layer.given_number("next")? {
         Some(number) => number,
         None => inner.protocol()?,
     };
-    let (number, rest) = match layer.name.as_str() {
-        "hbh" => (0, length_and_data(layer)?),
-        "routing" => (43, length_and_data(layer)?),
-        "frag" => (44, fragment(layer)?),
-        "ah" => (51, [&[4, 0, 0][..], &[0; 20]].concat()),
-        _ => (60, length_and_data(layer)?),
+    let (protocol, after_next) = match layer.name.as_str() {
+        "hbh" => (HOP_BY_HOP, length_and_data(layer)?),
+        "routing" => (ROUTING, length_and_data(layer)?),
+        "frag" => (FRAGMENT, fragment(layer)?),
+        "ah" => (AUTHENTICATION, authentication()),
+        _ => (DESTINATION_OPTIONS, length_and_data(layer)?),
     };
     Ok(Inner {
-        bytes: [&[next][..], &rest, &inner.bytes].concat(),
-        protocol: Some(number),
+        bytes: [&[next][..], &after_next, &inner.bytes].concat(),
+        protocol: Some(protocol),
         ..Inner::default()
     })
 }
@@ -32,9 +38,14 @@ fn length_and_data(layer: &mut Layer) -> Result<Vec<u8>, String> {
     Ok([&[units][..], &data].concat())
 }
 
+/// Returns the length field and the zeros of a 24-byte header. The length counts 4-byte units after the first two.
+fn authentication() -> Vec<u8> {
+    [&[4][..], &[0; 22]].concat()
+}
+
 fn fragment(layer: &mut Layer) -> Result<Vec<u8>, String> {
     let offset = fragment_offset(layer.number("offset", 0)?)?.value();
-    let field = offset << 3 | layer.below("more", 1)?;
+    let offset_and_flags = offset << 3 | layer.bit_field("more", 1)?;
     let id = layer.number("id", 1u32)?;
-    Ok([&[0][..], &field.to_be_bytes(), &id.to_be_bytes()].concat())
+    Ok([&[0][..], &offset_and_flags.to_be_bytes(), &id.to_be_bytes()].concat())
 }

@@ -19,16 +19,17 @@ pub fn v4(layer: &mut Layer, inner: &Inner) -> Result<Inner, String> {
     options.resize(options.len().next_multiple_of(4), 0);
     let options =
         Ipv4Options::try_from(&options[..]).map_err(|_| "options is longer than 40 bytes: shorten it")?;
-    let length = 20 + options.len();
-    let (class, offset) = (class(layer, "tos")?, layer.number("offset", 0u16)?);
+    let header_length = Ipv4Header::MIN_LEN + options.len();
+    let class = traffic_class(layer, "tos")?;
+    let offset = layer.number("offset", 0u16)?;
     let flags = layer.take("flags", fragment_flags)?.unwrap_or_default();
     let mut header = Ipv4Header {
         dscp: IpDscp::try_new(class >> 2).expect("six bits"),
         ecn: IpEcn::try_new(class & 3).expect("two bits"),
-        total_len: layer.number("len", (length + inner.bytes.len()) as u16)?,
+        total_len: layer.number("len", (header_length + inner.bytes.len()) as u16)?,
         identification: layer.number("id", 1)?,
-        dont_fragment: flags.0,
-        more_fragments: flags.1,
+        dont_fragment: flags.dont_fragment,
+        more_fragments: flags.more_fragments,
         fragment_offset: fragment_offset(offset)?,
         time_to_live: layer.number("ttl", 64)?,
         protocol: IpNumber(match layer.given_number("proto")? {
@@ -42,14 +43,16 @@ pub fn v4(layer: &mut Layer, inner: &Inner) -> Result<Inner, String> {
     };
     header.header_checksum = header.calc_header_checksum();
     let mut bytes = header.to_bytes().to_vec();
-    bytes[0] = ((layer.number("version", 4u8)? & 15) << 4) | (layer.number("ihl", bytes[0] & 15)? & 15);
+    let version = layer.number("version", 4u8)? & 0x0f;
+    let header_words = layer.number("ihl", bytes[0] & 0x0f)? & 0x0f;
+    bytes[0] = (version << 4) | header_words;
     bytes.extend(&inner.bytes);
-    Ok(Inner { bytes, ether_type: Some(IPV4), protocol: Some(4), ..Inner::default() })
+    Ok(Inner { bytes, ether_type: Some(IPV4), protocol: Some(IpNumber::IPV4.0), ..Inner::default() })
 }
 
 pub fn v6(layer: &mut Layer, inner: &Inner) -> Result<Inner, String> {
     let header = Ipv6Header {
-        traffic_class: class(layer, "class")?,
+        traffic_class: traffic_class(layer, "class")?,
         flow_label: Ipv6FlowLabel::try_new(layer.number("flow", 0u32)? & 0xf_ffff).expect("twenty bits"),
         payload_length: layer.number("len", inner.bytes.len() as u16)?,
         next_header: IpNumber(match layer.given_number("next")? {
@@ -61,24 +64,32 @@ pub fn v6(layer: &mut Layer, inner: &Inner) -> Result<Inner, String> {
         destination: layer.take("dst", ipv6)?.unwrap_or(HOST6).octets(),
     };
     let mut bytes = header.to_bytes().to_vec();
-    bytes[0] = ((layer.number("version", 6u8)? & 15) << 4) | (bytes[0] & 15);
+    let version = layer.number("version", 6u8)? & 0x0f;
+    bytes[0] = (version << 4) | (bytes[0] & 0x0f);
     bytes.extend(&inner.bytes);
-    Ok(Inner { bytes, ether_type: Some(IPV6), protocol: Some(41), ..Inner::default() })
+    Ok(Inner { bytes, ether_type: Some(IPV6), protocol: Some(IpNumber::IPV6.0), ..Inner::default() })
 }
 
 /// Reads the traffic class, given as a whole byte or as `dscp` and `ecn`.
-fn class(layer: &mut Layer, whole: &'static str) -> Result<u8, String> {
-    let whole = layer.number(whole, 0u8)?;
-    Ok(whole | (layer.below("dscp", 6)? << 2) as u8 | layer.below("ecn", 2)? as u8)
+fn traffic_class(layer: &mut Layer, byte_key: &'static str) -> Result<u8, String> {
+    let whole_byte = layer.number(byte_key, 0u8)?;
+    let dscp = layer.bit_field("dscp", 6)? as u8;
+    let ecn = layer.bit_field("ecn", 2)? as u8;
+    Ok(whole_byte | (dscp << 2) | ecn)
 }
 
-/// Returns the Don't Fragment and More Fragments flags.
-fn fragment_flags(text: &str) -> Result<(bool, bool), String> {
-    let mut flags = (false, false);
+#[derive(Default)]
+struct FragmentFlags {
+    dont_fragment: bool,
+    more_fragments: bool,
+}
+
+fn fragment_flags(text: &str) -> Result<FragmentFlags, String> {
+    let mut flags = FragmentFlags::default();
     for flag in text.split(',') {
         match flag {
-            "DF" => flags.0 = true,
-            "MF" => flags.1 = true,
+            "DF" => flags.dont_fragment = true,
+            "MF" => flags.more_fragments = true,
             other => return Err(unknown("has no such flag", other, &["DF", "MF"])),
         }
     }

@@ -8,47 +8,49 @@ use sluice_crds::nearest;
 #[derive(Debug)]
 pub struct Layer {
     pub name: String,
-    given: Vec<(String, String)>,
+    /// The keys and values that the builder has not consumed yet.
+    fields: Vec<(String, String)>,
     /// The keys that the builder has requested. An error about an unknown key suggests these.
-    known: Vec<&'static str>,
+    known_keys: Vec<&'static str>,
 }
 
 /// The key that stores words without `=`.
-const BYTES: &str = "";
+const BARE_WORD_KEY: &str = "";
 
 impl Layer {
     pub fn new(name: &str) -> Layer {
-        Layer { name: name.to_owned(), given: Vec::new(), known: Vec::new() }
+        Layer { name: name.to_owned(), fields: Vec::new(), known_keys: Vec::new() }
     }
 
     pub fn add(&mut self, key: &str, value: &str) -> Result<(), String> {
-        if self.given.iter().any(|(given, _)| given == key) {
+        if self.fields.iter().any(|(field_key, _)| field_key == key) {
             return Err(format!("{}: {key} is given twice: remove one of them", self.name));
         }
-        self.given.push((key.to_owned(), value.to_owned()));
+        self.fields.push((key.to_owned(), value.to_owned()));
         Ok(())
     }
 
     pub fn add_bytes(&mut self, digits: &str) {
-        self.given.push((BYTES.to_owned(), digits.to_owned()));
+        self.fields.push((BARE_WORD_KEY.to_owned(), digits.to_owned()));
     }
 
     /// Removes the words without a key and concatenates them.
-    pub fn bare(&mut self) -> String {
-        let (bare, rest) = std::mem::take(&mut self.given).into_iter().partition(|(key, _)| key == BYTES);
-        self.given = rest;
-        let bare: Vec<(String, String)> = bare;
-        bare.into_iter().map(|(_, digits)| digits).collect()
+    pub fn take_bare_words(&mut self) -> String {
+        let bare_words = self.fields.extract_if(.., |(key, _)| key == BARE_WORD_KEY);
+        bare_words.map(|(_, digits)| digits).collect()
     }
 
+    /// Removes a field and parses its value.
     pub fn take<T>(
         &mut self,
         key: &'static str,
         parse: impl Fn(&str) -> Result<T, String>,
     ) -> Result<Option<T>, String> {
-        self.known.push(key);
-        let Some(index) = self.given.iter().position(|(given, _)| given == key) else { return Ok(None) };
-        let (_, value) = self.given.remove(index);
+        self.known_keys.push(key);
+        let Some(index) = self.fields.iter().position(|(field_key, _)| field_key == key) else {
+            return Ok(None);
+        };
+        let (_, value) = self.fields.remove(index);
         parse(&value).map(Some).map_err(|error| format!("{key}=\"{value}\" {error}"))
     }
 
@@ -64,7 +66,7 @@ impl Layer {
     }
 
     /// Reads a number that must fit in `bits` bits. The default is 0.
-    pub fn below(&mut self, key: &'static str, bits: u32) -> Result<u16, String> {
+    pub fn bit_field(&mut self, key: &'static str, bits: u32) -> Result<u16, String> {
         let highest = (1u64 << bits) - 1;
         let parse = |text: &str| match integer(text)? {
             value if value <= highest => Ok(value as u16),
@@ -80,19 +82,19 @@ impl Layer {
     /// # Errors
     /// The description has a key that the builder did not consume.
     pub fn finish(self) -> Result<(), String> {
-        match self.given.first() {
+        match self.fields.first() {
             None => Ok(()),
-            Some((key, _)) => Err(unknown("no such field", key, &self.known)),
+            Some((key, _)) => Err(unknown("no such field", key, &self.known_keys)),
         }
     }
 }
 
 /// Formats an error that suggests the closest known name, or lists all names if none is close.
-pub fn unknown(what: &str, found: &str, known: &[&str]) -> String {
-    match nearest(found, known.iter().copied()) {
-        Some(near) => format!("{what}: \"{found}\": did you mean {near}?"),
-        None if known.is_empty() => format!("{what}: \"{found}\": it has none"),
-        None => format!("{what}: \"{found}\": write {}", known.join(", ")),
+pub fn unknown(problem: &str, name: &str, known: &[&str]) -> String {
+    match nearest(name, known.iter().copied()) {
+        Some(near) => format!("{problem}: \"{name}\": did you mean {near}?"),
+        None if known.is_empty() => format!("{problem}: \"{name}\": it has none"),
+        None => format!("{problem}: \"{name}\": write {}", known.join(", ")),
     }
 }
 
@@ -114,13 +116,12 @@ pub fn hex(text: &str) -> Result<Vec<u8>, String> {
 }
 
 pub fn mac(text: &str) -> Result<[u8; 6], String> {
-    let parts: Vec<u8> = text.split(':').map_while(|part| u8::from_str_radix(part, 16).ok()).collect();
-    let whole = text.split(':').count() == 6;
-    parts
-        .try_into()
-        .ok()
-        .filter(|_| whole)
-        .ok_or_else(|| "is not a MAC address: write one such as 02:00:00:00:00:01".to_owned())
+    let invalid = || "is not a MAC address: write one such as 02:00:00:00:00:01".to_owned();
+    let mut octets = Vec::new();
+    for part in text.split(':') {
+        octets.push(u8::from_str_radix(part, 16).map_err(|_| invalid())?);
+    }
+    octets.try_into().map_err(|_| invalid())
 }
 
 pub fn ipv4(text: &str) -> Result<Ipv4Addr, String> {

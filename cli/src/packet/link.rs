@@ -23,11 +23,11 @@ pub fn ethernet(layer: &mut Layer, inner: &Inner) -> Result<Inner, String> {
 }
 
 pub fn vlan(layer: &mut Layer, inner: &Inner) -> Result<Inner, String> {
-    let id = layer.below("id", 12)?;
-    let priority = layer.below("pcp", 3)? as u8;
+    let id = layer.bit_field("id", 12)?;
+    let priority = layer.bit_field("pcp", 3)? as u8;
     let header = SingleVlanHeader {
         pcp: VlanPcp::try_new(priority).expect("at most three bits"),
-        drop_eligible_indicator: layer.below("dei", 1)? == 1,
+        drop_eligible_indicator: layer.bit_field("dei", 1)? == 1,
         vlan_id: VlanId::try_new(id).expect("at most twelve bits"),
         ether_type: EtherType(match layer.given_number("type")? {
             Some(number) => number,

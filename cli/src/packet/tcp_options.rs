@@ -11,7 +11,7 @@ pub fn parse(text: &str) -> Result<Vec<u8>, String> {
 fn option(text: &str) -> Result<Vec<u8>, String> {
     let parts: Vec<&str> = text.split(':').collect();
     let timestamps =
-        |own: u32, echoed: u32| [&[8, 10][..], &own.to_be_bytes(), &echoed.to_be_bytes()].concat();
+        |value: u32, echoed: u32| [&[8, 10][..], &value.to_be_bytes(), &echoed.to_be_bytes()].concat();
     Ok(match parts[..] {
         ["eol"] => vec![0],
         ["nop"] => vec![1],
@@ -19,8 +19,8 @@ fn option(text: &str) -> Result<Vec<u8>, String> {
         ["ws", scale] => vec![3, 3, number(scale)?],
         ["sok"] => vec![4, 2],
         ["ts"] => timestamps(1, 0),
-        ["ts", own] => timestamps(number(own)?, 0),
-        ["ts", own, echoed] => timestamps(number(own)?, number(echoed)?),
+        ["ts", value] => timestamps(number(value)?, 0),
+        ["ts", value, echoed] => timestamps(number(value)?, number(echoed)?),
         _ => hex(text).map_err(|_| {
             format!(
                 "has the unknown option \"{text}\": write mss:SIZE, ws:SCALE, sok, ts, ts:OWN:ECHOED, nop, eol, or two \

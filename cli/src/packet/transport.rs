@@ -1,6 +1,6 @@
 //! Builds transport headers, tunnel headers and the payload.
 
-use etherparse::{TcpHeader, UdpHeader};
+use etherparse::{IpNumber, TcpHeader, UdpHeader};
 
 use super::inner::Inner;
 use super::layer::{Layer, hex, unknown};
@@ -10,9 +10,13 @@ use super::tcp_options;
 const FLAG_NAMES: [&str; 8] = ["FIN", "SYN", "RST", "PSH", "ACK", "URG", "ECE", "CWR"];
 /// The same flags as scapy writes them.
 const FLAG_LETTERS: &str = "FSRPAUEC";
+const SYN: u8 = 0b10;
+/// Offsets in the TCP header.
+const DATA_OFFSET_BYTE: usize = 12;
+const FLAGS_BYTE: usize = 13;
 
-fn built(protocol: u8, header: &[u8], inner: &Inner) -> Inner {
-    Inner { bytes: [header, &inner.bytes].concat(), protocol: Some(protocol), ..Inner::default() }
+fn with_header(protocol: IpNumber, header: &[u8], inner: &Inner) -> Inner {
+    Inner { bytes: [header, &inner.bytes].concat(), protocol: Some(protocol.0), ..Inner::default() }
 }
 
 pub fn tcp(layer: &mut Layer, inner: &Inner) -> Result<Inner, String> {
@@ -25,9 +29,10 @@ pub fn tcp(layer: &mut Layer, inner: &Inner) -> Result<Inner, String> {
     options.resize(options.len().next_multiple_of(4), 0);
     header.set_options_raw(&options).map_err(|_| "options is longer than 40 bytes: shorten it")?;
     let mut bytes = header.to_bytes().to_vec();
-    bytes[12] = layer.number("doff", bytes[12] >> 4)? << 4;
-    bytes[13] = layer.take("flags", tcp_flags)?.unwrap_or(0b10);
-    Ok(built(6, &bytes, inner))
+    let data_offset = layer.number("doff", bytes[DATA_OFFSET_BYTE] >> 4)?;
+    bytes[DATA_OFFSET_BYTE] = data_offset << 4;
+    bytes[FLAGS_BYTE] = layer.take("flags", tcp_flags)?.unwrap_or(SYN);
+    Ok(with_header(IpNumber::TCP, &bytes, inner))
 }
 
 /// Parses a list of names or letters, such as `SYN,ACK` or `S,A`. Letters may also be joined, as in `SA` or `S.`.
@@ -68,32 +73,36 @@ fn flags_by_letters(word: &str) -> Option<u8> {
 
 pub fn udp(layer: &mut Layer, inner: &Inner) -> Result<Inner, String> {
     let (source_port, destination_port) = ports(layer, 53)?;
-    let length = layer.number("len", (8 + inner.bytes.len()) as u16)?;
+    let length = layer.number("len", (UdpHeader::LEN + inner.bytes.len()) as u16)?;
     let header = UdpHeader { source_port, destination_port, length, checksum: 0 };
-    Ok(built(17, &header.to_bytes(), inner))
+    Ok(with_header(IpNumber::UDP, &header.to_bytes(), inner))
 }
 
 /// Builds a DCCP, SCTP or UDP-Lite header. All bytes after the ports are zero.
-pub fn ported(layer: &mut Layer, inner: &Inner) -> Result<Inner, String> {
+pub fn ports_only(layer: &mut Layer, inner: &Inner) -> Result<Inner, String> {
     let (protocol, length) = match layer.name.as_str() {
-        "dccp" => (33, 12),
-        "sctp" => (132, 12),
-        _ => (136, 8),
+        "dccp" => (IpNumber::DCCP, 12),
+        "sctp" => (IpNumber::SCTP, 12),
+        _ => (IpNumber::UDP_LITE, 8),
     };
     let (source, destination) = ports(layer, 80)?;
     let mut header = [source.to_be_bytes(), destination.to_be_bytes()].concat();
     header.resize(length, 0);
-    Ok(built(protocol, &header, inner))
+    Ok(with_header(protocol, &header, inner))
 }
 
-fn ports(layer: &mut Layer, destination: u16) -> Result<(u16, u16), String> {
-    Ok((layer.number("sport", 40_000)?, layer.number("dport", destination)?))
+fn ports(layer: &mut Layer, default_destination: u16) -> Result<(u16, u16), String> {
+    Ok((layer.number("sport", 40_000)?, layer.number("dport", default_destination)?))
 }
 
 pub fn icmp(layer: &mut Layer, inner: &Inner) -> Result<Inner, String> {
-    let (protocol, echo) = if layer.name == "icmp" { (1, 8) } else { (58, 128) };
-    let header = [layer.number("type", echo)?, layer.number("code", 0u8)?, 0, 0, 0, 1, 0, 1];
-    Ok(built(protocol, &header, inner))
+    let (protocol, echo_request) =
+        if layer.name == "icmp" { (IpNumber::ICMP, 8) } else { (IpNumber::IPV6_ICMP, 128) };
+    let icmp_type = layer.number("type", echo_request)?;
+    let code = layer.number("code", 0u8)?;
+    // The checksum is 0. The identifier and the sequence number are 1.
+    let header = [icmp_type, code, 0, 0, 0, 1, 0, 1];
+    Ok(with_header(protocol, &header, inner))
 }
 
 pub fn gre(layer: &mut Layer, inner: &Inner) -> Result<Inner, String> {
@@ -101,12 +110,17 @@ pub fn gre(layer: &mut Layer, inner: &Inner) -> Result<Inner, String> {
         Some(number) => number,
         None => inner.ether_type()?,
     };
-    Ok(built(47, &[&[0, 0][..], &ether_type.to_be_bytes()].concat(), inner))
+    Ok(with_header(IpNumber::GRE, &[&[0, 0][..], &ether_type.to_be_bytes()].concat(), inner))
 }
 
 pub fn esp(layer: &mut Layer, inner: &Inner) -> Result<Inner, String> {
-    let (spi, sequence) = (layer.number("spi", 256u32)?, layer.number("seq", 1u32)?);
-    Ok(built(50, &[spi.to_be_bytes(), sequence.to_be_bytes()].concat(), inner))
+    let spi = layer.number("spi", 256u32)?;
+    let sequence = layer.number("seq", 1u32)?;
+    Ok(with_header(
+        IpNumber::ENCAPSULATING_SECURITY_PAYLOAD,
+        &[spi.to_be_bytes(), sequence.to_be_bytes()].concat(),
+        inner,
+    ))
 }
 
 /// Builds the last layer from the given bytes, followed by `size` zeros.
@@ -114,7 +128,7 @@ pub fn payload(layer: &mut Layer, inner: &Inner) -> Result<Inner, String> {
     if !inner.name.is_empty() {
         return Err(format!("{} follows it: write payload last", inner.name));
     }
-    let digits = layer.bare();
+    let digits = layer.take_bare_words();
     let mut bytes = hex(&digits).map_err(|error| format!("\"{digits}\" {error}"))?;
     bytes.resize(bytes.len() + usize::from(layer.number("size", 0u16)?), 0);
     Ok(Inner { bytes, ..Inner::default() })

@@ -18,9 +18,9 @@ use super::Frame;
 use crate::evaluate::Decision;
 
 /// The option code `epb_verdict` of the pcapng draft.
-const VERDICT: u16 = 7;
+const VERDICT_OPTION: u16 = 7;
 /// The verdict type `Linux_eBPF_XDP`, whose value has eight bytes.
-const OF_XDP: u8 = 2;
+const XDP_VERDICT_TYPE: u8 = 2;
 /// The format counts nanoseconds in 64 bits.
 const LATEST_TIME: Duration = Duration::from_nanos(u64::MAX);
 
@@ -62,7 +62,7 @@ impl Writer {
 
     fn new(path: &Path, out: Box<dyn Write>) -> anyhow::Result<Writer> {
         let out = PcapNgWriter::with_endianness(BufWriter::new(out), Endianness::Little);
-        Ok(Writer { path: path.to_owned(), out: out.map_err(|error| failed(path, error))? })
+        Ok(Writer { path: path.to_owned(), out: out.map_err(|error| write_error(path, error))? })
     }
 
     /// Adds an interface description and returns its number. `name` may be empty.
@@ -76,12 +76,12 @@ impl Writer {
             InterfaceDescriptionOption::IfDescription(printable(description)),
             InterfaceDescriptionOption::IfTsResol(InterfaceTsResolution::NANO),
         ]);
-        self.out.write_block(&interface.into_block()).map_err(|error| failed(&self.path, error))?;
+        self.out.write_block(&interface.into_block()).map_err(|error| write_error(&self.path, error))?;
         Ok(number)
     }
 
     pub fn write(&mut self, interface: u32, frame: &Frame, decision: &Decision) -> anyhow::Result<()> {
-        self.write_with_comment(interface, frame, decision, decision.words())
+        self.write_with_comment(interface, frame, decision, decision.describe())
     }
 
     pub fn write_with_comment(
@@ -114,7 +114,7 @@ impl Writer {
             data: frame.bytes[..frame.captured].into(),
             options,
         };
-        self.out.write_pcapng_block(block).map_err(|error| failed(&self.path, error))?;
+        self.out.write_pcapng_block(block).map_err(|error| write_error(&self.path, error))?;
         Ok(())
     }
 
@@ -140,11 +140,11 @@ fn verdict(decision: &Decision) -> CommonOption<'static> {
         "Redirect" => 4,
         _ => 2,
     };
-    let value = [&[OF_XDP][..], &action.to_le_bytes()].concat();
-    CommonOption::Unknown(UnknownOption { code: VERDICT, value: value.into() })
+    let value = [&[XDP_VERDICT_TYPE][..], &action.to_le_bytes()].concat();
+    CommonOption::Unknown(UnknownOption { code: VERDICT_OPTION, value: value.into() })
 }
 
-fn failed(path: &Path, error: PcapNgWriteError) -> anyhow::Error {
+fn write_error(path: &Path, error: PcapNgWriteError) -> anyhow::Error {
     match error {
         // A closed pipe must stay recognisable.
         PcapNgWriteError::Io(error) => anyhow::Error::new(error).context(path.display().to_string()),

@@ -82,14 +82,14 @@ pub struct Expect {
 
 /// The actual result.
 #[derive(Clone, Debug, Serialize)]
-pub struct Found {
+pub struct Actual {
     verdict: &'static str,
     policy: Option<String>,
     rule: Option<String>,
     stage: &'static str,
     mode: Option<&'static str>,
     #[serde(skip)]
-    pub words: String,
+    pub description: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -145,20 +145,27 @@ impl Case {
     fn problems(&self, index: usize) -> Vec<(String, String)> {
         let Expect { verdict, policy, rule, stage, mode } = &self.expect;
         let mut problems = Vec::new();
-        let mut refuse =
+        let mut add_problem =
             |path: &str, message: String| problems.push((format!("tests[{index}]{path}"), message));
         if self.packet.is_some() == self.pcap.is_some() {
-            refuse("", "must have exactly one packet: write either packet or pcap".to_owned());
+            add_problem("", "must have exactly one packet: write either packet or pcap".to_owned());
         }
+
         if [verdict, policy, rule, stage, mode].iter().all(|field| field.is_none()) {
-            refuse(".expect", "has no expectations: write verdict, policy, rule, stage or mode".to_owned());
+            add_problem(
+                ".expect",
+                "has no expectations: write verdict, policy, rule, stage or mode".to_owned(),
+            );
         }
-        for (name, value, known) in
+
+        for (name, value, allowed) in
             [("verdict", verdict, &VERDICTS[..]), ("stage", stage, &STAGES), ("mode", mode, &MODES)]
         {
-            if let Some(value) = value.as_deref().filter(|value| !known.contains(value)) {
+            if let Some(value) = value.as_deref()
+                && !allowed.contains(&value)
+            {
                 let path = format!(".expect.{name}");
-                refuse(&path, format!("\"{value}\" is not a valid value: write {}", known.join(", ")));
+                add_problem(&path, format!("\"{value}\" is not a valid value: write {}", allowed.join(", ")));
             }
         }
         problems
@@ -166,26 +173,34 @@ impl Case {
 }
 
 impl Expect {
-    pub fn differences(&self, found: &Found) -> Vec<Difference> {
+    pub fn differences(&self, actual: &Actual) -> Vec<Difference> {
         let Expect { verdict, policy, rule, stage, mode } = self;
         let fields = [
-            ("verdict", verdict, Some(found.verdict)),
-            ("policy", policy, found.policy.as_deref()),
-            ("rule", rule, found.rule.as_deref()),
-            ("stage", stage, Some(found.stage)),
-            ("mode", mode, found.mode),
+            ("verdict", verdict, Some(actual.verdict)),
+            ("policy", policy, actual.policy.as_deref()),
+            ("rule", rule, actual.rule.as_deref()),
+            ("stage", stage, Some(actual.stage)),
+            ("mode", mode, actual.mode),
         ];
-        let differs = fields.into_iter().filter_map(|(field, expected, found)| {
-            let expected = expected.as_deref().filter(|expected| Some(*expected) != found)?;
-            Some(Difference { field, expected: expected.to_owned(), found: found.map(str::to_owned) })
-        });
-        differs.collect()
+        let mut differences = Vec::new();
+        for (field, expected, actual) in fields {
+            if let Some(expected) = expected
+                && actual != Some(expected.as_str())
+            {
+                differences.push(Difference {
+                    field,
+                    expected: expected.clone(),
+                    found: actual.map(str::to_owned),
+                });
+            }
+        }
+        differences
     }
 }
 
-impl Found {
-    pub fn of(decision: &Decision) -> Found {
+impl Actual {
+    pub fn of(decision: &Decision) -> Actual {
         let Decision { verdict, stage, policy, rule, mode, .. } = decision.clone();
-        Found { verdict, policy, rule, stage, mode, words: decision.words() }
+        Actual { verdict, policy, rule, stage, mode, description: decision.describe() }
     }
 }

@@ -7,16 +7,19 @@ use sluice_crds::printable;
 use super::report::Report;
 
 pub fn document(report: &Report) -> String {
-    let (all, failed) = (report.tests.len(), report.failed());
+    let total = report.tests.len();
+    let failed = report.failed();
     let mut text = format!(
         "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites>\n<testsuite name=\"kubectl sluice test\" \
-         tests=\"{all}\" failures=\"{failed}\">\n"
+         tests=\"{total}\" failures=\"{failed}\">\n"
     );
     for test in &report.tests {
-        let (file, name) = (escaped(&test.file), escaped(&test.name));
-        let failure = match test.passed {
-            true => String::new(),
-            false => format!("<failure message=\"{}\"/>", escaped(&test.why())),
+        let file = escaped(&test.file);
+        let name = escaped(&test.name);
+        let failure = if test.passed {
+            String::new()
+        } else {
+            format!("<failure message=\"{}\"/>", escaped(&test.describe_failure()))
         };
         writeln!(text, "<testcase classname=\"{file}\" name=\"{name}\">{failure}</testcase>")
             .expect("writing to a String cannot fail");

@@ -3,7 +3,7 @@
 use serde::Serialize;
 use sluice_crds::printable;
 
-use super::file::{Difference, Found};
+use super::file::{Actual, Difference};
 use crate::output::{Tone, print_line, style};
 
 #[derive(Default, Serialize)]
@@ -21,7 +21,7 @@ pub struct TestResult {
     /// An address set that was not fetched and could change the verdict.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unfetched: Option<String>,
-    pub found: Found,
+    pub found: Actual,
 }
 
 impl Report {
@@ -35,24 +35,28 @@ impl Report {
             let style = style(Some(tone));
             print_line(format_args!("{style}{answer:<6}{style:#}  {}", printable(&test.name)))?;
             if !test.passed {
-                print_line(format_args!("        {}", printable(&test.why())))?;
+                print_line(format_args!("        {}", printable(&test.describe_failure())))?;
             }
         }
-        let (all, failed) = (self.tests.len(), self.failed());
-        print_line(format_args!("\n{} of {all} tests passed, {failed} failed", all - failed))
+        let total = self.tests.len();
+        let failed = self.failed();
+        print_line(format_args!("\n{} of {total} tests passed, {failed} failed", total - failed))
     }
 }
 
 impl TestResult {
     /// Describes the failure in one line.
-    pub fn why(&self) -> String {
+    pub fn describe_failure(&self) -> String {
         if let Some(set) = &self.unfetched {
             return format!(
                 "the verdict depends on the unfetched lists of XdpAddressSet/{set}: pass --fetch"
             );
         }
-        let expected: Vec<String> =
-            self.differences.iter().map(|one| format!("{} {}", one.field, one.expected)).collect();
-        format!("expected {}; found {}", expected.join(", "), self.found.words)
+        let expected: Vec<String> = self
+            .differences
+            .iter()
+            .map(|difference| format!("{} {}", difference.field, difference.expected))
+            .collect();
+        format!("expected {}; found {}", expected.join(", "), self.found.description)
     }
 }

@@ -7,32 +7,40 @@ use sluice_interpret::packet::Packet;
 use sluice_policy::{ExtensionHeader, IpOption, MacMatch, Match, NO_VLAN, PayloadMatch};
 
 /// Returns the packet's value for the field.
-pub fn found(field: Field, packet: &Packet) -> Option<String> {
+pub fn packet_value(field: Field, packet: &Packet) -> Option<String> {
     match field {
         Field::SourceMacs => packet.macs.map(|macs| octets(macs.source)),
         Field::DestinationMacs => packet.macs.map(|macs| octets(macs.destination)),
-        Field::OuterVlans => packet.outer_vlan.map(id),
-        Field::InnerVlans => packet.inner_vlan.map(id),
+        Field::OuterVlans => packet.outer_vlan.map(vlan_id),
+        Field::InnerVlans => packet.inner_vlan.map(vlan_id),
         Field::EtherTypes => packet.ether_type.map(ether_type),
         Field::Length => packet.ip.map(|ip| ip.length.to_string()),
         Field::Ttl => packet.ip.map(|ip| ip.hop_limit.to_string()),
         Field::Dscp => packet.ip.map(|ip| ip.dscp().to_string()),
         Field::Ecn => packet.ip.map(|ip| ip.ecn().to_string()),
-        Field::IpOptions => packet.options.as_ref().filter(|options| options.present).map(|options| {
-            if options.kinds.is_empty() { "padding".to_owned() } else { numbers(&options.kinds) }
-        }),
-        Field::ExtensionHeaders => {
-            packet.extensions.as_ref().filter(|headers| !headers.is_empty()).map(|headers| numbers(headers))
-        }
+        Field::IpOptions => match &packet.options {
+            Some(options) if options.present && options.kinds.is_empty() => Some("padding".to_owned()),
+            Some(options) if options.present => Some(numbers(&options.kinds)),
+            _ => None,
+        },
+        Field::ExtensionHeaders => match &packet.extensions {
+            Some(headers) if !headers.is_empty() => Some(numbers(headers)),
+            _ => None,
+        },
         _ => None,
     }
 }
 
 /// Returns the packet's bytes at the offset of each payload match, in the rule's order.
-pub fn found_bytes(wanted: &[PayloadMatch], packet: &Packet) -> Option<String> {
-    let bytes = wanted.iter().map(|one| packet.bytes_at(one).map_or("none".to_owned(), digits));
-    let found: Vec<String> = bytes.collect();
-    found.iter().any(|one| one != "none").then(|| found.join(", "))
+pub fn packet_bytes(payload_matches: &[PayloadMatch], packet: &Packet) -> Option<String> {
+    let values: Vec<Option<&[u8]>> =
+        payload_matches.iter().map(|payload_match| packet.bytes_at(payload_match)).collect();
+    if values.iter().all(Option::is_none) {
+        return None;
+    }
+    let texts: Vec<String> =
+        values.into_iter().map(|bytes| bytes.map_or("none".to_owned(), hex_literal)).collect();
+    Some(texts.join(", "))
 }
 
 /// Returns the rule's conditions on the field. Payload conditions must all match; for other fields, one is enough.
@@ -40,8 +48,8 @@ pub fn wanted(field: Field, matches: &Match) -> Vec<String> {
     match field {
         Field::SourceMacs => matches.source_macs.iter().map(mac).collect(),
         Field::DestinationMacs => matches.destination_macs.iter().map(mac).collect(),
-        Field::OuterVlans => matches.outer_vlan.iter().map(ids).collect(),
-        Field::InnerVlans => matches.inner_vlan.iter().map(ids).collect(),
+        Field::OuterVlans => matches.outer_vlan.iter().map(vlan_range).collect(),
+        Field::InnerVlans => matches.inner_vlan.iter().map(vlan_range).collect(),
         Field::EtherTypes => matches.ether_types.iter().map(|number| ether_type(*number)).collect(),
         Field::Length => matches.length.iter().map(range).collect(),
         Field::Ttl => matches.hop_limit.iter().map(range).collect(),
@@ -51,7 +59,7 @@ pub fn wanted(field: Field, matches: &Match) -> Vec<String> {
         Field::ExtensionHeaders => {
             matches.extension_headers.iter().map(|header| header_name(*header).to_owned()).collect()
         }
-        Field::Payload => matches.payload.iter().map(bytes).collect(),
+        Field::Payload => matches.payload.iter().map(payload_condition).collect(),
         _ => Vec::new(),
     }
 }
@@ -67,30 +75,30 @@ fn mac(wanted: &MacMatch) -> String {
     }
 }
 
-fn bytes(wanted: &PayloadMatch) -> String {
+fn payload_condition(wanted: &PayloadMatch) -> String {
     let PayloadMatch { from, offset, value, mask } = wanted;
     let masked =
-        if mask.iter().all(|byte| *byte == 0xff) { String::new() } else { format!("/{}", digits(mask)) };
-    format!("{from:?}+{offset} {}{masked}", digits(value))
+        if mask.iter().all(|byte| *byte == 0xff) { String::new() } else { format!("/{}", hex_literal(mask)) };
+    format!("{from:?}+{offset} {}{masked}", hex_literal(value))
 }
 
-fn digits(bytes: &[u8]) -> String {
-    bytes.iter().fold("0x".to_owned(), |text, byte| format!("{text}{byte:02x}"))
+fn hex_literal(bytes: &[u8]) -> String {
+    format!("0x{}", hex::encode(bytes))
 }
 
-fn id(number: u16) -> String {
+fn vlan_id(number: u16) -> String {
     if number == NO_VLAN { "none".to_owned() } else { number.to_string() }
 }
 
-fn ids(wanted: &RangeInclusive<u16>) -> String {
-    if wanted.start() == wanted.end() { id(*wanted.start()) } else { range(wanted) }
+fn vlan_range(wanted: &RangeInclusive<u16>) -> String {
+    if wanted.start() == wanted.end() { vlan_id(*wanted.start()) } else { range(wanted) }
 }
 
 fn ether_type(number: u16) -> String {
     format!("{number:#06x}")
 }
 
-fn range(range: &RangeInclusive<u16>) -> String {
+pub fn range(range: &RangeInclusive<u16>) -> String {
     if range.start() == range.end() {
         range.start().to_string()
     } else {

@@ -13,7 +13,7 @@ use sluice_policy::pattern::DnsMatch;
 const MAX_LISTED: usize = 5;
 
 /// Returns the packet's value for the field.
-pub fn found(field: Field, packet: &Packet) -> Option<String> {
+pub fn packet_value(field: Field, packet: &Packet) -> Option<String> {
     match field {
         Field::Dns if packet.protocol == Some(protocol::UDP) && !packet.is_later_fragment() => {
             Some(packet.dns_question().map_or_else(
@@ -39,38 +39,34 @@ pub fn wanted(field: Field, patterns: &Patterns) -> Vec<String> {
         Field::P0f => shortened(&patterns.p0f),
         Field::Pcap => patterns.pcap.iter().map(|pcap| pcap.expression.trim().to_owned()).collect(),
         Field::Connection => patterns.connection.iter().map(|wanted| format!("{wanted:?}")).collect(),
-        Field::Queues => {
-            let ranges = patterns.queues.iter().map(|range| (range.start(), range.end()));
-            ranges
-                .map(
-                    |(first, last)| if first == last { first.to_string() } else { format!("{first}-{last}") },
-                )
-                .collect()
-        }
+        Field::Queues => patterns.queues.iter().map(super::details::range).collect(),
         _ => Vec::new(),
     }
 }
 
 fn dns(wanted: &DnsMatch) -> Vec<String> {
     let DnsMatch { names, types, ignore_case, malformed } = wanted;
-    let mut words = shortened(names);
+    let mut conditions = shortened(names);
     if !names.is_empty() && !ignore_case {
-        words.push("exact case".to_owned());
+        conditions.push("exact case".to_owned());
     }
     if !types.is_empty() {
         let types: Vec<String> = types.iter().map(|number| type_name(*number)).collect();
-        words.push(format!("type {}", types.join(" or ")));
+        conditions.push(format!("type {}", types.join(" or ")));
     }
-    match (words.is_empty(), malformed) {
-        (true, true) => words.push("malformed".to_owned()),
-        (true, false) => words.push("any question".to_owned()),
-        (false, true) => words.push("or malformed".to_owned()),
+    match (conditions.is_empty(), malformed) {
+        (true, true) => conditions.push("malformed".to_owned()),
+        (true, false) => conditions.push("any question".to_owned()),
+        (false, true) => conditions.push("or malformed".to_owned()),
         (false, false) => {}
     }
-    words
+    conditions
 }
 
 fn shortened(items: &[impl Display]) -> Vec<String> {
-    let more = (items.len() > MAX_LISTED).then(|| format!("and {} more", items.len() - MAX_LISTED));
-    items.iter().take(MAX_LISTED).map(ToString::to_string).chain(more).collect()
+    let mut listed: Vec<String> = items.iter().take(MAX_LISTED).map(ToString::to_string).collect();
+    if items.len() > MAX_LISTED {
+        listed.push(format!("and {} more", items.len() - MAX_LISTED));
+    }
+    listed
 }
