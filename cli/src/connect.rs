@@ -32,8 +32,9 @@ pub type Operator = AdminClient<InterceptedService<Channel, Credentials>>;
 
 /// The default data directories of `standalone` and of an operator in directory mode.
 const DEFAULT_DATA: [&str; 2] = ["/var/lib/sluice/operator", "/var/lib/sluice-operator"];
-/// The ping interval and time-out. Their sum bounds the time to detect a lost host, even on an idle connection.
-const KEEP_ALIVE: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(10));
+/// This interval and the time-out below bound the time to detect a lost host, even on an idle connection.
+const PING_INTERVAL: Duration = Duration::from_secs(10);
+const PING_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The operator that the flags and the environment select.
 #[derive(Debug, PartialEq, Eq)]
@@ -59,7 +60,7 @@ pub fn data_directory(connection: &Connection) -> Option<PathBuf> {
 
 /// Whether this is the default data directory of `standalone` or of an operator.
 pub fn is_default_data(data: &Path) -> bool {
-    DEFAULT_DATA.iter().any(|usual| Path::new(usual) == data)
+    DEFAULT_DATA.iter().any(|default| Path::new(default) == data)
 }
 
 /// Whether the selected operator runs in a cluster.
@@ -69,7 +70,7 @@ pub fn is_cluster(connection: &Connection) -> bool {
 
 /// Whether the flags select directory mode, regardless of local data directories.
 pub fn names_directory(connection: &Connection) -> bool {
-    place(connection, true, &[]) != OperatorLocation::Cluster
+    locate_operator(connection, true, &[]) != OperatorLocation::Cluster
 }
 
 pub async fn connect(connection: &Connection) -> anyhow::Result<Operator> {
@@ -106,19 +107,22 @@ pub fn answer<T>(result: Result<Response<T>, Status>) -> anyhow::Result<T> {
 pub fn refusal(status: &Status) -> anyhow::Error {
     let causes = || anyhow::Chain::new(status);
     let cause = causes().last().map(ToString::to_string).unwrap_or_default();
+    if causes().any(|cause| cause.is::<tonic::TimeoutExpired>()) {
+        return anyhow!("the operator did not answer in time: check the load of its machine, and try again");
+    }
+    // HTTP/2 keeps only the text of a TLS error.
+    if causes().skip(1).any(|cause| cause.to_string().contains("received fatal alert")) {
+        return anyhow!(
+            "the operator does not trust this client's certificate: check --data or --pki ({cause})"
+        );
+    }
+    if causes().any(|cause| cause.is::<tonic::transport::Error>()) {
+        return anyhow!(
+            "the connection to the operator ended ({cause}): try again, or look for the cause in its log"
+        );
+    }
+
     match status.code() {
-        _ if causes().any(|cause| cause.is::<tonic::TimeoutExpired>()) => {
-            anyhow!("the operator did not answer in time: check the load of its machine, and try again")
-        }
-        // HTTP/2 keeps only the text of a TLS error.
-        _ if causes().skip(1).any(|cause| cause.to_string().contains("received fatal alert")) => {
-            anyhow!("the operator does not trust this client's certificate: check --data or --pki ({cause})")
-        }
-        _ if causes().any(|cause| cause.is::<tonic::transport::Error>()) => {
-            anyhow!(
-                "the connection to the operator ended ({cause}): try again, or look for the cause in its log"
-            )
-        }
         Code::Unauthenticated => anyhow!("authentication failed: {}", status.message()),
         Code::Unimplemented => {
             anyhow!(
@@ -130,12 +134,16 @@ pub fn refusal(status: &Status) -> anyhow::Error {
 }
 
 fn selected_operator(connection: &Connection) -> OperatorLocation {
-    place(connection, std::env::var_os("KUBECONFIG").is_some(), &DEFAULT_DATA.map(Path::new))
+    locate_operator(connection, std::env::var_os("KUBECONFIG").is_some(), &DEFAULT_DATA.map(Path::new))
 }
 
 /// Flags take precedence, then KUBECONFIG, then the local data directory that an operator wrote last. An address never means a
 /// cluster's operator.
-fn place(connection: &Connection, kubeconfig: bool, usual: &[&Path]) -> OperatorLocation {
+fn locate_operator(
+    connection: &Connection,
+    has_kubeconfig_variable: bool,
+    default_data: &[&Path],
+) -> OperatorLocation {
     let Connection { data, operator, pki, kubeconfig: file, context, as_user, as_group: _, namespace: _ } =
         connection;
     if file.is_some() || context.is_some() || as_user.is_some() {
@@ -144,19 +152,23 @@ fn place(connection: &Connection, kubeconfig: bool, usual: &[&Path]) -> Operator
     if let Some(pki) = pki {
         return OperatorLocation::Directory { pki: pki.clone(), data: data.clone() };
     }
-    let found = || {
-        usual
-            .iter()
-            .filter(|data| data.join("pki").is_dir())
-            .min_by_key(|data| Reverse(last_write(data)))
-            .map(|data| data.to_path_buf())
+    let data = match data {
+        Some(data) => Some(data.clone()),
+        None if has_kubeconfig_variable && operator.is_none() => None,
+        None => last_used_data(default_data),
     };
-    let is_cluster = kubeconfig && operator.is_none();
-    match (data.clone().or_else(|| if is_cluster { None } else { found() }), operator) {
+    match (data, operator) {
         (Some(data), _) => OperatorLocation::Directory { pki: data.join("pki"), data: Some(data) },
         (None, Some(address)) => OperatorLocation::WithoutCertificate { address: address.clone() },
         (None, None) => OperatorLocation::Cluster,
     }
+}
+
+/// Returns the data directory that an operator has written last. A directory without `pki` does not count.
+fn last_used_data(candidates: &[&Path]) -> Option<PathBuf> {
+    let existing = candidates.iter().filter(|data| data.join("pki").is_dir());
+    let last_used = existing.min_by_key(|data| Reverse(last_write(data)))?;
+    Some(last_used.to_path_buf())
 }
 
 /// Returns when an operator last wrote to its store in this data directory, which it does at every start.
@@ -171,11 +183,13 @@ fn tls(ca: &str) -> ClientTlsConfig {
 }
 
 fn keep_alive(endpoint: Endpoint) -> Endpoint {
-    let (interval, timeout) = KEEP_ALIVE;
-    endpoint.http2_keep_alive_interval(interval).keep_alive_timeout(timeout).keep_alive_while_idle(true)
+    endpoint
+        .http2_keep_alive_interval(PING_INTERVAL)
+        .keep_alive_timeout(PING_TIMEOUT)
+        .keep_alive_while_idle(true)
 }
 
-fn admin(channel: Channel, credentials: Credentials) -> Operator {
+fn admin_client(channel: Channel, credentials: Credentials) -> Operator {
     AdminClient::with_interceptor(channel, credentials).max_decoding_message_size(MAX_ANSWER_BYTES)
 }
 
@@ -190,17 +204,22 @@ mod tests {
     #[test]
     fn flags_take_precedence_over_local_data_directories() {
         let machine = tempfile::tempdir().expect("a directory");
-        let (here, absent) = (machine.path().join("operator"), machine.path().join("absent"));
+        let here = machine.path().join("operator");
+        let absent = machine.path().join("absent");
         std::fs::create_dir_all(here.join("pki")).expect("a directory");
         let usual = [absent.as_path(), here.as_path()];
         let none = Connection::default();
-        assert_eq!(place(&none, false, &usual), directory(&here));
-        assert_eq!(place(&none, true, &usual), OperatorLocation::Cluster, "KUBECONFIG is set");
-        assert_eq!(place(&none, false, &usual[..1]), OperatorLocation::Cluster, "nothing on this machine");
+        assert_eq!(locate_operator(&none, false, &usual), directory(&here));
+        assert_eq!(locate_operator(&none, true, &usual), OperatorLocation::Cluster, "KUBECONFIG is set");
+        assert_eq!(
+            locate_operator(&none, false, &usual[..1]),
+            OperatorLocation::Cluster,
+            "nothing on this machine"
+        );
         let named = Connection { data: Some("/elsewhere".into()), ..none.clone() };
-        assert_eq!(place(&named, true, &usual), directory(Path::new("/elsewhere")));
+        assert_eq!(locate_operator(&named, true, &usual), directory(Path::new("/elsewhere")));
         let context = Connection { context: Some("prod".into()), ..named };
-        assert_eq!(place(&context, false, &usual), OperatorLocation::Cluster);
+        assert_eq!(locate_operator(&context, false, &usual), OperatorLocation::Cluster);
     }
 
     #[test]
@@ -210,11 +229,14 @@ mod tests {
         let named = Connection { operator: Some("op-1:9443".into()), ..Connection::default() };
         let expected = OperatorLocation::WithoutCertificate { address: "op-1:9443".into() };
         for kubeconfig in [false, true] {
-            assert_eq!(place(&named, kubeconfig, &[]), expected);
-            assert_eq!(place(&named, kubeconfig, &[machine.path()]), directory(machine.path()));
+            assert_eq!(locate_operator(&named, kubeconfig, &[]), expected);
+            assert_eq!(locate_operator(&named, kubeconfig, &[machine.path()]), directory(machine.path()));
         }
         let known = Connection { pki: Some("/keys".into()), ..named };
-        assert_eq!(place(&known, true, &[]), OperatorLocation::Directory { pki: "/keys".into(), data: None });
+        assert_eq!(
+            locate_operator(&known, true, &[]),
+            OperatorLocation::Directory { pki: "/keys".into(), data: None }
+        );
     }
 
     #[test]
@@ -230,7 +252,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_slow_or_lost_operator_is_no_certificate_error() {
+    async fn a_slow_or_lost_operator_is_not_reported_as_a_certificate_error() {
         for (closes, limit_ms, expected) in
             [(false, 50, "did not answer in time"), (true, 60_000, "connection")]
         {
@@ -244,7 +266,7 @@ mod tests {
                 stream.filter(|_| !closes)
             });
             let request = sluice_proto::v1::ListRequest::default();
-            let error = answer(admin(channel, Credentials::default()).list_nodes(request).await)
+            let error = answer(admin_client(channel, Credentials::default()).list_nodes(request).await)
                 .unwrap_err()
                 .to_string();
             assert!(error.contains(expected) && !error.contains("certificate"), "{error}");

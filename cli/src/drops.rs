@@ -28,17 +28,21 @@ use summary::Summary;
 
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 /// The interval at which the command looks for disconnected agents.
-const CHECK_NODES: Duration = Duration::from_secs(3);
+const NODE_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 /// The limit for the checks at the end, which must not delay Ctrl-C.
-const LAST_CHECKS: Duration = Duration::from_secs(2);
+const LAST_CHECKS_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub async fn run(connection: &Connection, args: &Drops) -> anyhow::Result<ExitCode> {
-    let is_piped = args.write.as_deref().map_or(Ok(false), Writer::is_standard_output)?;
+    let is_piped = match &args.write {
+        Some(path) => Writer::is_standard_output(path)?,
+        None => false,
+    };
     ensure!(!(is_piped && args.summary), "--summary needs standard output: give --write a file name");
     let mut operator = connect(connection).await?;
     if let Some(wanted) = &args.policy {
         check_name(&mut operator, wanted).await?;
     }
+
     let batches = answer(operator.watch_drops(request(args)).await)?;
     let mut coverage = Coverage::start(&mut operator, args).await?;
     let file = args.write.as_deref().map(File::create).transpose()?;
@@ -51,40 +55,52 @@ pub async fn run(connection: &Connection, args: &Drops) -> anyhow::Result<ExitCo
         };
         eprintln!("watching {period} you press Ctrl-C");
     }
-    let mut watch =
-        Watch { args, file, summary, is_piped, seen: 0, has_lost: false, suppressed: BTreeMap::new() };
-    let (reconnected, current) = watch::channel(operator);
+
+    let mut watch = Watch {
+        args,
+        file,
+        summary,
+        is_piped,
+        shown_packets: 0,
+        has_lost_samples: false,
+        suppressed: BTreeMap::new(),
+    };
+
+    let (reconnected, current_operator) = watch::channel(operator);
     let check_nodes = async {
         loop {
-            sleep(CHECK_NODES).await;
-            let mut operator = current.borrow().clone();
+            sleep(NODE_CHECK_INTERVAL).await;
+            let mut operator = current_operator.borrow().clone();
             coverage.check(&mut operator).await;
         }
     };
+
     let ended = tokio::select! {
         _ = tokio::signal::ctrl_c() => Ok(()),
         () = sleep(args.time), if !args.follow => Ok(()),
         ended = watch.follow(connection, &reconnected, batches) => ended,
         never = check_nodes => never,
     };
+
     // The packets so far stay valid after an error.
-    let (is_empty, has_lost) = (watch.seen == 0, watch.has_lost);
+    let is_empty = watch.shown_packets == 0;
+    let has_lost_samples = watch.has_lost_samples;
     watch.finish()?;
     ended?;
-    let mut operator = current.borrow().clone();
+    let mut operator = current_operator.borrow().clone();
     let last_checks = async {
         coverage.check(&mut operator).await;
         if is_empty && args.output == DropsOutput::Text {
-            eprintln!("{}", coverage.without_samples(&mut operator, has_lost).await);
+            eprintln!("{}", coverage.without_samples(&mut operator, has_lost_samples).await);
         }
     };
-    _ = timeout(LAST_CHECKS, last_checks).await;
+    let _ = timeout(LAST_CHECKS_TIMEOUT, last_checks).await;
     Ok(ExitCode::SUCCESS)
 }
 
 fn request(args: &Drops) -> WatchDropsRequest {
     let policy = args.policy.as_ref().map(|wanted| wanted.name.clone()).unwrap_or_default();
-    // The operator selects one node or all. `Watch::take` selects several.
+    // The operator selects one node or all. `Watch::show_batch` selects several.
     let node = if let [only] = &args.nodes[..] { only.clone() } else { String::new() };
     WatchDropsRequest {
         policy,
@@ -103,7 +119,7 @@ async fn reopen_stream(
     ended: &anyhow::Error,
 ) -> anyhow::Result<Streaming<DropBatch>> {
     let mut outage = Outage::default();
-    outage.say(ended);
+    outage.report(ended);
     loop {
         sleep(RECONNECT_DELAY).await;
         let dialled = async {
@@ -114,8 +130,8 @@ async fn reopen_stream(
         match dialled.await {
             Ok(Ok(batches)) => return Ok(batches.into_inner()),
             Ok(Err(status)) if status.code() == Code::PermissionDenied => return Err(refusal(&status)),
-            Ok(Err(status)) => outage.say(&refusal(&status)),
-            Err(error) => outage.say(&error),
+            Ok(Err(status)) => outage.report(&refusal(&status)),
+            Err(error) => outage.report(&error),
         }
     }
 }
@@ -127,9 +143,9 @@ struct Watch<'a> {
     summary: Option<Summary>,
     /// The file is standard output, which therefore gets no lines.
     is_piped: bool,
-    seen: u64,
+    shown_packets: u64,
     /// A node or an interrupted stream has lost samples.
-    has_lost: bool,
+    has_lost_samples: bool,
     /// The number of dropped packets that were not sampled, by node.
     suppressed: BTreeMap<String, u64>,
 }
@@ -144,10 +160,13 @@ impl Watch<'_> {
     ) -> anyhow::Result<()> {
         loop {
             let ended = match batches.message().await {
-                Ok(Some(batch)) => match self.take(&batch)? {
-                    true => return Ok(()),
-                    false => continue,
-                },
+                Ok(Some(batch)) => {
+                    let has_reached_count = self.show_batch(&batch)?;
+                    if has_reached_count {
+                        return Ok(());
+                    }
+                    continue;
+                }
                 Ok(None) => anyhow!("the operator closed the stream"),
                 // Reconnecting cannot help a user who has lost permission.
                 Err(status) if status.code() == Code::PermissionDenied => return Err(refusal(&status)),
@@ -157,12 +176,12 @@ impl Watch<'_> {
                 return Err(ended);
             }
             batches = reopen_stream(connection, reconnected, self.args, &ended).await?;
-            self.has_lost = true;
+            self.has_lost_samples = true;
         }
     }
 
     /// Shows the batch's selected drops. Returns true once `--count` is reached.
-    fn take(&mut self, batch: &DropBatch) -> anyhow::Result<bool> {
+    fn show_batch(&mut self, batch: &DropBatch) -> anyhow::Result<bool> {
         let args = self.args;
         if !args.selects_node(&batch.node) && !batch.node.is_empty() {
             return Ok(false);
@@ -171,16 +190,18 @@ impl Watch<'_> {
             let is_audited = drop.sample.as_ref().is_some_and(|sample| sample.audited);
             args.selects_policy(&drop.kind, &drop.namespace, &drop.policy) && args.selects_mode(is_audited)
         };
+
         for drop in batch.drops.iter().filter(is_wanted) {
             self.show(batch, drop)?;
-            self.seen += 1;
-            if self.args.count.is_some_and(|count| self.seen >= count.get()) {
+            self.shown_packets += 1;
+            if self.args.count.is_some_and(|count| self.shown_packets >= count.get()) {
                 return Ok(true);
             }
         }
+
         if batch.lost > 0 {
-            self.has_lost = true;
-            self.lost(&batch.node, batch.lost)?;
+            self.has_lost_samples = true;
+            self.report_lost(&batch.node, batch.lost)?;
         }
         if batch.suppressed > 0 {
             *self.suppressed.entry(batch.node.clone()).or_default() += batch.suppressed;
@@ -197,10 +218,11 @@ impl Watch<'_> {
         if let Some(summary) = &mut self.summary {
             summary.add(drop, sample);
         }
-        match self.args.output {
-            _ if self.is_piped || self.args.summary => {}
-            DropsOutput::Text => print_line(line::text(node, drop, sample))?,
-            DropsOutput::Json => print_json_line(&line::structured(batch, drop, sample))?,
+        if self.prints_lines() {
+            match self.args.output {
+                DropsOutput::Text => print_line(line::text(node, drop, sample))?,
+                DropsOutput::Json => print_json_line(&line::structured(batch, drop, sample))?,
+            }
         }
         match &mut self.file {
             Some(file) => file.write(node, drop, sample),
@@ -208,13 +230,21 @@ impl Watch<'_> {
         }
     }
 
-    fn lost(&self, node: &str, lost: u64) -> anyhow::Result<()> {
+    fn report_lost(&self, node: &str, lost: u64) -> anyhow::Result<()> {
+        if !self.prints_lines() {
+            eprintln!("{node}: {lost} samples lost");
+            return Ok(());
+        }
         match self.args.output {
-            _ if self.is_piped || self.args.summary => eprintln!("{node}: {lost} samples lost"),
             DropsOutput::Text => print_line(format_args!("{node}: {lost} samples lost"))?,
             DropsOutput::Json => print_json_line(&serde_json::json!({"node": node, "lost": lost}))?,
         }
         Ok(())
+    }
+
+    /// Whether standard output gets a line for each packet.
+    fn prints_lines(&self) -> bool {
+        !self.is_piped && !self.args.summary
     }
 
     fn finish(self) -> anyhow::Result<()> {
@@ -225,9 +255,9 @@ impl Watch<'_> {
             // Its estimates include the packets that were not sampled.
             return summary.print(self.args.output);
         }
-        for (node, number) in &self.suppressed {
+        for (node, packets) in &self.suppressed {
             eprintln!(
-                "{node}: {number} more packets were not sampled (limit: 20 samples per second per rule and source)"
+                "{node}: {packets} more packets were not sampled (limit: 20 samples per second per rule and source)"
             );
         }
         Ok(())

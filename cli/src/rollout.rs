@@ -9,6 +9,7 @@ use std::process::ExitCode;
 
 use comfy_table::Cell;
 use serde_json::{Value, json};
+use sluice_index::rollout::RolloutCommand;
 use sluice_proto::v1::{ListRequest, PolicyStatus, RolloutStatus};
 
 use crate::args::{Connection, Output, Rollout, RolloutStatus as Args};
@@ -16,21 +17,13 @@ use crate::connect::{answer, connect};
 use crate::output::{Head, Tone, print_line, print_structured, print_table, table, toned};
 use state::{generation, is_complete, is_rejected, rollout_of};
 
-pub async fn run(connection: &Connection, what: &Rollout) -> anyhow::Result<ExitCode> {
-    match what {
+pub async fn run(connection: &Connection, command: &Rollout) -> anyhow::Result<ExitCode> {
+    match command {
         Rollout::Status(args) => status(connection, args).await,
-        Rollout::Pause(args) => {
-            annotate::give(connection, &args.filter, sluice_index::rollout::RolloutCommand::Pause).await
-        }
-        Rollout::Resume(args) => {
-            annotate::give(connection, &args.filter, sluice_index::rollout::RolloutCommand::Resume).await
-        }
-        Rollout::Promote(args) => {
-            annotate::give(connection, &args.filter, sluice_index::rollout::RolloutCommand::Promote).await
-        }
-        Rollout::Undo(args) => {
-            annotate::give(connection, &args.filter, sluice_index::rollout::RolloutCommand::Abort).await
-        }
+        Rollout::Pause(args) => annotate::write(connection, &args.filter, RolloutCommand::Pause).await,
+        Rollout::Resume(args) => annotate::write(connection, &args.filter, RolloutCommand::Resume).await,
+        Rollout::Promote(args) => annotate::write(connection, &args.filter, RolloutCommand::Promote).await,
+        Rollout::Undo(args) => annotate::write(connection, &args.filter, RolloutCommand::Abort).await,
         Rollout::History(args) => history::run(connection, args).await,
     }
 }
@@ -40,9 +33,9 @@ async fn status(connection: &Connection, args: &Args) -> anyhow::Result<ExitCode
         (Some(name), Some(time)) => vec![wait::until_complete(connection, name, time).await?],
         (Some(name), None) => vec![rollout_of(&mut connect(connection).await?, name).await?],
         (None, _) => {
-            let found = answer(connect(connection).await?.list_policies(ListRequest::default()).await)?;
+            let response = answer(connect(connection).await?.list_policies(ListRequest::default()).await)?;
             let rolling =
-                found.policies.into_iter().filter_map(|policy| Some((policy.clone(), policy.rollout?)));
+                response.policies.into_iter().filter_map(|policy| Some((policy.clone(), policy.rollout?)));
             rolling.collect()
         }
     };
@@ -83,6 +76,7 @@ fn print(filters: &[(PolicyStatus, RolloutStatus)]) -> anyhow::Result<()> {
     for (filter, rollout) in filters.iter().filter(|(_, rollout)| !rollout.message.is_empty()) {
         print_line(format_args!("\n{}: {}", filter.name, rollout.message))?;
     }
+
     for (PolicyStatus { name, generation, message, .. }, _) in
         filters.iter().filter(|(filter, _)| is_rejected(filter))
     {

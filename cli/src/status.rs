@@ -24,10 +24,10 @@ pub async fn run(connection: &Connection, args: &Status) -> anyhow::Result<ExitC
         match watch::watch(connection, output).await? {}
     }
     let mut operator = connect(connection).await?;
-    let found = answer(operator.list_policies(ListRequest::default()).await)?;
+    let response = answer(operator.list_policies(ListRequest::default()).await)?;
     match output {
-        Output::Json | Output::Yaml => print_structured(&structured(&found), output)?,
-        Output::Table | Output::Wide => print_tables(&found, output == Output::Wide)?,
+        Output::Json | Output::Yaml => print_structured(&structured(&response), output)?,
+        Output::Table | Output::Wide => print_tables(&response, output == Output::Wide)?,
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -7,7 +7,7 @@ mod tls_config;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
-use k8s_openapi::api::core::v1::{ConfigMap, Pod};
+use k8s_openapi::api::core::v1::{ConfigMap, ContainerStatus, Pod};
 use kube::api::{Api, ListParams};
 use kube::config::{AuthInfo, KubeConfigOptions, Kubeconfig};
 use kube::{Client, Config, ResourceExt};
@@ -15,7 +15,7 @@ use sluice_crds::printable;
 use tonic::transport::{ClientTlsConfig, Endpoint};
 use tower::service_fn;
 
-use super::{Credentials, Operator, admin, keep_alive, tls};
+use super::{Credentials, Operator, admin_client, keep_alive, tls};
 use crate::args::Connection;
 use api_server::ApiServer;
 
@@ -23,8 +23,8 @@ use api_server::ApiServer;
 const DEFAULT_PORT: u16 = 9443;
 /// Published by the operator.
 const CA_CONFIG_MAP: &str = "sluice-ca";
-/// The time-out for one pod. A pod on a lost node never answers.
-const CONNECT: Duration = Duration::from_secs(5);
+/// The time-out for each pod. A pod on a lost node never answers.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns a client for the kubeconfig's cluster or, in a pod without a kubeconfig, for the pod's own.
 pub async fn client(connection: &Connection) -> anyhow::Result<Client> {
@@ -36,12 +36,13 @@ async fn api_server(connection: &Connection) -> anyhow::Result<ApiServer> {
         Some(file) => Kubeconfig::read_from(file),
         None => Kubeconfig::read(),
     };
-    let missing = |error| {
+    let no_cluster_error = |error| {
         anyhow!(
             "found no cluster and no local operator: pass --kubeconfig, or --data or --pki for directory mode \
              ({error})"
         )
     };
+
     match kubeconfig {
         Ok(mut kubeconfig) => {
             ensure!(
@@ -55,9 +56,9 @@ async fn api_server(connection: &Connection) -> anyhow::Result<ApiServer> {
                 KubeConfigOptions { context: connection.context.clone(), ..KubeConfigOptions::default() };
             ApiServer::of_kubeconfig(kubeconfig, &options, |name| std::env::var(name).ok()).await
         }
-        Err(error) if connection.kubeconfig.is_some() => Err(missing(error)),
+        Err(error) if connection.kubeconfig.is_some() => Err(no_cluster_error(error)),
         Err(error) => {
-            let mut config = Config::incluster().map_err(|_| missing(error))?;
+            let mut config = Config::incluster().map_err(|_| no_cluster_error(error))?;
             impersonate(&mut config.auth_info, connection);
             ApiServer::new(config, None)
         }
@@ -74,14 +75,17 @@ fn has_user(kubeconfig: &Kubeconfig, connection: &Connection) -> bool {
 /// `--as` replaces any impersonation in the kubeconfig.
 fn impersonate(auth: &mut AuthInfo, connection: &Connection) {
     if let Some(user) = &connection.as_user {
-        (auth.impersonate, auth.impersonate_groups) = (Some(user.clone()), Some(connection.as_group.clone()));
-        (auth.impersonate_uid, auth.impersonate_user_extra) = (None, None);
+        auth.impersonate = Some(user.clone());
+        auth.impersonate_groups = Some(connection.as_group.clone());
+        auth.impersonate_uid = None;
+        auth.impersonate_user_extra = None;
     }
 }
 
 /// Connects to any replica, because each forwards calls to the leader.
 pub async fn connect(connection: &Connection) -> anyhow::Result<Operator> {
-    Ok(connect_to(connection, 1).await?.0.remove(0))
+    let (mut operators, _) = connect_to(connection, 1).await?;
+    Ok(operators.remove(0))
 }
 
 /// Connects to every reachable replica. Without a leader, no replica can forward a call.
@@ -89,28 +93,29 @@ pub async fn connect_to_each(connection: &Connection) -> anyhow::Result<(Vec<Ope
     connect_to(connection, usize::MAX).await
 }
 
-/// Connects to between one and `most` replicas. Also returns the errors of failed attempts.
+/// Connects to between one and `max_replicas` replicas. Also returns the errors of failed attempts.
 async fn connect_to(
     connection: &Connection,
-    most: usize,
+    max_replicas: usize,
 ) -> anyhow::Result<(Vec<Operator>, Vec<anyhow::Error>)> {
     let (dialer, pods) = dialer(connection).await?;
-    let (mut found, mut failed) = (Vec::new(), Vec::new());
+    let mut operators = Vec::new();
+    let mut errors = Vec::new();
     for pod in &pods {
-        match dialer.to(pod).await {
-            Ok(operator) => found.push(operator),
-            Err(error) => failed.push(error),
+        match dialer.dial(pod).await {
+            Ok(operator) => operators.push(operator),
+            Err(error) => errors.push(error),
         }
-        if found.len() == most {
+        if operators.len() == max_replicas {
             break;
         }
     }
-    if found.is_empty()
-        && let Some(error) = failed.pop()
+    if operators.is_empty()
+        && let Some(error) = errors.pop()
     {
         return Err(error);
     }
-    Ok((found, failed))
+    Ok((operators, errors))
 }
 
 /// Opens connections to the operator's pods.
@@ -125,45 +130,62 @@ async fn dialer(connection: &Connection) -> anyhow::Result<(Dialer, Vec<Pod>)> {
     let server = api_server(connection).await?;
     let client = server.client.clone();
     let namespace = &connection.namespace;
-    let maps: Api<ConfigMap> = Api::namespaced(client.clone(), namespace);
-    let map = maps.get_opt(CA_CONFIG_MAP).await;
-    let map = map
-        .with_context(|| format!("the operator's CA (ConfigMap {CA_CONFIG_MAP} in namespace {namespace})"))?;
-    let map = map.with_context(|| format!("namespace {namespace} has no ConfigMap {CA_CONFIG_MAP}: install Sluice, or name its namespace with --namespace"))?;
-    let ca = map.data.and_then(|data| data.get("ca.crt").cloned());
-    let ca =
-        ca.with_context(|| format!("ConfigMap {CA_CONFIG_MAP} has no ca.crt: the operator has not started yet; see `kubectl get pods -n {namespace}`"))?;
+    let ca = operator_ca(client.clone(), namespace).await?;
     let pods: Api<Pod> = Api::namespaced(client, namespace);
     let running = operator_pods(&pods, namespace).await?;
-    let credentials = match std::env::var("SLUICE_TOKEN").ok().filter(|token| !token.is_empty()) {
-        Some(token) => Credentials::default().with_token(&token)?,
-        None => server.credentials(&ca).await?,
+    let credentials = match std::env::var("SLUICE_TOKEN") {
+        Ok(token) if !token.is_empty() => Credentials::default().with_token(&token)?,
+        _ => server.credentials(&ca).await?,
     };
     Ok((Dialer { pods, tls: tls(&ca), credentials }, running))
 }
 
+/// Returns the CA certificates that the operator has published, as PEM.
+async fn operator_ca(client: Client, namespace: &str) -> anyhow::Result<String> {
+    let config_maps: Api<ConfigMap> = Api::namespaced(client, namespace);
+    let response = config_maps.get_opt(CA_CONFIG_MAP).await;
+    let config_map = response
+        .with_context(|| format!("the operator's CA (ConfigMap {CA_CONFIG_MAP} in namespace {namespace})"))?;
+    let Some(config_map) = config_map else {
+        bail!(
+            "namespace {namespace} has no ConfigMap {CA_CONFIG_MAP}: install Sluice, or name its namespace with --namespace"
+        );
+    };
+    let Some(ca) = config_map.data.and_then(|mut data| data.remove("ca.crt")) else {
+        bail!(
+            "ConfigMap {CA_CONFIG_MAP} has no ca.crt: the operator has not started yet; see `kubectl get pods -n {namespace}`"
+        );
+    };
+    Ok(ca)
+}
+
 impl Dialer {
-    async fn to(&self, pod: &Pod) -> anyhow::Result<Operator> {
-        let exit = last_error(pod)
+    async fn dial(&self, pod: &Pod) -> anyhow::Result<Operator> {
+        let exit_note = last_error(pod)
             .map(|error| format!(", which has exited with: {}", printable(error)))
             .unwrap_or_default();
-        let (pod, port) = (pod.name_any(), port(pod).unwrap_or(DEFAULT_PORT));
-        let (pods, name) = (self.pods.clone(), pod.clone());
+        let port = port(pod).unwrap_or(DEFAULT_PORT);
+        let pods = self.pods.clone();
+        let pod_name = pod.name_any();
         let connector = service_fn(move |_| {
-            let (pods, pod) = (pods.clone(), name.clone());
+            let pods = pods.clone();
+            let pod_name = pod_name.clone();
             async move {
-                let mut forward = pods.portforward(&pod, &[port]).await.map_err(std::io::Error::other)?;
+                let mut forward =
+                    pods.portforward(&pod_name, &[port]).await.map_err(std::io::Error::other)?;
                 let stream = forward
                     .take_stream(port)
                     .ok_or_else(|| std::io::Error::other("no port-forward stream"))?;
                 Ok::<_, std::io::Error>(hyper_util::rt::TokioIo::new(stream))
             }
         });
+
         let endpoint = Endpoint::from_static("https://sluice-operator").tls_config(self.tls.clone())?;
-        let endpoint = keep_alive(endpoint.connect_timeout(CONNECT));
+        let endpoint = keep_alive(endpoint.connect_timeout(CONNECT_TIMEOUT));
         let channel = endpoint.connect_with_connector(connector).await;
-        let channel = channel.with_context(|| format!("port-forward to the operator ({pod}){exit}"))?;
-        Ok(admin(channel, self.credentials.clone()))
+        let channel = channel
+            .with_context(|| format!("port-forward to the operator ({}){exit_note}", pod.name_any()))?;
+        Ok(admin_client(channel, self.credentials.clone()))
     }
 }
 
@@ -195,20 +217,26 @@ fn running(mut pods: Vec<Pod>) -> Vec<Pod> {
 
 /// Returns the last line in the log of a container that has failed and has not started again.
 fn last_error(pod: &Pod) -> Option<&str> {
-    pod.status.as_ref()?.container_statuses.iter().flatten().find_map(|container| {
-        let state = container.state.as_ref().filter(|state| state.running.is_none())?;
-        let exit = state
-            .terminated
-            .as_ref()
-            .or(container.last_state.as_ref().and_then(|last| last.terminated.as_ref()))?;
-        exit.message.as_ref()?.trim_end().lines().next_back()
-    })
+    pod.status.as_ref()?.container_statuses.iter().flatten().find_map(last_error_of_container)
+}
+
+fn last_error_of_container(container: &ContainerStatus) -> Option<&str> {
+    let state = container.state.as_ref()?;
+    if state.running.is_some() {
+        return None;
+    }
+    let exit = match &state.terminated {
+        Some(exit) => exit,
+        None => container.last_state.as_ref()?.terminated.as_ref()?,
+    };
+    exit.message.as_ref()?.trim_end().lines().next_back()
 }
 
 fn port(pod: &Pod) -> Option<u16> {
     let mut ports =
         pod.spec.as_ref()?.containers.iter().flat_map(|container| container.ports.iter().flatten());
-    ports.find(|port| port.name.as_deref() == Some("agents"))?.container_port.try_into().ok()
+    let agents_port = ports.find(|port| port.name.as_deref() == Some("agents"))?;
+    agents_port.container_port.try_into().ok()
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, anyhow};
 use tonic::transport::{Endpoint, Error, Identity};
 
-use super::{Credentials, Operator, admin, keep_alive, tls};
+use super::{Credentials, Operator, admin_client, keep_alive, tls};
 
 /// An optional file in the operator's data directory that holds its listen address.
 pub const ADDRESS_FILE: &str = "address";
@@ -16,8 +16,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 pub async fn connect(address: Option<&str>, pki: &Path, data: Option<&Path>) -> anyhow::Result<Operator> {
     let is_local = address.is_none();
-    let written = data.and_then(|data| std::fs::read_to_string(data.join(ADDRESS_FILE)).ok());
-    let address = address.or(written.as_deref().map(str::trim)).unwrap_or(DEFAULT_ADDRESS);
+    let recorded_address = data.and_then(|data| std::fs::read_to_string(data.join(ADDRESS_FILE)).ok());
+    let address = address.or(recorded_address.as_deref().map(str::trim)).unwrap_or(DEFAULT_ADDRESS);
     let ca = read(pki, "ca.crt")?;
     let identity = Identity::from_pem(read(pki, "admin.crt")?, read(pki, "admin.key")?);
     let endpoint = Endpoint::from_shared(format!("https://{address}"))
@@ -32,22 +32,22 @@ pub async fn connect(address: Option<&str>, pki: &Path, data: Option<&Path>) -> 
         .connect()
         .await
         .map_err(|error| connect_error(&error, address, pki, is_local))?;
-    Ok(admin(channel, Credentials::default()))
+    Ok(admin_client(channel, Credentials::default()))
 }
 
 /// Distinguishes an unreachable operator from a failed handshake.
 fn connect_error(error: &Error, address: &str, pki: &Path, is_local: bool) -> anyhow::Error {
     let mut causes = anyhow::Chain::new(error);
-    let untrusted = |cause: &(dyn std::error::Error + 'static)| {
+    let is_tls_error = |cause: &(dyn std::error::Error + 'static)| {
         let inner = cause.downcast_ref::<std::io::Error>().and_then(std::io::Error::get_ref);
         cause.is::<rustls::Error>() || inner.is_some_and(|inner| inner.is::<rustls::Error>())
     };
-    if causes.any(untrusted) {
+    if causes.any(is_tls_error) {
         let ca = pki.join("ca.crt");
         return anyhow!(
             "the server at {address} does not match the certificates in {}: check --operator, and --data or --pki ({})",
             ca.display(),
-            root(error)
+            root_cause(error)
         );
     }
     let advice = if is_local {
@@ -55,10 +55,10 @@ fn connect_error(error: &Error, address: &str, pki: &Path, is_local: bool) -> an
     } else {
         " and that --operator is correct"
     };
-    anyhow!("no operator at {address}: check that it is running{advice} ({})", root(error))
+    anyhow!("no operator at {address}: check that it is running{advice} ({})", root_cause(error))
 }
 
-fn root(error: &Error) -> String {
+fn root_cause(error: &Error) -> String {
     anyhow::Chain::new(error).last().map(ToString::to_string).unwrap_or_default()
 }
 

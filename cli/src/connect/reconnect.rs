@@ -18,27 +18,29 @@ pub async fn policies(
         Some(reached) => reached,
         None => connect(connection).await?,
     };
-    let found = answer(reached.list_policies(ListRequest { name: name.to_owned() }).await)?;
+    let response = answer(reached.list_policies(ListRequest { name: name.to_owned() }).await)?;
     *operator = Some(reached);
-    Ok(found)
+    Ok(response)
 }
 
-/// The last printed connection error. It is empty while the operator is reachable.
 #[derive(Debug, Default)]
-pub struct Outage(String);
+pub struct Outage {
+    /// The last printed connection error. It is empty while the operator is reachable.
+    last_error: String,
+}
 
 impl Outage {
     /// Prints the error to standard error, unless it repeats the previous one.
-    pub fn say(&mut self, error: &anyhow::Error) {
-        let words = format!("{error:#}");
-        if words != self.0 {
-            eprintln!("{words}; retrying");
-            self.0 = words;
+    pub fn report(&mut self, error: &anyhow::Error) {
+        let message = format!("{error:#}");
+        if message != self.last_error {
+            eprintln!("{message}; retrying");
+            self.last_error = message;
         }
     }
 
     /// Ends the outage, and returns whether there was one.
     pub fn end(&mut self) -> bool {
-        !std::mem::take(&mut self.0).is_empty()
+        !std::mem::take(&mut self.last_error).is_empty()
     }
 }

@@ -14,7 +14,7 @@ pub struct Coverage<'a> {
     /// The selected nodes whose agent was disconnected at some check.
     silent: BTreeSet<String>,
     /// The sum of the selected drop counters at the start.
-    dropped: Option<u64>,
+    dropped_at_start: Option<u64>,
     /// A check failed, so more agents may have been disconnected.
     is_unchecked: bool,
 }
@@ -23,24 +23,27 @@ impl<'a> Coverage<'a> {
     /// # Errors
     /// `--node` or `--rule` names something that does not exist. With `--follow` that is a warning, because it may appear later.
     pub async fn start(operator: &mut Operator, args: &'a Drops) -> anyhow::Result<Coverage<'a>> {
-        let mut coverage = Coverage { args, silent: BTreeSet::new(), dropped: None, is_unchecked: false };
+        let mut coverage =
+            Coverage { args, silent: BTreeSet::new(), dropped_at_start: None, is_unchecked: false };
         coverage.check(operator).await;
         if let Some(nodes) = counters(operator).await {
             match coverage.check_names(&nodes) {
                 Err(error) if args.follow => eprintln!("warning: {error}"),
                 checked => checked?,
             }
-            coverage.dropped = Some(coverage.sum(&nodes));
+            coverage.dropped_at_start = Some(coverage.dropped_packets(&nodes));
         }
         Ok(coverage)
     }
 
     /// Reports each disconnected node once, on standard error.
     pub async fn check(&mut self, operator: &mut Operator) {
-        let found = silent_nodes(operator).await;
-        self.is_unchecked |= found.is_none();
-        for node in found.into_iter().flatten().filter(|node| self.args.selects_node(node)) {
-            if self.silent.insert(node.clone()) {
+        let Some(silent) = silent_nodes(operator).await else {
+            self.is_unchecked = true;
+            return;
+        };
+        for node in silent {
+            if self.args.selects_node(&node) && self.silent.insert(node.clone()) {
                 eprintln!("{node}: its agent is not connected, so its drops are not shown");
             }
         }
@@ -48,8 +51,12 @@ impl<'a> Coverage<'a> {
 
     /// Returns the last line of a run without any sample.
     pub async fn without_samples(&self, operator: &mut Operator, has_lost_samples: bool) -> String {
-        let now = counters(operator).await.map(|nodes| self.sum(&nodes));
-        let counted = now.zip(self.dropped).map_or(0, |(now, before)| now.saturating_sub(before));
+        let dropped_now = counters(operator).await.map(|nodes| self.dropped_packets(&nodes));
+        let counted = match (self.dropped_at_start, dropped_now) {
+            (Some(at_start), Some(now)) => now.saturating_sub(at_start),
+            _ => 0,
+        };
+
         let doubt = if !self.silent.is_empty() {
             format!("{} could not be watched", Vec::from_iter(self.silent.iter().cloned()).join(", "))
         } else if counted > 0 {
@@ -75,32 +82,36 @@ impl<'a> Coverage<'a> {
             let exists = self.silent.contains(name) || nodes.iter().any(|node| node.node == *name);
             ensure!(exists, "there is no node {name}: `kubectl sluice nodes` lists them");
         }
+        let Some(rule) = &self.args.rule else { return Ok(()) };
         // Built-in counters and those of VIPs appear with their first packet. Without counters, no name can be checked.
-        let is_users = |rule: &&String| !rule.starts_with('_') && !rule.contains(['.', ':']);
-        let mut all = nodes.iter().flat_map(|node| &node.counters).peekable();
-        if let Some(rule) = self.args.rule.as_ref().filter(is_users).filter(|_| all.peek().is_some()) {
-            let exists = all.any(|one| {
-                one.rule == *rule && self.args.selects_policy(&one.kind, &one.namespace, &one.policy)
-            });
-            ensure!(
-                exists,
-                "no selected policy has a rule \"{rule}\": `kubectl sluice get counters` lists the rules"
-            );
+        let is_user_rule = !rule.starts_with('_') && !rule.contains(['.', ':']);
+        let has_counters = nodes.iter().any(|node| !node.counters.is_empty());
+        if !is_user_rule || !has_counters {
+            return Ok(());
         }
+
+        let exists = nodes.iter().flat_map(|node| &node.counters).any(|counter| {
+            counter.rule == *rule
+                && self.args.selects_policy(&counter.kind, &counter.namespace, &counter.policy)
+        });
+        ensure!(
+            exists,
+            "no selected policy has a rule \"{rule}\": `kubectl sluice get counters` lists the rules"
+        );
         Ok(())
     }
 
-    fn sum(&self, nodes: &[NodeCounters]) -> u64 {
+    fn dropped_packets(&self, nodes: &[NodeCounters]) -> u64 {
         let args = self.args;
         let counters =
             nodes.iter().filter(|node| args.selects_node(&node.node)).flat_map(|node| &node.counters);
-        let selected = counters.filter(|one| {
-            one.verdict == "drop"
+        let selected = counters.filter(|counter| {
+            counter.verdict == "drop"
                 && args.selects_mode(false)
-                && args.selects_policy(&one.kind, &one.namespace, &one.policy)
-                && args.rule.as_ref().is_none_or(|rule| *rule == one.rule)
+                && args.selects_policy(&counter.kind, &counter.namespace, &counter.policy)
+                && args.rule.as_ref().is_none_or(|rule| *rule == counter.rule)
         });
-        selected.map(|one| one.packets).fold(0, u64::saturating_add)
+        selected.map(|counter| counter.packets).fold(0, u64::saturating_add)
     }
 }
 

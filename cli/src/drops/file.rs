@@ -24,14 +24,13 @@ impl File {
     pub fn write(&mut self, node: &str, drop: &Drop, sample: &DropSample) -> anyhow::Result<()> {
         let key = (node.to_owned(), place(sample));
         let interface = match self.interfaces.get(&key) {
-            Some(known) => *known,
+            Some(number) => *number,
             None => {
-                let interface = place(sample);
-                let new = self
-                    .writer
-                    .interface(&format!("{node}:{interface}"), &format!("{interface} of node {node}"))?;
-                self.interfaces.insert(key, new);
-                new
+                let name = place(sample);
+                let number =
+                    self.writer.interface(&format!("{node}:{name}"), &format!("{name} of node {node}"))?;
+                self.interfaces.insert(key, number);
+                number
             }
         };
         let time = Duration::from_nanos(sample.at.try_into().unwrap_or_default());

@@ -43,7 +43,7 @@ pub fn structured(batch: &DropBatch, drop: &Drop, sample: &DropSample) -> Value 
     let Drop { kind, namespace, policy, sample: _ } = drop;
     let DropSample { name, stage, interface, length, packet, weight, .. } = sample;
     let flow = Flow::of(packet);
-    let port = |end: usize| flow.and_then(|flow| flow.ports).map(|ports| ports[end]);
+    let ports = flow.and_then(|flow| flow.ports);
     let source = flow.map(|flow| flow.source.to_string()).unwrap_or_default();
     let origin = batch.origins.iter().find(|origin| origin.address == source).map(origin::from_answer);
     let weight = (*weight > 0).then_some(weight);
@@ -53,7 +53,8 @@ pub fn structured(batch: &DropBatch, drop: &Drop, sample: &DropSample) -> Value 
         "kind": kind, "namespace": namespace, "policy": policy, "rule": name, "stage": stage,
         "summary": summary(packet, *length), "length": length, "packet": hex::encode(packet),
         "sourceAddress": flow.map(|flow| flow.source), "destinationAddress": flow.map(|flow| flow.destination),
-        "protocol": flow.map(|flow| flow.protocol), "sourcePort": port(0), "destinationPort": port(1),
+        "protocol": flow.map(|flow| flow.protocol),
+        "sourcePort": ports.map(|ports| ports.source), "destinationPort": ports.map(|ports| ports.destination),
         "weight": weight, "samplingRate": weight, "origin": origin,
     })
 }
@@ -94,7 +95,8 @@ mod tests {
 
     #[test]
     fn json_has_the_addresses_ports_and_sampling_rate() {
-        let (v4, v6) = ("ip src=192.0.2.1 dst=192.0.2.2", "ip6 src=2001:db8::1 dst=2001:db8::2");
+        let v4 = "ip src=192.0.2.1 dst=192.0.2.2";
+        let v6 = "ip6 src=2001:db8::1 dst=2001:db8::2";
         for (description, expected) in [
             (format!("{v4} / tcp sport=4000 dport=23"), json!(["192.0.2.1", "192.0.2.2", 6, 4000, 23, 8])),
             (

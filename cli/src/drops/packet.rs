@@ -6,6 +6,7 @@ use std::time::Duration;
 use etherparse::{LaxNetSlice, LaxSlicedPacket, LinkSlice, TcpSlice, TransportSlice};
 use sluice_interpret::packet::Packet;
 use sluice_pattern::dns::type_name;
+use sluice_plan::protocol::{TCP, UDP};
 use sluice_policy::Patterns;
 use sluice_policy::pattern::DnsMatch;
 
@@ -19,38 +20,50 @@ pub fn summary(packet: &[u8], length: u32) -> String {
         return format!("no Ethernet header in {length} bytes");
     };
     let tags: String = sliced.vlan_ids().iter().map(|id| format!("vlan {}, ", id.value())).collect();
-    let rest = match &sliced.net {
+    let headers = match &sliced.net {
         Some(LaxNetSlice::Ipv4(ip)) => {
             let header = ip.header();
-            let ends = (header.source_addr().into(), header.destination_addr().into());
+            let addresses = (header.source_addr().into(), header.destination_addr().into());
             let offset = header.fragments_offset().byte_offset();
-            let more = header.more_fragments();
-            between("IP", ends, sliced.transport.as_ref(), ip.payload_ip_number().0, fragment(offset, more))
+            let has_more_fragments = header.more_fragments();
+            describe_ip(
+                "IP",
+                addresses,
+                sliced.transport.as_ref(),
+                ip.payload_ip_number().0,
+                fragment(offset, has_more_fragments),
+            )
         }
         Some(LaxNetSlice::Ipv6(ip)) => {
             let header = ip.header();
-            let ends = (header.source_addr().into(), header.destination_addr().into());
+            let addresses = (header.source_addr().into(), header.destination_addr().into());
             let fragment = if ip.is_payload_fragmented() { " fragment".to_owned() } else { String::new() };
-            between("IP6", ends, sliced.transport.as_ref(), ip.payload().ip_number.0, fragment)
+            describe_ip("IP6", addresses, sliced.transport.as_ref(), ip.payload().ip_number.0, fragment)
         }
         Some(LaxNetSlice::Arp(_)) => "ARP".to_owned(),
-        None => other(&sliced),
+        None => describe_without_ip(&sliced),
     };
-    format!("{tags}{rest}{}", dns_question(packet, length).unwrap_or_default())
+    format!("{tags}{headers}{}", dns_question(packet, length).unwrap_or_default())
 }
 
 /// Describes the question of a message from or to the DNS port, if the sample has all of it.
 fn dns_question(sample: &[u8], length: u32) -> Option<String> {
     let frame = Frame::new(sample, length, Duration::ZERO);
     let packet = Packet::parse(&frame.bytes);
-    packet.ports().filter(|ports| [ports.source, ports.destination].contains(&DNS_PORT))?;
+    let ports = packet.ports()?;
+    if ports.source != DNS_PORT && ports.destination != DNS_PORT {
+        return None;
+    }
     let question = packet.dns_question()?;
-    let any = DnsMatch { names: Vec::new(), types: Vec::new(), ignore_case: true, malformed: false };
-    let end = packet.pattern_ends(&Patterns { dns: Some(any), ..Patterns::default() });
-    (!frame.is_cut(end)).then(|| format!(" {}? {}", type_name(question.qtype), question.name))
+    let any_question = DnsMatch { names: Vec::new(), types: Vec::new(), ignore_case: true, malformed: false };
+    let question_end = packet.pattern_ends(&Patterns { dns: Some(any_question), ..Patterns::default() });
+    if frame.is_cut(question_end) {
+        return None;
+    }
+    Some(format!(" {}? {}", type_name(question.qtype), question.name))
 }
 
-fn between(
+fn describe_ip(
     family: &str,
     (source, destination): (IpAddr, IpAddr),
     transport: Option<&TransportSlice<'_>>,
@@ -62,7 +75,8 @@ fn between(
         Some(TransportSlice::Udp(udp)) => Some((udp.source_port(), udp.destination_port())),
         _ => None,
     };
-    let what = match transport {
+
+    let transport_text = match transport {
         Some(TransportSlice::Tcp(tcp)) => format!("TCP [{}]", flags(tcp)),
         Some(TransportSlice::Udp(_)) => "UDP".to_owned(),
         Some(TransportSlice::Icmpv4(icmp)) => {
@@ -72,19 +86,22 @@ fn between(
             format!("ICMP6 type {} code {}", icmp.type_u8(), icmp.code_u8())
         }
         _ => match protocol {
-            6 => "TCP".to_owned(),
-            17 => "UDP".to_owned(),
+            TCP => "TCP".to_owned(),
+            UDP => "UDP".to_owned(),
             other => format!("protocol {other}"),
         },
     };
+
     match ports {
-        Some((from, to)) => format!("{family} {source}.{from} > {destination}.{to}: {what}{fragment}"),
-        None => format!("{family} {source} > {destination}: {what}{fragment}"),
+        Some((from, to)) => {
+            format!("{family} {source}.{from} > {destination}.{to}: {transport_text}{fragment}")
+        }
+        None => format!("{family} {source} > {destination}: {transport_text}{fragment}"),
     }
 }
 
-fn fragment(offset: u16, more: bool) -> String {
-    if offset == 0 && !more {
+fn fragment(offset: u16, has_more_fragments: bool) -> String {
+    if offset == 0 && !has_more_fragments {
         return String::new();
     }
     format!(" fragment at {offset}")
@@ -106,7 +123,7 @@ fn flags(tcp: &TcpSlice<'_>) -> String {
     if set.is_empty() { "none".to_owned() } else { set }
 }
 
-fn other(sliced: &LaxSlicedPacket<'_>) -> String {
+fn describe_without_ip(sliced: &LaxSlicedPacket<'_>) -> String {
     match (&sliced.link, sliced.ether_payload()) {
         (Some(LinkSlice::Ethernet2(_)), Some(payload)) => match payload.ether_type.0 {
             0x0800 => "IP, broken header".to_owned(),
@@ -130,16 +147,16 @@ mod tests {
 
     #[test]
     fn summaries_follow_the_tcpdump_format() {
-        let ends = "ip src=192.0.2.1 dst=198.51.100.7";
+        let addresses = "ip src=192.0.2.1 dst=198.51.100.7";
         assert_eq!(
-            summary_of(&format!("{ends} / tcp sport=4000 dport=443 flags=SYN")),
+            summary_of(&format!("{addresses} / tcp sport=4000 dport=443 flags=SYN")),
             "IP 192.0.2.1.4000 > 198.51.100.7.443: TCP [S]"
         );
         assert_eq!(
-            summary_of(&format!("{ends} / udp sport=1 dport=53 / payload {}", "ab".repeat(1000))),
+            summary_of(&format!("{addresses} / udp sport=1 dport=53 / payload {}", "ab".repeat(1000))),
             "IP 192.0.2.1.1 > 198.51.100.7.53: UDP"
         );
-        assert_eq!(summary_of(&format!("{ends} / gre")), "IP 192.0.2.1 > 198.51.100.7: protocol 47");
+        assert_eq!(summary_of(&format!("{addresses} / gre")), "IP 192.0.2.1 > 198.51.100.7: protocol 47");
         assert_eq!(
             summary_of(
                 "eth / vlan id=7 / ip6 src=2001:db8::1 dst=2001:db8::2 / tcp sport=1 dport=2 flags=SYN,ACK"

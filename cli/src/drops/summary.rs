@@ -57,16 +57,18 @@ impl Summary {
             self.other_packets += packets;
             return;
         };
+
         let remote = if sample.outgoing { flow.destination } else { flow.source };
         let key = Key {
             direction: line::direction(sample),
             protocol: flow.protocol,
-            port: flow.ports.map(|[_, destination]| destination),
+            port: flow.ports.map(|ports| ports.destination),
             network: network_of(remote),
             mode: line::mode(sample),
             policy: line::policy(drop),
             rule: sample.name.clone(),
         };
+
         if self.groups.len() >= MAX_GROUPS && !self.groups.contains_key(&key) {
             self.other_packets += packets;
             return;
@@ -83,7 +85,9 @@ impl Summary {
         groups.sort_by_key(|(_, totals)| std::cmp::Reverse(totals.packets));
         match output {
             DropsOutput::Json => {
-                groups.iter().try_for_each(|(key, totals)| print_json_line(&structured(key, totals)))?
+                for (key, totals) in groups {
+                    print_json_line(&structured(key, totals))?;
+                }
             }
             DropsOutput::Text if groups.is_empty() => {}
             DropsOutput::Text => print_rows(&groups)?,
@@ -108,7 +112,7 @@ fn print_rows(groups: &[(&Key, &Totals)]) -> std::io::Result<()> {
             key.direction.to_owned(),
             protocol_name(key.protocol),
             key.port.map_or_else(|| "-".to_owned(), |port| port.to_string()),
-            remote_words(key, totals),
+            describe_remote(key, totals),
             totals.packets.to_string(),
             key.mode.to_owned(),
             printable(&key.policy).into_owned(),
@@ -123,7 +127,7 @@ fn print_rows(groups: &[(&Key, &Totals)]) -> std::io::Result<()> {
 }
 
 /// Names a single address instead of its network.
-fn remote_words(key: &Key, totals: &Totals) -> String {
+fn describe_remote(key: &Key, totals: &Totals) -> String {
     match (totals.addresses.first(), totals.addresses.len()) {
         (Some(only), 1) => only.to_string(),
         (_, MAX_ADDRESSES) => format!("{} (at least {MAX_ADDRESSES} addresses)", key.network),
@@ -174,7 +178,7 @@ mod tests {
         let rows = summary
             .groups
             .iter()
-            .map(|(key, totals)| (key.direction, key.port, remote_words(key, totals), totals.packets));
+            .map(|(key, totals)| (key.direction, key.port, describe_remote(key, totals), totals.packets));
         let expected = [
             ("In", Some(5432), "192.0.2.0/24 (2 addresses)".to_owned(), 5),
             ("Out", Some(123), "198.51.100.9".to_owned(), 1),

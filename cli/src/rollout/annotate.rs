@@ -15,7 +15,7 @@ use crate::args::Connection;
 use crate::connect::{cluster_client, is_cluster};
 use crate::output::print_line;
 
-pub async fn give(connection: &Connection, name: &str, command: RolloutCommand) -> anyhow::Result<ExitCode> {
+pub async fn write(connection: &Connection, name: &str, command: RolloutCommand) -> anyhow::Result<ExitCode> {
     let (filter, rollout) = until_read(connection, name).await?;
     // Name the version that is rolling out. A command for a rejected later one would take effect unexpectedly. An older operator
     // reports no hash.
@@ -29,6 +29,7 @@ pub async fn give(connection: &Connection, name: &str, command: RolloutCommand) 
              metadata of XdpFilter {name}"
         );
     }
+
     let filters: Api<XdpFilter> = Api::all(cluster_client(connection).await?);
     let annotations = json!({ANNOTATION: command, STOP_ANNOTATION: stops.then_some(&command)});
     let patch = Patch::Merge(json!({"metadata": {"annotations": annotations}}));

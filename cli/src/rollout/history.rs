@@ -15,7 +15,7 @@ use crate::output::{Head, Tone, print_line, print_structured, print_table, style
 
 struct Version {
     generation: i64,
-    at: String,
+    since: String,
     spec: Value,
 }
 
@@ -23,25 +23,28 @@ pub async fn run(connection: &Connection, args: &History) -> anyhow::Result<Exit
     let mut operator = connect(connection).await?;
     rollout_of(&mut operator, &args.filter).await?;
     let request = ListRequest { name: args.filter.clone() };
-    let found = answer(operator.list_revisions(request).await)?.revisions;
-    let version = |revision: sluice_proto::v1::Revision| {
+    let revisions = answer(operator.list_revisions(request).await)?.revisions;
+    let parse = |revision: sluice_proto::v1::Revision| {
         let spec =
             serde_json::from_str(&revision.spec).context("the operator's response is not valid JSON")?;
-        let at = jiff::Timestamp::from_millisecond(revision.at).unwrap_or_default();
-        Ok(Version { generation: revision.generation, at: format!("{at:.0}"), spec })
+        let since = jiff::Timestamp::from_millisecond(revision.at).unwrap_or_default();
+        Ok(Version { generation: revision.generation, since: format!("{since:.0}"), spec })
     };
-    let versions: Vec<Version> = found.into_iter().map(version).collect::<anyhow::Result<_>>()?;
+
+    let versions: Vec<Version> = revisions.into_iter().map(parse).collect::<anyhow::Result<_>>()?;
     match (args.revision, args.output) {
         (Some(generation), _) => print_changes(&versions, generation)?,
         (None, Output::Json | Output::Yaml) => {
-            let all = versions
-                .iter()
-                .map(|one| json!({"generation": one.generation, "at": one.at, "spec": one.spec}));
-            print_structured(&json!({"revisions": all.collect::<Vec<_>>()}), args.output)?;
+            let revisions: Vec<Value> = versions.iter().map(structured).collect();
+            print_structured(&json!({"revisions": revisions}), args.output)?;
         }
         (None, Output::Table | Output::Wide) => print_list(&versions)?,
     }
     Ok(ExitCode::SUCCESS)
+}
+
+fn structured(version: &Version) -> Value {
+    json!({"generation": version.generation, "at": version.since, "spec": version.spec})
 }
 
 fn print_list(versions: &[Version]) -> anyhow::Result<()> {
@@ -50,17 +53,17 @@ fn print_list(versions: &[Version]) -> anyhow::Result<()> {
     for version in versions {
         let lines = yaml(&version.spec)?;
         let changed = match &before {
-            Some(before) => changed(before, &lines),
+            Some(before) => count_changes(before, &lines),
             None => "-".to_owned(),
         };
-        rows.add_row([Cell::new(version.generation), Cell::new(&version.at), Cell::new(changed)]);
+        rows.add_row([Cell::new(version.generation), Cell::new(&version.since), Cell::new(changed)]);
         before = Some(lines);
     }
     Ok(print_table(&rows)?)
 }
 
 /// Counts the added and removed lines, such as `+3 -1`.
-fn changed(before: &str, after: &str) -> String {
+fn count_changes(before: &str, after: &str) -> String {
     let diff = TextDiff::from_lines(before, after);
     let count = |tag| diff.iter_all_changes().filter(|change| change.tag() == tag).count();
     format!("+{} -{}", count(ChangeTag::Insert), count(ChangeTag::Delete))
@@ -72,13 +75,16 @@ fn print_changes(versions: &[Version], generation: i64) -> anyhow::Result<()> {
         bail!("generation {generation} is not in the history, which has {}", known.join(", "));
     };
     let after = yaml(&versions[index].spec)?;
-    let Some(before) = index.checked_sub(1).map(|index| &versions[index]) else {
+    if index == 0 {
         return Ok(print_line(after.trim_end())?);
-    };
+    }
+
+    let before = &versions[index - 1];
     let before_text = yaml(&before.spec)?;
     let diff = TextDiff::from_lines(&before_text, &after);
-    let heads = (format!("generation {}", before.generation), format!("generation {generation}"));
-    let text = diff.unified_diff().context_radius(3).header(&heads.0, &heads.1).to_string();
+    let old_heading = format!("generation {}", before.generation);
+    let new_heading = format!("generation {generation}");
+    let text = diff.unified_diff().context_radius(3).header(&old_heading, &new_heading).to_string();
     for line in text.lines() {
         let tone = match line.as_bytes().first() {
             Some(b'+') => Some(Tone::Good),

@@ -11,13 +11,13 @@ pub async fn rollout_of(
     operator: &mut Operator,
     name: &str,
 ) -> anyhow::Result<(PolicyStatus, RolloutStatus)> {
-    let found = answer(operator.list_policies(ListRequest { name: name.to_owned() }).await)?;
-    with_rollout(name, filter_in(found))
+    let response = answer(operator.list_policies(ListRequest { name: name.to_owned() }).await)?;
+    with_rollout(name, filter_in(response))
 }
 
 /// Picks the XdpFilter from policies that share a name.
-pub fn filter_in(found: ListPoliciesResponse) -> Option<PolicyStatus> {
-    found.policies.into_iter().find(|policy| policy.kind == Kind::XdpFilter.name())
+pub fn filter_in(response: ListPoliciesResponse) -> Option<PolicyStatus> {
+    response.policies.into_iter().find(|policy| policy.kind == Kind::XdpFilter.name())
 }
 
 pub fn with_rollout(

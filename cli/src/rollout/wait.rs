@@ -12,7 +12,7 @@ use super::state::{filter_in, is_complete, is_rejected, with_rollout};
 use crate::args::Connection;
 use crate::connect::{Outage, cluster_client, connect, is_cluster, policies};
 
-const POLL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Time for the operator to see a recent change, such as a rollout command or an address set that the filter lacked.
 const GRACE_PERIOD: Duration = Duration::from_secs(10);
 
@@ -23,26 +23,27 @@ pub async fn until_complete(
     name: &str,
     time: Duration,
 ) -> anyhow::Result<(PolicyStatus, RolloutStatus)> {
-    let until = Instant::now() + time;
+    let deadline = Instant::now() + time;
     let mut operator = Some(connect(connection).await?);
     let mut answer = Ok(policies(connection, &mut operator, name).await?);
-    let saved = saved(connection, name).await?;
-    let (mut outage, mut last_active) = (Outage::default(), Instant::now());
+    let saved = saved_generation(connection, name).await?;
+    let mut outage = Outage::default();
+    let mut last_active = Instant::now();
     loop {
         let now = Instant::now();
         match answer {
-            Err(error) if now >= until => return Err(error),
-            Err(error) => outage.say(&error),
-            Ok(found) => {
+            Err(error) if now >= deadline => return Err(error),
+            Err(error) => outage.report(&error),
+            Ok(response) => {
                 outage.end();
-                let filter = filter_in(found);
+                let filter = filter_in(response);
                 let progress = progress(saved.as_ref(), filter.as_ref());
                 if progress != Progress::Stalled {
                     last_active = now;
                 }
                 let end = match progress {
-                    Progress::Unread | Progress::Advancing => until,
-                    Progress::Stalled => until.min(last_active + GRACE_PERIOD),
+                    Progress::Unread | Progress::Advancing => deadline,
+                    Progress::Stalled => deadline.min(last_active + GRACE_PERIOD),
                     Progress::Ended => now,
                 };
                 if now >= end {
@@ -53,7 +54,7 @@ pub async fn until_complete(
                 }
             }
         }
-        sleep(POLL).await;
+        sleep(POLL_INTERVAL).await;
         answer = policies(connection, &mut operator, name).await;
     }
 }
@@ -64,11 +65,12 @@ pub async fn until_read(
     name: &str,
 ) -> anyhow::Result<(PolicyStatus, RolloutStatus)> {
     let mut operator = Some(connect(connection).await?);
-    let (saved, until) = (saved(connection, name).await?, Instant::now() + GRACE_PERIOD);
+    let saved = saved_generation(connection, name).await?;
+    let deadline = Instant::now() + GRACE_PERIOD;
     loop {
         let filter = filter_in(policies(connection, &mut operator, name).await?);
         match progress(saved.as_ref(), filter.as_ref()) {
-            Progress::Unread if Instant::now() < until => sleep(POLL).await,
+            Progress::Unread if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
             Progress::Unread => {
                 bail!("the operator has not read the latest generation of XdpFilter {name} yet: try again")
             }
@@ -89,46 +91,49 @@ enum Progress {
     Ended,
 }
 
-fn progress(saved: Option<&Saved>, filter: Option<&PolicyStatus>) -> Progress {
+fn progress(saved: Option<&SavedGeneration>, filter: Option<&PolicyStatus>) -> Progress {
     if saved.is_some_and(|saved| !saved.is_read(filter)) {
         return Progress::Unread;
     }
-    let phase = filter.and_then(|filter| filter.rollout.as_ref()).map(|rollout| rollout.phase.as_str());
-    match phase {
-        _ if filter.is_some_and(is_rejected) => Progress::Stalled,
-        Some("Advancing" | "Holding") => Progress::Advancing,
-        Some("Paused" | "Halted" | "RolledBack") => Progress::Stalled,
-        Some("Done") if filter.is_some_and(|filter| filter.rejected > 0) => Progress::Stalled,
-        Some("Done") if !filter.is_some_and(is_complete) => Progress::Advancing,
+    let Some(filter) = filter else { return Progress::Ended };
+    if is_rejected(filter) {
+        return Progress::Stalled;
+    }
+    let Some(rollout) = &filter.rollout else { return Progress::Ended };
+    match rollout.phase.as_str() {
+        "Advancing" | "Holding" => Progress::Advancing,
+        "Paused" | "Halted" | "RolledBack" => Progress::Stalled,
+        "Done" if filter.rejected > 0 => Progress::Stalled,
+        "Done" if !is_complete(filter) => Progress::Advancing,
         _ => Progress::Ended,
     }
 }
 
 /// The filter's latest generation on the API server.
-struct Saved {
+struct SavedGeneration {
     uid: String,
     generation: i64,
 }
 
-impl Saved {
+impl SavedGeneration {
     fn is_read(&self, filter: Option<&PolicyStatus>) -> bool {
         filter.is_some_and(|filter| filter.uid == self.uid && filter.generation >= self.generation)
     }
 }
 
 /// Returns `None` in directory mode, if the user may not list filters, or if the filter does not exist.
-async fn saved(connection: &Connection, name: &str) -> anyhow::Result<Option<Saved>> {
+async fn saved_generation(connection: &Connection, name: &str) -> anyhow::Result<Option<SavedGeneration>> {
     if !is_cluster(connection) {
         return Ok(None);
     }
     let filters: Api<XdpFilter> = Api::all(cluster_client(connection).await?);
     // Use `list` instead of `get`, because the operator requires that permission too.
-    let chosen = ListParams::default().fields(&format!("metadata.name={name}"));
-    let found = match filters.list_metadata(&chosen).await {
+    let by_name = ListParams::default().fields(&format!("metadata.name={name}"));
+    let response = match filters.list_metadata(&by_name).await {
         Err(kube::Error::Api(status)) if status.code == 403 => return Ok(None),
-        found => found.with_context(|| format!("reading XdpFilter {name}"))?,
+        response => response.with_context(|| format!("reading XdpFilter {name}"))?,
     };
-    Ok(found.items.into_iter().next().map(|filter| Saved {
+    Ok(response.items.into_iter().next().map(|filter| SavedGeneration {
         uid: filter.metadata.uid.unwrap_or_default(),
         generation: filter.metadata.generation.unwrap_or_default(),
     }))
@@ -185,7 +190,7 @@ mod tests {
 
     #[test]
     fn the_operator_must_read_the_latest_generation_first() {
-        let (done, saved) = (filter(4, "Done", "Programmed"), |uid: &str, generation| Saved {
+        let (done, saved) = (filter(4, "Done", "Programmed"), |uid: &str, generation| SavedGeneration {
             uid: uid.to_owned(),
             generation,
         });

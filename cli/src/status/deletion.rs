@@ -13,32 +13,35 @@ use crate::output::print_line;
 pub async fn confirm_deletion(connection: &Connection) -> anyhow::Result<ExitCode> {
     let mut operator = connect(connection).await?;
     // A user may have permission to confirm deletions but not to list policies.
-    let seen = operator.list_policies(ListRequest::default()).await.ok();
+    let before = operator.list_policies(ListRequest::default()).await.ok();
     answer(operator.confirm_deletion(ListRequest::default()).await)?;
-    let is_awaited = seen.as_ref().is_some_and(|seen| seen.get_ref().holds_deletion);
-    print_line(summary(seen.as_ref().map(|seen| &seen.get_ref().policies[..]), is_awaited))?;
+    let is_awaited = before.as_ref().is_some_and(|before| before.get_ref().holds_deletion);
+    print_line(summary(before.as_ref().map(|before| &before.get_ref().policies[..]), is_awaited))?;
     Ok(ExitCode::SUCCESS)
 }
 
-/// Describes the effect of the confirmation. `seen` has the policies from before it, if they could be listed. `is_awaited` means that
+/// Describes the effect of the confirmation. `policies` are those from before it, if they could be listed. `is_awaited` means that
 /// the operator has asked for it.
-fn summary(seen: Option<&[PolicyStatus]>, is_awaited: bool) -> String {
-    let held = is_awaited || seen.is_none_or(|seen| seen.iter().any(|policy| policy.reason == MASS_DELETION));
-    let is_leaving = |policy: &&PolicyStatus| policy.rollout.as_ref().is_some_and(|rollout| rollout.deleted);
-    let leaving = seen.into_iter().flatten().filter(is_leaving);
-    let leaving: Vec<&str> = leaving.map(|policy| policy.name.as_str()).collect();
-    let mut parts = Vec::new();
-    if held {
-        parts
+fn summary(policies: Option<&[PolicyStatus]>, is_awaited: bool) -> String {
+    let was_held = is_awaited
+        || policies.is_none_or(|policies| policies.iter().any(|policy| policy.reason == MASS_DELETION));
+    let is_being_deleted =
+        |policy: &&PolicyStatus| policy.rollout.as_ref().is_some_and(|rollout| rollout.deleted);
+    let staged = policies.unwrap_or_default().iter().filter(is_being_deleted);
+    let staged: Vec<&str> = staged.map(|policy| policy.name.as_str()).collect();
+
+    let mut effects = Vec::new();
+    if was_held {
+        effects
             .push("the objects that disappeared from the source are being removed from the nodes".to_owned());
     }
-    if !leaving.is_empty() {
-        parts.push(format!("staged deletions now apply to all nodes at once: {}", leaving.join(", ")));
+    if !staged.is_empty() {
+        effects.push(format!("staged deletions now apply to all nodes at once: {}", staged.join(", ")));
     }
-    if parts.is_empty() {
+    if effects.is_empty() {
         return "no deletion is waiting for confirmation".to_owned();
     }
-    format!("confirmed: {}", parts.join("; "))
+    format!("confirmed: {}", effects.join("; "))
 }
 
 #[cfg(test)]
@@ -57,7 +60,8 @@ mod tests {
             rollout: Some(RolloutStatus { deleted, ..RolloutStatus::default() }),
             ..PolicyStatus::default()
         };
-        let (stays, held) = (policy("a", "RollingOut", false), policy("b", MASS_DELETION, false));
+        let stays = policy("a", "RollingOut", false);
+        let held = policy("b", MASS_DELETION, false);
         let leaves = policy("c", "RollingOut", true);
         assert!(summary(Some(std::slice::from_ref(&stays))).starts_with("no deletion is waiting"));
         let vanished =

@@ -14,8 +14,9 @@ pub fn print(hosts: &[HostAddresses]) -> std::io::Result<()> {
     let mut rows = wide_table(&["HOST", "ADDRESSES", "AGE", "ERROR"].map(Head::Text));
     for host in hosts {
         let addresses = (!host.addresses.is_empty()).then(|| summary(&host.addresses));
-        let age =
-            host.resolved_at.map(|at| time_span((Timestamp::now().as_millisecond() - at).max(0) / 1000));
+        let age = host
+            .resolved_at
+            .map(|resolved_ms| time_span((Timestamp::now().as_millisecond() - resolved_ms).max(0) / 1000));
         let cells = [Some(&host.name), addresses.as_ref(), age.as_ref(), host.error.as_ref()];
         rows.add_row(cells.map(|cell| printable(cell.map_or("-", String::as_str))));
     }
@@ -34,12 +35,14 @@ fn summary(addresses: &[String]) -> String {
 }
 
 pub fn structured(hosts: &[HostAddresses]) -> Value {
-    let one = |host: &HostAddresses| {
-        let resolved_at =
-            host.resolved_at.and_then(|at| Timestamp::from_second(at / 1000).ok()).map(|at| at.to_string());
+    let to_json = |host: &HostAddresses| {
+        let resolved_at = host
+            .resolved_at
+            .and_then(|unix_ms| Timestamp::from_second(unix_ms / 1000).ok())
+            .map(|time| time.to_string());
         json!({"name": host.name, "addresses": host.addresses, "resolvedAt": resolved_at, "error": host.error})
     };
-    hosts.iter().map(one).collect()
+    hosts.iter().map(to_json).collect()
 }
 
 #[cfg(test)]

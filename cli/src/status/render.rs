@@ -1,6 +1,8 @@
 //! Renders the status of all policies as tables or JSON.
 
-use comfy_table::Cell;
+use std::io;
+
+use comfy_table::{Cell, Table};
 use serde_json::{Value, json};
 use sluice_crds::Kind;
 use sluice_proto::v1::{ListPoliciesResponse, PolicyStatus, SetStatus};
@@ -10,87 +12,100 @@ use crate::block::parts;
 use crate::health;
 use crate::output::{Head, Tone, print_line, print_table, short, table, toned, wide_table};
 
-pub fn print_tables(found: &ListPoliciesResponse, wide: bool) -> anyhow::Result<()> {
-    // The row of the block list counts the entries of its parts.
-    let is_folded = |policy: &PolicyStatus| {
-        !wide
-            && found.policies.len() > 1
-            && policy.set.is_some()
-            && policy.ready == "True"
-            && parts::is_part(&policy.name)
-    };
-    let mut printed = false;
-    for &kind in Kind::ALL {
-        let (heads, cells): (_, Cells) = match kind {
-            Kind::XdpFilter => (filter_heads(wide), filter_cells),
-            Kind::XdpLoadBalancer => (balancer_heads(wide), balancer_cells),
-            Kind::XdpAddressSet => (set_heads(wide), set_cells),
-            Kind::XdpProtection => (protection_heads(wide), protection_cells),
-            Kind::XdpMitigation => (mitigation_heads(wide), filter_cells),
-            Kind::XdpBgpPeer => {
-                (["BGP PEER", "SESSIONS", "READY", "REASON"].map(Head::Text).into(), peer_cells)
-            }
-            Kind::XdpAddressPool => (["POOL", "USAGE", "READY", "REASON"].map(Head::Text).into(), pool_cells),
-            Kind::XdpNode => continue,
-        };
-        let mut policies = found
-            .policies
-            .iter()
-            .filter(|policy| policy.kind == kind.name() && !is_folded(policy))
-            .peekable();
-        if policies.peek().is_none() {
-            continue;
-        }
-        if printed {
+pub fn print_tables(response: &ListPoliciesResponse, wide: bool) -> anyhow::Result<()> {
+    let tables: Vec<Table> =
+        Kind::ALL.iter().filter_map(|&kind| table_of_kind(kind, &response.policies, wide)).collect();
+    for (index, table) in tables.iter().enumerate() {
+        if index > 0 {
             print_line("")?;
         }
-        let mut rows = (if wide { wide_table } else { table })(&heads);
-        policies.for_each(|policy| _ = rows.add_row(cells(vec![Cell::new(name(policy))], policy, wide)));
-        print_table(&rows)?;
-        printed = true;
+        print_table(table)?;
     }
-    bgp::print_sessions(&found.policies)?;
-    if !printed {
+    bgp::print_sessions(&response.policies)?;
+    if tables.is_empty() {
         print_line("No policies.")?;
     }
-    hosts::print(&found.hosts)?;
-    for policy in found.policies.iter().filter(|policy| policy.ready != "True") {
-        print_line(format_args!("\n{}: {}", name(policy), policy.message))?;
-        for failing in failing_nodes::not_in_message(policy) {
-            print_line(format_args!("  {}: {}: {}", failing.node, failing.reason, failing.message))?;
-        }
+    hosts::print(&response.hosts)?;
+
+    for policy in response.policies.iter().filter(|policy| policy.ready != "True") {
+        print_failure(policy)?;
     }
-    for policy in &found.policies {
-        if let Some(error) = policy.set.as_ref().map(|set| &set.error).filter(|error| !error.is_empty()) {
-            print_line(format_args!("\n{}: using the last valid version of {error}", name(policy)))?;
-        }
-        for backend in &policy.unhealthy_backends {
-            print_line(format_args!(
-                "\n{}: backend {} is unhealthy: {}",
-                name(policy),
-                backend.address,
-                backend.detail
-            ))?;
-        }
-        for warning in &policy.warnings {
-            print_line(format_args!("\n{}: warning: {warning}", name(policy)))?;
-        }
+    for policy in &response.policies {
+        print_warnings(policy)?;
     }
-    for problem in health::causes(&found.health).filter(|problem| !health::is_of_source(problem)) {
-        let is_closed_vip = problem.kind == sluice_crds::Kind::XdpLoadBalancer.name()
+    Ok(print_fleet_problems(response)?)
+}
+
+/// Returns `None` if there is no policy of this kind to show.
+fn table_of_kind(kind: Kind, policies: &[PolicyStatus], wide: bool) -> Option<Table> {
+    let (heads, cells): (_, Cells) = match kind {
+        Kind::XdpFilter => (filter_heads(wide), filter_cells),
+        Kind::XdpLoadBalancer => (balancer_heads(wide), balancer_cells),
+        Kind::XdpAddressSet => (set_heads(wide), set_cells),
+        Kind::XdpProtection => (protection_heads(wide), protection_cells),
+        Kind::XdpMitigation => (mitigation_heads(wide), filter_cells),
+        Kind::XdpBgpPeer => (["BGP PEER", "SESSIONS", "READY", "REASON"].map(Head::Text).into(), peer_cells),
+        Kind::XdpAddressPool => (["POOL", "USAGE", "READY", "REASON"].map(Head::Text).into(), pool_cells),
+        Kind::XdpNode => return None,
+    };
+    // The row of the block list counts the entries of its parts.
+    let hides_parts = !wide && policies.len() > 1;
+
+    let mut rows = if wide { wide_table(&heads) } else { table(&heads) };
+    for policy in policies.iter().filter(|policy| policy.kind == kind.name()) {
+        if hides_parts && is_ready_part_of_block_list(policy) {
+            continue;
+        }
+        rows.add_row(cells(vec![Cell::new(name(policy))], policy, wide));
+    }
+    if rows.is_empty() { None } else { Some(rows) }
+}
+
+fn is_ready_part_of_block_list(policy: &PolicyStatus) -> bool {
+    policy.set.is_some() && policy.ready == "True" && parts::is_part(&policy.name)
+}
+
+fn print_failure(policy: &PolicyStatus) -> io::Result<()> {
+    print_line(format_args!("\n{}: {}", name(policy), policy.message))?;
+    for failing in failing_nodes::not_in_message(policy) {
+        print_line(format_args!("  {}: {}: {}", failing.node, failing.reason, failing.message))?;
+    }
+    Ok(())
+}
+
+fn print_warnings(policy: &PolicyStatus) -> io::Result<()> {
+    let name = name(policy);
+    if let Some(set) = &policy.set
+        && !set.error.is_empty()
+    {
+        print_line(format_args!("\n{name}: using the last valid version of {}", set.error))?;
+    }
+    for backend in &policy.unhealthy_backends {
+        print_line(format_args!("\n{name}: backend {} is unhealthy: {}", backend.address, backend.detail))?;
+    }
+    for warning in &policy.warnings {
+        print_line(format_args!("\n{name}: warning: {warning}"))?;
+    }
+    Ok(())
+}
+
+fn print_fleet_problems(response: &ListPoliciesResponse) -> io::Result<()> {
+    for problem in health::causes(&response.health).filter(|problem| !health::is_of_source(problem)) {
+        let is_closed_vip = problem.kind == Kind::XdpLoadBalancer.name()
             && problem.reason == sluice_lint::Reason::ShadowedByFilter.as_str();
-        // The other problems of policies were printed above, with more detail.
-        if is_closed_vip || found.policies.iter().all(|policy| policy.kind != problem.kind) {
+        let is_of_policy = response.policies.iter().any(|policy| policy.kind == problem.kind);
+        // The other problems of policies were printed before, with more detail.
+        if is_closed_vip || !is_of_policy {
             print_line(format_args!("\n{}", health::line(problem)))?;
         }
     }
-    for problem in &found.problems {
+    for problem in &response.problems {
         print_line(format_args!("\nnot applied: {problem}"))?;
     }
-    for effect in &found.recovery {
+    for effect in &response.recovery {
         print_line(format_args!("\nrecovery {}", sluice_crds::printable(effect)))?;
     }
-    for note in &found.notes {
+    for note in &response.notes {
         print_line(format_args!("\nnote: {note}"))?;
     }
     Ok(())
@@ -111,7 +126,9 @@ fn mitigation_heads(wide: bool) -> Vec<Head> {
 fn protection_heads(wide: bool) -> Vec<Head> {
     let mut heads = vec![Head::Text("PROTECTION"), Head::Text("MODE"), Head::Number("MITIGATIONS")];
     heads.extend([Head::Text("NODES"), Head::Text("READY"), Head::Text("REASON")]);
-    heads.extend(wide.then_some(Head::Text("GENERATION")));
+    if wide {
+        heads.push(Head::Text("GENERATION"));
+    }
     heads
 }
 
@@ -124,7 +141,9 @@ fn protection_cells(mut cells: Vec<Cell>, policy: &PolicyStatus, wide: bool) -> 
         ready(policy),
         Cell::new(&policy.reason),
     ]);
-    cells.extend(wide.then(|| Cell::new(policy.generation)));
+    if wide {
+        cells.push(Cell::new(policy.generation));
+    }
     cells
 }
 
@@ -138,7 +157,7 @@ fn pool_cells(mut cells: Vec<Cell>, policy: &PolicyStatus, _wide: bool) -> Vec<C
     let usage = policy
         .usage
         .iter()
-        .map(|one| format!("{}: {} used, {} free", one.family, one.assigned, one.available));
+        .map(|usage| format!("{}: {} used, {} free", usage.family, usage.assigned, usage.available));
     cells.extend([Cell::new(usage.collect::<Vec<_>>().join("; ")), ready(policy), Cell::new(&policy.reason)]);
     cells
 }
@@ -157,9 +176,9 @@ fn set_heads(wide: bool) -> Vec<Head> {
     heads
 }
 
-fn heads(first: &'static str, own: &[Head], wide: bool) -> Vec<Head> {
-    let mut heads = vec![Head::Text(first)];
-    heads.extend(own);
+fn heads(name_heading: &'static str, of_kind: &[Head], wide: bool) -> Vec<Head> {
+    let mut heads = vec![Head::Text(name_heading)];
+    heads.extend(of_kind);
     heads.extend([Head::Text("NODES"), Head::Number("DROPPED/S"), Head::Text("READY"), Head::Text("REASON")]);
     if wide {
         heads.extend([Head::Number("DROPPED"), Head::Text("GENERATION"), Head::Text("HASH")]);
@@ -176,7 +195,8 @@ fn filter_cells(mut cells: Vec<Cell>, policy: &PolicyStatus, wide: bool) -> Vec<
 }
 
 fn balancer_cells(mut cells: Vec<Cell>, policy: &PolicyStatus, wide: bool) -> Vec<Cell> {
-    let (healthy, total) = (policy.backends_healthy, policy.backends_total);
+    let healthy = policy.backends_healthy;
+    let total = policy.backends_total;
     let tone = if healthy == total { Tone::Good } else { Tone::Doubtful };
     let draining = match policy.draining_backends.len() {
         0 => String::new(),
@@ -240,8 +260,11 @@ fn set_cells(mut cells: Vec<Cell>, policy: &PolicyStatus, wide: bool) -> Vec<Cel
 
 /// Returns the time of the last fetch in RFC 3339 format, in whole seconds.
 fn fetched(set: &SetStatus) -> Option<String> {
-    let at = jiff::Timestamp::from_second(set.last_fetch / 1000).ok()?;
-    (set.last_fetch > 0).then(|| at.to_string())
+    if set.last_fetch <= 0 {
+        return None;
+    }
+    let time = jiff::Timestamp::from_second(set.last_fetch / 1000).ok()?;
+    Some(time.to_string())
 }
 
 fn name(policy: &PolicyStatus) -> String {
@@ -249,13 +272,13 @@ fn name(policy: &PolicyStatus) -> String {
     sluice_crds::printable(&format!("{}{slash}{}", policy.namespace, policy.name)).into_owned()
 }
 
-pub fn structured(found: &ListPoliciesResponse) -> Value {
-    let policies: Vec<Value> = found.policies.iter().map(structured_policy).collect();
-    let epoch = found.epoch.map(|epoch| sluice_plan::Epoch::from(epoch).to_string());
-    let health: Vec<Value> = found.health.iter().map(health::structured).collect();
+pub fn structured(response: &ListPoliciesResponse) -> Value {
+    let policies: Vec<Value> = response.policies.iter().map(structured_policy).collect();
+    let epoch = response.epoch.map(|epoch| sluice_plan::Epoch::from(epoch).to_string());
+    let health: Vec<Value> = response.health.iter().map(health::structured).collect();
     json!({
-        "epoch": epoch, "policies": policies, "problems": found.problems, "notes": found.notes,
-        "health": health, "recovery": found.recovery, "hosts": hosts::structured(&found.hosts),
+        "epoch": epoch, "policies": policies, "problems": response.problems, "notes": response.notes,
+        "health": health, "recovery": response.recovery, "hosts": hosts::structured(&response.hosts),
     })
 }
 
@@ -263,38 +286,40 @@ fn structured_policy(policy: &PolicyStatus) -> Value {
     let failing: Vec<Value> = policy
         .failing
         .iter()
-        .map(|one| json!({"node": one.node, "reason": one.reason, "message": one.message}))
+        .map(|failing| json!({"node": failing.node, "reason": failing.reason, "message": failing.message}))
         .collect();
+    let nodes = json!({
+        "desired": policy.desired, "programmed": policy.programmed, "rejected": policy.rejected,
+        "unreachable": policy.unreachable, "failing": failing,
+    });
+
     if let Some(set) = &policy.set {
         return json!({
             "kind": policy.kind, "name": policy.name, "uid": policy.uid, "generation": policy.generation,
             "hash": policy.hash, "entries": set.entries, "prefixes": set.prefixes, "kernelBytes": set.kernel_bytes,
             "lastFetch": fetched(set), "error": set.error, "warnings": policy.warnings,
-            "nodes": {
-                "desired": policy.desired, "programmed": policy.programmed, "rejected": policy.rejected,
-                "unreachable": policy.unreachable, "failing": failing,
-            },
+            "nodes": nodes,
             "ready": policy.ready, "reason": policy.reason, "message": policy.message,
         });
     }
+
     let mut value = json!({
         "kind": policy.kind, "namespace": policy.namespace, "name": policy.name, "uid": policy.uid,
         "generation": policy.generation, "hash": policy.hash, "mode": policy.mode, "rules": policy.rules,
-        "nodes": {
-            "desired": policy.desired, "programmed": policy.programmed, "rejected": policy.rejected,
-            "unreachable": policy.unreachable, "failing": failing,
-        },
+        "nodes": nodes,
         "droppedPackets": policy.dropped_packets, "droppedPerSecond": policy.dropped_per_second,
         "backends": {"healthy": policy.backends_healthy, "total": policy.backends_total},
         "ready": policy.ready, "reason": policy.reason, "message": policy.message,
         "warnings": policy.warnings,
     });
+
     if policy.kind == Kind::XdpLoadBalancer.name() {
         value["backends"]["draining"] = policy.draining_backends.clone().into();
     }
     if policy.kind == Kind::XdpProtection.name() {
         value["activeMitigations"] = policy.active_mitigations.into();
     }
+
     for usage in &policy.usage {
         value[usage.family.to_lowercase()] =
             json!({"assigned": usage.assigned, "available": usage.available});

@@ -12,7 +12,7 @@ use crate::args::{Connection, Output};
 use crate::connect::{Outage, connect, policies};
 use crate::output::{print_json_line, print_line, print_structured};
 
-const POLL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Clears the terminal and moves the cursor to the top.
 const CLEAR: &str = "\x1b[2J\x1b[H";
 
@@ -26,14 +26,14 @@ pub async fn watch(connection: &Connection, output: Output) -> anyhow::Result<In
     let mut last = LastOutput::default();
     loop {
         match policies(connection, &mut operator, "").await {
-            Ok(found) if !last.needs_printing(&found) => {}
-            Ok(found) => {
-                show(&found, output, last.shown.is_none())?;
-                last.shown = Some(found);
+            Ok(response) if !last.needs_printing(&response) => {}
+            Ok(response) => {
+                show(&response, output, last.shown.is_none())?;
+                last.shown = Some(response);
             }
-            Err(error) => last.outage.say(&error),
+            Err(error) => last.outage.report(&error),
         }
-        sleep(POLL).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -46,18 +46,18 @@ struct LastOutput {
 
 impl LastOutput {
     /// An unchanged status is printed again after an outage, because the error would otherwise remain the last output.
-    fn needs_printing(&mut self, found: &ListPoliciesResponse) -> bool {
-        self.outage.end() || self.shown.as_ref() != Some(found)
+    fn needs_printing(&mut self, response: &ListPoliciesResponse) -> bool {
+        self.outage.end() || self.shown.as_ref() != Some(response)
     }
 }
 
 /// On a terminal, tables replace the previous output. All other output is appended, with one line per JSON object.
-fn show(found: &ListPoliciesResponse, output: Output, is_first: bool) -> anyhow::Result<()> {
+fn show(response: &ListPoliciesResponse, output: Output, is_first: bool) -> anyhow::Result<()> {
     match output {
-        Output::Json => print_json_line(&structured(found))?,
+        Output::Json => print_json_line(&structured(response))?,
         Output::Yaml => {
             print_line("---")?;
-            print_structured(&structured(found), output)?;
+            print_structured(&structured(response), output)?;
         }
         Output::Table | Output::Wide => {
             if io::stdout().is_terminal() {
@@ -65,7 +65,7 @@ fn show(found: &ListPoliciesResponse, output: Output, is_first: bool) -> anyhow:
             } else if !is_first {
                 print_line("")?;
             }
-            print_tables(found, output == Output::Wide)?;
+            print_tables(response, output == Output::Wide)?;
         }
     }
     Ok(io::stdout().flush()?)
@@ -77,12 +77,13 @@ mod tests {
 
     #[test]
     fn an_unchanged_status_is_printed_again_after_an_outage() {
-        let (found, mut last) = (ListPoliciesResponse::default(), LastOutput::default());
-        assert!(last.needs_printing(&found));
-        last.shown = Some(found.clone());
-        assert!(!last.needs_printing(&found));
-        last.outage.say(&anyhow::anyhow!("no operator"));
-        assert!(last.needs_printing(&found));
-        assert!(!last.needs_printing(&found));
+        let response = ListPoliciesResponse::default();
+        let mut last = LastOutput::default();
+        assert!(last.needs_printing(&response));
+        last.shown = Some(response.clone());
+        assert!(!last.needs_printing(&response));
+        last.outage.report(&anyhow::anyhow!("no operator"));
+        assert!(last.needs_printing(&response));
+        assert!(!last.needs_printing(&response));
     }
 }

@@ -34,7 +34,7 @@ use super::tls_config::tls_config;
 use crate::connect::Credentials;
 
 /// Time-out for a response and for each part of its body. Without it, a lost API server host would block a command forever.
-const ANSWER: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub struct ApiServer {
     pub client: Client,
@@ -52,13 +52,16 @@ impl ApiServer {
     ) -> anyhow::Result<ApiServer> {
         // kube reads the proxy variables only for a cluster without a proxy-url. A URL without a host stands for "none".
         for cluster in kubeconfig.clusters.iter_mut().filter_map(|named| named.cluster.as_mut()) {
-            cluster.proxy_url =
-                cluster.proxy_url.take().filter(|url| !url.is_empty()).or(Some("/".to_owned()));
+            if cluster.proxy_url.as_deref().is_none_or(str::is_empty) {
+                cluster.proxy_url = Some("/".to_owned());
+            }
         }
         let config = Config::from_custom_kubeconfig(kubeconfig, options).await?;
-        let proxy = match config.proxy_url.as_ref().filter(|url| url.host().is_some()) {
-            Some(url) => Some(Proxy::parse(&url.to_string()).context("proxy-url of the kubeconfig")?),
-            None => Proxy::from_environment(&config.cluster_url, variable)?,
+        let proxy = match &config.proxy_url {
+            Some(url) if url.host().is_some() => {
+                Some(Proxy::parse(&url.to_string()).context("proxy-url of the kubeconfig")?)
+            }
+            _ => Proxy::from_environment(&config.cluster_url, variable)?,
         };
         ApiServer::new(config, proxy)
     }
@@ -78,7 +81,8 @@ impl ApiServer {
             }
             // As in kubectl, an https:// proxy is verified against the cluster's CA.
             Some(proxy) => {
-                client(https(proxy.tunnel(https(tcp, &tls, None))?, &tls, name), &config, auth.as_ref())
+                let tunnel = proxy.tunnel(https(tcp, &tls, None))?;
+                client(https(tunnel, &tls, name), &config, auth.as_ref())
             }
         }?;
         Ok(ApiServer { client, auth, certificate, impersonated: impersonated(config.auth_info) })
@@ -121,10 +125,11 @@ where
         .layer(config.extra_headers_layer()?)
         .map_err(BoxError::from)
         .service(http);
-    let (head, body) = (TimeoutLayer::new(ANSWER), ResponseBodyTimeoutLayer::new(ANSWER));
+    let head_timeout = TimeoutLayer::new(RESPONSE_TIMEOUT);
+    let body_timeout = ResponseBodyTimeoutLayer::new(RESPONSE_TIMEOUT);
     Ok(ClientBuilder::new(service, config.default_namespace.clone())
-        .with_layer(&head)
-        .with_layer(&body)
+        .with_layer(&head_timeout)
+        .with_layer(&body_timeout)
         .build())
 }
 
@@ -136,12 +141,18 @@ async fn token(auth: Option<AuthLayer>) -> anyhow::Result<Option<String>> {
     });
     let response = auth.layer(echo).oneshot(Request::new(Body::empty())).await;
     let header = response.map_err(|error| anyhow!("getting the user's token: {error}"))?.into_body();
-    Ok(header.and_then(|header| Some(header.to_str().ok()?.strip_prefix("Bearer ")?.to_owned())))
+    let Some(header) = header else { return Ok(None) };
+    let token = header.to_str().ok().and_then(|value| value.strip_prefix("Bearer "));
+    Ok(token.map(str::to_owned))
 }
 
 fn impersonated(auth: AuthInfo) -> Option<UserInfo> {
+    let username = auth.impersonate?;
+    if username.is_empty() {
+        return None;
+    }
     Some(UserInfo {
-        username: Some(auth.impersonate.filter(|name| !name.is_empty())?),
+        username: Some(username),
         uid: auth.impersonate_uid,
         groups: auth.impersonate_groups,
         extra: auth.impersonate_user_extra.map(|extra| extra.into_iter().collect()),

@@ -30,11 +30,14 @@ impl Proxy {
             "proxy scheme {scheme} is not supported; use http, https or socks5"
         );
         let host = url.host_str().context("the URL has no host; write http://HOST:PORT")?;
-        let address =
-            format!("{scheme}://{host}:{}", url.port_or_known_default().unwrap_or(SOCKS_PORT)).parse()?;
+        let port = url.port_or_known_default().unwrap_or(SOCKS_PORT);
+        let address = format!("{scheme}://{host}:{port}").parse()?;
+
         let decode = |part: &str| percent_decode_str(part).decode_utf8_lossy().into_owned();
-        let login = (decode(url.username()), decode(url.password().unwrap_or_default()));
-        Ok(Proxy { address, login: Some(login).filter(|(user, _)| !user.is_empty()) })
+        let user = decode(url.username());
+        let password = decode(url.password().unwrap_or_default());
+        let login = if user.is_empty() { None } else { Some((user, password)) };
+        Ok(Proxy { address, login })
     }
 
     /// Returns the proxy that the environment sets for `server`.
@@ -45,16 +48,17 @@ impl Proxy {
         let either_case = |name: &str| {
             [name, &name.to_lowercase()].into_iter().filter_map(&variable).find(|value| !value.is_empty())
         };
-        let (name, port) =
+        let (proxy_variable, default_port) =
             if server.scheme_str() == Some("http") { ("HTTP_PROXY", 80) } else { ("HTTPS_PROXY", 443) };
         let host = server.host().unwrap_or_default().trim_matches(['[', ']']).to_lowercase();
         let is_local = host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
-        let exempt = either_case("NO_PROXY").unwrap_or_default().to_lowercase();
-        let port = server.port_u16().unwrap_or(port);
-        if is_local || exempt.split(',').any(|entry| exempts(entry.trim(), &host, port)) {
+        let no_proxy = either_case("NO_PROXY").unwrap_or_default().to_lowercase();
+        let port = server.port_u16().unwrap_or(default_port);
+        if is_local || no_proxy.split(',').any(|entry| exempts(entry.trim(), &host, port)) {
             return Ok(None);
         }
-        either_case(name).map(|url| Proxy::parse(&url).context(name)).transpose()
+        let Some(url) = either_case(proxy_variable) else { return Ok(None) };
+        Ok(Some(Proxy::parse(&url).context(proxy_variable)?))
     }
 
     pub fn is_socks(&self) -> bool {
@@ -73,8 +77,8 @@ impl Proxy {
     pub fn tunnel<C>(self, connector: C) -> anyhow::Result<Tunnel<C>> {
         let tunnel = Tunnel::new(self.address, connector);
         let Some((user, password)) = self.login else { return Ok(tunnel) };
-        Ok(tunnel
-            .with_auth(format!("Basic {}", BASE64_STANDARD.encode(format!("{user}:{password}"))).parse()?))
+        let encoded_login = BASE64_STANDARD.encode(format!("{user}:{password}"));
+        Ok(tunnel.with_auth(format!("Basic {encoded_login}").parse()?))
     }
 }
 
@@ -88,8 +92,10 @@ fn exempts(entry: &str, host: &str, port: u16) -> bool {
             || entry.parse() == Ok(SocketAddr::new(ip, port))
             || entry.parse().is_ok_and(|network: IpNet| network.contains(&ip));
     }
-    let (domain, only_port) =
-        entry.split_once(':').map_or((entry, None), |(domain, port)| (domain, Some(port)));
+    let (domain, only_port) = match entry.split_once(':') {
+        Some((domain, port)) => (domain, Some(port)),
+        None => (entry, None),
+    };
     let matches = match domain.strip_prefix("*.").or_else(|| domain.strip_prefix('.')) {
         Some(parent) => host.ends_with(&format!(".{parent}")),
         None => !domain.is_empty() && (host == domain || host.ends_with(&format!(".{domain}"))),

@@ -40,8 +40,14 @@ pub fn tls_config(config: &Config) -> anyhow::Result<ClientConfig> {
 
 /// Reads a kubeconfig field that is given either inline in base64 or as a file.
 fn pem(data: Option<&str>, file: Option<String>) -> anyhow::Result<Option<Vec<u8>>> {
-    if let Some(data) = data.filter(|data| !data.is_empty()) {
-        return Ok(Some(BASE64_STANDARD.decode(data.split_whitespace().collect::<String>())?));
+    if let Some(data) = data
+        && !data.is_empty()
+    {
+        let base64: String = data.split_whitespace().collect();
+        return Ok(Some(BASE64_STANDARD.decode(base64)?));
     }
-    file.filter(|file| !file.is_empty()).map(|file| std::fs::read(&file).context(file)).transpose()
+    match file {
+        Some(file) if !file.is_empty() => Ok(Some(std::fs::read(&file).context(file)?)),
+        _ => Ok(None),
+    }
 }

@@ -48,7 +48,8 @@ async fn token_is_found_wherever_kubectl_finds_it() {
 #[tokio::test]
 async fn client_certificate_is_found_wherever_kubectl_finds_it() {
     let made = rcgen::generate_simple_self_signed(Vec::new()).unwrap();
-    let (certificate, key) = (made.cert.pem(), made.signing_key.serialize_pem());
+    let certificate = made.cert.pem();
+    let key = made.signing_key.serialize_pem();
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), format!("{certificate}{key}")).unwrap();
     let encode = |pem: &str| BASE64_STANDARD.encode(pem);
@@ -87,7 +88,7 @@ async fn unusable_credentials_are_named() {
 /// Starts a request, and returns the connection that it makes to `proxy`.
 async fn connection_to(proxy: &TcpListener, server: ApiServer) -> TcpStream {
     tokio::spawn(async move { server.client.apiserver_version().await });
-    tokio::time::timeout(ANSWER, proxy.accept()).await.expect("the proxy is used").unwrap().0
+    tokio::time::timeout(RESPONSE_TIMEOUT, proxy.accept()).await.expect("the proxy is used").unwrap().0
 }
 
 #[tokio::test]
@@ -95,7 +96,8 @@ async fn https_proxy_gets_a_connect_request_with_its_login() {
     let proxy = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://ann:p%40ss@{}", proxy.local_addr().unwrap());
     let server = open(json!({"server": "https://api.invalid:6443"}), json!({}), Some(url)).await.unwrap();
-    let (mut connection, mut request) = (connection_to(&proxy, server).await, String::new());
+    let mut connection = connection_to(&proxy, server).await;
+    let mut request = String::new();
     while !request.ends_with("\r\n\r\n") {
         request.push(connection.read_u8().await.unwrap().into());
     }
@@ -131,7 +133,7 @@ async fn a_stalled_response_body_times_out() {
     let (head, _open) = tokio::join!(client.send(request), begun);
     tokio::time::pause();
     let body = head.unwrap().into_body().collect_bytes();
-    tokio::time::timeout(2 * ANSWER, body).await.expect("the request times out").unwrap_err();
+    tokio::time::timeout(2 * RESPONSE_TIMEOUT, body).await.expect("the request times out").unwrap_err();
 }
 
 #[tokio::test]
@@ -141,5 +143,9 @@ async fn an_unresponsive_api_server_times_out() {
     let (connection, _) = listener.accept().await.unwrap();
     connection.readable().await.unwrap();
     tokio::time::pause();
-    tokio::time::timeout(2 * ANSWER, asked).await.expect("the request times out").unwrap().unwrap_err();
+    tokio::time::timeout(2 * RESPONSE_TIMEOUT, asked)
+        .await
+        .expect("the request times out")
+        .unwrap()
+        .unwrap_err();
 }
