@@ -21,12 +21,14 @@ pub async fn run(connection: &Connection, args: &Counters) -> anyhow::Result<Exi
         check_name(&mut operator, wanted).await?;
         name.clone_from(&wanted.name);
     }
+
     let mut nodes = answer(operator.list_counters(ListRequest { name }).await)?.nodes;
     if let Some(wanted) = &args.policy {
         for node in &mut nodes {
-            node.counters.retain(|found| wanted.is(&found.kind, &found.namespace, &found.policy));
+            node.counters.retain(|counter| wanted.is(&counter.kind, &counter.namespace, &counter.policy));
         }
     }
+
     match args.output {
         Output::Json | Output::Yaml => {
             let nodes: Vec<Value> = nodes.iter().map(structured_node).collect();
@@ -44,20 +46,15 @@ pub async fn run(connection: &Connection, args: &Counters) -> anyhow::Result<Exi
 pub async fn silent_nodes(operator: &mut Operator) -> Option<Vec<String>> {
     let nodes = operator.list_nodes(ListRequest::default()).await.ok()?.into_inner().nodes;
     // A node without facts has never had an agent, and enforces nothing.
-    Some(
-        nodes
-            .into_iter()
-            .filter(|node| !node.connected && node.facts.is_some())
-            .map(|node| node.name)
-            .collect(),
-    )
+    let silent = nodes.into_iter().filter(|node| !node.connected && node.facts.is_some());
+    Some(silent.map(|node| node.name).collect())
 }
 
 /// Fails if no policy has this name, because the caller would otherwise show an empty result.
 pub async fn check_name(operator: &mut Operator, wanted: &PolicyName) -> anyhow::Result<()> {
     let request = ListRequest { name: wanted.name.clone() };
-    let known = answer(operator.list_policies(request).await)?.policies;
-    if !known.iter().any(|policy| wanted.is(&policy.kind, &policy.namespace, &policy.name)) {
+    let policies = answer(operator.list_policies(request).await)?.policies;
+    if !policies.iter().any(|policy| wanted.is(&policy.kind, &policy.namespace, &policy.name)) {
         bail!("no policy is named \"{wanted}\": `kubectl sluice status` lists them");
     }
     Ok(())
@@ -65,19 +62,24 @@ pub async fn check_name(operator: &mut Operator, wanted: &PolicyName) -> anyhow:
 
 fn print(nodes: &[NodeCounters], wide: bool) -> anyhow::Result<()> {
     let mut heads = vec![Head::Text("NODE")];
-    heads.extend(wide.then_some(Head::Text("KIND")));
+    if wide {
+        heads.push(Head::Text("KIND"));
+    }
     heads.extend([Head::Text("POLICY"), Head::Text("RULE"), Head::Text("VERDICT")]);
     heads.extend([Head::Number("PACKETS"), Head::Number("BYTES")]);
-    let mut rows = (if wide { wide_table } else { table })(&heads);
+    let mut rows = if wide { wide_table(&heads) } else { table(&heads) };
     for node in nodes {
         for counter in &node.counters {
             let mut cells = vec![node.node.clone()];
-            cells.extend(wide.then(|| counter.kind.clone()));
+            if wide {
+                cells.push(counter.kind.clone());
+            }
             cells.extend([policy(counter), counter.rule.clone(), counter.verdict.clone()]);
             cells.extend([counter.packets.to_string(), counter.bytes.to_string()]);
             rows.add_row(cells);
         }
     }
+
     if rows.row_count() == 0 {
         print_line("No counters.")?;
         return Ok(());

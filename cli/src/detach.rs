@@ -21,16 +21,17 @@ use crate::args::{Connection, Detach};
 use crate::connect::{cluster_client, names_directory};
 use crate::output::print_line;
 use nodes::{Nodes, Stage};
-use pods::{COMPONENT, POLL, is_ready, node_of, pods_of};
+use pods::{COMPONENT, POLL_INTERVAL, is_ready, node_of, pods_of};
 
-const AGENT: &str = "sluice-agent";
-const DETACH: &str = "sluice-detach";
+const AGENT_DAEMON_SET: &str = "sluice-agent";
+const DETACH_DAEMON_SET: &str = "sluice-detach";
 /// How long to wait before trusting a DaemonSet status that counts no nodes.
 const SCHEDULING_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for the operator to report that no policy is Ready.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(15);
-/// Further nodes derive their turns from their names, which keeps the pods small.
-const MAX_ORDERED: usize = 100;
+/// The detach pods get the order of at most this many nodes, which keeps them small.
+/// Further nodes derive their turns from their names.
+const MAX_ORDERED_NODES: usize = 100;
 
 pub async fn run(connection: &Connection, args: &Detach) -> anyhow::Result<ExitCode> {
     if names_directory(connection) {
@@ -39,34 +40,40 @@ pub async fn run(connection: &Connection, args: &Detach) -> anyhow::Result<ExitC
              does not work: run `sluice-agent detach` on each node"
         );
     }
+
     let client = cluster_client(connection).await?;
     let namespace = &connection.namespace;
     let sets: Api<DaemonSet> = Api::namespaced(client.clone(), namespace);
     let pods: Api<Pod> = Api::namespaced(client.clone(), namespace);
     // Record the agents' nodes first. A node that never gets a detach pod would otherwise go unnoticed.
     let mut nodes = Nodes::default();
-    let known = pods_of(&pods, "agent").await?;
-    known.iter().filter_map(node_of).for_each(|node| _ = nodes.reach(&node, Stage::Enforces));
+    let agent_pods = pods_of(&pods, "agent").await?;
+    for node in agent_pods.iter().filter_map(node_of) {
+        nodes.advance(&node, Stage::Enforcing);
+    }
+
     // Without an uninstall, the command may be ending an outage, so no node waits.
-    let turns = if args.uninstall { turns(&nodes, args.timeout) } else { Vec::new() };
-    if !replace_agents(&sets, &turns).await? {
+    let stagger = if args.uninstall { stagger_variables(&nodes, args.timeout) } else { Vec::new() };
+    if !replace_agents(&sets, &stagger).await? {
         // The user may have detached the nodes before uninstalling the Helm release.
         if args.ignore_unreached {
             print_line(format_args!("no agents in namespace {namespace}: nothing to detach"))?;
             return Ok(ExitCode::SUCCESS);
         }
-        bail!("no DaemonSet {AGENT} in namespace {namespace}: is the chart installed there?");
+        bail!("no DaemonSet {AGENT_DAEMON_SET} in namespace {namespace}: is the chart installed there?");
     }
+
     // An error leaves the detach DaemonSet in place, so that the next attempt can continue with it.
     let wanted = wait(&sets, &pods, args.timeout, &mut nodes).await?;
     if args.uninstall {
         // The DaemonSet is removed afterwards, so that a second attempt can still tell which nodes are detached.
         uninstall::finish(&client, namespace, &nodes).await?;
     }
-    remove(&sets, DETACH).await?;
+    remove(&sets, DETACH_DAEMON_SET).await?;
     if !args.uninstall {
         wait_for_status(&client).await?;
     }
+
     let Some(unreached) = nodes.unreached(wanted) else {
         print_line("every node has detached")?;
         return Ok(ExitCode::SUCCESS);
@@ -79,25 +86,24 @@ pub async fn run(connection: &Connection, args: &Detach) -> anyhow::Result<ExitC
 }
 
 /// Returns the variables that stagger the nodes' link resets. The last turn begins before the wait for progress times out.
-fn turns(nodes: &Nodes, timeout: Duration) -> Vec<EnvVar> {
-    let order = Vec::from_iter(nodes.detached().into_keys().take(MAX_ORDERED)).join(",");
+fn stagger_variables(nodes: &Nodes, timeout: Duration) -> Vec<EnvVar> {
+    let order = Vec::from_iter(nodes.detached().into_keys().take(MAX_ORDERED_NODES)).join(",");
     let spread = format!("{}s", timeout.as_secs() * 5 / 6);
-    let variable =
-        |(name, value): (&str, _)| EnvVar { name: name.to_owned(), value: Some(value), value_from: None };
-    [("SLUICE_DETACH_ORDER", order), ("SLUICE_DETACH_SPREAD", spread)].map(variable).into()
+    let variable = |name: &str, value| EnvVar { name: name.to_owned(), value: Some(value), value_from: None };
+    vec![variable("SLUICE_DETACH_ORDER", order), variable("SLUICE_DETACH_SPREAD", spread)]
 }
 
 /// Replaces the agents' DaemonSet with the detach DaemonSet. Returns false if neither exists.
-async fn replace_agents(sets: &Api<DaemonSet>, turns: &[EnvVar]) -> anyhow::Result<bool> {
-    let Some(agents) = sets.get_opt(AGENT).await.context("reading DaemonSet sluice-agent")? else {
+async fn replace_agents(sets: &Api<DaemonSet>, stagger: &[EnvVar]) -> anyhow::Result<bool> {
+    let Some(agents) = sets.get_opt(AGENT_DAEMON_SET).await.context("reading DaemonSet sluice-agent")? else {
         // An earlier attempt may have been interrupted after it removed the agents.
-        return Ok(sets.get_opt(DETACH).await?.is_some());
+        return Ok(sets.get_opt(DETACH_DAEMON_SET).await?.is_some());
     };
-    remove(sets, DETACH).await?;
-    sets.create(&PostParams::default(), &detach_daemon_set(agents, turns)?)
+    remove(sets, DETACH_DAEMON_SET).await?;
+    sets.create(&PostParams::default(), &detach_daemon_set(agents, stagger)?)
         .await
         .context("creating DaemonSet sluice-detach")?;
-    remove(sets, AGENT).await?;
+    remove(sets, AGENT_DAEMON_SET).await?;
     Ok(true)
 }
 
@@ -110,39 +116,44 @@ async fn remove(sets: &Api<DaemonSet>, name: &str) -> anyhow::Result<()> {
 }
 
 /// Derives the detach DaemonSet from the agents' DaemonSet. Each pod becomes Ready once its node is detached.
-fn detach_daemon_set(agents: DaemonSet, turns: &[EnvVar]) -> anyhow::Result<DaemonSet> {
-    let mut spec = agents.spec.with_context(|| format!("DaemonSet {AGENT} has no spec"))?;
+fn detach_daemon_set(agents: DaemonSet, stagger: &[EnvVar]) -> anyhow::Result<DaemonSet> {
+    let mut spec = agents.spec.with_context(|| format!("DaemonSet {AGENT_DAEMON_SET} has no spec"))?;
     let labels = BTreeMap::from([(COMPONENT.to_owned(), "detach".to_owned())]);
     spec.selector.match_labels = Some(labels.clone());
     let metadata = spec.template.metadata.get_or_insert_default();
     metadata.labels.get_or_insert_default().extend(labels.clone());
     let pod = spec.template.spec.as_mut().context("the agents' pods have no spec")?;
     let agent = pod.containers.first().context("the agents' pods have no container")?;
-    let flags: Vec<String> = agent
-        .args
-        .iter()
-        .flatten()
-        .filter(|flag| flag.starts_with("--state=") || flag.starts_with("--bpffs="))
-        .cloned()
-        .collect();
-    let command = |name: &str, more: &[&str]| {
-        let words = ["detach".to_owned()].into_iter().chain(flags.clone());
-        Container {
-            name: name.to_owned(),
-            args: Some(words.chain(more.iter().map(|word| (*word).to_owned())).collect()),
-            // The agent still holds these ports.
-            ports: None,
-            liveness_probe: None,
-            readiness_probe: None,
-            ..agent.clone()
-        }
+    let mut detach = detach_container(agent, "detach", &["--wait=5m", "--forget"]);
+    detach.env.get_or_insert_default().extend_from_slice(stagger);
+    let done = detach_container(agent, "done", &["--stay"]);
+    *pod = PodSpec { init_containers: Some(vec![detach]), containers: vec![done], ..pod.clone() };
+    let metadata = ObjectMeta {
+        name: Some(DETACH_DAEMON_SET.to_owned()),
+        labels: Some(labels),
+        ..ObjectMeta::default()
     };
-    let (mut first, then) = (command("detach", &["--wait=5m", "--forget"]), command("done", &["--stay"]));
-    first.env.get_or_insert_default().extend_from_slice(turns);
-    *pod = PodSpec { init_containers: Some(vec![first]), containers: vec![then], ..pod.clone() };
-    let metadata =
-        ObjectMeta { name: Some(DETACH.to_owned()), labels: Some(labels), ..ObjectMeta::default() };
     Ok(DaemonSet { metadata, spec: Some(spec), status: None })
+}
+
+/// Returns a copy of the agent's container that runs `detach` on the same directories.
+fn detach_container(agent: &Container, name: &str, flags: &[&str]) -> Container {
+    let mut args = vec!["detach".to_owned()];
+    for flag in agent.args.iter().flatten() {
+        if flag.starts_with("--state=") || flag.starts_with("--bpffs=") {
+            args.push(flag.clone());
+        }
+    }
+    args.extend(flags.iter().map(|flag| (*flag).to_owned()));
+    Container {
+        name: name.to_owned(),
+        args: Some(args),
+        // The agent still holds these ports.
+        ports: None,
+        liveness_probe: None,
+        readiness_probe: None,
+        ..agent.clone()
+    }
 }
 
 /// Waits until all nodes are detached, or none has made progress for `timeout`.
@@ -153,24 +164,24 @@ async fn wait(
     timeout: Duration,
     nodes: &mut Nodes,
 ) -> anyhow::Result<usize> {
-    let begun = Instant::now();
+    let started_at = Instant::now();
     // Progress restarts the timeout, because a large cluster creates its pods gradually.
-    let mut progressed_at = begun;
+    let mut progressed_at = started_at;
     loop {
         let polled_at = Instant::now();
-        let (wanted, found) = match detach_pods(sets, pods).await {
+        let (wanted, current_pods) = match detach_pods(sets, pods).await {
             Err(error) if progressed_at.elapsed() > timeout => return Err(error),
             // The API server may be briefly unavailable.
             Err(_) => {
-                sleep(POLL).await;
+                sleep(POLL_INTERVAL).await;
                 continue;
             }
-            Ok(seen) => seen,
+            Ok(listed) => listed,
         };
-        for pod in found {
+        for pod in current_pods {
             let Some(node) = node_of(&pod) else { continue };
             let stage = if is_ready(&pod) { Stage::Clean } else { Stage::Replaced };
-            if !nodes.reach(&node, stage) {
+            if !nodes.advance(&node, stage) {
                 continue;
             }
             progressed_at = Instant::now();
@@ -178,52 +189,61 @@ async fn wait(
                 print_line(format_args!("{node}: detached"))?;
             }
         }
-        let all = wanted.is_some_and(|wanted| nodes.are_clean(wanted));
-        let placed = wanted.is_some_and(|wanted| wanted > 0) || begun.elapsed() > SCHEDULING_TIMEOUT;
-        if (all && placed) || progressed_at.elapsed() > timeout {
-            return match wanted {
-                None if nodes.is_empty() => bail!(
-                    "the DaemonSet controller has not processed DaemonSet {DETACH}: check kube-controller-manager"
-                ),
-                wanted => Ok(wanted.unwrap_or_default()),
-            };
+        let are_all_detached = wanted.is_some_and(|wanted| nodes.are_clean(wanted));
+        let is_scheduled =
+            wanted.is_some_and(|wanted| wanted > 0) || started_at.elapsed() > SCHEDULING_TIMEOUT;
+        if (are_all_detached && is_scheduled) || progressed_at.elapsed() > timeout {
+            if wanted.is_none() && nodes.is_empty() {
+                bail!(
+                    "the DaemonSet controller has not processed DaemonSet {DETACH_DAEMON_SET}: check kube-controller-manager"
+                );
+            }
+            return Ok(wanted.unwrap_or_default());
         }
         // Poll less often if listing is slow, as it is with thousands of pods.
-        sleep(POLL.max(polled_at.elapsed() * 5)).await;
+        sleep(POLL_INTERVAL.max(polled_at.elapsed() * 5)).await;
     }
 }
 
 /// Returns the desired number of detach pods, if the controller has reported it, and the existing pods.
 async fn detach_pods(sets: &Api<DaemonSet>, pods: &Api<Pod>) -> anyhow::Result<(Option<usize>, Vec<Pod>)> {
-    let status = sets.get(DETACH).await.context("reading DaemonSet sluice-detach")?.status;
-    let wanted = status.filter(|status| status.observed_generation.is_some());
-    Ok((wanted.map(|status| status.desired_number_scheduled as usize), pods_of(pods, "detach").await?))
+    let status = sets.get(DETACH_DAEMON_SET).await.context("reading DaemonSet sluice-detach")?.status;
+    let wanted = match status {
+        Some(status) if status.observed_generation.is_some() => {
+            Some(status.desired_number_scheduled as usize)
+        }
+        _ => None,
+    };
+    Ok((wanted, pods_of(pods, "detach").await?))
 }
 
 /// Waits until the operator, which keeps running, no longer reports any policy as Ready.
 async fn wait_for_status(client: &Client) -> anyhow::Result<()> {
-    let (filters, balancers) =
-        (Api::<XdpFilter>::all(client.clone()), Api::<XdpLoadBalancer>::all(client.clone()));
-    let begun = Instant::now();
-    loop {
-        let everything = ListParams::default();
-        let filters = filters.list(&everything).await.context("reading XdpFilters")?;
-        let balancers = balancers.list(&everything).await.context("reading XdpLoadBalancers")?;
-        let filters = filters.items.iter().filter_map(|filter| filter.status.as_ref());
-        let balancers = balancers.items.iter().filter_map(|balancer| balancer.status.as_ref());
-        let mut conditions =
-            filters.map(|status| &status.conditions).chain(balancers.map(|status| &status.conditions));
-        if !conditions.any(|conditions| is_true(conditions, condition_type::READY)) {
-            return Ok(());
-        }
-        if begun.elapsed() > STATUS_TIMEOUT {
+    let started_at = Instant::now();
+    while has_ready_policy(client).await? {
+        if started_at.elapsed() > STATUS_TIMEOUT {
             println!("the operator has not reported the detached nodes, so policy statuses may be stale");
-            return Ok(());
+            break;
         }
-        sleep(POLL).await;
+        sleep(POLL_INTERVAL).await;
     }
+    Ok(())
 }
 
-fn is_true(conditions: &[Condition], kind: &str) -> bool {
-    conditions.iter().any(|condition| condition.type_ == kind && condition.status == "True")
+async fn has_ready_policy(client: &Client) -> anyhow::Result<bool> {
+    let everything = ListParams::default();
+    let filters =
+        Api::<XdpFilter>::all(client.clone()).list(&everything).await.context("reading XdpFilters")?;
+    let balancers = Api::<XdpLoadBalancer>::all(client.clone())
+        .list(&everything)
+        .await
+        .context("reading XdpLoadBalancers")?;
+
+    let of_filters =
+        filters.items.iter().flat_map(|filter| &filter.status).flat_map(|status| &status.conditions);
+    let of_balancers =
+        balancers.items.iter().flat_map(|balancer| &balancer.status).flat_map(|status| &status.conditions);
+    let is_ready =
+        |condition: &Condition| condition.type_ == condition_type::READY && condition.status == "True";
+    Ok(of_filters.chain(of_balancers).any(is_ready))
 }

@@ -54,15 +54,20 @@ async fn in_pods(connection: &Connection, args: &LogLevel) -> anyhow::Result<Exi
         Target::Operator => ("operator", String::new()),
         Target::Node(name) => ("agent", format!("spec.nodeName={name}")),
     };
-    let chosen =
+
+    let selector =
         ListParams::default().labels(&format!("app.kubernetes.io/component={component}")).fields(&fields);
-    let found = pods.list(&chosen).await?.items;
-    if found.is_empty() {
-        let of = if fields.is_empty() { String::new() } else { format!(" with {fields}") };
-        bail!("no {component} pod in namespace {}{of}: is the chart installed there?", connection.namespace);
+    let target_pods = pods.list(&selector).await?.items;
+    if target_pods.is_empty() {
+        let with_fields = if fields.is_empty() { String::new() } else { format!(" with {fields}") };
+        bail!(
+            "no {component} pod in namespace {}{with_fields}: is the chart installed there?",
+            connection.namespace
+        );
     }
+
     let mut code = ExitCode::SUCCESS;
-    for pod in found {
+    for pod in target_pods {
         let name = pod.name_any();
         match exec(&pods, &connection.namespace, &name, component, &args.level).await {
             Ok(output) => print_line(format_args!("{name}: {output}"))?,
@@ -88,18 +93,21 @@ async fn exec(
     let mut running = running.with_context(|| {
         format!("you need the RBAC permission for pods/exec in {namespace}, or the pod is not running")
     })?;
-    let (mut out, mut err) = (String::new(), String::new());
+    let mut output = String::new();
+    let mut error_output = String::new();
     let (mut stdout, mut stderr) =
         running.stdout().zip(running.stderr()).context("the command returned no output stream")?;
     let ended = running.take_status().context("the command returned no exit status")?;
     let read = async {
-        tokio::try_join!(stdout.read_to_string(&mut out), stderr.read_to_string(&mut err)).map(|_| ())
+        tokio::try_join!(stdout.read_to_string(&mut output), stderr.read_to_string(&mut error_output))
+            .map(|_| ())
     };
+
     let (read, status) = tokio::join!(read, ended);
     read?;
     match status.and_then(|status| status.status) {
-        Some(status) if status == SUCCESS => Ok(out.trim().to_owned()),
-        _ => bail!("{}", err.trim().trim_start_matches("Error: ")),
+        Some(status) if status == SUCCESS => Ok(output.trim().to_owned()),
+        _ => bail!("{}", error_output.trim().trim_start_matches("Error: ")),
     }
 }
 

@@ -21,31 +21,11 @@ use crate::output::{Head, print_line, print_structured, print_table, short, tabl
 use state::Dropping;
 
 pub async fn run(connection: &Connection, args: &Mitigations) -> anyhow::Result<ExitCode> {
-    let is_structured = matches!(args.output, Output::Json | Output::Yaml);
     match args.command.as_ref().unwrap_or(&MitigationCommand::List) {
-        MitigationCommand::List => {
-            let ListMitigationsResponse { mitigations, paused } = fetch(connection, "").await?;
-            if paused {
-                eprintln!(
-                    "warning: automatic dropping is paused; to end that, run: kubectl sluice mitigations resume"
-                );
-            }
-            let mut objects = mitigations.iter().map(parse).collect::<anyhow::Result<Vec<_>>>()?;
-            let all = Vec::from_iter(objects.iter().map(status));
-            objects.retain(|object| !args.active || status(object).ended_at.is_none());
-            if is_structured {
-                print_structured(
-                    &json!({"apiVersion": "v1", "kind": "List", "items": objects}),
-                    args.output,
-                )?;
-            } else {
-                print_list(&objects, args.output == Output::Wide)?;
-                attacks::print(&all, args.active)?;
-            }
-        }
+        MitigationCommand::List => list(connection, args).await?,
         MitigationCommand::Describe(named) => {
             let object = parse(&fetch_one(connection, &named.mitigation).await?)?;
-            if is_structured {
+            if matches!(args.output, Output::Json | Output::Yaml) {
                 print_structured(&object, args.output)?;
             } else {
                 describe::print(&named.mitigation, &status(&object))?;
@@ -68,6 +48,27 @@ pub async fn run(connection: &Connection, args: &Mitigations) -> anyhow::Result<
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+async fn list(connection: &Connection, args: &Mitigations) -> anyhow::Result<()> {
+    let ListMitigationsResponse { mitigations, paused } = fetch(connection, "").await?;
+    if paused {
+        eprintln!(
+            "warning: automatic dropping is paused; to end that, run: kubectl sluice mitigations resume"
+        );
+    }
+    let mut objects = mitigations.iter().map(parse).collect::<anyhow::Result<Vec<_>>>()?;
+    // The totals of an active attack include its ended mitigations.
+    let all_statuses = Vec::from_iter(objects.iter().map(status));
+    if args.active {
+        objects.retain(|object| status(object).ended_at.is_none());
+    }
+
+    if matches!(args.output, Output::Json | Output::Yaml) {
+        return print_structured(&json!({"apiVersion": "v1", "kind": "List", "items": objects}), args.output);
+    }
+    print_list(&objects, args.output == Output::Wide)?;
+    attacks::print(&all_statuses, args.active)
 }
 
 async fn fetch(connection: &Connection, name: &str) -> anyhow::Result<ListMitigationsResponse> {
@@ -99,13 +100,13 @@ async fn decide(
 }
 
 async fn pause(connection: &Connection, paused: bool, output: Output) -> anyhow::Result<()> {
-    let asked = async {
+    let request = async {
         answer(connect(connection).await?.pause_mitigations(PauseMitigationsRequest { paused }).await)
     };
-    let on_node = if paused { "pause" } else { "resume" };
-    asked.await.with_context(|| {
-        format!("cannot {on_node} the fleet (on a single node, run `sluice-agent {on_node}`)")
-    })?;
+    let verb = if paused { "pause" } else { "resume" };
+    request
+        .await
+        .with_context(|| format!("cannot {verb} the fleet (on a single node, run `sluice-agent {verb}`)"))?;
     match output {
         Output::Json | Output::Yaml => print_structured(&json!({"paused": paused}), output),
         _ if paused => Ok(print_line(
@@ -138,7 +139,8 @@ fn print_list(objects: &[XdpMitigation], wide: bool) -> anyhow::Result<()> {
             Head::Text("ENDED"),
         ]);
     }
-    let mut rows = (if wide { wide_table } else { table })(&heads);
+
+    let mut rows = if wide { wide_table(&heads) } else { table(&heads) };
     for object in objects {
         let status = status(object);
         let mut cells = vec![
@@ -146,26 +148,14 @@ fn print_list(objects: &[XdpMitigation], wide: bool) -> anyhow::Result<()> {
             Cell::new(&status.target),
             Cell::new(&status.vector),
             phase_cell(&status),
-            Cell::new(match (&status.nodes, status.armed_by.len()) {
-                (Some(nodes), _) => nodes.summary.clone(),
-                (None, 0) => "-".to_owned(),
-                (None, _) if status.ended_at.is_some() || status.phase == MitigationPhase::Rejected => {
-                    "-".to_owned()
-                }
-                (None, armed) => format!("{armed} armed"),
-            }),
+            Cell::new(describe_nodes(&status)),
             Cell::new(short(status.peak.packets_per_second as f64)),
-            Cell::new(match (&status.dropped, status.would_drop) {
-                (None, Some(packets)) => format!("would {}", short(packets as f64)),
-                (dropped, _) => short(dropped.as_ref().map_or(0, |dropped| dropped.packets) as f64),
-            }),
+            Cell::new(describe_dropped(&status)),
             Cell::new(age(&status.started_at)),
         ];
         if wide {
-            let (bits, ended) = (
-                short(status.peak.bits_per_second as f64),
-                status.ended_at.unwrap_or_else(|| "-".to_owned()),
-            );
+            let bits = short(status.peak.bits_per_second as f64);
+            let ended = status.ended_at.unwrap_or_else(|| "-".to_owned());
             cells.extend([bits, status.protection, status.started_at, ended].map(Cell::new));
         }
         rows.add_row(cells);
@@ -173,12 +163,34 @@ fn print_list(objects: &[XdpMitigation], wide: bool) -> anyhow::Result<()> {
     Ok(print_table(&rows)?)
 }
 
+fn describe_nodes(status: &XdpMitigationStatus) -> String {
+    if let Some(nodes) = &status.nodes {
+        return nodes.summary.clone();
+    }
+    if status.armed_by.is_empty() || status.ended_at.is_some() || status.phase == MitigationPhase::Rejected {
+        return "-".to_owned();
+    }
+    format!("{} armed", status.armed_by.len())
+}
+
+fn describe_dropped(status: &XdpMitigationStatus) -> String {
+    match (&status.dropped, status.would_drop) {
+        (Some(dropped), _) => short(dropped.packets as f64),
+        (None, Some(packets)) => format!("would {}", short(packets as f64)),
+        (None, None) => short(0.0),
+    }
+}
+
 /// The column NODES is beside it, so only the colour shows whether the nodes have the rules. Routers have no column.
 fn phase_cell(status: &XdpMitigationStatus) -> Cell {
-    match Dropping::of(status).label(status.phase) {
-        (label, Some(tone)) if status.upstream.is_some() && status.ended_at.is_none() => toned(label, tone),
-        (_, Some(tone)) if status.ended_at.is_none() => toned(status.phase.to_string(), tone),
-        _ => Cell::new(status.phase),
+    let (label, tone) = Dropping::of(status).label(status.phase);
+    let Some(tone) = tone else { return Cell::new(status.phase) };
+    if status.ended_at.is_some() {
+        Cell::new(status.phase)
+    } else if status.upstream.is_some() {
+        toned(label, tone)
+    } else {
+        toned(status.phase.to_string(), tone)
     }
 }
 

@@ -52,7 +52,9 @@ fn print_diagnosis(node: &NodeStatus, output: Output) -> anyhow::Result<()> {
             print_structured(&value, output)
         }
         Output::Table | Output::Wide => {
-            describe::lines(node, &findings).iter().try_for_each(print_line)?;
+            for line in describe::lines(node, &findings) {
+                print_line(line)?;
+            }
             Ok(ports::print(&node.open_ports)?)
         }
     }

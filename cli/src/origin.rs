@@ -4,6 +4,10 @@ use sluice_policy::Origin;
 use sluice_proto::v1::AddressOrigin;
 
 pub fn from_answer(AddressOrigin { address: _, country, asn, as_name }: &AddressOrigin) -> Origin {
-    let known = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
-    Origin { country: known(country), asn: Some(*asn).filter(|asn| *asn != 0), as_name: known(as_name) }
+    let unless_empty = |text: &String| (!text.is_empty()).then(|| text.clone());
+    Origin {
+        country: unless_empty(country),
+        asn: (*asn != 0).then_some(*asn),
+        as_name: unless_empty(as_name),
+    }
 }

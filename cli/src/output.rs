@@ -48,19 +48,23 @@ pub fn wide_table(heads: &[Head]) -> Table {
 
 /// Returns the style for text outside tables. The style is plain if `tone` is `None` or colours are off.
 pub fn style(tone: Option<Tone>) -> anstyle::Style {
-    let style = anstyle::Style::new();
-    match tone.filter(|_| colours()) {
-        None => style,
-        Some(Tone::Good) => style.fg_color(Some(anstyle::AnsiColor::Green.into())),
-        Some(Tone::Bad) => style.fg_color(Some(anstyle::AnsiColor::Red.into())),
-        Some(Tone::Doubtful) => style.fg_color(Some(anstyle::AnsiColor::Yellow.into())),
+    let plain = anstyle::Style::new();
+    let Some(tone) = tone else { return plain };
+    if !uses_colours() {
+        return plain;
     }
+    let colour = match tone {
+        Tone::Good => anstyle::AnsiColor::Green,
+        Tone::Bad => anstyle::AnsiColor::Red,
+        Tone::Doubtful => anstyle::AnsiColor::Yellow,
+    };
+    plain.fg_color(Some(colour.into()))
 }
 
 /// Returns a cell that is coloured on a terminal, unless `NO_COLOR` is set.
 pub fn toned(text: impl Into<String>, tone: Tone) -> Cell {
     let cell = Cell::new(text.into());
-    if !colours() {
+    if !uses_colours() {
         return cell;
     }
     cell.fg(match tone {
@@ -70,7 +74,7 @@ pub fn toned(text: impl Into<String>, tone: Tone) -> Cell {
     })
 }
 
-fn colours() -> bool {
+fn uses_colours() -> bool {
     let wanted = std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
     wanted && std::env::var_os("TERM").is_none_or(|term| term != "dumb") && io::stdout().is_terminal()
 }
@@ -78,32 +82,32 @@ fn colours() -> bool {
 pub fn print_table(table: &Table) -> io::Result<()> {
     let mut out = io::stdout().lock();
     for line in table.lines() {
-        writeln!(out, "{}", for_terminal(line.trim_end(), colours()))?;
+        writeln!(out, "{}", for_terminal(line.trim_end(), uses_colours()))?;
     }
     Ok(())
 }
 
 /// Prints a line to standard output. Unlike `println!`, it does not panic on a closed pipe.
 pub fn print_line(line: impl std::fmt::Display) -> io::Result<()> {
-    writeln!(io::stdout().lock(), "{}", for_terminal(&line.to_string(), colours()))
+    writeln!(io::stdout().lock(), "{}", for_terminal(&line.to_string(), uses_colours()))
 }
 
 /// Escapes control characters from names and messages. Keeps line breaks and tabs, and colour codes if they are in use.
 pub fn for_terminal(text: &str, keeps_colours: bool) -> String {
-    let is_colour = |rest: &str| {
-        let code = rest.strip_prefix("\u{1b}[");
-        code.is_some_and(|code| {
-            code.trim_start_matches(|char| matches!(char, '0'..='9' | ';')).starts_with('m')
-        })
-    };
     let mut shown = String::with_capacity(text.len());
-    for (at, char) in text.char_indices() {
-        match matches!(char, '\n' | '\t') || keeps_colours && is_colour(&text[at..]) {
-            true => shown.push(char),
-            false => shown.push_str(&printable(&text[at..at + char.len_utf8()])),
+    for (offset, char) in text.char_indices() {
+        if matches!(char, '\n' | '\t') || (keeps_colours && starts_with_colour_code(&text[offset..])) {
+            shown.push(char);
+        } else {
+            shown.push_str(&printable(&text[offset..offset + char.len_utf8()]));
         }
     }
     shown
+}
+
+fn starts_with_colour_code(text: &str) -> bool {
+    let Some(code) = text.strip_prefix("\u{1b}[") else { return false };
+    code.trim_start_matches(|char| matches!(char, '0'..='9' | ';')).starts_with('m')
 }
 
 /// Prints YAML for `Output::Yaml`, and JSON otherwise.
@@ -125,27 +129,41 @@ pub fn is_closed_pipe(error: &anyhow::Error) -> bool {
 
 /// Abbreviates a number, such as 1234567 to 1.2M.
 pub fn short(value: f64) -> String {
-    match value {
-        v if v >= 1e9 => format!("{:.1}G", v / 1e9),
-        v if v >= 1e6 => format!("{:.1}M", v / 1e6),
-        v if v >= 1e4 => format!("{:.1}k", v / 1e3),
+    if value >= 1e9 {
+        format!("{:.1}G", value / 1e9)
+    } else if value >= 1e6 {
+        format!("{:.1}M", value / 1e6)
+    } else if value >= 1e4 {
+        format!("{:.1}k", value / 1e3)
+    } else {
         // An empty sum is negative zero. Adding zero removes the sign.
-        v => format!("{:.0}", v + 0.0),
+        format!("{:.0}", value + 0.0)
     }
 }
 
 /// Formats a number of seconds with at most two units, such as 45s, 59m58s, 3h10m or 6d23h.
 pub fn time_span(seconds: i64) -> String {
-    let (large, small, names) = match seconds.max(0) {
-        seconds @ ..60 => return format!("{seconds}s"),
-        60..3_600 => (60, 1, ["m", "s"]),
-        3_600..86_400 => (3_600, 60, ["h", "m"]),
-        _ => (86_400, 3_600, ["d", "h"]),
-    };
-    match seconds % large / small {
-        0 => format!("{}{}", seconds / large, names[0]),
-        rest => format!("{}{}{rest}{}", seconds / large, names[0], names[1]),
+    struct Unit {
+        seconds: i64,
+        symbol: char,
     }
+    const SECOND: Unit = Unit { seconds: 1, symbol: 's' };
+    const MINUTE: Unit = Unit { seconds: 60, symbol: 'm' };
+    const HOUR: Unit = Unit { seconds: 3_600, symbol: 'h' };
+    const DAY: Unit = Unit { seconds: 86_400, symbol: 'd' };
+
+    let (large, small) = match seconds {
+        ..60 => return format!("{}s", seconds.max(0)),
+        60..3_600 => (MINUTE, SECOND),
+        3_600..86_400 => (HOUR, MINUTE),
+        _ => (DAY, HOUR),
+    };
+    let large_count = seconds / large.seconds;
+    let small_count = seconds % large.seconds / small.seconds;
+    if small_count == 0 {
+        return format!("{large_count}{}", large.symbol);
+    }
+    format!("{large_count}{}{small_count}{}", large.symbol, small.symbol)
 }
 
 #[cfg(test)]

@@ -19,13 +19,15 @@ pub async fn run(connection: &Connection, args: &Recover) -> anyhow::Result<Exit
     let request = RecoverRequest { seen_incarnation, lost: args.lost.clone() };
     let recovered = if args.lost.is_empty() {
         let mut operator = connect(connection).await?;
-        if print_effects(&mut operator).await? && !args.yes && stdin().is_terminal() {
+        let has_effects = print_effects(&mut operator).await?;
+        if has_effects && !args.yes && stdin().is_terminal() {
             confirm().await?;
         }
         answer(operator.recover(request).await)?
     } else {
         recover_surviving_replica(connection, &request).await?
     };
+
     match recovered.epoch {
         Some(epoch) => print_line(format_args!(
             "recovered: epochs continue from {}; revocations were lost with the store, so repeat them",
@@ -47,14 +49,16 @@ async fn print_effects(operator: &mut Operator) -> anyhow::Result<bool> {
         }
         listed => answer(listed)?.recovery,
     };
-    effects.iter().try_for_each(|effect| print_line(format_args!("recovery {}", printable(effect))))?;
+    for effect in &effects {
+        print_line(format_args!("recovery {}", printable(effect)))?;
+    }
     Ok(!effects.is_empty())
 }
 
 async fn confirm() -> anyhow::Result<()> {
     eprint!("Recover now? [y/N] ");
-    let reply =
-        tokio::task::spawn_blocking(|| stdin().lines().next()).await?.transpose()?.unwrap_or_default();
+    let line = tokio::task::spawn_blocking(|| stdin().lines().next()).await?;
+    let reply = line.transpose()?.unwrap_or_default();
     ensure!(
         matches!(reply.trim().to_lowercase().as_str(), "y" | "yes"),
         "cancelled: the nodes keep their plans"

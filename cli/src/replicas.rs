@@ -12,13 +12,13 @@ use crate::output::{Head, Tone, print_structured, print_table, table, toned};
 
 pub async fn run(connection: &Connection, output: Output) -> anyhow::Result<ExitCode> {
     let mut operator = connect(connection).await?;
-    let answer = answer(operator.list_replicas(ListRequest::default()).await)?;
+    let response = answer(operator.list_replicas(ListRequest::default()).await)?;
     match output {
         Output::Json | Output::Yaml => {
-            let replicas: Vec<Value> = answer.replicas.iter().map(structured).collect();
-            print_structured(&json!({"term": answer.term, "replicas": replicas}), output)?;
+            let replicas: Vec<Value> = response.replicas.iter().map(structured).collect();
+            print_structured(&json!({"term": response.term, "replicas": replicas}), output)?;
         }
-        Output::Table | Output::Wide => print(&answer.replicas)?,
+        Output::Table | Output::Wide => print(&response.replicas)?,
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -34,11 +34,14 @@ fn print(replicas: &[ReplicaStatus]) -> anyhow::Result<()> {
 }
 
 fn state(replica: &ReplicaStatus) -> Cell {
-    match (replica.leads, replica.silent, replica.votes) {
-        (true, _, _) => toned("decides", Tone::Good),
-        (false, true, _) => toned("silent", Tone::Bad),
-        (false, false, true) => toned("follows", Tone::Good),
-        (false, false, false) => toned("catches up", Tone::Doubtful),
+    if replica.leads {
+        toned("decides", Tone::Good)
+    } else if replica.silent {
+        toned("silent", Tone::Bad)
+    } else if replica.votes {
+        toned("follows", Tone::Good)
+    } else {
+        toned("catches up", Tone::Doubtful)
     }
 }
 

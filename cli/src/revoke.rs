@@ -10,21 +10,21 @@ use crate::output::print_line;
 
 pub async fn run(connection: &Connection, args: &Revoke) -> anyhow::Result<ExitCode> {
     let node = &args.node;
-    let revoked = answer(
-        connect(connection).await?.revoke(RevokeRequest { node: node.clone(), force: args.force }).await,
-    )?;
+    let request = RevokeRequest { node: node.clone(), force: args.force };
+    let revoked = answer(connect(connection).await?.revoke(request).await)?;
     print_line(format_args!(
         "{node}: all of its certificates are revoked; it keeps enforcing its last plan"
     ))?;
-    match revoked.joins_by_token {
-        true => print_line(format_args!(
+    if revoked.joins_by_token {
+        print_line(format_args!(
             "if it was unreachable, statuses and rollouts no longer wait for it; to let it rejoin: kubectl sluice \
              join {node}"
-        ))?,
-        false => print_line(format_args!(
+        ))?
+    } else {
+        print_line(format_args!(
             "its agent can get a new certificate with its ServiceAccount token; to keep the node out, delete it: \
              kubectl delete node {node}"
-        ))?,
+        ))?
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -1,4 +1,4 @@
-//! `kubectl sluice standalone`: operator and agent in one process, for one machine without a cluster.
+//! `kubectl sluice standalone`: operator and agent in a single process, for a machine without a cluster.
 
 mod listen;
 mod state;
@@ -23,8 +23,8 @@ use crate::connect::ADDRESS_FILE;
 use crate::output::print_line;
 use state::State;
 
-const STATE: &str = "/var/lib/sluice";
-const BPFFS: &str = "/sys/fs/bpf/sluice";
+const DEFAULT_STATE: &str = "/var/lib/sluice";
+const DEFAULT_BPFFS: &str = "/sys/fs/bpf/sluice";
 /// How long a boot waits for the policy files to be enforced. It is below systemd's start timeout.
 const FIRST_PLAN_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -43,33 +43,41 @@ async fn serve(args: &Standalone, policies: &Path) -> anyhow::Result<()> {
     if let Some(mounted) = sluice_agent::bpffs::ensure(&args.bpffs)? {
         tracing::info!(at = %mounted.display(), "mounted the bpf file system");
     }
-    let node = args.node.clone().map_or_else(host_name, Ok)?;
+    let node = match &args.node {
+        Some(node) => node.clone(),
+        None => host_name()?,
+    };
     let state = State::open(&args.state).await?;
     let data = state.path.join("operator");
     let token = state.path.join("join-token");
     write_secret(&token, &sluice_operator::token(&node, &data)?)?;
-    let (listen, address) = (args.listen.map_or_else(listen::default_address, Ok)?, data.join(ADDRESS_FILE));
-    fs::write(&address, listen.to_string()).with_context(|| address.display().to_string())?;
+    let listen = match args.listen {
+        Some(address) => address,
+        None => listen::default_address()?,
+    };
+    let address_file = data.join(ADDRESS_FILE);
+    fs::write(&address_file, listen.to_string()).with_context(|| address_file.display().to_string())?;
 
     telemetry.open_control_socket(&data);
     let stop = stop_on_signal()?;
-    let mut parts = JoinSet::new();
-    let (operator, stopped) = (operator_args(args, listen, policies, &data), stop.clone());
-    parts.spawn(async move {
-        match stopped.run_until_cancelled(listen::wait_for_address(listen)).await {
-            Some(()) => sluice_operator::run(operator, stopped).await.context("operator"),
+    let mut daemons = JoinSet::new();
+    let operator = operator_args(args, listen, policies, &data);
+    let stop_operator = stop.clone();
+    daemons.spawn(async move {
+        match stop_operator.run_until_cancelled(listen::wait_for_address(listen)).await {
+            Some(()) => sluice_operator::run(operator, stop_operator).await.context("operator"),
             None => Ok(()),
         }
     });
     let agent = sluice_agent::run(agent_config(args, listen, node.clone(), &state.path, token), stop.clone());
-    parts.spawn(async move { agent.await.context("agent") });
+    daemons.spawn(async move { agent.await.context("agent") });
     print_line(format_args!(
         "node {node} is loading {}; check it with: kubectl-sluice status{}",
         policies.display(),
-        flag("--data", &data, &Path::new(STATE).join("operator"))
+        flag_unless_default("--data", &data, &Path::new(DEFAULT_STATE).join("operator"))
     ))?;
     let mut outcome = Ok(());
-    while let Some(ended) = parts.join_next().await {
+    while let Some(ended) = daemons.join_next().await {
         // If the operator or the agent exits, stop the other too.
         stop.cancel();
         outcome = outcome.and(ended?);
@@ -77,8 +85,8 @@ async fn serve(args: &Standalone, policies: &Path) -> anyhow::Result<()> {
     telemetry.end();
     print_line(format_args!(
         "policies stay enforced; to remove them: kubectl-sluice standalone --detach{}{}",
-        flag("--state", &args.state, Path::new(STATE)),
-        flag("--bpffs", &args.bpffs, Path::new(BPFFS))
+        flag_unless_default("--state", &args.state, Path::new(DEFAULT_STATE)),
+        flag_unless_default("--bpffs", &args.bpffs, Path::new(DEFAULT_BPFFS))
     ))?;
     outcome
 }
@@ -150,8 +158,8 @@ fn agent_config(
 }
 
 /// Returns the flag for a suggested command, or an empty string if the path is the default.
-fn flag(name: &str, path: &Path, usual: &Path) -> String {
-    if path == usual { String::new() } else { format!(" {name} {}", path.display()) }
+fn flag_unless_default(name: &str, path: &Path, default: &Path) -> String {
+    if path == default { String::new() } else { format!(" {name} {}", path.display()) }
 }
 
 fn write_secret(path: &Path, text: &str) -> anyhow::Result<()> {
@@ -164,14 +172,15 @@ fn write_secret(path: &Path, text: &str) -> anyhow::Result<()> {
 
 fn stop_on_signal() -> std::io::Result<CancellationToken> {
     let stop = CancellationToken::new();
-    let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
-    let stopped = stop.clone();
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let trigger = stop.clone();
     tokio::spawn(async move {
         tokio::select! {
             _ = terminate.recv() => {}
             _ = interrupt.recv() => {}
         }
-        stopped.cancel();
+        trigger.cancel();
     });
     Ok(stop)
 }

@@ -8,9 +8,10 @@ const MAX_LISTED: usize = 100;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Stage {
     /// The node had an agent, whose programs are still attached.
-    Enforces,
+    Enforcing,
     /// A detach pod exists for the node.
     Replaced,
+    /// The detach pod has removed the programs.
     Clean,
 }
 
@@ -20,8 +21,8 @@ pub struct Nodes(BTreeMap<String, Stage>);
 
 impl Nodes {
     /// Advances the node to `stage`. Returns false if the node has already reached or passed that stage.
-    pub fn reach(&mut self, node: &str, stage: Stage) -> bool {
-        let is_further = self.0.get(node).is_none_or(|known| *known < stage);
+    pub fn advance(&mut self, node: &str, stage: Stage) -> bool {
+        let is_further = self.0.get(node).is_none_or(|current| *current < stage);
         if is_further {
             self.0.insert(node.to_owned(), stage);
         }
@@ -63,18 +64,18 @@ mod tests {
 
     fn nodes(stage: Stage, names: impl IntoIterator<Item = String>) -> Nodes {
         let mut nodes = Nodes::default();
-        names.into_iter().for_each(|name| assert!(nodes.reach(&name, stage)));
+        names.into_iter().for_each(|name| assert!(nodes.advance(&name, stage)));
         nodes
     }
 
     #[test]
     fn detached_nodes_stay_detached_and_unknown_nodes_are_unreached() {
-        let mut nodes = nodes(Stage::Enforces, ["a", "b"].map(str::to_owned));
+        let mut nodes = nodes(Stage::Enforcing, ["a", "b"].map(str::to_owned));
         assert_eq!(nodes.unreached(0).as_deref(), Some("a, b"), "neither node has a detach pod");
-        assert!(nodes.reach("a", Stage::Replaced) && nodes.reach("a", Stage::Clean));
-        assert!(!nodes.reach("a", Stage::Replaced), "a terminating pod must not reset the stage");
+        assert!(nodes.advance("a", Stage::Replaced) && nodes.advance("a", Stage::Clean));
+        assert!(!nodes.advance("a", Stage::Replaced), "a terminating pod must not reset the stage");
         assert_eq!(nodes.unreached(2).as_deref(), Some("b"));
-        assert!(nodes.reach("b", Stage::Clean) && nodes.are_clean(2));
+        assert!(nodes.advance("b", Stage::Clean) && nodes.are_clean(2));
         assert_eq!(nodes.unreached(5).as_deref(), Some("3 nodes that are not named above"));
     }
 

@@ -7,11 +7,11 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Api, ListParams};
 
 pub const COMPONENT: &str = "app.kubernetes.io/component";
-pub const POLL: Duration = Duration::from_millis(250);
+pub const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 pub async fn pods_of(pods: &Api<Pod>, component: &str) -> anyhow::Result<Vec<Pod>> {
-    let chosen = ListParams::default().labels(&format!("{COMPONENT}={component}"));
-    Ok(pods.list(&chosen).await.context("reading pods")?.items)
+    let of_component = ListParams::default().labels(&format!("{COMPONENT}={component}"));
+    Ok(pods.list(&of_component).await.context("reading pods")?.items)
 }
 
 /// Returns the pod's node. For an unscheduled pod, reads the node affinity that the DaemonSet controller sets.

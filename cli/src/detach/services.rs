@@ -31,7 +31,8 @@ async fn mark(client: &Client, service: Service) -> anyhow::Result<()> {
     if conditions.is_empty() {
         return Ok(());
     }
-    let (namespace, name) = (service.namespace().unwrap_or_default(), service.name_any());
+    let namespace = service.namespace().unwrap_or_default();
+    let name = service.name_any();
     let api: Api<Service> = Api::namespaced(client.clone(), &namespace);
     let patch = Patch::Strategic(json!({"status": {"conditions": conditions}}));
     match api.patch_status(&name, &PatchParams::default(), &patch).await {
@@ -44,17 +45,19 @@ async fn mark(client: &Client, service: Service) -> anyhow::Result<()> {
 
 fn final_conditions(service: &Service) -> Vec<Value> {
     let now = jiff::Timestamp::now().to_string();
-    let all = service.status.iter().flat_map(|status| &status.conditions).flatten();
-    all.filter(|old| old.type_.starts_with("sluice.dev/"))
-        .map(|old| {
-            let since = if old.status == "False" { json!(old.last_transition_time) } else { json!(now) };
-            json!({
-                "type": old.type_,
-                "status": "False",
-                "reason": "Detached",
-                "message": "Sluice was uninstalled, and no longer serves this Service",
-                "lastTransitionTime": since,
-            })
-        })
-        .collect()
+    let mut conditions = Vec::new();
+    for current in service.status.iter().flat_map(|status| &status.conditions).flatten() {
+        if !current.type_.starts_with("sluice.dev/") {
+            continue;
+        }
+        let since = if current.status == "False" { json!(current.last_transition_time) } else { json!(now) };
+        conditions.push(json!({
+            "type": current.type_,
+            "status": "False",
+            "reason": "Detached",
+            "message": "Sluice was uninstalled, and no longer serves this Service",
+            "lastTransitionTime": since,
+        }));
+    }
+    conditions
 }

@@ -16,7 +16,7 @@ use sluice_status::writer::kubernetes::KubernetesWriter;
 use tokio::time::{Instant, sleep};
 
 use super::nodes::Nodes;
-use super::pods::{POLL, node_of, pods_of};
+use super::pods::{POLL_INTERVAL, node_of, pods_of};
 use super::services;
 
 const OPERATOR: &str = "sluice-operator";
@@ -30,12 +30,12 @@ pub async fn finish(client: &Client, namespace: &str, nodes: &Nodes) -> anyhow::
     let detached = nodes.detached();
     stop_operator(client, namespace, &detached).await?;
     let writer = &KubernetesWriter::new(client.clone());
-    let found = writer.existing().await.context("reading the statuses")?;
-    let statuses = uninstalled(found, &detached, jiff::Timestamp::now());
+    let existing = writer.existing().await.context("reading the statuses")?;
+    let statuses = uninstalled(existing, &detached, jiff::Timestamp::now());
     stream::iter(statuses.into_iter().map(Ok))
-        .try_for_each_concurrent(CONCURRENT_WRITES, |(key, found)| async move {
+        .try_for_each_concurrent(CONCURRENT_WRITES, |(key, object)| async move {
             // No uid is given: the status is also true of an object that was recreated meanwhile.
-            let written = writer.write(&key, "", &found.status).await;
+            let written = writer.write(&key, "", &object.status).await;
             written.map(drop).with_context(|| format!("writing the status of {key}"))
         })
         .await?;
@@ -43,10 +43,9 @@ pub async fn finish(client: &Client, namespace: &str, nodes: &Nodes) -> anyhow::
     if let Err(error) = services::mark_detached(client, CONCURRENT_WRITES).await {
         eprintln!("warning: Services may still be shown as Ready: {error:#}");
     }
-    let (secrets, checkpoint) = (
-        Api::<Secret>::namespaced(client.clone(), namespace),
-        ListParams::default().labels(CHECKPOINT_LABEL),
-    );
+
+    let secrets = Api::<Secret>::namespaced(client.clone(), namespace);
+    let checkpoint = ListParams::default().labels(CHECKPOINT_LABEL);
     if let Err(error) = secrets.delete_collection(&DeleteParams::default(), &checkpoint).await {
         eprintln!("warning: the Secrets with the label {CHECKPOINT_LABEL} remain: {error}");
     }
@@ -74,7 +73,7 @@ async fn stop_operator(
     let is_unreachable = |pod: &Pod| node_of(pod).is_some_and(|node| detached.get(&node) == Some(&false));
     let deadline = Instant::now() + STOP_TIMEOUT;
     while !pods_of(&pods, "operator").await?.iter().all(is_unreachable) && Instant::now() < deadline {
-        sleep(POLL).await;
+        sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }

@@ -16,6 +16,7 @@ pub fn print(statuses: &[XdpMitigationStatus], only_active: bool) -> anyhow::Res
     if attacks.is_empty() {
         return Ok(());
     }
+
     let mut rows = table(&[
         Text("ATTACK ON"),
         Text("STARTED"),
@@ -25,12 +26,13 @@ pub fn print(statuses: &[XdpMitigationStatus], only_active: bool) -> anyhow::Res
         Text("VECTORS"),
     ]);
     for attack in attacks {
-        let own =
-            statuses.iter().filter(|status| status.attack.as_ref().is_some_and(|own| own.id == attack.id));
+        let mitigations = statuses
+            .iter()
+            .filter(|status| status.attack.as_ref().is_some_and(|other| other.id == attack.id));
         let dropped: f64 =
-            own.clone().filter_map(|status| Some(status.dropped.as_ref()?.packets as f64)).sum();
+            mitigations.clone().filter_map(|status| Some(status.dropped.as_ref()?.packets as f64)).sum();
         let peak = short(attack.peak.packets_per_second as f64);
-        let vectors = vectors(own.map(|status| &*status.vector));
+        let vectors = vectors(mitigations.map(|status| &*status.vector));
         rows.add_row(
             [attack.target.clone(), attack.started_at.clone(), lasted(attack), peak, short(dropped), vectors]
                 .map(Cell::new),
@@ -50,9 +52,9 @@ pub fn vectors<'a>(lists: impl Iterator<Item = &'a str>) -> String {
 
 fn lasted(attack: &AttackStatus) -> String {
     let time = |text: &str| text.parse::<Timestamp>().ok();
-    let Some((start, end)) = time(&attack.started_at).zip(attack.ended_at.as_deref().and_then(time)) else {
-        return "ongoing".to_owned();
-    };
-    format!("{:#}", SignedDuration::from_secs(end.duration_since(start).as_secs_f64().round() as i64))
-        .replace(' ', "")
+    let start = time(&attack.started_at);
+    let end = attack.ended_at.as_deref().and_then(time);
+    let (Some(start), Some(end)) = (start, end) else { return "ongoing".to_owned() };
+    let seconds = end.duration_since(start).as_secs_f64().round() as i64;
+    format!("{:#}", SignedDuration::from_secs(seconds)).replace(' ', "")
 }

@@ -8,79 +8,26 @@ use sluice_crds::{
 use crate::output::{Head, print_line, short, wide_table};
 
 pub fn print(name: &str, status: &XdpMitigationStatus) -> anyhow::Result<()> {
-    let rate = |rate: TrafficRate| {
-        format!(
-            "{} packets/s, {} bit/s",
-            short(rate.packets_per_second as f64),
-            short(rate.bits_per_second as f64)
-        )
-    };
-    let upstream = status.upstream.as_ref();
-    let lines = [
-        ("Name", Some(name.to_owned())),
-        ("Protection", Some(status.protection.clone())),
-        ("Target", Some(status.target.clone())),
-        ("Vector", Some(status.vector.clone())),
-        ("Phase", Some(status.phase.to_string())),
-        ("Message", status.message.clone()),
-        ("Started", Some(status.started_at.clone())),
-        ("Ended", status.ended_at.clone()),
-        ("Peak", Some(rate(status.peak))),
-        // A node reports the usual rate only with a doubt.
-        (
-            "Usual",
-            (status.armed_by.is_empty() || status.usual.packets_per_second > 0).then(|| rate(status.usual)),
-        ),
-        ("Limit", status.limit.map(limit)),
-        ("Limit", status.request_limit.map(|rate| format!("{rate} requests/s on each node"))),
-        ("Fair share", status.fair_share.map(|share| format!("about {share}/s for each heavy source"))),
-        ("Nodes", status.nodes.as_ref().map(|nodes| nodes.summary.clone())),
-        ("Armed by", Some(status.armed_by.join(", ")).filter(|nodes| !nodes.is_empty())),
-        (
-            "Only on",
-            status
-                .only_node
-                .as_ref()
-                .map(|node| format!("{node}, because no other node has sampled the flood")),
-        ),
-        ("Dropped", status.dropped.as_ref().map(|dropped| format!("{} packets", dropped.packets))),
-        ("Would drop", status.would_drop.map(|packets| format!("about {packets} packets"))),
-        ("Upstream", status.not_announced.as_ref().map(|why| format!("not announced: {why}"))),
-        ("Flood", upstream.map(|upstream| upstream.mitigation.clone())),
-        (
-            "Sent to",
-            upstream.map(|upstream| upstream.announced_to.join(", ")).filter(|peers| !peers.is_empty()),
-        ),
-        ("Until", upstream.and_then(|upstream| upstream.until.clone())),
-    ];
-    let routes =
-        upstream.iter().flat_map(|upstream| &upstream.routes).map(|route| ("Route", Some(route.clone())));
-    let sources = status.sources.iter().flat_map(|sources| sources.lines(usize::MAX));
-    let sources = sources.map(|(label, text)| (label, Some(printable(&text).into_owned())));
-    let heaviest = status.heaviest_sources.iter();
-    let heaviest =
-        heaviest.map(|source| ("Heavy", Some(format!("{} sends {}/s", source.prefix, source.per_second))));
-    for (label, value) in lines
-        .into_iter()
-        .chain(heaviest)
-        .chain(routes)
-        .chain(sources)
-        .filter_map(|(label, value)| Some((format!("{label}:"), value?)))
-    {
+    for (label, value) in fields(name, status) {
+        let label = format!("{label}:");
         print_line(format_args!("{label:12}{value}"))?;
     }
     for failing in status.nodes.iter().flat_map(|nodes| &nodes.failing) {
         print_line(format_args!("  {}: {}: {}", failing.node, failing.reason, failing.message))?;
     }
-    status.rules.iter().try_for_each(print_rule)?;
+
+    for rule in &status.rules {
+        print_rule(rule)?;
+    }
     if status.phase == MitigationPhase::AwaitingApproval {
-        let advice = if upstream.is_some() {
+        let advice = if status.upstream.is_some() {
             "No router has it yet. To announce it"
         } else {
             "The rules only count. To drop the flood"
         };
         print_line(format_args!("\n{advice}: kubectl sluice mitigations approve {name}"))?;
     }
+
     if status.phase == MitigationPhase::Doubtful && (status.has_limit() || status.fair_share.is_some()) {
         print_line(format_args!(
             "\nThe traffic passes. To limit it: kubectl sluice mitigations approve {name}"
@@ -89,7 +36,101 @@ pub fn print(name: &str, status: &XdpMitigationStatus) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn limit(limit: Capacity) -> String {
+/// Returns the label and the value of each line above the rules.
+fn fields(name: &str, status: &XdpMitigationStatus) -> Vec<(&'static str, String)> {
+    let mut fields = vec![
+        ("Name", name.to_owned()),
+        ("Protection", status.protection.clone()),
+        ("Target", status.target.clone()),
+        ("Vector", status.vector.clone()),
+        ("Phase", status.phase.to_string()),
+    ];
+    if let Some(message) = &status.message {
+        fields.push(("Message", message.clone()));
+    }
+    fields.push(("Started", status.started_at.clone()));
+    if let Some(ended_at) = &status.ended_at {
+        fields.push(("Ended", ended_at.clone()));
+    }
+
+    fields.extend(rate_fields(status));
+    fields.extend(enforcement_fields(status));
+    fields.extend(upstream_fields(status));
+    for source in &status.heaviest_sources {
+        fields.push(("Heavy", format!("{} sends {}/s", source.prefix, source.per_second)));
+    }
+    for route in status.upstream.iter().flat_map(|upstream| &upstream.routes) {
+        fields.push(("Route", route.clone()));
+    }
+    for (label, text) in status.sources.iter().flat_map(|sources| sources.lines(usize::MAX)) {
+        fields.push((label, printable(&text).into_owned()));
+    }
+    fields
+}
+
+fn rate_fields(status: &XdpMitigationStatus) -> Vec<(&'static str, String)> {
+    let mut fields = vec![("Peak", describe_rate(status.peak))];
+    // A node reports the usual rate only for a doubtful flood.
+    if status.armed_by.is_empty() || status.usual.packets_per_second > 0 {
+        fields.push(("Usual", describe_rate(status.usual)));
+    }
+    if let Some(limit) = status.limit {
+        fields.push(("Limit", describe_limit(limit)));
+    }
+    if let Some(rate) = status.request_limit {
+        fields.push(("Limit", format!("{rate} requests/s on each node")));
+    }
+    if let Some(share) = status.fair_share {
+        fields.push(("Fair share", format!("about {share}/s for each heavy source")));
+    }
+    fields
+}
+
+fn enforcement_fields(status: &XdpMitigationStatus) -> Vec<(&'static str, String)> {
+    let mut fields = Vec::new();
+    if let Some(nodes) = &status.nodes {
+        fields.push(("Nodes", nodes.summary.clone()));
+    }
+    if !status.armed_by.is_empty() {
+        fields.push(("Armed by", status.armed_by.join(", ")));
+    }
+    if let Some(node) = &status.only_node {
+        fields.push(("Only on", format!("{node}, because no other node has sampled the flood")));
+    }
+    if let Some(dropped) = &status.dropped {
+        fields.push(("Dropped", format!("{} packets", dropped.packets)));
+    }
+    if let Some(packets) = status.would_drop {
+        fields.push(("Would drop", format!("about {packets} packets")));
+    }
+    fields
+}
+
+fn upstream_fields(status: &XdpMitigationStatus) -> Vec<(&'static str, String)> {
+    let mut fields = Vec::new();
+    if let Some(reason) = &status.not_announced {
+        fields.push(("Upstream", format!("not announced: {reason}")));
+    }
+    let Some(upstream) = &status.upstream else { return fields };
+    fields.push(("Flood", upstream.mitigation.clone()));
+    if !upstream.announced_to.is_empty() {
+        fields.push(("Sent to", upstream.announced_to.join(", ")));
+    }
+    if let Some(until) = &upstream.until {
+        fields.push(("Until", until.clone()));
+    }
+    fields
+}
+
+fn describe_rate(rate: TrafficRate) -> String {
+    format!(
+        "{} packets/s, {} bit/s",
+        short(rate.packets_per_second as f64),
+        short(rate.bits_per_second as f64)
+    )
+}
+
+fn describe_limit(limit: Capacity) -> String {
     let per_source =
         limit.new_flows_per_second_per_source.map(|rate| format!(", and {rate} from one source"));
     format!(
@@ -122,7 +163,8 @@ fn print_rule(rule: &MitigationRule) -> anyhow::Result<()> {
             "Of those, the nodes ignored {unanswered}, rejected {rejected} and answered {answered} once; for {unknown} they cannot tell."
         ))?;
     }
-    if let Some(explanation) = defence(name, matches) {
+
+    if let Some(explanation) = explain_defence(name, matches) {
         print_line(explanation)?;
     } else if *baseline_samples == 0 {
         print_line("There was no baseline to test it against.")?;
@@ -132,6 +174,7 @@ fn print_rule(rule: &MitigationRule) -> anyhow::Result<()> {
             benign_bound * 100.0
         ))?;
     }
+
     let mut rows = wide_table(&[
         Head::Text("FIELD"),
         Head::Text("VALUE"),
@@ -146,6 +189,7 @@ fn print_rule(rule: &MitigationRule) -> anyhow::Result<()> {
             if *baseline_samples == 0 { "-".to_owned() } else { percent(field.baseline_share) },
         ]);
     }
+
     for line in rows.lines() {
         print_line(format_args!("  {}", line.trim_end()))?;
     }
@@ -156,24 +200,27 @@ fn print_rule(rule: &MitigationRule) -> anyhow::Result<()> {
 }
 
 /// Explains a rule that matches ordinary packets too.
-fn defence(name: &str, matches: &Match) -> Option<&'static str> {
-    match matches.connection {
-        _ if name == "new-flows" => Some("It drops only the new flows above the limit. The heaviest sources lose first."),
-        _ if name == "requests" => Some("It drops only the requests above the limit. The heaviest sources lose first."),
-        _ if name == "dns-truncation" => {
-            Some("It sends new sources a truncated answer. They get in over TCP, or by repeating their query.")
+fn explain_defence(name: &str, matches: &Match) -> Option<&'static str> {
+    let explanation = match (name, &matches.connection) {
+        ("new-flows", _) => "It drops only the new flows above the limit. The heaviest sources lose first.",
+        ("requests", _) => "It drops only the requests above the limit. The heaviest sources lose first.",
+        ("dns-truncation", _) => {
+            "It sends new sources a truncated answer. They get in over TCP, or by repeating their query."
         }
-        Some(Connection::Unrequested) if name == "heavy-sources" => {
-            Some("It bans the sources of junk. Their flows pass only while the node answers them.")
+        ("heavy-sources", Some(Connection::Unrequested)) => {
+            "It bans the sources of junk. Their flows pass only while the node answers them."
         }
-        Some(Connection::Unrequested) => Some("It drops only packets of flows that the node has not sent on."),
-        Some(Connection::Unknown) => {
-            Some("It drops only packets of flows that the node has not sent on. A new client gets in with its first retry.")
+        (_, Some(Connection::Unrequested)) => "It drops only packets of flows that the node has not sent on.",
+        (_, Some(Connection::Unknown)) => {
+            "It drops only packets of flows that the node has not sent on. A new client gets in with its first retry."
         }
-        None if name == "syn-challenge" => {
-            Some("It answers a SYN with a challenge, which a real client passes in one round trip. Forged SYNs do not reach the node.")
+        ("syn-challenge", None) => {
+            "It answers a SYN with a challenge, which a real client passes in one round trip. Forged SYNs do not reach the node."
         }
-        None => (name == "heavy-sources")
-            .then_some("It applies only to these heavy sources. A fair share limits their connections and requests, and counts an IPv6 /64 as one source."),
-    }
+        ("heavy-sources", None) => {
+            "It applies only to these heavy sources. A fair share limits their connections and requests, and counts an IPv6 /64 as one source."
+        }
+        (_, None) => return None,
+    };
+    Some(explanation)
 }

@@ -19,7 +19,9 @@ pub fn run(mitigation: &Mitigation, args: &Export, output: Output) -> anyhow::Re
     ensure!(!mitigation.filter.is_empty(), "{name} has no rules; to get its packets, add --evidence FILE");
     let mut filter: XdpFilter = serde_json::from_str(&mitigation.filter)
         .context("cannot read the operator's answer: upgrade kubectl-sluice")?;
-    filter.metadata.name = args.name.clone().or(filter.metadata.name);
+    if let Some(filter_name) = &args.name {
+        filter.metadata.name = Some(filter_name.clone());
+    }
     print_structured(&filter, if output == Output::Json { Output::Json } else { Output::Yaml })
 }
 

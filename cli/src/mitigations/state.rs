@@ -15,20 +15,20 @@ pub enum Dropping {
 
 impl Dropping {
     pub fn of(status: &XdpMitigationStatus) -> Dropping {
-        if status.upstream.as_ref().is_some_and(|upstream| !upstream.announced_to.is_empty()) {
+        let is_enforced = status.phase == MitigationPhase::Enforced;
+        let is_announced = status.upstream.as_ref().is_some_and(|upstream| !upstream.announced_to.is_empty());
+        let is_armed = is_enforced && !status.armed_by.is_empty();
+        if is_announced || is_armed {
             return if status.message.is_none() { Dropping::Everywhere } else { Dropping::Partly };
         }
-        if status.phase == MitigationPhase::Enforced && !status.armed_by.is_empty() {
-            return if status.message.is_none() { Dropping::Everywhere } else { Dropping::Partly };
-        }
-        match status
-            .nodes
-            .as_ref()
-            .filter(|nodes| status.phase == MitigationPhase::Enforced && nodes.programmed > 0)
-        {
-            Some(nodes) if nodes.programmed >= nodes.desired => Dropping::Everywhere,
-            Some(_) => Dropping::Partly,
-            None => Dropping::Nowhere,
+
+        let Some(nodes) = &status.nodes else { return Dropping::Nowhere };
+        if !is_enforced || nodes.programmed == 0 {
+            Dropping::Nowhere
+        } else if nodes.programmed >= nodes.desired {
+            Dropping::Everywhere
+        } else {
+            Dropping::Partly
         }
     }
 

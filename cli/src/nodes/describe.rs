@@ -18,6 +18,7 @@ pub fn lines(node: &NodeStatus, findings: &[Finding]) -> Vec<String> {
         lines.push(String::new());
         lines.extend(interface(nic, nics));
     }
+
     if !omitted.is_empty() {
         let hint = format!("Interfaces without details: {}. `-o json` lists them.", omitted.len());
         lines.extend([String::new(), hint]);
@@ -40,7 +41,7 @@ fn heading(node: &NodeStatus) -> String {
     let kernel = node.capabilities.as_ref().map_or("", |capabilities| &capabilities.kernel);
     let agent = if node.connected { "agent connected" } else { "agent not connected" };
     let parts = [Some(agent.into()), labelled("version", &node.version), labelled("Linux", kernel)];
-    format!("{}: {}", node.name, list(parts))
+    format!("{}: {}", node.name, join_present(parts))
 }
 
 fn finding(finding: &Finding) -> [String; 2] {
@@ -54,11 +55,11 @@ fn finding(finding: &Finding) -> [String; 2] {
     [format!("{style}{label}{style:#}: {}", printable(&text)), format!("  fix: {}", printable(&finding.fix))]
 }
 
-fn interface(nic: &Nic, all: &[Nic]) -> Vec<String> {
+fn interface(nic: &Nic, node_nics: &[Nic]) -> Vec<String> {
     let no_details = NicDetails::default();
     let details = nic.details.as_ref().unwrap_or(&no_details);
     let identity = [&nic.driver, &details.bus_address, &nic.mac].map(|text| Some(text.clone()));
-    let roles = [when(nic.default_route, "default route"), labelled("member of", &details.controller)];
+    let roles = [text_if(nic.default_route, "default route"), labelled("member of", &details.controller)];
     let mut rows = vec![
         ("link", link(nic, details)),
         ("xdp", xdp(nic)),
@@ -69,15 +70,21 @@ fn interface(nic: &Nic, all: &[Nic]) -> Vec<String> {
     ];
     if let Some(sriov) = &details.sriov {
         rows.push(("sr-iov", format!("{} of {} virtual functions enabled", sriov.enabled, sriov.max)));
-        rows.extend(sriov.functions.iter().map(|function| ("", virtual_function(function, all))));
+        rows.extend(sriov.functions.iter().map(|function| ("", virtual_function(function, node_nics))));
     }
+
     if !details.physical_function.is_empty() {
-        let parent = name_at(&details.physical_function, all).unwrap_or(&details.physical_function);
+        let parent = name_at(&details.physical_function, node_nics).unwrap_or(&details.physical_function);
         rows.push(("sr-iov", format!("virtual function of {parent}")));
     }
-    let title = format!("{}: {}", nic.name, list(identity.into_iter().chain(roles)));
-    let rows = rows.into_iter().filter(|(_, text)| !text.is_empty());
-    std::iter::once(title).chain(rows.map(|(label, text)| format!("  {label:<8}  {text}"))).collect()
+    let title = format!("{}: {}", nic.name, join_present(identity.into_iter().chain(roles)));
+    let mut lines = vec![title];
+    for (label, text) in rows {
+        if !text.is_empty() {
+            lines.push(format!("  {label:<8}  {text}"));
+        }
+    }
+    lines
 }
 
 fn link(nic: &Nic, details: &NicDetails) -> String {
@@ -86,11 +93,12 @@ fn link(nic: &Nic, details: &NicDetails) -> String {
         (false, true) => "no carrier",
         (false, false) => "down",
     };
-    let autonegotiation = details.autonegotiation.filter(|_| !details.bus_address.is_empty());
-    list([
+    let is_hardware = !details.bus_address.is_empty();
+    let autonegotiation = if is_hardware { details.autonegotiation } else { None };
+    join_present([
         Some(state.into()),
-        when(nic.up && nic.speed_mbps > 0, format!("{} Mbit/s", nic.speed_mbps)),
-        when(nic.up && !details.duplex.is_empty(), format!("{} duplex", details.duplex)),
+        text_if(nic.up && nic.speed_mbps > 0, format!("{} Mbit/s", nic.speed_mbps)),
+        text_if(nic.up && !details.duplex.is_empty(), format!("{} duplex", details.duplex)),
         autonegotiation.map(|is_on| format!("autonegotiation {}", if is_on { "on" } else { "off" })),
         Some(format!("MTU {}", nic.mtu)),
         Some(format!("carrier changes {}", nic.link_flaps)),
@@ -106,7 +114,7 @@ fn xdp(nic: &Nic) -> String {
         None if nic.xdp_mode.is_empty() => "not attached".into(),
         None => nic.xdp_mode.clone(),
     };
-    list([Some(attached), labelled("driver features:", &nic.xdp_features.join(" "))])
+    join_present([Some(attached), labelled("driver features:", &nic.xdp_features.join(" "))])
 }
 
 fn errors(nic: &Nic) -> String {
@@ -119,7 +127,7 @@ fn errors(nic: &Nic) -> String {
     if details.errors.is_empty() {
         return "none".into();
     }
-    list(details.errors.iter().map(|counter| match counter.grew_within_seconds {
+    join_present(details.errors.iter().map(|counter| match counter.grew_within_seconds {
         0 => Some(format!("{} {} (old)", counter.name, counter.count)),
         _ => Some(format!("{} {}+ (growing)", counter.name, counter.count)),
     }))
@@ -132,47 +140,55 @@ fn queues(nic: &Nic, details: &NicDetails) -> String {
     };
     let rings = [("rx", details.rx_ring), ("tx", details.tx_ring)]
         .map(|(name, ring)| ring.map(|ring| format!("{name} ring {} of {}", ring.size, ring.max)));
-    list(std::iter::once(Some(channels)).chain(rings))
+    join_present(std::iter::once(Some(channels)).chain(rings))
 }
 
 /// Lists the active or the inactive offloads. An offload that is off and fixed is one that the NIC lacks.
 fn offloads(details: &NicDetails, active: bool) -> String {
-    let listed =
-        details.offloads.iter().filter(|offload| offload.active == active && (active || !offload.fixed));
-    let names = listed
-        .map(|offload| Some(format!("{}{}", offload.name, if offload.fixed { " (fixed)" } else { "" })));
-    labelled(if active { "on:" } else { "off:" }, &list(names)).unwrap_or_default()
+    let mut names = Vec::new();
+    for offload in details.offloads.iter().filter(|offload| offload.active == active) {
+        if !offload.fixed {
+            names.push(Some(offload.name.clone()));
+        } else if active {
+            names.push(Some(format!("{} (fixed)", offload.name)));
+        }
+    }
+    let label = if active { "on:" } else { "off:" };
+    labelled(label, &join_present(names)).unwrap_or_default()
 }
 
-fn virtual_function(function: &NicVirtualFunction, all: &[Nic]) -> String {
+fn virtual_function(function: &NicVirtualFunction, node_nics: &[Nic]) -> String {
     let settings = [
-        name_at(&function.bus_address, all).cloned(),
+        name_at(&function.bus_address, node_nics).cloned(),
         Some(function.bus_address.clone()),
         Some(function.mac.clone()),
-        when(function.vlan > 0, format!("VLAN {}", function.vlan)),
-        when(!function.spoof_check, "spoof check off"),
-        when(function.trusted, "trusted"),
-        when(function.link_disabled, "link disabled"),
+        text_if(function.vlan > 0, format!("VLAN {}", function.vlan)),
+        text_if(!function.spoof_check, "spoof check off"),
+        text_if(function.trusted, "trusted"),
+        text_if(function.link_disabled, "link disabled"),
     ];
-    format!("vf {}: {}", function.index, list(settings))
+    format!("vf {}: {}", function.index, join_present(settings))
 }
 
 /// Returns the name of the interface at a bus address.
-fn name_at<'a>(address: &str, all: &'a [Nic]) -> Option<&'a String> {
-    let is_there = |nic: &&Nic| nic.details.as_ref().is_some_and(|details| details.bus_address == address);
-    all.iter().find(is_there).filter(|_| !address.is_empty()).map(|nic| &nic.name)
+fn name_at<'a>(address: &str, node_nics: &'a [Nic]) -> Option<&'a String> {
+    if address.is_empty() {
+        return None;
+    }
+    let has_address = |nic: &&Nic| nic.details.as_ref().is_some_and(|details| details.bus_address == address);
+    node_nics.iter().find(has_address).map(|nic| &nic.name)
 }
 
-fn when(condition: bool, text: impl Into<String>) -> Option<String> {
+fn text_if(condition: bool, text: impl Into<String>) -> Option<String> {
     condition.then(|| text.into())
 }
 
 fn labelled(label: &str, value: &str) -> Option<String> {
-    when(!value.is_empty(), format!("{label} {value}"))
+    text_if(!value.is_empty(), format!("{label} {value}"))
 }
 
 /// Joins the parts that are present and not empty.
-fn list(parts: impl IntoIterator<Item = Option<String>>) -> String {
+fn join_present(parts: impl IntoIterator<Item = Option<String>>) -> String {
     parts.into_iter().flatten().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(", ")
 }
 
@@ -190,7 +206,8 @@ mod tests {
     fn text_from_a_node_cannot_add_lines_or_colours() {
         let name = "a\n\u{1b}[8m".to_owned();
         let nic = Nic { name: name.clone(), driver: name.clone(), ..Nic::default() };
-        let (message, fix) = (name.clone(), name.clone());
+        let message = name.clone();
+        let fix = name.clone();
         let finding =
             Finding { severity: Severity::Note, reason: "Test", interface: Some(name), message, fix };
         let lines = lines(&node(vec![nic]), &[finding]);

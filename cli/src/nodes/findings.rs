@@ -19,9 +19,10 @@ pub fn diagnose(node: &NodeStatus, now_ms: i64) -> Vec<Finding> {
     for nic in node.facts.iter().flat_map(|facts| &facts.nics) {
         let details = nic.details.as_ref().unwrap_or(&no_details);
         let subject = Subject { nic, details, device: shell_word(&nic.name) };
-        let found = [link::check(&subject, now_ms), counters::check(&subject), setup::check(&subject)];
-        let named = |finding| Finding { interface: Some(nic.name.clone()), ..finding };
-        findings.extend(found.into_iter().flatten().map(named));
+        let of_nic = [link::check(&subject, now_ms), counters::check(&subject), setup::check(&subject)];
+        for finding in of_nic.into_iter().flatten() {
+            findings.push(Finding { interface: Some(nic.name.clone()), ..finding });
+        }
     }
     findings.sort_by_key(|finding| finding.severity);
     findings
@@ -47,15 +48,19 @@ fn agent(node: &NodeStatus) -> Option<Finding> {
 
 fn backlog(node: &NodeStatus) -> Option<Finding> {
     let dropped = node.facts.as_ref()?.softnet_dropped;
+    if dropped == 0 {
+        return None;
+    }
     let message = format!("the kernel's receive backlog has dropped at least {dropped} packets since boot");
     let fix = "if the second column of /proc/net/softnet_stat still grows, raise the sysctl net.core.netdev_max_backlog";
-    (dropped > 0).then(|| Finding::new(Severity::Note, "BacklogDrops", message, fix))
+    Some(Finding::new(Severity::Note, "BacklogDrops", message, fix))
 }
 
 /// Quotes a name unless it is plain. Linux allows characters such as `$` and `;` in interface names.
 fn shell_word(name: &str) -> String {
-    match name.chars().all(|char| char.is_ascii_alphanumeric() || "._-".contains(char)) {
-        true => name.to_owned(),
-        false => format!("'{}'", name.replace('\'', r"'\''")),
+    if name.chars().all(|char| char.is_ascii_alphanumeric() || "._-".contains(char)) {
+        name.to_owned()
+    } else {
+        format!("'{}'", name.replace('\'', r"'\''"))
     }
 }

@@ -11,17 +11,19 @@ pub fn print(nodes: &[NodeStatus], wide: bool) -> anyhow::Result<()> {
         print_line("No nodes.")?;
         return Ok(());
     }
-    let mut rows = (if wide { wide_table } else { table })(&heads(wide));
+    let heads = heads(wide);
+    let mut rows = if wide { wide_table(&heads) } else { table(&heads) };
     for node in nodes {
         let nics = node.facts.iter().flat_map(|facts| &facts.nics).filter(|nic| nic.name != "lo");
         let mut lines: Vec<Vec<Cell>> = nics.map(|nic| nic_cells(nic, wide)).collect();
         if lines.is_empty() {
             lines.push(Vec::new());
         }
-        let mut own = node_cells(node, wide);
+        let mut first_cells = node_cells(node, wide);
+        let blank_cells = vec![Cell::new(""); first_cells.len()];
         for line in lines {
-            let empty = own.iter().map(|_| Cell::new("")).collect();
-            rows.add_row(std::mem::replace(&mut own, empty).into_iter().chain(line));
+            rows.add_row(first_cells.into_iter().chain(line));
+            first_cells = blank_cells.clone();
         }
     }
     Ok(print_table(&rows)?)
@@ -41,21 +43,31 @@ fn heads(wide: bool) -> Vec<Head> {
 }
 
 fn node_cells(node: &NodeStatus, wide: bool) -> Vec<Cell> {
-    let agent = match node.connected {
-        true => toned("connected", Tone::Good),
-        false if node.last_seen == 0 => toned("none", Tone::Bad),
-        false => toned("silent", Tone::Bad),
+    let agent = if node.connected {
+        toned("connected", Tone::Good)
+    } else if node.last_seen == 0 {
+        toned("none", Tone::Bad)
+    } else {
+        toned("silent", Tone::Bad)
     };
-    let takes = node.capabilities.clone().unwrap_or_default();
-    let mut cells = vec![Cell::new(&node.name), agent, Cell::new(&takes.kernel)];
+
+    let capabilities = node.capabilities.clone().unwrap_or_default();
+    let mut cells = vec![Cell::new(&node.name), agent, Cell::new(&capabilities.kernel)];
     if wide {
         let epoch = node.epoch.map(|epoch| sluice_plan::Epoch::from(epoch).to_string()).unwrap_or_default();
-        let tcx = node.capabilities.as_ref().map_or("-", |takes| if takes.tcx { "yes" } else { "no" });
+        let tcx = node
+            .capabilities
+            .as_ref()
+            .map_or("-", |capabilities| if capabilities.tcx { "yes" } else { "no" });
         cells.extend([&node.version, tcx, &epoch, &node.plan_hash].map(Cell::new));
         let program = node.program.unwrap_or_default();
-        let program =
-            [program.verified_instructions, program.jited_bytes, program.ns_per_packet].map(u64::from);
-        cells.extend([takes.entries.into(), takes.set_prefixes].into_iter().chain(program).map(number));
+        cells.extend([
+            number(capabilities.entries.into()),
+            number(capabilities.set_prefixes),
+            number(program.verified_instructions.into()),
+            number(program.jited_bytes.into()),
+            number(program.ns_per_packet.into()),
+        ]);
     }
     cells
 }
@@ -76,9 +88,7 @@ fn nic_cells(nic: &Nic, wide: bool) -> Vec<Cell> {
     };
     let mut cells = vec![Cell::new(&nic.name), Cell::new(&nic.driver), xdp];
     if wide {
-        cells.extend(
-            [nic.mtu.into(), nic.speed_mbps.into(), nic.rx_queues.into()].map(|value: u64| Cell::new(value)),
-        );
+        cells.extend([Cell::new(nic.mtu), Cell::new(nic.speed_mbps), Cell::new(nic.rx_queues)]);
         cells.extend([nic.rx_dropped, nic.rx_errors].map(Cell::new));
     }
     cells

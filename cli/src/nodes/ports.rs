@@ -36,19 +36,24 @@ fn print_rows(openings: &[OpenPorts], peers_heading: &'static str) -> std::io::R
 }
 
 /// Describes the ports that one address reaches.
-pub fn summary(found: &InterfacePorts) -> String {
-    let words = |open: &OpenPorts| {
+pub fn summary(interface: &InterfacePorts) -> String {
+    let describe = |open: &OpenPorts| {
         format!("{} {}{}", open.protocols.join(" and "), open.ports.join(","), condition(open))
     };
-    let ports = match found.open.is_empty() {
-        true => without_ports(found),
-        false => Vec::from_iter(found.open.iter().map(words)).join("; "),
+    let ports = if interface.open.is_empty() {
+        without_ports(interface)
+    } else {
+        Vec::from_iter(interface.open.iter().map(describe)).join("; ")
     };
-    format!("ports open to it on {} of {}: {ports}", found.interface, found.node)
+    format!("ports open to it on {} of {}: {ports}", interface.interface, interface.node)
 }
 
-fn without_ports(found: &InterfacePorts) -> String {
-    if found.unknown.is_empty() { "none".to_owned() } else { format!("unknown, because {}", found.unknown) }
+fn without_ports(interface: &InterfacePorts) -> String {
+    if interface.unknown.is_empty() {
+        "none".to_owned()
+    } else {
+        format!("unknown, because {}", interface.unknown)
+    }
 }
 
 fn condition(open: &OpenPorts) -> &'static str {
@@ -72,6 +77,9 @@ fn structured_interface(ports: &InterfacePorts) -> Value {
 }
 
 fn structured_rows(openings: &[OpenPorts], peers_key: &str) -> Value {
-    let row = |OpenPorts { protocols, ports, families, from, conditional }: &OpenPorts| json!({"protocols": protocols, "ports": ports, "families": families, peers_key: from, "conditional": conditional});
+    let row = |open: &OpenPorts| {
+        let OpenPorts { protocols, ports, families, from, conditional } = open;
+        json!({"protocols": protocols, "ports": ports, "families": families, peers_key: from, "conditional": conditional})
+    };
     openings.iter().map(row).collect()
 }

@@ -4,18 +4,18 @@ use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 use std::time::Duration;
 
-const DEFAULT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 9443);
-const RETRY: Duration = Duration::from_millis(200);
+const DEFAULT_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 9443);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Returns the default address, or a free port if another program has that one. The CLI reads the choice from the data directory.
 pub fn default_address() -> io::Result<SocketAddr> {
-    match TcpListener::bind(DEFAULT) {
+    match TcpListener::bind(DEFAULT_ADDRESS) {
         Err(error) if error.kind() == ErrorKind::AddrInUse => {
-            let free = TcpListener::bind((DEFAULT.ip(), 0))?.local_addr()?;
-            tracing::warn!("{DEFAULT} is in use, so the operator listens on {free}");
+            let free = TcpListener::bind((DEFAULT_ADDRESS.ip(), 0))?.local_addr()?;
+            tracing::warn!("{DEFAULT_ADDRESS} is in use, so the operator listens on {free}");
             Ok(free)
         }
-        _ => Ok(DEFAULT),
+        _ => Ok(DEFAULT_ADDRESS),
     }
 }
 
@@ -30,6 +30,6 @@ pub async fn wait_for_address(address: SocketAddr) {
         );
     }
     while is_missing() {
-        tokio::time::sleep(RETRY).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }

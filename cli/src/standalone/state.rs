@@ -28,11 +28,12 @@ impl State {
     /// Another process uses `configured`, or no directory is writable.
     pub async fn open(configured: &Path) -> anyhow::Result<State> {
         // The repair reports a directory that cannot be created.
-        _ = fs::create_dir_all(configured);
+        let _ = fs::create_dir_all(configured);
         let lock = lock(configured)?;
         let Err(error) = repair(configured).await else {
             return Ok(State { path: configured.to_owned(), _lock: lock, _temporary: None });
         };
+
         if matches!(error.downcast_ref(), Some(store::Error::InUse { .. })) {
             return Err(error);
         }
@@ -64,9 +65,13 @@ pub fn lock(state: &Path) -> anyhow::Result<Option<File>> {
 }
 
 async fn repair(state: &Path) -> anyhow::Result<()> {
-    let (data, agent) = (state.join("operator"), state.join("agent"));
+    let data = state.join("operator");
+    let agent = state.join("agent");
     fs::create_dir_all(&data)?;
-    io::copy(&mut io::repeat(0).take(NEEDED_BYTES), &mut tempfile::tempfile_in(&data)?)?;
+    // Writing a temporary file fails if the disk is read-only or too full.
+    let mut probe = tempfile::tempfile_in(&data)?;
+    io::copy(&mut io::repeat(0).take(NEEDED_BYTES), &mut probe)?;
+    drop(probe);
     if repair::repair_pki(&data)? {
         for signed in [data.join("raft"), agent.join(store::FILE)] {
             repair::set_aside(&signed, "its CA is lost")?;
@@ -94,7 +99,8 @@ fn temporary_directory() -> anyhow::Result<TempDir> {
 fn copy(from: &Path, to: &Path) -> io::Result<()> {
     for entry in fs::read_dir(from)? {
         let entry = entry?;
-        let (source, target) = (entry.path(), to.join(entry.file_name()));
+        let source = entry.path();
+        let target = to.join(entry.file_name());
         if entry.file_type()?.is_dir() {
             fs::create_dir(&target)?;
             copy(&source, &target)?;

@@ -10,7 +10,7 @@ pub(super) fn check(subject: &Subject<'_>) -> Vec<Finding> {
 
 fn finding(subject: &Subject<'_>, counter: &NicErrorCounter) -> Option<Finding> {
     let device = &subject.device;
-    let (reason, what, fix) = match counter.name.as_str() {
+    let (reason, description, fix) = match counter.name.as_str() {
         "rxCrc" => {
             let fix = "replace the cable or the transceiver, and check that both ends use the same FEC mode";
             ("CrcErrors", "frames with a bad checksum", fix.to_owned())
@@ -35,24 +35,27 @@ fn finding(subject: &Subject<'_>, counter: &NicErrorCounter) -> Option<Finding> 
         }
         _ => return None,
     };
+
     let count = counter.count;
     Some(match counter.grew_within_seconds {
         0 => {
-            let message = format!("{what}: {count}, not growing");
+            let message = format!("{description}: {count}, not growing");
             Finding::new(Severity::Note, reason, message, format!("if the count grows again, {fix}"))
         }
         seconds => {
-            let message = format!("{what}: at least {count}, with new ones in the last {}", period(seconds));
+            let message =
+                format!("{description}: at least {count}, with new ones in the last {}", period(seconds));
             Finding::new(Severity::Warning, reason, message, fix)
         }
     })
 }
 
 /// Whether `CrcErrors` already explains the receive errors, which include CRC errors.
-fn are_crc_errors(subject: &Subject<'_>, all: &NicErrorCounter) -> bool {
+fn are_crc_errors(subject: &Subject<'_>, receive_errors: &NicErrorCounter) -> bool {
     let crc = subject.details.errors.iter().find(|counter| counter.name == "rxCrc");
     crc.is_some_and(|crc| {
-        crc.grew_within_seconds > 0 || (all.grew_within_seconds == 0 && all.count <= crc.count)
+        crc.grew_within_seconds > 0
+            || (receive_errors.grew_within_seconds == 0 && receive_errors.count <= crc.count)
     })
 }
 

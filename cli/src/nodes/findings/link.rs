@@ -2,6 +2,7 @@
 
 use super::finding::{Finding, Severity, Subject};
 
+/// A link is flapping if it has lost its carrier this often within the window below.
 const FLAP_COUNT: usize = 3;
 const FLAP_WINDOW_MS: i64 = 3_600_000;
 /// Gigabit copper falls back to this speed when a wire pair is broken.
@@ -23,9 +24,15 @@ fn state(subject: &Subject<'_>) -> Option<Finding> {
     let is_member = subject.is_hardware() && !details.controller.is_empty();
     let is_used = subject.has_own_program() || nic.default_route || is_member;
     if !details.admin_up {
+        if !is_used {
+            return None;
+        }
         let fix = format!("run `ip link set {device} up`");
-        return is_used
-            .then(|| Finding::new(Severity::Warning, "LinkDisabled", "the interface is disabled", fix));
+        return Some(Finding::new(Severity::Warning, "LinkDisabled", "the interface is disabled", fix));
+    }
+
+    if !is_used && !subject.is_hardware() {
+        return None;
     }
     let fix = if !details.physical_function.is_empty() {
         "check that the physical function is up, and that it has not disabled this function's link"
@@ -35,11 +42,13 @@ fn state(subject: &Subject<'_>) -> Option<Finding> {
         "bring up its peer or the interfaces below it"
     };
     let severity = if is_used { Severity::Warning } else { Severity::Note };
-    (is_used || subject.is_hardware())
-        .then(|| Finding::new(severity, "NoCarrier", "the interface is enabled but has no carrier", fix))
+    Some(Finding::new(severity, "NoCarrier", "the interface is enabled but has no carrier", fix))
 }
 
 fn duplex(Subject { nic, details, device }: &Subject<'_>) -> Option<Finding> {
+    if !nic.up || details.duplex != "half" {
+        return None;
+    }
     let fix = match details.autonegotiation {
         Some(false) => {
             format!("run `ethtool -s {device} autoneg on`, and enable autonegotiation on the switch port")
@@ -47,24 +56,34 @@ fn duplex(Subject { nic, details, device }: &Subject<'_>) -> Option<Finding> {
         _ => "enable autonegotiation on the switch port".to_owned(),
     };
     let message = "the link runs at half duplex, so it loses packets to collisions under load";
-    (nic.up && details.duplex == "half").then(|| Finding::new(Severity::Warning, "HalfDuplex", message, fix))
+    Some(Finding::new(Severity::Warning, "HalfDuplex", message, fix))
 }
 
 fn speed(Subject { nic, details, .. }: &Subject<'_>) -> Option<Finding> {
-    let (speed, advertised) = (nic.speed_mbps, details.advertised_speed_mbps);
+    let speed = nic.speed_mbps;
+    let advertised = details.advertised_speed_mbps;
+    let is_slow = nic.up && speed > 0 && speed < advertised;
+    if !is_slow {
+        return None;
+    }
     let severity = if speed <= FALLBACK_MBPS { Severity::Warning } else { Severity::Note };
     let message = format!("the link runs at {speed} Mbit/s, but the NIC advertises {advertised} Mbit/s");
     let fix = "check the speed of the switch port, then the cable and the transceiver";
-    (nic.up && (1..advertised).contains(&speed)).then(|| Finding::new(severity, "SlowLink", message, fix))
+    Some(Finding::new(severity, "SlowLink", message, fix))
 }
 
 fn flapping(subject: &Subject<'_>, now_ms: i64) -> Option<Finding> {
+    // A bridge loses its carrier whenever its last pod ends.
+    if !subject.is_hardware() && !subject.nic.default_route {
+        return None;
+    }
     let losses = subject.details.carrier_losses.iter();
-    let recent = losses.filter(|at| now_ms.saturating_sub(**at) < FLAP_WINDOW_MS).count();
+    let recent = losses.filter(|lost_ms| now_ms.saturating_sub(**lost_ms) < FLAP_WINDOW_MS).count();
+    if recent < FLAP_COUNT {
+        return None;
+    }
     let message = format!("the link lost its carrier at least {recent} times in the last hour");
     let fix = "check the cable, the transceiver and the switch's log; some drivers also reset the link when XDP is \
                attached or a setting changes";
-    // A bridge loses its carrier whenever its last pod ends.
-    let matters = subject.is_hardware() || subject.nic.default_route;
-    (matters && recent >= FLAP_COUNT).then(|| Finding::new(Severity::Warning, "LinkFlapping", message, fix))
+    Some(Finding::new(Severity::Warning, "LinkFlapping", message, fix))
 }

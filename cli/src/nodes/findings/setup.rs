@@ -27,17 +27,19 @@ fn foreign_program(subject: &Subject<'_>) -> Option<Finding> {
 }
 
 fn generic_xdp(subject: &Subject<'_>) -> Option<Finding> {
-    let (severity, fix) = match subject.has_xdp_feature("basic") {
-        true => (
+    if subject.nic.xdp_mode != "generic" {
+        return None;
+    }
+    let (severity, fix) = if subject.has_xdp_feature("basic") {
+        (
             Severity::Warning,
             "unless a filter's `attach.mode` asks for it, `kubectl sluice why` shows the driver's objection and the fix",
-        ),
-        false => {
-            (Severity::Note, "use a NIC with native XDP; `kubectl sluice why` shows the driver's objection")
-        }
+        )
+    } else {
+        (Severity::Note, "use a NIC with native XDP; `kubectl sluice why` shows the driver's objection")
     };
     let message = "XDP runs in generic mode, which costs several times as much per packet as native mode";
-    (subject.nic.xdp_mode == "generic").then(|| Finding::new(severity, "GenericXdp", message, fix))
+    Some(Finding::new(severity, "GenericXdp", message, fix))
 }
 
 /// Returns the command that turns an offload off, unless the driver does not allow that.
@@ -47,60 +49,80 @@ fn turn_off(subject: &Subject<'_>, name: &str, short_name: &str) -> Option<Strin
 }
 
 fn lro(subject: &Subject<'_>) -> Option<Finding> {
+    if !subject.nic.lro || !subject.is_hardware() {
+        return None;
+    }
     let message = "LRO merges received packets, and many drivers reject native XDP while it is on";
     let fix = turn_off(subject, "rx-lro", "lro")
         .unwrap_or_else(|| "turn LRO off in the hypervisor or the firmware".into());
-    (subject.nic.lro && subject.is_hardware())
-        .then(|| Finding::new(Severity::Note, "LroEnabled", message, fix))
+    Some(Finding::new(Severity::Note, "LroEnabled", message, fix))
 }
 
 fn vlan_stripping(subject: &Subject<'_>) -> Option<Finding> {
     let hides_tags = subject.nic.vlan_stripping && !subject.has_xdp_feature("rx-vlan-tag");
+    if !hides_tags || !subject.is_hardware() || !subject.details.has_vlan_devices {
+        return None;
+    }
     let message = "the NIC removes VLAN tags before XDP sees them, so rules cannot match `vlans`";
     let fix = turn_off(subject, "rx-vlan-hw-parse", "rxvlan")
         .unwrap_or_else(|| "select the VLAN devices instead".into());
-    (hides_tags && subject.is_hardware() && subject.details.has_vlan_devices)
-        .then(|| Finding::new(Severity::Note, "VlanTagsStripped", message, fix))
+    Some(Finding::new(Severity::Note, "VlanTagsStripped", message, fix))
 }
 
 fn single_queue(subject: &Subject<'_>) -> Option<Finding> {
     let Subject { nic, details, device } = subject;
+    let uses_one_of_many = nic.channels == 1 && details.max_channels > 1;
+    if !uses_one_of_many || !subject.has_own_program() || !subject.is_hardware() {
+        return None;
+    }
     let message =
         format!("the NIC uses 1 of {} queues, so one CPU filters all of its traffic", details.max_channels);
     let fix = format!("run `ethtool -L {device} combined N`, with N up to the number of CPUs");
-    (subject.has_own_program() && subject.is_hardware() && nic.channels == 1 && details.max_channels > 1)
-        .then(|| Finding::new(Severity::Note, "SingleQueue", message, fix))
+    Some(Finding::new(Severity::Note, "SingleQueue", message, fix))
 }
 
 fn bypassing_functions(subject: &Subject<'_>) -> Option<Finding> {
     let enabled = subject.details.sriov.as_ref()?.enabled;
+    if enabled == 0 || !subject.has_own_program() {
+        return None;
+    }
     let message = format!(
         "traffic to its virtual functions ({enabled} enabled) bypasses the program on this interface"
     );
     let fix =
         "select the functions' own interfaces in the policy; Sluice cannot filter one inside a pod or a VM";
-    (subject.has_own_program() && enabled > 0)
-        .then(|| Finding::new(Severity::Note, "VfBypassesFilter", message, fix))
+    Some(Finding::new(Severity::Note, "VfBypassesFilter", message, fix))
 }
 
 fn disabled_functions(subject: &Subject<'_>) -> Option<Finding> {
-    let (first, all) = functions(subject, |function| function.link_disabled)?;
+    let (first, indexes) = matching_functions(subject, |function| function.link_disabled)?;
     let fix =
         format!("run `ip link set {} vf {first} state auto`, and likewise for any others", subject.device);
-    Some(Finding::new(Severity::Note, "VfLinkDisabled", format!("the link is forced down on VF {all}"), fix))
+    Some(Finding::new(
+        Severity::Note,
+        "VfLinkDisabled",
+        format!("the link is forced down on VF {indexes}"),
+        fix,
+    ))
 }
 
 fn spoofing_functions(subject: &Subject<'_>) -> Option<Finding> {
-    let (first, all) = functions(subject, |function| !function.spoof_check)?;
-    let message = format!("spoof checking is off on VF {all}, which can send from any MAC address");
+    let (first, indexes) = matching_functions(subject, |function| !function.spoof_check)?;
+    let message = format!("spoof checking is off on VF {indexes}, which can send from any MAC address");
     let fix =
         format!("run `ip link set {} vf {first} spoofchk on`, and likewise for any others", subject.device);
     Some(Finding::new(Severity::Note, "VfSpoofCheckOff", message, fix))
 }
 
 /// Returns the index of the first matching virtual function, and the indexes of all as text.
-fn functions(subject: &Subject<'_>, matches: fn(&NicVirtualFunction) -> bool) -> Option<(u32, String)> {
-    let all = subject.details.sriov.as_ref()?.functions.iter();
-    let indexes: Vec<u32> = all.filter(|function| matches(function)).map(|function| function.index).collect();
-    Some((*indexes.first()?, indexes.iter().map(u32::to_string).collect::<Vec<_>>().join(", ")))
+fn matching_functions(
+    subject: &Subject<'_>,
+    matches: fn(&NicVirtualFunction) -> bool,
+) -> Option<(u32, String)> {
+    let functions = subject.details.sriov.as_ref()?.functions.iter();
+    let indexes: Vec<u32> =
+        functions.filter(|function| matches(function)).map(|function| function.index).collect();
+    let first = *indexes.first()?;
+    let texts: Vec<String> = indexes.iter().map(u32::to_string).collect();
+    Some((first, texts.join(", ")))
 }
