@@ -102,14 +102,14 @@ pub fn load_within(
     patches: &[Patch],
     limits: ProgramLimits,
 ) -> Result<Loaded, LoadError> {
-    let whole = load_once(plan, spec, patches, true);
-    let is_too_large = match &whole {
+    let with_standby = load_once(plan, spec, patches, true);
+    let is_too_large = match &with_standby {
         Ok(loaded) => limits.check(&loaded.facts()?, "").is_err(),
         Err(LoadError::Program { source, .. }) => source.raw_os_error() == Some(libc::E2BIG),
         Err(_) => false,
     };
     if !is_too_large || plan.standby.is_empty() {
-        return whole;
+        return with_standby;
     }
     tracing::warn!(
         "the plan is too large to have the armed rules on the fast path, so a flood will take more CPU"
@@ -130,19 +130,13 @@ fn load_once(
         pins::check(directory)?;
     }
     let mut object = elf_cache::object(spec.hook, &config)?;
-    let mut snippets = Cow::Borrowed(&elf_cache::parts(spec.hook)?.1);
+    let (_, cached_snippets) = elf_cache::parts(spec.hook)?;
+    let mut snippets = Cow::Borrowed(cached_snippets);
     mutation::apply(&mut object, &mut snippets, patches)?;
     let btf = elf_cache::btf(spec.hook)?;
     let maps = maps::create(&object, spec, &config, &tables, btf)?;
     let fast_path = FastPath::new(plan, spec, &config);
-    let linked = link::link(
-        plan,
-        spec,
-        &mut object,
-        &maps,
-        fast_path.as_ref().zip(Some(&*snippets)),
-        inlines_standby,
-    )?;
+    let linked = link::link(plan, spec, &mut object, &maps, fast_path.as_ref(), &snippets, inlines_standby)?;
     // Every test that loads a program checks these, whatever its plan and its kernel.
     let stack = CallChain::deepest(&object.functions[&linked], &object);
     debug_assert!(stack.bytes() <= STACK_BUDGET, "a call chain exceeds the BPF stack budget: {stack}");
@@ -156,7 +150,8 @@ fn load_once(
         "constant blinding would break a jump"
     );
     let program = link::load_linked(&object, spec)?;
-    let (fingerprint, has_fast_path) = (fingerprint(plan, &config, fast_path.as_ref()), fast_path.is_some());
+    let fingerprint = fingerprint(plan, &config, fast_path.as_ref());
+    let has_fast_path = fast_path.is_some();
     let loaded = Loaded { program, maps, config, fingerprint, has_fast_path, stack, hook: spec.hook };
     if spec.pins.is_none() {
         loaded.prepare_private_maps(plan, spec)?;
@@ -171,8 +166,6 @@ pub(crate) fn fingerprint_of(plan: &NodePlan, spec: &LoadSpec, config: &Config) 
 
 fn fingerprint(plan: &NodePlan, config: &Config, fast_path: Option<&FastPath>) -> Hash {
     let fast_path = format!("{fast_path:?}").into_bytes();
-    Hash::of(
-        &[bytemuck::bytes_of(config), &fast_path, &sluice_plan::encode(&plan.filters.tables.programs)]
-            .concat(),
-    )
+    let match_programs = sluice_plan::encode(&plan.filters.tables.programs);
+    Hash::of(&[bytemuck::bytes_of(config), &fast_path, &match_programs].concat())
 }

@@ -117,9 +117,9 @@ impl Assembler {
 
     /// Points the jumps at the next instruction.
     fn resolve(&mut self, jumps: &[usize]) {
-        for at in jumps {
-            match i16::try_from(self.code.len() - at - 1) {
-                Ok(distance) => self.code[*at].off = distance,
+        for jump in jumps {
+            match i16::try_from(self.code.len() - jump - 1) {
+                Ok(distance) => self.code[*jump].off = distance,
                 Err(_) => self.has_long_jump = true,
             }
             self.is_unreachable = false;
@@ -214,7 +214,8 @@ impl Assembler {
     /// Tests all 64 bits, as the verifier requires for a pointer.
     pub fn jump_if_zero(&mut self, register: u8, is_zero: bool, target: Label) {
         self.note_jump(target);
-        self.push(class::JMP | if is_zero { op::JEQ } else { op::JNE }, register, 0, 0, 0);
+        let operation = if is_zero { op::JEQ } else { op::JNE };
+        self.push(class::JMP | operation, register, 0, 0, 0);
     }
 
     /// Looks up the key at this stack offset in the map in the first argument. The result is the value's address.
@@ -228,16 +229,18 @@ impl Assembler {
 
     /// Calls the function at this position of the existing program.
     fn call_function(&mut self, position: usize) {
-        self.calls.extend((!self.is_unreachable).then_some((self.code.len(), position)));
+        if !self.is_unreachable {
+            self.calls.push((self.code.len(), position));
+        }
         self.push(class::JMP | op::CALL, 0, LOCAL, 0, 0);
     }
 
     /// Copies a function. It ends with an exit or a jump, so nothing falls out of the copy.
     pub fn inline(&mut self, function: impl IntoIterator<Item = Copied>) {
-        for one in function {
+        for copied in function {
             self.is_unreachable = false;
-            match one {
-                Copied::Plain(one) => self.code.push(one),
+            match copied {
+                Copied::Plain(instruction) => self.code.push(instruction),
                 Copied::Jump(target) => self.jump(target),
                 Copied::Call(position) => self.call_function(position),
             }
@@ -278,7 +281,9 @@ impl Assembler {
 
     /// Calls the function of this code that begins at the label.
     pub fn call(&mut self, function: Label) {
-        self.own_calls.extend((!self.is_unreachable).then_some((self.code.len(), function)));
+        if !self.is_unreachable {
+            self.own_calls.push((self.code.len(), function));
+        }
         self.push(class::JMP | op::CALL, 0, LOCAL, 0, 0);
     }
 
@@ -298,11 +303,15 @@ impl Assembler {
         if self.has_long_jump || !self.pending.is_empty() {
             return None;
         }
-        for (at, label) in self.own_calls {
-            self.code[at].imm = i32::try_from(self.labels[label.0]?.checked_signed_diff(at + 1)?).ok()?;
+        for (call, label) in self.own_calls {
+            let function = self.labels[label.0]?;
+            let distance = function.checked_signed_diff(call + 1)?;
+            self.code[call].imm = i32::try_from(distance).ok()?;
         }
-        for (at, position) in self.calls {
-            self.code[at].imm = i32::try_from(self.code.len() + position - at - 1).ok()?;
+        for (call, position) in self.calls {
+            // The existing program will follow this code.
+            let function = self.code.len() + position;
+            self.code[call].imm = i32::try_from(function - call - 1).ok()?;
         }
         Some(self.code)
     }

@@ -21,13 +21,12 @@ impl ImageNeeds {
     }
 
     pub(super) fn for_tests(plan: &NodePlan) -> Option<ImageNeeds> {
-        (!plan.balancers.parts.is_empty()).then(|| {
-            let slots = numbered_slots(plan);
-            ImageNeeds::of(
-                &Image::build(&plan.balancers, &BalancerMask::ALL, &slots, &test_site(plan), 0),
-                &slots,
-            )
-        })
+        if plan.balancers.parts.is_empty() {
+            return None;
+        }
+        let slots = numbered_slots(plan);
+        let image = Image::build(&plan.balancers, &BalancerMask::ALL, &slots, &test_site(plan), 0);
+        Some(ImageNeeds::of(&image, &slots))
     }
 }
 
@@ -37,6 +36,7 @@ pub(super) fn test_site(plan: &NodePlan) -> Site {
     Site { next_hops: targets.map(|target| (target.backend, hop)).collect(), ..Site::default() }
 }
 
+/// Gives the balancers consecutive counter slots after those of the entries.
 pub(super) fn numbered_slots(plan: &NodePlan) -> BalancerSlots {
     let mut slots = Counts::of(plan).entries as u32..;
     let mut take = |count: fn(&BalancerPart) -> usize| {

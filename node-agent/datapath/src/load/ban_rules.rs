@@ -34,14 +34,18 @@ fn find(plan: &NodePlan, setting: u16, seconds: u32) -> Option<BanningRule<'_>> 
 
 /// `config` must already have the places of the sets.
 pub fn put(plan: &NodePlan, config: &mut Config) -> Result<(), LoadError> {
-    let mut put_one = |&(setting, seconds): &(u16, u32)| {
-        *config.bans.get_mut(usize::from(setting))? = find(plan, setting, seconds)?.settings;
-        config.never_banned =
-            (*config.set_places.get(plan.sets.iter().position(|name| name == NEVER_BANNED)?)?).into();
-        Some(())
-    };
-    plan.filters.tables.bans.iter().try_for_each(&mut put_one).ok_or_else(|| LoadError::Plan {
+    let incomplete = || LoadError::Plan {
         table: "bans",
         problem: format!("a ban lacks its rate limit or the set {NEVER_BANNED}"),
-    })
+    };
+    for &(setting, seconds) in &plan.filters.tables.bans {
+        let rule = find(plan, setting, seconds).ok_or_else(incomplete)?;
+        let constant = config.bans.get_mut(usize::from(setting)).ok_or_else(incomplete)?;
+        *constant = rule.settings;
+
+        let set = plan.sets.iter().position(|name| name == NEVER_BANNED).ok_or_else(incomplete)?;
+        let &place = config.set_places.get(set).ok_or_else(incomplete)?;
+        config.never_banned = place.into();
+    }
+    Ok(())
 }

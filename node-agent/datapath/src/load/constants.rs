@@ -1,4 +1,4 @@
-//! Computes the constants that specialise the program for one plan on one interface.
+//! Computes the constants that specialise the program for a plan and an interface.
 
 use std::time::Duration;
 
@@ -53,18 +53,18 @@ pub fn config(plan: &NodePlan, spec: &LoadSpec, addressed: &[DirectTable]) -> Re
     }
     if !tables.dimensions.is_empty() {
         let dimensions: Vec<Dimension> = array("dimensions", &tables.dimensions)?;
-        config.dimensions = dimensions.try_into().map_err(|found: Vec<_>| LoadError::Plan {
+        config.dimensions = dimensions.try_into().map_err(|given: Vec<_>| LoadError::Plan {
             table: "dimensions",
-            problem: format!("{} dimensions, expected {}", found.len(), dimension::COUNT),
+            problem: format!("{} dimensions, expected {}", given.len(), dimension::COUNT),
         })?;
     }
     config.wide_words = config.words;
     if tables.features & Feature::Large.bits() != 0 {
         config.wide_words = tables.large.wide_words;
         let roots: Vec<[u32; TREES]> = array("roots", &tables.large.roots)?;
-        config.roots = roots.try_into().map_err(|found: Vec<_>| LoadError::Plan {
+        config.roots = roots.try_into().map_err(|given: Vec<_>| LoadError::Plan {
             table: "roots",
-            problem: format!("{} families, expected {}", found.len(), family::COUNT),
+            problem: format!("{} families, expected {}", given.len(), family::COUNT),
         })?;
     }
     failsafe::put(&plan.failsafe, &mut config)?;
@@ -72,19 +72,27 @@ pub fn config(plan: &NodePlan, spec: &LoadSpec, addressed: &[DirectTable]) -> Re
     ban_rules::put(plan, &mut config)?;
     config.established_entry = established_entry(plan, spec).unwrap_or(u64::MAX);
     for (number, table) in addressed.iter().enumerate() {
-        (config.last[number], config.table_offsets[number]) = (table.last(), table.offset as u32);
+        config.last[number] = table.last();
+        config.table_offsets[number] = table.offset as u32;
     }
     Ok(config)
 }
 
-/// Returns `None` if a filter in Audit mode has such an entry, because that one must count every established packet.
+/// Returns the interface's first entry for `allowEstablished`.
+///
+/// Returns `None` if a filter in Audit mode has such an entry, because that filter must count every established packet.
 fn established_entry(plan: &NodePlan, spec: &LoadSpec) -> Option<u64> {
-    let is_own = |(number, entry): &(usize, Entry)| {
-        entry.rule == ESTABLISHED_ENTRY && applies(&plan.filters.tables, spec, *number)
-    };
-    let own = Vec::from_iter(entries(plan).enumerate().filter(is_own));
-    let is_enforced = own.iter().all(|(_, entry)| entry.flags & entry_flags::AUDIT_FILTER == 0);
-    own.first().filter(|_| is_enforced).map(|(number, _)| *number as u64)
+    let mut first = None;
+    for (number, entry) in entries(plan).enumerate() {
+        if entry.rule != ESTABLISHED_ENTRY || !applies(&plan.filters.tables, spec, number) {
+            continue;
+        }
+        if entry.flags & entry_flags::AUDIT_FILTER != 0 {
+            return None;
+        }
+        first = first.or(Some(number as u64));
+    }
+    first
 }
 
 /// Returns the constants that all programs of a node share.
@@ -163,7 +171,7 @@ fn has_xdp_entry(plan: &NodePlan, spec: &LoadSpec, is_wanted: impl Fn(Entry) -> 
 
 /// Only XDP programs have a balancer.
 fn image(spec: &LoadSpec) -> Option<ImageNeeds> {
-    spec.image.filter(|_| spec.hook == Hook::Xdp)
+    if spec.hook == Hook::Xdp { spec.image } else { None }
 }
 
 /// Whether an entry of `mask` matches on this header field, a dimension from `FIRST_DETAIL` up to `PAYLOADS`.
@@ -177,47 +185,50 @@ pub fn matches_on_field(tables: &FilterTables, mask: &[u64; WORDS], field: usize
 
 /// Returns the [`OPTIONAL_FEATURES`] that no entry of this interface needs.
 fn unused_features(tables: &FilterTables, mask: &[u64; WORDS], straight: &[Straight]) -> u64 {
-    let is_here = |row: &Row| row.iter().zip(mask).any(|(row, mask)| row & mask != 0);
-    let row = |place: u32| -> Row {
-        let row: Option<u32> = element(&tables.direct, place as usize);
-        row.and_then(|row| element(&tables.rows, row as usize)).unwrap_or([0; WORDS])
+    let has_selected_entry = |row: &Row| row.iter().zip(mask).any(|(word, mask)| word & mask != 0);
+    let direct_row = |index: u32| -> Row {
+        let number: Option<u32> = element(&tables.direct, index as usize);
+        number.and_then(|number| element(&tables.rows, number as usize)).unwrap_or([0; WORDS])
     };
     // A set's row has the bits of the entries that match on the set.
-    let sets = |side: usize, first: u32| {
+    let rows_use_sets = |side: usize, first: u32| {
         let used = element::<Dimension>(&tables.dimensions, side).unwrap_or_default().intervals;
-        (0..MAX_SETS as u32).any(|set| used >> set & 1 == 1 && is_here(&row(first + set)))
+        (0..MAX_SETS as u32).any(|set| used >> set & 1 == 1 && has_selected_entry(&direct_row(first + set)))
     };
-    let [no, yes] = [0, 1].map(|answer| row(dimension::DIRECT_ESTABLISHED + answer));
-    let connections: Row = std::array::from_fn(|word| no[word] ^ yes[word]);
-    let by_rows = [
-        (
-            dimension::SOURCE_SETS,
-            tests::SOURCE_SETS,
-            sets(dimension::SOURCE_SETS, dimension::DIRECT_SOURCE_SETS),
-        ),
-        (
-            dimension::DESTINATION_SETS,
-            tests::DESTINATION_SETS,
-            sets(dimension::DESTINATION_SETS, dimension::DIRECT_DESTINATION_SETS),
-        ),
-        (dimension::ESTABLISHED, tests::ESTABLISHED, is_here(&connections)),
-    ];
-    let by_constants = |test: u16| straight.iter().any(|entry| entry.tests & test != 0);
-    let unused_features = by_rows.into_iter().filter(|(_, test, asked)| !asked && !by_constants(*test));
-    let fields = (dimension::FIRST_DETAIL..dimension::PAYLOADS)
-        .filter(|field| !matches_on_field(tables, mask, *field));
-    unused_features.map(|(index, ..)| index).chain(fields).map(features::dimension).sum()
+    // The two rows differ in the entries that match on established packets.
+    let other_row = direct_row(dimension::DIRECT_ESTABLISHED);
+    let established_row = direct_row(dimension::DIRECT_ESTABLISHED + 1);
+    let differing: Row = std::array::from_fn(|word| other_row[word] ^ established_row[word]);
+    let is_inlined = |test: u16| straight.iter().any(|comparison| comparison.tests & test != 0);
+
+    let mut unused = 0;
+    if !rows_use_sets(dimension::SOURCE_SETS, dimension::DIRECT_SOURCE_SETS)
+        && !is_inlined(tests::SOURCE_SETS)
+    {
+        unused |= features::dimension(dimension::SOURCE_SETS);
+    }
+    if !rows_use_sets(dimension::DESTINATION_SETS, dimension::DIRECT_DESTINATION_SETS)
+        && !is_inlined(tests::DESTINATION_SETS)
+    {
+        unused |= features::dimension(dimension::DESTINATION_SETS);
+    }
+    if !has_selected_entry(&differing) && !is_inlined(tests::ESTABLISHED) {
+        unused |= features::dimension(dimension::ESTABLISHED);
+    }
+    for field in dimension::FIRST_DETAIL..dimension::PAYLOADS {
+        if !matches_on_field(tables, mask, field) {
+            unused |= features::dimension(field);
+        }
+    }
+    unused
 }
 
-/// Capacity of the program's counter array: exact for a private array, else the smallest shared size that fits.
+/// Returns the capacity of the program's counter array: exact for a private array, else the smallest shared size that fits.
 fn slots(spec: &LoadSpec) -> u32 {
-    let used = spec
-        .entry_slots
-        .iter()
-        .chain(&spec.standby_slots)
-        .max()
-        .map_or(1, |last| last + 1)
-        .max(spec.image.map_or(0, |needs| needs.slots));
+    let last_rule_slot = spec.entry_slots.iter().chain(&spec.standby_slots).max();
+    let used_by_rules = last_rule_slot.map_or(1, |last| last + 1);
+    let used_by_balancers = spec.image.map_or(0, |needs| needs.slots);
+    let used = used_by_rules.max(used_by_balancers);
     let shared = COUNTER_CAPACITIES.into_iter().find(|capacity| *capacity >= used);
     if spec.pins.is_some() { shared.unwrap_or(MAX_SLOTS) } else { used.min(MAX_SLOTS) }
 }
@@ -237,34 +248,34 @@ fn straight(plan: &NodePlan, spec: &LoadSpec) -> Result<[Straight; MAX_STRAIGHT]
     let table = "straight";
     let comparisons: Vec<Straight> = array(table, &plan.filters.tables.straight)?;
     let entries = spec.entry_slots.len();
-    let sorted = comparisons.is_sorted_by_key(|one| one.entry);
-    let known = comparisons.last().is_none_or(|last| usize::from(last.entry) < entries);
-    if comparisons.len() > MAX_STRAIGHT || !sorted || !known {
-        let found = comparisons.len();
+    let is_sorted = comparisons.is_sorted_by_key(|comparison| comparison.entry);
+    let entries_exist = comparisons.last().is_none_or(|last| usize::from(last.entry) < entries);
+    if comparisons.len() > MAX_STRAIGHT || !is_sorted || !entries_exist {
+        let count = comparisons.len();
         let problem =
-            format!("{found} comparisons of {entries} entries, at most {MAX_STRAIGHT} in their order");
+            format!("{count} comparisons of {entries} entries, at most {MAX_STRAIGHT} in their order");
         return Err(LoadError::Plan { table, problem });
     }
-    let mut all = [Straight::default(); MAX_STRAIGHT];
-    for (place, comparison) in all.iter_mut().zip(comparisons) {
+    let mut inlined = [Straight::default(); MAX_STRAIGHT];
+    for (constant, comparison) in inlined.iter_mut().zip(comparisons) {
         let entry = usize::from(comparison.entry);
         if spec.mask[entry / 64] >> (entry % 64) & 1 == 1 {
             let slot = u16::try_from(spec.entry_slots[entry]);
             let slot = slot.map_err(|error| LoadError::Plan { table, problem: error.to_string() })?;
-            *place = Straight { slot, ..comparison };
+            *constant = Straight { slot, ..comparison };
         }
     }
-    Ok(all)
+    Ok(inlined)
 }
 
 fn set_places(spec: &LoadSpec) -> Result<[u32; MAX_SETS], LoadError> {
-    let found = spec.set_places.len();
+    let count = spec.set_places.len();
     let problem = || LoadError::Plan {
         table: SharedMap::Sets.name(),
-        problem: format!("{found} sets, at most {MAX_SETS}"),
+        problem: format!("{count} sets, at most {MAX_SETS}"),
     };
     let mut places = [0; MAX_SETS];
-    places.get_mut(..found).ok_or_else(problem)?.copy_from_slice(&spec.set_places);
+    places.get_mut(..count).ok_or_else(problem)?.copy_from_slice(&spec.set_places);
     Ok(places)
 }
 

@@ -18,6 +18,7 @@ pub struct DirectTable {
     /// Its position in the map.
     pub offset: usize,
     pub bytes: Vec<u8>,
+    /// The size of one element in bytes.
     pub element: usize,
 }
 
@@ -30,21 +31,24 @@ impl DirectTable {
 
 /// Returns the tables in the order of [`table`].
 pub fn addressed(plan: &NodePlan, spec: &LoadSpec) -> Result<Vec<DirectTable>, LoadError> {
-    let contents =
-        (0..table::COUNT).map(|number| Ok((number, contents(&plan.filters.tables, spec, number)?)));
+    let mut tables = Vec::new();
     let mut end = 0usize;
-    let mut padded = |(number, mut bytes): (usize, Vec<u8>)| {
-        let (name, element) = (table::NAMES[number], element_size(number));
+    for number in 0..table::COUNT {
+        let mut bytes = contents(&plan.filters.tables, spec, number)?;
+        let name = table::NAMES[number];
+        let element = element_size(number);
         if !bytes.len().is_multiple_of(element) {
             let problem = format!("{} bytes, not a multiple of {element}", bytes.len());
             return Err(LoadError::Plan { table: name, problem });
         }
-        bytes.resize((bytes.len() / element).max(1).next_power_of_two() * element, 0);
+
+        let padded_elements = (bytes.len() / element).max(1).next_power_of_two();
+        bytes.resize(padded_elements * element, 0);
         let offset = end.next_multiple_of(ALIGNMENT);
         end = offset + bytes.len();
-        Ok(DirectTable { name, offset, bytes, element })
-    };
-    contents.map(|one| one.and_then(&mut padded)).collect()
+        tables.push(DirectTable { name, offset, bytes, element });
+    }
+    Ok(tables)
 }
 
 fn contents(tables: &FilterTables, spec: &LoadSpec, number: usize) -> Result<Vec<u8>, LoadError> {
@@ -91,7 +95,7 @@ fn from_intervals(
     if bounds.is_empty() {
         return Ok(Vec::new());
     }
-    if bounds[0].start != 0 || !bounds.is_sorted_by(|one, next| one.start < next.start) {
+    if bounds[0].start != 0 || !bounds.is_sorted_by(|bound, next| bound.start < next.start) {
         let problem = format!("intervals of dimension {dimension} are not in ascending order from 0");
         return Err(LoadError::Plan { table, problem });
     }
@@ -113,8 +117,8 @@ pub fn element_size(number: usize) -> usize {
 
 /// Returns the dimension whose intervals a table holds, and the size of one interval.
 fn searched(number: usize) -> Option<(usize, usize)> {
-    let found = BOUNDS.iter().find(|(_, name, _)| *name == table::NAMES[number]);
-    found.map(|(dimension, _, element)| (*dimension, *element))
+    let &(dimension, _, element) = BOUNDS.iter().find(|(_, name, _)| *name == table::NAMES[number])?;
+    Some((dimension, element))
 }
 
 #[cfg(test)]

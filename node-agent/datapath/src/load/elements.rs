@@ -43,11 +43,11 @@ pub fn element<T: Pod>(bytes: &[u8], index: usize) -> Option<T> {
 pub fn with_slots(records: &[u8], size: usize, slots: &[u32]) -> Vec<u8> {
     const { assert!(offset_of!(RecordV4, record) == 0 && offset_of!(RecordV6, record) == 0) };
     let mut records = records.to_vec();
-    for one in records.chunks_exact_mut(size) {
-        let mut record: Record = bytemuck::pod_read_unaligned(&one[..size_of::<Record>()]);
+    for bytes in records.chunks_exact_mut(size) {
+        let mut record: Record = bytemuck::pod_read_unaligned(&bytes[..size_of::<Record>()]);
         let slot = slots.get(usize::from(record.entry)).copied().unwrap_or(0);
         record.slot = slot as u16;
-        one[..size_of::<Record>()].copy_from_slice(bytemuck::bytes_of(&record));
+        bytes[..size_of::<Record>()].copy_from_slice(bytemuck::bytes_of(&record));
     }
     records
 }
@@ -55,10 +55,10 @@ pub fn with_slots(records: &[u8], size: usize, slots: &[u32]) -> Vec<u8> {
 /// Like [`with_slots`], for the entries themselves.
 pub fn entries_with_slots(entries: &[u8], slots: &[u32]) -> Vec<u8> {
     let mut entries = entries.to_vec();
-    for (number, one) in entries.chunks_exact_mut(size_of::<Entry>()).enumerate() {
+    for (number, bytes) in entries.chunks_exact_mut(size_of::<Entry>()).enumerate() {
         let slot = slots.get(number).copied().unwrap_or(0);
-        let entry = Entry { slot: slot as u16, ..bytemuck::pod_read_unaligned(one) };
-        one.copy_from_slice(bytemuck::bytes_of(&entry));
+        let entry = Entry { slot: slot as u16, ..bytemuck::pod_read_unaligned(bytes) };
+        bytes.copy_from_slice(bytemuck::bytes_of(&entry));
     }
     entries
 }

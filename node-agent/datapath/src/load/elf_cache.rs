@@ -16,11 +16,8 @@ use super::snippets::Snippets;
 use crate::error::LoadError;
 use crate::object::{EXCEPTIONS_MAP, MSS_CLAMP, MSS_MAP, TRACE_PROGRAMS};
 
-/// One for XDP, one for tcx.
-static SOURCES: [Source; 2] = [
-    Source { parsed: LazyLock::new(|| parse(Hook::Xdp)), btf: OnceLock::new() },
-    Source { parsed: LazyLock::new(|| parse(Hook::TcIngress)), btf: OnceLock::new() },
-];
+static XDP_SOURCE: Source = Source { parsed: LazyLock::new(|| parse(Hook::Xdp)), btf: OnceLock::new() };
+static TC_SOURCE: Source = Source { parsed: LazyLock::new(|| parse(Hook::TcIngress)), btf: OnceLock::new() };
 
 struct Source {
     parsed: LazyLock<Result<(Object, Snippets), String>>,
@@ -28,7 +25,7 @@ struct Source {
 }
 
 fn source(hook: Hook) -> &'static Source {
-    &SOURCES[usize::from(hook != Hook::Xdp)]
+    if hook == Hook::Xdp { &XDP_SOURCE } else { &TC_SOURCE }
 }
 
 fn parse(hook: Hook) -> Result<(Object, Snippets), String> {
@@ -52,13 +49,14 @@ pub fn parts(hook: Hook) -> Result<&'static (Object, Snippets), LoadError> {
 /// Returns a copy of the object with these constants.
 pub fn object(hook: Hook, config: &Config) -> Result<Object, LoadError> {
     let mut object = parsed(hook)?.clone();
-    let others: Vec<_> = TRACE_PROGRAMS.iter().filter_map(|name| object.programs.remove(*name)).collect();
-    others.iter().for_each(|other| _ = object.functions.remove(&other.function_key()));
+    // These programs are loaded separately, with their own maps.
+    for name in TRACE_PROGRAMS.into_iter().chain([MSS_CLAMP]) {
+        if let Some(program) = object.programs.remove(name) {
+            object.functions.remove(&program.function_key());
+        }
+    }
     object.maps.remove(EXCEPTIONS_MAP);
     object.maps.remove(MSS_MAP);
-    if let Some(clamp) = object.programs.remove(MSS_CLAMP) {
-        object.functions.remove(&clamp.function_key());
-    }
     let constants = HashMap::from([("CONFIG", (bytemuck::bytes_of(config), true))]);
     object.patch_map_data(constants).map_err(|error| LoadError::Object(error.to_string()))?;
     Ok(object)

@@ -17,7 +17,9 @@ pub fn remove_placeholder(program: &mut Function, btf: Option<&Btf>) -> Result<(
         return Err(LoadError::Object("the pipeline does not follow the entry point".into()));
     }
     let length = functions.remove(1).insn_off;
-    functions[1..].iter_mut().for_each(|function| function.insn_off -= length);
+    for function in &mut functions[1..] {
+        function.insn_off -= length;
+    }
     program.func_info.num_info -= 1;
     program.instructions.drain(..length as usize);
     Ok(())
@@ -32,6 +34,8 @@ pub fn without_fast_path() -> Vec<Instruction> {
 
 /// Inserts code that falls through into the pipeline.
 pub fn prepend(program: &mut Function, code: Vec<Instruction>) {
-    program.func_info.func_info[1..].iter_mut().for_each(|function| function.insn_off += code.len() as u32);
+    for function in &mut program.func_info.func_info[1..] {
+        function.insn_off += code.len() as u32;
+    }
     program.instructions.splice(..0, code.into_iter().map(Into::into));
 }

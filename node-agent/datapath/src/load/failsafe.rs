@@ -14,29 +14,34 @@ use crate::error::LoadError;
 pub fn put(failsafe: &Failsafe, config: &mut Config) -> Result<(), LoadError> {
     let ports = &failsafe.ports;
     let sources: usize = ports.iter().map(|port| port.sources.len()).sum();
-    for (table, found, most) in [
-        ("failsafe.ports", ports.len(), MAX_FAILSAFE_PORTS),
-        ("failsafe.ports.sources", sources, MAX_FAILSAFE_SOURCES),
-    ] {
-        if found > most {
-            return Err(LoadError::Plan { table, problem: format!("{found} elements, at most {most}") });
-        }
-    }
-    let mut next = 0;
+    check_count("failsafe.ports", ports.len(), MAX_FAILSAFE_PORTS)?;
+    check_count("failsafe.ports.sources", sources, MAX_FAILSAFE_SOURCES)?;
+
+    let mut next_source = 0;
     config.failsafe_filter =
         PROTOCOL_PORTS.into_iter().fold(0, |bits, port| bits | failsafe_bit(port.into()));
-    for (index, from) in ports.iter().enumerate() {
-        config.failsafe_ports[index] = FailsafePort { port: from.port, protocol: from.protocol, reserved: 0 };
-        config.failsafe_filter |= failsafe_bit(from.port.into());
-        config.failsafe_open |= u32::from(from.sources.is_empty()) << index;
-        for net in &from.sources {
-            config.failsafe_sources[next] = source(*net, index);
-            next += 1;
+    for (index, entry) in ports.iter().enumerate() {
+        config.failsafe_ports[index] =
+            FailsafePort { port: entry.port, protocol: entry.protocol, reserved: 0 };
+        config.failsafe_filter |= failsafe_bit(entry.port.into());
+        if entry.sources.is_empty() {
+            config.failsafe_open |= 1 << index;
+        }
+        for net in &entry.sources {
+            config.failsafe_sources[next_source] = source(*net, index);
+            next_source += 1;
         }
     }
     config.failsafe_disabled = Exception::to_bits(&failsafe.disabled);
     config.failsafe_rate = failsafe.packets_per_second;
     config.failsafe_burst = failsafe.burst;
+    Ok(())
+}
+
+fn check_count(table: &'static str, count: usize, limit: usize) -> Result<(), LoadError> {
+    if count > limit {
+        return Err(LoadError::Plan { table, problem: format!("{count} elements, at most {limit}") });
+    }
     Ok(())
 }
 
@@ -51,13 +56,13 @@ pub fn ports(config: &Config) -> Vec<FailsafeEntry> {
     .collect()
 }
 
-fn source(net: IpNet, port: usize) -> FailsafeSource {
+fn source(net: IpNet, port_index: usize) -> FailsafeSource {
     let (family, address, length) = match net {
         IpNet::V4(net) => (kind::FAMILY_V4, net.network().to_ipv6_mapped(), net.prefix_len() + 96),
         IpNet::V6(net) => (kind::FAMILY_V6, net.network(), net.prefix_len()),
     };
     let mask = u128::MAX.checked_shl(128 - u32::from(length)).unwrap_or_default();
-    FailsafeSource { address: halves(address.into()), mask: halves(mask), family, ports: 1 << port }
+    FailsafeSource { address: halves(address.into()), mask: halves(mask), family, ports: 1 << port_index }
 }
 
 fn halves(number: u128) -> [u64; 2] {
@@ -65,13 +70,14 @@ fn halves(number: u128) -> [u64; 2] {
 }
 
 fn prefix(source: &FailsafeSource) -> IpNet {
-    let whole = |[high, low]: [u64; 2]| u128::from(high) << 64 | u128::from(low);
-    let (address, length) = (Ipv6Addr::from(whole(source.address)), whole(source.mask).leading_ones() as u8);
-    let (address, length): (IpAddr, u8) = match source.family {
-        kind::FAMILY_V4 => (Ipv4Addr::from(source.address[1] as u32).into(), length.saturating_sub(96)),
-        _ => (address.into(), length),
-    };
-    IpNet::new_assert(address, length)
+    let joined = |[high, low]: [u64; 2]| u128::from(high) << 64 | u128::from(low);
+    let length = joined(source.mask).leading_ones() as u8;
+    if source.family == kind::FAMILY_V4 {
+        let address = Ipv4Addr::from(source.address[1] as u32);
+        IpNet::new_assert(IpAddr::V4(address), length.saturating_sub(96))
+    } else {
+        IpNet::new_assert(IpAddr::V6(Ipv6Addr::from(joined(source.address))), length)
+    }
 }
 
 #[cfg(test)]

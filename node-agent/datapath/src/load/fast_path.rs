@@ -30,7 +30,7 @@ use emitter::{CONTEXT, Emitter};
 use rule::Rule;
 use taken::Taken;
 
-/// The rules of one interface for each shape of packet.
+/// The rules of one interface for each shape of packet. Its `Debug` output is part of a program's fingerprint.
 #[derive(Debug)]
 pub struct FastPath {
     /// The capacity of the counter array.
@@ -47,7 +47,10 @@ impl FastPath {
         let taken = Taken::of(config)?;
         let rules = |shape| Some((shape, select::rules(plan, spec, config, &taken, shape)?));
         let shapes: Vec<_> = Shape::all().filter_map(rules).collect();
-        (!shapes.is_empty()).then_some(FastPath { slots: config.slots, shapes })
+        if shapes.is_empty() {
+            return None;
+        }
+        Some(FastPath { slots: config.slots, shapes })
     }
 
     /// Returns the code that goes in front of the pipeline.

@@ -101,20 +101,25 @@ pub struct Instruction {
 }
 
 impl From<&bpf_insn> for Instruction {
-    fn from(one: &bpf_insn) -> Self {
-        let (dst, src) = (one.dst_reg(), one.src_reg());
-        Instruction { code: one.code, dst, src, off: one.off, imm: one.imm }
+    fn from(instruction: &bpf_insn) -> Self {
+        Instruction {
+            code: instruction.code,
+            dst: instruction.dst_reg(),
+            src: instruction.src_reg(),
+            off: instruction.off,
+            imm: instruction.imm,
+        }
     }
 }
 
 impl From<Instruction> for bpf_insn {
-    fn from(one: Instruction) -> Self {
+    fn from(instruction: Instruction) -> Self {
         bpf_insn {
-            code: one.code,
+            code: instruction.code,
             _bitfield_align_1: [],
-            _bitfield_1: bpf_insn::new_bitfield_1(one.dst, one.src),
-            off: one.off,
-            imm: one.imm,
+            _bitfield_1: bpf_insn::new_bitfield_1(instruction.dst, instruction.src),
+            off: instruction.off,
+            imm: instruction.imm,
         }
     }
 }
@@ -125,8 +130,12 @@ impl Instruction {
         Instruction { code: class::JMP | op::JA, dst: 0, src: 0, off: 0, imm: 0 };
 
     pub fn to_bytes(self) -> [u8; 8] {
-        let ([o0, o1], [i0, i1, i2, i3]) = (self.off.to_le_bytes(), self.imm.to_le_bytes());
-        [self.code, self.src << 4 | self.dst, o0, o1, i0, i1, i2, i3]
+        let mut bytes = [0; 8];
+        bytes[0] = self.code;
+        bytes[1] = self.src << 4 | self.dst;
+        bytes[2..4].copy_from_slice(&self.off.to_le_bytes());
+        bytes[4..].copy_from_slice(&self.imm.to_le_bytes());
+        bytes
     }
 
     pub fn class(self) -> u8 {
@@ -215,12 +224,13 @@ impl Instruction {
 
     /// Returns the register that holds the right operand of an arithmetic operation or a comparison.
     pub fn operand(self) -> Option<usize> {
-        let takes = (self.is_alu() && !matches!(self.op(), op::NEG | op::END)) || self.is_branch();
-        (takes && self.code & BY_REGISTER != 0).then(|| usize::from(self.src))
+        let has_operand = (self.is_alu() && !matches!(self.op(), op::NEG | op::END)) || self.is_branch();
+        (has_operand && self.code & BY_REGISTER != 0).then(|| usize::from(self.src))
     }
 
     pub fn reads(self) -> Registers {
-        let (dst, src) = (1 << self.dst, 1 << self.src);
+        let dst = 1 << self.dst;
+        let src = 1 << self.src;
         match self.class() {
             class::LD => 0,
             class::LDX => src,
@@ -239,7 +249,8 @@ impl Instruction {
     }
 
     pub fn writes(self) -> Registers {
-        let (dst, src) = (1 << self.dst, 1 << self.src);
+        let dst = 1 << self.dst;
+        let src = 1 << self.src;
         match self.class() {
             class::LD | class::LDX | class::ALU | class::ALU64 => dst,
             // A fetch writes either `src` or register 0, so treat both as overwritten.
@@ -263,17 +274,20 @@ impl Code {
         Code(program.instructions.iter().map(Into::into).collect())
     }
 
+    /// Returns the number of 8-byte slots that the instruction takes.
     pub fn slots(&self, place: usize) -> usize {
-        1 + usize::from(self.0[place].is_wide())
+        if self.0[place].is_wide() { 2 } else { 1 }
     }
 
     /// Returns the target of a jump, branch, call or function pointer.
     pub fn target(&self, place: usize) -> Option<usize> {
-        let one = self.0[place];
-        let distance = if one.is_jump() || one.is_branch() {
-            isize::from(one.off)
-        } else if (one.is_call() && one.src == LOCAL) || (one.is_wide() && one.src == FUNCTION) {
-            one.imm as isize
+        let instruction = self.0[place];
+        let distance = if instruction.is_jump() || instruction.is_branch() {
+            isize::from(instruction.off)
+        } else if (instruction.is_call() && instruction.src == LOCAL)
+            || (instruction.is_wide() && instruction.src == FUNCTION)
+        {
+            instruction.imm as isize
         } else {
             return None;
         };
@@ -281,17 +295,17 @@ impl Code {
     }
 
     pub fn longest_jump(&self) -> usize {
-        let jumps = self.0.iter().filter(|one| one.is_jump() || one.is_branch());
-        jumps.map(|one| one.off.unsigned_abs().into()).max().unwrap_or(0)
+        let jumps = self.0.iter().filter(|instruction| instruction.is_jump() || instruction.is_branch());
+        jumps.map(|instruction| instruction.off.unsigned_abs().into()).max().unwrap_or(0)
     }
 
     pub fn retarget(&mut self, place: usize, distance: i64) {
-        let one = &mut self.0[place];
+        let instruction = &mut self.0[place];
         // The code only shrinks, so the new distance always fits.
-        if one.is_jump() || one.is_branch() {
-            one.off = distance as i16;
+        if instruction.is_jump() || instruction.is_branch() {
+            instruction.off = distance as i16;
         } else {
-            one.imm = distance as i32;
+            instruction.imm = distance as i32;
         }
     }
 

@@ -28,11 +28,12 @@ pub fn link(
     spec: &LoadSpec,
     object: &mut Object,
     maps: &BTreeMap<String, MapData>,
-    fast_path: Option<(&FastPath, &Snippets)>,
+    fast_path: Option<&FastPath>,
+    snippets: &Snippets,
     inlines_standby: bool,
 ) -> Result<(usize, u64), LoadError> {
     let missing = |what: &str| LoadError::Object(format!("no {what}"));
-    let text = object.functions.keys().map(|(section, _)| *section).collect();
+    let text_sections = object.functions.keys().map(|(section, _)| *section).collect();
     // The map definitions are looked up by section, so they must be the object's own.
     let definitions = std::mem::take(&mut object.maps);
     let descriptors = maps.iter().map(|(name, map)| (name.as_str(), map.fd().as_fd().as_raw_fd()));
@@ -42,13 +43,14 @@ pub fn link(
     let name = program(spec.hook);
     let key = object.programs.get(name).map(aya_obj::Program::function_key).ok_or_else(|| missing(name))?;
     object.programs.retain(|other, _| other == name);
-    object.relocate_maps(by_name, &text).map_err(broken)?;
-    object.relocate_calls(&text).map_err(broken)?;
+    object.relocate_maps(by_name, &text_sections).map_err(broken)?;
+    object.relocate_calls(&text_sections).map_err(broken)?;
 
-    let (rodata, definition) =
-        maps.get(RODATA).zip(definitions.get(RODATA)).ok_or_else(|| missing(RODATA))?;
+    let rodata = maps.get(RODATA).ok_or_else(|| missing(RODATA))?;
+    let definition = definitions.get(RODATA).ok_or_else(|| missing(RODATA))?;
     let constants = Constants { map: rodata.fd().as_fd().as_raw_fd(), bytes: definition.data() };
-    let (function, btf) = (object.functions.get_mut(&key).ok_or_else(|| missing(name))?, object.btf.as_ref());
+    let function = object.functions.get_mut(&key).ok_or_else(|| missing(name))?;
+    let btf = object.btf.as_ref();
     if spec.hook == Hook::Xdp {
         entry::remove_placeholder(function, btf)?;
     }
@@ -60,17 +62,17 @@ pub fn link(
     let programs = match_programs::link(function, btf, &plan.filters.tables, spec)?;
     if spec.hook == Hook::Xdp {
         let code = match fast_path {
-            Some((fast_path, snippets)) => {
-                let (program, constants, match_programs) = (&*function, &constants, &programs);
-                fast_path.code(&Host {
+            Some(fast_path) => {
+                let host = Host {
                     snippets,
-                    program,
+                    program: function,
                     btf,
                     maps,
-                    constants,
-                    match_programs,
+                    constants: &constants,
+                    match_programs: &programs,
                     inlines_standby,
-                })?
+                };
+                fast_path.code(&host)?
             }
             None => entry::without_fast_path(),
         };
@@ -105,23 +107,26 @@ pub fn load_flow_program(
 ) -> Result<OwnedFd, LoadError> {
     let missing = |what: &str| LoadError::Object(format!("no {what}"));
     let mut object = elf_cache::object(Hook::TcEgress, config)?;
-    let (btf, text) = (btf(Hook::TcEgress)?, object.functions.keys().map(|(section, _)| *section).collect());
+    let btf = btf(Hook::TcEgress)?;
+    let text_sections = object.functions.keys().map(|(section, _)| *section).collect();
     let definitions = std::mem::take(&mut object.maps);
     let definition = definitions.get(RODATA).ok_or_else(|| missing(RODATA))?;
     let rodata = new_map::new(RODATA, definition.clone(), btf)?;
     let constants = Constants { map: rodata.fd().as_fd().as_raw_fd(), bytes: definition.data() };
     // The other maps belong to the filter program, or to code that specialisation removes.
-    let descriptor = |name: &str| match maps.iter().find(|(given, _)| *given == name) {
-        _ if name == RODATA => constants.map,
-        Some((_, map)) => map.as_raw_fd(),
-        None => -1,
+    let descriptor = |name: &str| {
+        if name == RODATA {
+            return constants.map;
+        }
+        maps.iter().find(|(given, _)| *given == name).map_or(-1, |(_, map)| map.as_raw_fd())
     };
     object.programs.retain(|other, _| other == name);
     let maps = definitions.iter().map(|(name, definition)| (name.as_str(), descriptor(name), definition));
-    object.relocate_maps(maps, &text).map_err(broken)?;
-    object.relocate_calls(&text).map_err(broken)?;
+    object.relocate_maps(maps, &text_sections).map_err(broken)?;
+    object.relocate_calls(&text_sections).map_err(broken)?;
     let key = object.programs.get(name).map(aya_obj::Program::function_key);
-    specialise(key.and_then(|key| object.functions.get_mut(&key)).ok_or_else(|| missing(name))?, &constants);
+    let function = key.and_then(|key| object.functions.get_mut(&key)).ok_or_else(|| missing(name))?;
+    specialise(function, &constants);
     load_one(&object, name, ProgramKind::Tcx, btf)
 }
 
@@ -133,11 +138,12 @@ pub struct TracePrograms {
 }
 
 pub fn load_trace_programs() -> Result<TracePrograms, LoadError> {
-    let counts = own_map(EXCEPTIONS_MAP)?;
-    let load = |name| {
-        Ok((name, load_alone(name, ProgramKind::RawTracepoint, &[(EXCEPTIONS_MAP, counts.fd().as_fd())])?))
-    };
-    let programs = TRACE_PROGRAMS.into_iter().map(load).collect::<Result<_, LoadError>>()?;
+    let counts = private_map(EXCEPTIONS_MAP)?;
+    let mut programs = Vec::new();
+    for name in TRACE_PROGRAMS {
+        let program = load_alone(name, ProgramKind::RawTracepoint, &[(EXCEPTIONS_MAP, counts.fd().as_fd())])?;
+        programs.push((name, program));
+    }
     Ok(TracePrograms { counts, programs })
 }
 
@@ -150,7 +156,7 @@ pub fn load_mss_clamp(pins: &Path) -> Result<(OwnedFd, MapData), LoadError> {
 pub fn load_private_mss_clamp() -> Result<OwnedFd, LoadError> {
     let private = |map: SharedMap| {
         let failed = |source| LoadError::Map { name: map.name().into(), action: "open", source };
-        own_map(map.name())?.fd().as_fd().try_clone_to_owned().map_err(failed)
+        private_map(map.name())?.fd().as_fd().try_clone_to_owned().map_err(failed)
     };
     link_mss_clamp(private).map(|(program, _)| program)
 }
@@ -158,16 +164,17 @@ pub fn load_private_mss_clamp() -> Result<OwnedFd, LoadError> {
 fn link_mss_clamp(
     open: impl Fn(SharedMap) -> Result<OwnedFd, LoadError>,
 ) -> Result<(OwnedFd, MapData), LoadError> {
-    let sizes = own_map(MSS_MAP)?;
-    let shared = [SharedMap::VipSyns, SharedMap::Claims, SharedMap::Flows, SharedMap::FlowSummary];
-    let shared = shared.into_iter().map(|map| Ok((map.name(), open(map)?)));
-    let shared = shared.collect::<Result<Vec<_>, LoadError>>()?;
+    let sizes = private_map(MSS_MAP)?;
+    let mut shared = Vec::new();
+    for map in [SharedMap::VipSyns, SharedMap::Claims, SharedMap::Flows, SharedMap::FlowSummary] {
+        shared.push((map.name(), open(map)?));
+    }
     let mut maps = vec![(MSS_MAP, sizes.fd().as_fd())];
     maps.extend(shared.iter().map(|(name, map)| (*name, map.as_fd())));
     Ok((load_alone(MSS_CLAMP, ProgramKind::Tcx, &maps)?, sizes))
 }
 
-fn own_map(name: &str) -> Result<MapData, LoadError> {
+fn private_map(name: &str) -> Result<MapData, LoadError> {
     let definition =
         parsed(Hook::Xdp)?.maps.get(name).ok_or_else(|| LoadError::Object(format!("no map {name}")))?;
     new_map::new(name, definition.clone(), btf(Hook::Xdp)?)
@@ -176,14 +183,14 @@ fn own_map(name: &str) -> Result<MapData, LoadError> {
 /// Loads a program that uses only these maps and calls no function.
 fn load_alone(name: &str, kind: ProgramKind, maps: &[(&str, BorrowedFd<'_>)]) -> Result<OwnedFd, LoadError> {
     let mut object = parsed(Hook::Xdp)?.clone();
-    let text = object.functions.keys().map(|(section, _)| *section).collect();
+    let text_sections = object.functions.keys().map(|(section, _)| *section).collect();
     let definitions = std::mem::take(&mut object.maps);
     object.programs.retain(|other, _| other == name);
-    let own = object.programs.get(name).map(aya_obj::Program::function_key);
-    object.functions.retain(|key, _| Some(*key) == own);
+    let program_key = object.programs.get(name).map(aya_obj::Program::function_key);
+    object.functions.retain(|key, _| Some(*key) == program_key);
     let maps = maps.iter().filter_map(|(name, map)| Some((*name, map.as_raw_fd(), definitions.get(*name)?)));
-    object.relocate_maps(maps, &text).map_err(broken)?;
-    object.relocate_calls(&text).map_err(broken)?;
+    object.relocate_maps(maps, &text_sections).map_err(broken)?;
+    object.relocate_calls(&text_sections).map_err(broken)?;
     load_one(&object, name, kind, btf(Hook::Xdp)?)
 }
 

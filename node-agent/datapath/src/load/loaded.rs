@@ -105,27 +105,23 @@ impl Loaded {
     pub fn record_sent(&self, frames: &[Vec<u8>]) -> Result<(), LoadError> {
         let recorder = self.flow_recorder()?;
         let failed = |source| LoadError::Map { name: SharedMap::Flows.name().into(), action: "fill", source };
-        let record = |frame: &Vec<u8>| test_run(recorder.as_fd(), frame, &mut [], 1, None).map(drop);
-        frames.iter().try_for_each(record).map_err(failed)?;
+        for frame in frames {
+            test_run(recorder.as_fd(), frame, &mut [], 1, None).map_err(failed)?;
+        }
         flow_summary::rebuild(self.flow_program(FLOW_SUMMARISER)?.as_fd()).map_err(failed)?;
-        if ![Feature::Connections, Feature::Standby, Feature::Bans, Feature::Balancer]
-            .into_iter()
-            .any(|feature| self.config.has(feature))
-        {
+        let flow_readers = [Feature::Connections, Feature::Standby, Feature::Bans, Feature::Balancer];
+        if !flow_readers.into_iter().any(|feature| self.config.has(feature)) {
             return Ok(());
         }
         let words = self.shared(SharedMap::Defence)?;
-        crate::bpf::update(
-            words,
-            &sluice_abi::defence_word::FLOWS_COMPLETE.to_ne_bytes(),
-            &1u64.to_ne_bytes(),
-        )
-        .map_err(failed)
+        bpf::update(words, &sluice_abi::defence_word::FLOWS_COMPLETE.to_ne_bytes(), &1u64.to_ne_bytes())
+            .map_err(failed)
     }
 
     /// Adds the rate limit buckets and the balancer image, which the agent would otherwise provide.
     pub(super) fn prepare_private_maps(&self, plan: &NodePlan, spec: &LoadSpec) -> Result<(), LoadError> {
-        let (tokens, tables) = (self.shared(SharedMap::Tokens)?, self.shared(SharedMap::LimitTables)?);
+        let tokens = self.shared(SharedMap::Tokens)?;
+        let tables = self.shared(SharedMap::LimitTables)?;
         let failed =
             |source| LoadError::Map { name: SharedMap::LimitTables.name().into(), action: "fill", source };
         Buckets { tokens, tables }.add_tables(plan, &spec.limit_regions).map_err(failed)?;
@@ -134,18 +130,18 @@ impl Loaded {
 
     /// Installs the plan's address sets. The program must have private maps.
     pub fn put_sets(&self, plan: &NodePlan, contents: &BTreeMap<String, AddressSet>) -> Result<(), Error> {
-        let mut made = KernelSets::new();
+        let mut kernel_sets = KernelSets::new();
         for (name, contents) in contents {
-            made.insert(name.clone(), Arc::new(KernelSet::make(Hash::default(), contents.clone())?));
+            kernel_sets.insert(name.clone(), Arc::new(KernelSet::make(Hash::default(), contents.clone())?));
         }
         let mut places = SlotTable::default();
         let keys = plan.sets.iter().map(|name| sets::key(name)).collect();
         // The sets and the keys are both sorted, so each set gets the index that the program was loaded with.
-        let given = places.allocate(&keys, SET_PLACES);
-        given.map_err(|wanted| Error::SetPlacesExhausted { wanted })?;
-        let (blocks, fronts) = (self.shared(SharedMap::Sets)?, self.shared(SharedMap::SetFronts)?);
+        places.allocate(&keys, SET_PLACES).map_err(|wanted| Error::SetPlacesExhausted { wanted })?;
+        let blocks = self.shared(SharedMap::Sets)?;
+        let fronts = self.shared(SharedMap::SetFronts)?;
         let large_fronts = self.shared(SharedMap::SetLargeFronts)?;
-        sets::SetSlots { blocks, fronts, large_fronts }.put(&sets::of_plan(plan, &made)?, &places)
+        sets::SetSlots { blocks, fronts, large_fronts }.put(&sets::of_plan(plan, &kernel_sets)?, &places)
     }
 
     /// Replaces the image of a program with private maps. In the initial image, every backend has a next hop
@@ -171,9 +167,9 @@ impl Loaded {
 
     fn counter(&self, index: u32) -> Result<Counter, LoadError> {
         let per_cpu: Vec<Counter> = self.per_cpu(SharedMap::Counters, index)?;
-        Ok(per_cpu.iter().fold(Counter::default(), |sum, one| Counter {
-            packets: sum.packets + one.packets,
-            bytes: sum.bytes + one.bytes,
+        Ok(per_cpu.iter().fold(Counter::default(), |sum, counter| Counter {
+            packets: sum.packets + counter.packets,
+            bytes: sum.bytes + counter.bytes,
         }))
     }
 

@@ -58,8 +58,8 @@ pub fn undeclared(program: &Function, maps: &BTreeMap<String, MapData>, config: 
     let is_used = |map: &SharedMap| {
         maps.get(map.name()).is_some_and(|map| used.contains(&map.fd().as_fd().as_raw_fd()))
     };
-    let listed = config.enabled().flat_map(|feature| feature.maps().iter().copied());
-    let listed: Vec<SharedMap> = listed.chain([SharedMap::Counters, SharedMap::Statistics]).collect();
+    let mut listed = vec![SharedMap::Counters, SharedMap::Statistics];
+    listed.extend(config.enabled().flat_map(|feature| feature.maps().iter().copied()));
     SharedMap::ALL.iter().copied().filter(|map| is_used(map) && !listed.contains(map)).collect()
 }
 
@@ -73,6 +73,7 @@ fn filled(table: &Table, mut definition: aya_obj::Map, btf: BorrowedFd<'_>) -> R
     Ok(map)
 }
 
+/// Opens or creates a shared map, or a placeholder if the program has no code for the map.
 fn shared(
     map: SharedMap,
     mut definition: aya_obj::Map,

@@ -5,6 +5,7 @@
 
 mod capture_expression;
 mod checks;
+mod placeholder;
 pub mod test_result;
 mod translate;
 
@@ -19,11 +20,12 @@ use sluice_plan::{EntryChecks, FilterTables};
 use super::assembler::Assembler;
 use super::elements::element;
 use super::functions::{Positions, starts, type_of};
-use super::instruction::Code;
+
 use super::spec::LoadSpec;
-use super::specialise::remove_unreachable;
+
 use crate::error::LoadError;
 use checks::{Dispatcher, Functions};
+use placeholder::replace_placeholder;
 use translate::Access;
 
 pub use capture_expression::link as link_capture;
@@ -35,11 +37,9 @@ pub fn link(
     tables: &FilterTables,
     spec: &LoadSpec,
 ) -> Result<Positions, LoadError> {
-    let (Some(checks_type), Some(program_type)) =
-        (type_of(btf, "checks_hold"), type_of(btf, "match_program"))
-    else {
-        return Err(LoadError::Object("it has no placeholders for match programs".into()));
-    };
+    let no_placeholders = || LoadError::Object("it has no placeholders for match programs".into());
+    let checks_type = type_of(btf, "checks_hold").ok_or_else(no_placeholders)?;
+    let program_type = type_of(btf, "match_program").ok_or_else(no_placeholders)?;
     let Some(placeholder) = starts(program, checks_type).next() else { return Ok(Positions::new()) };
 
     let entries: Vec<&EntryChecks> = tables
@@ -48,7 +48,8 @@ pub fn link(
         .iter()
         .filter(|checked| applies(tables, spec, checked.entry.into()))
         .collect();
-    let (mut code, start) = (Assembler::default(), program.instructions.len());
+    let mut code = Assembler::default();
+    let start = program.instructions.len();
     let used = entries.iter().flat_map(|checked| &checked.checks);
     let functions: BTreeMap<u16, Functions> = used
         .map(|check| (check.program, Functions { direct: code.label(), by_helper: code.label() }))
@@ -78,14 +79,11 @@ pub fn link(
         .finish()
         .ok_or_else(|| LoadError::Plan { table: "programs", problem: "a jump is too long".into() })?;
 
-    let mut all = Code(program.instructions.iter().map(Into::into).chain(generated).collect());
-    for place in 0..start {
-        if all.0[place].is_call() && all.target(place) == Some(placeholder) {
-            all.retarget(place, (start - place - 1) as i64);
-        }
-    }
-    remove_unreachable(program, all);
-    Ok(functions.into_keys().zip(starts(program, program_type).step_by(2)).collect())
+    replace_placeholder(program, placeholder, generated);
+
+    // Each program has two functions, and that for direct access comes first.
+    let direct_functions = starts(program, program_type).step_by(2);
+    Ok(functions.into_keys().zip(direct_functions).collect())
 }
 
 /// Whether the entry's filter selects the interface.

@@ -19,9 +19,9 @@ pub fn is_missing(log: &str) -> bool {
 /// Replaces each call with the error that a driver without headroom returns. Packets then pass unmarked and
 /// are counted.
 pub fn without(instructions: &[bpf_insn]) -> Vec<bpf_insn> {
-    let patched = |one: &bpf_insn| match (one.code, one.src_reg(), one.imm) {
-        (CALL, 0, ADJUST_META) => bpf_insn { code: MOVE, imm: -libc::EOPNOTSUPP, ..*one },
-        _ => *one,
+    let patched = |instruction: &bpf_insn| match (instruction.code, instruction.src_reg(), instruction.imm) {
+        (CALL, 0, ADJUST_META) => bpf_insn { code: MOVE, imm: -libc::EOPNOTSUPP, ..*instruction },
+        _ => *instruction,
     };
     instructions.iter().map(patched).collect()
 }

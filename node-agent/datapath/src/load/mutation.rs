@@ -24,14 +24,16 @@ pub fn apply(object: &mut Object, snippets: &mut Cow<Snippets>, patches: &[Patch
             .values_mut()
             .chain(snippets.to_mut().functions.values_mut())
             .filter(|function| function.name.ends_with(patch.function));
-        let mut found = functions
+        let mut matching = functions
             .flat_map(|function| &mut function.instructions)
-            .filter(|one| one.code == patch.opcode && one.imm == patch.from)
+            .filter(|instruction| instruction.code == patch.opcode && instruction.imm == patch.from)
             .peekable();
-        if found.peek().is_none() {
+        if matching.peek().is_none() {
             return Err(LoadError::Object(format!("no instruction for {patch:x?}")));
         }
-        found.for_each(|one| one.imm = patch.to);
+        for instruction in matching {
+            instruction.imm = patch.to;
+        }
     }
     Ok(())
 }

@@ -39,21 +39,26 @@ pub fn all() -> impl Iterator<Item = (String, MapShape<'static>)> {
 }
 
 pub fn check(directory: &Path) -> Result<(), LoadError> {
-    let paths = all().map(|(name, shape)| (directory.join(name), shape));
-    paths.filter(|(path, _)| path.exists()).try_for_each(|(path, shape)| check_one(&path, &shape))
+    for (name, shape) in all() {
+        let path = directory.join(name);
+        if path.exists() {
+            check_shape(&path, &shape)?;
+        }
+    }
+    Ok(())
 }
 
-fn check_one(path: &Path, want: &MapShape) -> Result<(), LoadError> {
+fn check_shape(path: &Path, shape: &MapShape) -> Result<(), LoadError> {
     let unreadable =
         |source| LoadError::Map { name: path.display().to_string(), action: "open the pin", source };
     let info = MapInfo::from_pin(path).map_err(|error| unreadable(std::io::Error::other(error)))?;
     let kind = info.map_type().map_or(0, |kind| kind as u32);
     let pairs = [
-        ("type", kind, want.kind),
-        ("key size", info.key_size(), want.key),
-        ("value size", info.value_size(), want.value),
-        ("max_entries", info.max_entries(), want.entries),
-        ("flags", info.map_flags(), want.flags),
+        ("type", kind, shape.kind),
+        ("key size", info.key_size(), shape.key),
+        ("value size", info.value_size(), shape.value),
+        ("max_entries", info.max_entries(), shape.entries),
+        ("flags", info.map_flags(), shape.flags),
     ];
     match pairs.into_iter().find(|(_, found, expected)| found != expected) {
         Some((field, found, expected)) => Err(LoadError::Pin { path: path.into(), field, found, expected }),

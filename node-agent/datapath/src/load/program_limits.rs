@@ -23,17 +23,20 @@ impl Default for ProgramLimits {
 
 impl ProgramLimits {
     /// Rejects a program that exceeds a limit. `interface` is used only in the error.
-    pub(crate) fn check(&self, found: &ProgramFacts, interface: &str) -> Result<()> {
-        let counted = [
-            ("verifier instructions", found.verified_instructions, self.verified_instructions),
-            ("bytes of machine code", found.jited_size, self.jited_bytes),
-            ("maps", found.maps, self.maps),
-        ];
-        match counted.into_iter().find(|(_, found, limit)| found > limit) {
-            Some((what, found, limit)) => {
-                Err(Error::ProgramTooLarge { interface: interface.to_owned(), what, found, limit })
+    pub(crate) fn check(&self, facts: &ProgramFacts, interface: &str) -> Result<()> {
+        let check = |what: &'static str, size: u32, limit: u32| {
+            if size > limit {
+                return Err(Error::ProgramTooLarge {
+                    interface: interface.to_owned(),
+                    what,
+                    found: size,
+                    limit,
+                });
             }
-            None => Ok(()),
-        }
+            Ok(())
+        };
+        check("verifier instructions", facts.verified_instructions, self.verified_instructions)?;
+        check("bytes of machine code", facts.jited_size, self.jited_bytes)?;
+        check("maps", facts.maps, self.maps)
     }
 }

@@ -32,7 +32,9 @@ pub fn load_root() -> Result<(OwnedFd, OwnedFd), LoadError> {
     // xdpdump attaches only to a program with a type.
     let name = object::program(Hook::Xdp);
     let type_id = type_of(elf_cache::parsed(Hook::Xdp)?.btf.as_ref(), name);
-    let function = [0, type_id.ok_or_else(|| LoadError::Object(format!("no type of {name}")))?];
+    let type_id = type_id.ok_or_else(|| LoadError::Object(format!("no type of {name}")))?;
+    // A `bpf_func_info` has the position of the function's first instruction, and its type.
+    let function = [0, type_id];
     // The slot accepts only programs with the root's attach type and multi-buffer support.
     let program = prog_load::load(&ProgramRequest {
         kind: ProgramKind::Xdp,

@@ -104,7 +104,7 @@ pub fn test_run_as(
     run(program, Some(&context), frame, frame_out, repeat)
 }
 
-/// Like [`test_run`], for one run of a frame whose first `metadata` bytes are XDP metadata. That length must
+/// Like [`test_run`], but runs the frame once. Its first `metadata` bytes are XDP metadata. That length must
 /// be a multiple of four.
 pub fn test_run_behind_metadata(
     program: BorrowedFd<'_>,

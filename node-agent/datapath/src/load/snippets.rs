@@ -1,4 +1,4 @@
-//! Holds the compiled stages and steps of `ebpf/src/fast_path.rs`, and prepares their instructions for one program.
+//! Holds the compiled stages and steps of `ebpf/src/fast_path.rs`, and prepares their instructions for a program.
 //!
 //! They are relocated once per process. Until a load, a map is given by its number, and a function by its BTF type.
 
@@ -29,33 +29,43 @@ pub struct Snippets {
 impl Snippets {
     /// Moves the snippets out of the object.
     pub fn take(object: &mut Object) -> Result<Snippets, String> {
-        let mut own = object.clone();
-        own.programs = object.programs.extract_if(|name, _| name.starts_with(PREFIX)).collect();
-        own.programs.values().for_each(|program| _ = object.functions.remove(&program.function_key()));
-        let text = own.functions.keys().map(|(section, _)| *section).collect();
+        let mut relocated = object.clone();
+        relocated.programs = object.programs.extract_if(|name, _| name.starts_with(PREFIX)).collect();
+        for program in relocated.programs.values() {
+            object.functions.remove(&program.function_key());
+        }
+        let text = relocated.functions.keys().map(|(section, _)| *section).collect();
         let maps = Vec::from_iter(object.maps.keys().cloned());
         let numbered = (0..).zip(&maps).map(|(number, name)| (name.as_str(), number, &object.maps[name]));
-        own.relocate_maps(numbered, &text).map_err(|error| error.to_string())?;
-        own.relocate_calls(&text).map_err(|error| error.to_string())?;
-        let detached = |(name, program): (&String, &aya_obj::Program)| {
-            Some((name[PREFIX.len()..].to_owned(), detach(own.functions.remove(&program.function_key())?)))
-        };
-        Ok(Snippets { functions: own.programs.iter().filter_map(detached).collect(), maps })
+        relocated.relocate_maps(numbered, &text).map_err(|error| error.to_string())?;
+        relocated.relocate_calls(&text).map_err(|error| error.to_string())?;
+        let mut functions = BTreeMap::new();
+        for (name, program) in &relocated.programs {
+            if let Some(function) = relocated.functions.remove(&program.function_key()) {
+                functions.insert(name[PREFIX.len()..].to_owned(), detach(function));
+            }
+        }
+        Ok(Snippets { functions, maps })
     }
 }
 
 /// Cuts off the functions that a snippet calls.
 fn detach(mut snippet: Function) -> Function {
-    let (mut code, functions) = (Code::of(&snippet), &mut snippet.func_info.func_info);
+    let mut code = Code::of(&snippet);
+    let functions = &mut snippet.func_info.func_info;
     let length = functions.get(1).map_or(code.0.len(), |second| second.insn_off as usize);
     for place in 0..length {
-        let (one, target) = (code.0[place], code.target(place).filter(|_| code.calls(place)));
+        if !code.calls(place) {
+            continue;
+        }
+        let target = code.target(place);
         if let Some(callee) = functions.iter().find(|function| Some(function.insn_off as usize) == target) {
-            code.0[place] = Instruction { src: 0, imm: FIRST_FUNCTION + callee.type_id as i32, ..one };
+            code.0[place].src = 0;
+            code.0[place].imm = FIRST_FUNCTION + callee.type_id as i32;
         }
     }
     functions.truncate(1);
-    snippet.instructions = code.0[..length].iter().map(|one| (*one).into()).collect();
+    snippet.instructions = code.0[..length].iter().map(|instruction| (*instruction).into()).collect();
     snippet
 }
 
@@ -74,17 +84,18 @@ pub struct Host<'a> {
 impl Host<'_> {
     /// Returns a snippet with the program's constants and maps.
     pub fn specialised(&self, name: &str) -> Option<Vec<Instruction>> {
-        let (mut snippet, names) = (self.snippets.functions.get(name)?.clone(), &self.snippets.maps);
+        let mut snippet = self.snippets.functions.get(name)?.clone();
+        let names = &self.snippets.maps;
         let map = names.iter().position(|name| name == RODATA)? as i32;
         specialise(&mut snippet, &Constants { map, ..*self.constants });
-        let with_descriptor = |one: Instruction| match one.map() {
-            Some(number) => Some(Instruction {
-                imm: self.maps.get(&names[number as usize])?.fd().as_fd().as_raw_fd(),
-                ..one
-            }),
-            None => Some(one),
-        };
-        snippet.instructions.iter().map(Instruction::from).map(with_descriptor).collect()
+        let mut instructions = Code::of(&snippet).0;
+        for instruction in &mut instructions {
+            if let Some(number) = instruction.map() {
+                let map = self.maps.get(&names[number as usize])?;
+                instruction.imm = map.fd().as_fd().as_raw_fd();
+            }
+        }
+        Some(instructions)
     }
 
     /// Returns the most stack that any of these snippets needs.
@@ -95,8 +106,8 @@ impl Host<'_> {
     }
 
     /// Whether the instruction calls a function of the program.
-    pub fn is_call(one: Instruction) -> bool {
-        one.is_call() && one.imm >= FIRST_FUNCTION && one.jump_to_stage().is_none()
+    pub fn is_call(instruction: Instruction) -> bool {
+        instruction.is_call() && instruction.imm >= FIRST_FUNCTION && instruction.jump_to_stage().is_none()
     }
 
     /// Returns the position of the function that such a call names. `match_program` stands for the match program with this number.

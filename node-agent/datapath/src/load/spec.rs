@@ -63,7 +63,10 @@ impl LoadSpec {
 
     /// Returns the spec of a copy that is tested in the program's place, if the program needs one.
     pub fn testable_copy(&self) -> Option<LoadSpec> {
-        (!self.is_testable()).then(|| LoadSpec { bound_to: None, without_ethernet: false, ..self.clone() })
+        if self.is_testable() {
+            return None;
+        }
+        Some(LoadSpec { bound_to: None, without_ethernet: false, ..self.clone() })
     }
 
     /// Returns the spec for test packets at XDP. Every filter and balancer applies, and the shared maps are private. Counter slots

@@ -24,7 +24,7 @@ pub fn specialise(program: &mut Function, constants: &Constants) {
     // Fold constants first. They determine the reachable code, and liveness considers only that code.
     let reached = const_propagation::fold(&mut code, constants);
     let needed = liveness::needed(&code, &reached);
-    keep(program, code, needed);
+    keep_only(program, code, needed);
     let mut code = Code::of(program);
     peephole::join_pairs(&mut code);
     remove_unreachable(program, code);
@@ -33,10 +33,10 @@ pub fn specialise(program: &mut Function, constants: &Constants) {
 /// Makes `code` the program's instructions, without the parts and functions that nothing reaches.
 pub fn remove_unreachable(program: &mut Function, code: Code) {
     let all = vec![true; code.0.len()];
-    keep(program, code, all);
+    keep_only(program, code, all);
 }
 
-fn keep(program: &mut Function, code: Code, needed: Vec<bool>) {
+fn keep_only(program: &mut Function, code: Code, needed: Vec<bool>) {
     let compacted = dead_code::compact(code, needed);
     let functions = &mut program.func_info;
     for function in &mut functions.func_info {

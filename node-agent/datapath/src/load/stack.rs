@@ -9,9 +9,9 @@ use aya_obj::{Function, Object};
 
 use super::instruction::{Code, FRAME, Instruction};
 
-/// The most that a chain may take. It leaves room for one more frame, in case another compiler version needs it.
+/// The bytes that a chain may take. It leaves room for a further frame, in case another compiler version needs it.
 pub const STACK_BUDGET: u32 = 480;
-const GRANULE: u32 = 32;
+const FRAME_ALIGNMENT: u32 = 32;
 
 /// Functions that call each other, each with the size of its frame.
 #[derive(Clone, Debug, Default)]
@@ -23,14 +23,10 @@ impl CallChain {
         let code = Code::of(program);
         let functions = &program.func_info.func_info;
         let starts: Vec<usize> =
-            functions.iter().map(|one| one.insn_off as usize).chain([code.0.len()]).collect();
+            functions.iter().map(|function| function.insn_off as usize).chain([code.0.len()]).collect();
         let name = |(number, bytes): (usize, u32)| {
-            let type_of = |function: &Function| function.func_info.func_info.first().map(|info| info.type_id);
-            let named = object
-                .functions
-                .values()
-                .find(|function| type_of(function) == Some(functions[number].type_id));
-            (named.map_or_else(|| format!("function {number}"), |function| function.name.clone()), bytes)
+            let name = function_name(object, functions[number].type_id);
+            (name.unwrap_or_else(|| format!("function {number}")), bytes)
         };
         let chain = deepest_from(0, &code, &starts, &mut vec![None; functions.len()]);
         CallChain(chain.into_iter().map(name).collect())
@@ -48,28 +44,39 @@ impl fmt::Display for CallChain {
     }
 }
 
+fn function_name(object: &Object, type_id: u32) -> Option<String> {
+    let has_type = |function: &&Function| {
+        function.func_info.func_info.first().is_some_and(|info| info.type_id == type_id)
+    };
+    object.functions.values().find(has_type).map(|function| function.name.clone())
+}
+
 /// The number and the frame of each function in a chain.
 type Frames = Vec<(usize, u32)>;
 
 /// BPF has no recursion. A callback counts as a call of the function that takes its address.
-fn deepest_from(function: usize, code: &Code, starts: &[usize], known: &mut [Option<Frames>]) -> Frames {
-    if let Some(chain) = &known[function] {
+fn deepest_from(function: usize, code: &Code, starts: &[usize], cache: &mut [Option<Frames>]) -> Frames {
+    if let Some(chain) = &cache[function] {
         return chain.clone();
     }
     let places = starts[function]..starts[function + 1];
     let targets = places.clone().filter(|place| code.calls(*place)).filter_map(|place| code.target(place));
     let callees = targets.filter_map(|target| starts.binary_search(&target).ok());
-    let chains = callees.map(|callee| deepest_from(callee, code, starts, known));
+    let chains = callees.map(|callee| deepest_from(callee, code, starts, cache));
     let mut chain =
         chains.max_by_key(|chain| chain.iter().map(|(_, bytes)| bytes).sum::<u32>()).unwrap_or_default();
-    chain.insert(0, (function, frame_size(&code.0[places]).max(1).next_multiple_of(GRANULE)));
-    known[function] = Some(chain.clone());
+    let frame = frame_size(&code.0[places]).max(1).next_multiple_of(FRAME_ALIGNMENT);
+    chain.insert(0, (function, frame));
+    cache[function] = Some(chain.clone());
     chain
 }
 
 /// Returns the bytes below the frame pointer that a function accesses or takes the address of.
 pub fn frame_size(function: &[Instruction]) -> u32 {
-    let accessed = function.iter().filter(|one| one.touches_frame()).map(|one| i32::from(one.off));
+    let accessed = function
+        .iter()
+        .filter(|instruction| instruction.touches_frame())
+        .map(|instruction| i32::from(instruction.off));
     // The compiler and the generators add the offset in the instruction after the copy.
     let is_address = |pair: &&[Instruction]| {
         pair[0].copies(FRAME) && pair[1].adds_constant() && pair[1].dst == pair[0].dst

@@ -8,8 +8,8 @@ use sluice_abi::{Bound32, trie};
 pub fn ports(bounds: &[Bound32]) -> Vec<u32> {
     const PORTS: usize = 1 << 16;
     let mut rows = vec![0; PORTS];
-    for (at, bound) in bounds.iter().enumerate() {
-        let end = bounds.get(at + 1).map_or(PORTS, |next| next.start as usize).min(PORTS);
+    for (index, bound) in bounds.iter().enumerate() {
+        let end = bounds.get(index + 1).map_or(PORTS, |next| next.start as usize).min(PORTS);
         rows[(bound.start as usize).min(end)..end].fill(bound.row);
     }
     rows
@@ -18,8 +18,8 @@ pub fn ports(bounds: &[Bound32]) -> Vec<u32> {
 /// Builds the structure that [`trie`] describes. Returns `None` if it would be too large.
 pub fn addresses(bounds: &[Bound32]) -> Option<Vec<u32>> {
     let mut trie = Trie(vec![0; trie::ROOT]);
-    for (at, bound) in bounds.iter().enumerate() {
-        let last = bounds.get(at + 1).map_or(u32::MAX, |next| next.start - 1);
+    for (index, bound) in bounds.iter().enumerate() {
+        let last = bounds.get(index + 1).map_or(u32::MAX, |next| next.start - 1);
         trie.put(0, bound.start, last, 16, bound.row)?;
     }
     Some(trie.0)
@@ -29,22 +29,23 @@ struct Trie(Vec<u32>);
 
 impl Trie {
     /// Assigns `row` to the addresses `first..=last` within the block that starts at `block`. Each element of
-    /// that block covers `2^below` addresses.
-    fn put(&mut self, block: usize, first: u32, last: u32, below: u32, row: u32) -> Option<()> {
-        let length = if below == 16 { trie::ROOT } else { trie::BLOCK_LEN };
-        let place = |address: u32| block + (address as usize >> below) % length;
-        let rest = (1 << below) - 1;
-        let (mut from, mut to) = (place(first), place(last) + 1);
+    /// that block covers `2^element_bits` addresses.
+    fn put(&mut self, block: usize, first: u32, last: u32, element_bits: u32, row: u32) -> Option<()> {
+        let length = if element_bits == 16 { trie::ROOT } else { trie::BLOCK_LEN };
+        let place = |address: u32| block + (address as usize >> element_bits) % length;
+        let low_bits = (1 << element_bits) - 1;
+        let mut from = place(first);
+        let mut to = place(last) + 1;
         // A partly covered element at either end needs a child block.
-        if first & rest != 0 || (from + 1 == to && last & rest != rest) {
+        if first & low_bits != 0 || (from + 1 == to && last & low_bits != low_bits) {
             let block = self.block(from)?;
-            let end = if from + 1 == to { last } else { first | rest };
-            self.put(block, first, end, below - 8, row)?;
+            let end = if from + 1 == to { last } else { first | low_bits };
+            self.put(block, first, end, element_bits - 8, row)?;
             from += 1;
         }
-        if from < to && last & rest != rest {
+        if from < to && last & low_bits != low_bits {
             let block = self.block(to - 1)?;
-            self.put(block, last & !rest, last, below - 8, row)?;
+            self.put(block, last & !low_bits, last, element_bits - 8, row)?;
             to -= 1;
         }
         self.0[from..to].fill(row);
@@ -53,15 +54,15 @@ impl Trie {
 
     /// Returns an element's child block, and creates it if necessary.
     fn block(&mut self, place: usize) -> Option<usize> {
-        let found = self.0[place];
-        if found & trie::BLOCK != 0 {
-            return Some((found & !trie::BLOCK) as usize);
+        let element = self.0[place];
+        if element & trie::BLOCK != 0 {
+            return Some((element & !trie::BLOCK) as usize);
         }
         let block = self.0.len();
         if block + trie::BLOCK_LEN > trie::MAX {
             return None;
         }
-        self.0.resize(block + trie::BLOCK_LEN, found);
+        self.0.resize(block + trie::BLOCK_LEN, element);
         self.0[place] = trie::BLOCK | block as u32;
         Some(block)
     }

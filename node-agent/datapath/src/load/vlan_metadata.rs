@@ -20,10 +20,10 @@ pub fn is_available() -> bool {
 /// Replaces the placeholder calls. Without the kfunc they stay, and the verifier rejects the program.
 pub fn link(instructions: &mut [bpf_insn]) {
     let Some(id) = *KFUNC else { return };
-    for call in instructions
-        .iter_mut()
-        .filter(|one| (one.code, one.src_reg(), one.imm) == (CALL, 0, RX_VLAN_TAG_CALL))
-    {
+    let is_placeholder = |instruction: &bpf_insn| {
+        instruction.code == CALL && instruction.src_reg() == 0 && instruction.imm == RX_VLAN_TAG_CALL
+    };
+    for call in instructions.iter_mut().filter(|instruction| is_placeholder(instruction)) {
         call.set_src_reg(BPF_PSEUDO_KFUNC_CALL as u8);
         call.imm = id.cast_signed();
     }

@@ -28,18 +28,18 @@ pub fn ranges(code: &mut Assembler, field: Field, ranges: &[RangeInclusive<u128>
         let gaps: Vec<_> = ranges.windows(2).map(|pair| pair[0].end() + 1..=pair[1].start() - 1).collect();
         return jump_if_any(code, field, &gaps, fail);
     }
-    let found = code.label();
-    jump_if_any(code, field, others, found);
+    let matched = code.label();
+    jump_if_any(code, field, others, matched);
     let is_inside = range(code, field, last, fail);
     code.jump_if(!is_inside, fail);
-    code.bind(found);
+    code.bind(matched);
 }
 
 /// Jumps to `target` if the field is in one of the ranges.
 pub fn jump_if_any(code: &mut Assembler, field: Field, ranges: &[RangeInclusive<u128>], target: Label) {
-    for one in ranges {
+    for values in ranges {
         let outside = code.label();
-        let is_inside = range(code, field, one, outside);
+        let is_inside = range(code, field, values, outside);
         code.jump_if(is_inside, target);
         code.bind(outside);
     }
@@ -47,11 +47,13 @@ pub fn jump_if_any(code: &mut Assembler, field: Field, ranges: &[RangeInclusive<
 
 /// Emits all of a range test but its last comparison, which it returns.
 fn range(code: &mut Assembler, field: Field, range: &RangeInclusive<u128>, outside: Label) -> Condition {
-    let (first, last) = (*range.start(), *range.end());
+    let first = *range.start();
+    let last = *range.end();
     let width = last.wrapping_sub(first);
     let is_prefix = width & width.wrapping_add(1) == 0 && first & width == 0;
     if is_prefix {
-        let [mask, value] = [!width, first].map(u128::to_be_bytes);
+        let mask = (!width).to_be_bytes();
+        let value = first.to_be_bytes();
         let unused = 16 - field.bytes;
         return masked(code, NETWORK, field.offset, &mask[unused..], &value[unused..], outside);
     }
@@ -60,7 +62,9 @@ fn range(code: &mut Assembler, field: Field, range: &RangeInclusive<u128>, outsi
         code.compute32(op::SUB, VALUE, Constant(first as u32));
         return Condition(VALUE, AtMost, Constant(width as u32));
     }
-    let (above_first, compare_last) = (code.label(), code.label());
+    // An IPv6 address takes two registers, so each bound takes two comparisons.
+    let above_first = code.label();
+    let compare_last = code.label();
     code.load_big_endian(8, VALUE, NETWORK, field.offset);
     code.load_big_endian(8, SECOND_VALUE, NETWORK, field.offset + 8);
     code.load_constant(BOUND, (first >> 64) as u64);
@@ -88,63 +92,89 @@ pub fn masked(
     value: &[u8],
     fail: Label,
 ) -> Condition {
-    let (mut at, mut pending) = (0, None::<Condition>);
-    while at < mask.len() {
-        let bytes = [4, 2].into_iter().find(|bytes| at + bytes <= mask.len()).unwrap_or(1);
-        let word =
-            |all: &[u8]| all[at..at + bytes].iter().rfold(0, |word, byte| word << 8 | u32::from(*byte));
-        let is_only_chance = pending.is_none() && at + bytes == mask.len();
-        if word(mask) != 0 || is_only_chance {
+    let mut position = 0;
+    let mut pending: Option<Condition> = None;
+    while position < mask.len() {
+        let bytes = [4, 2].into_iter().find(|bytes| position + bytes <= mask.len()).unwrap_or(1);
+        let word = |all: &[u8]| {
+            all[position..position + bytes].iter().rfold(0, |word, byte| word << 8 | u32::from(*byte))
+        };
+        // The caller needs a comparison, even if the whole mask is zero.
+        let must_compare = pending.is_none() && position + bytes == mask.len();
+        if word(mask) != 0 || must_compare {
             if let Some(earlier) = pending {
                 code.jump_if(!earlier, fail);
             }
-            code.load(bytes, VALUE, base, offset + at as i16);
+            code.load(bytes, VALUE, base, offset + position as i16);
             if word(mask).count_ones() != 8 * bytes as u32 {
                 code.compute32(op::AND, VALUE, Constant(word(mask)));
             }
             pending = Some(Condition(VALUE, Equal, Constant(word(value))));
         }
-        at += bytes;
+        position += bytes;
     }
     pending.unwrap_or(Condition(base, Equal, Register(base)))
 }
 
 pub fn pattern(code: &mut Assembler, shape: Shape, pattern: &Pattern, fail: Label) {
-    let is = |layer: PatternLayer| pattern.layer == layer as u32;
-    let length = (pattern.length as usize).clamp(1, PATTERN_BYTES);
-    let layers = [(PatternLayer::L2, 0), (PatternLayer::L3, 0), (PatternLayer::L4, shape.transport())];
-    let start = layers.into_iter().find(|(layer, _)| is(*layer)).map(|(_, start)| start);
+    let is_in = |layer: PatternLayer| pattern.layer == layer as u32;
+    let is_payload = !is_in(PatternLayer::L2) && !is_in(PatternLayer::L3) && !is_in(PatternLayer::L4);
     // The TCP payload begins after a header of variable length.
-    let is_variable = start.is_none() && shape.transport == Transport::Tcp;
-    let start = start.unwrap_or(if is_variable { shape.transport() } else { shape.headers() });
+    let is_variable = is_payload && shape.transport == Transport::Tcp;
+    let start = if is_in(PatternLayer::L4) || is_variable {
+        shape.transport()
+    } else if is_payload {
+        shape.headers()
+    } else {
+        0
+    };
+    let length = (pattern.length as usize).clamp(1, PATTERN_BYTES);
     let offset = start + pattern.offset as i16;
     let end = offset + length as i16;
-    let base = if is(PatternLayer::L2) || is_variable || end > shape.headers() { BASE } else { NETWORK };
-    if is(PatternLayer::L2) {
+
+    let base = if is_in(PatternLayer::L2) {
         code.load(4, BASE, CONTEXT, DATA);
-    } else if base == BASE {
-        if is_variable {
-            code.load(1, SECOND_VALUE, NETWORK, shape.transport() + 12);
-            code.compute32(op::RSH, SECOND_VALUE, Constant(2));
-            code.compute32(op::AND, SECOND_VALUE, Constant(0x3c));
-        } else {
-            code.set(SECOND_VALUE, 0);
-        }
-        let (field, counted_from) = shape.length();
-        code.load_big_endian(field.bytes, VALUE, NETWORK, field.offset);
-        code.address(BOUND, SECOND_VALUE, (end - counted_from).into());
-        code.jump_if(Condition(BOUND, Above, Register(VALUE)), fail);
-        code.copy(BASE, NETWORK);
-        code.compute(op::ADD, BASE, Register(SECOND_VALUE));
-    }
-    if base == BASE {
-        code.address(VALUE, BASE, end.into());
-        code.load(4, BOUND, CONTEXT, DATA_END);
-        code.jump_if(Condition(VALUE, Above, Register(BOUND)), fail);
-    }
-    let [mask, value] = [&pattern.mask, &pattern.value].map(|words| &bytemuck::bytes_of(words)[..length]);
+        require_in_frame(code, end, fail);
+        BASE
+    } else if is_variable || end > shape.headers() {
+        load_base_in_packet(code, shape, is_variable, end, fail);
+        require_in_frame(code, end, fail);
+        BASE
+    } else {
+        NETWORK
+    };
+
+    let mask = &bytemuck::bytes_of(&pattern.mask)[..length];
+    let value = &bytemuck::bytes_of(&pattern.value)[..length];
     let holds = masked(code, base, offset, mask, value, fail);
     code.jump_if(!holds, fail);
+}
+
+/// Points [`BASE`] at the IP header. With `skips_tcp_header`, it adds the length of the TCP header.
+///
+/// Jumps to `fail` unless the IP packet has `end` bytes from there.
+fn load_base_in_packet(code: &mut Assembler, shape: Shape, skips_tcp_header: bool, end: i16, fail: Label) {
+    if skips_tcp_header {
+        // The high four bits of this byte count the header's words.
+        code.load(1, SECOND_VALUE, NETWORK, shape.transport() + 12);
+        code.compute32(op::RSH, SECOND_VALUE, Constant(2));
+        code.compute32(op::AND, SECOND_VALUE, Constant(0x3c));
+    } else {
+        code.set(SECOND_VALUE, 0);
+    }
+    let (field, counted_from) = shape.length();
+    code.load_big_endian(field.bytes, VALUE, NETWORK, field.offset);
+    code.address(BOUND, SECOND_VALUE, (end - counted_from).into());
+    code.jump_if(Condition(BOUND, Above, Register(VALUE)), fail);
+    code.copy(BASE, NETWORK);
+    code.compute(op::ADD, BASE, Register(SECOND_VALUE));
+}
+
+/// Jumps to `fail` unless the frame's first buffer has `end` bytes from [`BASE`].
+fn require_in_frame(code: &mut Assembler, end: i16, fail: Label) {
+    code.address(VALUE, BASE, end.into());
+    code.load(4, BOUND, CONTEXT, DATA_END);
+    code.jump_if(Condition(VALUE, Above, Register(BOUND)), fail);
 }
 
 /// Loads an address as the compiled steps take it: IPv4 into the first register, and IPv6 into both.

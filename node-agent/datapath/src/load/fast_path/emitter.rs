@@ -58,20 +58,30 @@ pub struct Emitter<'a> {
 
 impl<'a> Emitter<'a> {
     pub fn new(host: &'a Host<'a>, slots: u32) -> Emitter<'a> {
-        let word = |number: i16| -(host.frame_size(&STEPS).next_multiple_of(8) as i16) - 8 * number;
-        let [first, second, packets, unmatched, decision, chosen, sets] = [1, 2, 3, 4, 5, 6, 7].map(word);
+        let steps_frame = host.frame_size(&STEPS).next_multiple_of(8) as i16;
+        let word = |number: i16| -steps_frame - 8 * number;
         let stack = Stack {
-            saved: [first, second],
-            packets,
-            unmatched,
-            decision: decision + 4,
-            chosen: chosen + 4,
-            sets: sets + 4,
+            saved: [word(1), word(2)],
+            packets: word(3),
+            unmatched: word(4),
+            decision: word(5) + 4,
+            chosen: word(6) + 4,
+            sets: word(7) + 4,
         };
         let mut code = Assembler::default();
-        let (defer, hand_over) = (code.label(), code.label());
-        let (stages, specialised) = Default::default();
-        Emitter { code, stack, defer, hand_over, slots, match_program: 0, host, stages, specialised }
+        let defer = code.label();
+        let hand_over = code.label();
+        Emitter {
+            code,
+            stack,
+            defer,
+            hand_over,
+            slots,
+            match_program: 0,
+            host,
+            stages: BTreeMap::new(),
+            specialised: BTreeMap::new(),
+        }
     }
 
     pub fn label_of(&mut self, stage: Stage, shape: Shape) -> Label {
@@ -99,15 +109,22 @@ impl<'a> Emitter<'a> {
 
     /// Copies a step, whose third and later arguments are in their registers. It leaves its result as a call does.
     pub fn step(&mut self, name: &str, shape: Shape) -> Option<()> {
-        let (name, end) = (format!("{name}_{}", shape.number), self.code.label());
-        let written = self.snippet(&name)?.iter().fold(0, |written, one| written | one.writes());
+        let name = format!("{name}_{}", shape.number);
+        let end = self.code.label();
+        let written =
+            self.snippet(&name)?.iter().fold(0, |written, instruction| written | instruction.writes());
         let kept = [CONTEXT, NETWORK].into_iter().zip(self.stack.saved);
         let saved = Vec::from_iter(kept.filter(|(register, _)| written >> register & 1 == 1));
+
         self.pass_packet();
-        saved.iter().for_each(|&(register, place)| self.code.store(8, STACK, place, Register(register)));
+        for &(register, offset) in &saved {
+            self.code.store(8, STACK, offset, Register(register));
+        }
         self.copy(&name, Some(end))?;
         self.code.bind(end);
-        saved.iter().for_each(|&(register, place)| self.code.load(8, register, STACK, place));
+        for &(register, offset) in &saved {
+            self.code.load(8, register, STACK, offset);
+        }
         Some(())
     }
 
@@ -123,17 +140,28 @@ impl<'a> Emitter<'a> {
             return Some(());
         }
         let snippet = self.snippet(name)?;
-        let translate = |&one: &Instruction| {
-            Some(match (one.jump_to_stage(), end) {
-                (Some(helper), _) => Copied::Jump(self.label_of_jump(helper)),
-                (_, Some(end)) if one.is_exit() => Copied::Jump(end),
-                _ if Host::is_call(one) => Copied::Call(self.host.callee(one, self.match_program)?),
-                _ => Copied::Plain(one),
-            })
-        };
-        let copied = snippet.iter().map(translate).collect::<Option<Vec<_>>>()?;
+        let copied = snippet
+            .iter()
+            .map(|instruction| self.translate(*instruction, end))
+            .collect::<Option<Vec<_>>>()?;
         self.code.inline(copied);
         Some(())
+    }
+
+    /// Resolves a snippet's jump, exit or call. Returns `None` if the program lacks the called function.
+    fn translate(&mut self, instruction: Instruction, end: Option<Label>) -> Option<Copied> {
+        if let Some(helper) = instruction.jump_to_stage() {
+            return Some(Copied::Jump(self.label_of_jump(helper)));
+        }
+        if let Some(end) = end
+            && instruction.is_exit()
+        {
+            return Some(Copied::Jump(end));
+        }
+        if Host::is_call(instruction) {
+            return self.host.callee(instruction, self.match_program).map(Copied::Call);
+        }
+        Some(Copied::Plain(instruction))
     }
 
     fn snippet(&mut self, name: &str) -> Option<Rc<[Instruction]>> {

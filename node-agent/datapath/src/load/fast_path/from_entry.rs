@@ -10,10 +10,10 @@ use crate::load::elements::element;
 
 /// Returns the rule of the entry with this number, still without tests.
 pub fn rule(tables: &FilterTables, config: &Config, number: usize, slot: u32, shape: Shape) -> Rule {
-    let spares = (number as u64) < config.sparing_entries;
+    let spares_flows = (number as u64) < config.sparing_entries;
     let deferred = Rule { slot, ..Rule::always(number as u16, Action::Defer) };
     let Some(entry) = element::<Entry>(&tables.entries, number) else { return deferred };
-    let Some((exemption, action)) = translate(tables, &entry, spares, shape) else { return deferred };
+    let Some((exemption, action)) = translate(tables, &entry, spares_flows, shape) else { return deferred };
     let would_drop = is_audited(&entry)
         && matches!(action_of(&entry, shape), Some(EntryAction::Drop | EntryAction::RateLimit));
     Rule { connection: connection(&entry), exemption, action, would_drop, ..deferred }
@@ -30,16 +30,20 @@ fn action_of(entry: &Entry, shape: Shape) -> Option<EntryAction> {
     EntryAction::from_number(entry.action)
 }
 
+/// Returns the `flow_request` flags of the match `connection`, if the entry has it.
 fn connection(entry: &Entry) -> Option<u32> {
+    if entry.flags & entry_flags::CONNECTION == 0 {
+        return None;
+    }
     let retries = if entry.flags & entry_flags::UNKNOWN != 0 { ADMITS_RETRIES } else { 0 };
-    (entry.flags & entry_flags::CONNECTION != 0).then_some(OR_FORWARDED | retries)
+    Some(OR_FORWARDED | retries)
 }
 
 /// Returns `None` if only the pipeline can apply the entry.
 fn translate(
     tables: &FilterTables,
     entry: &Entry,
-    spares: bool,
+    spares_flows: bool,
     shape: Shape,
 ) -> Option<(Option<Exemption>, Action)> {
     let has = |flags: u8| entry.flags & flags != 0;
@@ -50,9 +54,9 @@ fn translate(
     let exemption = match action {
         EntryAction::RateLimit => Some(Exemption::WithinRate(charge(tables, entry.setting, shape)?)),
         // Only the pipeline reads the flow that an ICMP error quotes.
-        EntryAction::Drop if spares && shape.transport == Transport::Icmp => return None,
+        EntryAction::Drop if spares_flows && shape.transport == Transport::Icmp => return None,
         // The match `connection` has already left out the wanted flows.
-        EntryAction::Drop if spares && !has(entry_flags::CONNECTION) => {
+        EntryAction::Drop if spares_flows && !has(entry_flags::CONNECTION) => {
             Some(Exemption::WantedFlow(if has(entry_flags::NEEDS_FLOW) { OR_FORWARDED } else { 0 }))
         }
         _ => None,
@@ -68,12 +72,12 @@ fn translate(
             action,
             EntryAction::Count | EntryAction::Mark | EntryAction::Shape | EntryAction::Challenge
         );
-        let stays = continues || has(entry_flags::AUDIT_RULE);
-        let audited = Counted::Audited;
-        return Some((
-            exemption,
-            if stays { Action::Count(audited) } else { Action::Skip(audited, entry.next_filter) },
-        ));
+        let action = if continues || has(entry_flags::AUDIT_RULE) {
+            Action::Count(Counted::Audited)
+        } else {
+            Action::Skip(Counted::Audited, entry.next_filter)
+        };
+        return Some((exemption, action));
     }
     let action = match action {
         EntryAction::Pass => Action::Pass,
@@ -91,6 +95,12 @@ fn translate(
 fn charge(tables: &FilterTables, setting: u16, shape: Shape) -> Option<Charge> {
     let limit: Limit = element(&tables.limits, setting.into())?;
     let bans = tables.bans.iter().any(|(limit, _)| *limit == setting);
-    let keys = [(LimitKey::Source, shape.source()), (LimitKey::Destination, shape.destination())];
-    keys.into_iter().find(|(key, _)| *key as u32 == limit.key).map(|(_, key)| Charge { setting, key, bans })
+    let key = if limit.key == LimitKey::Source as u32 {
+        shape.source()
+    } else if limit.key == LimitKey::Destination as u32 {
+        shape.destination()
+    } else {
+        return None;
+    };
+    Some(Charge { setting, key, bans })
 }

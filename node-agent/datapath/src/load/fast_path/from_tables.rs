@@ -3,7 +3,7 @@
 //! The plan needs no second form of its rules, so this works with the plans of every operator release.
 
 use bytemuck::Pod;
-use sluice_abi::dimension::{self as d, payload_group};
+use sluice_abi::dimension::{self, payload_group};
 use sluice_abi::shape::{Field, Shape, Transport, protocol_has_ports};
 use sluice_abi::{
     ABSENT, Bound32, Bound128, Config, LATER, PATTERNS_OF_GROUP, Pattern, PatternLayer, WORDS,
@@ -57,25 +57,39 @@ struct Reader<'a> {
 impl Reader<'_> {
     /// Adds the tests, with the cheapest first.
     fn read(&mut self) -> Option<()> {
-        const { assert!(d::COUNT == 27, "test the new dimension here, or add it to `untested`") };
-        self.accepts_shape().then_some(())?;
+        const { assert!(dimension::COUNT == 27, "test the new dimension here, or add it to `untested`") };
+        if !self.accepts_shape() {
+            return None;
+        }
         let shape = self.shape;
         self.rule.tests = Test::protocols(shape, |number| self.accepts_protocol(number))?;
-        self.transport_fields()?;
-        self.network_fields()?;
-        (0..d::PAYLOAD_GROUPS).try_for_each(|group| self.patterns(group))?;
+        self.add_transport_tests()?;
+        self.add_network_tests()?;
+        for group in 0..dimension::PAYLOAD_GROUPS {
+            self.add_pattern_tests(group)?;
+        }
         self.rule.tests.sort_by_key(Test::cost);
-        self.sets(d::SOURCE_SETS, d::DIRECT_SOURCE_SETS, shape.source())?;
-        self.sets(d::DESTINATION_SETS, d::DIRECT_DESTINATION_SETS, shape.destination())?;
-        let untested = [d::TRAFFIC_CLASS, d::OUTER_VLAN, d::INNER_VLAN, d::SOURCE_MAC, d::DESTINATION_MAC];
-        if self.uses(d::ESTABLISHED) && !self.direct(d::DIRECT_ESTABLISHED) {
+        self.add_set_test(dimension::SOURCE_SETS, dimension::DIRECT_SOURCE_SETS, shape.source())?;
+        self.add_set_test(
+            dimension::DESTINATION_SETS,
+            dimension::DIRECT_DESTINATION_SETS,
+            shape.destination(),
+        )?;
+        let untested = [
+            dimension::TRAFFIC_CLASS,
+            dimension::OUTER_VLAN,
+            dimension::INNER_VLAN,
+            dimension::SOURCE_MAC,
+            dimension::DESTINATION_MAC,
+        ];
+        if self.uses(dimension::ESTABLISHED) && !self.accepts_direct(dimension::DIRECT_ESTABLISHED) {
             self.rule.established = Established::Required;
         }
         if untested.into_iter().any(|dimension| self.restricts(dimension)) {
             // The pipeline runs the match programs, if the other fields match.
-            self.add(None);
+            self.rule.defer();
         } else {
-            self.programs();
+            self.add_program_tests();
         }
         Some(())
     }
@@ -84,19 +98,28 @@ impl Reader<'_> {
     fn accepts_shape(&self) -> bool {
         let ether_type = u128::from(self.shape.ether_type());
         let by_ether_type =
-            self.intervals(d::ETHER_TYPE).take_while(|(start, _)| *start <= ether_type).last();
+            self.intervals(dimension::ETHER_TYPE).take_while(|(start, _)| *start <= ether_type).last();
         let extensions = if self.shape.has_fragment_header() { extension_headers::FRAGMENT } else { 0 };
         let (options, extensions) = if self.shape.is_v6 {
-            (self.ignores(d::IP_OPTIONS), self.direct(d::DIRECT_EXTENSION_HEADERS + extensions))
+            (
+                self.ignores(dimension::IP_OPTIONS),
+                self.accepts_direct(dimension::DIRECT_EXTENSION_HEADERS + extensions),
+            )
         } else {
-            (self.direct(d::DIRECT_IP_OPTIONS + ip_options::NONE), self.ignores(d::EXTENSION_HEADERS))
+            (
+                self.accepts_direct(dimension::DIRECT_IP_OPTIONS + ip_options::NONE),
+                self.ignores(dimension::EXTENSION_HEADERS),
+            )
         };
         let (family, fragment) = self.shape.kind();
         let answers = [
-            (d::KIND, self.direct(d::DIRECT_KIND + kind::of(family, fragment, false))),
-            (d::ETHER_TYPE, by_ether_type.is_some_and(|(_, accepted)| accepted)),
-            (d::IP_OPTIONS, options),
-            (d::EXTENSION_HEADERS, extensions),
+            (
+                dimension::KIND,
+                self.accepts_direct(dimension::DIRECT_KIND + kind::of(family, fragment, false)),
+            ),
+            (dimension::ETHER_TYPE, by_ether_type.is_some_and(|(_, accepted)| accepted)),
+            (dimension::IP_OPTIONS, options),
+            (dimension::EXTENSION_HEADERS, extensions),
         ];
         answers.into_iter().all(|(dimension, accepted)| accepted || !self.uses(dimension))
     }
@@ -104,76 +127,91 @@ impl Reader<'_> {
     /// Also evaluates the transport fields that this protocol lacks, or that are in the first fragment.
     fn accepts_protocol(&self, number: u8) -> bool {
         let fields = [
-            (d::SOURCE_PORT, protocol_has_ports(number)),
-            (d::DESTINATION_PORT, protocol_has_ports(number)),
-            (d::TCP_FLAGS, number == TCP),
-            (d::ICMP, number == self.shape.icmp_protocol()),
+            (dimension::SOURCE_PORT, protocol_has_ports(number)),
+            (dimension::DESTINATION_PORT, protocol_has_ports(number)),
+            (dimension::TCP_FLAGS, number == TCP),
+            (dimension::ICMP, number == self.shape.icmp_protocol()),
         ];
         let accepts = |(dimension, has_field): (usize, bool)| match (has_field, self.shape.is_later()) {
             (false, _) => self.ignores(dimension),
             (true, true) => self.is_in(self.config.dimensions[dimension].special + LATER),
             (true, false) => true,
         };
-        (!self.uses(d::PROTOCOL) || self.direct(d::DIRECT_PROTOCOL + u32::from(number)))
+        (!self.uses(dimension::PROTOCOL)
+            || self.accepts_direct(dimension::DIRECT_PROTOCOL + u32::from(number)))
             && fields.into_iter().filter(|(dimension, _)| self.uses(*dimension)).all(accepts)
     }
 
-    fn transport_fields(&mut self) -> Option<()> {
+    fn add_transport_tests(&mut self) -> Option<()> {
         let shape = self.shape;
         if shape.has_ports() {
-            self.searched(d::DESTINATION_PORT, shape.destination_port(), 0, u16::MAX.into())?;
-            self.searched(d::SOURCE_PORT, shape.source_port(), 0, u16::MAX.into())?;
+            self.add_range_test(dimension::DESTINATION_PORT, shape.destination_port(), 0, u16::MAX.into())?;
+            self.add_range_test(dimension::SOURCE_PORT, shape.source_port(), 0, u16::MAX.into())?;
         }
         if shape.transport == Transport::Icmp {
             let bias = if shape.is_v6 { ICMPV6_BIAS } else { 0 };
-            self.searched(d::ICMP, shape.icmp_type_and_code(), bias, bias + u128::from(u16::MAX))?;
+            self.add_range_test(
+                dimension::ICMP,
+                shape.icmp_type_and_code(),
+                bias,
+                bias + u128::from(u16::MAX),
+            )?;
         }
-        if shape.transport == Transport::Tcp && self.restricts(d::TCP_FLAGS) {
-            let bits = required_bits(&self.accepted_bytes(d::DIRECT_TCP_FLAGS)?);
-            self.add(bits.map(|(mask, value)| Test::tcp_flags(mask, value)));
+        if shape.transport == Transport::Tcp && self.restricts(dimension::TCP_FLAGS) {
+            let bits = required_bits(&self.accepted_bytes(dimension::DIRECT_TCP_FLAGS)?);
+            self.add_or_defer(bits.map(|(mask, value)| Test::tcp_flags(mask, value)));
         }
         Some(())
     }
 
-    fn network_fields(&mut self) -> Option<()> {
+    fn add_network_tests(&mut self) -> Option<()> {
         let shape = self.shape;
-        let (source, destination) =
-            if shape.is_v6 { (d::SOURCE_V6, d::DESTINATION_V6) } else { (d::SOURCE_V4, d::DESTINATION_V4) };
-        self.searched(destination, shape.destination(), 0, shape.destination().max())?;
-        self.searched(source, shape.source(), 0, shape.source().max())?;
+        let (source, destination) = if shape.is_v6 {
+            (dimension::SOURCE_V6, dimension::DESTINATION_V6)
+        } else {
+            (dimension::SOURCE_V4, dimension::DESTINATION_V4)
+        };
+        self.add_range_test(destination, shape.destination(), 0, shape.destination().max())?;
+        self.add_range_test(source, shape.source(), 0, shape.source().max())?;
         // The pipeline gives longer packets the greatest length, so the interval of that length extends to the field's end.
         let (length, counted_from) = shape.length();
-        self.searched(d::LENGTH, length, counted_from as u128, u16::MAX.into())?;
-        if self.restricts(d::HOP_LIMIT) {
-            let limits = self.accepted_bytes(d::DIRECT_HOP_LIMIT)?.into_iter().map(u16::from);
-            self.add(Test::any_of(shape.hop_limit(), limits).filter(|test| test.cost() <= MAX_RANGES));
+        self.add_range_test(dimension::LENGTH, length, counted_from as u128, u16::MAX.into())?;
+        if self.restricts(dimension::HOP_LIMIT) {
+            let limits = self.accepted_bytes(dimension::DIRECT_HOP_LIMIT)?.into_iter().map(u16::from);
+            self.add_or_defer(
+                Test::any_of(shape.hop_limit(), limits).filter(|test| test.cost() <= MAX_RANGES),
+            );
         }
         Some(())
     }
 
     /// Adds the test for a searched dimension, whose values are `bias` above the field's and end at `last`.
-    fn searched(&mut self, dimension: usize, field: Field, bias: u128, last: u128) -> Option<()> {
+    fn add_range_test(&mut self, dimension: usize, field: Field, bias: u128, last: u128) -> Option<()> {
         if !self.restricts(dimension) {
             return Some(());
         }
         let intervals = self.intervals(dimension).take_while(|(start, _)| *start <= last);
         let intervals = intervals.map(|(start, accepted)| (start.saturating_sub(bias), accepted));
         let accepted: Vec<_> = ranges(intervals, field.max()).take(MAX_RANGES + 1).collect();
-        (!accepted.is_empty()).then_some(())?;
-        if accepted != [0..=field.max()] {
-            self.add((accepted.len() <= MAX_RANGES).then_some(Test::Ranges(field, accepted)));
+        if accepted.is_empty() {
+            return None;
+        }
+        if accepted.len() > MAX_RANGES {
+            self.rule.defer();
+        } else if accepted != [0..=field.max()] {
+            self.rule.tests.push(Test::Ranges(field, accepted));
         }
         Some(())
     }
 
-    fn patterns(&mut self, group: usize) -> Option<()> {
-        if !self.uses(d::PAYLOADS + group) {
+    fn add_pattern_tests(&mut self, group: usize) -> Option<()> {
+        if !self.uses(dimension::PAYLOADS + group) {
             return Some(());
         }
-        let first = payload_group(group) + if self.shape.is_later() { d::PAYLOAD_LATER } else { 0 };
+        let first = payload_group(group) + if self.shape.is_later() { dimension::PAYLOAD_LATER } else { 0 };
         let bits = required_bits(&self.accepted_bytes(first)?);
         let Some((required, _)) = bits.filter(|(mask, value)| mask == value) else {
-            self.add(None);
+            self.rule.defer();
             return Some(());
         };
         // A later fragment has no transport header to count from.
@@ -182,33 +220,36 @@ impl Reader<'_> {
             let pattern = element::<Pattern>(&self.tables.patterns, group * PATTERNS_OF_GROUP + bit);
             let is_testable =
                 |pattern: &Pattern| pattern.offset < MAX_PATTERN_OFFSET && pattern.layer <= last_layer;
-            self.add(pattern.filter(is_testable).map(Test::Bytes));
+            self.add_or_defer(pattern.filter(is_testable).map(Test::Bytes));
         }
         Some(())
     }
 
-    fn programs(&mut self) {
+    fn add_program_tests(&mut self) {
         let programs = &self.tables.programs;
         for &check in programs.checks_of(self.entry) {
             let kind = programs.programs.get(usize::from(check.program)).map(|program| program.kind);
             // For a later fragment, the tables alone stand for the programs that read the transport header.
-            if !(self.shape.is_later() && kind.is_some_and(|kind| kind.is_layer4())) {
-                let kind = kind.filter(|kind| *kind != ProgramKind::Queues);
-                self.add(kind.map(|kind| Test::Program { check, is_layer4: kind.is_layer4() }));
+            if self.shape.is_later() && kind.is_some_and(|kind| kind.is_layer4()) {
+                continue;
+            }
+            match kind {
+                None | Some(ProgramKind::Queues) => self.rule.defer(),
+                Some(kind) => self.rule.tests.push(Test::Program { check, is_layer4: kind.is_layer4() }),
             }
         }
     }
 
-    fn sets(&mut self, side: usize, first: u32, field: Field) -> Option<()> {
+    fn add_set_test(&mut self, side: usize, first: u32, field: Field) -> Option<()> {
         if self.restricts(side) {
-            let test = Test::sets(self.config, side, field, |set| self.direct(first + set as u32))?;
-            self.add(Some(test));
+            let test = Test::sets(self.config, side, field, |set| self.accepts_direct(first + set as u32))?;
+            self.rule.tests.push(test);
         }
         Some(())
     }
 
     /// `None` stands for a test that the fast path cannot make. The rule then matches too much, and has to defer.
-    fn add(&mut self, test: Option<Test>) {
+    fn add_or_defer(&mut self, test: Option<Test>) {
         match test {
             Some(test) => self.rule.tests.push(test),
             None => self.rule.defer(),
@@ -217,18 +258,19 @@ impl Reader<'_> {
 
     /// Returns the accepted values of a dimension that a byte indexes.
     fn accepted_bytes(&self, first: u32) -> Option<Vec<u8>> {
-        let accepted: Vec<u8> = (0..=u8::MAX).filter(|byte| self.direct(first + u32::from(*byte))).collect();
-        (!accepted.is_empty()).then_some(accepted)
+        let accepted: Vec<u8> =
+            (0..=u8::MAX).filter(|byte| self.accepts_direct(first + u32::from(*byte))).collect();
+        if accepted.is_empty() { None } else { Some(accepted) }
     }
 
     /// Yields the start of each interval of a searched dimension, and whether the entry accepts it.
     fn intervals(&self, dimension: usize) -> Box<dyn Iterator<Item = (u128, bool)> + '_> {
         let bytes = self.tables.bounds.get(dimension).map_or(&[][..], Vec::as_slice);
-        if [d::SOURCE_V6, d::DESTINATION_V6].contains(&dimension) {
+        if [dimension::SOURCE_V6, dimension::DESTINATION_V6].contains(&dimension) {
             let start = |bound: &Bound128| u128::from(bound.high) << 64 | u128::from(bound.low);
-            Box::new(all(bytes).map(move |bound: Bound128| (start(&bound), self.is_in(bound.row))))
+            Box::new(decoded(bytes).map(move |bound: Bound128| (start(&bound), self.is_in(bound.row))))
         } else {
-            Box::new(all(bytes).map(|bound: Bound32| (bound.start.into(), self.is_in(bound.row))))
+            Box::new(decoded(bytes).map(|bound: Bound32| (bound.start.into(), self.is_in(bound.row))))
         }
     }
 
@@ -245,7 +287,7 @@ impl Reader<'_> {
         self.is_in(self.config.dimensions[dimension].special + ABSENT)
     }
 
-    fn direct(&self, index: u32) -> bool {
+    fn accepts_direct(&self, index: u32) -> bool {
         element(&self.tables.direct, index as usize).is_some_and(|row| self.is_in(row))
     }
 
@@ -255,13 +297,14 @@ impl Reader<'_> {
     }
 }
 
-fn all<T: Pod>(bytes: &[u8]) -> impl Iterator<Item = T> {
+fn decoded<T: Pod>(bytes: &[u8]) -> impl Iterator<Item = T> {
     bytes.chunks_exact(size_of::<T>()).map(bytemuck::pod_read_unaligned)
 }
 
 /// Returns the mask and value that describe exactly these bytes, if there are such.
 fn required_bits(accepted: &[u8]) -> Option<(u8, u8)> {
     let value = *accepted.first()?;
-    let free = accepted.iter().fold(0, |free, byte| free | byte ^ value);
-    (accepted.len() == 1 << free.count_ones()).then_some((!free, value))
+    let free_bits = accepted.iter().fold(0, |free_bits, byte| free_bits | byte ^ value);
+    let has_every_combination = accepted.len() == 1 << free_bits.count_ones();
+    if has_every_combination { Some((!free_bits, value)) } else { None }
 }

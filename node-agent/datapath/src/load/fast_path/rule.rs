@@ -8,6 +8,8 @@ use sluice_abi::shape::{Field, Shape};
 use sluice_abi::{Config, Counted, MAX_SETS, Pattern, PatternLayer};
 use sluice_plan::Check;
 
+const TCP_FLAGS_OFFSET: u32 = 13;
+
 /// A packet that passes all tests, and is not exempt, gets the action.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rule {
@@ -104,8 +106,14 @@ impl Rule {
 
     /// Returns how often the rule's own code looks a flow up. Final rules share one test of established packets.
     pub fn flow_lookups(&self) -> usize {
-        usize::from(self.connection.is_some())
-            + usize::from(self.established != Established::Ignored && !self.is_final())
+        let mut lookups = 0;
+        if self.connection.is_some() {
+            lookups += 1;
+        }
+        if self.established != Established::Ignored && !self.is_final() {
+            lookups += 1;
+        }
+        lookups
     }
 }
 
@@ -125,11 +133,10 @@ pub enum Test {
 
 impl Test {
     pub fn tcp_flags(mask: u8, value: u8) -> Test {
-        let (mask, value) = ([mask.into(), 0], [value.into(), 0]);
         Test::Bytes(Pattern {
-            mask,
-            value,
-            offset: 13,
+            mask: [mask.into(), 0],
+            value: [value.into(), 0],
+            offset: TCP_FLAGS_OFFSET,
             layer: PatternLayer::L4 as u32,
             length: 1,
             reserved: 0,
@@ -139,8 +146,11 @@ impl Test {
     /// Tests for the values of a field of one or two bytes. Returns `None` if there are none.
     pub fn any_of(field: Field, values: impl Iterator<Item = u16>) -> Option<Test> {
         let values = Vec::from_iter(BTreeSet::from_iter(values.map(u128::from)));
+        if values.is_empty() {
+            return None;
+        }
         let runs = values.chunk_by(|value, next| value + 1 == *next).map(|run| run[0]..=run[run.len() - 1]);
-        (!values.is_empty()).then(|| Test::Ranges(field, runs.collect()))
+        Some(Test::Ranges(field, runs.collect()))
     }
 
     /// Returns the tests that restrict a shape to the accepted protocols, or `None` if the shape allows none of them.
@@ -151,7 +161,7 @@ impl Test {
             return Some(Vec::new());
         }
         let accepted: Vec<_> = ranges(answers.into_iter(), u8::MAX.into()).collect();
-        (!accepted.is_empty()).then(|| vec![Test::Ranges(shape.protocol(), accepted)])
+        if accepted.is_empty() { None } else { Some(vec![Test::Ranges(shape.protocol(), accepted)]) }
     }
 
     /// Tests for the wanted sets among those that the program looks up on this side. Returns `None` if there are none.
@@ -164,7 +174,7 @@ impl Test {
         let used = config.dimensions[side].intervals;
         let sets = (0..MAX_SETS).filter(|set| used >> set & 1 == 1 && is_wanted(*set));
         let places: Vec<u32> = sets.map(|set| config.set_places[set]).collect();
-        (!places.is_empty()).then_some(Test::Sets(field, places))
+        if places.is_empty() { None } else { Some(Test::Sets(field, places)) }
     }
 
     /// Estimates the cost, in comparisons.
@@ -182,14 +192,16 @@ pub fn ranges(
     intervals: impl Iterator<Item = (u128, bool)>,
     max: u128,
 ) -> impl Iterator<Item = RangeInclusive<u128>> {
-    let mut open = None;
-    let intervals = intervals.take_while(move |(start, _)| *start <= max).map(Some);
-    intervals.chain([None]).filter_map(move |interval| match interval {
-        Some((start, true)) => {
-            open = open.or(Some(start));
-            None
+    let mut intervals = intervals.take_while(move |(start, _)| *start <= max).fuse();
+    std::iter::from_fn(move || {
+        loop {
+            let (first, _) = intervals.find(|(_, is_accepted)| *is_accepted)?;
+            match intervals.find(|(_, is_accepted)| !is_accepted) {
+                None => return Some(first..=max),
+                Some((end, _)) if first < end => return Some(first..=end - 1),
+                // The range is empty.
+                Some(_) => {}
+            }
         }
-        Some((start, false)) => open.take().filter(|first| *first < start).map(|first| first..=start - 1),
-        None => open.map(|first| first..=max),
     })
 }

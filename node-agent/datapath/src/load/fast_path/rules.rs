@@ -22,7 +22,9 @@ const INLINED_LIMITS: usize = 2;
 
 /// Emits the stage `Rules`, which falls through into the stage `Passed`. Returns `None` if the program lacks a function that a rule needs.
 pub fn emit(emitter: &mut Emitter, shape: Shape, rules: &[Rule]) -> Option<()> {
-    let [pass, drop, drop_unless_established] = std::array::from_fn(|_| emitter.code.label());
+    let pass = emitter.code.label();
+    let drop = emitter.code.label();
+    let drop_unless_established = emitter.code.label();
     let starts = rules.iter().map(|rule| (rule.entry, emitter.code.label())).collect();
     let mut writer = RuleWriter {
         emitter,
@@ -38,7 +40,8 @@ pub fn emit(emitter: &mut Emitter, shape: Shape, rules: &[Rule]) -> Option<()> {
     };
     writer.prepare(rules)?;
     for (position, rule) in rules.iter().enumerate() {
-        writer.emitter.code.bind(writer.starts[position].1);
+        let (_, start) = writer.starts[position];
+        writer.emitter.code.bind(start);
         writer.rule(rule)?;
     }
     writer.emitter.code.bind(drop_unless_established);
@@ -86,18 +89,25 @@ impl<'a> RuleWriter<'a, '_> {
         for test in tests().filter(|test| matches!(test, Test::Sets(..))) {
             let is_repeated = tests().filter(|other| *other == test).count() > 1;
             if is_repeated && !self.cached_sets.contains(&test) && self.cached_sets.len() < CACHED_SETS {
-                let (place, done) =
-                    (self.emitter.stack.sets + self.cached_sets.len() as i16, self.emitter.code.label());
-                self.emitter.code.store(1, STACK, place, Constant(NO_MEMBER));
-                self.test(test, done)?;
-                self.emitter.code.store(1, STACK, place, Constant(MEMBER));
-                self.emitter.code.bind(done);
-                self.cached_sets.push(test);
+                self.cache_set_test(test)?;
             }
         }
         Some(())
     }
 
+    /// Runs the test, and stores its result on the stack.
+    fn cache_set_test(&mut self, test: &'a Test) -> Option<()> {
+        let offset = self.emitter.stack.sets + self.cached_sets.len() as i16;
+        let done = self.emitter.code.label();
+        self.emitter.code.store(1, STACK, offset, Constant(NO_MEMBER));
+        self.test(test, done)?;
+        self.emitter.code.store(1, STACK, offset, Constant(MEMBER));
+        self.emitter.code.bind(done);
+        self.cached_sets.push(test);
+        Some(())
+    }
+
+    /// Emits the code at `label`, which sets the arguments of the stage and jumps there.
     fn leave(&mut self, label: Label, stage: Stage) {
         let target = self.emitter.label_of(stage, self.shape);
         self.emitter.code.bind(label);
@@ -114,14 +124,18 @@ impl<'a> RuleWriter<'a, '_> {
     }
 
     fn rule(&mut self, rule: &Rule) -> Option<()> {
-        if let (Action::Defer, 0, [Test::Ranges(field, ranges)]) = (rule.action, rule.entry, &rule.tests[..])
+        if rule.action == Action::Defer
+            && rule.entry == 0
+            && let [Test::Ranges(field, ranges)] = &rule.tests[..]
         {
             // The usual packet then takes no jump.
             compare::jump_if_any(&mut self.emitter.code, *field, ranges, self.emitter.defer);
             return Some(());
         }
         let next = self.emitter.code.label();
-        rule.tests.iter().try_for_each(|test| self.test(test, next))?;
+        for test in &rule.tests {
+            self.test(test, next)?;
+        }
         if self.may_be_chosen && !rule.is_final() {
             self.defer_chosen();
         }
@@ -166,39 +180,54 @@ impl<'a> RuleWriter<'a, '_> {
     }
 
     fn test_sets(&mut self, field: Field, places: &[u32], fail: Label) -> Option<()> {
-        let found = self.emitter.code.label();
+        let is_member = self.emitter.code.label();
         for (number, place) in (1..).zip(places) {
             compare::load_address(&mut self.emitter.code, [THIRD, FOURTH], field);
             self.emitter.code.set(FIFTH, set_place(*place, self.shape.is_v6));
             self.emitter.step("in_set", self.shape.family())?;
-            let (relation, target) = if number == places.len() { (Equal, fail) } else { (NotEqual, found) };
-            self.emitter.code.jump_if(Condition(RESULT, relation, Constant(0)), target);
+            if number == places.len() {
+                self.emitter.code.jump_if(Condition(RESULT, Equal, Constant(0)), fail);
+            } else {
+                self.emitter.code.jump_if(Condition(RESULT, NotEqual, Constant(0)), is_member);
+            }
         }
-        self.emitter.code.bind(found);
+        self.emitter.code.bind(is_member);
         Some(())
     }
 
     fn run_program(&mut self, check: Check, is_layer4: bool, fail: Label) -> Option<()> {
-        let cache = (self.caches_programs && is_layer4).then_some((STACK, self.emitter.stack.unmatched));
-        let (shape, result) = (self.shape, test_result::begin(&mut self.emitter.code, cache));
+        let shape = self.shape;
+        let cache = if self.caches_programs && is_layer4 {
+            Some((STACK, self.emitter.stack.unmatched))
+        } else {
+            None
+        };
+        let result = test_result::begin(&mut self.emitter.code, cache);
         // The parser gives later IPv6 fragments no transport offset.
-        self.emitter
-            .code
-            .set(THIRD, if shape.is_v6 && shape.is_later() { 0 } else { shape.transport() as u32 });
+        let transport_offset = if shape.is_v6 && shape.is_later() { 0 } else { shape.transport() as u32 };
+        self.emitter.code.set(THIRD, transport_offset);
         self.emitter.match_program = check.program;
         self.emitter.step("run_program", shape.family())?;
         result.test(&mut self.emitter.code, check.bits, fail);
         Some(())
     }
 
-    fn charge(&mut self, Charge { setting, key, bans }: Charge, rule: &Rule, within: Label) -> Option<()> {
-        let request = u32::from(setting) | if bans { limit_request::BANS } else { 0 };
+    fn charge(
+        &mut self,
+        Charge { setting, key, bans }: Charge,
+        rule: &Rule,
+        within_rate: Label,
+    ) -> Option<()> {
+        let mut request = u32::from(setting);
+        if bans {
+            request |= limit_request::BANS;
+        }
         let counter = self.counter(Counted::Continue, rule);
         compare::load_address(&mut self.emitter.code, [THIRD, FOURTH], key);
         self.emitter.code.load_constant(FIFTH, u64::from(counter) << 32 | u64::from(request));
         let name = if self.limits_to_inline > 0 { "limit" } else { "called_limit" };
         self.limits_to_inline = self.limits_to_inline.saturating_sub(1);
-        self.step(name, self.shape.family(), rule, within)
+        self.step(name, self.shape.family(), rule, within_rate)
     }
 
     /// Runs a step of the rule. Falls through if the rule's action applies.
@@ -214,11 +243,11 @@ impl<'a> RuleWriter<'a, '_> {
     /// Passes an established packet if the rule exempts it.
     fn exempt(&mut self, rule: &Rule) -> Option<()> {
         let Established::Exempt(decision) = rule.established else { return Some(()) };
-        let other = self.emitter.code.label();
+        let not_established = self.emitter.code.label();
         self.emitter.step("established", self.shape)?;
-        self.emitter.code.jump_if(Condition(RESULT, Equal, Constant(0)), other);
+        self.emitter.code.jump_if(Condition(RESULT, Equal, Constant(0)), not_established);
         self.decide(decision, self.pass);
-        self.emitter.code.bind(other);
+        self.emitter.code.bind(not_established);
         Some(())
     }
 

@@ -15,14 +15,14 @@ use crate::load::spec::LoadSpec;
 /// Beyond this many rules or comparisons, the table lookups of the pipeline are faster.
 const MAX_RULES: usize = MAX_STRAIGHT;
 const MAX_COST: usize = 160;
-/// Each is a copy of a large compiled step.
+/// Each flow lookup is a copy of a large compiled step.
 const MAX_FLOW_LOOKUPS: usize = 4;
 const END: u16 = handover::END as u16;
 
-/// Returns the rules for one shape of packet. No packet gets past the last one. Returns `None` if all packets should defer.
+/// Returns the rules for a shape of packet. No packet gets past the last one. Returns `None` if all packets should defer.
 ///
-/// A packet that defers is parsed twice. If that would be the fate of ordinary traffic, only the rules of mitigations are kept,
-/// because a flood then makes up most of the packets. Unusual shapes get code only for a flood too: one that a rule or an armed rule can drop.
+/// A packet that defers is parsed twice. If ordinary traffic would defer, only the rules of mitigations are kept, because a
+/// flood then makes up most of the packets. An unusual shape gets code only if a rule or an armed rule can drop its packets.
 pub fn rules(
     plan: &NodePlan,
     spec: &LoadSpec,
@@ -34,11 +34,16 @@ pub fn rules(
     let defers = rules.iter().any(|rule| rule.action == Action::Defer && rule.tests.is_empty());
     if defers {
         let mitigations = plan.filters.parts.iter().filter(|part| part.spares_flows);
-        rules = reachable(rules.into_iter(), mitigations.map(|part| part.end).max().unwrap_or(0));
+        let mitigations_end = mitigations.map(|part| part.end).max().unwrap_or(0);
+        rules = reachable(rules.into_iter(), mitigations_end);
     }
     let drops = rules.iter().any(|rule| matches!(rule.action, Action::Drop | Action::Challenge));
     let is_common = shape.is_ordinary() || (config.has(Feature::Standby) && shape.is_defended());
-    (drops || (is_common && !defers)).then(|| taken.rule(shape).into_iter().chain(rules).collect())
+    let is_worth_code = drops || (is_common && !defers);
+    if !is_worth_code {
+        return None;
+    }
+    Some(taken.rule(shape).into_iter().chain(rules).collect())
 }
 
 /// Yields each rule that can match the shape. The last one matches everything.
@@ -61,12 +66,14 @@ fn candidates<'a>(
 
 /// Moves the test of `allowEstablished` from its own entry to the later rules whose effect depends on it.
 fn with_established(mut rule: Rule, spec: &LoadSpec, config: &Config, shape: Shape) -> Option<Rule> {
-    let first = config.established_entry;
-    if let Some(&slot) = spec.entry_slots.get(first as usize) {
-        (rule.established == Established::Ignored).then_some(())?;
+    let established_entry = config.established_entry;
+    if let Some(&slot) = spec.entry_slots.get(established_entry as usize) {
+        if rule.established != Established::Ignored {
+            return None;
+        }
         let is_unaffected = rule.action == Action::Defer || (rule.action == Action::Pass && rule.is_final());
-        if u64::from(rule.entry) > first && !is_unaffected {
-            rule.established = Established::Exempt(Decision::new(first as u32, slot));
+        if u64::from(rule.entry) > established_entry && !is_unaffected {
+            rule.established = Established::Exempt(Decision::new(established_entry as u32, slot));
         }
     }
     if rule.established != Established::Ignored && !shape.is_defended() {
@@ -75,9 +82,10 @@ fn with_established(mut rule: Rule, spec: &LoadSpec, config: &Config, shape: Sha
     Some(rule)
 }
 
-/// Takes the rules that a packet can reach. From entry `end` on, and beyond the budget, it takes rules that defer in their place.
+/// Returns the rules that a packet can reach. A rule that defers replaces each rule from entry `end` on, or beyond the budget.
 fn reachable(candidates: impl Iterator<Item = Rule>, end: u16) -> Vec<Rule> {
-    let (mut rules, mut budget): (Vec<Rule>, Budget) = Default::default();
+    let mut rules: Vec<Rule> = Vec::new();
+    let mut budget = Budget::default();
     // The entries at which earlier rules continue.
     let mut targets = BTreeSet::from([0]);
     for mut rule in candidates {
@@ -107,11 +115,13 @@ struct Budget {
 }
 
 impl Budget {
+    /// Charges the rule to the budget, and returns whether it still fits.
     fn admits(&mut self, rule: &Rule, earlier: &[Rule]) -> bool {
         // Every mitigation begins with the same test for the cluster's addresses, whose result is cached.
         let is_cached = matches!(rule.tests[..], [Test::Sets(..)])
             && earlier.iter().any(|other| other.tests == rule.tests);
-        if earlier.iter().chain([rule]).map(Rule::flow_lookups).sum::<usize>() > MAX_FLOW_LOOKUPS {
+        let flow_lookups: usize = earlier.iter().chain([rule]).map(Rule::flow_lookups).sum();
+        if flow_lookups > MAX_FLOW_LOOKUPS {
             return false;
         }
         if is_cached {

@@ -20,7 +20,7 @@ impl Taken {
     pub fn of(config: &Config) -> Option<Taken> {
         let mut taken = Taken::default();
         if config.has(Feature::Failsafe) {
-            taken.ports.extend(config.failsafe_ports.iter().map(|kept| (kept.protocol, kept.port)));
+            taken.ports.extend(config.failsafe_ports.iter().map(|open| (open.protocol, open.port)));
             taken.ports.extend(PROTOCOL_PORTS.map(|port| (UDP, port)));
             taken.protocols.extend([IGMP, ICMPV6, OSPF, VRRP]);
             // Multicast listener discovery and neighbour discovery.
@@ -32,7 +32,10 @@ impl Taken {
             taken.protocols.extend([IPIP, IPV6]);
         }
         let is_disabled = config.enabled().any(|feature| feature.fast_path() == FastPathRole::Disables);
-        (!is_disabled && !config.has_unknown_features()).then_some(taken)
+        if is_disabled || config.has_unknown_features() {
+            return None;
+        }
+        Some(taken)
     }
 
     /// Returns the rule that defers these packets, and those whose protocol does not belong to the shape.
@@ -42,10 +45,10 @@ impl Taken {
                 let ports = self.ports.iter().filter(|(protocol, _)| shape.allows(*protocol));
                 Test::any_of(shape.destination_port(), ports.map(|(_, port)| *port))
             }
-            Transport::Icmp => {
-                let types = self.icmpv6_types.iter().filter(|_| shape.is_v6);
-                Test::any_of(shape.icmp_type(), types.map(|number| u16::from(*number)))
+            Transport::Icmp if shape.is_v6 => {
+                Test::any_of(shape.icmp_type(), self.icmpv6_types.iter().copied().map(u16::from))
             }
+            Transport::Icmp => None,
             Transport::Other => {
                 let defers = |number: &u8| {
                     !shape.allows(*number) || (!shape.is_later() && self.protocols.contains(number))

@@ -4,13 +4,13 @@ use aya_obj::Function;
 use aya_obj::btf::Btf;
 use aya_obj::generated::bpf_func_info;
 
+use super::placeholder::replace_placeholder;
 use super::translate::{self, Access};
 use crate::error::LoadError;
 use crate::load::assembler::Assembler;
 use crate::load::functions::{starts, type_of};
-use crate::load::instruction::Code;
+
 use crate::load::spec::LoadSpec;
-use crate::load::specialise::remove_unreachable;
 
 const PLACEHOLDERS: [(&str, Access); 2] =
     [("capture_expression", Access::Direct), ("capture_split_expression", Access::Helper)];
@@ -31,13 +31,7 @@ pub fn link(program: &mut Function, btf: Option<&Btf>, spec: &LoadSpec) -> Resul
 
         let start = program.instructions.len();
         program.func_info.func_info.push(bpf_func_info { insn_off: start as u32, type_id });
-        let mut all = Code(program.instructions.iter().map(Into::into).chain(generated).collect());
-        for place in 0..start {
-            if all.0[place].is_call() && all.target(place) == Some(placeholder) {
-                all.retarget(place, (start - place - 1) as i64);
-            }
-        }
-        remove_unreachable(program, all);
+        replace_placeholder(program, placeholder, generated);
     }
     Ok(())
 }

@@ -43,16 +43,20 @@ impl Dispatcher<'_> {
         code.exit(Constant(0));
     }
 
+    /// Emits a binary search for the entry's number.
     fn search(&self, code: &mut Assembler, entries: &[&EntryChecks], fail: Label) {
         match entries {
             [] => code.jump(fail),
             [only] => {
                 code.jump_if(Condition(ENTRY, NotEqual, Constant(only.entry.into())), fail);
-                only.checks.iter().for_each(|check| self.check(code, *check, fail));
+                for check in &only.checks {
+                    self.check(code, *check, fail);
+                }
                 code.exit(Constant(1));
             }
             _ => {
-                let ((lower, upper), in_upper) = (entries.split_at(entries.len() / 2), code.label());
+                let (lower, upper) = entries.split_at(entries.len() / 2);
+                let in_upper = code.label();
                 code.jump_if(Condition(ENTRY, AtLeast, Constant(upper[0].entry.into())), in_upper);
                 self.search(code, lower, fail);
                 code.bind(in_upper);
@@ -62,21 +66,23 @@ impl Dispatcher<'_> {
     }
 
     fn check(&self, code: &mut Assembler, check: Check, fail: Label) {
-        let program = self.programs.programs[usize::from(check.program)].kind;
-        let (skip, is_layer4) = (code.label(), program.is_layer4());
+        let program_kind = self.programs.programs[usize::from(check.program)].kind;
+        let is_layer4 = program_kind.is_layer4();
+        let skip = code.label();
         if is_layer4 {
             code.load(4, RESULT, PACKET, field::FRAGMENT as i16);
             code.jump_if(Condition(RESULT, AtLeast, Constant(kind::LATER)), skip);
         }
         let cache = is_layer4.then_some((PACKET, field::UNMATCHED as i16));
         let result = test_result::begin(code, cache);
-        self.call(code, program, self.functions[&check.program]);
+        self.call(code, program_kind, self.functions[&check.program]);
         result.test(code, check.bits, fail);
         code.bind(skip);
     }
 
-    fn call(&self, code: &mut Assembler, program: ProgramKind, functions: Functions) {
-        let (is_split, done) = (code.label(), code.label());
+    fn call(&self, code: &mut Assembler, program_kind: ProgramKind, functions: Functions) {
+        let is_split = code.label();
+        let done = code.label();
         code.load(4, FIRST, CONTEXT, data_offset(self.hook));
         code.load(4, RESULT, CONTEXT, data_offset(self.hook) + 4);
         code.compute(op::SUB, RESULT, Register(FIRST));
@@ -85,7 +91,7 @@ impl Dispatcher<'_> {
         {
             code.load(4, register, PACKET, input as i16);
         }
-        if program == ProgramKind::Queues {
+        if program_kind == ProgramKind::Queues {
             code.load(4, SECOND, CONTEXT, RX_QUEUE);
         }
         code.jump_if(Condition(RESULT, Below, Register(FIFTH)), is_split);

@@ -73,14 +73,18 @@ fn places(program: &Program, access: Access) -> BTreeMap<Var, Place> {
     };
     let used: BTreeSet<Var> =
         program.instructions.iter().flat_map(|instruction| instruction.variables()).collect();
-    let place = |(rank, variable)| match registers.get(rank) {
-        Some(register) => (variable, Place::Register(*register)),
-        None => {
-            stack -= SLOT as i16;
-            (variable, Place::Stack(stack))
-        }
-    };
-    used.into_iter().enumerate().map(place).collect()
+    let mut places = BTreeMap::new();
+    for (rank, variable) in used.into_iter().enumerate() {
+        let place = match registers.get(rank) {
+            Some(register) => Place::Register(*register),
+            None => {
+                stack -= SLOT as i16;
+                Place::Stack(stack)
+            }
+        };
+        places.insert(variable, place);
+    }
+    places
 }
 
 struct Translator<'a> {
@@ -116,12 +120,16 @@ impl Translator<'_> {
                 };
                 let register =
                     if operation == Operation::Move { self.register(to) } else { self.fetch(to, LEFT) };
-                let emit = if is_32 { Assembler::compute32 } else { Assembler::compute };
-                emit(self.code, opcode(operation), register, operand);
+                if is_32 {
+                    self.code.compute32(opcode(operation), register, operand);
+                } else {
+                    self.code.compute(opcode(operation), register, operand);
+                }
                 self.assign(to, Register(register));
             }
             Instruction::JumpIf { left, relation, right, target } => {
-                let (left, right) = (self.fetch(left, LEFT), self.operand(right));
+                let left = self.fetch(left, LEFT);
+                let right = self.operand(right);
                 self.code.jump_on(comparison(relation), left, right, labels[target as usize]);
             }
             Instruction::Jump { target } => self.code.jump(labels[target as usize]),
@@ -145,7 +153,7 @@ impl Translator<'_> {
             self.code.jump_on(op::JGT, RIGHT, Constant(last_start), self.out_of_bounds);
         }
         let is_ether_type = base.is_none() && offset == ETHER_TYPE_OFFSET && bytes == 2;
-        let (address, at) = if self.access == Access::Direct {
+        let (address, displacement) = if self.access == Access::Direct {
             self.code.compute(op::ADD, RIGHT, Register(DATA));
             self.code.address(LEFT, RIGHT, bytes.into());
             self.code.jump_on(op::JGT, LEFT, Register(DATA_END), self.out_of_bounds);
@@ -156,7 +164,7 @@ impl Translator<'_> {
             (STACK, BUFFER)
         } else {
             if self.spec.without_ethernet {
-                // The program's offsets count an Ethernet header. One within it wraps around, so the helper rejects it.
+                // The program's offsets count an Ethernet header. An offset within that header wraps around, so the helper rejects it.
                 self.code.compute32(op::SUB, RIGHT, Constant(ETHERNET_LENGTH));
             }
             self.code.copy(FIRST, CONTEXT);
@@ -167,7 +175,7 @@ impl Translator<'_> {
             (STACK, BUFFER)
         };
         let register = self.register(to);
-        self.code.load_big_endian(bytes.into(), register, address, at);
+        self.code.load_big_endian(bytes.into(), register, address, displacement);
         self.assign(to, Register(register));
     }
 
@@ -199,8 +207,8 @@ impl Translator<'_> {
 
     fn assign(&mut self, variable: Var, value: Operand) {
         match (self.places[&variable], value) {
-            (Place::Register(own), Register(other)) if own == other => {}
-            (Place::Register(own), _) => self.code.compute(op::MOV, own, value),
+            (Place::Register(register), Register(source)) if register == source => {}
+            (Place::Register(register), _) => self.code.compute(op::MOV, register, value),
             (Place::Stack(offset), _) => self.code.store(8, STACK, offset, value),
         }
     }

@@ -36,8 +36,8 @@ pub fn fold(code: &mut Code, constants: &Constants) -> Vec<bool> {
 /// Returns the register state before each instruction, or `None` if the instruction is unreachable.
 fn propagate(code: &Code, constants: &Constants) -> Vec<Option<State>> {
     let mut before = vec![None; code.0.len()];
-    let mut open = vec![(0, NOTHING_KNOWN)];
-    while let Some((place, state)) = open.pop() {
+    let mut pending = vec![(0, NOTHING_KNOWN)];
+    while let Some((place, state)) = pending.pop() {
         // Leave a jump beyond the end for the verifier to reject.
         let Some(known) = before.get_mut(place) else { continue };
         let joined = known.map_or(state, |known| join(&known, &state));
@@ -45,79 +45,86 @@ fn propagate(code: &Code, constants: &Constants) -> Vec<Option<State>> {
             continue;
         }
         *known = Some(joined);
-        follow(code, place, joined, constants, &mut open);
+        follow(code, place, joined, constants, &mut pending);
     }
     before
 }
 
-fn join(one: &State, other: &State) -> State {
-    std::array::from_fn(|register| if one[register] == other[register] { one[register] } else { Unknown })
+fn join(left: &State, right: &State) -> State {
+    std::array::from_fn(|register| if left[register] == right[register] { left[register] } else { Unknown })
 }
 
 /// Queues the successors of an instruction with their register states.
-fn follow(code: &Code, place: usize, state: State, constants: &Constants, open: &mut Vec<(usize, State)>) {
-    let one = code.0[place];
-    let taken = if one.is_branch() { decide(one, &state) } else { None };
+fn follow(code: &Code, place: usize, state: State, constants: &Constants, pending: &mut Vec<(usize, State)>) {
+    let instruction = code.0[place];
+    let taken = if instruction.is_branch() { decide(instruction, &state) } else { None };
     let after = execute(code, place, &state, constants);
-    if let Some(target) = code.target(place).filter(|_| taken != Some(false)) {
+    if taken != Some(false)
+        && let Some(target) = code.target(place)
+    {
         // A function may be called with any arguments.
-        let is_function = one.is_call() || one.is_wide();
-        open.push((target, if is_function { NOTHING_KNOWN } else { after }));
+        let is_function = instruction.is_call() || instruction.is_wide();
+        pending.push((target, if is_function { NOTHING_KNOWN } else { after }));
     }
     if code.falls_through(place) && taken != Some(true) {
-        open.push((place + code.slots(place), after));
+        pending.push((place + code.slots(place), after));
     }
 }
 
 fn execute(code: &Code, place: usize, state: &State, constants: &Constants) -> State {
-    let one = code.0[place];
-    let mut after: State =
-        std::array::from_fn(
-            |register| {
-                if one.writes() >> register & 1 == 1 { Unknown } else { state[register] }
-            },
-        );
-    if one.is_wide() {
+    let instruction = code.0[place];
+    let written = instruction.writes();
+    let mut after = *state;
+    for (register, value) in after.iter_mut().enumerate() {
+        if written >> register & 1 == 1 {
+            *value = Unknown;
+        }
+    }
+    if instruction.is_wide() {
         let high = code.0.get(place + 1).map_or(0, |second| second.imm as u32 as u64);
-        after[usize::from(one.dst)] = match one.src {
-            0 => Number(high << 32 | one.imm as u32 as u64),
-            MAP_VALUE if one.imm == constants.map => Constant(high),
+        after[usize::from(instruction.dst)] = match instruction.src {
+            0 => Number(high << 32 | instruction.imm as u32 as u64),
+            MAP_VALUE if instruction.imm == constants.map => Constant(high),
             _ => Unknown,
         };
-    } else if one.is_load() || one.is_alu() {
-        after[usize::from(one.dst)] = result(one, state, constants);
+    } else if instruction.is_load() || instruction.is_alu() {
+        after[usize::from(instruction.dst)] = result(instruction, state, constants);
     }
     after
 }
 
 /// Returns the result of a load or an arithmetic instruction.
-fn result(one: Instruction, state: &State, constants: &Constants) -> Value {
-    if one.is_load() {
-        return match state[usize::from(one.src)] {
-            Constant(address) => {
-                load(constants, address.wrapping_add_signed(one.off.into()), one.loaded_bytes())
-            }
+fn result(instruction: Instruction, state: &State, constants: &Constants) -> Value {
+    if instruction.is_load() {
+        return match state[usize::from(instruction.src)] {
+            Constant(address) => load(
+                constants,
+                address.wrapping_add_signed(instruction.off.into()),
+                instruction.loaded_bytes(),
+            ),
             _ => Unknown,
         };
     }
-    match (one.class(), state[usize::from(one.dst)], right(one, state)) {
-        // A non-zero offset marks a sign-extending move or signed arithmetic.
-        _ if one.off != 0 => Unknown,
-        (class::ALU64, _, right) if one.op() == op::MOV => right,
-        (class::ALU64, Constant(address), Number(number)) if one.op() == op::ADD => {
+    // A non-zero offset marks a sign-extending move or signed arithmetic.
+    if instruction.off != 0 {
+        return Unknown;
+    }
+    match (instruction.class(), state[usize::from(instruction.dst)], right(instruction, state)) {
+        (class::ALU64, _, right) if instruction.op() == op::MOV => right,
+        (class::ALU64, Constant(address), Number(number)) if instruction.op() == op::ADD => {
             Constant(address.wrapping_add(number))
         }
-        (_, _, Number(0)) if one.op() == op::AND => Number(0),
+        (_, _, Number(0)) if instruction.op() == op::AND => Number(0),
         (_, left, Number(right)) => {
             let left = match left {
                 Number(left) => left,
-                _ if one.op() == op::MOV => 0,
+                _ if instruction.op() == op::MOV => 0,
                 _ => return Unknown,
             };
-            let number = if one.class() == class::ALU64 {
-                wide(one.op(), left, right)
+            let number = if instruction.class() == class::ALU64 {
+                compute64(instruction.op(), left, right)
             } else {
-                narrow(one.op(), left as u32, right as u32).map(u64::from)
+                compute32(instruction.op(), left as u32, right as u32).map(u64::from)
             };
             number.map_or(Unknown, Number)
         }
@@ -136,14 +143,14 @@ fn load(constants: &Constants, address: u64, length: usize) -> Value {
 
 /// Returns the right operand of an arithmetic instruction or a comparison. The kernel sign-extends
 /// immediates.
-fn right(one: Instruction, state: &State) -> Value {
-    match one.operand() {
+fn right(instruction: Instruction, state: &State) -> Value {
+    match instruction.operand() {
         Some(register) => state[register],
-        None => Number(one.imm as i64 as u64),
+        None => Number(instruction.imm as i64 as u64),
     }
 }
 
-fn wide(operation: u8, left: u64, right: u64) -> Option<u64> {
+fn compute64(operation: u8, left: u64, right: u64) -> Option<u64> {
     Some(match operation {
         op::ADD => left.wrapping_add(right),
         op::SUB => left.wrapping_sub(right),
@@ -159,27 +166,29 @@ fn wide(operation: u8, left: u64, right: u64) -> Option<u64> {
     })
 }
 
-fn narrow(operation: u8, left: u32, right: u32) -> Option<u32> {
+fn compute32(operation: u8, left: u32, right: u32) -> Option<u32> {
     Some(match operation {
         op::LSH => left << (right & 31),
         op::RSH => left >> (right & 31),
         op::ARSH => (left as i32 >> (right & 31)) as u32,
         // For these operations, the low 32 bits of the result depend only on the low 32 bits of the operands.
-        _ => wide(operation, left.into(), right.into())? as u32,
+        _ => compute64(operation, left.into(), right.into())? as u32,
     })
 }
 
 /// Whether a branch is taken, if that is known.
-fn decide(one: Instruction, state: &State) -> Option<bool> {
-    let (Number(mut left), Number(mut right)) = (state[usize::from(one.dst)], right(one, state)) else {
-        return None;
-    };
-    let (mut left_signed, mut right_signed) = (left as i64, right as i64);
-    if one.class() == class::JMP32 {
-        (left_signed, right_signed) = ((left as i32).into(), (right as i32).into());
-        (left, right) = ((left as u32).into(), (right as u32).into());
+fn decide(instruction: Instruction, state: &State) -> Option<bool> {
+    let Number(mut left) = state[usize::from(instruction.dst)] else { return None };
+    let Number(mut right) = right(instruction, state) else { return None };
+    let mut left_signed = left as i64;
+    let mut right_signed = right as i64;
+    if instruction.class() == class::JMP32 {
+        left_signed = (left as i32).into();
+        right_signed = (right as i32).into();
+        left = (left as u32).into();
+        right = (right as u32).into();
     }
-    Some(match one.op() {
+    Some(match instruction.op() {
         op::JEQ => left == right,
         op::JNE => left != right,
         op::JGT => left > right,
@@ -195,45 +204,45 @@ fn decide(one: Instruction, state: &State) -> Option<bool> {
     })
 }
 
-fn rewrite(one: &mut Instruction, state: &State, constants: &Constants) {
-    if one.is_branch()
-        && let Some(taken) = decide(*one, state)
+fn rewrite(instruction: &mut Instruction, state: &State, constants: &Constants) {
+    if instruction.is_branch()
+        && let Some(taken) = decide(*instruction, state)
     {
-        *one = Instruction { off: if taken { one.off } else { 0 }, ..Instruction::NOTHING };
+        *instruction = Instruction { off: if taken { instruction.off } else { 0 }, ..Instruction::NOTHING };
         return;
     }
-    if (one.is_load() || one.is_alu())
-        && let Number(number) = result(*one, state, constants)
-        && let Some(moved) = moves(*one, number)
+    if (instruction.is_load() || instruction.is_alu())
+        && let Number(number) = result(*instruction, state, constants)
+        && let Some(moved) = immediate_move(*instruction, number)
     {
-        *one = moved;
+        *instruction = moved;
         return;
     }
-    if one.is_branch() && one.operand().is_some_and(|right| state[right] == Unknown) {
-        swap_operands(one, state[usize::from(one.dst)]);
+    if instruction.is_branch() && instruction.operand().is_some_and(|right| state[right] == Unknown) {
+        swap_operands(instruction, state[usize::from(instruction.dst)]);
     }
-    if let Some(Number(number)) = one.operand().map(|register| state[register]) {
-        with_number(one, number);
+    if let Some(Number(number)) = instruction.operand().map(|register| state[register]) {
+        inline_operand(instruction, number);
     }
-    if changes_nothing(*one) {
-        *one = Instruction::NOTHING;
+    if changes_nothing(*instruction) {
+        *instruction = Instruction::NOTHING;
     }
 }
 
 /// Returns a one-slot move of `number` to the instruction's destination, if the number fits an immediate.
-fn moves(one: Instruction, number: u64) -> Option<Instruction> {
+fn immediate_move(instruction: Instruction, number: u64) -> Option<Instruction> {
     let (class, imm) = match (u32::try_from(number), i32::try_from(number as i64)) {
         (Ok(number), _) => (class::ALU, number as i32),
         (_, Ok(number)) => (class::ALU64, number),
         _ => return None,
     };
-    Some(Instruction { code: class | op::MOV, dst: one.dst, src: 0, off: 0, imm })
+    Some(Instruction { code: class | op::MOV, dst: instruction.dst, src: 0, off: 0, imm })
 }
 
 /// Exchanges the sides of a comparison whose left side is known.
-fn swap_operands(one: &mut Instruction, left: Value) {
-    let swapped = match one.op() {
-        op::JEQ | op::JNE | op::JSET => one.op(),
+fn swap_operands(instruction: &mut Instruction, left: Value) {
+    let swapped = match instruction.op() {
+        op::JEQ | op::JNE | op::JSET => instruction.op(),
         op::JGT => op::JLT,
         op::JLT => op::JGT,
         op::JGE => op::JLE,
@@ -245,35 +254,36 @@ fn swap_operands(one: &mut Instruction, left: Value) {
         _ => return,
     };
     if matches!(left, Number(_)) {
-        one.code = one.code & !op::ALL | swapped;
-        std::mem::swap(&mut one.dst, &mut one.src);
+        instruction.code = instruction.code & !op::ALL | swapped;
+        std::mem::swap(&mut instruction.dst, &mut instruction.src);
     }
 }
 
 /// Replaces a register operand with its known value.
-fn with_number(one: &mut Instruction, number: u64) {
-    let is_narrow = matches!(one.class(), class::ALU | class::JMP32);
+fn inline_operand(instruction: &mut Instruction, number: u64) {
+    let is_narrow = matches!(instruction.class(), class::ALU | class::JMP32);
     let imm = if is_narrow { Some(number as i32) } else { i32::try_from(number as i64).ok() };
-    let is_shift = one.is_alu() && matches!(one.op(), op::LSH | op::RSH | op::ARSH);
-    let is_plain = one.is_branch()
-        || matches!(one.op(), op::ADD | op::SUB | op::MUL | op::OR | op::AND | op::XOR)
+    let is_shift = instruction.is_alu() && matches!(instruction.op(), op::LSH | op::RSH | op::ARSH);
+    let register_bits = if is_narrow { 32 } else { 64 };
+    let takes_immediate = instruction.is_branch()
+        || matches!(instruction.op(), op::ADD | op::SUB | op::MUL | op::OR | op::AND | op::XOR)
         // The verifier rejects a shift by the register's width or more.
-        || (is_shift && number < if is_narrow { 32 } else { 64 });
-    if let Some(imm) = imm.filter(|_| is_plain) {
-        one.code &= !BY_REGISTER;
-        one.src = 0;
-        one.imm = imm;
+        || (is_shift && number < register_bits);
+    if takes_immediate && let Some(imm) = imm {
+        instruction.code &= !BY_REGISTER;
+        instruction.src = 0;
+        instruction.imm = imm;
     }
 }
 
-fn changes_nothing(one: Instruction) -> bool {
+fn changes_nothing(instruction: Instruction) -> bool {
     // A 32-bit operation is never a no-op, because it clears the upper half.
-    one.class() == class::ALU64
-        && one.code & BY_REGISTER == 0
-        && match one.op() {
-            op::ADD | op::SUB | op::OR | op::XOR | op::LSH | op::RSH | op::ARSH => one.imm == 0,
-            op::AND => one.imm == -1,
-            op::MUL => one.imm == 1,
+    instruction.class() == class::ALU64
+        && instruction.code & BY_REGISTER == 0
+        && match instruction.op() {
+            op::ADD | op::SUB | op::OR | op::XOR | op::LSH | op::RSH | op::ARSH => instruction.imm == 0,
+            op::AND => instruction.imm == -1,
+            op::MUL => instruction.imm == 1,
             _ => false,
         }
 }

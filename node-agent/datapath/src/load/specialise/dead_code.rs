@@ -9,7 +9,9 @@ pub struct Compacted {
 }
 
 pub fn compact(mut code: Code, mut kept: Vec<bool>) -> Compacted {
-    let targets = thread(&code, &mut kept);
+    let next = next_kept(&kept);
+    let targets = threaded_targets(&code, &kept, &next);
+    kept = reachable(&code, &targets, &next);
     let mut places = places(&kept);
     loop {
         // Remove jumps to the next instruction. Each removal can produce another such jump.
@@ -22,7 +24,9 @@ pub fn compact(mut code: Code, mut kept: Vec<bool>) -> Compacted {
         if idle.is_empty() {
             break;
         }
-        idle.into_iter().for_each(|place| kept[place] = false);
+        for place in idle {
+            kept[place] = false;
+        }
         places = self::places(&kept);
     }
     for place in (0..kept.len()).filter(|place| kept[*place]) {
@@ -30,40 +34,54 @@ pub fn compact(mut code: Code, mut kept: Vec<bool>) -> Compacted {
             code.retarget(place, i64::from(places[target]) - i64::from(places[place]) - 1);
         }
     }
-    let instructions = code.0.into_iter().zip(&kept).filter_map(|(one, kept)| kept.then_some(one)).collect();
+    let instructions =
+        code.0.into_iter().zip(&kept).filter_map(|(instruction, kept)| kept.then_some(instruction)).collect();
     Compacted { instructions, places }
 }
 
-/// Returns the target of each instruction, skipping jumps that only lead to another jump. Removes those from `kept`.
-fn thread(code: &Code, kept: &mut [bool]) -> Vec<Option<usize>> {
-    let next = next_kept(kept);
+/// Returns the target of each instruction, skipping jumps that only lead to another jump. `next` is the result of [`next_kept`].
+fn threaded_targets(code: &Code, kept: &[bool], next: &[usize]) -> Vec<Option<usize>> {
     let mut targets: Vec<_> = (0..kept.len()).map(|place| code.target(place)).collect();
     for place in (0..kept.len()).filter(|place| kept[*place] && !code.calls(*place)) {
         let Some(mut target) = targets[place] else { continue };
         // Limit the steps, because the jumps may form a cycle.
         for _ in 0..code.0.len() {
-            let found = next[target];
-            match code.0.get(found).filter(|one| one.is_jump()).and_then(|_| code.target(found)) {
+            let landing = next[target];
+            let lands_on_jump = code.0.get(landing).is_some_and(|instruction| instruction.is_jump());
+            if !lands_on_jump {
+                break;
+            }
+            match code.target(landing) {
                 Some(further) if further.abs_diff(place) <= MAX_JUMP => target = further,
                 _ => break,
             }
         }
         targets[place] = Some(target);
     }
-    let mut reached = vec![false; kept.len()];
-    let mut open = vec![0];
-    while let Some(place) = open.pop().map(|place| next[place]) {
-        if place == kept.len() || std::mem::replace(&mut reached[place], true) {
+    targets
+}
+
+/// Returns whether each instruction is kept, and can be reached through these targets.
+fn reachable(code: &Code, targets: &[Option<usize>], next: &[usize]) -> Vec<bool> {
+    let mut reached = vec![false; targets.len()];
+    let mut pending = vec![0];
+    while let Some(place) = pending.pop() {
+        let place = next[place];
+        if place == reached.len() || reached[place] {
             continue;
         }
+        reached[place] = true;
         if code.slots(place) == 2 {
             reached[place + 1] = true;
         }
-        open.extend(targets[place]);
-        open.extend(code.falls_through(place).then_some(place + code.slots(place)));
+        if let Some(target) = targets[place] {
+            pending.push(target);
+        }
+        if code.falls_through(place) {
+            pending.push(place + code.slots(place));
+        }
     }
-    kept.copy_from_slice(&reached);
-    targets
+    reached
 }
 
 /// Returns the first kept instruction at or after each position.
@@ -75,11 +93,15 @@ fn next_kept(kept: &[bool]) -> Vec<usize> {
     next
 }
 
+/// Returns the number of kept instructions before each position.
 fn places(kept: &[bool]) -> Vec<u32> {
-    let before = kept.iter().scan(0, |before, kept| {
-        let place = *before;
-        *before += u32::from(*kept);
-        Some(place)
-    });
-    before.collect()
+    let mut places = Vec::with_capacity(kept.len());
+    let mut kept_before = 0;
+    for &is_kept in kept {
+        places.push(kept_before);
+        if is_kept {
+            kept_before += 1;
+        }
+    }
+    places
 }

@@ -11,7 +11,8 @@ pub fn address_values(code: &mut Code) {
             && code.0[place].imm == DIRECT_VALUE
             && code.0[place - 2].is_wide()
         {
-            (code.0[place - 2].src, code.0[place]) = (MAP_VALUE, Instruction::NOTHING);
+            code.0[place - 2].src = MAP_VALUE;
+            code.0[place] = Instruction::NOTHING;
         }
     }
 }
@@ -20,12 +21,13 @@ pub fn address_values(code: &mut Code) {
 /// The second instruction of each joined pair becomes a jump to the next one.
 pub fn join_pairs(code: &mut Code) {
     let mut is_target = vec![false; code.0.len() + 1];
-    (0..code.0.len())
-        .filter_map(|place| code.target(place))
-        .for_each(|target| is_target[target.min(code.0.len())] = true);
+    for target in (0..code.0.len()).filter_map(|place| code.target(place)) {
+        is_target[target.min(code.0.len())] = true;
+    }
     for place in (1..code.0.len()).filter(|place| !is_target[*place]) {
-        if let Some(one) = joined(code.0[place - 1], code.0[place]) {
-            (code.0[place - 1], code.0[place]) = (one, Instruction::NOTHING);
+        if let Some(instruction) = joined(code.0[place - 1], code.0[place]) {
+            code.0[place - 1] = instruction;
+            code.0[place] = Instruction::NOTHING;
         }
     }
 }
@@ -33,7 +35,8 @@ pub fn join_pairs(code: &mut Code) {
 fn joined(first: Instruction, second: Instruction) -> Option<Instruction> {
     let shift =
         |operation| Instruction { code: class::ALU64 | operation, dst: first.dst, src: 0, off: 0, imm: 32 };
-    if (first, second) == (shift(op::LSH), shift(op::RSH)) {
+    // The two shifts clear the upper half, as a 32-bit move does.
+    if first == shift(op::LSH) && second == shift(op::RSH) {
         return Some(Instruction {
             code: class::ALU | op::MOV | BY_REGISTER,
             src: first.dst,
@@ -41,17 +44,29 @@ fn joined(first: Instruction, second: Instruction) -> Option<Instruction> {
             ..first
         });
     }
-    // A branch over a jump.
-    (first.is_branch() && first.off == 1 && second.is_jump()).then_some(())?;
-    let opposites = [
-        [op::JEQ, op::JNE],
-        [op::JGT, op::JLE],
-        [op::JGE, op::JLT],
-        [op::JSGT, op::JSLE],
-        [op::JSGE, op::JSLT],
-    ];
-    let [one, other] = opposites.into_iter().find(|pair| pair.contains(&first.op()))?;
-    Some(Instruction { code: first.code ^ one ^ other, off: second.off.checked_add(1)?, ..first })
+    let is_branch_over_jump = first.is_branch() && first.off == 1 && second.is_jump();
+    if !is_branch_over_jump {
+        return None;
+    }
+    let code = first.code & !op::ALL | opposite(first.op())?;
+    Some(Instruction { code, off: second.off.checked_add(1)?, ..first })
+}
+
+/// Returns the comparison that holds exactly when this one fails.
+fn opposite(comparison: u8) -> Option<u8> {
+    Some(match comparison {
+        op::JEQ => op::JNE,
+        op::JNE => op::JEQ,
+        op::JGT => op::JLE,
+        op::JLE => op::JGT,
+        op::JGE => op::JLT,
+        op::JLT => op::JGE,
+        op::JSGT => op::JSLE,
+        op::JSLE => op::JSGT,
+        op::JSGE => op::JSLT,
+        op::JSLT => op::JSGE,
+        _ => return None,
+    })
 }
 
 #[cfg(test)]
