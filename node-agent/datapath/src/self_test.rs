@@ -29,7 +29,7 @@ use tables::Tables;
 pub use packet::unmatched_packets;
 
 /// The number of entries to test at each end of the list.
-const TRIED: usize = 8;
+const TESTED_PER_END: usize = 8;
 
 /// `slots` has the counter slot of each entry. [`Error::SelfTestFailed`] names the rule and the result of its packet.
 pub fn run(
@@ -46,25 +46,26 @@ pub fn run(
         return Err(failed(format!("an ARP request gave {:?}, not Pass", arp.verdict)));
     }
     let tables = Tables::new(plan, sets, loaded.config())?;
-    for entry in tried(&tables) {
+    for entry in tested_entries(&tables) {
         let Some(packet) = packet_for(&tables, entry) else { continue };
         let expected = tables.evaluate(&packet);
         let outcome = run(&packet.frame())?;
-        let fast_path = || compare_fast_path(&expected, &outcome, slots, loaded.config());
-        compare(&expected, &outcome).and_then(|()| fast_path()).map_err(|found| {
-            failed(format!("the packet for {} {found}", describe(plan, &tables.entries, entry)))
-        })?;
+        let wrong = |difference: String| {
+            failed(format!("the packet for {} {difference}", describe(plan, &tables.entries, entry)))
+        };
+        compare(&expected, &outcome).map_err(wrong)?;
+        compare_fast_path(&expected, &outcome, slots, loaded.config()).map_err(wrong)?;
     }
     Ok(())
 }
 
-/// The first and the last entries that apply on the interface.
-fn tried(tables: &Tables) -> Vec<usize> {
+/// Returns the first and the last entries that apply on the interface.
+fn tested_entries(tables: &Tables) -> Vec<usize> {
     let applying: Vec<usize> = (0..tables.entries.len()).filter(|entry| tables.applies(*entry)).collect();
-    if applying.len() <= 2 * TRIED {
+    if applying.len() <= 2 * TESTED_PER_END {
         return applying;
     }
-    [&applying[..TRIED], &applying[applying.len() - TRIED..]].concat()
+    [&applying[..TESTED_PER_END], &applying[applying.len() - TESTED_PER_END..]].concat()
 }
 
 fn packet_for(tables: &Tables, entry: usize) -> Option<Packet> {
@@ -84,9 +85,10 @@ fn compare(expected: &Expected, outcome: &Outcome) -> std::result::Result<(), St
     let entry = (trace.entry != u16::MAX).then_some(usize::from(trace.entry));
     let audited = (trace.audited != u16::MAX).then_some(usize::from(trace.audited));
     let dropped = *verdict == XdpAction::Drop;
-    let same =
-        audited == expected.audited && (balanced || (entry == expected.entry && dropped == expected.drops));
-    if same && !(balanced && expected.drops) {
+    // The balancer decides on a packet that the rules let through, so only a missed drop is wrong there.
+    let verdict_agrees =
+        if balanced { !expected.drops } else { entry == expected.entry && dropped == expected.drops };
+    if verdict_agrees && audited == expected.audited {
         return Ok(());
     }
     Err(format!("gave {verdict:?} by entry {entry:?} (audited {audited:?}), the tables say {expected:?}"))
@@ -103,8 +105,9 @@ fn compare_fast_path(
     let counted = if expected.drops { Counted::Drop } else { Counted::Pass };
     let counter =
         expected.entry.map_or(handover::NO_RULE, |entry| counted as u32 * config.slots + slots[entry]);
+    let has_deferred = reported & handover::DECIDED == 0;
     let agrees = reported == counter | handover::DECIDED && outcome.trace.stage != Stage::Failsafe as u8;
-    if agrees || reported & handover::DECIDED == 0 {
+    if agrees || has_deferred {
         return Ok(());
     }
     Err(format!(
@@ -114,11 +117,12 @@ fn compare_fast_path(
 }
 
 fn describe(plan: &NodePlan, entries: &[Entry], entry: usize) -> String {
-    let part = plan.filters.parts.get(usize::from(entries[entry].filter));
-    match part.and_then(|part| Some((part, entry_name(part, &entries[entry])?))) {
-        Some((part, rule)) => format!("filter {} rule {rule}", part.policy.name),
-        None => format!("entry {entry}"),
+    if let Some(part) = plan.filters.parts.get(usize::from(entries[entry].filter))
+        && let Some(rule) = entry_name(part, &entries[entry])
+    {
+        return format!("filter {} rule {rule}", part.policy.name);
     }
+    format!("entry {entry}")
 }
 
 #[cfg(test)]

@@ -82,10 +82,10 @@ fn check_entries(plan: &NodePlan) -> Result<usize> {
             format!("{length}, which does not match the entries")
         })?;
     }
-    for (at, entry) in entries.iter().enumerate() {
+    for (number, entry) in entries.iter().enumerate() {
         let next = usize::from(entry.next_filter);
-        ensure(next > at && next <= entries.len(), "entries", || {
-            format!("entry {at} continues at {next} of {}", entries.len())
+        ensure(next > number && next <= entries.len(), "entries", || {
+            format!("entry {number} continues at {next} of {}", entries.len())
         })?;
     }
     for part in &plan.filters.parts {
@@ -106,35 +106,53 @@ fn check_rows(plan: &NodePlan, bits: usize) -> Result<()> {
         format!("{}, expected {}", dimensions.len(), dimension::COUNT)
     })?;
     check_patterns(tables, &dimensions)?;
-    let in_rows =
-        |table, mut used: Box<dyn Iterator<Item = u32>>| match used.find(|row| *row as usize >= rows) {
-            Some(row) => Err(Error::InvalidPlan { table, detail: format!("row {row} of {rows}") }),
-            None => Ok(()),
-        };
+    check_direct(tables, rows)?;
+    check_bounds(tables, rows)
+}
+
+fn check_direct(tables: &FilterTables, rows: usize) -> Result<()> {
     let direct: Vec<u32> = elements("direct", &tables.direct)?;
     // The program does not look up unused dimensions, or any dimension if the rules are inlined. Those parts
     // of the table need no check.
     let looked_up = if tables.features & Feature::Straight.bits() != 0 { 0 } else { tables.features };
     let used = |index: usize| looked_up & features::dimension(index) != 0;
     for (_, part) in DIRECT.into_iter().filter(|(index, _)| used(*index)) {
-        let whole = direct.get(part.start as usize..part.end as usize);
-        ensure(whole.is_some(), "direct", || format!("{} elements, expected {}", direct.len(), part.end))?;
-        in_rows("direct", Box::new(whole.unwrap_or_default().iter().copied()))?;
-    }
-    for (index, table, size) in BOUNDS {
-        let bytes = tables.bounds.get(index).map_or(&[][..], Vec::as_slice);
-        let used: Box<dyn Iterator<Item = u32>> = match size {
-            size if size == size_of::<Bound128>() => {
-                Box::new(elements::<Bound128>(table, bytes)?.into_iter().map(|bound| bound.row))
-            }
-            size if size == size_of::<Bound64>() => {
-                Box::new(elements::<Bound64>(table, bytes)?.into_iter().map(|bound| bound.row))
-            }
-            _ => Box::new(elements::<Bound32>(table, bytes)?.into_iter().map(|bound| bound.row)),
+        let Some(used_rows) = direct.get(part.start as usize..part.end as usize) else {
+            let detail = format!("{} elements, expected {}", direct.len(), part.end);
+            return Err(Error::InvalidPlan { table: "direct", detail });
         };
-        in_rows(table, used)?;
+        check_row_numbers("direct", used_rows.iter().copied(), rows)?;
     }
     Ok(())
+}
+
+fn check_bounds(tables: &FilterTables, rows: usize) -> Result<()> {
+    for (index, table, size) in BOUNDS {
+        let bytes = tables.bounds.get(index).map_or(&[][..], Vec::as_slice);
+        if size == size_of::<Bound128>() {
+            check_row_numbers(
+                table,
+                elements::<Bound128>(table, bytes)?.iter().map(|bound| bound.row),
+                rows,
+            )?;
+        } else if size == size_of::<Bound64>() {
+            check_row_numbers(table, elements::<Bound64>(table, bytes)?.iter().map(|bound| bound.row), rows)?;
+        } else {
+            check_row_numbers(table, elements::<Bound32>(table, bytes)?.iter().map(|bound| bound.row), rows)?;
+        }
+    }
+    Ok(())
+}
+
+fn check_row_numbers(
+    table: &'static str,
+    mut used_rows: impl Iterator<Item = u32>,
+    rows: usize,
+) -> Result<()> {
+    match used_rows.find(|row| *row as usize >= rows) {
+        Some(row) => Err(Error::InvalidPlan { table, detail: format!("row {row} of {rows}") }),
+        None => Ok(()),
+    }
 }
 
 fn check_patterns(tables: &FilterTables, dimensions: &[Dimension]) -> Result<()> {
@@ -143,11 +161,11 @@ fn check_patterns(tables: &FilterTables, dimensions: &[Dimension]) -> Result<()>
     ensure(patterns.len() == declared && declared <= MAX_PATTERNS, "patterns", || {
         format!("{} where the dimension specifies {declared}, at most {MAX_PATTERNS}", patterns.len())
     })?;
-    let sound = |one: &Pattern| {
-        (1..=PATTERN_BYTES as u32).contains(&one.length) && one.layer <= PatternLayer::Payload as u32
+    let is_valid = |pattern: &Pattern| {
+        (1..=PATTERN_BYTES as u32).contains(&pattern.length) && pattern.layer <= PatternLayer::Payload as u32
     };
-    let unsound = patterns.iter().find(|one| !sound(one));
-    ensure(unsound.is_none(), "patterns", || format!("{unsound:?} is invalid"))
+    let invalid = patterns.iter().find(|pattern| !is_valid(pattern));
+    ensure(invalid.is_none(), "patterns", || format!("{invalid:?} is invalid"))
 }
 
 fn check_balancers(plan: &NodePlan) -> Result<()> {
@@ -167,8 +185,8 @@ fn check_balancers(plan: &NodePlan) -> Result<()> {
     let targets = elements::<Address>("targets", &balancers.tables.targets)?.len();
     let named: usize = balancers.parts.iter().map(|part| part.targets.len()).sum();
     ensure(targets == named, "targets", || format!("{targets} where the balancers refer to {named}"))?;
-    let sound = |slot: &u32| *slot == NO_TARGET || (*slot as usize) < targets;
-    ensure(ring.iter().all(sound), "ring", || format!("a slot points past the {targets} targets"))?;
+    let is_valid = |slot: &u32| *slot == NO_TARGET || (*slot as usize) < targets;
+    ensure(ring.iter().all(is_valid), "ring", || format!("a slot points past the {targets} targets"))?;
     let slots: usize = balancers.parts.iter().map(|part| part.vips.len()).sum();
     for (key, vip) in vips(plan)? {
         let end = u64::from(vip.ring) + u64::from(vip.mask) + 1;
@@ -181,7 +199,7 @@ fn check_balancers(plan: &NodePlan) -> Result<()> {
     Ok(())
 }
 
-/// The VIP table's elements.
+/// Returns the VIP table's elements.
 pub fn vips(plan: &NodePlan) -> Result<Vec<(VipKey, Vip)>> {
     #[repr(C)]
     #[derive(Clone, Copy, bytemuck::Pod, bytemuck::Zeroable)]
@@ -197,14 +215,21 @@ pub fn mask(plan: &NodePlan, selected: impl Fn(usize) -> bool) -> [u64; WORDS] {
     let tables = &plan.filters.tables;
     if tables.features & Feature::Large.bits() != 0 {
         let bits = tables.large.bits.chunks_exact(size_of::<Bit>()).take(MAX_BITS);
-        let filters = bits.map(|bit| usize::from(bytemuck::pod_read_unaligned::<Bit>(bit).filter));
-        let own =
-            filters.enumerate().filter(|(_, filter)| *filter < plan.filters.parts.len() && selected(*filter));
-        own.for_each(|(bit, _)| set_bit(&mut mask, bit));
+        for (position, bytes) in bits.enumerate() {
+            let filter = usize::from(bytemuck::pod_read_unaligned::<Bit>(bytes).filter);
+            if filter < plan.filters.parts.len() && selected(filter) {
+                set_bit(&mut mask, position);
+            }
+        }
         return mask;
     }
-    for (_, part) in plan.filters.parts.iter().enumerate().filter(|(position, _)| selected(*position)) {
-        (part.first..part.end).for_each(|entry| set_bit(&mut mask, usize::from(entry)));
+
+    for (position, part) in plan.filters.parts.iter().enumerate() {
+        if selected(position) {
+            for entry in part.first..part.end {
+                set_bit(&mut mask, usize::from(entry));
+            }
+        }
     }
     mask
 }

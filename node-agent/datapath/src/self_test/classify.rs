@@ -39,7 +39,8 @@ impl Tables {
         matched
     }
 
-    fn first(&self, packet: &Packet, matched: &Row, from: usize) -> Option<usize> {
+    /// Returns the first entry from `from` on whose fields match. Its checks may still fail.
+    fn next_candidate(&self, packet: &Packet, matched: &Row, from: usize) -> Option<usize> {
         match &self.trees {
             Some(trees) => trees.first(packet, matched, from),
             None => (from..self.entries.len()).find(|entry| bit(matched, *entry)),
@@ -48,37 +49,38 @@ impl Tables {
 
     fn first_match(&self, packet: &Packet, matched: &Row) -> Expected {
         let mut audited = None;
-        let mut at = 0;
-        while let Some(found) = self.first(packet, matched, at) {
-            if !payload::checks_hold(&self.programs, found, packet) {
-                at = found + 1;
+        let mut from = 0;
+        while let Some(number) = self.next_candidate(packet, matched, from) {
+            if !payload::checks_hold(&self.programs, number, packet) {
+                from = number + 1;
                 continue;
             }
-            let entry = &self.entries[found];
+            let entry = &self.entries[number];
             let drops = entry.action == EntryAction::Drop as u8;
             let rule_audited = entry.flags & entry_flags::AUDIT_RULE != 0;
             let filter_audited = entry.flags & entry_flags::AUDIT_FILTER != 0;
             if (rule_audited || filter_audited) && drops {
-                audited = audited.or(Some(found));
+                audited = audited.or(Some(number));
             }
-            at = match () {
-                () if rule_audited || is_non_terminal(entry) => found + 1,
-                () if filter_audited || entry.action == EntryAction::Next as u8 => {
-                    usize::from(entry.next_filter)
-                }
-                () => return Expected { drops, entry: Some(found), audited },
-            };
+            if rule_audited || is_non_terminal(entry) {
+                from = number + 1;
+            } else if filter_audited || entry.action == EntryAction::Next as u8 {
+                from = usize::from(entry.next_filter);
+            } else {
+                return Expected { drops, entry: Some(number), audited };
+            }
         }
         Expected { drops: false, entry: None, audited }
     }
 
+    /// Returns the packet's row in each dimension that the program uses. A field that the packet lacks gets the dimension's row for absent fields.
     fn rows_of(&self, packet: &Packet) -> Vec<Row> {
         let (source, destination) = match packet.source {
             IpAddr::V4(_) => (dimension::SOURCE_V4, dimension::DESTINATION_V4),
             IpAddr::V6(_) => (dimension::SOURCE_V6, dimension::DESTINATION_V6),
         };
         let flags = packet.flags.map(|flags| self.direct_row(dimension::DIRECT_TCP_FLAGS + u32::from(flags)));
-        let v4 = packet.source.is_ipv4();
+        let is_v4 = packet.source.is_ipv4();
         let rows = [
             (dimension::KIND, Some(self.direct_row(dimension::DIRECT_KIND + packet.kind()))),
             (
@@ -89,11 +91,13 @@ impl Tables {
             (destination, Some(self.address_row(destination, packet.destination))),
             (
                 dimension::SOURCE_PORT,
-                packet.ports.map(|(port, _)| self.searched(dimension::SOURCE_PORT, port.into())),
+                packet.ports.map(|ports| self.searched(dimension::SOURCE_PORT, ports.source.into())),
             ),
             (
                 dimension::DESTINATION_PORT,
-                packet.ports.map(|(_, port)| self.searched(dimension::DESTINATION_PORT, port.into())),
+                packet
+                    .ports
+                    .map(|ports| self.searched(dimension::DESTINATION_PORT, ports.destination.into())),
             ),
             (dimension::TCP_FLAGS, flags),
             (dimension::ICMP, packet.icmp.map(|value| self.searched(dimension::ICMP, value))),
@@ -108,19 +112,19 @@ impl Tables {
             (dimension::LENGTH, Some(self.searched(dimension::LENGTH, packet.length()))),
             (
                 dimension::IP_OPTIONS,
-                v4.then(|| self.direct_row(dimension::DIRECT_IP_OPTIONS + ip_options::NONE)),
+                is_v4.then(|| self.direct_row(dimension::DIRECT_IP_OPTIONS + ip_options::NONE)),
             ),
             (
                 dimension::EXTENSION_HEADERS,
-                (!v4).then(|| self.direct_row(dimension::DIRECT_EXTENSION_HEADERS)),
+                (!is_v4).then(|| self.direct_row(dimension::DIRECT_EXTENSION_HEADERS)),
             ),
             (
                 dimension::SOURCE_MAC,
-                Some(last_from(self.intervals_mac(dimension::SOURCE_MAC), packet.macs.0)),
+                Some(last_from(self.intervals_mac(dimension::SOURCE_MAC), packet.source_mac)),
             ),
             (
                 dimension::DESTINATION_MAC,
-                Some(last_from(self.intervals_mac(dimension::DESTINATION_MAC), packet.macs.1)),
+                Some(last_from(self.intervals_mac(dimension::DESTINATION_MAC), packet.destination_mac)),
             ),
             (dimension::OUTER_VLAN, Some(self.searched(dimension::OUTER_VLAN, dimension::NO_VLAN))),
             (dimension::INNER_VLAN, Some(self.searched(dimension::INNER_VLAN, dimension::NO_VLAN))),

@@ -10,14 +10,19 @@ pub const DCCP: u8 = 33;
 /// The protocol numbers of IPv6 extension headers.
 pub const EXTENSIONS: [u8; 8] = [0, 43, 44, 51, 60, 135, 139, 140];
 pub const SYN: u8 = 2;
-/// The default source and destination ports.
-pub const PORTS: (u16, u16) = (40_000, 40_001);
-/// The default source and destination MAC addresses.
-pub const MACS: (u64, u64) = (0x0200_0000_0002, 0x0200_0000_0001);
+pub const DEFAULT_PORTS: Ports = Ports { source: 40_000, destination: 40_001 };
+pub const DEFAULT_SOURCE_MAC: u64 = 0x0200_0000_0002;
+pub const DEFAULT_DESTINATION_MAC: u64 = 0x0200_0000_0001;
 pub const HOP_LIMIT: u8 = 64;
 /// ICMP defaults to echo requests, because the failsafe would pass neighbour discovery.
 pub const ECHO: u32 = 8 << 8;
 pub const ECHO_V6: u32 = 0x1_8000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Ports {
+    pub source: u16,
+    pub destination: u16,
+}
 
 /// A well-formed, unfragmented packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,13 +30,12 @@ pub struct Packet {
     pub source: IpAddr,
     pub destination: IpAddr,
     pub protocol: u8,
-    /// Source and destination port.
-    pub ports: Option<(u16, u16)>,
+    pub ports: Option<Ports>,
     pub flags: Option<u8>,
     /// `type << 8 | code`, plus 0x1_0000 for ICMPv6.
     pub icmp: Option<u32>,
-    /// Ethernet addresses of source and destination as numbers.
-    pub macs: (u64, u64),
+    pub source_mac: u64,
+    pub destination_mac: u64,
     pub hop_limit: u8,
     pub traffic_class: u8,
 }
@@ -65,8 +69,8 @@ impl Packet {
 
     pub fn frame(&self) -> Vec<u8> {
         let payload = self.layer4();
-        let (source, destination) = self.macs;
-        let mut frame = [&destination.to_be_bytes()[2..], &source.to_be_bytes()[2..]].concat();
+        let mut frame =
+            [&self.destination_mac.to_be_bytes()[2..], &self.source_mac.to_be_bytes()[2..]].concat();
         frame.extend(self.ether_type().to_be_bytes());
         match (self.source, self.destination) {
             (IpAddr::V4(source), IpAddr::V4(destination)) => {
@@ -91,29 +95,19 @@ impl Packet {
 
     fn layer4(&self) -> Vec<u8> {
         let mut header = Vec::new();
-        if let Some((source, destination)) = self.ports {
+        if let Some(Ports { source, destination }) = self.ports {
             header.extend(source.to_be_bytes());
             header.extend(destination.to_be_bytes());
         }
         match self.protocol {
-            TCP => header.extend([
-                0,
-                0,
-                0,
-                1,
-                0,
-                0,
-                0,
-                0,
-                0x50,
-                self.flags.unwrap_or(SYN),
-                0xff,
-                0xff,
-                0,
-                0,
-                0,
-                0,
-            ]),
+            TCP => {
+                // The sequence number and the acknowledgment number.
+                header.extend([0, 0, 0, 1, 0, 0, 0, 0]);
+                // A header length of five words, the flags and the largest window.
+                header.extend([0x50, self.flags.unwrap_or(SYN), 0xff, 0xff]);
+                // The checksum and the urgent pointer.
+                header.extend([0; 4]);
+            }
             UDP | UDP_LITE => header.extend([0, 8, 0, 0]),
             SCTP | DCCP => header.extend([0; 8]),
             _ => {}
@@ -131,20 +125,21 @@ impl Packet {
 }
 
 /// Builds a packet with default values in all fields of its protocol. The default protocol is TCP.
-pub fn with_defaults(v4: bool, protocol: Option<u8>) -> Packet {
+pub fn with_defaults(is_v4: bool, protocol: Option<u8>) -> Packet {
     let protocol = protocol.unwrap_or(TCP);
     Packet {
-        source: default_address(v4, 1),
-        destination: default_address(v4, 2),
+        source: default_address(is_v4, 1),
+        destination: default_address(is_v4, 2),
         protocol,
-        ports: has_ports(protocol).then_some(PORTS),
+        ports: has_ports(protocol).then_some(DEFAULT_PORTS),
         flags: (protocol == TCP).then_some(SYN),
-        icmp: match (protocol, v4) {
+        icmp: match (protocol, is_v4) {
             (ICMP, true) => Some(ECHO),
             (ICMPV6, false) => Some(ECHO_V6),
             _ => None,
         },
-        macs: MACS,
+        source_mac: DEFAULT_SOURCE_MAC,
+        destination_mac: DEFAULT_DESTINATION_MAC,
         hop_limit: HOP_LIMIT,
         traffic_class: 0,
     }
@@ -156,21 +151,13 @@ pub fn has_ports(protocol: u8) -> bool {
 
 /// Returns TCP and UDP frames of both IP families, between addresses that are reserved for documentation.
 pub fn unmatched_packets() -> Vec<Vec<u8>> {
-    let between = [true, false].map(|v4| (default_address(v4, 1), default_address(v4, 2)));
-    let packets = between.into_iter().flat_map(|(source, destination)| {
-        [TCP, UDP].map(|protocol| Packet {
-            source,
-            destination,
-            protocol,
-            ports: Some(PORTS),
-            flags: (protocol == TCP).then_some(SYN),
-            icmp: None,
-            macs: MACS,
-            hop_limit: HOP_LIMIT,
-            traffic_class: 0,
-        })
-    });
-    packets.map(|packet| packet.frame()).collect()
+    let mut frames = Vec::new();
+    for is_v4 in [true, false] {
+        for protocol in [TCP, UDP] {
+            frames.push(with_defaults(is_v4, Some(protocol)).frame());
+        }
+    }
+    frames
 }
 
 /// Returns an ARP request, which the failsafe passes by default.
@@ -181,8 +168,8 @@ pub fn arp() -> Vec<u8> {
     frame
 }
 
-pub fn default_address(v4: bool, host: u8) -> IpAddr {
-    if v4 {
+pub fn default_address(is_v4: bool, host: u8) -> IpAddr {
+    if is_v4 {
         IpAddr::V4(Ipv4Addr::new(192, 0, 2, host))
     } else {
         IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, u16::from(host)))

@@ -9,15 +9,18 @@ use super::tables::Tables;
 
 const ETHERNET: usize = 14;
 
-/// The row of each group in use.
+/// Yields the packet's row for each group of patterns that the program uses.
 pub fn rows<'t>(tables: &'t Tables, packet: &'t Packet) -> impl Iterator<Item = Row> + 't {
     let groups = tables.patterns.chunks(PATTERNS_OF_GROUP).enumerate();
     let used = groups.filter(|(group, _)| tables.uses(dimension::PAYLOADS + group));
     used.map(|(group, patterns)| {
         let frame = packet.frame();
-        let bits = (0..)
-            .zip(patterns)
-            .fold(0, |bits, (bit, one)| bits | u32::from(holds(one, packet, &frame)) << bit);
+        let mut bits = 0;
+        for (bit, pattern) in patterns.iter().enumerate() {
+            if holds(pattern, packet, &frame) {
+                bits |= 1 << bit;
+            }
+        }
         tables.direct_row(dimension::payload_group(group) + bits)
     })
 }
@@ -44,10 +47,11 @@ fn holds(pattern: &Pattern, packet: &Packet, frame: &[u8]) -> bool {
         layer if layer == PatternLayer::L4 as u32 => Some(transport),
         _ => packet.transport_header().map(|length| transport + length),
     };
-    let (value, mask): ([u8; 16], [u8; 16]) = (bytemuck::cast(pattern.value), bytemuck::cast(pattern.mask));
-    let own =
-        start.and_then(|start| frame.get(start + pattern.offset as usize..)?.get(..pattern.length as usize));
-    own.is_some_and(|own| {
-        own.iter().zip(value.iter().zip(mask)).all(|(own, (value, mask))| own & mask == *value)
-    })
+    let Some(start) = start else { return false };
+    let first = start + pattern.offset as usize;
+    let Some(bytes) = frame.get(first..first + pattern.length as usize) else { return false };
+
+    let value: [u8; 16] = bytemuck::cast(pattern.value);
+    let mask: [u8; 16] = bytemuck::cast(pattern.mask);
+    bytes.iter().zip(mask).zip(value).all(|((byte, mask), value)| byte & mask == value)
 }

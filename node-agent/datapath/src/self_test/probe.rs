@@ -3,189 +3,256 @@
 //! For each match field, it searches for a value whose rule bitmap has the entry's bit set.
 
 use std::net::IpAddr;
+use std::ops::Range;
 
-use sluice_abi::{dimension, kind};
+use sluice_abi::{Row, dimension, kind};
 use sluice_plan::protocol::{ICMP, ICMPV6, SCTP, TCP, UDP};
 
 use super::packet::{
-    DCCP, ECHO, ECHO_V6, EXTENSIONS, HOP_LIMIT, MACS, PORTS, Packet, SYN, UDP_LITE, default_address,
-    has_ports,
+    DCCP, DEFAULT_DESTINATION_MAC, DEFAULT_PORTS, DEFAULT_SOURCE_MAC, ECHO, ECHO_V6, EXTENSIONS, HOP_LIMIT,
+    Packet, Ports, SYN, UDP_LITE, default_address, has_ports,
 };
 use super::payload;
 use super::row::bit;
 use super::tables::Tables;
 
+/// The values of the ICMP dimension that belong to each IP family.
+const ICMP_VALUES: Range<u32> = 0..0x1_0000;
+const ICMPV6_VALUES: Range<u32> = 0x1_0000..0x2_0000;
+const PORT_VALUES: Range<u32> = 0..0x1_0000;
+
 /// Returns `None` if the entry needs a fragment, a malformed packet or another property that test packets
 /// lack.
 pub fn packet_for(tables: &Tables, entry: usize) -> Option<Packet> {
-    let at = tables.bit_of(entry)?;
-    let narrow = tables.trees.as_ref().filter(|trees| !trees.is_wide(entry));
-    let families = [(kind::FAMILY_V4, true), (kind::FAMILY_V6, false)];
-    families.into_iter().find_map(|(family, v4)| {
-        let kind = dimension::DIRECT_KIND + kind::of(family, kind::WHOLE, false);
-        if tables.uses(dimension::KIND) && !bit(&tables.direct_row(kind), at) {
-            return None;
-        }
-        if let Some(trees) = narrow {
-            let wanted = trees.wanted(entry, v4)?;
-            let mut protocols = protocols(v4).filter(|protocol| wanted.takes_protocol(*protocol));
-            let (source, destination) = (wanted.source, wanted.destination);
-            return protocols.find_map(|protocol| {
-                with_protocol(tables, at, source, destination, protocol, wanted.ports())
-            });
-        }
-        let (source, destination) = if v4 {
-            (dimension::SOURCE_V4, dimension::DESTINATION_V4)
-        } else {
-            (dimension::SOURCE_V6, dimension::DESTINATION_V6)
-        };
-        let sides = [
-            (source, dimension::SOURCE_SETS, dimension::DIRECT_SOURCE_SETS),
-            (destination, dimension::DESTINATION_SETS, dimension::DIRECT_DESTINATION_SETS),
-        ];
-        let source = address(tables, at, sides[0], default_address(v4, 1))?;
-        let destination = address(tables, at, sides[1], default_address(v4, 2))?;
-        protocols(v4).find_map(|protocol| with_protocol(tables, at, source, destination, protocol, [None; 2]))
-    })
+    let search = Search { tables, entry, entry_bit: tables.bit_of(entry)? };
+    search.packet_of_family(kind::FAMILY_V4).or_else(|| search.packet_of_family(kind::FAMILY_V6))
 }
 
 /// Yields the protocols with transport fields first, because they satisfy the most rules.
-fn protocols(v4: bool) -> impl Iterator<Item = u8> {
-    let first = [TCP, UDP, if v4 { ICMP } else { ICMPV6 }, UDP_LITE, SCTP, DCCP];
+fn protocols(is_v4: bool) -> impl Iterator<Item = u8> {
+    let first = [TCP, UDP, if is_v4 { ICMP } else { ICMPV6 }, UDP_LITE, SCTP, DCCP];
     let others = (0..=u8::MAX).filter(move |protocol| !first.contains(protocol));
-    first.into_iter().chain(others).filter(move |protocol| v4 || !EXTENSIONS.contains(protocol))
+    first.into_iter().chain(others).filter(move |protocol| is_v4 || !EXTENSIONS.contains(protocol))
 }
 
-fn with_protocol(
-    tables: &Tables,
-    entry: usize,
+/// The fields of a packet that are chosen before its protocol.
+struct Endpoints {
     source: IpAddr,
     destination: IpAddr,
-    protocol: u8,
-    wanted: [Option<u16>; 2],
-) -> Option<Packet> {
-    let row = tables.direct_row(dimension::DIRECT_PROTOCOL + u32::from(protocol));
-    if tables.uses(dimension::PROTOCOL) && !bit(&row, entry) {
-        return None;
+    /// `None` leaves the port to the search.
+    source_port: Option<u16>,
+    destination_port: Option<u16>,
+}
+
+/// The dimensions that match on one of a packet's two addresses.
+struct AddressDimensions {
+    prefixes: usize,
+    sets: usize,
+    /// The index of the first set's row in the direct table.
+    first_set: u32,
+}
+
+/// The search for an entry's packet. A method returns `None` if the entry accepts no value.
+struct Search<'a> {
+    tables: &'a Tables,
+    entry: usize,
+    /// The entry's bit in the rows.
+    entry_bit: usize,
+}
+
+impl Search<'_> {
+    fn packet_of_family(&self, family: u32) -> Option<Packet> {
+        let is_v4 = family == kind::FAMILY_V4;
+        if !self
+            .accepts_direct(dimension::KIND, dimension::DIRECT_KIND + kind::of(family, kind::WHOLE, false))
+        {
+            return None;
+        }
+
+        if let Some(trees) = &self.tables.trees
+            && !trees.is_wide(self.entry)
+        {
+            let wanted = trees.wanted(self.entry, is_v4)?;
+            let endpoints = Endpoints {
+                source: wanted.source,
+                destination: wanted.destination,
+                source_port: wanted.source_port(),
+                destination_port: wanted.destination_port(),
+            };
+            let mut protocols = protocols(is_v4).filter(|protocol| wanted.takes_protocol(*protocol));
+            return protocols.find_map(|protocol| self.packet(&endpoints, protocol));
+        }
+
+        let endpoints = self.endpoints(is_v4)?;
+        protocols(is_v4).find_map(|protocol| self.packet(&endpoints, protocol))
     }
-    let ports = if has_ports(protocol) {
-        let port = |dimension, default: u16| {
-            let found = interval(tables, entry, dimension, default.into(), 0..0x1_0000)?;
-            u16::try_from(found).ok()
+
+    fn endpoints(&self, is_v4: bool) -> Option<Endpoints> {
+        let source = AddressDimensions {
+            prefixes: if is_v4 { dimension::SOURCE_V4 } else { dimension::SOURCE_V6 },
+            sets: dimension::SOURCE_SETS,
+            first_set: dimension::DIRECT_SOURCE_SETS,
         };
-        let source = wanted[0].or_else(|| port(dimension::SOURCE_PORT, PORTS.0))?;
-        Some((source, wanted[1].or_else(|| port(dimension::DESTINATION_PORT, PORTS.1))?))
-    } else if wanted != [None; 2] {
-        return None;
-    } else {
-        absent(tables, entry, dimension::SOURCE_PORT)?;
-        absent(tables, entry, dimension::DESTINATION_PORT)?;
-        None
-    };
-    let flags = if protocol == TCP {
-        Some(byte(tables, entry, dimension::TCP_FLAGS, dimension::DIRECT_TCP_FLAGS, SYN)?)
-    } else {
-        absent(tables, entry, dimension::TCP_FLAGS)?;
-        None
-    };
-    let icmp = match (protocol, source) {
-        (ICMP, IpAddr::V4(_)) => Some(interval(tables, entry, dimension::ICMP, ECHO, 0..0x1_0000)?),
-        (ICMPV6, IpAddr::V6(_)) => {
-            Some(interval(tables, entry, dimension::ICMP, ECHO_V6, 0x1_0000..0x2_0000)?)
+        let destination = AddressDimensions {
+            prefixes: if is_v4 { dimension::DESTINATION_V4 } else { dimension::DESTINATION_V6 },
+            sets: dimension::DESTINATION_SETS,
+            first_set: dimension::DIRECT_DESTINATION_SETS,
+        };
+        Some(Endpoints {
+            source: self.address(source, default_address(is_v4, 1))?,
+            destination: self.address(destination, default_address(is_v4, 2))?,
+            source_port: None,
+            destination_port: None,
+        })
+    }
+
+    fn packet(&self, endpoints: &Endpoints, protocol: u8) -> Option<Packet> {
+        if !self.accepts_direct(dimension::PROTOCOL, dimension::DIRECT_PROTOCOL + u32::from(protocol)) {
+            return None;
         }
-        _ => {
-            absent(tables, entry, dimension::ICMP)?;
+
+        let ports = if has_ports(protocol) {
+            Some(self.ports(endpoints)?)
+        } else if self.accepts_no_ports(endpoints) {
             None
-        }
-    };
-    let hop_limit = byte(tables, entry, dimension::HOP_LIMIT, dimension::DIRECT_HOP_LIMIT, HOP_LIMIT)?;
-    let traffic_class = byte(tables, entry, dimension::TRAFFIC_CLASS, dimension::DIRECT_TRAFFIC_CLASS, 0)?;
-    let source_mac = mac(tables, entry, dimension::SOURCE_MAC, MACS.0)?;
-    let macs = (source_mac, mac(tables, entry, dimension::DESTINATION_MAC, MACS.1)?);
-    let packet = Packet { source, destination, protocol, ports, flags, icmp, macs, hop_limit, traffic_class };
-    let fixed = [
-        (dimension::LENGTH, packet.length()),
-        (dimension::OUTER_VLAN, dimension::NO_VLAN),
-        (dimension::INNER_VLAN, dimension::NO_VLAN),
-        (dimension::ETHER_TYPE, packet.ether_type().into()),
-    ];
-    let fits = |(dimension, value)| !tables.uses(dimension) || bit(&tables.searched(dimension, value), entry);
-    // The packet has neither IP options nor extension headers.
-    let without = if source.is_ipv4() {
-        [(dimension::IP_OPTIONS, Some(dimension::DIRECT_IP_OPTIONS)), (dimension::EXTENSION_HEADERS, None)]
-    } else {
-        [
-            (dimension::IP_OPTIONS, None),
-            (dimension::EXTENSION_HEADERS, Some(dimension::DIRECT_EXTENSION_HEADERS)),
-        ]
-    };
-    let fits_without = |(dimension, element): (usize, Option<u32>)| {
-        let row = element.map_or_else(|| tables.absent(dimension), |element| tables.direct_row(element));
-        !tables.uses(dimension) || bit(&row, entry)
-    };
-    let has_bytes = payload::rows(tables, &packet).all(|row| bit(&row, entry));
-    let in_sets = tables.set_rows(source, destination).all(|row| bit(&row, entry));
-    (fixed.into_iter().all(fits) && without.into_iter().all(fits_without) && has_bytes && in_sets)
-        .then_some(packet)
-}
+        } else {
+            return None;
+        };
+        let flags = if protocol == TCP {
+            Some(self.byte(dimension::TCP_FLAGS, dimension::DIRECT_TCP_FLAGS, SYN)?)
+        } else if self.accepts_absent(dimension::TCP_FLAGS) {
+            None
+        } else {
+            return None;
+        };
+        let icmp = match (protocol, endpoints.source) {
+            (ICMP, IpAddr::V4(_)) => Some(self.lowest_value(dimension::ICMP, ECHO, ICMP_VALUES)?),
+            (ICMPV6, IpAddr::V6(_)) => Some(self.lowest_value(dimension::ICMP, ECHO_V6, ICMPV6_VALUES)?),
+            _ if self.accepts_absent(dimension::ICMP) => None,
+            _ => return None,
+        };
 
-/// Finds an address that matches both the entry's prefixes and its sets. The candidates are the interval
-/// starts and one member of each set.
-fn address(
-    tables: &Tables,
-    entry: usize,
-    (prefixes, sets, first): (usize, usize, u32),
-    default: IpAddr,
-) -> Option<IpAddr> {
-    let starts: Vec<IpAddr> = match (tables.uses(prefixes), default) {
-        (false, _) => vec![default],
-        (true, IpAddr::V4(_)) => {
+        let packet = Packet {
+            source: endpoints.source,
+            destination: endpoints.destination,
+            protocol,
+            ports,
+            flags,
+            icmp,
+            hop_limit: self.byte(dimension::HOP_LIMIT, dimension::DIRECT_HOP_LIMIT, HOP_LIMIT)?,
+            traffic_class: self.byte(dimension::TRAFFIC_CLASS, dimension::DIRECT_TRAFFIC_CLASS, 0)?,
+            source_mac: self.mac(dimension::SOURCE_MAC, DEFAULT_SOURCE_MAC)?,
+            destination_mac: self.mac(dimension::DESTINATION_MAC, DEFAULT_DESTINATION_MAC)?,
+        };
+        if self.accepts_remaining_fields(&packet) { Some(packet) } else { None }
+    }
+
+    /// Whether the entry accepts the fields that the search does not choose.
+    fn accepts_remaining_fields(&self, packet: &Packet) -> bool {
+        // The packet has neither IP options nor extension headers.
+        let accepts_header = if packet.source.is_ipv4() {
+            self.accepts_direct(dimension::IP_OPTIONS, dimension::DIRECT_IP_OPTIONS)
+                && self.accepts_absent(dimension::EXTENSION_HEADERS)
+        } else {
+            self.accepts_absent(dimension::IP_OPTIONS)
+                && self.accepts_direct(dimension::EXTENSION_HEADERS, dimension::DIRECT_EXTENSION_HEADERS)
+        };
+        accepts_header
+            && self.accepts_searched(dimension::LENGTH, packet.length())
+            && self.accepts_searched(dimension::OUTER_VLAN, dimension::NO_VLAN)
+            && self.accepts_searched(dimension::INNER_VLAN, dimension::NO_VLAN)
+            && self.accepts_searched(dimension::ETHER_TYPE, packet.ether_type().into())
+            && payload::rows(self.tables, packet).all(|row| self.is_in(&row))
+            && self.tables.set_rows(packet.source, packet.destination).all(|row| self.is_in(&row))
+    }
+
+    fn ports(&self, endpoints: &Endpoints) -> Option<Ports> {
+        let search = |dimension, default: u16| {
+            let port = self.lowest_value(dimension, default.into(), PORT_VALUES)?;
+            u16::try_from(port).ok()
+        };
+        Some(Ports {
+            source: endpoints.source_port.or_else(|| search(dimension::SOURCE_PORT, DEFAULT_PORTS.source))?,
+            destination: endpoints
+                .destination_port
+                .or_else(|| search(dimension::DESTINATION_PORT, DEFAULT_PORTS.destination))?,
+        })
+    }
+
+    fn accepts_no_ports(&self, endpoints: &Endpoints) -> bool {
+        endpoints.source_port.is_none()
+            && endpoints.destination_port.is_none()
+            && self.accepts_absent(dimension::SOURCE_PORT)
+            && self.accepts_absent(dimension::DESTINATION_PORT)
+    }
+
+    /// Finds an address that matches both the entry's prefixes and its sets. The candidates are the interval
+    /// starts and one member of each set.
+    fn address(&self, dimensions: AddressDimensions, default: IpAddr) -> Option<IpAddr> {
+        let AddressDimensions { prefixes, sets, first_set } = dimensions;
+        let tables = self.tables;
+        let starts: Vec<IpAddr> = if !tables.uses(prefixes) {
+            vec![default]
+        } else if default.is_ipv4() {
             tables.intervals(prefixes).into_iter().map(|(start, _)| IpAddr::V4(start.into())).collect()
-        }
-        (true, IpAddr::V6(_)) => {
+        } else {
             tables.intervals_v6(prefixes).into_iter().map(|(start, _)| IpAddr::V6(start.into())).collect()
+        };
+        let used_sets = if tables.uses(sets) { tables.config.dimensions[sets].intervals } else { 0 };
+
+        let mut candidates = starts.into_iter().chain(tables.sets.members(used_sets, default.is_ipv4()));
+        candidates.find(|address| {
+            (!tables.uses(prefixes) || self.is_in(&tables.address_row(prefixes, *address)))
+                && (!tables.uses(sets) || self.is_in(&tables.set_row(sets, first_set, *address)))
+        })
+    }
+
+    fn mac(&self, dimension: usize, default: u64) -> Option<u64> {
+        if !self.tables.uses(dimension) {
+            return Some(default);
         }
-    };
-    let wanted = if tables.uses(sets) { tables.config.dimensions[sets].intervals } else { 0 };
-    starts.into_iter().chain(tables.sets.members(wanted, default.is_ipv4())).find(|address| {
-        (!tables.uses(prefixes) || bit(&tables.address_row(prefixes, *address), entry))
-            && (!tables.uses(sets) || bit(&tables.set_row(sets, first, *address), entry))
-    })
-}
-
-fn mac(tables: &Tables, entry: usize, dimension: usize, default: u64) -> Option<u64> {
-    if !tables.uses(dimension) {
-        return Some(default);
+        let (start, _) = self.tables.intervals_mac(dimension).into_iter().find(|(_, row)| self.is_in(row))?;
+        Some(start)
     }
-    tables.intervals_mac(dimension).into_iter().find(|(_, row)| bit(row, entry)).map(|(start, _)| start)
-}
 
-/// Returns the lowest value in `range` whose row has the entry's bit.
-fn interval(
-    tables: &Tables,
-    entry: usize,
-    dimension: usize,
-    default: u32,
-    range: std::ops::Range<u32>,
-) -> Option<u32> {
-    if !tables.uses(dimension) {
-        return Some(default);
+    /// Returns the lowest value in `range` whose row has the entry's bit.
+    fn lowest_value(&self, dimension: usize, default: u32, range: Range<u32>) -> Option<u32> {
+        if !self.tables.uses(dimension) {
+            return Some(default);
+        }
+        let intervals = self.tables.intervals(dimension);
+        let ends = intervals.iter().skip(1).map(|(start, _)| *start).chain([u32::MAX]);
+        for ((start, row), end) in intervals.iter().zip(ends) {
+            let overlap = range.start.max(*start)..range.end.min(end);
+            if self.is_in(row) && !overlap.is_empty() {
+                return Some(overlap.start);
+            }
+        }
+        None
     }
-    let intervals = tables.intervals(dimension);
-    let ends = intervals.iter().skip(1).map(|(start, _)| *start).chain([u32::MAX]);
-    let with_bit = intervals.iter().zip(ends).filter(|((_, row), _)| bit(row, entry));
-    let inside = with_bit.map(|((start, _), end)| (*start).max(range.start)..end.min(range.end));
-    inside.filter(|found| !found.is_empty()).map(|found| found.start).next()
-}
 
-/// Returns a value that the entry accepts in a byte-indexed dimension.
-fn byte(tables: &Tables, entry: usize, dimension: usize, first: u32, default: u8) -> Option<u8> {
-    if !tables.uses(dimension) {
-        return Some(default);
+    /// Returns a value that the entry accepts in a byte-indexed dimension, whose rows begin at `first` in the direct table.
+    fn byte(&self, dimension: usize, first: u32, default: u8) -> Option<u8> {
+        if !self.tables.uses(dimension) {
+            return Some(default);
+        }
+        (0..=u8::MAX).find(|value| self.is_in(&self.tables.direct_row(first + u32::from(*value))))
     }
-    (0..=u8::MAX).find(|value| bit(&tables.direct_row(first + u32::from(*value)), entry))
-}
 
-fn absent(tables: &Tables, entry: usize, dimension: usize) -> Option<()> {
-    (!tables.uses(dimension) || bit(&tables.absent(dimension), entry)).then_some(())
+    /// Whether the entry accepts a packet without this field.
+    fn accepts_absent(&self, dimension: usize) -> bool {
+        !self.tables.uses(dimension) || self.is_in(&self.tables.absent(dimension))
+    }
+
+    fn accepts_direct(&self, dimension: usize, index: u32) -> bool {
+        !self.tables.uses(dimension) || self.is_in(&self.tables.direct_row(index))
+    }
+
+    fn accepts_searched(&self, dimension: usize, value: u32) -> bool {
+        !self.tables.uses(dimension) || self.is_in(&self.tables.searched(dimension, value))
+    }
+
+    fn is_in(&self, row: &Row) -> bool {
+        bit(row, self.entry_bit)
+    }
 }

@@ -6,7 +6,7 @@ pub fn bit(row: &Row, entry: usize) -> bool {
     row.get(entry / 64).is_some_and(|word| word >> (entry % 64) & 1 == 1)
 }
 
-/// The row of the interval that holds `value`.
+/// Returns the row of the interval that holds `value`.
 pub fn last_from<T: PartialOrd>(intervals: Vec<(T, Row)>, value: T) -> Row {
     intervals.into_iter().take_while(|(start, _)| *start <= value).last().map_or([0; WORDS], |(_, row)| row)
 }

@@ -16,11 +16,14 @@ impl Sets {
     }
 
     /// Yields one address from each set in `wanted` that has addresses of this family.
-    pub fn members(&self, wanted: u32, v4: bool) -> impl Iterator<Item = IpAddr> {
-        let wanted = self.0.iter().enumerate().filter(move |(bit, _)| wanted >> bit & 1 == 1);
-        wanted.filter_map(move |(_, set)| match v4 {
-            true => set.contents().v4().first().map(|net| net.network().into()),
-            false => set.contents().v6().first().map(|net| net.network().into()),
+    pub fn members(&self, wanted: u32, is_v4: bool) -> impl Iterator<Item = IpAddr> {
+        let wanted_sets = self.0.iter().enumerate().filter(move |(bit, _)| wanted >> bit & 1 == 1);
+        wanted_sets.filter_map(move |(_, set)| {
+            if is_v4 {
+                set.contents().v4().first().map(|net| net.network().into())
+            } else {
+                set.contents().v6().first().map(|net| net.network().into())
+            }
         })
     }
 }

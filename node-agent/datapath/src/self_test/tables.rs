@@ -48,7 +48,7 @@ impl Tables {
     }
 
     pub fn applies(&self, entry: usize) -> bool {
-        self.bit_of(entry).is_some_and(|at| bit(&self.config.mask, at))
+        self.bit_of(entry).is_some_and(|position| bit(&self.config.mask, position))
     }
 
     /// Returns an entry's bit in the rows. With decision trees, narrow entries share their column's bit.
@@ -65,7 +65,7 @@ impl Tables {
         (self.config.has(Feature::Straight)).then_some(&self.config.straight)
     }
 
-    /// The row of packets that have no such field.
+    /// Returns the row of packets that have no such field.
     pub fn absent(&self, dimension: usize) -> Row {
         self.row(self.config.dimensions[dimension].special + ABSENT)
     }
@@ -74,17 +74,23 @@ impl Tables {
         self.direct.get(index as usize).map_or([0; WORDS], |row| self.row(*row))
     }
 
-    /// Every interval of a searched dimension of 32 bits.
+    /// Returns the start and the row of every interval of a searched dimension of 32 bits.
     pub fn intervals(&self, dimension: usize) -> Vec<(u32, Row)> {
-        self.all::<Bound32>(dimension).into_iter().map(|bound| (bound.start, self.row(bound.row))).collect()
+        self.bounds_of::<Bound32>(dimension)
+            .into_iter()
+            .map(|bound| (bound.start, self.row(bound.row)))
+            .collect()
     }
 
     pub fn intervals_mac(&self, dimension: usize) -> Vec<(u64, Row)> {
-        self.all::<Bound64>(dimension).into_iter().map(|bound| (bound.start, self.row(bound.row))).collect()
+        self.bounds_of::<Bound64>(dimension)
+            .into_iter()
+            .map(|bound| (bound.start, self.row(bound.row)))
+            .collect()
     }
 
     pub fn intervals_v6(&self, dimension: usize) -> Vec<(u128, Row)> {
-        let bounds = self.all::<Bound128>(dimension).into_iter();
+        let bounds = self.bounds_of::<Bound128>(dimension).into_iter();
         bounds
             .map(|bound| (u128::from(bound.high) << 64 | u128::from(bound.low), self.row(bound.row)))
             .collect()
@@ -114,15 +120,16 @@ impl Tables {
     /// Returns the row for [`dimension::SOURCE_SETS`] or [`dimension::DESTINATION_SETS`].
     pub fn set_row(&self, dimension: usize, first: u32, address: IpAddr) -> Row {
         let sets = self.sets.of(address) & self.config.dimensions[dimension].intervals;
-        let asking =
-            (0..u32::BITS).filter(|bit| sets >> bit & 1 == 1).map(|bit| self.direct_row(first + bit));
-        asking.fold(self.absent(dimension), |mut any, row| {
-            any.iter_mut().zip(row).for_each(|(word, other)| *word |= other);
-            any
-        })
+        let mut row = self.absent(dimension);
+        for set in (0..u32::BITS).filter(|set| sets >> set & 1 == 1) {
+            for (word, set_word) in row.iter_mut().zip(self.direct_row(first + set)) {
+                *word |= set_word;
+            }
+        }
+        row
     }
 
-    fn all<T: Pod>(&self, dimension: usize) -> Vec<T> {
+    fn bounds_of<T: Pod>(&self, dimension: usize) -> Vec<T> {
         let bytes = self.bounds.get(dimension).map_or(&[][..], Vec::as_slice);
         bytes.chunks_exact(size_of::<T>()).map(bytemuck::pod_read_unaligned).collect()
     }

@@ -50,8 +50,11 @@ impl Trees {
             bit_of: vec![None; entries],
         };
         let mut bit_of = vec![None; entries];
-        let wide = trees.bits.iter().enumerate().filter(|(_, bit)| bit.entry != NO_ENTRY);
-        wide.for_each(|(at, bit)| bit_of[usize::from(bit.entry)] = Some(at));
+        for (position, bit) in trees.bits.iter().enumerate() {
+            if bit.entry != NO_ENTRY {
+                bit_of[usize::from(bit.entry)] = Some(position);
+            }
+        }
         for record in trees.records() {
             bit_of[usize::from(record.entry)] = Some(usize::from(record.column));
         }
@@ -71,42 +74,52 @@ impl Trees {
 
     /// Whether the entry has a bit of its own.
     pub fn is_wide(&self, entry: usize) -> bool {
-        self.bit_of(entry).is_some_and(|at| usize::from(self.bits[at].entry) == entry)
+        self.bit_of(entry).is_some_and(|position| usize::from(self.bits[position].entry) == entry)
     }
 
     /// Returns a narrow entry's requirements, or `None` if no packet of this family can match it.
-    pub fn wanted(&self, entry: usize, v4: bool) -> Option<Wanted> {
-        if v4 {
-            let of_entry = |found: &&RecordV4| usize::from(found.record.entry) == entry;
-            let found = self.records_v4.iter().find(of_entry)?;
-            let source = IpAddr::V4(Ipv4Addr::from_bits(found.first_source));
-            let destination = IpAddr::V4(Ipv4Addr::from_bits(found.first_destination));
-            return Some(Wanted { source, destination, record: found.record });
+    pub fn wanted(&self, entry: usize, is_v4: bool) -> Option<Wanted> {
+        if is_v4 {
+            let v4 = self.records_v4.iter().find(|v4| usize::from(v4.record.entry) == entry)?;
+            let address = |bits: u32| IpAddr::V4(Ipv4Addr::from_bits(bits));
+            return Some(Wanted {
+                source: address(v4.first_source),
+                destination: address(v4.first_destination),
+                record: v4.record,
+            });
         }
-        let of_entry = |found: &&RecordV6| usize::from(found.record.entry) == entry;
-        let found = self.records_v6.iter().find(of_entry)?;
+        let v6 = self.records_v6.iter().find(|v6| usize::from(v6.record.entry) == entry)?;
         let address =
             |[high, low]: [u64; 2]| IpAddr::V6(Ipv6Addr::from_bits(u128::from(high) << 64 | u128::from(low)));
-        let (source, destination) = (address(found.first_source), address(found.first_destination));
-        Some(Wanted { source, destination, record: found.record })
+        Some(Wanted {
+            source: address(v6.first_source),
+            destination: address(v6.first_destination),
+            record: v6.record,
+        })
     }
 
     /// Returns the first matching entry at or after `from`. `matched` is the result of the bitmap lookups.
     pub fn first(&self, packet: &Packet, matched: &Row, from: usize) -> Option<usize> {
-        let rank = self.ranks.get(from).map_or(self.bits.len(), |rank| *rank as usize);
-        let wide = (rank..self.wide_words * 64).find(|at| bit(matched, *at));
-        let wide = wide.map(|at| usize::from(self.bits[at].entry)).filter(|entry| *entry < self.bit_of.len());
         let words = words(packet);
-        let of = if packet.source.is_ipv4() { family::V4 } else { family::V6 };
-        let in_tree = |root: &u32| {
+        let ip_family = if packet.source.is_ipv4() { family::V4 } else { family::V6 };
+        let first_in_tree = |root: &u32| {
             let leaf = self.descend(*root, &words);
-            let records = leaf::start(leaf) as usize..(leaf::start(leaf) + leaf::count(leaf)) as usize;
-            let hits = records.filter_map(|at| self.hit(of, at, &words));
-            hits.filter(|hit| usize::from(hit.entry) >= from && bit(matched, usize::from(hit.column)))
-                .map(|hit| usize::from(hit.entry))
-                .next()
+            let indexes = leaf::start(leaf) as usize..(leaf::start(leaf) + leaf::count(leaf)) as usize;
+            let mut records = indexes.filter_map(|index| self.matching_record(ip_family, index, &words));
+            let record = records.find(|record| {
+                usize::from(record.entry) >= from && bit(matched, usize::from(record.column))
+            })?;
+            Some(usize::from(record.entry))
         };
-        self.roots[of].iter().filter_map(in_tree).chain(wide).min()
+        self.roots[ip_family].iter().filter_map(first_in_tree).chain(self.first_wide(matched, from)).min()
+    }
+
+    /// Like [`Trees::first`], among the entries that have a bit of their own.
+    fn first_wide(&self, matched: &Row, from: usize) -> Option<usize> {
+        let rank = self.ranks.get(from).map_or(self.bits.len(), |rank| *rank as usize);
+        let position = (rank..self.wide_words * 64).find(|position| bit(matched, *position))?;
+        let entry = usize::from(self.bits[position].entry);
+        if entry < self.bit_of.len() { Some(entry) } else { None }
     }
 
     fn descend(&self, root: u32, words: &[u64; word::COUNT]) -> u32 {
@@ -122,39 +135,16 @@ impl Trees {
         child
     }
 
-    fn hit(&self, of: usize, at: usize, words: &[u64; word::COUNT]) -> Option<&Record> {
-        let within = |word: usize, first: u64, last: u64| (first..=last).contains(&words[word]);
-        let (record, addresses) = if of == family::V4 {
-            let found = &self.records_v4[at];
-            let address = |word: usize, first: u32, last: u32| (first..=last).contains(&(words[word] as u32));
-            let source = address(word::SOURCE_LOW, found.first_source, found.last_source);
-            let to = address(word::DESTINATION_LOW, found.first_destination, found.last_destination);
-            (&found.record, source && to)
+    /// Returns the family's record at this index, if the packet with these words matches it.
+    fn matching_record(&self, ip_family: usize, index: usize, words: &[u64; word::COUNT]) -> Option<&Record> {
+        let (record, has_addresses) = if ip_family == family::V4 {
+            let v4 = &self.records_v4[index];
+            (&v4.record, matches_addresses_v4(v4, words))
         } else {
-            let found = &self.records_v6[at];
-            let address = |word: usize, first: [u64; 2], last: [u64; 2]| {
-                within(word, first[0], last[0]) && within(word + 1, first[1], last[1])
-            };
-            let source = address(word::SOURCE_HIGH, found.first_source, found.last_source);
-            let to = address(word::DESTINATION_HIGH, found.first_destination, found.last_destination);
-            (&found.record, source && to)
+            let v6 = &self.records_v6[index];
+            (&v6.record, matches_addresses_v6(v6, words))
         };
-        let field = |word: usize, first: u64, last: u64, any: u8| {
-            record.flags & any != 0 || within(word, first, last)
-        };
-        let Record { protocol, first_source_port, last_source_port, .. } = *record;
-        let Record { first_destination_port, last_destination_port, .. } = *record;
-        let (source_any, destination_any) =
-            (record_flags::ANY_SOURCE_PORT, record_flags::ANY_DESTINATION_PORT);
-        let others = field(word::PROTOCOL, protocol.into(), protocol.into(), record_flags::ANY_PROTOCOL)
-            && field(word::SOURCE_PORT, first_source_port.into(), last_source_port.into(), source_any)
-            && field(
-                word::DESTINATION_PORT,
-                first_destination_port.into(),
-                last_destination_port.into(),
-                destination_any,
-            );
-        (addresses && others).then_some(record)
+        if has_addresses && matches_transport(record, words) { Some(record) } else { None }
     }
 }
 
@@ -163,17 +153,50 @@ impl Wanted {
         self.record.flags & record_flags::ANY_PROTOCOL != 0 || self.record.protocol == protocol
     }
 
-    /// Returns the source and destination port. `None` means that the entry ignores that port.
-    pub fn ports(&self) -> [Option<u16>; 2] {
-        let Record { flags, first_source_port, first_destination_port, .. } = self.record;
-        let unless = |any: u8, port: u16| (flags & any == 0).then_some(port);
-        [
-            unless(record_flags::ANY_SOURCE_PORT, first_source_port),
-            unless(record_flags::ANY_DESTINATION_PORT, first_destination_port),
-        ]
+    /// Returns `None` if the entry ignores the source port.
+    pub fn source_port(&self) -> Option<u16> {
+        let is_ignored = self.record.flags & record_flags::ANY_SOURCE_PORT != 0;
+        if is_ignored { None } else { Some(self.record.first_source_port) }
+    }
+
+    /// Returns `None` if the entry ignores the destination port.
+    pub fn destination_port(&self) -> Option<u16> {
+        let is_ignored = self.record.flags & record_flags::ANY_DESTINATION_PORT != 0;
+        if is_ignored { None } else { Some(self.record.first_destination_port) }
     }
 }
 
+fn matches_addresses_v4(record: &RecordV4, words: &[u64; word::COUNT]) -> bool {
+    let is_within = |word: usize, first: u32, last: u32| (first..=last).contains(&(words[word] as u32));
+    is_within(word::SOURCE_LOW, record.first_source, record.last_source)
+        && is_within(word::DESTINATION_LOW, record.first_destination, record.last_destination)
+}
+
+/// Compares the two halves of each address separately.
+fn matches_addresses_v6(record: &RecordV6, words: &[u64; word::COUNT]) -> bool {
+    let is_within = |high_word: usize, first: [u64; 2], last: [u64; 2]| {
+        (first[0]..=last[0]).contains(&words[high_word])
+            && (first[1]..=last[1]).contains(&words[high_word + 1])
+    };
+    is_within(word::SOURCE_HIGH, record.first_source, record.last_source)
+        && is_within(word::DESTINATION_HIGH, record.first_destination, record.last_destination)
+}
+
+fn matches_transport(record: &Record, words: &[u64; word::COUNT]) -> bool {
+    let ignores = |flag: u8| record.flags & flag != 0;
+    let is_within =
+        |word: usize, first: u16, last: u16| (u64::from(first)..=u64::from(last)).contains(&words[word]);
+
+    let has_protocol =
+        ignores(record_flags::ANY_PROTOCOL) || words[word::PROTOCOL] == u64::from(record.protocol);
+    let has_source_port = ignores(record_flags::ANY_SOURCE_PORT)
+        || is_within(word::SOURCE_PORT, record.first_source_port, record.last_source_port);
+    let has_destination_port = ignores(record_flags::ANY_DESTINATION_PORT)
+        || is_within(word::DESTINATION_PORT, record.first_destination_port, record.last_destination_port);
+    has_protocol && has_source_port && has_destination_port
+}
+
+/// Returns the packet's fields in the order of [`word`].
 fn words(packet: &Packet) -> [u64; word::COUNT] {
     let halves = |address: IpAddr| {
         let bits = match address {
@@ -182,7 +205,17 @@ fn words(packet: &Packet) -> [u64; word::COUNT] {
         };
         [(bits >> 64) as u64, bits as u64]
     };
-    let (source, destination) = (halves(packet.source), halves(packet.destination));
-    let ports = packet.ports.map_or([NO_PORT; 2], |(from, to)| [from.into(), to.into()]);
-    [source[0], source[1], destination[0], destination[1], packet.protocol.into(), ports[0], ports[1]]
+    let [source_high, source_low] = halves(packet.source);
+    let [destination_high, destination_low] = halves(packet.destination);
+    let source_port = packet.ports.map_or(NO_PORT, |ports| ports.source.into());
+    let destination_port = packet.ports.map_or(NO_PORT, |ports| ports.destination.into());
+    [
+        source_high,
+        source_low,
+        destination_high,
+        destination_low,
+        packet.protocol.into(),
+        source_port,
+        destination_port,
+    ]
 }

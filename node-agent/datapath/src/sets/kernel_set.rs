@@ -52,8 +52,8 @@ impl KernelSet {
 
     /// Like [`KernelSet::make`], without the expired addresses.
     pub fn make_without(hash: Hash, contents: AddressSet, expired: AddressSet) -> Result<KernelSet> {
-        let left = if expired.is_empty() { contents } else { contents.without(&expired) };
-        Ok(KernelSet { expired, ..KernelSet::make(hash, left)? })
+        let remaining = if expired.is_empty() { contents } else { contents.without(&expired) };
+        Ok(KernelSet { expired, ..KernelSet::make(hash, remaining)? })
     }
 
     pub fn expired(&self) -> &AddressSet {
@@ -100,8 +100,10 @@ impl KernelSet {
 fn layouts(contents: &AddressSet) -> [(Option<Layout>, MapShape<'static>); 5] {
     let v4 = Layout::v4(contents.v4());
     let front = v4.as_ref().and_then(|layout| layout.front(SET_FRONT));
-    let large_front =
-        v4.as_ref().filter(|_| front.is_none()).and_then(|layout| layout.front(SET_LARGE_FRONT));
+    let large_front = match &v4 {
+        Some(layout) if front.is_none() => layout.front(SET_LARGE_FRONT),
+        _ => None,
+    };
     let v6 = Layout::v6(contents.v6());
     let front_v6 = v6.as_ref().and_then(|layout| layout.front(SET_FRONT));
     [

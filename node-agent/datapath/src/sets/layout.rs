@@ -1,4 +1,4 @@
-//! Builds the kernel's lookup structure for one address family of a set.
+//! Builds the kernel's lookup structure for an address family of a set.
 //!
 //! The layout is defined in `ebpf/abi/src/set.rs`.
 
@@ -39,33 +39,45 @@ impl Layout {
         let mut parts = Parts::<B>::new(bounds);
         parts.add_node(0, bounds.len(), 1);
         let Parts { nodes, cells, buckets, searched, .. } = parts;
-        let parts: [&[u8]; 4] = [
-            bytemuck::cast_slice(&nodes),
-            bytemuck::cast_slice(&cells),
-            bytemuck::cast_slice(&buckets),
-            bytemuck::cast_slice(&searched),
-        ];
-        // The head comes before the nodes.
-        let mut at = [size_of::<SetHead>(), 0, 0, 0];
-        for part in 1..parts.len() {
-            at[part] = (at[part - 1] + parts[part - 1].len()).next_multiple_of(SET_BLOCK);
-        }
-        let length = (at[3] + parts[3].len()).next_multiple_of(SET_BLOCK);
-        let block = |part: usize| (at[part] / SET_BLOCK) as u32;
-        let head = SetHead { cells: block(1), buckets: block(2), bounds: block(3), ..SetHead::default() };
+        let nodes: &[u8] = bytemuck::cast_slice(&nodes);
+        let cells: &[u8] = bytemuck::cast_slice(&cells);
+        let buckets: &[u8] = bytemuck::cast_slice(&buckets);
+        let searched: &[u8] = bytemuck::cast_slice(&searched);
+
+        // The nodes follow the head. Each later part begins a new block.
+        let block_after = |offset: usize, part: &[u8]| (offset + part.len()).next_multiple_of(SET_BLOCK);
+        let nodes_offset = size_of::<SetHead>();
+        let cells_offset = block_after(nodes_offset, nodes);
+        let buckets_offset = block_after(cells_offset, cells);
+        let searched_offset = block_after(buckets_offset, buckets);
+        let length = block_after(searched_offset, searched);
+        let head = SetHead {
+            cells: (cells_offset / SET_BLOCK) as u32,
+            buckets: (buckets_offset / SET_BLOCK) as u32,
+            bounds: (searched_offset / SET_BLOCK) as u32,
+            ..SetHead::default()
+        };
+
         let mut words = vec![0; length / size_of::<u64>()];
-        let all: &mut [u8] = bytemuck::cast_slice_mut(&mut words);
-        for (at, bytes) in at.into_iter().zip(parts).chain([(0, bytemuck::bytes_of(&head))]) {
-            all[at..][..bytes.len()].copy_from_slice(bytes);
-        }
+        let bytes: &mut [u8] = bytemuck::cast_slice_mut(&mut words);
+        let mut put = |offset: usize, part: &[u8]| bytes[offset..][..part.len()].copy_from_slice(part);
+        put(0, bytemuck::bytes_of(&head));
+        put(nodes_offset, nodes);
+        put(cells_offset, cells);
+        put(buckets_offset, buckets);
+        put(searched_offset, searched);
         Some(Layout { words })
     }
 
     /// Returns the first blocks, padded to a front of `size` bytes. Returns `None` if the cells do not fit.
     pub fn front(&self, size: usize) -> Option<Layout> {
         let head: SetHead = bytemuck::pod_read_unaligned(&self.bytes()[..size_of::<SetHead>()]);
-        let words = self.words.iter().copied().chain(std::iter::repeat(0)).take(size / size_of::<u64>());
-        (head.buckets as usize * SET_BLOCK <= size).then(|| Layout { words: words.collect() })
+        let cells_end = head.buckets as usize * SET_BLOCK;
+        if cells_end > size {
+            return None;
+        }
+        let padded = self.words.iter().copied().chain(std::iter::repeat(0));
+        Some(Layout { words: padded.take(size / size_of::<u64>()).collect() })
     }
 
     pub fn bytes(&self) -> &[u8] {
@@ -77,13 +89,13 @@ impl Layout {
 /// end, which is `None` at the end of the address space.
 fn bounds<B: Copy + PartialEq>(ranges: impl ExactSizeIterator<Item = (B, Option<B>)>) -> Vec<B> {
     let mut bounds = Vec::with_capacity(2 * ranges.len());
-    for (first, behind) in ranges {
+    for (first, end) in ranges {
         if bounds.last() == Some(&first) {
             bounds.pop();
         } else {
             bounds.push(first);
         }
-        bounds.extend(behind);
+        bounds.extend(end);
     }
     bounds
 }

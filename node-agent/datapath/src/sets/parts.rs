@@ -13,7 +13,7 @@ pub trait Bucket: Pod {
     const CAPACITY: usize;
 
     fn new(below: u32, count: u32) -> Self;
-    fn put(&mut self, at: usize, bound: Self::Number);
+    fn put(&mut self, position: usize, bound: Self::Number);
     fn bound(number: Self::Number) -> Self::Bound;
 
     #[cfg(test)]
@@ -37,8 +37,8 @@ macro_rules! bucket {
                 bucket.bounds.fill(Self::bound(<$number>::MAX));
                 bucket
             }
-            fn put(&mut self, at: usize, bound: $number) {
-                self.bounds[at] = Self::bound(bound);
+            fn put(&mut self, position: usize, bound: $number) {
+                self.bounds[position] = Self::bound(bound);
             }
             fn bound(number: $number) -> $bound {
                 $to(number)
@@ -80,7 +80,8 @@ impl<'a, B: Bucket> Parts<'a, B> {
     /// Adds a node that distributes the bounds `first..end` over buckets. Returns the node's index.
     pub fn add_node(&mut self, first: usize, end: usize, level: u32) -> u32 {
         let bounds = &self.bounds[first..end];
-        let (lowest, highest) = (bounds[0].into(), bounds[bounds.len() - 1].into());
+        let lowest = bounds[0].into();
+        let highest = bounds[bounds.len() - 1].into();
         let number = self.nodes.len();
         let mut node = SetNode {
             lowest: halves(lowest),
@@ -104,54 +105,68 @@ impl<'a, B: Bucket> Parts<'a, B> {
         let steps = (range >> node.shift) as u64 + 1;
         node.scale = ((buckets as u64 * u64::from(SET_CELLS)) << 32) / steps;
         self.nodes.push(node);
-        let at = self.buckets.len();
-        self.buckets.resize(at + buckets, B::zeroed());
-        self.cells.resize(at + buckets, 0);
-        self.fill(&Cut { lowest, shift: node.shift, scale: node.scale, at, first, end }, level);
+        let first_bucket = self.buckets.len();
+        self.buckets.resize(first_bucket + buckets, B::zeroed());
+        self.cells.resize(first_bucket + buckets, 0);
+        let cut = Cut { lowest, shift: node.shift, scale: node.scale, first_bucket, first, end };
+        self.fill_buckets(&cut, level);
+        self.mark_members(&cut);
         number as u32
     }
 
-    fn fill(&mut self, cut: &Cut, level: u32) {
-        let (mut below, mut at) = (cut.first, cut.at);
-        while below < cut.end {
-            let bucket = self.bucket(cut, below);
-            self.buckets[at..bucket].fill(B::new(below as u32, 0));
-            let mut next = below;
-            while next < cut.end && self.bucket(cut, next) == bucket {
-                next += 1;
+    fn fill_buckets(&mut self, cut: &Cut, level: u32) {
+        let mut first = cut.first;
+        let mut first_unfilled = cut.first_bucket;
+        while first < cut.end {
+            let bucket = self.bucket_of(cut, first);
+            // The buckets in between hold no bounds.
+            self.buckets[first_unfilled..bucket].fill(B::new(first as u32, 0));
+
+            let mut end = first;
+            while end < cut.end && self.bucket_of(cut, end) == bucket {
+                end += 1;
             }
-            self.buckets[bucket] = self.one(below, next, level);
-            (below, at) = (next, bucket + 1);
-        }
-        // Each even bound starts a range of members, which ends just before the next bound.
-        for inside in (cut.first..cut.end).filter(|bound| bound % 2 == 0) {
-            let last = self.bounds.get(inside + 1).filter(|_| inside + 1 < cut.end);
-            let from = self.bounds[inside].into();
-            let to = last.map_or(cut.last(self.bounds), |last| (*last).into() - 1);
-            self.mark(cut.cell(from), cut.cell(to), cut.at);
+            self.buckets[bucket] = self.new_bucket(first, end, level);
+            first = end;
+            first_unfilled = bucket + 1;
         }
     }
 
-    fn one(&mut self, below: usize, next: usize, level: u32) -> B {
-        if next - below > B::CAPACITY {
-            return B::new(self.add_node(below, next, level + 1), CUT_BUCKET);
+    /// Sets each cell that holds a member of the set.
+    fn mark_members(&mut self, cut: &Cut) {
+        // Each even bound starts a range of members, which ends just before the next bound.
+        for start in (cut.first..cut.end).filter(|bound| bound % 2 == 0) {
+            let first_address = self.bounds[start].into();
+            let last_address: u128 =
+                if start + 1 < cut.end { self.bounds[start + 1].into() - 1 } else { cut.last(self.bounds) };
+            self.mark(cut.cell(first_address), cut.cell(last_address), cut.first_bucket);
         }
-        let mut bucket = B::new(below as u32, (next - below) as u32);
-        (below..next).enumerate().for_each(|(at, bound)| bucket.put(at, self.bounds[bound]));
+    }
+
+    /// Returns a bucket with the bounds `first..end`. If they do not fit, it refers to a new node.
+    fn new_bucket(&mut self, first: usize, end: usize, level: u32) -> B {
+        if end - first > B::CAPACITY {
+            return B::new(self.add_node(first, end, level + 1), CUT_BUCKET);
+        }
+        let mut bucket = B::new(first as u32, (end - first) as u32);
+        for (position, bound) in self.bounds[first..end].iter().enumerate() {
+            bucket.put(position, *bound);
+        }
         bucket
     }
 
-    fn bucket(&self, cut: &Cut, bound: usize) -> usize {
-        cut.at + (cut.cell(self.bounds[bound].into()) / u64::from(SET_CELLS)) as usize
+    fn bucket_of(&self, cut: &Cut, bound: usize) -> usize {
+        cut.first_bucket + (cut.cell(self.bounds[bound].into()) / u64::from(SET_CELLS)) as usize
     }
 
-    /// Sets the cells `from..=to` of the node whose first bucket is `at`.
-    fn mark(&mut self, from: u64, to: u64, at: usize) {
+    /// Sets the cells `from..=to` of the node whose first bucket is `first_bucket`.
+    fn mark(&mut self, from: u64, to: u64, first_bucket: usize) {
         let cells = u64::from(SET_CELLS);
         for bucket in from / cells..=to / cells {
             let first = if bucket == from / cells { from % cells } else { 0 };
             let last = if bucket == to / cells { to % cells } else { cells - 1 };
-            self.cells[at + bucket as usize] |= (u32::MAX >> (cells - 1 - last)) & (u32::MAX << first);
+            self.cells[first_bucket + bucket as usize] |=
+                (u32::MAX >> (cells - 1 - last)) & (u32::MAX << first);
         }
     }
 }
@@ -161,8 +176,8 @@ struct Cut {
     lowest: u128,
     shift: u32,
     scale: u64,
-    /// The node's first bucket.
-    at: usize,
+    first_bucket: usize,
+    /// The node has the bounds `first..end`.
     first: usize,
     end: usize,
 }

@@ -32,31 +32,35 @@ impl<'a> SetSlots<'a> {
     ///
     /// A lookup takes its answer from either the front or the blocks, so it sees a whole set while the two differ.
     pub fn put(&self, sets: &KernelSets, places: &SlotTable) -> Result<()> {
-        let install = |outer: BorrowedFd<'_>| -> io::Result<()> {
-            let (mut keys, mut values) = (Vec::new(), Vec::new());
-            let wanted =
-                self.wanted(sets, places).filter(|(_, (map, _), _)| map.as_raw_fd() == outer.as_raw_fd());
-            for (_, (_, index), blocks) in wanted {
-                match blocks {
-                    Some(blocks) if bpf::inner_id(outer, index)? != Some(blocks.id()) => {
-                        keys.push(index);
-                        values.push(blocks.fd().as_raw_fd());
-                    }
-                    Some(_) => {}
-                    None => bpf::remove_inner(outer, index)?,
-                }
+        for outer in [self.blocks, self.fronts, self.large_fronts] {
+            self.put_into(outer, sets, places).context(|| "installing sets in their slots".into())?;
+        }
+        Ok(())
+    }
+
+    /// Updates the sets' elements in one map of maps.
+    fn put_into(&self, outer: BorrowedFd<'_>, sets: &KernelSets, places: &SlotTable) -> io::Result<()> {
+        let mut keys = Vec::new();
+        let mut values = Vec::new();
+        for (_, (map, index), blocks) in self.wanted(sets, places) {
+            if map.as_raw_fd() != outer.as_raw_fd() {
+                continue;
             }
-            bpf::update_batch(
-                outer,
-                bytemuck::cast_slice(&keys),
-                bytemuck::cast_slice(&values),
-                keys.len() as u32,
-            )
-        };
-        [self.blocks, self.fronts, self.large_fronts]
-            .into_iter()
-            .try_for_each(install)
-            .context(|| "installing sets in their slots".into())
+            let Some(blocks) = blocks else {
+                bpf::remove_inner(outer, index)?;
+                continue;
+            };
+            if bpf::inner_id(outer, index)? != Some(blocks.id()) {
+                keys.push(index);
+                values.push(blocks.fd().as_raw_fd());
+            }
+        }
+        bpf::update_batch(
+            outer,
+            bytemuck::cast_slice(&keys),
+            bytemuck::cast_slice(&values),
+            keys.len() as u32,
+        )
     }
 
     /// Returns the first set that is not at its place.
@@ -79,9 +83,9 @@ impl<'a> SetSlots<'a> {
     /// Gives an owner to each free place that holds a set, because a running program may read it.
     pub fn claim(&self, places: &mut SlotTable) -> Result<()> {
         for place in free(places) {
-            let found: Vec<Option<u32>> =
+            let map_ids: Vec<Option<u32>> =
                 self.elements(place).into_iter().map(id_at).collect::<Result<_>>()?;
-            if found.iter().any(Option::is_some) {
+            if map_ids.iter().any(Option::is_some) {
                 places.claim(key(&format!("place {place}")), place);
             }
         }
@@ -90,7 +94,8 @@ impl<'a> SetSlots<'a> {
 
     /// Returns the elements of a place, in the order of a set's maps.
     fn elements(&self, place: u32) -> [Element<'a>; 5] {
-        let [v4, v6] = [false, true].map(|is_v6| set_place(place, is_v6));
+        let v4 = set_place(place, false);
+        let v6 = set_place(place, true);
         [(self.blocks, v4), (self.blocks, v6), (self.fronts, v4), (self.large_fronts, v4), (self.fronts, v6)]
     }
 

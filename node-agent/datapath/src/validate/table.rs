@@ -13,6 +13,6 @@ pub fn elements<T: Pod>(table: &'static str, bytes: &[u8]) -> Result<Vec<T>> {
     Ok(bytes.chunks_exact(size_of::<T>()).map(bytemuck::pod_read_unaligned).collect())
 }
 
-pub fn ensure(sound: bool, table: &'static str, detail: impl FnOnce() -> String) -> Result<()> {
-    if sound { Ok(()) } else { Err(Error::InvalidPlan { table, detail: detail() }) }
+pub fn ensure(is_valid: bool, table: &'static str, detail: impl FnOnce() -> String) -> Result<()> {
+    if is_valid { Ok(()) } else { Err(Error::InvalidPlan { table, detail: detail() }) }
 }

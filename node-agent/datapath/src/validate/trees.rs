@@ -9,7 +9,7 @@ use sluice_abi::{
 use sluice_plan::Filters;
 
 use super::table::{elements, ensure};
-use crate::error::Result;
+use crate::error::{Error, Result};
 
 struct Sizes {
     entries: usize,
@@ -43,8 +43,8 @@ pub fn check(filters: &Filters, entries: usize) -> Result<usize> {
     for record in v4.iter().map(|record| &record.record).chain(v6.iter().map(|record| &record.record)) {
         sizes.check_record(record)?;
     }
-    for (of, roots) in roots.iter().enumerate() {
-        check_trees(&sizes, of, roots, &nodes, &children)?;
+    for (ip_family, roots) in roots.iter().enumerate() {
+        check_trees(&sizes, ip_family, roots, &nodes, &children)?;
     }
     Ok(bits.len())
 }
@@ -63,36 +63,47 @@ impl Sizes {
     }
 
     fn check_record(&self, record: &Record) -> Result<()> {
-        let sound = usize::from(record.entry) < self.entries && usize::from(record.column) < self.bits;
-        ensure(sound, "records", || format!("{record:?} of {} entries and {} bits", self.entries, self.bits))
+        let is_valid = usize::from(record.entry) < self.entries && usize::from(record.column) < self.bits;
+        ensure(is_valid, "records", || {
+            format!("{record:?} of {} entries and {} bits", self.entries, self.bits)
+        })
     }
 }
 
 /// Walks the trees breadth-first, visiting each node once per level.
-fn check_trees(sizes: &Sizes, of: usize, roots: &[u32], nodes: &[Node], children: &[u32]) -> Result<()> {
+fn check_trees(
+    sizes: &Sizes,
+    ip_family: usize,
+    roots: &[u32],
+    nodes: &[Node],
+    children: &[u32],
+) -> Result<()> {
     let mut level = roots.to_vec();
     for _ in 0..=MAX_DEPTH {
-        let mut below = Vec::new();
+        let mut next_level = Vec::new();
         for child in level {
             if leaf::is(child) {
                 let end = leaf::start(child) as usize + leaf::count(child) as usize;
-                let fits = end <= sizes.records[of] && leaf::count(child) <= MAX_LEAF;
-                ensure(fits, "children", || format!("a leaf up to record {end} of {}", sizes.records[of]))?;
+                let fits = end <= sizes.records[ip_family] && leaf::count(child) <= MAX_LEAF;
+                ensure(fits, "children", || {
+                    format!("a leaf up to record {end} of {}", sizes.records[ip_family])
+                })?;
                 continue;
             }
-            let node = nodes.get(child as usize);
-            ensure(node.is_some(), "children", || format!("node {child} of {}", nodes.len()))?;
-            let Some(node) = node else { continue };
+            let Some(node) = nodes.get(child as usize) else {
+                let detail = format!("node {child} of {}", nodes.len());
+                return Err(Error::InvalidPlan { table: "children", detail });
+            };
             let end = node.children as usize + usize::from(node.last) + 1;
-            let sound = usize::from(node.word) < word::COUNT
+            let is_valid = usize::from(node.word) < word::COUNT
                 && u32::from(node.shift) < u64::BITS
                 && end <= sizes.children;
-            ensure(sound, "nodes", || format!("{node:?} of {} children", sizes.children))?;
-            below.extend(&children[node.children as usize..end]);
+            ensure(is_valid, "nodes", || format!("{node:?} of {} children", sizes.children))?;
+            next_level.extend(&children[node.children as usize..end]);
         }
-        below.sort_unstable();
-        below.dedup();
-        level = below;
+        next_level.sort_unstable();
+        next_level.dedup();
+        level = next_level;
     }
     ensure(level.is_empty(), "nodes", || format!("a path deeper than {MAX_DEPTH}"))
 }
