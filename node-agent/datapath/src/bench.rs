@@ -26,7 +26,10 @@ pub use foreign::Foreign;
 pub use live::{FrameAction, Generator, attach, pass};
 pub use sampler::Sampler;
 
-/// A program that can be repeated.
+/// The distance between the first frame numbers of two wrappers.
+const NUMBERS_PER_WRAPPER: u64 = 1 << 25;
+
+/// A program that can run many times on one frame.
 #[derive(Debug)]
 pub struct Repeatable {
     program: OwnedFd,
@@ -86,9 +89,8 @@ impl Repeatable {
     /// returns the last action. The program treats the frame as live traffic unless `ingress` is 1.
     pub fn run(&self, frame: &[u8], repeat: u32, ingress: u32) -> Result<XdpAction, RunError> {
         if self.is_tc {
-            return test_run(self.program.as_fd(), frame, &mut [], repeat, None)
-                .map(|_| XdpAction::Pass)
-                .map_err(RunError::Run);
+            test_run(self.program.as_fd(), frame, &mut [], repeat, None).map_err(RunError::Run)?;
+            return Ok(XdpAction::Pass);
         }
         repeat_run(self.program.as_fd(), frame, repeat, ingress)
     }
@@ -114,8 +116,9 @@ fn wrap(program: BorrowedFd<'_>, frame: &[u8], flows: &Flows) -> Result<Repeatab
         Flows::SomeV6(sources) => Some(new_array("flows", sources.as_flattened(), size_of::<[u8; 16]>())?),
         Flows::Forged | Flows::Valid | Flows::Chosen { .. } => {
             // Two wrappers of one program must not repeat each other's packets.
-            static FIRST: AtomicU64 = AtomicU64::new(0);
-            Some(new_array("number", &FIRST.fetch_add(1 << 25, Ordering::Relaxed).to_ne_bytes(), 8)?)
+            static NEXT_START: AtomicU64 = AtomicU64::new(0);
+            let start = NEXT_START.fetch_add(NUMBERS_PER_WRAPPER, Ordering::Relaxed);
+            Some(new_array("number", &start.to_ne_bytes(), 8)?)
         }
         Flows::Random { seed, .. } => Some(new_array("number", &(seed << 48).to_ne_bytes(), 8)?),
         Flows::One | Flows::Many => None,

@@ -24,12 +24,11 @@ impl Arming {
         sets: &BTreeMap<String, AddressSet>,
         ingress: u32,
     ) -> crate::Result<Arming> {
-        let add_set = |bits: u64, name| Some(bits | 1 << plan.sets.iter().position(|set| *set == name)?);
         let protection = |settings: &Standby| Protection {
             settings: settings.clone(),
             interfaces: [ingress].into(),
             slots: settings.armable().zip((0..loaded.config().slots).rev()).collect(),
-            set_bits: settings.exempt_sets.iter().cloned().try_fold(0, add_set),
+            set_bits: set_bits(plan, &settings.exempt_sets),
             has_generic_link: false,
         };
         let make = |(name, set)| Ok((name, Arc::new(KernelSet::make(Hash::default(), set)?)));
@@ -50,6 +49,16 @@ impl Arming {
             check: Vec::new(),
         })
     }
+}
+
+/// Returns a bit for each set's position in the plan, or `None` if the plan lacks a set.
+fn set_bits(plan: &NodePlan, names: &[String]) -> Option<u64> {
+    let mut bits = 0;
+    for name in names {
+        let position = plan.sets.iter().position(|set| set == name)?;
+        bits |= 1 << position;
+    }
+    Some(bits)
 }
 
 impl StandbyRule {

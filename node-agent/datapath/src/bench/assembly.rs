@@ -34,9 +34,10 @@ const SEQUENCE: i16 = 4;
 const ACKNOWLEDGMENT: i16 = 8;
 const FLAGS: i16 = 13;
 const URGENT: i16 = 18;
+const ACK: u8 = 0x10;
 /// These masks force the first byte of an address into 64 to 95. No special-purpose IPv4 address begins with such a byte.
-const SPECIAL: u32 = 0xffff_ff1f;
-const UNSPECIAL: u32 = 0x40;
+const UNICAST_MASK: u32 = 0xffff_ff1f;
+const UNICAST_BITS: u32 = 0x40;
 /// Odd, so that the product visits every number (2^32 divided by the golden ratio).
 const SPREAD: u32 = 0x9e37_79b1;
 
@@ -76,7 +77,8 @@ pub fn generator(frame: &[u8], number: BorrowedFd<'_>, sends: bool) -> Assembler
         next_number(code, number.as_raw_fd());
         code.compute(op::RSH, NUMBER, Constant(16));
         make_unicast(code);
-        [SOURCE, SOURCE_PORT].into_iter().for_each(|field| code.store(2, FRAME, field, Register(NUMBER)));
+        code.store(2, FRAME, SOURCE, Register(NUMBER));
+        code.store(2, FRAME, SOURCE_PORT, Register(NUMBER));
         // A number and its complement add nothing to the header's checksum.
         code.compute(op::XOR, NUMBER, Constant(0xffff));
         code.store(2, FRAME, SOURCE + 2, Register(NUMBER));
@@ -129,7 +131,10 @@ fn require_bytes(code: &mut Assembler, bytes: usize, fail: Label) {
 
 /// Undoes the previous run's change of length. A tunnel changes the frame's start, and a challenge cuts the end off a TCP frame.
 fn restore_length(code: &mut Assembler, frame: &[u8]) {
-    let ([grown, adjusted, done], excess) = (std::array::from_fn(|_| code.label()), argument::SECOND);
+    let grown = code.label();
+    let adjusted = code.label();
+    let done = code.label();
+    let excess = argument::SECOND;
     code.compute(op::MOV, excess, Register(SPARE));
     code.compute(op::SUB, excess, Register(FRAME));
     code.compute(op::SUB, excess, Constant(frame.len() as u32));
@@ -158,7 +163,8 @@ fn is_v6(frame: &[u8]) -> bool {
 }
 
 fn protocol(frame: &[u8]) -> u8 {
-    frame[network(frame) + if is_v6(frame) { 6 } else { 9 }]
+    let offset = if is_v6(frame) { 6 } else { 9 };
+    frame[network(frame) + offset]
 }
 
 fn is_tcp(frame: &[u8]) -> bool {
@@ -209,16 +215,19 @@ fn xor_shifted(code: &mut Assembler, bits: u32) {
 }
 
 fn make_unicast(code: &mut Assembler) {
-    code.compute(op::AND, NUMBER, Constant(SPECIAL));
-    code.compute(op::OR, NUMBER, Constant(UNSPECIAL));
+    code.compute(op::AND, NUMBER, Constant(UNICAST_MASK));
+    code.compute(op::OR, NUMBER, Constant(UNICAST_BITS));
 }
 
 fn vary(code: &mut Assembler, frame: &[u8], flows: &Flows, table: RawFd) {
     const VALUE: Operand = Register(NUMBER);
     let (source, port) = if is_v6(frame) { (SOURCE_V6 + 2, SOURCE_PORT + 20) } else { (SOURCE, SOURCE_PORT) };
-    // The challenge takes SYNs with one sequence number for retransmissions.
-    let vary_sequence =
-        |code: &mut Assembler| is_tcp(frame).then(|| code.store(4, FRAME, port + SEQUENCE, VALUE));
+    // The challenge treats SYNs with the same sequence number as retransmissions.
+    let vary_sequence = |code: &mut Assembler| {
+        if is_tcp(frame) {
+            code.store(4, FRAME, port + SEQUENCE, VALUE);
+        }
+    };
     if matches!(flows, Flows::Many | Flows::Some(_) | Flows::SomeV6(_)) {
         count(code, 4, FRAME, RESTORED as i16);
         code.compute32(op::MUL, NUMBER, Constant(SPREAD));
@@ -226,23 +235,28 @@ fn vary(code: &mut Assembler, frame: &[u8], flows: &Flows, table: RawFd) {
     match flows {
         Flows::One => {}
         Flows::Many => {
-            [(4, source), (2, port)].into_iter().for_each(|(bytes, at)| code.store(bytes, FRAME, at, VALUE))
+            code.store(4, FRAME, source, VALUE);
+            code.store(2, FRAME, port, VALUE);
         }
         Flows::Forged => {
             next_number(code, table);
             vary_sequence(code);
             code.store(2, FRAME, port, VALUE);
-            (!is_v6(frame)).then(|| make_unicast(code));
+            if !is_v6(frame) {
+                make_unicast(code);
+            }
             code.store(4, FRAME, source, VALUE);
         }
         Flows::Random { keeps_port, .. } => {
             next_random(code, table, 3);
             code.store(4, FRAME, source, VALUE);
             code.compute(op::RSH, NUMBER, Constant(32));
-            (!keeps_port).then(|| code.store(2, FRAME, port, VALUE));
+            if !keeps_port {
+                code.store(2, FRAME, port, VALUE);
+            }
             vary_sequence(code);
         }
-        Flows::Valid => vary_with_checksums(code, frame, table, (source, port)),
+        Flows::Valid => vary_with_checksums(code, frame, table, source, port),
         Flows::Chosen { source_bytes, is_repeated } => {
             code.load_map_value(SPARE, table);
             count(code, 8, SPARE, 0);
@@ -280,7 +294,7 @@ fn vary_chosen(code: &mut Assembler, frame: &[u8], source_bytes: usize) {
 }
 
 /// Unused fields get the complement of the new values, so the frame's checksums stay valid.
-fn vary_with_checksums(code: &mut Assembler, frame: &[u8], table: RawFd, (source, port): (i16, i16)) {
+fn vary_with_checksums(code: &mut Assembler, frame: &[u8], table: RawFd, source: i16, port: i16) {
     let cancel_sum = |code: &mut Assembler, field| {
         code.compute(op::MOV, argument::FIRST, Register(SUM));
         for _ in 0..3 {
@@ -296,20 +310,27 @@ fn vary_with_checksums(code: &mut Assembler, frame: &[u8], table: RawFd, (source
     make_unicast(code);
     code.store(4, FRAME, source, Register(NUMBER));
     code.compute32(op::MOV, SUM, Register(NUMBER));
-    (!is_v6(frame)).then(|| cancel_sum(code, IDENTIFICATION));
+    if !is_v6(frame) {
+        cancel_sum(code, IDENTIFICATION);
+    }
     code.compute(op::RSH, NUMBER, Constant(32));
     // The low half is the source port. In TCP, both halves are also the sequence number and any acknowledgment number.
-    let has_ack = is_tcp(frame) && frame[(port + FLAGS) as usize] & 0x10 != 0;
-    for (field, _) in
-        [(SEQUENCE, is_tcp(frame)), (ACKNOWLEDGMENT, has_ack)].into_iter().filter(|(_, has)| *has)
-    {
+    let store_and_sum = |code: &mut Assembler, field: i16| {
         code.store(4, FRAME, port + field, Register(NUMBER));
         code.compute(op::ADD, SUM, Register(NUMBER));
+    };
+    if is_tcp(frame) {
+        store_and_sum(code, SEQUENCE);
+        if frame[(port + FLAGS) as usize] & ACK != 0 {
+            store_and_sum(code, ACKNOWLEDGMENT);
+        }
     }
     code.compute(op::AND, NUMBER, Constant(0xffff));
     code.store(2, FRAME, port, Register(NUMBER));
     code.compute(op::ADD, SUM, Register(NUMBER));
-    is_tcp(frame).then(|| cancel_sum(code, port + URGENT));
+    if is_tcp(frame) {
+        cancel_sum(code, port + URGENT);
+    }
 }
 
 /// Scales a hash of the frame's number to an index, and copies the words of that element to these offsets of the frame.

@@ -85,10 +85,10 @@ impl Foreign {
 
     /// Sets elements of a per-CPU map to `value` on every CPU. `keys` holds the concatenated keys.
     pub fn fill(&self, map: &str, keys: &[u8], value: u64) -> Result<(), LoadError> {
-        let found = self.maps.get(map);
-        let found = found.ok_or_else(|| failed(map, "look up", io::ErrorKind::NotFound.into()))?;
+        let data =
+            self.maps.get(map).ok_or_else(|| failed(map, "look up", io::ErrorKind::NotFound.into()))?;
         let cpus = aya::util::nr_cpus().map_err(|(_, error)| failed(map, "fill", error))?;
-        bpf::update_per_cpu(found.fd().as_fd(), keys, &value.to_ne_bytes(), cpus)
+        bpf::update_per_cpu(data.fd().as_fd(), keys, &value.to_ne_bytes(), cpus)
             .map_err(|source| failed(map, "fill", source))
     }
 }

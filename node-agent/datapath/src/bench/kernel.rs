@@ -26,7 +26,8 @@ pub fn new_map(name: &str, kind: u32, value: usize, entries: u32) -> Result<Owne
 /// Creates an array with these elements.
 pub fn new_array(name: &str, values: &[u8], value_size: usize) -> Result<OwnedFd, LoadError> {
     let count = (values.len() / value_size) as u32;
-    let (map, keys) = (new_map(name, ARRAY, value_size, count)?, Vec::from_iter(0..count));
+    let map = new_map(name, ARRAY, value_size, count)?;
+    let keys = Vec::from_iter(0..count);
     let filled = bpf::update_batch(map.as_fd(), bytemuck::cast_slice(&keys), values, count);
     filled.map_err(|source| LoadError::Map { name: name.into(), action: "fill", source })?;
     Ok(map)

@@ -19,7 +19,8 @@ const DAY: Duration = Duration::from_secs(86_400);
 pub struct Sampler {
     ring: RingBuf<MapData>,
     rate: u32,
-    settings: (OwnedFd, Sampling),
+    settings_map: OwnedFd,
+    settings: Sampling,
 }
 
 impl Sampler {
@@ -27,21 +28,21 @@ impl Sampler {
     pub fn start(loaded: &Loaded, rate: u32, watches_drops: bool) -> io::Result<Sampler> {
         let map = |map| loaded.shared(map).map_err(io::Error::other);
         let mut settings = Sampling::default();
-        drops::configure(&mut settings, if watches_drops { DAY } else { Duration::ZERO })
-            .map_err(io::Error::other)?;
-        let settings = (map(SharedMap::Sampling)?.try_clone_to_owned()?, settings);
-        let ring =
-            MapData::from_fd(map(SharedMap::Samples)?.try_clone_to_owned()?).and_then(Map::from_map_data);
-        let sampler =
-            Sampler { ring: ring.and_then(RingBuf::try_from).map_err(io::Error::other)?, rate, settings };
+        let drop_stream_duration = if watches_drops { DAY } else { Duration::ZERO };
+        drops::configure(&mut settings, drop_stream_duration).map_err(io::Error::other)?;
+        let settings_map = map(SharedMap::Sampling)?.try_clone_to_owned()?;
+
+        let ring_map = map(SharedMap::Samples)?.try_clone_to_owned()?;
+        let ring = MapData::from_fd(ring_map).and_then(Map::from_map_data).and_then(RingBuf::try_from);
+        let sampler = Sampler { ring: ring.map_err(io::Error::other)?, rate, settings_map, settings };
         sampler.set_rate(rate)?;
         Ok(sampler)
     }
 
     /// Overrides a rate that the program has lowered, as an agent does after each read.
     pub fn set_rate(&self, rate: u32) -> io::Result<()> {
-        let settings = Sampling { threshold: SamplingRate::uniform(rate).threshold(), ..self.settings.1 };
-        bpf::update(self.settings.0.as_fd(), &0u32.to_ne_bytes(), bytemuck::bytes_of(&settings))
+        let settings = Sampling { threshold: SamplingRate::uniform(rate).threshold(), ..self.settings };
+        bpf::update(self.settings_map.as_fd(), &0u32.to_ne_bytes(), bytemuck::bytes_of(&settings))
     }
 
     /// Returns the number of packets that fills half of the ring.

@@ -33,9 +33,10 @@ impl Repeatable {
     ///
     /// The thread sends a frame of at least 60 bytes `copies` times out of `interface`, and a shorter frame once.
     pub fn queueing(cpu: u32, slots: u32, copies: u32, interface: u32) -> Result<(Self, String), LoadError> {
-        let devices = map("copies", DEVMAP, 0..copies, &[interface])?;
+        let devices = new_filled_map("copies", DEVMAP, 0..copies, &[interface])?;
         let copier = load(&copy(devices.as_fd()), ATTACH_TYPE_CPUMAP)?;
-        let queue = map("queue", CPUMAP, cpu..cpu + 1, &[slots, copier.as_raw_fd().cast_unsigned()])?;
+        let queue =
+            new_filled_map("queue", CPUMAP, cpu..cpu + 1, &[slots, copier.as_raw_fd().cast_unsigned()])?;
         let id = bpf::id(queue.as_fd(), bpf::Kind::Map).map_err(|source| LoadError::Map {
             name: "queue".into(),
             action: "identify",
@@ -50,7 +51,12 @@ impl Repeatable {
 }
 
 /// Creates a map with the same value for all keys.
-fn map(name: &str, kind: u32, keys: std::ops::Range<u32>, value: &[u32]) -> Result<OwnedFd, LoadError> {
+fn new_filled_map(
+    name: &str,
+    kind: u32,
+    keys: std::ops::Range<u32>,
+    value: &[u32],
+) -> Result<OwnedFd, LoadError> {
     let failed = |action| move |source| LoadError::Map { name: name.into(), action, source };
     let shape =
         MapShape { kind, key: 4, value: size_of_val(value) as u32, entries: keys.end, flags: 0, inner: None };
