@@ -24,6 +24,26 @@ pub struct KernelRule {
     pub full_at: FullAt,
 }
 
+impl KernelRule {
+    fn table_entry(&self) -> ArmedRule {
+        let mut entry = self.rule;
+        if !self.exemptions.is_empty() {
+            entry.flags |= armed_flags::HAS_EXEMPTIONS;
+        }
+        entry
+    }
+
+    /// Yields the rule's keys in the map of exemptions, given its position in the table.
+    fn exemption_keys(&self, position: u32) -> impl Iterator<Item = Exemption> {
+        let exempt = self.exemptions.iter().map(move |prefix| exemption(position, *prefix));
+        let listed = self
+            .listed
+            .iter()
+            .map(move |&(prefix, port)| exemption(Exemption::listed(position, port), prefix));
+        exempt.chain(listed)
+    }
+}
+
 pub struct ArmedMaps {
     rules: OwnedFd,
     index: OwnedFd,
@@ -41,7 +61,7 @@ impl ArmedMaps {
         })
     }
 
-    /// Replaces the rules. One that stays keeps its position, and has no gap. `sets` summarises their exempt sets, and `until` is a
+    /// Replaces the rules. A rule that stays keeps its position, and applies without a gap. `sets` summarises their exempt sets, and `until` is a
     /// time of CLOCK_MONOTONIC.
     pub fn write<'a>(
         &self,
@@ -57,7 +77,7 @@ impl ArmedMaps {
         };
         let mut table = read_table(self.rules.as_fd())?;
         let rules = &rules[..rules.len().min(MAX_ARMED)];
-        let (positions, kept) = positions(&table, rules);
+        let Placement { positions, kept } = place(&table, rules);
         let ends_rules = table.armed != kept;
         if ends_rules || rules.len() != kept.count_ones() as usize {
             // The index names rules by their positions.
@@ -69,49 +89,47 @@ impl ArmedMaps {
             // A new rule may take the position of one that ends.
             write(&table)?;
         }
-        (table.capacities, table.open_ports) = (0, [0; 1024]);
-        open_ports.iter().for_each(|port| table.open_ports[usize::from(port / 64)] |= 1 << (port % 64));
+        table.open_ports = port_bits(open_ports);
+        table.capacities = 0;
         let mut exemptions = BTreeSet::new();
-        for (&position, KernelRule { rule, exemptions: prefixes, listed, full_at }) in
-            positions.iter().zip(rules)
-        {
-            let is_new = kept >> position & 1 == 0;
-            if is_new && rule.action == armed_action::CAPACITY {
-                let bucket = 2 * position as u32 + 1;
-                bpf::update(self.tokens.as_fd(), &bucket.to_ne_bytes(), &full_at.to_ne_bytes())?;
+        for (&position, kernel_rule) in positions.iter().zip(rules) {
+            if kernel_rule.rule.action == armed_action::CAPACITY {
+                table.capacities |= 1 << position;
+                let is_new = kept >> position & 1 == 0;
+                if is_new {
+                    self.start_bucket(position, kernel_rule.full_at)?;
+                }
             }
-            let flags = rule.flags | (u32::from(!prefixes.is_empty()) * armed_flags::HAS_EXEMPTIONS);
-            table.rules[position] = ArmedRule { flags, ..*rule };
-            table.capacities |= u64::from(rule.action == armed_action::CAPACITY) << position;
-            exemptions.extend(prefixes.iter().map(|prefix| exemption(position as u32, *prefix)));
-            let key =
-                |&(prefix, port): &(IpNet, u16)| exemption(Exemption::listed(position as u32, port), prefix);
-            exemptions.extend(listed.iter().map(key));
+            table.rules[position] = kernel_rule.table_entry();
+            exemptions.extend(kernel_rule.exemption_keys(position as u32));
         }
         write(&table)?;
         self.replace_exemptions(&exemptions)?;
+
         table.armed = positions.iter().fold(0, |armed, position| armed | 1 << position);
         write(&table)?;
-        // A traffic check exempts nearly every source, and the fast path does not apply its rules.
-        let defences = rules.iter().filter(|one| one.rule.action < armed_action::CHECK_DROP);
-        let exempt = ExemptNetworks::of(defences.flat_map(|one| one.exemptions.iter().copied()));
-        index::write(
-            self.index.as_fd(),
-            index::of(&table, &sets.fold(exempt, ExemptNetworks::with)),
-            table.until,
-        )
+
+        let index = index::of(&table, &exempt_networks(rules, sets));
+        index::write(self.index.as_fd(), index, table.until)
+    }
+
+    /// Sets the first state of the bucket of the capacity at this position.
+    fn start_bucket(&self, position: usize, full_at: FullAt) -> io::Result<()> {
+        let bucket = 2 * position as u32 + 1;
+        bpf::update(self.tokens.as_fd(), &bucket.to_ne_bytes(), &full_at.to_ne_bytes())
     }
 
     fn replace_exemptions(&self, wanted: &BTreeSet<Exemption>) -> io::Result<()> {
-        let found = bpf::read_all(self.exemptions.as_fd())?;
-        let found: BTreeSet<Exemption> =
-            found.iter().map(|(key, _)| bytemuck::pod_read_unaligned(key)).collect();
-        wanted
-            .difference(&found)
-            .try_for_each(|key| bpf::update(self.exemptions.as_fd(), bytemuck::bytes_of(key), &[1]))?;
-        found
-            .difference(wanted)
-            .try_for_each(|key| bpf::delete(self.exemptions.as_fd(), bytemuck::bytes_of(key)))
+        let elements = bpf::read_all(self.exemptions.as_fd())?;
+        let present: BTreeSet<Exemption> =
+            elements.iter().map(|(key, _)| bytemuck::pod_read_unaligned(key)).collect();
+        for key in wanted.difference(&present) {
+            bpf::update(self.exemptions.as_fd(), bytemuck::bytes_of(key), &[1])?;
+        }
+        for key in present.difference(wanted) {
+            bpf::delete(self.exemptions.as_fd(), bytemuck::bytes_of(key))?;
+        }
+        Ok(())
     }
 }
 
@@ -121,24 +139,62 @@ pub fn read_table(map: BorrowedFd) -> io::Result<Box<ArmedRules>> {
     Ok(table)
 }
 
-/// Returns the position of each rule, and the bits of those that are already armed.
-fn positions(table: &ArmedRules, rules: &[KernelRule]) -> (Vec<usize>, u64) {
-    let identity = |rule: &ArmedRule| {
-        let kind = (rule.action, rule.flags & armed_flags::LISTED_SOURCES);
-        (rule.destination, rule.destination_mask, rule.signature, rule.signature_mask, kind)
-    };
+/// The positions of the wanted rules in the table.
+struct Placement {
+    /// In the order of the rules.
+    positions: Vec<usize>,
+    /// A bit for each position whose rule is already armed.
+    kept: u64,
+}
+
+fn place(table: &ArmedRules, rules: &[KernelRule]) -> Placement {
     let mut kept = 0u64;
-    let mut keep = |wanted: &KernelRule| {
-        let is_same = |at: &usize| {
-            (table.armed & !kept) >> at & 1 == 1 && identity(&table.rules[*at]) == identity(&wanted.rule)
-        };
-        let position = (0..MAX_ARMED).find(is_same)?;
-        kept |= 1 << position;
-        Some(position)
-    };
-    let known: Vec<Option<usize>> = rules.iter().map(&mut keep).collect();
-    let mut free = (0..MAX_ARMED).filter(|at| kept >> at & 1 == 0);
-    (known.into_iter().filter_map(|position| position.or_else(|| free.next())).collect(), kept)
+    let mut armed_positions = Vec::with_capacity(rules.len());
+    for wanted in rules {
+        let unclaimed = table.armed & !kept;
+        let position = (0..MAX_ARMED).find(|&position| {
+            unclaimed >> position & 1 == 1 && is_same_rule(&table.rules[position], &wanted.rule)
+        });
+        if let Some(position) = position {
+            kept |= 1 << position;
+        }
+        armed_positions.push(position);
+    }
+
+    let mut free = (0..MAX_ARMED).filter(|position| kept >> position & 1 == 0);
+    let positions =
+        armed_positions.into_iter().filter_map(|position| position.or_else(|| free.next())).collect();
+    Placement { positions, kept }
+}
+
+/// Whether both rules apply the same action to the same traffic. Their rates and exemptions may differ.
+fn is_same_rule(armed: &ArmedRule, wanted: &ArmedRule) -> bool {
+    armed.destination == wanted.destination
+        && armed.destination_mask == wanted.destination_mask
+        && armed.signature == wanted.signature
+        && armed.signature_mask == wanted.signature_mask
+        && armed.action == wanted.action
+        && armed.flags & armed_flags::LISTED_SOURCES == wanted.flags & armed_flags::LISTED_SOURCES
+}
+
+/// Returns the value of [`ArmedRules::open_ports`].
+fn port_bits(ports: &BTreeSet<u16>) -> [u64; 1024] {
+    let mut bits = [0; 1024];
+    for port in ports {
+        bits[usize::from(port / 64)] |= 1 << (port % 64);
+    }
+    bits
+}
+
+/// Summarises the sources that the rules or their sets exempt.
+fn exempt_networks<'a>(
+    rules: &[KernelRule],
+    sets: impl Iterator<Item = &'a ExemptNetworks>,
+) -> ExemptNetworks {
+    // A traffic check exempts nearly every source, and the fast path does not apply its rules.
+    let defences = rules.iter().filter(|kernel_rule| kernel_rule.rule.action < armed_action::CHECK_DROP);
+    let prefixes = defences.flat_map(|defence| defence.exemptions.iter().copied());
+    sets.fold(ExemptNetworks::of(prefixes), ExemptNetworks::with)
 }
 
 /// Returns a prefix in the form of the program's addresses: its first address and its length among 128 bits.

@@ -43,11 +43,8 @@ pub fn attached(ifindex: u32) -> io::Result<Option<Attached>> {
         LinkAttribute::Xdp(nested) => Some(nested),
         _ => None,
     });
-    Ok(nested.and_then(|nested| parse(&nested)).map(|(place, program_id)| Attached {
-        program_id,
-        place,
-        name: program_name(program_id),
-    }))
+    let Some((place, program_id)) = nested.and_then(|nested| parse(&nested)) else { return Ok(None) };
+    Ok(Some(Attached { program_id, place, name: program_name(program_id) }))
 }
 
 /// Returns a program's name, if this process has the privilege to read it.

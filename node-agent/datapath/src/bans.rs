@@ -42,13 +42,15 @@ impl<'a> BanTable<'a> {
         self.edit(|ban, _| {
             if let Some(source) = self.describe(ban).filter(|source| is_chosen(source.prefix)) {
                 chosen.push(source);
-                ban.until = if lifts { 0 } else { ban.until };
+                if lifts {
+                    ban.until = 0;
+                }
             }
         })?;
         chosen.sort_unstable();
         // Two CPUs may have banned one source at the same time.
-        chosen.dedup_by(|one, other| {
-            (one.prefix, &one.filter, &one.rule) == (other.prefix, &other.filter, &other.rule)
+        chosen.dedup_by(|later, earlier| {
+            later.prefix == earlier.prefix && later.filter == earlier.filter && later.rule == earlier.rule
         });
         Ok(chosen)
     }
@@ -57,7 +59,10 @@ impl<'a> BanTable<'a> {
     pub fn follow_plan(&self) -> io::Result<()> {
         self.edit(|ban, fingerprint| match self.rule(ban) {
             Some(rule) => ban.until = ban.end(rule.settings),
-            None => (*ban, *fingerprint) = Default::default(),
+            None => {
+                *ban = Ban::default();
+                *fingerprint = 0;
+            }
         })
     }
 
@@ -65,11 +70,9 @@ impl<'a> BanTable<'a> {
     fn edit(&self, mut change: impl FnMut(&mut Ban, &mut u16)) -> io::Result<()> {
         for (index, bytes) in (0u32..).zip(bpf::array_values(self.map)?.chunks_exact(size_of::<BanGroup>())) {
             let mut group: BanGroup = bytemuck::pod_read_unaligned(bytes);
-            group
-                .bans
-                .iter_mut()
-                .zip(&mut group.fingerprints)
-                .for_each(|(ban, fingerprint)| change(ban, fingerprint));
+            for (ban, fingerprint) in group.bans.iter_mut().zip(&mut group.fingerprints) {
+                change(ban, fingerprint);
+            }
             if bytemuck::bytes_of(&group) != bytes {
                 bpf::update(self.map, &index.to_ne_bytes(), bytemuck::bytes_of(&group))?;
             }
@@ -84,16 +87,18 @@ impl<'a> BanTable<'a> {
     /// Returns `None` if the ban has ended.
     fn describe(&self, ban: &Ban) -> Option<BannedSource> {
         let BanningRule { filter, name, is_audited, limit, settings } = self.rule(ban)?;
-        let left =
-            Duration::from_nanos(ban.end(*settings)).checked_sub(self.now).filter(|left| !left.is_zero())?;
+        let left = Duration::from_nanos(ban.end(*settings)).saturating_sub(self.now);
+        if left.is_zero() {
+            return None;
+        }
         let address =
             Ipv6Addr::from_bits(u128::from(ban.source[0]) << 64 | u128::from(ban.source[1])).to_canonical();
-        let length = match address {
+        let prefix_length = match address {
             IpAddr::V4(_) => (limit.mask_v4 as u32).count_ones(),
             IpAddr::V6(_) => limit.mask[0].count_ones() + limit.mask[1].count_ones(),
         };
         Some(BannedSource {
-            prefix: IpNet::new(address, length as u8).ok()?,
+            prefix: IpNet::new(address, prefix_length as u8).ok()?,
             filter: filter.policy.name.clone(),
             rule: name.to_string(),
             is_audited: *is_audited,

@@ -17,7 +17,7 @@ pub use map::{
     array_range, array_values, create_map, delete, freeze, holds, inner_id, is_frozen, lookup,
     per_cpu_elements, read_all, remove_inner, update, update_batch, zero_per_cpu,
 };
-pub use syscall::{call, call_for_fd};
+pub use syscall::{call, call_for_fd, object_name};
 pub use tcx::{ATTACH_TCX_EGRESS, ATTACH_TCX_INGRESS, tcx_link_create, tcx_programs};
 
 use std::ffi::CString;
@@ -50,8 +50,8 @@ pub fn get(path: &Path, kind: Kind) -> io::Result<OwnedFd> {
     let name = CString::new(path.as_os_str().as_bytes())?;
     let fd = call_for_fd(OBJ_GET, &mut ObjectAttr { path: name.as_ptr() as u64, fd: 0, flags: 0 })?;
     if kind_of(&fd)? != Some(kind) {
-        let found = format!("{} is not a BPF {kind:?}", path.display());
-        return Err(io::Error::new(io::ErrorKind::InvalidData, found));
+        let message = format!("{} is not a BPF {kind:?}", path.display());
+        return Err(io::Error::new(io::ErrorKind::InvalidData, message));
     }
     Ok(fd)
 }

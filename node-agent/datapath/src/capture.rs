@@ -43,7 +43,7 @@ struct State {
 pub struct CaptureCoverage {
     pub captured: Vec<String>,
     pub missed: Vec<String>,
-    /// Why a program with the capture's code was last rejected.
+    /// The reason why a program with the capture's code was last rejected.
     pub problem: Option<String>,
 }
 

@@ -36,13 +36,7 @@ impl CounterNames {
         let entries: Vec<Entry> = validate::elements("entries", &plan.filters.tables.entries)?;
         let mut names =
             CounterNames { entries: entry_names(&plan.filters.parts, &entries)?, ..CounterNames::default() };
-        let limiting = |entry: &Entry| entry.action == EntryAction::RateLimit as u8;
-        let mut limits: Vec<_> =
-            entries.iter().zip(&names.entries).filter(|(entry, _)| limiting(entry)).collect();
-        limits.sort_by_key(|(entry, _)| entry.setting);
-        // The entries of one rule share a limit.
-        limits.dedup_by_key(|(entry, _)| entry.setting);
-        names.limits = limits.into_iter().map(|(_, name)| name.clone()).collect();
+        names.limits = limit_names(&entries, &names.entries);
         names.sets = plan.sets.iter().map(|name| sets::key(name)).collect();
         for standby in &plan.standby {
             let counters = standby.armable().map(|defence| defence.counter().to_owned());
@@ -50,9 +44,9 @@ impl CounterNames {
         }
         for part in &plan.balancers.parts {
             names.vips.extend(part.vips.iter().map(|vip| key(&part.policy.uid, vip_name(vip))));
-            names
-                .addresses
-                .extend(part.addresses().iter().map(|address| key(&part.policy.uid, address.to_string())));
+            for address in part.addresses() {
+                names.addresses.push(key(&part.policy.uid, address.to_string()));
+            }
             for target in &part.targets {
                 names.targets.push(key(&part.policy.uid, target_name(part, target.vip, target.backend)?));
             }
@@ -95,17 +89,26 @@ pub fn entry_name(part: &FilterPart, entry: &Entry) -> Option<String> {
 }
 
 fn entry_names(parts: &[FilterPart], entries: &[Entry]) -> Result<Vec<SlotKey>> {
-    entries
-        .iter()
-        .map(|entry| {
-            let part = parts.get(usize::from(entry.filter));
-            let name = part.and_then(|part| Some(key(&part.policy.uid, entry_name(part, entry)?)));
-            name.ok_or_else(|| Error::InvalidPlan {
-                table: "entries",
-                detail: format!("{entry:?} has no rule"),
-            })
-        })
-        .collect()
+    let mut names = Vec::with_capacity(entries.len());
+    for entry in entries {
+        let without_rule =
+            || Error::InvalidPlan { table: "entries", detail: format!("{entry:?} has no rule") };
+        let part = parts.get(usize::from(entry.filter)).ok_or_else(without_rule)?;
+        let name = entry_name(part, entry).ok_or_else(without_rule)?;
+        names.push(key(&part.policy.uid, name));
+    }
+    Ok(names)
+}
+
+/// Returns the rule of each rate limit, in the order of the plan's limits.
+fn limit_names(entries: &[Entry], entry_names: &[SlotKey]) -> Vec<SlotKey> {
+    let named_entries = entries.iter().zip(entry_names);
+    let mut limits: Vec<_> =
+        named_entries.filter(|(entry, _)| entry.action == EntryAction::RateLimit as u8).collect();
+    limits.sort_by_key(|(entry, _)| entry.setting);
+    // The entries of one rule share a limit.
+    limits.dedup_by_key(|(entry, _)| entry.setting);
+    limits.into_iter().map(|(_, name)| name.clone()).collect()
 }
 
 fn target_name(part: &BalancerPart, vip: u32, backend: IpAddr) -> Result<String> {

@@ -109,16 +109,19 @@ impl CounterArrays {
         let mut sums = vec![Counter::default(); end as usize];
         for (&capacity, map) in &self.by_capacity {
             let elements = bpf::per_cpu_elements(map.as_fd(), verdict * capacity, end.min(capacity), cpus()?);
-            for (sum, cpus) in sums.iter_mut().zip(elements.context(|| "reading the counters".into())?) {
-                *sum =
-                    cpus.chunks_exact(size_of::<Counter>()).map(bytemuck::pod_read_unaligned).fold(*sum, add);
+            let elements = elements.context(|| "reading the counters".into())?;
+            for (sum, per_cpu) in sums.iter_mut().zip(elements) {
+                let counters = per_cpu.chunks_exact(size_of::<Counter>()).map(bytemuck::pod_read_unaligned);
+                *sum = counters.fold(*sum, add);
             }
         }
         if let Some(map) = &self.sharded {
             for shard in 0..COUNTER_SHARDS.min(cpus()? as u32) {
                 let counters = sharded::read(map.as_fd(), shard, verdict, end)
                     .context(|| "reading the counters".into())?;
-                sums.iter_mut().zip(counters).for_each(|(sum, counter)| *sum = add(*sum, counter));
+                for (sum, counter) in sums.iter_mut().zip(counters) {
+                    *sum = add(*sum, counter);
+                }
             }
         }
         Ok(sums)
@@ -127,14 +130,18 @@ impl CounterArrays {
     /// Resets these slots in every array, for their next owners.
     pub fn zero(&self, slots: &[u32]) -> Result<()> {
         for (&capacity, map) in &self.by_capacity {
-            let held = slots.iter().filter(|slot| **slot < capacity);
-            let elements: Vec<u32> =
-                held.flat_map(|slot| (0..VERDICTS).map(move |verdict| verdict * capacity + slot)).collect();
+            let in_array = slots.iter().filter(|slot| **slot < capacity);
+            let elements: Vec<u32> = in_array
+                .flat_map(|slot| (0..VERDICTS).map(move |verdict| verdict * capacity + slot))
+                .collect();
             bpf::zero_per_cpu(map.as_fd(), &elements, cpus()?)
                 .context(|| format!("clearing {} counter slots", slots.len()))?;
         }
-        let cleared = self.sharded.iter().try_for_each(|map| sharded::zero(map.as_fd(), slots));
-        cleared.context(|| format!("clearing {} counter slots", slots.len()))
+        if let Some(map) = &self.sharded {
+            sharded::zero(map.as_fd(), slots)
+                .context(|| format!("clearing {} counter slots", slots.len()))?;
+        }
+        Ok(())
     }
 }
 
@@ -142,8 +149,8 @@ pub fn read_stats(map: BorrowedFd<'_>) -> Result<Stats> {
     let elements =
         bpf::per_cpu_elements(map, 0, STATS, cpus()?).context(|| "reading the statistics".into())?;
     let mut stats = Stats::default();
-    for (sum, cpus) in stats.0.iter_mut().zip(&elements) {
-        *sum = cpus.chunks_exact(8).map(bytemuck::pod_read_unaligned::<u64>).sum();
+    for (sum, per_cpu) in stats.0.iter_mut().zip(&elements) {
+        *sum = per_cpu.chunks_exact(8).map(bytemuck::pod_read_unaligned::<u64>).sum();
     }
     Ok(stats)
 }
@@ -155,7 +162,7 @@ pub fn read_stat(map: BorrowedFd<'_>, stat: Stat) -> Result<Vec<u64>> {
     Ok(element.concat().chunks_exact(8).map(bytemuck::pod_read_unaligned).collect())
 }
 
-/// Possible CPUs, as the kernel sizes per-CPU values.
+/// Returns the number of possible CPUs. The kernel keeps a per-CPU value for each.
 pub fn cpus() -> Result<usize> {
     aya::util::nr_cpus()
         .map_err(|(path, error)| io::Error::other(format!("{path}: {error}")))

@@ -286,7 +286,7 @@ impl Datapath {
     /// mark there.
     pub fn find_unmarked(&mut self) -> Result<bool> {
         let attached = attached_interface(&self.links, &self.interfaces);
-        self.mark_headroom.look(self.pinned.stats.as_fd(), attached, running_xdp(&self.links))
+        self.mark_headroom.poll(self.pinned.stats.as_fd(), attached, running_xdp(&self.links))
     }
 
     /// Samples dropped packets for `duration` from now. Zero stops it.

@@ -18,7 +18,14 @@ pub use view::{DefenceView, WantedRules};
 #[derive(Clone)]
 pub struct DefenceHandle {
     tap: Arc<Mutex<Tap>>,
-    armed: Arc<Mutex<(Arc<DefenceView>, WantedRules)>>,
+    armed: Arc<Mutex<Armed>>,
+}
+
+/// The rules to arm, and the view through which they are written to the kernel.
+#[derive(Default)]
+struct Armed {
+    view: Arc<DefenceView>,
+    wanted: WantedRules,
 }
 
 impl DefenceHandle {
@@ -27,12 +34,15 @@ impl DefenceHandle {
     }
 
     pub fn view(&self) -> Arc<DefenceView> {
-        lock(&self.armed).0.clone()
+        lock(&self.armed).view.clone()
     }
 
     /// Replaces the armed rules. It leaves out those that the active plan does not allow. The caller repeats it while a rule is armed.
     pub fn arm(&self, rules: &[StandbyRule], open_ports: &BTreeSet<u16>) -> Result<()> {
-        self.change_armed(|wanted| (wanted.rules, wanted.open_ports) = (rules.to_vec(), open_ports.clone()))
+        self.change_armed(|wanted| {
+            wanted.rules = rules.to_vec();
+            wanted.open_ports = open_ports.clone();
+        })
     }
 
     /// Sets the rate of the programs that have the flow sampler. One in 0 stops it.
@@ -48,7 +58,9 @@ impl DefenceHandle {
         let mut flows = self.tap().take_flows()?;
         for sample in &mut flows.samples {
             sample.ifindex = view.attached.get(&sample.ifindex).copied().unwrap_or(sample.ifindex);
-            sample.flow = sample.flow.filter(|_| view.has_flow_evidence);
+            if !view.has_flow_evidence {
+                sample.flow = None;
+            }
         }
         Ok(flows)
     }
@@ -63,14 +75,14 @@ impl DefenceHandle {
     }
 
     pub(crate) fn change_armed(&self, change: impl FnOnce(&mut WantedRules)) -> Result<()> {
-        let (view, wanted) = &mut *lock(&self.armed);
+        let Armed { view, wanted } = &mut *lock(&self.armed);
         change(wanted);
         view.write(wanted)
     }
 
     /// Replaces the view, and adapts this process's armed rules to it.
     pub(crate) fn publish(&self, new: DefenceView) -> Result<()> {
-        let (view, wanted) = &mut *lock(&self.armed);
+        let Armed { view, wanted } = &mut *lock(&self.armed);
         *view = Arc::new(new);
         if wanted.rules.is_empty() { Ok(()) } else { view.write(wanted) }
     }

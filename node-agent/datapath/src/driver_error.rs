@@ -42,7 +42,8 @@ impl DriverError {
         ifindex: u32,
         mode: LinkMode,
     ) -> DriverError {
-        let (fd, flags) = (program.as_raw_fd(), mode.flags());
+        let fd = program.as_raw_fd();
+        let flags = mode.flags();
         let text = match set_xdp(ifindex, vec![LinkXdp::Fd(fd), LinkXdp::Flags(flags | IF_NONE_ATTACHED)]) {
             Ok(Reply::Error { text, .. }) => text,
             Ok(Reply::Ack) => {
@@ -64,15 +65,15 @@ impl DriverError {
         let Some(text) = self.text.as_deref().map(str::to_lowercase) else {
             return if self.source.raw_os_error() == Some(libc::ERANGE) { Cause::Mtu } else { Cause::Other };
         };
-        let has =
-            |word: &str| text.split(|letter: char| !letter.is_alphanumeric()).any(|found| found == word);
+        let words = || text.split(|letter: char| !letter.is_alphanumeric());
+        let has_word = |wanted: &str| words().any(|word| word == wanted);
         if text.contains("does not support xdp") {
             Cause::NoNativeXdp
-        } else if has("mtu") {
+        } else if has_word("mtu") {
             Cause::Mtu
-        } else if has("lro") {
+        } else if has_word("lro") {
             Cause::Lro
-        } else if ["queue", "queues", "channel", "channels", "rings"].into_iter().any(has) {
+        } else if ["queue", "queues", "channel", "channels", "rings"].into_iter().any(has_word) {
             Cause::Queues
         } else {
             Cause::Other

@@ -17,7 +17,7 @@ use crate::{link, pin, preflight, tcx_order};
 pub use role::Role;
 
 /// Ends the name of a pin that stands for a clsact filter.
-const CLSACT: &str = "-clsact";
+const CLSACT_SUFFIX: &str = "-clsact";
 
 pub struct EgressHook {
     role: Role,
@@ -44,12 +44,16 @@ pub enum Damage {
 impl EgressHook {
     /// Finds the attachments of an earlier process.
     pub fn open(root: &Path, role: Role) -> Result<EgressHook> {
-        let (directory, mut attached) = (root.join(role.directory), BTreeMap::new());
+        let directory = root.join(role.directory);
+        let mut attached = BTreeMap::new();
         for pin in fs::read_dir(&directory).into_iter().flatten().flatten().map(|entry| entry.path()) {
             let name = pin.file_name().unwrap_or_default().to_string_lossy().into_owned();
-            let Ok(ifindex) = name.trim_end_matches(CLSACT).parse() else { continue };
-            let link = (!name.ends_with(CLSACT)).then(|| bpf::get(&pin, Kind::Link)).transpose();
-            let link = link.context(|| format!("opening the link {}", pin.display()))?;
+            let Ok(ifindex) = name.trim_end_matches(CLSACT_SUFFIX).parse() else { continue };
+            let link = if name.ends_with(CLSACT_SUFFIX) {
+                None
+            } else {
+                Some(bpf::get(&pin, Kind::Link).context(|| format!("opening the link {}", pin.display()))?)
+            };
             attached.insert(ifindex, Attachment { link, pin });
         }
         Ok(EgressHook { role, directory, has_tcx: preflight::tcx(), attached })
@@ -79,15 +83,14 @@ impl EgressHook {
 
     /// Makes an attachment that is still there run `program`, without a gap. [`Self::damage`] shows whether that has worked.
     pub fn update(&self, ifindex: u32, program: BorrowedFd<'_>, program_id: u32) {
-        match self.attached.get(&ifindex) {
-            Some(Attachment { link: Some(link), .. }) => _ = bpf::link_update(link.as_fd(), program, None),
-            Some(Attachment { pin, .. })
-                if matches!(clsact::position(ifindex, program_id), Ok(None))
-                    && clsact::replace(self.role, ifindex, program).is_ok() =>
-            {
-                _ = pin::replace(pin, program, Kind::Program);
-            }
-            _ => {}
+        let Some(Attachment { link, pin }) = self.attached.get(&ifindex) else { return };
+        if let Some(link) = link {
+            bpf::link_update(link.as_fd(), program, None).ok();
+            return;
+        }
+        let lacks_program = matches!(clsact::position(ifindex, program_id), Ok(None));
+        if lacks_program && clsact::replace(self.role, ifindex, program).is_ok() {
+            pin::replace(pin, program, Kind::Program).ok();
         }
     }
 
@@ -100,19 +103,18 @@ impl EgressHook {
     ) -> Result<()> {
         self.retain(|other| other != ifindex)?;
         let attachment = if self.has_tcx {
-            let link = bpf::tcx_link_create(program, ifindex, bpf::ATTACH_TCX_EGRESS, filter);
-            let (link, pin) = (
-                link.context(|| "attaching at tcx egress".into())?,
-                self.directory.join(ifindex.to_string()),
-            );
+            let link = bpf::tcx_link_create(program, ifindex, bpf::ATTACH_TCX_EGRESS, filter)
+                .context(|| "attaching at tcx egress".into())?;
+            let pin = self.directory.join(ifindex.to_string());
             pin::ensure(&pin, link.as_fd(), Kind::Link)?;
             Attachment { link: Some(link), pin }
         } else {
-            let pin = self.directory.join(format!("{ifindex}{CLSACT}"));
+            let pin = self.directory.join(format!("{ifindex}{CLSACT_SUFFIX}"));
             pin::ensure(&pin, program, Kind::Program)?;
-            let added = clsact::add(self.role, ifindex, program)
-                .context(|| "adding a tc filter at egress priority 1".into());
-            added.or_else(|error| pin::remove(&pin).and(Err(error)))?;
+            if let Err(error) = clsact::add(self.role, ifindex, program) {
+                pin::remove(&pin)?;
+                return Err(error).context(|| "adding a tc filter at egress priority 1".into());
+            }
             Attachment { link: None, pin }
         };
         self.attached.insert(ifindex, attachment);
@@ -127,7 +129,8 @@ impl EgressHook {
         let Some(link) = link.as_ref().map(AsFd::as_fd) else {
             return match clsact::position(ifindex, program_id).unwrap_or_default() {
                 None => Some(Damage::Detached),
-                Some(0) => (!pin.exists()).then_some(Damage::Unpinned),
+                Some(0) if pin.exists() => None,
+                Some(0) => Some(Damage::Unpinned),
                 Some(_) => Some(Damage::Displaced),
             };
         };
@@ -135,23 +138,28 @@ impl EgressHook {
             Some(Damage::Detached)
         } else if tcx_order::is_displaced(link, filter) {
             Some(Damage::Displaced)
+        } else if !pin::is_of(pin, link, Kind::Link) {
+            Some(Damage::Unpinned)
         } else {
-            (!pin::is_of(pin, link, Kind::Link)).then_some(Damage::Unpinned)
+            None
         }
+    }
+
+    fn link(&self, ifindex: u32) -> Option<BorrowedFd<'_>> {
+        self.attached.get(&ifindex)?.link.as_ref().map(AsFd::as_fd)
     }
 }
 
-/// Whether an eBPF program runs at the interface's egress that belongs neither to `own` nor to the egress filter's link.
+/// Whether an eBPF program runs at the interface's egress that belongs neither to `own_hooks` nor to the egress filter's link.
 pub fn has_other_program(
     ifindex: u32,
-    own: [&EgressHook; 2],
+    own_hooks: [&EgressHook; 2],
     filter: Option<BorrowedFd<'_>>,
 ) -> io::Result<bool> {
-    let links =
-        own.iter().filter_map(|hook| Some(hook.attached.get(&ifindex)?.link.as_ref()?.as_fd())).chain(filter);
+    let links = own_hooks.iter().filter_map(|hook| hook.link(ifindex)).chain(filter);
     let own_ids: Vec<u32> = links.filter_map(|link| Some(bpf::link_info(link).ok()?.program_id)).collect();
-    let has_tcx = own.iter().any(|hook| hook.has_tcx);
+    let has_tcx = own_hooks.iter().any(|hook| hook.has_tcx);
     let chain = if has_tcx { bpf::tcx_programs(ifindex, bpf::ATTACH_TCX_EGRESS)? } else { Vec::new() };
     Ok(chain.iter().any(|id| !own_ids.contains(id))
-        || clsact::has_other_program(ifindex, &own.map(|hook| hook.role))?)
+        || clsact::has_other_program(ifindex, &own_hooks.map(|hook| hook.role))?)
 }

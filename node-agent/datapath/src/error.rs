@@ -129,7 +129,7 @@ pub enum Error {
     Dispatcher { interface: String, found: Attached },
     #[error(
         "interface {interface} already runs a program of another Sluice on this node ({found}), which this agent \
-         does not replace: stop the other agent if it still runs, then {}", unpin(pins.as_deref())
+         does not replace: stop the other agent if it still runs, then {}", removal_instructions(pins.as_deref())
     )]
     OtherSluice { interface: String, found: Attached, pins: Option<PathBuf> },
     #[error("interface {interface} rejected the XDP program in mode {mode:?}: {}", driver.describe(interface))]
@@ -278,19 +278,19 @@ impl From<LoadError> for Error {
             LoadError::Map { name, action, source } => {
                 Error::Kernel { what: format!("{action} map {name}"), source }
             }
-            other => Error::VerifierRefused { detail: chain(&other) },
+            other => Error::VerifierRefused { detail: join_causes(&other) },
         }
     }
 }
 
 /// Joins an error and its causes. Truncates long text at the start, because a verifier log ends with the
 /// reason.
-fn chain(error: &dyn std::error::Error) -> String {
-    const LONGEST: usize = 600;
+fn join_causes(error: &dyn std::error::Error) -> String {
+    const MAX_CHARACTERS: usize = 600;
     let causes = std::iter::successors(error.source(), |cause| cause.source());
     let text = causes.fold(error.to_string(), |text, cause| format!("{text}: {cause}"));
-    match text.char_indices().rev().nth(LONGEST) {
-        Some((at, _)) => format!("… {}", &text[at..]),
+    match text.char_indices().rev().nth(MAX_CHARACTERS) {
+        Some((start, _)) => format!("… {}", &text[start..]),
         None => text,
     }
 }
@@ -307,7 +307,7 @@ impl<T> Context<T> for io::Result<T> {
 }
 
 /// Returns instructions for removing the program of another Sluice installation.
-fn unpin(pins: Option<&Path>) -> String {
+fn removal_instructions(pins: Option<&Path>) -> String {
     match pins {
         Some(pins) => format!("run `rm -r {}`", pins.display()),
         None => "find the link with `bpftool link` and remove it with `bpftool link detach id ID`".into(),

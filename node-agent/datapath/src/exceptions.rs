@@ -12,9 +12,9 @@ use sluice_abi::{
     ERRNOS, EXCEPTION_ACTIONS, EXCEPTION_FORWARD, EXCEPTION_REDIRECT, EXCEPTION_TRANSMIT, EXCEPTIONS,
 };
 
-use crate::bpf;
 use crate::error::{Context, Error, Result};
 use crate::load::{TracePrograms, load_trace_programs};
+use crate::{bpf, counters};
 
 /// Counts exceptions until it is dropped.
 pub struct Exceptions {
@@ -35,12 +35,10 @@ impl Exceptions {
 
     /// Returns the counts by reason. The common reasons are included even if their count is zero.
     pub fn read(&self) -> Result<BTreeMap<String, u64>> {
-        let cpus = aya::util::nr_cpus()
-            .map_err(|(path, error)| std::io::Error::other(format!("{path}: {error}")))
-            .context(|| "counting CPUs".into())?;
+        let cpus = counters::cpus()?;
         let elements = bpf::per_cpu_elements(self.counts.fd().as_fd(), 0, EXCEPTIONS, cpus)
             .context(|| "reading the exceptions".into())?;
-        let mut counts: BTreeMap<String, u64> = USUAL.map(|reason| (reason.to_owned(), 0)).into();
+        let mut counts: BTreeMap<String, u64> = COMMON_REASONS.map(|reason| (reason.to_owned(), 0)).into();
         for (index, element) in (0..).zip(&elements) {
             let count: u64 = element.chunks_exact(8).map(bytemuck::pod_read_unaligned::<u64>).sum();
             if count > 0 {
@@ -51,10 +49,12 @@ impl Exceptions {
     }
 }
 
-const USUAL: [&str; 5] = ["aborted", "tx", "redirect", "transmit", "forward"];
+const COMMON_REASONS: [&str; 5] = ["aborted", "tx", "redirect", "transmit", "forward"];
 
 fn reason(index: u32) -> String {
-    let (kind, number) = (index / ERRNOS * ERRNOS, index % ERRNOS);
+    // Each kind of exception has `ERRNOS` consecutive counters.
+    let number = index % ERRNOS;
+    let kind = index - number;
     let name = match kind {
         EXCEPTION_ACTIONS => return action(number).to_owned(),
         EXCEPTION_TRANSMIT => "transmit",
@@ -68,7 +68,7 @@ fn reason(index: u32) -> String {
     }
 }
 
-/// `enum xdp_action`.
+/// Names a value of `enum xdp_action`.
 fn action(number: u32) -> &'static str {
     match number {
         0 => "aborted",

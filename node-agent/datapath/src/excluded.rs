@@ -43,7 +43,9 @@ impl ExcludedFilters {
         for path in records.iter().map(|name| self.dir.join(name)) {
             fs::create_dir_all(&path).context(|| format!("creating {}", path.display()))?;
         }
-        self.records.difference(&records).try_for_each(|name| remove_dir(&self.dir.join(name)))?;
+        for name in self.records.difference(&records) {
+            remove_dir(&self.dir.join(name))?;
+        }
         self.records = records;
         Ok(())
     }

@@ -3,40 +3,46 @@
 use ipnet::IpNet;
 use sluice_abi::armed_index::{Bitmap, network};
 
-/// For IPv4 and IPv6.
+/// A bitmap of the networks of IPv4, followed by one for IPv6.
 #[derive(Clone, Debug)]
 pub struct ExemptNetworks(pub Box<[Bitmap; 2]>);
 
 impl ExemptNetworks {
     pub fn of(prefixes: impl IntoIterator<Item = IpNet>) -> ExemptNetworks {
-        let mut bits: Box<[Bitmap; 2]> = Box::new([[0; _]; 2]);
+        let mut bitmaps: Box<[Bitmap; 2]> = Box::new([[0; _]; 2]);
+        let [v4, v6] = &mut *bitmaps;
         for prefix in prefixes {
-            let (is_v6, starts) = match prefix {
+            match prefix {
                 IpNet::V4(net) => {
-                    (false, (net.network().to_bits()..=net.broadcast().to_bits()).step_by(1 << 16))
+                    // A network of IPv4 is a /16.
+                    let addresses = net.network().to_bits()..=net.broadcast().to_bits();
+                    for start in addresses.step_by(1 << 16) {
+                        set_bit(v4, network(false, start));
+                    }
                 }
                 IpNet::V6(net) => {
-                    let [first, last] =
-                        [net.network(), net.broadcast()].map(|end| (end.to_bits() >> 96) as u32);
-                    (true, (first..=last).step_by(1))
+                    // A network of IPv6 is a /32. The networks of a /16 already have every hash.
+                    let first = (net.network().to_bits() >> 96) as u32;
+                    let last = (net.broadcast().to_bits() >> 96) as u32;
+                    for start in (first..=last).take(1 << 16) {
+                        set_bit(v6, network(true, start));
+                    }
                 }
-            };
-            // The networks of an IPv6 /16 already have every hash.
-            for number in starts.take(1 << 16).map(|start| network(is_v6, start)) {
-                bits[usize::from(is_v6)][usize::from(number / 64)] |= 1 << (number % 64);
             }
         }
-        ExemptNetworks(bits)
+        ExemptNetworks(bitmaps)
     }
 
     pub fn with(mut self, other: &ExemptNetworks) -> ExemptNetworks {
-        self.0
-            .as_flattened_mut()
-            .iter_mut()
-            .zip(other.0.as_flattened())
-            .for_each(|(own, other)| *own |= other);
+        for (word, other_word) in self.0.as_flattened_mut().iter_mut().zip(other.0.as_flattened()) {
+            *word |= other_word;
+        }
         self
     }
+}
+
+fn set_bit(bitmap: &mut Bitmap, number: u16) {
+    bitmap[usize::from(number / 64)] |= 1 << (number % 64);
 }
 
 #[cfg(test)]

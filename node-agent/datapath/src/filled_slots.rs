@@ -18,12 +18,14 @@ impl FilledSlots {
     }
 
     /// Calls `clear` for each slot that is not in `owned`. After an error, the next call tries that slot again.
-    pub fn keep<E>(
+    pub fn clear_unowned<E>(
         &mut self,
         owned: impl IntoIterator<Item = u32>,
         mut clear: impl FnMut(u32) -> Result<(), E>,
     ) -> Result<(), E> {
-        for slot in &self.0 - &owned.into_iter().collect() {
+        let owned: BTreeSet<u32> = owned.into_iter().collect();
+        let unowned = &self.0 - &owned;
+        for slot in unowned {
             clear(slot)?;
             self.0.remove(&slot);
         }
@@ -39,8 +41,8 @@ mod tests {
     fn a_freed_slot_is_visited_only_until_it_is_cleared() {
         let mut filled = FilledSlots::new([1]);
         filled.add([5, 9]);
-        assert_eq!(filled.keep([5], |slot| if slot == 9 { Err(slot) } else { Ok(()) }), Err(9));
-        assert_eq!(filled.keep([5], Err), Err(9));
-        assert_eq!(filled.keep([5, 9], Err), Ok(()));
+        assert_eq!(filled.clear_unowned([5], |slot| if slot == 9 { Err(slot) } else { Ok(()) }), Err(9));
+        assert_eq!(filled.clear_unowned([5], Err), Err(9));
+        assert_eq!(filled.clear_unowned([5, 9], Err), Ok(()));
     }
 }

@@ -95,7 +95,7 @@ impl FlowRecorders {
         self.failures.clear();
         let without_ethernet = interfaces.iter().filter(|interface| interface.without_ethernet);
         self.without_ethernet = without_ethernet.map(|interface| interface.ifindex).collect();
-        let is_first = self.recorder.is_none();
+        let is_first_load = self.recorder.is_none();
         for LocalInterface { name, ifindex, .. } in interfaces {
             if let Err(error) = self.attach(*ifindex, seed, !audited.is_empty(), filter_of(*ifindex)) {
                 let detail = format!(
@@ -106,25 +106,33 @@ impl FlowRecorders {
                 self.failures.push(Problem::new(reason::NO_FLOW_EVIDENCE, detail));
             }
         }
-        if is_first && self.recorder.is_some() {
+        if is_first_load && self.recorder.is_some() {
             // An old and a new recorder may just have run side by side, on different interfaces.
             reset_summary(&self.root)?;
         }
+
         self.is_complete = !interfaces.is_empty() && self.failures.is_empty();
-        let attached: Vec<u32> = self.hook.interfaces().filter(|ifindex| audited.contains(ifindex)).collect();
-        self.audits.retain(|ifindex, _| attached.contains(ifindex));
+        self.update_audits(audited, seed);
         if let Some(recorder) = &self.recorder {
-            for ifindex in attached {
-                self.audits
-                    .entry(ifindex)
-                    .or_insert_with(|| Audit::start(ifindex, recorder.table.clone(), seed));
-            }
-            let networks = self.hook.interfaces().filter(|ifindex| !self.without_ethernet.contains(ifindex));
-            recorder.completeness.set_interfaces(networks);
+            let with_ethernet =
+                self.hook.interfaces().filter(|ifindex| !self.without_ethernet.contains(ifindex));
+            recorder.completeness.set_interfaces(with_ethernet);
             recorder.completeness.set_recording(self.is_complete);
         }
-        self.seeded_at = self.seeded_at.filter(|_| self.is_complete);
+        if !self.is_complete {
+            self.seeded_at = None;
+        }
         Ok(())
+    }
+
+    /// Runs an audit on each of these interfaces that has the recorder, and ends the other audits.
+    fn update_audits(&mut self, audited: &[u32], seed: u64) {
+        let attached: Vec<u32> = self.hook.interfaces().filter(|ifindex| audited.contains(ifindex)).collect();
+        self.audits.retain(|ifindex, _| attached.contains(ifindex));
+        let Some(recorder) = &self.recorder else { return };
+        for ifindex in attached {
+            self.audits.entry(ifindex).or_insert_with(|| Audit::start(ifindex, recorder.table.clone(), seed));
+        }
     }
 
     pub fn failures(&self) -> &[Problem] {
@@ -156,9 +164,13 @@ impl FlowRecorders {
 
     /// Starts a thread that rebuilds the summary and adds the open connections to the table, if that is due.
     pub fn seed(&mut self, now: Instant) -> Option<JoinHandle<()>> {
-        let is_due = self.seeded_at.is_none_or(|at| now - at >= seed::INTERVAL);
-        let recorder =
-            self.recorder.as_ref().filter(|_| is_due && self.hook.interfaces().next().is_some())?;
+        let is_due = self.seeded_at.is_none_or(|seeded_at| now - seeded_at >= seed::INTERVAL);
+        let is_attached = self.hook.interfaces().next().is_some();
+        if !is_due || !is_attached {
+            return None;
+        }
+
+        let recorder = self.recorder.as_ref()?;
         let program = recorder.program.fd.try_clone().ok()?;
         let completeness = recorder.completeness.clone();
         let summariser = recorder.summariser.try_clone().ok()?;
@@ -178,18 +190,18 @@ impl FlowRecorders {
         &mut self,
         ifindex: u32,
         seed: u64,
-        remote_ends: bool,
+        records_remote_ends: bool,
         filter: Option<BorrowedFd<'_>>,
     ) -> Result<()> {
         let recorder = match &mut self.recorder {
-            Some(recorder) if recorder.records_remote_ends == remote_ends => recorder,
-            other => other.insert(Recorder::load(&self.root, seed, remote_ends)?),
+            Some(recorder) if recorder.records_remote_ends == records_remote_ends => recorder,
+            other => other.insert(Recorder::load(&self.root, seed, records_remote_ends)?),
         };
         let program = match (self.without_ethernet.contains(&ifindex), &mut recorder.ip_program) {
             (false, _) => &recorder.program,
             (true, Some(loaded)) => loaded,
             (true, missing) => {
-                let features = remote_end_features(remote_ends) | Feature::WithoutEthernet.bits();
+                let features = remote_end_features(records_remote_ends) | Feature::WithoutEthernet.bits();
                 missing.insert(RecorderProgram::load(&self.root, seed, features)?)
             }
         };

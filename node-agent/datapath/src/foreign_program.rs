@@ -21,31 +21,31 @@ const LIBXDP_BPFFS: &str = "/sys/fs/bpf";
 
 /// Refines [`Error::ForeignProgram`] if the program belongs to another Sluice installation or is libxdp's
 /// dispatcher.
-pub fn name(error: Error, root: &Path, ifindex: u32) -> Error {
+pub fn identify_owner(error: Error, root: &Path, ifindex: u32) -> Error {
     let Error::ForeignProgram { interface, found } = error else { return error };
     if is_dispatcher(root, ifindex, &found) {
         return Error::Dispatcher { interface, found };
     }
-    match pinned_beside(root, found.program_id) {
-        None if found.name.as_deref() != Some(program(Hook::Xdp)) => {
-            Error::ForeignProgram { interface, found }
-        }
-        pins => Error::OtherSluice { interface, found, pins },
+    let pins = pinned_beside(root, found.program_id);
+    if pins.is_some() || found.name.as_deref() == Some(program(Hook::Xdp)) {
+        Error::OtherSluice { interface, found, pins }
+    } else {
+        Error::ForeignProgram { interface, found }
     }
 }
 
 /// The pin of a dispatcher is named after its interface and program (libxdp, `xdp_mp_get_pin_path`).
-fn is_dispatcher(root: &Path, ifindex: u32, found: &Attached) -> bool {
-    let pin = format!("xdp/dispatch-{ifindex}-{}", found.program_id);
+fn is_dispatcher(root: &Path, ifindex: u32, attached: &Attached) -> bool {
+    let pin = format!("xdp/dispatch-{ifindex}-{}", attached.program_id);
     let bpffs = [Some(Path::new(LIBXDP_BPFFS)), root.parent()];
     let is_pinned = bpffs.into_iter().flatten().any(|bpffs| bpffs.join(&pin).exists());
-    is_pinned || found.name.as_deref() == Some(DISPATCHER)
+    is_pinned || attached.name.as_deref() == Some(DISPATCHER)
 }
 
 /// Returns the sibling directory of `root` that has a pinned link to this program.
 fn pinned_beside(root: &Path, program_id: u32) -> Option<PathBuf> {
-    let beside = fs::read_dir(root.parent()?).ok()?.flatten().map(|entry| entry.path());
-    beside.filter(|other| other != root).find(|other| holds_link_to(other, program_id))
+    let siblings = fs::read_dir(root.parent()?).ok()?.flatten().map(|entry| entry.path());
+    siblings.filter(|other| other != root).find(|other| holds_link_to(other, program_id))
 }
 
 fn holds_link_to(root: &Path, program_id: u32) -> bool {

@@ -12,13 +12,17 @@ use crate::outcome::PolicyOutcome;
 use crate::select::{LocalInterface, selects};
 
 /// `policies` begins with the plan's filters, in their order.
-pub fn add(plan: &NodePlan, all: &[LocalInterface], policies: &mut [PolicyOutcome]) {
+pub fn add(plan: &NodePlan, interfaces: &[LocalInterface], policies: &mut [PolicyOutcome]) {
     let challenging = challenging_filters(plan);
     for (position, (filter, policy)) in plan.filters.parts.iter().zip(policies).enumerate() {
         for outcome in &policy.interfaces {
-            let Some(interface) = all.iter().find(|one| one.ifindex == outcome.ifindex) else { continue };
-            policy.notes.extend(bypassed(filter, interface, all));
-            let is_native = outcome.attachment.as_ref().is_some_and(|own| own.mode == LinkMode::Native);
+            let Some(interface) = interfaces.iter().find(|interface| interface.ifindex == outcome.ifindex)
+            else {
+                continue;
+            };
+            policy.notes.extend(bypassed(filter, interface, interfaces));
+            let is_native =
+                outcome.attachment.as_ref().is_some_and(|attachment| attachment.mode == LinkMode::Native);
             if is_native && challenging.contains(&position) {
                 policy.notes.extend(withheld_challenges(interface));
             }
@@ -28,10 +32,12 @@ pub fn add(plan: &NodePlan, all: &[LocalInterface], policies: &mut [PolicyOutcom
 
 /// Warns of a Linux bridge with guests, or of an Open vSwitch bridge whose NIC the filter does not select.
 fn bypassed(filter: &FilterPart, interface: &LocalInterface, all: &[LocalInterface]) -> Option<Problem> {
+    if !interface.is_bypassed {
+        return None;
+    }
     let is_selected =
         |name: &String| all.iter().any(|port| port.name == *name && selects(&filter.interfaces, port));
     let fix = match &interface.physical_ports[..] {
-        _ if !interface.is_bypassed => return None,
         [] if interface.default_route && filter.interfaces.default_route => {
             "the kernel shows no NIC below it; to filter only the node, select it by name".to_owned()
         }
@@ -54,7 +60,10 @@ pub fn challenging_filters(plan: &NodePlan) -> BTreeSet<usize> {
 }
 
 fn withheld_challenges(interface: &LocalInterface) -> Option<Problem> {
-    let fix = interface.vlan_stripping_fix.as_ref().filter(|_| interface.loses_vlan_tags)?;
+    if !interface.loses_vlan_tags {
+        return None;
+    }
+    let fix = interface.vlan_stripping_fix.as_ref()?;
     let detail = format!(
         "interface {} sends no challenges, because they would lose their VLAN tag; challenged clients wait a second: {fix}",
         interface.name

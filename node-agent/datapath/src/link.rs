@@ -16,7 +16,7 @@ use crate::pin;
 use crate::root::Root;
 use crate::select::{AttachPoint, Selection};
 use crate::tcx_order;
-use create::{create_tcx, create_xdp};
+use create::{NewLink, create_tcx, create_xdp};
 
 /// A program for a link to run.
 #[derive(Clone, Copy)]
@@ -48,10 +48,11 @@ impl Link {
         selection: &Selection,
         mark_link: Option<BorrowedFd<'_>>,
     ) -> Result<Link> {
-        let (interface, (ifindex, hook)) = (&selection.interface.name, selection.place());
-        let root = target.has_root.then(|| Root::load(target.program)).transpose()?;
+        let interface = &selection.interface.name;
+        let (ifindex, hook) = selection.place();
+        let root = if target.has_root { Some(Root::load(target.program)?) } else { None };
         let program = root.as_ref().map_or(target.program, Root::fd);
-        let (fd, mode, fallback) = match hook {
+        let NewLink { fd, mode, fallback } = match hook {
             Hook::Xdp => create_xdp(program, interface, ifindex, selection.attach)?,
             Hook::TcIngress => create_tcx(program, interface, ifindex, LinkMode::TcIngress, mark_link)?,
             Hook::TcEgress => create_tcx(program, interface, ifindex, LinkMode::TcEgress, mark_link)?,
@@ -119,8 +120,11 @@ impl Link {
 
     /// Whether the link's mode satisfies `wanted`.
     pub fn satisfies(&self, wanted: AttachMode) -> bool {
+        // Only XDP has modes.
+        if self.hook() != Hook::Xdp {
+            return true;
+        }
         match wanted {
-            _ if self.hook() != Hook::Xdp => true,
             AttachMode::Auto => true,
             AttachMode::Native => self.mode == LinkMode::Native,
             AttachMode::Generic => self.mode == LinkMode::Generic,
@@ -129,17 +133,26 @@ impl Link {
 
     /// Returns the cause, the cost and the fix if mode Auto has fallen back to generic XDP.
     pub fn fallback(&self, selection: &Selection) -> Option<String> {
-        (selection.attach == AttachMode::Auto && self.mode == LinkMode::Generic).then(|| {
-            let cause = self.fallback.as_deref().unwrap_or(
-                "it was attached in generic mode while attach.mode was Generic, or by an earlier run of the agent",
-            );
-            let fix = match &selection.interface.physical_ports[..] {
-                [] if cause.contains(NO_NATIVE_XDP) => "if the interface is stacked on a NIC, select that NIC instead".to_owned(),
-                [] => format!("to retry native mode, run `bpftool link detach pinned {}` on the node", self.pin.display()),
-                ports => format!("for native mode, write interfaces: {{names: [{}]}}, which selects all of that traffic", ports.join(", ")),
-            };
-            format!("{cause}; generic XDP can double the CPU time of bulk TCP: {fix}")
-        })
+        if selection.attach != AttachMode::Auto || self.mode != LinkMode::Generic {
+            return None;
+        }
+        let cause = self.fallback.as_deref().unwrap_or(
+            "it was attached in generic mode while attach.mode was Generic, or by an earlier run of the agent",
+        );
+        let fix = match &selection.interface.physical_ports[..] {
+            [] if cause.contains(NO_NATIVE_XDP) => {
+                "if the interface is stacked on a NIC, select that NIC instead".to_owned()
+            }
+            [] => format!(
+                "to retry native mode, run `bpftool link detach pinned {}` on the node",
+                self.pin.display()
+            ),
+            ports => format!(
+                "for native mode, write interfaces: {{names: [{}]}}, which selects all of that traffic",
+                ports.join(", ")
+            ),
+        };
+        Some(format!("{cause}; generic XDP can double the CPU time of bulk TCP: {fix}"))
     }
 
     /// Whether the interface was removed or the link was detached.
@@ -162,19 +175,22 @@ impl Link {
         interface: &str,
         mark_link: Option<BorrowedFd<'_>>,
     ) -> Result<()> {
-        let (fd, ..) = create_tcx(program, interface, self.ifindex, self.mode, mark_link)?;
+        let fd = create_tcx(program, interface, self.ifindex, self.mode, mark_link)?.fd;
         pin::replace(&self.pin, fd.as_fd(), Kind::Link)?;
-        detach(std::mem::replace(&mut self.fd, fd).as_fd(), &self.pin)
+        let old_link = std::mem::replace(&mut self.fd, fd);
+        detach(old_link.as_fd(), &self.pin)
     }
 
     pub fn is_pinned(&self) -> bool {
         pin::is_of(&self.pin, self.fd.as_fd(), Kind::Link)
-            && self.root.iter().all(|root| root.is_pinned(&self.pin))
+            && self.root.as_ref().is_none_or(|root| root.is_pinned(&self.pin))
     }
 
     /// Creates any missing pins. The root comes first, because a link that outlived its slot would pass every packet.
     pub fn ensure_pinned(&self) -> Result<()> {
-        self.root.iter().try_for_each(|root| root.ensure_pinned(&self.pin))?;
+        if let Some(root) = &self.root {
+            root.ensure_pinned(&self.pin)?;
+        }
         pin::ensure(&self.pin, self.fd.as_fd(), Kind::Link)
     }
 
@@ -202,13 +218,18 @@ impl Link {
         if new.has_root && self.root.is_none() {
             self.root = Some(Root::load(new.program)?);
         }
-        let attached = self.attached_root().map(Root::fd);
-        let Some(root) = self.root.as_ref().filter(|_| new.has_root) else {
-            return self.update(new.program, attached.or(old));
-        };
-        root.ensure_pinned(&self.pin)?;
-        root.set_target(new.program)?;
-        if attached.is_some() { Ok(()) } else { self.update(root.fd(), old) }
+        let attached_root = self.attached_root().map(Root::fd);
+        match &self.root {
+            Some(root) if new.has_root => {
+                root.ensure_pinned(&self.pin)?;
+                root.set_target(new.program)?;
+                if attached_root.is_none() {
+                    self.update(root.fd(), old)?;
+                }
+                Ok(())
+            }
+            _ => self.update(new.program, attached_root.or(old)),
+        }
     }
 
     /// Stops filtering at XDP, but leaves the driver a program.

@@ -48,124 +48,140 @@ impl MapSnapshot {
         put("REDIRECTS", &redirects::table(&filters.steering));
         put("PATTERNS", &filters.patterns);
         put("REGIONS", bytemuck::cast_slice(&spec.limit_regions));
-        let addressed = addressed(plan, spec)?.into_iter();
-        tables.extend(
-            addressed.map(|DirectTable { name, bytes, element, .. }| (name, Table { bytes, element })),
-        );
+        for DirectTable { name, bytes, element, .. } in addressed(plan, spec)? {
+            tables.insert(name, Table { bytes, element });
+        }
         Ok(MapSnapshot { config, tables })
     }
 
     /// Reads every element of every table of a program.
     pub fn read(program: &Program) -> io::Result<MapSnapshot> {
         let read = |name| bpf::array_values(program.map(name));
-        let (rodata, joined) = (read(RODATA)?, read(table::MAP)?);
+        let rodata = read(RODATA)?;
+        let direct_tables = read(table::MAP)?;
         let constants =
             config_offset(program.hook()).and_then(|offset| rodata.get(offset..offset + size_of::<Config>()));
         let constants = constants.ok_or_else(|| io::Error::other(".rodata is too short for CONFIG"))?;
-        let (config, mut tables): (Config, _) = (bytemuck::pod_read_unaligned(constants), BTreeMap::new());
+        let config: Config = bytemuck::pod_read_unaligned(constants);
+
+        let mut tables = BTreeMap::new();
         for name in LOOKED_UP {
             tables.insert(name, Table { bytes: read(name)?, element: element_size(name) });
         }
         for (number, name) in table::NAMES.into_iter().enumerate() {
-            let (start, element) = (config.table_offsets[number] as usize, element_size(name));
-            let bytes = joined.get(start..start + (config.last[number] as usize + 1) * element);
+            let start = config.table_offsets[number] as usize;
+            let element = element_size(name);
+            let length = (config.last[number] as usize + 1) * element;
+            let bytes = direct_tables.get(start..start + length);
             tables.insert(name, Table { bytes: bytes.unwrap_or_default().to_vec(), element });
         }
         Ok(MapSnapshot { config, tables })
     }
 
-    /// Returns the plan with the filter tables and constants of this snapshot. The rest comes from `parts`:
+    /// Returns the plan with the filter tables and constants of this snapshot. The rest comes from `planned`:
     /// names, selections, the features that this interface omits, and the balancers, whose image is read back
     /// separately.
-    pub fn plan(&self, parts: &NodePlan, peers: impl Fn(&sluice_plan::ControlEndpoint) -> bool) -> NodePlan {
-        let mut plan = parts.clone();
-        plan.filters.tables = self.filter_tables(&parts.filters.tables);
+    pub fn plan(
+        &self,
+        planned: &NodePlan,
+        is_control_peer: impl Fn(&sluice_plan::ControlEndpoint) -> bool,
+    ) -> NodePlan {
+        let mut plan = planned.clone();
+        plan.filters.tables = self.filter_tables(&planned.filters.tables);
         plan.failsafe.ports = crate::load::failsafe::ports(&self.config);
         plan.failsafe.packets_per_second = self.config.failsafe_rate;
         plan.failsafe.burst = self.config.failsafe_burst;
         plan.failsafe.disabled = Exception::from_bits(self.config.failsafe_disabled);
-        plan.failsafe.control_endpoints.retain(peers);
+        plan.failsafe.control_endpoints.retain(is_control_peer);
         plan
     }
 
-    fn filter_tables(&self, old: &FilterTables) -> FilterTables {
-        let mut bounds = old.bounds.clone();
+    fn filter_tables(&self, planned: &FilterTables) -> FilterTables {
+        let mut bounds = planned.bounds.clone();
         for (dimension, name, _) in BOUNDS {
-            if let Some(slot) = bounds.get_mut(dimension) {
-                *slot = if is_by_port(name) { self.ports(name, slot) } else { self.bytes(name, slot) };
+            if let Some(intervals) = bounds.get_mut(dimension) {
+                *intervals =
+                    if is_by_port(name) { self.ports(name, intervals) } else { self.bytes(name, intervals) };
             }
         }
-        let unused = self.config.features == 0;
-        let here = self.config.features | old.features & OPTIONAL_FEATURES;
+        let has_no_features = self.config.features == 0;
+        let features = self.config.features | planned.features & OPTIONAL_FEATURES;
         let dimensions: &[u8] = bytemuck::cast_slice(&self.config.dimensions);
         FilterTables {
-            features: if unused { old.features } else { here },
-            words: if old.words == 0 && self.config.words == 1 { 0 } else { self.config.words },
-            dimensions: unless_absent(dimensions, &old.dimensions),
-            entries: entries_with_slots(&self.bytes("ENTRIES", &old.entries), &[]),
-            straight: self.straight(&old.straight),
-            rows: self.bytes("ROWS", &old.rows),
-            direct: self.bytes("DIRECT", &old.direct),
+            features: if has_no_features { planned.features } else { features },
+            words: if planned.words == 0 && self.config.words == 1 { 0 } else { self.config.words },
+            dimensions: unless_absent(dimensions, &planned.dimensions),
+            entries: entries_with_slots(&self.bytes("ENTRIES", &planned.entries), &[]),
+            straight: self.straight(&planned.straight),
+            rows: self.bytes("ROWS", &planned.rows),
+            direct: self.bytes("DIRECT", &planned.direct),
             bounds,
-            large: self.large_tables(&old.large),
-            limits: self.bytes("LIMITS", &old.limits),
-            marks: self.bytes("MARKS", &old.marks),
-            patterns: self.bytes("PATTERNS", &old.patterns),
+            large: self.large_tables(&planned.large),
+            limits: self.bytes("LIMITS", &planned.limits),
+            marks: self.bytes("MARKS", &planned.marks),
+            patterns: self.bytes("PATTERNS", &planned.patterns),
             // They are instructions, which the program's tag covers.
-            programs: old.programs.clone(),
+            programs: planned.programs.clone(),
             // The table holds only hashes of the names. `difference` compares it.
-            steering: old.steering.clone(),
-            bans: (0..)
-                .zip(self.config.bans.map(|rule| rule.seconds))
-                .filter(|(_, seconds)| *seconds != 0)
-                .collect(),
+            steering: planned.steering.clone(),
+            bans: self.bans(),
         }
     }
 
-    fn large_tables(&self, old: &LargeTables) -> LargeTables {
-        let is_large = *old != LargeTables::default();
+    /// Returns the number of each rate limit that bans, with the ban's seconds.
+    fn bans(&self) -> Vec<(u16, u32)> {
+        let seconds = self.config.bans.map(|rule| rule.seconds);
+        (0..).zip(seconds).filter(|(_, seconds)| *seconds != 0).collect()
+    }
+
+    fn large_tables(&self, planned: &LargeTables) -> LargeTables {
+        let is_large = *planned != LargeTables::default();
         LargeTables {
             wide_words: if is_large { self.config.wide_words } else { 0 },
-            bits: self.bytes("BITS", &old.bits),
-            ranks: self.bytes("RANKS", &old.ranks),
+            bits: self.bytes("BITS", &planned.bits),
+            ranks: self.bytes("RANKS", &planned.ranks),
             roots: if is_large { bytemuck::cast_slice(&self.config.roots).to_vec() } else { Vec::new() },
-            nodes: self.bytes("NODES", &old.nodes),
-            children: self.bytes("CHILDREN", &old.children),
-            records_v4: with_slots(&self.bytes("RECORDS4", &old.records_v4), size_of::<RecordV4>(), &[]),
-            records_v6: with_slots(&self.bytes("RECORDS6", &old.records_v6), size_of::<RecordV6>(), &[]),
+            nodes: self.bytes("NODES", &planned.nodes),
+            children: self.bytes("CHILDREN", &planned.children),
+            records_v4: with_slots(&self.bytes("RECORDS4", &planned.records_v4), size_of::<RecordV4>(), &[]),
+            records_v6: with_slots(&self.bytes("RECORDS6", &planned.records_v6), size_of::<RecordV6>(), &[]),
         }
     }
 
     /// The constants lack the comparisons of other interfaces, so those are taken from the plan.
-    fn straight(&self, old: &[u8]) -> Vec<u8> {
-        let here = self.config.straight.iter().map(|entry| Straight { slot: 0, ..*entry });
-        let old = old.chunks_exact(size_of::<Straight>());
-        old.zip(here)
-            .flat_map(
-                |(old, here)| if here.tests == 0 { old.to_vec() } else { bytemuck::bytes_of(&here).to_vec() },
-            )
-            .collect()
+    fn straight(&self, planned: &[u8]) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        for (planned, loaded) in planned.chunks_exact(size_of::<Straight>()).zip(&self.config.straight) {
+            if loaded.tests == 0 {
+                bytes.extend_from_slice(planned);
+            } else {
+                bytes.extend_from_slice(bytemuck::bytes_of(&Straight { slot: 0, ..*loaded }));
+            }
+        }
+        bytes
     }
 
-    fn bytes(&self, name: &str, old: &[u8]) -> Vec<u8> {
-        let found = &self.tables[name].bytes;
+    fn bytes(&self, name: &str, planned: &[u8]) -> Vec<u8> {
+        let padded = &self.tables[name].bytes[..];
+        if planned.is_empty() {
+            return unless_absent(padded, planned);
+        }
         // Remove the padding to a power of two, which is not part of the plan.
-        let own = found.get(..old.len()).filter(|own| !own.is_empty()).unwrap_or(found);
-        unless_absent(own, old)
+        padded.get(..planned.len()).unwrap_or(padded).to_vec()
     }
 
     /// Rebuilds the port intervals from the kernel's table, which has one row number per port.
-    fn ports(&self, name: &str, old: &[u8]) -> Vec<u8> {
+    fn ports(&self, name: &str, planned: &[u8]) -> Vec<u8> {
         let rows = &self.tables[name].bytes;
         let row = |port: u32| {
             rows.chunks_exact(size_of::<u32>()).nth(port as usize).map(bytemuck::pod_read_unaligned)
         };
-        let found = old.chunks_exact(size_of::<Bound32>()).map(|bound| {
-            let Bound32 { start, row: own } = bytemuck::pod_read_unaligned(bound);
+        let intervals = planned.chunks_exact(size_of::<Bound32>()).map(|bound| {
+            let Bound32 { start, row: planned_row } = bytemuck::pod_read_unaligned(bound);
             // The kernel's table does not cover the interval after the last port.
-            Bound32 { start, row: row(start).unwrap_or(own) }
+            Bound32 { start, row: row(start).unwrap_or(planned_row) }
         });
-        bytemuck::cast_slice(&found.collect::<Vec<_>>()).to_vec()
+        bytemuck::cast_slice(&intervals.collect::<Vec<_>>()).to_vec()
     }
 
     /// Returns the first constant or element that differs.
@@ -180,8 +196,9 @@ fn at_least_one(bytes: &[u8], element: usize) -> Vec<u8> {
     if bytes.is_empty() { vec![0; element] } else { bytes.to_vec() }
 }
 
-fn unless_absent(found: &[u8], old: &[u8]) -> Vec<u8> {
-    if old.is_empty() && found.iter().all(|byte| *byte == 0) { Vec::new() } else { found.to_vec() }
+/// Returns nothing for a table that the plan lacks and that holds only zeros in the kernel.
+fn unless_absent(loaded: &[u8], planned: &[u8]) -> Vec<u8> {
+    if planned.is_empty() && loaded.iter().all(|byte| *byte == 0) { Vec::new() } else { loaded.to_vec() }
 }
 
 fn is_by_port(name: &str) -> bool {
@@ -201,46 +218,49 @@ fn element_size(name: &str) -> usize {
     }
 }
 
-fn table_difference(name: &'static str, found: &Table, expected: &Table) -> Option<Mismatch> {
-    let elements = |table: &Table| table.bytes.len() / table.element;
-    let differing = found
-        .bytes
-        .chunks(found.element)
-        .zip(expected.bytes.chunks(expected.element))
-        .enumerate()
-        .find(|(_, (found, expected))| found != expected);
-    if let Some((index, (found, expected))) = differing {
-        return Some(Mismatch::Element {
-            table: name,
-            index,
-            found: hex::encode(found),
-            expected: hex::encode(expected),
-        });
+fn table_difference(name: &'static str, loaded: &Table, expected: &Table) -> Option<Mismatch> {
+    let pairs = loaded.bytes.chunks(loaded.element).zip(expected.bytes.chunks(expected.element));
+    for (index, (loaded, expected)) in pairs.enumerate() {
+        if loaded != expected {
+            return Some(Mismatch::Element {
+                table: name,
+                index,
+                found: hex::encode(loaded),
+                expected: hex::encode(expected),
+            });
+        }
     }
-    let (found, expected) = (elements(found), elements(expected));
-    (found != expected).then_some(Mismatch::Length { table: name, found, expected })
+
+    let loaded_length = loaded.bytes.len() / loaded.element;
+    let expected_length = expected.bytes.len() / expected.element;
+    if loaded_length != expected_length {
+        return Some(Mismatch::Length { table: name, found: loaded_length, expected: expected_length });
+    }
+    None
 }
 
-fn config_difference(found: &Config, expected: &Config) -> Option<Mismatch> {
+fn config_difference(loaded: &Config, expected: &Config) -> Option<Mismatch> {
     macro_rules! compare {
         ($($field:ident)*) => {{
             // Without `..`, so that a new constant cannot be forgotten here.
             let Config { $($field),* } = expected;
-            [$((stringify!($field), found.$field == *$field)),*]
+            [$((stringify!($field), loaded.$field == *$field)),*]
         }};
     }
-    let same = compare!(
+    let fields = compare!(
         features node_features words dimensions mask image_mask failsafe_ports failsafe_sources failsafe_open failsafe_filter
         failsafe_disabled straight failsafe_rate failsafe_burst slots wide_words roots limit_seed multipliers sparing_entries
         has_counter_shards tick_ns set_places last table_offsets bans never_banned established_entry
     );
-    same.into_iter().find(|(_, same)| !same).map(|(field, _)| Mismatch::Constant { field })
+    fields.into_iter().find(|(_, is_equal)| !is_equal).map(|(field, _)| Mismatch::Constant { field })
 }
 
 /// Returns the offset of `CONFIG` in `.rodata`.
 fn config_offset(hook: Hook) -> Option<usize> {
-    static OFFSETS: [OnceLock<Option<usize>>; 2] = [const { OnceLock::new() }; 2];
-    *OFFSETS[usize::from(hook != Hook::Xdp)].get_or_init(|| {
+    static XDP_OFFSET: OnceLock<Option<usize>> = OnceLock::new();
+    static TC_OFFSET: OnceLock<Option<usize>> = OnceLock::new();
+    let offset = if hook == Hook::Xdp { &XDP_OFFSET } else { &TC_OFFSET };
+    *offset.get_or_init(|| {
         let file = object::File::parse(crate::object::object(hook)).ok()?;
         let symbol = file.symbols().find(|symbol| symbol.name() == Ok("CONFIG"))?;
         usize::try_from(symbol.address()).ok()

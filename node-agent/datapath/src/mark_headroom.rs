@@ -21,47 +21,55 @@ pub struct Running {
 #[derive(Debug)]
 pub struct MarkHeadroom {
     /// The last count of unmarked packets on each CPU.
-    counted: Vec<u64>,
-    /// By interface index.
-    found: BTreeMap<u32, Running>,
+    counts: Vec<u64>,
+    /// The programs that have left packets unmarked, by interface index.
+    without_headroom: BTreeMap<u32, Running>,
 }
 
 impl MarkHeadroom {
     /// Ignores the packets that were counted before this call.
     pub fn new(stats: BorrowedFd<'_>) -> Result<MarkHeadroom> {
-        Ok(MarkHeadroom { counted: read_stat(stats, Stat::Unmarked)?, found: BTreeMap::new() })
+        Ok(MarkHeadroom { counts: read_stat(stats, Stat::Unmarked)?, without_headroom: BTreeMap::new() })
     }
 
     /// Records the interfaces that left packets unmarked since the previous call. Returns whether one of them is new.
     ///
     /// `attached` maps a packet's interface to the one that the program is attached to.
-    pub fn look(
+    pub fn poll(
         &mut self,
         stats: BorrowedFd<'_>,
         attached: impl Fn(u32) -> u32,
         running: impl Fn(u32) -> Option<Running>,
     ) -> Result<bool> {
-        let counted = read_stat(stats, Stat::Unmarked)?;
-        let places = read_stat(stats, Stat::UnmarkedAt)?;
-        let before = std::mem::replace(&mut self.counted, counted);
-        let grown = self.counted.iter().zip(before).zip(places).filter(|((now, before), _)| **now > *before);
-        let mut found_new = false;
-        for ((_, _), ifindex) in grown {
+        let counts = read_stat(stats, Stat::Unmarked)?;
+        let last_interfaces = read_stat(stats, Stat::UnmarkedAt)?;
+        let previous_counts = std::mem::replace(&mut self.counts, counts);
+
+        let mut has_new_interface = false;
+        for ((&count, previous_count), ifindex) in
+            self.counts.iter().zip(previous_counts).zip(last_interfaces)
+        {
+            if count <= previous_count {
+                continue;
+            }
             let ifindex = attached(ifindex as u32);
             let Some(program) = running(ifindex) else { continue };
-            found_new |= self.found.insert(ifindex, program) != Some(program);
+            let known_program = self.without_headroom.insert(ifindex, program);
+            if known_program != Some(program) {
+                has_new_interface = true;
+            }
         }
-        Ok(found_new)
+        Ok(has_new_interface)
     }
 
     /// Discards the findings for replaced programs, and the packets counted since the last check.
     pub fn renew(&mut self, stats: BorrowedFd<'_>, running: impl Fn(u32) -> Option<Running>) -> Result<()> {
-        self.counted = read_stat(stats, Stat::Unmarked)?;
-        self.found.retain(|ifindex, program| running(*ifindex) == Some(*program));
+        self.counts = read_stat(stats, Stat::Unmarked)?;
+        self.without_headroom.retain(|ifindex, program| running(*ifindex) == Some(*program));
         Ok(())
     }
 
-    pub fn is_at(&self, ifindex: u32) -> bool {
-        self.found.contains_key(&ifindex)
+    pub fn lacks_headroom(&self, ifindex: u32) -> bool {
+        self.without_headroom.contains_key(&ifindex)
     }
 }

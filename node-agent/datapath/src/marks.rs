@@ -32,11 +32,11 @@ struct MarkLink {
     fd: OwnedFd,
     pin: PathBuf,
     /// The link runs this build's program.
-    current: bool,
+    is_current: bool,
 }
 
 /// Whether any rule on the interface writes a mark into XDP metadata.
-pub fn marks(plan: &NodePlan, selection: &Selection) -> Result<bool> {
+pub fn selection_marks(plan: &NodePlan, selection: &Selection) -> Result<bool> {
     if selection.variant.hook != Hook::Xdp {
         return Ok(false);
     }
@@ -55,8 +55,8 @@ pub fn filter_marks(plan: &NodePlan, filter: &FilterPart) -> Result<bool> {
         return Ok(false);
     }
     let entries: Vec<Entry> = validate::elements("entries", &plan.filters.tables.entries)?;
-    let own = entries.get(filter.first.into()..filter.end.into()).unwrap_or_default();
-    Ok(own.iter().any(|entry| entry.action == EntryAction::Mark as u8))
+    let filter_entries = entries.get(filter.first.into()..filter.end.into()).unwrap_or_default();
+    Ok(filter_entries.iter().any(|entry| entry.action == EntryAction::Mark as u8))
 }
 
 impl Marks {
@@ -70,7 +70,9 @@ impl Marks {
             let fd = bpf::get(&pin, Kind::Link).context(|| format!("opening the link {}", pin.display()))?;
             match interface_of(fd.as_fd()) {
                 None => pin::remove(&pin)?,
-                Some(ifindex) => _ = links.insert(ifindex, MarkLink { fd, pin, current: false }),
+                Some(ifindex) => {
+                    links.insert(ifindex, MarkLink { fd, pin, is_current: false });
+                }
             }
         }
         Ok(Marks { dir, links, program: None })
@@ -90,14 +92,18 @@ impl Marks {
         let pin = self.dir.join(pin_name(interface, ifindex));
         // This replaces any stale pin of a removed interface.
         pin::ensure(&pin, fd.as_fd(), Kind::Link)?;
-        self.links.insert(ifindex, MarkLink { fd, pin, current: true });
+        self.links.insert(ifindex, MarkLink { fd, pin, is_current: true });
         Ok(())
     }
 
     /// Returns the link of the mark program that the filter program at this hook must follow, if there is one.
     pub fn link_before(&self, (ifindex, hook): AttachPoint) -> Option<BorrowedFd<'_>> {
-        let link = self.links.get(&ifindex).filter(|_| hook == Hook::TcIngress)?;
-        (interface_of(link.fd.as_fd()).is_some() && !link.is_displaced()).then(|| link.fd.as_fd())
+        if hook != Hook::TcIngress {
+            return None;
+        }
+        let link = self.links.get(&ifindex)?;
+        let is_first = interface_of(link.fd.as_fd()).is_some() && !link.is_displaced();
+        if is_first { Some(link.fd.as_fd()) } else { None }
     }
 
     /// Returns the interfaces on which another program runs before the mark program.
@@ -107,17 +113,19 @@ impl Marks {
 
     /// Detaches from all other interfaces.
     pub fn retain(&mut self, keep: &BTreeSet<u32>) -> Result<()> {
-        let gone: Vec<u32> = self.links.keys().copied().filter(|ifindex| !keep.contains(ifindex)).collect();
-        gone.iter().filter_map(|ifindex| self.links.remove(ifindex)).try_for_each(detach)
+        for (_, link) in self.links.extract_if(.., |ifindex, _| !keep.contains(ifindex)) {
+            detach(link)?;
+        }
+        Ok(())
     }
 
     /// Returns the interfaces whose link was detached or unpinned.
     pub fn lost(&self) -> impl Iterator<Item = u32> {
-        let whole = |link: &MarkLink| {
+        let is_intact = |link: &MarkLink| {
             let fd = link.fd.as_fd();
             interface_of(fd).is_some() && pin::is_of(&link.pin, fd, Kind::Link)
         };
-        self.links.iter().filter(move |(_, link)| !whole(link)).map(|(ifindex, _)| *ifindex)
+        self.links.iter().filter(move |(_, link)| !is_intact(link)).map(|(ifindex, _)| *ifindex)
     }
 }
 
@@ -130,16 +138,17 @@ impl MarkLink {
     fn move_to_front(&mut self, interface: &str, ifindex: u32) -> Result<()> {
         let fd = attach(load_mark_program()?.as_fd(), interface, ifindex)?;
         pin::replace(&self.pin, fd.as_fd(), Kind::Link)?;
-        self.current = true;
-        link::detach(std::mem::replace(&mut self.fd, fd).as_fd(), &self.pin)
+        self.is_current = true;
+        let old_link = std::mem::replace(&mut self.fd, fd);
+        link::detach(old_link.as_fd(), &self.pin)
     }
 
     /// Replaces the program of an earlier process, and restores the pin if it was removed.
     fn renew(&mut self, program: BorrowedFd<'_>) -> Result<()> {
-        if !self.current {
+        if !self.is_current {
             let updated = bpf::link_update(self.fd.as_fd(), program, None);
             updated.context(|| format!("replacing the program of {}", self.pin.display()))?;
-            self.current = true;
+            self.is_current = true;
         }
         pin::ensure(&self.pin, self.fd.as_fd(), Kind::Link)
     }

@@ -21,6 +21,9 @@ use crate::select::LocalInterface;
 
 pub const ROLE: Role = Role { program: MSS_CLAMP, directory: "clamps", handle: 0x51cf };
 const NO_LIMIT: u32 = u16::MAX as u32;
+/// The bytes of the IP and TCP headers without options.
+const HEADERS_V4: u32 = 40;
+const HEADERS_V6: u32 = 60;
 
 #[derive(Debug, Default)]
 pub struct Needs {
@@ -35,39 +38,55 @@ impl Needs {
     /// The MTU of the interface with the backend's address stands for that of the tunnel's path.
     pub fn of(plan: &Balancers, interfaces: &[LocalInterface], site: &Site) -> Needs {
         let usable =
-            || interfaces.iter().filter(|interface| !interface.without_ethernet && interface.ifindex != 1);
+            || interfaces.iter().filter(|interface| !interface.without_ethernet && !interface.is_loopback());
         let services = plan.parts.iter().filter(|part| part.settings.is_service);
         let sizes = services.flat_map(|part| &part.vips).map(|vip| (vip.address, NO_LIMIT)).collect();
         let mut needs = Needs { sizes, ..Needs::default() };
         for part in plan.parts.iter().filter(|part| !part.service.without_tunnel) {
-            for own in part.targets.iter().filter(|target| site.addresses.contains(&target.backend)) {
-                let Some(vip) = part.vips.get(own.vip as usize).filter(|vip| vip.protocol == TCP) else {
-                    continue;
-                };
-                let holder = usable().find(|interface| interface.backend_addresses.contains(&own.backend));
-                let Some(holder) = holder.or_else(|| usable().find(|interface| interface.default_route))
+            for local_target in part.targets.iter().filter(|target| site.addresses.contains(&target.backend))
+            {
+                let backend = local_target.backend;
+                let Some(vip) = part.vips.get(local_target.vip as usize).filter(|vip| vip.protocol == TCP)
                 else {
                     continue;
                 };
-                let flags = (u32::from(own.backend.is_ipv6()) * target::IPV6)
-                    | (u32::from(part.settings.is_gue) * target::GUE);
-                let headers = Target { flags, ..Target::default() }.overhead()
-                    + if vip.address.is_ipv4() { 40 } else { 60 };
-                let Some(size) = holder.mtu.checked_sub(headers) else { continue };
+                let with_address = usable().find(|interface| interface.backend_addresses.contains(&backend));
+                let Some(interface) =
+                    with_address.or_else(|| usable().find(|interface| interface.default_route))
+                else {
+                    continue;
+                };
+                let Some(size) = interface.mtu.checked_sub(header_bytes(part, backend, vip.address)) else {
+                    continue;
+                };
                 needs.sizes.entry(vip.address).and_modify(|least| *least = size.min(*least)).or_insert(size);
-                needs.interfaces.insert(holder.ifindex);
+                needs.interfaces.insert(interface.ifindex);
             }
         }
-        let others = usable().filter(|interface| interface.default_route || interface.has_subnet);
-        needs
-            .interfaces
-            .extend(others.filter(|_| !needs.sizes.is_empty()).map(|interface| interface.ifindex));
+
+        if !needs.sizes.is_empty() {
+            let routed = usable().filter(|interface| interface.default_route || interface.has_subnet);
+            needs.interfaces.extend(routed.map(|interface| interface.ifindex));
+        }
         needs
     }
 
     pub fn includes(&self, part: &BalancerPart) -> bool {
         part.vips.iter().any(|vip| self.sizes.contains_key(&vip.address))
     }
+}
+
+/// Returns the bytes in front of a segment's data: the tunnel's headers, and those of IP and TCP.
+fn header_bytes(part: &BalancerPart, backend: IpAddr, vip: IpAddr) -> u32 {
+    let mut tunnel = Target::default();
+    if backend.is_ipv6() {
+        tunnel.flags |= target::IPV6;
+    }
+    if part.settings.is_gue {
+        tunnel.flags |= target::GUE;
+    }
+    let inner_headers = if vip.is_ipv4() { HEADERS_V4 } else { HEADERS_V6 };
+    tunnel.overhead() + inner_headers
 }
 
 pub struct MssClamp {
@@ -100,10 +119,10 @@ impl MssClamp {
     /// Lowers the known sizes before a larger tunnel header comes into use. A connection keeps the MSS of its handshake.
     pub fn lower(&mut self, needs: &Needs) -> Result<()> {
         let Some((_, map)) = &self.loaded else { return Ok(()) };
-        for (vip, known) in &mut self.sizes {
-            if let Some(size) = needs.sizes.get(vip).filter(|size| **size < *known) {
+        for (vip, current_size) in &mut self.sizes {
+            if let Some(size) = needs.sizes.get(vip).filter(|size| **size < *current_size) {
                 set_size(map, *vip, *size)?;
-                *known = *size;
+                *current_size = *size;
             }
         }
         Ok(())
@@ -117,8 +136,11 @@ impl MssClamp {
         filter_of: impl Fn(u32) -> Option<BorrowedFd<'a>>,
     ) -> Result<Vec<(u32, Error)>> {
         self.hook.retain(|ifindex| needs.interfaces.contains(&ifindex))?;
+        if needs.sizes.is_empty() {
+            return Ok(Vec::new());
+        }
+
         let (program, map) = match &mut self.loaded {
-            _ if needs.sizes.is_empty() => return Ok(Vec::new()),
             Some(loaded) => loaded,
             missing => missing.insert(load_mss_clamp(&self.root)?),
         };
@@ -147,8 +169,9 @@ impl MssClamp {
 
     /// Returns the attachments that another process has removed or unpinned.
     pub fn damage<'a>(&self, filter_of: impl Fn(u32) -> Option<BorrowedFd<'a>>) -> Vec<(u32, Damage)> {
-        let id = self.loaded.as_ref().and_then(|(program, _)| bpf::id(program.as_fd(), Kind::Program).ok());
-        let damaged = |ifindex| Some((ifindex, self.hook.damage(ifindex, id?, filter_of(ifindex))?));
+        let Some((program, _)) = &self.loaded else { return Vec::new() };
+        let Ok(id) = bpf::id(program.as_fd(), Kind::Program) else { return Vec::new() };
+        let damaged = |ifindex| Some((ifindex, self.hook.damage(ifindex, id, filter_of(ifindex))?));
         self.hook.interfaces().filter_map(damaged).filter(|(_, damage)| needs_repair(*damage)).collect()
     }
 }

@@ -11,11 +11,11 @@ use netlink_sys::{Socket, SocketAddr};
 /// Length of `struct nlmsghdr`.
 pub const HEADER: usize = 16;
 
-/// Calls `each` with all objects of a kind, except those that the library cannot parse.
+/// Calls `visit` with all objects of a kind, except those that the library cannot parse.
 pub fn dump<Message: NetlinkSerializable + NetlinkDeserializable>(
     protocol: isize,
     request: Message,
-    mut each: impl FnMut(Message),
+    mut visit: impl FnMut(Message),
 ) -> io::Result<()> {
     let socket = send(protocol, request, NLM_F_DUMP)?;
     loop {
@@ -23,7 +23,7 @@ pub fn dump<Message: NetlinkSerializable + NetlinkDeserializable>(
         let mut rest = &datagram[..];
         while let Some(length) = rest.first_chunk().map(|length| u32::from_ne_bytes(*length) as usize) {
             match NetlinkMessage::deserialize(rest).map(|message| message.payload) {
-                Ok(NetlinkPayload::InnerMessage(object)) => each(object),
+                Ok(NetlinkPayload::InnerMessage(object)) => visit(object),
                 Ok(NetlinkPayload::Done(_)) => return Ok(()),
                 Ok(NetlinkPayload::Error(error)) => return Err(error.to_io()),
                 _ => {}

@@ -79,35 +79,42 @@ impl PolicyOutcome {
         missing: &[Error],
         selected: &[&InterfaceOutcome],
     ) -> PolicyOutcome {
-        // An interface that was removed during the apply has neither an attachment nor a problem.
-        let is_there =
-            |outcome: &&&InterfaceOutcome| outcome.attachment.is_some() || outcome.problem.is_some();
-        let selected: Vec<&InterfaceOutcome> = selected.iter().filter(is_there).copied().collect();
-        let mut problems: Vec<Problem> = missing.iter().map(Problem::from).collect();
-        problems.extend(selected.iter().filter_map(|outcome| outcome.problem.clone()));
-        let active = selected.iter().filter(|outcome| outcome.problem.is_none());
-        let fallback = |outcome: &&&InterfaceOutcome| outcome.attachment.as_ref()?.fallback.clone();
-        PolicyOutcome {
+        let mut combined = PolicyOutcome {
             policy: policy.clone(),
-            interfaces: active.clone().map(|outcome| (*outcome).clone()).collect(),
-            selected: missing.len() + selected.len(),
-            problems,
-            notes: active
-                .filter_map(|outcome| fallback(&outcome))
-                .map(|detail| Problem::new(reason::GENERIC_FALLBACK, detail))
-                .collect(),
+            interfaces: Vec::new(),
+            selected: missing.len(),
+            problems: missing.iter().map(Problem::from).collect(),
+            notes: Vec::new(),
+        };
+        for &outcome in selected {
+            // An interface that was removed during the apply has neither a problem nor an attachment.
+            if let Some(problem) = &outcome.problem {
+                combined.selected += 1;
+                combined.problems.push(problem.clone());
+            } else if let Some(attachment) = &outcome.attachment {
+                combined.selected += 1;
+                combined.interfaces.push(outcome.clone());
+                if let Some(detail) = &attachment.fallback {
+                    combined.notes.push(Problem::new(reason::GENERIC_FALLBACK, detail.clone()));
+                }
+            }
         }
+        combined
     }
 
     /// Adds problems to those of the selected interfaces.
-    pub(crate) fn with_problems(mut self, found: &[Error]) -> PolicyOutcome {
-        self.problems.extend(found.iter().map(Problem::from));
+    pub(crate) fn with_problems(mut self, errors: &[Error]) -> PolicyOutcome {
+        self.problems.extend(errors.iter().map(Problem::from));
         self
     }
 
     /// Reports the interfaces whose packets are too large for a load balancer's tunnel. That is only a warning for a Service, which
     /// works without the tunnel. It is also only a warning if the hardware merges, because a hypervisor may never use that offload.
-    pub(crate) fn with_merging(mut self, part: &BalancerPart, all: &[LocalInterface]) -> PolicyOutcome {
+    pub(crate) fn with_merging(
+        mut self,
+        part: &BalancerPart,
+        interfaces: &[LocalInterface],
+    ) -> PolicyOutcome {
         if !part.balances || part.service.without_tunnel {
             return self;
         }
@@ -117,7 +124,8 @@ impl PolicyOutcome {
             outcome.attachment.as_ref().is_some_and(|attachment| attachment.mode == LinkMode::Generic)
         };
         for outcome in self.interfaces.iter().filter(is_generic) {
-            let Some(interface) = all.iter().find(|interface| interface.ifindex == outcome.ifindex) else {
+            let Some(interface) = interfaces.iter().find(|interface| interface.ifindex == outcome.ifindex)
+            else {
                 continue;
             };
             let name = &outcome.name;
@@ -127,7 +135,9 @@ impl PolicyOutcome {
                 let list = if has_fallback { &mut self.notes } else { &mut self.problems };
                 list.push(Problem::new(reason::PACKETS_MERGED, detail));
             }
-            if let Some(fix) = interface.hardware_merging_fix.as_ref().filter(|_| has_tcp || has_fallback) {
+            if let Some(fix) = &interface.hardware_merging_fix
+                && (has_tcp || has_fallback)
+            {
                 let detail = format!(
                     "interface {name}: the hypervisor or the NIC merges TCP segments (rx-gro-hw), so uploads stall in the tunnel: {fix}"
                 );

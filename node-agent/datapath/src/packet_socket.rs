@@ -36,7 +36,7 @@ impl PacketSocket {
         let fd = check(unsafe { libc::socket(libc::AF_PACKET, kind, ether_type.to_be().into()) })?;
         // SAFETY: the descriptor is new and has no other owner.
         let socket = PacketSocket(unsafe { OwnedFd::from_raw_fd(fd) });
-        socket.set(libc::SOL_PACKET, libc::PACKET_QDISC_BYPASS, &1i32)?;
+        socket.set_option(libc::SOL_PACKET, libc::PACKET_QDISC_BYPASS, &1i32)?;
         Ok(socket)
     }
 
@@ -47,7 +47,7 @@ impl PacketSocket {
         let start = [(LOAD_WORD, 0, 0, PROTOCOL), (JUMP_IF_EQUAL, 1, 0, ether_type.into()), REJECT];
         socket.filter(&[&start, filter, &[ACCEPT]].concat())?;
         // Otherwise the kernel clones every outgoing packet for this socket.
-        socket.set(libc::SOL_PACKET, libc::PACKET_IGNORE_OUTGOING, &1i32)?;
+        socket.set_option(libc::SOL_PACKET, libc::PACKET_IGNORE_OUTGOING, &1i32)?;
         socket.bind_to_all_types(0)
     }
 
@@ -75,7 +75,7 @@ impl PacketSocket {
         let mut code: Vec<_> =
             program.iter().map(|&(code, jt, jf, k)| libc::sock_filter { code, jt, jf, k }).collect();
         let program = libc::sock_fprog { len: code.len() as u16, filter: code.as_mut_ptr() };
-        self.set(libc::SOL_SOCKET, libc::SO_ATTACH_FILTER, &program)
+        self.set_option(libc::SOL_SOCKET, libc::SO_ATTACH_FILTER, &program)
     }
 
     /// Makes an interface accept a multicast address while the socket is open.
@@ -86,15 +86,23 @@ impl PacketSocket {
             mr_alen: 6,
             mr_address: [a, b, c, d, e, f, 0, 0],
         };
-        self.set(libc::SOL_PACKET, libc::PACKET_ADD_MEMBERSHIP, &request)
+        self.set_option(libc::SOL_PACKET, libc::PACKET_ADD_MEMBERSHIP, &request)
     }
 
     pub fn send(&self, ifindex: u32, frame: &[u8]) -> io::Result<()> {
         let address = link_address(ifindex);
-        let (bytes, to) = (frame.as_ptr().cast(), (&raw const address).cast());
+        let bytes = frame.as_ptr().cast();
+        let address_pointer = (&raw const address).cast();
         // SAFETY: the frame and the address outlive the call, and the lengths are theirs.
         check(unsafe {
-            libc::sendto(self.as_raw_fd(), bytes, frame.len(), 0, to, size_of_val(&address) as u32)
+            libc::sendto(
+                self.as_raw_fd(),
+                bytes,
+                frame.len(),
+                0,
+                address_pointer,
+                size_of_val(&address) as u32,
+            )
         })
         .map(drop)
     }
@@ -103,15 +111,18 @@ impl PacketSocket {
     pub fn receive(&self, buffer: &mut [u8]) -> io::Result<Received> {
         let mut address = link_address(0);
         let mut size = size_of_val(&address) as libc::socklen_t;
-        let (bytes, from) = (buffer.as_mut_ptr().cast(), (&raw mut address).cast());
+        let bytes = buffer.as_mut_ptr().cast();
+        let address_pointer = (&raw mut address).cast();
         // SAFETY: the buffer and the address outlive the call, and the lengths are theirs.
-        let length =
-            check(unsafe { libc::recvfrom(self.as_raw_fd(), bytes, buffer.len(), 0, from, &raw mut size) })?;
+        let length = check(unsafe {
+            libc::recvfrom(self.as_raw_fd(), bytes, buffer.len(), 0, address_pointer, &raw mut size)
+        })?;
         Ok(Received { length: length.unsigned_abs(), ifindex: address.sll_ifindex.cast_unsigned() })
     }
 
-    fn set<T>(&self, level: libc::c_int, option: libc::c_int, value: &T) -> io::Result<()> {
-        let (bytes, size) = (std::ptr::from_ref(value).cast(), size_of::<T>() as libc::socklen_t);
+    fn set_option<T>(&self, level: libc::c_int, option: libc::c_int, value: &T) -> io::Result<()> {
+        let bytes = std::ptr::from_ref(value).cast();
+        let size = size_of::<T>() as libc::socklen_t;
         // SAFETY: the value outlives the call, and the size is its own.
         check(unsafe { libc::setsockopt(self.as_raw_fd(), level, option, bytes, size) }).map(drop)
     }

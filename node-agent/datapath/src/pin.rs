@@ -16,11 +16,9 @@ const STAGING: &str = "staging";
 
 /// Whether the pin at `path` refers to this object.
 pub fn is_of(path: &Path, object: BorrowedFd<'_>, kind: Kind) -> bool {
-    let there = || {
-        let found = bpf::get(path, kind)?;
-        Ok::<_, io::Error>(bpf::id(found.as_fd(), kind)? == bpf::id(object, kind)?)
-    };
-    there().unwrap_or(false)
+    let Ok(pinned) = bpf::get(path, kind) else { return false };
+    let Ok(pinned_id) = bpf::id(pinned.as_fd(), kind) else { return false };
+    bpf::id(object, kind).is_ok_and(|id| id == pinned_id)
 }
 
 /// Pins the object at `path`, unless it is already pinned there. Recreates missing directories.
@@ -38,8 +36,11 @@ pub fn ensure(path: &Path, object: BorrowedFd<'_>, kind: Kind) -> Result<()> {
 pub fn replace(path: &Path, object: BorrowedFd<'_>, kind: Kind) -> Result<()> {
     let staging = path.with_file_name(STAGING);
     ensure(&staging, object, kind)?;
-    let renamed = fs::rename(&staging, path).context(|| format!("replacing the pin {}", path.display()));
-    renamed.or_else(|error| remove(&staging).and(Err(error)))
+    if let Err(error) = fs::rename(&staging, path) {
+        remove(&staging)?;
+        return Err(error).context(|| format!("replacing the pin {}", path.display()));
+    }
+    Ok(())
 }
 
 /// Removes the pin that an interrupted [`replace`] left in `dir`.
@@ -57,12 +58,36 @@ pub fn remove(path: &Path) -> Result<()> {
     }
 }
 
+/// A change within the same jiffy leaves a directory's time as it is, so the pins need two checks after each change.
+const CHECKS_AFTER_CHANGE: u8 = 2;
+
 /// Remembers when directories were last modified. Checking that is much cheaper than opening their pins.
 #[derive(Default)]
 pub struct DirectoryTimes {
-    times: Vec<Option<(u64, u64, i64, i64)>>,
-    /// A change within the same jiffy leaves a time as it is, so the pins need two checks after each change.
-    checks: u8,
+    /// `None` for a directory that cannot be read.
+    versions: Vec<Option<DirectoryVersion>>,
+    /// The checks that have passed in a row since the last change.
+    passed_checks: u8,
+}
+
+#[derive(PartialEq, Eq)]
+struct DirectoryVersion {
+    device: u64,
+    inode: u64,
+    modified_seconds: i64,
+    modified_nanos: i64,
+}
+
+impl DirectoryVersion {
+    fn of(directory: &Path) -> Option<DirectoryVersion> {
+        let metadata = fs::metadata(directory).ok()?;
+        Some(DirectoryVersion {
+            device: metadata.dev(),
+            inode: metadata.ino(),
+            modified_seconds: metadata.mtime(),
+            modified_nanos: metadata.mtime_nsec(),
+        })
+    }
 }
 
 impl DirectoryTimes {
@@ -72,14 +97,16 @@ impl DirectoryTimes {
         directories: impl Iterator<Item = &'a Path>,
         check: impl FnOnce() -> bool,
     ) -> bool {
-        let time = |found: fs::Metadata| (found.dev(), found.ino(), found.mtime(), found.mtime_nsec());
-        let times = directories.map(|directory| fs::metadata(directory).ok().map(time)).collect();
-        if self.times != times {
-            *self = DirectoryTimes { times, checks: 0 };
+        let versions = directories.map(DirectoryVersion::of).collect();
+        if self.versions != versions {
+            *self = DirectoryTimes { versions, passed_checks: 0 };
         }
-        if self.checks < 2 {
-            self.checks = if check() { self.checks + 1 } else { 0 };
+        if self.passed_checks >= CHECKS_AFTER_CHANGE {
+            return true;
         }
-        self.checks > 0
+
+        let has_passed = check();
+        self.passed_checks = if has_passed { self.passed_checks + 1 } else { 0 };
+        has_passed
     }
 }

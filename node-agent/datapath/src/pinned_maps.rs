@@ -152,6 +152,7 @@ pub fn map_id(map: BorrowedFd<'_>, name: &str) -> Result<u32> {
 
 /// Loads a program. Recreates each shared map whose pin has the layout of another release.
 pub fn load_replacing_pins(plan: &NodePlan, spec: &LoadSpec) -> Result<Loaded> {
+    // Each attempt replaces at most one pin.
     for _ in pins::all() {
         match load(plan, spec) {
             Err(LoadError::Pin { path, field, found, expected }) => {

@@ -72,24 +72,28 @@ fn missing_privileges(status: &str) -> Vec<&'static str> {
         .and_then(|hex| u64::from_str_radix(hex.trim(), 16).ok())
         .unwrap_or(0);
     let has = |capability: u32| effective & (1 << capability) != 0;
-    let admin = has(CAP_SYS_ADMIN);
-    [
-        ("CAP_BPF", has(CAP_BPF) || admin),
-        ("CAP_NET_ADMIN", has(CAP_NET_ADMIN)),
-        ("CAP_PERFMON", has(CAP_PERFMON) || admin),
-    ]
-    .into_iter()
-    .filter_map(|(name, held)| (!held).then_some(name))
-    .collect()
+    let is_admin = has(CAP_SYS_ADMIN);
+
+    let mut missing = Vec::new();
+    if !has(CAP_BPF) && !is_admin {
+        missing.push("CAP_BPF");
+    }
+    if !has(CAP_NET_ADMIN) {
+        missing.push("CAP_NET_ADMIN");
+    }
+    if !has(CAP_PERFMON) && !is_admin {
+        missing.push("CAP_PERFMON");
+    }
+    missing
 }
 
 /// The directory may not exist yet, so this checks its nearest existing ancestor.
 pub fn check_bpffs(bpffs: &Path) -> Result<()> {
     let existing = bpffs.ancestors().find(|path| path.exists()).unwrap_or(Path::new("/"));
-    let found = statfs(existing)
+    let file_system = statfs(existing)
         .map_err(std::io::Error::from)
         .context(|| format!("statfs {}", existing.display()))?;
-    if found.filesystem_type() == BPF_FS_MAGIC {
+    if file_system.filesystem_type() == BPF_FS_MAGIC {
         return Ok(());
     }
     Err(Error::BpffsMissing { path: bpffs.to_owned() })

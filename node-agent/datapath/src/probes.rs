@@ -22,6 +22,9 @@ impl ProbeRegistry {
 
     /// Removes the entries that an earlier process left.
     pub(crate) fn clear(&self) -> io::Result<()> {
-        bpf::read_all(self.0.as_fd())?.iter().try_for_each(|(key, _)| bpf::delete(self.0.as_fd(), key))
+        for (key, _) in bpf::read_all(self.0.as_fd())? {
+            bpf::delete(self.0.as_fd(), &key)?;
+        }
+        Ok(())
     }
 }

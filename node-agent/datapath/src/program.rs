@@ -57,8 +57,8 @@ impl Program {
 
     /// Whether the program and all its maps are pinned, so that the next process can adopt them.
     pub fn is_pinned(&self) -> bool {
-        let program = pin::is_of(&self.dir.join(PROGRAM_PIN), self.fd.as_fd(), Kind::Program);
-        program && self.maps.keys().all(|name| self.dir.join(pin_name(name)).exists())
+        let is_program_pinned = pin::is_of(&self.dir.join(PROGRAM_PIN), self.fd.as_fd(), Kind::Program);
+        is_program_pinned && self.maps.keys().all(|name| self.dir.join(pin_name(name)).exists())
     }
 
     /// Opens the pins that [`Program::pin`] created, possibly in another process.

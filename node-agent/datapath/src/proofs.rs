@@ -20,12 +20,21 @@ pub struct Proofs {
 impl Proofs {
     /// Returns how long before a sampled packet its source has earned its trust, or `None` if it has none.
     pub fn trust_age(&self, source: IpAddr, flow: SampledFlow) -> Option<Duration> {
-        let (hash, mut entry) = (address_hash(widened(source.into()).0, self.multipliers), [0u64; 2]);
+        let (address, _) = widened(source.into());
+        let hash = address_hash(address, self.multipliers);
         let index = (hash >> 32) as u32 % TRUSTED_SLOTS;
+        let mut entry = [0u64; 2];
         bpf::lookup(self.trusted.as_fd(), &index.to_ne_bytes(), bytemuck::bytes_of_mut(&mut entry)).ok()?;
-        let (identity, seconds) = (entry[0], flow.seconds_since(entry[0] >> 1));
-        ((identity >> 32) as u32 == hash as u32 && identity & 1 == 1 && seconds < TRUST_SECONDS.into())
-            .then(|| Duration::from_nanos(seconds << FLOW_TIME_SHIFT))
+
+        // The first word has the low half of the source's hash, then a time, and in its lowest bit whether the trust is confirmed.
+        let identity = entry[0];
+        let is_same_source = (identity >> 32) as u32 == hash as u32;
+        let is_confirmed = identity & 1 == 1;
+        let seconds = flow.seconds_since(identity >> 1);
+        if !is_same_source || !is_confirmed || seconds >= TRUST_SECONDS.into() {
+            return None;
+        }
+        Some(Duration::from_nanos(seconds << FLOW_TIME_SHIFT))
     }
 
     /// Returns the time since the node last sent from this UDP port.
@@ -35,7 +44,9 @@ impl Proofs {
 
     /// Returns the time since a client last reached TCP port 53 of this address.
     pub fn dns_handshake_age(&self, address: IpAddr) -> Option<Duration> {
-        self.age(proof::DNS_HANDSHAKES + u32::from(widened(address.into()).0 as u8))
+        let (address, _) = widened(address.into());
+        let last_byte = address as u8;
+        self.age(proof::DNS_HANDSHAKES + u32::from(last_byte))
     }
 
     /// Returns how many clients in a row have connected without answering their challenge, and the time since the last.
@@ -44,7 +55,9 @@ impl Proofs {
     }
 
     fn age(&self, index: u32) -> Option<Duration> {
-        Some(since_boot().ok()?.saturating_sub(Duration::from_nanos(self.word(index)?)))
+        let now = since_boot().ok()?;
+        let written_at = Duration::from_nanos(self.word(index)?);
+        Some(now.saturating_sub(written_at))
     }
 
     fn word(&self, index: u32) -> Option<u64> {

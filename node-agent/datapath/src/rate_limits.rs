@@ -34,7 +34,8 @@ impl Buckets<'_> {
     /// Creates the missing tables of the plan's limits. `regions` has the region of each limit.
     pub fn add_tables(&self, plan: &NodePlan, regions: &[u32]) -> io::Result<()> {
         let limits = plan.filters.tables.limits.chunks_exact(size_of::<Limit>());
-        let (mut keys, mut tables): (Vec<u32>, Vec<OwnedFd>) = Default::default();
+        let mut keys: Vec<u32> = Vec::new();
+        let mut tables: Vec<OwnedFd> = Vec::new();
         for (limit, region) in limits.map(bytemuck::pod_read_unaligned::<Limit>).zip(regions) {
             if limit.has_keys() && bpf::inner_id(self.tables, *region)?.is_none() {
                 keys.push(*region);

@@ -32,21 +32,31 @@ pub fn read_back(
     shared: &PinnedMaps,
     capture: Option<&CaptureParts>,
 ) -> Result<std::result::Result<ReadBack, Mismatch>> {
-    let found = MapSnapshot::read(program).context(|| "reading the tables back".into())?;
-    let (peers, ports) = (read_peers(shared.peers.set.as_fd())?, shared.peers.ports()?);
-    let known = |peer: ControlPeer| peers.contains(&peer) && ports & failsafe_bit(peer.port.into()) != 0;
-    let rebuilt = found.plan(plan, |endpoint| known(control_peer(endpoint)));
-    let read = ReadBack { plan_hash: rebuilt.hash(), program_tag: program.tag() };
-    let wanted = plan.hash();
-    let mismatch = other_map(program, shared, capture)?
-        .or_else(|| found.difference(expected))
-        .or_else(|| (program.tag() != tag).then(|| tags(program.tag(), tag)))
-        .or_else(|| (rebuilt.failsafe != plan.failsafe).then_some(Mismatch::ControlEndpoints))
-        .or_else(|| {
-            let found = read.plan_hash;
-            (found != wanted).then_some(Mismatch::PlanHash { found, expected: wanted })
-        });
-    Ok(mismatch.map_or(Ok(read), Err))
+    let snapshot = MapSnapshot::read(program).context(|| "reading the tables back".into())?;
+    let peers = read_peers(shared.peers.set.as_fd())?;
+    let port_bits = shared.peers.ports()?;
+    let is_allowed =
+        |peer: ControlPeer| peers.contains(&peer) && port_bits & failsafe_bit(peer.port.into()) != 0;
+    let rebuilt = snapshot.plan(plan, |endpoint| is_allowed(control_peer(endpoint)));
+
+    if let Some(mismatch) = other_map(program, shared, capture)? {
+        return Ok(Err(mismatch));
+    }
+    if let Some(mismatch) = snapshot.difference(expected) {
+        return Ok(Err(mismatch));
+    }
+    if program.tag() != tag {
+        return Ok(Err(Mismatch::Tag { found: hex::encode(program.tag()), expected: hex::encode(tag) }));
+    }
+    if rebuilt.failsafe != plan.failsafe {
+        return Ok(Err(Mismatch::ControlEndpoints));
+    }
+    let rebuilt_hash = rebuilt.hash();
+    let planned_hash = plan.hash();
+    if rebuilt_hash != planned_hash {
+        return Ok(Err(Mismatch::PlanHash { found: rebuilt_hash, expected: planned_hash }));
+    }
+    Ok(Ok(ReadBack { plan_hash: rebuilt_hash, program_tag: program.tag() }))
 }
 
 /// Finds a map that the program uses but the read-back does not cover. Unused maps are allowed, because
@@ -72,8 +82,4 @@ fn other_map(
 pub fn read_peers(map: BorrowedFd<'_>) -> Result<BTreeSet<ControlPeer>> {
     let elements = bpf::read_all(map).context(|| "reading the control peers".into())?;
     Ok(elements.iter().map(|(key, _)| bytemuck::pod_read_unaligned(key)).collect())
-}
-
-fn tags(found: [u8; 8], expected: [u8; 8]) -> Mismatch {
-    Mismatch::Tag { found: hex::encode(found), expected: hex::encode(expected) }
 }

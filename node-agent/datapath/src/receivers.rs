@@ -1,4 +1,4 @@
-//! Finds out what could receive a packet in the calling thread's network namespace.
+//! Finds the sockets and translated flows that could receive a packet in the calling thread's network namespace.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -39,22 +39,21 @@ pub fn is_translated(source: SocketAddr, destination: SocketAddr) -> io::Result<
         ]),
     ];
     let request = ConntrackMessage::Get(vec![ConntrackAttribute::CtaTupleOrig(tuple)]);
-    match netlink::get(NETLINK_NETFILTER, NetfilterMessage::new(NetfilterHeader::new(family, 0, 0), request))
-    {
-        Ok(NetfilterMessage {
-            inner: NetfilterMessageInner::Conntrack(ConntrackMessage::New(entry)),
-            ..
-        }) => {
-            let reply = entry.iter().find_map(|attribute| match attribute {
-                ConntrackAttribute::CtaTupleReply(tuple) => ends(tuple),
-                _ => None,
-            });
-            Ok(reply.is_none_or(|reply| reply.client != destination))
-        }
-        Ok(_) => Err(io::ErrorKind::InvalidData.into()),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-        Err(error) => Err(error),
-    }
+    let request = NetfilterMessage::new(NetfilterHeader::new(family, 0, 0), request);
+    let response = match netlink::get(NETLINK_NETFILTER, request) {
+        Ok(response) => response,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
+        Err(error) => return Err(error),
+    };
+    let NetfilterMessageInner::Conntrack(ConntrackMessage::New(entry)) = response.inner else {
+        return Err(io::ErrorKind::InvalidData.into());
+    };
+
+    let reply = entry.iter().find_map(|attribute| match attribute {
+        ConntrackAttribute::CtaTupleReply(tuple) => ends(tuple),
+        _ => None,
+    });
+    Ok(reply.is_none_or(|reply| reply.client != destination))
 }
 
 /// Reads a socket table of procfs in both families. Unlike sock_diag, it needs no kernel module.
@@ -62,6 +61,11 @@ fn local_ports(table: &str) -> io::Result<BTreeSet<u16>> {
     let read = |suffix: &str| fs::read_to_string(format!("/proc/thread-self/net/{table}{suffix}"));
     // A kernel without IPv6 has no second table.
     let text = read("")? + &read("6").unwrap_or_default();
-    let port = |line: &str| u16::from_str_radix(line.split_whitespace().nth(1)?.split_once(':')?.1, 16).ok();
-    Ok(text.lines().filter_map(port).collect())
+    Ok(text.lines().filter_map(local_port).collect())
+}
+
+/// Parses the second column of a socket table, which is `ADDRESS:PORT` in hexadecimal.
+fn local_port(line: &str) -> Option<u16> {
+    let (_, port) = line.split_whitespace().nth(1)?.split_once(':')?;
+    u16::from_str_radix(port, 16).ok()
 }

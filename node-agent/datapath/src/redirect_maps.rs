@@ -43,16 +43,26 @@ impl RedirectMaps {
     pub fn sockets(&self, interface_exists: impl Fn(u32) -> bool) -> io::Result<Vec<TargetKey>> {
         let registered = self.read(|key| key.queue != ANY_QUEUE)?.into_keys();
         let (present, gone): (Vec<_>, Vec<_>) = registered.partition(|key| interface_exists(key.ingress));
-        gone.iter().try_for_each(|key| self.remove(key))?;
+        for key in &gone {
+            self.remove(key)?;
+        }
         Ok(present)
     }
 
     /// Replaces the interface targets. Each value is the index of the interface that transmits.
     pub fn set_interfaces(&self, wanted: &BTreeMap<TargetKey, u32>) -> io::Result<()> {
         let present = self.read(|key| key.queue == ANY_QUEUE)?;
-        present.keys().filter(|key| !wanted.contains_key(key)).try_for_each(|key| self.remove(key))?;
-        let mut changed = wanted.iter().filter(|(key, index)| present.get(key) != Some(index));
-        changed.try_for_each(|(key, index)| self.insert(key, *index))
+        for key in present.keys() {
+            if !wanted.contains_key(key) {
+                self.remove(key)?;
+            }
+        }
+        for (key, index) in wanted {
+            if present.get(key) != Some(index) {
+                self.insert(key, *index)?;
+            }
+        }
+        Ok(())
     }
 
     fn read(&self, keep: impl Fn(&TargetKey) -> bool) -> io::Result<BTreeMap<TargetKey, u32>> {

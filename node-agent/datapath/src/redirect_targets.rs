@@ -14,41 +14,43 @@ use crate::error::Error;
 use crate::outcome::InterfaceOutcome;
 use crate::select::LocalInterface;
 
-/// Returns an error for each interface that cannot transmit a balancer's packets to its backends. `met` has
-/// the balancer's interfaces, and `all` has every interface with a program.
-pub fn closed(
+/// Returns an error for each interface that cannot transmit a balancer's packets to its backends. `balancer_outcomes` has
+/// the balancer's interfaces, and `all_outcomes` has every interface with a program.
+pub fn egress_errors(
     part: &BalancerPart,
-    met: &[&InterfaceOutcome],
-    all: &[InterfaceOutcome],
+    balancer_outcomes: &[&InterfaceOutcome],
+    all_outcomes: &[InterfaceOutcome],
     interfaces: &[LocalInterface],
     next_hops: &BTreeMap<IpAddr, NextHop>,
 ) -> Vec<Error> {
     // Generic XDP transmits through the network stack, which works on any interface.
-    if !part.balances || part.service.without_tunnel || !met.iter().any(|outcome| is_in_driver(outcome)) {
+    if !part.balances
+        || part.service.without_tunnel
+        || !balancer_outcomes.iter().any(|outcome| is_in_driver(outcome))
+    {
         return Vec::new();
     }
     // Unhealthy backends receive no packets.
-    let served = part.targets.iter().filter(|target| target.healthy);
-    let hops = served.filter_map(|target| next_hops.get(&target.backend));
-    let used: BTreeSet<u32> = hops.map(|hop| hop.ifindex).collect();
-    // The interface's facts may have been read before Sluice attached its program.
-    let opened = |ifindex: u32| all.iter().any(|outcome| outcome.ifindex == ifindex && is_in_driver(outcome));
-    let closed = interfaces.iter().filter(|interface| {
-        used.contains(&interface.ifindex)
-            && interface.forwards == Some(false)
-            && !opened(interface.ifindex)
-            && !all.iter().any(|outcome| outcome.ifindex == interface.ifindex && outcome.is_waiting())
-    });
-    // A Service's tunnel check fails there, and the node then hands the packets to its own kube-proxy.
-    let discarding = interfaces.iter().filter(|interface| {
-        let ifindex = interface.ifindex;
-        used.contains(&ifindex) && interface.peer_discards && opened(ifindex) && !part.settings.is_service
-    });
-    let discarding = discarding.map(|interface| Error::PeerDiscards { interface: interface.name.clone() });
-    closed
-        .map(|interface| Error::EgressClosed { interface: interface.name.clone() })
-        .chain(discarding)
-        .collect()
+    let healthy = part.targets.iter().filter(|target| target.healthy);
+    let hops = healthy.filter_map(|target| next_hops.get(&target.backend));
+    let egress_indexes: BTreeSet<u32> = hops.map(|hop| hop.ifindex).collect();
+
+    let mut closed = Vec::new();
+    let mut discarding = Vec::new();
+    for interface in interfaces.iter().filter(|interface| egress_indexes.contains(&interface.ifindex)) {
+        let outcomes = || all_outcomes.iter().filter(|outcome| outcome.ifindex == interface.ifindex);
+        // The interface's facts may have been read before Sluice attached its program.
+        let has_native_program = outcomes().any(is_in_driver);
+        let is_waiting = outcomes().any(InterfaceOutcome::is_waiting);
+        if interface.forwards == Some(false) && !has_native_program && !is_waiting {
+            closed.push(Error::EgressClosed { interface: interface.name.clone() });
+        }
+        // A Service's tunnel check fails there, and the node then hands the packets to its own kube-proxy.
+        if interface.peer_discards && has_native_program && !part.settings.is_service {
+            discarding.push(Error::PeerDiscards { interface: interface.name.clone() });
+        }
+    }
+    closed.into_iter().chain(discarding).collect()
 }
 
 fn is_in_driver(outcome: &InterfaceOutcome) -> bool {
@@ -99,12 +101,15 @@ mod tests {
                 ..LocalInterface::default()
             };
             let interfaces = [interface("eth0", ETH0), interface("eth1", ETH1)];
-            let found = closed(&part, &[&all[0]], &all, &interfaces, &hop(ifindex));
+            let found = egress_errors(&part, &[&all[0]], &all, &interfaces, &hop(ifindex));
             assert_eq!(found.len(), expected, "{what}");
             assert!(found.iter().all(|error| error.to_string().contains("interface eth1 ")), "{what}");
             let targets = vec![TargetRef { vip: 0, backend, healthy: false }];
             let unused = BalancerPart { targets, ..part.clone() };
-            assert!(closed(&unused, &[&all[0]], &all, &interfaces, &hop(ifindex)).is_empty(), "{what}");
+            assert!(
+                egress_errors(&unused, &[&all[0]], &all, &interfaces, &hop(ifindex)).is_empty(),
+                "{what}"
+            );
         }
     }
 }

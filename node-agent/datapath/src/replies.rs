@@ -22,7 +22,9 @@ impl ReplyLimits<'_> {
     pub fn set_budget(&self, per_second: NonZeroU32) -> io::Result<()> {
         let mut row = Row::default();
         row[reply::INTERVAL] = 1_000_000_000u64.div_ceil(per_second.get().into());
-        row[reply::BATCH_MASK] = (1 << (per_second.get() / BATCHES_PER_SECOND).max(1).ilog2()) - 1;
+        let batch_size = (per_second.get() / BATCHES_PER_SECOND).max(1);
+        // The program needs a power of two, so round down.
+        row[reply::BATCH_MASK] = (1 << batch_size.ilog2()) - 1;
         bpf::update(self.0, &BUDGET_ROW.to_ne_bytes(), bytemuck::bytes_of(&row))
     }
 
@@ -31,8 +33,8 @@ impl ReplyLimits<'_> {
         let mut rows = vec![Row::default(); BUDGET_ROW as usize];
         for &(ingress, [a, b, c, d, e, f]) in sources {
             let key = reply::key(ingress, u64::from_le_bytes([a, b, c, d, e, f, 0, 0]));
-            if let Some(word) = rows[reply::row(key) as usize].iter_mut().find(|word| [0, key].contains(word))
-            {
+            let row = &mut rows[reply::row(key) as usize];
+            if let Some(word) = row.iter_mut().find(|word| **word == 0 || **word == key) {
                 *word = key;
             }
         }

@@ -88,7 +88,9 @@ impl Selection {
         if plan.filters.tables.features & Feature::Large.bits() != 0 {
             return self.exclude(plan, exclusion);
         }
-        entries.iter().for_each(|entry| self.variant.entries[entry / 64] &= !(1 << (entry % 64)));
+        for entry in entries {
+            self.variant.entries[entry / 64] &= !(1 << (entry % 64));
+        }
         self.excluded.push(exclusion);
     }
 
@@ -138,13 +140,13 @@ pub fn router_links(plan: &NodePlan, site: &Site) -> Vec<(String, u32)> {
         .collect()
 }
 
-/// Returns what to run on each interface and hook that at least one policy needs.
+/// Returns the policies to run on each interface and hook that at least one policy needs.
 pub fn select(
     plan: &NodePlan,
     interfaces: &[LocalInterface],
     site: &Site,
 ) -> Vec<std::result::Result<Selection, Box<Conflict>>> {
-    let needed: Vec<_> = plan
+    let balancer_interfaces: Vec<_> = plan
         .balancers
         .parts
         .iter()
@@ -153,22 +155,21 @@ pub fn select(
     let recording = incoming_flows::recording_interfaces(plan, interfaces);
     let mut selections = Vec::new();
     // The program recognises test runs by the loopback's index, so it must never be attached there.
-    for interface in interfaces.iter().filter(|interface| interface.ifindex != 1) {
+    for interface in interfaces.iter().filter(|interface| !interface.is_loopback()) {
         for hook in HOOKS {
-            let filters = positions(plan.filters.parts.iter().enumerate().map(|(position, part)| {
-                let is_offloaded = plan.filters.tables.steering.is_offloaded(position);
-                selects(&part.interfaces, interface)
-                    && hook_on(interface, plan, position) == hook
-                    && !is_offloaded
-            }));
-            let balancers = positions(
-                needed.iter().map(|needed| hook == Hook::Xdp && needed.contains(&interface.ifindex)),
-            );
+            let filters = filters_at(plan, interface, hook);
+            let needs_interface =
+                |position: &usize| balancer_interfaces[*position].contains(&interface.ifindex);
+            let balancers: Vec<usize> = if hook == Hook::Xdp {
+                (0..balancer_interfaces.len()).filter(needs_interface).collect()
+            } else {
+                Vec::new()
+            };
             let records_incoming = hook == Hook::TcIngress && recording.contains(&interface.ifindex);
             if !filters.is_empty() || !balancers.is_empty() || records_incoming {
                 let without_ethernet = interface.without_ethernet && hook != Hook::Xdp;
                 let variant = Variant { hook, records_incoming, without_ethernet, ..Variant::default() };
-                selections.push(selection(plan, interface, variant, filters, balancers));
+                selections.push(new_selection(plan, interface, variant, filters, balancers));
             }
         }
     }
@@ -186,7 +187,7 @@ pub fn missing(wanted: &Interfaces, interfaces: &[LocalInterface]) -> Vec<Error>
     errors
 }
 
-fn selection(
+fn new_selection(
     plan: &NodePlan,
     interface: &LocalInterface,
     mut variant: Variant,
@@ -197,13 +198,16 @@ fn selection(
     variant.has_image = !balancers.is_empty();
     variant = variant.with_filters(plan, &filters);
     variant.balancers = BalancerMask::of(&plan.balancers.parts, &balancers);
-    let with = |mode| {
+    let filter_with_mode = |mode| {
         filters.iter().map(|position| &plan.filters.parts[*position]).find(move |part| part.attach == mode)
     };
-    let attach = match (with(AttachMode::Native), with(AttachMode::Generic)) {
+    let attach = match (filter_with_mode(AttachMode::Native), filter_with_mode(AttachMode::Generic)) {
         (Some(native), Some(generic)) => {
-            let (native, generic) = (native.policy.name.clone(), generic.policy.name.clone());
-            return Err(Box::new(Conflict { interface: interface.clone(), native, generic }));
+            return Err(Box::new(Conflict {
+                interface: interface.clone(),
+                native: native.policy.name.clone(),
+                generic: generic.policy.name.clone(),
+            }));
         }
         (Some(_), None) => AttachMode::Native,
         (None, Some(_)) => AttachMode::Generic,
@@ -212,8 +216,17 @@ fn selection(
     Ok(Selection { interface: interface.clone(), variant, attach, filters, balancers, excluded: Vec::new() })
 }
 
-fn positions(selected: impl Iterator<Item = bool>) -> Vec<usize> {
-    selected.enumerate().filter_map(|(position, selected)| selected.then_some(position)).collect()
+/// Returns the positions of the filters that run at this hook of the interface.
+fn filters_at(plan: &NodePlan, interface: &LocalInterface, hook: Hook) -> Vec<usize> {
+    let mut positions = Vec::new();
+    for (position, part) in plan.filters.parts.iter().enumerate() {
+        let is_offloaded = plan.filters.tables.steering.is_offloaded(position);
+        if selects(&part.interfaces, interface) && hook_on(interface, plan, position) == hook && !is_offloaded
+        {
+            positions.push(position);
+        }
+    }
+    positions
 }
 
 fn describe(wanted: &Interfaces) -> String {

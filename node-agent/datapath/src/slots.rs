@@ -52,23 +52,22 @@ impl SlotTable {
     /// Allocates a slot for each key that has none, and returns the new slots. If the capacity is too small,
     /// changes nothing and returns the required number as the error.
     pub(crate) fn allocate(&mut self, keys: &BTreeSet<SlotKey>, capacity: u32) -> Result<Vec<u32>, usize> {
-        let new: Vec<_> = keys.iter().filter(|key| !self.slots.contains_key(key)).collect();
-        let wanted = self.slots.len() + new.len();
+        let new_keys: Vec<_> = keys.iter().filter(|key| !self.slots.contains_key(key)).collect();
+        let wanted = self.slots.len() + new_keys.len();
         if wanted > capacity as usize {
             return Err(wanted);
         }
         let used: BTreeSet<u32> = self.taken().collect();
-        let given: Vec<u32> = (0..capacity).filter(|slot| !used.contains(slot)).take(new.len()).collect();
-        self.slots.extend(new.into_iter().cloned().zip(given.iter().copied()));
-        Ok(given)
+        let new_slots: Vec<u32> =
+            (0..capacity).filter(|slot| !used.contains(slot)).take(new_keys.len()).collect();
+        self.slots.extend(new_keys.into_iter().cloned().zip(new_slots.iter().copied()));
+        Ok(new_slots)
     }
 
     /// Frees and returns the slots of all keys not in `keys`, except the slots in `used`.
     pub(crate) fn retain(&mut self, keys: &BTreeSet<SlotKey>, used: &BTreeSet<u32>) -> Vec<u32> {
-        let slots = std::mem::take(&mut self.slots).into_iter();
-        let (kept, gone) = slots.partition(|(key, slot)| keys.contains(key) || used.contains(slot));
-        self.slots = kept;
-        BTreeMap::into_values(gone).collect()
+        let freed = self.slots.extract_if(.., |key, slot| !keys.contains(key) && !used.contains(slot));
+        freed.map(|(_, slot)| slot).collect()
     }
 }
 

@@ -52,10 +52,12 @@ impl State {
 
     /// Returns the tag that a pinned program with this fingerprint must have. Returns `None` unless this build recorded one.
     pub(crate) fn trusted_tag(&self, hook: Hook, fingerprint: Hash) -> Option<[u8; 8]> {
-        let wanted = ProgramIdentity::of(hook, fingerprint, [0; 8]);
-        let known =
-            self.programs.iter().find(|known| ProgramIdentity { tag: wanted.tag, ..**known } == wanted);
-        known.map(|program| program.tag)
+        let object = object_hash(hook);
+        let recorded = self
+            .programs
+            .iter()
+            .find(|program| program.object == object && program.constants == fingerprint)?;
+        Some(recorded.tag)
     }
 }
 
@@ -67,6 +69,8 @@ impl ProgramIdentity {
 
 /// The object files take megabytes, and each verification of the plan needs their hashes.
 fn object_hash(hook: Hook) -> Hash {
-    static HASHES: [OnceLock<Hash>; 2] = [const { OnceLock::new() }; 2];
-    *HASHES[usize::from(hook != Hook::Xdp)].get_or_init(|| Hash::of(object(hook)))
+    static XDP_HASH: OnceLock<Hash> = OnceLock::new();
+    static TC_HASH: OnceLock<Hash> = OnceLock::new();
+    let hash = if hook == Hook::Xdp { &XDP_HASH } else { &TC_HASH };
+    *hash.get_or_init(|| Hash::of(object(hook)))
 }

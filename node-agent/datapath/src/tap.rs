@@ -22,7 +22,7 @@ use crate::error::{Context, Result};
 use crate::slots::{SlotKey, SlotTable};
 use drops::DropStream;
 
-/// Maximum samples of each user that wait to be taken.
+/// The drop stream and the flow sampler each keep at most this many samples until they are taken.
 const MAX_WAITING: usize = 4096;
 /// One read takes at most a full ring, because a flood refills it during the read.
 const MAX_READ: usize = SAMPLE_RING as usize / size_of::<Sample>();
@@ -38,8 +38,15 @@ pub struct Tap {
     settings: Sampling,
     drops: DropStream,
     flows: FlowSamples,
-    /// The kernel's totals of packets and lost flow samples at the last [`Tap::take_flows`].
-    flow_totals: Option<(u64, u64)>,
+    /// The kernel's totals at the last [`Tap::take_flows`].
+    flow_totals: Option<FlowTotals>,
+}
+
+#[derive(Clone, Copy)]
+struct FlowTotals {
+    /// The packets on the sampled interfaces.
+    packets: u64,
+    lost_samples: u64,
 }
 
 impl Tap {
@@ -89,10 +96,14 @@ impl Tap {
 
     /// Names the slots' owners. Call it before a program counts in a new slot.
     pub fn set_slots(&mut self, slots: &SlotTable) {
-        let mut known = std::mem::take(&mut self.owners);
+        let mut previous_owners = std::mem::take(&mut self.owners);
         for (key, slot) in slots.iter() {
-            self.owners
-                .insert(slot, known.remove(&slot).filter(|old| old == key).unwrap_or_else(|| key.clone()));
+            // Reusing an unchanged key saves its allocations.
+            let owner = match previous_owners.remove(&slot) {
+                Some(previous) if previous == *key => previous,
+                _ => key.clone(),
+            };
+            self.owners.insert(slot, owner);
         }
     }
 
@@ -106,10 +117,10 @@ impl Tap {
         let boot = drops::boot_time()?;
         for sample in samples {
             let owner = self.owners.get(&sample.slot);
-            if !sample.is_flow_sample() {
-                self.drops.add(&sample, owner, boot, MAX_WAITING);
-            } else {
+            if sample.is_flow_sample() {
                 self.flows.add(&sample, owner, MAX_WAITING);
+            } else {
+                self.drops.add(&sample, owner, boot, MAX_WAITING);
             }
         }
         Ok(())
@@ -123,12 +134,13 @@ impl Tap {
 
     pub fn take_flows(&mut self) -> Result<FlowSamples> {
         self.gather()?;
-        let (packets, lost) = (self.stats()?.get(Stat::SamplePool), self.lost_in_kernel()?);
-        let (packets_before, lost_before) =
-            self.flow_totals.replace((packets, lost)).unwrap_or((packets, lost));
+        let totals =
+            FlowTotals { packets: self.stats()?.get(Stat::SamplePool), lost_samples: self.lost_in_kernel()? };
+        let previous = self.flow_totals.replace(totals).unwrap_or(totals);
+
         let mut flows = std::mem::take(&mut self.flows);
-        flows.packets = packets.saturating_sub(packets_before);
-        flows.lost += lost.saturating_sub(lost_before);
+        flows.packets = totals.packets.saturating_sub(previous.packets);
+        flows.lost += totals.lost_samples.saturating_sub(previous.lost_samples);
         Ok(flows)
     }
 

@@ -11,12 +11,12 @@ use crate::bpf;
 ///
 /// XDP links and detached links are in no chain, so they are never displaced.
 pub fn is_displaced(link: BorrowedFd<'_>, allowed: Option<BorrowedFd<'_>>) -> bool {
-    let Ok(own) = bpf::link_info(link) else { return false };
-    if own.kind != bpf::LINK_TYPE_TCX {
+    let Ok(info) = bpf::link_info(link) else { return false };
+    if info.kind != bpf::LINK_TYPE_TCX {
         return false;
     }
-    let allowed = allowed.and_then(|link| bpf::link_info(link).ok()).map(|info| info.program_id);
-    let chain = bpf::tcx_programs(own.ifindex, own.attach_type).unwrap_or_default();
-    let position = chain.iter().position(|id| *id == own.program_id);
-    position.is_some_and(|position| chain[..position].iter().any(|id| Some(*id) != allowed))
+    let allowed_id = allowed.and_then(|link| bpf::link_info(link).ok()).map(|info| info.program_id);
+    let chain = bpf::tcx_programs(info.ifindex, info.attach_type).unwrap_or_default();
+    let position = chain.iter().position(|id| *id == info.program_id);
+    position.is_some_and(|position| chain[..position].iter().any(|id| Some(*id) != allowed_id))
 }

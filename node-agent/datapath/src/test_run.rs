@@ -23,14 +23,14 @@ pub const MIN_FRAME: usize = 14;
 pub(crate) const STAGED: u32 = 1;
 
 /// The clock's start value for timed test runs, in nanoseconds.
-const EPOCH: u64 = 1_000_000_000;
+const CLOCK_START_NS: u64 = 1_000_000_000;
 
 /// Return values of a tcx program.
 const TCX_NEXT: u32 = -1i32 as u32;
 const TCX_DROP: u32 = 2;
 
 /// Key of the only element.
-const FIRST: [u8; 4] = [0; 4];
+const ONLY_KEY: [u8; 4] = [0; 4];
 
 /// Extra bytes in the output buffer for a tunnel header.
 const HEADROOM: usize = 256;
@@ -93,7 +93,7 @@ impl Loaded {
     /// The program must have private maps.
     pub fn run_at(&self, frame: &[u8], time: Duration, layout: Layout) -> Result<Outcome, RunError> {
         // The offset avoids 0, which means that the run has no timestamp.
-        self.run_timed(frame, time.as_nanos() as u64 + EPOCH, layout)
+        self.run_timed(frame, time.as_nanos() as u64 + CLOCK_START_NS, layout)
     }
 
     fn run_timed(&self, frame: &[u8], now: u64, layout: Layout) -> Result<Outcome, RunError> {
@@ -155,12 +155,12 @@ impl Loaded {
 
     fn prepare_trace(&self, now: u64) -> Result<(), RunError> {
         let empty = Trace { entry: u16::MAX, audited: u16::MAX, target: NO_TARGET, now, ..Trace::default() };
-        bpf::update(self.map_fd("TRACE")?, &FIRST, bytemuck::bytes_of(&empty)).map_err(RunError::Trace)
+        bpf::update(self.map_fd("TRACE")?, &ONLY_KEY, bytemuck::bytes_of(&empty)).map_err(RunError::Trace)
     }
 
     fn trace(&self) -> Result<Trace, RunError> {
         let mut trace = Trace::default();
-        bpf::lookup(self.map_fd("TRACE")?, &FIRST, bytemuck::bytes_of_mut(&mut trace))
+        bpf::lookup(self.map_fd("TRACE")?, &ONLY_KEY, bytemuck::bytes_of_mut(&mut trace))
             .map_err(RunError::Trace)?;
         Ok(trace)
     }

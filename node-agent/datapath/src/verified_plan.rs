@@ -1,6 +1,6 @@
 //! Notes beside the pins which plan the agent has verified since the boot.
 //!
-//! A restarted agent can then load that plan although the CA has changed. Whoever can forge the note can also replace the programs.
+//! A restarted agent can then load that plan although the CA has changed. An attacker who can forge the note can also replace the programs.
 
 use std::fs;
 use std::io;

@@ -21,40 +21,30 @@ const TCP_PSH: u8 = 0x08;
 
 /// Returns the index of a table, without its lease.
 pub fn of(table: &ArmedRules, exempt: &ExemptNetworks) -> Box<ArmedIndex> {
-    // This is the order in which the pipeline applies them.
-    let armed = (0..MAX_ARMED).rev().filter(|number| table.armed >> number & 1 == 1);
-    let mut numbers: Vec<usize> = armed.collect();
-    numbers.sort_by_key(|number| {
-        (table.rules[*number].action == CAPACITY, Reverse(table.rules[*number].action))
-    });
+    let numbers = pipeline_order(table);
     let rules: Vec<&ArmedRule> = numbers.iter().map(|number| &table.rules[*number]).collect();
-    let by = |admits: &dyn Fn(&ArmedRule, u8) -> bool| -> Excluded {
-        std::array::from_fn(|byte| {
-            !rules.iter().rev().fold(0, |bits, rule| bits << 1 | u64::from(admits(rule, byte as u8)))
-        })
-    };
-    let admits = |value: u64, mask: u64, byte: u8| byte & mask as u8 == value as u8;
     let mut index = Box::new(ArmedIndex::zeroed());
-    for (at, family) in [kind::FAMILY_V4 as u8, kind::FAMILY_V6 as u8].into_iter().enumerate() {
-        [index.by_udp_port[at], index.by_tcp_port[at]] = [UDP, TCP].map(|protocol| {
-            by(&|rule, port| {
-                let (own_family, class, own_protocol) = traffic(rule);
-                (own_family, own_protocol) == (family, protocol)
-                    && (protocol == TCP || class == OTHER)
-                    && admits(rule.signature, rule.signature_mask, port)
-            })
-        });
+
+    for (position, family) in [kind::FAMILY_V4 as u8, kind::FAMILY_V6 as u8].into_iter().enumerate() {
+        index.by_udp_port[position] = excluded_by_port(&rules, family, UDP);
+        index.by_tcp_port[position] = excluded_by_port(&rules, family, TCP);
     }
-    index.by_fragment_protocol =
-        by(&|rule, protocol| traffic(rule) == (kind::FAMILY_V4 as u8, LATER_FRAGMENT, protocol));
-    index.by_address = by(&|rule, byte| admits(rule.destination[1], rule.destination_mask[1], byte));
-    index.by_source_port = by(&|rule, port| admits(rule.signature >> 16, rule.signature_mask >> 16, port));
-    index.by_tcp_flags = by(&|rule, flags| {
-        traffic(rule).1 == of_tcp(flags.into()) && (!counts_requests(rule) || flags & TCP_PSH != 0)
+    index.by_fragment_protocol = excluded(&rules, |rule, protocol| {
+        Traffic::of(rule) == Traffic { family: kind::FAMILY_V4 as u8, class: LATER_FRAGMENT, protocol }
     });
+    index.by_address =
+        excluded(&rules, |rule, byte| low_byte_matches(rule.destination[1], rule.destination_mask[1], byte));
+    index.by_source_port = excluded(&rules, |rule, port| {
+        low_byte_matches(rule.signature >> 16, rule.signature_mask >> 16, port)
+    });
+    index.by_tcp_flags = excluded(&rules, |rule, flags| {
+        Traffic::of(rule).class == of_tcp(flags.into()) && (!counts_requests(rule) || flags & TCP_PSH != 0)
+    });
+
     index.ignores_resets =
         rules.iter().all(|rule| rule.action != CHALLENGE && rule.action < CHECK_DROP).into();
-    (index.open_ports, index.exempt_networks) = (table.open_ports, *exempt.0);
+    index.open_ports = table.open_ports;
+    index.exempt_networks = *exempt.0;
     for (bit, rule) in rules.iter().enumerate() {
         index.flags |= rule.flags & (GENERIC | PASSES_STUBS);
         index.rules[position(1 << bit)] = indexed(rule, numbers[bit], &rules);
@@ -62,13 +52,61 @@ pub fn of(table: &ArmedRules, exempt: &ExemptNetworks) -> Box<ArmedIndex> {
     index
 }
 
-/// Returns the family, the class and the protocol of the packets that the rule may match. Every rule compares all three.
-fn traffic(rule: &ArmedRule) -> (u8, u8, u8) {
-    let [_, family, class, protocol, ..] = rule.signature.to_be_bytes();
-    match (class, protocol) {
-        (REQUEST, TCP) => (family, SEGMENT, protocol),
-        (REQUEST, _) => (family, OTHER, protocol),
-        _ => (family, class, protocol),
+/// Returns the numbers of the armed rules, in the order in which the pipeline applies them.
+fn pipeline_order(table: &ArmedRules) -> Vec<usize> {
+    let mut numbers: Vec<usize> =
+        (0..MAX_ARMED).rev().filter(|number| table.armed >> number & 1 == 1).collect();
+    numbers.sort_by_key(|number| {
+        let action = table.rules[*number].action;
+        (action == CAPACITY, Reverse(action))
+    });
+    numbers
+}
+
+/// Returns a word for each value of a packet's byte. Only the bits of the rules that admit the value are clear.
+fn excluded(rules: &[&ArmedRule], admits: impl Fn(&ArmedRule, u8) -> bool) -> Excluded {
+    std::array::from_fn(|byte| {
+        let mut bits = u64::MAX;
+        for (bit, rule) in rules.iter().enumerate() {
+            if admits(rule, byte as u8) {
+                bits &= !(1 << bit);
+            }
+        }
+        bits
+    })
+}
+
+fn excluded_by_port(rules: &[&ArmedRule], family: u8, protocol: u8) -> Excluded {
+    excluded(rules, |rule, port| {
+        let traffic = Traffic::of(rule);
+        traffic.family == family
+            && traffic.protocol == protocol
+            && (protocol == TCP || traffic.class == OTHER)
+            && low_byte_matches(rule.signature, rule.signature_mask, port)
+    })
+}
+
+fn low_byte_matches(value: u64, mask: u64, byte: u8) -> bool {
+    byte & mask as u8 == value as u8
+}
+
+/// The packets that a rule may match. Every rule compares all three fields.
+#[derive(PartialEq, Eq)]
+struct Traffic {
+    family: u8,
+    class: u8,
+    protocol: u8,
+}
+
+impl Traffic {
+    fn of(rule: &ArmedRule) -> Traffic {
+        let [_, family, class, protocol, ..] = rule.signature.to_be_bytes();
+        let class = match (class, protocol) {
+            (REQUEST, TCP) => SEGMENT,
+            (REQUEST, _) => OTHER,
+            _ => class,
+        };
+        Traffic { family, class, protocol }
     }
 }
 
@@ -80,10 +118,13 @@ fn counts_requests(rule: &ArmedRule) -> bool {
 fn indexed(rule: &ArmedRule, number: usize, all: &[&ArmedRule]) -> IndexedRule {
     let has_capacity = all.iter().any(|other| {
         let different_ports = (other.signature ^ rule.signature) & other.signature_mask & rule.signature_mask;
-        other.action == CAPACITY && traffic(other) == traffic(rule) && different_ports as u32 == 0
+        other.action == CAPACITY && Traffic::of(other) == Traffic::of(rule) && different_ports as u32 == 0
     });
-    let (unwanted, request) = handling(rule)
-        .map_or((step::DEFER, 0), |(next, request)| (rule.slot << step::SLOT_SHIFT | next, request));
+    let (unwanted, request) = match handling(rule) {
+        Some((next_step, request)) => (rule.slot << step::SLOT_SHIFT | next_step, request),
+        None => (step::DEFER, 0),
+    };
+    let wanted = if has_capacity || rule.flags & TRUNCATES != 0 { step::DEFER } else { step::PASS };
     let lengths = [rule.share_interval, rule.ceiling_interval].map(|length| length as u16);
     IndexedRule {
         destination: rule.destination,
@@ -93,7 +134,7 @@ fn indexed(rule: &ArmedRule, number: usize, all: &[&ArmedRule]) -> IndexedRule {
         ports_mask: rule.signature_mask as u32,
         request,
         unwanted,
-        wanted: if has_capacity || rule.flags & TRUNCATES != 0 { step::DEFER } else { step::PASS } as u8,
+        wanted: wanted as u8,
         // The index does not know the lists.
         number: if rule.flags & (LISTED_SOURCES | LISTED_SERVICES) == 0 { number as u8 + 1 } else { 0 },
         flags: (rule.flags & (CLOSED_PORTS | DIFFERENT_PORTS | SPARES_REGULARS)) as u16,
@@ -103,14 +144,20 @@ fn indexed(rule: &ArmedRule, number: usize, all: &[&ArmedRule]) -> IndexedRule {
 
 /// Returns the step for an unwanted packet and the flags of its lookup, or `None` if only the pipeline can apply the rule.
 fn handling(rule: &ArmedRule) -> Option<(u32, u32)> {
-    let ((_, class, protocol), has) = (traffic(rule), |flags: u32| rule.flags & flags != 0);
-    let is_datagram = (class, protocol) == (OTHER, UDP);
+    let has = |flags: u32| rule.flags & flags != 0;
+    if has(LISTED_SOURCES | LISTED_SERVICES | PROBES) {
+        return None;
+    }
+    let Traffic { class, protocol, .. } = Traffic::of(rule);
+    let is_datagram = class == OTHER && protocol == UDP;
+    if has(CLOSED_PORTS | DIFFERENT_PORTS | SPARES_REGULARS | TRUNCATES) && !is_datagram {
+        return None;
+    }
+
     match rule.action {
-        _ if has(LISTED_SOURCES | LISTED_SERVICES | PROBES) => None,
-        _ if has(CLOSED_PORTS | DIFFERENT_PORTS | SPARES_REGULARS | TRUNCATES) && !is_datagram => None,
         CHALLENGE if class == SYN => Some((step::REPLY, 0)),
-        DROP_UNKNOWN if has(TRUNCATES) => (has(SPARES_REGULARS) && !has(SILENT)).then_some((step::REPLY, 0)),
-        DROP_UNKNOWN => Some((step::DROP, OR_FORWARDED | ADMITS_RETRIES)),
+        DROP_UNKNOWN if !has(TRUNCATES) => Some((step::DROP, OR_FORWARDED | ADMITS_RETRIES)),
+        DROP_UNKNOWN if has(SPARES_REGULARS) && !has(SILENT) => Some((step::REPLY, 0)),
         DROP_UNREQUESTED if !has(SPARES_REGULARS | TRUNCATES) => Some((step::DROP, OR_FORWARDED)),
         _ => None,
     }

@@ -19,15 +19,16 @@ pub fn build(entries: &BTreeMap<IpAddr, AddressEntry>) -> (AddressTable, Vec<Add
     loop {
         let table = AddressTable { seed, offset: 0, mask: size as u32 - 1 };
         let mut cells = vec![AddressEntry::default(); size];
-        let mut all =
+        let mut keyed =
             entries.iter().map(|(address, entry)| AddressEntry { address: halves(*address), ..*entry });
-        if all.all(|entry| insert(&table, &mut cells, entry)) {
+        if keyed.all(|entry| insert(&table, &mut cells, entry)) {
             return (table, cells);
         }
         seed = seed.wrapping_mul(0xd134_2543_de82_ef95).wrapping_add(2);
     }
 }
 
+/// Returns false if the insertion runs into a cycle. The table then lacks an entry.
 fn insert(table: &AddressTable, cells: &mut [AddressEntry], mut entry: AddressEntry) -> bool {
     let mut position = table.positions(entry.address)[0];
     for _ in 0..MAX_MOVES {

@@ -13,12 +13,14 @@ use crate::bpf;
 pub const FORMER_HANDSHAKES: &str = "handshakes";
 
 pub fn migrate_handshakes(former: BorrowedFd<'_>, groups: BorrowedFd<'_>) -> io::Result<()> {
-    let now = now()?;
+    let now = now_ticks()?;
     let values = bpf::array_values(former)?;
     let entries = values.as_chunks().0.iter().map(|word| u64::from_ne_bytes(*word));
     for (index, entry) in (0..handshake::GROUPS).zip(entries).filter(|(_, entry)| *entry != 0) {
-        let mut group = read(groups, index)?;
-        if let (None, Some(position)) = (handshake::find(group, entry), handshake::vacancy(group, now)) {
+        let mut group = read_group(groups, index)?;
+        if handshake::find(group, entry).is_none()
+            && let Some(position) = handshake::vacancy(group, now)
+        {
             group[position] = handshake::stamped(entry, now);
             bpf::update(groups, &index.to_ne_bytes(), bytemuck::bytes_of(&group))?;
         }
@@ -26,12 +28,13 @@ pub fn migrate_handshakes(former: BorrowedFd<'_>, groups: BorrowedFd<'_>) -> io:
     Ok(())
 }
 
-fn read(groups: BorrowedFd<'_>, index: u32) -> io::Result<Group> {
+fn read_group(groups: BorrowedFd<'_>, index: u32) -> io::Result<Group> {
     let mut group = Group::default();
     bpf::lookup(groups, &index.to_ne_bytes(), bytemuck::bytes_of_mut(&mut group))?;
     Ok(group)
 }
 
-fn now() -> io::Result<u16> {
-    Ok((Duration::from(clock_gettime(ClockId::CLOCK_MONOTONIC_COARSE)?).as_nanos() >> TICK_SHIFT) as u16)
+fn now_ticks() -> io::Result<u16> {
+    let now = Duration::from(clock_gettime(ClockId::CLOCK_MONOTONIC_COARSE)?);
+    Ok((now.as_nanos() >> TICK_SHIFT) as u16)
 }

@@ -51,11 +51,16 @@ pub struct Image<'a> {
     site: &'a Site,
     slots: &'a BalancerSlots,
     bytes: Vec<u8>,
-    /// Each VIP with its counter slot and its services.
-    vips: BTreeMap<IpAddr, (u32, Vec<Service>)>,
+    vips: BTreeMap<IpAddr, VipServices>,
     peers: BTreeMap<IpAddr, AddressEntry>,
     /// The offset of each distinct ring or list of the current load balancer.
     shared: BTreeMap<Vec<u8>, u32>,
+}
+
+struct VipServices {
+    /// The counter slot of the VIP's address.
+    slot: u32,
+    services: Vec<Service>,
 }
 
 impl<'a> Image<'a> {
@@ -67,69 +72,92 @@ impl<'a> Image<'a> {
         site: &'a Site,
         cookie: u64,
     ) -> Vec<u8> {
-        let bytes = vec![0; size_of::<ImageHeader>()];
-        let (vips, peers, shared) = Default::default();
-        let mut image = Image { plan, site, slots, bytes, vips, peers, shared };
+        let mut image = Image {
+            plan,
+            site,
+            slots,
+            bytes: vec![0; size_of::<ImageHeader>()],
+            vips: BTreeMap::new(),
+            peers: BTreeMap::new(),
+            shared: BTreeMap::new(),
+        };
         let rings: BTreeMap<usize, Vip> = planned_rings(plan).map(|vip| (vip.slot as usize, vip)).collect();
-        let (mut first_vip, mut first_target, mut address_slots) = (0, 0, slots.addresses.iter().copied());
+        let mut unused_address_slots = slots.addresses.iter().copied();
+        let mut first_vip = 0;
+        let mut first_target = 0;
         for (position, part) in plan.parts.iter().enumerate() {
             let balances = mask.contains(position);
             image.shared.clear();
             let address_slots: BTreeMap<IpAddr, u32> =
-                part.addresses().into_iter().zip(&mut address_slots).collect();
+                part.addresses().into_iter().zip(&mut unused_address_slots).collect();
             for port in ports(part, first_vip, first_target) {
-                let ring = rings.get(&port.position.1).filter(|_| balances);
+                let ring = if balances { rings.get(&port.position.1) } else { None };
                 image.add_port(&port, ring, &address_slots);
             }
-            (first_vip, first_target) = (first_vip + part.vips.len(), first_target + part.targets.len());
+            first_vip += part.vips.len();
+            first_target += part.targets.len();
         }
         image.finish(cookie)
     }
 
     /// Adds a port if the interface balances it or the node is one of its backends.
     fn add_port(&mut self, port: &Port, ring: Option<&Vip>, address_slots: &BTreeMap<IpAddr, u32>) {
-        let own = port
-            .targets
-            .iter()
-            .map(|(target, _)| target.backend)
-            .filter(|backend| self.site.addresses.contains(backend));
-        let own: Vec<IpAddr> = own.collect();
-        // Other nodes may already, or still, use this one as a backend. Its kube-proxy knows every Service.
-        let is_served = !own.is_empty() || (ring.is_some() && port.part.settings.is_service);
+        let backends = port.targets.iter().map(|(target, _)| target.backend);
+        let local_backends: Vec<IpAddr> =
+            backends.filter(|backend| self.site.addresses.contains(backend)).collect();
+        // Other nodes may already, or still, use this node as a backend. Its kube-proxy knows every Service.
+        let is_served = !local_backends.is_empty() || (ring.is_some() && port.part.settings.is_service);
         let roles = flag(ring.is_some(), role::BALANCED) | flag(is_served, role::SERVED);
         if roles == 0 {
             return;
         }
-        own.iter().for_each(|&address| self.add_peer(address, role::OWN));
-        let (vip, settings) = (&port.part.vips[port.position.0 as usize], &port.part.settings);
+        for &address in &local_backends {
+            self.add_peer(address, role::OWN);
+        }
+
+        let (index_in_part, index_in_plan) = port.position;
+        let vip = &port.part.vips[index_in_part as usize];
+        let settings = &port.part.settings;
         let mut service = Service {
             first: u32::from(vip.protocol) << 16 | u32::from(vip.port),
-            span: settings.end_port(port.position.0).map_or(0, |last| last.saturating_sub(vip.port)),
-            slot: self.slots.vips[port.position.1] as u16,
+            span: settings.end_port(index_in_part).map_or(0, |last| last.saturating_sub(vip.port)),
+            slot: self.slots.vips[index_in_plan] as u16,
             roles: roles | flag(settings.has_client_affinity, role::AFFINITY),
             ..Service::default()
         };
         if let Some(ring) = ring {
-            let (planned, _) = self.plan.tables.ring[ring.ring as usize * size_of::<u32>()..].as_chunks();
-            let detours = Detours::find(&self.site.detours, port.part);
-            let SlotTable { slots, previous, holders, is_incomplete, hands_off, .. } =
-                SlotTable::new(port, &planned[..=ring.mask as usize], detours, own.first().copied());
-            let mut targets: Vec<Target> = port
-                .targets
-                .iter()
-                .map(|(target, index)| self.target(port.part, target.backend, *index))
-                .collect();
+            self.add_ring(&mut service, port, ring, local_backends.first().copied());
+        }
+
+        let slot = address_slots.get(&vip.address).copied().unwrap_or(0);
+        let vip_services = self.vips.entry(vip.address).or_insert(VipServices { slot, services: Vec::new() });
+        vip_services.services.push(service);
+    }
+
+    /// Appends the ring and the targets of a balanced port, and stores their offsets in `service`.
+    fn add_ring(&mut self, service: &mut Service, port: &Port, ring: &Vip, local_backend: Option<IpAddr>) {
+        let (planned, _) = self.plan.tables.ring[ring.ring as usize * size_of::<u32>()..].as_chunks();
+        let detours = Detours::find(&self.site.detours, port.part);
+        let SlotTable { slots, previous, holders, is_incomplete, hands_off, .. } =
+            SlotTable::new(port, &planned[..=ring.mask as usize], detours, local_backend);
+
+        let mut targets: Vec<Target> = port
+            .targets
+            .iter()
+            .map(|(target, index)| self.target(port.part, target.backend, *index))
+            .collect();
+        if hands_off {
             let this_node =
                 Target { hop: local_hop(), slot: service.slot, index: NO_BACKEND, ..Target::default() };
-            targets.extend(hands_off.then_some(this_node));
-            service.roles |= flag(is_incomplete, role::INCOMPLETE);
-            service.holders = if holders.is_empty() { 0 } else { self.append_shared(&holders) };
-            service.mask = slots.len() as u32 - 1;
-            (service.ring, service.previous, service.targets) =
-                (self.append_shared(&slots), self.append_shared(&previous), self.append(&targets));
+            targets.push(this_node);
         }
-        let slot = address_slots.get(&vip.address).copied().unwrap_or(0);
-        self.vips.entry(vip.address).or_insert((slot, Vec::new())).1.push(service);
+
+        service.roles |= flag(is_incomplete, role::INCOMPLETE);
+        service.holders = if holders.is_empty() { 0 } else { self.append_shared(&holders) };
+        service.mask = slots.len() as u32 - 1;
+        service.ring = self.append_shared(&slots);
+        service.previous = self.append_shared(&previous);
+        service.targets = self.append(&targets);
     }
 
     fn target(&mut self, part: &BalancerPart, backend: IpAddr, index: usize) -> Target {
@@ -158,7 +186,8 @@ impl<'a> Image<'a> {
         self.peers.entry(address.to_canonical()).or_default().roles |= role;
     }
 
-    fn vip(&mut self, slot: u32, mut services: Vec<Service>) -> AddressEntry {
+    /// Appends a VIP's services, and returns its entry without the address.
+    fn append_vip(&mut self, VipServices { slot, mut services }: VipServices) -> AddressEntry {
         services.sort_by_key(|service| service.first);
         services.resize(services.len().next_power_of_two(), services.last().copied().unwrap_or_default());
         let roles = services.iter().fold(0, |roles, service| roles | service.roles);
@@ -172,16 +201,28 @@ impl<'a> Image<'a> {
     }
 
     fn finish(mut self, cookie: u64) -> Vec<u8> {
-        self.plan.balancer_nodes.iter().for_each(|node| self.add_peer(*node, role::BALANCER));
+        for node in &self.plan.balancer_nodes {
+            self.add_peer(*node, role::BALANCER);
+        }
+
         let mut header = ImageHeader { cookie, proxies: self.site.proxies.into(), ..ImageHeader::default() };
-        self.vips.keys().for_each(|vip| header.add_to_filter(address_bytes(*vip)));
-        let vips = std::mem::take(&mut self.vips).into_iter();
-        let vips = vips.map(|(address, (slot, services))| (address, self.vip(slot, services))).collect();
-        [header.vips, header.peers] = [address_table::build(&vips), address_table::build(&self.peers)]
-            .map(|(table, entries)| AddressTable { offset: self.append(&entries), ..table });
+        let mut vips = BTreeMap::new();
+        for (address, services) in std::mem::take(&mut self.vips) {
+            header.add_to_filter(address_bytes(address));
+            vips.insert(address, self.append_vip(services));
+        }
+        let peers = std::mem::take(&mut self.peers);
+        header.vips = self.append_address_table(&vips);
+        header.peers = self.append_address_table(&peers);
+
         header.version = BuildHasherDefault::<DefaultHasher>::new().hash_one(&self.bytes);
         self.bytes[..size_of::<ImageHeader>()].copy_from_slice(bytemuck::bytes_of(&header));
         self.bytes
+    }
+
+    fn append_address_table(&mut self, entries: &BTreeMap<IpAddr, AddressEntry>) -> AddressTable {
+        let (table, cells) = address_table::build(entries);
+        AddressTable { offset: self.append(&cells), ..table }
     }
 
     /// Ports with equal rings or lists share them.

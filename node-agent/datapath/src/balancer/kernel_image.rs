@@ -16,7 +16,7 @@ pub const IMAGE: &str = "IMAGE";
 
 const ARRAY: u32 = 2;
 const ARRAY_OF_MAPS: u32 = 12;
-const FIRST: [u8; 4] = [0; 4];
+const ONLY_KEY: [u8; 4] = [0; 4];
 
 /// Returns the capacity for an image of this size. It has spare space, so that adding backends rarely needs a
 /// new program.
@@ -53,11 +53,11 @@ impl KernelImage {
         let map = bpf::create_map("image", &shape)?;
         let mut value = bytes.to_vec();
         value.resize(shape.value as usize, 0);
-        bpf::update(map.as_fd(), &FIRST, &value)?;
+        bpf::update(map.as_fd(), &ONLY_KEY, &value)?;
         bpf::freeze(map.as_fd())?;
-        let mut found = vec![0; value.len()];
-        bpf::lookup(map.as_fd(), &FIRST, &mut found)?;
-        if found != value {
+        let mut read_back = vec![0; value.len()];
+        bpf::lookup(map.as_fd(), &ONLY_KEY, &mut read_back)?;
+        if read_back != value {
             return Err(io::Error::other("the kernel returned other bytes than were written"));
         }
         Ok(KernelImage { id: bpf::map_info(map.as_fd())?.id, map, hash: Hash::of(bytes), slots })
@@ -69,7 +69,7 @@ impl KernelImage {
 
     pub fn is_in(&self, outer: BorrowedFd<'_>) -> bool {
         let mut id = [0; 4];
-        bpf::lookup(outer, &FIRST, &mut id).is_ok() && u32::from_ne_bytes(id) == self.id
+        bpf::lookup(outer, &ONLY_KEY, &mut id).is_ok() && u32::from_ne_bytes(id) == self.id
     }
 
     /// Makes this the program's image. When it returns, no packet uses the previous one any more.
@@ -77,7 +77,7 @@ impl KernelImage {
         if self.is_in(outer) {
             Ok(())
         } else {
-            bpf::update(outer, &FIRST, &self.map.as_raw_fd().to_ne_bytes())
+            bpf::update(outer, &ONLY_KEY, &self.map.as_raw_fd().to_ne_bytes())
         }
     }
 }

@@ -9,7 +9,7 @@ use std::sync::atomic::{Ordering, fence};
 use sluice_abi::MapShape;
 
 use super::info::{MapInfo, map_info};
-use super::syscall::{call, call_for_fd};
+use super::syscall::{call, call_for_fd, object_name};
 
 const MAP_CREATE: libc::c_int = 0;
 const LOOKUP_ELEM: libc::c_int = 1;
@@ -64,9 +64,9 @@ pub fn create_map(name: &str, shape: &MapShape) -> io::Result<OwnedFd> {
         flags: shape.flags,
         inner: template.as_ref().map_or(0, |template| template.as_raw_fd() as u32),
         numa_node: 0,
-        name: [0; 16],
+        name: object_name(name),
     };
-    attr.name.iter_mut().take(15).zip(name.bytes()).for_each(|(to, from)| *to = from);
+
     call_for_fd(MAP_CREATE, &mut attr)
 }
 
@@ -80,7 +80,7 @@ pub fn update(map: BorrowedFd<'_>, key: &[u8], value: &[u8]) -> io::Result<()> {
     // The kernel copies an array's value with plain stores, which arm64 may reorder, and a system call promises no barrier. It makes
     // those stores in this thread, so a barrier in user space orders them too.
     fence(Ordering::SeqCst);
-    element(UPDATE_ELEM, map, key, value.as_ptr() as u64)
+    call_on_element(UPDATE_ELEM, map, key, value.as_ptr() as u64)
 }
 
 /// Sets `count` elements; `keys` and `values` hold them one after another.
@@ -106,7 +106,7 @@ pub fn lookup(map: BorrowedFd<'_>, key: &[u8], value: &mut [u8]) -> io::Result<(
     let info = map_info(map)?;
     check_len(key.len(), info.key_size)?;
     check_len(value.len(), info.value_size)?;
-    element(LOOKUP_ELEM, map, key, value.as_mut_ptr() as u64)
+    call_on_element(LOOKUP_ELEM, map, key, value.as_mut_ptr() as u64)
 }
 
 /// Sets the values of all CPUs of some elements of a per-CPU array to zero.
@@ -137,9 +137,9 @@ pub fn update_per_cpu(map: BorrowedFd<'_>, keys: &[u8], value: &[u8], cpus: usiz
     check_len(value.len(), info.value_size)?;
     let count = keys.len() / info.key_size as usize;
     check_len(keys.len(), info.key_size * count as u32)?;
-    let mut one = value.to_vec();
-    one.resize(value.len().next_multiple_of(8), 0);
-    let values = one.repeat(cpus * count);
+    let mut padded = value.to_vec();
+    padded.resize(value.len().next_multiple_of(8), 0);
+    let values = padded.repeat(cpus * count);
     let mut attr = BatchAttr {
         keys: keys.as_ptr() as u64,
         values: values.as_ptr() as u64,
@@ -153,7 +153,7 @@ pub fn update_per_cpu(map: BorrowedFd<'_>, keys: &[u8], value: &[u8], cpus: usiz
 /// Missing keys are `NotFound`.
 pub fn delete(map: BorrowedFd<'_>, key: &[u8]) -> io::Result<()> {
     check_len(key.len(), map_info(map)?.key_size)?;
-    element(DELETE_ELEM, map, key, 0)
+    call_on_element(DELETE_ELEM, map, key, 0)
 }
 
 /// Returns the id of the object at an index of an array of maps or programs.
@@ -168,9 +168,12 @@ pub fn inner_id(outer: BorrowedFd<'_>, index: u32) -> io::Result<Option<u32>> {
 
 /// Empties an index of an array of maps or programs. Looking first saves the kernel's wait for running programs.
 pub fn remove_inner(outer: BorrowedFd<'_>, index: u32) -> io::Result<()> {
-    match inner_id(outer, index)?.map(|_| delete(outer, &index.to_ne_bytes())) {
-        Some(Err(error)) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
+    if inner_id(outer, index)?.is_none() {
+        return Ok(());
+    }
+    match delete(outer, &index.to_ne_bytes()) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        result => result,
     }
 }
 
@@ -189,7 +192,7 @@ pub fn is_frozen(map: BorrowedFd<'_>) -> io::Result<bool> {
 /// A key and its value.
 pub type Element = (Vec<u8>, Vec<u8>);
 
-/// Every element, in the kernel's order.
+/// Returns every element, in the kernel's order.
 pub fn read_all(map: BorrowedFd<'_>) -> io::Result<Vec<Element>> {
     let info = map_info(map)?;
     let (keys, values) = read_range(map, &info, 0, info.max_entries, info.value_size as usize)?;
@@ -259,11 +262,11 @@ fn read_range(
     let mut keys = vec![0u8; count as usize * info.key_size as usize];
     let mut values = vec![0u8; count as usize * stride];
     // The batch cursor is the previous key for an array, and a bucket number for a hash map.
-    let before = first.wrapping_sub(1).to_ne_bytes();
-    let mut position = vec![0u8; (info.key_size as usize).max(8)];
+    let previous_key = first.wrapping_sub(1).to_ne_bytes();
+    let mut cursor = vec![0u8; (info.key_size as usize).max(8)];
     let mut attr = BatchAttr {
-        in_batch: if first == 0 { 0 } else { before.as_ptr() as u64 },
-        out_batch: position.as_mut_ptr() as u64,
+        in_batch: if first == 0 { 0 } else { previous_key.as_ptr() as u64 },
+        out_batch: cursor.as_mut_ptr() as u64,
         keys: keys.as_mut_ptr() as u64,
         values: values.as_mut_ptr() as u64,
         count,
@@ -281,14 +284,14 @@ fn read_range(
 }
 
 /// The kernel takes key and value sizes from the map, so a shorter slice would be accessed out of bounds.
-fn check_len(found: usize, wanted: u32) -> io::Result<()> {
-    if found == wanted as usize {
+fn check_len(length: usize, expected: u32) -> io::Result<()> {
+    if length == expected as usize {
         return Ok(());
     }
-    Err(io::Error::new(io::ErrorKind::InvalidInput, format!("{found} bytes where the map has {wanted}")))
+    Err(io::Error::new(io::ErrorKind::InvalidInput, format!("{length} bytes where the map has {expected}")))
 }
 
-fn element(command: libc::c_int, map: BorrowedFd<'_>, key: &[u8], value: u64) -> io::Result<()> {
+fn call_on_element(command: libc::c_int, map: BorrowedFd<'_>, key: &[u8], value: u64) -> io::Result<()> {
     let mut attr =
         ElementAttr { map: map.as_raw_fd() as u32, padding: 0, key: key.as_ptr() as u64, value, flags: 0 };
     call(command, &mut attr).map(drop)

@@ -16,3 +16,11 @@ pub fn call_for_fd<T>(command: libc::c_int, attr: &mut T) -> io::Result<OwnedFd>
     // SAFETY: the commands that use this return a new descriptor that has no other owner.
     Ok(unsafe { OwnedFd::from_raw_fd(fd) })
 }
+
+/// Returns the name of a map or a program as the kernel takes it: at most 15 bytes, padded with zeros.
+pub fn object_name(name: &str) -> [u8; 16] {
+    let mut padded = [0; 16];
+    let length = name.len().min(padded.len() - 1);
+    padded[..length].copy_from_slice(&name.as_bytes()[..length]);
+    padded
+}

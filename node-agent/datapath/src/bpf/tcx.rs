@@ -66,8 +66,13 @@ pub fn tcx_programs(ifindex: u32, attach_type: u32) -> io::Result<Vec<u32>> {
         revision: u64,
     }
     let mut ids = vec![0u32; MAX_PROGRAMS];
-    let (program_ids, count) = (ids.as_mut_ptr() as u64, MAX_PROGRAMS as u32);
-    let mut attr = Query { ifindex, attach_type, program_ids, count, ..Query::default() };
+    let mut attr = Query {
+        ifindex,
+        attach_type,
+        program_ids: ids.as_mut_ptr() as u64,
+        count: MAX_PROGRAMS as u32,
+        ..Query::default()
+    };
     call(PROG_QUERY, &mut attr)?;
     ids.truncate(attr.count as usize);
     Ok(ids)

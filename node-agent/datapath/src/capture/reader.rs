@@ -69,7 +69,10 @@ impl Reader {
     }
 
     pub fn take(&mut self, slots: &SlotTable, bytes: usize) -> Result<CapturedPackets> {
-        self.waiting.pop_front().map_or_else(|| self.read(slots, bytes), Ok)
+        match self.waiting.pop_front() {
+            Some(batch) => Ok(batch),
+            None => self.read(slots, bytes),
+        }
     }
 
     /// Empties the ring. It reads at most one ring's size, because a flood refills the ring meanwhile.
@@ -94,9 +97,12 @@ impl Reader {
     }
 
     fn read(&mut self, slots: &SlotTable, limit: usize) -> Result<CapturedPackets> {
-        let boot = boot_time()?.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_nanos() as u64);
-        let (mut batch, mut size) = (CapturedPackets::default(), 0);
-        let (mut known, mut previous) = (HashMap::new(), None);
+        let boot_unix_nanos =
+            boot_time()?.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_nanos() as u64);
+        let mut batch = CapturedPackets::default();
+        let mut size = 0;
+        let mut origin_indexes = HashMap::new();
+        let mut previous = None;
         while size < limit
             && let Some(element) = self.ring.next()
         {
@@ -104,14 +110,11 @@ impl Reader {
                 continue;
             };
             let header: CapturedHeader = bytemuck::pod_read_unaligned(header);
-            let key = (
-                [header.slot, header.audited_slot, header.interface],
-                [header.stage, header.verdict, header.hook],
-            );
+            let key = OriginKey::of(&header);
             let origin = match previous {
                 // Consecutive packets mostly share their origin, which spares the hash.
-                Some((same, origin)) if same == key => origin,
-                _ => *known.entry(key).or_insert_with(|| {
+                Some((previous_key, origin)) if previous_key == key => origin,
+                _ => *origin_indexes.entry(key).or_insert_with(|| {
                     size += ORIGIN_BYTES;
                     batch.origins.push(origin(&header, slots));
                     batch.origins.len() - 1
@@ -123,11 +126,32 @@ impl Reader {
                 self.buffer.reserve(BATCH_BYTES);
             }
             self.buffer.extend_from_slice(bytes);
-            let (unix_nanos, bytes) =
-                (boot.wrapping_add(header.time).cast_signed(), self.buffer.split().freeze());
-            batch.packets.push(CapturedPacket { origin, unix_nanos, length: header.length, bytes });
+            batch.packets.push(CapturedPacket {
+                origin,
+                unix_nanos: boot_unix_nanos.wrapping_add(header.time).cast_signed(),
+                length: header.length,
+                bytes: self.buffer.split().freeze(),
+            });
         }
         Ok(batch)
+    }
+}
+
+/// The fields of a packet's header that determine its [`PacketOrigin`].
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+struct OriginKey {
+    slot: u32,
+    audited_slot: u32,
+    interface: u32,
+    stage: u8,
+    verdict: u8,
+    hook: u8,
+}
+
+impl OriginKey {
+    fn of(header: &CapturedHeader) -> OriginKey {
+        let CapturedHeader { slot, audited_slot, interface, stage, verdict, hook, .. } = *header;
+        OriginKey { slot, audited_slot, interface, stage, verdict, hook }
     }
 }
 

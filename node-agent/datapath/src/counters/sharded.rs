@@ -19,9 +19,10 @@ pub fn read(map: BorrowedFd<'_>, shard: u32, verdict: u32, end: u32) -> io::Resu
 
 pub fn zero(map: BorrowedFd<'_>, slots: &[u32]) -> io::Result<()> {
     let zeros = vec![0; slots.len() * VERDICTS as usize * size_of::<Counter>()];
-    (0..COUNTER_SHARDS).try_for_each(|shard| {
+    for shard in 0..COUNTER_SHARDS {
         let of_verdict = |verdict| slots.iter().map(move |slot| index(shard, verdict, *slot));
         let keys: Vec<u32> = (0..VERDICTS).flat_map(of_verdict).collect();
-        bpf::update_batch(map, bytemuck::cast_slice(&keys), &zeros, keys.len() as u32)
-    })
+        bpf::update_batch(map, bytemuck::cast_slice(&keys), &zeros, keys.len() as u32)?;
+    }
+    Ok(())
 }

@@ -15,7 +15,7 @@ use crate::error::Mismatch;
 use crate::error::{Context, Error, Problem, Result};
 use crate::link::Link;
 use crate::mark_headroom::MarkHeadroom;
-use crate::marks::{filter_marks, marks};
+use crate::marks::{filter_marks, selection_marks};
 use crate::mss_clamp;
 use crate::outcome::{Applied, InterfaceOutcome, PolicyOutcome};
 use crate::readback::ReadBack;
@@ -59,7 +59,7 @@ impl Datapath {
     pub(super) fn clean_up(&mut self) {
         self.offered.clear();
         let (places, owned) = (self.pinned.set_places(), &self.state.set_places);
-        let clear_others = |()| self.filled_places.keep(owned.taken(), |place| places.clear(place));
+        let clear_others = |()| self.filled_places.clear_unowned(owned.taken(), |place| places.clear(place));
         if let Err(error) = places.put(&self.sets, owned).and_then(clear_others) {
             tracing::error!(%error, "an address set of the active plan has changed in the kernel");
         }
@@ -203,11 +203,14 @@ impl Datapath {
         self.pinned.counters.zero(&self.state.slots.retain(owners, &slots))?;
         self.state.regions.retain(limiting, &regions);
         let buckets = self.pinned.buckets();
-        let kept = self.filled_regions.keep(self.state.regions.taken(), |region| buckets.free_table(region));
+        let kept = self
+            .filled_regions
+            .clear_unowned(self.state.regions.taken(), |region| buckets.free_table(region));
         kept.context(|| "freeing the buckets of rate limits".into())?;
         let sets = self.sets.keys().map(|name| sets::key(name)).collect();
         self.state.set_places.retain(&sets, &places);
-        self.filled_places.keep(self.state.set_places.taken(), |place| self.pinned.set_places().clear(place))
+        self.filled_places
+            .clear_unowned(self.state.set_places.taken(), |place| self.pinned.set_places().clear(place))
     }
 
     pub(super) fn narrow_peers(&self) -> Result<()> {
@@ -247,7 +250,7 @@ impl Staged {
             self.conflicts.iter().map(|conflict| conflict.interface.ifindex).collect();
         for ((selection, _), outcome) in self.selections.iter().zip(outcomes) {
             let has_marks = selection.variant.hook == Hook::Xdp;
-            if has_marks && outcome.problem.is_some() || marks(&self.plan, selection)? {
+            if has_marks && outcome.problem.is_some() || selection_marks(&self.plan, selection)? {
                 marking.insert(selection.interface.ifindex);
             }
         }
@@ -295,7 +298,7 @@ fn policies(
         if needing_incoming_flows.contains(&position) {
             outcome.problems.extend(recording_problems.iter().cloned());
         }
-        let without = met.iter().filter(|outcome| unmarked.is_at(outcome.ifindex));
+        let without = met.iter().filter(|outcome| unmarked.lacks_headroom(outcome.ifindex));
         Ok(if filter_marks(plan, part)? { outcome.without_marks(without.copied()) } else { outcome })
     });
     let balancers = plan.balancers.parts.iter().enumerate().map(|(position, part)| {
@@ -305,7 +308,7 @@ fn policies(
             &part.interfaces,
         );
         let missing = if part.balances { missing(&part.interfaces, interfaces) } else { Vec::new() };
-        let closed = redirect_targets::closed(part, &met, outcomes, interfaces, next_hops);
+        let closed = redirect_targets::egress_errors(part, &met, outcomes, interfaces, next_hops);
         Ok(PolicyOutcome::new(&part.policy, &missing, &met)
             .with_problems(&closed)
             .with_merging(part, interfaces))

@@ -12,7 +12,7 @@ use crate::error::Mismatch;
 use crate::error::{Error, Problem, Result};
 use crate::foreign_program;
 use crate::link::{Link, Target};
-use crate::marks::marks;
+use crate::marks::selection_marks;
 use crate::outcome::{Attachment, InterfaceOutcome};
 use crate::select::{AttachPoint, Selection};
 
@@ -96,7 +96,7 @@ impl Datapath {
             return Ok(self.outcome(selection, Some(Problem::from(&error))));
         }
         // Attach the mark program before the filter marks its first packet.
-        if marks(plan, selection)?
+        if selection_marks(plan, selection)?
             && let Err(error) = self.marks.ensure(&interface.name, interface.ifindex)
         {
             return Ok(self.outcome(selection, Some(Problem::from(&error))));
@@ -177,7 +177,7 @@ impl Datapath {
             selection,
             self.marks.link_before(selection.place()),
         )
-        .map_err(|error| foreign_program::name(error, &self.root, selection.interface.ifindex))?;
+        .map_err(|error| foreign_program::identify_owner(error, &self.root, selection.interface.ifindex))?;
         self.links.insert(selection.place(), link);
         Ok(())
     }

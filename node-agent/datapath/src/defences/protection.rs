@@ -35,14 +35,40 @@ pub struct StandbyRule {
     pub source_limit: Option<u64>,
     /// The service has already had more than a capacity's burst, so the rule starts without one.
     pub starts_exhausted: bool,
-    /// Further sources that it leaves alone.
+    /// Further sources that the rule exempts.
     pub spared: Vec<IpAddr>,
     /// The prefixes and ports of a rule with one of the flags `LISTED_*`.
     pub listed: Vec<(IpNet, u16)>,
-    /// When the flood began. The sources that the node has served earlier are regulars.
+    /// The start of the flood. The sources that the node has served earlier are regulars.
     pub began: Instant,
     /// The lengths of the IP packets that pass a rule with `SPARES_REGULARS`.
     pub passed_lengths: Range<u16>,
+}
+
+impl StandbyRule {
+    /// Returns the signature of the rule's packets, and the mask of its compared bits.
+    fn signature(&self) -> (u64, u64) {
+        let family = if self.target.addr().is_ipv4() { kind::FAMILY_V4 } else { kind::FAMILY_V6 };
+        let source_port = self.source_port.unwrap_or(0);
+        let destination_port = self.destination_port.unwrap_or(0);
+        let signature =
+            packet_signature(family as u8, self.class, self.protocol, source_port, destination_port);
+
+        let port_mask = |port: Option<u16>| if port.is_some() { u16::MAX } else { 0 };
+        let mask = packet_signature(
+            u8::MAX,
+            u8::MAX,
+            u8::MAX,
+            port_mask(self.source_port),
+            port_mask(self.destination_port),
+        );
+        (signature, mask)
+    }
+}
+
+/// Returns the time between two packets at this rate.
+fn interval_ns(per_second: u64) -> u32 {
+    (1_000_000_000 / per_second.max(1)) as u32
 }
 
 /// A protection of the active plan, with this node's allocations.
@@ -59,41 +85,42 @@ pub struct Protection {
 impl Protection {
     /// Returns `None` if the protection does not allow the rule.
     pub fn kernel_rule(&self, rule: &StandbyRule) -> Option<KernelRule> {
-        let is_ipv4 = rule.target.addr().is_ipv4();
-        let family = if is_ipv4 { kind::FAMILY_V4 } else { kind::FAMILY_V6 } as u8;
-        let ((address, length), ports) = (widened(rule.target), [rule.source_port, rule.destination_port]);
-        let [source, destination] = ports.map(Option::unwrap_or_default);
-        let [source_mask, destination_mask] = ports.map(|port| port.map_or(0, |_| u16::MAX));
-        let interval = |per_second: u64| (1_000_000_000 / per_second.max(1)) as u32;
-        let exemptions =
-            self.settings.never_drop.iter().copied().chain(rule.spared.iter().copied().map(IpNet::from));
-        let (share_interval, ceiling_interval) = match rule.action {
-            armed_action::CAPACITY => {
-                let of_source = rule.source_limit.map_or(0, interval);
-                (of_source, of_source)
-            }
-            _ => (rule.passed_lengths.start.into(), rule.passed_lengths.end.into()),
+        let (address, prefix_length) = widened(rule.target);
+        let (signature, signature_mask) = rule.signature();
+        let (share_interval, ceiling_interval) = if rule.action == armed_action::CAPACITY {
+            let source_interval = rule.source_limit.map_or(0, interval_ns);
+            (source_interval, source_interval)
+        } else {
+            // The other actions use these two fields for the lengths that pass.
+            (rule.passed_lengths.start.into(), rule.passed_lengths.end.into())
         };
-        let age = rule.began.elapsed().min(Duration::from_nanos(Served::MAX_FLOOD << Served::TIME_SHIFT));
+
+        let max_age = Duration::from_nanos(Served::MAX_FLOOD << Served::TIME_SHIFT);
+        let age = rule.began.elapsed().min(max_age);
         let now = since_boot().ok()?;
         let began = (now.saturating_sub(age).as_nanos() >> Served::TIME_SHIFT) as u32;
-        let generic = if self.has_generic_link { armed_flags::GENERIC } else { 0 };
+        let mut flags = rule.flags | began << armed_flags::BEGAN_SHIFT;
+        if self.has_generic_link {
+            flags |= armed_flags::GENERIC;
+        }
+
+        let &(_, slot) = self.slots.iter().find(|(defence, _)| *defence == rule.defence)?;
         Some(KernelRule {
             rule: ArmedRule {
                 destination: halves(address),
-                destination_mask: halves(u128::MAX.checked_shl(128 - length).unwrap_or(0)),
-                signature: packet_signature(family, rule.class, rule.protocol, source, destination),
-                signature_mask: packet_signature(u8::MAX, u8::MAX, u8::MAX, source_mask, destination_mask),
+                destination_mask: halves(u128::MAX.checked_shl(128 - prefix_length).unwrap_or(0)),
+                signature,
+                signature_mask,
                 interfaces: interface_bits(&self.interfaces),
                 exempt_sets: self.set_bits?,
-                interval: interval(rule.limit),
+                interval: interval_ns(rule.limit),
                 share_interval,
                 ceiling_interval,
-                slot: self.slots.iter().find(|(defence, _)| *defence == rule.defence)?.1,
+                slot,
                 action: rule.action,
-                flags: rule.flags | generic | began << armed_flags::BEGAN_SHIFT,
+                flags,
             },
-            exemptions: exemptions.filter(|prefix| prefix.addr().is_ipv4() == is_ipv4).collect(),
+            exemptions: self.exemptions(rule),
             listed: rule.listed.clone(),
             full_at: if rule.starts_exhausted {
                 (now.as_nanos() as u64 + INITIAL_DEBT_NS) * UNITS_PER_NS
@@ -101,5 +128,12 @@ impl Protection {
                 0
             },
         })
+    }
+
+    /// Returns the exempt prefixes of the target's IP family.
+    fn exemptions(&self, rule: &StandbyRule) -> Vec<IpNet> {
+        let spared = rule.spared.iter().copied().map(IpNet::from);
+        let prefixes = self.settings.never_drop.iter().copied().chain(spared);
+        prefixes.filter(|prefix| prefix.addr().is_ipv4() == rule.target.addr().is_ipv4()).collect()
     }
 }

@@ -32,7 +32,7 @@ pub struct DefenceView {
     /// `None` until a program can challenge.
     pub proofs: Option<Proofs>,
     pub(crate) protections: Vec<Protection>,
-    /// For each member of another interface, the one whose program it runs.
+    /// Maps the index of each member of another interface to the interface whose program it runs.
     pub(crate) attached: BTreeMap<u32, u32>,
     pub(crate) has_flow_evidence: bool,
     pub(crate) flow_table: Option<Arc<OwnedFd>>,
@@ -55,7 +55,8 @@ impl DefenceView {
 
     /// Returns the node's reaction to a sampled packet that arrived `waited` ago, or `None` if it is unknown.
     pub fn reaction(&self, flow: SampledFlow, waited: Duration) -> Option<Reaction> {
-        let (index, mut bucket): (_, FlowBucket) = (flow.key().flow_bucket().to_ne_bytes(), [0; FLOW_WAYS]);
+        let index = flow.key().flow_bucket().to_ne_bytes();
+        let mut bucket: FlowBucket = [0; FLOW_WAYS];
         bpf::lookup(self.flow_table.as_ref()?.as_fd(), &index, bytemuck::bytes_of_mut(&mut bucket)).ok()?;
         flow.reaction(&bucket, waited.as_secs())
     }
@@ -63,16 +64,16 @@ impl DefenceView {
     /// Writes the rules that the plan allows. The last ones are left out of a full table.
     pub(crate) fn write(&self, WantedRules { rules, open_ports, check }: &WantedRules) -> Result<()> {
         let Some(maps) = &self.maps else { return Ok(()) };
-        let works = |rule: &&StandbyRule| {
+        let can_apply = |rule: &&StandbyRule| {
             self.has_flow_evidence || matches!(rule.action, armed_action::LIMIT | armed_action::CHALLENGE)
         };
         let defences = rules
             .iter()
-            .filter(works)
+            .filter(can_apply)
             .filter_map(|rule| self.protection(&rule.protection)?.kernel_rule(rule));
         let rules = Vec::from_iter(defences.chain(check.iter().cloned()));
-        let exempt = self.protections.iter().flat_map(|protection| &protection.settings.exempt_sets);
-        let sets = exempt.filter_map(|name| Some(self.sets.get(name)?.networks()));
+        let set_names = self.protections.iter().flat_map(|protection| &protection.settings.exempt_sets);
+        let sets = set_names.filter_map(|name| Some(self.sets.get(name)?.networks()));
         maps.write(&rules, open_ports, sets, since_boot()? + LEASE)
             .context(|| "arming the standby defences".into())
     }

@@ -15,7 +15,7 @@ use crate::rtnetlink::{self, Reply};
 const QDISC: TcHandle = TcHandle { major: 0xffff, minor: 0 };
 const EGRESS: TcHandle = TcHandle { major: 0xffff, minor: 0xfff3 };
 /// The priority in the high half, and the protocol in network order in the low half.
-const INFO: u32 = 1 << 16 | (libc::ETH_P_ALL as u16).to_be() as u32;
+const PRIORITY_AND_PROTOCOL: u32 = 1 << 16 | (libc::ETH_P_ALL as u16).to_be() as u32;
 
 /// Adds a clsact qdisc too if necessary. That is never removed, because other programs can share it.
 pub fn add(role: Role, ifindex: u32, program: BorrowedFd<'_>) -> io::Result<()> {
@@ -69,12 +69,12 @@ pub fn position(ifindex: u32, program_id: u32) -> io::Result<Option<usize>> {
 /// Whether an egress filter runs an eBPF program, apart from the filters of these roles.
 pub fn has_other_program(ifindex: u32, roles: &[Role]) -> io::Result<bool> {
     let is_own = |filter: &TcMessage| {
-        filter.header.info == INFO
+        filter.header.info == PRIORITY_AND_PROTOCOL
             && roles.iter().any(|role| filter.header.handle == TcHandle { major: 0, minor: role.handle })
     };
-    let is_found = egress_filters(ifindex)?.any(|filter| program_of(&filter).is_some() && !is_own(&filter));
+    let has_other = egress_filters(ifindex)?.any(|filter| program_of(&filter).is_some() && !is_own(&filter));
     // An ingress qdisc answers with its filters for incoming packets.
-    Ok(is_found && qdisc_kind(ifindex)?.as_deref() == Some("clsact"))
+    Ok(has_other && qdisc_kind(ifindex)?.as_deref() == Some("clsact"))
 }
 
 fn egress_filters(ifindex: u32) -> io::Result<impl Iterator<Item = TcMessage>> {
@@ -118,13 +118,14 @@ fn qdisc_kind(ifindex: u32) -> io::Result<Option<String>> {
 
 fn own_filter(role: Role, ifindex: u32) -> TcMessage {
     let mut filter = message(ifindex, EGRESS, TcHandle { major: 0, minor: role.handle }, "bpf");
-    filter.header.info = INFO;
+    filter.header.info = PRIORITY_AND_PROTOCOL;
     filter
 }
 
 fn message(ifindex: u32, parent: TcHandle, handle: TcHandle, kind: &str) -> TcMessage {
     let mut message = TcMessage::with_index(ifindex.cast_signed());
-    (message.header.parent, message.header.handle) = (parent, handle);
+    message.header.parent = parent;
+    message.header.handle = handle;
     message.attributes.push(TcAttribute::Kind(kind.to_owned()));
     message
 }

@@ -18,15 +18,16 @@ use crate::proofs::{address_hash, mix};
 
 /// A new recorder needs more than a second to add the remote ends of busy flows.
 const START_DELAY: Duration = Duration::from_millis(1_500);
-const PAUSE: Duration = Duration::from_millis(900);
-/// A round ends after this time or this many packets.
-const ROUND: (Duration, u32) = (Duration::from_millis(100), 64);
-const POLL: Duration = Duration::from_millis(2);
+const PAUSE_BETWEEN_ROUNDS: Duration = Duration::from_millis(900);
+/// A round ends after this time, or after [`MAX_ROUND_PACKETS`].
+const MAX_ROUND_TIME: Duration = Duration::from_millis(100);
+const MAX_ROUND_PACKETS: u32 = 64;
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// A round fails if the table lacks at least one packet in this many. A flood can evict a few entries.
 const TOLERANCE: u32 = 8;
 /// Two failed rounds within this time are a failure, which lasts for the same time.
-const MEMORY: Duration = Duration::from_secs(10 * 60);
-const NETWORK: usize = 14;
+const FAILURE_WINDOW: Duration = Duration::from_secs(10 * 60);
+const ETHERNET_LENGTH: usize = 14;
 const RST: u8 = 0x04;
 
 /// The audit of one interface. Its thread ends when this is dropped.
@@ -34,19 +35,19 @@ pub struct Audit(Arc<Mutex<Findings>>);
 
 #[derive(Default)]
 struct Findings {
-    /// The last two failed rounds, the newest first.
-    failed: [Option<Instant>; 2],
+    last_failed_round: Option<Instant>,
+    previous_failed_round: Option<Instant>,
     error: Option<String>,
 }
 
 impl Audit {
     pub fn start(ifindex: u32, table: Arc<OwnedFd>, seed: u64) -> Audit {
         let audit = Audit(Arc::default());
-        let (findings, table) =
-            (Arc::downgrade(&audit.0), Table { map: table, multipliers: node_config(seed).multipliers });
-        if let Err(error) =
-            thread::Builder::new().name("flow-audit".into()).spawn(move || run(ifindex, &table, &findings))
-        {
+        let findings = Arc::downgrade(&audit.0);
+        let table = Table { map: table, multipliers: node_config(seed).multipliers };
+        let spawned =
+            thread::Builder::new().name("flow-audit".into()).spawn(move || run(ifindex, &table, &findings));
+        if let Err(error) = spawned {
             audit.0.lock().unwrap_or_else(PoisonError::into_inner).error =
                 Some(format!("cannot start a thread: {error}"));
         }
@@ -55,9 +56,10 @@ impl Audit {
 
     pub fn failure(&self) -> Option<String> {
         let findings = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let has_failed = findings.failed[1].is_some_and(|at| at.elapsed() < MEMORY);
-        let cause = || "another eBPF program at tc egress changes their remote address or port".to_owned();
-        has_failed.then(cause).or_else(|| findings.error.clone())
+        if findings.previous_failed_round.is_some_and(|failed_at| failed_at.elapsed() < FAILURE_WINDOW) {
+            return Some("another eBPF program at tc egress changes their remote address or port".to_owned());
+        }
+        findings.error.clone()
     }
 }
 
@@ -68,26 +70,33 @@ fn run(ifindex: u32, table: &Table, findings: &Weak<Mutex<Findings>>) {
         if let Some(findings) = findings.upgrade() {
             let mut findings = findings.lock().unwrap_or_else(PoisonError::into_inner);
             if matches!(passed, Ok(false)) {
-                findings.failed = [Some(Instant::now()), findings.failed[0]];
+                findings.previous_failed_round = findings.last_failed_round;
+                findings.last_failed_round = Some(Instant::now());
             }
             findings.error = passed.err().map(|error| format!("cannot watch outgoing packets: {error}"));
         }
-        sleep(PAUSE);
+        sleep(PAUSE_BETWEEN_ROUNDS);
     }
 }
 
+/// Returns whether the table has the remote ends of enough outgoing packets.
 fn round(ifindex: u32, table: &Table) -> io::Result<bool> {
-    let (socket, begun) = (PacketSocket::outgoing(ifindex)?, Instant::now());
-    let (mut frame, mut seen, mut missing) = ([0; 128], 0, 0);
-    while begun.elapsed() < ROUND.0 && seen < ROUND.1 {
+    let socket = PacketSocket::outgoing(ifindex)?;
+    let begun = Instant::now();
+    let mut frame = [0; 128];
+    let mut seen = 0;
+    let mut missing = 0;
+    while begun.elapsed() < MAX_ROUND_TIME && seen < MAX_ROUND_PACKETS {
         // An interface that is down sends nothing.
         let Ok(received) = socket.receive(&mut frame) else {
-            sleep(POLL);
+            sleep(POLL_INTERVAL);
             continue;
         };
         if let Some(end) = RemoteEnd::of(&frame[..received.length.min(frame.len())]) {
             seen += 1;
-            missing += u32::from(!table.has(&end)?);
+            if !table.has(&end)? {
+                missing += 1;
+            }
         }
     }
     Ok(missing == 0 || missing * TOLERANCE < seen)
@@ -103,11 +112,15 @@ struct RemoteEnd {
 impl RemoteEnd {
     /// Reads unfragmented TCP and UDP without IP options. It skips resets, which the table may leave out.
     fn of(frame: &[u8]) -> Option<RemoteEnd> {
-        let (ether_type, packet) = frame.get(NETWORK - 2..)?.split_first_chunk()?;
+        let (ether_type, packet) = frame.get(ETHERNET_LENGTH - 2..)?.split_first_chunk()?;
         let (address, protocol, transport) = match u16::from_be_bytes(*ether_type) {
             0x0800 => {
                 let (header, transport) = packet.split_first_chunk::<20>()?;
-                (header[0] == 0x45 && header[6] & 0x3f | header[7] == 0).then_some(())?;
+                let has_options = header[0] != 0x45;
+                let is_fragment = header[6] & 0x3f != 0 || header[7] != 0;
+                if has_options || is_fragment {
+                    return None;
+                }
                 (u32::from_be_bytes(*header.last_chunk()?).into(), header[9], transport)
             }
             0x86dd => {
@@ -116,8 +129,12 @@ impl RemoteEnd {
             }
             _ => return None,
         };
-        (protocol == UDP || (protocol == TCP && transport.get(13)? & RST == 0)).then_some(())?;
-        Some(RemoteEnd { address, protocol, port: u16::from_be_bytes(*transport.get(2..)?.first_chunk()?) })
+        let is_recorded = protocol == UDP || (protocol == TCP && transport.get(13)? & RST == 0);
+        if !is_recorded {
+            return None;
+        }
+        let port = u16::from_be_bytes(*transport.get(2..)?.first_chunk()?);
+        Some(RemoteEnd { address, protocol, port })
     }
 }
 
@@ -128,7 +145,8 @@ struct Table {
 
 impl Table {
     fn has(&self, end: &RemoteEnd) -> io::Result<bool> {
-        let (key, mut bucket): (_, FlowBucket) = (self.key(end), [0; FLOW_WAYS]);
+        let key = self.key(end);
+        let mut bucket: FlowBucket = [0; FLOW_WAYS];
         bpf::lookup(self.map.as_fd(), &key.flow_bucket().to_ne_bytes(), bytemuck::bytes_of_mut(&mut bucket))?;
         Ok(bucket.iter().any(|word| FlowEntry(*word).has_tag_of(key.tag())))
     }

@@ -20,8 +20,8 @@ impl Completeness {
 
     /// Notes whether every interface that needs the recorder has it. A table that an earlier process has completed stays complete.
     pub fn set_recording(&self, is_recording: bool) {
-        let mut known = self.is_recording.lock().unwrap_or_else(PoisonError::into_inner);
-        *known = is_recording;
+        let mut guard = self.is_recording.lock().unwrap_or_else(PoisonError::into_inner);
+        *guard = is_recording;
         if !is_recording {
             self.write(FLOWS_COMPLETE, 0);
         }

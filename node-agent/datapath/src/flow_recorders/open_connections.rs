@@ -27,16 +27,21 @@ pub struct Connection {
     pub protocol: u8,
 }
 
-pub fn of_sockets(mut each: impl FnMut(Connection)) -> io::Result<()> {
+pub fn of_sockets(mut visit: impl FnMut(Connection)) -> io::Result<()> {
     for (family, socket_id) in [(AF_INET, SocketId::new_v4()), (AF_INET6, SocketId::new_v6())] {
-        let (extensions, states) = (ExtensionFlags::empty(), StateFlags::ESTABLISHED);
-        let request = InetRequest { family, protocol: IPPROTO_TCP, extensions, states, socket_id };
+        let request = InetRequest {
+            family,
+            protocol: IPPROTO_TCP,
+            extensions: ExtensionFlags::empty(),
+            states: StateFlags::ESTABLISHED,
+            socket_id,
+        };
         netlink::dump(NETLINK_SOCK_DIAG, SockDiagMessage::InetRequest(request), |reply| {
             if let SockDiagMessage::InetResponse(socket) = reply {
                 let id = socket.header.socket_id;
                 // An IPv6 socket shows an IPv4 peer as a mapped address.
                 let remote = id.destination_address.to_canonical();
-                each(Connection {
+                visit(Connection {
                     remote,
                     remote_port: id.destination_port,
                     local_port: id.source_port,
@@ -56,7 +61,7 @@ pub struct TrackedConnection {
 }
 
 /// Yields both sides of each connection, because either can face the network.
-pub fn of_conntrack(mut each: impl FnMut(Connection)) -> io::Result<()> {
+pub fn of_conntrack(mut visit: impl FnMut(Connection)) -> io::Result<()> {
     established_entries(|entry| {
         for attribute in entry {
             if let ConntrackAttribute::CtaTupleOrig(tuple) | ConntrackAttribute::CtaTupleReply(tuple) =
@@ -64,7 +69,7 @@ pub fn of_conntrack(mut each: impl FnMut(Connection)) -> io::Result<()> {
                 && let Some(TrackedConnection { client, server, protocol }) = ends(tuple)
                 && matches!(protocol, IPPROTO_TCP | IPPROTO_UDP)
             {
-                each(Connection {
+                visit(Connection {
                     remote: client.ip(),
                     remote_port: client.port(),
                     local_port: server.port(),
@@ -76,7 +81,7 @@ pub fn of_conntrack(mut each: impl FnMut(Connection)) -> io::Result<()> {
 }
 
 /// An entry that is not assured may come from a single forged packet.
-fn established_entries(mut each: impl FnMut(&[ConntrackAttribute])) -> io::Result<()> {
+fn established_entries(mut visit: impl FnMut(&[ConntrackAttribute])) -> io::Result<()> {
     let header = NetfilterHeader::new(NetfilterProtoFamily::Unspec, 0, 0);
     netlink::dump(
         NETLINK_NETFILTER,
@@ -86,7 +91,7 @@ fn established_entries(mut each: impl FnMut(&[ConntrackAttribute])) -> io::Resul
                 && entry.iter().all(is_established)
                 && has_status(&entry, Status::Assured)
             {
-                each(&entry);
+                visit(&entry);
             }
         },
     )
@@ -101,28 +106,45 @@ fn is_established(attribute: &ConntrackAttribute) -> bool {
 }
 
 fn has_status(entry: &[ConntrackAttribute], wanted: Status) -> bool {
-    entry.iter().any(|one| matches!(one, ConntrackAttribute::CtaStatus(status) if status.contains(wanted)))
+    entry.iter().any(
+        |attribute| matches!(attribute, ConntrackAttribute::CtaStatus(status) if status.contains(wanted)),
+    )
 }
 
 /// A tuple describes the packets that arrive from one side, before NAT.
 pub(crate) fn ends(tuple: &[Tuple]) -> Option<TrackedConnection> {
-    let (mut addresses, mut ports, mut protocol) = ([None; 2], [None; 2], None);
+    let mut source_address = None;
+    let mut destination_address = None;
+    let mut source_port = None;
+    let mut destination_port = None;
+    let mut protocol = None;
     for part in tuple {
         match part {
-            Tuple::Ip(fields) => fields.iter().for_each(|field| match field {
-                IPTuple::SourceAddress(source) => addresses[0] = Some(*source),
-                IPTuple::DestinationAddress(destination) => addresses[1] = Some(*destination),
-                _ => {}
-            }),
-            Tuple::Proto(fields) => fields.iter().for_each(|field| match field {
-                ProtoTuple::Protocol(number) => protocol = Some(u8::from(*number)),
-                ProtoTuple::SourcePort(port) => ports[0] = Some(*port),
-                ProtoTuple::DestinationPort(port) => ports[1] = Some(*port),
-                _ => {}
-            }),
+            Tuple::Ip(fields) => {
+                for field in fields {
+                    match field {
+                        IPTuple::SourceAddress(address) => source_address = Some(*address),
+                        IPTuple::DestinationAddress(address) => destination_address = Some(*address),
+                        _ => {}
+                    }
+                }
+            }
+            Tuple::Proto(fields) => {
+                for field in fields {
+                    match field {
+                        ProtoTuple::Protocol(number) => protocol = Some(u8::from(*number)),
+                        ProtoTuple::SourcePort(port) => source_port = Some(*port),
+                        ProtoTuple::DestinationPort(port) => destination_port = Some(*port),
+                        _ => {}
+                    }
+                }
+            }
             _ => {}
         }
     }
-    let end = |side: usize| Some(SocketAddr::new(addresses[side]?, ports[side]?));
-    Some(TrackedConnection { client: end(0)?, server: end(1)?, protocol: protocol? })
+    Some(TrackedConnection {
+        client: SocketAddr::new(source_address?, source_port?),
+        server: SocketAddr::new(destination_address?, destination_port?),
+        protocol: protocol?,
+    })
 }

@@ -13,15 +13,16 @@ use crate::load::test_run;
 /// Well within the lifetime of a connection's entry.
 pub const INTERVAL: Duration = Duration::from_secs(30 * 60);
 
-const NETWORK: usize = 14;
+const ETHERNET_LENGTH: usize = 14;
 const ACK: u8 = 0x10;
 
 /// Takes several microseconds for each connection.
 pub fn seed(recorder: &OwnedFd) {
-    let mut recorded = 0;
+    let mut recorded = 0u64;
     let mut record = |connection: Connection| {
-        recorded +=
-            u64::from(test_run(recorder.as_fd(), &outgoing_packet(&connection), &mut [], 1, None).is_ok());
+        if test_run(recorder.as_fd(), &outgoing_packet(&connection), &mut [], 1, None).is_ok() {
+            recorded += 1;
+        }
     };
     if let Err(error) = open_connections::of_sockets(&mut record) {
         tracing::warn!(%error, "cannot list the node's sockets, so mitigations do not spare their idle connections");
@@ -34,19 +35,19 @@ pub fn seed(recorder: &OwnedFd) {
 }
 
 /// Returns a frame with only the fields that the recorder reads.
-fn outgoing_packet(connection: &Connection) -> [u8; NETWORK + 60] {
-    let mut frame = [0; NETWORK + 60];
-    let mut put = |at: usize, bytes: &[u8]| frame[at..at + bytes.len()].copy_from_slice(bytes);
+fn outgoing_packet(connection: &Connection) -> [u8; ETHERNET_LENGTH + 60] {
+    let mut frame = [0; ETHERNET_LENGTH + 60];
+    let mut put = |offset: usize, bytes: &[u8]| frame[offset..offset + bytes.len()].copy_from_slice(bytes);
     let transport = match connection.remote {
         IpAddr::V4(remote) => {
-            put(NETWORK - 2, &[0x08, 0x00, 0x45, 0, 0, 40, 0, 0, 0, 0, 64, connection.protocol]);
-            put(NETWORK + 16, &remote.octets());
-            NETWORK + 20
+            put(ETHERNET_LENGTH - 2, &[0x08, 0x00, 0x45, 0, 0, 40, 0, 0, 0, 0, 64, connection.protocol]);
+            put(ETHERNET_LENGTH + 16, &remote.octets());
+            ETHERNET_LENGTH + 20
         }
         IpAddr::V6(remote) => {
-            put(NETWORK - 2, &[0x86, 0xdd, 0x60, 0, 0, 0, 0, 20, connection.protocol, 64]);
-            put(NETWORK + 24, &remote.octets());
-            NETWORK + 40
+            put(ETHERNET_LENGTH - 2, &[0x86, 0xdd, 0x60, 0, 0, 0, 0, 20, connection.protocol, 64]);
+            put(ETHERNET_LENGTH + 24, &remote.octets());
+            ETHERNET_LENGTH + 40
         }
     };
     put(transport, &connection.local_port.to_be_bytes());

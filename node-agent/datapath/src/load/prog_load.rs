@@ -6,7 +6,7 @@ use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
 
 use aya_obj::generated::bpf_insn;
 
-use crate::bpf::{call, call_for_fd};
+use crate::bpf::{call, call_for_fd, object_name};
 
 const PROG_LOAD: libc::c_int = 5;
 const OBJ_GET_INFO_BY_FD: libc::c_int = 15;
@@ -22,6 +22,8 @@ const XDP_DEV_BOUND_ONLY: u32 = 1 << 6;
 /// The log level that gives the verifier's statistics and, after a rejection, its last steps.
 const LOG: u32 = 1 | 4;
 const LOG_SIZE: usize = 16 << 20;
+/// An error has this many lines from the end of the log, where the verifier gives its reason.
+const REPORTED_LINES: usize = 40;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProgramKind {
@@ -32,14 +34,23 @@ pub enum ProgramKind {
     RawTracepoint,
 }
 
+/// The fields of a load request that depend on the [`ProgramKind`].
+struct KindAttributes {
+    kind: u32,
+    attach_type: u32,
+    flags: u32,
+}
+
 impl ProgramKind {
-    /// Type, expected attach type, flags.
-    fn attributes(self) -> (u32, u32, u32) {
+    fn attributes(self) -> KindAttributes {
+        let xdp = |flags| KindAttributes { kind: PROG_TYPE_XDP, attach_type: ATTACH_TYPE_XDP, flags };
         match self {
-            ProgramKind::Xdp => (PROG_TYPE_XDP, ATTACH_TYPE_XDP, XDP_HAS_FRAGS),
-            ProgramKind::BoundXdp(_) => (PROG_TYPE_XDP, ATTACH_TYPE_XDP, XDP_HAS_FRAGS | XDP_DEV_BOUND_ONLY),
-            ProgramKind::Tcx => (PROG_TYPE_SCHED_CLS, 0, 0),
-            ProgramKind::RawTracepoint => (PROG_TYPE_RAW_TRACEPOINT, 0, 0),
+            ProgramKind::Xdp => xdp(XDP_HAS_FRAGS),
+            ProgramKind::BoundXdp(_) => xdp(XDP_HAS_FRAGS | XDP_DEV_BOUND_ONLY),
+            ProgramKind::Tcx => KindAttributes { kind: PROG_TYPE_SCHED_CLS, attach_type: 0, flags: 0 },
+            ProgramKind::RawTracepoint => {
+                KindAttributes { kind: PROG_TYPE_RAW_TRACEPOINT, attach_type: 0, flags: 0 }
+            }
         }
     }
 }
@@ -94,9 +105,8 @@ pub fn load(request: &ProgramRequest<'_>) -> Result<OwnedFd, (io::Error, String)
 }
 
 fn load_once(request: &ProgramRequest<'_>, log: &mut [u8]) -> io::Result<OwnedFd> {
-    let mut name = [0; 16];
-    name.iter_mut().take(15).zip(request.name.bytes()).for_each(|(to, from)| *to = from);
-    let (kind, attach_type, flags) = request.kind.attributes();
+    let name = object_name(request.name);
+    let KindAttributes { kind, attach_type, flags } = request.kind.attributes();
     let mut attr = LoadAttr {
         kind,
         instruction_count: request.instructions.len() as u32,
@@ -124,7 +134,7 @@ fn last_lines(log: &[u8]) -> String {
     let text = String::from_utf8_lossy(log.split(|byte| *byte == 0).next().unwrap_or_default());
     // Newer kernels append one line of statistics for each function, which would push the reason out.
     let lines: Vec<&str> = text.lines().filter(|line| !line.contains(" insns_self ")).collect();
-    lines[lines.len().saturating_sub(40)..].join("\n")
+    lines[lines.len().saturating_sub(REPORTED_LINES)..].join("\n")
 }
 
 /// Loads type information. Since Linux 4.18.

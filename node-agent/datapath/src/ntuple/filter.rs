@@ -60,7 +60,11 @@ impl Filter {
         let flow_type = self.flow_type & !EXTENSION_FLAGS;
         let is_known = FLOW_TYPES.iter().any(|&(_, ipv4, ipv6)| flow_type == ipv4 || flow_type == ipv6);
         let is_extended = flow_type != self.flow_type && self.extended_masks != [0; 20];
-        (is_known && !is_extended && u32::try_from(self.ring_cookie).is_ok()).then(|| Filter {
+        let selects_queue = u32::try_from(self.ring_cookie).is_ok();
+        if !is_known || is_extended || !selects_queue {
+            return None;
+        }
+        Some(Filter {
             flow_type,
             values: self.masked_values(),
             masks: self.masks,
@@ -99,7 +103,8 @@ impl Filter {
     /// Returns whether both filters select the same packets, whatever they do with them.
     pub fn has_same_match(&self, other: &Filter) -> bool {
         let selection = |filter: &Filter| Filter { ring_cookie: 0, ..*filter }.normalized();
-        selection(self).is_some_and(|own| Some(own) == selection(other))
+        let Some(own_selection) = selection(self) else { return false };
+        selection(other) == Some(own_selection)
     }
 
     /// Returns whether the filter compares only a part of an address.

@@ -78,7 +78,7 @@ impl Nic {
         // SAFETY: the kernel writes the header and `count` names. The number of features is a constant of the kernel.
         unsafe { self.call(cast_slice_mut(&mut names)) }?;
         let mut names = cast_slice::<u32, u8>(&names[3..]).chunks(ETH_GSTRING_LEN);
-        let Some(index) = names.position(|found| text(found) == name) else {
+        let Some(index) = names.position(|feature_name| text(feature_name) == name) else {
             return Ok(Feature::Unavailable);
         };
 
@@ -87,11 +87,16 @@ impl Nic {
         // SAFETY: the kernel writes the header and at most the stated number of blocks, of four words each.
         unsafe { self.call(cast_slice_mut(&mut features)) }?;
         // A block's words are: changeable, requested, active and never changed.
-        let has = |word: usize| features[2 + index / 32 * 4 + word] & (1 << (index % 32)) != 0;
-        Ok(match (has(2), has(0)) {
-            (true, _) => Feature::On,
-            (false, true) => Feature::Off,
-            (false, false) => Feature::Unavailable,
+        let block = &features[2 + index / 32 * 4..];
+        let bit = 1 << (index % 32);
+        let is_changeable = block[0] & bit != 0;
+        let is_active = block[2] & bit != 0;
+        Ok(if is_active {
+            Feature::On
+        } else if is_changeable {
+            Feature::Off
+        } else {
+            Feature::Unavailable
         })
     }
 

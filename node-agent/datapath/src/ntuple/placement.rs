@@ -21,19 +21,23 @@ pub(super) fn changes(table: &Table, owned: &Owned, wanted: &[Filter]) -> Result
     if owned.values().eq(wanted) {
         return Ok(Changes::default());
     }
-    let locations = if table.driver_chooses {
-        let current =
-            |filter| owned.iter().find(|(_, found)| *found == filter).map(|(location, _)| *location);
-        wanted.iter().map(|filter| current(filter).unwrap_or(ANY_LOCATION)).collect()
+    let locations: Vec<u32> = if table.driver_chooses {
+        let current_location =
+            |filter| owned.iter().find(|(_, installed)| *installed == filter).map(|(location, _)| *location);
+        wanted.iter().map(|filter| current_location(filter).unwrap_or(ANY_LOCATION)).collect()
     } else {
         ascending_locations(table, owned, wanted.len())?
     };
-    let (kept, insert): (Vec<_>, Vec<_>) = locations
-        .into_iter()
-        .enumerate()
-        .partition(|(index, location)| owned.get(location) == Some(&wanted[*index]));
-    let remove =
-        owned.keys().copied().filter(|location| kept.iter().all(|(_, kept)| kept != location)).collect();
+    let mut kept = Vec::new();
+    let mut insert = Vec::new();
+    for (index, location) in locations.into_iter().enumerate() {
+        if owned.get(&location) == Some(&wanted[index]) {
+            kept.push(location);
+        } else {
+            insert.push((index, location));
+        }
+    }
+    let remove = owned.keys().copied().filter(|location| !kept.contains(location)).collect();
     Ok(Changes { remove, insert })
 }
 

@@ -62,10 +62,10 @@ fn update(
     }
 
     let mut current = owned.clone();
-    let outcome = apply(driver, &changes, &wanted, &mut current).map_err(|mut failure| {
+    let mut outcome = apply(driver, &changes, &wanted, &mut current);
+    if let Err(failure) = &mut outcome {
         failure.rollback = restore(driver, &table, &owned, &mut current).err();
-        failure
-    });
+    }
     *locations = current.into_keys().collect();
     outcome
 }
@@ -96,7 +96,9 @@ fn read(driver: &impl Driver, location: u32) -> io::Result<Filter> {
 fn read_owned(driver: &impl Driver, table: &Table, locations: &BTreeSet<u32>) -> io::Result<Owned> {
     let mut owned = Owned::new();
     for &location in locations.intersection(&table.used) {
-        owned.extend(read(driver, location)?.normalized().map(|filter| (location, filter)));
+        if let Some(filter) = read(driver, location)?.normalized() {
+            owned.insert(location, filter);
+        }
     }
     Ok(owned)
 }
@@ -149,7 +151,8 @@ fn apply(
 
 /// Undoes a partial [`apply`].
 fn restore(driver: &mut impl Driver, table: &Table, previous: &Owned, current: &mut Owned) -> io::Result<()> {
-    let (added, removed) = (difference(current, previous), difference(previous, current));
+    let added = difference(current, previous);
+    let removed = difference(previous, current);
     for location in added.into_keys() {
         driver.remove(location)?;
         current.remove(&location);

@@ -20,36 +20,49 @@ pub fn interfaces(
     all: &[LocalInterface],
     site: &Site,
 ) -> BTreeSet<u32> {
-    let backends = || part.targets.iter().map(|target| target.backend);
-    let own: BTreeSet<IpAddr> = backends().filter(|backend| site.addresses.contains(backend)).collect();
-    if !part.balances && own.is_empty() {
+    let backends = part.targets.iter().map(|target| target.backend);
+    let local_backends: BTreeSet<IpAddr> =
+        backends.filter(|backend| site.addresses.contains(backend)).collect();
+    if !part.balances && local_backends.is_empty() {
         return BTreeSet::new();
     }
-    let indexes = |is_wanted: &dyn Fn(&LocalInterface) -> bool| -> BTreeSet<u32> {
-        all.iter().filter(|interface| is_wanted(interface)).map(|interface| interface.ifindex).collect()
-    };
-    let mut named = indexes(&|interface| selects(&part.interfaces, interface));
+
+    let mut named = indexes(all, |interface| selects(&part.interfaces, interface));
     if named.is_empty() {
-        if part.balances && own.is_empty() {
-            return named;
+        if !part.balances {
+            named = indexes(all, |interface| interface.default_route);
+        } else if local_backends.is_empty() {
+            return BTreeSet::new();
         }
-        named = indexes(&|interface| !part.balances && interface.default_route);
     }
-    let hops = backends()
-        .filter(|_| part.balances && !part.service.without_tunnel)
-        .filter_map(|backend| site.next_hops.get(&backend));
-    let mut egress: BTreeSet<u32> = hops.map(|hop| hop.ifindex).collect();
-    let has_vip =
-        |peer: &BgpPart| part.balances && part.vips.iter().any(|vip| peer.settings.covers(vip.address));
-    let to_routers =
-        router_interfaces(peers, site).filter(|(peer, index)| !named.contains(index) && has_vip(peer));
-    egress.extend(to_routers.map(|(_, index)| index));
-    let added = indexes(&|interface| {
-        let holds_backend = interface.backend_addresses.iter().any(|address| own.contains(address));
+
+    let routed = if part.balances { routed_interfaces(part, peers, site) } else { BTreeSet::new() };
+    let added = indexes(all, |interface| {
+        let holds_backend =
+            interface.backend_addresses.iter().any(|address| local_backends.contains(address));
         let is_covered = interface.related.iter().any(|other| named.contains(other));
-        (holds_backend || egress.contains(&interface.ifindex)) && !is_covered && !interface.without_ethernet
+        (holds_backend || routed.contains(&interface.ifindex)) && !is_covered && !interface.without_ethernet
     });
     &named | &added
+}
+
+fn indexes(interfaces: &[LocalInterface], is_wanted: impl Fn(&LocalInterface) -> bool) -> BTreeSet<u32> {
+    interfaces.iter().filter(|interface| is_wanted(interface)).map(|interface| interface.ifindex).collect()
+}
+
+/// Returns the interfaces that lead to the ends of the balancer's tunnels, or to the BGP peers that get its VIPs.
+fn routed_interfaces(part: &BalancerPart, peers: &[BgpPart], site: &Site) -> BTreeSet<u32> {
+    let mut routed = BTreeSet::new();
+    if !part.service.without_tunnel {
+        let hops = part.targets.iter().filter_map(|target| site.next_hops.get(&target.backend));
+        routed.extend(hops.map(|hop| hop.ifindex));
+    }
+    for (peer, ifindex) in router_interfaces(peers, site) {
+        if part.vips.iter().any(|vip| peer.settings.covers(vip.address)) {
+            routed.insert(ifindex);
+        }
+    }
+    routed
 }
 
 /// Returns each peer whose next hop is known, with the interface that leads to it.

@@ -5,6 +5,8 @@ use std::net::IpAddr;
 
 use sluice_plan::Interfaces;
 
+const LOOPBACK_INDEX: u32 = 1;
+
 /// An interface of this node, as the agent knows it from netlink.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LocalInterface {
@@ -57,6 +59,10 @@ impl LocalInterface {
         std::iter::once(self.ifindex).chain(self.members.iter().copied())
     }
 
+    pub(crate) fn is_loopback(&self) -> bool {
+        self.ifindex == LOOPBACK_INDEX
+    }
+
     pub(super) fn has_name(&self, name: &str) -> bool {
         self.name == name || self.alt_names.iter().any(|alt_name| alt_name == name)
     }
@@ -76,7 +82,7 @@ pub fn selects(wanted: &Interfaces, interface: &LocalInterface) -> bool {
         || wanted.patterns.iter().any(|pattern| matches(pattern, &interface.name))
 }
 
-/// fnmatch(3): `*`, `?`, `[a-z]`, `[!a-z]` on the whole name.
+/// Matches the whole name with fnmatch(3), which knows `*`, `?`, `[a-z]` and `[!a-z]`.
 fn matches(pattern: &str, name: &str) -> bool {
     let (Ok(pattern), Ok(name)) = (CString::new(pattern), CString::new(name)) else { return false };
     // SAFETY: both are NUL-terminated strings that outlive the call.

@@ -49,8 +49,14 @@ pub struct Dropped {
 #[derive(Default)]
 pub(super) struct DropStream {
     waiting: Dropped,
-    /// The kernel's totals of lost and suppressed samples at the previous read.
-    totals: [u64; 2],
+    /// The kernel's totals at the previous read.
+    totals: Totals,
+}
+
+#[derive(Default)]
+struct Totals {
+    lost: u64,
+    suppressed: u64,
 }
 
 impl DropStream {
@@ -59,9 +65,12 @@ impl DropStream {
     }
 
     pub fn add(&mut self, sample: &Sample, owner: Option<&SlotKey>, boot: SystemTime, limit: usize) {
-        let Some(owner) = owner.filter(|_| self.waiting.packets.len() < limit) else {
-            self.waiting.lost += 1;
-            return;
+        let owner = match owner {
+            Some(owner) if self.waiting.packets.len() < limit => owner,
+            _ => {
+                self.waiting.lost += 1;
+                return;
+            }
         };
         self.waiting.packets.push(DroppedPacket {
             time: boot + Duration::from_nanos(sample.time),
@@ -78,7 +87,8 @@ impl DropStream {
 
     pub fn take(&mut self, stats: &Stats) -> Dropped {
         let before = std::mem::replace(&mut self.totals, totals(stats));
-        let [lost, suppressed] = [0, 1].map(|at| self.totals[at].saturating_sub(before[at]));
+        let lost = self.totals.lost.saturating_sub(before.lost);
+        let suppressed = self.totals.suppressed.saturating_sub(before.suppressed);
         let waiting = std::mem::take(&mut self.waiting);
         Dropped { lost: waiting.lost + lost, suppressed, ..waiting }
     }
@@ -103,8 +113,8 @@ pub(crate) fn since_boot() -> Result<Duration> {
     Ok(now.context(|| "reading the clock".into())?.into())
 }
 
-fn totals(stats: &Stats) -> [u64; 2] {
-    [Stat::SamplesLost, Stat::SamplesSuppressed].map(|stat| stats.get(stat))
+fn totals(stats: &Stats) -> Totals {
+    Totals { lost: stats.get(Stat::SamplesLost), suppressed: stats.get(Stat::SamplesSuppressed) }
 }
 
 /// The calling thread is in the network namespace of the interfaces.

@@ -56,11 +56,17 @@ impl FlowSamples {
             XDP_PASS => SampleVerdict::Pass,
             _ => SampleVerdict::Forward,
         };
-        let Sample { ingress: ifindex, rate, length, .. } = *sample;
-        let (owner, bytes) = (owner.cloned(), sample.header().to_vec());
         // A backend answers the clients directly, so the balancer does not see its reaction.
-        let flow = SampledFlow::from_word(sample.time).filter(|_| verdict != SampleVerdict::Forward);
-        let is_failsafe = sample.stage == Stage::Failsafe as u8;
-        self.samples.push(FlowSample { ifindex, rate, verdict, owner, length, bytes, flow, is_failsafe });
+        let flow = if verdict == SampleVerdict::Forward { None } else { SampledFlow::from_word(sample.time) };
+        self.samples.push(FlowSample {
+            ifindex: sample.ingress,
+            rate: sample.rate,
+            verdict,
+            owner: owner.cloned(),
+            length: sample.length,
+            bytes: sample.header().to_vec(),
+            flow,
+            is_failsafe: sample.stage == Stage::Failsafe as u8,
+        });
     }
 }
