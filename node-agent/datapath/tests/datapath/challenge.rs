@@ -178,7 +178,7 @@ fn a_node_challenges_from_its_own_mac_within_its_budget_and_still_admits_retries
 }
 
 #[test]
-fn a_flood_above_the_budget_leaves_other_services_their_challenges() {
+fn other_services_still_send_challenges_during_a_flood_above_the_budget() {
     const BUDGET: u32 = 40_000;
     world::run(|world| {
         let ingress = world.veth("eth0").ifindex;
@@ -270,7 +270,7 @@ fn only_a_mitigations_defence_applies_at_a_failsafe_port() {
 }
 
 #[test]
-fn challenged_syns_leave_the_failsafes_rate_to_other_packets() {
+fn challenged_syns_do_not_use_up_the_failsafes_rate() {
     world::run(|world| {
         let ban = filter("ban", &["eth0"], vec![rule("all", Action::Drop, Match::default())]);
         let mut plan = compile(&[

@@ -195,7 +195,7 @@ fn beside_another_program_a_node_claims_the_flows_that_its_pods_answered_before_
 }
 
 #[test]
-fn a_node_has_strays_once_it_keeps_a_packet_in_the_slot_of_another() {
+fn a_node_has_strays_once_it_keeps_a_packet_in_another_backends_slot() {
     world::run(|world| {
         let (eth, owner) = (interface(world), IpAddr::from([10, 9, 0, 2]));
         let mut balancer = balancer();

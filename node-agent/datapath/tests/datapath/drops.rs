@@ -63,7 +63,7 @@ fn a_drop_sample_has_the_packet_interface_and_rule() {
 }
 
 #[test]
-fn a_flood_that_one_rule_drops_does_not_hide_another_ones_packet() {
+fn a_flood_that_one_rule_drops_does_not_hide_another_rules_packet() {
     world::run(|world| {
         let eth = [world.veth("eth0")];
         let mut datapath = world.open();

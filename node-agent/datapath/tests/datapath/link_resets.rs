@@ -20,7 +20,7 @@ fn take_turn(datapath: &mut Datapath, interfaces: &[LocalInterface]) {
 }
 
 #[test]
-fn the_first_attach_and_the_last_detach_wait_also_across_a_restart() {
+fn the_first_attach_and_the_last_detach_wait_for_a_turn_even_across_a_restart() {
     world::run(|world| {
         let (eth, mut datapath) = ([physical(world, "eth0")], world.open());
         for (plan, will_filter) in [(drop_ports(&["eth0"], &[7]), true), (compile(&[]), false)] {

@@ -241,7 +241,7 @@ fn every_packet_is_filtered_by_exactly_one_version() {
 
 /// Checks that the test above would detect a non-atomic replacement.
 #[test]
-fn a_replacement_in_two_steps_would_be_seen() {
+fn the_test_detects_a_replacement_in_two_steps() {
     world::run(|world| {
         let eth = interface(world);
         let mut datapath = world.open();

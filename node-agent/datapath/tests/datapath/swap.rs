@@ -76,7 +76,7 @@ fn no_packet_slips_through_and_no_count_is_lost() {
 
 /// Checks that the test above would detect a non-atomic swap.
 #[test]
-fn detaching_in_between_would_be_seen() {
+fn the_test_detects_a_gap_between_two_programs() {
     world::run(|world| {
         let eth = [world.veth("eth0")];
         let mut datapath = world.open();

@@ -60,7 +60,7 @@ fn only_the_answers_to_an_incoming_flow_leave() {
 }
 
 #[test]
-fn a_request_that_an_incoming_filter_drops_opens_nothing() {
+fn a_request_that_an_incoming_filter_drops_lets_no_answer_out() {
     for hook in [Hook::Xdp, Hook::TcIngress] {
         world::run(move |world| {
             let (eth, peer) = host(world);

@@ -110,7 +110,7 @@ fn flows_are_identified_by_their_remote_end_while_another_program_is_attached() 
 }
 
 #[test]
-fn a_connection_does_not_let_its_remote_end_open_another() {
+fn a_connection_does_not_let_its_remote_end_open_a_second_connection() {
     world::run(|world| {
         let (eth, mut datapath) = ([world.veth("eth0")], world.open());
         let _cni = attach_last_at_egress(&eth[0]);

@@ -225,7 +225,7 @@ fn an_undeliverable_packet_is_dropped_and_counted() {
 }
 
 #[test]
-fn a_backend_on_this_node_gets_the_packet_as_it_is() {
+fn a_backend_on_this_node_gets_the_packet_unchanged() {
     let node = Node::balancer(&plan(), hop(), &BACKENDS);
     let frame = to_vip().frame(&tcp(1, 80, SYN));
     let outcome = run(&node.loaded, &frame);

@@ -214,7 +214,7 @@ fn the_sources_that_share_a_bucket_depend_on_the_seed() {
 }
 
 #[test]
-fn a_flood_from_a_control_port_or_to_a_port_of_a_vip_gains_nothing() {
+fn a_flood_from_a_control_port_or_to_a_port_of_a_vip_does_not_bypass_the_rules() {
     const VIP: &str = "203.0.113.10";
     let mut plan = NodePlan { filters: plan().filters, ..balancer_node::plan() };
     plan.failsafe.ports = vec![FailsafeEntry::open(22, 6)];

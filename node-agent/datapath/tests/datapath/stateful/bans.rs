@@ -134,7 +134,7 @@ fn an_administrator_is_only_limited_even_within_a_banned_prefix() {
 }
 
 #[test]
-fn a_forged_flood_leaves_the_real_sources_flows_their_rate() {
+fn a_forged_flood_does_not_use_up_the_rate_of_the_real_sources_flows() {
     with_servers(banning(LimitKey::Source, 60), |server| {
         let forged = server.datagram(1);
         let real = [Kind::Datagram, Kind::Segment].map(|kind| Packet { remote_port: 50_000, kind, ..forged });

@@ -178,7 +178,7 @@ mod slow {
     }
 
     #[test]
-    fn a_flood_that_retries_leaves_another_service_its_budgets() {
+    fn a_flood_that_retries_does_not_use_up_the_budgets_of_another_service() {
         let [source_port, destination_port] = [40_000u16, 5060].map(u16::to_be_bytes);
         let flow = |number: u32| Flow {
             source: (0x4000_0000 + 257 * number).to_be_bytes(),

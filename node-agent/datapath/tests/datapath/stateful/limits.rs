@@ -100,7 +100,7 @@ fn with_capacity(per_second: u64, test: impl FnOnce(&mut Service) + Send + 'stat
 }
 
 #[test]
-fn a_second_after_it_is_armed_a_limit_passes_its_rate_whoever_sends() {
+fn a_limit_passes_its_rate_for_any_senders_a_second_after_it_is_armed() {
     let one_proxy = Group { per_second: 500, ..OFFICE };
     let crowd = Group { per_second: 500, ..VISITORS };
     for group in [one_proxy, TWENTY_BOTS, crowd] {
@@ -118,7 +118,7 @@ fn a_second_after_it_is_armed_a_limit_passes_its_rate_whoever_sends() {
 }
 
 #[test]
-fn light_sources_lose_nothing_beside_bots() {
+fn light_sources_lose_no_packets_beside_bots() {
     with_capacity(100, |service| {
         service.run([TWENTY_BOTS, VISITORS, OFFICE], 1);
         let [bots, visitors, office] = service.run([TWENTY_BOTS, VISITORS, OFFICE], 20);
@@ -128,7 +128,7 @@ fn light_sources_lose_nothing_beside_bots() {
 }
 
 #[test]
-fn visitors_lose_nothing_beside_a_thousand_bots() {
+fn visitors_lose_no_packets_beside_a_thousand_bots() {
     with_capacity(1_000, |service| {
         let source = |number| [198, 18 + (number % 1_000 / 250) as u8, (number % 250) as u8, 1].into();
         let groups = [Group { source, per_second: 5_000 }, Group { per_second: 200, ..VISITORS }];
@@ -158,7 +158,7 @@ fn heavy_sources_get_equal_shares_even_within_one_network() {
 }
 
 #[test]
-fn light_sources_lose_nothing_beside_bots_in_their_own_network() {
+fn light_sources_lose_no_packets_beside_bots_in_their_own_network() {
     with_capacity(100, |service| {
         let bots = Group { source: |number| [198, 18, 1, 1 + (number % 4) as u8].into(), per_second: 500 };
         let visitors =
@@ -189,7 +189,7 @@ fn many_addresses_in_one_network_get_one_share() {
 }
 
 #[test]
-fn bursts_below_the_capacity_lose_nothing_after_a_flood() {
+fn bursts_below_the_capacity_lose_no_packets_after_a_flood() {
     with_capacity(100, |service| {
         service.run([TWENTY_BOTS], 3);
         service.run([], 2);
