@@ -1,28 +1,36 @@
 //! Manages the data plane of one node: its programs, links, maps and address sets.
+//!
+//! Each field of [`Datapath`] is a part that owns its state. `stage`, `commit` and `adopt` lead a plan through these parts.
 
+mod active_plan;
+mod address_sets;
 mod adopt;
-mod backend_egress;
-mod bans;
-mod capturing;
+mod allocator;
+mod attachments;
+mod balancing;
 mod commit;
+mod defence_control;
 mod drift;
+mod egress_programs;
 mod exclusion;
 mod flow_evidence;
 mod flow_recording;
 mod images;
-mod link_resets;
+mod interfaces;
 mod loaded_program;
-mod pause;
+mod local_node;
+mod observers;
+mod policy_outcomes;
+mod programs;
 mod set_audit;
 mod stage;
+mod staged;
 mod standby;
-mod swap;
 mod traffic_check;
-mod traffic_sampling;
 
+pub use attachments::TakeTurns;
 pub use drift::Drift;
-pub use link_resets::TakeTurns;
-pub use stage::Staged;
+pub use staged::Staged;
 pub use traffic_check::CheckRules;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,41 +39,36 @@ use std::net::IpAddr;
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
 
-use sluice_abi::{LIMIT_REGIONS, SamplingRate, SharedMap};
-use sluice_plan::{ControlEndpoint, Hash, Hook, NodePlan};
+use sluice_abi::SamplingRate;
+use sluice_plan::{ControlEndpoint, Hash, NodePlan};
 
-use crate::addresses::control_endpoint;
 use crate::capture::Capture;
 use crate::counters::{self, Counts, Stats};
-use crate::defences::DefenceHandle;
 use crate::error::{Context, Result};
 use crate::exceptions::Exceptions;
-use crate::excluded::ExcludedFilters;
-use crate::filled_slots::FilledSlots;
-use crate::flow_recorders::{self, FlowRecorders};
 use crate::link::Link;
 use crate::load::ProgramLimits;
-use crate::mark_headroom::{MarkHeadroom, Running};
-use crate::marks::Marks;
-use crate::mss_clamp::{self, MssClamp};
-use crate::node_maps::NodeMaps;
 use crate::outcome::Applied;
-use crate::pin;
 use crate::pinned_maps::PinnedMaps;
-use crate::preflight;
-use crate::program;
-use crate::readback;
-use crate::select::{AttachPoint, LocalInterface, selects};
+use crate::redirect_maps::RedirectMaps;
+use crate::select::LocalInterface;
 use crate::sets::KernelSets;
 use crate::slots::SlotKey;
 use crate::state::State;
-use crate::tap::{Dropped, Tap};
-use loaded_program::LoadedProgram;
-use set_audit::AuditCursor;
-use stage::RejectedFilters;
-use swap::RejectedMode;
+use crate::tap::Tap;
+use crate::{flow_recorders, mss_clamp, pin, preflight, program};
+use active_plan::ActivePlan;
+use address_sets::AddressSets;
+use allocator::{Allocator, InheritedMaps};
+use attachments::Attachments;
+use defence_control::DefenceControl;
+use egress_programs::EgressPrograms;
+use local_node::LocalNode;
+use observers::Observers;
+use programs::Programs;
 
 /// A handle to the node's programs, links and maps. Dropping it leaves them in place.
 ///
@@ -85,62 +88,19 @@ use swap::RejectedMode;
 /// directory.
 pub struct Datapath {
     root: PathBuf,
-    state: State,
-    /// The state at startup, which covers every slot that an earlier process's programs may use.
-    inherited: State,
-    node_maps: NodeMaps,
+    allocator: Allocator,
+    node: LocalNode,
     pinned: PinnedMaps,
-    /// The regions that may have a table of buckets.
-    filled_regions: FilledSlots,
-    /// The places that may hold an address set.
-    filled_places: FilledSlots,
-    links: BTreeMap<AttachPoint, Link>,
-    rejected_modes: BTreeMap<AttachPoint, RejectedMode>,
-    resets: link_resets::LinkResets,
-    excluded: ExcludedFilters,
-    marks: Marks,
-    mark_headroom: MarkHeadroom,
-    recorders: FlowRecorders,
-    clamp: MssClamp,
-    /// The address sets of the active plan.
-    sets: KernelSets,
-    /// The address sets offered for the next plan.
-    offered: KernelSets,
-    current: Option<Current>,
-    /// The control peers of an earlier process, whose programs keep running until a plan is applied.
-    inherited_peers: Vec<ControlEndpoint>,
-    /// Every program that a link may run: those of the active plan, and older ones that are still attached.
-    programs: Vec<Arc<LoadedProgram>>,
-    interfaces: Vec<LocalInterface>,
-    /// The interfaces that led to backends when the plan was applied.
-    egress: BTreeSet<u32>,
-    /// The interface that led to each BGP peer when the plan was applied.
-    router_links: Vec<(String, u32)>,
-    audit: AuditCursor,
-    /// The sets that failed the audit, until their rebuilt maps are installed.
-    altered: BTreeSet<String>,
+    attachments: Attachments,
+    egress: EgressPrograms,
+    sets: AddressSets,
+    /// `None` before the first plan.
+    active: Option<ActivePlan>,
+    programs: Programs,
     /// `None` if the kernel rejects the tracepoint programs.
     exceptions: Option<Exceptions>,
-    /// The number of the next program's pin directory.
-    next_dir: u64,
-    program_bounds: ProgramLimits,
-    possible_cpus: usize,
-    capture: Option<Arc<Capture>>,
-    /// See [`Datapath::set_traffic_watched`].
-    is_traffic_watched: bool,
-    is_paused: bool,
-    defence_warnings: Vec<(String, crate::error::Problem)>,
-    defences: DefenceHandle,
-    pin_times: pin::DirectoryTimes,
-}
-
-/// The active plan.
-struct Current {
-    plan: NodePlan,
-    hash: Hash,
-    rejected: RejectedFilters,
-    /// The other egress programs and the gaps in the flow table, as found before the plan was loaded.
-    evidence: flow_evidence::Evidence,
+    observers: Observers,
+    defences: DefenceControl,
 }
 
 impl Datapath {
@@ -149,91 +109,77 @@ impl Datapath {
     pub fn open(root: PathBuf, state: State) -> Result<Datapath> {
         preflight::check(&root)?;
         make_dirs(&root)?;
-        // Only the maps of an earlier process can have contents.
-        let is_inherited = |map: SharedMap| root.join(map.pin()).exists();
-        let has_sets =
-            [SharedMap::Sets, SharedMap::SetFronts, SharedMap::SetLargeFronts].into_iter().any(is_inherited);
-        let filled_regions =
-            FilledSlots::new(0..if is_inherited(SharedMap::LimitTables) { LIMIT_REGIONS } else { 0 });
+        let inherited_maps = InheritedMaps::find(&root);
         let pinned = PinnedMaps::open(&root).map_err(preflight::explain_first_load)?;
-        let links =
-            Link::adopt_all(&root.join("links"))?.into_iter().map(|link| (link.place(), link)).collect();
-        let mut state = state.seeded();
-        if has_sets {
-            pinned.set_places().claim(&mut state.set_places)?;
-        }
-        let filled_places = FilledSlots::new(state.set_places.taken());
-        let found_peers = readback::read_peers(pinned.peers.set.as_fd())?;
-        let marks = Marks::open(root.join("marks"))?;
-        let mark_headroom = MarkHeadroom::new(pinned.stats.as_fd())?;
-        let (programs, next_dir) = adopt::pinned(&root.join("programs"))?;
+
+        let links = Link::adopt_all(&root.join("links"))?;
+        let allocator = Allocator::open(state, inherited_maps, &pinned)?;
+        let node = LocalNode::open(&pinned)?;
+        let attachments = Attachments::open(&root, links, pinned.stats.as_fd())?;
+        let programs = Programs::open(root.join("programs"))?;
         let exceptions = Exceptions::attach()
             .inspect_err(
                 |error| tracing::warn!(%error, "XDP exceptions and failed transmits are not counted"),
             )
             .ok();
         let mut tap = Tap::open(&root)?;
-        tap.set_slots(&state.slots);
+        tap.set_slots(&allocator.state().slots);
+        let egress = EgressPrograms::open(&root)?;
+
         Ok(Datapath {
-            excluded: ExcludedFilters::open(root.join("excluded")),
-            recorders: FlowRecorders::open(&root)?,
-            defences: DefenceHandle::new(tap),
-            clamp: MssClamp::open(&root)?,
             root,
-            inherited: state.clone(),
-            state,
-            node_maps: NodeMaps::default(),
+            allocator,
+            node,
             pinned,
-            filled_regions,
-            filled_places,
-            links,
-            rejected_modes: BTreeMap::new(),
-            resets: link_resets::LinkResets::default(),
-            marks,
-            mark_headroom,
-            sets: KernelSets::new(),
-            offered: KernelSets::new(),
-            current: None,
-            inherited_peers: found_peers.iter().map(control_endpoint).collect(),
+            attachments,
+            egress,
+            sets: AddressSets::default(),
+            active: None,
             programs,
-            interfaces: Vec::new(),
-            egress: BTreeSet::new(),
-            router_links: Vec::new(),
-            audit: AuditCursor::default(),
-            altered: BTreeSet::new(),
             exceptions,
-            next_dir,
-            program_bounds: ProgramLimits::default(),
-            possible_cpus: counters::cpus()?,
-            capture: None,
-            pin_times: pin::DirectoryTimes::default(),
-            is_traffic_watched: false,
-            is_paused: false,
-            defence_warnings: Vec::new(),
+            observers: Observers::default(),
+            defences: DefenceControl::new(tap),
         })
     }
 
     /// Overrides the default limits on program size.
     #[must_use]
-    pub fn with_program_bounds(self, program_bounds: ProgramLimits) -> Datapath {
-        Datapath { program_bounds, ..self }
+    pub fn with_program_bounds(mut self, program_bounds: ProgramLimits) -> Datapath {
+        self.programs.set_limits(program_bounds);
+        self
     }
 
     /// Chooses the counter arrays as a node with this many possible CPUs would.
     #[must_use]
-    pub fn with_possible_cpus(self, possible_cpus: usize) -> Datapath {
-        Datapath { possible_cpus, ..self }
+    pub fn with_possible_cpus(mut self, possible_cpus: usize) -> Datapath {
+        self.programs.set_possible_cpus(possible_cpus);
+        self
+    }
+
+    /// Attaches the flow recorder and the MSS clamp as on a kernel without tcx.
+    #[must_use]
+    pub fn recording_without_tcx(mut self) -> Datapath {
+        self.egress.avoid_tcx();
+        self
     }
 
     /// Provides address sets for the next plan, in addition to the active ones. An offered set replaces an
     /// active set of the same name. The offer is discarded if the plan is rejected.
     pub fn offer_sets(&mut self, sets: KernelSets) {
-        self.offered = sets;
+        self.sets.offer(sets);
     }
 
     /// Returns the address sets of the active plan.
     pub fn sets(&self) -> &KernelSets {
-        &self.sets
+        self.sets.active()
+    }
+
+    /// Verifies every byte of the next set that is due. Frequent calls cover all sets within `period`.
+    ///
+    /// An altered set is rebuilt from its contents. [`Datapath::drift`] reports it until
+    /// [`Datapath::interfaces_changed`] installs the new maps.
+    pub fn recheck_sets(&mut self, period: Duration, now: Instant) -> Result<()> {
+        self.sets.audit_next(period, now)
     }
 
     /// Activates a plan by calling [`Datapath::stage`] and [`Datapath::commit`].
@@ -245,37 +191,80 @@ impl Datapath {
     /// Reapplies the active plan after interfaces were added, removed or renamed, or lost their program.
     /// Returns `None` before the first plan.
     pub fn interfaces_changed(&mut self, interfaces: &[LocalInterface]) -> Result<Option<Applied>> {
-        let Some(plan) = self.current.as_ref().map(|current| current.plan.clone()) else { return Ok(None) };
+        let Some(plan) = self.plan().cloned() else { return Ok(None) };
         self.apply(&plan, interfaces).map(Some)
     }
 
     /// Sets the node's own addresses, excluding VIPs. Reapplies the plan, because the node may now be a
     /// backend of different VIPs.
     pub fn set_node_addresses(&mut self, addresses: BTreeSet<IpAddr>) -> Result<Option<Applied>> {
-        self.node_maps.site.addresses = addresses;
-        self.node_maps.write_addresses(self.pinned.node_addresses.as_fd())?;
-        let interfaces = self.interfaces.clone();
+        self.node.set_addresses(addresses, &self.pinned)?;
+        let interfaces = self.applied_interfaces().to_vec();
         self.interfaces_changed(&interfaces)
     }
 
     /// Sets the remote ends of this node's control connections (operator, API server). The plan's endpoints
     /// are added to them. Before the first plan, the earlier process's peers are added instead.
     pub fn set_control_peers(&mut self, peers: BTreeSet<ControlEndpoint>) -> Result<()> {
-        self.node_maps.peers = peers;
-        self.narrow_peers()
+        self.node.set_peers(peers, self.active.as_ref().map(ActivePlan::plan), &self.pinned)
+    }
+
+    pub fn set_take_turns(&mut self, setting: TakeTurns) {
+        self.attachments.set_take_turns(setting);
+    }
+
+    /// While the node has its turn, applying a plan also makes the postponed changes.
+    pub fn set_has_turn(&mut self, has_turn: bool) {
+        self.attachments.set_has_turn(has_turn);
+    }
+
+    /// Returns the indexes of the interfaces that wait for the node's turn.
+    pub fn waiting_interfaces(&self) -> &BTreeSet<u32> {
+        self.attachments.waiting_interfaces()
+    }
+
+    /// Whether a program is attached. Before the first plan, that tells a restart of the agent from a boot.
+    pub fn has_links(&self) -> bool {
+        self.attachments.has_links()
+    }
+
+    /// Stops the previous capture. The programs change when the plan is next applied.
+    pub fn set_capture(&mut self, capture: Option<Arc<Capture>>) -> Result<()> {
+        let previous = self.observers.replace_capture(capture);
+        self.update_capture_coverage();
+        match previous {
+            Some(previous) => previous.run_for(Duration::ZERO),
+            None => Ok(()),
+        }
+    }
+
+    /// Adds the flow sampler to the XDP programs when the plan is next applied. A plan with an XdpProtection keeps its programs,
+    /// because the packets of other interfaces would use up the protection's samples.
+    pub fn set_traffic_watched(&mut self, is_watched: bool) {
+        self.observers.set_traffic_watched(is_watched);
+    }
+
+    /// Starts to add the node's idle connections to the flow table, if that is due. Call it after each change of the plan, and regularly.
+    pub fn seed_flow_table(&mut self, now: Instant) -> Option<JoinHandle<()>> {
+        self.egress.seed_flow_table(now)
+    }
+
+    /// Fails on a kernel without AF_XDP.
+    pub fn redirect_maps(&mut self) -> Result<RedirectMaps> {
+        self.pinned.redirect_maps()
     }
 
     /// Returns the hash of the active plan.
     pub fn plan_hash(&self) -> Option<Hash> {
-        self.current.as_ref().map(|current| current.hash)
+        self.active.as_ref().map(ActivePlan::hash)
     }
 
     pub fn state(&self) -> &State {
-        &self.state
+        self.allocator.state()
     }
 
     pub fn counters(&self) -> Result<BTreeMap<SlotKey, Counts>> {
-        self.pinned.counters.read(&self.state.slots)
+        self.pinned.counters.read(&self.state().slots)
     }
 
     pub fn stats(&self) -> Result<Stats> {
@@ -285,27 +274,21 @@ impl Datapath {
     /// Returns whether another interface has begun to leave packets unmarked. The next apply adds a warning to the policies that
     /// mark there.
     pub fn find_unmarked(&mut self) -> Result<bool> {
-        let attached = attached_interface(&self.links, &self.interfaces);
-        self.mark_headroom.poll(self.pinned.stats.as_fd(), attached, running_xdp(&self.links))
+        let interfaces = self.active.as_ref().map_or(&[][..], ActivePlan::interfaces);
+        self.attachments.poll_mark_headroom(self.pinned.stats.as_fd(), interfaces)
     }
 
-    /// Samples dropped packets for `duration` from now. Zero stops it.
-    pub fn sample_drops(&mut self, duration: Duration) -> Result<()> {
-        self.defences.tap().stream_drops(duration)
+    /// Checks every link and pin.
+    pub fn drift(&self, interfaces: &[LocalInterface]) -> Vec<Drift> {
+        let mut drift = self.drift_except_pins(interfaces);
+        drift.extend(self.programs.lost_pins(&self.pinned));
+        drift
     }
 
-    /// Returns the samples of dropped packets since the previous call.
-    pub fn dropped(&mut self) -> Result<Dropped> {
-        self.defences.tap().take_drops()
-    }
-
-    /// Returns the indexes of the interfaces that an XdpProtection selects.
-    pub fn sampled_interfaces(&self) -> BTreeSet<u32> {
-        let parts = || self.current.iter().flat_map(|current| &current.plan.filters.parts);
-        let is_sampled = |interface: &&LocalInterface| {
-            parts().any(|part| part.is_sampled() && selects(&part.interfaces, interface))
-        };
-        self.interfaces.iter().filter(is_sampled).map(|interface| interface.ifindex).collect()
+    /// Whether [`Datapath::drift`] would find anything for unchanged interfaces. It takes only a few system calls for each link.
+    pub fn has_drift(&mut self) -> bool {
+        !self.programs.are_pins_intact(&self.root, &self.pinned)
+            || !self.drift_except_pins(self.applied_interfaces()).is_empty()
     }
 
     /// Prepares for process exit. The active plan stays attached. If no plan was ever applied, removes the
@@ -314,14 +297,14 @@ impl Datapath {
         if let Err(error) = self.set_capture(None) {
             tracing::warn!(%error, "the capture continues until its lease ends");
         }
-        if let Err(error) = self.defences.set_sampling_rate(SamplingRate::default()) {
+        if let Err(error) = self.defences().set_sampling_rate(SamplingRate::default()) {
             tracing::warn!(%error, "sampling continues until the kernel's ring is full");
         }
-        let used = !self.links.is_empty() || !self.programs.is_empty() || !self.state.is_unused();
-        if !used
-            && self.current.is_none()
-            && let Err(error) = self.detach_all()
-        {
+        let is_used = self.has_links()
+            || !self.programs.all().is_empty()
+            || !self.state().is_unused()
+            || self.active.is_some();
+        if !is_used && let Err(error) = self.detach_all() {
             tracing::warn!(%error, "cannot remove empty pin directories");
         }
     }
@@ -336,13 +319,8 @@ impl Datapath {
     /// Uninstalls the data plane by detaching all programs and removing all pins. Returns the indexes of the
     /// affected interfaces.
     pub fn detach_all(mut self) -> Result<Vec<u32>> {
-        let interfaces: BTreeSet<u32> = self.links.keys().map(|(ifindex, _)| *ifindex).collect();
-        for link in self.links.into_values() {
-            link.detach()?;
-        }
-        self.marks.retain(&BTreeSet::new())?;
-        self.recorders.attach_to(&[], &[], 0, |_| None)?;
-        self.clamp.follow(&mss_clamp::Needs::default(), |_| None)?;
+        let interfaces = self.attachments.detach_all()?;
+        self.egress.detach_all()?;
         for dir in [
             "links",
             "programs",
@@ -364,7 +342,7 @@ impl Datapath {
             {
                 Err(error).context(|| format!("removing {}", self.root.display()))
             }
-            _ => Ok(interfaces.into_iter().collect()),
+            _ => Ok(interfaces),
         }
     }
 
@@ -374,8 +352,41 @@ impl Datapath {
         self.exceptions.as_ref().map(Exceptions::read).transpose()
     }
 
+    /// Returns the active plan.
+    fn plan(&self) -> Option<&NodePlan> {
+        self.active.as_ref().map(ActivePlan::plan)
+    }
+
+    /// Returns the node's interfaces at the last apply.
+    fn applied_interfaces(&self) -> &[LocalInterface] {
+        self.active.as_ref().map_or(&[], ActivePlan::interfaces)
+    }
+
+    fn update_capture_coverage(&self) {
+        self.observers.update_coverage(&self.programs, &self.attachments, self.applied_interfaces());
+    }
+
+    fn drift_except_pins(&self, interfaces: &[LocalInterface]) -> Vec<Drift> {
+        let applied = self.applied_interfaces();
+        let mut drift = self.attachments.drift(&self.programs, applied, interfaces);
+        drift.extend(self.egress.drift(&self.attachments, applied));
+        drift.extend(self.sets.drift(&self.pinned.set_places(), &self.state().set_places));
+        if self.programs.has_lost_image(self.plan_hash()) {
+            drift.push(Drift::OtherBalancerImage);
+        }
+
+        let Some(active) = &self.active else { return drift };
+        if *active.evidence() != self.egress.evidence(active.plan(), applied, &self.attachments) {
+            drift.push(Drift::FlowEvidenceChanged);
+        }
+        if active.has_outdated_interfaces(interfaces, self.node.site()) {
+            drift.push(Drift::OtherInterfaces);
+        }
+        drift
+    }
+
     /// Restores the pin directories and the pins of shared maps, if another process has removed them.
-    fn keep_shared(&self) -> Result<()> {
+    fn restore_shared_pins(&self) -> Result<()> {
         // bpffs may have been unmounted since startup.
         preflight::check_bpffs(&self.root)?;
         make_dirs(&self.root)?;
@@ -388,28 +399,4 @@ fn make_dirs(root: &Path) -> Result<()> {
         fs::create_dir_all(&dir).context(|| format!("creating {}", dir.display()))?;
     }
     Ok(())
-}
-
-/// Returns a function from a packet's interface to the interface whose XDP program saw it. See [`LocalInterface::members`].
-fn attached_interface(
-    links: &BTreeMap<AttachPoint, Link>,
-    interfaces: &[LocalInterface],
-) -> impl Fn(u32) -> u32 {
-    move |ingress| {
-        if links.contains_key(&(ingress, Hook::Xdp)) {
-            return ingress;
-        }
-        interfaces
-            .iter()
-            .find(|upper| upper.members.contains(&ingress) && links.contains_key(&(upper.ifindex, Hook::Xdp)))
-            .map_or(ingress, |upper| upper.ifindex)
-    }
-}
-
-/// Returns a function from an interface index to the XDP program that runs there.
-fn running_xdp(links: &BTreeMap<AttachPoint, Link>) -> impl Fn(u32) -> Option<Running> + '_ {
-    |ifindex| {
-        let link = links.get(&(ifindex, Hook::Xdp))?;
-        Some(Running { program_id: link.program_id().ok()?, mode: link.mode() })
-    }
 }

@@ -1,5 +1,6 @@
 //! Pairs a loaded program with the parameters that it was loaded with.
 
+use std::os::fd::BorrowedFd;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use sluice_abi::Config;
@@ -23,7 +24,7 @@ pub struct LoadedProgram {
     cost: OnceLock<u32>,
 }
 
-/// The plan that a program enforces now. It outlives changes that concern only the balancer image.
+/// The plan that a program enforces now. A program outlives changes that concern only the balancer image.
 #[derive(Clone)]
 pub struct Serving {
     pub plan: Hash,
@@ -80,6 +81,14 @@ impl LoadedProgram {
         LoadedProgram { program, params, serving: Mutex::new(None), cost: OnceLock::new() }
     }
 
+    pub fn id(&self) -> u32 {
+        self.program.id()
+    }
+
+    pub fn fd(&self) -> BorrowedFd<'_> {
+        self.program.fd()
+    }
+
     /// Returns the cost of a plain packet, measured on the first call. `None` if the program cannot run test frames.
     pub fn ns_per_packet(&self) -> Option<u32> {
         if self.params.as_ref().is_some_and(|params| !params.spec.is_testable()) {
@@ -112,10 +121,13 @@ impl LoadedProgram {
         Ok(())
     }
 
+    /// Returns the balancer image that the agent has given the program.
+    pub fn image(&self) -> Option<Arc<KernelImage>> {
+        self.serving()?.image
+    }
+
     pub fn has_lost_image(&self) -> bool {
-        self.serving()
-            .and_then(|serving| serving.image)
-            .is_some_and(|image| !image.is_in(self.program.map(IMAGE)))
+        self.image().is_some_and(|image| !image.is_in(self.program.map(IMAGE)))
     }
 
     pub fn plan_hash(&self) -> Option<Hash> {
@@ -124,16 +136,22 @@ impl LoadedProgram {
 
     /// Whether the program can run on an interface that needs `spec`, for a plan with this [`code_hash`].
     pub fn fits(&self, code: Hash, spec: &LoadSpec) -> bool {
-        self.params.as_ref().is_some_and(|params| {
-            params.code == code
-                && params.spec == LoadSpec { image: params.spec.image, ..spec.clone() }
-                && match spec.image {
-                    Some(needs) => {
-                        u64::from(needs.bytes) <= params.config.image_mask
-                            && needs.slots <= params.config.slots
-                    }
-                    None => params.spec.image.is_none(),
-                }
-        })
+        let Some(params) = &self.params else { return false };
+        // An image of another size needs no new program, as long as it fits.
+        if params.code != code || params.spec != (LoadSpec { image: params.spec.image, ..spec.clone() }) {
+            return false;
+        }
+        match spec.image {
+            Some(needs) => {
+                u64::from(needs.bytes) <= params.config.image_mask && needs.slots <= params.config.slots
+            }
+            None => params.spec.image.is_none(),
+        }
+    }
+
+    /// Whether one program is the other with the flow sampler added.
+    pub fn differs_only_in_sampling(&self, other: &LoadedProgram) -> bool {
+        let Some(params) = &self.params else { return false };
+        other.fits(params.code, &LoadSpec { samples: !params.spec.samples, ..params.spec.clone() })
     }
 }

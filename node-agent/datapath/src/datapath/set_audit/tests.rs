@@ -1,10 +1,12 @@
 //! Tests the schedule of the address set audit and the repair of altered sets.
 
+use std::sync::Arc;
+
 use sluice_plan::{Hash, NodePlan};
 use sluice_testkit::{disk, netns};
 
 use super::*;
-use crate::{Drift, KernelSets, State};
+use crate::{Datapath, Drift, KernelSet, KernelSets, State};
 
 const PERIOD: Duration = Duration::from_secs(60);
 
