@@ -96,32 +96,31 @@ impl Reader<'_> {
 
     /// Evaluates the dimensions whose value is the same for all packets of the shape.
     fn accepts_shape(&self) -> bool {
-        let ether_type = u128::from(self.shape.ether_type());
-        let by_ether_type =
-            self.intervals(dimension::ETHER_TYPE).take_while(|(start, _)| *start <= ether_type).last();
-        let extensions = if self.shape.has_fragment_header() { extension_headers::FRAGMENT } else { 0 };
-        let (options, extensions) = if self.shape.is_v6 {
-            (
-                self.ignores(dimension::IP_OPTIONS),
-                self.accepts_direct(dimension::DIRECT_EXTENSION_HEADERS + extensions),
-            )
-        } else {
-            (
-                self.accepts_direct(dimension::DIRECT_IP_OPTIONS + ip_options::NONE),
-                self.ignores(dimension::EXTENSION_HEADERS),
-            )
-        };
+        let accepts = |dimension: usize, is_accepted: bool| is_accepted || !self.uses(dimension);
+
         let (family, fragment) = self.shape.kind();
-        let answers = [
-            (
-                dimension::KIND,
-                self.accepts_direct(dimension::DIRECT_KIND + kind::of(family, fragment, false)),
-            ),
-            (dimension::ETHER_TYPE, by_ether_type.is_some_and(|(_, accepted)| accepted)),
-            (dimension::IP_OPTIONS, options),
-            (dimension::EXTENSION_HEADERS, extensions),
-        ];
-        answers.into_iter().all(|(dimension, accepted)| accepted || !self.uses(dimension))
+        let accepts_kind = self.accepts_direct(dimension::DIRECT_KIND + kind::of(family, fragment, false));
+
+        let ether_type = u128::from(self.shape.ether_type());
+        let ether_type_interval =
+            self.intervals(dimension::ETHER_TYPE).take_while(|(start, _)| *start <= ether_type).last();
+        let accepts_ether_type = ether_type_interval.is_some_and(|(_, is_accepted)| is_accepted);
+
+        let accepts_options;
+        let accepts_extensions;
+        if self.shape.is_v6 {
+            let extensions = if self.shape.has_fragment_header() { extension_headers::FRAGMENT } else { 0 };
+            accepts_options = self.ignores(dimension::IP_OPTIONS);
+            accepts_extensions = self.accepts_direct(dimension::DIRECT_EXTENSION_HEADERS + extensions);
+        } else {
+            accepts_options = self.accepts_direct(dimension::DIRECT_IP_OPTIONS + ip_options::NONE);
+            accepts_extensions = self.ignores(dimension::EXTENSION_HEADERS);
+        }
+
+        accepts(dimension::KIND, accepts_kind)
+            && accepts(dimension::ETHER_TYPE, accepts_ether_type)
+            && accepts(dimension::IP_OPTIONS, accepts_options)
+            && accepts(dimension::EXTENSION_HEADERS, accepts_extensions)
     }
 
     /// Also evaluates the transport fields that this protocol lacks, or that are in the first fragment.
