@@ -15,8 +15,17 @@ use crate::load::snippets::Host;
 pub const CONTEXT: u8 = 9;
 pub const NETWORK: u8 = 8;
 /// The steps of `ebpf/src/fast_path/steps.rs`.
-const STEPS: [&str; 8] =
-    ["count", "in_set", "limit", "called_limit", "unwanted", "connection", "established", "run_program"];
+const STEPS: [&str; 9] = [
+    "count",
+    "show_audited",
+    "in_set",
+    "limit",
+    "called_limit",
+    "unwanted",
+    "connection",
+    "established",
+    "run_program",
+];
 /// Sets whose result [`Stack::sets`] can hold.
 pub const CACHED_SETS: usize = 4;
 
