@@ -86,6 +86,7 @@ impl ClusterStore {
                 Err(error) => {
                     let is_retry = rejected_version.is_some();
                     if is_retry && error.downcast_ref().is_some_and(is_timeout) && Instant::now() < deadline {
+                        sleep(pause).await;
                         continue;
                     }
                     return Err(error);
