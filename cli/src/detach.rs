@@ -222,7 +222,7 @@ async fn wait_for_status(client: &Client) -> anyhow::Result<()> {
     let started_at = Instant::now();
     while has_ready_policy(client).await? {
         if started_at.elapsed() > STATUS_TIMEOUT {
-            println!("the operator has not reported the detached nodes, so policy statuses may be stale");
+            print_line("the operator has not reported the detached nodes, so policy statuses may be stale")?;
             break;
         }
         sleep(POLL_INTERVAL).await;
