@@ -289,6 +289,11 @@ pub struct TcpFlags {
     pub unset: u8,
 }
 
+impl TcpFlags {
+    /// The packets that a p0f signature can match: SYN without FIN, RST or ACK.
+    pub const OF_P0F: TcpFlags = TcpFlags { set: 0x02, unset: 0x15 };
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IcmpMatch {
     pub family: IcmpFamily,
@@ -375,10 +380,13 @@ impl Match {
         [&self.sources, &self.destinations].into_iter().flatten().flat_map(|side| &side.sets)
     }
 
+    pub fn has_ports(&self) -> bool {
+        !self.source_ports.is_empty() || !self.destination_ports.is_empty()
+    }
+
     /// Whether any field needs the layer-4 header, which non-first fragments lack.
     pub fn has_layer4_fields(&self) -> bool {
-        !self.source_ports.is_empty()
-            || !self.destination_ports.is_empty()
+        self.has_ports()
             || self.tcp_flags.is_some()
             || !self.icmp.is_empty()
             || self.patterns.is_layer4()
