@@ -2,120 +2,130 @@
 
 mod outgoing;
 
-use sluice_policy::{Action, CLUSTER, Filter, IcmpFamily, Match, Mode, Rule};
+use sluice_policy::match_space::{MatchSpace, PacketKind};
+use sluice_policy::{Action, CLUSTER, Filter, IcmpFamily, IcmpMatch, Match, Mode, PortRange, Rule};
 
+use crate::bounds::possible_packets;
 use crate::direction::Direction;
 use crate::machine::{Chain, Machine};
-use crate::match_space::{CASES, Case, MatchSpace, meet, of_rule};
-use crate::traffic_class::{EPHEMERAL, TCP, TrafficClass, UDP, acknowledged, icmp, ports, protocol};
+use crate::traffic_class::{
+    EPHEMERAL, TCP, TrafficClass, UDP, acknowledged, from_port, icmp, packets_of, protocol, to_ports,
+};
 use crate::warning::{Reason, Warning};
 
 /// Masquerading picks any port from 1024 on, so rules for the node's own ports miss these.
-const ABOVE_EPHEMERAL: (u16, u16) = (61_000, 65_535);
+const ABOVE_EPHEMERAL: PortRange = PortRange { first: 61_000, last: 65_535 };
+/// Destination unreachable, time exceeded and parameter problem.
+const ICMP_ERRORS: [u8; 3] = [3, 11, 12];
+/// The same errors in ICMPv6, and packet too big.
+const ICMPV6_ERRORS: [u8; 4] = [1, 2, 3, 4];
 
 /// `before` are the filters that run earlier and may pass the traffic.
 pub(crate) fn warning(filter: &Filter, before: &[&Filter]) -> Option<Warning> {
     let subject = final_drop(filter)?;
     let machine = Machine::around(filter, before);
     let chains = machine.chains_to(filter);
-    if Direction::of(filter) == Direction::Outgoing {
-        let gaps = chains.iter().find_map(|chain| outgoing::gaps(chain, &machine.filters))?;
-        return Some(Warning {
-            rule: None,
-            reason: Reason::AllowListIncomplete,
-            message: format!("{subject}, and {gaps}"),
-        });
-    }
-    let dropped = chains.iter().find_map(|chain| missing(chain, |_| true)).map(|classes| {
-        format!(
-            "{subject}, and no rule passes {classes}: add rules that do, set allowEstablished: true, or remove the \
-             filter from interfaces that the node itself uses"
-        )
-    });
-    let unknown = || {
-        let classes =
-            chains.iter().find_map(|chain| missing(chain, |rule| rule.matches.patterns.is_empty()))?;
-        Some(format!(
-            "{subject}, and at most a rule with dns, p0f, pcap or queues passes {classes}: lint does not evaluate \
-             patterns, so pass this traffic with other fields"
-        ))
+    let gaps = match Direction::of(filter) {
+        Direction::Incoming => incoming_gaps(&chains)?,
+        Direction::Outgoing => chains.iter().find_map(|chain| outgoing::gaps(chain, &machine.filters))?,
     };
-    dropped.or_else(unknown).map(|message| Warning {
+    Some(Warning {
         rule: None,
         reason: Reason::AllowListIncomplete,
-        message,
+        message: format!("{subject}, and {gaps}"),
     })
+}
+
+/// Describes the needed traffic that one of the chains drops, and the fix.
+fn incoming_gaps(chains: &[Chain]) -> Option<String> {
+    if let Some(classes) = chains.iter().find_map(|chain| missing_traffic(chain, |_| true)) {
+        return Some(format!(
+            "no rule passes {classes}: add rules that do, set allowEstablished: true, or remove the \
+             filter from interfaces that the node itself uses"
+        ));
+    }
+    let has_no_pattern = |rule: &Rule| rule.matches.patterns.is_empty();
+    let classes = chains.iter().find_map(|chain| missing_traffic(chain, has_no_pattern))?;
+    Some(format!(
+        "at most a rule with dns, p0f, pcap or queues passes {classes}: lint does not evaluate \
+         patterns, so pass this traffic with other fields"
+    ))
 }
 
 /// Describes how the filter drops all packets that no rule passes. Returns `None` if it is no allow-list.
 pub(crate) fn final_drop(filter: &Filter) -> Option<String> {
-    let by_default = (filter.default_action == Action::Drop).then(|| "defaultAction is Drop".to_owned());
-    let rule = filter.rules.iter().find(|rule| drops_everything(rule));
-    by_default
-        .or(rule.map(|rule| format!("rule {} drops all other packets", rule.name)))
-        .filter(|_| filter.mode == Mode::Enforce)
+    if filter.mode != Mode::Enforce {
+        return None;
+    }
+    if filter.default_action == Action::Drop {
+        return Some("defaultAction is Drop".to_owned());
+    }
+    let rule = filter.rules.iter().find(|rule| drops_everything(rule))?;
+    Some(format!("rule {} drops all other packets", rule.name))
 }
 
 pub(crate) fn drops_everything(rule: &Rule) -> bool {
-    (rule.action, rule.mode) == (Action::Drop, Mode::Enforce) && rule.matches == Match::default()
+    rule.action == Action::Drop && rule.mode == Mode::Enforce && rule.matches == Match::default()
 }
 
-/// Lists the traffic that a node needs and that none of the rules that count can pass.
-fn missing(chain: &Chain, counts: fn(&Rule) -> bool) -> Option<String> {
-    let passed = passed(chain, counts);
-    let missing: Vec<String> = needed(&passed)
-        .into_iter()
-        .filter(|class| !passed.iter().any(|reach| meet(reach, &class.reach)))
-        .map(|class| class.name)
-        .collect();
-    (!missing.is_empty()).then(|| missing.join("; "))
+/// Lists the traffic that a node needs and that no considered rule can pass.
+fn missing_traffic(chain: &Chain, is_considered: fn(&Rule) -> bool) -> Option<String> {
+    let passed = passed_traffic(chain, is_considered);
+    let mut missing = Vec::new();
+    for class in needed_traffic(&passed) {
+        if !passed.iter().any(|packets| packets.meets(&class.packets)) {
+            missing.push(class.name);
+        }
+    }
+    if missing.is_empty() { None } else { Some(missing.join("; ")) }
 }
 
-fn passed(chain: &Chain, counts: fn(&Rule) -> bool) -> Vec<MatchSpace> {
-    let passing = chain.steps.iter().filter(|step| chain.spares(step)).map(|step| &*step.rule);
-    // The cluster rule passes nothing from outside the cluster.
-    let passing = passing.filter(|rule| rule.name != CLUSTER && counts(rule));
-    let mut passed: Vec<MatchSpace> =
-        passing.map(|rule| of_rule(&rule.matches, rule.later_fragments)).collect();
+fn passed_traffic(chain: &Chain, is_considered: fn(&Rule) -> bool) -> Vec<MatchSpace> {
+    let mut passed = Vec::new();
+    for step in &chain.steps {
+        // The cluster rule passes nothing from outside the cluster.
+        if chain.spares(step) && step.rule.name != CLUSTER && is_considered(&step.rule) {
+            passed.push(possible_packets(&step.rule));
+        }
+    }
     if chain.filters.iter().any(|filter| filter.allow_established) {
-        let errors = [
-            icmp(IcmpFamily::V4, &[(3, None), (11, None), (12, None)]),
-            icmp(IcmpFamily::V6, &[(1, None), (2, None), (3, None), (4, None)]),
+        let established = [
+            acknowledged(protocol(TCP)),
+            protocol(UDP),
+            icmp(IcmpFamily::V4, &ICMP_ERRORS),
+            icmp(IcmpFamily::V6, &ICMPV6_ERRORS),
         ];
-        let replies = [acknowledged(protocol(TCP)), protocol(UDP)];
-        passed.extend(replies.into_iter().chain(errors).map(|matches| TrafficClass::new("", matches).reach));
+        passed.extend(established.iter().map(packets_of));
     }
     passed
 }
 
 /// Returns the traffic that a node needs. Path MTU discovery counts only in an IP family of which some traffic passes.
-fn needed(passed: &[MatchSpace]) -> Vec<TrafficClass> {
-    let has = |case: Case| {
-        let index = CASES.iter().position(|one| *one == case);
-        index.is_some_and(|index| passed.iter().any(|reach| reach[index].is_some()))
-    };
-    let (first, last) = EPHEMERAL;
+fn needed_traffic(passed: &[MatchSpace]) -> Vec<TrafficClass> {
+    let passes_any = |kind: PacketKind| passed.iter().any(|packets| packets.part(kind).is_some());
+    let PortRange { first, last } = EPHEMERAL;
     let mut classes = vec![
         TrafficClass::new(
             format!("replies to the node's own TCP connections (ACK, to ports {first}-{last})"),
-            acknowledged(ports(TCP, None, Some(EPHEMERAL))),
+            acknowledged(to_ports(TCP, EPHEMERAL)),
         ),
         TrafficClass::new(
             "replies to masqueraded pods and containers (ACK, to any port from 1024 on)",
-            acknowledged(ports(TCP, None, Some(ABOVE_EPHEMERAL))),
+            acknowledged(to_ports(TCP, ABOVE_EPHEMERAL)),
         ),
-        TrafficClass::new("DNS replies (UDP from port 53)", ports(UDP, Some(53), None)),
-        TrafficClass::new("NTP replies (UDP from port 123)", ports(UDP, Some(123), None)),
+        TrafficClass::new("DNS replies (UDP from port 53)", from_port(UDP, 53)),
+        TrafficClass::new("NTP replies (UDP from port 123)", from_port(UDP, 123)),
     ];
-    if has(Case::V4) {
-        let matches = icmp(IcmpFamily::V4, &[(3, Some(4))]);
+    if passes_any(PacketKind::V4) {
+        let message = IcmpMatch { family: IcmpFamily::V4, icmp_type: Some(3), code: Some(4) };
+        let matches = Match { icmp: vec![message], ..Match::default() };
         classes.push(TrafficClass::new(
             "ICMP fragmentation needed (type 3, code 4: path MTU discovery)",
             matches,
         ));
     }
-    if has(Case::V6) {
-        let matches = icmp(IcmpFamily::V6, &[(2, None)]);
+    if passes_any(PacketKind::V6) {
+        let matches = icmp(IcmpFamily::V6, &[2]);
         classes.push(TrafficClass::new("ICMPv6 packet too big (type 2: path MTU discovery)", matches));
     }
     classes

@@ -1,11 +1,12 @@
-//! What is valid and yet hardly meant: rules that can never match, an allow-list that cuts its own node off, drops that
-//! failsafe traffic does not heed, packets that are limited twice. Pure.
+//! Warns about valid policies that are probably mistakes, such as a rule that never matches or an allow-list that cuts its own
+//! node off. The crate does no I/O.
 //!
 //! # Guarantees
-//! A rule that is said never to match never does: every set here is exact, or too large where it stands for what a rule
-//! matches and too small where it stands for what was decided before. Not every such rule is found.
+//! If lint reports that a rule never matches, that is true. Lint overestimates the packets of the rule, and underestimates those
+//! that earlier rules decide. It does not find every such rule.
 
 mod allow_list;
+mod bounds;
 mod cluster;
 mod context;
 mod direction;
@@ -13,11 +14,10 @@ mod dns_ports;
 mod empty_fields;
 mod failsafe;
 pub mod machine;
-mod match_space;
 mod names;
 mod open_ports;
-mod ranges;
 mod rates;
+mod shadowing;
 mod traffic_class;
 mod warning;
 
@@ -26,6 +26,7 @@ use std::net::IpAddr;
 use sluice_plan::Failsafe;
 use sluice_policy::Filter;
 
+use bounds::Bounds;
 pub use cluster::{Cluster, cluster_set_warning, cluster_warning};
 pub use context::LintContext;
 pub use direction::Direction;
@@ -36,30 +37,33 @@ pub use open_ports::failsafe_notes;
 pub use warning::{Reason, Warning};
 
 /// Returns the warnings about a filter in the order of its rules, and then those about the whole filter.
-pub fn lint(filter: &Filter, around: &LintContext) -> Vec<Warning> {
-    let reaches: Vec<_> =
-        filter.rules.iter().map(|rule| match_space::of_rule(&rule.matches, rule.later_fragments)).collect();
-    let certain: Vec<_> =
-        filter.rules.iter().map(|rule| match_space::certain(&rule.matches, rule.later_fragments)).collect();
+pub fn lint(filter: &Filter, context: &LintContext) -> Vec<Warning> {
+    let bounds: Vec<Bounds> = filter.rules.iter().map(Bounds::of).collect();
     let mut warnings = machine::reachability::within(filter);
-    warnings.extend(rates::warnings(filter, &reaches, &certain));
+    warnings.extend(rates::warnings(filter, &bounds));
     warnings.extend(dns_ports::warnings(filter));
-    warnings.extend(failsafe::warnings(filter, &certain, around));
-    let place =
-        |name: &str| filter.rules.iter().position(|rule| rule.name == name).unwrap_or(filter.rules.len());
-    warnings.sort_by_key(|warning| warning.rule.as_deref().map_or(filter.rules.len(), place));
-    warnings.extend(allow_list::warning(filter, around.before));
+    warnings.extend(failsafe::warnings(filter, &bounds, context));
+    warnings.sort_by_key(|warning| rule_position(filter, warning).unwrap_or(filter.rules.len()));
+
+    warnings.extend(allow_list::warning(filter, context.before));
     warnings.extend(interface_name_warnings(&filter.interfaces));
     warnings.extend(object_name_warning(&filter.object));
     warnings
 }
 
+fn rule_position(filter: &Filter, warning: &Warning) -> Option<usize> {
+    let name = warning.rule.as_ref()?;
+    filter.rules.iter().position(|rule| rule.name == *name)
+}
+
 /// Runs [`lint`] on each filter, in the order that priorities and names give them.
 pub fn lint_all(filters: &[&Filter], failsafe: &Failsafe, node_addresses: &[IpAddr]) -> Vec<Vec<Warning>> {
-    let of = |filter: &&Filter| {
-        lint(filter, &LintContext { failsafe, node_addresses, before: &before(filter, filters) })
-    };
-    filters.iter().map(of).collect()
+    let mut warnings = Vec::new();
+    for filter in filters {
+        let before = before(filter, filters);
+        warnings.push(lint(filter, &LintContext { failsafe, node_addresses, before: &before }));
+    }
+    warnings
 }
 
 /// Returns the filters among `all` that run before `filter`.

@@ -1,88 +1,107 @@
-//! Packets that are limited twice in the same way, and those that are too long for a limit.
+//! Warns about packets that are limited twice by the same key, and about bursts that are too small for merged packets.
 //!
-//! Limits of different keys on the same packets are how limits are meant to be combined (each source, and all of them
-//! together), and are left alone.
+//! Limits with different keys get no warning. A limit for each source and one for all sources are meant to be combined.
 
+use sluice_plan::protocol::{TCP, UDP};
 use sluice_policy::{Action, Filter, Hook, LimitKey, Mode, Rate, RateLimit, Rule};
 
-use crate::match_space::{Deciding, MatchSpace, and, covers, is_nothing, shadowing};
+use crate::bounds::Bounds;
+use crate::shadowing::{TerminalRule, shadowing};
 use crate::warning::{Reason, Warning};
 
-/// The longest frame that the network stack makes of several segments, unless told otherwise (`gso_max_size`).
-const MERGED: u64 = 14 + 65_535;
-/// Protocols whose segments it merges.
-const MERGING: [u8; 2] = [6, 17];
+/// The longest frame into which the network stack merges segments by default (`gso_max_size`).
+const MAX_MERGED_BYTES: u64 = 14 + 65_535;
+const MERGED_PROTOCOLS: [u8; 2] = [TCP, UDP];
 
-/// A rule that limits a rate, what it matches at most, and what at least.
-type Limiting<'a> = (&'a Rule, RateLimit, &'a MatchSpace, &'a MatchSpace);
+/// An enforced rule with the action RateLimit.
+struct LimitRule<'a> {
+    rule: &'a Rule,
+    limit: RateLimit,
+    bounds: &'a Bounds,
+}
 
-/// `reaches` is what the rules match at most, `certain` what they match at least.
-pub(crate) fn warnings(filter: &Filter, reaches: &[MatchSpace], certain: &[MatchSpace]) -> Vec<Warning> {
-    let mut warnings = Vec::new();
+/// `bounds` has the packets of each rule.
+pub(crate) fn warnings(filter: &Filter, bounds: &[Bounds]) -> Vec<Warning> {
     if filter.mode == Mode::Audit {
-        return warnings;
+        return Vec::new();
     }
-    let (mut deciding, mut earlier): (Vec<Deciding>, Vec<Limiting>) = Default::default();
-    for ((rule, reach), certain) in filter.rules.iter().zip(reaches).zip(certain) {
+    let mut warnings = Vec::new();
+    let mut terminal_rules = Vec::new();
+    let mut earlier_limits = Vec::new();
+    for (rule, bounds) in filter.rules.iter().zip(bounds) {
         if !rule.continues() {
-            deciding.push((rule, certain));
+            terminal_rules.push(TerminalRule { rule, packets: &bounds.at_least });
         }
-        let (Mode::Enforce, Action::RateLimit(limit)) = (rule.mode, rule.action) else { continue };
-        warnings.extend(stalling(filter.hook, rule, limit));
-        let limiting = (rule, limit, reach, certain);
-        warnings.extend(earlier.iter().find_map(|before| overlap(before, limiting, &deciding)));
-        earlier.push(limiting);
+        if rule.mode == Mode::Enforce
+            && let Action::RateLimit(limit) = rule.action
+        {
+            let current = LimitRule { rule, limit, bounds };
+            warnings.extend(burst_warning(filter.hook, rule, limit));
+            warnings.extend(
+                earlier_limits.iter().find_map(|earlier| overlap_warning(earlier, &current, &terminal_rules)),
+            );
+            earlier_limits.push(current);
+        }
     }
     warnings
 }
 
-fn stalling(hook: Hook, rule: &Rule, limit: RateLimit) -> Option<Warning> {
-    let Rate::BytesPerSecond(_) = limit.rate else { return None };
+fn burst_warning(hook: Hook, rule: &Rule, limit: RateLimit) -> Option<Warning> {
     let protocols = &rule.matches.protocols;
-    let merging = protocols.is_empty() || MERGING.iter().any(|merging| protocols.contains(merging));
-    let message = format!(
-        "always drops packets that the network stack has merged (up to {MERGED} bytes), so connections stall: write a \
-         burst of at least {MERGED}, preferably several times that"
-    );
-    (hook != Hook::Xdp && merging && limit.burst < MERGED).then(|| Warning {
-        rule: Some(rule.name.clone()),
-        reason: Reason::BurstTooSmall,
-        message,
-    })
-}
-
-fn overlap(before: &Limiting, rule: Limiting, deciding: &[Deciding]) -> Option<Warning> {
-    let ((first, tighter, wide, certain), (second, limit, reach, _)) = (*before, rule);
-    let both = and(wide, reach);
-    if tighter.per != limit.per || is_nothing(&both) || shadowing(&both, deciding).is_some() {
+    let has_merged_protocol =
+        protocols.is_empty() || MERGED_PROTOCOLS.iter().any(|number| protocols.contains(number));
+    let sees_merged_packets = hook != Hook::Xdp && has_merged_protocol;
+    if !sees_merged_packets || !limit.rate.counts_bytes() || limit.burst >= MAX_MERGED_BYTES {
         return None;
     }
-    let per = key(limit.per);
-    let message = if covers(certain, reach) && is_within(&tighter, &limit) {
+    let message = format!(
+        "always drops packets that the network stack has merged (up to {MAX_MERGED_BYTES} bytes), so connections stall: write a \
+         burst of at least {MAX_MERGED_BYTES}, preferably several times that"
+    );
+    Some(Warning { rule: Some(rule.name.clone()), reason: Reason::BurstTooSmall, message })
+}
+
+fn overlap_warning(
+    earlier: &LimitRule,
+    later: &LimitRule,
+    terminal_rules: &[TerminalRule],
+) -> Option<Warning> {
+    if earlier.limit.per != later.limit.per {
+        return None;
+    }
+    let limited_twice = earlier.bounds.at_most.intersection(&later.bounds.at_most);
+    if limited_twice.is_empty() || shadowing(&limited_twice, terminal_rules).is_some() {
+        return None;
+    }
+    let per = key_name(later.limit.per);
+    let is_redundant = earlier.bounds.at_least.covers(&later.bounds.at_most)
+        && is_at_least_as_strict(&earlier.limit, &later.limit);
+    let message = if is_redundant {
         format!(
             "never drops: the earlier {} already limits each {per} to this rate or less: lower the rate, or remove \
              the rule",
-            first.name
+            earlier.rule.name
         )
     } else {
         format!(
             "limits packets that {} also limits, both per {per}, so the lower rate applies to them: make the matches \
              disjoint, or use different keys",
-            first.name
+            earlier.rule.name
         )
     };
-    Some(Warning { rule: Some(second.name.clone()), reason: Reason::OverlappingRateLimits, message })
+    Some(Warning { rule: Some(later.rule.name.clone()), reason: Reason::OverlappingRateLimits, message })
 }
 
 /// Whether all traffic that passes the first limit also passes the second.
-fn is_within(one: &RateLimit, other: &RateLimit) -> bool {
-    let scaled = |rate: Rate, by: Rate| u128::from(rate.amount()) * u128::from(by.seconds());
-    let rates = one.rate.counts_bytes() == other.rate.counts_bytes()
-        && scaled(one.rate, other.rate) <= scaled(other.rate, one.rate);
-    rates && one.burst <= other.burst
+fn is_at_least_as_strict(first: &RateLimit, second: &RateLimit) -> bool {
+    // Multiplying each amount by the other rate's period compares the rates without a division.
+    let scaled = |rate: Rate, other: Rate| u128::from(rate.amount()) * u128::from(other.seconds());
+    first.rate.counts_bytes() == second.rate.counts_bytes()
+        && scaled(first.rate, second.rate) <= scaled(second.rate, first.rate)
+        && first.burst <= second.burst
 }
 
-fn key(per: LimitKey) -> String {
+fn key_name(per: LimitKey) -> String {
     match per {
         LimitKey::Rule => "rule".to_owned(),
         LimitKey::Source => "source".to_owned(),

@@ -1,11 +1,11 @@
 //! Finds the traffic that an outgoing allow-list cuts off: the answers of the node's servers, and its DNS and NTP queries.
 
-use sluice_policy::{Action, CLUSTER, Filter, IcmpFamily, Match, Mode, PortRange, PrefixSet, Rule};
+use sluice_policy::{Action, CLUSTER, Filter, IcmpFamily, Match, Mode, PrefixSet, Rule};
 
+use crate::bounds::possible_packets;
 use crate::direction::Direction;
 use crate::machine::Chain;
-use crate::match_space::{meet, of_rule};
-use crate::traffic_class::{EPHEMERAL, TCP, TrafficClass, UDP, acknowledged, icmp, ports, protocol};
+use crate::traffic_class::{EPHEMERAL, TCP, UDP, acknowledged, icmp, packets_of, to_port, to_ports};
 
 /// A message names this many of the incoming rules whose answers are dropped.
 const MAX_NAMED_RULES: usize = 5;
@@ -26,13 +26,12 @@ pub fn gaps(chain: &Chain, filters: &[&Filter]) -> Option<String> {
             queries.join(" or ")
         ));
     }
-    (!gaps.is_empty()).then(|| gaps.join("; and "))
+    if gaps.is_empty() { None } else { Some(gaps.join("; and ")) }
 }
 
 fn dropped_answers(chain: &Chain, filters: &[&Filter]) -> Vec<String> {
-    let is_incoming = |filter: &&&Filter| Direction::of(filter) == Direction::Incoming;
     let mut answers = Vec::new();
-    for filter in filters.iter().filter(is_incoming) {
+    for filter in filters.iter().filter(|filter| Direction::of(filter) == Direction::Incoming) {
         for rule in filter.rules.iter().filter(|rule| rule.action == Action::Pass) {
             let name = format!("the answers to rule {} of {}", rule.name, filter.object.name);
             answers.extend(answers_to(rule).into_iter().map(|matches| (name.clone(), matches)));
@@ -40,7 +39,7 @@ fn dropped_answers(chain: &Chain, filters: &[&Filter]) -> Vec<String> {
     }
     if answers.is_empty() {
         // Without an incoming allow-list, any server may have clients.
-        let segments = acknowledged(ports(TCP, None, Some(EPHEMERAL)));
+        let segments = acknowledged(to_ports(TCP, EPHEMERAL));
         answers.push(("the answers of the node's own servers".to_owned(), segments));
     }
     answers.retain(|(_, matches)| !is_passed(chain, matches));
@@ -53,12 +52,10 @@ fn dropped_answers(chain: &Chain, filters: &[&Filter]) -> Vec<String> {
 /// Returns the answers of the servers that an incoming Pass rule opens.
 fn answers_to(rule: &Rule) -> Vec<Match> {
     let requests = &rule.matches;
-    let (first, last) = EPHEMERAL;
     let from_servers = |number| Match {
         destinations: requests.sources.clone(),
         source_ports: requests.destination_ports.clone(),
-        destination_ports: vec![PortRange { first, last }],
-        ..protocol(number)
+        ..to_ports(number, EPHEMERAL)
     };
     let opens = |number| {
         !requests.destination_ports.is_empty()
@@ -71,10 +68,13 @@ fn answers_to(rule: &Rule) -> Vec<Match> {
     if opens(UDP) {
         answers.push(from_servers(UDP));
     }
-    for (family, request, reply) in [(IcmpFamily::V4, 8, 0), (IcmpFamily::V6, 128, 129)] {
-        if requests.icmp.iter().any(|message| message.family == family && message.icmp_type == Some(request))
-        {
-            answers.push(Match { destinations: requests.sources.clone(), ..icmp(family, &[(reply, None)]) });
+    for (family, echo_request, echo_reply) in [(IcmpFamily::V4, 8, 0), (IcmpFamily::V6, 128, 129)] {
+        let passes_pings = requests
+            .icmp
+            .iter()
+            .any(|message| message.family == family && message.icmp_type == Some(echo_request));
+        if passes_pings {
+            answers.push(Match { destinations: requests.sources.clone(), ..icmp(family, &[echo_reply]) });
         }
     }
     answers
@@ -83,28 +83,28 @@ fn answers_to(rule: &Rule) -> Vec<Match> {
 /// Whether a rule may pass the answers. A rule for listed destinations does not count if the clients can be anywhere.
 fn is_passed(chain: &Chain, answers: &Match) -> bool {
     let is_for_everybody = answers.destinations.as_ref().is_none_or(PrefixSet::is_open);
-    let class = TrafficClass::new("", answers.clone());
+    let packets = packets_of(answers);
     chain.steps.iter().any(|step| {
         let is_too_narrow = is_for_everybody && step.names_peers();
-        chain.spares(step)
-            && !is_too_narrow
-            && meet(&of_rule(&step.rule.matches, step.rule.later_fragments), &class.reach)
+        chain.spares(step) && !is_too_narrow && possible_packets(&step.rule).meets(&packets)
     })
 }
 
-/// A rule that drops the port by its number shows that the author has thought of it, as in the kill switch of a VPN.
+/// Names the DNS and NTP queries for which the chain has no rule.
 fn forgotten_queries(chain: &Chain) -> Vec<&'static str> {
-    let is_covered = |port: u16| {
-        let class = TrafficClass::new("", ports(UDP, None, Some((port, port))));
-        chain.steps.iter().any(|step| {
-            let rule = &step.rule;
-            let drops_port = rule.action == Action::Drop
-                && rule.mode == Mode::Enforce
-                && !rule.matches.destination_ports.is_empty();
-            let passes = chain.spares(step) && rule.name != CLUSTER;
-            (passes || drops_port) && meet(&of_rule(&rule.matches, rule.later_fragments), &class.reach)
-        })
-    };
     let queries = [(53, "DNS queries (UDP to port 53)"), (123, "NTP queries (UDP to port 123)")];
-    queries.into_iter().filter(|(port, _)| !is_covered(*port)).map(|(_, name)| name).collect()
+    queries.into_iter().filter(|(port, _)| !has_rule_for(chain, *port)).map(|(_, name)| name).collect()
+}
+
+/// A rule that drops the UDP port by its number shows that the author has thought of it, as in the kill switch of a VPN.
+fn has_rule_for(chain: &Chain, port: u16) -> bool {
+    let queries = packets_of(&to_port(UDP, port));
+    chain.steps.iter().any(|step| {
+        let rule = &step.rule;
+        let drops_port = rule.action == Action::Drop
+            && rule.mode == Mode::Enforce
+            && !rule.matches.destination_ports.is_empty();
+        let passes = chain.spares(step) && rule.name != CLUSTER;
+        (passes || drops_port) && possible_packets(rule).meets(&queries)
+    })
 }

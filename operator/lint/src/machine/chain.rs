@@ -3,17 +3,20 @@
 use std::borrow::Cow;
 use std::cell::OnceCell;
 
+use sluice_policy::match_space::{MatchSpace, PacketKind};
 use sluice_policy::{
     Action, AttachMode, CLUSTER, Filter, Hook, LaterFragments, Match, Mode, PrefixSet, Rule,
 };
 
-use super::{Family, Interface, Machine};
+use super::{Interface, Machine};
+use crate::bounds::Bounds;
 use crate::direction::Direction;
-use crate::match_space::{CASES, Case, MatchSpace, certain, of_rule};
 use crate::warning::{Reason, Warning};
 
 const DEFAULT: &str = "_default";
 const ESTABLISHED: &str = "_established";
+/// Later fragments and frames without IP reach no port by themselves.
+const WITH_TRANSPORT_HEADER: [PacketKind; 2] = [PacketKind::V4, PacketKind::V6];
 
 pub struct Chain<'a> {
     pub interface: Interface,
@@ -30,7 +33,7 @@ pub struct Step<'a> {
     /// The filter's position in the chain.
     pub position: usize,
     pub rule: Cow<'a, Rule>,
-    /// By [`Scope`].
+    /// Indexed by [`Scope`], and computed on first use.
     bounds: [OnceCell<Box<Bounds>>; 2],
 }
 
@@ -41,15 +44,10 @@ pub enum Scope {
     NewConnections,
 }
 
-/// The packets that a step may match, and those that it certainly matches.
-pub struct Bounds {
-    pub at_most: MatchSpace,
-    pub at_least: MatchSpace,
-}
-
 impl<'a> Chain<'a> {
     pub fn of(machine: &Machine<'a>, interface: &Interface, direction: Direction) -> Chain<'a> {
-        let mut filters: Vec<&Filter> = interface.filters.iter().map(|at| machine.filters[*at]).collect();
+        let mut filters: Vec<&Filter> =
+            interface.filters.iter().map(|position| machine.filters[*position]).collect();
         filters.retain(|filter| filter.mode == Mode::Enforce && Direction::of(filter) == direction);
         filters.sort_by_key(|filter| interface.run_order(filter));
         Chain::new(interface, filters)
@@ -57,13 +55,18 @@ impl<'a> Chain<'a> {
 
     /// Returns the chain at the hook of `last`, up to that filter in any mode. `None` if the interface lacks it.
     pub fn up_to(last: &Filter, machine: &Machine<'a>, interface: &Interface) -> Option<Chain<'a>> {
-        let mut filters: Vec<&Filter> = interface.filters.iter().map(|at| machine.filters[*at]).collect();
-        let last = filters.remove(filters.iter().rposition(|filter| filter.object == last.object)?);
+        let mut filters: Vec<&Filter> =
+            interface.filters.iter().map(|position| machine.filters[*position]).collect();
+        let position = filters.iter().rposition(|filter| filter.object == last.object)?;
+        let last = filters.remove(position);
+        // An offloaded filter runs in the NIC, before any other filter can pass a packet.
+        if last.attach == AttachMode::Offload {
+            filters.clear();
+        }
         filters.retain(|filter| {
-            filter.mode == Mode::Enforce && interface.hook_of(filter) == interface.hook_of(last)
-        });
-        filters.retain(|filter| {
-            interface.run_order(filter) <= interface.run_order(last) && last.attach != AttachMode::Offload
+            filter.mode == Mode::Enforce
+                && interface.hook_of(filter) == interface.hook_of(last)
+                && interface.run_order(filter) <= interface.run_order(last)
         });
         filters.sort_by_key(|filter| interface.run_order(filter));
         filters.push(last);
@@ -96,31 +99,34 @@ impl<'a> Step<'a> {
     pub fn all_of(filters: &[&'a Filter], interface: &Interface) -> Vec<Step<'a>> {
         let mut steps = Vec::new();
         for (position, &filter) in filters.iter().enumerate() {
-            let implied = |name: &str, action| {
-                let (name, matches) = (name.to_owned(), Match::default());
-                Cow::Owned(Rule { name, action, matches, ..Rule::allow_cluster(filter.hook) })
-            };
-            let first = filter.allow_established.then(|| implied(ESTABLISHED, Action::Pass));
-            let last =
-                (filter.default_action != Action::Next).then(|| implied(DEFAULT, filter.default_action));
-            let rules = first.into_iter().chain(filter.rules.iter().map(Cow::Borrowed)).chain(last);
             let hook = interface.hook_of(filter);
-            steps.extend(rules.map(|rule| Step { filter, hook, position, rule, bounds: Default::default() }));
+            let mut add =
+                |rule| steps.push(Step { filter, hook, position, rule, bounds: Default::default() });
+            if filter.allow_established {
+                add(Cow::Owned(unconditional_rule(ESTABLISHED, Action::Pass, filter.hook)));
+            }
+            for rule in &filter.rules {
+                add(Cow::Borrowed(rule));
+            }
+            if filter.default_action != Action::Next {
+                add(Cow::Owned(unconditional_rule(DEFAULT, filter.default_action, filter.hook)));
+            }
         }
         steps
     }
 
-    pub fn bounds(&self, scope: Scope) -> &Bounds {
+    pub(crate) fn bounds(&self, scope: Scope) -> &Bounds {
         self.bounds[scope as usize].get_or_init(|| {
-            let Rule { matches, later_fragments: later, .. } = &*self.rule;
-            let (at_most, at_least) = match scope {
-                Scope::AllPackets => (of_rule(matches, *later), certain(matches, *later)),
-                Scope::NewConnections => (at_most(matches), at_least(matches)),
+            let matches = &self.rule.matches;
+            let mut bounds = match scope {
+                Scope::AllPackets => Bounds::of(&self.rule),
+                Scope::NewConnections => Bounds { at_most: at_most(matches), at_least: at_least(matches) },
             };
-            Box::new(Bounds {
-                at_most,
-                at_least: if self.is_established() { Default::default() } else { at_least },
-            })
+            // No packet is certain to belong to an established connection.
+            if self.is_established() {
+                bounds.at_least = MatchSpace::default();
+            }
+            Box::new(bounds)
         })
     }
 
@@ -152,11 +158,11 @@ impl<'a> Step<'a> {
     }
 
     /// Whether it matches every packet of an IP family.
-    pub fn takes_a_family(&self) -> bool {
-        let all = at_most(&Match::default());
-        Family::ALL.iter().any(|family| {
-            family.part(self.at_least()).zip(family.part(&all)).is_some_and(|(own, all)| own.covers(all))
-        })
+    pub fn matches_whole_family(&self) -> bool {
+        let everything = at_most(&Match::default());
+        everything
+            .parts()
+            .any(|(kind, family)| self.at_least().part(kind).is_some_and(|matched| matched.covers(family)))
     }
 
     /// Returns the address field that names the other machines.
@@ -190,26 +196,25 @@ impl<'a> Step<'a> {
 
     /// `message` continues a sentence whose subject is the step.
     pub fn warning(&self, reason: Reason, message: String) -> (&'a Filter, Warning) {
-        let warning = match self.is_default() {
-            true => Warning { rule: None, reason, message: format!("defaultAction {message}") },
-            false => Warning { rule: Some(self.rule.name.clone()), reason, message },
+        let warning = if self.is_default() {
+            Warning { rule: None, reason, message: format!("defaultAction {message}") }
+        } else {
+            Warning { rule: Some(self.rule.name.clone()), reason, message }
         };
         (self.filter, warning)
     }
 }
 
+fn unconditional_rule(name: &str, action: Action, hook: Hook) -> Rule {
+    Rule { name: name.to_owned(), action, matches: Match::default(), ..Rule::allow_cluster(hook) }
+}
+
+/// Returns the packets with a transport header that may match.
 pub fn at_most(matches: &Match) -> MatchSpace {
-    with_transport_header(of_rule(matches, LaterFragments::NoMatch))
+    MatchSpace::at_most(matches, LaterFragments::NoMatch).restricted_to(&WITH_TRANSPORT_HEADER)
 }
 
+/// Returns the packets with a transport header that certainly match.
 pub fn at_least(matches: &Match) -> MatchSpace {
-    with_transport_header(certain(matches, LaterFragments::NoMatch))
-}
-
-/// Removes later fragments and frames without IP, which reach no port by themselves.
-fn with_transport_header(mut space: MatchSpace) -> MatchSpace {
-    for (case, product) in CASES.iter().zip(&mut space) {
-        product.take_if(|_| !matches!(case, Case::V4 | Case::V6));
-    }
-    space
+    MatchSpace::at_least(matches, LaterFragments::NoMatch).restricted_to(&WITH_TRANSPORT_HEADER)
 }

@@ -5,10 +5,10 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use sluice_address_set::AddressSet;
+use sluice_policy::match_space::{MatchSpace, PacketKind, Product};
 use sluice_policy::{Action, Filter, Match, PrefixSet, SetDefinition};
 
-use super::chain::{Chain, Step, at_least, at_most};
-use crate::match_space::{Case, MatchSpace, Product};
+use super::chain::{Chain, at_least, at_most};
 use crate::warning::{Reason, Warning};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -37,8 +37,8 @@ impl Family {
     }
 
     pub(super) fn part(self, space: &MatchSpace) -> Option<&Product> {
-        let case = if self == Family::V4 { Case::V4 } else { Case::V6 };
-        space[case as usize].as_ref()
+        let kind = if self == Family::V4 { PacketKind::V4 } else { PacketKind::V6 };
+        space.part(kind)
     }
 }
 
@@ -64,77 +64,112 @@ impl Regions {
             definitions.iter().filter(|(_, set)| is_region(set)).map(|(name, _)| name).collect();
         let mut regions = BTreeMap::new();
         while let Some(name) = pending.pop() {
-            let has = |family: Family| {
-                let is_all = contents(name)?.overlap(family.everything())?.prefix_len() == 0;
-                Some((family, if is_all { Extent::Everything } else { Extent::Country }))
-            };
-            if regions.insert(name.clone(), Family::ALL.into_iter().filter_map(has).collect()).is_none() {
-                pending.extend(
-                    definitions.iter().filter(|(_, set)| set.sets.contains(name)).map(|(outer, _)| outer),
-                );
+            let extents = contents(name).map(extents_of).unwrap_or_default();
+            let is_new = regions.insert(name.clone(), extents).is_none();
+            if is_new {
+                // A set that includes a region is a region too.
+                let including = definitions.iter().filter(|(_, set)| set.sets.contains(name));
+                pending.extend(including.map(|(outer_name, _)| outer_name));
             }
         }
         Regions(regions)
     }
 
     /// Whether the addresses include at least this much of the family.
-    fn are_in(&self, addresses: &PrefixSet, family: Family, extent: Extent) -> bool {
+    fn include(&self, addresses: &PrefixSet, family: Family, extent: Extent) -> bool {
         let has_everything = match family.everything() {
             IpNet::V4(all) => addresses.v4.contains(&all),
             IpNet::V6(all) => addresses.v6.contains(&all),
         };
+        let mut regions = addresses.sets.iter().filter_map(|name| self.0.get(name)).flatten();
         has_everything
-            || addresses
-                .sets
-                .iter()
-                .filter_map(|name| self.0.get(name))
-                .flatten()
-                .any(|has| has.0 == family && has.1 >= extent)
+            || regions
+                .any(|&(region_family, region_extent)| region_family == family && region_extent >= extent)
     }
 
     /// Removes the address fields that include a region of this family. Returns `None` if there is no such field.
     fn remove_from(&self, matches: &Match, family: Family, extent: Extent) -> Option<Match> {
-        let is_region = |side: &PrefixSet| self.are_in(side, family, extent);
-        [&matches.sources, &matches.destinations].into_iter().flatten().any(is_region).then(|| Match {
-            sources: matches.sources.clone().filter(|side| !is_region(side)),
-            destinations: matches.destinations.clone().filter(|side| !is_region(side)),
-            ..matches.clone()
-        })
+        let is_region =
+            |side: &Option<PrefixSet>| side.as_ref().is_some_and(|side| self.include(side, family, extent));
+        let has_source_region = is_region(&matches.sources);
+        let has_destination_region = is_region(&matches.destinations);
+        if !has_source_region && !has_destination_region {
+            return None;
+        }
+        let mut widened = matches.clone();
+        if has_source_region {
+            widened.sources = None;
+        }
+        if has_destination_region {
+            widened.destinations = None;
+        }
+        Some(widened)
     }
+}
+
+/// Returns how much of each family a region's set holds. It omits a family of which the set has no address.
+fn extents_of(set: &AddressSet) -> Vec<(Family, Extent)> {
+    let mut extents = Vec::new();
+    for family in Family::ALL {
+        if let Some(prefix) = set.overlap(family.everything()) {
+            let extent = if prefix.prefix_len() == 0 { Extent::Everything } else { Extent::Country };
+            extents.push((family, extent));
+        }
+    }
+    extents
 }
 
 /// Warns about each rule that drops a region in the other family, if the same traffic passes in the family `open`.
 pub fn warnings<'a>(chain: &Chain<'a>, open: Family, regions: &Regions) -> Vec<(&'a Filter, Warning)> {
-    let warning = |step: &Step<'a>| {
-        let without = |extent| regions.remove_from(&step.rule.matches, open.other(), extent);
-        let counterpart = at_most(&without(Extent::Country)?);
-        // A country block does not close a port that the rule closes to everybody.
-        let extent = if without(Extent::Everything).is_some() { Extent::Everything } else { Extent::Country };
-        let has_both = regions.remove_from(&step.rule.matches, open, Extent::Country).is_some();
-        if has_both || is_dropped(chain, open.part(&counterpart)?, open, extent, regions) {
-            return None;
+    let mut warnings = Vec::new();
+    for step in &chain.steps {
+        if step.rule.action == Action::Drop && leaves_open(chain, &step.rule.matches, open, regions) {
+            let closed = open.other().name();
+            let all = open.everything();
+            let open = open.name();
+            let message = format!(
+                "drops only {closed}, so the same traffic passes over {open} on {}: add {all} if you mean every address, or use \
+                 a database with {open} networks",
+                chain.interface.name
+            );
+            warnings.push(step.warning(Reason::FamilyOpen, message));
         }
-        let (closed, all, open) = (open.other().name(), open.everything(), open.name());
-        let message = format!(
-            "drops only {closed}, so the same traffic passes over {open} on {}: add {all} if you mean every address, or use \
-             a database with {open} networks",
-            chain.interface.name
-        );
-        Some(step.warning(Reason::FamilyOpen, message))
-    };
-    chain.steps.iter().filter(|step| step.rule.action == Action::Drop).filter_map(warning).collect()
+    }
+    warnings
+}
+
+/// Whether a Drop rule's match has a region only in the other family, and no step drops the same traffic in the family `open`.
+fn leaves_open(chain: &Chain, matches: &Match, open: Family, regions: &Regions) -> bool {
+    let closed = open.other();
+    let Some(without_region) = regions.remove_from(matches, closed, Extent::Country) else { return false };
+    let has_both_families = regions.remove_from(matches, open, Extent::Country).is_some();
+    if has_both_families {
+        return false;
+    }
+    let same_traffic = at_most(&without_region);
+    let Some(same_traffic) = open.part(&same_traffic) else { return false };
+
+    // A country block does not close a port that the rule closes to everybody.
+    let drops_everybody = regions.remove_from(matches, closed, Extent::Everything).is_some();
+    let extent = if drops_everybody { Extent::Everything } else { Extent::Country };
+    !is_dropped(chain, same_traffic, open, extent, regions)
 }
 
 /// Whether a step drops the packets for a region of at least this extent, before any step passes them for everybody.
 fn is_dropped(chain: &Chain, packets: &Product, family: Family, extent: Extent, regions: &Regions) -> bool {
-    let verdict = |step: &Step| match step.rule.action {
-        Action::Pass if !step.names_peers() => family.part(step.at_most())?.meets(packets).then_some(false),
-        Action::Drop => {
+    for step in &chain.steps {
+        if step.rule.action == Action::Pass && !step.names_peers() {
+            if family.part(step.at_most()).is_some_and(|passed| passed.meets(packets)) {
+                return false;
+            }
+        } else if step.rule.action == Action::Drop {
             let widened =
                 regions.remove_from(&step.rule.matches, family, extent).map(|matches| at_least(&matches));
-            family.part(widened.as_ref().unwrap_or(step.at_least()))?.covers(packets).then_some(true)
+            let dropped = widened.as_ref().unwrap_or(step.at_least());
+            if family.part(dropped).is_some_and(|dropped| dropped.covers(packets)) {
+                return true;
+            }
         }
-        _ => None,
-    };
-    chain.steps.iter().find_map(verdict).unwrap_or(false)
+    }
+    false
 }

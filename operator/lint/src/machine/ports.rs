@@ -8,17 +8,18 @@ use std::net::IpAddr;
 
 use sluice_address_set::AddressSet;
 use sluice_plan::{FailsafeEntry, Fleet};
-use sluice_policy::{Action, AttachMode, CLUSTER, FragmentKind, Match, PortRange, PrefixSet, TcpFlags};
+use sluice_policy::match_space::{Field, Product};
+use sluice_policy::{
+    Action, AttachMode, CLUSTER, FragmentKind, Match, PortRange, PrefixSet, Ranges, TcpFlags,
+};
 
 use super::chain::{Chain, Step, at_least, at_most};
 use super::sources::Sources;
 use super::{Family, Interface, Machine};
 use crate::direction::{Direction, reversed};
-use crate::match_space::{Product, field};
-use crate::ranges::Ranges;
 use crate::traffic_class::{ACK, EPHEMERAL, SYN, TCP, UDP};
 
-/// The work grows faster than the square of the rules.
+/// Limits the steps of one summary, because the work grows faster than their square.
 pub const MAX_STEPS: usize = 1024;
 const PORTS: PortRange = PortRange { first: 1, last: u16::MAX };
 
@@ -43,6 +44,14 @@ pub struct Opening {
     pub families: Vec<Family>,
 }
 
+/// The part of an [`Opening`] that protocols and families can share.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Row {
+    is_conditional: bool,
+    ports: Vec<(u16, u16)>,
+    from: String,
+}
+
 pub fn openings(
     machine: &Machine,
     interface: &Interface,
@@ -51,31 +60,15 @@ pub fn openings(
 ) -> Option<Vec<Opening>> {
     let path = Path::of(machine, interface, direction, context.fleet)?;
     let mut families_by_row = BTreeMap::<_, Vec<Family>>::new();
-    let is_asked = |family: &Family| context.source.is_none_or(|source| Family::of(source) == *family);
-    for family in machine.families().into_iter().filter(is_asked) {
-        let of_rules = path.requests.iter().chain(&path.answers).filter_map(Step::peers);
-        let peers =
-            Sources::new(of_rules.chain(path.failsafe.iter().map(|(_, peers)| peers)), family, context);
-        let mut protocols_by_row = BTreeMap::<_, Vec<&str>>::new();
-        for (protocol, name) in [(TCP, "TCP"), (UDP, "UDP")] {
-            let gates = path.gates(protocol, family, &machine.addresses, &peers)?;
-            let exempt = path.failsafe.iter().filter(|(entry, _)| entry.protocol == protocol);
-            let exempt: Vec<_> =
-                exempt.map(|(entry, from)| (entry.port.into(), peers.matching(Some(from)))).collect();
-            for ((is_conditional, classes), ports) in ports_by_sources(&gates, &exempt, peers.all()) {
-                let from =
-                    context.source.map_or_else(|| peers.describe(&classes), |source| source.to_string());
-                let ports: Vec<_> =
-                    ports.spans().iter().map(|&(first, last)| (first as u16, last as u16)).collect();
-                protocols_by_row.entry((is_conditional, ports, from)).or_default().push(name);
-            }
-        }
-        for row in protocols_by_row {
-            families_by_row.entry(row).or_default().push(family);
+    let is_requested = |family: &Family| context.source.is_none_or(|source| Family::of(source) == *family);
+    for family in machine.families().into_iter().filter(is_requested) {
+        for row_with_protocols in path.rows(family, &machine.addresses, context)? {
+            families_by_row.entry(row_with_protocols).or_default().push(family);
         }
     }
+
     let mut openings = Vec::new();
-    for (((is_conditional, ports, from), protocols), families) in families_by_row {
+    for ((Row { is_conditional, ports, from }, protocols), families) in families_by_row {
         openings.push(Opening { is_conditional, ports, from, protocols, families });
     }
     // Single ports come before the rows that hold all the rest.
@@ -109,25 +102,64 @@ impl<'a> Path<'a> {
                 fleet.failsafe.ports.iter().map(|entry| (entry, failsafe_sources(entry, machine, fleet))),
             );
         }
-        let is_small = requests.len() + answers.len() <= MAX_STEPS;
-        is_small.then_some(Path { direction, requests, answers, failsafe })
+        if requests.len() + answers.len() > MAX_STEPS {
+            return None;
+        }
+        Some(Path { direction, requests, answers, failsafe })
+    }
+
+    /// Returns the open ports of one family, each row with its protocols.
+    fn rows(
+        &self,
+        family: Family,
+        local_addresses: &[IpAddr],
+        context: &PortContext,
+    ) -> Option<BTreeMap<Row, Vec<&'static str>>> {
+        let of_rules = self.requests.iter().chain(&self.answers).filter_map(Step::peers);
+        let of_failsafe = self.failsafe.iter().map(|(_, peers)| peers);
+        let peers = Sources::new(of_rules.chain(of_failsafe), family, context);
+
+        let mut protocols_by_row = BTreeMap::<Row, Vec<&str>>::new();
+        for (protocol, name) in [(TCP, "TCP"), (UDP, "UDP")] {
+            let gates = self.gates(protocol, family, local_addresses, &peers)?;
+            let exempt = self.exempt_ports(protocol, &peers);
+            for (Access { is_conditional, classes }, ports) in ports_by_access(&gates, &exempt, peers.all()) {
+                let from = match context.source {
+                    Some(source) => source.to_string(),
+                    None => peers.describe(&classes),
+                };
+                let ports = ports.spans().iter().map(|&(first, last)| (first as u16, last as u16)).collect();
+                protocols_by_row.entry(Row { is_conditional, ports, from }).or_default().push(name);
+            }
+        }
+        Some(protocols_by_row)
+    }
+
+    fn exempt_ports(&self, protocol: u8, peers: &Sources) -> Vec<ExemptPort> {
+        let mut exempt = Vec::new();
+        for (entry, sources) in &self.failsafe {
+            if entry.protocol == protocol {
+                exempt.push(ExemptPort { port: entry.port.into(), classes: peers.matching(Some(sources)) });
+            }
+        }
+        exempt
     }
 
     fn gates(
         &self,
         protocol: u8,
         family: Family,
-        own: &[IpAddr],
+        local_addresses: &[IpAddr],
         peers: &Sources,
     ) -> Option<Vec<Gate<'_, 'a>>> {
-        let incoming = new_connection(protocol, own);
+        let incoming = new_connection(protocol, local_addresses);
         let request = if self.direction == Direction::Incoming { incoming } else { reversed(incoming) };
         let answer = answer_to(request.clone());
+        let sides =
+            [(&self.requests, request, Field::DestinationPort), (&self.answers, answer, Field::SourcePort)];
         let mut gates = Vec::new();
-        for (steps, packets, port_field) in
-            [(&self.requests, request, field::DESTINATION_PORT), (&self.answers, answer, field::SOURCE_PORT)]
-        {
-            let packets = at_most(&packets);
+        for (steps, matches, port_field) in sides {
+            let packets = at_most(&matches);
             let probe = Probe { packets: family.part(&packets)?, port_field };
             gates.extend(steps.iter().filter_map(|step| Gate::of(step, &probe, family, peers)));
         }
@@ -137,16 +169,15 @@ impl<'a> Path<'a> {
 
 /// Returns the first answer to a client with a usual port.
 fn answer_to(request: Match) -> Match {
-    let (first, last) = EPHEMERAL;
     let tcp_flags = request.tcp_flags.map(|_| TcpFlags { set: SYN | ACK, unset: !(SYN | ACK) });
-    Match { destination_ports: vec![PortRange { first, last }], tcp_flags, ..reversed(request) }
+    Match { destination_ports: vec![EPHEMERAL], tcp_flags, ..reversed(request) }
 }
 
 /// The first packets of one side of all connections, in one protocol and family.
 struct Probe<'p> {
     packets: &'p Product,
     /// The field that holds the server's port.
-    port_field: usize,
+    port_field: Field,
 }
 
 /// `restrictFailsafePorts` does not apply to a machine with an offloaded filter.
@@ -174,6 +205,7 @@ pub fn new_connection(protocol: u8, addresses: &[IpAddr]) -> Match {
 struct Gate<'c, 'a> {
     step: &'c Step<'a>,
     ports: Ranges,
+    /// The classes of the peers that it matches, as [`Sources`] numbers them.
     classes: Ranges,
     /// It matches only some packets of these ports and sources.
     is_conditional: bool,
@@ -181,69 +213,98 @@ struct Gate<'c, 'a> {
 
 impl<'c, 'a> Gate<'c, 'a> {
     fn of(step: &'c Step<'a>, probe: &Probe, family: Family, peers: &Sources) -> Option<Gate<'c, 'a>> {
+        if step.rule.continues() {
+            return None;
+        }
         let Probe { packets, port_field } = *probe;
         let other_fields = Direction::of(step.filter).without_peers(&step.rule.matches);
         let possible = at_most(&other_fields);
-        let possible =
-            family.part(&possible).filter(|possible| possible.meets(packets) && !step.rule.continues())?;
-        let takes_all = |certain: &Product| {
-            (0..field::COUNT).all(|field| field == port_field || certain.0[field].covers(&packets.0[field]))
-        };
+        let possible = family.part(&possible)?;
+        if !possible.meets(packets) {
+            return None;
+        }
+        let certain = at_least(&other_fields);
+        let matches_all =
+            family.part(&certain).is_some_and(|certain| certain.covers_except(packets, &[port_field]));
         Some(Gate {
             step,
-            ports: possible.0[port_field].and(&packets.0[port_field]),
+            ports: possible[port_field].intersection(&packets[port_field]),
             classes: peers.matching(step.peers()),
-            is_conditional: !family.part(&at_least(&other_fields)).is_some_and(takes_all),
+            is_conditional: !matches_all,
         })
     }
 }
 
-/// Returns the open ports by whether they are conditional and by their source classes. `exempt` has the failsafe's ports.
-fn ports_by_sources(
-    gates: &[Gate],
-    exempt: &[(u128, Ranges)],
-    all: &Ranges,
-) -> BTreeMap<(bool, Ranges), Ranges> {
-    let spans = gates.iter().flat_map(|gate| gate.ports.spans()).copied();
-    let spans = spans
-        .chain(exempt.iter().map(|(port, _)| (*port, *port)))
-        .chain([(PORTS.first.into(), PORTS.last.into())]);
-    let edges: BTreeSet<u128> = spans.flat_map(|(first, last)| [first, last + 1]).collect();
-    let mut found = BTreeMap::<_, Vec<_>>::new();
+/// A port of the failsafe, with the classes of the peers that reach it.
+struct ExemptPort {
+    port: u128,
+    classes: Ranges,
+}
+
+/// The peers that reach a port.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Access {
+    is_conditional: bool,
+    classes: Ranges,
+}
+
+/// Groups the open ports by the peers that reach them.
+fn ports_by_access(gates: &[Gate], exempt: &[ExemptPort], all_classes: &Ranges) -> BTreeMap<Access, Ranges> {
+    let edges = port_edges(gates, exempt);
+    let mut spans_by_access = BTreeMap::<Access, Vec<_>>::new();
     for (&first, &end) in edges.iter().zip(edges.iter().skip(1)) {
-        let mut here: Vec<&Gate> = gates.iter().filter(|gate| gate.ports.has_any(first, first)).collect();
-        let possible = passing(&here, all);
-        here.retain(|gate| !gate.is_conditional);
-        let exempt = exempt.iter().filter(|(port, _)| *port == first);
-        let open = exempt.fold(passing(&here, all), |open, (_, classes)| open.or(classes));
-        let conditional = (!open.covers(&possible)).then_some((true, possible));
-        for key in conditional.into_iter().chain((!open.is_empty()).then_some((false, open))) {
-            found.entry(key).or_default().push((first, end - 1));
+        let mut gates_of_port: Vec<&Gate> = gates.iter().filter(|gate| gate.ports.contains(first)).collect();
+        let possible = passing_classes(&gates_of_port, all_classes);
+
+        gates_of_port.retain(|gate| !gate.is_conditional);
+        let mut certain = passing_classes(&gates_of_port, all_classes);
+        for exempt_port in exempt.iter().filter(|exempt_port| exempt_port.port == first) {
+            certain = certain.union(&exempt_port.classes);
+        }
+
+        let mut record = |access| spans_by_access.entry(access).or_default().push((first, end - 1));
+        if !certain.covers(&possible) {
+            record(Access { is_conditional: true, classes: possible });
+        }
+        if !certain.is_empty() {
+            record(Access { is_conditional: false, classes: certain });
         }
     }
-    found.into_iter().map(|(key, ports)| (key, Ranges::of(ports))).collect()
+    spans_by_access.into_iter().map(|(access, spans)| (access, Ranges::of(spans))).collect()
+}
+
+/// Returns the ports at which a range begins, and those that follow the end of one. All ports between two edges are treated alike.
+fn port_edges(gates: &[Gate], exempt: &[ExemptPort]) -> BTreeSet<u128> {
+    let mut edges = BTreeSet::from([u128::from(PORTS.first), u128::from(PORTS.last) + 1]);
+    for &(first, last) in gates.iter().flat_map(|gate| gate.ports.spans()) {
+        edges.extend([first, last + 1]);
+    }
+    for exempt_port in exempt {
+        edges.extend([exempt_port.port, exempt_port.port + 1]);
+    }
+    edges
 }
 
 /// Returns the classes of which some packets pass every hook.
-fn passing(gates: &[&Gate], all: &Ranges) -> Ranges {
+fn passing_classes(gates: &[&Gate], all: &Ranges) -> Ranges {
     let mut undecided = all.clone();
-    for hook in gates.chunk_by(|one, next| one.step.hook == next.step.hook) {
+    for gates_of_hook in gates.chunk_by(|gate, next| gate.step.hook == next.step.hook) {
         let mut passed = Ranges::default();
-        for filter in hook.chunk_by(|one, next| one.step.position == next.step.position) {
+        for gates_of_filter in gates_of_hook.chunk_by(|gate, next| gate.step.position == next.step.position) {
             let mut skipping = Ranges::default();
-            for gate in filter {
+            for gate in gates_of_filter {
                 match gate.step.rule.action {
-                    Action::Pass => passed = passed.or(&undecided.and(&gate.classes)),
-                    Action::Next => skipping = skipping.or(&undecided.and(&gate.classes)),
+                    Action::Pass => passed = passed.union(&undecided.intersection(&gate.classes)),
+                    Action::Next => skipping = skipping.union(&undecided.intersection(&gate.classes)),
                     _ => {}
                 }
                 if !gate.is_conditional {
                     undecided = undecided.without(&gate.classes);
                 }
             }
-            undecided = undecided.or(&skipping);
+            undecided = undecided.union(&skipping);
         }
-        undecided = undecided.or(&passed);
+        undecided = undecided.union(&passed);
     }
     undecided
 }

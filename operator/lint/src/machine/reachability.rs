@@ -2,45 +2,54 @@
 //!
 //! A filter by itself is also a chain. Its findings hold on every node, so they need no machine.
 
+use sluice_policy::match_space::MatchSpace;
 use sluice_policy::{Action, AttachMode, CLUSTER, Filter, Match, TcpFlags};
 
 use super::Interface;
 use super::chain::{Chain, Scope, Step, at_most};
-use crate::match_space::{covers, everything, is_nothing, meet, overlap, shadowing};
+use crate::shadowing::{TerminalRule, shadowing};
 use crate::traffic_class::{ACK, SYN, TCP, UDP, protocol};
 use crate::warning::{Reason, Warning};
 
 /// Limits the search for conflicts in one chain, which grows with the cube of its rules. The remaining rules get no such warning.
 const MAX_COMPARISONS: usize = 1_000_000;
 /// The number of rules that a message names.
-const NAMED: usize = 5;
+const MAX_NAMED_RULES: usize = 5;
 
 /// Returns the warnings whose cause is in the filter itself.
 pub fn within(filter: &Filter) -> Vec<Warning> {
-    let steps = Step::all_of(&[filter], &Interface::default());
-    let mut warnings = Vec::new();
+    let mut steps = Step::all_of(&[filter], &Interface::default());
+    steps.retain(|step| !step.is_default());
     let mut search = Search::default();
-    let steps = &steps[..steps.partition_point(|step| !step.is_default())];
+    let mut warnings = Vec::new();
     for (index, step) in steps.iter().enumerate() {
-        let (before, after, bounds) = (&steps[..index], &steps[index + 1..], step.bounds(Scope::AllPackets));
-        let mut warn = |reason, message| warnings.push(step.warning(reason, message).1);
-        if is_nothing(&bounds.at_most) {
+        let before = &steps[..index];
+        let after = &steps[index + 1..];
+        let bounds = step.bounds(Scope::AllPackets);
+        let mut warn = |reason, message| {
+            let (_, warning) = step.warning(reason, message);
+            warnings.push(warning);
+        };
+
+        if bounds.at_most.is_empty() {
             let message = "never matches: no packet can meet all of its conditions: split it into two rules, or remove it";
             warn(Reason::NeverMatches, message.to_owned());
-        } else if let Some(by) = search.walk(step, before, Scope::AllPackets).decided_by {
+        } else if let Some(rules) = search.walk(step, before, Scope::AllPackets).decided_by {
+            let rules = list_names(&rules);
             warn(
                 Reason::Shadowed,
-                format!("never matches: it is shadowed by {}: move it up, or remove it", names(&by)),
+                format!("never matches: it is shadowed by {rules}: move it up, or remove it"),
             );
-        } else if !step.rule.continues() && !after.is_empty() && bounds.at_least == everything() {
-            let after = names(&Vec::from_iter(after.iter().map(|step| step.rule.name.as_str())));
+        } else if !step.rule.continues() && !after.is_empty() && bounds.at_least == MatchSpace::everything() {
+            let unreachable: Vec<&str> = after.iter().map(|step| step.rule.name.as_str()).collect();
+            let unreachable = list_names(&unreachable);
             let fix = "move it to the end, or remove them";
             warn(
                 Reason::MatchesEverything,
-                format!("matches every packet, so later rules are unreachable ({after}): {fix}"),
+                format!("matches every packet, so later rules are unreachable ({unreachable}): {fix}"),
             );
             break;
-        } else if let Some((effect, cause)) = search.conflict(step, before, before) {
+        } else if let Some(Conflict { effect, cause }) = search.conflict(step, before, before) {
             warn(Reason::PartlyShadowed, format!("{effect}, because {cause}"));
         }
     }
@@ -51,15 +60,24 @@ pub fn within(filter: &Filter) -> Vec<Warning> {
 pub fn between<'a>(chain: &Chain<'a>) -> Vec<(&'a Filter, Warning)> {
     let steps = chain.all_steps();
     let mut search = Search::default();
-    let warning = |(index, step): (usize, &Step<'a>)| {
-        let earlier_filters = &steps[..steps.partition_point(|other| other.position < step.position)];
-        let (effect, cause) = search.conflict(step, &steps[..index], earlier_filters)?;
-        Some(step.warning(
-            Reason::ShadowedByFilter,
-            format!("{effect} on {}, because {cause}", chain.interface.name),
-        ))
-    };
-    steps.iter().enumerate().filter_map(warning).collect()
+    let mut warnings = Vec::new();
+    for (index, step) in steps.iter().enumerate() {
+        let filter_start = steps.partition_point(|other| other.position < step.position);
+        if let Some(Conflict { effect, cause }) =
+            search.conflict(step, &steps[..index], &steps[..filter_start])
+        {
+            let message = format!("{effect} on {}, because {cause}", chain.interface.name);
+            warnings.push(step.warning(Reason::ShadowedByFilter, message));
+        }
+    }
+    warnings
+}
+
+/// The two parts of a message about a step that an earlier one defeats.
+struct Conflict {
+    effect: &'static str,
+    /// It includes the fix.
+    cause: String,
 }
 
 #[derive(Default)]
@@ -76,84 +94,127 @@ struct Walk<'c, 'a> {
 }
 
 impl Search {
+    /// Follows the packets of `step` through the steps `before` it.
     fn walk<'c, 'a>(&mut self, step: &Step, before: &'c [Step<'a>], scope: Scope) -> Walk<'c, 'a> {
-        let (packets, mut opponents, mut deciding) = (&step.bounds(scope).at_most, Vec::new(), Vec::new());
-        let own = &before[before.partition_point(|other| other.position < step.position)..];
+        let packets = &step.bounds(scope).at_most;
+        let filter_start = before.partition_point(|other| other.position < step.position);
+        let same_filter = &before[filter_start..];
+        let mut opponents = Vec::new();
+        let mut deciding = Vec::new();
         // Some of the packets have left this filter or hook, so its remaining steps are not certain to see them.
-        let (mut left_filter, mut left_hook) = (None, None);
-        let may_decide =
-            |other: &&Step| !other.rule.continues() && meet(&other.bounds(scope).at_most, packets);
-        for other in before.iter().filter(may_decide) {
-            let is_own = other.position == step.position;
+        let mut skipped_filter = None;
+        let mut skipped_hook = None;
+
+        for other in before {
+            if other.rule.continues() || !other.bounds(scope).at_most.meets(packets) {
+                continue;
+            }
+            let is_in_same_filter = other.position == step.position;
             if scope == Scope::NewConnections {
-                self.comparisons += deciding.len() + own.len();
-                let repeats =
-                    (other.rule.action, &other.rule.matches) == (step.rule.action, &step.rule.matches);
-                if self.comparisons > MAX_COMPARISONS || repeats && !other.is_established() {
+                self.comparisons += deciding.len() + same_filter.len();
+                if self.comparisons > MAX_COMPARISONS || is_repeated_by(other, step) {
                     break;
                 }
-                let both = overlap(packets, other.at_most());
-                if shadowing(&both, &deciding).is_some() {
+                let shared = packets.overlap(other.at_most());
+                if shadowing(&shared, &deciding).is_some() {
                     continue;
                 }
-                let exempts = |own: &Step| !is_own && !own.rule.continues() && covers(own.at_least(), &both);
-                opponents.extend((opposes(other, step) && !own.iter().any(exempts)).then_some(other));
+                // If the step's own filter decides these packets first, an earlier filter takes nothing from the step.
+                if opposes(other, step) && (is_in_same_filter || !decides_all(same_filter, &shared)) {
+                    opponents.push(other);
+                }
+                if other.is_established() {
+                    continue;
+                }
             }
-            match other.rule.action {
-                _ if other.is_established() && scope == Scope::NewConnections => {}
-                Action::Next if !is_own => left_filter = Some(other.position),
-                Action::Pass if other.hook != step.hook => left_hook = Some(other.hook),
-                _ if left_filter == Some(other.position) || left_hook == Some(other.hook) => {}
-                _ => deciding.push((&*other.rule, &other.bounds(scope).at_least)),
+            if other.rule.action == Action::Next && !is_in_same_filter {
+                skipped_filter = Some(other.position);
+            } else if other.rule.action == Action::Pass && other.hook != step.hook {
+                skipped_hook = Some(other.hook);
+            } else if skipped_filter != Some(other.position) && skipped_hook != Some(other.hook) {
+                deciding.push(TerminalRule { rule: &other.rule, packets: &other.bounds(scope).at_least });
             }
         }
+
         // A ban is not the reason why a Pass is idle, if an earlier step passes the other sources.
-        if step.rule.action == Action::Pass && deciding.iter().any(|(rule, _)| rule.action == Action::Pass) {
+        if step.rule.action == Action::Pass
+            && deciding.iter().any(|terminal| terminal.rule.action == Action::Pass)
+        {
             opponents.retain(|other| !other.names_peers());
         }
         Walk { opponents, decided_by: shadowing(packets, &deciding) }
     }
 
-    /// Returns the effect, and the cause with its fix, if one of the `suspects` defeats the step. They are a prefix of `before`.
-    fn conflict(
-        &mut self,
-        step: &Step,
-        before: &[Step],
-        suspects: &[Step],
-    ) -> Option<(&'static str, String)> {
+    /// Returns a conflict if one of the `suspects` defeats the step. They are a prefix of `before`.
+    fn conflict(&mut self, step: &Step, before: &[Step], suspects: &[Step]) -> Option<Conflict> {
         let is_implicit = step.rule.name == CLUSTER
             || step.is_established()
-            || step.is_default() && step.rule.action == Action::Pass;
+            || (step.is_default() && step.rule.action == Action::Pass);
         self.comparisons += suspects.len();
         if is_implicit || !step.affects_verdicts() || self.comparisons > MAX_COMPARISONS {
             return None;
         }
-        suspects.iter().find(|other| opposes(other, step) && meet(other.at_most(), step.at_most()))?;
-        let (last, Walk { mut opponents, decided_by }) =
-            (suspects.last()?, self.walk(step, before, Scope::NewConnections));
-        opponents.retain(|other| other.position <= last.position);
-        let mistake = opponents.iter().find(|other| is_mistake(other, step));
-        let other = mistake.or(opponents.last().filter(|_| decided_by.is_some()))?;
-        let effect = match decided_by.map(|_| self.walk(step, before, Scope::AllPackets).decided_by) {
-            None => "misses some packets",
-            Some(None) => "misses every new connection",
-            Some(Some(_)) => "has no effect",
+        if !suspects.iter().any(|other| opposes(other, step) && other.at_most().meets(step.at_most())) {
+            return None;
+        }
+
+        let last_suspect = suspects.last()?;
+        let Walk { mut opponents, decided_by } = self.walk(step, before, Scope::NewConnections);
+        let misses_all_connections = decided_by.is_some();
+        opponents.retain(|other| other.position <= last_suspect.position);
+        let culprit = match opponents.iter().find(|other| is_mistake(other, step)) {
+            Some(mistake) => mistake,
+            None if misses_all_connections => opponents.last()?,
+            None => return None,
         };
-        let verb = if other.rule.action == Action::Pass { "passes" } else { "drops" };
-        Some((effect, format!("{} {verb} packets first: {}", other.describe(), fix(other, step))))
+
+        let effect = if !misses_all_connections {
+            "misses some packets"
+        } else if self.walk(step, before, Scope::AllPackets).decided_by.is_some() {
+            "has no effect"
+        } else {
+            "misses every new connection"
+        };
+        let verb = if culprit.rule.action == Action::Pass { "passes" } else { "drops" };
+        let cause = format!("{} {verb} packets first: {}", culprit.describe(), fix(culprit, step));
+        Some(Conflict { effect, cause })
     }
 }
 
-/// A Pass skips only the filters of its own hook. Any filter may open single ports before an allow-list.
+/// Whether `step` has the same action and match as the earlier rule.
+fn is_repeated_by(earlier: &Step, step: &Step) -> bool {
+    !earlier.is_established()
+        && earlier.rule.action == step.rule.action
+        && earlier.rule.matches == step.rule.matches
+}
+
+/// Whether one of the steps decides all of the packets.
+fn decides_all(steps: &[Step], packets: &MatchSpace) -> bool {
+    steps.iter().any(|step| !step.rule.continues() && step.at_least().covers(packets))
+}
+
+/// Whether the earlier step's verdict works against `step`.
 fn opposes(earlier: &Step, step: &Step) -> bool {
     match step.rule.action {
         Action::Next => false,
         Action::Pass => earlier.rule.action == Action::Drop,
-        _ if earlier.rule.action != Action::Pass || earlier.hook != step.hook => false,
-        _ if earlier.is_established() => limits_answered_clients(step),
-        _ if earlier.rule.name == CLUSTER && earlier.position == step.position => false,
-        _ => !step.decides_everything() || earlier.takes_a_family(),
+        _ => passes_in_spite_of(earlier, step),
     }
+}
+
+fn passes_in_spite_of(earlier: &Step, step: &Step) -> bool {
+    // A Pass skips only the filters of its own hook.
+    if earlier.rule.action != Action::Pass || earlier.hook != step.hook {
+        return false;
+    }
+    if earlier.is_established() {
+        return limits_answered_clients(step);
+    }
+    if earlier.rule.name == CLUSTER && earlier.position == step.position {
+        return false;
+    }
+    // Any filter may open single ports before an allow-list.
+    !step.decides_everything() || earlier.matches_whole_family()
 }
 
 /// Whether the step limits packets that `allowEstablished` passes once the node has answered their sender.
@@ -161,7 +222,7 @@ fn limits_answered_clients(step: &Step) -> bool {
     let segments = Match { tcp_flags: Some(TcpFlags { set: ACK, unset: SYN }), ..protocol(TCP) };
     matches!(step.rule.action, Action::RateLimit(_))
         && step.rule.matches.patterns.connection.is_none()
-        && [protocol(UDP), segments].iter().any(|flow| meet(&at_most(flow), step.at_most()))
+        && [protocol(UDP), segments].iter().any(|flow| at_most(flow).meets(step.at_most()))
 }
 
 /// A partial overlap is usually an intended exception. It is a mistake if an open port defeats a ban, if replies lift a limit, or
@@ -172,30 +233,32 @@ fn is_mistake(earlier: &Step, step: &Step) -> bool {
     } else {
         step.peers().is_some() || step.decides_everything() || earlier.filter.priority == step.filter.priority
     };
-    earlier.is_established() || earlier.rule.action == Action::Pass && !earlier.names_peers() && is_unintended
+    let passes_everybody = earlier.rule.action == Action::Pass && !earlier.names_peers();
+    earlier.is_established() || (passes_everybody && is_unintended)
 }
 
 fn fix(earlier: &Step, step: &Step) -> String {
     let name = &earlier.filter.object.name;
     let is_order_fixed = earlier.hook != step.hook || earlier.filter.attach == AttachMode::Offload;
+    let is_drop_before_allow_list =
+        earlier.rule.action == Action::Drop && step.filter.default_action == Action::Drop;
     if earlier.is_established() && step.filter.allow_established {
         format!("move the rule to a filter of its own, with a higher priority than {name}")
     } else if earlier.position == step.position {
         format!("move it before {}", earlier.rule.name)
     } else if earlier.is_default() && earlier.rule.action == Action::Pass {
         format!("remove defaultAction: Pass from {name}")
-    } else if is_order_fixed
-        || earlier.rule.action == Action::Drop && step.filter.default_action == Action::Drop
-    {
+    } else if is_order_fixed || is_drop_before_allow_list {
         format!("move the rule into {name}{}", if earlier.is_default() { "" } else { ", before that rule" })
     } else {
         format!("give this filter a higher priority than {name}")
     }
 }
 
-fn names(names: &[&str]) -> String {
-    match names.len().checked_sub(NAMED) {
-        Some(more) if more > 0 => format!("{} and {more} more", names[..NAMED].join(", ")),
-        _ => names.join(", "),
+fn list_names(names: &[&str]) -> String {
+    if names.len() <= MAX_NAMED_RULES {
+        return names.join(", ");
     }
+    let (named, others) = names.split_at(MAX_NAMED_RULES);
+    format!("{} and {} more", named.join(", "), others.len())
 }

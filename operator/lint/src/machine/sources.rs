@@ -4,13 +4,11 @@ use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
-use ipnet::IpNet;
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use sluice_address_set::AddressSet;
-use sluice_policy::{CLUSTER, PrefixSet};
+use sluice_policy::{CLUSTER, PrefixSet, Ranges};
 
 use super::{Family, PortContext};
-use crate::match_space::{range_v4, range_v6};
-use crate::ranges::Ranges;
 
 /// A description names this many prefixes of one rule.
 const MAX_NAMED: usize = 8;
@@ -38,8 +36,10 @@ impl Sources {
         context: &PortContext,
     ) -> Sources {
         let mut groups = BTreeSet::from([Group::Anywhere]);
-        for (included, excluded) in named.map(|addresses| groups_of(addresses, family)) {
-            groups.extend(included.into_iter().chain([excluded]));
+        for addresses in named {
+            let (included, excluded) = groups_of(addresses, family);
+            groups.extend(included);
+            groups.insert(excluded);
         }
         let contents = |group: &Group| match group {
             Group::Anywhere => Cow::Owned(AddressSet::collect([family.everything()])),
@@ -50,8 +50,12 @@ impl Sources {
         };
         let contents: Vec<Cow<AddressSet>> = groups.iter().map(contents).collect();
         let classes = match context.source {
+            // A single peer is the class 0.
             Some(source) => {
-                contents.iter().map(|set| Ranges::numbers(set.contains(source).then_some(0))).collect()
+                let classes_of = |set: &Cow<AddressSet>| {
+                    if set.contains(source) { Ranges::single(0) } else { Ranges::default() }
+                };
+                contents.iter().map(classes_of).collect()
             }
             None => classify(&contents, family),
         };
@@ -73,7 +77,7 @@ impl Sources {
         self.describe_within(classes, self.all(), &[], MAX_DEPTH).unwrap_or_default()
     }
 
-    /// Names groups that cover the classes, and then what they have too much. Returns `None` if the unused groups cannot.
+    /// Names groups that cover the `wanted` classes, followed by the exceptions. Returns `None` if the unused groups cannot.
     fn describe_within(
         &self,
         wanted: &Ranges,
@@ -81,37 +85,45 @@ impl Sources {
         used: &[&Group],
         depth: usize,
     ) -> Option<String> {
-        let count =
-            |classes: Ranges| classes.spans().iter().map(|(first, last)| last - first + 1).sum::<u128>();
-        let (mut chosen, mut left, unwanted) = (Vec::<&Group>::new(), wanted.clone(), within.without(wanted));
-        while let Some(&(class, _)) = left.spans().first() {
-            let candidates =
-                self.classes.iter().filter(|(group, has)| has.has_any(class, class) && !used.contains(group));
-            let (group, has) = candidates
-                .min_by_key(|(_, has)| (count(has.and(&unwanted)), Reverse(count(has.and(wanted)))))?;
-            chosen.retain(|earlier| !has.covers(&self.classes[*earlier]));
-            chosen.push(group);
-            left = left.without(has);
-        }
-        chosen.sort_unstable();
-        let names = Vec::from_iter(chosen.iter().map(|group| group.name())).join(", ");
-        let covered = self.union(chosen.iter().copied()).and(within);
+        let chosen = self.choose_groups(wanted, &within.without(wanted), used)?;
+        let names: Vec<String> = chosen.iter().map(|group| group.name()).collect();
+        let names = names.join(", ");
+        let covered = self.union(chosen.iter().copied()).intersection(within);
         let surplus = covered.without(wanted);
         if surplus.is_empty() {
             return Some(names);
         }
+
         let names = if names.contains(", ") { format!("({names})") } else { names };
         let used = [used, &chosen, &[&Group::Anywhere]].concat();
-        Some(
-            match depth
-                .checked_sub(1)
-                .and_then(|depth| self.describe_within(&surplus, &covered, &used, depth))
-            {
-                Some(except) if except.contains(" except ") => format!("{names} except ({except})"),
-                Some(except) => format!("{names} except {except}"),
-                None => format!("part of {names}"),
-            },
-        )
+        let exceptions =
+            if depth > 0 { self.describe_within(&surplus, &covered, &used, depth - 1) } else { None };
+        Some(match exceptions {
+            Some(except) if except.contains(" except ") => format!("{names} except ({except})"),
+            Some(except) => format!("{names} except {except}"),
+            None => format!("part of {names}"),
+        })
+    }
+
+    /// Covers the `wanted` classes greedily. It prefers the group with the fewest unwanted classes, and then the one with the
+    /// most wanted classes.
+    fn choose_groups(&self, wanted: &Ranges, unwanted: &Ranges, used: &[&Group]) -> Option<Vec<&Group>> {
+        let mut chosen: Vec<&Group> = Vec::new();
+        let mut uncovered = wanted.clone();
+        while let Some(&(class, _)) = uncovered.spans().first() {
+            let candidates = self
+                .classes
+                .iter()
+                .filter(|(group, classes)| classes.contains(class) && !used.contains(group));
+            let (group, classes) = candidates.min_by_key(|(_, classes)| {
+                (count_common(classes, unwanted), Reverse(count_common(classes, wanted)))
+            })?;
+            chosen.retain(|earlier| !classes.covers(&self.classes[*earlier]));
+            chosen.push(group);
+            uncovered = uncovered.without(classes);
+        }
+        chosen.sort_unstable();
+        Some(chosen)
     }
 
     fn union<'g>(&self, groups: impl Iterator<Item = &'g Group>) -> Ranges {
@@ -126,9 +138,11 @@ impl Group {
             Group::Set(name) if name == CLUSTER => "the cluster".to_owned(),
             Group::Set(name) => format!("set {name}"),
             Group::Prefixes(prefixes) => {
-                let more =
-                    (prefixes.len() > MAX_NAMED).then(|| format!("{} more", prefixes.len() - MAX_NAMED));
-                Vec::from_iter(prefixes.iter().take(MAX_NAMED).map(IpNet::to_string).chain(more)).join(", ")
+                let mut names: Vec<String> = prefixes.iter().take(MAX_NAMED).map(IpNet::to_string).collect();
+                if prefixes.len() > MAX_NAMED {
+                    names.push(format!("{} more", prefixes.len() - MAX_NAMED));
+                }
+                names.join(", ")
             }
         }
     }
@@ -136,43 +150,70 @@ impl Group {
 
 /// Returns the groups that a source field includes, and the one that it excludes.
 fn groups_of(addresses: &PrefixSet, family: Family) -> (Vec<Group>, Group) {
-    let PrefixSet { v4, v6, sets, except_v4, except_v6 } = addresses;
-    let [own, excluded] = match family {
-        Family::V4 => {
-            [v4, except_v4].map(|nets| Group::Prefixes(nets.iter().copied().map(IpNet::V4).collect()))
-        }
-        Family::V6 => {
-            [v6, except_v6].map(|nets| Group::Prefixes(nets.iter().copied().map(IpNet::V6).collect()))
-        }
+    let prefixes = |v4: &[Ipv4Net], v6: &[Ipv6Net]| match family {
+        Family::V4 => Group::Prefixes(v4.iter().copied().map(IpNet::V4).collect()),
+        Family::V6 => Group::Prefixes(v6.iter().copied().map(IpNet::V6).collect()),
     };
-    let own = if addresses.is_open() { Group::Anywhere } else { own };
-    (sets.iter().cloned().map(Group::Set).chain([own]).collect(), excluded)
+    let mut included: Vec<Group> = addresses.sets.iter().cloned().map(Group::Set).collect();
+    if addresses.is_open() {
+        included.push(Group::Anywhere);
+    } else {
+        included.push(prefixes(&addresses.v4, &addresses.v6));
+    }
+    (included, prefixes(&addresses.except_v4, &addresses.except_v6))
+}
+
+fn count_common(left: &Ranges, right: &Ranges) -> u128 {
+    left.intersection(right).spans().iter().map(|(first, last)| last - first + 1).sum()
 }
 
 /// Numbers each combination of sets that some address has, and returns the numbers of each set. It walks the sorted prefixes of all
 /// sets at once, and so copies none of them.
 fn classify(sets: &[Cow<AddressSet>], family: Family) -> Vec<Ranges> {
-    // Even edges begin a prefix, and odd ones are the address after its end.
     let edge = |set: usize, number: usize| {
-        let (first, last) = match family {
-            Family::V4 => range_v4(sets[set].v4().get(number / 2)?),
-            Family::V6 => range_v6(sets[set].v6().get(number / 2)?),
-        };
-        Some(Reverse((if number.is_multiple_of(2) { first } else { last.checked_add(1)? }, set, number)))
+        let address = edge_address(&sets[set], family, number)?;
+        Some(Reverse(Edge { address, set, number }))
     };
     let mut edges: BinaryHeap<_> = (0..sets.len()).filter_map(|set| edge(set, 0)).collect();
-    let (mut inside, mut known, mut classes) =
-        (BTreeSet::new(), BTreeSet::new(), vec![Vec::new(); sets.len()]);
-    while let Some(Reverse((address, set, number))) = edges.pop() {
-        if !inside.remove(&set) {
-            inside.insert(set);
+    // The sets that contain the current address.
+    let mut combination = BTreeSet::new();
+    let mut known_combinations = BTreeSet::new();
+    let mut classes = vec![Vec::new(); sets.len()];
+
+    while let Some(Reverse(Edge { address, set, number })) = edges.pop() {
+        if combination.contains(&set) {
+            combination.remove(&set);
+        } else {
+            combination.insert(set);
         }
         edges.extend(edge(set, number + 1));
-        let is_last_here = edges.peek().is_none_or(|Reverse((next, ..))| *next > address);
-        if is_last_here && !known.contains(&inside) {
-            inside.iter().for_each(|set| classes[*set].push(known.len() as u128));
-            known.insert(inside.clone());
+
+        let is_last_at_address = edges.peek().is_none_or(|Reverse(next)| next.address > address);
+        if is_last_at_address && !known_combinations.contains(&combination) {
+            let class = known_combinations.len() as u128;
+            for member in &combination {
+                classes[*member].push(class);
+            }
+            known_combinations.insert(combination.clone());
         }
     }
     classes.into_iter().map(Ranges::numbers).collect()
+}
+
+/// An address at which the membership in a set changes.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Edge {
+    address: u128,
+    set: usize,
+    /// Its position among the edges of the set.
+    number: usize,
+}
+
+/// An even edge is the first address of a prefix, and an odd edge is the address after its end.
+fn edge_address(set: &AddressSet, family: Family, number: usize) -> Option<u128> {
+    let (first, last) = match family {
+        Family::V4 => Ranges::span_of_v4(set.v4().get(number / 2)?),
+        Family::V6 => Ranges::span_of_v6(set.v6().get(number / 2)?),
+    };
+    if number.is_multiple_of(2) { Some(first) } else { last.checked_add(1) }
 }
