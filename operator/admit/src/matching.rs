@@ -87,7 +87,7 @@ pub(crate) fn admit(found: &ApiMatch, path: &str, validator: &mut Validator) -> 
         ApiConnection::Unknown => Connection::Unknown,
     });
     header_words::add(&mut admitted, *tcp_window, *ip_id, path, validator);
-    unsatisfiable::refuse(&admitted, path, validator);
+    unsatisfiable::check(&admitted, path, validator);
     admitted
 }
 

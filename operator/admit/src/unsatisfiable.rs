@@ -1,100 +1,88 @@
-//! Fields that no packet satisfies together.
+//! Rejects combinations of fields that no packet satisfies, each with its own fix.
+//!
+//! Other matches that accept no packet are valid, and lint warns about them.
 
-use sluice_policy::{IcmpFamily, Match, NO_VLAN, PrefixSet};
+use sluice_policy::match_space::{Field, Header, PacketKind};
+use sluice_policy::{Match, NO_VLAN, PrefixSet, TcpFlags};
 
 use crate::error::Validator;
 
-const PORTED: [u8; 5] = [6, 17, 33, 132, 136];
-const ICMP: [u8; 2] = [1, 58];
-const IPV4: u16 = 0x0800;
-const IPV6: u16 = 0x86dd;
-
 const _: () = assert!(sluice_crds::NO_VLAN == NO_VLAN);
 
-pub(crate) fn refuse(wanted: &Match, path: &str, validator: &mut Validator) {
-    protocols(wanted, path, validator);
-    patterns(wanted, path, validator);
-    vlans(wanted, path, validator);
-    families(wanted, path, validator);
+pub(crate) fn check(matches: &Match, path: &str, validator: &mut Validator) {
+    check_protocols(matches, path, validator);
+    check_patterns(matches, path, validator);
+    check_vlans(matches, path, validator);
+    check_families(matches, path, validator);
 }
 
-fn protocols(wanted: &Match, path: &str, validator: &mut Validator) {
-    let any_of = |known: &[u8]| wanted.protocols.iter().any(|number| known.contains(number));
-    let restricted = !wanted.protocols.is_empty();
-    let ports = !wanted.source_ports.is_empty() || !wanted.destination_ports.is_empty();
-    let (flags, icmp) = (wanted.tcp_flags.is_some(), !wanted.icmp.is_empty());
-    if ports && restricted && !any_of(&PORTED) {
+/// Whether the match restricts a transport field, and lists only protocols that lack it.
+fn lacks_protocol_for(field: Field, matches: &Match) -> bool {
+    let Header::Transport(protocols) = field.header() else { return false };
+    field.is_restricted(matches)
+        && !matches.protocols.is_empty()
+        && !protocols.iter().any(|protocol| matches.protocols.contains(protocol))
+}
+
+fn check_protocols(matches: &Match, path: &str, validator: &mut Validator) {
+    if lacks_protocol_for(Field::SourcePort, matches) || lacks_protocol_for(Field::DestinationPort, matches) {
         let message = "ports never match, because none of the protocols has ports: add TCP, UDP, UDPLite, SCTP or \
              DCCP to protocols, or remove the ports";
         validator.reject(path, message);
     }
-    if flags && restricted && !any_of(&[6]) {
+    if lacks_protocol_for(Field::TcpFlags, matches) {
         validator.reject(
             path,
             "tcpFlags never match without the protocol TCP: add TCP to protocols, or remove tcpFlags",
         );
     }
-    if icmp && restricted && !any_of(&ICMP) {
+    if lacks_protocol_for(Field::Icmp, matches) {
         let message =
             "icmp never matches without an ICMP protocol: add ICMP or IPv6-ICMP to protocols, or remove icmp";
         validator.reject(path, message);
     }
-    if icmp && (ports || flags) {
+    if !matches.icmp.is_empty() && (matches.has_ports() || matches.tcp_flags.is_some()) {
         validator.reject(path, "icmp combined with ports or tcpFlags never matches: write two rules");
     }
 }
 
-fn patterns(wanted: &Match, path: &str, validator: &mut Validator) {
-    const SYN: u8 = 0x02;
-    const FIN_RST_ACK: u8 = 0x15;
-    let allows = |protocol| {
-        wanted.icmp.is_empty() && (wanted.protocols.is_empty() || wanted.protocols.contains(&protocol))
-    };
-    let has_p0f = !wanted.patterns.p0f.is_empty();
-    if wanted.patterns.dns.is_some() && has_p0f {
-        return validator.reject(path, "dns matches only UDP, and p0f only TCP: write two rules");
+fn check_patterns(matches: &Match, path: &str, validator: &mut Validator) {
+    let has_dns = matches.patterns.dns.is_some();
+    let has_p0f = !matches.patterns.p0f.is_empty();
+    let has_icmp = !matches.icmp.is_empty();
+    if has_dns && has_p0f {
+        validator.reject(path, "dns matches only UDP, and p0f only TCP: write two rules");
+        return;
     }
-    if wanted.patterns.dns.is_some() && (!allows(17) || wanted.tcp_flags.is_some()) {
+    if has_dns && (lacks_protocol_for(Field::DnsName, matches) || has_icmp || matches.tcp_flags.is_some()) {
         validator.reject(
             path,
             "dns matches only UDP, which the other fields exclude: remove protocols, icmp and tcpFlags",
         );
     }
-    let allows_syn =
-        wanted.tcp_flags.is_none_or(|flags| flags.unset & SYN == 0 && flags.set & FIN_RST_ACK == 0);
-    if has_p0f && !(allows(6) && allows_syn) {
+    let TcpFlags { set, unset } = matches.tcp_flags.unwrap_or_default();
+    let excludes_syn = unset & TcpFlags::OF_P0F.set != 0 || set & TcpFlags::OF_P0F.unset != 0;
+    if has_p0f && (lacks_protocol_for(Field::P0f, matches) || has_icmp || excludes_syn) {
         validator.reject(path, "p0f matches only TCP SYN packets, which the other fields exclude: remove protocols, icmp and tcpFlags");
     }
 }
 
-fn vlans(wanted: &Match, path: &str, validator: &mut Validator) {
-    let none = NO_VLAN..=NO_VLAN;
-    let untagged = !wanted.outer_vlan.is_empty() && wanted.outer_vlan.iter().all(|ids| *ids == none);
-    if untagged && !wanted.inner_vlan.is_empty() && !wanted.inner_vlan.contains(&none) {
+fn check_vlans(matches: &Match, path: &str, validator: &mut Validator) {
+    let no_tag = NO_VLAN..=NO_VLAN;
+    let is_untagged = !matches.outer_vlan.is_empty() && matches.outer_vlan.iter().all(|ids| *ids == no_tag);
+    if is_untagged && !matches.inner_vlan.is_empty() && !matches.inner_vlan.contains(&no_tag) {
         let message = "a packet without an outer tag has no inner one: add ids to outer, or none to inner";
         validator.reject(format!("{path}.vlans"), message);
     }
 }
 
-/// Kinds of packets by their IP header.
-#[derive(Clone, Copy)]
-struct Families {
-    v4: bool,
-    v6: bool,
-    /// Without one.
-    none: bool,
-}
-
-const IP: Families = Families { v4: true, v6: true, none: false };
-
-fn families(wanted: &Match, path: &str, validator: &mut Validator) {
-    let fields = fields(wanted);
-    let all = |takes: fn(&Families) -> bool| fields.iter().all(takes);
-    if all(|families| families.v4) || all(|families| families.v6) || all(|families| families.none) {
+fn check_families(matches: &Match, path: &str, validator: &mut Validator) {
+    if PacketKind::WITHOUT_LATER_FRAGMENTS.into_iter().any(|kind| fits_family(matches, kind)) {
         return;
     }
-    let ether_types = &wanted.ether_types;
-    let message = if !ether_types.is_empty() && !ether_types.contains(&IPV4) && !ether_types.contains(&IPV6) {
+    let has_ip_ether_type = has_value_in(Field::EtherType, matches, PacketKind::V4)
+        || has_value_in(Field::EtherType, matches, PacketKind::V6);
+    let message = if !has_ip_ether_type {
         "IP fields never match, because etherTypes has neither IPv4 nor IPv6: add IPv4 or IPv6 to etherTypes, or \
          remove the IP fields"
     } else {
@@ -104,40 +92,24 @@ fn families(wanted: &Match, path: &str, validator: &mut Validator) {
     validator.reject(path, message);
 }
 
-/// What each field takes that says something of the family.
-fn fields(wanted: &Match) -> Vec<Families> {
-    let mut fields = Vec::new();
-    let sets = [&wanted.sources, &wanted.destinations];
-    fields.extend(sets.into_iter().flatten().map(of_prefixes));
-    if !wanted.ether_types.is_empty() {
-        let (v4, v6) = (wanted.ether_types.contains(&IPV4), wanted.ether_types.contains(&IPV6));
-        fields.push(Families { v4, v6, none: true });
+/// Whether every field of the match is meant for packets of this kind.
+fn fits_family(matches: &Match, kind: PacketKind) -> bool {
+    if kind == PacketKind::NoIp && matches.has_layer4_fields() {
+        return false;
     }
-    if !wanted.icmp.is_empty() {
-        let of = |family| wanted.icmp.iter().any(|icmp| icmp.family == family);
-        fields.push(Families { v4: of(IcmpFamily::V4), v6: of(IcmpFamily::V6), none: false });
-    }
-    if !wanted.ip_options.is_empty() {
-        fields.push(Families { v6: false, ..IP });
-    }
-    if !wanted.extension_headers.is_empty() {
-        fields.push(Families { v4: false, ..IP });
-    }
-    let in_header = [&wanted.length, &wanted.hop_limit, &wanted.dscp, &wanted.ecn];
-    let ports = [&wanted.source_ports, &wanted.destination_ports];
-    if in_header.iter().any(|ranges| !ranges.is_empty())
-        || ports.iter().any(|ranges| !ranges.is_empty())
-        || !wanted.protocols.is_empty()
-        || wanted.tcp_flags.is_some()
-        || wanted.patterns.is_layer4()
-        || wanted.payload.iter().any(|pattern| pattern.from.is_layer4())
-    {
-        fields.push(IP);
-    }
-    fields
+    Field::restricted_by(matches).all(|field| field.header().is_in(kind))
+        && has_value_in(Field::EtherType, matches, kind)
+        && has_value_in(Field::Icmp, matches, kind)
+        && matches.sources.iter().chain(&matches.destinations).all(|addresses| names_family(addresses, kind))
 }
 
-fn of_prefixes(set: &PrefixSet) -> Families {
-    let any = set.is_open() || !set.sets.is_empty();
-    Families { v4: any || !set.v4.is_empty(), v6: any || !set.v6.is_empty(), none: false }
+/// Whether the match accepts a value of the field that occurs in packets of this kind.
+fn has_value_in(field: Field, matches: &Match, kind: PacketKind) -> bool {
+    field.accepted(matches, kind).is_none_or(|accepted| accepted.meets(&field.values(kind)))
+}
+
+/// Ignores the exceptions, because a rule that excepts all of its addresses is valid.
+fn names_family(addresses: &PrefixSet, kind: PacketKind) -> bool {
+    let has_prefix = if kind.is_v4() { !addresses.v4.is_empty() } else { !addresses.v6.is_empty() };
+    has_prefix || addresses.is_open() || !addresses.sets.is_empty()
 }
