@@ -8,8 +8,6 @@ use std::borrow::Cow;
 use sluice_plan::protocol::{TCP, UDP};
 use sluice_policy::{Filter, Match, PortRange, PrefixSet, Rule, TcpFlags};
 
-const SYN_ALONE: TcpFlags = TcpFlags { set: 0x02, unset: 0x15 };
-
 /// A filter's rules as the tables need them: split if one side has prefixes and sets, and with the fields that patterns imply.
 pub struct Split<'a> {
     pub filter: &'a Filter,
@@ -24,6 +22,12 @@ impl<'a> Split<'a> {
             .flat_map(|(at, rule)| parts(rule).into_iter().map(move |part| (at, with_implied_fields(part))));
         Split { filter, rules: rules.collect() }
     }
+}
+
+/// Whether the source or destination of a split rule needs its addresses looked up. One that only names address sets does not.
+pub fn has_prefix_condition(side: &Option<PrefixSet>) -> bool {
+    let Some(PrefixSet { v4, v6, sets, except_v4, except_v6 }) = side else { return false };
+    sets.is_empty() || !v4.is_empty() || !v6.is_empty() || !except_v4.is_empty() || !except_v6.is_empty()
 }
 
 fn parts(rule: &Rule) -> Vec<Cow<'_, Rule>> {
@@ -63,14 +67,15 @@ fn with_implied_fields(mut rule: Cow<'_, Rule>) -> Cow<'_, Rule> {
     if rule.matches.patterns.dns.is_some() {
         let wanted = &mut rule.to_mut().matches;
         wanted.protocols = vec![UDP];
-        if wanted.source_ports.is_empty() && wanted.destination_ports.is_empty() {
+        if !wanted.has_ports() {
             wanted.destination_ports.push(PortRange { first: 0, last: u16::MAX });
         }
     } else if !rule.matches.patterns.p0f.is_empty() {
         let wanted = &mut rule.to_mut().matches;
         let TcpFlags { set, unset } = wanted.tcp_flags.unwrap_or_default();
         wanted.protocols = vec![TCP];
-        wanted.tcp_flags = Some(TcpFlags { set: set | SYN_ALONE.set, unset: unset | SYN_ALONE.unset });
+        wanted.tcp_flags =
+            Some(TcpFlags { set: set | TcpFlags::OF_P0F.set, unset: unset | TcpFlags::OF_P0F.unset });
     }
     rule
 }

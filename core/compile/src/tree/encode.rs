@@ -4,11 +4,10 @@ use sluice_abi::{Entry, EntryAction, Record, RecordV4, RecordV6, entry_flags, fa
 use sluice_plan::LargeTables;
 
 use super::forest::Forest;
-use super::space::{ANY_PORT, ANY_PROTOCOL, Region};
+use super::space::{ANY_PORT, ANY_PROTOCOL, Region, Span};
 use super::split::Split;
 use crate::encode::bytes;
 use crate::flatten::Flat;
-use crate::sweep::Span;
 
 pub fn large(
     flat: &Flat,

@@ -5,11 +5,10 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use sluice_abi::{MAX_CHILDREN, MAX_DEPTH, MAX_LEAF, MAX_RECORDS, Node, TREES, family, leaf, word};
 
 use super::cut::{self, Cut};
-use super::space::{OUTSIDE, Region, Words, everything};
+use super::space::{OUTSIDE, Region, Span, Words, everything};
 use super::store::Store;
 use crate::error::CompileError;
 use crate::flatten::Flat;
-use crate::sweep::Span;
 
 pub struct Forest {
     /// Empty trees come last.

@@ -1,20 +1,20 @@
-//! Narrow entries as boxes of intervals: one for each combination of the items in their lists.
+//! Converts narrow entries to boxes of intervals. An entry has one box for each combination of its fields' ranges.
 
-use sluice_abi::{family, word};
-use sluice_policy::{LaterFragments, Match, PortRange, PrefixSet, Rule};
+use sluice_abi::family;
+use sluice_policy::match_space::{Field, PacketKind};
+use sluice_policy::{LaterFragments, Match, Rule};
 
-use super::space::{ANY_PORT, ANY_PROTOCOL, MAPPED, Region, Words, everything};
+use super::space::{ANY_PORT, ANY_PROTOCOL, MAPPED, Region, Span, Words};
 use crate::flatten::Flat;
-use crate::prefixes;
-use crate::sweep::{Span, union};
+use crate::split::has_prefix_condition;
 
 /// Maximum number of regions in a plan.
 pub const MAX_REGIONS: usize = 1 << 16;
 
-/// High and low half.
+/// A box of addresses: one span for the high 64 bits, and one for the low 64 bits.
 type Halves = [Span<u64>; 2];
 
-/// The values that a rule accepts in each field.
+/// The values that a rule accepts in each field that trees can cut.
 pub struct Lists {
     /// Indexed by family.
     sources: [Vec<Halves>; family::COUNT],
@@ -28,67 +28,60 @@ pub struct Lists {
 pub fn lists(flat: &Flat) -> Vec<Option<Lists>> {
     let mut lists: Vec<Option<Lists>> = flat.matchers.iter().map(|_| None).collect();
     for (entry, rule) in flat.rules().filter(|(_, rule)| is_narrow(&rule.matches)) {
-        lists[entry] = Some(Lists::of(rule));
+        lists[entry] = Some(Lists::of(&rule.matches));
     }
     lists
 }
 
 /// Whether the match restricts a field that trees can cut.
 fn is_narrow(matches: &Match) -> bool {
-    let restricts = |side: &Option<PrefixSet>| side.as_ref().is_some_and(prefixes::restrict);
-    restricts(&matches.sources)
-        || restricts(&matches.destinations)
+    has_prefix_condition(&matches.sources)
+        || has_prefix_condition(&matches.destinations)
         || !matches.protocols.is_empty()
-        || !matches.source_ports.is_empty()
-        || !matches.destination_ports.is_empty()
+        || matches.has_ports()
 }
 
 impl Lists {
-    fn of(rule: &Rule) -> Lists {
-        let matches = &rule.matches;
-        let mut protocols: Vec<Span<u64>> =
-            matches.protocols.iter().map(|protocol| span(*protocol, *protocol)).collect();
-        protocols = if protocols.is_empty() { vec![ANY_PROTOCOL] } else { protocols };
-        protocols.sort_unstable();
-        protocols.dedup();
+    fn of(matches: &Match) -> Lists {
         Lists {
-            sources: addresses(matches.sources.as_ref()),
-            destinations: addresses(matches.destinations.as_ref()),
-            protocols,
-            source_ports: ports(&matches.source_ports),
-            destination_ports: ports(&matches.destination_ports),
+            sources: addresses(Field::Source, matches),
+            destinations: addresses(Field::Destination, matches),
+            protocols: protocols(matches),
+            source_ports: ports(Field::SourcePort, matches),
+            destination_ports: ports(Field::DestinationPort, matches),
         }
     }
 
     /// Returns the number of regions in both families.
     pub fn count(&self) -> usize {
-        let addresses: usize = self
-            .sources
-            .iter()
-            .zip(&self.destinations)
-            .map(|(from, to)| from.len().saturating_mul(to.len()))
-            .sum();
-        [&self.protocols, &self.source_ports, &self.destination_ports]
-            .iter()
-            .fold(addresses, |product, list| product.saturating_mul(list.len()))
+        let address_pairs =
+            |family: usize| self.sources[family].len().saturating_mul(self.destinations[family].len());
+        (address_pairs(family::V4) + address_pairs(family::V6))
+            .saturating_mul(self.protocols.len())
+            .saturating_mul(self.source_ports.len())
+            .saturating_mul(self.destination_ports.len())
     }
 
-    fn combinations(&self, of: usize) -> impl Iterator<Item = Words> {
-        let addresses = self.sources[of]
-            .iter()
-            .flat_map(move |from| self.destinations[of].iter().map(move |to| (from, to)));
-        let others = move || {
-            let ports = move || {
-                self.source_ports
-                    .iter()
-                    .flat_map(move |from| self.destination_ports.iter().map(move |to| (from, to)))
-            };
-            self.protocols.iter().flat_map(move |protocol| ports().map(move |ports| (protocol, ports)))
-        };
-        addresses.flat_map(move |(from, to)| {
-            others()
-                .map(move |(protocol, ports)| [from[0], from[1], to[0], to[1], *protocol, *ports.0, *ports.1])
-        })
+    fn for_each_combination(&self, family: usize, mut visit: impl FnMut(Words)) {
+        for &[source_high, source_low] in &self.sources[family] {
+            for &[destination_high, destination_low] in &self.destinations[family] {
+                for &protocol in &self.protocols {
+                    for &source_port in &self.source_ports {
+                        for &destination_port in &self.destination_ports {
+                            visit([
+                                source_high,
+                                source_low,
+                                destination_high,
+                                destination_low,
+                                protocol,
+                                source_port,
+                                destination_port,
+                            ]);
+                        }
+                    }
+                }
+            }
+        }
     }
 }
 
@@ -98,86 +91,89 @@ pub fn regions(
     lists: &[Option<Lists>],
     columns: &[Option<u16>],
 ) -> [Vec<Region>; family::COUNT] {
-    let narrow: Vec<(usize, &Rule, u16)> =
-        flat.rules().filter_map(|(entry, rule)| Some((entry, rule, columns[entry]?))).collect();
-    [family::V4, family::V6].map(|of| {
-        let of_entry = |(entry, rule, column): &(usize, &Rule, u16)| {
-            let template = Region {
-                entry: *entry as u16,
-                column: *column,
-                words: everything(of),
-                later: takes_later(rule),
-                ends: ends(rule),
-            };
-            let combinations = lists[*entry].iter().flat_map(|lists| lists.combinations(of));
-            combinations.map(|words| Region { words, ..template }).collect::<Vec<_>>()
-        };
-        narrow.iter().flat_map(of_entry).collect()
-    })
-}
-
-fn takes_later(rule: &Rule) -> bool {
-    let has_ports = !rule.matches.source_ports.is_empty() || !rule.matches.destination_ports.is_empty();
-    has_ports && rule.later_fragments != LaterFragments::NoMatch
+    let mut regions: [Vec<Region>; family::COUNT] = Default::default();
+    for (entry, rule) in flat.rules() {
+        let Some(column) = columns[entry] else { continue };
+        let Some(lists) = &lists[entry] else { continue };
+        let later = rule.matches.has_ports() && rule.later_fragments != LaterFragments::NoMatch;
+        let ends = ends_filter(rule);
+        for family in [family::V4, family::V6] {
+            lists.for_each_combination(family, |words| {
+                regions[family].push(Region { entry: entry as u16, column, words, later, ends });
+            });
+        }
+    }
+    regions
 }
 
 /// Whether no later rule of the filter sees a packet that the tables accept for this one.
-fn ends(rule: &Rule) -> bool {
+fn ends_filter(rule: &Rule) -> bool {
     !rule.continues() && rule.matches.patterns.is_empty()
 }
 
-fn addresses(set: Option<&PrefixSet>) -> [Vec<Halves>; family::COUNT] {
-    let Some(set) = set else {
-        return [family::V4, family::V6]
-            .map(|of| vec![[everything(of)[word::SOURCE_HIGH], everything(of)[word::SOURCE_LOW]]]);
-    };
-    let v4 = prefixes::v4(set).into_iter().map(|found| {
-        [
-            Span { first: 0, last: 0 },
-            Span { first: MAPPED | u64::from(found.first), last: MAPPED | u64::from(found.last) },
-        ]
-    });
-    [v4.collect(), prefixes::v6(set).into_iter().flat_map(halves).collect()]
+fn addresses(field: Field, matches: &Match) -> [Vec<Halves>; family::COUNT] {
+    let accepted = |kind| field.accepted(matches, kind).unwrap_or_else(|| field.values(kind));
+    let mapped =
+        |&(first, last): &(u128, u128)| [single(0), span(MAPPED | first as u64, MAPPED | last as u64)];
+    let v4 = accepted(PacketKind::V4).spans().iter().map(mapped).collect();
+    let v6 = accepted(PacketKind::V6)
+        .spans()
+        .iter()
+        .flat_map(|&(first, last)| halves(Span { first, last }))
+        .collect();
+    [v4, v6]
 }
 
-/// Splits a span of IPv6 addresses into at most three boxes, each with one span for each 64-bit half.
-fn halves(found: Span<u128>) -> Vec<Halves> {
-    let high = |address: u128| (address >> 64) as u64;
-    let low = |address: u128| address as u64;
-    let one = |value: u64| Span { first: value, last: value };
-    let (first, last) = (high(found.first), high(found.last));
-    if first == last {
-        return vec![[one(first), Span { first: low(found.first), last: low(found.last) }]];
+/// Splits a span of IPv6 addresses into at most three boxes.
+fn halves(addresses: Span<u128>) -> Vec<Halves> {
+    let first_high = (addresses.first >> 64) as u64;
+    let first_low = addresses.first as u64;
+    let last_high = (addresses.last >> 64) as u64;
+    let last_low = addresses.last as u64;
+    if first_high == last_high {
+        return vec![[single(first_high), span(first_low, last_low)]];
     }
-    let all = Span { first: 0, last: u64::MAX };
-    let mut parts = Vec::new();
-    let mut whole = Span { first, last };
-    if low(found.first) > 0 {
-        parts.push([one(first), Span { first: low(found.first), last: u64::MAX }]);
-        whole.first += 1;
+
+    // The middle box has the high halves whose low halves are all included.
+    let has_head = first_low > 0;
+    let has_tail = last_low < u64::MAX;
+    let middle_first = if has_head { first_high + 1 } else { first_high };
+    let middle_last = if has_tail { last_high - 1 } else { last_high };
+
+    let mut boxes = Vec::new();
+    if has_head {
+        boxes.push([single(first_high), span(first_low, u64::MAX)]);
     }
-    let ends_within = low(found.last) < u64::MAX;
-    if ends_within {
-        whole.last -= 1;
+    if middle_first <= middle_last {
+        boxes.push([span(middle_first, middle_last), span(0, u64::MAX)]);
     }
-    if whole.first <= whole.last {
-        parts.push([whole, all]);
+    if has_tail {
+        boxes.push([single(last_high), span(0, last_low)]);
     }
-    if ends_within {
-        parts.push([one(last), Span { first: 0, last: low(found.last) }]);
-    }
-    parts
+    boxes
 }
 
-fn ports(ranges: &[PortRange]) -> Vec<Span<u64>> {
-    if ranges.is_empty() {
-        return vec![ANY_PORT];
+/// A record holds one protocol, so adjacent numbers stay apart.
+fn protocols(matches: &Match) -> Vec<Span<u64>> {
+    match Field::Protocol.accepted(matches, PacketKind::V4) {
+        Some(protocols) => protocols.values().map(|protocol| single(protocol as u64)).collect(),
+        None => vec![ANY_PROTOCOL],
     }
-    union(ranges.iter().map(|range| span(range.first, range.last)).collect())
 }
 
-fn span(first: impl Into<u64>, last: impl Into<u64>) -> Span<u64> {
-    Span { first: first.into(), last: last.into() }
+fn ports(field: Field, matches: &Match) -> Vec<Span<u64>> {
+    match field.accepted(matches, PacketKind::V4) {
+        Some(ports) => ports.spans().iter().map(|&(first, last)| span(first as u64, last as u64)).collect(),
+        None => vec![ANY_PORT],
+    }
+}
+
+fn span(first: u64, last: u64) -> Span<u64> {
+    Span { first, last }
+}
+
+fn single(value: u64) -> Span<u64> {
+    span(value, value)
 }
 
 #[cfg(test)]

@@ -2,7 +2,12 @@
 
 use sluice_abi::{family, word};
 
-use crate::sweep::Span;
+/// The values from `first` to `last`, both included.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Span<T> {
+    pub first: T,
+    pub last: T,
+}
 
 /// The value of an absent port, which is above all real ports.
 const ABSENT_PORT: u64 = u32::MAX as u64;
