@@ -5,7 +5,7 @@ use sluice_plan::{FilterTables, Filters, LargeTables};
 use sluice_policy::Filter;
 
 use crate::action_params::{Settings, settings};
-use crate::dimensions::look_ups;
+use crate::dimensions::bitmap_tables;
 use crate::encode::{Tables, bytes};
 use crate::error::CompileError;
 use crate::flatten::{Flat, flatten, ordered};
@@ -34,5 +34,5 @@ pub fn filters(filters: &[&Filter]) -> Result<(Filters, usize), CompileError> {
 }
 
 fn rows(flat: &Flat) -> FilterTables {
-    look_ups(flat).encode(&flat.entries, flat.entries.len(), LargeTables::default())
+    bitmap_tables(flat).encode(&flat.entries, flat.entries.len(), LargeTables::default())
 }

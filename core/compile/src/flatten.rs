@@ -10,6 +10,7 @@ use sluice_plan::{FilterPart, PolicyRef};
 use sluice_policy::pattern::Connection;
 use sluice_policy::{Action, Filter, LaterFragments, Malformed, Mode, ObjectRef, Rule, Sparing, selection};
 
+use crate::bitmaps::EntrySet;
 use crate::error::CompileError;
 use crate::reserved::{is_own_filter, is_own_set};
 use crate::spec_hash::filter_ref;
@@ -54,7 +55,20 @@ impl<'a> Flat<'a> {
         })
     }
 
-    /// The filter of an entry.
+    /// Returns the rules that use a dimension, and the set of all other entries. Returns `None` if no rule uses it.
+    pub fn users(&self, uses: impl Fn(&Rule) -> bool) -> Option<(Vec<(usize, &'a Rule)>, EntrySet)> {
+        let users: Vec<_> = self.rules().filter(|(_, rule)| uses(rule)).collect();
+        if users.is_empty() {
+            return None;
+        }
+        let mut others = EntrySet::all(self.entries.len());
+        for (entry, _) in &users {
+            others.remove(*entry);
+        }
+        Some((users, others))
+    }
+
+    /// Returns the filter of an entry.
     pub fn object(&self, entry: usize) -> Box<ObjectRef> {
         let PolicyRef { kind, namespace, name, uid, generation, hash: _ } =
             self.parts[usize::from(self.entries[entry].filter)].policy.clone();

@@ -5,7 +5,6 @@ use sluice_abi::{MAX_PATTERNS, PATTERN_BYTES, PATTERNS_OF_GROUP, Pattern, Patter
 use sluice_policy::{LaterFragments, Layer, PayloadMatch, Rule};
 
 use crate::encode::Tables;
-use crate::extended::users;
 use crate::flatten::Flat;
 
 pub fn payloads(flat: &Flat, tables: &mut Tables) {
@@ -24,7 +23,7 @@ pub fn payloads(flat: &Flat, tables: &mut Tables) {
 
 fn add_group(flat: &Flat, tables: &mut Tables, number: usize, group: &[&PayloadMatch]) {
     let uses = |rule: &Rule| rule.matches.payload.iter().any(|pattern| group.contains(&pattern));
-    let Some((users, open)) = users(flat, uses) else { return };
+    let Some((users, open)) = flat.users(uses) else { return };
     let wanted: Vec<(usize, Wanted)> =
         users.into_iter().map(|(entry, rule)| (entry, Wanted::of(rule, group))).collect();
     let first = dimension::payload_group(number);

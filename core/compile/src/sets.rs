@@ -9,7 +9,6 @@ use sluice_policy::{Filter, Match, PrefixSet, Rule};
 
 use crate::bitmaps::EntrySet;
 use crate::encode::Tables;
-use crate::extended::users;
 use crate::flatten::Flat;
 
 /// Returns the names of the sets that the filters use, in the order of their bits.
@@ -38,7 +37,7 @@ fn side(
         side(&rule.matches).is_some_and(|side| side.sets.iter().any(|wanted| wanted == name))
     };
     let uses = |rule: &Rule| side(&rule.matches).is_some_and(|side| !side.sets.is_empty());
-    let Some((users, open)) = users(flat, uses) else { return };
+    let Some((users, open)) = flat.users(uses) else { return };
     let mut used = 0;
     for (bit, name) in (0..).zip(&flat.sets) {
         let naming: Vec<usize> =

@@ -1,114 +1,62 @@
 //! Splits a dimension into disjoint intervals, each with the row of the entries that accept it.
 
+use sluice_policy::Ranges;
+
 use crate::bitmaps::{EntrySet, Rows};
 
-/// Values from `first` to `last`, both included.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Span<T> {
-    pub first: T,
-    pub last: T,
-}
-
 /// From `start` up to the next interval's start, the entries of `row` match.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Interval<T> {
-    pub start: T,
+pub struct Interval {
+    pub start: u128,
     pub row: u32,
 }
 
-/// The values that one entry accepts in a dimension. Spans may overlap and be in any order.
-pub struct Accepts<T> {
+/// The values that one entry accepts in a dimension.
+pub struct Accepted {
     pub entry: usize,
-    pub spans: Vec<Span<T>>,
+    pub values: Ranges,
 }
 
-pub trait Value: Copy + Ord {
-    const MIN: Self;
-    /// `None` at the end of the value space.
-    fn successor(self) -> Option<Self>;
-    fn predecessor(self) -> Option<Self>;
-}
-
-macro_rules! value {
-    ($($type:ty),*) => { $(impl Value for $type {
-        const MIN: Self = 0;
-        fn successor(self) -> Option<Self> { self.checked_add(1) }
-        fn predecessor(self) -> Option<Self> { self.checked_sub(1) }
-    })* };
-}
-value!(u32, u64, u128);
-
-/// Sweeps over the sorted ends of all spans and toggles one entry's bit at each, in O(n log n). `open` has
-/// the entries that accept every value. Adjacent intervals with equal rows are merged.
-pub fn sweep<T: Value>(accepts: &[Accepts<T>], open: &EntrySet, rows: &mut Rows) -> Vec<Interval<T>> {
+/// Returns the intervals of the values up to `max_value`, each converted by `encode`. Adjacent intervals have different rows.
+/// `open` has the entries that accept every value.
+///
+/// It walks the sorted edges of all ranges and toggles one entry's bit at each, in O(n log n).
+pub fn sweep<B>(
+    accepted: &[Accepted],
+    open: &EntrySet,
+    max_value: u128,
+    rows: &mut Rows,
+    encode: fn(Interval) -> B,
+) -> Vec<B> {
+    let mut edges = edges(accepted, max_value).into_iter().peekable();
     let mut matching = *open;
-    let mut switches = switches(accepts).into_iter().peekable();
-    let mut intervals: Vec<Interval<T>> = Vec::new();
-    let mut at = T::MIN;
+    let mut start = 0;
+    let mut previous_row = None;
+    let mut intervals = Vec::new();
     loop {
-        while let Some((_, entry)) = switches.next_if(|(position, _)| *position == at) {
-            matching.toggle(usize::from(entry));
+        while let Some((_, entry)) = edges.next_if(|(value, _)| *value == start) {
+            matching.toggle(entry);
         }
-        let index = rows.intern(&matching);
-        if intervals.last().is_none_or(|last| last.row != index) {
-            intervals.push(Interval { start: at, row: index });
+        let row = rows.intern(&matching);
+        if previous_row != Some(row) {
+            intervals.push(encode(Interval { start, row }));
+            previous_row = Some(row);
         }
-        match switches.peek() {
-            Some((position, _)) => at = *position,
-            None => return intervals,
-        }
+        let Some(&(next_start, _)) = edges.peek() else { return intervals };
+        start = next_start;
     }
 }
 
-/// Returns the sorted pairs of value and entry at which a bit toggles.
-fn switches<T: Value>(accepts: &[Accepts<T>]) -> Vec<(T, u16)> {
-    let mut switches = Vec::new();
-    for Accepts { entry, spans } in accepts {
-        for span in union(spans.clone()) {
-            switches.push((span.first, *entry as u16));
-            switches.extend(span.last.successor().map(|after| (after, *entry as u16)));
-        }
-    }
-    switches.sort_unstable();
-    switches
-}
-
-/// Sorts the spans and merges those that overlap or touch, so that an entry never toggles twice at one value.
-pub fn union<T: Value>(mut spans: Vec<Span<T>>) -> Vec<Span<T>> {
-    spans.sort_unstable();
-    let mut joined: Vec<Span<T>> = Vec::with_capacity(spans.len());
-    for span in spans {
-        match joined.last_mut() {
-            Some(last) if last.last.successor().is_none_or(|after| span.first <= after) => {
-                last.last = last.last.max(span.last);
+/// Returns the values at which an entry begins or ceases to match, each with that entry, in ascending order.
+fn edges(accepted: &[Accepted], max_value: u128) -> Vec<(u128, usize)> {
+    let mut edges = Vec::new();
+    for Accepted { entry, values } in accepted {
+        for &(first, last) in values.spans() {
+            edges.push((first, *entry));
+            if last < max_value {
+                edges.push((last + 1, *entry));
             }
-            _ => joined.push(span),
         }
     }
-    joined
-}
-
-/// The values of `spans` that are in none of `except`.
-pub fn subtract<T: Value>(spans: Vec<Span<T>>, except: Vec<Span<T>>) -> Vec<Span<T>> {
-    let except = union(except);
-    let mut left = Vec::new();
-    for span in union(spans) {
-        let from = except.partition_point(|hole| hole.last < span.first);
-        let mut first = Some(span.first);
-        for hole in except[from..].iter().take_while(|hole| hole.first <= span.last) {
-            let before = hole.first.predecessor();
-            if let (Some(first), Some(last)) = (first, before)
-                && first <= last
-            {
-                left.push(Span { first, last });
-            }
-            first = hole.last.successor();
-        }
-        if let Some(first) = first
-            && first <= span.last
-        {
-            left.push(Span { first, last: span.last });
-        }
-    }
-    left
+    edges.sort_unstable_by_key(|(value, _)| *value);
+    edges
 }

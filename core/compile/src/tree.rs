@@ -18,7 +18,7 @@ mod store;
 
 use sluice_plan::FilterTables;
 
-use crate::dimensions::look_ups;
+use crate::dimensions::bitmap_tables;
 use crate::error::CompileError;
 use crate::flatten::Flat;
 use forest::Forest;
@@ -57,7 +57,7 @@ fn with_border(
         forest.check(flat, &regions)?;
         if forest.alike.is_empty() {
             let bits = split.flat(flat);
-            let tables = look_ups(&bits);
+            let tables = bitmap_tables(&bits);
             return Ok(tables.encode(
                 &flat.entries,
                 bits.entries.len(),
