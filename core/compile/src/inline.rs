@@ -2,9 +2,14 @@
 
 use ipnet::{Ipv4Net, Ipv6Net};
 use sluice_abi::{Entry, EntryAction, MAX_STRAIGHT, Straight, tests};
-use sluice_policy::{LaterFragments, Match, PortRange, PrefixSet, Rule};
+use sluice_policy::match_space::Field;
+use sluice_policy::{LaterFragments, Match, PrefixSet, Rule};
 
 use crate::flatten::{Flat, Matcher};
+
+/// The fields that a comparison can test. Any other field needs tables.
+const INLINED_FIELDS: [Field; 5] =
+    [Field::Source, Field::Destination, Field::Protocol, Field::SourcePort, Field::DestinationPort];
 
 /// Returns `None` if the entries need too many comparisons or cannot be inlined. An entry needs one
 /// comparison for each combination of the items in its lists.
@@ -16,7 +21,7 @@ pub fn straight(flat: &Flat) -> Option<Vec<Straight>> {
             return None;
         }
     }
-    (!all.is_empty()).then_some(all)
+    if all.is_empty() { None } else { Some(all) }
 }
 
 fn comparisons(number: usize, entry: &Entry, matcher: &Matcher, sets: &[&str]) -> Option<Vec<Straight>> {
@@ -31,70 +36,73 @@ fn comparisons(number: usize, entry: &Entry, matcher: &Matcher, sets: &[&str]) -
         Matcher::Everything => Some(vec![always]),
         Matcher::Established => Some(vec![Straight { tests: tests::APPLIES | tests::ESTABLISHED, ..always }]),
         Matcher::Malformed => Some(vec![Straight { tests: tests::APPLIES | tests::MALFORMED, ..always }]),
-        Matcher::Rule(rule) => asks(rule, sets, always),
+        Matcher::Rule(rule) => rule_comparisons(rule, sets, always),
     }
 }
 
-fn asks(rule: &Rule, sets: &[&str], mut always: Straight) -> Option<Vec<Straight>> {
-    let Match { sources, destinations, protocols, source_ports, destination_ports, .. } = &rule.matches;
-    let without = Match {
-        sources: None,
-        destinations: None,
-        protocols: Vec::new(),
-        source_ports: Vec::new(),
-        destination_ports: Vec::new(),
-        ..rule.matches.clone()
-    };
-    // Any other field needs tables.
-    if without != Match::default() {
+fn rule_comparisons(rule: &Rule, sets: &[&str], mut always: Straight) -> Option<Vec<Straight>> {
+    if Field::restricted_by(&rule.matches).any(|field| !INLINED_FIELDS.contains(&field)) {
         return None;
     }
     if rule.later_fragments == LaterFragments::MatchL3 {
         always.tests |= tests::LATER;
     }
-    let mut all = vec![always];
-    if let Some(wanted) = sources {
-        all = combine(all, &sides(wanted, sets)?, |one, side| {
-            (one.source, one.source_mask, one.source_sets) = (side.prefix, side.mask, side.sets);
-            one.tests |= if side.sets == 0 { tests::SOURCE | side.family } else { tests::SOURCE_SETS };
+
+    let Match { sources, destinations, protocols, source_ports, destination_ports, .. } = &rule.matches;
+    let mut comparisons = vec![always];
+    if let Some(sources) = sources {
+        comparisons = combine(comparisons, &sides(sources, sets)?, |comparison, side| {
+            comparison.source = side.prefix;
+            comparison.source_mask = side.mask;
+            comparison.source_sets = side.sets;
+            comparison.tests |= if side.sets == 0 { tests::SOURCE | side.family } else { tests::SOURCE_SETS };
         })?;
     }
-    if let Some(wanted) = destinations {
-        all = combine(all, &sides(wanted, sets)?, |one, side| {
-            (one.destination, one.destination_mask, one.destination_sets) =
-                (side.prefix, side.mask, side.sets);
-            one.tests |=
+    if let Some(destinations) = destinations {
+        comparisons = combine(comparisons, &sides(destinations, sets)?, |comparison, side| {
+            comparison.destination = side.prefix;
+            comparison.destination_mask = side.mask;
+            comparison.destination_sets = side.sets;
+            comparison.tests |=
                 if side.sets == 0 { tests::DESTINATION | side.family } else { tests::DESTINATION_SETS };
         })?;
     }
-    all = combine(all, protocols, |one, protocol| {
-        (one.protocol, one.tests) = (*protocol, one.tests | tests::PROTOCOL);
+    comparisons = combine(comparisons, protocols, |comparison, protocol| {
+        comparison.protocol = *protocol;
+        comparison.tests |= tests::PROTOCOL;
     })?;
-    all = combine(all, source_ports, |one, ports| {
-        (one.source_ports, one.tests) = (ends(ports), one.tests | tests::SOURCE_PORT);
+    comparisons = combine(comparisons, source_ports, |comparison, ports| {
+        comparison.source_ports = [ports.first, ports.last];
+        comparison.tests |= tests::SOURCE_PORT;
     })?;
-    combine(all, destination_ports, |one, ports| {
-        (one.destination_ports, one.tests) = (ends(ports), one.tests | tests::DESTINATION_PORT);
+    combine(comparisons, destination_ports, |comparison, ports| {
+        comparison.destination_ports = [ports.first, ports.last];
+        comparison.tests |= tests::DESTINATION_PORT;
     })
 }
 
 /// Returns the cross product of the comparisons and the items, or `None` if it is too large. An empty list
 /// adds no condition.
-fn combine<T>(all: Vec<Straight>, items: &[T], put: impl Fn(&mut Straight, &T)) -> Option<Vec<Straight>> {
+fn combine<T>(
+    comparisons: Vec<Straight>,
+    items: &[T],
+    add_test: impl Fn(&mut Straight, &T),
+) -> Option<Vec<Straight>> {
     if items.is_empty() {
-        return Some(all);
+        return Some(comparisons);
     }
-    let with = |one: &Straight, item| {
-        let mut one = *one;
-        put(&mut one, item);
-        one
-    };
-    let few = all.len() * items.len() <= MAX_STRAIGHT;
-    few.then(|| all.iter().flat_map(|one| items.iter().map(move |item| with(one, item))).collect())
-}
-
-fn ends(ports: &PortRange) -> [u16; 2] {
-    [ports.first, ports.last]
+    if comparisons.len() * items.len() > MAX_STRAIGHT {
+        return None;
+    }
+    let mut combined = Vec::new();
+    for comparison in comparisons {
+        for item in items {
+            let mut extended = comparison;
+            add_test(&mut extended, item);
+            combined.push(extended);
+        }
+    }
+    Some(combined)
 }
 
 /// One prefix with its family, or address sets as bits.
@@ -108,24 +116,28 @@ struct Side {
 
 /// Returns one alternative for each prefix, and one for all address sets. Returns `None` if the side has
 /// exceptions or matches any address.
-fn sides(wanted: &PrefixSet, known: &[&str]) -> Option<Vec<Side>> {
-    let PrefixSet { v4, v6, sets, except_v4, except_v6 } = wanted;
-    if !except_v4.is_empty() || !except_v6.is_empty() || wanted.is_open() {
+fn sides(addresses: &PrefixSet, node_sets: &[&str]) -> Option<Vec<Side>> {
+    let PrefixSet { v4, v6, sets, except_v4, except_v6 } = addresses;
+    if !except_v4.is_empty() || !except_v6.is_empty() || addresses.is_open() {
         return None;
     }
-    let named = known.iter().enumerate().filter(|(_, set)| sets.iter().any(|name| name == *set));
-    let in_sets = Side { sets: named.map(|(bit, _)| 1 << bit).sum(), ..Side::default() };
-    let prefixes = v4.iter().map(v4_prefix).chain(v6.iter().map(v6_prefix));
-    Some(prefixes.chain((!sets.is_empty()).then_some(in_sets)).collect())
+    let mut sides: Vec<Side> = v4.iter().map(v4_prefix).chain(v6.iter().map(v6_prefix)).collect();
+    if !sets.is_empty() {
+        let named = node_sets.iter().enumerate().filter(|(_, set)| sets.iter().any(|name| name == *set));
+        sides.push(Side { sets: named.map(|(bit, _)| 1 << bit).sum(), ..Side::default() });
+    }
+    Some(sides)
 }
 
 fn v4_prefix(net: &Ipv4Net) -> Side {
-    let [prefix, mask] = [net.network(), net.netmask()].map(|address| [0, u32::from(address).into()]);
+    let prefix = halves(net.network().to_bits().into());
+    let mask = halves(net.netmask().to_bits().into());
     Side { prefix, mask, family: tests::FAMILY_V4, sets: 0 }
 }
 
 fn v6_prefix(net: &Ipv6Net) -> Side {
-    let [prefix, mask] = [net.network(), net.netmask()].map(|address| halves(address.into()));
+    let prefix = halves(net.network().to_bits());
+    let mask = halves(net.netmask().to_bits());
     Side { prefix, mask, family: tests::FAMILY_V6, sets: 0 }
 }
 
