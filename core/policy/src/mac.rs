@@ -1,3 +1,5 @@
+//! Matches on Ethernet addresses.
+
 use serde::{Deserialize, Serialize};
 
 /// Matches the MAC addresses that equal `address` under `mask`. `address` has no bits outside the mask.
@@ -9,7 +11,7 @@ pub struct MacMatch {
 
 impl MacMatch {
     /// The maximum number of address ranges that one match may expand to.
-    pub const MOST_RANGES: u64 = 1024;
+    pub const MAX_RANGES: u64 = 1024;
 
     /// Returns the number of address ranges that this match expands to. Each wildcard bit above the mask's lowest set bit doubles
     /// it.
@@ -19,13 +21,17 @@ impl MacMatch {
 
     /// Returns the first and last address of each range as integers, in ascending order.
     pub fn spans(&self) -> impl Iterator<Item = (u64, u64)> + use<> {
-        let within = (1u64 << self.free_below()) - 1;
-        let free = !self.mask_bits() & ((1 << 48) - 1) & !within;
-        let first = self.address_bits();
-        // Increments only the wildcard bits. Setting the other bits to 1 makes the carry pass through them.
-        let next =
-            move |setting: &u64| Some((setting | !free).wrapping_add(1) & free).filter(|next| *next != 0);
-        std::iter::successors(Some(0), next).map(move |setting| (first | setting, first | setting | within))
+        let within_range = (1u64 << self.free_below()) - 1;
+        // Each combination of the upper wildcard bits starts another range.
+        let upper_wildcards = !self.mask_bits() & ((1 << 48) - 1) & !within_range;
+        let address = self.address_bits();
+        let next_combination = move |combination: &u64| {
+            // Setting the other bits to 1 makes the carry pass through them.
+            let next = (combination | !upper_wildcards).wrapping_add(1) & upper_wildcards;
+            if next == 0 { None } else { Some(next) }
+        };
+        let combinations = std::iter::successors(Some(0), next_combination);
+        combinations.map(move |combination| (address | combination, address | combination | within_range))
     }
 
     /// Returns the number of wildcard bits below the mask's lowest set bit. These bits vary within a range.

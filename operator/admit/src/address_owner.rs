@@ -44,16 +44,17 @@ impl From<Owner> for String {
 impl From<String> for Owner {
     fn from(text: String) -> Owner {
         let plain = text.trim_end_matches(AS_EXTERNAL_IP);
-        match plain.strip_prefix("Service ").and_then(|path| path.split_once('/')) {
-            Some((namespace, name)) => Owner::Service {
+        if let Some((namespace, name)) = plain.strip_prefix("Service ").and_then(|path| path.split_once('/'))
+        {
+            return Owner::Service {
                 namespace: namespace.to_owned(),
                 name: name.to_owned(),
                 is_external: plain != text,
-            },
-            None => text
-                .strip_prefix("node ")
-                .map(|name| Owner::Node(name.to_owned()))
-                .unwrap_or(Owner::Other(text)),
+            };
+        }
+        match text.strip_prefix("node ") {
+            Some(name) => Owner::Node(name.to_owned()),
+            None => Owner::Other(text),
         }
     }
 }

@@ -15,8 +15,8 @@ use crate::selection;
 
 /// # Errors
 /// Returns every invalid field.
-pub fn admit_address_pool(found: &XdpAddressPool) -> Result<AddressPool, Vec<ValidationError>> {
-    let XdpAddressPool { metadata, spec, .. } = found;
+pub fn admit_address_pool(pool: &XdpAddressPool) -> Result<AddressPool, Vec<ValidationError>> {
+    let XdpAddressPool { metadata, spec, .. } = pool;
     let object = ObjectRef {
         kind: Kind::XdpAddressPool.name().to_owned(),
         namespace: String::new(),
@@ -42,8 +42,8 @@ pub fn admit_address_pool(found: &XdpAddressPool) -> Result<AddressPool, Vec<Val
         nodes: spec
             .node_selector
             .as_ref()
-            .map(|found| selection::nodes(Some(found), "spec.nodeSelector", &mut validator)),
-        interfaces: spec.interfaces.as_ref().map(|found| selection::interfaces(found, &mut validator)),
+            .map(|selector| selection::nodes(Some(selector), "spec.nodeSelector", &mut validator)),
+        interfaces: spec.interfaces.as_ref().map(|selector| selection::interfaces(selector, &mut validator)),
         peers: spec.bgp.as_ref().and_then(|bgp| peers(bgp, &mut validator)),
         layer2: spec.layer2.as_ref().map(|layer2| layer2.enabled),
         withdraws_empty: spec.without_endpoints == Some(WithoutEndpoints::Withdraw),
@@ -57,27 +57,28 @@ fn ranges(texts: &[String], validator: &mut Validator) -> Vec<AddressRange> {
     validator.at_most(texts.len(), MAX_POOL_ENTRIES, "spec.addresses");
     let mut ranges = Vec::<AddressRange>::new();
     for (index, text) in texts.iter().enumerate().take(MAX_POOL_ENTRIES) {
-        let message = match range(text) {
-            Err(message) => message,
-            Ok(range) if !is_unicast(range.first) || !is_unicast(range.last) => {
-                format!(
-                    "{text:?} has a loopback, link-local, multicast or unspecified address: write unicast addresses"
-                )
-            }
-            Ok(range) if ranges.iter().any(|other| other.overlaps(&range)) => {
-                format!("{text:?} overlaps an earlier entry: list each address once")
-            }
-            Ok(range) => {
-                ranges.push(range);
-                continue;
-            }
-        };
-        validator.reject(format!("spec.addresses[{index}]"), message);
+        match additional_range(text, &ranges) {
+            Ok(range) => ranges.push(range),
+            Err(message) => validator.reject(format!("spec.addresses[{index}]"), message),
+        }
     }
     ranges
 }
 
-fn range(text: &str) -> Result<AddressRange, String> {
+fn additional_range(text: &str, earlier: &[AddressRange]) -> Result<AddressRange, String> {
+    let range = parse_range(text)?;
+    if !is_unicast(range.first) || !is_unicast(range.last) {
+        return Err(format!(
+            "{text:?} has a loopback, link-local, multicast or unspecified address: write unicast addresses"
+        ));
+    }
+    if earlier.iter().any(|other| other.overlaps(&range)) {
+        return Err(format!("{text:?} overlaps an earlier entry: list each address once"));
+    }
+    Ok(range)
+}
+
+fn parse_range(text: &str) -> Result<AddressRange, String> {
     let Some((first, last)) = text.split_once('-') else { return prefix(text).map(AddressRange::from) };
     match [first, last].map(|end| end.trim().parse::<IpAddr>()) {
         [Ok(first), Ok(last)] if first.is_ipv4() != last.is_ipv4() => {
@@ -93,15 +94,19 @@ fn range(text: &str) -> Result<AddressRange, String> {
     }
 }
 
-fn selectors(found: &[LabelSelector], path: &str, validator: &mut Validator) -> Vec<NodeSelector> {
-    validator.at_most(found.len(), MAX_SELECTORS, path);
-    let admit = |(index, one)| selection::nodes(Some(one), &format!("{path}[{index}]"), validator);
-    found.iter().enumerate().map(admit).collect()
+fn selectors(selectors: &[LabelSelector], path: &str, validator: &mut Validator) -> Vec<NodeSelector> {
+    validator.at_most(selectors.len(), MAX_SELECTORS, path);
+    let admit = |(index, selector)| selection::nodes(Some(selector), &format!("{path}[{index}]"), validator);
+    selectors.iter().enumerate().map(admit).collect()
 }
 
+/// Returns `None` for all peers.
 fn peers(bgp: &PoolBgp, validator: &mut Validator) -> Option<Vec<String>> {
     let names = peer_names(&bgp.peers, "spec.bgp.peers", validator);
-    if bgp.enabled == Some(false) { Some(Vec::new()) } else { Some(names).filter(|names| !names.is_empty()) }
+    if bgp.enabled == Some(false) {
+        return Some(Vec::new());
+    }
+    if names.is_empty() { None } else { Some(names) }
 }
 
 #[cfg(test)]

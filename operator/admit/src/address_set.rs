@@ -1,4 +1,4 @@
-//! XdpAddressSet.
+//! Validates an XdpAddressSet.
 
 use std::collections::BTreeSet;
 use std::str::FromStr;
@@ -19,23 +19,23 @@ use sluice_policy::{
 use crate::addresses::prefix;
 use crate::duration::duration;
 use crate::error::{ValidationError, Validator};
-use crate::expiry::moment;
+use crate::expiry::expiry_ms;
 use crate::names::{check_name, is_name, set_names};
 use crate::origins::{as_numbers, country_codes};
 
 /// # Errors
-/// Everything that is wrong with the object.
-pub fn admit_address_set(found: &XdpAddressSet) -> Result<SetDefinition, Vec<ValidationError>> {
+/// Returns every invalid field.
+pub fn admit_address_set(address_set: &XdpAddressSet) -> Result<SetDefinition, Vec<ValidationError>> {
     let object = ObjectRef {
         kind: Kind::XdpAddressSet.name().to_owned(),
         namespace: String::new(),
-        name: found.metadata.name.clone().unwrap_or_default(),
-        uid: found.metadata.uid.clone().unwrap_or_default(),
-        generation: found.metadata.generation.unwrap_or_default(),
+        name: address_set.metadata.name.clone().unwrap_or_default(),
+        uid: address_set.metadata.uid.clone().unwrap_or_default(),
+        generation: address_set.metadata.generation.unwrap_or_default(),
     };
     let mut validator = Validator::new(object.clone());
     check_name(&object.name, &mut validator);
-    // Without `..`: a new field does not compile until it is looked at.
+    // The pattern has no `..`, so a new field does not compile until it is validated.
     let XdpAddressSetSpec {
         entries,
         config_maps,
@@ -49,43 +49,37 @@ pub fn admit_address_set(found: &XdpAddressSet) -> Result<SetDefinition, Vec<Val
         lookup_only,
         all_rows,
         columns,
-    } = &found.spec;
+    } = &address_set.spec;
     validator.at_most(entries.len(), MAX_SET_ENTRIES, "spec.entries");
     validator.at_most(config_maps.len(), MAX_SET_CONFIG_MAPS, "spec.configMaps");
     validator.at_most(files.len(), MAX_SET_FILES, "spec.files");
     validator.at_most(feeds.len(), MAX_SET_FEEDS, "spec.feeds");
     validator.at_most(except.len(), MAX_SET_EXCEPT, "spec.except");
-    unique(files.iter().map(ListFile::as_str), "spec.files", &mut validator);
-    unique(feeds.iter().map(|feed| feed.url.as_str()), "spec.feeds", &mut validator);
-    unique(sets.iter().map(SetName::as_str), "spec.sets", &mut validator);
+    check_unique(files.iter().map(ListFile::as_str), "spec.files", &mut validator);
+    check_unique(feeds.iter().map(|feed| feed.url.as_str()), "spec.feeds", &mut validator);
+    check_unique(sets.iter().map(SetName::as_str), "spec.sets", &mut validator);
     let countries = country_codes(countries.as_deref().unwrap_or_default(), &mut validator);
     let asns = as_numbers(asns.as_deref().unwrap_or_default(), &mut validator);
-    let message = "is set together with countries, asns or lookupOnly: remove one of them";
-    validator.require(!(*all_rows && found.spec.reads_databases()), "spec.allRows", message);
     let lookup_only = *lookup_only;
+    let message = "is set together with countries, asns or lookupOnly: remove one of them";
+    validator.require(!(*all_rows && address_set.spec.reads_databases()), "spec.allRows", message);
+    let selects_rows = !countries.is_empty() || !asns.is_empty();
     let message =
         "is set together with countries or asns: remove it, because every database is used for lookups";
-    validator.require(!lookup_only || countries.is_empty() && asns.is_empty(), "spec.lookupOnly", message);
+    validator.require(!(lookup_only && selects_rows), "spec.lookupOnly", message);
     validator.at_most(columns.len(), MAX_SET_COLUMNS, "spec.columns");
-    let columns = found.spec.column_names();
-    for (index, name) in columns.iter().enumerate() {
-        let message =
-            "is not a column: write a name or a JSON key of 1 to 128 characters, or a number from 1";
-        validator.require(
-            (1..=128).contains(&name.chars().count()),
-            &format!("spec.columns[{index}]"),
-            message,
-        );
-    }
+    let columns = address_set.spec.column_names();
+    check_columns(&columns, &mut validator);
+
     let mut lists = Vec::new();
-    for (index, wanted) in config_maps.iter().enumerate() {
-        lists.push(config_map(wanted, &format!("spec.configMaps[{index}]"), &mut validator));
+    for (index, list) in config_maps.iter().enumerate() {
+        lists.push(config_map(list, &format!("spec.configMaps[{index}]"), &mut validator));
     }
-    for (index, wanted) in files.iter().enumerate() {
-        lists.extend(file(wanted, &format!("spec.files[{index}]"), &mut validator));
+    for (index, list) in files.iter().enumerate() {
+        lists.extend(file(list, &format!("spec.files[{index}]"), &mut validator));
     }
-    for (index, wanted) in feeds.iter().enumerate() {
-        let feed = feed(wanted, &format!("spec.feeds[{index}]"), &mut validator);
+    for (index, list) in feeds.iter().enumerate() {
+        let feed = feed(list, &format!("spec.feeds[{index}]"), &mut validator);
         lists.push(ListRef::Feed(Feed {
             countries: countries.clone(),
             asns: asns.clone(),
@@ -93,11 +87,12 @@ pub fn admit_address_set(found: &XdpAddressSet) -> Result<SetDefinition, Vec<Val
             ..feed
         }));
     }
+
     let (except, except_sets) = exceptions(except, &mut validator);
     let entries = entries.iter().enumerate();
     let definition = SetDefinition {
         object,
-        entries: entries.filter_map(|(index, found)| entry(found, index, &mut validator)).collect(),
+        entries: entries.filter_map(|(index, api_entry)| entry(api_entry, index, &mut validator)).collect(),
         lists: lists
             .into_iter()
             .map(|list| list.with_columns(&columns))
@@ -109,21 +104,30 @@ pub fn admit_address_set(found: &XdpAddressSet) -> Result<SetDefinition, Vec<Val
         countries,
         asns,
         lookup_only,
-        unselected: unselected(&found.spec),
+        unselected: unselected(&address_set.spec),
     };
     validator.finish(definition)
 }
 
-fn host_lists(found: &[SetHost], validator: &mut Validator) -> BTreeSet<ListRef> {
-    validator.at_most(found.len(), MAX_SET_HOSTS, "spec.hosts");
-    unique(found.iter().map(SetHost::as_str), "spec.hosts", validator);
-    let list = |(index, text): (usize, &SetHost)| {
-        let name = host_name(text.as_str());
-        let message = format!("\"{text}\" is not a full host name: write one such as home.example.org");
-        validator.require(name.is_some(), &format!("spec.hosts[{index}]"), &message);
-        name.map(ListRef::Host)
-    };
-    found.iter().enumerate().filter_map(list).collect()
+fn check_columns(names: &[String], validator: &mut Validator) {
+    let message = "is not a column: write a name or a JSON key of 1 to 128 characters, or a number from 1";
+    for (index, name) in names.iter().enumerate() {
+        validator.require(
+            (1..=128).contains(&name.chars().count()),
+            &format!("spec.columns[{index}]"),
+            message,
+        );
+    }
+}
+
+fn host_lists(hosts: &[SetHost], validator: &mut Validator) -> BTreeSet<ListRef> {
+    validator.at_most(hosts.len(), MAX_SET_HOSTS, "spec.hosts");
+    check_unique(hosts.iter().map(SetHost::as_str), "spec.hosts", validator);
+    let names = validator.parse_each(hosts, "spec.hosts", |text| {
+        host_name(text.as_str())
+            .ok_or_else(|| format!("\"{text}\" is not a full host name: write one such as home.example.org"))
+    });
+    names.into_iter().map(ListRef::Host).collect()
 }
 
 fn unselected(spec: &XdpAddressSetSpec) -> Unselected {
@@ -136,10 +140,11 @@ fn unselected(spec: &XdpAddressSetSpec) -> Unselected {
     }
 }
 
-/// Separates prefixes from set names. A name needs a letter, so that a mistyped address is not taken for one.
-fn exceptions(found: &[PrefixOrSet], validator: &mut Validator) -> (Vec<IpNet>, Vec<String>) {
-    let (mut prefixes, mut sets) = (Vec::new(), Vec::new());
-    for (index, text) in found.iter().map(PrefixOrSet::as_str).enumerate() {
+/// Separates prefixes from set names. A name needs a letter, so that a mistyped address does not count as a name.
+fn exceptions(texts: &[PrefixOrSet], validator: &mut Validator) -> (Vec<IpNet>, Vec<String>) {
+    let mut prefixes = Vec::new();
+    let mut sets = Vec::new();
+    for (index, text) in texts.iter().map(PrefixOrSet::as_str).enumerate() {
         match prefix(text) {
             Ok(net) => prefixes.push(net),
             Err(_) if is_name(text, 63) && text.contains(char::is_alphabetic) => sets.push(text.to_owned()),
@@ -149,9 +154,9 @@ fn exceptions(found: &[PrefixOrSet], validator: &mut Validator) -> (Vec<IpNet>, 
     (prefixes, sets)
 }
 
-fn unique<'a>(found: impl Iterator<Item = &'a str>, path: &str, validator: &mut Validator) {
+fn check_unique<'a>(texts: impl Iterator<Item = &'a str>, path: &str, validator: &mut Validator) {
     let mut seen = BTreeSet::new();
-    for (index, text) in found.enumerate() {
+    for (index, text) in texts.enumerate() {
         if !seen.insert(text) {
             validator.reject(
                 format!("{path}[{index}]"),
@@ -161,20 +166,19 @@ fn unique<'a>(found: impl Iterator<Item = &'a str>, path: &str, validator: &mut 
     }
 }
 
-fn entry(found: &ApiEntry, index: usize, validator: &mut Validator) -> Option<SetEntry> {
+fn entry(api_entry: &ApiEntry, index: usize, validator: &mut Validator) -> Option<SetEntry> {
     let path = format!("spec.entries[{index}]");
-    let ApiEntry { cidr, comment, expires_at } = found;
+    let ApiEntry { cidr, comment, expires_at } = api_entry;
     if comment.as_ref().is_some_and(|text| text.chars().count() > 128) {
         validator.reject(format!("{path}.comment"), "is longer than 128 characters: shorten it");
     }
-    let expires = moment(expires_at.as_ref(), &format!("{path}.expiresAt"), validator);
-    let prefix =
-        prefix(cidr.as_str()).map_err(|message| validator.reject(format!("{path}.cidr"), message)).ok()?;
+    let expires = expiry_ms(expires_at.as_ref(), &format!("{path}.expiresAt"), validator);
+    let prefix = validator.parsed(prefix(cidr.as_str()), &format!("{path}.cidr"))?;
     Some(SetEntry { prefix, expires })
 }
 
-fn config_map(found: &ConfigMapList, path: &str, validator: &mut Validator) -> ListRef {
-    let ConfigMapList { namespace, name, key } = found.clone();
+fn config_map(list: &ConfigMapList, path: &str, validator: &mut Validator) -> ListRef {
+    let ConfigMapList { namespace, name, key } = list.clone();
     validator.label(&namespace, &format!("{path}.namespace"));
     if !is_name(&name, 253) {
         let message =
@@ -187,10 +191,10 @@ fn config_map(found: &ConfigMapList, path: &str, validator: &mut Validator) -> L
     ListRef::ConfigMap { namespace, name, key }
 }
 
-fn file(found: &ListFile, path: &str, validator: &mut Validator) -> Option<ListRef> {
-    let text = found.as_str();
-    let outside = text.starts_with('/') || text.split('/').any(|part| part == "..");
-    if text.is_empty() || text.len() > 255 || outside {
+fn file(file: &ListFile, path: &str, validator: &mut Validator) -> Option<ListRef> {
+    let text = file.as_str();
+    let is_outside = text.starts_with('/') || text.split('/').any(|part| part == "..");
+    if text.is_empty() || text.len() > 255 || is_outside {
         let message = format!(
             "\"{text}\" is outside the directory of this file: write a relative path, such as lists/scanners.txt"
         );
@@ -200,7 +204,7 @@ fn file(found: &ListFile, path: &str, validator: &mut Validator) -> Option<ListR
     Some(ListRef::File(text.to_owned()))
 }
 
-fn feed(found: &ApiFeed, path: &str, validator: &mut Validator) -> Feed {
+fn feed(api_feed: &ApiFeed, path: &str, validator: &mut Validator) -> Feed {
     let ApiFeed {
         url,
         format,
@@ -211,7 +215,7 @@ fn feed(found: &ApiFeed, path: &str, validator: &mut Validator) -> Feed {
         max_shrink,
         max_growth,
         max_invalid_lines,
-    } = found;
+    } = api_feed;
     check_url(url, &format!("{path}.url"), validator);
     let bytes = max_bytes.unwrap_or(ApiFeed::DEFAULT_MAX_BYTES);
     if bytes == 0 || bytes > MAX_FEED_BYTES {
@@ -234,7 +238,7 @@ fn feed(found: &ApiFeed, path: &str, validator: &mut Validator) -> Feed {
         max_shrink: percent(&max_shrink, &format!("{path}.maxShrink"), validator),
         max_growth: max_growth
             .as_ref()
-            .and_then(|found| growth(found, &format!("{path}.maxGrowth"), validator))
+            .and_then(|limit| growth(limit, &format!("{path}.maxGrowth"), validator))
             .unwrap_or_default(),
         countries: Vec::new(),
         asns: Vec::new(),
@@ -244,54 +248,60 @@ fn feed(found: &ApiFeed, path: &str, validator: &mut Validator) -> Feed {
     }
 }
 
-fn check_url(found: &FeedUrl, path: &str, validator: &mut Validator) {
-    let text = found.as_str();
+fn check_url(feed_url: &FeedUrl, path: &str, validator: &mut Validator) {
+    let text = feed_url.as_str();
     let message = || {
         let text = redact_url(text);
         format!("\"{text}\" is not an HTTP or HTTPS URL: write one such as https://feeds.example/drop.txt")
     };
     let Ok(url) = url::Url::parse(text) else { return validator.reject(path, message()) };
-    let web = matches!(url.scheme(), "http" | "https") && url.has_host();
-    validator.require(web && text.len() <= 1024, path, &message());
-    let bare = url.username().is_empty() && url.password().is_none();
+    let is_http = matches!(url.scheme(), "http" | "https") && url.has_host();
+    validator.require(is_http && text.len() <= 1024, path, &message());
+    let lacks_credentials = url.username().is_empty() && url.password().is_none();
     let message = "the URL contains credentials, which any reader of the object could see: remove the part before the @";
-    validator.require(bare, path, message);
+    validator.require(lacks_credentials, path, message);
 }
 
-fn feed_interval(found: &FeedInterval, path: &str, validator: &mut Validator) -> Duration {
-    let Some(parsed) = found.to_std().filter(|_| !found.as_str().contains("ms")) else {
-        let message = format!("\"{found}\" is not a duration: write \"30m\", \"1h\" or \"24h\"");
+fn feed_interval(interval: &FeedInterval, path: &str, validator: &mut Validator) -> Duration {
+    let Some(parsed) = interval.to_std().filter(|_| !interval.as_str().contains("ms")) else {
+        let message = format!("\"{interval}\" is not a duration: write \"30m\", \"1h\" or \"24h\"");
         validator.reject(path, message);
         return Duration::ZERO;
     };
     let week = Duration::from_secs(168 * 3600);
-    let message = format!("\"{found}\" is out of range: write a time from 10s to 168h");
+    let message = format!("\"{interval}\" is out of range: write a time from 10s to 168h");
     validator.require((Duration::from_secs(10)..=week).contains(&parsed), path, &message);
     parsed
 }
 
-fn percent(found: &Percent, path: &str, validator: &mut Validator) -> u8 {
-    let parsed = parse_percent(found.as_str()).filter(|number| *number <= 100);
+fn percent(percentage: &Percent, path: &str, validator: &mut Validator) -> u8 {
+    let parsed = parse_percent(percentage.as_str()).filter(|number| *number <= 100);
     if parsed.is_none() {
-        validator.reject(path, format!("\"{found}\" is not a percentage: write 0% to 100%"));
+        validator.reject(path, format!("\"{percentage}\" is not a percentage: write 0% to 100%"));
     }
     parsed.unwrap_or_default()
 }
 
-fn growth(found: &Growth, path: &str, validator: &mut Validator) -> Option<MaxGrowth> {
-    if found.as_str() == "Unlimited" {
+fn growth(limit: &Growth, path: &str, validator: &mut Validator) -> Option<MaxGrowth> {
+    if limit.as_str() == "Unlimited" {
         return Some(MaxGrowth::Unlimited);
     }
-    let most = MaxGrowth::MAX_PERCENT;
-    let parsed = parse_percent(found.as_str()).filter(|number| *number <= most);
+    let max_percent = MaxGrowth::MAX_PERCENT;
+    let parsed = parse_percent(limit.as_str()).filter(|number| *number <= max_percent);
     if parsed.is_none() {
-        validator
-            .reject(path, format!("\"{found}\" is not a growth limit: write 0% to {most}%, or Unlimited"));
+        validator.reject(
+            path,
+            format!("\"{limit}\" is not a growth limit: write 0% to {max_percent}%, or Unlimited"),
+        );
     }
     parsed.map(MaxGrowth::Percent)
 }
 
 /// Parses `50%`. Like the CRD, it rejects a sign and leading zeros.
 fn parse_percent<T: FromStr>(text: &str) -> Option<T> {
-    text.strip_suffix('%').filter(|digits| *digits == "0" || !digits.starts_with(['0', '+']))?.parse().ok()
+    let digits = text.strip_suffix('%')?;
+    if digits != "0" && digits.starts_with(['0', '+']) {
+        return None;
+    }
+    digits.parse().ok()
 }

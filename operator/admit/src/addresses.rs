@@ -1,4 +1,4 @@
-//! Addresses and prefixes as text.
+//! Parses addresses and prefixes.
 
 use std::net::IpAddr;
 
@@ -9,8 +9,8 @@ use sluice_policy::PrefixSet;
 use crate::error::Validator;
 use crate::names::set_names;
 
-pub(crate) fn prefix_set(found: &AddressMatch, path: &str, validator: &mut Validator) -> PrefixSet {
-    let AddressMatch { cidrs, sets, except } = found;
+pub(crate) fn prefix_set(addresses: &AddressMatch, path: &str, validator: &mut Validator) -> PrefixSet {
+    let AddressMatch { cidrs, sets, except } = addresses;
     if cidrs.is_empty() && sets.is_empty() && except.is_empty() {
         validator.reject(path, "no prefix is set: write cidrs, sets or except, or remove the field");
     }
@@ -25,27 +25,21 @@ pub(crate) fn prefix_set(found: &AddressMatch, path: &str, validator: &mut Valid
     set
 }
 
-pub(crate) fn prefixes(found: &[Cidr], path: &str, validator: &mut Validator) -> Vec<IpNet> {
-    validator.at_most(found.len(), MAX_ENTRIES, path);
-    let parsed = found.iter().enumerate().filter_map(|(index, cidr)| {
-        prefix(cidr.as_str()).map_err(|message| validator.reject(format!("{path}[{index}]"), message)).ok()
-    });
-    parsed.collect()
+pub(crate) fn prefixes(cidrs: &[Cidr], path: &str, validator: &mut Validator) -> Vec<IpNet> {
+    validator.at_most(cidrs.len(), MAX_ENTRIES, path);
+    validator.parse_each(cidrs, path, |cidr| prefix(cidr.as_str()))
 }
 
 /// Parses a prefix, or a bare address as a /32 or /128. The error says what to write.
 pub fn prefix(text: &str) -> Result<IpNet, String> {
-    let form = format!("\"{text}\" is not a prefix: write an address and a length, such as 192.0.2.0/24");
-    // Parts apart: both parsers refuse leading zeros, which some tools read as octal.
-    let parts = text.split_once('/').filter(|(_, length)| *length == "0" || !length.starts_with(['0', '+']));
-    let parsed = parts.and_then(|(address, length)| Some((address.parse().ok()?, length.parse().ok()?)));
-    let net = parsed.and_then(|(address, length)| IpNet::new(address, length).ok());
-    let net = net.or_else(|| text.parse::<IpAddr>().ok().map(IpNet::from)).ok_or_else(|| form.clone())?;
-    // The API server's CEL library does not take IPv4 written as IPv6 either.
+    let not_a_prefix =
+        || format!("\"{text}\" is not a prefix: write an address and a length, such as 192.0.2.0/24");
+    let net = parse_net(text).ok_or_else(not_a_prefix)?;
+    // The API server's CEL library also rejects an IPv4 address that is written as IPv6.
     if let IpAddr::V6(address) = net.addr()
         && address.to_ipv4_mapped().is_some()
     {
-        return Err(form);
+        return Err(not_a_prefix());
     }
     if net.trunc() != net {
         return Err(format!("\"{text}\" has host bits set: write {}", net.trunc()));
@@ -53,15 +47,26 @@ pub fn prefix(text: &str) -> Result<IpNet, String> {
     Ok(net)
 }
 
-/// A canonical global unicast address.
-pub(crate) fn unicast(found: &IpAddress, path: &str, validator: &mut Validator) -> Option<IpAddr> {
-    address(found.as_str(), is_unicast, "link-local", path, validator)
+/// Parses the address and the length separately, in order to reject leading zeros. Some tools read those as octal.
+fn parse_net(text: &str) -> Option<IpNet> {
+    let Some((address, length)) = text.split_once('/') else {
+        return text.parse::<IpAddr>().ok().map(IpNet::from);
+    };
+    if length != "0" && length.starts_with(['0', '+']) {
+        return None;
+    }
+    IpNet::new(address.parse().ok()?, length.parse().ok()?).ok()
+}
+
+/// Requires a global unicast address in its canonical form.
+pub(crate) fn unicast(text: &IpAddress, path: &str, validator: &mut Validator) -> Option<IpAddr> {
+    address(text.as_str(), is_unicast, "link-local", path, validator)
 }
 
 /// Also accepts an IPv4 link-local address. An IPv6 one would need an interface.
-pub(crate) fn router(found: &RouterAddress, path: &str, validator: &mut Validator) -> Option<IpAddr> {
+pub(crate) fn router(text: &RouterAddress, path: &str, validator: &mut Validator) -> Option<IpAddr> {
     let is_allowed = |address| is_unicast(address) || matches!(address, IpAddr::V4(v4) if v4.is_link_local());
-    address(found.as_str(), is_allowed, "IPv6 link-local", path, validator)
+    address(text.as_str(), is_allowed, "IPv6 link-local", path, validator)
 }
 
 /// `link_local` describes the link-local addresses that `is_allowed` rejects.
@@ -89,9 +94,9 @@ fn address(
 }
 
 pub(crate) fn is_unicast(address: IpAddr) -> bool {
-    let special = match address {
+    let is_special = match address {
         IpAddr::V4(v4) => v4.is_link_local() || v4.is_broadcast(),
         IpAddr::V6(v6) => v6.is_unicast_link_local() || v6.to_ipv4_mapped().is_some(),
     };
-    !(special || address.is_loopback() || address.is_multicast() || address.is_unspecified())
+    !(is_special || address.is_loopback() || address.is_multicast() || address.is_unspecified())
 }

@@ -5,10 +5,11 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use sluice_crds::{
-    Affinity, Backends, DrainTimeout, Draining as ApiDraining, Duration as ApiDuration, ForwardingMode, Kind,
-    MAX_ADDRESSES, MAX_BACKENDS, MAX_PORTS, MAX_WEIGHT, ServicePort, ServiceProtocol, StaticBackend,
-    XdpLoadBalancer, XdpLoadBalancerSpec,
+    Affinity, Backends, DrainTimeout, Draining as ApiDraining, Duration as ApiDuration, ForwardingMode,
+    IpAddress, Kind, MAX_ADDRESSES, MAX_BACKENDS, MAX_PORTS, MAX_WEIGHT, ServicePort, ServiceProtocol,
+    StaticBackend, XdpLoadBalancer, XdpLoadBalancerSpec,
 };
+use sluice_plan::protocol::{TCP, UDP};
 use sluice_policy::{Backend, Balancer, BalancerOptions, Draining, ObjectRef, Tunnel, VipPort};
 
 use crate::addresses::unicast;
@@ -21,8 +22,8 @@ use crate::selection;
 ///
 /// # Errors
 /// Returns every invalid field. [`crate::grant_claims`] decides whether the balancer may use its addresses.
-pub fn admit_balancer(found: &XdpLoadBalancer) -> Result<Balancer, Vec<ValidationError>> {
-    let metadata = &found.metadata;
+pub fn admit_balancer(api_balancer: &XdpLoadBalancer) -> Result<Balancer, Vec<ValidationError>> {
+    let metadata = &api_balancer.metadata;
     let object = ObjectRef {
         kind: Kind::XdpLoadBalancer.name().to_owned(),
         namespace: metadata.namespace.clone().unwrap_or_default(),
@@ -43,23 +44,11 @@ pub fn admit_balancer(found: &XdpLoadBalancer) -> Result<Balancer, Vec<Validatio
         draining,
         health_check,
         capacity,
-    } = &found.spec;
-    validator.require(!addresses.is_empty(), "spec.addresses", "is empty: write at least one address");
-    validator.at_most(addresses.len(), MAX_ADDRESSES, "spec.addresses");
-    let parsed = addresses.iter().enumerate();
-    let vips: Vec<IpAddr> = parsed
-        .filter_map(|(index, text)| unicast(text, &format!("spec.addresses[{index}]"), &mut validator))
-        .collect();
-    refuse_repeated(&vips, "spec.addresses", "address", &mut validator);
-    if !hashing.slots.is_power_of_two() || !(256..=131_072).contains(&hashing.slots) {
-        let slots = hashing.slots;
-        validator.reject(
-            "spec.hashing.slots",
-            format!("{slots} is not a power of two from 256 to 131072: write 65536"),
-        );
-    }
+    } = &api_balancer.spec;
+    let vips = admit_vips(addresses, &mut validator);
+    check_slots(hashing.slots, &mut validator);
     let rates = capacity
-        .map(|found| crate::capacity::rates(found, "spec.capacity", &mut validator))
+        .map(|capacity| crate::capacity::rates(capacity, "spec.capacity", &mut validator))
         .unwrap_or_default();
     let options = BalancerOptions {
         service: backends.service.as_ref().map(|service| service.name.clone()),
@@ -69,7 +58,10 @@ pub fn admit_balancer(found: &XdpLoadBalancer) -> Result<Balancer, Vec<Validatio
             ForwardingMode::None => Tunnel::None,
         },
         client_affinity: hashing.affinity == Some(Affinity::ClientIp),
-        draining: draining.as_ref().map(|found| admit_draining(found, &mut validator)).unwrap_or_default(),
+        draining: draining
+            .as_ref()
+            .map(|draining| admit_draining(draining, &mut validator))
+            .unwrap_or_default(),
         capacity: rates.new_flows,
         request_capacity: rates.requests,
     };
@@ -87,29 +79,49 @@ pub fn admit_balancer(found: &XdpLoadBalancer) -> Result<Balancer, Vec<Validatio
         ports: admit_ports(ports, &mut validator),
         backends,
         slots: hashing.slots,
-        health_check: health_check.as_ref().and_then(|found| admit_check(found, &mut validator)),
+        health_check: health_check.as_ref().and_then(|check| admit_check(check, &mut validator)),
         object,
         options,
     };
     validator.finish(balancer)
 }
 
-fn refuse_repeated<T: Ord + Copy>(values: &[T], path: &str, what: &str, validator: &mut Validator) {
+fn admit_vips(addresses: &[IpAddress], validator: &mut Validator) -> Vec<IpAddr> {
+    validator.require(!addresses.is_empty(), "spec.addresses", "is empty: write at least one address");
+    validator.at_most(addresses.len(), MAX_ADDRESSES, "spec.addresses");
+    let mut vips = Vec::new();
+    for (index, text) in addresses.iter().enumerate() {
+        vips.extend(unicast(text, &format!("spec.addresses[{index}]"), validator));
+    }
+    check_unique(&vips, "spec.addresses", "address", validator);
+    vips
+}
+
+fn check_slots(slots: u32, validator: &mut Validator) {
+    if !slots.is_power_of_two() || !(256..=131_072).contains(&slots) {
+        validator.reject(
+            "spec.hashing.slots",
+            format!("{slots} is not a power of two from 256 to 131072: write 65536"),
+        );
+    }
+}
+
+fn check_unique<T: Ord + Copy>(values: &[T], path: &str, noun: &str, validator: &mut Validator) {
     let mut seen = BTreeSet::new();
     for (index, value) in values.iter().enumerate() {
         if !seen.insert(*value) {
-            validator.reject(format!("{path}[{index}]"), format!("duplicate {what}: remove one"));
+            validator.reject(format!("{path}[{index}]"), format!("duplicate {noun}: remove one"));
         }
     }
 }
 
-fn admit_ports(found: &[ServicePort], validator: &mut Validator) -> Vec<VipPort> {
-    validator.require(!found.is_empty(), "spec.ports", "is empty: write at least one port");
-    validator.at_most(found.len(), MAX_PORTS, "spec.ports");
-    let names: Vec<&str> = found.iter().map(|port| port.name.as_str()).collect();
-    refuse_repeated(&names, "spec.ports", "name", validator);
+fn admit_ports(api_ports: &[ServicePort], validator: &mut Validator) -> Vec<VipPort> {
+    validator.require(!api_ports.is_empty(), "spec.ports", "is empty: write at least one port");
+    validator.at_most(api_ports.len(), MAX_PORTS, "spec.ports");
+    let names: Vec<&str> = api_ports.iter().map(|port| port.name.as_str()).collect();
+    check_unique(&names, "spec.ports", "name", validator);
     let mut ports: Vec<VipPort> = Vec::new();
-    for (index, port) in found.iter().take(MAX_PORTS).enumerate() {
+    for (index, port) in api_ports.iter().take(MAX_PORTS).enumerate() {
         let path = format!("spec.ports[{index}]");
         let port = admit_port(port, &path, validator);
         if let Some((other, number)) = ports.iter().find_map(|other| Some((other, overlap(other, &port)?))) {
@@ -124,33 +136,34 @@ fn admit_ports(found: &[ServicePort], validator: &mut Validator) -> Vec<VipPort>
     ports
 }
 
-fn admit_port(found: &ServicePort, path: &str, validator: &mut Validator) -> VipPort {
-    let (name, port) = (found.name.clone(), found.port);
+fn admit_port(api_port: &ServicePort, path: &str, validator: &mut Validator) -> VipPort {
+    let name = api_port.name.clone();
+    let port = api_port.port;
     validator.label(&name, &format!("{path}.name"));
     validator.require(port > 0, &format!("{path}.port"), "0 is not a valid port: write 1 to 65535");
-    if let Some(end) = found.end_port.filter(|end| *end < port) {
+    if let Some(end) = api_port.end_port.filter(|end| *end < port) {
         validator.reject(format!("{path}.endPort"), format!("{end} is below port: write {port} to 65535"));
     }
-    let protocol = match found.protocol {
-        ServiceProtocol::Tcp => 6,
-        ServiceProtocol::Udp => 17,
+    let protocol = match api_port.protocol {
+        ServiceProtocol::Tcp => TCP,
+        ServiceProtocol::Udp => UDP,
     };
-    VipPort { name, protocol, port, end_port: found.end_port.filter(|end| *end > port) }
+    VipPort { name, protocol, port, end_port: api_port.end_port.filter(|end| *end > port) }
 }
 
 /// Returns the first port that both entries contain, such as `80/TCP`.
 pub(crate) fn overlap(a: &VipPort, b: &VipPort) -> Option<String> {
     let first = a.port.max(b.port);
-    (a.protocol == b.protocol && a.range().contains(&first) && b.range().contains(&first))
-        .then(|| port_name(a.protocol, first))
+    let is_shared = a.protocol == b.protocol && a.range().contains(&first) && b.range().contains(&first);
+    if is_shared { Some(port_name(a.protocol, first)) } else { None }
 }
 
 pub(crate) fn port_name(protocol: u8, port: u16) -> String {
-    format!("{port}/{}", if protocol == 6 { "TCP" } else { "UDP" })
+    format!("{port}/{}", if protocol == TCP { "TCP" } else { "UDP" })
 }
 
-fn admit_backends(found: &Backends, vips: &[IpAddr], validator: &mut Validator) -> Vec<Backend> {
-    match (&found.listed, &found.service) {
+fn admit_backends(backends: &Backends, vips: &[IpAddr], validator: &mut Validator) -> Vec<Backend> {
+    match (&backends.listed, &backends.service) {
         (Some(listed), None) => return admit_static(listed, vips, validator),
         (None, Some(service)) => validator.label(&service.name, "spec.backends.service.name"),
         _ => validator.reject("spec.backends", "needs exactly one source: write static or service"),
@@ -158,18 +171,18 @@ fn admit_backends(found: &Backends, vips: &[IpAddr], validator: &mut Validator) 
     Vec::new()
 }
 
-fn admit_static(found: &[StaticBackend], vips: &[IpAddr], validator: &mut Validator) -> Vec<Backend> {
+fn admit_static(listed: &[StaticBackend], vips: &[IpAddr], validator: &mut Validator) -> Vec<Backend> {
     let path = "spec.backends.static";
-    validator.require(!found.is_empty(), path, "is empty: write at least one backend");
-    validator.at_most(found.len(), MAX_BACKENDS, path);
+    validator.require(!listed.is_empty(), path, "is empty: write at least one backend");
+    validator.at_most(listed.len(), MAX_BACKENDS, path);
     // The API server does not check this, because objects of release 0.2.0 must stay writable.
     validator.require(
-        found.is_empty() || found.iter().any(|backend| backend.weight() > 0),
+        listed.is_empty() || listed.iter().any(|backend| backend.weight() > 0),
         path,
         "every weight is 0, so no backend would get connections: give at least one backend a weight of 1 or more",
     );
     let mut backends = Vec::new();
-    for (index, backend) in found.iter().enumerate() {
+    for (index, backend) in listed.iter().enumerate() {
         let weight = backend.weight();
         if weight > MAX_WEIGHT {
             let message = format!("{weight} is too large: write 0 to {MAX_WEIGHT}");
@@ -186,13 +199,13 @@ fn admit_static(found: &[StaticBackend], vips: &[IpAddr], validator: &mut Valida
         backends.push(Backend { address, weight });
     }
     let addresses: Vec<IpAddr> = backends.iter().map(|backend| backend.address).collect();
-    refuse_repeated(&addresses, path, "backend", validator);
+    check_unique(&addresses, path, "backend", validator);
     backends
 }
 
-fn admit_draining(found: &ApiDraining, validator: &mut Validator) -> Draining {
-    let mut timeout = |found: Option<&DrainTimeout>, field: &str| {
-        let text = found?.as_str();
+fn admit_draining(draining: &ApiDraining, validator: &mut Validator) -> Draining {
+    let mut timeout = |timeout: Option<&DrainTimeout>, field: &str| {
+        let text = timeout?.as_str();
         let length = ApiDuration::from(text).to_std().filter(|length| *length <= Duration::from_hours(24));
         if length.is_none() {
             let message =
@@ -203,7 +216,7 @@ fn admit_draining(found: &ApiDraining, validator: &mut Validator) -> Draining {
     };
     let default = Draining::default();
     Draining {
-        tcp: timeout(found.tcp_timeout.as_ref(), "tcpTimeout").unwrap_or(default.tcp),
-        udp: timeout(found.udp_timeout.as_ref(), "udpTimeout").unwrap_or(default.udp),
+        tcp: timeout(draining.tcp_timeout.as_ref(), "tcpTimeout").unwrap_or(default.tcp),
+        udp: timeout(draining.udp_timeout.as_ref(), "udpTimeout").unwrap_or(default.udp),
     }
 }

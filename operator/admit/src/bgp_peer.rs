@@ -1,9 +1,9 @@
 //! Validates an XdpBgpPeer.
 
-use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
+use ipnet::IpNet;
 use sluice_crds::{
     Bfd, Duration as ApiDuration, Kind, MAX_COMMUNITIES, MAX_PEER_NAMES, RouteKind, XdpBgpPeer,
     XdpBgpPeerSpec,
@@ -20,14 +20,18 @@ use crate::selection;
 const DEFAULT_PORT: u16 = 179;
 const DEFAULT_HOLD_TIME: Duration = Duration::from_secs(9);
 const DEFAULT_RESTART_TIME: Duration = Duration::from_secs(30);
-const DEFAULT_BFD: (Duration, u8) = (Duration::from_millis(300), 3);
+const DEFAULT_BFD_INTERVAL: Duration = Duration::from_millis(300);
+const DEFAULT_BFD_MULTIPLIER: u8 = 3;
+/// The well-known communities of RFC 1997.
+const NO_EXPORT: u32 = 0xffff_ff01;
+const NO_ADVERTISE: u32 = 0xffff_ff02;
 /// RFC 7607, RFC 6793 and RFC 7300 reserve these AS numbers.
 const RESERVED_ASNS: [u32; 3] = [0, 23456, u32::MAX];
 
 /// # Errors
 /// Returns every invalid field.
-pub fn admit_bgp_peer(found: &XdpBgpPeer) -> Result<BgpPeer, Vec<ValidationError>> {
-    let metadata = found.metadata.clone();
+pub fn admit_bgp_peer(peer: &XdpBgpPeer) -> Result<BgpPeer, Vec<ValidationError>> {
+    let metadata = peer.metadata.clone();
     let object = ObjectRef {
         kind: Kind::XdpBgpPeer.name().to_owned(),
         name: metadata.name.unwrap_or_default(),
@@ -37,10 +41,10 @@ pub fn admit_bgp_peer(found: &XdpBgpPeer) -> Result<BgpPeer, Vec<ValidationError
     };
     let mut validator = Validator::new(object.clone());
     check_name(&object.name, &mut validator);
-    let nodes = selection::nodes(found.spec.node_selector.as_ref(), "spec.nodeSelector", &mut validator);
-    let settings = settings(&found.spec, &mut validator);
-    let options = options(&found.spec, &mut validator);
-    let max_flow_routes = found.spec.flow_spec.as_ref().and_then(|flow_spec| flow_spec.max_routes);
+    let nodes = selection::nodes(peer.spec.node_selector.as_ref(), "spec.nodeSelector", &mut validator);
+    let settings = settings(&peer.spec, &mut validator);
+    let options = options(&peer.spec, &mut validator);
+    let max_flow_routes = peer.spec.flow_spec.as_ref().and_then(|flow_spec| flow_spec.max_routes);
     validator.require(
         max_flow_routes != Some(0),
         "spec.flowSpec.maxRoutes",
@@ -80,7 +84,7 @@ fn settings(spec: &XdpBgpPeerSpec, validator: &mut Validator) -> BgpSettings {
         "0 is reserved for nodes of last resort: write 1 or more",
     );
     let restart = spec.graceful_restart.clone().unwrap_or_default();
-    let restart_time = at_least(restart.time.as_ref(), 1, "spec.gracefulRestart.time", validator);
+    let restart_time = duration_of_at_least(restart.time.as_ref(), 1, "spec.gracefulRestart.time", validator);
     let (communities, large_communities) = communities(&spec.communities, "spec.communities", validator);
     let kinds = spec.announce.as_deref().unwrap_or(&[RouteKind::VIPs]);
     validator.require(!kinds.is_empty(), "spec.announce", "is empty: write VIPs, FlowSpec or Blackhole");
@@ -90,11 +94,11 @@ fn settings(spec: &XdpBgpPeerSpec, validator: &mut Validator) -> BgpSettings {
         local_asn: spec.local_asn,
         password_key: spec.password_secret.as_ref().map(|secret| password_key(&secret.key, validator)),
         multihop: spec.multihop.unwrap_or_default(),
-        hold_time: at_least(spec.hold_time.as_ref(), 3, "spec.holdTime", validator)
+        hold_time: duration_of_at_least(spec.hold_time.as_ref(), 3, "spec.holdTime", validator)
             .unwrap_or(DEFAULT_HOLD_TIME),
         graceful_restart: (restart.enabled != Some(false))
             .then_some(restart_time.unwrap_or(DEFAULT_RESTART_TIME)),
-        bfd: spec.bfd.as_ref().map(|found| bfd(found, validator)),
+        bfd: spec.bfd.as_ref().map(|settings| bfd(settings, validator)),
         cidrs: prefixes(&spec.cidrs, "spec.cidrs", validator),
         excluded: Vec::new(),
         communities,
@@ -109,22 +113,23 @@ fn settings(spec: &XdpBgpPeerSpec, validator: &mut Validator) -> BgpSettings {
 }
 
 fn options(spec: &XdpBgpPeerSpec, validator: &mut Validator) -> BgpOptions {
-    let source = spec.source_address.as_ref().and_then(|text| {
-        let source =
-            prefix(text.as_str()).map_err(|message| validator.reject("spec.sourceAddress", message)).ok()?;
-        let message = format!(
-            "\"{text}\" has another IP family than spec.address: write an address of the same family"
-        );
-        validator.require(
-            source.addr().is_ipv6() == spec.address.as_str().contains(':'),
-            "spec.sourceAddress",
-            &message,
-        );
-        Some(source)
-    });
+    let source = source_address(spec, validator);
     let texts = spec.flow_spec.as_ref().and_then(|flow_spec| flow_spec.communities.as_ref());
     let flow_communities = texts.map(|texts| communities(texts, "spec.flowSpec.communities", validator));
     BgpOptions { source, flow_communities }
+}
+
+fn source_address(spec: &XdpBgpPeerSpec, validator: &mut Validator) -> Option<IpNet> {
+    let text = spec.source_address.as_ref()?;
+    let source = validator.parsed(prefix(text.as_str()), "spec.sourceAddress")?;
+    let is_peer_ipv6 = spec.address.as_str().contains(':');
+    if source.addr().is_ipv6() != is_peer_ipv6 {
+        let message = format!(
+            "\"{text}\" has another IP family than spec.address: write an address of the same family"
+        );
+        validator.reject("spec.sourceAddress", message);
+    }
+    Some(source)
 }
 
 fn address(spec: &XdpBgpPeerSpec, validator: &mut Validator) -> SocketAddr {
@@ -133,14 +138,15 @@ fn address(spec: &XdpBgpPeerSpec, validator: &mut Validator) -> SocketAddr {
     SocketAddr::new(address, spec.port.unwrap_or(DEFAULT_PORT))
 }
 
-pub(crate) fn at_least(
+pub(crate) fn duration_of_at_least(
     text: Option<&ApiDuration>,
     seconds: u64,
     path: &str,
     validator: &mut Validator,
 ) -> Option<Duration> {
-    let time = duration(text?, path, validator)?;
-    let message = format!("{:?} is too short: write {seconds}s or more", text?.as_str());
+    let text = text?;
+    let time = duration(text, path, validator)?;
+    let message = format!("{:?} is too short: write {seconds}s or more", text.as_str());
     validator.require(time.as_secs() >= seconds, path, &message);
     Some(time)
 }
@@ -156,15 +162,15 @@ fn password_key(key: &str, validator: &mut Validator) -> String {
     key.to_owned()
 }
 
-fn bfd(found: &Bfd, validator: &mut Validator) -> (Duration, u8) {
-    let interval = found.interval.as_ref().and_then(|text| duration(text, "spec.bfd.interval", validator));
-    let multiplier = found.multiplier.unwrap_or(DEFAULT_BFD.1);
+fn bfd(settings: &Bfd, validator: &mut Validator) -> (Duration, u8) {
+    let interval = settings.interval.as_ref().and_then(|text| duration(text, "spec.bfd.interval", validator));
+    let multiplier = settings.multiplier.unwrap_or(DEFAULT_BFD_MULTIPLIER);
     validator.require(
         multiplier >= 2,
         "spec.bfd.multiplier",
         &format!("{multiplier} is out of range: write 2 to 255"),
     );
-    (interval.unwrap_or(DEFAULT_BFD.0), multiplier)
+    (interval.unwrap_or(DEFAULT_BFD_INTERVAL), multiplier)
 }
 
 /// Returns the standard and the large communities.
@@ -174,14 +180,15 @@ pub(crate) fn communities(
     validator: &mut Validator,
 ) -> (Vec<u32>, Vec<[u32; 3]>) {
     validator.at_most(texts.len(), MAX_COMMUNITIES, path);
-    let (mut standard, mut large) = (BTreeSet::new(), BTreeSet::new());
+    let mut standard = Vec::new();
+    let mut large = Vec::new();
     for (index, text) in texts.iter().enumerate() {
         let numbers: Result<Vec<u32>, _> = text.split(':').map(str::parse).collect();
         match (text.as_str(), numbers.as_deref()) {
-            ("no-export", _) => _ = standard.insert(0xffff_ff01),
-            ("no-advertise", _) => _ = standard.insert(0xffff_ff02),
-            (_, Ok(&[asn @ ..=0xffff, value @ ..=0xffff])) => _ = standard.insert(asn << 16 | value),
-            (_, Ok(&[asn, function, value])) => _ = large.insert([asn, function, value]),
+            ("no-export", _) => standard.push(NO_EXPORT),
+            ("no-advertise", _) => standard.push(NO_ADVERTISE),
+            (_, Ok(&[asn @ ..=0xffff, value @ ..=0xffff])) => standard.push(asn << 16 | value),
+            (_, Ok(&[asn, function, value])) => large.push([asn, function, value]),
             _ => validator.reject(
                 format!("{path}[{index}]"),
                 format!(
@@ -191,7 +198,11 @@ pub(crate) fn communities(
             ),
         }
     }
-    (Vec::from_iter(standard), Vec::from_iter(large))
+    standard.sort_unstable();
+    standard.dedup();
+    large.sort_unstable();
+    large.dedup();
+    (standard, large)
 }
 
 #[cfg(test)]

@@ -22,12 +22,12 @@ pub(crate) struct Capacities {
     pub requests: Vec<Capacity>,
 }
 
-pub(crate) fn rates(found: ApiCapacity, path: &str, validator: &mut Validator) -> Rates {
+pub(crate) fn rates(capacity: ApiCapacity, path: &str, validator: &mut Validator) -> Rates {
     let ApiCapacity {
         new_flows_per_second: new_flows,
         new_flows_per_second_per_source: per_source,
         requests_per_second: requests,
-    } = found;
+    } = capacity;
     validator.require(
         new_flows.is_some() || requests.is_some(),
         path,
@@ -50,12 +50,11 @@ pub(crate) fn rates(found: ApiCapacity, path: &str, validator: &mut Validator) -
     Rates { new_flows: new_flows.map(|per_second| FlowLimit { per_second, per_source }), requests }
 }
 
-pub(crate) fn services(found: &[ProtectedService], validator: &mut Validator) -> Capacities {
-    validator.at_most(found.len(), MAX_ENTRIES, "spec.services");
+pub(crate) fn services(services: &[ProtectedService], validator: &mut Validator) -> Capacities {
+    validator.at_most(services.len(), MAX_ENTRIES, "spec.services");
     let mut capacities = Capacities::default();
-    for (index, ProtectedService { cidrs, protocol, port, capacity }) in
-        found.iter().take(MAX_ENTRIES).enumerate()
-    {
+    for (index, service) in services.iter().take(MAX_ENTRIES).enumerate() {
+        let ProtectedService { cidrs, protocol, port, capacity } = service;
         let path = format!("spec.services[{index}]");
         validator.at_most(cidrs.len(), MAX_FEW_ENTRIES, &format!("{path}.cidrs"));
         validator.within((*port).into(), 1..=u16::MAX.into(), &format!("{path}.port"));
@@ -67,15 +66,15 @@ pub(crate) fn services(found: &[ProtectedService], validator: &mut Validator) ->
             cidrs => prefixes(cidrs, &format!("{path}.cidrs"), validator),
         };
         for target in targets {
-            let with = |limit| Capacity {
+            let capacity_with = |limit| Capacity {
                 target,
                 protocol,
                 ports: *port..=*port,
                 limit,
                 smaller_shares: Vec::new(),
             };
-            capacities.new_flows.extend(rates.new_flows.map(with));
-            capacities.requests.extend(requests.map(with));
+            capacities.new_flows.extend(rates.new_flows.map(capacity_with));
+            capacities.requests.extend(requests.map(capacity_with));
         }
     }
     capacities

@@ -6,9 +6,13 @@ use sluice_crds::Duration as ApiDuration;
 
 use crate::error::Validator;
 
-pub(crate) fn duration(found: &ApiDuration, path: &str, validator: &mut Validator) -> Option<Duration> {
-    let text = found.as_str();
-    let Some(length) = found.to_std() else {
+pub(crate) fn duration(
+    api_duration: &ApiDuration,
+    path: &str,
+    validator: &mut Validator,
+) -> Option<Duration> {
+    let text = api_duration.as_str();
+    let Some(length) = api_duration.to_std() else {
         validator.reject(path, format!("\"{text}\" is not a duration: write \"2s\", \"500ms\" or \"1m30s\""));
         return None;
     };

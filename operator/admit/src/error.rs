@@ -1,4 +1,4 @@
-//! What is wrong with one field.
+//! Validation errors, and the checks that many fields share.
 
 use std::fmt;
 
@@ -8,9 +8,9 @@ use sluice_policy::ObjectRef;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ValidationError {
     pub object: ObjectRef,
-    /// `spec.rules[3].match.sources.cidrs[0]`
+    /// The field, such as `spec.rules[3].match.sources.cidrs[0]`
     pub path: String,
-    /// What is wrong and what to write, with what was found where that helps.
+    /// The problem, then the fix.
     pub message: String,
 }
 
@@ -23,7 +23,7 @@ impl fmt::Display for ValidationError {
     }
 }
 
-/// Collects the refusals of one object.
+/// Collects the errors of one object.
 pub(crate) struct Validator {
     object: ObjectRef,
     errors: Vec<ValidationError>,
@@ -42,10 +42,38 @@ impl Validator {
         });
     }
 
-    pub fn require(&mut self, holds: bool, path: &str, message: &str) {
-        if !holds {
+    pub fn require(&mut self, is_valid: bool, path: &str, message: &str) {
+        if !is_valid {
             self.reject(path, message);
         }
+    }
+
+    /// Returns the parsed value, or rejects the field with the parser's message.
+    pub fn parsed<T>(&mut self, result: Result<T, impl Into<String>>, path: &str) -> Option<T> {
+        match result {
+            Ok(value) => Some(value),
+            Err(message) => {
+                self.reject(path, message);
+                None
+            }
+        }
+    }
+
+    /// Returns the items of a list that parse, and rejects each of the others.
+    pub fn parse_each<I, T>(
+        &mut self,
+        items: &[I],
+        path: &str,
+        parse: impl Fn(&I) -> Result<T, String>,
+    ) -> Vec<T> {
+        let mut values = Vec::new();
+        for (index, item) in items.iter().enumerate() {
+            match parse(item) {
+                Ok(value) => values.push(value),
+                Err(message) => self.reject(format!("{path}[{index}]"), message),
+            }
+        }
+        values
     }
 
     pub fn within(&mut self, value: u32, range: std::ops::RangeInclusive<u32>, path: &str) {
@@ -57,17 +85,17 @@ impl Validator {
         }
     }
 
-    pub fn at_most(&mut self, found: usize, limit: usize, path: &str) {
-        if found > limit {
-            self.reject(path, format!("has {found} entries: write at most {limit}"));
+    pub fn at_most(&mut self, count: usize, limit: usize, path: &str) {
+        if count > limit {
+            self.reject(path, format!("has {count} entries: write at most {limit}"));
         }
     }
 
-    /// A DNS label (RFC 1123), as counters and metrics carry it.
+    /// Requires a DNS label (RFC 1123), because counters and metrics use the name.
     pub fn label(&mut self, name: &str, path: &str) {
-        let inner = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
-        let ends = !name.starts_with('-') && !name.ends_with('-');
-        if name.is_empty() || name.len() > 63 || !ends || !name.bytes().all(inner) {
+        let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+        let has_valid_ends = !name.starts_with('-') && !name.ends_with('-');
+        if name.is_empty() || name.len() > 63 || !has_valid_ends || !name.bytes().all(is_allowed) {
             let message = format!(
                 "\"{name}\" is not a valid name: write 1 to 63 lower-case letters, digits and inner hyphens"
             );
@@ -75,8 +103,8 @@ impl Validator {
         }
     }
 
-    /// `made` is used only where nothing was refused.
-    pub fn finish<T>(self, made: T) -> Result<T, Vec<ValidationError>> {
-        if self.errors.is_empty() { Ok(made) } else { Err(self.errors) }
+    /// Returns the policy if no field was rejected.
+    pub fn finish<T>(self, policy: T) -> Result<T, Vec<ValidationError>> {
+        if self.errors.is_empty() { Ok(policy) } else { Err(self.errors) }
     }
 }

@@ -112,8 +112,13 @@ pub fn export_mined_match(matches: &Match) -> api::Match {
 
 /// Removes the last payload entry and returns its value, if `entry_of` would create that entry.
 fn pop_word(payload: &mut Vec<PayloadMatch>, entry_of: fn(u16) -> PayloadMatch) -> Option<u16> {
-    let value = u16::from_be_bytes(payload.last()?.value[..].try_into().ok()?);
-    payload.pop_if(|last| *last == entry_of(value)).map(|_| value)
+    let last = payload.last()?;
+    let value = u16::from_be_bytes(last.value[..].try_into().ok()?);
+    if *last != entry_of(value) {
+        return None;
+    }
+    payload.pop();
+    Some(value)
 }
 
 fn texts<V, T: for<'t> From<&'t str>>(values: &[V], write: impl Fn(&V) -> String) -> Vec<T> {

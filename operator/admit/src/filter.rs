@@ -1,4 +1,4 @@
-//! XdpFilter.
+//! Validates an XdpFilter.
 
 use std::collections::BTreeSet;
 
@@ -11,23 +11,23 @@ use sluice_policy::{
 };
 
 use crate::error::{ValidationError, Validator};
-use crate::expiry::moment;
+use crate::expiry::expiry_ms;
 use crate::names::check_name;
 use crate::{flow_spec, limit, matching, rollout, selection, steering};
 
 /// # Errors
 /// Returns every invalid field.
-pub fn admit_filter(found: &XdpFilter) -> Result<Filter, Vec<ValidationError>> {
+pub fn admit_filter(api_filter: &XdpFilter) -> Result<Filter, Vec<ValidationError>> {
     let object = ObjectRef {
         kind: Kind::XdpFilter.name().to_owned(),
         namespace: String::new(),
-        name: found.metadata.name.clone().unwrap_or_default(),
-        uid: found.metadata.uid.clone().unwrap_or_default(),
-        generation: found.metadata.generation.unwrap_or_default(),
+        name: api_filter.metadata.name.clone().unwrap_or_default(),
+        uid: api_filter.metadata.uid.clone().unwrap_or_default(),
+        generation: api_filter.metadata.generation.unwrap_or_default(),
     };
     let mut validator = Validator::new(object.clone());
     check_name(&object.name, &mut validator);
-    // Without `..`: a new field does not compile until it is looked at.
+    // The pattern has no `..`, so a new field does not compile until it is validated.
     let XdpFilterSpec {
         node_selector,
         interfaces,
@@ -44,7 +44,7 @@ pub fn admit_filter(found: &XdpFilter) -> Result<Filter, Vec<ValidationError>> {
         expires_at,
         rollout,
         upstream,
-    } = &found.spec;
+    } = &api_filter.spec;
     if i16::try_from(*priority).is_err() {
         validator.reject(
             "spec.priority",
@@ -86,26 +86,34 @@ pub fn admit_filter(found: &XdpFilter) -> Result<Filter, Vec<ValidationError>> {
             MalformedAction::Drop => Malformed::Drop,
         },
         allow_established: *allow_established,
-        rules: rules.iter().enumerate().map(|(index, found)| rule(found, index, &mut validator)).collect(),
-        expires: moment(expires_at.as_ref(), "spec.expiresAt", &mut validator),
-        rollout: rollout.as_ref().map(|found| rollout::admit(found, "spec.rollout", &mut validator)),
+        rules: rules
+            .iter()
+            .enumerate()
+            .map(|(index, api_rule)| rule(api_rule, index, &mut validator))
+            .collect(),
+        expires: expiry_ms(expires_at.as_ref(), "spec.expiresAt", &mut validator),
+        rollout: rollout.as_ref().map(|rollout| rollout::admit(rollout, "spec.rollout", &mut validator)),
         steering: steering::rules(steering, &mut validator),
         upstream: None,
         standby: None,
     };
     steering::check_placement(&filter, &mut validator);
-    let cluster =
-        [(allow_cluster, "allowCluster", Action::Pass), (skip_cluster, "skipCluster", Action::Next)];
-    if let Some((_, field, action)) = cluster.into_iter().find(|(is_set, ..)| **is_set) {
-        validator.require(
-            filter.attach != AttachMode::Offload,
-            &format!("spec.{field}"),
-            &format!("{field} cannot be offloaded: remove it, or use another attach.mode"),
-        );
-        filter.rules.insert(0, Rule { action, ..Rule::allow_cluster(filter.hook) });
+    if *allow_cluster {
+        add_cluster_rule(&mut filter, "allowCluster", Action::Pass, &mut validator);
+    } else if *skip_cluster {
+        add_cluster_rule(&mut filter, "skipCluster", Action::Next, &mut validator);
     }
-    filter.upstream = upstream.as_ref().map(|found| flow_spec::admit(found, &filter, &mut validator));
+    filter.upstream = upstream.as_ref().map(|upstream| flow_spec::admit(upstream, &filter, &mut validator));
     validator.finish(filter)
+}
+
+fn add_cluster_rule(filter: &mut Filter, field: &str, action: Action, validator: &mut Validator) {
+    validator.require(
+        filter.attach != AttachMode::Offload,
+        &format!("spec.{field}"),
+        &format!("{field} cannot be offloaded: remove it, or use another attach.mode"),
+    );
+    filter.rules.insert(0, Rule { action, ..Rule::allow_cluster(filter.hook) });
 }
 
 fn check_unique(rules: &[FilterRule], validator: &mut Validator) {
@@ -118,9 +126,9 @@ fn check_unique(rules: &[FilterRule], validator: &mut Validator) {
     }
 }
 
-fn rule(found: &FilterRule, index: usize, validator: &mut Validator) -> Rule {
+fn rule(api_rule: &FilterRule, index: usize, validator: &mut Validator) -> Rule {
     let path = format!("spec.rules[{index}]");
-    let FilterRule { name, mode, later_fragments, matches, .. } = found;
+    let FilterRule { name, mode, later_fragments, matches, .. } = api_rule;
     validator.label(name, &format!("{path}.name"));
     if later_fragments.is_some() && !matches.has_l4_fields() {
         let message = "laterFragments has no effect in a rule without ports, tcpFlags, icmp, dns, p0f or a payload match from \
@@ -129,10 +137,10 @@ fn rule(found: &FilterRule, index: usize, validator: &mut Validator) -> Rule {
     }
     Rule {
         name: name.clone(),
-        action: admit_action(found, &path, validator),
+        action: admit_action(api_rule, &path, validator),
         mode: policy_mode(mode.unwrap_or_default()),
         sparing: Sparing::Nothing,
-        later_fragments: match found.later_fragments() {
+        later_fragments: match api_rule.later_fragments() {
             ApiLater::MatchL3 => LaterFragments::MatchL3,
             ApiLater::NoMatch => LaterFragments::NoMatch,
             ApiLater::Drop => LaterFragments::Drop,
@@ -142,8 +150,8 @@ fn rule(found: &FilterRule, index: usize, validator: &mut Validator) -> Rule {
 }
 
 /// Each action takes its settings from the field of its name.
-fn admit_action(found: &FilterRule, path: &str, validator: &mut Validator) -> Action {
-    let &FilterRule { action, ref rate_limit, ref mark, ref redirect, ref shape, .. } = found;
+fn admit_action(api_rule: &FilterRule, path: &str, validator: &mut Validator) -> Action {
+    let &FilterRule { action, ref rate_limit, ref mark, ref redirect, ref shape, .. } = api_rule;
     validator.require(
         (action == RuleAction::Redirect) == redirect.is_some(),
         path,
@@ -162,7 +170,7 @@ fn admit_action(found: &FilterRule, path: &str, validator: &mut Validator) -> Ac
     if mark.is_some() && action != RuleAction::Mark {
         validator.reject(path, "mark applies only to action Mark: write action: Mark, or remove mark");
     }
-    let mut missing = |message| {
+    let mut reject_missing = |message| {
         validator.reject(path, message);
         Action::Drop
     };
@@ -174,25 +182,30 @@ fn admit_action(found: &FilterRule, path: &str, validator: &mut Validator) -> Ac
         RuleAction::Challenge => Action::Challenge,
         RuleAction::RateLimit => match rate_limit {
             Some(rate) => Action::RateLimit(limit::admit(rate, &format!("{path}.rateLimit"), validator)),
-            None => missing(
+            None => reject_missing(
                 "action RateLimit requires a rate: add rateLimit with packetsPerSecond or bytesPerSecond, and burst",
             ),
         },
         RuleAction::Mark => match mark {
             Some(mark) => Action::Mark(admit_mark(mark, &format!("{path}.mark"), validator)),
-            None => missing("action Mark requires a mark: add mark with value"),
+            None => reject_missing("action Mark requires a mark: add mark with value"),
         },
-        RuleAction::Redirect => redirect.as_ref().map_or(Action::Drop, |found| {
-            Action::Redirect(steering::redirect(found, &format!("{path}.redirect"), validator))
-        }),
-        RuleAction::Shape => shape.as_ref().map_or(Action::Drop, |found| {
-            Action::Shape(steering::shape(found, &format!("{path}.shape"), validator))
-        }),
+        // Missing settings of these two actions were rejected above.
+        RuleAction::Redirect => match redirect {
+            Some(redirect) => {
+                Action::Redirect(steering::redirect(redirect, &format!("{path}.redirect"), validator))
+            }
+            None => Action::Drop,
+        },
+        RuleAction::Shape => match shape {
+            Some(shape) => Action::Shape(steering::shape(shape, &format!("{path}.shape"), validator)),
+            None => Action::Drop,
+        },
     }
 }
 
-fn admit_mark(found: &ApiMark, path: &str, validator: &mut Validator) -> Mark {
-    let ApiMark { value, mask } = *found;
+fn admit_mark(mark: &ApiMark, path: &str, validator: &mut Validator) -> Mark {
+    let ApiMark { value, mask } = *mark;
     let mask = mask.unwrap_or(u32::MAX);
     validator.require(
         mask != 0,
@@ -200,9 +213,9 @@ fn admit_mark(found: &ApiMark, path: &str, validator: &mut Validator) -> Mark {
         "mask is 0, so nothing is marked: write the bits to change, or remove mask",
     );
     if value & !mask != 0 {
-        let wanted = value | mask;
+        let wider_mask = value | mask;
         let message = format!(
-            "value {value} has bits outside mask {mask}: write mask {wanted}, or value {}",
+            "value {value} has bits outside mask {mask}: write mask {wider_mask}, or value {}",
             value & mask
         );
         validator.reject(path, message);

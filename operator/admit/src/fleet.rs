@@ -1,6 +1,7 @@
-//! The fleet configuration: a mistake here would shut nodes off or leave balancers without addresses.
+//! Validates the fleet configuration. A mistake in it could cut nodes off or leave balancers without addresses.
 
 use sluice_crds::Kind;
+use sluice_plan::protocol::{TCP, UDP};
 use sluice_plan::{AddressPool, AdminNetwork, Failsafe, FeedCredential, FeedTarget, Fleet};
 use sluice_policy::ObjectRef;
 
@@ -14,46 +15,57 @@ pub const MAX_FAILSAFE_PORTS: usize = 8;
 const MAX_SOURCES: usize = Failsafe::MAX_SOURCES;
 
 /// # Errors
-/// Everything that is wrong with it.
-pub fn admit_fleet(mut found: Fleet) -> Result<Fleet, Vec<ValidationError>> {
+/// Returns every invalid field.
+pub fn admit_fleet(mut fleet: Fleet) -> Result<Fleet, Vec<ValidationError>> {
     let object =
         ObjectRef { kind: "Fleet".to_owned(), name: "configuration".to_owned(), ..ObjectRef::default() };
     let mut validator = Validator::new(object);
-    restrict_ssh(&mut found, &mut validator);
+    restrict_ssh(&mut fleet, &mut validator);
     validator.require(
-        !found.restrict_failsafe_ports || !found.admin_networks.is_empty(),
+        !fleet.restrict_failsafe_ports || !fleet.admin_networks.is_empty(),
         "restrictFailsafePorts",
         "needs adminNetworks, or no administrator could reach the API server: list your own prefixes there",
     );
-    check_failsafe(&found.failsafe, &mut validator);
-    for (index, pool) in found.address_pools.iter().enumerate() {
+    check_failsafe(&fleet.failsafe, &mut validator);
+    for (index, pool) in fleet.address_pools.iter().enumerate() {
         check_pool(pool, &format!("addressPools[{index}]"), &mut validator);
     }
-    for (index, target) in found.feed_targets.iter().enumerate() {
+    for (index, target) in fleet.feed_targets.iter().enumerate() {
         check_feed_target(target, &format!("feedTargets[{index}]"), &mut validator);
     }
-    for (index, credential) in found.feed_credentials.iter().enumerate() {
+    for (index, credential) in fleet.feed_credentials.iter().enumerate() {
         check_feed_credential(credential, &format!("feedCredentials[{index}]"), &mut validator);
     }
-    for (index, object) in found.deletion_guard.confirmed.iter().enumerate() {
-        let parts: Vec<_> = object.split('/').collect();
-        let fits =
-            |kind: &Kind| kind.name() == parts[0] && parts.len() == 2 + usize::from(kind.is_namespaced());
+    for (index, object) in fleet.deletion_guard.confirmed.iter().enumerate() {
         validator.require(
-            Kind::ALL.iter().any(fits),
+            is_object_path(object),
             &format!("deletionGuard.confirmed[{index}]"),
             &format!("{object:?} names no object: write XdpFilter/NAME, or XdpLoadBalancer/NAMESPACE/NAME"),
         );
     }
-    fleet_sampling::check(&found, &mut validator);
-    // The users of these fields, including release 0.2.0 after a rollback, expect a length.
-    let pools = found.address_pools.iter_mut().flat_map(|pool| &mut pool.prefixes);
-    for text in pools.chain(found.feed_targets.iter_mut().map(|target| &mut target.prefix)) {
+    fleet_sampling::check(&fleet, &mut validator);
+    add_prefix_lengths(&mut fleet);
+    validator.finish(fleet)
+}
+
+/// Whether the text is `KIND/NAME`, or `KIND/NAMESPACE/NAME` for a namespaced kind.
+fn is_object_path(text: &str) -> bool {
+    let parts: Vec<_> = text.split('/').collect();
+    Kind::ALL.iter().any(|kind| {
+        let expected_parts = if kind.is_namespaced() { 3 } else { 2 };
+        kind.name() == parts[0] && parts.len() == expected_parts
+    })
+}
+
+/// Turns bare addresses into prefixes. The users of these fields, including release 0.2.0 after a rollback, expect a length.
+fn add_prefix_lengths(fleet: &mut Fleet) {
+    let of_pools = fleet.address_pools.iter_mut().flat_map(|pool| &mut pool.prefixes);
+    let of_feed_targets = fleet.feed_targets.iter_mut().map(|target| &mut target.prefix);
+    for text in of_pools.chain(of_feed_targets) {
         if let Ok(address) = text.parse::<std::net::IpAddr>() {
             *text = ipnet::IpNet::from(address).to_string();
         }
     }
-    validator.finish(found)
 }
 
 /// Makes `adminNetworks` the sources of the failsafe's SSH port, in addition to any that it lists itself.
@@ -63,10 +75,11 @@ fn restrict_ssh(fleet: &mut Fleet, validator: &mut Validator) {
         return;
     }
     if admin_networks.len() > MAX_SOURCES {
-        return validator.at_most(admin_networks.len(), MAX_SOURCES, "adminNetworks");
+        validator.at_most(admin_networks.len(), MAX_SOURCES, "adminNetworks");
+        return;
     }
     // SSH can be on any TCP port. `restrictFailsafePorts` then limits that port.
-    if !failsafe.ports.iter().any(|entry| entry.protocol == sluice_plan::protocol::TCP) {
+    if !failsafe.ports.iter().any(|entry| entry.protocol == TCP) {
         let message = "keeps no port open, because failsafe.ports lacks TCP port 22 and any other TCP port: add your SSH port";
         validator.reject("adminNetworks", message);
     }
@@ -83,8 +96,8 @@ fn restrict_ssh(fleet: &mut Fleet, validator: &mut Validator) {
     }
 }
 
-fn check_feed_target(found: &FeedTarget, path: &str, validator: &mut Validator) {
-    let FeedTarget { prefix: text, ports, host } = found;
+fn check_feed_target(target: &FeedTarget, path: &str, validator: &mut Validator) {
+    let FeedTarget { prefix: text, ports, host } = target;
     if let Some(host) = host {
         validator.require(text.is_empty(), path, "has both prefix and host: write one entry for each");
         let message = format!("\"{host}\" is not a host name: write a name as feeds.example, or use prefix");
@@ -101,8 +114,8 @@ fn check_feed_target(found: &FeedTarget, path: &str, validator: &mut Validator) 
 }
 
 /// The messages quote no value, because a user may have written the secret itself.
-fn check_feed_credential(found: &FeedCredential, path: &str, validator: &mut Validator) {
-    let FeedCredential { url, secret_from_env, secret_from_file, username, header, placeholder } = found;
+fn check_feed_credential(credential: &FeedCredential, path: &str, validator: &mut Validator) {
+    let FeedCredential { url, secret_from_env, secret_from_file, username, header, placeholder } = credential;
     let is_http = url::Url::parse(url).is_ok_and(|url| matches!(url.scheme(), "http" | "https"));
     let message =
         "is not an HTTP or HTTPS URL without a user or a query: write one such as https://feeds.example/";
@@ -128,8 +141,8 @@ fn check_feed_credential(found: &FeedCredential, path: &str, validator: &mut Val
     );
 }
 
-fn check_failsafe(found: &Failsafe, validator: &mut Validator) {
-    let Failsafe { ports, packets_per_second, burst, control_endpoints, disabled: _ } = found;
+fn check_failsafe(failsafe: &Failsafe, validator: &mut Validator) {
+    let Failsafe { ports, packets_per_second, burst, control_endpoints, disabled: _ } = failsafe;
     validator.at_most(ports.len(), MAX_FAILSAFE_PORTS, "failsafe.ports");
     let sources: usize = ports.iter().map(|entry| entry.sources.len()).sum();
     let message = format!("{sources} prefixes over all ports: write at most {MAX_SOURCES}");
@@ -137,7 +150,7 @@ fn check_failsafe(found: &Failsafe, validator: &mut Validator) {
     for (index, entry) in ports.iter().enumerate() {
         let path = format!("failsafe.ports[{index}]");
         validator.require(entry.port > 0, &format!("{path}.port"), "0 is not a valid port: write 1 to 65535");
-        if !matches!(entry.protocol, 6 | 17) {
+        if !matches!(entry.protocol, TCP | UDP) {
             let message = format!("{} has no ports: write 6 (TCP) or 17 (UDP)", entry.protocol);
             validator.reject(format!("{path}.protocol"), message);
         }
@@ -157,8 +170,8 @@ fn check_failsafe(found: &Failsafe, validator: &mut Validator) {
     }
 }
 
-fn check_pool(found: &AddressPool, path: &str, validator: &mut Validator) {
-    let AddressPool { name, prefixes, namespaces } = found;
+fn check_pool(pool: &AddressPool, path: &str, validator: &mut Validator) {
+    let AddressPool { name, prefixes, namespaces } = pool;
     validator.label(name, &format!("{path}.name"));
     let message = "is empty: write at least one prefix, such as 203.0.113.0/24";
     validator.require(!prefixes.is_empty(), &format!("{path}.prefixes"), message);

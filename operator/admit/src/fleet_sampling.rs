@@ -4,7 +4,7 @@ use sluice_plan::{Fleet, SamplingBudget, Sflow, Webhook};
 
 use crate::error::Validator;
 
-/// What an agent reads from the kernel's ring without loss.
+/// The samples per second that an agent can read from the kernel's ring without loss.
 const MAX_NODE_SAMPLES: u32 = 10_000;
 const MAX_FLEET_SAMPLES: u32 = 1_000_000;
 const MAX_COLLECTORS: usize = 4;
@@ -12,9 +12,10 @@ const MAX_SENDERS: usize = 256;
 const MAX_WEBHOOKS: usize = 8;
 
 pub(crate) fn check(fleet: &Fleet, validator: &mut Validator) {
-    let SamplingBudget { max_samples_per_second: node, max_fleet_samples_per_second: all } = fleet.sampling;
-    validator.within(node, 1..=MAX_NODE_SAMPLES, "sampling.maxSamplesPerSecond");
-    validator.within(all, 1..=MAX_FLEET_SAMPLES, "sampling.maxFleetSamplesPerSecond");
+    let SamplingBudget { max_samples_per_second: per_node, max_fleet_samples_per_second: per_fleet } =
+        fleet.sampling;
+    validator.within(per_node, 1..=MAX_NODE_SAMPLES, "sampling.maxSamplesPerSecond");
+    validator.within(per_fleet, 1..=MAX_FLEET_SAMPLES, "sampling.maxFleetSamplesPerSecond");
     check_sflow(&fleet.sflow, validator);
     validator.at_most(fleet.notifications.webhooks.len(), MAX_WEBHOOKS, "notifications.webhooks");
     for (index, webhook) in fleet.notifications.webhooks.iter().enumerate() {

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 
 use ipnet::IpNet;
 use sluice_crds::{FilterUpstream as ApiUpstream, MAX_FLOW_RULES};
-use sluice_plan::protocol::{TCP, UDP};
+use sluice_plan::protocol::{ICMP, ICMPV6, TCP, UDP};
 use sluice_plan::{FlowFragment, FlowRanges, FlowRule};
 use sluice_policy::{
     Action, Filter, FilterUpstream, FragmentKind, Hook, IcmpFamily, LaterFragments, Match, PortRange,
@@ -15,7 +15,17 @@ use sluice_policy::{
 use crate::bgp_peer::upstream_peers;
 use crate::error::Validator;
 
-pub(crate) fn admit(found: &ApiUpstream, filter: &Filter, validator: &mut Validator) -> FilterUpstream {
+pub(crate) fn admit(upstream: &ApiUpstream, filter: &Filter, validator: &mut Validator) -> FilterUpstream {
+    check_settings(filter, validator);
+    let rules = flow_rules(filter, validator);
+    let message = format!(
+        "needs more than {MAX_FLOW_RULES} FlowSpec rules, one for each source and destination: write fewer prefixes"
+    );
+    validator.require(rules.len() <= MAX_FLOW_RULES, "spec.upstream", &message);
+    FilterUpstream { peers: upstream_peers(&upstream.peers, validator), rules: rules.into_iter().collect() }
+}
+
+fn check_settings(filter: &Filter, validator: &mut Validator) {
     for (is_set, path) in [
         (filter.allow_established, "spec.allowEstablished"),
         (filter.allows_cluster(), "spec.allowCluster"),
@@ -30,34 +40,30 @@ pub(crate) fn admit(found: &ApiUpstream, filter: &Filter, validator: &mut Valida
     }
     let has_drop = filter.rules.iter().any(|rule| rule.action == Action::Drop);
     validator.require(has_drop, "spec.upstream", "only Drop rules are announced, and there is none: add one");
-    let (mut rules, mut exemption) = (BTreeSet::new(), None);
+}
+
+/// Translates the enforced Drop rules. It stops translating once the result exceeds [`MAX_FLOW_RULES`].
+fn flow_rules(filter: &Filter, validator: &mut Validator) -> BTreeSet<FlowRule> {
+    let mut rules = BTreeSet::new();
+    // The last terminal rule so far that does not drop.
+    let mut exemption = None;
     for (index, rule) in filter.spec_rules().iter().enumerate().filter(|(_, rule)| !rule.continues()) {
-        let obstacle = match (rule.action, exemption) {
-            (Action::Drop, None) => obstacle(rule),
-            (Action::Drop, Some(name)) => {
-                Some(format!("FlowSpec cannot exempt the packets of the earlier rule {name}"))
-            }
-            _ => {
-                exemption = Some(&rule.name);
-                continue;
-            }
+        if rule.action != Action::Drop {
+            exemption = Some(&rule.name);
+            continue;
+        }
+        let obstacle = match exemption {
+            Some(name) => Some(format!("FlowSpec cannot exempt the packets of the earlier rule {name}")),
+            None => obstacle(rule),
         };
-        match obstacle {
-            Some(why) => validator.reject(
-                format!("spec.rules[{index}]"),
-                format!("{why}: change the rule, or move it to a filter without upstream"),
-            ),
-            None if rules.len() <= MAX_FLOW_RULES => {
-                rules.extend(translate(&rule.matches).take(MAX_FLOW_RULES + 1))
-            }
-            None => {}
+        if let Some(obstacle) = obstacle {
+            let message = format!("{obstacle}: change the rule, or move it to a filter without upstream");
+            validator.reject(format!("spec.rules[{index}]"), message);
+        } else if rules.len() <= MAX_FLOW_RULES {
+            rules.extend(translate(&rule.matches).take(MAX_FLOW_RULES + 1));
         }
     }
-    let message = format!(
-        "needs more than {MAX_FLOW_RULES} FlowSpec rules, one for each source and destination: write fewer prefixes"
-    );
-    validator.require(rules.len() <= MAX_FLOW_RULES, "spec.upstream", &message);
-    FilterUpstream { peers: upstream_peers(&found.peers, validator), rules: rules.into_iter().collect() }
+    rules
 }
 
 /// Returns the reason why FlowSpec cannot express the rule.
@@ -72,8 +78,8 @@ fn obstacle(rule: &Rule) -> Option<String> {
         inner_vlan,
         ether_types: _,
         protocols,
-        source_ports,
-        destination_ports,
+        source_ports: _,
+        destination_ports: _,
         tcp_flags: _,
         icmp: _,
         length: _,
@@ -87,7 +93,7 @@ fn obstacle(rule: &Rule) -> Option<String> {
         patterns,
     } = &rule.matches;
     let sides = || sources.iter().chain(destinations);
-    let has_ports = !source_ports.is_empty() || !destination_ports.is_empty();
+    let has_ports = rule.matches.has_ports();
     let is_tcp_or_udp = !protocols.is_empty() && protocols.iter().all(|number| [TCP, UDP].contains(number));
     let unsupported = [
         (sides().any(|side| !side.sets.is_empty()), "address sets"),
@@ -103,43 +109,50 @@ fn obstacle(rule: &Rule) -> Option<String> {
         (!patterns.is_empty(), "dns, p0f, pcap, queues or connection"),
         (rule.later_fragments != LaterFragments::NoMatch, "laterFragments"),
     ];
-    if let Some((_, what)) = unsupported.into_iter().find(|(is_used, _)| *is_used) {
-        return Some(format!("FlowSpec cannot express {what}"));
+    if let Some((_, subject)) = unsupported.into_iter().find(|(is_used, _)| *is_used) {
+        return Some(format!("FlowSpec cannot express {subject}"));
     }
     let is_open =
         destinations.as_ref().is_none_or(|set| prefixes(set).any(|prefix| prefix.prefix_len() == 0));
-    is_open.then(|| "an announced rule needs your own prefixes in match.destinations".to_owned())
+    if is_open {
+        return Some("an announced rule needs your own prefixes in match.destinations".to_owned());
+    }
+    None
 }
 
 fn prefixes(set: &PrefixSet) -> impl Iterator<Item = IpNet> {
     set.v4.iter().copied().map(IpNet::V4).chain(set.v6.iter().copied().map(IpNet::V6))
 }
 
-/// A FlowSpec rule has one destination and at most one source.
+/// A FlowSpec rule has one destination and at most one source. The result is lazy, because the caller limits its length.
 fn translate(matches: &Match) -> impl Iterator<Item = FlowRule> {
-    matches.destinations.iter().flat_map(prefixes).flat_map(move |destination| {
-        let is_ipv4 = destination.addr().is_ipv4();
-        let sources: Vec<Option<IpNet>> = match &matches.sources {
-            Some(set) => {
-                prefixes(set).filter(|source| source.addr().is_ipv4() == is_ipv4).map(Some).collect()
-            }
-            None => vec![None],
-        };
-        let addressed = move |rule: FlowRule| {
-            sources.clone().into_iter().map(move |source| FlowRule { destination, source, ..rule.clone() })
-        };
-        without_addresses(matches, is_ipv4).into_iter().flat_map(addressed)
-    })
+    let destinations = matches.destinations.iter().flat_map(prefixes);
+    destinations.flat_map(move |destination| rules_for(destination, matches))
+}
+
+fn rules_for(destination: IpNet, matches: &Match) -> Vec<FlowRule> {
+    let is_ipv4 = destination.addr().is_ipv4();
+    let sources: Vec<Option<IpNet>> = match &matches.sources {
+        Some(set) => prefixes(set).filter(|source| source.addr().is_ipv4() == is_ipv4).map(Some).collect(),
+        None => vec![None],
+    };
+    let mut rules = Vec::new();
+    for rule in without_addresses(matches, is_ipv4) {
+        for &source in &sources {
+            rules.push(FlowRule { destination, source, ..rule.clone() });
+        }
+    }
+    rules
 }
 
 /// Returns one rule for each ICMP entry, or else a single one. Returns none if no packet of this IP family can match.
 fn without_addresses(matches: &Match, is_ipv4: bool) -> Vec<FlowRule> {
-    let (ether_type, icmp, family) =
-        if is_ipv4 { (0x0800, 1, IcmpFamily::V4) } else { (0x86dd, 58, IcmpFamily::V6) };
-    let implied = matches.tcp_flags.map(|_| TCP).or((!matches.icmp.is_empty()).then_some(icmp));
+    let ether_type = if is_ipv4 { 0x0800 } else { 0x86dd };
+    let has_family = matches.ether_types.is_empty() || matches.ether_types.contains(&ether_type);
+    let implied = implied_protocol(matches, is_ipv4);
     let has_protocol =
         implied.is_none_or(|number| matches.protocols.is_empty() || matches.protocols.contains(&number));
-    if !has_protocol || !(matches.ether_types.is_empty() || matches.ether_types.contains(&ether_type)) {
+    if !has_family || !has_protocol {
         return Vec::new();
     }
     let values =
@@ -161,6 +174,7 @@ fn without_addresses(matches: &Match, is_ipv4: bool) -> Vec<FlowRule> {
     if matches.icmp.is_empty() {
         return vec![rule];
     }
+    let family = if is_ipv4 { IcmpFamily::V4 } else { IcmpFamily::V6 };
     let entries = matches.icmp.iter().filter(|entry| entry.family == family);
     let rules = entries.map(|entry| FlowRule {
         icmp_types: entry.icmp_type.map_or(vec![(0, 255)], |kind| values(&[kind])),
@@ -170,14 +184,31 @@ fn without_addresses(matches: &Match, is_ipv4: bool) -> Vec<FlowRule> {
     rules.collect()
 }
 
+fn implied_protocol(matches: &Match, is_ipv4: bool) -> Option<u8> {
+    if matches.tcp_flags.is_some() {
+        Some(TCP)
+    } else if matches.icmp.is_empty() {
+        None
+    } else if is_ipv4 {
+        Some(ICMP)
+    } else {
+        Some(ICMPV6)
+    }
+}
+
 fn fragments(kinds: &[FragmentKind]) -> Vec<FlowFragment> {
-    let has = |kind| kinds.contains(&kind);
-    let all = [
-        (FlowFragment::None, has(FragmentKind::None)),
-        (FlowFragment::First, has(FragmentKind::First) || has(FragmentKind::Any)),
-        (FlowFragment::Later, has(FragmentKind::Later) || has(FragmentKind::Any)),
-    ];
-    all.into_iter().filter_map(|(kind, is_listed)| is_listed.then_some(kind)).collect()
+    let has_any = kinds.contains(&FragmentKind::Any);
+    let mut fragments = Vec::new();
+    if kinds.contains(&FragmentKind::None) {
+        fragments.push(FlowFragment::None);
+    }
+    if has_any || kinds.contains(&FragmentKind::First) {
+        fragments.push(FlowFragment::First);
+    }
+    if has_any || kinds.contains(&FragmentKind::Later) {
+        fragments.push(FlowFragment::Later);
+    }
+    fragments
 }
 
 #[cfg(test)]

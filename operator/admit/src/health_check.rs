@@ -11,23 +11,23 @@ use crate::error::Validator;
 
 const PATH: &str = "spec.healthCheck";
 
-pub(crate) fn admit_check(found: &ApiCheck, validator: &mut Validator) -> Option<HealthCheck> {
-    let probe = admit_probe(found, validator);
-    for (value, name) in [(found.rise, "rise"), (found.fall, "fall")] {
+pub(crate) fn admit_check(check: &ApiCheck, validator: &mut Validator) -> Option<HealthCheck> {
+    let probe = admit_probe(check, validator);
+    for (value, name) in [(check.rise, "rise"), (check.fall, "fall")] {
         if !(1..=32).contains(&value) {
             validator.reject(format!("{PATH}.{name}"), format!("{value} is out of range: write 1 to 32"));
         }
     }
-    let interval = duration(&found.interval, "spec.healthCheck.interval", validator)?;
-    let timeout = duration(&found.timeout, "spec.healthCheck.timeout", validator)?;
+    let interval = duration(&check.interval, "spec.healthCheck.interval", validator)?;
+    let timeout = duration(&check.timeout, "spec.healthCheck.timeout", validator)?;
     let message = "timeout is longer than interval, so checks would overlap: lower timeout or raise interval";
     validator.require(timeout <= interval, PATH, message);
     let (port, probe) = probe?;
-    Some(HealthCheck { port, interval, timeout, rise: found.rise, fall: found.fall, probe })
+    Some(HealthCheck { port, interval, timeout, rise: check.rise, fall: check.fall, probe })
 }
 
-fn admit_probe(found: &ApiCheck, validator: &mut Validator) -> Option<(u16, Probe)> {
-    let (kind, port, probe) = match (&found.tcp, &found.http, &found.grpc, &found.udp) {
+fn admit_probe(check: &ApiCheck, validator: &mut Validator) -> Option<(u16, Probe)> {
+    let (kind, port, probe) = match (&check.tcp, &check.http, &check.grpc, &check.udp) {
         (Some(tcp), None, None, None) => ("tcp", tcp.port, Probe::Tcp),
         (None, Some(http), None, None) => ("http", http.port, admit_http(http, validator)),
         (None, None, Some(grpc), None) => ("grpc", grpc.port, admit_grpc(grpc, validator)),
@@ -41,8 +41,8 @@ fn admit_probe(found: &ApiCheck, validator: &mut Validator) -> Option<(u16, Prob
     Some((port, probe))
 }
 
-fn admit_http(found: &HttpProbe, validator: &mut Validator) -> Probe {
-    let path = found.path.clone().unwrap_or_else(|| "/".to_owned());
+fn admit_http(probe: &HttpProbe, validator: &mut Validator) -> Probe {
+    let path = probe.path.clone().unwrap_or_else(|| "/".to_owned());
     check_length(path.len(), MAX_PROBE_TEXT, "http.path", validator);
     if !is_request_target(&path) {
         let message = format!(
@@ -51,14 +51,14 @@ fn admit_http(found: &HttpProbe, validator: &mut Validator) -> Probe {
         );
         validator.reject(format!("{PATH}.http.path"), message);
     }
-    if let Some(host) = found.host.as_ref().filter(|host| !is_host(host)) {
+    if let Some(host) = probe.host.as_ref().filter(|host| !is_host(host)) {
         let message =
             format!("{host:?} is not an HTTP host: write one such as shop.example or shop.example:8080");
         validator.reject(format!("{PATH}.http.host"), message);
     }
-    let host = found.host.clone().unwrap_or_default();
+    let host = probe.host.clone().unwrap_or_default();
     check_length(host.len(), MAX_PROBE_TEXT, "http.host", validator);
-    Probe::Http { path, host, tls: found.scheme == Some(HttpScheme::Https) }
+    Probe::Http { path, host, tls: probe.scheme == Some(HttpScheme::Https) }
 }
 
 /// The parser drops a fragment silently, so its result is compared with the text.
@@ -75,14 +75,14 @@ fn is_host(text: &str) -> bool {
     })
 }
 
-fn admit_grpc(found: &GrpcProbe, validator: &mut Validator) -> Probe {
-    let service = found.service.clone().unwrap_or_default();
+fn admit_grpc(probe: &GrpcProbe, validator: &mut Validator) -> Probe {
+    let service = probe.service.clone().unwrap_or_default();
     check_length(service.len(), MAX_PROBE_TEXT, "grpc.service", validator);
-    Probe::Grpc { service, tls: found.tls.unwrap_or_default() }
+    Probe::Grpc { service, tls: probe.tls.unwrap_or_default() }
 }
 
-fn admit_udp(found: &UdpProbe, validator: &mut Validator) -> Probe {
-    let UdpProbe { port: _, send, send_hex, expect, expect_hex } = found;
+fn admit_udp(probe: &UdpProbe, validator: &mut Validator) -> Probe {
+    let UdpProbe { port: _, send, send_hex, expect, expect_hex } = probe;
     let path = format!("{PATH}.udp");
     let message = "needs exactly one request: write send or sendHex";
     validator.require(send.is_some() != send_hex.is_some(), &path, message);

@@ -1,4 +1,4 @@
-//! The rate of a rule that limits one.
+//! Validates the settings of the action RateLimit.
 
 use sluice_crds::{
     BanTime, LimitKey as ApiKey, MAX_BURST_SECONDS, MAX_BYTES_PER_SECOND, MAX_PACKETS_PER_SECOND,
@@ -9,7 +9,7 @@ use sluice_policy::{LimitKey, Rate, RateLimit};
 use crate::error::Validator;
 
 /// The result is meaningless if the validator has rejected a field.
-pub(crate) fn admit(found: &ApiLimit, path: &str, validator: &mut Validator) -> RateLimit {
+pub(crate) fn admit(limit: &ApiLimit, path: &str, validator: &mut Validator) -> RateLimit {
     let ApiLimit {
         packets_per_second,
         packets_per_minute,
@@ -19,7 +19,7 @@ pub(crate) fn admit(found: &ApiLimit, path: &str, validator: &mut Validator) -> 
         per,
         prefix,
         ban_for,
-    } = found;
+    } = limit;
     let rates = [
         ("packetsPerSecond", packets_per_second.map(Rate::PacketsPerSecond)),
         ("packetsPerMinute", packets_per_minute.map(Rate::PacketsPerMinute)),
@@ -29,8 +29,8 @@ pub(crate) fn admit(found: &ApiLimit, path: &str, validator: &mut Validator) -> 
     let given: Vec<(&str, Rate)> =
         rates.into_iter().filter_map(|(field, rate)| Some((field, rate?))).collect();
     let rate = if let [(field, rate)] = given[..] {
-        let most = if rate.counts_bytes() { MAX_BYTES_PER_SECOND } else { MAX_PACKETS_PER_SECOND };
-        in_range(rate.amount(), 1, most, &format!("{path}.{field}"), validator);
+        let max = if rate.counts_bytes() { MAX_BYTES_PER_SECOND } else { MAX_PACKETS_PER_SECOND };
+        check_range(rate.amount(), 1, max, &format!("{path}.{field}"), validator);
         rate
     } else {
         let message = "exactly one rate is required: write packetsPerSecond, packetsPerMinute, packetsPerHour or bytesPerSecond";
@@ -41,9 +41,9 @@ pub(crate) fn admit(found: &ApiLimit, path: &str, validator: &mut Validator) -> 
         let message = "burst is smaller than a full-size frame, which would never pass: write at least 1518";
         validator.reject(path, message);
     }
-    let most = rate.amount().saturating_mul(MAX_BURST_SECONDS / rate.seconds()).max(1);
+    let max = rate.amount().saturating_mul(MAX_BURST_SECONDS / rate.seconds()).max(1);
     if rate.amount() != 0 {
-        in_range(*burst, 1, most, &format!("{path}.burst"), validator);
+        check_range(*burst, 1, max, &format!("{path}.burst"), validator);
     }
     let per = key(per.unwrap_or_default(), prefix.as_ref(), path, validator);
     let ban_seconds = ban_for.as_ref().and_then(|time| ban_seconds(time, per, path, validator));
@@ -67,9 +67,9 @@ fn ban_seconds(time: &BanTime, per: LimitKey, path: &str, validator: &mut Valida
     time.seconds()
 }
 
-fn in_range(found: u64, least: u64, most: u64, path: &str, validator: &mut Validator) {
-    if found < least || found > most {
-        validator.reject(path, format!("{found} is out of range: write a number from {least} to {most}"));
+fn check_range(number: u64, min: u64, max: u64, path: &str, validator: &mut Validator) {
+    if number < min || number > max {
+        validator.reject(path, format!("{number} is out of range: write a number from {min} to {max}"));
     }
 }
 
@@ -78,9 +78,9 @@ fn key(per: ApiKey, prefix: Option<&PrefixLengths>, path: &str, validator: &mut 
         validator
             .reject(path, "prefix applies only to SourcePrefix: write per: SourcePrefix, or remove prefix");
     }
-    let length = |found: Option<u8>, default, most, name, validator: &mut Validator| {
-        let length = found.unwrap_or(default);
-        in_range(length.into(), 0, most, &format!("{path}.prefix.{name}"), validator);
+    let mut length = |written: Option<u8>, default, max, name| {
+        let length = written.unwrap_or(default);
+        check_range(length.into(), 0, max, &format!("{path}.prefix.{name}"), validator);
         length
     };
     match per {
@@ -91,8 +91,8 @@ fn key(per: ApiKey, prefix: Option<&PrefixLengths>, path: &str, validator: &mut 
         ApiKey::SourcePrefix => {
             let PrefixLengths { ipv4, ipv6 } = prefix.cloned().unwrap_or_default();
             LimitKey::SourcePrefix {
-                v4: length(ipv4, PrefixLengths::DEFAULT_IPV4, 32, "ipv4", validator),
-                v6: length(ipv6, PrefixLengths::DEFAULT_IPV6, 128, "ipv6", validator),
+                v4: length(ipv4, PrefixLengths::DEFAULT_IPV4, 32, "ipv4"),
+                v6: length(ipv6, PrefixLengths::DEFAULT_IPV6, 128, "ipv6"),
             }
         }
     }

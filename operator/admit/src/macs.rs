@@ -1,16 +1,13 @@
-//! Ethernet addresses and their masks.
+//! Validates Ethernet addresses and their masks.
 
 use sluice_crds::{MAX_FEW_ENTRIES, MacAddress};
 use sluice_policy::MacMatch;
 
 use crate::error::Validator;
 
-pub(crate) fn macs(found: &[MacAddress], path: &str, validator: &mut Validator) -> Vec<MacMatch> {
-    validator.at_most(found.len(), MAX_FEW_ENTRIES, path);
-    let parsed = found.iter().enumerate().filter_map(|(index, text)| {
-        mac(text).map_err(|message| validator.reject(format!("{path}[{index}]"), message)).ok()
-    });
-    parsed.collect()
+pub(crate) fn macs(addresses: &[MacAddress], path: &str, validator: &mut Validator) -> Vec<MacMatch> {
+    validator.at_most(addresses.len(), MAX_FEW_ENTRIES, path);
+    validator.parse_each(addresses, path, mac)
 }
 
 fn mac(text: &MacAddress) -> Result<MacMatch, String> {
@@ -20,30 +17,30 @@ fn mac(text: &MacAddress) -> Result<MacMatch, String> {
              \"02:00:5e:00:00:00/ff:ff:ff:00:00:00\" with a mask"
         ));
     };
-    let found = MacMatch { address, mask };
-    let within: [u8; 6] = std::array::from_fn(|octet| address[octet] & mask[octet]);
-    if within != address {
+    let parsed = MacMatch { address, mask };
+    let masked: [u8; 6] = std::array::from_fn(|octet| address[octet] & mask[octet]);
+    if masked != address {
         return Err(format!(
             "\"{text}\" has bits outside its mask: write {}/{}",
-            written(within),
-            written(mask)
+            format_mac(masked),
+            format_mac(mask)
         ));
     }
     if mask == [0; 6] {
         return Err(format!("\"{text}\" matches every address: remove it, or write a mask with bits"));
     }
-    if found.ranges() > MacMatch::MOST_RANGES {
+    if parsed.ranges() > MacMatch::MAX_RANGES {
         return Err(format!(
             "\"{text}\" expands to {} address ranges, but the limit is {}: set more of the mask's upper bits, or \
              match with payload from L2",
-            found.ranges(),
-            MacMatch::MOST_RANGES
+            parsed.ranges(),
+            MacMatch::MAX_RANGES
         ));
     }
-    Ok(found)
+    Ok(parsed)
 }
 
-fn written(octets: [u8; 6]) -> String {
+fn format_mac(octets: [u8; 6]) -> String {
     octets.map(|octet| format!("{octet:02x}")).join(":")
 }
 
@@ -61,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn other_masks_are_refused_with_what_to_write() {
+    fn invalid_addresses_are_rejected_with_a_fix() {
         for (text, part) in [
             ("02:00:00:00:00", "is not an Ethernet address"),
             ("02:00:00:00:00:01:02", "is not an Ethernet address"),

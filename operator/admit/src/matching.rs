@@ -1,4 +1,4 @@
-//! A rule's match.
+//! Validates a rule's match.
 
 use std::ops::RangeInclusive;
 
@@ -20,7 +20,7 @@ use crate::pattern::patterns;
 use crate::payload::payloads;
 use crate::{header_words, unsatisfiable};
 
-pub(crate) fn admit(found: &ApiMatch, path: &str, validator: &mut Validator) -> Match {
+pub(crate) fn admit(api_match: &ApiMatch, path: &str, validator: &mut Validator) -> Match {
     let ApiMatch {
         sources,
         destinations,
@@ -48,7 +48,7 @@ pub(crate) fn admit(found: &ApiMatch, path: &str, validator: &mut Validator) -> 
         pcap,
         queues,
         connection,
-    } = found;
+    } = api_match;
     validator.at_most(ip_options.len(), MAX_ENTRIES, &format!("{path}.ipOptions"));
     validator.at_most(extension_headers.len(), MAX_ENTRIES, &format!("{path}.extensionHeaders"));
     let VlanMatch { outer, inner } = vlans.clone().unwrap_or_default();
@@ -66,10 +66,10 @@ pub(crate) fn admit(found: &ApiMatch, path: &str, validator: &mut Validator) -> 
         outer_vlan: few_ranges(&outer, &format!("{path}.vlans.outer"), validator),
         inner_vlan: few_ranges(&inner, &format!("{path}.vlans.inner"), validator),
         ether_types: ether_type_numbers(ether_types, &format!("{path}.etherTypes"), validator),
-        protocols: numbers(protocols, &format!("{path}.protocols"), validator),
+        protocols: protocol_numbers(protocols, &format!("{path}.protocols"), validator),
         source_ports: ports(source_ports, &format!("{path}.sourcePorts"), validator),
         destination_ports: ports(destination_ports, &format!("{path}.destinationPorts"), validator),
-        tcp_flags: tcp_flags.as_ref().map(|flags| masks(flags, &format!("{path}.tcpFlags"), validator)),
+        tcp_flags: tcp_flags.as_ref().map(|flags| flag_masks(flags, &format!("{path}.tcpFlags"), validator)),
         icmp: icmp_matches(icmp, &format!("{path}.icmp"), validator),
         length: few_ranges(length, &format!("{path}.length"), validator),
         hop_limit: few_ranges(ttl, &format!("{path}.ttl"), validator),
@@ -91,62 +91,49 @@ pub(crate) fn admit(found: &ApiMatch, path: &str, validator: &mut Validator) -> 
     admitted
 }
 
-fn ether_type_numbers(found: &[EtherType], path: &str, validator: &mut Validator) -> Vec<u16> {
-    validator.at_most(found.len(), MAX_FEW_ENTRIES, path);
-    let parsed = found.iter().enumerate().filter_map(|(index, ether_type)| {
-        ether_type.number().map_err(|message| validator.reject(format!("{path}[{index}]"), message)).ok()
-    });
-    parsed.collect()
+fn ether_type_numbers(ether_types: &[EtherType], path: &str, validator: &mut Validator) -> Vec<u16> {
+    validator.at_most(ether_types.len(), MAX_FEW_ENTRIES, path);
+    validator.parse_each(ether_types, path, EtherType::number)
 }
 
-fn numbers(found: &[Protocol], path: &str, validator: &mut Validator) -> Vec<u8> {
-    validator.at_most(found.len(), MAX_ENTRIES, path);
-    let mut numbers = Vec::new();
-    for (index, protocol) in found.iter().enumerate() {
-        match protocol.number() {
-            Some(number) => numbers.push(number),
-            None => {
-                let text = protocol.as_str();
-                let iana_name = match text.to_ascii_lowercase().as_str() {
-                    "icmpv6" | "icmp6" => Some("IPv6-ICMP"),
-                    "ospf" => Some("OSPFIGP"),
-                    _ => None,
-                };
-                let hint = match iana_name.or_else(|| nearest(text, protocol_names())) {
-                    Some(near) => format!("did you mean {near}?"),
-                    None => "write an IANA name (TCP, UDP, ICMP, IPv6-ICMP, GRE, ESP, SCTP) or a number from \"0\" to \"255\""
-                        .to_owned(),
-                };
-                validator
-                    .reject(format!("{path}[{index}]"), format!("\"{text}\" is not an IP protocol: {hint}"));
-            }
+fn protocol_numbers(protocols: &[Protocol], path: &str, validator: &mut Validator) -> Vec<u8> {
+    validator.at_most(protocols.len(), MAX_ENTRIES, path);
+    validator.parse_each(protocols, path, |protocol| {
+        protocol.number().ok_or_else(|| unknown_protocol(protocol.as_str()))
+    })
+}
+
+fn unknown_protocol(text: &str) -> String {
+    let suggestion = match text.to_ascii_lowercase().as_str() {
+        "icmpv6" | "icmp6" => Some("IPv6-ICMP"),
+        "ospf" => Some("OSPFIGP"),
+        _ => nearest(text, protocol_names()),
+    };
+    let hint = match suggestion {
+        Some(name) => format!("did you mean {name}?"),
+        None => {
+            "write an IANA name (TCP, UDP, ICMP, IPv6-ICMP, GRE, ESP, SCTP) or a number from \"0\" to \"255\""
+                .to_owned()
         }
-    }
-    numbers
+    };
+    format!("\"{text}\" is not an IP protocol: {hint}")
 }
 
-fn ports(found: &[ApiPorts], path: &str, validator: &mut Validator) -> Vec<PortRange> {
-    validator.at_most(found.len(), MAX_ENTRIES, path);
-    let ranges = ranges(found, path, validator).into_iter();
+fn ports(texts: &[ApiPorts], path: &str, validator: &mut Validator) -> Vec<PortRange> {
+    validator.at_most(texts.len(), MAX_ENTRIES, path);
+    let ranges = validator.parse_each(texts, path, NumberText::range).into_iter();
     ranges.map(|range| PortRange { first: *range.start(), last: *range.end() }).collect()
 }
 
-/// Of a field of which a rule lists few.
-fn few_ranges<T: NumberText>(found: &[T], path: &str, validator: &mut Validator) -> Vec<RangeInclusive<u16>> {
-    validator.at_most(found.len(), MAX_FEW_ENTRIES, path);
-    ranges(found, path, validator)
+/// Parses a list that may have up to [`MAX_FEW_ENTRIES`] ranges.
+fn few_ranges<T: NumberText>(texts: &[T], path: &str, validator: &mut Validator) -> Vec<RangeInclusive<u16>> {
+    validator.at_most(texts.len(), MAX_FEW_ENTRIES, path);
+    validator.parse_each(texts, path, NumberText::range)
 }
 
-fn ranges<T: NumberText>(found: &[T], path: &str, validator: &mut Validator) -> Vec<RangeInclusive<u16>> {
-    let parsed = found.iter().enumerate().filter_map(|(index, text)| {
-        text.range().map_err(|message| validator.reject(format!("{path}[{index}]"), message)).ok()
-    });
-    parsed.collect()
-}
-
-fn masks(found: &TcpFlagsMatch, path: &str, validator: &mut Validator) -> TcpFlags {
+fn flag_masks(api_flags: &TcpFlagsMatch, path: &str, validator: &mut Validator) -> TcpFlags {
     let mask = |flags: &[TcpFlag]| flags.iter().fold(0, |mask, flag| mask | flag_bit(*flag));
-    let flags = TcpFlags { set: mask(&found.set), unset: mask(&found.unset) };
+    let flags = TcpFlags { set: mask(&api_flags.set), unset: mask(&api_flags.unset) };
     if flags == TcpFlags::default() {
         validator.reject(path, "no flag is listed: write set or unset, or remove tcpFlags");
     }
@@ -169,26 +156,26 @@ fn flag_bit(flag: TcpFlag) -> u8 {
     }
 }
 
-fn icmp_matches(found: &[ApiIcmp], path: &str, validator: &mut Validator) -> Vec<IcmpMatch> {
-    validator.at_most(found.len(), MAX_ENTRIES, path);
-    for (index, one) in found.iter().enumerate() {
-        if one.icmp_type.is_none() && one.code.is_some() {
+fn icmp_matches(messages: &[ApiIcmp], path: &str, validator: &mut Validator) -> Vec<IcmpMatch> {
+    validator.at_most(messages.len(), MAX_ENTRIES, path);
+    for (index, message) in messages.iter().enumerate() {
+        if message.icmp_type.is_none() && message.code.is_some() {
             validator.reject(format!("{path}[{index}]"), "code requires type: add type");
         }
     }
-    let admitted = found.iter().map(|one| IcmpMatch {
-        family: match one.family() {
+    let admitted = messages.iter().map(|message| IcmpMatch {
+        family: match message.family() {
             ApiFamily::IPv4 => IcmpFamily::V4,
             ApiFamily::IPv6 => IcmpFamily::V6,
         },
-        icmp_type: one.icmp_type,
-        code: one.code,
+        icmp_type: message.icmp_type,
+        code: message.code,
     });
     admitted.collect()
 }
 
-fn fragment(found: &ApiFragment) -> FragmentKind {
-    match found {
+fn fragment(kind: &ApiFragment) -> FragmentKind {
+    match kind {
         ApiFragment::None => FragmentKind::None,
         ApiFragment::First => FragmentKind::First,
         ApiFragment::Later => FragmentKind::Later,
@@ -197,8 +184,8 @@ fn fragment(found: &ApiFragment) -> FragmentKind {
     }
 }
 
-fn ip_option(found: &ApiOption) -> IpOption {
-    match found {
+fn ip_option(option: &ApiOption) -> IpOption {
+    match option {
         ApiOption::Any => IpOption::Any,
         ApiOption::RecordRoute => IpOption::RecordRoute,
         ApiOption::Timestamp => IpOption::Timestamp,
@@ -211,8 +198,8 @@ fn ip_option(found: &ApiOption) -> IpOption {
     }
 }
 
-fn extension_header(found: &ApiExtension) -> ExtensionHeader {
-    match found {
+fn extension_header(header: &ApiExtension) -> ExtensionHeader {
+    match header {
         ApiExtension::Any => ExtensionHeader::Any,
         ApiExtension::HopByHop => ExtensionHeader::HopByHop,
         ApiExtension::Routing => ExtensionHeader::Routing,

@@ -12,7 +12,7 @@ use sluice_policy::pattern::{DnsMatch, PcapFilter};
 use crate::error::Validator;
 
 /// Characters on each side of an error that its message quotes.
-const QUOTED: usize = 40;
+const QUOTED_CHARACTERS: usize = 40;
 
 const _: () = assert!(MAX_PCAP_LENGTH == crate::pcap::MAX_LENGTH);
 
@@ -25,17 +25,22 @@ pub(crate) fn patterns(
 ) -> Patterns {
     let signatures = p0f.iter().map(P0fSignature::as_str);
     Patterns {
-        dns: dns.map(|found| dns_match(found, &format!("{path}.dns"), validator)),
-        p0f: list(signatures, MAX_P0F_SIGNATURES, p0f::parse, &format!("{path}.p0f"), validator),
-        pcap: pcap.and_then(|text| one(text, MAX_PCAP_LENGTH, expression, format!("{path}.pcap"), validator)),
+        dns: dns.map(|dns| dns_match(dns, &format!("{path}.dns"), validator)),
+        p0f: parse_patterns(signatures, MAX_P0F_SIGNATURES, p0f::parse, &format!("{path}.p0f"), validator),
+        pcap: pcap.and_then(|text| {
+            parse_pattern(text, MAX_PCAP_LENGTH, expression, format!("{path}.pcap"), validator)
+        }),
         ..Patterns::default()
     }
 }
 
 /// Returns whether the filter could fit a node. It spares compiling a thousand expressions that would be rejected anyway.
 pub(crate) fn check_count(rules: &[FilterRule], validator: &mut Validator) -> bool {
-    let has_pattern = |wanted: &Match| {
-        wanted.dns.is_some() || !wanted.p0f.is_empty() || wanted.pcap.is_some() || !wanted.queues.is_empty()
+    let has_pattern = |matches: &Match| {
+        matches.dns.is_some()
+            || !matches.p0f.is_empty()
+            || matches.pcap.is_some()
+            || !matches.queues.is_empty()
     };
     let count = rules.iter().filter(|rule| has_pattern(&rule.matches)).count();
     if count > MAX_CHECKED_RULES {
@@ -53,25 +58,16 @@ fn expression(text: &str) -> Result<PcapFilter, PatternError> {
     Ok(filter)
 }
 
-fn dns_match(found: &ApiDns, path: &str, validator: &mut Validator) -> DnsMatch {
-    let ApiDns { names, types, ignore_case, malformed } = found;
+fn dns_match(api_dns: &ApiDns, path: &str, validator: &mut Validator) -> DnsMatch {
+    let ApiDns { names, types, ignore_case, malformed } = api_dns;
     let names = names.iter().map(|name| name.as_str());
-    let names = list(names, MAX_DNS_NAMES, dns::parse_name, &format!("{path}.names"), validator);
+    let names = parse_patterns(names, MAX_DNS_NAMES, dns::parse_name, &format!("{path}.names"), validator);
     validator.at_most(types.len(), MAX_FEW_ENTRIES, &format!("{path}.types"));
-    let types = types.iter().enumerate().filter_map(|(index, text)| {
-        dns::parse_type(text.as_str())
-            .map_err(|message| validator.reject(format!("{path}.types[{index}]"), message))
-            .ok()
-    });
-    DnsMatch {
-        names,
-        types: types.collect(),
-        ignore_case: ignore_case.unwrap_or(true),
-        malformed: *malformed,
-    }
+    let types = validator.parse_each(types, &format!("{path}.types"), |text| dns::parse_type(text.as_str()));
+    DnsMatch { names, types, ignore_case: ignore_case.unwrap_or(true), malformed: *malformed }
 }
 
-fn list<'a, T>(
+fn parse_patterns<'a, T>(
     texts: impl ExactSizeIterator<Item = &'a str>,
     limit: usize,
     parse: fn(&str) -> Result<T, PatternError>,
@@ -79,15 +75,20 @@ fn list<'a, T>(
     validator: &mut Validator,
 ) -> Vec<T> {
     validator.at_most(texts.len(), limit, path);
-    let indexed = texts.take(limit).enumerate();
-    indexed
-        .filter_map(|(index, text)| {
-            one(text, MAX_PATTERN_LENGTH, parse, format!("{path}[{index}]"), validator)
-        })
-        .collect()
+    let mut patterns = Vec::new();
+    for (index, text) in texts.take(limit).enumerate() {
+        patterns.extend(parse_pattern(
+            text,
+            MAX_PATTERN_LENGTH,
+            parse,
+            format!("{path}[{index}]"),
+            validator,
+        ));
+    }
+    patterns
 }
 
-fn one<T>(
+fn parse_pattern<T>(
     text: &str,
     max_length: usize,
     parse: fn(&str) -> Result<T, PatternError>,
@@ -99,15 +100,15 @@ fn one<T>(
         validator.reject(path, format!("has {length} characters: write at most {max_length}"));
         return None;
     }
-    parse(text)
-        .map_err(|error| validator.reject(path, format!("\"{}\", {error}", excerpt(text, error.column))))
-        .ok()
+    let result = parse(text).map_err(|error| format!("\"{}\", {error}", excerpt(text, error.column)));
+    validator.parsed(result, &path)
 }
 
 /// Returns the part of the text around a column.
 fn excerpt(text: &str, column: usize) -> String {
-    let (start, end) = (column.saturating_sub(QUOTED), column + QUOTED);
-    let mark = |is_cut: bool| if is_cut { "…" } else { "" };
+    let start = column.saturating_sub(QUOTED_CHARACTERS);
+    let end = column + QUOTED_CHARACTERS;
+    let ellipsis = |is_cut: bool| if is_cut { "…" } else { "" };
     let part: String = text.chars().take(end).skip(start).collect();
-    format!("{}{part}{}", mark(start > 0), mark(text.chars().count() > end))
+    format!("{}{part}{}", ellipsis(start > 0), ellipsis(text.chars().count() > end))
 }

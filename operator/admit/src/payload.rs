@@ -1,32 +1,34 @@
-//! Bytes at fixed places of a packet.
+//! Validates matches on bytes at fixed offsets.
 
 use sluice_crds::{MAX_PAYLOADS, PayloadLayer, PayloadMatch as ApiPayload};
 use sluice_policy::{Layer, PayloadMatch};
 
 use crate::error::Validator;
 
-pub(crate) fn payloads(found: &[ApiPayload], path: &str, validator: &mut Validator) -> Vec<PayloadMatch> {
-    validator.at_most(found.len(), MAX_PAYLOADS, path);
-    let admitted = found.iter().enumerate();
-    admitted.filter_map(|(index, one)| payload(one, &format!("{path}[{index}]"), validator)).collect()
+pub(crate) fn payloads(
+    api_entries: &[ApiPayload],
+    path: &str,
+    validator: &mut Validator,
+) -> Vec<PayloadMatch> {
+    validator.at_most(api_entries.len(), MAX_PAYLOADS, path);
+    let admitted = api_entries.iter().enumerate();
+    admitted.filter_map(|(index, entry)| payload(entry, &format!("{path}[{index}]"), validator)).collect()
 }
 
-fn payload(found: &ApiPayload, path: &str, validator: &mut Validator) -> Option<PayloadMatch> {
-    let ApiPayload { from, offset, value, mask } = found;
+fn payload(api_entry: &ApiPayload, path: &str, validator: &mut Validator) -> Option<PayloadMatch> {
+    let ApiPayload { from, offset, value, mask } = api_entry;
     if *offset > ApiPayload::MAX_OFFSET {
         let message =
             format!("{offset} is out of range: write a number from 0 to {}", ApiPayload::MAX_OFFSET);
         validator.reject(format!("{path}.offset"), message);
     }
-    let mut bytes = |text: &sluice_crds::HexBytes, name: &str| {
-        text.bytes().map_err(|message| validator.reject(format!("{path}.{name}"), message)).ok()
-    };
-    let value = bytes(value, "value");
+    let value = validator.parsed(value.bytes(), &format!("{path}.value"));
     let mask = match mask {
-        Some(mask) => bytes(mask, "mask"),
+        Some(mask) => validator.parsed(mask.bytes(), &format!("{path}.mask")),
         None => value.as_ref().map(|value| vec![0xff; value.len()]),
     };
-    let (value, mask) = (value?, mask?);
+    let value = value?;
+    let mask = mask?;
     if mask.len() != value.len() {
         let message = "mask and value differ in length: give both the same number of bytes, or remove mask";
         validator.reject(path, message);
@@ -38,9 +40,10 @@ fn payload(found: &ApiPayload, path: &str, validator: &mut Validator) -> Option<
             "is all zeros, so it matches everything: set the bits to compare, or remove the entry",
         );
     }
-    let within: Vec<u8> = value.iter().zip(&mask).map(|(value, mask)| value & mask).collect();
-    if within != value {
-        let message = format!("{} has bits outside its mask: write {}", written(&value), written(&within));
+    let masked: Vec<u8> = value.iter().zip(&mask).map(|(value, mask)| value & mask).collect();
+    if masked != value {
+        let message =
+            format!("{} has bits outside its mask: write {}", quoted_hex(&value), quoted_hex(&masked));
         validator.reject(format!("{path}.value"), message);
     }
     Some(PayloadMatch { from: layer(*from), offset: *offset, value, mask })
@@ -55,7 +58,7 @@ fn layer(from: PayloadLayer) -> Layer {
     }
 }
 
-fn written(bytes: &[u8]) -> String {
+fn quoted_hex(bytes: &[u8]) -> String {
     let digits: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
     format!("\"0x{digits}\"")
 }
@@ -85,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_is_refused_with_what_to_write() {
+    fn invalid_entries_are_rejected_with_a_fix() {
         let long = format!("0x{}", "00".repeat(17));
         for (value, mask, offset, expected) in [
             (

@@ -21,13 +21,13 @@ const DEFAULT_MAX_MITIGATIONS: u32 = 16;
 
 /// # Errors
 /// Returns every invalid field.
-pub fn admit_protection(found: &XdpProtection) -> Result<Protection, Vec<ValidationError>> {
+pub fn admit_protection(api_protection: &XdpProtection) -> Result<Protection, Vec<ValidationError>> {
     let object = ObjectRef {
         kind: Kind::XdpProtection.name().to_owned(),
         namespace: String::new(),
-        name: found.metadata.name.clone().unwrap_or_default(),
-        uid: found.metadata.uid.clone().unwrap_or_default(),
-        generation: found.metadata.generation.unwrap_or_default(),
+        name: api_protection.metadata.name.clone().unwrap_or_default(),
+        uid: api_protection.metadata.uid.clone().unwrap_or_default(),
+        generation: api_protection.metadata.generation.unwrap_or_default(),
     };
     let mut validator = Validator::new(object.clone());
     check_name(&object.name, &mut validator);
@@ -43,7 +43,7 @@ pub fn admit_protection(found: &XdpProtection) -> Result<Protection, Vec<Validat
         defences,
         services,
         upstream,
-    } = &found.spec;
+    } = &api_protection.spec;
     validator.require(
         targets.as_ref().is_none_or(|targets| !targets.cidrs.is_empty()),
         "spec.targets",
@@ -72,16 +72,17 @@ pub fn admit_protection(found: &XdpProtection) -> Result<Protection, Vec<Validat
         hold_down,
         max_mitigations,
         disabled_defences: disabled(defences.unwrap_or_default()),
-        has_automatic_share: defences.and_then(|one| one.fair_share) == Some(sluice_crds::UpstreamMode::Auto),
-        upstream: upstream.as_ref().map(|found| upstream::admit(found, &mut validator)),
+        has_automatic_share: defences.and_then(|defences| defences.fair_share)
+            == Some(sluice_crds::UpstreamMode::Auto),
+        upstream: upstream.as_ref().map(|upstream| upstream::admit(upstream, &mut validator)),
         capacities: capacities.new_flows,
         request_capacities: capacities.requests,
     };
     validator.finish(protection)
 }
 
-fn disabled(
-    Defences {
+fn disabled(defences: Defences) -> Vec<Defence> {
+    let Defences {
         syn_challenge,
         out_of_state_tcp,
         unrequested_udp,
@@ -90,8 +91,7 @@ fn disabled(
         no_receiver,
         echo_limit,
         dns_truncation,
-    }: Defences,
-) -> Vec<Defence> {
+    } = defences;
     let settings = [
         (syn_challenge, Defence::SynChallenge),
         (out_of_state_tcp, Defence::OutOfStateTcp),
@@ -104,9 +104,9 @@ fn disabled(
     settings.into_iter().filter(|(setting, _)| *setting == Some(false)).map(|(_, defence)| defence).collect()
 }
 
-fn admit_threshold(found: ApiThreshold, validator: &mut Validator) -> Threshold {
-    let (ApiThreshold { packets_per_second, bits_per_second, baseline_factor }, default) =
-        (found, Threshold::default());
+fn admit_threshold(threshold: ApiThreshold, validator: &mut Validator) -> Threshold {
+    let ApiThreshold { packets_per_second, bits_per_second, baseline_factor } = threshold;
+    let default = Threshold::default();
     for (rate, name) in [(packets_per_second, "packetsPerSecond"), (bits_per_second, "bitsPerSecond")] {
         validator.require(
             rate != Some(0),

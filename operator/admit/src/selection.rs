@@ -1,4 +1,4 @@
-//! Node and interface selection.
+//! Validates the selection of nodes and interfaces.
 
 use sluice_crds::{InterfaceSelector, LabelSelector, LabelSelectorRequirement, MAX_ENTRIES};
 use sluice_policy::{Interfaces, NodeSelector, Requirement};
@@ -7,67 +7,76 @@ use crate::error::Validator;
 
 const MAX_EXPRESSIONS: usize = 16;
 
-pub(crate) fn nodes(found: Option<&LabelSelector>, path: &str, validator: &mut Validator) -> NodeSelector {
-    let Some(found) = found else { return NodeSelector::default() };
+pub(crate) fn nodes(selector: Option<&LabelSelector>, path: &str, validator: &mut Validator) -> NodeSelector {
+    let Some(selector) = selector else { return NodeSelector::default() };
     let path = format!("{path}.matchExpressions");
-    let expressions = found.match_expressions.as_deref().unwrap_or_default();
+    let expressions = selector.match_expressions.as_deref().unwrap_or_default();
     validator.at_most(expressions.len(), MAX_EXPRESSIONS, &path);
-    let requirements = expressions.iter().enumerate().filter_map(|(index, expression)| {
-        let values = expression.values.clone().unwrap_or_default();
-        let (key, path) = (expression.key.clone(), format!("{path}[{index}]"));
-        let takes_values = matches!(expression.operator.as_str(), "In" | "NotIn");
-        let message = "In and NotIn need values, Exists and DoesNotExist take none: add or remove values";
-        validator.require(takes_values != values.is_empty(), &path, message);
-        match expression.operator.as_str() {
-            "In" => Some(Requirement::In { key, values }),
-            "NotIn" => Some(Requirement::NotIn { key, values }),
-            "Exists" => Some(Requirement::Exists { key }),
-            "DoesNotExist" => Some(Requirement::DoesNotExist { key }),
-            other => {
-                let message =
-                    format!("\"{other}\" is not a valid operator: write In, NotIn, Exists or DoesNotExist");
-                validator.reject(format!("{path}.operator"), message);
-                None
-            }
-        }
-    });
-    let requirements = requirements.collect();
-    NodeSelector { match_labels: found.match_labels.clone().unwrap_or_default(), requirements }
+    let mut requirements = Vec::new();
+    for (index, expression) in expressions.iter().enumerate() {
+        requirements.extend(requirement(expression, &format!("{path}[{index}]"), validator));
+    }
+    NodeSelector { match_labels: selector.match_labels.clone().unwrap_or_default(), requirements }
 }
 
-pub(crate) fn interfaces(found: &InterfaceSelector, validator: &mut Validator) -> Interfaces {
+fn requirement(
+    expression: &LabelSelectorRequirement,
+    path: &str,
+    validator: &mut Validator,
+) -> Option<Requirement> {
+    let key = expression.key.clone();
+    let values = expression.values.clone().unwrap_or_default();
+    let takes_values = matches!(expression.operator.as_str(), "In" | "NotIn");
+    let message = "In and NotIn need values, Exists and DoesNotExist take none: add or remove values";
+    validator.require(takes_values != values.is_empty(), path, message);
+    match expression.operator.as_str() {
+        "In" => Some(Requirement::In { key, values }),
+        "NotIn" => Some(Requirement::NotIn { key, values }),
+        "Exists" => Some(Requirement::Exists { key }),
+        "DoesNotExist" => Some(Requirement::DoesNotExist { key }),
+        other => {
+            let message =
+                format!("\"{other}\" is not a valid operator: write In, NotIn, Exists or DoesNotExist");
+            validator.reject(format!("{path}.operator"), message);
+            None
+        }
+    }
+}
+
+pub(crate) fn interfaces(selector: &InterfaceSelector, validator: &mut Validator) -> Interfaces {
     let path = "spec.interfaces";
-    let selects = !found.names.is_empty() || !found.patterns.is_empty() || found.default_route;
+    let selects = !selector.names.is_empty() || !selector.patterns.is_empty() || selector.default_route;
     validator.require(selects, path, "nothing is selected: write names, patterns or defaultRoute: true");
-    validator.at_most(found.names.len(), MAX_ENTRIES, "spec.interfaces.names");
-    validator.at_most(found.patterns.len(), MAX_ENTRIES, "spec.interfaces.patterns");
-    let has_strange =
+    validator.at_most(selector.names.len(), MAX_ENTRIES, "spec.interfaces.names");
+    validator.at_most(selector.patterns.len(), MAX_ENTRIES, "spec.interfaces.patterns");
+    let has_forbidden_character =
         |text: &str| text.chars().any(|char| char == '/' || char == ':' || char.is_whitespace());
-    for (index, name) in found.names.iter().enumerate() {
+    for (index, name) in selector.names.iter().enumerate() {
         let name = name.as_str();
         // The limit of alternative names, ALTIFNAMSIZ, without the terminating zero.
-        if name.is_empty() || name.len() > 127 || name == "." || name == ".." || has_strange(name) {
-            let way_out = "write a name as ip link shows it, at most 127 characters, without spaces, / and :";
+        if name.is_empty() || name.len() > 127 || name == "." || name == ".." || has_forbidden_character(name)
+        {
+            let fix = "write a name as ip link shows it, at most 127 characters, without spaces, / and :";
             validator.reject(
                 format!("{path}.names[{index}]"),
-                format!("\"{name}\" is not a valid interface name: {way_out}"),
+                format!("\"{name}\" is not a valid interface name: {fix}"),
             );
         }
     }
-    for (index, pattern) in found.patterns.iter().enumerate() {
+    for (index, pattern) in selector.patterns.iter().enumerate() {
         let pattern = pattern.as_str();
-        if pattern.is_empty() || pattern.len() > 63 || has_strange(pattern) {
-            let way_out = "write a glob such as eth* or ens[0-9], without spaces, / and :";
+        if pattern.is_empty() || pattern.len() > 63 || has_forbidden_character(pattern) {
+            let fix = "write a glob such as eth* or ens[0-9], without spaces, / and :";
             validator.reject(
                 format!("{path}.patterns[{index}]"),
-                format!("\"{pattern}\" is not a valid interface pattern: {way_out}"),
+                format!("\"{pattern}\" is not a valid interface pattern: {fix}"),
             );
         }
     }
     Interfaces {
-        names: found.names.iter().map(|name| name.as_str().to_owned()).collect(),
-        patterns: found.patterns.iter().map(|pattern| pattern.as_str().to_owned()).collect(),
-        default_route: found.default_route,
+        names: selector.names.iter().map(|name| name.as_str().to_owned()).collect(),
+        patterns: selector.patterns.iter().map(|pattern| pattern.as_str().to_owned()).collect(),
+        default_route: selector.default_route,
     }
 }
 
@@ -82,11 +91,17 @@ pub fn label_selector(nodes: &NodeSelector) -> Option<LabelSelector> {
         };
         LabelSelectorRequirement { key, operator: operator.to_owned(), values }
     };
-    (*nodes != NodeSelector::default()).then(|| LabelSelector {
-        match_labels: Some(nodes.match_labels.clone()).filter(|labels| !labels.is_empty()),
-        match_expressions: (!nodes.requirements.is_empty())
-            .then(|| nodes.requirements.iter().map(expression).collect()),
-    })
+    if *nodes == NodeSelector::default() {
+        return None;
+    }
+    let mut selector = LabelSelector::default();
+    if !nodes.match_labels.is_empty() {
+        selector.match_labels = Some(nodes.match_labels.clone());
+    }
+    if !nodes.requirements.is_empty() {
+        selector.match_expressions = Some(nodes.requirements.iter().map(expression).collect());
+    }
+    Some(selector)
 }
 
 /// Converts validated interfaces back to the API's type.

@@ -4,6 +4,7 @@ use sluice_crds::{
     Cidr, Fallback, MAX_QUEUE, MAX_QUEUE_BYTES, MAX_STEERING_RULES, MIN_QUEUE_BYTES, Redirect as ApiRedirect,
     Shape as ApiShape, SteeringProtocol, SteeringRule as ApiSteeringRule,
 };
+use sluice_plan::protocol::{SCTP, TCP, UDP};
 use sluice_policy::steering::TargetName;
 use sluice_policy::{Action, AttachMode, Filter, Hook, Redirect, RedirectTarget, Shape, SteeringRule};
 
@@ -17,8 +18,8 @@ const MAX_BITS_PER_SECOND: f64 = 1e11;
 const QUEUES_PER_SECOND: u64 = 20;
 const MIN_DEFAULT_QUEUE: u64 = 128 << 10;
 
-pub(crate) fn redirect(found: &ApiRedirect, path: &str, validator: &mut Validator) -> Redirect {
-    let ApiRedirect { interface, socket, fallback } = found;
+pub(crate) fn redirect(redirect: &ApiRedirect, path: &str, validator: &mut Validator) -> Redirect {
+    let ApiRedirect { interface, socket, fallback } = redirect;
     let target = match (interface, socket) {
         (Some(name), None) => {
             let is_plain = !name.contains(|c: char| c.is_whitespace() || c.is_control() || "/:".contains(c));
@@ -43,11 +44,9 @@ pub(crate) fn redirect(found: &ApiRedirect, path: &str, validator: &mut Validato
     Redirect { target, fallback_drops: *fallback == Some(Fallback::Drop) }
 }
 
-pub(crate) fn shape(found: &ApiShape, path: &str, validator: &mut Validator) -> Shape {
-    let ApiShape { rate, queue_bytes } = found;
-    let bytes_per_second =
-        parse_rate(rate).map_err(|message| validator.reject(format!("{path}.rate"), message));
-    let bytes_per_second = bytes_per_second.unwrap_or_default();
+pub(crate) fn shape(shape: &ApiShape, path: &str, validator: &mut Validator) -> Shape {
+    let ApiShape { rate, queue_bytes } = shape;
+    let bytes_per_second = validator.parsed(parse_rate(rate), &format!("{path}.rate")).unwrap_or_default();
     if let Some(bytes) = queue_bytes.filter(|bytes| !(MIN_QUEUE_BYTES..=MAX_QUEUE_BYTES).contains(bytes)) {
         let message =
             format!("{bytes} is out of range: write a number from {MIN_QUEUE_BYTES} to {MAX_QUEUE_BYTES}");
@@ -63,7 +62,10 @@ fn parse_rate(text: &str) -> Result<u64, String> {
     let bits = UNITS.iter().find_map(|(unit, factor)| {
         let number = lower.strip_suffix(unit)?.trim_end();
         let is_plain = number.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
-        Some(number.parse::<f64>().ok().filter(|_| is_plain)? * factor)
+        if !is_plain {
+            return None;
+        }
+        Some(number.parse::<f64>().ok()? * factor)
     });
     match bits {
         None => Err(format!(
@@ -76,44 +78,43 @@ fn parse_rate(text: &str) -> Result<u64, String> {
     }
 }
 
-pub(crate) fn rules(found: &[ApiSteeringRule], validator: &mut Validator) -> Vec<SteeringRule> {
-    validator.at_most(found.len(), MAX_STEERING_RULES, "spec.steering");
-    let admit = |(index, found)| rule(found, &format!("spec.steering[{index}]"), validator);
-    found.iter().take(MAX_STEERING_RULES).enumerate().map(admit).collect()
+pub(crate) fn rules(api_rules: &[ApiSteeringRule], validator: &mut Validator) -> Vec<SteeringRule> {
+    validator.at_most(api_rules.len(), MAX_STEERING_RULES, "spec.steering");
+    let admit = |(index, api_rule)| rule(api_rule, &format!("spec.steering[{index}]"), validator);
+    api_rules.iter().take(MAX_STEERING_RULES).enumerate().map(admit).collect()
 }
 
-fn rule(found: &ApiSteeringRule, path: &str, validator: &mut Validator) -> SteeringRule {
-    let ApiSteeringRule { name, queue, protocol, source, destination, source_port, destination_port } = found;
+fn rule(api_rule: &ApiSteeringRule, path: &str, validator: &mut Validator) -> SteeringRule {
+    let ApiSteeringRule { name, queue, protocol, source, destination, source_port, destination_port } =
+        api_rule;
     validator.label(name, &format!("{path}.name"));
     if *queue > MAX_QUEUE {
         let message = format!("{queue} exceeds the highest queue: write at most {MAX_QUEUE}");
         validator.reject(format!("{path}.queue"), message);
     }
-    let mut side = |found: &Option<Cidr>, field: &str| {
-        prefix(found.as_ref()?.as_str())
-            .map_err(|message| validator.reject(format!("{path}.{field}"), message))
-            .ok()
+    let mut side = |cidr: &Option<Cidr>, field: &str| {
+        validator.parsed(prefix(cidr.as_ref()?.as_str()), &format!("{path}.{field}"))
     };
-    let (source, destination) = (side(source, "source"), side(destination, "destination"));
+    let source = side(source, "source");
+    let destination = side(destination, "destination");
     validator.require(
         source.zip(destination).is_none_or(|(from, to)| from.addr().is_ipv6() == to.addr().is_ipv6()),
         path,
         "source and destination are of different IP families: write one rule for each family",
     );
     let protocol = match protocol {
-        SteeringProtocol::Tcp => 6,
-        SteeringProtocol::Udp => 17,
-        SteeringProtocol::Sctp => 132,
+        SteeringProtocol::Tcp => TCP,
+        SteeringProtocol::Udp => UDP,
+        SteeringProtocol::Sctp => SCTP,
     };
-    let (source_port, destination_port) = (*source_port, *destination_port);
     SteeringRule {
         name: name.clone(),
         queue: *queue,
         protocol,
         source,
         destination,
-        source_port,
-        destination_port,
+        source_port: *source_port,
+        destination_port: *destination_port,
     }
 }
 
@@ -163,8 +164,10 @@ pub(crate) fn check_placement(filter: &Filter, validator: &mut Validator) {
         "spec.steering",
         "steering applies only to incoming packets: remove it, or use another hook",
     );
-    if filter.attach == AttachMode::Offload {
-        for unsupported in sluice_compile::offload::compile(filter).err().into_iter().flatten() {
+    if filter.attach == AttachMode::Offload
+        && let Err(problems) = sluice_compile::offload::compile(filter)
+    {
+        for unsupported in problems {
             validator.reject(unsupported.path, unsupported.message);
         }
     }

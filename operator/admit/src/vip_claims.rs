@@ -85,16 +85,21 @@ pub fn grant_claims<'a>(
     let mut order: Vec<Claim> = claims.into_iter().collect();
     let age = |balancer: &'a Balancer| (balancer.created, &balancer.object.namespace, &balancer.object.name);
     order.sort_by_key(|claim| age(claim.newest));
-    let (of_services, running) = (service_vips(&order), running_vips(&order));
-    let mut owners = Owners { pools, taken, of_services, running, balancers: BTreeMap::new() };
+    let mut owners = Owners {
+        pools,
+        taken,
+        of_services: service_vips(&order),
+        running: running_vips(&order),
+        balancers: BTreeMap::new(),
+    };
     let mut grants = Grants::default();
     for (position, &Claim { newest, active }) in order.iter().enumerate() {
         let uid = newest.object.uid.as_str();
         let mut granted = Some(newest);
-        if let Err(why) =
-            owners.check(newest).and_then(|()| check_edit(newest, active, &order[position + 1..]))
-        {
-            grants.rejected.insert(uid, why);
+        let younger = &order[position + 1..];
+        let outcome = owners.check(newest).and_then(|()| check_edit(newest, active, younger));
+        if let Err(error) = outcome {
+            grants.rejected.insert(uid, error);
             granted = active.filter(|earlier| owners.check(earlier).is_ok());
         }
         if let Some(balancer) = granted {
@@ -125,23 +130,22 @@ fn check_edit(newest: &Balancer, active: Option<&Balancer>, younger: &[Claim]) -
 /// Returns the VIPs that lead to a Service, each with its namespace.
 fn service_vips<'a>(claims: &[Claim<'a>]) -> BTreeSet<(&'a str, IpAddr)> {
     let versions = claims.iter().flat_map(|claim| claim.active.into_iter().chain([claim.newest]));
-    let vips = |one: &'a Balancer| one.addresses.iter().map(|vip| (one.object.namespace.as_str(), *vip));
+    let vips = |balancer: &'a Balancer| {
+        balancer.addresses.iter().map(|vip| (balancer.object.namespace.as_str(), *vip))
+    };
     versions.filter(|version| version.options.service.is_some()).flat_map(vips).collect()
 }
 
 /// Returns the oldest running balancer for each VIP that one has and still asks for.
 fn running_vips<'a>(claims: &[Claim<'a>]) -> BTreeMap<IpAddr, &'a Balancer> {
-    let vips = |claim: &Claim<'a>| {
-        let (newest, active) = (claim.newest, claim.active?);
-        Some(
-            active
-                .addresses
-                .iter()
-                .filter(|vip| newest.addresses.contains(vip))
-                .map(move |vip| (*vip, active)),
-        )
-    };
-    claims.iter().rev().filter_map(vips).flatten().collect()
+    let mut running = BTreeMap::new();
+    for claim in claims {
+        let Some(active) = claim.active else { continue };
+        for vip in active.addresses.iter().filter(|vip| claim.newest.addresses.contains(vip)) {
+            running.entry(*vip).or_insert(active);
+        }
+    }
+    running
 }
 
 struct Owners<'a> {
@@ -155,31 +159,43 @@ struct Owners<'a> {
 
 impl Owners<'_> {
     fn check(&self, balancer: &Balancer) -> Result<(), ClaimError> {
+        balancer.addresses.iter().try_for_each(|address| self.check_address(balancer, *address))
+    }
+
+    fn check_address(&self, balancer: &Balancer, address: IpAddr) -> Result<(), ClaimError> {
         let namespace = balancer.object.namespace.as_str();
-        for &address in &balancer.addresses {
-            let running = self.running.get(&address).map(|running| &running.object);
-            let is_running = running.is_some_and(|object| object.namespace == namespace);
-            let gives_way = |owner: &Owner| {
-                let Owner::Service { namespace: its_namespace, is_external, .. } = owner else {
-                    return false;
-                };
-                (its_namespace == namespace && self.of_services.contains(&(namespace, address)))
-                    || (is_running && *is_external)
-            };
-            if let Some(owner) = self.taken.get(&address).filter(|owner| !gives_way(owner)) {
-                return Err(ClaimError::InUse { address, owner: owner.to_string() });
-            }
-            if !pools_of(self.pools, namespace).any(|pool| pool.holds(address)) {
-                return Err(ClaimError::NotGranted { address, namespace: namespace.to_owned() });
-            }
-            check_sharing(balancer, address, self.balancers.get(&address).into_iter().flatten().copied())?;
-            let is_granted = |namespace| pools_of(self.pools, namespace).any(|pool| pool.holds(address));
-            if let Some(object) = running.filter(|object| !is_running && is_granted(&object.namespace)) {
-                let owner = format!("{}/{}/{}", object.kind, object.namespace, object.name);
-                return Err(ClaimError::InUse { address, owner });
-            }
+        if let Some(owner) = self.taken.get(&address)
+            && !self.gives_way(owner, address, namespace)
+        {
+            return Err(ClaimError::InUse { address, owner: owner.to_string() });
+        }
+        if !self.is_in_pool_of(namespace, address) {
+            return Err(ClaimError::NotGranted { address, namespace: namespace.to_owned() });
+        }
+        check_sharing(balancer, address, self.balancers.get(&address).into_iter().flatten().copied())?;
+
+        if let Some(Balancer { object, .. }) = self.running.get(&address)
+            && object.namespace != namespace
+            && self.is_in_pool_of(&object.namespace, address)
+        {
+            let owner = format!("{}/{}/{}", object.kind, object.namespace, object.name);
+            return Err(ClaimError::InUse { address, owner });
         }
         Ok(())
+    }
+
+    /// Whether a balancer of `namespace` may use an address that `owner` has.
+    fn gives_way(&self, owner: &Owner, address: IpAddr, namespace: &str) -> bool {
+        let Owner::Service { namespace: service_namespace, is_external, .. } = owner else { return false };
+        let leads_to_service =
+            service_namespace == namespace && self.of_services.contains(&(namespace, address));
+        let is_running =
+            self.running.get(&address).is_some_and(|running| running.object.namespace == namespace);
+        leads_to_service || (is_running && *is_external)
+    }
+
+    fn is_in_pool_of(&self, namespace: &str, address: IpAddr) -> bool {
+        pools_of(self.pools, namespace).any(|pool| pool.holds(address))
     }
 }
 
@@ -199,7 +215,7 @@ pub fn check_sharing<'a>(
         if object.namespace != balancer.object.namespace {
             return Err(ClaimError::Conflict { address, winner });
         }
-        let shared = |own| owner.ports.iter().find_map(|other| overlap(own, other));
+        let shared = |port| owner.ports.iter().find_map(|other| overlap(port, other));
         if let Some(port) = balancer.ports.iter().find_map(shared) {
             return Err(ClaimError::PortConflict { address, port, winner });
         }

@@ -35,7 +35,7 @@ fn refused(
 }
 
 #[test]
-fn of_two_claims_the_older_wins_and_is_named() {
+fn the_older_claim_wins_and_the_error_names_it() {
     let claims = [balancer("web", "a-new", 20, "203.0.113.10"), balancer("web", "z-old", 10, "203.0.113.10")];
     let refused = refused(&claims, &[pool("203.0.113.0/24", &[])], &Taken::new());
     assert_eq!(refused.keys().collect::<Vec<_>>(), ["a-new"]);
@@ -45,14 +45,14 @@ fn of_two_claims_the_older_wins_and_is_named() {
 }
 
 #[test]
-fn of_two_of_one_age_the_first_name_wins() {
+fn the_name_decides_between_claims_of_equal_age() {
     let claims = [balancer("web", "b", 10, "203.0.113.10"), balancer("web", "a", 10, "203.0.113.10")];
     let refused = refused(&claims, &[pool("203.0.113.0/24", &[])], &Taken::new());
     assert_eq!(refused.keys().collect::<Vec<_>>(), ["b"]);
 }
 
 #[test]
-fn a_refused_claim_is_in_nobodys_way() {
+fn a_rejected_claim_blocks_no_other_claim() {
     let claims = [balancer("mail", "old", 10, "203.0.113.10"), balancer("web", "new", 20, "203.0.113.10")];
     let refused = refused(&claims, &[pool("203.0.113.0/24", &["web"])], &Taken::new());
     assert_eq!(refused.keys().collect::<Vec<_>>(), ["old"]);
@@ -72,7 +72,7 @@ fn an_address_must_lie_in_a_pool_of_its_namespace() {
 }
 
 #[test]
-fn what_belongs_to_a_node_is_not_given_away() {
+fn an_address_of_a_node_is_not_granted() {
     let taken = Taken::from([("203.0.113.10".parse().expect("an address"), "node edge-1".to_owned().into())]);
     let refused =
         refused(&[balancer("web", "shop", 0, "203.0.113.10")], &[pool("203.0.113.0/24", &[])], &taken);
@@ -89,7 +89,7 @@ fn outcome(claims: &[Claim], uid: &str, taken: &Taken) -> (Option<String>, bool)
 }
 
 #[test]
-fn the_version_in_force_keeps_its_address_while_the_newest_may_not_have_its_own() {
+fn the_active_version_keeps_its_address_while_the_newest_is_rejected() {
     let [good, bad] = ["203.0.113.10", "198.51.100.1"].map(|address| balancer("web", "shop", 10, address));
     let younger = balancer("web", "also", 20, "203.0.113.10");
     let claims = [Claim { newest: &bad, active: Some(&good) }, Claim { newest: &younger, active: None }];
@@ -101,7 +101,7 @@ fn the_version_in_force_keeps_its_address_while_the_newest_may_not_have_its_own(
 }
 
 #[test]
-fn the_version_in_force_goes_with_its_own_address() {
+fn the_active_version_is_withdrawn_if_its_own_claim_fails() {
     let [good, bad] = ["203.0.113.10", "198.51.100.1"].map(|address| balancer("web", "shop", 10, address));
     let claim = Claim { newest: &bad, active: Some(&good) };
     let taken = Taken::from([("203.0.113.10".parse().expect("an address"), "node edge-1".to_owned().into())]);

@@ -13,12 +13,12 @@ fn refused(yaml: &str) -> Vec<String> {
 }
 
 #[test]
-fn what_nothing_is_written_for_is_good() {
+fn the_default_configuration_is_valid() {
     assert_eq!(admit_fleet(Fleet::default()), Ok(Fleet::default()));
 }
 
 #[test]
-fn pools_of_both_families_are_good() {
+fn pools_of_both_families_are_valid() {
     let yaml =
         "addressPools:\n- {name: public, prefixes: [203.0.113.0/24, \"2001:db8::/64\"], namespaces: [web]}\n";
     let fleet: Fleet = serde_saphyr::from_str(yaml).expect("YAML of the right form");
@@ -33,7 +33,7 @@ fn a_bare_address_in_a_pool_gets_a_length() {
 }
 
 #[test]
-fn a_pool_says_which_prefix_to_write() {
+fn an_invalid_prefix_of_a_pool_is_rejected_with_a_fix() {
     let pool = |prefix: &str| refused(&format!("addressPools: [{{name: public, prefixes: [\"{prefix}\"]}}]"));
     let host_bits = "addressPools[0].prefixes[0]: \"203.0.113.7/24\" has host bits set: write 203.0.113.0/24";
     assert_eq!(pool("203.0.113.7/24"), [host_bits]);
@@ -47,14 +47,14 @@ fn a_pool_says_which_prefix_to_write() {
 }
 
 #[test]
-fn a_pool_without_name_prefixes_or_with_a_namespace_that_cannot_be_is_refused() {
+fn a_pool_needs_a_name_prefixes_and_valid_namespaces() {
     let said = refused("addressPools: [{prefixes: [], namespaces: [Web]}]");
     let paths: Vec<&str> = said.iter().filter_map(|line| line.split(": ").next()).collect();
     assert_eq!(paths, ["addressPools[0].name", "addressPools[0].prefixes", "addressPools[0].namespaces[0]"]);
 }
 
 #[test]
-fn what_would_shut_a_node_off_is_refused() {
+fn a_failsafe_that_would_cut_a_node_off_is_rejected() {
     let said = refused("failsafe: {packetsPerSecond: 0, burst: 0}");
     assert!(said[0].starts_with("failsafe.packetsPerSecond: 0 blocks all failsafe traffic"), "{said:?}");
     assert!(said[1].starts_with("failsafe.burst: 0 blocks all failsafe traffic"), "{said:?}");

@@ -1,11 +1,11 @@
-//! The objects that a real API server refuses are refused here too, and those that it takes are taken.
+//! Validation rejects and accepts the same objects as a real API server.
 
 use std::path::{Path, PathBuf};
 
 use sluice_admit::{admit_address_set, admit_balancer, admit_filter};
 use sluice_crds::{Kind, XdpAddressSet, XdpFilter, XdpLoadBalancer, unknown_fields};
 
-/// Everything that directory mode would say of an object.
+/// Returns every error that directory mode would report for an object.
 fn refusals(file: &Path) -> Vec<String> {
     let text = std::fs::read_to_string(file).expect("a readable file");
     let value: serde_json::Value = serde_saphyr::from_str(&text).expect("YAML");
@@ -68,14 +68,14 @@ fn every_bad_object_is_refused() {
 }
 
 #[test]
-fn every_good_object_is_taken() {
+fn every_good_object_is_accepted() {
     for file in files("good").into_iter().chain(in_folder("docs/examples")) {
         assert_eq!(refusals(&file), Vec::<String>::new(), "{}", file.display());
     }
 }
 
 #[test]
-fn a_refusal_names_object_path_and_way_out() {
+fn an_error_names_the_object_the_path_and_the_fix() {
     let file = files("bad")
         .into_iter()
         .find(|file| file.ends_with("filter-cidr-host-bits.yaml"))

@@ -4,11 +4,11 @@ use sluice_pattern::PatternError;
 
 use crate::pcap::tokens;
 
-/// Most characters of an expression.
+/// The maximum length of an expression, in characters.
 pub const MAX_LENGTH: usize = 2048;
-/// Most levels of parentheses and brackets.
+/// The maximum depth of parentheses and brackets.
 pub const MAX_DEPTH: usize = 32;
-/// Most instructions before optimization. It admits 48 `port` terms or 100 IPv4 `host` terms.
+/// The maximum number of instructions before optimization. It admits 48 `port` terms or 100 IPv4 `host` terms.
 pub const MAX_INSTRUCTIONS: usize = 3072;
 
 pub fn check_text(expression: &str) -> Result<(), PatternError> {
@@ -30,6 +30,11 @@ pub fn check_text(expression: &str) -> Result<(), PatternError> {
             "the expression is empty; write one such as `udp src port 123`, or remove the field".into(),
         );
     }
+    check_tokens(expression)
+}
+
+/// Rejects deep nesting, and the keywords that are no property of a frame.
+fn check_tokens(expression: &str) -> Result<(), PatternError> {
     let mut depth = 0_usize;
     for token in tokens::split(expression) {
         let problem = match token.text {
@@ -52,7 +57,7 @@ pub fn check_text(expression: &str) -> Result<(), PatternError> {
             }
             _ => continue,
         };
-        return error(token.start, problem);
+        return Err(PatternError::at(expression, token.start, problem));
     }
     Ok(())
 }

@@ -9,60 +9,64 @@ use sluice_crds::{
 use sluice_policy::{Blackhole, FlowSpecLimits, Upstream};
 
 use crate::addresses::prefixes;
-use crate::bgp_peer::{at_least, communities, upstream_peers};
+use crate::bgp_peer::{communities, duration_of_at_least, upstream_peers};
 use crate::error::Validator;
 
 const DEFAULT_DURATION: Duration = Duration::from_mins(10);
 const DEFAULT_MAX_RULES: u32 = 20;
 /// RFC 7999 defines the first and recommends the second.
 const DEFAULT_COMMUNITIES: [&str; 2] = ["65535:666", "no-export"];
-const ZERO: &str = "0 is out of range: write 1 or more";
+const ZERO_IS_INVALID: &str = "0 is out of range: write 1 or more";
 
-pub fn admit(found: &ApiUpstream, validator: &mut Validator) -> Upstream {
-    let has_route = found.flow_spec.is_some() || found.blackhole.is_some();
+pub fn admit(upstream: &ApiUpstream, validator: &mut Validator) -> Upstream {
+    let has_route = upstream.flow_spec.is_some() || upstream.blackhole.is_some();
     validator.require(has_route, "spec.upstream", "nothing is announced: write flowSpec or blackhole");
     Upstream {
-        peers: upstream_peers(&found.peers, validator),
-        duration: at_least(found.duration.as_ref(), 5, "spec.upstream.duration", validator)
+        peers: upstream_peers(&upstream.peers, validator),
+        duration: duration_of_at_least(upstream.duration.as_ref(), 5, "spec.upstream.duration", validator)
             .unwrap_or(DEFAULT_DURATION),
-        flow_spec: found.flow_spec.as_ref().map(|found| flow_spec(found, validator)),
-        blackhole: found.blackhole.as_ref().map(|found| blackhole(found, validator)),
+        flow_spec: upstream.flow_spec.as_ref().map(|limits| flow_spec(limits, validator)),
+        blackhole: upstream.blackhole.as_ref().map(|settings| blackhole(settings, validator)),
     }
 }
 
-fn flow_spec(found: &UpstreamFlowSpec, validator: &mut Validator) -> FlowSpecLimits {
-    let max_rules = found.max_rules.unwrap_or(DEFAULT_MAX_RULES);
+fn flow_spec(settings: &UpstreamFlowSpec, validator: &mut Validator) -> FlowSpecLimits {
+    let max_rules = settings.max_rules.unwrap_or(DEFAULT_MAX_RULES);
     validator.within(max_rules, 1..=MAX_FLOW_RULES as u32, "spec.upstream.flowSpec.maxRules");
-    validator.require(found.above_bits_per_second > 0, "spec.upstream.flowSpec.aboveBitsPerSecond", ZERO);
+    validator.require(
+        settings.above_bits_per_second > 0,
+        "spec.upstream.flowSpec.aboveBitsPerSecond",
+        ZERO_IS_INVALID,
+    );
     FlowSpecLimits {
-        above_bits_per_second: found.above_bits_per_second,
+        above_bits_per_second: settings.above_bits_per_second,
         max_rules,
-        announces_uncertain: found.uncertain_rules == Some(UpstreamMode::Auto),
+        announces_uncertain: settings.uncertain_rules == Some(UpstreamMode::Auto),
     }
 }
 
-fn blackhole(found: &UpstreamBlackhole, validator: &mut Validator) -> Blackhole {
+fn blackhole(settings: &UpstreamBlackhole, validator: &mut Validator) -> Blackhole {
     let path = |field: &str| format!("spec.upstream.blackhole.{field}");
-    let max_routes = found.max_routes.unwrap_or(1);
+    let max_routes = settings.max_routes.unwrap_or(1);
     validator.within(max_routes, 1..=MAX_BLACKHOLES, &path("maxRoutes"));
-    validator.require(found.above_bits_per_second > 0, &path("aboveBitsPerSecond"), ZERO);
+    validator.require(settings.above_bits_per_second > 0, &path("aboveBitsPerSecond"), ZERO_IS_INVALID);
     validator.require(
-        !found.cidrs.is_empty(),
+        !settings.cidrs.is_empty(),
         &path("cidrs"),
         "is empty: write the prefixes that may be given up",
     );
-    let texts = if found.communities.is_empty() {
+    let texts = if settings.communities.is_empty() {
         &DEFAULT_COMMUNITIES.map(str::to_owned)[..]
     } else {
-        &found.communities
+        &settings.communities
     };
     let (communities, large_communities) = communities(texts, &path("communities"), validator);
     Blackhole {
-        above_bits_per_second: found.above_bits_per_second,
-        cidrs: prefixes(&found.cidrs, &path("cidrs"), validator),
+        above_bits_per_second: settings.above_bits_per_second,
+        cidrs: prefixes(&settings.cidrs, &path("cidrs"), validator),
         communities,
         large_communities,
-        is_automatic: found.mode == Some(UpstreamMode::Auto),
+        is_automatic: settings.mode == Some(UpstreamMode::Auto),
         max_routes,
     }
 }
