@@ -59,7 +59,7 @@ impl AddressPool {
 
     /// Returns the layer 2 setting of the first pool that has one and holds the address.
     pub fn layer2_of(pools: &[AddressPool], address: IpAddr) -> Option<bool> {
-        pools.iter().find_map(|pool| pool.layer2.filter(|_| pool.holds(address)))
+        pools.iter().filter(|pool| pool.holds(address)).find_map(|pool| pool.layer2)
     }
 
     pub fn is_granted_to(&self, namespace: &str) -> bool {

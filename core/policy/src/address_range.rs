@@ -60,6 +60,7 @@ impl AddressRange {
     /// Returns the length of [`AddressRange::assignable`].
     pub fn capacity(&self, avoids_buggy: bool) -> u128 {
         let (first, last) = self.hosts().into_inner();
+        // Counts the addresses below `end` that end in .0, and those that end in .255.
         let buggy_below = |end: u128| end.div_ceil(256) + end / 256;
         let buggy =
             if avoids_buggy && self.first.is_ipv4() { buggy_below(last + 1) - buggy_below(first) } else { 0 };
@@ -68,9 +69,16 @@ impl AddressRange {
 
     /// Omits a subnet's network and broadcast addresses in IPv4, and its subnet-router anycast address in IPv6.
     fn hosts(&self) -> RangeInclusive<u128> {
-        let (first, last) = (number(self.first), number(self.last));
+        let first = number(self.first);
+        let last = number(self.last);
         let is_subnet = self.is_prefix && last - first > 1;
-        first + u128::from(is_subnet)..=last - u128::from(is_subnet && self.first.is_ipv4())
+        if !is_subnet {
+            first..=last
+        } else if self.first.is_ipv4() {
+            first + 1..=last - 1
+        } else {
+            first + 1..=last
+        }
     }
 }
 

@@ -74,10 +74,10 @@ impl Balancer {
     /// Returns the backends that serve a VIP: those of its IP family, and those of a family without a VIP. If there is no
     /// backend of the VIP's family, all serve it.
     pub fn backends_of(&self, vip: IpAddr) -> impl Iterator<Item = &Backend> {
-        let is_same = move |address: IpAddr| address.is_ipv4() == vip.is_ipv4();
-        let takes_all = self.addresses.iter().all(|address| is_same(*address))
-            || !self.backends.iter().any(|backend| is_same(backend.address));
-        self.backends.iter().filter(move |backend| takes_all || is_same(backend.address))
+        let has_vip_family = move |address: IpAddr| address.is_ipv4() == vip.is_ipv4();
+        let all_backends_serve = self.addresses.iter().all(|address| has_vip_family(*address))
+            || !self.backends.iter().any(|backend| has_vip_family(backend.address));
+        self.backends.iter().filter(move |backend| all_backends_serve || has_vip_family(backend.address))
     }
 }
 

@@ -15,8 +15,14 @@ impl Rule {
             Hook::Xdp | Hook::TcIngress => Match { sources: cluster, ..Match::default() },
             Hook::TcEgress => Match { destinations: cluster, ..Match::default() },
         };
-        let (action, mode, later_fragments) = (Action::Pass, Mode::Enforce, LaterFragments::NoMatch);
-        Rule { name: CLUSTER.to_owned(), action, mode, later_fragments, matches, sparing: Sparing::Nothing }
+        Rule {
+            name: CLUSTER.to_owned(),
+            action: Action::Pass,
+            mode: Mode::Enforce,
+            later_fragments: LaterFragments::NoMatch,
+            matches,
+            sparing: Sparing::Nothing,
+        }
     }
 }
 
@@ -27,6 +33,6 @@ impl Filter {
 
     /// Returns the rules of `spec.rules`, without the one that `allowCluster` adds.
     pub fn spec_rules(&self) -> &[Rule] {
-        &self.rules[usize::from(self.allows_cluster())..]
+        if self.allows_cluster() { &self.rules[1..] } else { &self.rules }
     }
 }

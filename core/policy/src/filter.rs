@@ -354,7 +354,7 @@ pub enum ExtensionHeader {
 impl Filter {
     /// Whether the filter has expired at `now`, in Unix milliseconds.
     pub fn has_ended(&self, now: i64) -> bool {
-        self.expires.is_some_and(|at| at <= now)
+        self.expires.is_some_and(|expiry| expiry <= now)
     }
 
     /// Whether a rule bans the sources that exceed its rate.
@@ -365,12 +365,10 @@ impl Filter {
     /// Returns the names of the address sets that the rules, their bans and the standby defences use, with duplicates.
     pub fn sets(&self) -> impl Iterator<Item = &String> {
         static NEVER_BANNED: LazyLock<String> = LazyLock::new(|| sluice_plan::NEVER_BANNED.to_owned());
-        let exempt = self.standby.iter().flat_map(|standby| &standby.exempt_sets);
-        self.rules
-            .iter()
-            .flat_map(|rule| rule.matches.sets())
-            .chain(exempt)
-            .chain(self.bans().then(|| &*NEVER_BANNED))
+        let of_rules = self.rules.iter().flat_map(|rule| rule.matches.sets());
+        let of_standby = self.standby.iter().flat_map(|standby| &standby.exempt_sets);
+        let of_bans = if self.bans() { Some(&*NEVER_BANNED) } else { None };
+        of_rules.chain(of_standby).chain(of_bans)
     }
 }
 

@@ -2,9 +2,9 @@
 
 use crate::filter::{Match, PrefixSet};
 
-/// Most prefixes, protocols, port ranges or ICMP types in one list.
+/// The maximum number of prefixes, protocols, port ranges or ICMP types in one list.
 pub const MAX_ENTRIES: usize = 64;
-/// Most ranges of lengths or TTLs.
+/// The maximum number of ranges of lengths or TTLs.
 pub const MAX_FEW_ENTRIES: usize = 16;
 pub const MAX_PAYLOADS: usize = 8;
 pub const MAX_DNS_NAMES: usize = 1_024;

@@ -27,9 +27,11 @@ impl Origin {
     #[must_use]
     pub fn or(self, other: &Origin) -> Origin {
         let asn = self.asn.or(other.asn);
+        // The other database's name is only valid for its own AS number.
+        let other_name = if other.asn == asn { other.as_name.as_ref() } else { None };
         Origin {
             country: self.country.or_else(|| other.country.clone()),
-            as_name: self.as_name.or_else(|| other.as_name.clone().filter(|_| other.asn == asn)),
+            as_name: self.as_name.or_else(|| other_name.cloned()),
             asn,
         }
     }
@@ -50,5 +52,8 @@ impl fmt::Display for Origin {
 pub fn parse_asn(text: &str) -> Option<u32> {
     let has_prefix = text.get(..2).is_some_and(|start| start.eq_ignore_ascii_case("AS"));
     let digits = if has_prefix { &text[2..] } else { text };
-    digits.parse().ok().filter(|_| !digits.starts_with('+'))
+    if digits.starts_with('+') {
+        return None;
+    }
+    digits.parse().ok()
 }

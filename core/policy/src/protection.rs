@@ -132,47 +132,29 @@ impl Protection {
 
     /// Returns the settings of the nodes' guards. Outside the mode Auto, they propose rules and arm only the approved ones.
     pub fn standby(&self, samples_per_second: u32, decisions: StandbyDecisions) -> Standby {
-        let is_on = |defence: &StandbyDefence| match self.mode {
-            _ if decisions.is_paused => false,
-            ProtectionMode::Auto => !self.disabled_defences.contains(&Defence::from(*defence)),
-            ProtectionMode::Approve => *defence == StandbyDefence::Capacity,
-            ProtectionMode::Observe => false,
-        };
-        let defences: Vec<_> = StandbyDefence::LISTED.into_iter().filter(is_on).collect();
         let is_automatic = self.mode == ProtectionMode::Auto && !decisions.is_paused;
-        let disabled = StandbyDefence::ALL.into_iter().filter(|defence| {
-            self.disabled_defences.contains(&Defence::from(*defence))
-                && !(is_automatic && StandbyDefence::LISTED.contains(defence))
-        });
-        let approved = |wanted: Load| {
-            let own = decisions.approved_limits.iter().filter(|(load, _)| *load == wanted);
-            Vec::from_iter(own.map(|(_, capacity)| capacity.clone()))
-        };
         let mut limits = LimitSettings {
             requests: self.request_capacities.clone(),
-            approved_requests: approved(Load::Requests),
+            approved_requests: decisions.approved(Load::Requests),
             ..LimitSettings::default()
         };
+        let approved = decisions.approved(Load::NewFlows);
+
         let mut approvals = decisions.approvals;
-        let defence = StandbyDefence::HeavySources;
-        // In the mode Auto, only the fair share of release 0.7.0 needs an approval.
-        approvals.retain(|approval| !is_automatic || approval.defence == defence);
+        if is_automatic {
+            // In the mode Auto, only the fair share of release 0.7.0 needs an approval.
+            approvals.retain(|approval| approval.defence == StandbyDefence::HeavySources);
+        }
         if is_automatic && self.has_automatic_share {
             limits.automatic = decisions.automatic_limits;
             limits.rejected = decisions.rejected_limits;
-            // Agents of release 0.7.0 understand this approval without a port too.
-            let vector = || defence.counter().to_owned();
-            let everywhere = [IpNet::V4(Ipv4Net::default()), IpNet::V6(Ipv6Net::default())];
-            approvals.extend(everywhere.map(|target| Approval {
-                target,
-                defence,
-                vector: vector(),
-                destination_port: None,
-            }));
+            approvals.push(fair_share_approval(IpNet::V4(Ipv4Net::default())));
+            approvals.push(fair_share_approval(IpNet::V6(Ipv6Net::default())));
         }
+
         Standby {
             protection: self.object.uid.clone(),
-            defences,
+            defences: self.listed_defences(decisions.is_paused),
             targets: self.targets.clone(),
             packets_per_second: self.threshold.packets_per_second,
             bits_per_second: self.threshold.bits_per_second,
@@ -183,9 +165,55 @@ impl Protection {
             samples_per_second,
             capacities: self.capacities.clone(),
             needs_approval: self.mode != ProtectionMode::Auto,
-            approved: approved(Load::NewFlows),
+            approved,
             limits,
-            guard: GuardSettings { disabled: disabled.collect(), lowered: decisions.lowered, approvals },
+            guard: GuardSettings {
+                disabled: self.disabled_in_guard(is_automatic),
+                lowered: decisions.lowered,
+                approvals,
+            },
         }
     }
+
+    /// Returns the enabled defences among [`StandbyDefence::LISTED`].
+    fn listed_defences(&self, is_paused: bool) -> Vec<StandbyDefence> {
+        if is_paused {
+            return Vec::new();
+        }
+        let is_enabled = |defence: &StandbyDefence| match self.mode {
+            ProtectionMode::Auto => !self.disables(*defence),
+            ProtectionMode::Approve => *defence == StandbyDefence::Capacity,
+            ProtectionMode::Observe => false,
+        };
+        StandbyDefence::LISTED.into_iter().filter(is_enabled).collect()
+    }
+
+    /// An automatic protection disables a listed defence by leaving it out of the list, so it is not repeated here.
+    fn disabled_in_guard(&self, is_automatic: bool) -> Vec<StandbyDefence> {
+        let mut disabled = Vec::new();
+        for defence in StandbyDefence::ALL {
+            let is_decided_by_list = is_automatic && StandbyDefence::LISTED.contains(&defence);
+            if self.disables(defence) && !is_decided_by_list {
+                disabled.push(defence);
+            }
+        }
+        disabled
+    }
+
+    fn disables(&self, defence: StandbyDefence) -> bool {
+        self.disabled_defences.contains(&Defence::from(defence))
+    }
+}
+
+impl StandbyDecisions {
+    fn approved(&self, load: Load) -> Vec<Capacity> {
+        let limits = self.approved_limits.iter().filter(|(limited_load, _)| *limited_load == load);
+        limits.map(|(_, capacity)| capacity.clone()).collect()
+    }
+}
+
+/// Agents of release 0.7.0 also understand this approval without a port.
+fn fair_share_approval(target: IpNet) -> Approval {
+    let defence = StandbyDefence::HeavySources;
+    Approval { target, defence, vector: defence.counter().to_owned(), destination_port: None }
 }

@@ -2,17 +2,30 @@
 
 /// Replaces the user information, the query's values and the fragment with `***`. The URL need not be valid.
 pub fn redact_url(url: &str) -> String {
-    let (url, fragment) = url.split_once('#').map_or((url, ""), |(url, _)| (url, "#***"));
-    let (base, query) = url.split_once('?').map_or((url, None), |(base, query)| (base, Some(query)));
-    let (scheme, rest) = base.split_at(base.find("://").map_or(0, |at| at + 3));
+    if let Some((before_fragment, _)) = url.split_once('#') {
+        return format!("{}#***", redact_url(before_fragment));
+    }
+    let Some((base, query)) = url.split_once('?') else { return redact_user(url) };
+    let parameters: Vec<String> = query.split('&').map(redact_parameter).collect();
+    format!("{}?{}", redact_user(base), parameters.join("&"))
+}
+
+fn redact_user(base: &str) -> String {
+    let authority_start = base.find("://").map_or(0, |position| position + "://".len());
+    let (scheme, rest) = base.split_at(authority_start);
     let authority = rest.split('/').next().unwrap_or_default();
-    let rest = authority.rfind('@').map_or(rest.to_owned(), |at| format!("***{}", &rest[at..]));
-    let hide = |pair: &str| match pair.trim_end_matches('=').split_once('=') {
+    match authority.rfind('@') {
+        Some(user_end) => format!("{scheme}***{}", &rest[user_end..]),
+        None => base.to_owned(),
+    }
+}
+
+/// A parameter without a value may itself be a key, even if it ends in `=`.
+fn redact_parameter(parameter: &str) -> String {
+    match parameter.trim_end_matches('=').split_once('=') {
         Some((name, _)) => format!("{name}=***"),
         None => "***".to_owned(),
-    };
-    let query = query.map(|query| format!("?{}", Vec::from_iter(query.split('&').map(hide)).join("&")));
-    format!("{scheme}{rest}{}{fragment}", query.unwrap_or_default())
+    }
 }
 
 #[cfg(test)]

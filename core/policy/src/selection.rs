@@ -41,24 +41,26 @@ impl NodeSelector {
 
     /// Describes the first requirement that `labels` fails, or returns `None` if the selector matches.
     pub fn mismatch(&self, labels: &BTreeMap<String, String>) -> Option<String> {
-        let has = |key: &str| match labels.get(key) {
+        let node_label = |key: &str| match labels.get(key) {
             Some(value) => format!("the node has {key}={value}"),
             None => format!("the node has no label {key}"),
         };
         let label = self.match_labels.iter().find(|(key, value)| labels.get(*key) != Some(*value));
         if let Some((key, value)) = label {
-            return Some(format!("it requires {key}={value}, {}", has(key)));
+            return Some(format!("it requires {key}={value}, {}", node_label(key)));
         }
         let requirement = self.requirements.iter().find(|requirement| !requirement.matches(labels))?;
         Some(match requirement {
             Requirement::In { key, values } => {
-                format!("it requires {key} in ({}), {}", values.join(", "), has(key))
+                format!("it requires {key} in ({}), {}", values.join(", "), node_label(key))
             }
             Requirement::NotIn { key, values } => {
-                format!("it requires {key} not in ({}), {}", values.join(", "), has(key))
+                format!("it requires {key} not in ({}), {}", values.join(", "), node_label(key))
             }
-            Requirement::Exists { key } => format!("it requires a label {key}, and {}", has(key)),
-            Requirement::DoesNotExist { key } => format!("it excludes the label {key}, and {}", has(key)),
+            Requirement::Exists { key } => format!("it requires a label {key}, and {}", node_label(key)),
+            Requirement::DoesNotExist { key } => {
+                format!("it excludes the label {key}, and {}", node_label(key))
+            }
         })
     }
 }

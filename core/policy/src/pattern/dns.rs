@@ -46,11 +46,15 @@ impl DnsLabel {
 /// The syntax of `dns.names`.
 impl Display for DnsName {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let open = |is_open: bool| is_open.then(|| "**".to_owned());
-        let labels = self.labels.iter().map(DnsLabel::to_string);
-        let parts: Vec<String> =
-            open(self.any_prefix).into_iter().chain(labels).chain(open(self.any_suffix)).collect();
-        f.write_str(&if parts.is_empty() { ".".to_owned() } else { parts.join(".") })
+        let mut parts = Vec::new();
+        if self.any_prefix {
+            parts.push("**".to_owned());
+        }
+        parts.extend(self.labels.iter().map(DnsLabel::to_string));
+        if self.any_suffix {
+            parts.push("**".to_owned());
+        }
+        if parts.is_empty() { f.write_str(".") } else { f.write_str(&parts.join(".")) }
     }
 }
 

@@ -125,7 +125,8 @@ impl Display for P0fSignature {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let P0fSignature { ttl, ip_options_length, window, layout, .. } = self;
         let version = or_wildcard(self.version.map(|version| if version == P0fVersion::V4 { 4 } else { 6 }));
-        let (mss, scale) = (or_wildcard(self.mss), or_wildcard(self.scale));
+        let mss = or_wildcard(self.mss);
+        let scale = or_wildcard(self.scale);
         let present = P0fQuirk::NAMES.iter().filter(|(quirk, _)| self.quirks.contains(quirk));
         let quirks = present.map(|(_, name)| *name).collect::<Vec<_>>().join(",");
         let payload = or_wildcard(self.has_payload.map(|has_payload| if has_payload { '+' } else { '0' }));
