@@ -10,6 +10,7 @@ const UNITS_PER_SECOND: u128 = UNITS_PER_NS as u128 * 1_000_000_000;
 #[derive(Default)]
 pub struct Settings {
     pub limits: Vec<Limit>,
+    /// The position of each limit that bans, with the seconds of its ban.
     pub bans: Vec<(u16, u32)>,
     pub marks: Vec<Mark>,
 }
@@ -17,12 +18,13 @@ pub struct Settings {
 /// Builds one setting for each rule that needs one, and stores its index in all entries of the rule.
 pub fn settings(flat: &mut Flat) -> Settings {
     let mut settings = Settings::default();
-    let mut last = None;
+    let mut previous_rule = None;
+    let mut previous_setting = 0;
     for (entry, matcher) in flat.entries.iter_mut().zip(&flat.matchers) {
         let Matcher::Rule(rule) = matcher else { continue };
-        let owner = (entry.filter, entry.rule);
-        if let Some((_, setting)) = last.filter(|(known, _)| *known == owner) {
-            entry.setting = setting;
+        let current_rule = Some((entry.filter, entry.rule));
+        if current_rule == previous_rule {
+            entry.setting = previous_setting;
             continue;
         }
         match &rule.action {
@@ -43,13 +45,15 @@ pub fn settings(flat: &mut Flat) -> Settings {
             | Action::Redirect(_)
             | Action::Shape(_) => {}
         }
-        last = Some((owner, entry.setting));
+        previous_rule = current_rule;
+        previous_setting = entry.setting;
     }
     settings
 }
 
 fn limit(RateLimit { rate, burst, per, .. }: &RateLimit) -> Limit {
-    let earned_in = |amount: u64, digits: u32| {
+    // The time in which the rate earns `amount` packets or bytes, with `digits` further binary digits.
+    let time_to_earn = |amount: u64, digits: u32| {
         let units = (UNITS_PER_SECOND << digits) * u128::from(amount) * u128::from(rate.seconds())
             / u128::from(rate.amount().max(1));
         u64::try_from(units).unwrap_or(u64::MAX)
@@ -62,8 +66,8 @@ fn limit(RateLimit { rate, burst, per, .. }: &RateLimit) -> Limit {
         LimitKey::SourceMac => (Key::SourceMac, u64::MAX, u128::MAX),
     };
     Limit {
-        cost: earned_in(1, COST_DIGITS),
-        burst: earned_in(*burst, 0),
+        cost: time_to_earn(1, COST_DIGITS),
+        burst: time_to_earn(*burst, 0),
         mask_v4,
         mask: [(mask >> 64) as u64, mask as u64],
         key: key as u32,

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use sluice_balance::rings::{Previous, draining_backends, vips};
+use sluice_balance::rings::{draining_backends, vips};
 use sluice_plan::{
     Advertising, BalancerSettings, Drain, Fallback, HealthCheck, Probe, ServiceSettings, TargetRef, VipRef,
 };
@@ -16,25 +16,29 @@ const TUNNEL_CHECK: HealthCheck =
     HealthCheck { port: 0, interval_ms: 2000, timeout_ms: 1000, rise: 2, fall: 3 };
 
 pub fn health_check(balancer: &Balancer) -> Option<HealthCheck> {
-    let own = balancer.health_check.as_ref().map(|check| HealthCheck {
-        port: check.port,
-        interval_ms: check.interval.as_millis() as u64,
-        timeout_ms: check.timeout.as_millis() as u64,
-        rise: check.rise,
-        fall: check.fall,
-    });
-    own.or(balancer.is_checked().then_some(TUNNEL_CHECK))
+    match &balancer.health_check {
+        Some(check) => Some(HealthCheck {
+            port: check.port,
+            interval_ms: check.interval.as_millis() as u64,
+            timeout_ms: check.timeout.as_millis() as u64,
+            rise: check.rise,
+            fall: check.fall,
+        }),
+        None if balancer.is_checked() => Some(TUNNEL_CHECK),
+        None => None,
+    }
 }
 
 /// Returns the settings of the part that has these VIPs and targets.
 pub fn settings(input: &BalancerInput, vips: &[VipRef], targets: &[TargetRef]) -> BalancerSettings {
     let balancer = input.balancer;
     let drains = if input.balances { listed_drains(input) } else { Vec::new() };
-    // A node also asks checked backends during its own detours.
-    let is_asked = !drains.is_empty() || balancer.is_checked();
-    let backends = targets.iter().map(|target| target.backend);
-    let agents: BTreeSet<IpAddr> =
-        backends.filter(|backend| is_asked && input.agents.contains(backend)).collect();
+    let mut agents = BTreeSet::new();
+    // A node asks backends for their connections during a drain. It also asks checked backends during its own detours.
+    if !drains.is_empty() || balancer.is_checked() {
+        let backends = targets.iter().map(|target| target.backend);
+        agents.extend(backends.filter(|backend| input.agents.contains(backend)));
+    }
     let is_mixed =
         |target: &TargetRef| target.backend.is_ipv4() != vips[target.vip as usize].address.is_ipv4();
     // The VIPs are each address with each port.
@@ -62,32 +66,38 @@ pub fn service_settings(input: &BalancerInput) -> ServiceSettings {
 }
 
 pub fn advertising(input: &BalancerInput) -> Advertising {
-    let vips = || input.balancer.addresses.iter().copied().filter(|_| input.balances);
+    let vips: &[IpAddr] = if input.balances { &input.balancer.addresses } else { &[] };
     let is_withdrawn = |vip: &IpAddr| {
         input.is_empty && input.pools.iter().any(|pool| pool.withdraws_empty && pool.holds(*vip))
     };
-    let layer2 = |vip: IpAddr| {
-        let is_off_link = input.pools.iter().any(|pool| pool.off_link_vips.contains(&vip));
-        AddressPool::layer2_of(input.pools, vip).or(is_off_link.then_some(true))
-    };
     Advertising {
-        layer2: vips().filter_map(|vip| Some((vip, layer2(vip)?))).collect(),
-        withdrawn: vips().filter(is_withdrawn).collect(),
+        layer2: vips.iter().filter_map(|&vip| Some((vip, layer2_setting(input.pools, vip)?))).collect(),
+        withdrawn: vips.iter().copied().filter(is_withdrawn).collect(),
+    }
+}
+
+/// Returns whether nodes answer ARP and NDP for the VIP, or `None` if each node's subnets decide.
+fn layer2_setting(pools: &[AddressPool], vip: IpAddr) -> Option<bool> {
+    let is_off_link = pools.iter().any(|pool| pool.off_link_vips.contains(&vip));
+    match AddressPool::layer2_of(pools, vip) {
+        None if is_off_link => Some(true),
+        setting => setting,
     }
 }
 
 /// A static backend with the weight 0 is no fallback, because the user has taken it out.
 pub fn fallback(input: &BalancerInput) -> Fallback {
     let balancer = input.balancer;
-    let wanted = balancer.backends.iter().filter(|backend| {
-        backend.weight > 0 || (balancer.options.service.is_some() && input.health_port == 0)
-    });
-    let wanted: BTreeSet<IpAddr> = wanted.filter(|_| input.balances).map(|backend| backend.address).collect();
+    let includes_weight_zero = balancer.options.service.is_some() && input.health_port == 0;
+    let mut candidates = BTreeSet::new();
+    if input.balances {
+        let backends = balancer.backends.iter().filter(|backend| backend.weight > 0 || includes_weight_zero);
+        candidates.extend(backends.map(|backend| backend.address));
+    }
+    let needs_cluster_ip = input.health_port == 0 && !advertising(input).withdrawn.is_empty();
     Fallback {
-        excluded: wanted.intersection(&input.unhealthy).copied().collect(),
-        cluster_ip: input
-            .cluster_ip
-            .filter(|_| input.health_port == 0 && !advertising(input).withdrawn.is_empty()),
+        excluded: candidates.intersection(&input.unhealthy).copied().collect(),
+        cluster_ip: if needs_cluster_ip { input.cluster_ip } else { None },
     }
 }
 
@@ -104,15 +114,19 @@ fn probe(balancer: &Balancer) -> Probe {
 /// Plans carry no deadlines, so drains that differ only in those are merged.
 fn listed_drains(input: &BalancerInput) -> Vec<Drain> {
     let mut merged = BTreeMap::<(u32, Vec<IpAddr>), Vec<u32>>::new();
-    for (position, vip) in (0..).zip(vips(input.balancer)).filter(|(_, vip)| !input.holds_slots_of(*vip)) {
-        let named = draining_backends(input.drains_of(vip).iter().filter(|drain| !drain.slots.is_empty()));
-        let adds_backend =
-            |previous: &[Previous]| previous.iter().any(|entry| !named.contains(&entry.backend));
-        for drain in input
-            .drains_of(vip)
-            .iter()
-            .filter(|drain| !drain.slots.is_empty() || adds_backend(&drain.previous))
-        {
+    for (position, vip) in (0..).zip(vips(input.balancer)) {
+        if input.holds_slots_of(vip) {
+            continue;
+        }
+        let drains = input.drains_of(vip);
+        let backends_with_slots = draining_backends(drains.iter().filter(|drain| !drain.slots.is_empty()));
+        for drain in drains {
+            // A drain without slots is listed only if no other drain names its backends.
+            let adds_backend =
+                drain.previous.iter().any(|entry| !backends_with_slots.contains(&entry.backend));
+            if drain.slots.is_empty() && !adds_backend {
+                continue;
+            }
             let previous = drain.previous.iter().map(|entry| entry.backend).collect();
             merged.entry((position, previous)).or_default().extend(&drain.slots);
         }

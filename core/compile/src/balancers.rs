@@ -30,14 +30,20 @@ pub fn balancers(
     let mut tables = Tables::default();
     let mut parts = Vec::new();
     for (position, input) in (0..).zip(ordered) {
-        let object =
-            &youngest.filter(|one| one.created > input.balancer.created).unwrap_or(input.balancer).object;
+        let blamed = match youngest {
+            Some(youngest) if youngest.created > input.balancer.created => &youngest.object,
+            _ => &input.balancer.object,
+        };
         if parts.len() == MAX_BALANCERS {
-            let (object, limit) = (Box::new(object.clone()), MAX_BALANCERS);
-            return Err(CompileError::TooManyBalancers { object, total: limit + 1, limit });
+            let object = Box::new(blamed.clone());
+            return Err(CompileError::TooManyBalancers {
+                object,
+                total: MAX_BALANCERS + 1,
+                limit: MAX_BALANCERS,
+            });
         }
         parts.push(tables.add(position, input));
-        tables.check(object, entries)?;
+        tables.check(blamed, entries)?;
     }
     Ok((parts, tables.encode()))
 }
@@ -56,14 +62,15 @@ struct Tables {
 impl Tables {
     fn add(&mut self, position: u32, input: &BalancerInput) -> BalancerPart {
         let balancer = input.balancer;
-        let (mut vips, mut targets) = (Vec::new(), Vec::new());
+        let mut vips = Vec::new();
+        let mut targets = Vec::new();
         for (index, vip) in (0..).zip(sluice_balance::rings::vips(balancer)) {
-            let of_vip = targets_of(input, vip, index);
+            let vip_targets = targets_of(input, vip, index);
             if input.balances {
-                self.add_ring(position, vip, input, &of_vip);
+                self.add_ring(position, vip, input, &vip_targets);
             }
-            self.targets.extend(of_vip.iter().map(|target| address(target.backend)));
-            targets.extend(of_vip);
+            self.targets.extend(vip_targets.iter().map(|target| address(target.backend)));
+            targets.extend(vip_targets);
             vips.push(vip_ref(balancer, vip, index));
             self.vip_count += 1;
         }
@@ -95,25 +102,30 @@ impl Tables {
         }
         let size = ring.map_or(input.balancer.slots as usize, Ring::len);
         self.ring.resize(start + size, NO_TARGET);
-        for drain in input.drains_of(vip).iter().filter(|_| input.holds_slots_of(vip)) {
-            let Some(target) = drain.previous.first().map(|entry| number(&entry.backend)) else { continue };
-            for &slot in &drain.slots {
-                if let Some(entry) = self.ring.get_mut(start + slot as usize) {
-                    *entry = target;
+        if input.holds_slots_of(vip) {
+            for drain in input.drains_of(vip) {
+                let Some(previous) = drain.previous.first() else { continue };
+                for &slot in &drain.slots {
+                    if let Some(target) = self.ring.get_mut(start + slot as usize) {
+                        *target = number(&previous.backend);
+                    }
                 }
             }
         }
+
         let key =
             VipKey { address: address(vip.address), port: vip.port, protocol: vip.protocol, reserved: 0 };
-        let (ring, mask) = (start as u32, size as u32 - 1);
-        self.vips.insert(key, VipEntry { ring, mask, balancer, slot: self.vip_count });
+        self.vips.insert(
+            key,
+            VipEntry { ring: start as u32, mask: size as u32 - 1, balancer, slot: self.vip_count },
+        );
     }
 
     fn check(&self, object: &ObjectRef, entries: usize) -> Result<(), CompileError> {
         let counters = entries + self.address_count + self.vip_count as usize + self.targets.len();
         if counters > MAX_SLOTS as usize {
-            let (object, limit) = (Box::new(object.clone()), MAX_SLOTS as usize);
-            return Err(CompileError::TooManyCounters { object, total: counters, limit });
+            let object = Box::new(object.clone());
+            return Err(CompileError::TooManyCounters { object, total: counters, limit: MAX_SLOTS as usize });
         }
         let slots = self.ring.len();
         if slots > MAX_RING_SLOTS {
@@ -124,11 +136,11 @@ impl Tables {
     }
 
     fn encode(&self) -> BalancerTables {
-        let vips = self
-            .vips
-            .iter()
-            .flat_map(|(key, vip)| [bytemuck::bytes_of(key), bytemuck::bytes_of(vip)].concat())
-            .collect();
+        let mut vips = Vec::new();
+        for (key, vip) in &self.vips {
+            vips.extend_from_slice(bytemuck::bytes_of(key));
+            vips.extend_from_slice(bytemuck::bytes_of(vip));
+        }
         BalancerTables { vips, ring: bytes(&self.ring), targets: bytes(&self.targets) }
     }
 }

@@ -35,7 +35,7 @@ impl EntrySet {
 
     pub fn toggle(&mut self, entry: usize) {
         self.row[entry / 64] ^= 1 << (entry % 64);
-        self.fingerprint ^= number(entry as u64);
+        self.fingerprint ^= mix(entry as u64);
     }
 
     fn contains(&self, entry: usize) -> bool {
@@ -43,8 +43,8 @@ impl EntrySet {
     }
 }
 
-/// The finaliser of SplitMix64 (Steele, Lea, Flood 2014).
-fn number(entry: u64) -> u64 {
+/// Returns the random-looking number of an entry. This is the finaliser of SplitMix64 (Steele, Lea, Flood 2014).
+fn mix(entry: u64) -> u64 {
     let mut z = entry.wrapping_add(0x9e37_79b9_7f4a_7c15);
     z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -55,16 +55,19 @@ fn number(entry: u64) -> u64 {
 #[derive(Default)]
 pub struct Rows {
     rows: Vec<Row>,
-    /// Rows by fingerprint. The map is never iterated, so the output stays deterministic.
-    known: HashMap<u64, Vec<u32>>,
+    /// The map is never iterated, so the output stays deterministic.
+    by_fingerprint: HashMap<u64, Vec<u32>>,
 }
 
 impl Rows {
     /// Returns the index of the set's row, adding the row if it is new.
     pub fn intern(&mut self, set: &EntrySet) -> u32 {
-        let known = self.known.get(&set.fingerprint);
-        let found = known.and_then(|known| known.iter().find(|&&index| self.rows[index as usize] == set.row));
-        found.copied().unwrap_or_else(|| self.push(set))
+        for &index in self.by_fingerprint.get(&set.fingerprint).into_iter().flatten() {
+            if self.rows[index as usize] == set.row {
+                return index;
+            }
+        }
+        self.push(set)
     }
 
     /// Stores a dimension's two special rows next to each other, and returns the index of the first.
@@ -87,7 +90,7 @@ impl Rows {
         const { assert!(WORDS * 64 <= u16::MAX as usize) };
         let index = self.rows.len() as u32;
         self.rows.push(set.row);
-        self.known.entry(set.fingerprint).or_default().push(index);
+        self.by_fingerprint.entry(set.fingerprint).or_default().push(index);
         index
     }
 }

@@ -43,10 +43,10 @@ impl Tables {
     }
 
     /// Puts a row at one element of the directly indexed table.
-    pub fn direct(&mut self, at: u32, row: &EntrySet) {
-        let at = at as usize;
-        self.direct.resize(self.direct.len().max(at + 1), 0);
-        self.direct[at] = self.rows.intern(row);
+    pub fn direct(&mut self, element: u32, row: &EntrySet) {
+        let element = element as usize;
+        self.direct.resize(self.direct.len().max(element + 1), 0);
+        self.direct[element] = self.rows.intern(row);
     }
 
     /// Fills in a searched dimension.
@@ -68,11 +68,9 @@ impl Tables {
 
     /// Encodes inlined rules. They need no lookups other than address sets and sockets.
     pub fn straight(entries: &[Entry], straight: &[Straight]) -> FilterTables {
-        let any = |sets: fn(&Straight) -> u32| straight.iter().map(sets).fold(0, |any, sets| any | sets);
-        let sides = [
-            (dimension::SOURCE_SETS, any(|entry| entry.source_sets)),
-            (dimension::DESTINATION_SETS, any(|entry| entry.destination_sets)),
-        ];
+        let source_sets = straight.iter().fold(0, |sets, comparison| sets | comparison.source_sets);
+        let destination_sets = straight.iter().fold(0, |sets, comparison| sets | comparison.destination_sets);
+        let sides = [(dimension::SOURCE_SETS, source_sets), (dimension::DESTINATION_SETS, destination_sets)];
         let mut tables = Tables::new();
         for (index, sets) in sides.into_iter().filter(|(_, sets)| *sets != 0) {
             tables.used(index);
@@ -93,11 +91,16 @@ impl Tables {
 
     /// `bits` is the number of bits that a row uses. Without decision trees, it equals the number of entries.
     pub fn encode(self, entries: &[Entry], bits: usize, large: LargeTables) -> FilterTables {
-        let trees = if large == LargeTables::default() { 0 } else { Feature::Large.bits() };
+        let mut features = self.features | entry_features(entries);
+        let mut words = bits.div_ceil(64).max(1);
+        let has_trees = large != LargeTables::default();
+        if has_trees {
+            features |= Feature::Large.bits();
+            words = words.next_power_of_two();
+        }
         FilterTables {
-            features: self.features | entry_features(entries) | trees,
-            words: if trees == 0 { bits.div_ceil(64).max(1) } else { bits.div_ceil(64).next_power_of_two() }
-                as u32,
+            features,
+            words: words as u32,
             dimensions: bytes(&self.dimensions),
             entries: bytes(entries),
             straight: Vec::new(),
@@ -117,9 +120,9 @@ impl Tables {
 
 fn entry_features(entries: &[Entry]) -> u64 {
     let audit = entry_flags::AUDIT_RULE | entry_flags::AUDIT_FILTER;
-    let decides = [EntryAction::Pass as u8, EntryAction::Drop as u8];
+    let terminal_actions = [EntryAction::Pass as u8, EntryAction::Drop as u8];
     let continues = |entry: &Entry| {
-        !decides.contains(&entry.action) || entry.flags & (audit | entry_flags::CONNECTION) != 0
+        !terminal_actions.contains(&entry.action) || entry.flags & (audit | entry_flags::CONNECTION) != 0
     };
     let mut bits = 0;
     if !entries.is_empty() {

@@ -8,7 +8,9 @@ use sluice_abi::{
 };
 use sluice_plan::{FilterPart, PolicyRef};
 use sluice_policy::pattern::Connection;
-use sluice_policy::{Action, Filter, LaterFragments, Malformed, Mode, ObjectRef, Rule, Sparing, selection};
+use sluice_policy::{
+    Action, Filter, LaterFragments, Malformed, Mode, ObjectRef, PayloadMatch, Rule, Sparing, selection,
+};
 
 use crate::bitmaps::EntrySet;
 use crate::error::CompileError;
@@ -85,23 +87,15 @@ pub fn ordered<'a>(filters: &[&'a Filter]) -> Vec<&'a Filter> {
 
 pub fn flatten<'a>(filters: &'a [Split<'a>]) -> Result<Flat<'a>, CompileError> {
     let mut flat = Flat::default();
-    let (mut own_filters, mut user_filters) = (0, 0);
-    let (mut continuing, mut mac_ranges, mut patterns) = (0, 0, BTreeSet::new());
-    for split @ Split { filter, .. } in filters {
+    let mut counts = Counts::default();
+    for split in filters {
+        let filter = split.filter;
         let first = flat.entries.len();
         if filter.attach != selection::AttachMode::Offload {
             add_filter(&mut flat, split);
         }
-        let is_own = is_own_filter(filter);
-        let alike = if is_own { &mut own_filters } else { &mut user_filters };
-        *alike += 1;
-        let is_counted = |rule: &&Rule| rule.continues() && !(is_own && rule.action == Action::Challenge);
-        // A split rule counts once, because a packet matches at most one of its parts.
-        continuing += filter.rules.iter().filter(is_counted).count();
-        mac_ranges += filter.rules.iter().map(mac_range_count).sum::<usize>();
-        patterns.extend(filter.rules.iter().flat_map(|rule| &rule.matches.payload));
-        let counts = Counts { continuing, mac_ranges, patterns: patterns.len(), filters: *alike };
-        check(&flat, &filter.object, &counts)?;
+        counts.add(filter);
+        counts.check(filter, flat.entries.len())?;
         flat.parts.push(part(filter, first, flat.entries.len()));
     }
     // The first count blames a user's filter if the users' sets alone are too many.
@@ -126,64 +120,116 @@ fn used_sets<'a>(filters: &[Split<'a>], is_counted: fn(&&str) -> bool) -> Result
 /// Rejects a mitigation for which the eBPF program's loop has no iterations left. Protections and blocks need none.
 fn check_steps(filters: &[Split]) -> Result<(), CompileError> {
     let rules = || filters.iter().flat_map(|split| &split.filter.rules);
-    let can_be_left = |Split { filter, .. }: &&Split| {
+    let can_be_left = |filter: &Filter| {
         filter.mode == Mode::Audit || filter.rules.iter().any(|rule| rule.action == Action::Next)
     };
-    let total = filters.iter().filter(can_be_left).count()
+    let total = filters.iter().filter(|split| can_be_left(split.filter)).count()
         + rules().filter(|rule| rule.continues()).count()
         + rules().filter(|rule| rule.matches.patterns.has_programs()).count().min(MAX_CHECKED_RULES);
-    let Some(first) = filters.first().filter(|_| total > MAX_STEPS) else { return Ok(()) };
-    let (object, what) =
-        (Box::new(first.filter.object.clone()), "filters, non-terminal rules and rules with patterns");
-    Err(CompileError::TooManyPrograms { object, what, total, limit: MAX_STEPS, fix: "merge some filters" })
+    if total <= MAX_STEPS {
+        return Ok(());
+    }
+    Err(CompileError::TooManyPrograms {
+        object: Box::new(filters[0].filter.object.clone()),
+        what: "filters, non-terminal rules and rules with patterns",
+        total,
+        limit: MAX_STEPS,
+        fix: "merge some filters",
+    })
 }
 
 /// Returns the number of MAC address ranges that a rule adds to the tables.
 fn mac_range_count(rule: &Rule) -> usize {
-    let wanted = rule.matches.source_macs.iter().chain(&rule.matches.destination_macs);
-    wanted.map(|wanted| wanted.ranges() as usize).sum()
+    let macs = rule.matches.source_macs.iter().chain(&rule.matches.destination_macs);
+    macs.map(|mac| mac.ranges() as usize).sum()
 }
 
 /// Running totals of the filters added so far.
-struct Counts {
-    continuing: usize,
+#[derive(Default)]
+struct Counts<'a> {
+    own_filters: usize,
+    user_filters: usize,
+    continuing_rules: usize,
     mac_ranges: usize,
-    patterns: usize,
-    /// Either the users' filters or Sluice's own.
-    filters: usize,
+    patterns: BTreeSet<&'a PayloadMatch>,
 }
 
-fn check(flat: &Flat, object: &ObjectRef, counts: &Counts) -> Result<(), CompileError> {
-    let Counts { continuing, mac_ranges, patterns, filters } = *counts;
-    let object = || Box::new(object.clone());
-    if filters > MAX_FILTERS {
-        return Err(CompileError::TooManyFilters { object: object(), total: filters, limit: MAX_FILTERS });
+impl<'a> Counts<'a> {
+    fn add(&mut self, filter: &'a Filter) {
+        let is_own = is_own_filter(filter);
+        if is_own {
+            self.own_filters += 1;
+        } else {
+            self.user_filters += 1;
+        }
+        // A split rule counts once, because a packet matches at most one of its parts.
+        for rule in &filter.rules {
+            let is_own_challenge = is_own && rule.action == Action::Challenge;
+            if rule.continues() && !is_own_challenge {
+                self.continuing_rules += 1;
+            }
+            self.mac_ranges += mac_range_count(rule);
+            self.patterns.extend(&rule.matches.payload);
+        }
     }
-    if continuing > MAX_CONTINUING_RULES {
-        let (total, limit) = (continuing, MAX_CONTINUING_RULES);
-        return Err(CompileError::TooManyContinuingRules { object: object(), total, limit });
+
+    /// An error names `filter`, which was added last.
+    fn check(&self, filter: &Filter, entries: usize) -> Result<(), CompileError> {
+        let object = || Box::new(filter.object.clone());
+        let filters = if is_own_filter(filter) { self.own_filters } else { self.user_filters };
+        if filters > MAX_FILTERS {
+            return Err(CompileError::TooManyFilters {
+                object: object(),
+                total: filters,
+                limit: MAX_FILTERS,
+            });
+        }
+        if self.continuing_rules > MAX_CONTINUING_RULES {
+            return Err(CompileError::TooManyContinuingRules {
+                object: object(),
+                total: self.continuing_rules,
+                limit: MAX_CONTINUING_RULES,
+            });
+        }
+        if self.mac_ranges > MAX_MAC_RANGES {
+            return Err(CompileError::TooManyMacRanges {
+                object: object(),
+                total: self.mac_ranges,
+                limit: MAX_MAC_RANGES,
+            });
+        }
+        if self.patterns.len() > MAX_PATTERNS {
+            return Err(CompileError::TooManyPatterns {
+                object: object(),
+                total: self.patterns.len(),
+                limit: MAX_PATTERNS,
+            });
+        }
+        if entries > MAX_ENTRIES {
+            return Err(CompileError::TooManyEntries {
+                object: object(),
+                total: entries,
+                limit: MAX_ENTRIES,
+            });
+        }
+        Ok(())
     }
-    if mac_ranges > MAX_MAC_RANGES {
-        let (total, limit) = (mac_ranges, MAX_MAC_RANGES);
-        return Err(CompileError::TooManyMacRanges { object: object(), total, limit });
-    }
-    if patterns > MAX_PATTERNS {
-        let (total, limit) = (patterns, MAX_PATTERNS);
-        return Err(CompileError::TooManyPatterns { object: object(), total, limit });
-    }
-    let total = flat.entries.len();
-    if total > MAX_ENTRIES {
-        return Err(CompileError::TooManyEntries { object: object(), total, limit: MAX_ENTRIES });
-    }
-    Ok(())
 }
 
 fn add_filter<'a>(flat: &mut Flat<'a>, Split { filter, rules }: &'a Split<'a>) {
-    let (first, number) = (flat.entries.len(), flat.parts.len() as u16);
+    let first = flat.entries.len();
+    let number = flat.parts.len() as u16;
     let filter_flags = if filter.mode == Mode::Audit { entry_flags::AUDIT_FILTER } else { 0 };
-    let mut add = |matcher, rule, action, flags| {
-        let (action, flags) = (action as u8, flags | filter_flags);
-        flat.entries.push(Entry { action, flags, next_filter: 0, filter: number, rule, setting: 0, slot: 0 });
+    let mut add = |matcher, rule: u16, action: EntryAction, flags: u8| {
+        flat.entries.push(Entry {
+            action: action as u8,
+            flags: flags | filter_flags,
+            next_filter: 0,
+            filter: number,
+            rule,
+            setting: 0,
+            slot: 0,
+        });
         flat.matchers.push(matcher);
     };
     if filter.allow_established {
@@ -214,7 +260,8 @@ fn malformed_action(filter: &Filter) -> Option<EntryAction> {
 fn rule_flags(rule: &Rule) -> u8 {
     let drop_later = rule.later_fragments == LaterFragments::Drop && rule.matches.has_layer4_fields();
     let audit = rule.mode == Mode::Audit;
-    let (is_checked, connection) = (rule.matches.patterns.has_programs(), rule.matches.patterns.connection);
+    let is_checked = rule.matches.patterns.has_programs();
+    let connection = rule.matches.patterns.connection;
     let flags = [
         (audit, entry_flags::AUDIT_RULE),
         (drop_later, entry_flags::DROP_LATER),

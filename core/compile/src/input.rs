@@ -48,7 +48,8 @@ impl<'a> BalancerInput<'a> {
     /// Returns the input of a balancer whose backends are all healthy and whose slots are not draining.
     pub fn steady(balancer: &'a Balancer, balances: bool, rings: &'a Rings) -> BalancerInput<'a> {
         static NO_DRAINS: Drains = Drains::new();
-        let (unhealthy, agents) = (BTreeSet::new(), BTreeSet::new());
+        let unhealthy = BTreeSet::new();
+        let agents = BTreeSet::new();
         BalancerInput {
             balancer,
             balances,

@@ -46,7 +46,7 @@ pub fn compile(filter: &Filter) -> Result<Vec<FlowerFilter>, Vec<Unsupported>> {
     let mut filters = Vec::new();
     for (index, rule) in (0..).zip(&filter.rules) {
         let products = rule::products(&rule.matches);
-        let count = products.iter().fold(0, |count, product| product.count().saturating_add(count));
+        let count = products.iter().map(product::Product::count).fold(0, usize::saturating_add);
         if count > MAX_FILTERS - filters.len() {
             return Err(vec![too_many(index, count, filters.len())]);
         }

@@ -24,14 +24,17 @@ pub fn payloads(flat: &Flat, tables: &mut Tables) {
 fn add_group(flat: &Flat, tables: &mut Tables, number: usize, group: &[&PayloadMatch]) {
     let uses = |rule: &Rule| rule.matches.payload.iter().any(|pattern| group.contains(&pattern));
     let Some((users, open)) = flat.users(uses) else { return };
-    let wanted: Vec<(usize, Wanted)> =
-        users.into_iter().map(|(entry, rule)| (entry, Wanted::of(rule, group))).collect();
+    let required: Vec<(usize, RequiredPatterns)> =
+        users.into_iter().map(|(entry, rule)| (entry, RequiredPatterns::of(rule, group))).collect();
     let first = dimension::payload_group(number);
-    for (later, first) in [(false, first), (true, first + dimension::PAYLOAD_LATER)] {
+    for (is_later_fragment, first) in [(false, first), (true, first + dimension::PAYLOAD_LATER)] {
         for bits in 0..dimension::PAYLOAD_LATER {
             let mut row = open;
-            let holding = wanted.iter().filter(|(_, wanted)| wanted.holds(bits, later));
-            holding.for_each(|(entry, _)| row.insert(*entry));
+            for (entry, patterns) in &required {
+                if patterns.are_satisfied(bits, is_later_fragment) {
+                    row.insert(*entry);
+                }
+            }
             tables.direct(first + bits, &row);
         }
     }
@@ -39,50 +42,57 @@ fn add_group(flat: &Flat, tables: &mut Tables, number: usize, group: &[&PayloadM
 }
 
 /// Bits of a group that a rule needs.
-struct Wanted {
+struct RequiredPatterns {
     /// Patterns in layers 2 and 3, which every fragment has.
-    early: u32,
+    below_layer4: u32,
     layer4: u32,
-    takes_later: bool,
+    accepts_later_fragments: bool,
 }
 
-impl Wanted {
-    fn of(rule: &Rule, group: &[&PayloadMatch]) -> Wanted {
+impl RequiredPatterns {
+    fn of(rule: &Rule, group: &[&PayloadMatch]) -> RequiredPatterns {
         let bits = |layer4: bool| {
             let of_layer = rule.matches.payload.iter().filter(|pattern| pattern.from.is_layer4() == layer4);
             let bits = of_layer.filter_map(|pattern| group.iter().position(|known| *known == pattern));
             bits.fold(0, |bits, bit| bits | 1 << bit)
         };
-        let takes_later = rule.later_fragments != LaterFragments::NoMatch;
-        Wanted { early: bits(false), layer4: bits(true), takes_later }
+        let accepts_later_fragments = rule.later_fragments != LaterFragments::NoMatch;
+        RequiredPatterns { below_layer4: bits(false), layer4: bits(true), accepts_later_fragments }
     }
 
-    fn holds(&self, bits: u32, later: bool) -> bool {
-        let needed = self.early | if later { 0 } else { self.layer4 };
-        bits & needed == needed && (!later || self.layer4 == 0 || self.takes_later)
+    /// `matching` has the bits of the patterns that the packet matches.
+    fn are_satisfied(&self, matching: u32, is_later_fragment: bool) -> bool {
+        let has_all = |required: u32| matching & required == required;
+        if is_later_fragment {
+            has_all(self.below_layer4) && (self.layer4 == 0 || self.accepts_later_fragments)
+        } else {
+            has_all(self.below_layer4 | self.layer4)
+        }
     }
 }
 
-fn pattern(wanted: &PayloadMatch) -> Pattern {
-    let layer = match wanted.from {
+fn pattern(entry: &PayloadMatch) -> Pattern {
+    let layer = match entry.from {
         Layer::L2 => PatternLayer::L2,
         Layer::L3 => PatternLayer::L3,
         Layer::L4 => PatternLayer::L4,
         Layer::Payload => PatternLayer::Payload,
     };
     Pattern {
-        value: words(&wanted.value),
-        mask: words(&wanted.mask),
-        offset: wanted.offset.into(),
+        value: words(&entry.value),
+        mask: words(&entry.mask),
+        offset: entry.offset.into(),
         layer: layer as u32,
-        length: wanted.value.len() as u32,
+        length: entry.value.len() as u32,
         reserved: 0,
     }
 }
 
 /// Pads the bytes with zeros and returns them in memory order.
 fn words(bytes: &[u8]) -> [u64; 2] {
-    let mut all = [0; PATTERN_BYTES];
-    all.iter_mut().zip(bytes).for_each(|(to, from)| *to = *from);
-    bytemuck::cast(all)
+    let mut padded = [0; PATTERN_BYTES];
+    for (target, byte) in padded.iter_mut().zip(bytes) {
+        *target = *byte;
+    }
+    bytemuck::cast(padded)
 }

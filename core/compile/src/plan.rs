@@ -34,5 +34,5 @@ pub fn compile(input: &ClassInput) -> Result<NodePlan, CompileError> {
 /// Returns the shortest confirm timeout of any filter, or 0. It applies to every change on the node.
 fn confirm_ms(filters: &[&Filter]) -> u32 {
     let timeouts = filters.iter().filter_map(|filter| filter.rollout.as_ref()?.confirm_timeout);
-    timeouts.min().map_or(0, |least| u32::try_from(least.as_millis()).unwrap_or(u32::MAX))
+    timeouts.min().map_or(0, |shortest| u32::try_from(shortest.as_millis()).unwrap_or(u32::MAX))
 }

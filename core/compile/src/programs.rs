@@ -17,26 +17,30 @@ use crate::flatten::Flat;
 pub fn programs(flat: &Flat) -> Result<MatchPrograms, CompileError> {
     let all = flat.rules().map(|(entry, rule)| (entry, &rule.matches.patterns));
     let checked: Vec<(usize, &Patterns)> = all.filter(|(_, patterns)| patterns.has_programs()).collect();
-    compile(flat, &checked).map_err(|of_all| {
-        let ends =
-            flat.parts.iter().map(|part| checked.partition_point(|(entry, _)| *entry < part.end.into()));
-        let mut ends: Vec<usize> = ends.collect();
-        ends.dedup();
-        ends.into_iter().find_map(|end| compile(flat, &checked[..end]).err()).unwrap_or(of_all)
-    })
+    compile(flat, &checked).map_err(|error| first_error(flat, &checked).unwrap_or(error))
+}
+
+/// Compiles one more filter each time, and returns the first error.
+fn first_error(flat: &Flat, checked: &[(usize, &Patterns)]) -> Option<CompileError> {
+    let entries_up_to = |end: u16| checked.partition_point(|(entry, _)| *entry < end.into());
+    let mut ends: Vec<usize> = flat.parts.iter().map(|part| entries_up_to(part.end)).collect();
+    ends.dedup();
+    ends.into_iter().find_map(|end| compile(flat, &checked[..end]).err())
 }
 
 /// An error names the filter of the last entry.
 fn compile(flat: &Flat, checked: &[(usize, &Patterns)]) -> Result<MatchPrograms, CompileError> {
     let Some(&(last, _)) = checked.last() else { return Ok(MatchPrograms::default()) };
-    let within = |what, total, limit, fix| match total > limit {
-        true => Err(CompileError::TooManyPrograms { object: flat.object(last), what, total, limit, fix }),
-        false => Ok(()),
+    let check_limit = |what, total, limit, fix| {
+        if total > limit {
+            return Err(CompileError::TooManyPrograms { object: flat.object(last), what, total, limit, fix });
+        }
+        Ok(())
     };
     // A packet meets only one of the entries of a rule.
     let rule_of = |entry: usize| (flat.entries[entry].filter, flat.entries[entry].rule);
-    let rules = checked.chunk_by(|(one, _), (next, _)| rule_of(*one) == rule_of(*next)).count();
-    within(
+    let rules = checked.chunk_by(|(previous, _), (next, _)| rule_of(*previous) == rule_of(*next)).count();
+    check_limit(
         "rules with dns, p0f, pcap or queues",
         rules,
         MAX_CHECKED_RULES,
@@ -47,14 +51,19 @@ fn compile(flat: &Flat, checked: &[(usize, &Patterns)]) -> Result<MatchPrograms,
         .iter()
         .map(|(entry, patterns)| EntryChecks { entry: *entry as u16, checks: distinct.add(patterns) });
     let entries = entries.collect();
-    within("distinct dns matches", distinct.dns.len(), MAX_MATCHES, "list several names in one rule")?;
-    within("distinct p0f matches", distinct.p0f.len(), MAX_MATCHES, "list several signatures in one rule")?;
+    check_limit("distinct dns matches", distinct.dns.len(), MAX_MATCHES, "list several names in one rule")?;
+    check_limit(
+        "distinct p0f matches",
+        distinct.p0f.len(),
+        MAX_MATCHES,
+        "list several signatures in one rule",
+    )?;
     let programs = distinct
         .compile()
         .map_err(|problem| CompileError::Untranslatable { object: flat.object(last), problem })?;
     let compiled = MatchPrograms { programs, entries };
     let fix = "use fewer patterns, or fewer names with ?, an inner * or a trailing **";
-    within("pattern instructions", compiled.size(), MAX_SIZE, fix)?;
+    check_limit("pattern instructions", compiled.size(), MAX_SIZE, fix)?;
     Ok(compiled)
 }
 
@@ -75,19 +84,31 @@ struct Distinct<'a> {
 }
 
 impl<'a> Distinct<'a> {
-    fn add(&mut self, Patterns { dns, p0f, pcap, queues, connection: _ }: &'a Patterns) -> Vec<Check> {
-        let needed = [
-            (!queues.is_empty()).then_some((Source::Queues(queues), 0)),
-            pcap.as_ref().map(|wanted| (Source::Pcap(wanted), 0)),
-            dns.as_ref().map(|wanted| (Source::Dns, position(&mut self.dns, wanted))),
-            (!p0f.is_empty()).then(|| (Source::P0f, position(&mut self.p0f, p0f))),
-        ];
+    /// Registers the programs of one entry, and returns its checks.
+    fn add(&mut self, patterns: &'a Patterns) -> Vec<Check> {
+        let Patterns { dns, p0f, pcap, queues, connection: _ } = patterns;
+        let mut checks = Vec::new();
+        if !queues.is_empty() {
+            checks.push(self.check(Source::Queues(queues), 0));
+        }
+        if let Some(pcap) = pcap {
+            checks.push(self.check(Source::Pcap(pcap), 0));
+        }
+        if let Some(dns) = dns {
+            let bit = intern(&mut self.dns, dns);
+            checks.push(self.check(Source::Dns, bit));
+        }
+        if !p0f.is_empty() {
+            let bit = intern(&mut self.p0f, p0f);
+            checks.push(self.check(Source::P0f, bit));
+        }
+        checks
+    }
+
+    fn check(&mut self, source: Source<'a>, bit: usize) -> Check {
+        let program = intern(&mut self.programs, source) as u16;
         // The caller rejects more matches than there are bits.
-        let check = |(source, bit): (Source<'a>, usize)| Check {
-            program: position(&mut self.programs, source) as u16,
-            bits: 1 << (bit % MAX_MATCHES),
-        };
-        needed.into_iter().flatten().map(check).collect()
+        Check { program, bits: 1 << (bit % MAX_MATCHES) }
     }
 
     fn compile(&self) -> Result<Vec<MatchProgram>, String> {
@@ -95,9 +116,9 @@ impl<'a> Distinct<'a> {
             Ok(match source {
                 Source::Dns => MatchProgram { kind: ProgramKind::Dns, code: dns::compile(&self.dns) },
                 Source::P0f => MatchProgram { kind: ProgramKind::P0f, code: p0f::compile(&self.p0f) },
-                Source::Queues(wanted) => MatchProgram { kind: ProgramKind::Queues, code: queues(wanted) },
-                Source::Pcap(wanted) => {
-                    MatchProgram { kind: ProgramKind::Pcap, code: classic::translate(&wanted.instructions)? }
+                Source::Queues(ranges) => MatchProgram { kind: ProgramKind::Queues, code: queues(ranges) },
+                Source::Pcap(filter) => {
+                    MatchProgram { kind: ProgramKind::Pcap, code: classic::translate(&filter.instructions)? }
                 }
             })
         };
@@ -120,9 +141,10 @@ fn queues(ranges: &[RangeInclusive<u16>]) -> Program {
 }
 
 /// Returns the position of an item, which it appends if it is new.
-fn position<T: PartialEq>(known: &mut Vec<T>, item: T) -> usize {
-    known.iter().position(|other| *other == item).unwrap_or_else(|| {
-        known.push(item);
-        known.len() - 1
-    })
+fn intern<T: PartialEq>(items: &mut Vec<T>, item: T) -> usize {
+    if let Some(position) = items.iter().position(|other| *other == item) {
+        return position;
+    }
+    items.push(item);
+    items.len() - 1
 }

@@ -29,23 +29,30 @@ pub fn inline_sets<'a, 's>(
     filters: &[&'a Filter],
     contents: impl Fn(&str) -> Option<&'s AddressSet>,
 ) -> Vec<Cow<'a, Filter>> {
-    let used = filters.iter().flat_map(|filter| filter.sets()).map(String::as_str);
-    let (own, mut others): (BTreeSet<_>, BTreeSet<_>) =
-        used.chain(fleet.restrict_failsafe_ports.then_some(CLUSTER)).partition(|name| is_own_set(name));
-    let surplus = (own.len() + others.len()).saturating_sub(MAX_SETS);
+    let mut used: BTreeSet<&str> =
+        filters.iter().flat_map(|filter| filter.sets()).map(String::as_str).collect();
+    if fleet.restrict_failsafe_ports {
+        used.insert(CLUSTER);
+    }
+    let (own_sets, mut user_sets): (BTreeSet<_>, BTreeSet<_>) =
+        used.into_iter().partition(|name| is_own_set(name));
+    let surplus = (own_sets.len() + user_sets.len()).saturating_sub(MAX_SETS);
     let mut inlined = Vec::from_iter(filters.iter().copied().map(Cow::Borrowed));
-    if surplus == 0 || others.len() > MAX_SETS {
+    if surplus == 0 || user_sets.len() > MAX_SETS {
         return inlined;
     }
     // Standby defences look their sets up by name.
     for name in filters.iter().flat_map(|filter| &filter.standby).flat_map(|standby| &standby.exempt_sets) {
-        others.remove(name.as_str());
+        user_sets.remove(name.as_str());
     }
-    let mut sets = Vec::from_iter(others.into_iter().filter_map(|name| Some((name, contents(name)?))));
+    let mut sets = Vec::from_iter(user_sets.into_iter().filter_map(|name| Some((name, contents(name)?))));
     sets.sort_by_key(|(_, set)| set.len());
     for (name, set) in sets.into_iter().take(surplus).filter(|(_, set)| set.len() <= MAX_INLINED_PREFIXES) {
-        let users = inlined.iter_mut().filter(|filter| filter.sets().any(|used| used == name));
-        users.for_each(|filter| inline(filter.to_mut(), name, set));
+        for filter in &mut inlined {
+            if filter.sets().any(|used| used == name) {
+                inline(filter.to_mut(), name, set);
+            }
+        }
     }
     inlined
 }

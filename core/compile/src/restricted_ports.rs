@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
+use sluice_plan::protocol::TCP;
 use sluice_plan::{Failsafe, Fleet, MITIGATION_KIND};
 use sluice_policy::{Action, AttachMode, CLUSTER, Filter, Hook, Match, PortRange, PrefixSet, Rule};
 
@@ -18,8 +19,9 @@ pub fn restrict_ports<'a>(fleet: &Fleet, filters: &[&'a Filter]) -> (Failsafe, V
     for filter in filters.iter_mut().filter(|filter| can_cut_off(filter)) {
         // A mitigation comes and goes, so it must not change what the other filters see.
         let action = if filter.object.kind == MITIGATION_KIND { Action::Next } else { Action::Pass };
-        let (at, rules) = (usize::from(filter.allows_cluster()), rules(fleet, filter.hook, action));
-        filter.to_mut().rules.splice(at..at, rules);
+        let position = if filter.allows_cluster() { 1 } else { 0 };
+        let exemptions = exemption_rules(fleet, filter.hook, action);
+        filter.to_mut().rules.splice(position..position, exemptions);
     }
     (fleet.unrestricted_failsafe(), filters)
 }
@@ -32,20 +34,22 @@ fn can_cut_off(filter: &Filter) -> bool {
 }
 
 /// Returns one rule for each protocol that has restricted ports.
-fn rules(fleet: &Fleet, hook: Hook, action: Action) -> Vec<Rule> {
+fn exemption_rules(fleet: &Fleet, hook: Hook, action: Action) -> Vec<Rule> {
     let restricted = || fleet.failsafe.ports.iter().filter(|entry| fleet.restricts(entry));
     let admins: PrefixSet = fleet.admin_prefixes().collect();
     let trusted = PrefixSet { sets: vec![CLUSTER.to_owned()], ..admins };
     let rule = |protocol: u8| {
         let ports = restricted().filter(|entry| entry.protocol == protocol);
         let ports = ports.map(|entry| PortRange { first: entry.port, last: entry.port }).collect();
-        let (remote, any) = (Some(trusted.clone()), Match { protocols: vec![protocol], ..Match::default() });
+        let remote = Some(trusted.clone());
+        let of_protocol = Match { protocols: vec![protocol], ..Match::default() };
         let matches = match hook {
-            Hook::Xdp | Hook::TcIngress => Match { sources: remote, destination_ports: ports, ..any },
-            Hook::TcEgress => Match { destinations: remote, source_ports: ports, ..any },
+            Hook::Xdp | Hook::TcIngress => Match { sources: remote, destination_ports: ports, ..of_protocol },
+            Hook::TcEgress => Match { destinations: remote, source_ports: ports, ..of_protocol },
         };
-        let name = if protocol == 6 { "_failsafe-tcp" } else { "_failsafe-udp" };
+        let name = if protocol == TCP { "_failsafe-tcp" } else { "_failsafe-udp" };
         Rule { name: name.to_owned(), action, matches, ..Rule::allow_cluster(hook) }
     };
-    restricted().map(|entry| entry.protocol).collect::<BTreeSet<_>>().into_iter().map(rule).collect()
+    let protocols: BTreeSet<u8> = restricted().map(|entry| entry.protocol).collect();
+    protocols.into_iter().map(rule).collect()
 }

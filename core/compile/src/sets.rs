@@ -17,40 +17,51 @@ pub fn names<'a>(filters: impl IntoIterator<Item = &'a Filter>) -> BTreeSet<&'a 
 }
 
 pub fn sources(flat: &Flat, tables: &mut Tables) {
-    let (index, first) = (dimension::SOURCE_SETS, dimension::DIRECT_SOURCE_SETS);
-    side(flat, tables, |wanted| wanted.sources.as_ref(), index, first);
+    add_side(
+        flat,
+        tables,
+        |matches| matches.sources.as_ref(),
+        dimension::SOURCE_SETS,
+        dimension::DIRECT_SOURCE_SETS,
+    );
 }
 
 pub fn destinations(flat: &Flat, tables: &mut Tables) {
-    let (index, first) = (dimension::DESTINATION_SETS, dimension::DIRECT_DESTINATION_SETS);
-    side(flat, tables, |wanted| wanted.destinations.as_ref(), index, first);
+    add_side(
+        flat,
+        tables,
+        |matches| matches.destinations.as_ref(),
+        dimension::DESTINATION_SETS,
+        dimension::DIRECT_DESTINATION_SETS,
+    );
 }
 
-fn side(
+/// Builds the dimension `index`. The rows of the sets have the elements of the direct table from `first` on.
+fn add_side(
     flat: &Flat,
     tables: &mut Tables,
     side: impl Fn(&Match) -> Option<&PrefixSet>,
     index: usize,
     first: u32,
 ) {
-    let names = |rule: &Rule, name: &str| {
-        side(&rule.matches).is_some_and(|side| side.sets.iter().any(|wanted| wanted == name))
+    let names_set = |rule: &Rule, name: &str| {
+        side(&rule.matches).is_some_and(|side| side.sets.iter().any(|listed| listed == name))
     };
     let uses = |rule: &Rule| side(&rule.matches).is_some_and(|side| !side.sets.is_empty());
     let Some((users, open)) = flat.users(uses) else { return };
-    let mut used = 0;
+    let mut used_sets = 0;
     for (bit, name) in (0..).zip(&flat.sets) {
-        let naming: Vec<usize> =
-            users.iter().filter(|(_, rule)| names(rule, name)).map(|(entry, _)| *entry).collect();
-        if naming.is_empty() {
+        let entries: Vec<usize> =
+            users.iter().filter(|(_, rule)| names_set(rule, name)).map(|(entry, _)| *entry).collect();
+        if entries.is_empty() {
             continue;
         }
         let mut row = EntrySet::default();
-        naming.into_iter().for_each(|entry| row.insert(entry));
+        entries.into_iter().for_each(|entry| row.insert(entry));
         tables.direct(first + bit, &row);
-        used |= 1 << bit;
+        used_sets |= 1 << bit;
     }
     let special = tables.rows.intern(&open);
     tables.used_with(index, special);
-    tables.sets(index, used);
+    tables.sets(index, used_sets);
 }

@@ -24,8 +24,8 @@ pub fn filter_hash(filter: &Filter) -> Hash {
         standby: _,
         steering,
     } = filter;
-    let how = (nodes, interfaces, attach, hook, mode, priority);
-    let mut bytes = encode(&(how, default_action, malformed, allow_established, rules));
+    let placement = (nodes, interfaces, attach, hook, mode, priority);
+    let mut bytes = encode(&(placement, default_action, malformed, allow_established, rules));
     if !steering.is_empty() {
         bytes.extend(encode(steering));
     }

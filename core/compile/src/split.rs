@@ -17,10 +17,13 @@ pub struct Split<'a> {
 
 impl<'a> Split<'a> {
     pub fn new(filter: &'a Filter) -> Split<'a> {
-        let rules = filter.rules.iter().enumerate();
-        let rules = rules
-            .flat_map(|(at, rule)| parts(rule).into_iter().map(move |part| (at, with_implied_fields(part))));
-        Split { filter, rules: rules.collect() }
+        let mut rules = Vec::with_capacity(filter.rules.len());
+        for (position, rule) in filter.rules.iter().enumerate() {
+            for part in parts(rule) {
+                rules.push((position, with_implied_fields(part)));
+            }
+        }
+        Split { filter, rules }
     }
 }
 
@@ -36,12 +39,15 @@ fn parts(rule: &Rule) -> Vec<Cow<'_, Rule>> {
     if sources.len() == 1 && destinations.len() == 1 {
         return vec![Cow::Borrowed(rule)];
     }
-    let pairs = sources.iter().flat_map(|from| destinations.iter().map(move |to| (from, to)));
-    let part = |(from, to): (&Option<PrefixSet>, &Option<PrefixSet>)| {
-        let matches = Match { sources: from.clone(), destinations: to.clone(), ..rule.matches.clone() };
-        Cow::Owned(Rule { matches, ..rule.clone() })
-    };
-    pairs.map(part).collect()
+    let mut parts = Vec::new();
+    for source in &sources {
+        for destination in &destinations {
+            let matches =
+                Match { sources: source.clone(), destinations: destination.clone(), ..rule.matches.clone() };
+            parts.push(Cow::Owned(Rule { matches, ..rule.clone() }));
+        }
+    }
+    parts
 }
 
 /// Splits the source or destination of a rule into one or two disjoint parts.
@@ -65,16 +71,16 @@ fn sides(side: Option<&PrefixSet>) -> Vec<Option<PrefixSet>> {
 /// Adds the fields that a rule's patterns imply. The tables then keep other packets from the programs, and apply `laterFragments`.
 fn with_implied_fields(mut rule: Cow<'_, Rule>) -> Cow<'_, Rule> {
     if rule.matches.patterns.dns.is_some() {
-        let wanted = &mut rule.to_mut().matches;
-        wanted.protocols = vec![UDP];
-        if !wanted.has_ports() {
-            wanted.destination_ports.push(PortRange { first: 0, last: u16::MAX });
+        let matches = &mut rule.to_mut().matches;
+        matches.protocols = vec![UDP];
+        if !matches.has_ports() {
+            matches.destination_ports.push(PortRange { first: 0, last: u16::MAX });
         }
     } else if !rule.matches.patterns.p0f.is_empty() {
-        let wanted = &mut rule.to_mut().matches;
-        let TcpFlags { set, unset } = wanted.tcp_flags.unwrap_or_default();
-        wanted.protocols = vec![TCP];
-        wanted.tcp_flags =
+        let matches = &mut rule.to_mut().matches;
+        let TcpFlags { set, unset } = matches.tcp_flags.unwrap_or_default();
+        matches.protocols = vec![TCP];
+        matches.tcp_flags =
             Some(TcpFlags { set: set | TcpFlags::OF_P0F.set, unset: unset | TcpFlags::OF_P0F.unset });
     }
     rule

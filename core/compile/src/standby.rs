@@ -7,7 +7,7 @@ use crate::input::{BalancerInput, ClassInput};
 
 pub(crate) fn settings(input: &ClassInput) -> Vec<Standby> {
     let mut balancers: Vec<&BalancerInput> = input.balancers.iter().collect();
-    balancers.sort_by_key(|one| &one.balancer.object.uid);
+    balancers.sort_by_key(|input| &input.balancer.object.uid);
     let mut of_new_flows = Vec::new();
     let mut of_requests = Vec::new();
     for input in balancers {
@@ -37,8 +37,9 @@ fn capacities(input: &BalancerInput, total: FlowLimit) -> Vec<Capacity> {
     let mut capacities = Vec::new();
     for &address in &input.balancer.addresses {
         let of_family = serving.clone().filter(|backend| backend.address.is_ipv4() == address.is_ipv4());
-        let sum: u64 = of_family.clone().map(|backend| u64::from(backend.weight)).sum();
-        let share = |weight: u16| (u64::from(total.per_second) * u64::from(weight)).div_ceil(sum) as u32;
+        let total_weight: u64 = of_family.clone().map(|backend| u64::from(backend.weight)).sum();
+        let share =
+            |weight: u16| (u64::from(total.per_second) * u64::from(weight)).div_ceil(total_weight) as u32;
         let mut smaller_shares =
             Vec::from_iter(of_family.map(|backend| (backend.address, share(backend.weight))));
         let largest = smaller_shares.iter().map(|(_, share)| *share).max().unwrap_or(total.per_second);

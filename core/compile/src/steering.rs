@@ -7,13 +7,14 @@ use sluice_policy::{self as policy, Action, AttachMode, Filter, Mode, SteeringRu
 
 use crate::error::CompileError;
 use crate::flatten::{Flat, Matcher};
+use crate::offload::{self, Unsupported};
 
 /// `filters` are in the order of the plan. Sets `Entry::setting` of the entries that redirect or shape.
 pub fn steering(flat: &mut Flat, filters: &[&Filter]) -> Result<Steering, CompileError> {
     let mut steering = actions(flat, filters);
-    if let Some(over) = steering.redirects.get(MAX_REDIRECTS) {
+    if let Some(first_excess) = steering.redirects.get(MAX_REDIRECTS) {
         return Err(CompileError::TooManyPrograms {
-            object: Box::new(filters[usize::from(over.filter)].object.clone()),
+            object: Box::new(filters[usize::from(first_excess.filter)].object.clone()),
             what: "Redirect rules",
             total: steering.redirects.len(),
             limit: MAX_REDIRECTS,
@@ -26,22 +27,25 @@ pub fn steering(flat: &mut Flat, filters: &[&Filter]) -> Result<Steering, Compil
         }
         if filter.attach == AttachMode::Offload {
             let flower =
-                crate::offload::compile(filter).map_err(|unsupported| CompileError::NotOffloadable {
-                    object: Box::new(filter.object.clone()),
-                    problem: unsupported
-                        .iter()
-                        .map(|one| format!("{}: {}", one.path, one.message))
-                        .take(1)
-                        .collect(),
-                })?;
+                offload::compile(filter).map_err(|unsupported| not_offloadable(filter, &unsupported))?;
             steering.offloads.push((position, flower));
         }
     }
     Ok(steering)
 }
 
+/// The error names only the first problem.
+fn not_offloadable(filter: &Filter, unsupported: &[Unsupported]) -> CompileError {
+    let problem = unsupported.first().map(|first| format!("{}: {}", first.path, first.message));
+    CompileError::NotOffloadable {
+        object: Box::new(filter.object.clone()),
+        problem: problem.unwrap_or_default(),
+    }
+}
+
 fn actions(flat: &mut Flat, filters: &[&Filter]) -> Steering {
-    let (mut steering, mut previous) = (Steering::default(), None);
+    let mut steering = Steering::default();
+    let mut previous_rule = None;
     for (entry, matcher) in flat.entries.iter_mut().zip(&flat.matchers) {
         let Matcher::Rule(rule) = matcher else { continue };
         let filter = entry.filter;
@@ -49,18 +53,20 @@ fn actions(flat: &mut Flat, filters: &[&Filter]) -> Steering {
             continue;
         }
         // The entries of one rule share its settings.
-        let is_new = previous.replace((filter, entry.rule)) != Some((filter, entry.rule));
+        let current_rule = Some((filter, entry.rule));
+        let is_new = previous_rule != current_rule;
+        previous_rule = current_rule;
         match rule.action {
             Action::Redirect(policy::Redirect { target, fallback_drops }) => {
-                steering.redirects.extend(is_new.then(|| Redirect {
-                    filter,
-                    target: owned(target),
-                    fallback_drops,
-                }));
+                if is_new {
+                    steering.redirects.push(Redirect { filter, target: plan_target(target), fallback_drops });
+                }
                 entry.setting = steering.redirects.len() as u16 - 1;
             }
             Action::Shape(policy::Shape { bytes_per_second, queue_bytes }) => {
-                steering.shapes.extend(is_new.then_some(Shape { filter, bytes_per_second, queue_bytes }));
+                if is_new {
+                    steering.shapes.push(Shape { filter, bytes_per_second, queue_bytes });
+                }
                 entry.setting = steering.shapes.len() as u16 - 1;
             }
             _ => {}
@@ -69,7 +75,7 @@ fn actions(flat: &mut Flat, filters: &[&Filter]) -> Steering {
     steering
 }
 
-fn owned(target: policy::RedirectTarget) -> RedirectTarget {
+fn plan_target(target: policy::RedirectTarget) -> RedirectTarget {
     match target {
         policy::RedirectTarget::Interface(name) => RedirectTarget::Interface(name.to_string()),
         policy::RedirectTarget::Socket(name) => RedirectTarget::Socket(name.to_string()),
@@ -78,9 +84,12 @@ fn owned(target: policy::RedirectTarget) -> RedirectTarget {
 
 /// An ntuple filter has one IP family, so a rule without addresses needs two.
 fn queue_rules(rule: &SteeringRule) -> impl Iterator<Item = QueueRule> {
-    let family = rule.source.or(rule.destination).map(|net| net.addr().is_ipv6());
-    let families = [false, true].into_iter().filter(move |is_ipv6| family.is_none_or(|own| own == *is_ipv6));
-    families.map(|is_ipv6| QueueRule {
+    let families: &[bool] = match rule.source.or(rule.destination) {
+        Some(prefix) if prefix.addr().is_ipv6() => &[true],
+        Some(_) => &[false],
+        None => &[false, true],
+    };
+    families.iter().map(|&is_ipv6| QueueRule {
         name: rule.name.clone(),
         queue: rule.queue.into(),
         is_ipv6,

@@ -34,26 +34,26 @@ const ROUNDS: usize = 4;
 pub fn tables(flat: &Flat) -> Result<FilterTables, CompileError> {
     let lists = regions::lists(flat);
     let wide = split::wide(flat, &lists)?;
-    let mut refusal = None;
-    for border in NARROW_THRESHOLDS {
-        match with_border(flat, &lists, wide.clone(), border) {
+    let mut errors = Vec::new();
+    for threshold in NARROW_THRESHOLDS {
+        match with_threshold(flat, &lists, wide.clone(), threshold) {
             Ok(tables) => return Ok(tables),
-            Err(error) => refusal = refusal.or(Some(error)),
+            Err(error) => errors.push(error),
         }
     }
-    Err(refusal.expect("at least one threshold was tried"))
+    Err(errors.remove(0))
 }
 
-fn with_border(
+fn with_threshold(
     flat: &Flat,
     lists: &[Option<Lists>],
     mut wide: Vec<bool>,
-    border: u32,
+    threshold: u32,
 ) -> Result<FilterTables, CompileError> {
     for round in 1.. {
         let split = Split::new(flat, &wide)?;
         let regions = regions::regions(flat, lists, &split.column);
-        let forest = Forest::grow(&regions, border);
+        let forest = Forest::grow(&regions, threshold);
         forest.check(flat, &regions)?;
         if forest.alike.is_empty() {
             let bits = split.flat(flat);
@@ -67,7 +67,9 @@ fn with_border(
         if round == ROUNDS {
             return Err(forest.too_many_alike(flat));
         }
-        forest.alike.iter().for_each(|entry| wide[usize::from(*entry)] = true);
+        for entry in &forest.alike {
+            wide[usize::from(*entry)] = true;
+        }
     }
     unreachable!("the last round returns")
 }

@@ -54,13 +54,16 @@ pub fn failsafe(config: &Failsafe, node_addresses: &[IpAddr], operator: &[Socket
     let configured = config.control_endpoints.iter().map(|endpoint| (endpoint.address, endpoint.port).into());
     let endpoints: Vec<SocketAddr> = configured.chain(operator.iter().copied()).collect();
     let enabled = Exception::ALL.into_iter().filter(|exception| !config.disabled.contains(exception));
-    let untagged = enabled.flat_map(|exception| built_in(exception, &node, &endpoints));
-    let untagged = untagged.chain(open_ports(config, &node)).chain(unreadable());
-    let mut filters: Vec<FlowerFilter> = untagged
-        .flat_map(|filter| [FlowerFilter { tag: Tag::AnyId, ..filter.clone() }, filter])
+    let exceptions = enabled.flat_map(|exception| built_in(exception, &node, &endpoints));
+
+    let mut filters = Vec::new();
+    for untagged in exceptions.chain(open_ports(config, &node)).chain(unreadable()) {
+        filters.push(FlowerFilter { tag: Tag::AnyId, ..untagged.clone() });
         // An untagged filter for 802.1Q would pass every frame with one tag.
-        .filter(|filter| (filter.tag, filter.ether_type) != (Tag::Absent, Some(TAG_TYPES[0])))
-        .collect();
+        if untagged.ether_type != Some(TAG_TYPES[0]) {
+            filters.push(untagged);
+        }
+    }
     filters.sort();
     filters.dedup();
     filters
@@ -77,8 +80,8 @@ fn to(prefix: IpNet) -> FlowerFilter {
 fn to_node(addresses: &[IpAddr]) -> Vec<FlowerFilter> {
     let of_family = |family| {
         let all = addresses.iter().map(|address| to(IpNet::from(*address)));
-        let own: Vec<_> = all.filter(|filter| filter.ether_type == Some(family)).collect();
-        if own.len() > MAX_NODE_ADDRESSES { vec![of_type(Some(family))] } else { own }
+        let filters: Vec<_> = all.filter(|filter| filter.ether_type == Some(family)).collect();
+        if filters.len() > MAX_NODE_ADDRESSES { vec![of_type(Some(family))] } else { filters }
     };
     [of_family(IPV4), of_family(IPV6)].concat()
 }
@@ -92,7 +95,8 @@ fn from(source: IpNet, filters: &[FlowerFilter]) -> impl Iterator<Item = FlowerF
 fn open_ports(config: &Failsafe, node: &[FlowerFilter]) -> Vec<FlowerFilter> {
     let mut filters = Vec::new();
     for entry in config.ports.iter().filter(|entry| [TCP, UDP].contains(&entry.protocol)) {
-        let (protocol, destination_port) = (Some(entry.protocol), port(entry.port));
+        let protocol = Some(entry.protocol);
+        let destination_port = port(entry.port);
         let open: Vec<_> =
             node.iter().map(|to| FlowerFilter { protocol, destination_port, ..to.clone() }).collect();
         if entry.sources.is_empty() {
@@ -114,7 +118,7 @@ fn unreadable() -> impl Iterator<Item = FlowerFilter> {
 
 fn built_in(exception: Exception, node: &[FlowerFilter], endpoints: &[SocketAddr]) -> Vec<FlowerFilter> {
     let to_mac = |mac, ether_type| FlowerFilter { destination_mac: Some(mac), ..of_type(ether_type) };
-    let with = |protocol, ttl, base| FlowerFilter { protocol: Some(protocol), ttl: byte(ttl), ..base };
+    let with_ttl = |protocol, ttl, base| FlowerFilter { protocol: Some(protocol), ttl: byte(ttl), ..base };
     let node_filters = node.iter().cloned();
     match exception {
         Exception::Arp => vec![of_type(Some(0x0806)), to_mac(HEARTBEAT_GROUP, Some(0x88b5))],
@@ -123,19 +127,20 @@ fn built_in(exception: Exception, node: &[FlowerFilter], endpoints: &[SocketAddr
         Exception::Lldp => vec![to_mac(BRIDGES, Some(0x88cc))],
         Exception::Stp => vec![to_mac(BRIDGES, None)],
         Exception::Isis => ISIS_ROUTERS.map(|mac| to_mac(mac, None)).to_vec(),
-        Exception::Ndp => vec![with(ICMPV6, 255, of_type(Some(IPV6)))],
-        Exception::Mld => vec![with(ICMPV6, 1, to(MULTICAST_V6))],
-        Exception::Igmp => vec![with(IGMP, 1, to(MULTICAST_V4))],
+        Exception::Ndp => vec![with_ttl(ICMPV6, 255, of_type(Some(IPV6)))],
+        Exception::Mld => vec![with_ttl(ICMPV6, 1, to(MULTICAST_V6))],
+        Exception::Igmp => vec![with_ttl(IGMP, 1, to(MULTICAST_V4))],
         Exception::Dhcp => dhcp(),
         Exception::Bfd => node_filters
-            .map(|to| FlowerFilter { destination_port: port(BFD_PORT), ..with(UDP, 255, to) })
+            .map(|to| FlowerFilter { destination_port: port(BFD_PORT), ..with_ttl(UDP, 255, to) })
             .collect(),
-        Exception::Vrrp => {
-            node_filters.chain([MULTICAST_V4, MULTICAST_V6].map(to)).map(|to| with(VRRP, 255, to)).collect()
-        }
+        Exception::Vrrp => node_filters
+            .chain([MULTICAST_V4, MULTICAST_V6].map(to))
+            .map(|to| with_ttl(VRRP, 255, to))
+            .collect(),
         Exception::Ospf => {
             let node_v4 = node_filters.filter(|to| to.ether_type == Some(IPV4));
-            let one_hop = node_v4.chain(OSPF_ROUTERS.map(to)).map(|to| with(OSPF, 1, to));
+            let one_hop = node_v4.chain(OSPF_ROUTERS.map(to)).map(|to| with_ttl(OSPF, 1, to));
             one_hop
                 .chain(from(LINK_LOCAL, node).map(|to| FlowerFilter { protocol: Some(OSPF), ..to }))
                 .collect()

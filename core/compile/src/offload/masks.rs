@@ -7,7 +7,8 @@ use sluice_plan::flower::Masked;
 
 /// Returns the fewest aligned blocks that cover the range exactly.
 pub(crate) fn of_range(range: RangeInclusive<u16>) -> Vec<Masked<u16>> {
-    let (mut first, end) = (u32::from(*range.start()), u32::from(*range.end()) + 1);
+    let mut first = u32::from(*range.start());
+    let end = u32::from(*range.end()) + 1;
     let mut blocks = Vec::new();
     while first < end {
         let size = 1u32 << first.trailing_zeros().min((end - first).ilog2());

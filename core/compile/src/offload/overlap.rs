@@ -16,19 +16,19 @@ pub fn needed(mut passes: Vec<FlowerFilter>, drops: &[FlowerFilter]) -> Vec<Flow
 
 fn overlaps(pass: &FlowerFilter, drop: &FlowerFilter) -> bool {
     link_overlaps(pass, drop)
-        && both(pass.source_mac, drop.source_mac, macs_overlap)
-        && both(pass.destination_mac, drop.destination_mac, macs_overlap)
-        && both(pass.source, drop.source, prefixes_overlap)
-        && both(pass.destination, drop.destination, prefixes_overlap)
-        && both(pass.protocol, drop.protocol, |a, b| a == b)
-        && both(pass.ttl, drop.ttl, masks_overlap)
-        && both(fragment(pass), fragment(drop), |a, b| a == b)
-        && both(pass.source_port, drop.source_port, masks_overlap)
-        && both(pass.destination_port, drop.destination_port, masks_overlap)
+        && field_overlaps(pass.source_mac, drop.source_mac, macs_overlap)
+        && field_overlaps(pass.destination_mac, drop.destination_mac, macs_overlap)
+        && field_overlaps(pass.source, drop.source, prefixes_overlap)
+        && field_overlaps(pass.destination, drop.destination, prefixes_overlap)
+        && field_overlaps(pass.protocol, drop.protocol, |a, b| a == b)
+        && field_overlaps(pass.ttl, drop.ttl, masks_overlap)
+        && field_overlaps(fragment(pass), fragment(drop), |a, b| a == b)
+        && field_overlaps(pass.source_port, drop.source_port, masks_overlap)
+        && field_overlaps(pass.destination_port, drop.destination_port, masks_overlap)
 }
 
 /// Compares a field that both filters restrict. Otherwise they overlap in that field.
-fn both<T>(a: Option<T>, b: Option<T>, overlap: impl Fn(T, T) -> bool) -> bool {
+fn field_overlaps<T>(a: Option<T>, b: Option<T>, overlap: impl Fn(T, T) -> bool) -> bool {
     a.zip(b).is_none_or(|(a, b)| overlap(a, b))
 }
 
@@ -45,9 +45,15 @@ fn link_overlaps(pass: &FlowerFilter, drop: &FlowerFilter) -> bool {
 /// A filter with transport fields counts as matching whole packets. A NIC that also reads those fields in a first
 /// fragment does so for the pass filters too.
 fn fragment(filter: &FlowerFilter) -> Option<Fragment> {
-    let has_transport = filter.source_port.or(filter.destination_port).is_some()
-        || filter.tcp_flags.or(filter.icmp_type).is_some();
-    filter.fragment.or(has_transport.then_some(Fragment::Whole)).filter(|kind| *kind != Fragment::Any)
+    let has_transport = filter.source_port.is_some()
+        || filter.destination_port.is_some()
+        || filter.tcp_flags.is_some()
+        || filter.icmp_type.is_some();
+    match filter.fragment {
+        Some(Fragment::Any) => None,
+        None if has_transport => Some(Fragment::Whole),
+        fragment => fragment,
+    }
 }
 
 fn masks_overlap<T: Copy + PartialEq + BitAnd<Output = T>>(a: Masked<T>, b: Masked<T>) -> bool {
@@ -55,7 +61,7 @@ fn masks_overlap<T: Copy + PartialEq + BitAnd<Output = T>>(a: Masked<T>, b: Mask
 }
 
 fn macs_overlap(a: Masked<[u8; 6]>, b: Masked<[u8; 6]>) -> bool {
-    (0..6).all(|at| a.value[at] & b.mask[at] == b.value[at] & a.mask[at])
+    (0..6).all(|octet| a.value[octet] & b.mask[octet] == b.value[octet] & a.mask[octet])
 }
 
 fn prefixes_overlap(a: IpNet, b: IpNet) -> bool {

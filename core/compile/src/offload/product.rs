@@ -42,6 +42,7 @@ impl Product {
     }
 
     pub(crate) fn expand(&self) -> impl Iterator<Item = FlowerFilter> {
+        // The number of a combination has one digit for each list, and the last list changes fastest.
         (0..self.count()).map(|mut number| {
             let mut filter = FlowerFilter::default();
             for list in self.0.iter().rev() {

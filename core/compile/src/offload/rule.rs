@@ -2,19 +2,16 @@
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use sluice_plan::flower::{FlowerFilter, Fragment, Masked, Tag, Verdict};
+use sluice_plan::protocol::SCTP;
 use sluice_policy::{IcmpFamily, MacMatch, Match, NO_VLAN, PortRange, PrefixSet};
 
 use crate::offload::masks;
 use crate::offload::product::{ICMP, ICMPV6, IPV4, IPV6, Product, TCP, UDP, byte, ether_type_of};
 
 /// The protocols whose ports flower reads: TCP, UDP and SCTP.
-pub(crate) const PORT_PROTOCOLS: [u8; 3] = [TCP, UDP, 132];
+pub(crate) const PORT_PROTOCOLS: [u8; 3] = [TCP, UDP, SCTP];
 /// Rules match the protocol after these IPv6 headers, never the headers themselves.
 const EXTENSION_HEADERS: [u8; 8] = [0, 43, 44, 51, 60, 135, 139, 140];
-
-pub(crate) fn has_ports(matches: &Match) -> bool {
-    !matches.source_ports.is_empty() || !matches.destination_ports.is_empty()
-}
 
 pub(crate) fn is_ip_only(matches: &Match) -> bool {
     let Match { sources, destinations, protocols, hop_limit, dscp, ecn, fragments, .. } = matches;
@@ -31,8 +28,11 @@ pub(crate) fn products(matches: &Match) -> Vec<Product> {
     let listed = &matches.ether_types;
     if is_ip_only(matches) {
         let families = [IPV4, IPV6].into_iter().filter(|family| listed.is_empty() || listed.contains(family));
-        let product =
-            |family| transport(network(link(matches, Some(family)), matches, family), matches, family);
+        let product = |family| {
+            let product = link(matches, Some(family));
+            let product = network(product, matches, family);
+            transport(product, matches, family)
+        };
         families.map(product).collect()
     } else if listed.is_empty() {
         vec![link(matches, None)]
@@ -44,12 +44,10 @@ pub(crate) fn products(matches: &Match) -> Vec<Product> {
 pub(crate) fn drop_filter(rule: u16, matches: &Match, mut filter: FlowerFilter) -> FlowerFilter {
     // Flower reads the transport fields of a fragment as zeros. Only filters that accept zeros get the fragment key,
     // because several drivers lack it.
-    let accepts_zeros =
-        [filter.source_port, filter.destination_port].iter().flatten().all(|port| port.value == 0)
-            && [filter.tcp_flags, filter.icmp_type, filter.icmp_code]
-                .iter()
-                .flatten()
-                .all(|field| field.value == 0);
+    let ports = [filter.source_port, filter.destination_port];
+    let bytes = [filter.tcp_flags, filter.icmp_type, filter.icmp_code];
+    let accepts_zeros = ports.iter().flatten().all(|port| port.value == 0)
+        && bytes.iter().flatten().all(|field| field.value == 0);
     if matches.has_layer4_fields() && accepts_zeros {
         filter.fragment = Some(Fragment::Whole);
     }
@@ -61,7 +59,9 @@ fn link(matches: &Match, ether_type: Option<u16>) -> Product {
     let mut tags: Vec<Tag> = ids.map(|id| if id == NO_VLAN { Tag::Absent } else { Tag::Id(id) }).collect();
     if tags.is_empty() {
         tags.push(Tag::Absent);
-        tags.extend(ether_type.map(|_| Tag::AnyId));
+        if ether_type.is_some() {
+            tags.push(Tag::AnyId);
+        }
     }
     let masked = |mac: &MacMatch| Masked { value: mac.address, mask: mac.mask };
     Product::default()
@@ -74,15 +74,15 @@ fn link(matches: &Match, ether_type: Option<u16>) -> Product {
 }
 
 fn network(product: Product, matches: &Match, family: u16) -> Product {
+    // `support` allows no other kind than Later.
+    let fragment = if matches.fragments.is_empty() { None } else { Some(Fragment::Later) };
     product
         .one_of(prefixes(matches.sources.as_ref(), family), |filter, prefix| filter.source = prefix)
         .one_of(prefixes(matches.destinations.as_ref(), family), |filter, prefix| filter.destination = prefix)
         .optional(masks::of_bit_field(&matches.hop_limit, 8, 0), |filter, ttl| filter.ttl = Some(ttl))
         .optional(masks::of_bit_field(&matches.dscp, 6, 2), add_to_traffic_class)
         .optional(masks::of_bit_field(&matches.ecn, 2, 0), add_to_traffic_class)
-        .optional(matches.fragments.first().map(|_| Fragment::Later), |filter, kind| {
-            filter.fragment = Some(kind)
-        })
+        .optional(fragment, |filter, kind| filter.fragment = Some(kind))
 }
 
 fn add_to_traffic_class(filter: &mut FlowerFilter, bits: Masked<u8>) {
@@ -141,7 +141,7 @@ fn protocols(matches: &Match, family: u16) -> Vec<Option<u8>> {
     let icmp = if family == IPV4 { ICMP } else { ICMPV6 };
     let can_match = |protocol: &u8| {
         (matches.protocols.is_empty() || matches.protocols.contains(protocol))
-            && (!has_ports(matches) || PORT_PROTOCOLS.contains(protocol))
+            && (!matches.has_ports() || PORT_PROTOCOLS.contains(protocol))
             && (matches.tcp_flags.is_none() || *protocol == TCP)
             && (matches.icmp.is_empty() || *protocol == icmp)
             && (family == IPV4 || !EXTENSION_HEADERS.contains(protocol))

@@ -6,28 +6,29 @@ use sluice_policy::{
 
 use crate::offload::Unsupported;
 use crate::offload::product::TAG_TYPES;
-use crate::offload::rule::{PORT_PROTOCOLS, has_ports, is_ip_only};
+use crate::offload::rule::{PORT_PROTOCOLS, is_ip_only};
 
 const MOVE: &str = "move the rule to a filter that is not offloaded";
 /// DCCP and UDP-Lite have ports that flower does not read.
 const UNREAD_PORT_PROTOCOLS: [u8; 2] = [33, 136];
 
 struct Findings {
+    /// The path of the object whose fields are being checked.
     prefix: String,
-    found: Vec<Unsupported>,
+    unsupported: Vec<Unsupported>,
 }
 
 impl Findings {
     fn reject_if(&mut self, condition: bool, field: &str, problem: &str, fix: &str) {
         if condition {
             let path = format!("{}.{field}", self.prefix);
-            self.found.push(Unsupported { path, message: format!("{problem}: {fix}") });
+            self.unsupported.push(Unsupported { path, message: format!("{problem}: {fix}") });
         }
     }
 }
 
 pub(crate) fn check(filter: &Filter) -> Vec<Unsupported> {
-    let mut findings = Findings { prefix: "spec".to_owned(), found: Vec::new() };
+    let mut findings = Findings { prefix: "spec".to_owned(), unsupported: Vec::new() };
     let other_mode = "or use another attach.mode";
     for (is_set, field, value) in [
         (filter.mode != Mode::Enforce, "mode", "Enforce"),
@@ -46,7 +47,7 @@ pub(crate) fn check(filter: &Filter) -> Vec<Unsupported> {
         check_unreadable_fields(&rule.matches, &mut findings);
         check_values(&rule.matches, &mut findings);
     }
-    findings.found
+    findings.unsupported
 }
 
 fn check_rule(rule: &Rule, findings: &mut Findings) {
@@ -108,11 +109,11 @@ fn check_unreadable_fields(matches: &Match, findings: &mut Findings) {
 
 /// Rejects the values that flower cannot match in fields that it otherwise supports.
 fn check_values(matches: &Match, findings: &mut Findings) {
-    let lists = |wanted: &[u8]| matches.protocols.iter().any(|protocol| wanted.contains(protocol));
+    let lists_any = |protocols: &[u8]| matches.protocols.iter().any(|protocol| protocols.contains(protocol));
     findings.reject_if(
-        has_ports(matches)
+        matches.has_ports()
             && matches.tcp_flags.is_none()
-            && (!lists(&PORT_PROTOCOLS) || lists(&UNREAD_PORT_PROTOCOLS)),
+            && (!lists_any(&PORT_PROTOCOLS) || lists_any(&UNREAD_PORT_PROTOCOLS)),
         "protocols",
         "an offloaded rule cannot match the ports of UDP-Lite and DCCP",
         "list the protocols from TCP, UDP and SCTP",

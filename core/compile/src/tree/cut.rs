@@ -25,10 +25,11 @@ pub struct Cut {
 impl Cut {
     /// Returns the slices that the region overlaps within `space`.
     pub fn slices_of(&self, region: &Region, space: &Words) -> std::ops::RangeInclusive<usize> {
-        let (own, space) = (region.words[self.word], space[self.word]);
+        let accepted = region.words[self.word];
+        let space = space[self.word];
         let slice =
             |value: u64| ((value >> self.shift).saturating_sub(self.base)).min(self.slices - 1) as usize;
-        slice(own.first.max(space.first))..=slice(own.last.min(space.last))
+        slice(accepted.first.max(space.first))..=slice(accepted.last.min(space.last))
     }
 }
 
@@ -40,8 +41,10 @@ pub fn best(regions: &[&Region], space: &Words) -> Option<Cut> {
     }
     let cuts = (0..word::COUNT).flat_map(|word| candidates(regions, space, word));
     let (cost, cut) = cuts.map(|cut| (cost(regions, space, &cut), cut)).min_by_key(|(cost, _)| *cost)?;
-    let worth = if count <= u64::from(MAX_LEAF) { cost * 2 < count * count } else { cost < count * count };
-    worth.then_some(cut)
+    let leaf_cost = count * count;
+    let fits_in_leaf = count <= u64::from(MAX_LEAF);
+    let pays_off = if fits_in_leaf { cost * 2 < leaf_cost } else { cost < leaf_cost };
+    if pays_off { Some(cut) } else { None }
 }
 
 /// Returns cuts of several widths that span the regions which do not cover the whole word.
@@ -49,21 +52,21 @@ fn candidates(regions: &[&Region], space: &Words, word: usize) -> Vec<Cut> {
     if space[word] == OUTSIDE {
         return Vec::new();
     }
-    let some: Vec<&&Region> = regions.iter().filter(|region| !region.covers(word, space)).collect();
-    let first = some.iter().map(|region| region.words[word].first.max(space[word].first)).min();
-    let last = some.iter().map(|region| region.words[word].last.min(space[word].last)).max();
+    let partial: Vec<&&Region> = regions.iter().filter(|region| !region.covers(word, space)).collect();
+    let first = partial.iter().map(|region| region.words[word].first.max(space[word].first)).min();
+    let last = partial.iter().map(|region| region.words[word].last.min(space[word].last)).max();
     let (Some(first), Some(last)) = (first, last) else { return Vec::new() };
-    let least = regions.len().ilog2().saturating_sub(FEWER_SLICES_LOG2).max(1);
-    let mut cuts: Vec<Cut> = (least..=regions.len().ilog2() + MORE_SLICES_LOG2)
+    let min_power = regions.len().ilog2().saturating_sub(FEWER_SLICES_LOG2).max(1);
+    let mut cuts: Vec<Cut> = (min_power..=regions.len().ilog2() + MORE_SLICES_LOG2)
         .map(|power| cut(word, first, last, 1 << power))
         .collect();
     cuts.dedup();
     cuts
 }
 
-fn cut(word: usize, first: u64, last: u64, most: u64) -> Cut {
+fn cut(word: usize, first: u64, last: u64, max_slices: u64) -> Cut {
     let slices = |shift: u32| (last >> shift) - (first >> shift) + 1;
-    let fits = |shift: &u32| (last >> shift) - (first >> shift) < most.min(MAX_SLICES);
+    let fits = |shift: &u32| (last >> shift) - (first >> shift) < max_slices.min(MAX_SLICES);
     let shift = (0..u64::BITS).find(fits).unwrap_or(u64::BITS - 1);
     Cut { word, shift, base: first >> shift, slices: slices(shift) }
 }
@@ -71,23 +74,24 @@ fn cut(word: usize, first: u64, last: u64, most: u64) -> Cut {
 /// Estimates the records to scan, assuming that all records match equally often, and adds the cost of the
 /// child list.
 fn cost(regions: &[&Region], space: &Words, cut: &Cut) -> u64 {
+    // How many more regions each slice has than the slice before it.
     let mut changes = vec![0i64; cut.slices as usize + 1];
-    let mut everywhere = 0;
+    let mut covering = 0;
     for region in regions {
         if region.covers(cut.word, space) {
-            everywhere += 1;
+            covering += 1;
             continue;
         }
         let slices = cut.slices_of(region, space);
         changes[*slices.start()] += 1;
         changes[*slices.end() + 1] -= 1;
     }
-    let mut here = 0;
-    let mut cost = everywhere * everywhere + cut.slices / CHILDREN_PER_RECORD;
+    let mut in_slice = 0;
+    let mut cost = covering * covering + cut.slices / CHILDREN_PER_RECORD;
     for change in &changes[..cut.slices as usize] {
-        here += change;
-        if here > 0 {
-            cost += (here as u64 + everywhere) * (here as u64 + everywhere);
+        in_slice += change;
+        if in_slice > 0 {
+            cost += (in_slice as u64 + covering) * (in_slice as u64 + covering);
         }
     }
     cost

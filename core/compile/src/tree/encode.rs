@@ -15,8 +15,9 @@ pub fn large(
     regions: &[Vec<Region>; family::COUNT],
     forest: &Forest,
 ) -> LargeTables {
-    let in_leaves =
-        |of: usize| forest.store.leaves[of].iter().map(move |region| &regions[of][*region as usize]);
+    let in_leaves = |family_index: usize| {
+        forest.store.leaves[family_index].iter().map(move |region| &regions[family_index][*region as usize])
+    };
     let records_v4: Vec<RecordV4> =
         in_leaves(family::V4).map(|region| record_v4(region, &flat.entries)).collect();
     let records_v6: Vec<RecordV6> =
@@ -24,7 +25,7 @@ pub fn large(
     LargeTables {
         wide_words: split.wide_words as u32,
         bits: bytes(&split.bits),
-        ranks: bytes(&ranks(flat, split)),
+        ranks: bytes(&ranks(split)),
         roots: bytes(forest.roots.as_flattened()),
         nodes: bytes(&forest.store.nodes),
         children: bytes(&forest.store.children),
@@ -34,38 +35,38 @@ pub fn large(
 }
 
 /// Returns the number of wide entries before each entry.
-fn ranks(flat: &Flat, split: &Split) -> Vec<u32> {
-    let is_wide = |entry: &usize| split.column[*entry].is_none();
-    let mut before = 0;
-    (0..flat.entries.len()).map(|entry| (before, before += u32::from(is_wide(&entry))).0).collect()
+fn ranks(split: &Split) -> Vec<u32> {
+    let mut ranks = Vec::with_capacity(split.column.len());
+    let mut wide_entries = 0;
+    for column in &split.column {
+        ranks.push(wide_entries);
+        if column.is_none() {
+            wide_entries += 1;
+        }
+    }
+    ranks
 }
 
 fn record_v4(region: &Region, entries: &[Entry]) -> RecordV4 {
-    let address = |word: usize| (region.words[word].first as u32, region.words[word].last as u32);
-    let (first_source, last_source) = address(word::SOURCE_LOW);
-    let (first_destination, last_destination) = address(word::DESTINATION_LOW);
+    let source = region.words[word::SOURCE_LOW];
+    let destination = region.words[word::DESTINATION_LOW];
     RecordV4 {
         record: record(region, entries),
-        first_source,
-        last_source,
-        first_destination,
-        last_destination,
+        first_source: source.first as u32,
+        last_source: source.last as u32,
+        first_destination: destination.first as u32,
+        last_destination: destination.last as u32,
     }
 }
 
 fn record_v6(region: &Region, entries: &[Entry]) -> RecordV6 {
-    let address = |high: usize| {
-        let [high, low] = [region.words[high], region.words[high + 1]];
-        ([high.first, low.first], [high.last, low.last])
-    };
-    let (first_source, last_source) = address(word::SOURCE_HIGH);
-    let (first_destination, last_destination) = address(word::DESTINATION_HIGH);
+    let [source_high, source_low, destination_high, destination_low, ..] = region.words;
     RecordV6 {
         record: record(region, entries),
-        first_source,
-        last_source,
-        first_destination,
-        last_destination,
+        first_source: [source_high.first, source_low.first],
+        last_source: [source_high.last, source_low.last],
+        first_destination: [destination_high.first, destination_low.first],
+        last_destination: [destination_high.last, destination_low.last],
     }
 }
 
@@ -78,13 +79,14 @@ fn record(region: &Region, entries: &[Entry]) -> Record {
     if entry.flags & entry_flags::DROP_LATER != 0 {
         flags |= record_flags::DROPS_LATER;
     }
+    // A word that accepts any value is stored as a flag, with an empty span.
     let mut span = |word: usize, any: Span<u64>, flag: u8| {
-        let found = region.words[word];
-        if found == any {
+        let accepted = region.words[word];
+        if accepted == any {
             flags |= flag;
-            return (0, 0);
+            return Span { first: 0, last: 0 };
         }
-        (found.first as u16, found.last as u16)
+        Span { first: accepted.first as u16, last: accepted.last as u16 }
     };
     let protocol = span(word::PROTOCOL, ANY_PROTOCOL, record_flags::ANY_PROTOCOL);
     let source_port = span(word::SOURCE_PORT, ANY_PORT, record_flags::ANY_SOURCE_PORT);
@@ -93,11 +95,11 @@ fn record(region: &Region, entries: &[Entry]) -> Record {
         entry: region.entry,
         column: region.column,
         slot: 0,
-        protocol: protocol.0 as u8,
+        protocol: protocol.first as u8,
         flags,
-        first_source_port: source_port.0,
-        last_source_port: source_port.1,
-        first_destination_port: destination_port.0,
-        last_destination_port: destination_port.1,
+        first_source_port: source_port.first,
+        last_source_port: source_port.last,
+        first_destination_port: destination_port.first,
+        last_destination_port: destination_port.last,
     }
 }

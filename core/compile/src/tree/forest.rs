@@ -19,19 +19,22 @@ pub struct Forest {
 }
 
 impl Forest {
-    pub fn grow(regions: &[Vec<Region>; family::COUNT], border: u32) -> Forest {
+    pub fn grow(regions: &[Vec<Region>; family::COUNT], threshold: u32) -> Forest {
         let roots = [[leaf::EMPTY; TREES]; family::COUNT];
         let mut forest = Forest { roots, store: Store::default(), alike: BTreeSet::new() };
-        for of in [family::V4, family::V6] {
-            let mut next = 0;
+        for family_index in [family::V4, family::V6] {
+            let mut used_roots = 0;
             for tree in 0..TREES {
-                let belongs = |region: &u32| tree_of(&regions[of][*region as usize], of, border) == tree;
-                let list: Vec<u32> = (0..regions[of].len() as u32).filter(belongs).collect();
-                let mut grower = Grower { forest: &mut forest, regions: &regions[of], of };
-                let root = grower.grow(list, &everything(of), 0);
+                let belongs = |region: &u32| {
+                    tree_of(&regions[family_index][*region as usize], family_index, threshold) == tree
+                };
+                let list: Vec<u32> = (0..regions[family_index].len() as u32).filter(belongs).collect();
+                let mut grower =
+                    Grower { forest: &mut forest, regions: &regions[family_index], family_index };
+                let root = grower.grow(list, &everything(family_index), 0);
                 if root != leaf::EMPTY {
-                    forest.roots[of][next] = root;
-                    next += 1;
+                    forest.roots[family_index][used_roots] = root;
+                    used_roots += 1;
                 }
             }
         }
@@ -43,10 +46,12 @@ impl Forest {
         let too_many = |total: usize, limit: usize, what| {
             let mut records = vec![0usize; flat.entries.len()];
             for (regions, leaves) in regions.iter().zip(&self.store.leaves) {
-                leaves.iter().for_each(|region| records[usize::from(regions[*region as usize].entry)] += 1);
+                for region in leaves {
+                    records[usize::from(regions[*region as usize].entry)] += 1;
+                }
             }
-            let most = (0..records.len()).max_by_key(|entry| records[*entry]).unwrap_or(0);
-            Err(CompileError::TooInvolved { object: flat.object(most), what, total, limit })
+            let costliest_entry = (0..records.len()).max_by_key(|entry| records[*entry]).unwrap_or(0);
+            Err(CompileError::TooInvolved { object: flat.object(costliest_entry), what, total, limit })
         };
         for leaves in &self.store.leaves {
             if leaves.len() > MAX_RECORDS {
@@ -61,39 +66,46 @@ impl Forest {
 
     pub fn too_many_alike(&self, flat: &Flat) -> CompileError {
         let first = self.alike.first().copied().unwrap_or(0);
-        let (object, limit) = (flat.object(usize::from(first)), MAX_LEAF as usize);
+        let object = flat.object(usize::from(first));
+        let limit = MAX_LEAF as usize;
         CompileError::TooManyAlike { object, total: self.alike.len() + limit, limit }
     }
 }
 
 /// Chooses a region's tree: 0 for a narrow source, 1 for a narrow destination, 2 for broad addresses and 3
 /// for the rest.
-fn tree_of(region: &Region, of: usize, border: u32) -> usize {
-    let source = narrowness(region, of, word::SOURCE_HIGH);
-    let destination = narrowness(region, of, word::DESTINATION_HIGH);
-    match () {
-        () if source >= border && source >= destination => 0,
-        () if destination >= border => 1,
-        () if source > 0 || destination > 0 => 2,
-        () => 3,
+fn tree_of(region: &Region, family_index: usize, threshold: u32) -> usize {
+    let source = narrowness(region, family_index, word::SOURCE_HIGH);
+    let destination = narrowness(region, family_index, word::DESTINATION_HIGH);
+    if source >= threshold && source >= destination {
+        0
+    } else if destination >= threshold {
+        1
+    } else if source > 0 || destination > 0 {
+        2
+    } else {
+        3
     }
 }
 
 /// Returns the length of the common prefix of the region's addresses, up to 32. Two IPv6 bits count as one.
-fn narrowness(region: &Region, of: usize, high: usize) -> u32 {
-    let same = |span: Span<u64>| (span.first ^ span.last).leading_zeros();
-    let (first, second) = (same(region.words[high]), same(region.words[high + 1]));
-    match of {
-        family::V4 => second - u32::BITS,
-        _ if first == u64::BITS => (u64::BITS + second).div_ceil(2).min(u32::BITS),
-        _ => (first / 2).min(u32::BITS),
+fn narrowness(region: &Region, family_index: usize, high: usize) -> u32 {
+    let common_bits = |span: Span<u64>| (span.first ^ span.last).leading_zeros();
+    let high_bits = common_bits(region.words[high]);
+    let low_bits = common_bits(region.words[high + 1]);
+    if family_index == family::V4 {
+        low_bits - u32::BITS
+    } else if high_bits == u64::BITS {
+        (u64::BITS + low_bits).div_ceil(2).min(u32::BITS)
+    } else {
+        (high_bits / 2).min(u32::BITS)
     }
 }
 
 struct Grower<'a> {
     forest: &'a mut Forest,
     regions: &'a [Region],
-    of: usize,
+    family_index: usize,
 }
 
 impl Grower<'_> {
@@ -114,29 +126,31 @@ impl Grower<'_> {
     /// Whether a table exceeds its limit. The forest will then be rejected, so building can stop.
     fn is_full(&self) -> bool {
         let Store { leaves, children, .. } = &self.forest.store;
-        leaves[self.of].len() > MAX_RECORDS || children.len() > MAX_CHILDREN
+        leaves[self.family_index].len() > MAX_RECORDS || children.len() > MAX_CHILDREN
     }
 
     /// Removes shadowed regions. A terminal region shadows later ones of its column if it covers the whole
     /// space, or the same part of it.
     fn visible(&self, mut list: Vec<u32>, space: &Words) -> Vec<u32> {
-        let (mut ended, mut parts) = (HashSet::new(), HashSet::new());
+        let mut ended_columns = HashSet::new();
+        let mut ended_parts = HashSet::new();
         list.retain(|region| {
             let region = &self.regions[*region as usize];
             let part = (region.column, region.part(space));
-            if ended.contains(&region.column) || parts.contains(&part) {
+            if ended_columns.contains(&region.column) || ended_parts.contains(&part) {
                 return false;
             }
             if region.ends && region.fills(space) {
-                ended.insert(region.column);
+                ended_columns.insert(region.column);
             } else if region.ends {
-                parts.insert(part);
+                ended_parts.insert(part);
             }
             true
         });
         list
     }
 
+    /// If the list is too long for a leaf, its broadest entries must become wide, until the leaf is half full.
     fn leaf(&mut self, mut list: Vec<u32>) -> u32 {
         if list.len() > MAX_LEAF as usize {
             let mut broadest = list.clone();
@@ -146,7 +160,7 @@ impl Grower<'_> {
             list.retain(|region| !leaving.contains(&self.regions[*region as usize].entry));
             self.forest.alike.extend(leaving);
         }
-        self.forest.store.leaf(self.of, &list)
+        self.forest.store.leaf(self.family_index, &list)
     }
 
     /// Returns roughly log2 of the number of values that the region accepts.
@@ -159,37 +173,15 @@ impl Grower<'_> {
     }
 
     fn node(&mut self, list: &[u32], space: &Words, depth: u32, cut: &Cut) -> u32 {
-        let covering = |region: &u32| self.regions[*region as usize].covers(cut.word, space);
-        let (everywhere, some): (Vec<u32>, Vec<u32>) = list.iter().partition(|region| covering(region));
-        let mut slices = vec![Vec::new(); cut.slices as usize];
-        for region in &some {
-            let own = cut.slices_of(&self.regions[*region as usize], space);
-            slices[own].iter_mut().for_each(|slice| slice.push(*region));
-        }
-        // Slices share a subtree if they have the same regions and all of those cover the slice.
-        let mut filled: HashMap<Vec<u32>, u32> = HashMap::new();
-        let mut children = Vec::with_capacity(slices.len() + 1);
-        for (number, slice) in (0..).zip(slices) {
-            let inside = self.slice(space, cut, number);
-            let fills = |region: &u32| self.regions[*region as usize].covers(cut.word, &inside);
-            let all_fill = slice.iter().all(fills);
-            let child = match filled.get(&slice).filter(|_| all_fill) {
-                Some(child) => *child,
-                None => {
-                    let child = self.grow(merged(&everywhere, &slice), &inside, depth + 1);
-                    if all_fill {
-                        filled.insert(slice, child);
-                    }
-                    child
-                }
-            };
-            children.push(child);
-        }
-        let beyond: Vec<u32> = some
-            .into_iter()
-            .filter(|region| self.regions[*region as usize].reaches_beyond(cut.word))
-            .collect();
-        children.push(self.grow(merged(&everywhere, &beyond), &outside(space, cut), depth + 1));
+        // A covering region accepts every value of the cut's word, so it belongs to every child.
+        let (covering, mut partial): (Vec<u32>, Vec<u32>) =
+            list.iter().partition(|region| self.regions[**region as usize].covers(cut.word, space));
+        let mut children = self.grow_slices(&covering, &partial, space, depth, cut);
+
+        // The last child is for the values outside all slices.
+        partial.retain(|region| self.regions[*region as usize].reaches_beyond(cut.word));
+        children.push(self.grow(merged(&covering, &partial), &outside(space, cut), depth + 1));
+
         let node = Node {
             low: cut.base << cut.shift,
             children: 0,
@@ -198,6 +190,43 @@ impl Grower<'_> {
             shift: cut.shift as u8,
         };
         self.forest.store.node(node, children)
+    }
+
+    /// Returns the subtree of each slice.
+    fn grow_slices(
+        &mut self,
+        covering: &[u32],
+        partial: &[u32],
+        space: &Words,
+        depth: u32,
+        cut: &Cut,
+    ) -> Vec<u32> {
+        let mut slices = vec![Vec::new(); cut.slices as usize];
+        for &region in partial {
+            let overlapped = cut.slices_of(&self.regions[region as usize], space);
+            for slice in &mut slices[overlapped] {
+                slice.push(region);
+            }
+        }
+
+        // Slices share a subtree if they have the same regions and all of those cover the slice.
+        let mut shared: HashMap<Vec<u32>, u32> = HashMap::new();
+        let mut children = Vec::with_capacity(slices.len() + 1);
+        for (number, slice) in (0..).zip(slices) {
+            let inside = self.slice(space, cut, number);
+            let can_share =
+                slice.iter().all(|region| self.regions[*region as usize].covers(cut.word, &inside));
+            if can_share && let Some(&child) = shared.get(&slice) {
+                children.push(child);
+                continue;
+            }
+            let child = self.grow(merged(covering, &slice), &inside, depth + 1);
+            if can_share {
+                shared.insert(slice, child);
+            }
+            children.push(child);
+        }
+        children
     }
 
     /// The part of `space` that lies in one slice.
@@ -220,8 +249,8 @@ fn outside(space: &Words, cut: &Cut) -> Words {
 }
 
 /// Merges two lists into a sorted one.
-fn merged(one: &[u32], other: &[u32]) -> Vec<u32> {
-    let mut merged = [one, other].concat();
+fn merged(left: &[u32], right: &[u32]) -> Vec<u32> {
+    let mut merged = [left, right].concat();
     merged.sort_unstable();
     merged
 }

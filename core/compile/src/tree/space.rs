@@ -55,10 +55,10 @@ impl Region {
     pub fn part(&self, space: &Words) -> (Words, bool) {
         let mut part = *space;
         for (word, part) in part.iter_mut().enumerate().filter(|(word, _)| !self.covers(*word, space)) {
-            let own = self.words[word];
+            let accepted = self.words[word];
             *part = match *part {
                 OUTSIDE => ONLY_LATER,
-                whole => Span { first: own.first.max(whole.first), last: own.last.min(whole.last) },
+                whole => Span { first: accepted.first.max(whole.first), last: accepted.last.min(whole.last) },
             };
         }
         (part, self.later)
@@ -70,8 +70,8 @@ impl Region {
 }
 
 /// Returns the space of all packets of a family.
-pub fn everything(of: usize) -> Words {
-    let (high, low) = match of {
+pub fn everything(family_index: usize) -> Words {
+    let (high, low) = match family_index {
         family::V4 => {
             (Span { first: 0, last: 0 }, Span { first: MAPPED, last: MAPPED | u64::from(u32::MAX) })
         }

@@ -22,7 +22,10 @@ pub fn wide(flat: &Flat, lists: &[Option<Lists>]) -> Result<Vec<bool>, CompileEr
     let mut long: Vec<usize> =
         (0..wide.len()).filter(|entry| count(*entry) > MAX_RECORDS_PER_ENTRY).collect();
     long.sort_by_key(|entry| std::cmp::Reverse(count(*entry)));
-    long.into_iter().take(BITS_FOR_LONG_LISTS).for_each(|entry| wide[entry] = true);
+    for entry in long.into_iter().take(BITS_FOR_LONG_LISTS) {
+        wide[entry] = true;
+    }
+
     let mut total = 0usize;
     for entry in (0..wide.len()).filter(|entry| !wide[*entry]) {
         total = total.saturating_add(count(entry));
@@ -52,11 +55,11 @@ impl Split {
         let wide_words = bits.len().div_ceil(64);
         bits.resize(wide_words * 64, Bit { entry: NO_ENTRY, filter: NO_FILTER });
         let mut split = Split { bits, wide_words, columns: Vec::new(), column: vec![None; wide.len()] };
-        let mut known = HashMap::new();
+        let mut column_bits = HashMap::new();
         for (entry, rule) in flat.rules().filter(|(entry, _)| !wide[*entry]) {
             let column = column(rule);
             let key = (flat.entries[entry].filter, sluice_plan::encode(&column));
-            let number = *known.entry(key).or_insert_with(|| {
+            let number = *column_bits.entry(key).or_insert_with(|| {
                 split.columns.push(column);
                 split.bits.push(bit(entry, NO_ENTRY));
                 split.bits.len() - 1
@@ -64,15 +67,15 @@ impl Split {
             split.column[entry] = Some(number as u16);
             split.check(flat, entry)?;
         }
-        let last = wide.iter().rposition(|wide| *wide).unwrap_or(0);
-        split.check(flat, last)?;
+        let last_wide = wide.iter().rposition(|wide| *wide).unwrap_or(0);
+        split.check(flat, last_wide)?;
         Ok(split)
     }
 
     fn check(&self, flat: &Flat, entry: usize) -> Result<(), CompileError> {
-        let (total, limit) = (self.bits.len(), MAX_BITS);
-        if total > limit {
-            return Err(CompileError::TooManyWide { object: flat.object(entry), total, limit });
+        let total = self.bits.len();
+        if total > MAX_BITS {
+            return Err(CompileError::TooManyWide { object: flat.object(entry), total, limit: MAX_BITS });
         }
         Ok(())
     }
@@ -84,7 +87,8 @@ impl Split {
             entry => flat.matchers[usize::from(entry)],
         });
         let matchers: Vec<Matcher> = wide.chain(self.columns.iter().map(Matcher::Rule)).collect();
-        let (entries, sets) = (vec![Entry::default(); matchers.len()], flat.sets.clone());
+        let entries = vec![Entry::default(); matchers.len()];
+        let sets = flat.sets.clone();
         Flat { sets, entries, matchers, parts: Vec::new() }
     }
 }
@@ -114,5 +118,8 @@ fn column(rule: &Rule) -> Rule {
 /// Keeps only the address sets of a side, because the trees match its prefixes.
 fn sets_of(side: &Option<PrefixSet>) -> Option<PrefixSet> {
     let sets = &side.as_ref()?.sets;
-    (!sets.is_empty()).then(|| PrefixSet { sets: sets.clone(), ..PrefixSet::default() })
+    if sets.is_empty() {
+        return None;
+    }
+    Some(PrefixSet { sets: sets.clone(), ..PrefixSet::default() })
 }

@@ -23,16 +23,16 @@ struct Known {
 
 impl Store {
     /// Stores a leaf and returns its child reference.
-    pub fn leaf(&mut self, of: usize, regions: &[u32]) -> u32 {
+    pub fn leaf(&mut self, family_index: usize, regions: &[u32]) -> u32 {
         if regions.is_empty() {
             return leaf::EMPTY;
         }
-        if let Some(child) = self.known.leaves[of].get(regions) {
+        if let Some(child) = self.known.leaves[family_index].get(regions) {
             return *child;
         }
-        let child = leaf::of(self.leaves[of].len() as u32, regions.len() as u32);
-        self.leaves[of].extend(regions);
-        self.known.leaves[of].insert(regions.to_vec(), child);
+        let child = leaf::of(self.leaves[family_index].len() as u32, regions.len() as u32);
+        self.leaves[family_index].extend(regions);
+        self.known.leaves[family_index].insert(regions.to_vec(), child);
         child
     }
 
