@@ -13,9 +13,10 @@ fn warning(rule: &Rule) -> Option<Warning> {
     if !matches!(rule.action, Action::Drop | Action::RateLimit(_)) || names_port(&rule.matches) {
         return None;
     }
-    let effect = match dns.malformed {
-        true => "malformed: true matches nearly all other UDP traffic",
-        false => "it can match other protocols",
+    let effect = if dns.malformed {
+        "malformed: true matches nearly all other UDP traffic"
+    } else {
+        "it can match other protocols"
     };
     Some(Warning {
         rule: Some(rule.name.clone()),
@@ -27,7 +28,5 @@ fn warning(rule: &Rule) -> Option<Warning> {
 }
 
 fn names_port(matches: &Match) -> bool {
-    !matches.source_ports.is_empty()
-        || !matches.destination_ports.is_empty()
-        || matches.patterns.pcap.as_ref().is_some_and(|pcap| pcap.expression.contains("port"))
+    matches.has_ports() || matches.patterns.pcap.as_ref().is_some_and(|pcap| pcap.expression.contains("port"))
 }

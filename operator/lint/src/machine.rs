@@ -77,8 +77,9 @@ impl<'a> Machine<'a> {
 
     /// Returns the families of its addresses, or both if none is known.
     pub fn families(&self) -> Vec<Family> {
-        let has = |family: &Family| self.addresses.iter().any(|address| Family::of(*address) == *family);
-        Family::ALL.into_iter().filter(|family| self.addresses.is_empty() || has(family)).collect()
+        let has_address =
+            |family: &Family| self.addresses.iter().any(|address| Family::of(*address) == *family);
+        Family::ALL.into_iter().filter(|family| self.addresses.is_empty() || has_address(family)).collect()
     }
 
     /// Returns the warnings that no filter shows by itself. A rule can get the same reason for several interfaces.
@@ -129,10 +130,12 @@ impl<'a> Machine<'a> {
 
     /// Whether one of the `earlier` filters runs before `filter` on all of its interfaces. `None` if it has no interface here.
     pub fn is_always_behind(&self, filter: &Filter, earlier: &[&Filter]) -> Option<bool> {
-        let has_earlier = |chain: &Chain| {
-            chain.filters.iter().any(|one| earlier.iter().any(|other| other.object == one.object))
-        };
-        self.chains_to(filter).iter().map(has_earlier).min()
+        let chains = self.chains_to(filter);
+        if chains.is_empty() {
+            return None;
+        }
+        let is_earlier = |member: &&Filter| earlier.iter().any(|other| other.object == member.object);
+        Some(chains.iter().all(|chain| chain.filters.iter().any(is_earlier)))
     }
 
     fn filterable_outward(&self) -> impl Iterator<Item = &Interface> {
@@ -155,6 +158,7 @@ impl<'a> Machine<'a> {
         Some((self.filters[position], Warning { rule: None, reason: Reason::InterfaceOpen, message }))
     }
 
+    /// Warns if some outward interfaces have an allow-list and others have none.
     fn open_interfaces(&self) -> Option<(&'a Filter, Warning)> {
         let mut allow_list = None;
         let mut open = Vec::new();
@@ -167,15 +171,16 @@ impl<'a> Machine<'a> {
             let dropping = defaults.iter().find(|step| step.rule.action == Action::Drop);
             allow_list = allow_list.or(dropping.map(|step| step.filter));
         }
+        let allow_list = allow_list?;
+        if open.is_empty() {
+            return None;
+        }
         let message = format!(
             "no allow-list covers the outward interfaces {} of node {}, so their ports stay open: add them \
              to spec.interfaces, or mark them as trusted with a last filter whose defaultAction is Pass",
             open.join(", "),
             self.name
         );
-        Some((
-            allow_list.filter(|_| !open.is_empty())?,
-            Warning { rule: None, reason: Reason::InterfaceOpen, message },
-        ))
+        Some((allow_list, Warning { rule: None, reason: Reason::InterfaceOpen, message }))
     }
 }

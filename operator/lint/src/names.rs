@@ -11,7 +11,7 @@ pub fn object_name_warning(object: &ObjectRef) -> Option<Warning> {
         let allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
         !label.is_empty() && !label.starts_with('-') && !label.ends_with('-') && label.bytes().all(allowed)
     };
-    let (field, found, allowed) = if !object.name.split('.').all(is_label) {
+    let (field, name, allowed) = if !object.name.split('.').all(is_label) {
         ("name", &object.name, "digits, - and .")
     } else if !object.namespace.is_empty() && !is_label(&object.namespace) {
         ("namespace", &object.namespace, "digits and -")
@@ -21,7 +21,7 @@ pub fn object_name_warning(object: &ObjectRef) -> Option<Warning> {
     let message = format!(
         "an API server would reject metadata.{field} \"{}\": write lower-case letters, {allowed}, with a letter or \
          digit at each end",
-        printable(found)
+        printable(name)
     );
     Some(Warning { rule: None, reason: Reason::InvalidName, message })
 }

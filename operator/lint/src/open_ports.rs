@@ -21,7 +21,9 @@ fn open_ports_note(filters: &[&Filter], fleet: &Fleet) -> Option<String> {
         return None;
     }
     let fix = if fleet.restrict_failsafe_ports {
-        filters.iter().find(|filter| filter.attach == AttachMode::Offload)?;
+        if !filters.iter().any(|filter| filter.attach == AttachMode::Offload) {
+            return None;
+        }
         "restrictFailsafePorts does not apply to nodes with an offloaded filter, so give each port its sources"
     } else if open.iter().all(|entry| entry.is_ssh()) {
         "to limit it, set adminNetworks in the fleet configuration"

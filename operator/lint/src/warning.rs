@@ -1,12 +1,14 @@
+//! A warning and its reasons.
+
 use std::fmt;
 
-/// One thing that is odd about a filter.
+/// A probable mistake in a policy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Warning {
-    /// `None`: the filter as a whole.
+    /// `None` if the warning concerns the whole filter.
     pub rule: Option<String>,
     pub reason: Reason,
-    /// What it is, with the names of other rules that have a part in it, and what to do.
+    /// The problem, the other rules that are involved, and the fix.
     pub message: String,
 }
 
@@ -14,17 +16,17 @@ pub struct Warning {
 pub enum Reason {
     /// Earlier rules decide every packet that the rule matches.
     Shadowed,
-    /// The rule matches everything, so none behind it is ever asked.
+    /// The rule matches everything, so later rules are never evaluated.
     MatchesEverything,
-    /// No packet has all that the rule asks for.
+    /// No packet satisfies all fields of the rule.
     NeverMatches,
     /// The rule cannot act on some of its packets, because the failsafe passes them first.
     ShadowedByFailsafe,
     /// The rule limits packets that another one limits already, by the same key.
     OverlappingRateLimits,
-    /// The rule's rate has no room for packets that are several segments.
+    /// The rule's burst is smaller than a packet of merged segments.
     BurstTooSmall,
-    /// The default is Drop, and traffic that the node itself needs is passed by no rule.
+    /// The default is Drop, and no rule passes some traffic that the node itself needs.
     AllowListIncomplete,
     /// The filter drops traffic between the nodes and pods of a Kubernetes cluster.
     ClusterTrafficDropped,
@@ -59,7 +61,7 @@ pub enum Reason {
 }
 
 impl Reason {
-    /// One word for programs.
+    /// Returns the name that machine-readable output uses.
     pub fn as_str(self) -> &'static str {
         match self {
             Reason::Shadowed => "Shadowed",

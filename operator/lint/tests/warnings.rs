@@ -168,7 +168,7 @@ fn a_rule_that_can_match_is_not_shadowed() {
 }
 
 #[test]
-fn a_rule_for_everything_is_named_once_for_all_behind_it() {
+fn a_rule_that_matches_everything_gets_one_warning_for_all_later_rules() {
     let rules = "
 - {name: net, action: Drop, match: {sources: {cidrs: [192.0.2.0/24]}}}
 - {name: rest, action: Next}
@@ -184,7 +184,7 @@ fn a_rule_for_everything_is_named_once_for_all_behind_it() {
 }
 
 #[test]
-fn a_rule_that_takes_everything_out_again_never_matches() {
+fn a_rule_that_excepts_all_its_addresses_never_matches() {
     let rules = "
 - name: excepted
   action: Drop
@@ -310,7 +310,7 @@ fn a_ban_has_a_note_while_ssh_is_open_to_everybody() {
 }
 
 #[test]
-fn packets_that_are_limited_twice_are_told() {
+fn packets_that_are_limited_twice_are_reported() {
     let limit = |name: &str, matches: &str, rate: &str| {
         format!("\n- {{name: {name}, action: RateLimit, match: {{{matches}}}, rateLimit: {{{rate}}}}}")
     };
@@ -348,7 +348,7 @@ fn packets_that_are_limited_twice_are_told() {
 }
 
 #[test]
-fn a_burst_that_merged_segments_exceed_is_told_where_there_are_some() {
+fn a_small_burst_is_reported_only_where_segments_are_merged() {
     let rules = |matches: &str, limit: &str| {
         format!("\n- {{name: a, action: RateLimit, match: {{{matches}}}, rateLimit: {{{limit}}}}}")
     };

@@ -38,9 +38,11 @@ pub fn warnings<'a>(machine: &Machine<'a>) -> Vec<(&'a Filter, Warning)> {
     for interface in machine.interfaces.iter().filter(|interface| leads_outside(machine, interface)) {
         let filters = interface.filters.iter().map(|position| machine.filters[*position]);
         for filter in filters.filter(|filter| Direction::of(filter) == Direction::Outgoing) {
-            warnings.extend(
-                filter.rules.iter().filter_map(|rule| Some((filter, warning(machine, interface, rule)?))),
-            );
+            for rule in &filter.rules {
+                if let Some(warning) = warning(machine, interface, rule) {
+                    warnings.push((filter, warning));
+                }
+            }
         }
     }
     warnings

@@ -19,15 +19,17 @@ impl<'a> Machine<'a> {
 
     /// Returns a machine with the interfaces of `filter`. Each has those of the `others` that the selectors guarantee there.
     pub fn around(filter: &'a Filter, others: &[&'a Filter]) -> Machine<'a> {
-        let others = others.iter().copied().filter(|other| implies(&filter.nodes, &other.nodes));
-        let (filters, own) = (Vec::from_iter(others.chain([filter])), &filter.interfaces);
-        let names = own
-            .names
-            .iter()
-            .chain(&own.patterns)
-            .map(String::as_str)
-            .chain(own.default_route.then_some(UPLINK));
-        let interfaces = names.map(|name| interface(name, false, &filters)).collect();
+        let mut filters: Vec<&Filter> =
+            others.iter().copied().filter(|other| implies(&filter.nodes, &other.nodes)).collect();
+        filters.push(filter);
+
+        let selector = &filter.interfaces;
+        let mut names: Vec<&str> =
+            selector.names.iter().chain(&selector.patterns).map(String::as_str).collect();
+        if selector.default_route {
+            names.push(UPLINK);
+        }
+        let interfaces = names.into_iter().map(|name| interface(name, false, &filters)).collect();
         Machine { interfaces, filters, ..Machine::default() }
     }
 }
@@ -37,10 +39,10 @@ pub fn fits_pattern(pattern: &str, name: &str) -> bool {
 }
 
 /// Whether the selector takes this interface. Alternative names are not known here.
-pub fn selects(wanted: &Interfaces, name: &str, has_default_route: bool) -> bool {
-    (wanted.default_route && has_default_route)
-        || wanted.names.iter().any(|wanted| wanted == name)
-        || wanted.patterns.iter().any(|pattern| fits_pattern(pattern, name))
+pub fn selects(selector: &Interfaces, name: &str, has_default_route: bool) -> bool {
+    (selector.default_route && has_default_route)
+        || selector.names.iter().any(|listed| listed == name)
+        || selector.patterns.iter().any(|pattern| fits_pattern(pattern, name))
 }
 
 /// Whether every node of `narrow` is a node of `wide`.
@@ -58,16 +60,21 @@ fn interfaces(filters: &[&Filter]) -> Vec<Interface> {
             names.insert(pattern);
         }
     }
-    let all = names.iter().copied().chain((names.len() != 1).then_some(UPLINK));
-    all.map(|name| interface(name, names.len() == 1, filters)).collect()
+    let is_only_interface = names.len() == 1;
+    let mut interfaces: Vec<Interface> =
+        names.iter().map(|name| interface(name, is_only_interface, filters)).collect();
+    if !is_only_interface {
+        interfaces.push(interface(UPLINK, false, filters));
+    }
+    interfaces
 }
 
 /// `name` is a name, a pattern or [`UPLINK`].
 fn interface(name: &str, has_default_route: bool, filters: &[&Filter]) -> Interface {
-    let is_selected = |wanted: &Interfaces| match name {
-        UPLINK => wanted.default_route || wanted.patterns.iter().any(|pattern| pattern == "*"),
-        _ => selects(wanted, name, has_default_route),
+    let is_selected = |selector: &Interfaces| match name {
+        UPLINK => selector.default_route || selector.patterns.iter().any(|pattern| pattern == "*"),
+        _ => selects(selector, name, has_default_route),
     };
-    let filters = (0..filters.len()).filter(|at| is_selected(&filters[*at].interfaces)).collect();
+    let filters = (0..filters.len()).filter(|position| is_selected(&filters[*position].interfaces)).collect();
     Interface { name: name.to_owned(), filters, ..Interface::default() }
 }
