@@ -8,14 +8,14 @@ use std::net::{IpAddr, SocketAddr};
 use crate::connection::Connection;
 use crate::context::{NodeContext, Service};
 use crate::interfaces::selects;
-use crate::limits::Arrival;
+use crate::limits::{Arrival, Datagram};
 use crate::outcome::{AtVip, Outcome, Stage, Verdict};
 use crate::packet::{Fragment, Ip, Packet, Transport, protocol};
 
 const FRAGMENT_HEADER: u8 = 44;
 
 pub(crate) fn run<'w>(
-    world: &'w NodeContext,
+    context: &'w NodeContext,
     interface: &str,
     packet: &Packet,
     arrival: &mut Arrival,
@@ -23,53 +23,67 @@ pub(crate) fn run<'w>(
 ) {
     let Some(ip) = packet.ip else { return };
     let has_vip = |service: &&Service| {
-        selects(&service.balancer.interfaces, world, interface)
+        selects(&service.balancer.interfaces, context, interface)
             && service.balancer.addresses.contains(&ip.destination)
     };
-    let services = || world.services.iter().filter(has_vip);
+    let services = || context.services.iter().filter(has_vip);
     let name = |service: &&'w Service| (&service.balancer.object.namespace, &service.balancer.object.name);
     let Some(first) = services().min_by_key(name) else { return };
     let connection = connection(packet, ip, arrival);
-    let listed = connection.and_then(|connection| {
-        let mut ports =
-            services().flat_map(|service| service.balancer.ports.iter().map(move |port| (service, port)));
-        let found = ports.find(|(_, port)| {
-            port.protocol == connection.protocol && port.range().contains(&connection.local.port())
-        });
-        found.map(|(service, port)| (service, AtVip::Flow { connection, port }))
-    });
-    let (service, at_vip) = match (listed, connection) {
-        (Some(listed), _) => listed,
-        (None, Some(_)) => (first, AtVip::UnlistedPort),
-        (None, None) if is_ping(packet, ip) => (first, AtVip::Ping),
-        (None, None) => (first, AtVip::NoFlow),
+    let (service, at_vip) = match connection {
+        Some(connection) => listed_flow(services(), connection).unwrap_or((first, AtVip::UnlistedPort)),
+        None if is_ping(packet, ip) => (first, AtVip::Ping),
+        None => (first, AtVip::NoFlow),
     };
+
     // A packet without a hop left may not enter a tunnel.
     if matches!(at_vip, AtVip::Flow { .. }) && ip.hop_limit > 1 {
         outcome.backends = allowed_backends(service, ip.destination);
     }
     outcome.verdict =
         if at_vip == AtVip::Ping || !outcome.backends.is_empty() { Verdict::Tx } else { Verdict::Drop };
-    (outcome.stage, outcome.policy, outcome.at_vip) =
-        (Stage::LoadBalancer, Some(&service.balancer.object), Some(at_vip));
-    (outcome.rule, outcome.mode) = (None, None);
+    outcome.stage = Stage::LoadBalancer;
+    outcome.policy = Some(&service.balancer.object);
+    outcome.at_vip = Some(at_vip);
+    outcome.rule = None;
+    outcome.mode = None;
+}
+
+/// Finds the first service that lists the connection's port.
+fn listed_flow<'w>(
+    services: impl Iterator<Item = &'w Service>,
+    connection: Connection,
+) -> Option<(&'w Service, AtVip<'w>)> {
+    for service in services {
+        for port in &service.balancer.ports {
+            if port.protocol == connection.protocol && port.range().contains(&connection.local.port()) {
+                return Some((service, AtVip::Flow { connection, port }));
+            }
+        }
+    }
+    None
 }
 
 /// A later fragment has the ports of the last first fragment with the same identification.
 fn connection(packet: &Packet, ip: Ip, arrival: &mut Arrival) -> Option<Connection> {
+    if packet.malformed {
+        return None;
+    }
     let ports = match packet.fragment {
-        _ if packet.malformed => return None,
         Fragment::Whole => return Connection::named_by(packet),
         Fragment::First { tiny: true } => return None,
         Fragment::First { .. } => Some(packet.ports()?),
         Fragment::Later { .. } => None,
     };
     let protocol = packet.protocol.filter(|number| [protocol::TCP, protocol::UDP].contains(number))?;
-    let ports =
-        arrival.datagram_ports((ip.source, ip.destination, protocol, identification(packet, ip)?), ports)?;
-    let (local, remote) =
-        (SocketAddr::new(ip.destination, ports.destination), SocketAddr::new(ip.source, ports.source));
-    Some(Connection { protocol, local, remote })
+    let identification = identification(packet, ip)?;
+    let datagram = Datagram { source: ip.source, destination: ip.destination, protocol, identification };
+    let ports = arrival.datagram_ports(datagram, ports)?;
+    Some(Connection {
+        protocol,
+        local: SocketAddr::new(ip.destination, ports.destination),
+        remote: SocketAddr::new(ip.source, ports.source),
+    })
 }
 
 /// In IPv6 the fragment header must be the first extension header.
@@ -78,14 +92,18 @@ fn identification(packet: &Packet, ip: Ip) -> Option<u32> {
     if ip.destination.is_ipv4() {
         return Some(u16::from_be_bytes(*header.get(4..)?.first_chunk()?).into());
     }
-    (header.get(6) == Some(&FRAGMENT_HEADER)).then_some(u32::from_be_bytes(*header.get(44..)?.first_chunk()?))
+    if header.get(6) != Some(&FRAGMENT_HEADER) {
+        return None;
+    }
+    Some(u32::from_be_bytes(*header.get(44..)?.first_chunk()?))
 }
 
 /// Whether the packet is a whole echo request without IP options or extension headers.
 fn is_ping(packet: &Packet, ip: Ip) -> bool {
-    let (icmp_type, header) = if ip.destination.is_ipv4() { (8, 20) } else { (128, 40) };
-    packet.transport == Transport::Icmp { icmp_type, code: 0 }
-        && packet.layers.transport == packet.layers.network.map(|network| network + header)
+    let echo_request = if ip.destination.is_ipv4() { 8 } else { 128 };
+    let header_length = if ip.destination.is_ipv4() { 20 } else { 40 };
+    packet.transport == Transport::Icmp { icmp_type: echo_request, code: 0 }
+        && packet.layers.transport == packet.layers.network.map(|network| network + header_length)
         && packet.fragment == Fragment::Whole
         && !packet.malformed
 }

@@ -6,6 +6,10 @@ use crate::packet::{Packet, Ports, Transport, protocol};
 
 const SYN: u8 = 0x02;
 const ACK: u8 = 0x10;
+/// Destination unreachable, time exceeded and parameter problem.
+const ICMP_ERRORS: [u8; 3] = [3, 11, 12];
+/// The same errors in ICMPv6, and packet too big.
+const ICMPV6_ERRORS: [u8; 4] = [1, 2, 3, 4];
 
 /// An established TCP connection or a connected UDP socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,14 +33,19 @@ impl Connection {
     /// Returns the connection that would receive the packet. Malformed packets, later fragments and SYNs
     /// match no connection.
     pub(crate) fn of(packet: &Packet) -> Option<Connection> {
-        let begins = matches!(packet.transport, Transport::Tcp { flags, .. } if flags & (SYN | ACK) == SYN);
-        let connection = Connection::named_by(packet).filter(|_| !packet.malformed && !begins)?;
-        [protocol::TCP, protocol::UDP].contains(&connection.protocol).then_some(connection)
+        let is_syn = matches!(packet.transport, Transport::Tcp { flags, .. } if flags & (SYN | ACK) == SYN);
+        if packet.malformed || is_syn {
+            return None;
+        }
+        let connection = Connection::named_by(packet)?;
+        matches!(connection.protocol, protocol::TCP | protocol::UDP).then_some(connection)
     }
 }
 
 fn replied_by(packet: &Packet) -> Option<Connection> {
-    let (ip, protocol, ports) = (packet.ip?, packet.protocol?, packet.ports()?);
+    let ip = packet.ip?;
+    let protocol = packet.protocol?;
+    let ports = packet.ports()?;
     Some(Connection {
         protocol,
         local: SocketAddr::new(ip.destination, ports.destination),
@@ -48,9 +57,9 @@ fn replied_by(packet: &Packet) -> Option<Connection> {
 fn quoted(packet: &Packet, icmp_type: u8) -> Option<Connection> {
     let node = packet.ip?.destination;
     let bytes = packet.frame.get(packet.layers.payload?..packet.layers.end?)?;
-    let (protocol, source, destination, length) = match node {
-        IpAddr::V4(_) if [3, 11, 12].contains(&icmp_type) => v4(bytes)?,
-        IpAddr::V6(_) if (1..=4).contains(&icmp_type) => v6(bytes)?,
+    let QuotedHeader { protocol, source, destination, length } = match node {
+        IpAddr::V4(_) if ICMP_ERRORS.contains(&icmp_type) => quoted_v4(bytes)?,
+        IpAddr::V6(_) if ICMPV6_ERRORS.contains(&icmp_type) => quoted_v6(bytes)?,
         _ => return None,
     };
     let ports = bytes.get(length..)?.first_chunk::<4>()?;
@@ -58,28 +67,43 @@ fn quoted(packet: &Packet, icmp_type: u8) -> Option<Connection> {
         source: u16::from_be_bytes([ports[0], ports[1]]),
         destination: u16::from_be_bytes([ports[2], ports[3]]),
     };
-    (source == node).then(|| Connection {
+    if source != node {
+        return None;
+    }
+    Some(Connection {
         protocol,
         local: SocketAddr::new(source, ports.source),
         remote: SocketAddr::new(destination, ports.destination),
     })
 }
 
-/// Returns the protocol, source, destination and header length, or `None` for an invalid header or a later
-/// fragment.
-fn v4(bytes: &[u8]) -> Option<(u8, IpAddr, IpAddr, usize)> {
-    let header = bytes.first_chunk::<20>()?;
-    let address = |at: usize| Some(IpAddr::V4(Ipv4Addr::from(*header[at..].first_chunk::<4>()?)));
-    let length = usize::from(header[0] & 0x0f) * 4;
-    let is_later = header[6] & 0x1f != 0 || header[7] != 0;
-    (header[0] >> 4 == 4 && length >= 20 && !is_later).then_some(())?;
-    Some((header[9], address(12)?, address(16)?, length))
+/// The IP header of a quoted packet.
+struct QuotedHeader {
+    protocol: u8,
+    source: IpAddr,
+    destination: IpAddr,
+    /// In bytes.
+    length: usize,
 }
 
-/// The same for IPv6. Extension headers are not parsed.
-fn v6(bytes: &[u8]) -> Option<(u8, IpAddr, IpAddr, usize)> {
+/// Returns `None` for an invalid header or a later fragment.
+fn quoted_v4(bytes: &[u8]) -> Option<QuotedHeader> {
+    let header = bytes.first_chunk::<20>()?;
+    let address = |offset: usize| Some(IpAddr::V4(Ipv4Addr::from(*header[offset..].first_chunk::<4>()?)));
+    let length = usize::from(header[0] & 0x0f) * 4;
+    let is_later = header[6] & 0x1f != 0 || header[7] != 0;
+    if header[0] >> 4 != 4 || length < 20 || is_later {
+        return None;
+    }
+    Some(QuotedHeader { protocol: header[9], source: address(12)?, destination: address(16)?, length })
+}
+
+/// Does not parse extension headers.
+fn quoted_v6(bytes: &[u8]) -> Option<QuotedHeader> {
     let header = bytes.first_chunk::<40>()?;
-    let address = |at: usize| Some(IpAddr::V6(Ipv6Addr::from(*header[at..].first_chunk::<16>()?)));
-    (header[0] >> 4 == 6).then_some(())?;
-    Some((header[6], address(8)?, address(24)?, 40))
+    let address = |offset: usize| Some(IpAddr::V6(Ipv6Addr::from(*header[offset..].first_chunk::<16>()?)));
+    if header[0] >> 4 != 6 {
+        return None;
+    }
+    Some(QuotedHeader { protocol: header[6], source: address(8)?, destination: address(24)?, length: 40 })
 }

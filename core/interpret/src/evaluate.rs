@@ -13,54 +13,54 @@ use crate::{balancer, failsafe, filters};
 
 /// Evaluates a frame (Ethernet header first, no FCS) that arrives on the interface. Assumes that it is within
 /// all rate limits.
-pub fn evaluate<'w>(world: &'w NodeContext, interface: &str, frame: &[u8]) -> Outcome<'w> {
-    watched(world, interface, frame, Arrival::new(frame, None), &mut Watch::Off)
+pub fn evaluate<'w>(context: &'w NodeContext, interface: &str, frame: &[u8]) -> Outcome<'w> {
+    run_pipeline(context, interface, frame, Arrival::new(frame, None), &mut Watch::Off)
 }
 
 /// Like [`evaluate`], but charges the frame to `limits` at `time`. The clock may have any origin.
 pub fn evaluate_at<'w>(
-    world: &'w NodeContext,
+    context: &'w NodeContext,
     interface: &str,
     frame: &[u8],
     time: Duration,
     limits: &mut Limits,
 ) -> Outcome<'w> {
-    watched(world, interface, frame, Arrival::new(frame, Some((limits, time))), &mut Watch::Off)
+    run_pipeline(context, interface, frame, Arrival::new(frame, Some((limits, time))), &mut Watch::Off)
 }
 
 /// Like [`evaluate`], but also returns the rules that were evaluated, in order.
 pub fn explain<'w>(
-    world: &'w NodeContext,
+    context: &'w NodeContext,
     interface: &str,
     frame: &[u8],
 ) -> (Outcome<'w>, Vec<Considered<'w>>) {
     let mut watch = Watch::Keep(Vec::new());
-    let outcome = watched(world, interface, frame, Arrival::new(frame, None), &mut watch);
+    let outcome = run_pipeline(context, interface, frame, Arrival::new(frame, None), &mut watch);
     let Watch::Keep(considered) = watch else { return (outcome, Vec::new()) };
     (outcome, considered)
 }
 
-fn watched<'w>(
-    world: &'w NodeContext,
+fn run_pipeline<'w>(
+    context: &'w NodeContext,
     interface: &str,
     frame: &[u8],
     mut arrival: Arrival<'_>,
     watch: &mut Watch<'w>,
 ) -> Outcome<'w> {
-    let packet = Packet::parse_at(world.hook, frame).on_queue(world.queue);
+    let packet = Packet::parse_at(context.hook, frame).on_queue(context.queue);
     let mut outcome = Outcome::default_pass(packet.malformed);
     if packet.evasive {
         outcome.verdict = Verdict::Drop;
         return outcome;
     }
-    if let Some(kept) = failsafe::keeps(world, &packet) {
+    if let Some(reason) = failsafe::exemption(context, &packet) {
         outcome.stage = Stage::Failsafe;
-        outcome.kept = Some(kept);
+        outcome.kept = Some(reason);
         return outcome;
     }
-    filters::run(world, interface, &packet, &mut arrival, &mut outcome, watch);
-    if outcome.verdict == Verdict::Pass && world.hook == Hook::Xdp {
-        balancer::run(world, interface, &packet, &mut arrival, &mut outcome);
+    filters::run(context, interface, &packet, &mut arrival, &mut outcome, watch);
+    if outcome.verdict == Verdict::Pass && context.hook == Hook::Xdp {
+        balancer::run(context, interface, &packet, &mut arrival, &mut outcome);
     }
     outcome
 }

@@ -2,7 +2,7 @@
 
 mod dhcp;
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use sluice_plan::Exception;
 use sluice_policy::Hook;
@@ -22,7 +22,7 @@ const HEARTBEAT_GROUP: [u8; 6] = [0x03, 0x53, 0x4c, 0x55, 0x43, 0x45];
 /// Smaller values are lengths (IEEE 802.3).
 const FIRST_ETHER_TYPE: u16 = 0x0600;
 /// Replaces an 802.3 length of 0x0600 or more, as in IS-IS hellos on links with a large MTU.
-const LONG: u16 = 0x8870;
+const LONG_802_3: u16 = 0x8870;
 /// The first five bytes of the 16 bridge group addresses.
 const BRIDGES: [u8; 5] = [0x01, 0x80, 0xc2, 0x00, 0x00];
 /// The IS-IS groups of level 1, level 2 (ISO 10589) and point-to-point links (RFC 5309).
@@ -31,7 +31,7 @@ const ISIS_ROUTERS: [[u8; 6]; 3] = [
     [0x01, 0x80, 0xc2, 0x00, 0x00, 0x15],
     [0x09, 0x00, 0x2b, 0x00, 0x00, 0x05],
 ];
-const BFD: u16 = 3784;
+const BFD_PORT: u16 = 3784;
 const SYN: u8 = 0x02;
 const ACK: u8 = 0x10;
 const ALL_OSPF_ROUTERS: [IpAddr; 4] = [
@@ -41,23 +41,24 @@ const ALL_OSPF_ROUTERS: [IpAddr; 4] = [
     IpAddr::V6(Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 6)),
 ];
 
-pub(crate) fn keeps(world: &NodeContext, packet: &Packet) -> Option<FailsafeReason> {
-    let failsafe = world.failsafe.as_ref()?;
+/// Returns the reason why the failsafe passes the packet, if it does.
+pub(crate) fn exemption(context: &NodeContext, packet: &Packet) -> Option<FailsafeReason> {
+    let failsafe = context.failsafe.as_ref()?;
     if packet.malformed || packet.is_later_fragment() {
         return None;
     }
-    let is_on = |kept: &FailsafeReason| {
-        exception(*kept).is_none_or(|exception| !failsafe.disabled.contains(&exception))
+    let is_enabled = |reason: &FailsafeReason| {
+        exception(*reason).is_none_or(|exception| !failsafe.disabled.contains(&exception))
     };
-    let Some(ip) = &packet.ip else { return link_protocol(packet).filter(is_on) };
-    network_protocol(world, failsafe, ip, packet)
-        .filter(is_on)
-        .or_else(|| for_node(world, failsafe, ip, packet))
+    let Some(ip) = &packet.ip else { return link_protocol(packet).filter(is_enabled) };
+    network_protocol(context, failsafe, ip, packet)
+        .filter(is_enabled)
+        .or_else(|| for_node(context, failsafe, ip, packet))
 }
 
 /// Returns the switch that turns this traffic off. Failsafe ports have none: they are listed one by one.
-fn exception(kept: FailsafeReason) -> Option<Exception> {
-    Some(match kept {
+fn exception(reason: FailsafeReason) -> Option<Exception> {
+    Some(match reason {
         FailsafeReason::Arp | FailsafeReason::Heartbeat => Exception::Arp,
         FailsafeReason::SlowProtocol => Exception::Lacp,
         FailsafeReason::PortAuthentication => Exception::Eapol,
@@ -85,10 +86,13 @@ fn link_protocol(packet: &Packet) -> Option<FailsafeReason> {
         EAPOL => Some(FailsafeReason::PortAuthentication),
         SLOW => is_to_bridges.then_some(FailsafeReason::SlowProtocol),
         LLDP => is_to_bridges.then_some(FailsafeReason::Lldp),
-        length if length < FIRST_ETHER_TYPE || length == LONG => match is_to_bridges {
-            true => Some(FailsafeReason::SpanningTree),
-            false => ISIS_ROUTERS.contains(&destination).then_some(FailsafeReason::IsIs),
-        },
+        length if length < FIRST_ETHER_TYPE || length == LONG_802_3 => {
+            if is_to_bridges {
+                Some(FailsafeReason::SpanningTree)
+            } else {
+                ISIS_ROUTERS.contains(&destination).then_some(FailsafeReason::IsIs)
+            }
+        }
         _ => None,
     }
 }
@@ -96,15 +100,15 @@ fn link_protocol(packet: &Packet) -> Option<FailsafeReason> {
 /// A TTL of 255 proves that a packet was sent on the link. A TTL of 1 does not, so it also needs an address that routers do
 /// not forward.
 fn network_protocol(
-    world: &NodeContext,
+    context: &NodeContext,
     failsafe: &Failsafe,
     ip: &Ip,
     packet: &Packet,
 ) -> Option<FailsafeReason> {
-    let leaves = world.hook == Hook::TcEgress;
-    let is_own = || world.is_own(if leaves { ip.source } else { ip.destination });
+    let is_egress = context.hook == Hook::TcEgress;
+    let is_own = || context.is_own(if is_egress { ip.source } else { ip.destination });
     let is_multicast = ip.destination.is_multicast();
-    let (kept, holds) = match (packet.protocol?, packet.transport) {
+    let (reason, applies) = match (packet.protocol?, packet.transport) {
         (protocol::ICMPV6, Transport::Icmp { icmp_type: 133..=137, .. }) => {
             (FailsafeReason::NeighbourDiscovery, ip.hop_limit == 255 && packet.fragment == Fragment::Whole)
         }
@@ -115,10 +119,10 @@ fn network_protocol(
         (protocol::IGMP, _) => {
             (FailsafeReason::Igmp, ip.source.is_ipv4() && ip.hop_limit == 1 && is_multicast)
         }
-        (protocol::UDP, Transport::Ported(ports)) if ports.destination == BFD => {
+        (protocol::UDP, Transport::Ported(ports)) if ports.destination == BFD_PORT => {
             (FailsafeReason::Bfd, ip.hop_limit == 255 && is_own())
         }
-        (protocol::UDP, _) => (FailsafeReason::Dhcp, dhcp::is_exempt(ip, packet, leaves)),
+        (protocol::UDP, _) => (FailsafeReason::Dhcp, dhcp::is_exempt(ip, packet, is_egress)),
         (protocol::VRRP, _) => (FailsafeReason::Vrrp, ip.hop_limit == 255 && (is_multicast || is_own())),
         (protocol::OSPF, _) => {
             let is_to_routers = ip.hop_limit == 1 && ALL_OSPF_ROUTERS.contains(&ip.destination);
@@ -126,45 +130,55 @@ fn network_protocol(
             let is_neighbour = if ip.source.is_ipv4() { ip.hop_limit == 1 } else { is_link_local(ip.source) };
             (
                 FailsafeReason::Ospf,
-                is_to_routers || (is_neighbour && is_own() && (leaves || failsafe.within_rate)),
+                is_to_routers || (is_neighbour && is_own() && (is_egress || failsafe.within_rate)),
             )
         }
         _ => return None,
     };
-    holds.then_some(kept)
+    applies.then_some(reason)
 }
 
 fn is_link_local(address: IpAddr) -> bool {
     matches!(address, IpAddr::V6(address) if address.is_unicast_link_local())
 }
 
-fn opens(kept: &FailsafePort, source: IpAddr, to: (u8, u16)) -> bool {
-    (kept.protocol, kept.port) == to
-        && (kept.sources.is_empty() || kept.sources.iter().any(|prefix| prefix.contains(&source)))
+fn opens(entry: &FailsafePort, peer: IpAddr, protocol: u8, port: u16) -> bool {
+    entry.protocol == protocol
+        && entry.port == port
+        && (entry.sources.is_empty() || entry.sources.iter().any(|prefix| prefix.contains(&peer)))
 }
 
 /// Matches control replies and failsafe ports at an address of this node that is not a VIP. At egress, it matches the other
 /// direction of those connections.
-fn for_node(world: &NodeContext, failsafe: &Failsafe, ip: &Ip, packet: &Packet) -> Option<FailsafeReason> {
-    let (number, ports) = (packet.protocol?, packet.ports()?);
-    let leaves = world.hook == Hook::TcEgress;
-    let ends = [(ip.source, ports.source), (ip.destination, ports.destination)];
-    let [(address, port), (own, own_port)] = if leaves { [ends[1], ends[0]] } else { ends };
-    if !world.is_own(own) {
+fn for_node(context: &NodeContext, failsafe: &Failsafe, ip: &Ip, packet: &Packet) -> Option<FailsafeReason> {
+    let number = packet.protocol?;
+    let ports = packet.ports()?;
+    let is_egress = context.hook == Hook::TcEgress;
+    let source = SocketAddr::new(ip.source, ports.source);
+    let destination = SocketAddr::new(ip.destination, ports.destination);
+    let local = if is_egress { source } else { destination };
+    let peer = if is_egress { destination } else { source };
+    if !context.is_own(local.ip()) {
         return None;
     }
-    let is_reply = matches!(packet.transport, Transport::Tcp { flags, .. } if leaves || flags & ACK != 0)
+
+    let is_reply = matches!(packet.transport, Transport::Tcp { flags, .. } if is_egress || flags & ACK != 0)
         && !failsafe.disabled.contains(&Exception::ControlReplies)
-        && failsafe.control_peers.contains(&ControlPeer { address, port });
-    let to_kept_port = matches!(number, protocol::TCP | protocol::UDP)
-        && failsafe.ports.iter().any(|port| opens(port, address, (number, own_port)));
+        && failsafe.control_peers.contains(&ControlPeer { address: peer.ip(), port: peer.port() });
     if is_reply {
         return Some(FailsafeReason::ControlReply);
     }
+
     let opens_connection =
         matches!(packet.transport, Transport::Tcp { flags, .. } if flags & (SYN | ACK) == SYN);
-    if leaves && opens_connection {
+    if is_egress && opens_connection {
         return None;
     }
-    (to_kept_port && (leaves || failsafe.within_rate)).then_some(FailsafeReason::Port)
+
+    let is_failsafe_port = matches!(number, protocol::TCP | protocol::UDP)
+        && failsafe.ports.iter().any(|entry| opens(entry, peer.ip(), number, local.port()));
+    if is_failsafe_port && (is_egress || failsafe.within_rate) {
+        return Some(FailsafeReason::Port);
+    }
+    None
 }

@@ -14,7 +14,7 @@ use crate::packet::Packet;
 use crate::trace::Watch;
 
 pub(crate) fn run<'w>(
-    world: &'w NodeContext,
+    context: &'w NodeContext,
     interface: &str,
     packet: &Packet,
     arrival: &mut Arrival<'_>,
@@ -22,15 +22,15 @@ pub(crate) fn run<'w>(
     watch: &mut Watch<'w>,
 ) {
     let applies =
-        |filter: &&Filter| filter.hook == world.hook && selects(&filter.interfaces, world, interface);
-    let mut filters: Vec<&Filter> = world.filters.iter().filter(applies).collect();
+        |filter: &&Filter| filter.hook == context.hook && selects(&filter.interfaces, context, interface);
+    let mut filters: Vec<&Filter> = context.filters.iter().filter(applies).collect();
     filters.sort_by_key(|filter| {
         (filter.attach != AttachMode::Offload, Reverse(filter.priority), &filter.object.name)
     });
     for filter in filters {
         let flow = match filter.mode {
-            Mode::Enforce => enforce(world, filter, packet, arrival, outcome, watch),
-            Mode::Audit => audit(world, filter, packet, arrival, outcome, watch),
+            Mode::Enforce => enforce(context, filter, packet, arrival, outcome, watch),
+            Mode::Audit => audit(context, filter, packet, arrival, outcome, watch),
         };
         if flow == Flow::Decided {
             return;
@@ -45,14 +45,14 @@ enum Flow {
 }
 
 fn enforce<'w>(
-    world: &'w NodeContext,
+    context: &'w NodeContext,
     filter: &'w Filter,
     packet: &Packet,
     arrival: &mut Arrival<'_>,
     outcome: &mut Outcome<'w>,
     watch: &mut Watch<'w>,
 ) -> Flow {
-    let Some(hit) = first_match(world, filter, packet, arrival, outcome, watch) else {
+    let Some(hit) = first_match(context, filter, packet, arrival, outcome, watch) else {
         return Flow::NextFilter;
     };
     let (verdict, counted) = match hit.action {
@@ -80,14 +80,14 @@ fn enforce<'w>(
 
 /// A filter in Audit mode records its result, but does not affect the verdict.
 fn audit<'w>(
-    world: &'w NodeContext,
+    context: &'w NodeContext,
     filter: &'w Filter,
     packet: &Packet,
     arrival: &mut Arrival<'_>,
     outcome: &mut Outcome<'w>,
     watch: &mut Watch<'w>,
 ) -> Flow {
-    if let Some(hit) = first_match(world, filter, packet, arrival, outcome, watch) {
+    if let Some(hit) = first_match(context, filter, packet, arrival, outcome, watch) {
         outcome.count(filter, hit.name, Counted::Audited);
         outcome.audit(filter, hit.name, hit.action);
     }
@@ -103,18 +103,18 @@ struct Hit<'w> {
 /// Returns the first of these that applies: `allowEstablished`, a terminal rule, the malformed setting, the
 /// default action. Records the effects of the non-terminal and audited rules that match before it.
 fn first_match<'w>(
-    world: &'w NodeContext,
+    context: &'w NodeContext,
     filter: &'w Filter,
     packet: &Packet,
     arrival: &mut Arrival<'_>,
     outcome: &mut Outcome<'w>,
     watch: &mut Watch<'w>,
 ) -> Option<Hit<'w>> {
-    if filter.allow_established && world.is_established(packet) {
+    if filter.allow_established && context.is_established(packet) {
         return Some(Hit { name: ESTABLISHED_NAME, action: Action::Pass, stage: Stage::Established });
     }
     for rule in &filter.rules {
-        if !watch.matches(&world.sets, filter, rule, packet) {
+        if !watch.matches(&context.sets, filter, rule, packet) {
             continue;
         }
         let action = effective_action(filter, rule, packet, arrival);
@@ -122,11 +122,11 @@ fn first_match<'w>(
             return Some(Hit { name: &rule.name, action, stage: Stage::Filter });
         }
         // A packet within the rate counts as `Continue` even in Audit mode.
-        let is_within = matches!(action, Action::RateLimit(_));
-        let audited = !is_within && (rule.mode == Mode::Audit || filter.mode == Mode::Audit);
+        let is_within_rate = matches!(action, Action::RateLimit(_));
+        let audited = !is_within_rate && (rule.mode == Mode::Audit || filter.mode == Mode::Audit);
         outcome.count(filter, &rule.name, if audited { Counted::Audited } else { Counted::Continue });
         outcome.audit(filter, &rule.name, action);
-        if let (Action::Mark(mark), false) = (action, audited) {
+        if !audited && let Action::Mark(mark) = action {
             outcome.mark(mark);
         }
     }

@@ -4,10 +4,10 @@ use sluice_policy::Interfaces;
 
 use crate::context::NodeContext;
 
-pub(crate) fn selects(interfaces: &Interfaces, world: &NodeContext, name: &str) -> bool {
+pub(crate) fn selects(interfaces: &Interfaces, context: &NodeContext, name: &str) -> bool {
     interfaces.names.iter().any(|selected| selected == name)
         || interfaces.patterns.iter().any(|pattern| fits(pattern.as_bytes(), name.as_bytes()))
-        || interfaces.default_route && world.default_route.iter().any(|selected| selected == name)
+        || interfaces.default_route && context.default_route.iter().any(|selected| selected == name)
 }
 
 /// POSIX fnmatch without flags. Character classes, collation and escapes are not supported, because interface
@@ -34,20 +34,20 @@ struct Bracket<'p> {
 impl Bracket<'_> {
     fn holds(&self, byte: u8) -> bool {
         let mut members = self.members;
-        let mut found = false;
+        let mut is_member = false;
         while let Some((&first, rest)) = members.split_first() {
             members = match rest {
                 [b'-', last, rest @ ..] => {
-                    found |= (first..=*last).contains(&byte);
+                    is_member |= (first..=*last).contains(&byte);
                     rest
                 }
                 _ => {
-                    found |= first == byte;
+                    is_member |= first == byte;
                     rest
                 }
             };
         }
-        found != self.negated
+        is_member != self.negated
     }
 }
 

@@ -19,33 +19,39 @@ pub struct Limits {
     fragmented: HashMap<Datagram, Ports>,
 }
 
-/// Source, destination, protocol and identification.
-type Datagram = (IpAddr, IpAddr, u8, u32);
+/// The fields that all fragments of a datagram share.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Datagram {
+    pub source: IpAddr,
+    pub destination: IpAddr,
+    pub protocol: u8,
+    pub identification: u32,
+}
 
-const SECOND: u128 = 1_000_000_000;
+const NS_PER_SECOND: u128 = 1_000_000_000;
 
 /// The properties of a packet that rate limits use.
 pub(crate) struct Arrival<'l> {
     /// The state and the arrival time. With `None`, the packet is within all rate limits.
-    taken: Option<(&'l mut Limits, Duration)>,
+    state: Option<(&'l mut Limits, Duration)>,
     /// Frame length in bytes.
     length: usize,
     source_mac: u128,
 }
 
 impl<'l> Arrival<'l> {
-    pub fn new(frame: &[u8], taken: Option<(&'l mut Limits, Duration)>) -> Arrival<'l> {
+    pub fn new(frame: &[u8], state: Option<(&'l mut Limits, Duration)>) -> Arrival<'l> {
         let source_mac = frame.get(6..12).unwrap_or_default();
         let source_mac = source_mac.iter().fold(0, |mac, byte| mac << 8 | u128::from(*byte));
-        Arrival { taken, length: frame.len(), source_mac }
+        Arrival { state, length: frame.len(), source_mac }
     }
 
     /// Charges the packet. Returns true if it exceeds the rate.
     pub fn is_above(&mut self, filter: &Filter, rule: &Rule, limit: &RateLimit, packet: &Packet) -> bool {
         let key = self.key(limit.per, packet);
-        let Some((limits, time)) = &mut self.taken else { return false };
+        let Some((limits, time)) = &mut self.state else { return false };
         let amount = if limit.rate.counts_bytes() { self.length } else { 1 };
-        let period = u128::from(limit.rate.seconds()) * SECOND;
+        let period = u128::from(limit.rate.seconds()) * NS_PER_SECOND;
         let now = time.as_nanos() * u128::from(limit.rate.amount());
         let bucket = (filter.object.uid.clone(), rule.name.clone(), key);
         let full_at = limits.full_at.entry(bucket).or_default();
@@ -59,8 +65,10 @@ impl<'l> Arrival<'l> {
 
     /// Records the ports of a first fragment, or recalls them for a later one.
     pub fn datagram_ports(&mut self, datagram: Datagram, ports: Option<Ports>) -> Option<Ports> {
-        let Some((limits, _)) = &mut self.taken else { return ports };
-        limits.fragmented.extend(ports.map(|ports| (datagram, ports)));
+        let Some((limits, _)) = &mut self.state else { return ports };
+        if let Some(ports) = ports {
+            limits.fragmented.insert(datagram, ports);
+        }
         limits.fragmented.get(&datagram).copied()
     }
 

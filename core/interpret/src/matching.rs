@@ -137,64 +137,72 @@ impl Field {
         let later = self.is_layer4(rule) && packet.is_later_fragment();
         // `laterFragments` decides whether the fields that a later fragment lacks count as matching.
         let accepts_later = rule.later_fragments != LaterFragments::NoMatch;
-        let has_ports = accepts_later && transport::may_have_ports(packet.protocol);
+        let later_matches_ports = accepts_later && transport::may_have_ports(packet.protocol);
         match self {
             Field::Sources => Some(holds(sources.as_ref()?, sets, packet.ip.map(|ip| ip.source))),
             Field::Destinations => {
                 Some(holds(destinations.as_ref()?, sets, packet.ip.map(|ip| ip.destination)))
             }
             Field::SourceMacs => {
-                given(source_macs).map(|wanted| link::is_mac(wanted, packet.macs.map(|macs| macs.source)))
+                non_empty(source_macs).map(|wanted| link::is_mac(wanted, packet.macs.map(|macs| macs.source)))
             }
-            Field::DestinationMacs => given(destination_macs)
+            Field::DestinationMacs => non_empty(destination_macs)
                 .map(|wanted| link::is_mac(wanted, packet.macs.map(|macs| macs.destination))),
-            Field::OuterVlans => given(outer_vlan).map(|ids| within(ids, packet.outer_vlan)),
-            Field::InnerVlans => given(inner_vlan).map(|ids| within(ids, packet.inner_vlan)),
-            Field::EtherTypes => given(ether_types).map(|wanted| link::is_type(wanted, packet.ether_type)),
-            Field::Length => given(length).map(|ranges| within(ranges, packet.ip.map(|ip| ip.length))),
+            Field::OuterVlans => non_empty(outer_vlan).map(|ids| within(ids, packet.outer_vlan)),
+            Field::InnerVlans => non_empty(inner_vlan).map(|ids| within(ids, packet.inner_vlan)),
+            Field::EtherTypes => {
+                non_empty(ether_types).map(|wanted| link::is_type(wanted, packet.ether_type))
+            }
+            Field::Length => non_empty(length).map(|ranges| within(ranges, packet.ip.map(|ip| ip.length))),
             Field::Ttl => {
-                given(hop_limit).map(|ranges| within(ranges, packet.ip.map(|ip| ip.hop_limit.into())))
+                non_empty(hop_limit).map(|ranges| within(ranges, packet.ip.map(|ip| ip.hop_limit.into())))
             }
-            Field::Dscp => given(dscp).map(|ranges| within(ranges, packet.ip.map(|ip| ip.dscp()))),
-            Field::Ecn => given(ecn).map(|ranges| within(ranges, packet.ip.map(|ip| ip.ecn()))),
-            Field::IpOptions => given(ip_options).map(|wanted| parts::has_option(wanted, packet)),
+            Field::Dscp => non_empty(dscp).map(|ranges| within(ranges, packet.ip.map(|ip| ip.dscp()))),
+            Field::Ecn => non_empty(ecn).map(|ranges| within(ranges, packet.ip.map(|ip| ip.ecn()))),
+            Field::IpOptions => non_empty(ip_options).map(|wanted| parts::has_option(wanted, packet)),
             Field::ExtensionHeaders => {
-                given(extension_headers).map(|wanted| parts::has_extension(wanted, packet))
+                non_empty(extension_headers).map(|wanted| parts::has_extension(wanted, packet))
             }
-            Field::Protocols => given(protocols)
+            Field::Protocols => non_empty(protocols)
                 .map(|numbers| packet.protocol.is_some_and(|number| numbers.contains(&number))),
             Field::Fragments => {
-                given(fragments).map(|kinds| kinds.iter().any(|kind| is_kind(*kind, packet.fragment)))
+                non_empty(fragments).map(|kinds| kinds.iter().any(|kind| is_kind(*kind, packet.fragment)))
             }
             Field::SourcePorts => {
                 let port = packet.ports().map(|ports| ports.source);
-                given(source_ports).map(|ranges| if later { has_ports } else { in_any(ranges, port) })
+                non_empty(source_ports)
+                    .map(|ranges| if later { later_matches_ports } else { in_any(ranges, port) })
             }
             Field::DestinationPorts => {
                 let port = packet.ports().map(|ports| ports.destination);
-                given(destination_ports).map(|ranges| if later { has_ports } else { in_any(ranges, port) })
+                non_empty(destination_ports)
+                    .map(|ranges| if later { later_matches_ports } else { in_any(ranges, port) })
             }
             Field::TcpFlags if later => {
                 tcp_flags.map(|_| accepts_later && transport::may_have_flags(packet.protocol))
             }
             Field::TcpFlags => tcp_flags.as_ref().map(|wanted| fits_flags(wanted, packet)),
-            Field::Icmp if later => given(icmp).map(|wanted| accepts_later && could_be_icmp(wanted, packet)),
-            Field::Icmp => given(icmp).map(|wanted| wanted.iter().any(|one| fits_icmp(one, packet))),
-            Field::Payload => given(payload)
-                .map(|wanted| wanted.iter().all(|one| payload::holds(one, packet, accepts_later))),
+            Field::Icmp if later => {
+                non_empty(icmp).map(|wanted| accepts_later && could_be_icmp(wanted, packet))
+            }
+            Field::Icmp => {
+                non_empty(icmp).map(|wanted| wanted.iter().any(|message| fits_icmp(message, packet)))
+            }
+            Field::Payload => non_empty(payload)
+                .map(|wanted| wanted.iter().all(|entry| payload::holds(entry, packet, accepts_later))),
             Field::Dns if later => {
                 dns.as_ref().map(|_| accepts_later && packet.protocol == Some(protocol::UDP))
             }
             Field::Dns => dns.as_ref().map(|wanted| dns::matches(wanted, packet)),
             Field::P0f if later => {
-                given(p0f).map(|_| accepts_later && packet.protocol == Some(protocol::TCP))
+                non_empty(p0f).map(|_| accepts_later && packet.protocol == Some(protocol::TCP))
             }
-            Field::P0f => given(p0f).map(|wanted| p0f::matches(wanted, packet)),
+            Field::P0f => non_empty(p0f).map(|wanted| p0f::matches(wanted, packet)),
             Field::Pcap => pcap.as_ref().map(|wanted| pcap::matches(wanted, packet)),
             // The interpreter has no flows, like a test run.
             Field::Connection => connection.map(|_| packet.ip.is_some()),
             Field::Queues => {
-                given(queues).map(|wanted| wanted.iter().any(|range| range.contains(&packet.queue)))
+                non_empty(queues).map(|wanted| wanted.iter().any(|range| range.contains(&packet.queue)))
             }
         }
     }
@@ -212,7 +220,7 @@ impl Packet<'_> {
     }
 }
 
-fn given<T>(list: &[T]) -> Option<&[T]> {
+fn non_empty<T>(list: &[T]) -> Option<&[T]> {
     (!list.is_empty()).then_some(list)
 }
 

@@ -190,8 +190,9 @@ impl<'f> Packet<'f> {
         self.merged = self.hook != Hook::Xdp && length_field == 0 && upper == protocol::TCP;
     }
 
-    fn evade(&mut self) {
-        (self.malformed, self.evasive) = (true, true);
+    fn mark_evasive(&mut self) {
+        self.malformed = true;
+        self.evasive = true;
     }
 
     pub fn is_later_fragment(&self) -> bool {
@@ -207,6 +208,6 @@ impl<'f> Packet<'f> {
 }
 
 /// A big-endian 16-bit number.
-fn u16_at(bytes: &[u8], at: usize) -> Option<u16> {
-    Some(u16::from_be_bytes(*bytes.get(at..)?.first_chunk()?))
+fn u16_at(bytes: &[u8], offset: usize) -> Option<u16> {
+    Some(u16::from_be_bytes(*bytes.get(offset..)?.first_chunk()?))
 }

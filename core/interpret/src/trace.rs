@@ -32,10 +32,10 @@ impl<'w> Watch<'w> {
         let mut checked = fields(rule, packet, sets);
         match self {
             Watch::Off => checked.all(|checked| checked.fits),
-            Watch::Keep(kept) => {
+            Watch::Keep(rules) => {
                 let considered = Considered { filter, rule, checked: checked.collect() };
                 let matches = considered.matches();
-                kept.push(considered);
+                rules.push(considered);
                 matches
             }
         }

@@ -12,8 +12,8 @@ const REQUEST: [u8; 3] = [1, 1, 6];
 const REPLY: [u8; 3] = [2, 1, 6];
 const BROADCAST: [u8; 6] = [0xff; 6];
 
-/// Whether a UDP packet is DHCP of this link. `leaves` is true at the egress hook.
-pub(super) fn is_exempt(ip: &Ip, packet: &Packet, leaves: bool) -> bool {
+/// Whether a UDP packet is DHCP of this link.
+pub(super) fn is_exempt(ip: &Ip, packet: &Packet, is_egress: bool) -> bool {
     let (Some(ports), Some(macs)) = (packet.ports(), packet.macs) else { return false };
     let is_broadcast = macs.destination == BROADCAST;
     let client = |start: [u8; 3]| {
@@ -22,7 +22,9 @@ pub(super) fn is_exempt(ip: &Ip, packet: &Packet, leaves: bool) -> bool {
     };
     match (ports.source, ports.destination) {
         (67, 68) => client(REPLY).is_some_and(|client| is_broadcast || client == macs.destination),
-        (68, 67) => client(REQUEST).is_some_and(|client| is_broadcast || (leaves && client == macs.source)),
+        (68, 67) => {
+            client(REQUEST).is_some_and(|client| is_broadcast || (is_egress && client == macs.source))
+        }
         (547, 546) => is_link_local(ip.destination),
         (546, 547) => ip.destination == ALL_SERVERS,
         _ => false,

@@ -46,7 +46,10 @@ impl Packet<'_> {
 
     /// The payload ends with the IP packet, or earlier if the UDP header says so.
     fn udp_payload(&self) -> Option<&[u8]> {
-        let start = self.layers.transport.filter(|_| self.protocol == Some(protocol::UDP))?;
+        if self.protocol != Some(protocol::UDP) {
+            return None;
+        }
+        let start = self.layers.transport?;
         let (header, rest) = self.frame.get(start..self.layers.end?)?.split_first_chunk::<UDP_HEADER>()?;
         let length = usize::from(u16::from_be_bytes([header[4], header[5]])).saturating_sub(UDP_HEADER);
         Some(rest.get(..length).unwrap_or(rest))
@@ -55,10 +58,12 @@ impl Packet<'_> {
 
 fn question(message: &[u8]) -> Option<(Vec<&[u8]>, u16)> {
     let (header, section) = message.split_first_chunk::<DNS_HEADER>()?;
-    if header[4..6] == [0, 0] {
+    let question_count = u16::from_be_bytes([header[4], header[5]]);
+    if question_count == 0 {
         return None;
     }
-    let (mut labels, mut rest) = (Vec::new(), section);
+    let mut labels = Vec::new();
+    let mut rest = section;
     loop {
         let (&length, after) = rest.split_first().filter(|(length, _)| **length <= DnsLabel::MAX_LENGTH)?;
         let (label, after) = after.split_at_checked(length.into())?;
@@ -69,25 +74,30 @@ fn question(message: &[u8]) -> Option<(Vec<&[u8]>, u16)> {
         labels.push(label);
     }
     let [high, low, ..] = *rest.first_chunk::<TYPE_AND_CLASS>()?;
-    (section.len() - rest.len() <= MAX_NAME).then_some((labels, u16::from_be_bytes([high, low])))
+    let name_length = section.len() - rest.len();
+    if name_length > MAX_NAME {
+        return None;
+    }
+    Some((labels, u16::from_be_bytes([high, low])))
 }
 
 fn has_name(wanted: &DnsName, labels: &[&[u8]], ignore_case: bool) -> bool {
     let compared = match labels.len().checked_sub(wanted.labels.len()) {
-        Some(more @ 1..) if wanted.any_prefix => &labels[more..],
-        Some(more) if !wanted.any_prefix && (more == 0 || wanted.any_suffix) => labels,
+        Some(extra_labels @ 1..) if wanted.any_prefix => &labels[extra_labels..],
+        Some(extra_labels) if !wanted.any_prefix && (extra_labels == 0 || wanted.any_suffix) => labels,
         _ => return false,
     };
-    let is_same =
-        |wanted: u8, found: u8| wanted == found || (ignore_case && wanted.eq_ignore_ascii_case(&found));
-    wanted.labels.iter().zip(compared).all(|(wanted, found)| match wanted {
-        DnsLabel::Any { min, max } => (usize::from(*min)..=usize::from(*max)).contains(&found.len()),
-        DnsLabel::Bytes(bytes) => {
-            bytes.len() == found.len()
-                && bytes
-                    .iter()
-                    .zip(*found)
-                    .all(|(wanted, found)| wanted.is_none_or(|wanted| is_same(wanted, *found)))
-        }
-    })
+    wanted.labels.iter().zip(compared).all(|(pattern, label)| has_label(pattern, label, ignore_case))
+}
+
+fn has_label(pattern: &DnsLabel, label: &[u8], ignore_case: bool) -> bool {
+    let byte_matches = |(expected, actual): (&Option<u8>, &u8)| match expected {
+        None => true,
+        Some(expected) if ignore_case => expected.eq_ignore_ascii_case(actual),
+        Some(expected) => expected == actual,
+    };
+    match pattern {
+        DnsLabel::Any { min, max } => (usize::from(*min)..=usize::from(*max)).contains(&label.len()),
+        DnsLabel::Bytes(bytes) => bytes.len() == label.len() && bytes.iter().zip(label).all(byte_matches),
+    }
 }

@@ -2,14 +2,14 @@
 
 use sluice_policy::MacMatch;
 
-pub fn is_mac(wanted: &[MacMatch], own: Option<[u8; 6]>) -> bool {
-    let fits = |wanted: &MacMatch, own: [u8; 6]| {
-        let mut octets = own.into_iter().zip(wanted.mask).zip(wanted.address);
-        octets.all(|((own, mask), address)| own & mask == address)
+pub fn is_mac(wanted: &[MacMatch], actual: Option<[u8; 6]>) -> bool {
+    let fits = |wanted: &MacMatch, actual: [u8; 6]| {
+        let mut octets = actual.into_iter().zip(wanted.mask).zip(wanted.address);
+        octets.all(|((actual, mask), address)| actual & mask == address)
     };
-    own.is_some_and(|own| wanted.iter().any(|wanted| fits(wanted, own)))
+    actual.is_some_and(|actual| wanted.iter().any(|wanted| fits(wanted, actual)))
 }
 
-pub fn is_type(wanted: &[u16], own: Option<u16>) -> bool {
-    own.is_some_and(|own| wanted.contains(&own))
+pub fn is_type(wanted: &[u16], actual: Option<u16>) -> bool {
+    actual.is_some_and(|actual| wanted.contains(&actual))
 }

@@ -14,6 +14,15 @@ const ACK: u8 = 0x10;
 const URG: u8 = 0x20;
 const ECE_OR_CWR: u8 = 0xc0;
 
+// The kinds of TCP options.
+const END_OF_LIST: u8 = 0;
+const NO_OPERATION: u8 = 1;
+const MSS: u8 = 2;
+const WINDOW_SCALE: u8 = 3;
+const SACK_PERMITTED: u8 = 4;
+const SACK: u8 = 5;
+const TIMESTAMPS: u8 = 8;
+
 /// Whether the packet is a SYN with one of the signatures.
 pub fn matches(wanted: &[P0fSignature], packet: &Packet) -> bool {
     Syn::read(packet).is_some_and(|syn| wanted.iter().any(|signature| syn.has(signature)))
@@ -58,7 +67,8 @@ impl Syn {
         if is_ipv6 {
             syn.note(P0fQuirk::FlowLabel, number(&ip_header[..4]) & 0xf_ffff != 0);
         } else {
-            let (id, dont_fragment) = (number(&ip_header[4..6]), ip_header[6] & 0x40 != 0);
+            let id = number(&ip_header[4..6]);
+            let dont_fragment = ip_header[6] & 0x40 != 0;
             syn.note(P0fQuirk::DontFragment, dont_fragment);
             syn.note(P0fQuirk::NonZeroId, dont_fragment && id != 0);
             syn.note(P0fQuirk::ZeroId, !dont_fragment && id == 0);
@@ -88,24 +98,24 @@ impl Syn {
             if self.layout.kinds.len() == P0fLayout::MAX_OPTIONS {
                 return None;
             }
-            if kind == 0 {
+            if kind == END_OF_LIST {
                 self.layout.padding = Some(behind.len() as u8);
                 self.note(P0fQuirk::NonZeroPadding, behind.iter().rev().skip(1).any(|byte| *byte != 0));
                 break;
             }
             self.layout.kinds.push(kind);
-            if kind == 1 {
+            if kind == NO_OPERATION {
                 options = behind;
                 continue;
             }
             let declared = *behind.first()?;
             // p0f knows the length of four options, and reads them even if they declare another.
             let length = match (kind, declared) {
-                (2, _) => 4,
-                (3, _) => 3,
-                (4, _) => 2,
-                (8, _) => 10,
-                (5, ..10 | 35..) | (_, ..2) => return None,
+                (MSS, _) => 4,
+                (WINDOW_SCALE, _) => 3,
+                (SACK_PERMITTED, _) => 2,
+                (TIMESTAMPS, _) => 10,
+                (SACK, ..10 | 35..) | (_, ..2) => return None,
                 _ => declared,
             };
             let value = options.get(2..length.into())?;
@@ -118,12 +128,12 @@ impl Syn {
 
     fn read_value(&mut self, kind: u8, value: &[u8]) {
         match kind {
-            2 => self.mss = number(value) as u16,
-            3 => {
+            MSS => self.mss = number(value) as u16,
+            WINDOW_SCALE => {
                 self.scale = value[0];
                 self.note(P0fQuirk::ExcessiveScale, self.scale > 14);
             }
-            8 => {
+            TIMESTAMPS => {
                 self.timestamp = number(&value[..4]);
                 self.note(P0fQuirk::ZeroTimestamp, self.timestamp == 0);
                 self.note(P0fQuirk::NonZeroEchoedTimestamp, number(&value[4..]) != 0);
@@ -170,7 +180,8 @@ impl Syn {
 
     /// Tries the likely segment sizes and then the likely MTUs. The first that divides the window decides.
     fn window_as_multiple(&self) -> Option<P0fWindow> {
-        let (window, mss) = (usize::from(self.window), usize::from(self.mss));
+        let window = usize::from(self.window);
+        let mss = usize::from(self.mss);
         if window == 0 || mss < 100 {
             return None;
         }

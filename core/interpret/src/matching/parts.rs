@@ -8,10 +8,10 @@ use crate::packet::Packet;
 const NAMED: [u8; 7] = [7, 68, 130, 131, 136, 137, 148];
 
 pub fn has_option(wanted: &[IpOption], packet: &Packet) -> bool {
-    let Some(own) = &packet.options else { return false };
-    let has = |kind: u8| own.kinds.contains(&kind);
+    let Some(actual) = &packet.options else { return false };
+    let has = |kind: u8| actual.kinds.contains(&kind);
     wanted.iter().any(|wanted| match wanted {
-        IpOption::Any => own.present,
+        IpOption::Any => actual.present,
         IpOption::RecordRoute => has(7),
         IpOption::Timestamp => has(68),
         IpOption::Security => has(130),
@@ -19,21 +19,21 @@ pub fn has_option(wanted: &[IpOption], packet: &Packet) -> bool {
         IpOption::StreamId => has(136),
         IpOption::Ssrr => has(137),
         IpOption::RouterAlert => has(148),
-        IpOption::Other => own.kinds.iter().any(|kind| !NAMED.contains(kind)),
+        IpOption::Other => actual.kinds.iter().any(|kind| !NAMED.contains(kind)),
     })
 }
 
 pub fn has_extension(wanted: &[ExtensionHeader], packet: &Packet) -> bool {
-    let Some(own) = &packet.extensions else { return false };
+    let Some(actual) = &packet.extensions else { return false };
     wanted.iter().any(|wanted| match wanted {
-        ExtensionHeader::Any => !own.is_empty(),
-        ExtensionHeader::HopByHop => own.contains(&0),
-        ExtensionHeader::Routing => own.contains(&43),
-        ExtensionHeader::Fragment => own.contains(&44),
-        ExtensionHeader::Authentication => own.contains(&51),
-        ExtensionHeader::DestinationOptions => own.contains(&60),
-        ExtensionHeader::Mobility => own.contains(&135),
-        ExtensionHeader::Hip => own.contains(&139),
-        ExtensionHeader::Shim6 => own.contains(&140),
+        ExtensionHeader::Any => !actual.is_empty(),
+        ExtensionHeader::HopByHop => actual.contains(&0),
+        ExtensionHeader::Routing => actual.contains(&43),
+        ExtensionHeader::Fragment => actual.contains(&44),
+        ExtensionHeader::Authentication => actual.contains(&51),
+        ExtensionHeader::DestinationOptions => actual.contains(&60),
+        ExtensionHeader::Mobility => actual.contains(&135),
+        ExtensionHeader::Hip => actual.contains(&139),
+        ExtensionHeader::Shim6 => actual.contains(&140),
     })
 }

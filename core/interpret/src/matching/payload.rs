@@ -9,10 +9,9 @@ pub fn holds(wanted: &PayloadMatch, packet: &Packet, takes_later: bool) -> bool 
     if wanted.from.is_layer4() && packet.is_later_fragment() {
         return takes_later;
     }
-    let mut masked = wanted.value.iter().zip(&wanted.mask);
-    packet.bytes_at(wanted).is_some_and(|own| {
-        own.iter().all(|own| masked.next().is_some_and(|(value, mask)| own & mask == *value))
-    })
+    let Some(bytes) = packet.bytes_at(wanted) else { return false };
+    let masked = bytes.iter().zip(&wanted.mask).map(|(byte, mask)| byte & mask);
+    masked.eq(wanted.value.iter().copied())
 }
 
 impl Packet<'_> {

@@ -4,7 +4,7 @@ use sluice_policy::pattern::{ClassicInstruction, PcapFilter};
 
 use crate::packet::Packet;
 
-/// Most headers that one `protochain` skips.
+/// The maximum number of headers that one `protochain` skips.
 const MAX_ROUNDS: usize = 8;
 /// No load can end beyond this offset.
 const MAX_END: usize = 0xffff;
@@ -17,6 +17,14 @@ const STORE_INDEX: u16 = 3;
 const ARITHMETIC: u16 = 4;
 const JUMP: u16 = 5;
 const RETURN: u16 = 6;
+
+// The sources of a load, in the high three bits of the opcode.
+const CONSTANT: u16 = 0x00;
+const ABSOLUTE: u16 = 0x20;
+const INDEXED: u16 = 0x40;
+const SCRATCH: u16 = 0x60;
+const FRAME_LENGTH: u16 = 0x80;
+const IP_HEADER_LENGTH: u16 = 0xa0;
 
 pub fn matches(wanted: &PcapFilter, packet: &Packet) -> bool {
     Machine::new(packet.frame).run(&wanted.instructions).is_some_and(|result| result != 0)
@@ -68,13 +76,11 @@ impl<'f> Machine<'f> {
                     }
                 }
                 JUMP => {
-                    next += usize::from(if compare(code, self.accumulator, operand)? {
-                        if_true
-                    } else {
-                        if_false
-                    })
+                    let is_true = compare(code, self.accumulator, operand)?;
+                    next += usize::from(if is_true { if_true } else { if_false });
                 }
                 RETURN => return Some(if code == RETURN { constant } else { self.accumulator }),
+                // The last class copies one register to the other.
                 _ if code & 0x80 == 0 => self.index = self.accumulator,
                 _ => self.accumulator = self.index,
             }
@@ -84,12 +90,12 @@ impl<'f> Machine<'f> {
     fn fetch(&mut self, code: u16, constant: u32) -> Option<u32> {
         let bytes = 4 >> (code >> 3 & 3);
         match code & 0xe0 {
-            0x00 => Some(constant),
-            0x20 => self.read(constant as usize, bytes),
-            0x40 => self.read((self.index as usize).saturating_add(constant as usize), bytes),
-            0x60 => self.scratch.get(constant as usize).copied(),
-            0x80 => u32::try_from(self.frame.len()).ok(),
-            0xa0 => Some(4 * (self.read(constant as usize, 1)? & 0x0f)),
+            CONSTANT => Some(constant),
+            ABSOLUTE => self.read(constant as usize, bytes),
+            INDEXED => self.read((self.index as usize).saturating_add(constant as usize), bytes),
+            SCRATCH => self.scratch.get(constant as usize).copied(),
+            FRAME_LENGTH => u32::try_from(self.frame.len()).ok(),
+            IP_HEADER_LENGTH => Some(4 * (self.read(constant as usize, 1)? & 0x0f)),
             _ => None,
         }
     }
@@ -97,7 +103,10 @@ impl<'f> Machine<'f> {
     fn read(&mut self, start: usize, bytes: usize) -> Option<u32> {
         let end = start.saturating_add(bytes);
         self.furthest = self.furthest.max(end);
-        let field = self.frame.get(start..end).filter(|_| end <= MAX_END)?;
+        if end > MAX_END {
+            return None;
+        }
+        let field = self.frame.get(start..end)?;
         Some(field.iter().fold(0, |number, byte| number << 8 | u32::from(*byte)))
     }
 }

@@ -16,7 +16,10 @@ pub(crate) fn reads_to(packet: &Packet) -> Option<usize> {
 
 /// Returns the position of the payload if it could be a DHCP message by its ports and length.
 pub(crate) fn message(packet: &Packet) -> Option<Range<usize>> {
-    let ports = packet.ports().filter(|_| packet.protocol == Some(protocol::UDP))?;
+    if packet.protocol != Some(protocol::UDP) {
+        return None;
+    }
+    let ports = packet.ports()?;
     let has_ports = matches!((ports.source, ports.destination), (67, 68) | (68, 67));
     let payload = packet.layers.payload?..packet.layers.end?;
     (has_ports && packet.ip?.source.is_ipv4() && payload.len() >= MIN_MESSAGE_BYTES).then_some(payload)

@@ -39,7 +39,8 @@ pub(super) fn read(frame: &[u8], packet: &mut Packet) {
             return;
         };
         *vlan = Some(control & VLAN_ID);
-        (ether_type, rest) = (inner, behind);
+        ether_type = inner;
+        rest = behind;
     }
     packet.ether_type = Some(ether_type);
     packet.layers.network = Some(packet.headers);
@@ -51,7 +52,7 @@ pub(super) fn read(frame: &[u8], packet: &mut Packet) {
         _ if TAGS.contains(&ether_type)
             && [packet.outer_vlan, packet.inner_vlan].contains(&Some(PRIORITY)) =>
         {
-            packet.evade();
+            packet.mark_evasive();
         }
         _ => {}
     }

@@ -4,22 +4,22 @@ use std::net::Ipv4Addr;
 
 use super::{Fragment, Ip, Options, Packet, transport};
 
-const SHORTEST: usize = 20;
+const MIN_HEADER: usize = 20;
 const MORE_FRAGMENTS: u16 = 0x2000;
 const OFFSET: u16 = 0x1fff;
 /// Options of one byte.
 const END: u8 = 0;
 const NO_OPERATION: u8 = 1;
 
-/// `bytes`: from the IP header to the end of the frame.
+/// `bytes` runs from the IP header to the end of the frame.
 pub(super) fn read(bytes: &[u8], packet: &mut Packet) {
     let start = packet.headers;
-    packet.headers += SHORTEST;
-    let Some((header, header_length)) = intact(bytes) else {
+    packet.headers += MIN_HEADER;
+    let Some((header, header_length)) = valid_header(bytes) else {
         packet.malformed = true;
         return;
     };
-    packet.headers += header_length - SHORTEST;
+    packet.headers += header_length - MIN_HEADER;
     let length_field = u16::from_be_bytes([header[2], header[3]]);
     packet.detect_merged(length_field, header[9]);
     let total_length = if packet.merged { bytes.len() } else { usize::from(length_field) };
@@ -30,7 +30,7 @@ pub(super) fn read(bytes: &[u8], packet: &mut Packet) {
         traffic_class: header[1],
         length: u16::try_from(total_length).unwrap_or(u16::MAX),
     });
-    let options = &bytes[SHORTEST..header_length];
+    let options = &bytes[MIN_HEADER..header_length];
     packet.options = Some(Options { present: !options.is_empty(), kinds: option_kinds(options) });
     let protocol = header[9];
     packet.protocol = Some(protocol);
@@ -45,10 +45,10 @@ pub(super) fn read(bytes: &[u8], packet: &mut Packet) {
 }
 
 /// Returns the fixed header and the header length including options, if the header is valid.
-fn intact(bytes: &[u8]) -> Option<(&[u8; SHORTEST], usize)> {
+fn valid_header(bytes: &[u8]) -> Option<(&[u8; MIN_HEADER], usize)> {
     let header = bytes.first_chunk()?;
     let length = usize::from(header[0] & 0x0f) * 4;
-    (header[0] >> 4 == 4 && length >= SHORTEST && length <= bytes.len()).then_some((header, length))
+    (header[0] >> 4 == 4 && length >= MIN_HEADER && length <= bytes.len()).then_some((header, length))
 }
 
 fn option_kinds(mut options: &[u8]) -> Vec<u8> {

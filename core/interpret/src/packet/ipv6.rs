@@ -9,7 +9,7 @@ const MAX_EXTENSIONS: usize = 8;
 /// Size of the two fields that start every extension header.
 const NEXT_AND_LENGTH: usize = 2;
 
-/// `bytes`: from the IP header to the end of the frame.
+/// `bytes` runs from the IP header to the end of the frame.
 pub(super) fn read(bytes: &[u8], packet: &mut Packet) {
     packet.headers += HEADER;
     let Some(header) = bytes.first_chunk::<HEADER>().filter(|header| header[0] >> 4 == 6) else {
@@ -97,7 +97,8 @@ fn walk<'p>(mut number: u8, mut rest: &'p [u8], packet: &mut Packet) -> Result<U
         packet.headers += length - NEXT_AND_LENGTH;
         let (header, behind) = rest.split_at_checked(length).ok_or(BrokenChain)?;
         packet.extensions.get_or_insert_default().push(number);
-        (number, rest) = (next, behind);
+        number = next;
+        rest = behind;
         if extension == Extension::Fragment {
             let field = u16_at(header, 2).ok_or(BrokenChain)?;
             match (field >> 3, field & 1 != 0) {
@@ -115,7 +116,7 @@ fn walk<'p>(mut number: u8, mut rest: &'p [u8], packet: &mut Packet) -> Result<U
         None => Ok(Upper::Readable(number, rest)),
         // The chain is too long to parse, but Linux would still deliver the packet.
         Some(_) => {
-            packet.evade();
+            packet.mark_evasive();
             Err(BrokenChain)
         }
     }

@@ -34,10 +34,10 @@ pub(super) fn read(number: u8, payload: &[u8], packet: &mut Packet) {
         None => match packet.fragment {
             Fragment::First { .. } => {
                 packet.fragment = Fragment::First { tiny: true };
-                packet.transport = begun(number, payload).unwrap_or(Transport::None);
+                packet.transport = partial_fields(number, payload).unwrap_or(Transport::None);
                 // The flags would be in the next fragment, where no rule sees them (RFC 1858).
                 if number == protocol::TCP && packet.transport == Transport::None {
-                    packet.evade();
+                    packet.mark_evasive();
                 }
             }
             _ => packet.malformed = true,
@@ -46,7 +46,7 @@ pub(super) fn read(number: u8, payload: &[u8], packet: &mut Packet) {
 }
 
 /// Reads the available fields of a header that continues in the next fragment.
-fn begun(number: u8, payload: &[u8]) -> Option<Transport> {
+fn partial_fields(number: u8, payload: &[u8]) -> Option<Transport> {
     match number {
         protocol::TCP => {
             let start = payload.first_chunk::<TCP_START>()?;
