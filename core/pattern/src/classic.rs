@@ -10,9 +10,9 @@ mod variables;
 use sluice_plan::match_program::{MAX_SIZE, Program};
 use sluice_policy::pattern::ClassicInstruction;
 
-/// Most headers that `protochain` skips. A frame with a longer chain does not match the expression.
+/// The maximum number of headers that `protochain` skips. A frame with a longer chain does not match the expression.
 pub const MAX_ROUNDS: usize = 8;
-/// Most variables of a translated program. The BPF stack of Linux 6.1 has no room for more.
+/// The maximum number of variables of a translated program. The BPF stack of Linux 6.1 has no room for more.
 pub const MAX_VARIABLES: usize = 10;
 
 /// # Errors

@@ -22,34 +22,39 @@ use question::{END, RESULT, VALUE};
 /// If there are more than [`MAX_MATCHES`](crate::MAX_MATCHES).
 pub fn compile(matches: &[&DnsMatch]) -> Program {
     assert!(matches.len() <= crate::MAX_MATCHES);
-    let bits = |holds: &dyn Fn(&DnsMatch) -> bool| -> u64 {
-        matches.iter().enumerate().filter(|(_, wanted)| holds(wanted)).map(|(bit, _)| 1 << bit).sum()
-    };
     let mut code = Builder::default();
-    let names = matches.iter().flat_map(|wanted| &wanted.names);
+    let names = matches.iter().flat_map(|dns| &dns.names);
     let last_labels = names.filter(|name| name.any_prefix).map(|name| name.labels.len()).max().unwrap_or(0);
-    question::parse(&mut code, last_labels, bits(&|wanted| wanted.malformed));
-    code.set(RESULT, bits(&|wanted| wanted.names.is_empty() && !wanted.is_only_malformed()));
+    question::parse(&mut code, last_labels, bits_where(matches, |dns| dns.malformed));
+    code.set(RESULT, bits_where(matches, |dns| dns.names.is_empty() && !dns.is_only_malformed()));
     tree::match_names(&mut code, matches);
 
-    let types: BTreeSet<u16> = matches.iter().flat_map(|wanted| &wanted.types).copied().collect();
-    if !types.is_empty() {
-        let cases: Vec<_> = types.iter().map(|qtype| (u64::from(*qtype), code.label())).collect();
-        let other = code.label();
-        code.load(VALUE, 2, Some(END), 0);
-        code.switch(VALUE, &cases, other);
-        for (qtype, (_, label)) in types.iter().zip(cases) {
-            code.bind(label);
-            code.compute(
-                RESULT,
-                Operation::And,
-                bits(&|wanted| wanted.types.is_empty() || wanted.types.contains(qtype)),
-            );
-            code.exit(RESULT);
-        }
-        code.bind(other);
-        code.compute(RESULT, Operation::And, bits(&|wanted| wanted.types.is_empty()));
-    }
+    match_types(&mut code, matches);
     code.exit(RESULT);
     code.finish()
+}
+
+/// Clears the bits of the matches that list only other query types.
+fn match_types(code: &mut Builder, matches: &[&DnsMatch]) {
+    let types: BTreeSet<u16> = matches.iter().flat_map(|dns| &dns.types).copied().collect();
+    if types.is_empty() {
+        return;
+    }
+    let cases: Vec<_> = types.iter().map(|qtype| (u64::from(*qtype), code.label())).collect();
+    let other = code.label();
+    code.load(VALUE, 2, Some(END), 0);
+    code.switch(VALUE, &cases, other);
+    for (qtype, (_, label)) in types.iter().zip(cases) {
+        code.bind(label);
+        let accepting = bits_where(matches, |dns| dns.types.is_empty() || dns.types.contains(qtype));
+        code.compute(RESULT, Operation::And, accepting);
+        code.exit(RESULT);
+    }
+    code.bind(other);
+    code.compute(RESULT, Operation::And, bits_where(matches, |dns| dns.types.is_empty()));
+}
+
+/// Returns the result bits of the matches that satisfy the condition.
+fn bits_where(matches: &[&DnsMatch], condition: impl Fn(&DnsMatch) -> bool) -> u64 {
+    matches.iter().enumerate().filter(|(_, dns)| condition(dns)).map(|(bit, _)| 1 << bit).sum()
 }

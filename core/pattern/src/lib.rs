@@ -9,5 +9,5 @@ pub mod p0f;
 
 pub use error::PatternError;
 
-/// Most distinct `dns` or `p0f` matches in one program, whose result has a bit for each.
+/// The maximum number of distinct `dns` or `p0f` matches in one program, whose result has a bit for each.
 pub const MAX_MATCHES: usize = 64;

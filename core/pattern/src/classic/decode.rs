@@ -86,6 +86,7 @@ fn step(
     let operand = if code & 8 == 0 { Value::Constant(constant) } else { Value::Cell(Cell::Index) };
     let load = |bytes| Step::Load { bytes, is_indexed: code & 0x40 != 0, offset: constant };
     let after = |distance: u8| position + 1 + usize::from(distance);
+    // The opcodes are those of libpcap's `pcap/bpf.h`. The low three bits are the class: 4 is arithmetic, and 5 is a jump.
     Some(match code {
         0x00 | 0x01 => Step::Copy { to: register, from: Value::Constant(constant) },
         0x60 | 0x61 => copy(register, slot()?),

@@ -16,7 +16,8 @@ struct Emitter<'a> {
 pub fn emit(steps: &[Step], variables: &Variables) -> Program {
     let mut code = Builder::default();
     variables.unwritten().for_each(|variable| code.set(variable, 0));
-    let (labels, no_match) = (steps.iter().map(|_| code.label()).collect(), code.label());
+    let labels = steps.iter().map(|_| code.label()).collect();
+    let no_match = code.label();
     let mut emitter = Emitter { code, variables, labels, no_match };
     steps.iter().enumerate().for_each(|(position, step)| emitter.step(position, *step));
     emitter.code.bind(no_match);

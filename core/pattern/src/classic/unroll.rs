@@ -20,12 +20,18 @@ pub fn unroll(steps: &[Step]) -> Result<Vec<Step>, String> {
     let heads = heads(steps)?;
     let follow = |from: Place, position: usize| {
         let head = heads[position];
-        let round = if head == from.head { from.round + usize::from(position <= from.position) } else { 0 };
+        let jumps_back = position <= from.position;
+        let round = if head != from.head {
+            0
+        } else if jumps_back {
+            from.round + 1
+        } else {
+            from.round
+        };
         Place { head, round, position }
     };
-    let step_at = |place: Place| match steps[place.position] {
-        _ if place.round > MAX_ROUNDS => Step::Return(Value::Constant(0)),
-        step => step,
+    let step_at = |place: Place| {
+        if place.round > MAX_ROUNDS { Step::Return(Value::Constant(0)) } else { steps[place.position] }
     };
 
     let mut places = Vec::new();

@@ -40,38 +40,45 @@ impl Variables {
 /// Returns `None` if the steps need more than [`MAX_VARIABLES`]. They must only jump forward.
 pub fn assign(steps: &[Step]) -> Option<Variables> {
     let needed = needed(steps);
-    // The last position to which a known jump or step carries each cell's value. The cell keeps its variable until then.
-    let kept_until = |cell: Cell| {
-        let mut last = (needed[0] & bit(cell) != 0).then_some(0);
-        let mut ends = vec![last];
-        for (position, step) in steps.iter().enumerate() {
-            last = last.max(step.successors(position).filter(|next| needed[*next] & bit(cell) != 0).max());
-            ends.push(last);
-        }
-        ends
-    };
-    let slot_ends: Vec<_> = (0..SLOTS as u8).map(|slot| kept_until(Cell::Scratch(slot))).collect();
-    let length_ends = kept_until(Cell::Length);
+    let slot_ends: Vec<_> =
+        (0..SLOTS as u8).map(|slot| kept_until(Cell::Scratch(slot), steps, &needed)).collect();
+    let length_ends = kept_until(Cell::Length, steps, &needed);
 
     let mut current: Slots = [None; SLOTS];
     let mut slots = Vec::new();
     for position in 0..=steps.len() {
         let is_kept = |ends: &[Option<usize>]| ends[position] >= Some(position);
         for (variable, ends) in current.iter_mut().zip(&slot_ends) {
-            variable.take_if(|_| !is_kept(ends));
+            if !is_kept(ends) {
+                *variable = None;
+            }
         }
         for (slot, ends) in slot_ends.iter().enumerate() {
             if current[slot].is_none() && is_kept(ends) {
                 let is_taken = |variable: Var| {
-                    current.contains(&Some(variable)) || variable == Var::LENGTH && is_kept(&length_ends)
+                    current.contains(&Some(variable)) || (variable == Var::LENGTH && is_kept(&length_ends))
                 };
-                current[slot] =
-                    Some((INDEX.0 + 1..MAX_VARIABLES as u8).map(Var).find(|variable| !is_taken(*variable))?);
+                let mut candidates = (INDEX.0 + 1..MAX_VARIABLES as u8).map(Var);
+                let free = candidates.find(|variable| !is_taken(*variable))?;
+                current[slot] = Some(free);
             }
         }
         slots.push(current);
     }
     Some(Variables { needed, slots })
+}
+
+/// Returns, for each position, the last position to which an earlier step carries the cell's value. The cell keeps its variable
+/// until then.
+fn kept_until(cell: Cell, steps: &[Step], needed: &[u32]) -> Vec<Option<usize>> {
+    let is_needed = |position: &usize| needed[*position] & bit(cell) != 0;
+    let mut last = if is_needed(&0) { Some(0) } else { None };
+    let mut ends = vec![last];
+    for (position, step) in steps.iter().enumerate() {
+        last = last.max(step.successors(position).filter(is_needed).max());
+        ends.push(last);
+    }
+    ends
 }
 
 fn bit(cell: Cell) -> u32 {
@@ -84,7 +91,8 @@ fn bit(cell: Cell) -> u32 {
 }
 
 fn needed(steps: &[Step]) -> Vec<u32> {
-    let (accumulator, index) = (bit(Cell::Accumulator), bit(Cell::Index));
+    let accumulator = bit(Cell::Accumulator);
+    let index = bit(Cell::Index);
     let read = |value| match value {
         Value::Cell(cell) => bit(cell),
         Value::Constant(_) => 0,

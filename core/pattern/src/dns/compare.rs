@@ -60,7 +60,8 @@ impl Text {
 /// Leaves in [`VALUE`] the hash of the label at `offset` from the cursor, or of the rest of the name if `longest` ends the name.
 /// Jumps to `fail` if that is longer than `longest`.
 pub fn hash(code: &mut Builder, longest: &Text, offset: usize, fail: Label) {
-    let [last_word, whole_word] = [(); 2].map(|()| code.label());
+    let last_word = code.label();
+    let whole_word = code.label();
     if longest.ends_name {
         bytes_left(code, SPAN);
         code.compute(SPAN, Subtract, offset as u64);

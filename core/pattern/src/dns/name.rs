@@ -5,9 +5,9 @@ use sluice_policy::pattern::{DnsLabel, DnsName};
 use super::question::MAX_NAME;
 use crate::PatternError;
 
-/// Most labels of one pattern that are `*` or `*{min-max}`.
+/// The maximum number of labels of one pattern that are `*` or `*{min-max}`.
 pub const MAX_WILDCARDS: usize = 8;
-/// Most labels behind a leading `**.`.
+/// The maximum number of labels behind a leading `**.`.
 pub const MAX_LABELS_AFTER_PREFIX: usize = 16;
 
 /// A problem and its offset in the text.
@@ -25,19 +25,25 @@ fn name(text: &str) -> Result<DnsName, Problem> {
         return Ok(name);
     }
     let parts = split(text);
-    let (mut length, mut wildcards) = (1, 0);
+    let mut length = 1;
+    let mut wildcards = 0;
     for (number, &(start, part)) in parts.iter().enumerate() {
         let problem = |message: &str| Err((start, message.to_owned()));
         if part == "**" {
-            match (number + 1 == parts.len(), name.any_prefix) {
-                (true, false) => name.any_suffix = true,
-                (false, _) if number == 0 => name.any_prefix = true,
-                _ => return problem("** can stand at only one end of the name: write * for a single label"),
+            let is_last = number + 1 == parts.len();
+            if is_last && !name.any_prefix {
+                name.any_suffix = true;
+            } else if number == 0 {
+                name.any_prefix = true;
+            } else {
+                return problem("** can stand at only one end of the name: write * for a single label");
             }
             continue;
         }
         let label = label(part).map_err(|(offset, message)| (start + offset, message))?;
-        wildcards += usize::from(matches!(label, DnsLabel::Any { .. }));
+        if matches!(label, DnsLabel::Any { .. }) {
+            wildcards += 1;
+        }
         length += 1 + match &label {
             DnsLabel::Any { min, .. } => usize::from(*min),
             DnsLabel::Bytes(bytes) => bytes.len(),
@@ -62,7 +68,9 @@ fn name(text: &str) -> Result<DnsName, Problem> {
 
 /// Splits at the dots that no backslash escapes, and returns each part with its offset. A final dot ends no part of its own.
 fn split(text: &str) -> Vec<(usize, &str)> {
-    let (mut parts, mut start, mut is_escaped) = (Vec::new(), 0, false);
+    let mut parts = Vec::new();
+    let mut start = 0;
+    let mut is_escaped = false;
     for (offset, byte) in text.bytes().enumerate() {
         if byte == b'.' && !is_escaped {
             parts.push((start, &text[start..offset]));
@@ -90,7 +98,8 @@ fn label(text: &str) -> Result<DnsLabel, Problem> {
         let message = "this is not a label length: write *{8} or *{4-12}, with lengths from 1 to 63";
         return any_label(lengths).ok_or_else(|| (1, message.into()));
     }
-    let (mut bytes, mut offset) = (Vec::new(), 0);
+    let mut bytes = Vec::new();
+    let mut offset = 0;
     while offset < text.len() {
         let (byte, length) =
             character(&text.as_bytes()[offset..]).map_err(|message| (offset, message.to_owned()))?;
@@ -106,8 +115,12 @@ fn label(text: &str) -> Result<DnsLabel, Problem> {
 fn any_label(lengths: &str) -> Option<DnsLabel> {
     let lengths = lengths.strip_suffix('}')?;
     let (min, max) = lengths.split_once('-').unwrap_or((lengths, lengths));
-    let (min, max) = (min.parse().ok()?, max.parse().ok()?);
-    (1 <= min && min <= max && max <= DnsLabel::MAX_LENGTH).then_some(DnsLabel::Any { min, max })
+    let min = min.parse().ok()?;
+    let max = max.parse().ok()?;
+    if min == 0 || min > max || max > DnsLabel::MAX_LENGTH {
+        return None;
+    }
+    Some(DnsLabel::Any { min, max })
 }
 
 /// Returns the first byte of a label, or `None` for `?`, and how much of the text it took. Escapes are those of zone files.
@@ -118,7 +131,8 @@ fn character(text: &[u8]) -> Result<(Option<u8>, usize), &'static str> {
         [b'\\', byte, ..] if byte.is_ascii_punctuation() => Ok((Some(byte), 2)),
         [b'\\', ..] => {
             let digits = text.get(1..4).and_then(|digits| str::from_utf8(digits).ok());
-            Ok((Some(digits.and_then(|digits| digits.parse().ok()).ok_or(ESCAPE)?), 4))
+            let byte = digits.and_then(|digits| digits.parse().ok()).ok_or(ESCAPE)?;
+            Ok((Some(byte), 4))
         }
         [b'?', ..] => Ok((None, 1)),
         [b'*', ..] => Err("* must be a whole label: write ? for each unknown character"),

@@ -31,7 +31,9 @@ const TYPE_AND_CLASS: u64 = 4;
 
 /// Falls through with [`CURSOR`] at the name, or returns `malformed`. It remembers the positions of the name's `last_labels`.
 pub fn parse(code: &mut Builder, last_labels: usize, malformed: u64) {
-    let [no_datagram, unreadable, parsed] = [(); 3].map(|()| code.label());
+    let no_datagram = code.label();
+    let unreadable = code.label();
+    let parsed = code.label();
     let name = u64::from(UDP_HEADER + DNS_HEADER);
     require(code, UDP_HEADER.into(), no_datagram);
     code.load(VALUE, 2, Some(CURSOR), UDP_LENGTH);

@@ -13,7 +13,7 @@ use super::compare::{self, Text};
 use super::question::{self, CURSOR, MOVES, RESULT, VALUE};
 
 /// Up to this many texts of one kind are compared one by one.
-const MOST_COMPARED: usize = 2;
+const MAX_COMPARED_TEXTS: usize = 2;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Step {
@@ -28,29 +28,29 @@ type Node<'a> = BTreeMap<&'a [Step], u64>;
 pub fn match_names(code: &mut Builder, matches: &[&DnsMatch]) {
     // The key is the number of labels behind a leading `**`.
     let mut roots: BTreeMap<Option<usize>, BTreeMap<Vec<Step>, u64>> = BTreeMap::new();
-    for (bit, wanted) in matches.iter().enumerate() {
-        for name in &wanted.names {
+    for (bit, dns) in matches.iter().enumerate() {
+        for name in &dns.names {
             let root = roots.entry(name.any_prefix.then_some(name.labels.len())).or_default();
-            *root.entry(steps(name, wanted.ignore_case)).or_default() |= 1 << bit;
+            *root.entry(steps(name, dns.ignore_case)).or_default() |= 1 << bit;
         }
     }
     for (number, (last_labels, patterns)) in (1..).zip(&roots) {
         let patterns: Node = patterns.iter().map(|(steps, bits)| (&steps[..], *bits)).collect();
-        let restores = number < roots.len();
+        let restores_cursor = number < roots.len();
         match *last_labels {
-            None => node(code, &patterns, 0, restores),
-            Some(count) => after_any_prefix(code, count, &patterns, restores),
+            None => node(code, &patterns, 0, restores_cursor),
+            Some(count) => after_any_prefix(code, count, &patterns, restores_cursor),
         }
     }
 }
 
-fn after_any_prefix(code: &mut Builder, labels: usize, patterns: &Node, restores: bool) {
+fn after_any_prefix(code: &mut Builder, labels: usize, patterns: &Node, restores_cursor: bool) {
     let next = code.label();
     question::position_of_last(code, labels);
     code.jump_if(VALUE, Equal, 0, next);
     code.compute(CURSOR, Add, VALUE);
-    node(code, patterns, 0, restores);
-    if restores {
+    node(code, patterns, 0, restores_cursor);
+    if restores_cursor {
         question::position_of_last(code, labels);
         code.compute(CURSOR, Subtract, VALUE);
     }
@@ -80,18 +80,29 @@ fn steps(name: &DnsName, ignores_case: bool) -> Vec<Step> {
     steps
 }
 
-/// Matches the labels from `offset` behind the cursor on. With `restores`, it leaves the cursor where it was.
-fn node(code: &mut Builder, patterns: &Node, offset: usize, restores: bool) {
-    let (mut texts, mut wildcards) = (BTreeMap::<&Text, Node>::new(), BTreeMap::<(u8, u8), Node>::new());
+/// Matches the labels from `offset` behind the cursor on. With `restores_cursor`, it leaves the cursor where it was.
+fn node(code: &mut Builder, patterns: &Node, offset: usize, restores_cursor: bool) {
+    let mut texts = BTreeMap::<&Text, Node>::new();
+    let mut wildcards = BTreeMap::<(u8, u8), Node>::new();
     for (steps, &bits) in patterns {
         match steps.split_first() {
             None => code.compute(RESULT, Or, bits),
-            Some((Step::Text(text), rest)) => _ = texts.entry(text).or_default().insert(rest, bits),
+            Some((Step::Text(text), rest)) => {
+                texts.entry(text).or_default().insert(rest, bits);
+            }
             Some((Step::AnyLabel { min, max }, rest)) => {
-                _ = wildcards.entry((*min, *max)).or_default().insert(rest, bits)
+                wildcards.entry((*min, *max)).or_default().insert(rest, bits);
             }
         }
     }
+    match_texts(code, texts, offset);
+    for (number, (lengths, child)) in (1..).zip(&wildcards) {
+        any_label(code, *lengths, child, offset, restores_cursor || number < wildcards.len());
+    }
+}
+
+/// Groups the texts that one hash can tell apart. It searches a large group by that hash, and compares the others one by one.
+fn match_texts(code: &mut Builder, texts: BTreeMap<&Text, Node>, offset: usize) {
     let mut kinds: BTreeMap<_, Vec<(&Text, Node)>> = BTreeMap::new();
     for (text, child) in texts {
         kinds
@@ -100,7 +111,7 @@ fn node(code: &mut Builder, patterns: &Node, offset: usize, restores: bool) {
             .push((text, child));
     }
     for ((has_hash, ..), children) in &kinds {
-        if *has_hash && children.len() > MOST_COMPARED {
+        if *has_hash && children.len() > MAX_COMPARED_TEXTS {
             search(code, children, offset);
             continue;
         }
@@ -111,18 +122,16 @@ fn node(code: &mut Builder, patterns: &Node, offset: usize, restores: bool) {
             code.bind(next);
         }
     }
-    for (number, (lengths, child)) in (1..).zip(&wildcards) {
-        any_label(code, *lengths, child, offset, restores || number < wildcards.len());
-    }
 }
 
-/// Finds the one of many texts that the name has by its hash. Texts with equal continuations share their code.
+/// Finds the name's text among many by its hash. Texts with equal continuations share their code.
 fn search(code: &mut Builder, children: &[(&Text, Node)], offset: usize) {
     let done = code.label();
     let Some(longest) = children.iter().map(|(text, _)| *text).max_by_key(|text| text.bytes.len()) else {
         return;
     };
-    let (mut cases, mut continuations) = (BTreeMap::new(), BTreeMap::<(usize, &Node), Label>::new());
+    let mut cases = BTreeMap::new();
+    let mut continuations = BTreeMap::<(usize, &Node), Label>::new();
     for (text, child) in children {
         let is_leaf = child.keys().all(|steps| steps.is_empty());
         let offset = if is_leaf { 0 } else { offset + text.bytes.len() };
@@ -139,7 +148,7 @@ fn search(code: &mut Builder, children: &[(&Text, Node)], offset: usize) {
     code.bind(done);
 }
 
-fn any_label(code: &mut Builder, (min, max): (u8, u8), child: &Node, offset: usize, restores: bool) {
+fn any_label(code: &mut Builder, (min, max): (u8, u8), child: &Node, offset: usize, restores_cursor: bool) {
     let next = code.label();
     code.load(VALUE, 1, Some(CURSOR), offset as u32);
     code.jump_if(VALUE, Below, u64::from(min), next);
@@ -148,12 +157,12 @@ fn any_label(code: &mut Builder, (min, max): (u8, u8), child: &Node, offset: usi
     }
     code.compute(VALUE, Add, offset as u64 + 1);
     code.compute(CURSOR, Add, VALUE);
-    if restores {
+    if restores_cursor {
         code.compute(MOVES, ShiftLeft, 8);
         code.compute(MOVES, Or, VALUE);
     }
-    node(code, child, 0, restores);
-    if restores {
+    node(code, child, 0, restores_cursor);
+    if restores_cursor {
         code.set(VALUE, MOVES);
         code.compute(VALUE, And, 0xff);
         code.compute(CURSOR, Subtract, VALUE);

@@ -28,7 +28,8 @@ pub fn compile(matches: &[&[P0fSignature]]) -> Program {
             groups.entry((&signature.layout, needs_walk)).or_default().add(signature, 1 << index);
         }
     }
-    let (mut templates, mut walked) = (Vec::new(), Vec::new());
+    let mut templates = Vec::new();
+    let mut walked = Vec::new();
     for (&(layout, needs_walk), signatures) in &groups {
         if needs_walk {
             walked.push((layout, signatures));
@@ -38,7 +39,8 @@ pub fn compile(matches: &[&[P0fSignature]]) -> Program {
     }
 
     let mut code = Builder::default();
-    let [no_template, miss] = [(); 2].map(|()| code.label());
+    let no_template = code.label();
+    let miss = code.label();
     headers::read(&mut code, miss);
     template::emit(&mut code, &templates, no_template);
     code.bind(no_template);

@@ -78,8 +78,8 @@ pub fn mark_if_any(code: &mut Builder, quirk: P0fQuirk, word: Var, bits: u64) {
 }
 
 pub fn jump_if_none(code: &mut Builder, word: Var, bits: u64, target: Label) {
-    let some = code.label();
-    code.jump_if(word, Relation::Overlaps, bits, some);
+    let has_bits = code.label();
+    code.jump_if(word, Relation::Overlaps, bits, has_bits);
     code.jump(target);
-    code.bind(some);
+    code.bind(has_bits);
 }

@@ -59,7 +59,9 @@ pub fn load_tcp_length(code: &mut Builder, to: Var) {
 }
 
 fn read_ip(code: &mut Builder, miss: Label) {
-    let [is_ipv6, unusual, done] = [(); 3].map(|()| code.label());
+    let is_ipv6 = code.label();
+    let unusual = code.label();
+    let done = code.label();
     // The TTL of IPv4 is loaded for both versions, because the next load overwrites the header's offset.
     code.load(FACTS, 1, Some(Var::NETWORK), 8);
     code.load(SCRATCH, 8, Some(Var::NETWORK), 0);
@@ -102,15 +104,16 @@ fn read_ip(code: &mut Builder, miss: Label) {
 
 /// Emits `arm(0)` for a [`SCRATCH`] with none of the bits, and `arm(1)` for the rest. Each arm ends with a jump.
 fn branch(code: &mut Builder, bits: u64, arm: impl Fn(&mut Builder, usize)) {
-    let some = code.label();
-    code.jump_if(SCRATCH, Overlaps, bits, some);
+    let has_bits = code.label();
+    code.jump_if(SCRATCH, Overlaps, bits, has_bits);
     arm(code, 0);
-    code.bind(some);
+    code.bind(has_bits);
     arm(code, 1);
 }
 
 fn read_flags(code: &mut Builder) {
-    let [urgent, done] = [(); 2].map(|()| code.label());
+    let urgent = code.label();
+    let done = code.label();
     jump_if_none(code, WORD, tcp::ECN | tcp::URG | tcp::PSH | tcp::URGENT_POINTER, done);
     mark_if_any(code, P0fQuirk::Ecn, WORD, tcp::ECN);
     mark_if_any(code, P0fQuirk::PushFlag, WORD, tcp::PSH);

@@ -11,7 +11,7 @@ use super::window::{DIVISORS, Divisor, MIN_MSS, Scope, Unit};
 /// Returns the signature of a SYN, which matches that SYN. `ip_packet` begins with the IP header and may lack the payload.
 ///
 /// No field is a wildcard. The TTL is p0f's guess of the initial TTL, in the form `255-` if that is more than 35 hops away.
-/// Returns `None` for a packet that no signature matches, and for one whose headers are cut off.
+/// Returns `None` for a packet that no signature matches, or whose headers are cut off.
 pub fn of_packet(ip_packet: &[u8]) -> Option<P0fSignature> {
     let ip = match ip_packet.first()? >> 4 {
         4 => read_ipv4(ip_packet)?,
@@ -78,7 +78,8 @@ fn read_ipv4(packet: &[u8]) -> Option<Ip> {
     if header[9] != TCP || is_fragment {
         return None;
     }
-    let (dont_fragment, has_id) = (header[6] & 0x40 != 0, !is_zero(&header[4..6]));
+    let dont_fragment = header[6] & 0x40 != 0;
+    let has_id = !is_zero(&header[4..6]);
     Some(Ip {
         version: P0fVersion::V4,
         ttl: header[8],
@@ -97,7 +98,8 @@ fn read_ipv4(packet: &[u8]) -> Option<Ip> {
 
 fn read_ipv6(packet: &[u8]) -> Option<Ip> {
     let header: &[u8; IPV6_HEADER as usize] = packet.first_chunk()?;
-    let (mut next_header, mut tcp_start) = (header[6], header.len());
+    let mut next_header = header[6];
+    let mut tcp_start = header.len();
     while next_header != TCP {
         let &[next, length, offset_high, offset_low] = packet.get(tcp_start..)?.first_chunk()?;
         tcp_start += match next_header {
@@ -136,36 +138,46 @@ struct Options {
 }
 
 fn read_options(mut rest: &[u8]) -> Options {
-    let mut found = Options::default();
-    while let Some(&kind) = rest.first().filter(|_| found.layout.kinds.len() < P0fLayout::MAX_OPTIONS) {
+    let mut parsed = Options::default();
+    while let Some(&kind) = rest.first()
+        && parsed.layout.kinds.len() < P0fLayout::MAX_OPTIONS
+    {
         if kind == options::END_OF_LIST {
-            found.layout.padding = Some(rest.len() as u8 - 1);
+            parsed.layout.padding = Some(rest.len() as u8 - 1);
             let examined = rest.get(1..rest.len() - 1).unwrap_or_default();
-            found.quirks.extend(present([(P0fQuirk::NonZeroPadding, !is_zero(examined))]));
-            return found;
+            if !is_zero(examined) {
+                parsed.quirks.insert(P0fQuirk::NonZeroPadding);
+            }
+            return parsed;
         }
-        found.layout.kinds.push(kind);
+        parsed.layout.kinds.push(kind);
         let size = match options::size(kind) {
             Size::Fixed(size) => Some(size),
             Size::Declared(sizes) => rest.get(1).copied().filter(|size| sizes.contains(size)),
         };
         let Some((option, behind)) = size.and_then(|size| rest.split_at_checked(size.into())) else { break };
-        found.record(option);
+        parsed.record(option);
         rest = behind;
     }
-    found.quirks.extend(present([(P0fQuirk::BadOptions, !rest.is_empty())]));
-    found
+    if !rest.is_empty() {
+        parsed.quirks.insert(P0fQuirk::BadOptions);
+    }
+    parsed
 }
 
 impl Options {
     fn record(&mut self, option: &[u8]) {
         let has_wrong_length = option.get(1).is_some_and(|length| usize::from(*length) != option.len());
-        self.quirks.extend(present([(P0fQuirk::BadOptions, has_wrong_length)]));
+        if has_wrong_length {
+            self.quirks.insert(P0fQuirk::BadOptions);
+        }
         match *option {
             [options::MSS, _, high, low] => self.mss = u16::from_be_bytes([high, low]),
             [options::WINDOW_SCALE, _, scale] => {
                 self.scale = scale;
-                self.quirks.extend(present([(P0fQuirk::ExcessiveScale, scale > options::MAX_SCALE)]));
+                if scale > options::MAX_SCALE {
+                    self.quirks.insert(P0fQuirk::ExcessiveScale);
+                }
             }
             [options::TIMESTAMPS, ..] => {
                 self.is_timestamped = !is_zero(&option[2..6]);

@@ -16,7 +16,7 @@ pub const TIMESTAMPS: u8 = 8;
 pub const IPV4_HEADER: u8 = 20;
 pub const IPV6_HEADER: u8 = 40;
 pub const TCP_HEADER: u8 = 20;
-/// Most bytes of options in a TCP or IPv4 header.
+/// The maximum number of bytes of options in a TCP or IPv4 header.
 pub const MAX_BYTES: u8 = 40;
 /// A larger window scale is the quirk `exws`.
 pub const MAX_SCALE: u8 = 14;

@@ -8,7 +8,7 @@ use super::span::{Parsed, Span};
 use super::{observe, options};
 use crate::PatternError;
 
-/// Most bytes of a signature. The longest that p0f can print has about 220.
+/// The maximum length of a signature, in bytes. The longest that p0f can print has about 220.
 pub const MAX_LENGTH: usize = 256;
 /// p0f's limit on the factor in `mss*n` and `mtu*n`.
 const MAX_FACTOR: u16 = 1000;
@@ -83,8 +83,9 @@ fn fields(text: &str) -> Parsed<[Span<'_>; 8]> {
 /// Version 2 has `window:ttl:df:size:options:quirks`, which the system's name and details may follow.
 fn is_version_2(text: &str) -> bool {
     let fields: Vec<&str> = text.split(':').collect();
-    matches!(fields[..], [_, _, "0" | "1", _, options, _, ..] if options.starts_with(['M', 'N', 'W', 'S', 'T', 'E', '.']))
-        && !matches!(fields[..], [_, _, _, _, _, _, _, "0" | "+" | "*"])
+    let has_version_2_fields = matches!(fields[..], [_, _, "0" | "1", _, options, _, ..] if options.starts_with(['M', 'N', 'W', 'S', 'T', 'E', '.']));
+    let ends_like_version_3 = matches!(fields[..], [_, _, _, _, _, _, _, "0" | "+" | "*"]);
+    has_version_2_fields && !ends_like_version_3
 }
 
 fn parse_version(field: Span) -> Parsed<Option<P0fVersion>> {
@@ -100,8 +101,8 @@ fn parse_ttl(field: Span) -> Parsed<P0fTtl> {
     if field.text == "*" {
         return field.fail("the TTL has no wildcard; write `255-` for any TTL");
     }
-    if let Some(most) = field.strip_suffix("-") {
-        return most.number("the TTL", 1..=u8::MAX).map(P0fTtl::AtMost);
+    if let Some(max) = field.strip_suffix("-") {
+        return max.number("the TTL", 1..=u8::MAX).map(P0fTtl::AtMost);
     }
     let Some((observed, distance)) = field.split_once('+') else {
         return field.number("the TTL", 1..=u8::MAX).map(P0fTtl::Initial);
@@ -110,7 +111,9 @@ fn parse_ttl(field: Span) -> Parsed<P0fTtl> {
     if distance.text == "?" {
         return Ok(P0fTtl::AtMost(observe::initial_ttl(observed)));
     }
-    let distances = u8::from(observed == 0)..=u8::MAX - observed;
+    // The initial TTL must be from 1 to 255.
+    let min_distance = if observed == 0 { 1 } else { 0 };
+    let distances = min_distance..=u8::MAX - observed;
     Ok(P0fTtl::Initial(observed + distance.number("the distance for this TTL", distances)?))
 }
 
@@ -148,9 +151,9 @@ fn parse_layout(field: Span) -> Parsed<P0fLayout> {
             return option.fail("an option follows `eol+n`; remove it, and count its bytes in `n`");
         }
         if layout.kinds.len() == P0fLayout::MAX_OPTIONS {
-            let most = P0fLayout::MAX_OPTIONS;
+            let max = P0fLayout::MAX_OPTIONS;
             return option
-                .fail(format!("p0f reads only {most} options; remove the rest and add the quirk `bad`"));
+                .fail(format!("p0f reads only {max} options; remove the rest and add the quirk `bad`"));
         }
         match option.strip_prefix("eol+") {
             Some(padding) => {

@@ -27,14 +27,14 @@ struct Condition {
 
 impl Condition {
     fn of(signature: &P0fSignature) -> Condition {
-        let (least_ttl, most_ttl) = match signature.ttl {
+        let (min_ttl, max_ttl) = match signature.ttl {
             P0fTtl::Initial(ttl) => (ttl.saturating_sub(P0fTtl::MAX_DISTANCE), ttl),
             P0fTtl::AtMost(ttl) => (0, ttl),
         };
         let mut mask = facts::QUIRKS | (facts::CLASSES & !accepted_classes(signature));
         let mut least = signature.quirks.iter().map(|quirk| facts::bit(*quirk)).sum();
         for (field, value) in [
-            (facts::TTL, Some(u64::from(least_ttl))),
+            (facts::TTL, Some(u64::from(min_ttl))),
             (facts::SCALE, signature.scale.map(u64::from)),
             (facts::MSS, signature.mss.map(u64::from)),
             (facts::IP_OPTIONS, Some(u64::from(signature.ip_options_length / 4))),
@@ -45,18 +45,22 @@ impl Condition {
                 least |= value << shift(field);
             }
         }
-        Condition { mask, least, ttl_span: (most_ttl - least_ttl).into() }
+        Condition { mask, least, ttl_span: (max_ttl - min_ttl).into() }
     }
 }
 
 fn accepted_classes(signature: &P0fSignature) -> u64 {
     let has = |quirk| signature.quirks.contains(&quirk);
+    let [[neither, only_id], [only_df, df_and_id]] = facts::IPV4_CLASSES;
     let ipv4 = match [P0fQuirk::DontFragment, P0fQuirk::NonZeroId, P0fQuirk::ZeroId].map(has) {
-        [true, has_id, false] => facts::IPV4_CLASSES[1][usize::from(has_id)],
-        [false, false, lacks_id] => facts::IPV4_CLASSES[0][usize::from(!lacks_id)],
+        [true, true, false] => df_and_id,
+        [true, false, false] => only_df,
+        [false, false, false] => only_id,
+        [false, false, true] => neither,
         _ => 0,
     };
-    let ipv6 = facts::IPV6_CLASSES[usize::from(has(P0fQuirk::FlowLabel))];
+    let [without_flow_label, with_flow_label] = facts::IPV6_CLASSES;
+    let ipv6 = if has(P0fQuirk::FlowLabel) { with_flow_label } else { without_flow_label };
     match signature.version {
         Some(P0fVersion::V4) => ipv4,
         Some(P0fVersion::V6) => ipv6,
@@ -85,12 +89,15 @@ impl Signatures {
         if let Some(conditions) = self.by_window.get(&P0fWindow::Any) {
             self.compare(code, conditions);
         }
-        let [mut sizes, mut divisors, mut of_mss, mut of_mtu] = [(); 4].map(|()| Vec::new());
+        let mut sizes = Vec::new();
+        let mut divisors = Vec::new();
+        let mut of_mss = Vec::new();
+        let mut of_mtu = Vec::new();
         for (window, conditions) in &self.by_window {
             match *window {
                 P0fWindow::Any => {}
                 P0fWindow::Exactly(size) => sizes.push((size.into(), conditions)),
-                P0fWindow::DivisibleBy(divisor) => divisors.push((divisor.into(), conditions)),
+                P0fWindow::DivisibleBy(divisor) => divisors.push((u64::from(divisor), conditions)),
                 P0fWindow::MssTimes(factor) => of_mss.push((factor.into(), conditions)),
                 P0fWindow::MtuTimes(factor) => of_mtu.push((factor.into(), conditions)),
             }
@@ -110,7 +117,9 @@ impl Signatures {
             code.bind(done);
         }
         if !of_mss.is_empty() || !of_mtu.is_empty() {
-            let [mss, mtu, done] = [(); 3].map(|()| code.label());
+            let mss = code.label();
+            let mtu = code.label();
+            let done = code.label();
             find_factor(code, mss, (!of_mtu.is_empty()).then_some(mtu), done);
             for (label, factors) in [(mss, of_mss), (mtu, of_mtu)] {
                 code.bind(label);
@@ -153,7 +162,7 @@ impl Signatures {
 fn find_factor(code: &mut Builder, mss: Label, mtu: Option<Label>, none: Label) {
     code.load(WINDOW, 2, Some(TCP), WINDOW_OFFSET);
     for (index, (unit, divisor, scope)) in DIVISORS.into_iter().enumerate() {
-        let Some(found) = (if unit == Unit::Mss { Some(mss) } else { mtu }) else { break };
+        let Some(target) = (if unit == Unit::Mss { Some(mss) } else { mtu }) else { break };
         let next = code.label();
         match scope {
             Scope::All => {}
@@ -169,7 +178,7 @@ fn find_factor(code: &mut Builder, mss: Label, mtu: Option<Label>, none: Label) 
         code.compute32(SCRATCH, Divide, WORD);
         code.compute(WORD, Multiply, SCRATCH);
         code.compute(WORD, Xor, WINDOW);
-        code.jump_if(WORD, Equal, 0, found);
+        code.jump_if(WORD, Equal, 0, target);
         code.bind(next);
     }
     code.jump(none);

@@ -66,8 +66,9 @@ impl<'t> Span<'t> {
         match self.text.parse() {
             Ok(number) if is_decimal && range.contains(&number) => Ok(number),
             _ => {
-                let (text, (least, most)) = (self.text, range.into_inner());
-                self.fail(format!("{name} cannot be `{text}`; write a number from {least} to {most}"))
+                let text = self.text;
+                let (min, max) = range.into_inner();
+                self.fail(format!("{name} cannot be `{text}`; write a number from {min} to {max}"))
             }
         }
     }

@@ -32,7 +32,8 @@ impl<'s> Template<'s> {
 
     /// The layout must [fit](Template::fits).
     pub fn new(layout: &P0fLayout, signatures: &'s Signatures) -> Template<'s> {
-        let (mut bytes, mut options) = (vec![None; TCP_HEADER.into()], Vec::new());
+        let mut bytes = vec![None; TCP_HEADER.into()];
+        let mut options = Vec::new();
         for &kind in &layout.kinds {
             let Size::Fixed(size) = options::size(kind) else { unreachable!("the layout fits a template") };
             let start = bytes.len();
@@ -51,17 +52,23 @@ impl<'s> Template<'s> {
     /// Compares all determined bytes, with as few loads as possible.
     fn verify(&self, code: &mut Builder, mismatch: Label) {
         let mut next = 0;
-        while let Some(first) = (next..self.bytes.len()).find(|at| self.bytes[*at].is_some()) {
+        while let Some(first) = (next..self.bytes.len()).find(|position| self.bytes[*position].is_some()) {
             let span =
                 self.bytes[first..].iter().take(8).rposition(Option::is_some).map_or(1, |last| last + 1);
             let size = span.next_power_of_two();
             // A load beyond the header could fail.
             let start = first.min(self.bytes.len() - size);
             next = start + size;
-            let (mask, value) =
-                self.bytes[start..next].iter().fold((0, 0), |(mask, value): (u64, u64), byte| {
-                    (mask << 8 | byte.map_or(0, |_| 0xff), value << 8 | byte.map_or(0, u64::from))
-                });
+            let mut mask = 0_u64;
+            let mut value = 0_u64;
+            for byte in &self.bytes[start..next] {
+                mask <<= 8;
+                value <<= 8;
+                if let Some(byte) = byte {
+                    mask |= 0xff;
+                    value |= u64::from(*byte);
+                }
+            }
             code.load(SCRATCH, size as u8, Some(TCP), start as u32);
             if self.bytes[start..next].contains(&None) {
                 code.compute(SCRATCH, And, mask);
@@ -92,7 +99,8 @@ pub fn emit(code: &mut Builder, templates: &[Template], mismatch: Label) {
 /// Narrows down templates of one length by the first option in which they differ.
 fn choose(code: &mut Builder, candidates: &[&Template], mismatch: Label) {
     let first = candidates[0];
-    let differs = |at: &usize| candidates.iter().any(|other| other.bytes[*at] != first.bytes[*at]);
+    let differs =
+        |position: &usize| candidates.iter().any(|other| other.bytes[*position] != first.bytes[*position]);
     let Some(offset) = (0..first.bytes.len()).find(differs) else { return first.emit(code, mismatch) };
     code.load(SCRATCH, 1, Some(TCP), offset as u32);
     let by_kind = candidates.iter().filter_map(|template| Some((template.bytes[offset]?.into(), *template)));

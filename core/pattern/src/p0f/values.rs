@@ -31,7 +31,8 @@ pub fn read(code: &mut Builder, kind: u8, base: Var, offset: u32, is_repeated: b
 }
 
 fn record_timestamps(code: &mut Builder) {
-    let [timestamped, done] = [(); 2].map(|()| code.label());
+    let timestamped = code.label();
+    let done = code.label();
     code.jump_if(SCRATCH, AtLeast, 1 << 32, timestamped);
     mark(code, P0fQuirk::ZeroTimestamp);
     code.jump(done);
@@ -43,8 +44,10 @@ fn record_timestamps(code: &mut Builder) {
 
 /// Examines the padding behind the end-of-list option at `base + offset`. Like p0f, it skips the last byte.
 pub fn read_padding(code: &mut Builder, padding: u8, base: Var, offset: u32) {
-    let [non_zero, done] = [(); 2].map(|()| code.label());
-    let (mut next, end) = (offset + 1, offset + u32::from(padding));
+    let non_zero = code.label();
+    let done = code.label();
+    let mut next = offset + 1;
+    let end = offset + u32::from(padding);
     while let Some(bytes) = [8, 4, 2, 1].into_iter().find(|bytes| next + u32::from(*bytes) <= end) {
         code.load(SCRATCH, bytes, Some(base), next);
         code.jump_if(SCRATCH, NotEqual, 0, non_zero);

@@ -39,7 +39,9 @@ fn node(code: &mut Builder, groups: &[Group], depth: usize, aborted: Option<Labe
         });
     }
     // Options beyond p0f's limit arrive here too.
-    aborted.into_iter().for_each(|aborted| code.bind(aborted));
+    if let Some(aborted) = aborted {
+        code.bind(aborted);
+    }
     if let Some((_, signatures)) = complete {
         mark(code, P0fQuirk::BadOptions);
         code.bind(end);
