@@ -13,17 +13,21 @@ pub type FlowSpecVerdict = Result<Vec<FlowRule>, String>;
 pub(crate) fn judge(target: IpNet, patterns: &[Pattern], baseline: &Baseline) -> Vec<FlowSpecVerdict> {
     let rules = patterns.iter().map(|pattern| pattern.flow_rules(target).map_err(str::to_owned));
     let mut verdicts: Vec<_> = rules.collect();
-    baseline.ordinary().for_each(|packet| protect(&mut verdicts, patterns, packet));
+    for packet in baseline.ordinary() {
+        protect(&mut verdicts, patterns, packet);
+    }
     verdicts
 }
 
 /// Rejects the rules that match this packet. A wanted flow can change its lengths, so they only count for an unmistakable pattern.
 pub(crate) fn protect(verdicts: &mut [FlowSpecVerdict], patterns: &[Pattern], packet: &Packet) {
     for (verdict, pattern) in verdicts.iter_mut().zip(patterns) {
-        let mut candidates = verdict.iter().flatten().filter(|rule| packet.has_flow_of(rule));
-        if candidates.any(|rule| {
-            packet.is_dropped_by(rule) || (packet.reaction().is_welcome() && !pattern.is_unmistakable())
-        }) {
+        let Ok(rules) = verdict else { continue };
+        let endangers_packet = |rule: &FlowRule| {
+            packet.is_dropped_by(rule)
+                || (packet.has_flow_of(rule) && packet.reaction().is_welcome() && !pattern.is_unmistakable())
+        };
+        if rules.iter().any(endangers_packet) {
             *verdict =
                 Err(format!("a FlowSpec rule would also drop ordinary traffic from {}", packet.source()));
         }

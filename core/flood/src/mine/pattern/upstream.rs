@@ -28,9 +28,9 @@ impl Pattern {
         }
         let mut rule = self.widened(target);
         if !self.sources.is_empty() {
-            let from =
+            let rule_for =
                 |source: &std::net::IpAddr| FlowRule { source: Some((*source).into()), ..rule.clone() };
-            return Ok(self.sources.iter().map(from).collect());
+            return Ok(self.sources.iter().map(rule_for).collect());
         }
         if !self.is_stateless_and_exact() {
             self.spare_clients(&mut rule)?;
@@ -60,20 +60,26 @@ impl Pattern {
     /// Omits the conditions that FlowSpec lacks.
     fn widened(&self, destination: IpNet) -> FlowRule {
         let ranges = |field| {
-            self.conditions.get(field).map(|found| narrow(found.clone().merged().ranges)).unwrap_or_default()
+            self.conditions
+                .get(field)
+                .map(|condition| to_flow_ranges(condition.clone().merged().ranges))
+                .unwrap_or_default()
         };
         let (mask, set) = self.conditions.tcp_flags().unwrap_or_default();
         let mut icmp_types: FlowRanges =
             ranges(Field::Icmp).iter().map(|(first, last)| (first >> 8, last >> 8)).collect();
         icmp_types.dedup();
-        let fragments = self.conditions.get(Field::Fragment).into_iter().flat_map(|found| found.values());
+        let fragments =
+            self.conditions.get(Field::Fragment).into_iter().flat_map(|condition| condition.values());
         FlowRule {
             destination,
             protocols: ranges(Field::Protocol),
             destination_ports: ranges(Field::DestinationPort),
             source_ports: ranges(Field::SourcePort),
             icmp_types,
-            icmp_codes: narrow(self.conditions.value(Field::Icmp).map(|value| (value & 0xff, value & 0xff))),
+            icmp_codes: to_flow_ranges(
+                self.conditions.value(Field::Icmp).map(|value| (value & 0xff, value & 0xff)),
+            ),
             tcp_set: set,
             tcp_unset: mask & !set,
             lengths: ranges(Field::Length),
@@ -89,10 +95,13 @@ impl Pattern {
             && rule.lengths.is_empty()
             && reaction != Reaction::Rejected;
         let has_icmp =
-            |kind, code| flow_allows(&rule.icmp_types, kind) && flow_allows(&rule.icmp_codes, code);
+            |icmp_type, code| flow_allows(&rule.icmp_types, icmp_type) && flow_allows(&rule.icmp_codes, code);
+        if rule.fragments == [FlowFragment::Later] {
+            return Ok(());
+        }
         match self.conditions.protocol() {
-            _ if rule.fragments == [FlowFragment::Later] => Ok(()),
             None | Some(TCP) => Err("a router cannot tell these packets from those of TCP clients"),
+            // These messages are "fragmentation needed" and "packet too big".
             Some(ICMP) if has_icmp(3, 4) => Err("a rule would also break path MTU discovery"),
             Some(ICMPV6) if has_icmp(2, 0) => Err("a rule would also break path MTU discovery"),
             Some(UDP)
@@ -110,14 +119,18 @@ impl Pattern {
 fn spare_essential_replies(rule: &mut FlowRule) -> Result<(), &'static str> {
     let shortest = rule.lengths.first().map_or(0, |(first, _)| *first);
     let replies = ESSENTIAL_PORTS.into_iter().zip(ESSENTIAL_LENGTHS);
-    let matched: Vec<Range> =
+    let endangered_ports: Vec<Range> =
         replies.filter(|(_, length)| shortest <= *length).map(|(port, _)| (port, port)).collect();
-    if matched.is_empty() || rule.fragments == [FlowFragment::First] {
+    if endangered_ports.is_empty() || rule.fragments == [FlowFragment::First] {
         return Ok(());
     }
-    let listed = rule.source_ports.iter().map(|&(first, last)| (first.into(), last.into()));
-    let ports = listed.chain(rule.source_ports.is_empty().then_some((0, MAX_U16)));
-    rule.source_ports = narrow(ports.flat_map(|range| gaps(range, matched.clone())));
+    let mut ports: Vec<Range> =
+        rule.source_ports.iter().map(|&(first, last)| (first.into(), last.into())).collect();
+    if ports.is_empty() {
+        ports.push((0, MAX_U16));
+    }
+    rule.source_ports =
+        to_flow_ranges(ports.into_iter().flat_map(|range| gaps(range, endangered_ports.clone())));
     if rule.source_ports.is_empty() {
         Err("a rule would also drop ordinary DNS or NTP replies")
     } else {
@@ -125,7 +138,7 @@ fn spare_essential_replies(rule: &mut FlowRule) -> Result<(), &'static str> {
     }
 }
 
-fn narrow(ranges: impl IntoIterator<Item = Range>) -> FlowRanges {
+fn to_flow_ranges(ranges: impl IntoIterator<Item = Range>) -> FlowRanges {
     ranges.into_iter().map(|(first, last)| (first as u16, last as u16)).collect()
 }
 

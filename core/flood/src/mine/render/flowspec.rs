@@ -45,9 +45,11 @@ fn is_in_flowspec(field: Field) -> bool {
 
 pub(crate) fn flowspec(conditions: &Conditions, sources: &[IpAddr]) -> FlowSpec {
     let (expressed, omitted): (Vec<&Condition>, _) =
-        conditions.iter().partition(|one| is_in_flowspec(one.field));
-    let mut omitted: Vec<String> =
-        omitted.iter().map(|one| format!("{}: {}", one.field.name(), text::describe(one))).collect();
+        conditions.iter().partition(|condition| is_in_flowspec(condition.field));
+    let mut omitted: Vec<String> = omitted
+        .iter()
+        .map(|condition| format!("{}: {}", condition.field.name(), text::describe(condition)))
+        .collect();
     let mut components = Vec::new();
     for condition in expressed {
         components.extend(component(condition, conditions.is_ipv6()));
@@ -58,7 +60,8 @@ pub(crate) fn flowspec(conditions: &Conditions, sources: &[IpAddr]) -> FlowSpec 
     let rule = components.join(" ");
     let lines: Vec<String> =
         sources.iter().map(|source| format!("source {}; {rule}", IpNet::from(*source))).collect();
-    FlowSpec { text: if lines.is_empty() { rule } else { lines.join("\n") }, omitted }
+    let text = if lines.is_empty() { rule } else { lines.join("\n") };
+    FlowSpec { text, omitted }
 }
 
 fn component(condition: &Condition, is_ipv6: bool) -> Option<String> {
@@ -72,23 +75,25 @@ fn component(condition: &Condition, is_ipv6: bool) -> Option<String> {
             let kinds = ["!is-fragment&!first-fragment", "first-fragment", "is-fragment&!first-fragment"];
             format!("fragment [ {} ];", kinds[value.min(2) as usize])
         }
-        Field::TcpFlags(mask) => {
-            let name = |flag: &str| match flag {
-                "PSH" => "push".to_owned(),
-                "URG" => "urgent".to_owned(),
-                _ => flag.to_lowercase(),
-            };
-            let set = text::flag_names(value as u8).into_iter().map(name);
-            let unset =
-                text::flag_names(mask & !value as u8).into_iter().map(|flag| format!("!{}", name(flag)));
-            format!("tcp-flags [ {} ];", set.chain(unset).collect::<Vec<_>>().join("&"))
-        }
+        Field::TcpFlags(mask) => tcp_flags(value as u8, mask),
         Field::Icmp if condition.value().is_some() => {
             format!("icmp-type ={}; icmp-code ={};", value >> 8, value & 0xff)
         }
         Field::Icmp => numeric("icmp-type", &Condition::one_of(Field::Icmp, icmp_types(condition))),
         _ => return None,
     })
+}
+
+fn tcp_flags(value: u8, mask: u8) -> String {
+    let name = |flag: &str| match flag {
+        "PSH" => "push".to_owned(),
+        "URG" => "urgent".to_owned(),
+        _ => flag.to_lowercase(),
+    };
+    let set = text::flag_names(value).into_iter().map(name);
+    let unset = text::flag_names(mask & !value).into_iter().map(|flag| format!("!{}", name(flag)));
+    let terms: Vec<String> = set.chain(unset).collect();
+    format!("tcp-flags [ {} ];", terms.join("&"))
 }
 
 fn numeric(name: &str, condition: &Condition) -> String {
