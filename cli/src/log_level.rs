@@ -41,7 +41,7 @@ pub async fn run(connection: &Connection, args: &LogLevel) -> anyhow::Result<Exi
         ),
         #[cfg(feature = "full")]
         (Target::Operator, Some(data)) => {
-            print_line(sluice_telemetry::give(&args.level, &data).await?)?;
+            print_line(sluice_telemetry::change_log_level(&args.level, &data).await?)?;
             Ok(ExitCode::SUCCESS)
         }
     }

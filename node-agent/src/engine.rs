@@ -253,7 +253,7 @@ impl Engine {
             let counters = datapath.counters()?;
             let stats = datapath.stats()?;
             let exceptions = datapath.exceptions()?;
-            let unmarked = datapath.find_unmarked()?;
+            let unmarked = datapath.detect_unmarked()?;
             Ok::<_, sluice_datapath::Error>((counters, stats, exceptions, unmarked))
         });
         let unmarked = match read.await? {

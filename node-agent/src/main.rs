@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use sluice_agent::args::{Cli, Command, StateDirs};
-use sluice_telemetry::{Service, Telemetry, give};
+use sluice_telemetry::{Service, Telemetry, change_log_level};
 use tokio_util::sync::CancellationToken;
 
 #[tokio::main]
@@ -21,7 +21,7 @@ async fn main() -> ExitCode {
 async fn execute(cli: Cli) -> anyhow::Result<()> {
     match &cli.command {
         Some(Command::LogLevel { level, dirs: StateDirs { state, .. } }) => {
-            println!("{}", give(level, state).await?);
+            println!("{}", change_log_level(level, state).await?);
             return Ok(());
         }
         Some(Command::Pause(StateDirs { state, .. })) => {

@@ -8,7 +8,7 @@ mod target;
 use std::sync::Arc;
 
 use anyhow::{Context, bail};
-use sluice_health::Examined;
+use sluice_health::TunnelResult;
 use sluice_netdev::Netlink;
 use sluice_proto::v1::check_step::Action;
 use sluice_proto::v1::traffic_finding::Verdict;
@@ -119,11 +119,11 @@ async fn observe(
     Ok(observation)
 }
 
-fn finding(examined: Examined) -> TrafficFinding {
+fn finding(examined: TunnelResult) -> TrafficFinding {
     let (verdict, message) = match examined {
-        Examined::Works(message) => (Verdict::Passed, message),
-        Examined::Fails(message) => (Verdict::Failed, message),
-        Examined::Unknown(message) => (Verdict::Unknown, message),
+        TunnelResult::Works(message) => (Verdict::Passed, message),
+        TunnelResult::Fails(message) => (Verdict::Failed, message),
+        TunnelResult::Unknown(message) => (Verdict::Unknown, message),
     };
     TrafficFinding { verdict: verdict.into(), message, ..TrafficFinding::default() }
 }

@@ -135,7 +135,7 @@ pub fn build(
     let announcers = Announcers::of(registry, now);
     let services = ServiceReports::of(&fleet_plan.snapshot, &fleet_plan.rings, registry, pod_losses, now);
     let inputs = InputBuilder::new(sources, &votes, &services, &announcers);
-    let others_turn = index.others_turn(observations, now);
+    let awaits_other_rollout = index.awaits_other_rollout(observations, now);
 
     let mut objects = BTreeMap::new();
     let mut counter_names = BTreeMap::new();
@@ -144,7 +144,7 @@ pub fn build(
         let counts = count_nodes(&input, registry, now);
         if let Detail::Filter(filter) = &mut input.detail {
             let observed = observations.get(&entry.uid).map_or(&[][..], Vec::as_slice);
-            filter.rollout = rollout_progress::info(entry, observed, others_turn, &counts, now);
+            filter.rollout = rollout_progress::info(entry, observed, awaits_other_rollout, &counts, now);
         }
         counter_names.insert(key.clone(), counters);
         objects.insert(key.clone(), (input, counts));

@@ -66,7 +66,7 @@ impl Readiness {
         if !raft.votes() || !self.caught_up.load(Ordering::Relaxed) {
             return Err("this replica is not a voter, or has not caught up with the leader");
         }
-        if !raft.is_led() {
+        if !raft.has_leader() {
             return Err("there is no leader: a majority of replicas is unreachable");
         }
         Ok(())

@@ -81,7 +81,7 @@ impl LeaderLoop {
             };
             tracing::info!(term = leadership.term(), "this replica became the leader");
             let outcome = self.lead(&leadership).await;
-            self.watchdog.rest();
+            self.watchdog.disarm();
             self.inbox.send_replace(None);
             // This replica's fleet status is now stale.
             self.fleet_status.send_replace(Arc::default());

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use sluice_operator::args::{Cli, Command, Data};
-use sluice_telemetry::{Service, Telemetry, give};
+use sluice_telemetry::{Service, Telemetry, change_log_level};
 use tokio_util::sync::CancellationToken;
 
 /// Thousands of long-lived connections arrive at once. See docs/performance/scaling.md for the memory that each needs.
@@ -32,7 +32,9 @@ async fn execute(cli: Cli) -> anyhow::Result<()> {
         Some(Command::Recover { seen_incarnation, data }) => {
             sluice_operator::recover(&data, seen_incarnation).await?
         }
-        Some(Command::LogLevel { level, at: Data { data } }) => println!("{}", give(&level, &data).await?),
+        Some(Command::LogLevel { level, at: Data { data } }) => {
+            println!("{}", change_log_level(&level, &data).await?)
+        }
         None => {
             let instance = cli.run.replica.clone().unwrap_or_default();
             let mut telemetry =

@@ -78,7 +78,7 @@ async fn answer(level: &mut Level, stream: &mut UnixStream) -> io::Result<()> {
 ///
 /// # Errors
 /// No process listens there, it rejects the caller, or the request is invalid.
-pub async fn give(args: &LevelArgs, directory: &Path) -> Result<String, ControlSocketError> {
+pub async fn change_log_level(args: &LevelArgs, directory: &Path) -> Result<String, ControlSocketError> {
     let request = match &args.directives {
         _ if args.reset => LevelRequest::Reset,
         None => LevelRequest::Look,
@@ -136,7 +136,7 @@ mod tests {
     async fn the_command_ends_if_the_process_does_not_answer() {
         let place = tempfile::tempdir().unwrap();
         let _stopped = UnixListener::bind(place.path().join(SOCKET)).unwrap();
-        let error = give(&args(None, 1, false), place.path()).await.unwrap_err().to_string();
+        let error = change_log_level(&args(None, 1, false), place.path()).await.unwrap_err().to_string();
         assert!(error.ends_with("did not answer within 10 s"), "{error}");
     }
 
@@ -144,7 +144,8 @@ mod tests {
     async fn requests_are_answered_and_a_stale_socket_is_replaced() {
         let place = tempfile::tempdir().unwrap();
         let directory = place.path().join("state");
-        let not_listening = give(&args(None, 1, false), &directory).await.unwrap_err().to_string();
+        let not_listening =
+            change_log_level(&args(None, 1, false), &directory).await.unwrap_err().to_string();
         assert!(not_listening.contains("no process is listening"), "{not_listening}");
         std::fs::create_dir(&directory).unwrap();
         drop(std::os::unix::net::UnixListener::bind(directory.join(SOCKET)).unwrap());
@@ -158,7 +159,9 @@ mod tests {
         while UnixStream::connect(directory.join(SOCKET)).await.is_err() {
             tokio::task::yield_now().await;
         }
-        let tell = async |directives, lasts, reset| give(&args(directives, lasts, reset), &directory).await;
+        let tell = async |directives, lasts, reset| {
+            change_log_level(&args(directives, lasts, reset), &directory).await
+        };
         assert_eq!(tell(None, 1, false).await.unwrap(), "info, as usual");
         let set = tell(Some("debug"), 60, false).await.unwrap();
         assert!(set.starts_with("debug until 20") && set.ends_with(", then info"), "{set}");

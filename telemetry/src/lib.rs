@@ -35,7 +35,7 @@ mod watchdog;
 pub use args::{LevelArgs, TelemetryArgs};
 #[cfg(feature = "daemon")]
 pub use {
-    control_socket::{SOCKET, give},
+    control_socket::{SOCKET, change_log_level},
     error::{ControlSocketError, TelemetryError},
     listener::listen_when_free,
     metrics_format::MetricsFormat,

@@ -32,7 +32,7 @@ impl Watchdog {
     }
 
     /// Disarms the watchdog after the loop has ended normally.
-    pub fn rest(&self) {
+    pub fn disarm(&self) {
         self.last.store(DISARMED, Ordering::Relaxed);
     }
 
@@ -66,7 +66,7 @@ mod tests {
         watchdog.beat();
         assert_eq!(watchdog.missed(), None);
         advance(2 * MAX_ITERATION).await;
-        watchdog.rest();
+        watchdog.disarm();
         assert_eq!(watchdog.missed(), None);
     }
 }

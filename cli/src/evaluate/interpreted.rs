@@ -144,7 +144,7 @@ impl Interpreter {
         let mut end = packet.headers;
         for rule in self.node.filters.iter().flat_map(|filter| &filter.rules) {
             for payload_match in &rule.matches.payload {
-                end = end.max(packet.place_ends(payload_match));
+                end = end.max(packet.payload_end(payload_match));
             }
             end = end.max(packet.pattern_ends(&rule.matches.patterns));
         }

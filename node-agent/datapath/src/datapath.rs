@@ -273,7 +273,7 @@ impl Datapath {
 
     /// Returns whether another interface has begun to leave packets unmarked. The next apply adds a warning to the policies that
     /// mark there.
-    pub fn find_unmarked(&mut self) -> Result<bool> {
+    pub fn detect_unmarked(&mut self) -> Result<bool> {
         let interfaces = self.active.as_ref().map_or(&[][..], ActivePlan::interfaces);
         self.attachments.poll_mark_headroom(self.pinned.stats.as_fd(), interfaces)
     }

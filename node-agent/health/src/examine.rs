@@ -13,19 +13,19 @@ const TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// Each result has its message.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Examined {
+pub enum TunnelResult {
     Works(String),
     Fails(String),
     Unknown(String),
 }
 
 /// Without `has_tcp`, only the tunnel itself is tested.
-pub async fn examine(sessions: &Sessions, way: Tunnel, has_tcp: bool) -> Examined {
+pub async fn examine(sessions: &Sessions, way: Tunnel, has_tcp: bool) -> TunnelResult {
     let asker = Asker { sessions, ports: &mut Ports::starting_at(rand::random()), timeout: TIMEOUT };
-    stages(asker, way, has_tcp).await.unwrap_or_else(Examined::Fails)
+    stages(asker, way, has_tcp).await.unwrap_or_else(TunnelResult::Fails)
 }
 
-async fn stages(mut asker: Asker<'_>, way: Tunnel, has_tcp: bool) -> Outcome<Examined> {
+async fn stages(mut asker: Asker<'_>, way: Tunnel, has_tcp: bool) -> Outcome<TunnelResult> {
     let vip = way.vip;
     let mtu = way.hop.mtu;
 
@@ -42,16 +42,16 @@ async fn stages(mut asker: Asker<'_>, way: Tunnel, has_tcp: bool) -> Outcome<Exa
     }
 
     if !has_tcp {
-        return Ok(Examined::Works(format!(
+        return Ok(TunnelResult::Works(format!(
             "{way} carries {mtu} bytes; the UDP server on {vip} was not asked"
         )));
     }
     Ok(match asker.ask(way, Question::Server).await? {
-        Some(Answer::Reset) => Examined::Fails(format!(
+        Some(Answer::Reset) => TunnelResult::Fails(format!(
             "{way} works, but the backend refuses {vip}: make the server listen on the VIP or on all addresses"
         )),
-        Some(_) => Examined::Works(format!("{vip} answers through {way}, which carries {mtu} bytes")),
-        None => Examined::Unknown(format!(
+        Some(_) => TunnelResult::Works(format!("{vip} answers through {way}, which carries {mtu} bytes")),
+        None => TunnelResult::Unknown(format!(
             "{way} works, but the server on {vip} does not answer {}: check its source ranges, filters and network policies",
             way.local
         )),

@@ -40,11 +40,11 @@ impl From<Nic> for LinkState {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    Came {
+    Added {
         index: u32,
         name: String,
     },
-    Went {
+    Removed {
         index: u32,
         name: String,
     },
@@ -94,18 +94,18 @@ impl Netlink {
 }
 
 impl Snapshot {
-    /// Returns the changes since `before`. An interface that was recreated with the same name yields `Went`
-    /// and `Came`.
+    /// Returns the changes since `before`. An interface that was recreated with the same name yields `Removed`
+    /// and `Added`.
     pub fn since(&self, before: &Snapshot) -> Vec<Event> {
         let mut events = Vec::new();
         for (&index, link) in &before.links {
             match self.links.get(&index) {
                 Some(now) => push_link_events(index, link, now, &mut events),
-                None => events.push(Event::Went { index, name: link.name.clone() }),
+                None => events.push(Event::Removed { index, name: link.name.clone() }),
             }
         }
         let added = self.links.iter().filter(|(index, _)| !before.links.contains_key(index));
-        events.extend(added.map(|(&index, link)| Event::Came { index, name: link.name.clone() }));
+        events.extend(added.map(|(&index, link)| Event::Added { index, name: link.name.clone() }));
         if self.addresses != before.addresses || self.unpreferred != before.unpreferred {
             events.push(Event::AddressesChanged);
         }
@@ -162,7 +162,7 @@ mod tests {
         let name = || "eth0".to_string();
         assert_eq!(
             one(3, eth0()).since(&one(2, eth0())),
-            [Event::Went { index: 2, name: name() }, Event::Came { index: 3, name: name() }]
+            [Event::Removed { index: 2, name: name() }, Event::Added { index: 3, name: name() }]
         );
     }
 

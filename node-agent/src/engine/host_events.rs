@@ -69,7 +69,7 @@ impl Engine {
             }
             Event::PathsChanged | Event::AddressesChanged => false,
             Event::Up { .. } | Event::Down { .. } | Event::Flapped { .. } => false,
-            Event::Came { .. } | Event::Went { .. } | Event::Renamed { .. } => true,
+            Event::Added { .. } | Event::Removed { .. } | Event::Renamed { .. } => true,
             Event::Altered { .. } | Event::DefaultRoutesChanged => true,
         };
         events.iter().filter(is_relevant).collect()

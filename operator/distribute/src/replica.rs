@@ -8,7 +8,7 @@ pub trait Replica: Send + Sync + 'static {
 
     /// Whether this replica is the leader or knows of one. A partitioned replica sends no heartbeats, because agents would take
     /// them as confirmation of a plan.
-    fn is_led(&self) -> bool;
+    fn has_leader(&self) -> bool;
 }
 
 impl Replica for sluice_raft::Raft {
@@ -20,8 +20,8 @@ impl Replica for sluice_raft::Raft {
         self.is_leader()
     }
 
-    fn is_led(&self) -> bool {
-        sluice_raft::Raft::is_led(self)
+    fn has_leader(&self) -> bool {
+        sluice_raft::Raft::has_leader(self)
     }
 }
 
@@ -38,7 +38,7 @@ impl Replica for SingleReplica {
         true
     }
 
-    fn is_led(&self) -> bool {
+    fn has_leader(&self) -> bool {
         true
     }
 }

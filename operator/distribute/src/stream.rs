@@ -374,7 +374,7 @@ async fn on_message(
             Err(End::Refused(Status::invalid_argument("duplicate Hello on one stream")))
         }
         Some(AgentKind::Heartbeat(_)) => {
-            control.heartbeat = shared.replica.is_led();
+            control.heartbeat = shared.replica.has_leader();
             Ok(())
         }
         // Ignore message kinds from newer agents.

@@ -77,7 +77,7 @@ impl FromIterator<(String, FeedState)> for FeedCache {
 }
 
 /// Restores a feed from its stored record and its selected addresses. A database is not stored, and returns with the next download.
-pub fn read_kept(cached: CachedFeed, addresses: AddressSet) -> FeedState {
+pub fn restore_cached(cached: CachedFeed, addresses: AddressSet) -> FeedState {
     let CachedFeed { entries, normalised, skipped, warnings, absent, fetched, validators, set: _ } = cached;
     let list =
         AddressList { addresses, entries, normalised, skipped, warnings, absent, ..AddressList::default() };

@@ -20,7 +20,7 @@ mod ssrf;
 mod state;
 
 pub use body::unpack;
-pub use cache::{CachedFeed, FeedCache, read_kept};
+pub use cache::{CachedFeed, FeedCache, restore_cached};
 pub use error::FetchError;
 pub use fetch::{Fetched, Fetcher, Validators};
 pub use poller::{fetch_once, follow};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use sluice_policy::{Feed, redact_url};
-use sluice_sets::{AddressList, ListState, Selection, check_reading, read_download};
+use sluice_sets::{AddressList, ListState, Selection, check_download, read_download};
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::sleep;
@@ -59,7 +59,7 @@ pub async fn fetch_once(
         Err(error) => Err(error.to_string()),
         Ok(Fetched::Unchanged) => Ok(None),
         Ok(Fetched::New { bytes, validators }) => read(fetcher, feed, bytes).await.and_then(|list| {
-            check_reading(&list, last.map(AsRef::as_ref), feed)?;
+            check_download(&list, last.map(AsRef::as_ref), feed)?;
             Ok(Some((list, validators)))
         }),
     };

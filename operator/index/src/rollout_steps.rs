@@ -46,10 +46,14 @@ impl RolloutState {
         &self,
         uid: &str,
         observations: &[NodeObservation],
-        others_turn: bool,
+        awaits_other_rollout: bool,
         now: i64,
     ) -> RolloutSummary {
-        RolloutContext { others_turn, ..self.context(uid, None) }.summary(&self.progress, observations, now)
+        RolloutContext { awaits_other_rollout, ..self.context(uid, None) }.summary(
+            &self.progress,
+            observations,
+            now,
+        )
     }
 
     /// Returns the one-based wave that will update `node`, and the number of waves. Returns `None` if the rollout has ended or
@@ -72,7 +76,7 @@ impl RolloutState {
             is_new: self.previous.is_none(),
             is_deletion: self.target.is_none(),
             command,
-            others_turn: false,
+            awaits_other_rollout: false,
         }
     }
 }
@@ -240,10 +244,15 @@ impl IndexEntry {
     }
 
     /// Steps the rollout. Returns true if its progress changed.
-    pub(crate) fn observe(&mut self, observations: &[NodeObservation], others_turn: bool, now: i64) -> bool {
+    pub(crate) fn observe(
+        &mut self,
+        observations: &[NodeObservation],
+        awaits_other_rollout: bool,
+        now: i64,
+    ) -> bool {
         let command = self.command();
         let Some(rollout_state) = &mut self.rollout else { return false };
-        let context = RolloutContext { others_turn, ..rollout_state.context(&self.uid, command) };
+        let context = RolloutContext { awaits_other_rollout, ..rollout_state.context(&self.uid, command) };
         let next = context.step(&rollout_state.progress, observations, now);
         let moved = next != rollout_state.progress;
         rollout_state.progress = next;

@@ -26,5 +26,5 @@ pub enum PkiError {
     #[error("the join token was not issued by this operator: create one with `kubectl sluice join NODE`")]
     Token,
     #[error("the join token of {node} has expired: create a new one with `kubectl sluice join {node}`")]
-    TokenOver { node: String },
+    TokenExpired { node: String },
 }

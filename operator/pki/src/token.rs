@@ -55,7 +55,7 @@ impl Tokens {
         let number = number.try_into().map_err(|_| PkiError::Token)?;
         let until = UNIX_EPOCH.checked_add(until).ok_or(PkiError::Token)?;
         if until <= now {
-            return Err(PkiError::TokenOver { node: node.to_string() });
+            return Err(PkiError::TokenExpired { node: node.to_string() });
         }
         Ok(JoinTokenClaims { node, number, until })
     }
@@ -117,7 +117,7 @@ mod tests {
         let tokens = Tokens::new(&[7; 32]);
         let node = NodeName::parse("edge-1").unwrap();
         let token = tokens.token(&node, at(1000));
-        assert!(matches!(tokens.check(&token, at(1000)), Err(PkiError::TokenOver { .. })));
+        assert!(matches!(tokens.check(&token, at(1000)), Err(PkiError::TokenExpired { .. })));
         let other = tokens.token(&node, at(1000));
         let number = |token: &str| tokens.check(token, at(0)).unwrap().number;
         assert_ne!(number(&token), number(&other));

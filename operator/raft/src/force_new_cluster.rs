@@ -36,7 +36,7 @@ pub enum ForceNewClusterError {
 impl Raft {
     /// Checks that `lost` names exactly the other replicas, that there is no leader, and that none of them answers with this
     /// cluster's store. A partitioned replica looks the same as a lost one, and would continue as a separate cluster.
-    pub async fn stands_alone(&self, lost: &[String]) -> Result<(), ForceNewClusterError> {
+    pub async fn check_others_are_lost(&self, lost: &[String]) -> Result<(), ForceNewClusterError> {
         let peers = self.peers().ok_or(ForceNewClusterError::NoOthers)?;
         let others: BTreeSet<&String> = peers.others().collect();
         if others != lost.iter().collect() {
@@ -44,7 +44,7 @@ impl Raft {
         }
         // A leader without a quorum still names itself until it learns of a successor, so also check its lease.
         if let Some(leader) = self.leader_address()
-            && self.is_led()
+            && self.has_leader()
         {
             return Err(ForceNewClusterError::Led(leader));
         }

@@ -296,7 +296,7 @@ impl Raft {
     }
 
     /// Whether this replica holds a valid lease or knows of another leader.
-    pub fn is_led(&self) -> bool {
+    pub fn has_leader(&self) -> bool {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched();
         metrics.current_leader.is_some_and(|leader| leader != metrics.id || leads(&metrics))

@@ -23,9 +23,9 @@ thread_local! {
 pub struct Runtime(TokioRuntime);
 
 /// The thread's seeded generator, or an unseeded one if [`seed`] was not called.
-pub struct Drawn;
+pub struct SeededRng;
 
-impl TryRng for Drawn {
+impl TryRng for SeededRng {
     type Error = Infallible;
 
     fn try_next_u32(&mut self) -> Result<u32, Infallible> {
@@ -51,7 +51,7 @@ impl AsyncRuntime for Runtime {
     type Instant = <TokioRuntime as AsyncRuntime>::Instant;
     type TimeoutError = <TokioRuntime as AsyncRuntime>::TimeoutError;
     type Timeout<R, T: Future<Output = R> + OptionalSend> = <TokioRuntime as AsyncRuntime>::Timeout<R, T>;
-    type ThreadLocalRng = Drawn;
+    type ThreadLocalRng = SeededRng;
     type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;
     type Watch = <TokioRuntime as AsyncRuntime>::Watch;
     type Oneshot = <TokioRuntime as AsyncRuntime>::Oneshot;
@@ -99,7 +99,7 @@ impl AsyncRuntime for Runtime {
         TokioRuntime::is_panic(join_error)
     }
 
-    fn thread_rng() -> Drawn {
-        Drawn
+    fn thread_rng() -> SeededRng {
+        SeededRng
     }
 }

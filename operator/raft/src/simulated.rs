@@ -1,7 +1,7 @@
 //! Support for simulations: replicas with in-memory disks on one thread, and seeded election timeouts.
 
 use crate::peers::Peers;
-pub use crate::seeded_runtime::{Drawn, Runtime, seed};
+pub use crate::seeded_runtime::{Runtime, SeededRng, seed};
 pub use crate::store::disk::Disk;
 use crate::store::{self, Location};
 use crate::{OpenError, Options, Raft, bootstrap};

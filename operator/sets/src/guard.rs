@@ -15,7 +15,7 @@ const IPV6_BASELINE: f64 = (1u64 << 40) as f64;
 ///
 /// # Errors
 /// The guard that holds it back, and the setting that would accept it.
-pub fn check_reading(new: &AddressList, last: Option<&AddressList>, feed: &Feed) -> Result<(), String> {
+pub fn check_download(new: &AddressList, last: Option<&AddressList>, feed: &Feed) -> Result<(), String> {
     if new.entries < feed.min_entries {
         let cause = if new.absent.is_empty() {
             String::new()
@@ -124,7 +124,7 @@ mod tests {
             entries: 100,
             ..AddressList::default()
         };
-        check_reading(&list(new), Some(&list(last)), &Feed { max_growth, ..feed() })
+        check_download(&list(new), Some(&list(last)), &Feed { max_growth, ..feed() })
     }
 
     #[test]
@@ -173,7 +173,7 @@ mod tests {
     fn a_download_may_shrink_by_exactly_max_shrink() {
         let feed = feed();
         let list = |entries| AddressList { entries, ..AddressList::default() };
-        let checked = |new, last: Option<u64>| check_reading(&list(new), last.map(list).as_ref(), &feed);
+        let checked = |new, last: Option<u64>| check_download(&list(new), last.map(list).as_ref(), &feed);
         assert!(checked(9, None).expect_err("few").contains("fewer than minEntries 10"));
         for (new, last) in [(10, None), (10, Some(20)), (50, Some(99)), (500, Some(20))] {
             assert_eq!(checked(new, last), Ok(()), "{new} after {last:?}");

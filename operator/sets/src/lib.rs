@@ -20,7 +20,7 @@ pub use address_list::{AddressList, ListState};
 pub use contents::Contents;
 pub use database::{Database, MAX_DATABASE_ORIGINS, MAX_DATABASE_RANGES, SelectionTooLarge, origin_of};
 pub use error::ListError;
-pub use guard::check_reading;
+pub use guard::check_download;
 pub use list::{
     UnmergedList, read_columns, read_complete_list, read_database, read_download, read_list, read_unmerged,
 };

@@ -21,7 +21,9 @@ impl ForceNewCluster {
     /// # Errors
     /// `lost` does not name all other replicas, or one of them is still reachable.
     pub async fn run(&self, raft: &Raft, lost: &[String]) -> Result<(), Status> {
-        raft.stands_alone(lost).await.map_err(|error| Status::failed_precondition(error.to_string()))?;
+        raft.check_others_are_lost(lost)
+            .await
+            .map_err(|error| Status::failed_precondition(error.to_string()))?;
         force_new_cluster(&self.dir, raft.identity()).map_err(|error| Status::internal(error.to_string()))?;
         tracing::warn!(lost = lost.join(", "), "restarting this replica to force a new cluster");
         self.restart.cancel();

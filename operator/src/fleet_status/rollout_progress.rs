@@ -165,12 +165,12 @@ fn is_blamed(uid: &str, suspects: &[(&str, Newest)]) -> bool {
 pub fn info(
     entry: &IndexEntry,
     observations: &[NodeObservation],
-    others_turn: bool,
+    awaits_other_rollout: bool,
     counts: &NodeCounts,
     now: i64,
 ) -> Option<RolloutInfo> {
     let rolling: &RolloutState = entry.rollout.as_ref()?;
-    let mut summary = rolling.summary(&entry.uid, observations, others_turn, now);
+    let mut summary = rolling.summary(&entry.uid, observations, awaits_other_rollout, now);
     if summary.phase == Phase::Done {
         summary.updated = (counts.programmed as usize, counts.desired as usize);
     }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use sluice_address_set::{AddressSet, Manifest};
-use sluice_feed::{CachedFeed, FeedCache, FeedState, FeedStates, Fetcher, Targets, follow, read_kept};
+use sluice_feed::{CachedFeed, FeedCache, FeedState, FeedStates, Fetcher, Targets, follow, restore_cached};
 use sluice_index::{Feeds, Index};
 use sluice_plan::Hash;
 use sluice_policy::Feed;
@@ -167,7 +167,7 @@ pub fn stored_feeds(committed: &State) -> BTreeMap<String, FeedState> {
         let key = blob.strip_prefix(FEED_PREFIX)?;
         let metadata: CachedFeed = serde_json::from_slice(bytes).ok()?;
         let set = addresses(committed, committed.blobs.get(&stored_set(key))?)?;
-        Some((key.to_owned(), read_kept(metadata, set)))
+        Some((key.to_owned(), restore_cached(metadata, set)))
     };
     committed.blobs.iter().filter_map(read).collect()
 }

@@ -195,7 +195,7 @@ async fn answer(mut wire: Wire, served: Arc<OnceLock<Open>>) -> Option<()> {
     if purpose == RELAY {
         let (sender, orders) = mpsc::channel(16);
         let relayed = talk::<_, Relayed>(wire, received(orders));
-        let mut answer = open.replication.take_in(relayed).ok()?;
+        let mut answer = open.replication.accept_relay(relayed).ok()?;
         while let Some(Ok(order)) = answer.next().await {
             sender.send(order).await.ok()?;
         }

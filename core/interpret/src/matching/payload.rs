@@ -22,7 +22,7 @@ impl Packet<'_> {
     }
 
     /// Returns the frame offset at which the pattern ends, which may be past the packet's end.
-    pub fn place_ends(&self, wanted: &PayloadMatch) -> usize {
+    pub fn payload_end(&self, wanted: &PayloadMatch) -> usize {
         self.start_of(wanted.from).map_or(0, |start| start + usize::from(wanted.offset) + wanted.value.len())
     }
 

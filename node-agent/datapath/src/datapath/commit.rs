@@ -22,7 +22,7 @@ impl Datapath {
     pub fn commit(&mut self, staged: Staged) -> Result<Applied> {
         self.attachments.set_is_new_plan(self.plan_hash() != Some(staged.hash));
         // Attribute the unmarked packets so far to the running programs, before they are replaced.
-        let polled = self.find_unmarked();
+        let polled = self.detect_unmarked();
         self.defences().tap().set_slots(&staged.allocations.slots);
 
         let read_back_span = tracing::info_span!("read-back");

@@ -56,7 +56,7 @@ fn are_marked(datapath: &mut Datapath, eth: &[LocalInterface], ports: &[u16], ma
     match found_marked(datapath, ports) {
         Some(found) => assert_eq!(found, marked.iter().copied().collect()),
         None => {
-            assert!(datapath.find_unmarked().unwrap());
+            assert!(datapath.detect_unmarked().unwrap());
             let applied = datapath.interfaces_changed(eth).unwrap().expect("a plan is active");
             let reasons = notes(&applied).into_iter().flatten().map(|note| note.reason.as_str());
             assert_eq!(reasons.collect::<Vec<_>>(), ["MarkNotPossible"]);
@@ -144,12 +144,12 @@ fn missing_headroom_is_reported_until_the_program_changes() {
         let plan = compile(&[marking(vec![mark(7, 1, 1)]), filter("other", &["eth0"], vec![drop_port(9)])]);
         let mut datapath = world.open();
         assert_eq!(notes(&datapath.apply(&plan, &eth).unwrap()), [&[][..]; 2]);
-        assert!(!datapath.find_unmarked().unwrap());
+        assert!(!datapath.detect_unmarked().unwrap());
 
         run_without_headroom(world, &plan, eth[0].ifindex);
         assert_eq!(datapath.stats().unwrap().get(Stat::Unmarked), 1);
-        assert!(datapath.find_unmarked().unwrap());
-        assert!(!datapath.find_unmarked().unwrap(), "the interface is reported only once");
+        assert!(datapath.detect_unmarked().unwrap());
+        assert!(!datapath.detect_unmarked().unwrap(), "the interface is reported only once");
         let applied = datapath.interfaces_changed(&eth).unwrap().expect("a plan is active");
         let [[note], []] = notes(&applied)[..] else {
             panic!("expected one warning: {:?}", applied.policies)
@@ -161,7 +161,7 @@ fn missing_headroom_is_reported_until_the_program_changes() {
         let edited = compile(&[marking(vec![mark(7, 2, 3)])]);
         assert_eq!(notes(&datapath.apply(&edited, &eth).unwrap()), [&[][..]], "another program");
         run_without_headroom(world, &edited, eth[1].ifindex);
-        // The next apply reports the interface, even without a call to `find_unmarked`.
+        // The next apply reports the interface, even without a call to `detect_unmarked`.
         let applied = datapath.interfaces_changed(&eth).unwrap().expect("a plan is active");
         assert!(notes(&applied)[0][0].detail.starts_with("interface eth1: "));
         let without = compile(&[marking(vec![drop_port(7)])]);

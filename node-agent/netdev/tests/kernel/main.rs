@@ -48,7 +48,7 @@ fn watch_reports_link_address_and_route_changes() {
         assert_eq!(first.links.values().map(|link| link.name.as_str()).collect::<Vec<_>>(), ["eth0"]);
 
         run("ip", &["link", "add", "lan0", "type", "veth", "peer", "name", "lan1"]);
-        expect(&mut changes, |event| matches!(event, Event::Came { name, .. } if name == "lan0")).await;
+        expect(&mut changes, |event| matches!(event, Event::Added { name, .. } if name == "lan0")).await;
         run("ip", &["link", "set", "lan0", "name", "lan9"]);
         expect(&mut changes, |event| matches!(event, Event::Renamed { to, .. } if to == "lan9")).await;
         run("ip", &["link", "set", "lan9", "up"]);
@@ -64,7 +64,7 @@ fn watch_reports_link_address_and_route_changes() {
         run("ip", &["route", "add", "default", "via", "192.0.2.2", "metric", "7"]);
         expect(&mut changes, |event| *event == Event::DefaultRoutesChanged).await;
         run("ip", &["link", "del", "lan9"]);
-        expect(&mut changes, |event| matches!(event, Event::Went { name, .. } if name == "lan9")).await;
+        expect(&mut changes, |event| matches!(event, Event::Removed { name, .. } if name == "lan9")).await;
     });
 }
 

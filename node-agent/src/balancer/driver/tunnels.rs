@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use sluice_balance::checks::Destination;
-use sluice_health::{Examined, examine};
+use sluice_health::{TunnelResult, examine};
 use sluice_plan::{BalancerPart, NodePlan, TargetRef};
 use sluice_tunnel::Sessions;
 
@@ -37,7 +37,7 @@ impl Tunnels {
     }
 
     /// Tests all tunnels, or a few that `random` chooses. Every backend gets one test before any gets a second.
-    pub async fn examine(&self, plan: &NodePlan, random: u64) -> Vec<Examined> {
+    pub async fn examine(&self, plan: &NodePlan, random: u64) -> Vec<TunnelResult> {
         let identity = |destination: &Destination| (destination.backend, destination.vip.address);
         let hasher = BuildHasherDefault::<DefaultHasher>::new();
         let mut shuffled = self.destinations(plan);
@@ -53,19 +53,19 @@ impl Tunnels {
         futures::future::join_all(chosen.iter().map(|destination| self.examine_one(destination))).await
     }
 
-    async fn examine_one(&self, destination: &Destination<'_>) -> Examined {
+    async fn examine_one(&self, destination: &Destination<'_>) -> TunnelResult {
         let backend = destination.backend;
         let path = self.paths.get(&backend);
         let way = path.and_then(|path| destination.tunnel(path, &self.interfaces));
         match (&self.sessions, way, path) {
             (Some(sessions), Some(way), _) => examine(sessions, way, destination.tcp_port().is_some()).await,
             (.., Some(Path::Unresolved(reason))) => {
-                Examined::Fails(format!("no next hop to {backend}: {reason}"))
+                TunnelResult::Fails(format!("no next hop to {backend}: {reason}"))
             }
             (None, ..) => {
-                Examined::Unknown("the agent cannot use the tunnel: give it CAP_NET_RAW".to_owned())
+                TunnelResult::Unknown("the agent cannot use the tunnel: give it CAP_NET_RAW".to_owned())
             }
-            _ => Examined::Unknown(format!(
+            _ => TunnelResult::Unknown(format!(
                 "the interface towards {backend} lacks the load balancer's program, or an address in the family of {}",
                 destination.vip.address
             )),

@@ -40,7 +40,7 @@ impl ReplicationService {
     /// # Errors
     ///
     /// This replica is not the leader. If the relay is addressed to another replica, the returned stream yields the error.
-    pub fn take_in(
+    pub fn accept_relay(
         &self,
         mut relayed: impl RelayStream,
     ) -> Result<ReceiverStream<Result<RelayOrder, Status>>, Status> {
@@ -89,7 +89,7 @@ impl Replication for ReplicationService {
         request: Request<Streaming<Relayed>>,
     ) -> Result<Response<Self::RelayStream>, Status> {
         require_operator(&request)?;
-        Ok(Response::new(self.take_in(request.into_inner())?))
+        Ok(Response::new(self.accept_relay(request.into_inner())?))
     }
 }
 

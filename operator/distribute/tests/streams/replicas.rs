@@ -35,7 +35,7 @@ impl Replica for Follower {
         false
     }
 
-    fn is_led(&self) -> bool {
+    fn has_leader(&self) -> bool {
         self.led.load(Ordering::Relaxed)
     }
 }

@@ -405,7 +405,7 @@ async fn feeds_select_from_one_shared_database_and_fetch_it_again_after_a_restar
     assert_ne!(sluice_feed::CachedFeed::key(&by_system), sluice_feed::CachedFeed::key(&base));
 
     let stored = sluice_feed::CachedFeed::of(&first, &one, sluice_plan::Hash::of(b""));
-    let restored = sluice_feed::read_kept(stored, one.addresses.clone());
+    let restored = sluice_feed::restore_cached(stored, one.addresses.clone());
     assert_eq!(restored.state.good.as_ref().expect("a list").absent, ["UK"]);
     assert_eq!(fetch_once(&fetcher, &by_country, &restored, &targets, 0).await.state.good, Some(one));
 

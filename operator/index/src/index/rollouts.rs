@@ -51,11 +51,11 @@ impl Index {
         observations: &BTreeMap<String, Vec<NodeObservation>>,
         now: i64,
     ) -> bool {
-        let mut others_turn = self.others_turn(observations, now);
+        let mut awaits_other_rollout = self.awaits_other_rollout(observations, now);
         let mut moved = false;
         for entry in self.state.entries.values_mut() {
-            if entry.observe(observations_of(observations, entry), others_turn, now) {
-                others_turn = true;
+            if entry.observe(observations_of(observations, entry), awaits_other_rollout, now) {
+                awaits_other_rollout = true;
                 moved = true;
             }
         }
@@ -63,7 +63,11 @@ impl Index {
     }
 
     /// Whether retried rollouts must wait: a wave began recently, and some reached nodes have not reported yet.
-    pub fn others_turn(&self, observations: &BTreeMap<String, Vec<NodeObservation>>, now: i64) -> bool {
+    pub fn awaits_other_rollout(
+        &self,
+        observations: &BTreeMap<String, Vec<NodeObservation>>,
+        now: i64,
+    ) -> bool {
         let entries = || self.state.entries.values();
         // A time in the future comes from a replica whose clock is ahead.
         let is_recent = |at: i64| (0..MAX_RETRY_WAIT_MS).contains(&now.saturating_sub(at));

@@ -21,7 +21,7 @@ pub struct RolloutContext<'a> {
     /// The command that names this version's generation, if any.
     pub command: Option<RolloutCommand>,
     /// Nodes have not yet reported on new versions of other policies. A retried rollout waits for those reports.
-    pub others_turn: bool,
+    pub awaits_other_rollout: bool,
 }
 
 /// The state of a rollout. It is committed to the raft log as part of the index.
@@ -204,7 +204,7 @@ impl RolloutContext<'_> {
 
     /// Whether the next wave waits for other rollouts, so that a further rejection has only one possible cause.
     pub(crate) fn waits_for_others(&self, progress: &Progress) -> bool {
-        progress.retried && self.others_turn
+        progress.retried && self.awaits_other_rollout
     }
 
     fn advance(&self, progress: &Progress, phase: &Phase, nodes: &[NodeObservation], now: i64) -> Progress {

@@ -11,7 +11,7 @@ pub struct Fleet {
     pub policy: String,
     pub order: Option<RolloutCommand>,
     pub is_new: bool,
-    pub others_turn: bool,
+    pub awaits_other_rollout: bool,
     settings: Rollout,
     progress: Progress,
     now: i64,
@@ -49,7 +49,7 @@ impl Fleet {
             policy: "uid".to_owned(),
             order: None,
             is_new: false,
-            others_turn: false,
+            awaits_other_rollout: false,
             settings,
             progress: Progress::done(),
             now: 0,
@@ -141,14 +141,14 @@ impl Fleet {
     }
 
     fn going(&self) -> RolloutContext<'_> {
-        let Fleet { policy, order, is_new, others_turn, settings, .. } = self;
+        let Fleet { policy, order, is_new, awaits_other_rollout, settings, .. } = self;
         RolloutContext {
             rollout: settings,
             policy,
             is_new: *is_new,
             is_deletion: false,
             command: *order,
-            others_turn: *others_turn,
+            awaits_other_rollout: *awaits_other_rollout,
         }
     }
 

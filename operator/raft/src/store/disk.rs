@@ -8,7 +8,7 @@ use std::time::Duration;
 use rand::RngExt;
 use redb::{BackendError, Database, StorageBackend};
 
-use crate::seeded_runtime::Drawn;
+use crate::seeded_runtime::SeededRng;
 
 /// The unit of atomic writes, in bytes.
 const SECTOR_BYTES: usize = 512;
@@ -107,13 +107,13 @@ impl Disk {
 impl Image {
     /// Keeps or drops the unsynced length and each unsynced sector at random, regardless of their order.
     fn tear(&mut self) {
-        if Drawn.random_bool(0.5) {
+        if SeededRng.random_bool(0.5) {
             self.synced.resize(self.cached.len(), 0);
         }
         for (start, data) in self.unsynced.drain(..) {
             for (at, sector) in (start..).step_by(SECTOR_BYTES).zip(data.chunks(SECTOR_BYTES)) {
                 if let Some(target) = self.synced.get_mut(at..at + sector.len())
-                    && Drawn.random_bool(0.5)
+                    && SeededRng.random_bool(0.5)
                 {
                     target.copy_from_slice(sector);
                 }

@@ -53,9 +53,9 @@ async fn forcing_a_new_cluster_fails_while_another_replica_is_reachable() {
     let (leads, leadership) = leader(&rafts.iter().collect::<Vec<_>>()).await;
     let (a, b) = ((leads + 1) % 3, (leads + 2) % 3);
     let lost = [address(leads), address(b)];
-    let led = rafts[a].stands_alone(&lost).await;
+    let led = rafts[a].check_others_are_lost(&lost).await;
     assert!(matches!(&led, Err(ForceNewClusterError::Led(by)) if *by == address(leads)), "{led:?}");
-    let unnamed = rafts[a].stands_alone(&lost[..1]).await;
+    let unnamed = rafts[a].check_others_are_lost(&lost[..1]).await;
     assert!(matches!(unnamed, Err(ForceNewClusterError::OtherNames { .. })), "{unnamed:?}");
     drop(leadership);
 
@@ -68,10 +68,10 @@ async fn forcing_a_new_cluster_fails_while_another_replica_is_reachable() {
         }
     };
     timeout(PATIENCE, gone).await.unwrap();
-    let alone = rafts[a].stands_alone(&lost).await;
+    let alone = rafts[a].check_others_are_lost(&lost).await;
     assert!(alone.is_ok(), "{alone:?}");
     let back = timeout(PATIENCE, fleet.start(b)).await.unwrap().unwrap();
-    let there = rafts[a].stands_alone(&lost).await;
+    let there = rafts[a].check_others_are_lost(&lost).await;
     assert!(
         matches!(there, Err(ForceNewClusterError::There { .. } | ForceNewClusterError::Led(_))),
         "{there:?}"
@@ -92,7 +92,7 @@ async fn surviving_leader_can_force_a_new_cluster() {
     // The replica still reports itself as the leader until its next metrics update.
     let lost = others.map(Fleet::address);
     let alone = async {
-        while let Err(refused) = rafts[leads].stands_alone(&lost).await {
+        while let Err(refused) = rafts[leads].check_others_are_lost(&lost).await {
             assert!(matches!(refused, ForceNewClusterError::Led(_)), "{refused}");
             sleep(Duration::from_millis(50)).await;
         }
