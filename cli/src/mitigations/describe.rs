@@ -160,7 +160,7 @@ fn print_rule(rule: &MitigationRule) -> anyhow::Result<()> {
         && !is_limit
     {
         print_line(format_args!(
-            "Of those, the nodes ignored {unanswered}, rejected {rejected} and answered {answered} once; for {unknown} they cannot tell."
+            "Of those, {unanswered} got no answer, {rejected} a rejection, and {answered} a single answer. The reaction to {unknown} is unknown."
         ))?;
     }
 
