@@ -109,7 +109,7 @@ fn plain_type(expected: &str) -> &str {
         "bool" | "boolean" => "true or false",
         _ if expected.contains("nonzero") => "a whole number, 1 or more",
         _ if expected.contains("sequence") => "a list, as [a, b]",
-        _ if expected.contains("map") || expected.contains("struct") => "a mapping, as {key_path: value}",
+        _ if expected.contains("map") || expected.contains("struct") => "a mapping, as {key: value}",
         _ if expected.contains("string") || expected.contains("scalar") => "a single value",
         _ => expected,
     }
