@@ -1,6 +1,6 @@
 //! Logs the changes of the block list, and remembers for a day the blocks that have ended.
 //!
-//! The history is a file in the leader's data directory. It is not replicated, because each of fail2ban's calls would rewrite it.
+//! The history is a file beside the leader's raft store. It is not replicated, because each of fail2ban's calls would rewrite it.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
