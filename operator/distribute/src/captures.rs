@@ -22,8 +22,9 @@ const OVERHEAD_BYTES: usize = 200;
 
 #[derive(Clone, Debug, Default)]
 pub struct Captures {
-    /// By the number of their feed, which grows with time.
+    /// The reader of each feed, by the feed's number. A newer feed has a higher number.
     readers: watch::Sender<Readers>,
+    /// The number of the next feed.
     feeds: Arc<AtomicU64>,
 }
 
@@ -78,7 +79,7 @@ impl Captures {
         assigned(&self.readers.borrow(), node).map(|order| order.id)
     }
 
-    /// Discards the batch unless its capture selects the node.
+    /// Queues a batch for the reader of its capture. Discards the batch unless that capture selects the node.
     pub fn publish(&self, node: &str, batch: CaptureBatch) {
         let readers = self.readers.borrow();
         let is_ordered = |order: &CaptureOrder| order.id == batch.id && selects(order, node);

@@ -79,15 +79,15 @@ impl Default for Drops {
 impl Drops {
     /// Starts watching a node, or all nodes if `node` is empty. Returns `None` if there are too many watchers.
     pub fn watch(&self, node: &str) -> Option<Watcher> {
-        self.subscribe(node, false)
+        self.subscribe(Selection { node: node.to_owned(), traffic: false })
     }
 
     /// Starts watching all nodes, and makes them sample packets of every verdict too.
     pub fn watch_with_traffic(&self) -> Option<Watcher> {
-        self.subscribe("", true)
+        self.subscribe(Selection { node: String::new(), traffic: true })
     }
 
-    fn subscribe(&self, node: &str, traffic: bool) -> Option<Watcher> {
+    fn subscribe(&self, selection: Selection) -> Option<Watcher> {
         let (id, seen, feed) = self.with_count(|count| {
             count.watchers += 1;
             (count.watchers, count.samples, self.feed.subscribe())
@@ -95,14 +95,14 @@ impl Drops {
         let is_registered = self.watchers.send_if_modified(|watchers| {
             let has_room = watchers.len() < MAX_WATCHERS;
             if has_room {
-                watchers.insert(id, Selection { node: node.to_owned(), traffic });
+                watchers.insert(id, selection.clone());
             }
             has_room
         });
         if !is_registered {
             return None;
         }
-        Some(Watcher { id, node: node.to_owned(), drops: self.clone(), feed, seen, missed: 0 })
+        Some(Watcher { id, node: selection.node, drops: self.clone(), feed, seen, missed: 0 })
     }
 
     /// Returns the selection of each watcher.

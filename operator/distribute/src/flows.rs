@@ -11,11 +11,11 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, broadcast};
 const CAPACITY: usize = 8_192;
 /// The memory of all waiting batches.
 const QUEUE_BYTES: usize = 64 << 20;
-/// An agent's largest batch is smaller.
+/// The size limit of a batch's datagrams. An agent's largest batch is smaller.
 const MAX_BATCH_BYTES: usize = 192 << 10;
 /// Room for the reports of armed defences beside a full batch.
 const MAX_REPORT_BYTES: usize = 96 << 10;
-/// A sample takes more than 64 bytes.
+/// Each sample has at most one note, and takes more than 64 bytes.
 const MAX_NOTES: usize = MAX_BATCH_BYTES / 64;
 /// Memory that an empty datagram takes.
 const DATAGRAM_OVERHEAD: usize = 32;
@@ -43,10 +43,10 @@ impl Default for Flows {
 }
 
 impl Flows {
-    /// Starts the sender of datagrams that arrived over UDP. No node's name contains a slash.
+    /// The prefix of the sender's name for datagrams that arrived over UDP. No node's name contains a slash.
     pub const SWITCH: &str = "switch/";
 
-    /// Discards the datagrams beyond the size limit of a batch or of the queue, and counts each as one lost sample.
+    /// Queues a batch. Discards the datagrams beyond the size limit of a batch or of the queue, and counts each as one lost sample.
     pub fn publish(&self, sender: &str, mut batch: FlowBatch) {
         let received = batch.datagrams.len();
         let bytes = cut_to_size(&mut batch);
@@ -64,7 +64,7 @@ impl Flows {
     }
 }
 
-/// Returns the bytes that the batch takes afterwards.
+/// Cuts a batch to the size limits, and returns the bytes that it then takes.
 fn cut_to_size(batch: &mut FlowBatch) -> usize {
     let sample_bytes = keep_within(&mut batch.datagrams, MAX_BATCH_BYTES);
     let report_bytes = keep_within(&mut batch.armed, MAX_BATCH_BYTES + MAX_REPORT_BYTES - sample_bytes);

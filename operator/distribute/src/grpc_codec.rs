@@ -28,6 +28,8 @@ use crate::service::{Answers, Streams};
 const SYNC_PATH: &str = "/sluice.v1.Distribution/Sync";
 /// The size of the gRPC frame header: a compression flag and a big-endian length.
 const HEADER_BYTES: usize = 5;
+/// The compression flag of an uncompressed message.
+const UNCOMPRESSED: u8 = 0;
 /// The size limit of an agent's message, in bytes.
 const MAX_MESSAGE_BYTES: usize = 4 << 20;
 
@@ -73,7 +75,7 @@ fn decode_next(buffer: &mut BytesMut) -> Result<Option<AgentMessage>, Status> {
         return Ok(None);
     };
     let length = u32::from_be_bytes(length) as usize;
-    if compressed != 0 {
+    if compressed != UNCOMPRESSED {
         return Err(Status::unimplemented("compressed messages are not supported"));
     }
     if length > MAX_MESSAGE_BYTES {
@@ -104,7 +106,7 @@ fn body(answers: Answers) -> Body {
 fn framed(message: &impl Message) -> Bytes {
     let length = message.encoded_len();
     let mut frame = Vec::with_capacity(HEADER_BYTES + length);
-    frame.push(0);
+    frame.push(UNCOMPRESSED);
     frame.extend(u32::try_from(length).expect("messages are cut long before 4 GiB").to_be_bytes());
     message.encode(&mut frame).expect("a vector has room");
     frame.into()

@@ -29,6 +29,7 @@ use crate::{
 /// interval, so healthy agents are rarely pinged.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(35);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(15);
+const MAX_STREAMS_PER_CONNECTION: u32 = 64;
 
 /// The inputs and outputs of the server.
 pub struct Distributor {
@@ -69,7 +70,7 @@ impl Distributor {
         let mut server = Server::builder()
             .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
             .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
-            .max_concurrent_streams(64);
+            .max_concurrent_streams(MAX_STREAMS_PER_CONNECTION);
         let incoming = limit_connections(accept(listener, tls), unauthenticated);
         let served =
             server.add_routes(routes).serve_with_incoming_shutdown(incoming, drain.clone().cancelled_owned());

@@ -13,7 +13,12 @@ pub struct Sessions(Arc<Mutex<Table>>);
 #[derive(Default)]
 struct Table {
     last_id: u64,
-    current: HashMap<String, (u64, CancellationToken)>,
+    current: HashMap<String, CurrentStream>,
+}
+
+struct CurrentStream {
+    id: u64,
+    superseded: CancellationToken,
 }
 
 /// The registration of a node's stream. Dropping it unregisters the stream.
@@ -31,8 +36,9 @@ impl Sessions {
         table.last_id += 1;
         let id = table.last_id;
         let superseded = CancellationToken::new();
-        if let Some((_, old)) = table.current.insert(node.to_owned(), (id, superseded.clone())) {
-            old.cancel();
+        let stream = CurrentStream { id, superseded: superseded.clone() };
+        if let Some(previous) = table.current.insert(node.to_owned(), stream) {
+            previous.superseded.cancel();
         }
         Session { id, superseded, node: node.to_owned(), sessions: self.clone() }
     }
@@ -46,7 +52,7 @@ impl Sessions {
 impl Drop for Session {
     fn drop(&mut self) {
         if let Entry::Occupied(entry) = self.sessions.lock().current.entry(self.node.clone())
-            && entry.get().0 == self.id
+            && entry.get().id == self.id
         {
             entry.remove();
         }

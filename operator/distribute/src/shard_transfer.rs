@@ -38,6 +38,7 @@ impl ShardTransfer {
         while let Some(&hash) = self.wanted.front() {
             let bytes = self.state.shard(hash).expect("only known shards are noted");
             let size = bytes.len() + SHARD_OVERHEAD_BYTES;
+            // The first shard of a message is sent even if it exceeds the limit.
             if size > room && !shards.is_empty() {
                 break;
             }

@@ -6,7 +6,13 @@ use sluice_raft::{Bytes, State};
 use sluice_seal::Signer;
 
 #[derive(Default)]
-pub struct Signers(Mutex<Option<(Bytes, Option<Arc<Signer>>)>>);
+pub struct Signers(Mutex<Option<DecodedKey>>);
+
+struct DecodedKey {
+    stored: Bytes,
+    /// `None` if this release cannot decode the key.
+    signer: Option<Arc<Signer>>,
+}
 
 impl Signers {
     /// Returns `None` if the state has no signing key, or one that this release cannot decode.
@@ -14,16 +20,16 @@ impl Signers {
         let stored = state.signer()?;
         // No code that can panic runs under the lock.
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((bytes, signer)) = last.as_ref()
-            && bytes == stored
+        if let Some(cached) = last.as_ref()
+            && cached.stored == *stored
         {
-            return signer.clone();
+            return cached.signer.clone();
         }
         let signer = Signer::decode(stored).map(Arc::new);
         if signer.is_none() {
             tracing::error!("cannot read the plan signing key: agents get no updates until it is replaced");
         }
-        *last = Some((stored.clone(), signer.clone()));
+        *last = Some(DecodedKey { stored: stored.clone(), signer: signer.clone() });
         signer
     }
 }

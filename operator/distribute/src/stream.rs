@@ -135,6 +135,7 @@ async fn greet(
         arrived = arrive(shared, node, incoming) => arrived?,
     };
     let session = shared.sessions.enter(node);
+    // A takeover also considers a plan that the node runs and its agent cannot verify.
     let origin = match shared.limits.takeover {
         Some(_) => fence::running_origin(&hello),
         None => fence::verified_origin(&hello),
@@ -258,7 +259,7 @@ async fn exchange_messages(
         admits(&state.borrow(), holder).map_err(End::Refused)?;
         sync.set_time(unix_millis(shared.clock));
         // A new store briefly has no signing key.
-        let due = signer.as_ref().is_some_and(|signer| sync.is_due(&state.borrow(), signer));
+        let due = signer.as_ref().is_some_and(|signer| sync.poll_due(&state.borrow(), signer));
         if !due {
             // The first update has been sent or none is due, so admit the next agent.
             drop(joining.take());

@@ -33,6 +33,7 @@ pub struct SyncState {
     accepts_deltas: bool,
     /// Whether the agent accepts the timetables of address sets.
     accepts_timetables: bool,
+    /// The time that selects the active successor, in Unix milliseconds.
     now: i64,
     /// The hash of the signer's certificate that the agent has.
     signer_hash: Option<Hash>,
@@ -108,14 +109,14 @@ impl SyncState {
     /// Whether [`SyncState::next`] would return a message. A stream's first update is always due, so that the node confirms its
     /// state.
     ///
-    /// An epoch that affects only other nodes is skipped, so the cost of an edit depends on its scope. If the stream may have
-    /// missed an epoch, the update is sent anyway. The missed epoch may have had another plan for this node, and a lagging
-    /// replica must not deliver that plan later.
+    /// An epoch that affects only other nodes is recorded as sent, so the cost of an edit depends on its scope.
+    /// If the stream may have missed an epoch, the update is sent anyway. The missed epoch may have had another plan for this
+    /// node, and a lagging replica must not deliver that plan later.
     ///
     /// A rejected update is resent after a key rotation, because the node may have rejected the old key. After a rejection, the
     /// node also gets the next epoch even if it already has that plan. Otherwise it could still apply the rejected update once it
     /// has disk space.
-    pub fn is_due(&mut self, state: &State, signer: &Signer) -> bool {
+    pub fn poll_due(&mut self, state: &State, signer: &Signer) -> bool {
         let current = SentUpdate::of(state, signer);
         let is_same_epoch = self.last_sent.is_some_and(|sent| sent.epoch == current.epoch);
         let is_same_signer = self.last_sent.is_some_and(|sent| sent.signer == current.signer);
@@ -133,11 +134,13 @@ impl SyncState {
         true
     }
 
+    /// Whether the node has exactly this plan, its successors and its sets.
     fn enforces(&self, state: &State, plan: &Plan) -> bool {
         let has = |key: &str, hash| self.held.get(key) == Some(hash);
         let (plan, next) = self.succession(state, plan);
         let sets = self.sets(state, plan);
-        self.held.len() == 1 + next.len() + sets.len()
+        let plan_count = 1 + next.len();
+        self.held.len() == plan_count + sets.len()
             && has(PLAN, &plan.hash)
             && next.iter().all(|(at, next)| has(&successor_key(*at), &next.hash))
             && sets.iter().all(|(key, set)| has(key, &set.hash))
@@ -170,7 +173,7 @@ impl SyncState {
     /// Returns an update to the newest state, or an `AskHave` if the node's versions are needed first. The update includes only
     /// the plans, sets and signer certificate that the node lacks.
     pub fn next(&mut self, state: &Arc<State>, signer: &Signer) -> Option<Kind> {
-        if !self.is_due(state, signer) {
+        if !self.poll_due(state, signer) {
             return None;
         }
         let schema = state.plan_of(&self.node).map_or(0, |(_, plan)| state.schema_of(plan));
@@ -322,6 +325,7 @@ impl SyncState {
     /// Handles apply results. The update in flight completes when all its resources have a final result. A rejected resource
     /// leaves the node on its old version, so the next epoch sends it again.
     pub fn on_results(&mut self, verdicts: &Verdicts) {
+        // The node no longer enforces all of its last plan. The default hash matches no state, so the node is asked for its versions.
         if verdicts.resources.iter().any(|resource| resource.lost) {
             self.unconfirmed_fleet_hash = Some(Hash::default());
         }

@@ -1,4 +1,4 @@
-//! Decides when an agent is last_sent to sample drops. The request is a lease that is renewed while a client watches, so the agent
+//! Decides when an agent is asked to sample drops. The request is a lease that is renewed while a client watches, so the agent
 //! stops by itself if the operator disappears.
 
 use std::collections::HashMap;

@@ -78,6 +78,7 @@ impl Addresses {
             resolving.await??
         } else {
             match timeout(RESOLVE_TIMEOUT, resolving).await {
+                // The lookup has ended in time, without a panic, and with an answer.
                 Ok(Ok(Ok(addresses))) => addresses,
                 _ => fallbacks,
             }

@@ -17,6 +17,8 @@ use crate::{AgentEvent, AgentEventKind, Captures, CheckSteps, Drops, Flows};
 const QUEUE_CAPACITY: usize = 256;
 /// Captured packets are discarded while more messages than this are queued, so that they do not delay agents' reports.
 const CAPTURE_BACKLOG: usize = 32;
+/// The session number of a message that is no event of an agent's stream.
+const NO_SESSION: u64 = 0;
 const RECONNECT_DELAY: Duration = Duration::from_millis(50);
 
 /// Relays to the current leader, unless that is this replica, for as long as it is polled.
@@ -93,13 +95,13 @@ async fn run_stream(
                 None => return Ok(()),
             },
             observed = observations.recv() => match observed.as_deref().cloned() {
-                Ok((node, observation)) => Relayed { node, session: 0, kind: Some(Kind::Observed(observation)) },
+                Ok((node, observation)) => Relayed { node, session: NO_SESSION, kind: Some(Kind::Observed(observation)) },
                 Err(_) => continue,
             },
-            (node, batch) = samples.next() => Relayed { node, session: 0, kind: Some(Kind::Samples(batch)) },
+            (node, batch) = samples.next() => Relayed { node, session: NO_SESSION, kind: Some(Kind::Samples(batch)) },
             received = flows.recv() => match received {
                 Ok(flows) => {
-                    Relayed { node: flows.sender.clone(), session: 0, kind: Some(Kind::Flows(flows.batch.clone())) }
+                    Relayed { node: flows.sender.clone(), session: NO_SESSION, kind: Some(Kind::Flows(flows.batch.clone())) }
                 }
                 Err(error) => {
                     tracing::debug!(%error, "flow samples were not relayed to the leader");
@@ -118,7 +120,7 @@ async fn run_stream(
 fn of_capture(outgoing: &mpsc::Sender<Relayed>, node: String, batch: CaptureBatch) -> Relayed {
     let is_congested = outgoing.max_capacity() - outgoing.capacity() > CAPTURE_BACKLOG;
     let batch = if is_congested { crate::without_packets(batch) } else { batch };
-    Relayed { node, session: 0, kind: Some(Kind::Captured(batch)) }
+    Relayed { node, session: NO_SESSION, kind: Some(Kind::Captured(batch)) }
 }
 
 fn to_wire(event: AgentEvent) -> Relayed {

@@ -50,6 +50,7 @@ impl ReplicationService {
         let Some(leader) = leader else { return Err(not_leader()) };
         let RaftHandler::Replica(raft) = &self.handler else { return Err(not_leader()) };
         let identity = raft.identity().clone();
+        // Relays are numbered from 1, because 0 stands for the leader's own agents.
         let replica = self.relays.fetch_add(1, Ordering::Relaxed) + 1;
         let (orders, answer) = mpsc::channel(1);
         tokio::spawn(async move {

@@ -187,7 +187,7 @@ fn node_with_an_unexpected_fleet_hash_is_asked_for_its_versions() {
     let mut offer = offer(&greeted.0);
     let state = with_sets(9, "p", &[("a", "a2")], &[]);
     assert_eq!(offer.next(&state, signer()), Some(Kind::AskHave(AskHave {})));
-    assert!(offer.waits_for_answer() && !offer.is_due(&state, signer()), "once");
+    assert!(offer.waits_for_answer() && !offer.poll_due(&state, signer()), "once");
     offer.on_have(&Have { resources: hashes(&resources) });
     assert_eq!(all(offer.next(&state, signer())), "9 set/a=a2 -set/b");
     offer.on_have(&Have::default());
@@ -281,7 +281,7 @@ fn plan_in_an_unsupported_schema_is_not_sent() {
     let hello = Hello { plan_schemas: vec![7], ..Hello::default() };
     let mut sync = SyncState::new("edge-1".into(), "cluster".into(), &hello);
     assert_eq!(sync.next(&state(1, "one"), signer()), None);
-    assert!(!sync.is_due(&state(1, "one"), signer()), "as long as nothing changes");
+    assert!(!sync.poll_due(&state(1, "one"), signer()), "as long as nothing changes");
     let mut readable = State::clone(&state(2, "two"));
     let mut schemas = Schemas::default();
     schemas.set(Hash::of(b"two"), 7);

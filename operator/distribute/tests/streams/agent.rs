@@ -96,12 +96,12 @@ impl Stream {
         identity: Option<&KeyAndCertificate>,
         hello: Option<Hello>,
     ) -> Result<Stream, Status> {
-        let (say, said) = mpsc::channel(16);
+        let (say, outgoing) = mpsc::channel(16);
         if let Some(hello) = hello {
             say.send(AgentMessage { kind: Some(Said::Hello(hello)) }).await.unwrap();
         }
         let mut client = DistributionClient::new(channel(operator, identity).await);
-        let heard = client.sync(ReceiverStream::new(said)).await?.into_inner();
+        let heard = client.sync(ReceiverStream::new(outgoing)).await?.into_inner();
         Ok(Stream { say, heard })
     }
 
