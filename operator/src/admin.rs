@@ -372,6 +372,7 @@ impl Admin for AdminService {
         }
 
         let lost_incarnation = match request.get_ref().seen_incarnation {
+            // The caller has named no incarnation.
             0 => self.fleet_status.borrow().lost_incarnation(),
             given => Some(given),
         };

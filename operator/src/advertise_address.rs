@@ -73,7 +73,9 @@ impl OwnAddress {
         }
     }
 
-    /// Returns `None` while the nodes are unknown. Only a pod in its node's network has candidates.
+    /// Returns the addresses that this replica's successor may have, one on each line, or `None` while the nodes are unknown.
+    ///
+    /// Only a single replica in its node's network has candidates.
     fn candidates(&self) -> Option<String> {
         let desired = self.desired.borrow();
         if !desired.synced {

@@ -211,7 +211,7 @@ pub fn forwarding_mode(text: &str) -> Result<ForwardingMode, String> {
         .map_err(|_| format!("{text:?} is not a forwarding mode: write IPIP, GUE or None"))
 }
 
-/// Rejects unknown fields, because a misspelled selector would select every node.
+/// Parses a selector. Rejects unknown fields, because a misspelled selector would select every node.
 fn json<T: DeserializeOwned + serde::Serialize>(text: &str) -> Result<T, String> {
     let fields: serde_json::Map<_, _> = serde_json::from_str(text).map_err(|error| error.to_string())?;
     let parsed: T = serde_json::from_str(text).map_err(|error| error.to_string())?;

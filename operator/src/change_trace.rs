@@ -25,7 +25,7 @@ const MAX_TRACES_PER_CLASS: usize = 4;
 /// A trace ends if its change has not reached all nodes within this time.
 const TRACE_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// The version of an object that the index holds, by uid and generation.
+/// The uid and the generation of each object in the index.
 pub type Versions = BTreeMap<ObjectKey, (String, i64)>;
 
 /// Tracks the unfinished changes.
@@ -125,7 +125,9 @@ impl ChangeTracker {
         if traces.is_empty() { None } else { Some(traces) }
     }
 
-    /// Returns the changes whose outcome is in `objects`. The publisher ends their traces after it writes the status.
+    /// Ends the traces that have timed out, and returns the changes whose outcome is in `objects`.
+    ///
+    /// The publisher ends their traces after it writes the status.
     pub fn settled(
         &mut self,
         objects: &BTreeMap<ObjectKey, (StatusInput, NodeCounts)>,

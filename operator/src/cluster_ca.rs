@@ -22,9 +22,12 @@ use keeper::Keeper;
 
 const CONFIG_MAP: &str = "sluice-ca";
 const FIELD_MANAGER: &str = "sluice-operator";
+const HTTP_CONFLICT: u16 = 409;
 const CHECK_INTERVAL: Duration = Duration::from_secs(15);
 const TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Loads the CA at startup.
+///
 /// Prefers the Secret to `--ca-dir`, because a kubelet updates mounted files late. The files serve while the API server is down.
 pub async fn load(client: &Client, args: &RunArgs) -> anyhow::Result<CertificateAuthority> {
     let mounted = args.ca_dir.as_deref().map(read_directory);
@@ -78,7 +81,7 @@ async fn repair(secrets: &Api<Secret>, keeper: &mut Keeper, secret: &Secret) {
     match timeout(TIMEOUT, secrets.replace(&name, &PostParams::default(), &repaired)).await {
         Ok(Ok(_)) => tracing::info!(secret = name, "protected the CA from an apply of the chart"),
         // After a conflict, the watch delivers the newer version.
-        Ok(Err(kube::Error::Api(status))) if status.code == 409 => {}
+        Ok(Err(kube::Error::Api(status))) if status.code == HTTP_CONFLICT => {}
         Ok(Err(error)) => {
             tracing::warn!(secret = name, %error, "cannot protect the CA from an apply of the chart")
         }
@@ -94,6 +97,7 @@ fn read_directory(directory: &Path) -> anyhow::Result<CertificateAuthority> {
     Ok(CertificateAuthority::from_pem(&read("ca.crt")?, &read("ca.key")?)?)
 }
 
+/// Reads or creates the CA in the Secret, and publishes its certificate.
 async fn sync(client: &Client, args: &RunArgs, name: &str) -> anyhow::Result<CertificateAuthority> {
     let steps = async {
         let secrets = Api::namespaced(client.clone(), &args.namespace);
@@ -110,6 +114,8 @@ async fn sync(client: &Client, args: &RunArgs, name: &str) -> anyhow::Result<Cer
     result.with_context(|| format!("the CA in the Secret {}/{name}", args.namespace))
 }
 
+/// Returns the Secret, after writing a new CA into it if it is missing or empty.
+///
 /// Several replicas agree on one CA, because only the first write succeeds.
 async fn get_or_create(secrets: &Api<Secret>, name: &str) -> anyhow::Result<Secret> {
     let mut secret = secrets.get_opt(name).await?.unwrap_or_default();
@@ -125,7 +131,7 @@ async fn get_or_create(secrets: &Api<Secret>, name: &str) -> anyhow::Result<Secr
         None => secrets.create(&PostParams::default(), &secret).await,
     };
     match written {
-        Err(kube::Error::Api(status)) if status.code == 409 => Ok(secrets.get(name).await?),
+        Err(kube::Error::Api(status)) if status.code == HTTP_CONFLICT => Ok(secrets.get(name).await?),
         Err(error) => Err(error.into()),
         Ok(secret) => {
             tracing::info!(secret = name, "created a CA");
@@ -134,7 +140,9 @@ async fn get_or_create(secrets: &Api<Secret>, name: &str) -> anyhow::Result<Secr
     }
 }
 
-/// cert-manager also writes `ca.crt`, but with the certificate of the issuer.
+/// Reads the CA from `ca.crt` and `ca.key`, or else from `tls.crt` and `tls.key`.
+///
+/// The keys count only in pairs, because cert-manager writes the issuer's certificate to `ca.crt`.
 fn parse(secret: &Secret) -> anyhow::Result<CertificateAuthority> {
     let text = |key: &str| Some(String::from_utf8_lossy(&secret.data.as_ref()?.get(key)?.0));
     let pair = text("ca.crt").zip(text("ca.key")).or_else(|| text("tls.crt").zip(text("tls.key")));
@@ -142,6 +150,8 @@ fn parse(secret: &Secret) -> anyhow::Result<CertificateAuthority> {
     Ok(CertificateAuthority::from_pem(&certificate, &key)?)
 }
 
+/// Writes the CA's certificate to the ConfigMap.
+///
 /// Also applies a certificate that only the chart has written, because the next upgrade removes the fields that Helm alone owns.
 async fn publish(maps: &Api<ConfigMap>, certificate: &str) -> kube::Result<()> {
     let is_shared = |map: &ConfigMap| {

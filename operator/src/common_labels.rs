@@ -32,6 +32,8 @@ pub fn add_to_writes(client: Client, labels: &BTreeMap<String, String>) -> Clien
     Client::new(service, namespace)
 }
 
+/// Whether the request creates, replaces or applies an object.
+///
 /// The operator changes the objects of others only through their status, or with a merge patch.
 fn writes_whole_object(request: &Request<Body>) -> bool {
     let is_apply = request.headers().get(header::CONTENT_TYPE).is_some_and(|kind| kind == APPLY_PATCH);

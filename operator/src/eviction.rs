@@ -12,6 +12,8 @@ use crate::args::RunArgs;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 
+/// Cancels `stop` once this pod is being deleted and another operator pod runs.
+///
 /// Only a single replica without a volume has a replacement that waits for its Lease. It keeps serving until that pod runs.
 pub async fn stop_when_replaced(client: Client, args: RunArgs, stop: CancellationToken) {
     if !args.can_move() {

@@ -44,6 +44,7 @@ const IMPLAUSIBLE_INCARNATION: u64 = 1 << 32;
 /// The time within which a replica has a fleet status after it becomes leader or regains its quorum.
 pub const LEADERSHIP_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Returns true once this replica has a fleet status, or false after [`LEADERSHIP_TIMEOUT`].
 pub async fn wait_for_leadership(fleet_status: &mut watch::Receiver<Arc<FleetStatus>>) -> bool {
     let outcome = timeout(LEADERSHIP_TIMEOUT, fleet_status.wait_for(|status| status.is_leader)).await;
     matches!(outcome, Ok(Ok(_)))

@@ -78,6 +78,8 @@ pub fn of_node(status: &FleetStatus, name: &str, now: i64) -> Vec<Problem> {
     health.problems
 }
 
+/// Returns the addresses of the unreachable nodes.
+///
 /// A new leader has no report from a node that is down, so the Node object counts too.
 fn unreachable_addresses(status: &FleetStatus, now: i64) -> BTreeSet<IpAddr> {
     let mut addresses = BTreeSet::new();
@@ -122,7 +124,7 @@ fn add_checkpoint(health: &mut Health, status: &FleetStatus) {
     health.add(&Subject::Checkpoint, state, reason, &message);
 }
 
-/// A name without any address is among the source's problems.
+/// Warns about the host names of `adminNetworks` that no longer resolve. A name without any address is among the source's problems.
 fn add_admin_hosts(health: &mut Health, status: &FleetStatus) {
     for name in status.addresses.fleet.admin_hosts() {
         let resolved = status.hosts.get(name).filter(|state| !state.addresses.is_empty());

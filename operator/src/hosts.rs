@@ -51,6 +51,7 @@ async fn follow(name: String, sender: mpsc::Sender<(String, HostLookup)>) {
         } else {
             failures = 0;
         }
+        // Only the first failure of a series is logged.
         if failures == 1 {
             tracing::warn!(host = name, error, "a host name does not resolve; keeping its last addresses");
         }
@@ -63,6 +64,8 @@ async fn follow(name: String, sender: mpsc::Sender<(String, HostLookup)>) {
     }
 }
 
+/// Returns the time until the next lookup.
+///
 /// If only one family fails, the TTL of the other still applies.
 fn pause(ttl: Option<Duration>, failures: u32) -> Duration {
     let mut pause = ttl.unwrap_or(MAX_TTL);

@@ -33,6 +33,8 @@ use crate::takeover::Exclusivity;
 
 /// The number of agent events that can wait for the reconciler.
 const EVENT_QUEUE: usize = 1024;
+/// Marks the events of this replica's own agents. The relays of other replicas are numbered from 1.
+const OWN_REPLICA: u64 = 0;
 
 pub struct LeaderLoop {
     pub raft: Raft,
@@ -181,7 +183,7 @@ impl LeaderLoop {
 
         let forwarding = async {
             while let Some(event) = local_events.recv().await {
-                if event_sender.send(RelayedEvent::Agent { replica: 0, event }).await.is_err() {
+                if event_sender.send(RelayedEvent::Agent { replica: OWN_REPLICA, event }).await.is_err() {
                     break;
                 }
             }

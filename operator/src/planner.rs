@@ -162,6 +162,8 @@ impl FleetPlan {
         batches(used.flat_map(|contents| &contents.shards().1).chain(timetables), committed)
     }
 
+    /// Returns the timetables of the sets in use, by set name.
+    ///
     /// No plan names a timetable, so replicas and agents of older releases never handle one.
     fn timetables(&self) -> impl Iterator<Item = (&String, &(Manifest, Vec<Shard>))> {
         self.used_sets().filter_map(|name| Some((name, self.snapshot.timetables.get(name)?.as_ref())))
@@ -179,6 +181,7 @@ impl FleetPlan {
         let filters = classes.into_iter().flat_map(|class| &self.snapshot.classes[class].filters);
         let mut names: BTreeSet<&String> = filters.flat_map(|filter| filter.sets()).collect();
 
+        // The keys of earlier contents differ from their set's name, and are left out.
         let planned = self.class_sets.values().flatten().filter(|key| set_name(key) == *key);
         names.extend(planned);
         let outgrown = self.earlier_sets.values().flat_map(|earlier| earlier.contents.keys());
@@ -224,6 +227,7 @@ impl FleetPlan {
     }
 }
 
+/// Advances the rings, and compiles the plans of all classes.
 pub fn plan(snapshot: Snapshot, committed: &State, backends: &BackendStates) -> FleetPlan {
     let unsearchable = unsearchable::unsearchable(&snapshot, &AllDrains::of(committed));
     let (rings, drains) = rings::advance_all(&snapshot, committed, backends, &unsearchable);

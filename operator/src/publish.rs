@@ -164,11 +164,12 @@ impl Publisher {
         }
     }
 
+    /// Leaves out the updates that must wait because only their counters have changed.
     fn due(&self, unwritten: Vec<StatusUpdate>) -> Vec<StatusUpdate> {
         unwritten.into_iter().filter(|update| !self.cache.is_throttled(update)).collect()
     }
 
-    /// Returns the object's uid, or `None` if someone deleted an object that the operator creates.
+    /// Writes one status. Returns the object's uid, or `None` if someone deleted an object that the operator creates.
     async fn write(&self, update: &StatusUpdate) -> anyhow::Result<Option<String>> {
         let is_created_by_operator = !update.key.kind.is_declared();
         let known_uid = match self.cache.uid(&update.key) {
@@ -244,6 +245,8 @@ impl Publisher {
         }
     }
 
+    /// Whether the object of a written status no longer exists.
+    ///
     /// A node that is still in the cluster is not gone, because its agent may yet connect.
     fn is_gone(&self, key: &ObjectKey, fleet_status: &FleetStatus) -> bool {
         if key.kind != Kind::XdpNode {

@@ -284,7 +284,8 @@ impl Reconciler {
         tracing::info!(%epoch, classes = self.plans.current().classes.len(), "plans committed");
 
         let has_many_objects = self.index.state().entries.len() > MANY_OBJECTS;
-        let can_status_wait = has_many_objects && Instant::now() < self.status.next_rebuild(true);
+        let has_news = true;
+        let can_status_wait = has_many_objects && Instant::now() < self.status.next_rebuild(has_news);
         let is_due_again = if can_status_wait { false } else { self.publish_status() };
         Ok(is_due_again || self.plans.current().has_released_backends())
     }
@@ -427,6 +428,7 @@ impl Reconciler {
     /// Returns the monotonic time at which the fleet status next changes without an event.
     fn next_status_deadline(&self, at: Timestamps) -> Option<i64> {
         let now = at.monotonic;
+        // `since` is a wall-clock time, so the remaining wait is added to the monotonic time.
         let joining_ends =
             self.index.missing_agents().map(|(_, node)| now + (node.since + JOINING_MS - at.wall));
         let deadlines = [

@@ -28,6 +28,7 @@ pub fn repair_pki(data: &Path) -> anyhow::Result<bool> {
     let key = data.join("pki/ca.key");
     let certificate = data.join("pki/ca.crt");
     let before = std::fs::read(&key).ok();
+    // Each attempt finds at most one damaged file.
     for _ in 0..PKI_FILES {
         match Directory::open(data, SystemTime::now()) {
             // The damaged file may be a missing key, whose certificate is then useless.

@@ -26,6 +26,7 @@ pub fn new(index: &Index, committed: &State, now: i64) -> BTreeMap<String, Bytes
     let mut blobs = BTreeMap::new();
     for (key, entry) in &index.state().entries {
         let Some(generation) = entry.rollout.as_ref().and_then(|rollout| rollout.target) else { continue };
+        // The padding makes the keys sort by generation.
         let blob_key = format!("{PREFIX}{}/{generation:020}", entry.uid);
         if committed.blobs.contains_key(&blob_key) {
             continue;

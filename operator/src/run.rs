@@ -45,6 +45,7 @@ const EVENT_QUEUE: usize = 1024;
 
 /// The longest time for which agents wait for the first plan of a restored store.
 const FIRST_PLAN_TIMEOUT: Duration = Duration::from_secs(30);
+/// The longest wait for a stopped store to report the reason.
 const FAILURE_GRACE: Duration = Duration::from_secs(1);
 /// The maximum age and the grace period of a connection during bootstrap. The replica serves only after all of these
 /// connections have closed, and no client may delay that.
@@ -176,7 +177,7 @@ async fn prepare_store(
     }
 }
 
-/// A caller can see that the store has stopped before the store reports the reason.
+/// Whether the store has stopped. A caller can see that before the store reports the reason.
 fn is_stopped(error: &anyhow::Error) -> bool {
     matches!(error.downcast_ref(), Some(ProposeError::Stopped(_)))
 }

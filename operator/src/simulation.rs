@@ -29,6 +29,7 @@ use world::World;
 
 const REPLICAS: usize = 3;
 const AGENTS: usize = 4;
+const DEFAULT_SEED_COUNT: u64 = 50;
 /// The period during which faults are injected.
 const FAULT_PERIOD: Duration = Duration::from_secs(45);
 /// The time limit for convergence after all faults are repaired.
@@ -37,7 +38,7 @@ const TICK: Duration = Duration::from_millis(5);
 
 /// Returns the simulated wall clock in Unix milliseconds, or `None` outside a simulation.
 pub fn clock() -> Option<i64> {
-    Some(steady()? + world::jumped())
+    Some(steady()? + world::clock_offset_ms())
 }
 
 /// Returns the simulated monotonic clock, which ignores clock jumps.
@@ -67,22 +68,22 @@ fn run(seed: u64) {
     }
     let mut injector = FaultInjector::new(seed, world.clone());
     while sim.elapsed() < FAULT_PERIOD {
-        injector.next(&mut sim);
+        injector.step(&mut sim);
         sim.step().unwrap_or_else(|error| panic!("seed {seed}: {error}"));
-        world.record.check(&world.leaders(), seed);
+        world.invariants.check(&world.leaders(), seed);
     }
     injector.heal_all(&mut sim);
-    let mut missing = String::new();
+    let mut divergence = String::new();
     while sim.elapsed() < FAULT_PERIOD + CONVERGENCE_TIMEOUT {
         sim.step().unwrap_or_else(|error| panic!("seed {seed}: {error}"));
-        world.record.check(&world.leaders(), seed);
-        missing = match world.missing() {
+        world.invariants.check(&world.leaders(), seed);
+        divergence = match world.divergence() {
             None => return,
-            Some(missing) => missing,
+            Some(divergence) => divergence,
         };
     }
     panic!(
-        "seed {seed}: after {CONVERGENCE_TIMEOUT:?} without faults, {missing}\nfault history: {}",
+        "seed {seed}: after {CONVERGENCE_TIMEOUT:?} without faults, {divergence}\nfault history: {}",
         injector.history()
     );
 }
@@ -91,7 +92,7 @@ fn seeds() -> Vec<u64> {
     let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
     match number("SLUICE_SEED") {
         Some(seed) => vec![seed],
-        None => (0..number("SLUICE_SEEDS").unwrap_or(50)).collect(),
+        None => (0..number("SLUICE_SEEDS").unwrap_or(DEFAULT_SEED_COUNT)).collect(),
     }
 }
 
@@ -102,11 +103,11 @@ mod slow {
     fn replicas_and_agents_stay_consistent_and_converge_after_faults() {
         let seeds = Mutex::new(seeds().into_iter());
         let next = || seeds.lock().unwrap_or_else(PoisonError::into_inner).next();
-        let one_by_one = || std::iter::from_fn(next).for_each(run);
+        let run_remaining_seeds = || std::iter::from_fn(next).for_each(run);
         // Runs are independent, because their clocks and random number generators are thread-local.
         std::thread::scope(|threads| {
             for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
-                threads.spawn(one_by_one);
+                threads.spawn(run_remaining_seeds);
             }
         });
     }

@@ -72,6 +72,8 @@ impl Succession {
         Ok(None)
     }
 
+    /// Gets the Lease, and restores the checkpoint if it is newer than the local store.
+    ///
     /// The last holder of the Lease resumes from its own store, even without the API server.
     async fn take_over(&mut self) -> anyhow::Result<()> {
         let local = Backup::read(&self.args.raft_dir())?;
@@ -173,7 +175,7 @@ impl Succession {
         _ = timeout(EXIT_TIMEOUT, self.lease.release()).await;
     }
 
-    /// Deletes the checkpoint, which several replicas would leave outdated.
+    /// Deletes the checkpoint. Only a single replica updates it, so it would become outdated.
     async fn retire(mut self) {
         self.renewal.shutdown().await;
         while let Err(error) = Secrets::new(self.client.clone(), &self.args.namespace).remove().await {

@@ -68,6 +68,7 @@ fn defences_of_nodes(status: &FleetStatus, visibility: &Visibility, address: IpA
     records.filter_map(|record| node_rules::of(&status.addresses, record, address)).collect()
 }
 
+/// Returns the failsafe's ports that `source` can reach, each as in `TCP 22`.
 fn open_failsafe_ports(fleet: &Fleet, source: IpAddr) -> Vec<String> {
     let is_admin = || fleet.admin_prefixes().any(|prefix| prefix.contains(&source));
     let mut ports = Vec::new();

@@ -59,14 +59,15 @@ impl BlockHistory {
     }
 
     async fn follow(self, mut fleet_status: watch::Receiver<Arc<FleetStatus>>) {
-        let mut compared = Arc::<AddressFacts>::default();
+        let mut last_compared = Arc::<AddressFacts>::default();
         while fleet_status.changed().await.is_ok() {
             let status = fleet_status.borrow_and_update().clone();
             // The facts have no time until the leader has planned, and would then look like an empty list.
-            if !status.is_leader || status.addresses.now == 0 || Arc::ptr_eq(&compared, &status.addresses) {
+            let has_planned = status.addresses.now != 0;
+            if !status.is_leader || !has_planned || Arc::ptr_eq(&last_compared, &status.addresses) {
                 continue;
             }
-            compared = status.addresses.clone();
+            last_compared = status.addresses.clone();
             let history = self.clone();
             _ = tokio::task::spawn_blocking(move || history.update(&status.addresses)).await;
             tokio::time::sleep(MIN_INTERVAL).await;
@@ -124,7 +125,7 @@ fn log(changes: &Changes<Reason>) {
         tracing::info!(address = %ended.ban.prefix, reason = ended.ban.cause, end, "block ended");
     }
     for block in changes.begun.iter().take(MAX_LINES) {
-        let expiry = block.expires.and_then(|at| Timestamp::from_second(at / 1000).ok());
+        let expiry = block.expires.and_then(|at_ms| Timestamp::from_second(at_ms / 1000).ok());
         let until = expiry.map_or_else(|| "never".to_owned(), |at| at.to_string());
         tracing::info!(address = %block.prefix, reason = block.cause, %until, "address blocked");
     }

@@ -182,7 +182,7 @@ fn visible(
     DropBatch { origins: origins::of_sources(&fleet_status.addresses, &batch), ..batch }
 }
 
-/// Traffic samples show the packets of all tenants, so they need permission to list nodes.
+/// Whether the caller gets traffic samples. They show the packets of all tenants, so they need permission to list nodes.
 fn gets_traffic(access: Access, wanted: &WatchDropsRequest) -> bool {
     wanted.traffic && wanted.node.is_empty() && access.sees_nodes
 }

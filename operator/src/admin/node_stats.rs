@@ -7,6 +7,8 @@ use sluice_status::NodeState;
 /// The time at which the agent read the totals, in Unix milliseconds of the node's clock. Clients derive rates from it.
 const MEASURED_AT: &str = "measured_at_ms";
 
+/// Returns the node's statistics that the caller may see.
+///
 /// The statistics cover all tenants, so they need permission to list nodes. Every caller gets the time, if the agent reports it.
 pub fn visible(node: &NodeState, sees_nodes: bool) -> HashMap<String, u64> {
     let mut stats = HashMap::new();

@@ -15,7 +15,7 @@ use crate::fleet_status::FleetStatus;
 /// The answer about an address describes this many different nodes.
 const MAX_NODES: usize = 8;
 
-/// Returns nothing for an unknown node, or if the caller may not see the rules.
+/// Returns the open ports of each outward interface. Returns nothing for an unknown node, or if the caller may not see the rules.
 pub async fn of_node(
     status: &Arc<FleetStatus>,
     principal: &Principal,
@@ -34,6 +34,7 @@ pub async fn of_node(
     tokio::task::spawn_blocking(evaluate).await.map_err(|error| Status::internal(error.to_string()))
 }
 
+/// Returns the ports that `source` can reach, for one node of each layout.
 pub fn of_source(status: &FleetStatus, source: IpAddr) -> Vec<InterfacePorts> {
     status
         .distinct_machines()

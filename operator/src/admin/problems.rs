@@ -14,7 +14,9 @@ pub fn of_fleet(status: &FleetStatus, visibility: &Visibility) -> Vec<HealthProb
     problems.filter(|problem| is_visible(&problem.subject, visibility)).map(Into::into).collect()
 }
 
-/// The caller may list nodes. `visibility` is `None` if it may list nothing else.
+/// Adds the node's problems, and the number of the fleet's other problems.
+///
+/// `visibility` is `None` if the caller may list only nodes.
 pub fn add_to_node(node: &mut NodeStatus, status: &FleetStatus, visibility: Option<&Visibility>) {
     let is_shown = |problem: &Problem| {
         let is_node = matches!(&problem.subject, Subject::Object(key) if key.kind == Kind::XdpNode);

@@ -34,7 +34,9 @@ fn lost_plans(status: &FleetStatus) -> impl Iterator<Item = (&str, &PlanSummary)
     })
 }
 
-/// Whether the lost store had paused automatic dropping. Only a protection that would arm defences can show that.
+/// Whether the lost store had paused automatic dropping.
+///
+/// Only a protection that would arm defences can show that. Returns `None` if no lost plan has one.
 pub fn was_paused(status: &FleetStatus) -> Option<bool> {
     let arms_defences =
         |protection: &&Protection| !protection.standby(0, StandbyDecisions::default()).defences.is_empty();
@@ -123,6 +125,7 @@ fn removals(status: &FleetStatus) -> Vec<String> {
     removals
 }
 
+/// Explains why the committed plan lacks a policy.
 fn cause(input: Option<&StatusInput>) -> String {
     match input.map(|input| &input.rejection) {
         None => "it is missing or unreadable".to_owned(),

@@ -11,6 +11,7 @@ use sluice_raft::{ProposeError, Raft, Revocation};
 /// The revocation could not be committed.
 pub async fn revoke(raft: &Raft, node: &str, now: SystemTime) -> Result<(), ProposeError> {
     let previous_series = raft.state().borrow().series(node);
+    // The series is the current time, and exceeds the previous one even if the clock was set back.
     let revocation = Revocation { series: unix_seconds(now).max(previous_series + 1), until: u64::MAX };
     raft.propose(revocation.command(node)).await?;
     tracing::warn!(node, "the node's certificates are revoked");

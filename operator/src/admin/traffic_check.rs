@@ -26,6 +26,8 @@ use steps::Pair;
 const TIME_LIMIT: Duration = Duration::from_secs(110);
 /// The lowest port that is not privileged.
 const MIN_PORT: u16 = 1024;
+/// The node name of a finding that concerns no single node.
+const WHOLE_FLEET: &str = "";
 /// The number of agents that the leader asks at one time.
 pub(super) const CONCURRENT_AGENTS: usize = 64;
 
@@ -43,7 +45,7 @@ impl TrafficChecks {
         TrafficChecks { steps, running: Arc::new(Semaphore::new(1)) }
     }
 
-    /// The check runs to its end even if the caller hangs up, so that it closes its ports.
+    /// Starts a check. It runs to its end even if the caller hangs up, so that it closes its ports.
     pub(super) fn start(
         &self,
         fleet: Arc<FleetStatus>,
@@ -65,7 +67,7 @@ impl TrafficChecks {
         tokio::spawn(async move {
             if timeout(TIME_LIMIT, run.check_all()).await.is_err() {
                 run.report(
-                    "",
+                    WHOLE_FLEET,
                     judge::unknown("coverage", "the check ran out of time", "check fewer nodes with --node"),
                 );
             }
@@ -75,7 +77,7 @@ impl TrafficChecks {
     }
 }
 
-/// Returns the port.
+/// Checks the request, and returns its port.
 fn validate(request: &CheckTrafficRequest, fleet: &FleetStatus) -> Result<u16, String> {
     if request.nodes.len() > MAX_NODES {
         return Err(format!(
@@ -108,7 +110,7 @@ impl Run {
 
         let (chosen, left_out) = pairs::choose(&nodes, &self.wanted);
         if self.wanted.is_empty() && (chosen.len() < nodes.len() || self.fleet.nodes.is_empty()) {
-            self.report("", judge::coverage(chosen.len(), nodes.len(), &left_out));
+            self.report(WHOLE_FLEET, judge::coverage(chosen.len(), nodes.len(), &left_out));
         }
         let assignments = pairs::assign(&nodes, &chosen);
         futures::future::join_all(assignments.iter().map(|assignment| self.check_node(assignment))).await;

@@ -46,6 +46,7 @@ impl TrafficHistory {
     }
 }
 
+/// Adds up the current packet rates of all nodes.
 fn rates(status: &FleetStatus, now: i64) -> TrafficPoint {
     let mut point =
         TrafficPoint { known: status.nodes.values().any(|node| node.connected), ..TrafficPoint::default() };

@@ -26,10 +26,12 @@ impl Keeper {
         }
         let mut repaired = secret.clone();
         if secret.data.as_ref().is_none_or(BTreeMap::is_empty) {
+            // The data was erased. It can be restored only if an earlier version had it.
             repaired.data = Some(self.data.clone()?);
             return Some(repaired);
         }
         self.data.clone_from(&secret.data);
+        // The annotation is removed if it lists the data, so that the next apply keeps the data.
         let last_applied = repaired.annotations_mut().remove(LAST_APPLIED)?;
         let last_applied: Secret = serde_json::from_str(&last_applied).ok()?;
         if last_applied.data.is_some() { Some(repaired) } else { None }

@@ -54,6 +54,7 @@ const MAX_TOKEN_LIFETIME: Duration = Duration::from_secs(24 * 60 * 60);
 pub fn token(tokens: &Tokens, request: &JoinRequest, now: SystemTime) -> Result<JoinResponse, Status> {
     let node = NodeName::parse(&request.node).map_err(|error| Status::invalid_argument(error.to_string()))?;
     let lifetime = match request.valid_seconds {
+        // The request leaves the lifetime to the operator.
         0 => Tokens::VALIDITY,
         seconds => Duration::from_secs(seconds.into()),
     };
@@ -88,7 +89,7 @@ impl TokenCheck for SingleUseTokens {
         // After a revocation, the same request must not count as a retry, because its key was revoked.
         let series_before = series();
         let request_hash = match series_before {
-            // Replicas of the previous release compute this hash.
+            // The node was never revoked. Replicas of the previous release compute this hash.
             0 => Hash::of(request),
             series => Hash::of(&[request, &series.to_be_bytes()].concat()),
         };

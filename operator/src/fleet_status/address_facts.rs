@@ -122,14 +122,14 @@ fn valid_lists(index: &Index) -> BTreeMap<ListRef, Arc<AddressList>> {
 fn node_filters(snapshot: &Snapshot) -> BTreeMap<String, Arc<[Arc<Filter>]>> {
     let mut by_node = BTreeMap::new();
     for class in snapshot.classes.values() {
-        let written = class.filters.iter().filter(|filter| filter.object.kind == Kind::XdpFilter.name());
-        let filters: Arc<[_]> = written.cloned().collect();
+        let user_filters = class.filters.iter().filter(|filter| filter.object.kind == Kind::XdpFilter.name());
+        let filters: Arc<[_]> = user_filters.cloned().collect();
         by_node.extend(class.nodes.iter().map(|node| (node.clone(), filters.clone())));
     }
     by_node
 }
 
-/// Sets that exist only for lookups come first.
+/// Returns each database of the sets once. Those of sets that exist only for lookups come first.
 fn databases(
     definitions: &BTreeMap<String, SetDefinition>,
     lists: &BTreeMap<ListRef, Arc<AddressList>>,

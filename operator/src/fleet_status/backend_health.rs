@@ -23,6 +23,9 @@ pub use exchanges::Exchange;
 use exchanges::Exchanges;
 use node_refusals::refusals;
 
+/// The number of votes that a backend gets from its own node. Any further vote comes from another node.
+const OWN_VOTES: usize = 1;
+
 /// Restores each node's last votes from the committed plans. Otherwise a new leader would put dead backends back into use
 /// until the nodes report.
 pub fn restore(registry: &mut NodeRegistry, committed: &State) {
@@ -59,9 +62,11 @@ fn implied_votes(plan: &NodePlan, drains: &AllDrains) -> Vec<BackendHealth> {
 /// Forgets a node's votes on the backends that its confirmed plan does not check, so that a later check starts afresh.
 pub fn forget_removed_checks(registry: &mut NodeRegistry, fleet_plan: &FleetPlan, name: &str) {
     let Some(node) = registry.nodes().get(name).filter(|node| !node.backends.is_empty()) else { return };
-    let confirmed = node.plan.map(|(hash, _)| hash);
-    let balances = fleet_plan.degraded.get(name).is_none_or(|degraded| degraded.updates_balancers);
-    if confirmed.is_none() || confirmed != fleet_plan.hash_of(name) || !balances {
+    let confirmed_hash = node.plan.map(|(hash, _)| hash);
+    let has_current_balancers =
+        fleet_plan.degraded.get(name).is_none_or(|degraded| degraded.updates_balancers);
+    // A node with an earlier plan or with earlier balancers may still run the checks that its class has lost.
+    if confirmed_hash.is_none() || confirmed_hash != fleet_plan.hash_of(name) || !has_current_balancers {
         return;
     }
 
@@ -74,7 +79,7 @@ pub fn forget_removed_checks(registry: &mut NodeRegistry, fleet_plan: &FleetPlan
 /// Returns the key of each vote that the nodes of a class report: the id of the check or the exchange, and the backend's address.
 fn expected_votes(snapshot: &Snapshot, class: &Class) -> BTreeSet<(String, String)> {
     let mut keys = BTreeSet::new();
-    for balancer in checked(class) {
+    for balancer in checked_balancers(class) {
         let uid = &balancer.object.uid;
         keys.extend(all_backends(snapshot, balancer).map(|backend| (uid.clone(), backend.to_string())));
     }
@@ -105,47 +110,18 @@ pub struct HealthVotes {
 impl HealthVotes {
     /// Counts the nodes' votes. `rings` are the committed ones.
     pub fn count(snapshot: &Snapshot, rings: &AllRings, registry: &NodeRegistry, now: i64) -> HealthVotes {
-        let mut ballots = BTreeMap::<&String, Ballot>::new();
-        let mut all_checked = BTreeMap::new();
-        for class in snapshot.classes.values() {
-            for balancer in checked(class) {
-                let uid = &balancer.object.uid;
-                let (_, backends) = all_checked
-                    .entry(uid)
-                    .or_insert_with(|| (balancer, all_backends(snapshot, balancer).collect()));
-                let nodes = class.nodes.iter().filter_map(|name| registry.nodes().get_key_value(name));
-                for (name, node) in nodes {
-                    // The last vote of a node that has not reconnected yet is most likely still correct.
-                    let is_current = node.connected || (!node.greeted && !node.is_unreachable(now));
-                    let voter = |backend| {
-                        if !is_current {
-                            Voter::Unreachable
-                        } else if snapshot
-                            .backend_nodes
-                            .get(&backend)
-                            .is_some_and(|names| names.contains(name))
-                        {
-                            Voter::Own
-                        } else {
-                            Voter::Other
-                        }
-                    };
-                    cast_votes(ballots.entry(uid).or_default(), uid, backends, node, voter);
-                }
-            }
-        }
-        let reports =
-            BTreeMap::from_iter(ballots.into_iter().map(|(uid, ballot)| (uid.clone(), ballot.count())));
-
+        let mut reports = BTreeMap::new();
         let mut all_unhealthy = Unhealthy::new();
-        for (uid, (balancer, _)) in all_checked {
-            let Some(votes) = reports.get(uid) else { continue };
+        for (uid, poll) in collect_votes(snapshot, registry, now) {
+            let Some(ballot) = poll.ballot else { continue };
+            let votes = ballot.count();
             let leaving = snapshot.leaving_backends.get(uid).into_iter().flatten();
             let backends =
-                unhealthy(balancer, leaving, votes, rings.get(uid), snapshot.held_backends.get(uid));
+                unhealthy(poll.balancer, leaving, &votes, rings.get(uid), snapshot.held_backends.get(uid));
             if !backends.is_empty() {
                 all_unhealthy.insert(uid.clone(), backends);
             }
+            reports.insert(uid.clone(), votes);
         }
 
         let refusals = refusals(snapshot, rings, registry, now);
@@ -155,7 +131,7 @@ impl HealthVotes {
         HealthVotes {
             reports,
             refusals,
-            checking: first_checks(registry, now),
+            checking: balancers_in_first_check(registry, now),
             exchanges: exchanges::collect(snapshot, registry, now),
             unhealthy: all_unhealthy,
         }
@@ -185,10 +161,10 @@ impl HealthVotes {
         self.unhealthy.get(uid).is_some_and(|unhealthy| unhealthy.contains(&backend))
     }
 
-    /// Whether nodes are checking a balancer's backends, and none has a result yet except for itself.
+    /// Whether nodes are running their first check of a balancer, and no backend has more than its own node's vote yet.
     pub fn awaits_first_check(&self, uid: &str) -> bool {
         self.checking.contains(uid)
-            && self.reports.get(uid).is_none_or(|votes| votes.values().all(|vote| vote.all < 2))
+            && self.reports.get(uid).is_none_or(|votes| votes.values().all(|vote| vote.all <= OWN_VOTES))
     }
 
     /// Returns whether a backend is healthy, and the reason if it is not. Returns `None` before any node has reported on it.
@@ -222,15 +198,64 @@ impl HealthVotes {
     }
 }
 
-/// Returns the uids of the balancers with a running first check. A node that returns to a balancer in service does not count.
-fn first_checks(registry: &NodeRegistry, now: i64) -> BTreeSet<String> {
+/// The votes on the backends of one balancer.
+struct Poll<'a> {
+    balancer: &'a Balancer,
+    backends: BTreeSet<IpAddr>,
+    /// `None` if the registry has none of the nodes that check the backends.
+    ballot: Option<Ballot>,
+}
+
+/// Collects the nodes' votes for each balancer that has a health check, by uid.
+fn collect_votes<'a>(
+    snapshot: &'a Snapshot,
+    registry: &NodeRegistry,
+    now: i64,
+) -> BTreeMap<&'a String, Poll<'a>> {
+    let mut polls = BTreeMap::new();
+    for class in snapshot.classes.values() {
+        for balancer in checked_balancers(class) {
+            let uid = &balancer.object.uid;
+            let poll = polls.entry(uid).or_insert_with(|| Poll {
+                balancer,
+                backends: all_backends(snapshot, balancer).collect(),
+                ballot: None,
+            });
+            for name in &class.nodes {
+                let Some(node) = registry.nodes().get(name) else { continue };
+                let ballot = poll.ballot.get_or_insert_with(Ballot::default);
+                let voter = |backend: IpAddr| voter_role(snapshot, name, node, backend, now);
+                cast_votes(ballot, uid, &poll.backends, node, voter);
+            }
+        }
+    }
+    polls
+}
+
+/// Returns the role in which a node votes on a backend.
+fn voter_role(snapshot: &Snapshot, name: &String, node: &NodeState, backend: IpAddr, now: i64) -> Voter {
+    // The last vote of a node that has not reconnected yet is most likely still correct.
+    let is_current = node.connected || (!node.greeted && !node.is_unreachable(now));
+    if !is_current {
+        return Voter::Unreachable;
+    }
+
+    let is_own_address = snapshot.backend_nodes.get(&backend).is_some_and(|names| names.contains(name));
+    if is_own_address { Voter::Own } else { Voter::Other }
+}
+
+/// Returns the uids of the balancers for which a connected node is running its first check.
+///
+/// A node that has just returned does not count if other nodes were already serving the balancer before its return.
+fn balancers_in_first_check(registry: &NodeRegistry, now: i64) -> BTreeSet<String> {
     let mut checking = BTreeSet::new();
-    let mut served_since = BTreeMap::new();
+    let mut served_since_by_uid = BTreeMap::new();
     for node in registry.nodes().values().filter(|node| node.connected) {
         for (uid, _) in node.services.iter().filter(|(_, state)| state.is_checking) {
             let is_catching_up = node.recent_return(now).is_some_and(|returned_at| {
-                let since = *served_since.entry(uid).or_insert_with(|| registry.served_since(uid, now));
-                since.is_some_and(|since| since < returned_at)
+                let served_since =
+                    *served_since_by_uid.entry(uid).or_insert_with(|| registry.served_since(uid, now));
+                served_since.is_some_and(|served_at| served_at < returned_at)
             });
             if !is_catching_up {
                 checking.insert(uid.clone());
@@ -246,7 +271,7 @@ pub fn unserved(rings: &Rings) -> Vec<String> {
 }
 
 /// Returns the balancers whose backends the nodes of this class check.
-fn checked(class: &Class) -> impl Iterator<Item = &Balancer> {
+fn checked_balancers(class: &Class) -> impl Iterator<Item = &Balancer> {
     let balancers = class.balancers.iter().filter(|chosen| chosen.balances).map(|chosen| &*chosen.balancer);
     balancers.filter(|balancer| balancer.is_checked())
 }

@@ -60,8 +60,9 @@ pub fn balancer_info(
     // A load balancer whose address claim was rejected must not show the announcements of the addresses' owner.
     let vips = if rings.is_some() { &balancer.addresses[..] } else { &[] };
     let announcing = announcers.nodes(vips);
+    let is_local_policy = facts.health_port != 0;
     let needs_local_pod =
-        facts.health_port != 0 && (lacks_tunnel.is_some() || balancer.options.tunnel == Tunnel::None);
+        is_local_policy && (lacks_tunnel.is_some() || balancer.options.tunnel == Tunnel::None);
     let stranded = if needs_local_pod { stranded(vips, &announcing, balancer, fleet_plan) } else { None };
 
     BalancerInfo {
@@ -95,6 +96,7 @@ pub fn balancer_info(
     }
 }
 
+/// Describes a backend by its checks, by any objection to its node, and by its drain.
 fn backend_info(
     balancer: &Balancer,
     votes: &HealthVotes,
@@ -109,6 +111,7 @@ fn backend_info(
         && let Some(message) = explain(evidence)
     {
         backend.message = message;
+        // Objections are ordered by their severity. A cordoned node is still healthy.
         if objection > Objection::Cordoned {
             backend.health = BackendHealth::Unhealthy;
         }
@@ -199,8 +202,9 @@ pub fn exclusion(selector: &NodeSelector, nodes: &BTreeMap<String, NodeObject>) 
     ))
 }
 
-/// If no node has a pod of every Local Service on the VIP, a router uses all nodes that have any. Returns such a node that
-/// has no pod of this Service.
+/// Returns the VIP and a node without a pod of this Service, if a router sends the VIP's packets to such a node.
+///
+/// That happens if no node has a pod of every Local Service on the VIP. The router then uses each node that has a pod of any of them.
 fn stranded_by_bgp(vip: IpAddr, balancer: &Balancer, fleet_plan: &FleetPlan) -> Option<(IpAddr, String)> {
     let snapshot = &fleet_plan.snapshot;
     if !snapshot.bgp_peers.iter().any(|peer| peer.settings.covers(vip)) {
@@ -209,7 +213,11 @@ fn stranded_by_bgp(vip: IpAddr, balancer: &Balancer, fleet_plan: &FleetPlan) -> 
 
     let mut sharing: Vec<_> =
         snapshot.balancers.iter().filter(|other| other.addresses.contains(&vip)).collect();
-    sharing.retain(|other| snapshot.facts_of(other).health_port != 0 && !snapshot.facts_of(other).is_empty);
+    sharing.retain(|other| {
+        let facts = snapshot.facts_of(other);
+        let is_local_policy = facts.health_port != 0;
+        is_local_policy && !facts.is_empty
+    });
     let backends = sharing.iter().flat_map(|other| &other.backends).filter(|backend| backend.weight > 0);
     let mut nodes = backends.filter_map(|backend| snapshot.backend_nodes.get(&backend.address)).flatten();
     let has_common_node =
@@ -221,6 +229,7 @@ fn stranded_by_bgp(vip: IpAddr, balancer: &Balancer, fleet_plan: &FleetPlan) -> 
     Some((vip, without_pod.clone()))
 }
 
+/// Whether the node has the address of a backend that has a weight.
 fn is_backend(balancer: &Balancer, fleet_plan: &FleetPlan, node: &String) -> bool {
     let weighted = balancer.backends.iter().filter(|backend| backend.weight > 0);
     weighted

@@ -14,6 +14,8 @@ pub struct CounterName {
     pub verdict: &'static str,
 }
 
+/// Returns the filter's counters, in the order of its rules.
+///
 /// Each counter has its rule's verdict. A packet that gets another verdict, such as a later fragment under
 /// `laterFragments: Drop`, is counted separately.
 pub fn of_filter(filter: &Filter) -> Vec<CounterName> {
@@ -47,6 +49,7 @@ pub fn of_filter(filter: &Filter) -> Vec<CounterName> {
     entries
 }
 
+/// Returns one counter for each pair of a VIP and a backend, named `VIP>BACKEND`.
 pub fn of_balancer(balancer: &Balancer) -> Vec<CounterName> {
     let pairs = sluice_balance::rings::vips(balancer).flat_map(|vip| {
         let backends = balancer.backends_of(vip.address).map(|backend| backend.address);

@@ -46,6 +46,7 @@ fn of_policies<'v>(
             let totals = counted.remove(entry.name.as_str()).unwrap_or(unused);
             counters.extend(totals.into_iter().map(|(verdict, total)| counter(&entry.name, verdict, total)));
         }
+        // The counters that remain are not among the policy's current ones.
         for (name, totals) in counted {
             counters.extend(totals.into_iter().map(|(verdict, total)| counter(name, verdict, total)));
         }

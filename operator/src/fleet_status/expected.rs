@@ -71,6 +71,7 @@ impl<'a> Member<'a> {
     }
 }
 
+/// Returns, by uid, the nodes that each policy selects, sorted by name.
 fn policies(fleet_plan: &FleetPlan) -> BTreeMap<String, Arc<[Expected]>> {
     let mut policies: BTreeMap<&str, Vec<Expected>> = BTreeMap::new();
     for (key, class) in &fleet_plan.snapshot.classes {
@@ -107,6 +108,7 @@ fn policies(fleet_plan: &FleetPlan) -> BTreeMap<String, Arc<[Expected]>> {
     policies.into_iter().map(|(uid, nodes)| (uid.to_owned(), in_order(nodes))).collect()
 }
 
+/// Returns the nodes that need the set, each with the reason if it does not get these contents.
 fn holders(name: &str, contents: Hash, fleet_plan: &FleetPlan) -> Arc<[Expected]> {
     let expected = |node: &String| {
         let outgrown = fleet_plan.earlier_sets.get(node).and_then(|earlier| earlier.withheld(name));

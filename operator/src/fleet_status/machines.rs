@@ -17,6 +17,8 @@ use super::FleetStatus;
 const MAX_LAYOUTS: usize = 256;
 /// The longest chain of stacked devices that is followed, such as a VLAN on a bridge on a bond.
 const MAX_NESTING: usize = 4;
+/// The depth at which only the interface itself counts.
+const NO_NESTING: usize = 0;
 
 /// Everything that a machine's warnings follow from.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,7 +43,7 @@ impl FleetStatus {
     pub fn attached_machines(&self) -> Vec<Machine<'_>> {
         let mut seen = BTreeSet::<Layout<&str>>::new();
         let machines = self.nodes.keys().filter_map(|name| {
-            self.machine_with(name, |nic, all, verdict| is_filtered_within(nic, all, verdict, 0))
+            self.machine_with(name, |nic, all, verdict| is_filtered_within(nic, all, verdict, NO_NESTING))
         });
         machines.filter(|machine| seen.insert(layout(machine))).collect()
     }
@@ -146,6 +148,7 @@ fn container_networks(nics: &[Nic], pod_ranges: &[IpNet]) -> Vec<ContainerNetwor
     networks
 }
 
+/// Whether the interface has a default route, or is up and leads out of the machine.
 pub fn is_outward(nic: &Nic) -> bool {
     nic.default_route || (nic.up && nic.details.as_ref().is_some_and(|details| details.outward))
 }
@@ -153,9 +156,10 @@ pub fn is_outward(nic: &Nic) -> bool {
 /// Whether the policy sees the interface's packets: on itself, on a VLAN's parent, or on all ports of a bond or bridge.
 pub fn is_filtered(nic: &Nic, all: &[Nic], verdict: &PolicyVerdict) -> bool {
     // Nodes can have hundreds of inner interfaces, so the devices below those are not searched.
-    is_filtered_within(nic, all, verdict, if is_outward(nic) { MAX_NESTING } else { 0 })
+    is_filtered_within(nic, all, verdict, if is_outward(nic) { MAX_NESTING } else { NO_NESTING })
 }
 
+/// Like [`is_filtered`], but searches only `depth` levels of devices below the interface.
 fn is_filtered_within(nic: &Nic, all: &[Nic], verdict: &PolicyVerdict, depth: usize) -> bool {
     if verdict.interfaces.iter().any(|interface| interface.name == nic.name && !interface.mode.is_empty()) {
         return true;
@@ -194,7 +198,11 @@ impl MachineWarnings {
             });
             self.cached.insert(key, warnings);
         }
+        self.copy_to_filters(status);
+    }
 
+    /// Adds the cached warnings to the filters' statuses. A warning that several layouts share appears once.
+    fn copy_to_filters(&self, status: &mut FleetStatus) {
         let mut seen = BTreeSet::new();
         for (name, warning) in self.cached.values().flatten() {
             if seen.insert((name, &warning.rule, warning.reason))

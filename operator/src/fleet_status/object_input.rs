@@ -144,6 +144,8 @@ impl<'a> InputBuilder<'a> {
         Some((input, counters))
     }
 
+    /// Returns a reason and a message if the set keeps an earlier version of a list.
+    ///
     /// The last valid contents of a list may still have addresses that a commit has removed.
     fn outdated_list(&self, key: &ObjectKey) -> Option<(&'static str, String)> {
         let set = self.index.sets().get(&key.name)?;
@@ -153,6 +155,7 @@ impl<'a> InputBuilder<'a> {
         Some((reason::UNREAD_LIST, format!("it keeps the last valid version of {}", set.faults.first()?)))
     }
 
+    /// Returns a reason and a message if the filter uses a deleted set, or if nodes still enforce any deleted object.
     fn blocked_deletion(&self, uid: &str) -> Option<(&'static str, String)> {
         if let Some((rule, set)) =
             self.filters.get(uid).and_then(|filter| self.index.deleted_sets(filter).pop())
@@ -362,6 +365,7 @@ fn feed_info(list: &ListRef, index: &Index) -> Option<FeedInfo> {
     })
 }
 
+/// Returns the reason and the message if the object's newest version is invalid, or was left out of the plans.
 fn rejection(
     entry: &IndexEntry,
     fleet_plan: &FleetPlan,

@@ -17,15 +17,16 @@ const MAX_COUNTED: u128 = 1_000_000_000;
 pub fn pool_info(uid: &str, snapshot: &Snapshot, index: &Index, registry: &NodeRegistry) -> Option<PoolInfo> {
     let pool = snapshot.pools.iter().find(|pool| pool.object.uid == uid && !pool.is_retired)?;
     Some(PoolInfo {
-        ipv4: usage(pool, true, snapshot),
-        ipv6: usage(pool, false, snapshot),
+        ipv4: usage(pool, IpAddr::is_ipv4, snapshot),
+        ipv6: usage(pool, IpAddr::is_ipv6, snapshot),
         problem: problem(pool, snapshot).or_else(|| without_nodes(pool, index)),
         unannounced: unannounced(pool, &snapshot.bgp_peers, registry),
     })
 }
 
-fn usage(pool: &AddressPool, is_ipv4: bool, snapshot: &Snapshot) -> Option<PoolUsage> {
-    let ranges = || pool.ranges.iter().filter(|range| range.first.is_ipv4() == is_ipv4);
+/// Counts the pool's addresses of one IP family. Returns `None` if it has no range of that family.
+fn usage(pool: &AddressPool, is_of_family: fn(&IpAddr) -> bool, snapshot: &Snapshot) -> Option<PoolUsage> {
+    let ranges = || pool.ranges.iter().filter(|range| is_of_family(&range.first));
     let capacity = ranges().map(|range| range.capacity(pool.avoids_buggy)).reduce(u128::saturating_add)?;
     let vips = snapshot.balancers.iter().flat_map(|balancer| balancer.addresses.iter().copied());
     let assigned: BTreeSet<IpAddr> = vips.filter(|vip| ranges().any(|range| range.contains(*vip))).collect();
@@ -37,6 +38,7 @@ fn usage(pool: &AddressPool, is_ipv4: bool, snapshot: &Snapshot) -> Option<PoolU
     })
 }
 
+/// Returns the reason and the message of the pool's first problem.
 fn problem(pool: &AddressPool, snapshot: &Snapshot) -> Option<(&'static str, String)> {
     if let Some((index, name)) = snapshot.pool_overlaps.get(&pool.object.uid) {
         let message = format!(
@@ -75,6 +77,7 @@ fn problem(pool: &AddressPool, snapshot: &Snapshot) -> Option<(&'static str, Str
     Some((reason::PENDING, message.to_owned()))
 }
 
+/// Returns a reason and a message if the pool's selector matches no node.
 fn without_nodes(pool: &AddressPool, index: &Index) -> Option<(&'static str, String)> {
     // The selector applies only to Services, so it has no effect in directory mode.
     let selector = pool.nodes.as_ref()?;

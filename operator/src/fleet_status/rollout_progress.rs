@@ -38,6 +38,7 @@ impl RolloutTargets {
         RolloutTargets(targets)
     }
 
+    /// Returns the state of each node in each rollout, by filter uid.
     pub fn observations(
         &self,
         registry: &NodeRegistry,
@@ -71,6 +72,7 @@ impl RolloutTargets {
 fn remove_down_nodes(observations: &mut Vec<NodeObservation>, nodes: &[(Expected, Assigned)]) {
     let excused = nodes.iter().filter(|(_, assigned)| assigned.is_excused);
     let excused = BTreeSet::from_iter(excused.map(|(expected, _)| &*expected.node));
+    // `Unreachable(None)` means that this version cannot have made the node unreachable.
     let is_relevant =
         |node: &NodeObservation| node.state != NodePhase::Unreachable(None) || !excused.contains(node.name);
     if observations.iter().any(is_relevant) {
@@ -108,6 +110,8 @@ fn attribute_rejections<'a>(all: BTreeMap<&str, Reports<'a>>) -> BTreeMap<String
     attributed
 }
 
+/// Returns the suspects for each node that has rejected its plan.
+///
 /// A version is a suspect only if more nodes have rejected their plan than its rollout tolerates.
 fn suspects_by_node<'a>(all: &BTreeMap<&'a str, Reports<'a>>) -> Suspects<'a> {
     let mut suspects = Suspects::new();
@@ -144,19 +148,36 @@ fn attribute(uid: &str, reported: NodePhase, suspects: &[(&str, Newest)]) -> Nod
     }
 }
 
-/// Whether this version is the first suspect for a node's rejection.
+/// The rank of a suspect. The greatest is blamed, and the fields are compared in this order.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Suspicion<'a> {
+    /// A version whose wave is complete has already been enforced.
+    has_incomplete_wave: bool,
+    /// A retried version gets no third attempt, so the others are blamed before it.
+    is_first_attempt: bool,
+    /// The later version is blamed.
+    wave_started_at: i64,
+    /// Breaks ties.
+    uid: &'a str,
+}
+
+/// Whether the filter with this uid is blamed for a node's rejection.
 ///
-/// Of the versions that can be rolled back, the latest is blamed. The node's result without it then narrows down the cause.
-/// A retried version gets no third attempt, so the other versions that were never enforced are blamed before it. A version
-/// that began after a halted one is not blamed. If that leaves none, all versions without automatic rollback are blamed.
+/// The most suspicious version that can be rolled back is blamed. The node's result without it then narrows down the cause.
+/// A version that began after a halted one is not blamed. If that leaves none, all versions without automatic rollback are blamed.
 fn is_blamed(uid: &str, suspects: &[(&str, Newest)]) -> bool {
     let follows_halted_version =
         |version: &Newest| suspects.iter().any(|(_, other)| other.halted && other.since < version.since);
     let removable =
         suspects.iter().filter(|(_, version)| version.goes_back && !follows_halted_version(version));
-    match removable.max_by_key(|(uid, version)| (version.held.is_none(), !version.again, version.since, *uid))
-    {
-        Some((blamed, _)) => *blamed == uid,
+    let suspicions = removable.map(|&(uid, version)| Suspicion {
+        has_incomplete_wave: version.held.is_none(),
+        is_first_attempt: !version.again,
+        wave_started_at: version.since,
+        uid,
+    });
+    match suspicions.max() {
+        Some(blamed) => blamed.uid == uid,
         None => suspects.iter().any(|(suspect, newest)| *suspect == uid && !newest.goes_back),
     }
 }

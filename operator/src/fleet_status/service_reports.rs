@@ -79,7 +79,7 @@ impl<'a> ServiceReports<'a> {
         }
         let uid = balancer.object.uid.as_str();
         let rings = self.rings.get(uid);
-        let is_local = self.snapshot.facts_of(balancer).health_port != 0;
+        let is_local = has_local_policy(self.snapshot, balancer);
         let placement = placement(self.snapshot, balancer);
         let weighted = BTreeSet::from_iter(
             balancer.backends.iter().filter(|backend| backend.weight > 0).map(|backend| backend.address),
@@ -162,8 +162,13 @@ pub fn local_services(snapshot: &Snapshot) -> Vec<&Balancer> {
         .balancers
         .iter()
         .map(AsRef::as_ref)
-        .filter(|balancer| snapshot.facts_of(balancer).health_port != 0)
+        .filter(|balancer| has_local_policy(snapshot, balancer))
         .collect()
+}
+
+/// Only a Service with the policy Local has a health port.
+fn has_local_policy(snapshot: &Snapshot, balancer: &Balancer) -> bool {
+    snapshot.facts_of(balancer).health_port != 0
 }
 
 /// Returns the connected nodes. An agent may outlive its Node object, but it then has no class and the others ignore its pings.
@@ -203,6 +208,8 @@ fn sightings<'a>(snapshot: &Snapshot, registry: &'a NodeRegistry) -> BTreeMap<&'
     all
 }
 
+/// Whether the node reaches another backend through the tunnel, or has no result yet.
+///
 /// A node without a tunnel gives up its VIPs with its slots, which ends their connections.
 fn has_tunnel(node: &NodeState, balancer: &Balancer, node_address: IpAddr) -> bool {
     if balancer.options.tunnel == Tunnel::None {
@@ -214,6 +221,8 @@ fn has_tunnel(node: &NodeState, balancer: &Balancer, node_address: IpAddr) -> bo
     votes.peek().is_none() || votes.any(|vote| vote.healthy)
 }
 
+/// Whether the node has confirmed the balancer's current generation.
+///
 /// Returns `None` if the node is about to confirm the balancer. That holds for a connected node that has not rejected its plan, and
 /// for a node that has yet to connect to a new leader.
 fn has_confirmed(node: &NodeState, balancer: &Balancer, now: i64) -> Option<bool> {

@@ -34,6 +34,8 @@ pub fn add(
     }
 }
 
+/// Counts the unhealthy backends and names one of them, preferably one whose node is up.
+///
 /// The problem is secondary if each unhealthy backend is a node that is down.
 fn unhealthy_backends(info: &BalancerInfo, down: &BTreeSet<IpAddr>) -> Option<(State, String)> {
     let unhealthy = info.backends.iter().filter(|backend| backend.health == BackendHealth::Unhealthy);
@@ -82,8 +84,8 @@ fn cause(condition: Condition, input: &StatusInput, counts: &NodeCounts) -> Opti
 /// Replaces the condition's reason with that of the first node that has rejected the object.
 fn rejection(condition: Condition, counts: &NodeCounts) -> (State, Condition) {
     let mut reasons = counts.failing.iter().map(|(_, why, _)| why.as_str());
-    let of_nodes = [reason::UNREACHABLE, reason::NO_AGENT, reason::EPOCH_AHEAD];
-    match reasons.clone().find(|why| !of_nodes.contains(why)) {
+    let node_problems = [reason::UNREACHABLE, reason::NO_AGENT, reason::EPOCH_AHEAD];
+    match reasons.clone().find(|why| !node_problems.contains(why)) {
         Some(why) => (State::Rejected, Condition { reason: why.to_owned(), ..condition }),
         None if reasons.any(|why| why == reason::EPOCH_AHEAD) => (State::Secondary, condition),
         None => (State::Rejected, condition),

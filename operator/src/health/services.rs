@@ -10,7 +10,9 @@ use super::problem::{Health, State, Subject};
 use crate::fleet_status::FleetStatus;
 use crate::services::{PROTECTED, READY};
 
-/// Call it after the objects were added. A problem that a Service shares with its load balancer counts for only one of them.
+/// Adds the problems in the Services' conditions. Call it after the objects were added.
+///
+/// A problem that a Service shares with its load balancer counts for only one of them.
 pub fn add(health: &mut Health, source: &Desired) {
     let mut unready = BTreeMap::new();
     for (key, service) in source.service_objects.iter().flatten() {

@@ -20,6 +20,13 @@ const PORT: u16 = 53;
 /// The time limit for each server.
 const TIMEOUT: Duration = Duration::from_secs(4);
 
+/// Whether a query uses the extension mechanisms of RFC 6891.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Edns {
+    On,
+    Off,
+}
+
 pub struct Answer {
     pub addresses: Vec<IpAddr>,
     /// The shortest TTL of the addresses and of the aliases that lead to them. `None` if there is no address.
@@ -43,6 +50,7 @@ fn socket(server: &ScopedIp) -> SocketAddr {
     SocketAddrV6::new(*address, PORT, 0, index.unwrap_or_default()).into()
 }
 
+/// Asks the servers in turn, and returns the first answer.
 async fn ask_all(servers: &[SocketAddr], name: &str, kind: RecordType) -> Result<Answer, String> {
     let name = Name::from_ascii(format!("{name}.")).map_err(|error| error.to_string())?;
     let mut problems = Vec::new();
@@ -62,9 +70,9 @@ async fn ask_all(servers: &[SocketAddr], name: &str, kind: RecordType) -> Result
 
 /// Repeats the query without EDNS if the server does not know that extension (RFC 6891, section 7).
 async fn ask(server: SocketAddr, name: &Name, kind: RecordType) -> Result<DnsResponse, NetError> {
-    match exchange(server, name, kind, true).await? {
+    match exchange(server, name, kind, Edns::On).await? {
         response if response.response_code == ResponseCode::FormErr => {
-            exchange(server, name, kind, false).await
+            exchange(server, name, kind, Edns::Off).await
         }
         response => Ok(response),
     }
@@ -75,33 +83,32 @@ async fn exchange(
     server: SocketAddr,
     name: &Name,
     kind: RecordType,
-    uses_edns: bool,
+    edns: Edns,
 ) -> Result<DnsResponse, NetError> {
     let runtime = TokioRuntimeProvider::default();
-    let response =
-        query(UdpClientStream::builder(server, runtime.clone()).build(), name, kind, uses_edns).await?;
+    let response = query(UdpClientStream::builder(server, runtime.clone()).build(), name, kind, edns).await?;
     if !response.truncation {
         return Ok(response);
     }
     let (connecting, handle) = TcpClientStream::new(server, None, None, runtime);
-    query(DnsMultiplexer::new(connecting.await?, handle), name, kind, uses_edns).await
+    query(DnsMultiplexer::new(connecting.await?, handle), name, kind, edns).await
 }
 
 async fn query(
     transport: impl DnsRequestSender,
     name: &Name,
     kind: RecordType,
-    uses_edns: bool,
+    edns: Edns,
 ) -> Result<DnsResponse, NetError> {
     let (mut client, exchange) = Client::<TokioRuntimeProvider>::from_sender(transport);
     let _exchange = AbortOnDropHandle::new(tokio::spawn(exchange));
-    if !uses_edns {
+    if edns == Edns::Off {
         client.disable_edns();
     }
     client.query(name.clone(), DNSClass::IN, kind).await
 }
 
-/// Ignores 0.0.0.0 and `::`, which filtering resolvers return for a blocked name.
+/// Returns the addresses in a response. Ignores 0.0.0.0 and `::`, which filtering resolvers return for a blocked name.
 fn read(response: &DnsResponse, kind: RecordType) -> Result<Answer, String> {
     let records = response.answers.iter().filter(|record| record.record_type() == kind);
     let addresses: Vec<IpAddr> = records

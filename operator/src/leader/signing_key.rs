@@ -26,6 +26,7 @@ pub async fn rotate(leadership: &Leadership, authority: &CertificateAuthority) -
     loop {
         let signer = raft.state().borrow().signer().and_then(|bytes| Signer::decode(bytes));
         let now = SystemTime::now();
+        // A missing or unreadable key is due at once.
         let due = signer.map_or(SystemTime::UNIX_EPOCH, |signer| signer.replace_at(&trust, cluster_id, now));
         if now < due {
             sleep(due.duration_since(now).unwrap_or_default().min(CHECK_INTERVAL)).await;

@@ -151,7 +151,7 @@ fn lack_of(section: Section, format: Format) -> Option<(&'static str, String)> {
     ))
 }
 
-/// Without its patterns, a rule would match too much.
+/// Refuses a filter with patterns if the agent cannot read them. Without its patterns, a rule would match too much.
 fn unreadable_patterns(filter: &Filter, format: Format) -> Option<MissingCapability> {
     let rule = filter.rules.iter().find(|rule| rule.matches.patterns.has_programs())?;
     let (reason, lack) = lack_of(Section::Patterns, format)?;
@@ -231,6 +231,8 @@ fn required_feature(settings: &BalancerSettings) -> &'static str {
     features.into_iter().find(|(is_used, _)| *is_used).map_or("one of its settings", |(_, name)| name)
 }
 
+/// Names the first filter that uses a set whose contents are not loaded.
+///
 /// An agent loads a plan only with all of its sets. The contents of unused sets are not committed, so a restarted operator
 /// must read them again.
 fn without_contents(class: &Class, plan: &NodePlan, sets: &Sets) -> Option<MissingCapability> {
@@ -275,7 +277,7 @@ fn unreadable_confirm_timeout(filter: &Filter, reads: Schema) -> Option<MissingC
     Some(MissingCapability { uid: filter.object.uid.clone(), reason: reason::UNKNOWN_SCHEMA, message })
 }
 
-/// Uses the compiler's message for the limit that applies to every node.
+/// Names the first filter whose entries end beyond the node's limit. The message is the compiler's for its own limit.
 fn too_many_rules(plan: &NodePlan, limit: u64) -> Option<MissingCapability> {
     let part = plan.filters.parts.iter().find(|part| u64::from(part.end) > limit)?;
     let total = usize::from(plan.filters.parts.last()?.end);

@@ -65,6 +65,7 @@ impl Planner<'_> {
 
         let mut encodings = BTreeMap::new();
         for (capabilities, nodes) in nodes_by_kind {
+            // These nodes get the whole plan only if it has compiled and they lack nothing for it.
             let (Some(plan), None) = self.first_missing(class, &compiled, &capabilities) else {
                 self.plan_degraded(key, class, &capabilities, &nodes);
                 continue;
@@ -98,7 +99,8 @@ impl Planner<'_> {
             class.filters.retain(|filter| filter.object.uid != missing.uid);
             class.balancers.retain(|chosen| chosen.balancer.object.uid != missing.uid);
             reduced.missing.push(missing);
-            if class.filters.len() + class.balancers.len() == count_before {
+            let has_removed_policy = class.filters.len() + class.balancers.len() != count_before;
+            if !has_removed_policy {
                 return reduced;
             }
         }
@@ -143,7 +145,8 @@ impl Planner<'_> {
         self.fleet_plan.earlier_sets.get(node).map_or(reported, |earlier| earlier.adjust(reported))
     }
 
-    /// Never inlines a set with timed entries, because nodes expire those without the operator.
+    /// Returns the class after [`inline_sets`].
+    /// A set with timed entries is never inlined, because nodes expire those without the operator.
     fn with_inlined_sets<'c>(&self, class: &'c Class) -> Cow<'c, Class> {
         let Snapshot { fleet, sets, timetables, .. } = self.snapshot;
         let contents = |name: &str| {
@@ -169,8 +172,8 @@ impl Planner<'_> {
         let nodes = decapsulated
             .iter()
             .filter_map(|chosen| self.snapshot.balancer_nodes.get(&chosen.balancer.object.uid));
-        let written: Vec<_> = class.filters.iter().map(AsRef::as_ref).collect();
-        let (failsafe, filters) = restrict_ports(&self.snapshot.fleet, &written);
+        let unrestricted: Vec<_> = class.filters.iter().map(AsRef::as_ref).collect();
+        let (failsafe, filters) = restrict_ports(&self.snapshot.fleet, &unrestricted);
         let mut plan = compile(&ClassInput {
             filters: filters.iter().map(AsRef::as_ref).collect(),
             balancers: class.balancers.iter().map(|chosen| self.balancer_input(chosen)).collect(),
@@ -225,7 +228,7 @@ impl Planner<'_> {
     }
 }
 
-/// Nodes whose plan is encoded differently form a class of their own.
+/// Returns the class's key for one encoding. Nodes whose plan is encoded differently form a class of their own.
 fn class_key(key: &str, schema: Schema, omitted: Sections) -> ClassKey {
     let mut key = key.to_owned();
     if schema < Schema::V3 {

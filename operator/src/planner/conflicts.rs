@@ -72,6 +72,8 @@ fn same_router(older: &BgpPeer, newer: &BgpPeer) -> Conflict {
     Some((reason::SESSION_DOWN, message))
 }
 
+/// Returns the conflict if two filters force different attach modes on one interface.
+///
 /// Only a node can tell whether a name and a pattern or the default route are one interface. Its agent reports those conflicts.
 fn other_mode(older: &Filter, newer: &Filter) -> Conflict {
     if older.attach == newer.attach {

@@ -18,7 +18,7 @@ pub struct EarlierSets {
     /// By set name, the key and the manifest of its earlier contents.
     pub contents: BTreeMap<String, (String, Bytes)>,
     /// The weight by which the newest contents exceed them.
-    saved: u64,
+    saved_weight: u64,
     message: String,
 }
 
@@ -31,7 +31,7 @@ impl EarlierSets {
 
     /// The planner weighs the newest contents, so the limit grows by the difference.
     pub(super) fn adjust(&self, node: Capabilities) -> Capabilities {
-        Capabilities { set_prefixes: node.set_prefixes.saturating_add(self.saved), ..node }
+        Capabilities { set_prefixes: node.set_prefixes.saturating_add(self.saved_weight), ..node }
     }
 
     /// Returns a class of its own, whose plans refer to the earlier contents.
@@ -93,9 +93,9 @@ impl Planner<'_> {
              shorten the lists, give the agent more memory, or select fewer nodes; the node keeps the earlier addresses"
         );
         let mut earlier = EarlierSets { message, ..EarlierSets::default() };
-        while total - earlier.saved > limit {
+        while total - earlier.saved_weight > limit {
             let (growth, name, set) = grown.pop()?;
-            earlier.saved += growth;
+            earlier.saved_weight += growth;
             earlier.contents.insert(name.to_owned(), (earlier_set_key(name, set.hash), set.bytes.clone()));
         }
         Some(earlier)

@@ -49,7 +49,7 @@ impl Planner<'_> {
 
         // A change that shrinks a filter can make room for an earlier change, so the rounds go on until no change is added.
         let refused = loop {
-            let tried = changes.len();
+            let count_before = changes.len();
             let mut refused = Vec::new();
             for change in std::mem::take(&mut changes) {
                 let mut changed = class.clone();
@@ -66,7 +66,7 @@ impl Planner<'_> {
                     }
                 }
             }
-            if changes.len() == tried {
+            if changes.len() == count_before {
                 break refused;
             }
         };
@@ -77,7 +77,7 @@ impl Planner<'_> {
         Some(Mixed { class, plan, refused, earlier })
     }
 
-    /// Returns `None` if a committed version is unknown.
+    /// Compares the wanted filters with those of the committed plan. Returns `None` if a committed version is unknown.
     fn filter_versions(&self, wanted: &Class, committed: &Plan) -> Option<FilterVersions> {
         let parts = self.decode_committed(committed)?.filters.parts;
         let generations: BTreeMap<_, _> =
@@ -118,6 +118,8 @@ impl Planner<'_> {
     }
 }
 
+/// Attributes a failure to the filter that changed.
+///
 /// The compiler names the policy at which a sum passes its limit, which need not be the one that changed.
 fn blame(change: &Filter, missing: MissingCapability) -> MissingCapability {
     let object = &change.object;

@@ -49,6 +49,7 @@ impl Planner<'_> {
         Cow::Owned(fitted)
     }
 
+    /// Returns the policies of the class that each kind of node cannot load.
     pub(super) fn left_out(&self, class: &Class, kinds: &BTreeSet<Capabilities>) -> LeftOut {
         kinds.iter().map(|kind| (*kind, self.reduce(class, kind).missing)).collect()
     }

@@ -47,19 +47,22 @@ impl Planner<'_> {
         if let Running::Filter(filter) = running {
             self.fleet_plan.kept_filters.insert((uid.clone(), filter.object.generation), filter.clone());
         }
-        let whole = DegradedPlan { missing: Arc::default(), keeps_previous: false, updates_balancers: true };
-        let degraded = self.fleet_plan.degraded.entry(node.to_owned()).or_insert(whole);
+        let nothing_missing =
+            DegradedPlan { missing: Arc::default(), keeps_previous: false, updates_balancers: true };
+        let degraded = self.fleet_plan.degraded.entry(node.to_owned()).or_insert(nothing_missing);
         let missing = MissingCapability { uid, reason, message: message.clone() };
         degraded.missing = degraded.missing.iter().cloned().chain([missing]).collect();
     }
 }
 
+/// Returns the text that distinguishes the class key of the nodes that have rejected this edit.
 fn key_suffix(edit: &RejectedEdit) -> String {
     let names =
         if let Running::Interfaces { names, .. } = &edit.running { names.join("+") } else { String::new() };
     format!("-{}-{}{names}", edit.rejected.uid, edit.running.generation())
 }
 
+/// Replaces the rejected version in the class with the one that the node runs.
 fn undo(edit: &RejectedEdit, class: &mut Class) {
     let position = class.filters.iter().position(|filter| filter.object == edit.rejected);
     let (generation, interfaces) = match &edit.running {

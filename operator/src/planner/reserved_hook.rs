@@ -8,13 +8,16 @@ use sluice_policy::{Interfaces, ObjectRef};
 use super::classes::Planner;
 
 impl Planner<'_> {
+    /// Returns the class without the policies whose hook the CNI reserves, and records the reason for each.
+    ///
     /// Unlike a missing capability, this also removes a version that the nodes already enforce. Their stored plan would otherwise
     /// take the hook after a reboot.
     pub(super) fn without_reserved_hooks<'c>(&mut self, key: &str, class: &'c Class) -> Cow<'c, Class> {
         if self.snapshot.cni.cilium.is_none() {
             return Cow::Borrowed(class);
         }
-        let mut may_attach = |object: &ObjectRef, interfaces: &Interfaces| {
+        // Returns false for an object that must not attach, and records the reason.
+        let mut admit = |object: &ObjectRef, interfaces: &Interfaces| {
             let conflict = self.snapshot.cni.conflict(&object.kind, interfaces);
             let Some(conflict) = conflict.filter(|conflict| conflict.reserves_hook) else {
                 return true;
@@ -26,8 +29,8 @@ impl Planner<'_> {
             false
         };
         let mut class = class.clone();
-        class.filters.retain(|filter| !uses_xdp(filter) || may_attach(&filter.object, &filter.interfaces));
-        class.balancers.retain(|chosen| may_attach(&chosen.balancer.object, &chosen.balancer.interfaces));
+        class.filters.retain(|filter| !uses_xdp(filter) || admit(&filter.object, &filter.interfaces));
+        class.balancers.retain(|chosen| admit(&chosen.balancer.object, &chosen.balancer.interfaces));
         Cow::Owned(class)
     }
 }

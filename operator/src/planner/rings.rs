@@ -95,7 +95,8 @@ pub fn placement(snapshot: &Snapshot, balancer: &Balancer) -> Placement {
     let facts = snapshot.facts_of(balancer);
     // Facts that release 0.7.0 has stored have only the health port.
     let is_local = facts.is_local || facts.health_port != 0;
-    Placement::of(balancer, !is_local, !snapshot.bgp_peers.is_empty())
+    let has_bgp_peers = !snapshot.bgp_peers.is_empty();
+    Placement::of(balancer, !is_local, has_bgp_peers)
 }
 
 /// Returns the next rings and drains of the balancers that some class has.
@@ -135,6 +136,7 @@ pub(super) fn advance_all(
                 drains.extend(orphaned_drains.remove_entry(&vip));
             }
         }
+        // A store without this marker has drains that follow the rules before release 0.8.0.
         if balancer.options.service.is_some() && !committed.blobs.contains_key(DrainsEndByStrays::KEY) {
             restart_drains(drains);
         }

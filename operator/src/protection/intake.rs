@@ -34,6 +34,7 @@ impl Intake {
         let sender = Sender { name: name.as_str().into(), is_switch: name.starts_with(Flows::SWITCH) };
         self.counters.samples_lost.add(batch.lost);
         let (samples, uptime) = self.decode(flows);
+        // Notes belong to samples by their position, so they are useless if the counts differ.
         let notes = if batch.notes.len() == samples.len() { &batch.notes[..] } else { &[] };
         let notes = notes.iter().copied().chain(std::iter::repeat(SampleNote::default()));
         let mut samples: Vec<_> = samples.into_iter().zip(notes).collect();
@@ -45,6 +46,7 @@ impl Intake {
         let allowed = self.limit.take(name, samples.len(), SENDER_LIMIT, now);
         samples.truncate(allowed);
         self.counters.samples_rejected.add((received - samples.len()) as u64);
+        // The limit bounds the number of senders, so only a sender that it tracks gets a clock.
         if !self.limit.tracks(name) {
             return;
         }

@@ -112,6 +112,8 @@ fn observe(monitor: &mut Monitor, sources: &mut SourceWatch, sender: &Sender, sa
     }
 }
 
+/// Passes a node's reports of armed defences to the reconciler.
+///
 /// Skips the reports that this release cannot read, and those for a protection that does not select the node.
 fn pass_on_armed(
     SenderFlows { sender, batch, .. }: &SenderFlows,
@@ -120,7 +122,7 @@ fn pass_on_armed(
 ) {
     // Findings keep half of the queue, because a large fleet sends many reports and repeats them.
     let reports = batch.armed.iter().take_while(|_| events.capacity() > events.max_capacity() / 2);
-    for report in reports.filter_map(|text| standby::Report::decode(text).ok()) {
+    for report in reports.filter_map(|encoded| standby::Report::decode(encoded).ok()) {
         if monitor.selects(&report.protection, sender) {
             _ = events.try_send(MonitorEvent::Armed { node: sender.clone(), report: Box::new(report) });
         }

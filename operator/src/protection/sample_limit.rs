@@ -4,6 +4,8 @@ use std::collections::HashMap;
 
 /// A sender may deliver the samples of this much time at once.
 const BURST_MS: i64 = 1_000;
+const MICROS_PER_MS: i64 = 1_000;
+const MICROS_PER_SECOND: i64 = 1_000_000;
 /// Senders that are tracked within one burst. Others have to wait.
 const MAX_SENDERS: usize = 65_536;
 
@@ -17,12 +19,12 @@ impl SampleLimit {
         if self.0.len() >= MAX_SENDERS && !self.0.contains_key(sender) {
             return 0;
         }
-        let now_us = now * 1_000;
-        let sample_cost_us = (1_000_000 / i64::from(per_second.max(1))).max(1);
+        let now_us = now * MICROS_PER_MS;
+        let sample_cost_us = (MICROS_PER_SECOND / i64::from(per_second.max(1))).max(1);
         let full_at = self.0.entry(sender.to_owned()).or_insert(now_us);
         *full_at = (*full_at).max(now_us);
 
-        let budget_us = now_us + BURST_MS * 1_000 - *full_at;
+        let budget_us = now_us + BURST_MS * MICROS_PER_MS - *full_at;
         let allowed = samples.min((budget_us / sample_cost_us).max(0) as usize);
         *full_at += allowed as i64 * sample_cost_us;
         allowed
@@ -35,7 +37,7 @@ impl SampleLimit {
 
     /// Forgets the senders whose buckets are full.
     pub fn expire(&mut self, now: i64) {
-        self.0.retain(|_, full_at| *full_at > now * 1_000);
+        self.0.retain(|_, full_at| *full_at > now * MICROS_PER_MS);
     }
 }
 

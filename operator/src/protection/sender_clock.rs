@@ -27,7 +27,9 @@ impl SenderClocks {
         let offset = now - i64::from(uptime);
         let new = || Clock { offset, uptime, late_ms: 0, heard_at: now, late_since: None };
         let clock = self.0.entry(sender.to_owned()).or_insert_with(new);
-        if uptime < clock.uptime || clock.late_since.is_some_and(|since| now - since > LONGEST_BACKLOG_MS) {
+        let has_restarted = uptime < clock.uptime;
+        let stays_late = clock.late_since.is_some_and(|since| now - since > LONGEST_BACKLOG_MS);
+        if has_restarted || stays_late {
             *clock = new();
         }
         // Some switches advance their uptime rarely or never.

@@ -19,7 +19,7 @@ pub struct KeptRates {
 }
 
 impl KeptRates {
-    /// The detectors learn unreadable rates again.
+    /// Reads the stored rates. If they are unreadable, the detectors learn them again.
     pub fn read(committed: &State, now: i64) -> KeptRates {
         let rates =
             committed.blobs.get(KEY).and_then(|bytes| serde_json::from_slice(bytes).ok()).unwrap_or_default();

@@ -58,7 +58,7 @@ impl Webhooks {
     }
 }
 
-/// Logs name the webhook by its position, because its URL is often a secret.
+/// Posts the queued messages to one webhook. Logs name the webhook by its position, because its URL is often a secret.
 async fn deliver(
     index: usize,
     webhook: Webhook,
@@ -119,9 +119,10 @@ fn url_of(webhook: &Webhook) -> Result<Url, String> {
 }
 
 fn body(format: WebhookFormat, record: &Mitigation) -> Value {
+    let is_first_revision = record.revision == 1;
     let event = match record.ended {
         Some(_) => "ended",
-        None if record.revision == 1 && record.load_failure.is_none() && !record.is_overridden => "started",
+        None if is_first_revision && record.load_failure.is_none() && !record.is_overridden => "started",
         None => "changed",
     };
     match format {

@@ -16,10 +16,10 @@ pub fn starting_after<'a, K: Ord, V>(
 pub fn interleave<T>(policies: Vec<T>, nodes: Vec<T>) -> impl Iterator<Item = T> {
     let mut policies = policies.into_iter();
     let mut nodes = nodes.into_iter();
-    let mut is_node = true;
+    let mut is_turn_of_nodes = true;
     std::iter::from_fn(move || {
-        is_node = !is_node;
-        if is_node {
+        is_turn_of_nodes = !is_turn_of_nodes;
+        if is_turn_of_nodes {
             nodes.next().or_else(|| policies.next())
         } else {
             policies.next().or_else(|| nodes.next())

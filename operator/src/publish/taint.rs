@@ -81,7 +81,7 @@ pub async fn reconcile(settings: Settings, fleet_status: watch::Receiver<Arc<Fle
     let mut rounds = interval(ROUND_INTERVAL);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
     // By node, the resource version that was last patched. The node is skipped until the watch delivers a newer one.
-    let mut written: BTreeMap<String, String> = BTreeMap::new();
+    let mut patched_versions: BTreeMap<String, String> = BTreeMap::new();
     loop {
         tokio::select! {
             event = watched.next() => if let Some(Err(error)) = event {
@@ -89,7 +89,7 @@ pub async fn reconcile(settings: Settings, fleet_status: watch::Receiver<Arc<Fle
             },
             _ = rounds.tick() => {
                 let status = fleet_status.borrow().clone();
-                for (node, tainted) in due(&key, &store.state(), &status, &written) {
+                for (node, tainted) in due(&key, &store.state(), &status, &patched_versions) {
                     let name = node.name_any();
                     let version = node.resource_version().unwrap_or_default();
                     match set(&api, &key, &node, tainted).await {
@@ -102,7 +102,7 @@ pub async fn reconcile(settings: Settings, fleet_status: watch::Receiver<Arc<Fle
                             break;
                         }
                     }
-                    written.insert(name, version);
+                    patched_versions.insert(name, version);
                 }
             }
         }
@@ -114,7 +114,7 @@ fn due(
     key: &str,
     nodes: &[Arc<Node>],
     fleet_status: &FleetStatus,
-    written: &BTreeMap<String, String>,
+    patched_versions: &BTreeMap<String, String>,
 ) -> Vec<(Arc<Node>, bool)> {
     // Only filters count. Balancers belong to tenants, who must not be able to keep all pods off a node.
     let enforces =
@@ -127,7 +127,7 @@ fn due(
         let agent = fleet_status.nodes.get(&name)?;
         let wants_taint = is_wanted(node, agent, fleet_status.expected_plan(&name))?;
         let has_taint = taints(node).iter().any(|taint| taint.key == key);
-        let is_patched = written.get(&name) == node.resource_version().as_ref();
+        let is_patched = patched_versions.get(&name) == node.resource_version().as_ref();
         if has_taint == wants_taint || is_patched {
             return None;
         }
@@ -139,7 +139,7 @@ fn due(
     due.take(MAX_WRITES_PER_ROUND).collect()
 }
 
-/// Fails if the node has changed since it was read, so that no other controller's taint is lost.
+/// Adds or removes the taint. Fails if the node has changed since it was read, so that no other controller's taint is lost.
 async fn set(api: &Api<Node>, key: &str, node: &Node, tainted: bool) -> anyhow::Result<()> {
     let mut all: Vec<Taint> = taints(node).iter().filter(|taint| taint.key != key).cloned().collect();
     if tainted {
@@ -270,9 +270,10 @@ mod tests {
         let nodes = [Arc::new(lost), Arc::new(stranger)];
         let mut fleet_status = FleetStatus::default();
         fleet_status.nodes.insert("edge-1".to_owned(), Arc::new(agent(false, None)));
-        let due = |written: &[(&str, &str)]| {
-            let written = written.iter().map(|(node, version)| ((*node).to_owned(), (*version).to_owned()));
-            due(KEY, &nodes, &fleet_status, &written.collect()).len()
+        let due = |patched_versions: &[(&str, &str)]| {
+            let patched_versions =
+                patched_versions.iter().map(|(node, version)| ((*node).to_owned(), (*version).to_owned()));
+            due(KEY, &nodes, &fleet_status, &patched_versions.collect()).len()
         };
         assert_eq!(due(&[]), 1, "a node without an agent is not tainted");
         assert_eq!((due(&[("edge-1", "5")]), due(&[("edge-1", "4")])), (0, 1));

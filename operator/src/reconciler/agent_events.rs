@@ -102,7 +102,7 @@ impl Reconciler {
         have_facts_changed || (has_new_results && self.plans.have_backends_changed(self.agents.registry()))
     }
 
-    /// Compares the facts with the node's previous ones.
+    /// Stores the node's addresses and subnets. If its interfaces have changed, the node is offered its rejected edits again.
     fn take_facts(&mut self, name: &str, facts: &NodeFacts) -> bool {
         let Some(known) = self.index.state().nodes.get(name) else { return false };
         let node = Node { addresses: addresses(facts), subnets: subnets(facts), ..known.clone() };

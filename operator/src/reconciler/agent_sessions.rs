@@ -11,6 +11,7 @@ pub struct AgentSessions(BTreeMap<String, AgentSession>);
 struct AgentSession {
     at: SessionId,
     boot_id: String,
+    /// The time at which the agent opened the stream, in nanoseconds since the node booted.
     dialled: u64,
 }
 
@@ -37,8 +38,9 @@ impl AgentSessions {
 
     /// Whether the agent opened its current stream after it sent this `Hello`.
     pub fn is_late(&self, node: &str, hello: &Hello) -> bool {
+        let has_dial_time = hello.dialled != 0;
         self.0.get(node).is_some_and(|known| {
-            known.boot_id == hello.boot_id && hello.dialled != 0 && hello.dialled < known.dialled
+            known.boot_id == hello.boot_id && has_dial_time && hello.dialled < known.dialled
         })
     }
 

@@ -150,6 +150,7 @@ fn send_if_changed<T: PartialEq>(sender: &watch::Sender<T>, new: T) {
     });
 }
 
+/// Returns the key under which the store has the manifest of a feed's addresses.
 fn stored_set(key: &str) -> String {
     format!("{KEPT_SET}feed-{key}")
 }
@@ -159,6 +160,7 @@ pub fn contents(committed: &State) -> BTreeMap<String, AddressSet> {
     let read = |(name, set): (&String, &sluice_raft::SetManifest)| {
         addresses(committed, &set.bytes).map(|addresses| (name.clone(), addresses))
     };
+    // The keys of earlier contents differ from their set's name, and are left out.
     committed.sets.iter().filter(|(key, _)| sluice_raft::set_name(key) == *key).filter_map(read).collect()
 }
 

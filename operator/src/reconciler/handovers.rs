@@ -9,9 +9,9 @@ use sluice_status::NodeRegistry;
 
 use crate::planner::FleetPlan;
 
-/// Longer than a candidate needs to take over a VIP on a LAN, in milliseconds after the node has confirmed its plan.
+/// The duration of a handover after the node has confirmed its plan. A candidate needs less to take over a VIP on a LAN.
 const HANDOVER_MS: i64 = 2_500;
-/// The limit for a node that does not confirm it.
+/// The duration of a handover if the node does not confirm its plan.
 const MAX_HANDOVER_MS: i64 = 15_000;
 
 /// The running handovers, by node.
@@ -73,6 +73,7 @@ impl Handovers {
     }
 }
 
+/// Returns the uids of the balancers that the class balances and is not handing over.
 fn selected(class: &Class) -> BTreeSet<&String> {
     let chosen = class.balancers.iter().filter(|chosen| chosen.balances && !chosen.hands_over);
     chosen.map(|chosen| &chosen.balancer.object.uid).collect()

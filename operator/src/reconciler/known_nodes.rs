@@ -16,7 +16,7 @@ pub struct KnownNodes {
 }
 
 impl KnownNodes {
-    /// `stored` if the store knows of any node.
+    /// `stored` is true if the store has any node.
     pub fn new(stored: bool, started: i64) -> KnownNodes {
         KnownNodes { started, stored, listed: None, foreign_node_seen: false }
     }
@@ -40,6 +40,7 @@ impl KnownNodes {
         self.listed.is_some()
     }
 
+    /// Whether the leader knows every node, or has waited long enough for the unknown ones.
     pub fn all_known(&self, now: i64) -> bool {
         let Some(has_listed_nodes) = self.listed else { return false };
         has_listed_nodes || self.stored || !self.foreign_node_seen || now >= self.deadline()

@@ -36,6 +36,7 @@ struct LintInputs {
 }
 
 impl LintCache {
+    /// Updates the cache, and returns the warnings of each filter that a user wrote, by uid.
     pub fn of(&mut self, index: &Index, snapshot: &Snapshot) -> BTreeMap<String, Vec<Warning>> {
         let is_derived = |filter: &&Filter| {
             [Kind::XdpProtection, Kind::XdpMitigation].map(Kind::name).contains(&&*filter.object.kind)

@@ -332,12 +332,15 @@ impl Mitigations {
             self.ledger.records().iter().filter_map(|record| IndexedNetwork(index).request(record)).collect();
         index.set_escalations(requests);
 
-        // The switches have the empty name, which no node has.
+        // A record with only one witness applies only on that node.
+        // If the switches are the witness, its name is empty and matches no node.
         let confined = |record: &Arc<Mitigation>| Some((record.uid.clone(), record.sole_witness.clone()?));
         index.confine_mitigations(self.ledger.records().iter().filter_map(confined).collect());
     }
 }
 
+/// Returns the rate of a flood, and the number of its packets that the nodes have dropped.
+///
 /// Counters stand in for samples that do not arrive, such as those of an agent that cannot sample.
 fn observation(sampled: Rate, counts: Option<&NodeCounts>) -> Observation {
     let (dropped, packets_per_second) =
@@ -349,6 +352,8 @@ fn observation(sampled: Rate, counts: Option<&NodeCounts>) -> Observation {
     }
 }
 
+/// Whether the counts show that the nodes have rejected the rules, or that all have loaded them.
+///
 /// A node that is pending or unreachable has not recovered. After a leader change, that briefly applies to all nodes.
 fn is_conclusive(counts: &NodeCounts) -> bool {
     counts.rejected > 0 || (counts.desired > 0 && counts.programmed == counts.desired)

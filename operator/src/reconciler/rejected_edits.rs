@@ -44,6 +44,7 @@ impl RejectedEdits {
         let reason = REASONS.into_iter().find(|known| known == reason)?;
         let class = plans.snapshot.class_of(name)?;
         let is_cause = |object: &&ObjectRef| match node.rejected_policy.as_str() {
+            // An agent before release 0.7.0 reports no uid, and names the policy only in its message.
             "" => detail.starts_with(&old_prefix(object)),
             uid => object.uid == uid,
         };
@@ -51,6 +52,7 @@ impl RejectedEdits {
 
         let verdict = node.policies.get(&rejected.uid)?;
         let generation = verdict.generation;
+        // The node already runs this version, so no edit is the cause.
         if generation == rejected.generation {
             return None;
         }

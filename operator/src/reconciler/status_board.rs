@@ -77,7 +77,7 @@ impl StatusBoard {
         self.published_at >= at
     }
 
-    /// `has_news` is true if an event has occurred since the last rebuild.
+    /// Returns the time of the next rebuild. `has_news` is true if an event has occurred since the last rebuild.
     pub fn next_rebuild(&self, has_news: bool) -> Instant {
         let earliest = self.published_at + MIN_STATUS_INTERVAL.max(self.rebuild_took * STATUS_BACKOFF_FACTOR);
         let latest = self.published_at + MAX_STATUS_INTERVAL;

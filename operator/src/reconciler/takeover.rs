@@ -97,11 +97,13 @@ impl Takeover {
     /// nodes wait for `recover`.
     fn follows_lost_store(&self, agents: &Agents, committed: &State) -> bool {
         let is_recovered = committed.epoch.incarnation > State::default().epoch.incarnation;
-        let is_first = !committed.blobs.contains_key(INDEX);
+        let has_no_plan = !committed.blobs.contains_key(INDEX);
         let needs_recover = !self.is_automatic() && self.most_nodes_are_ahead(agents);
-        needs_recover || (is_recovered && is_first)
+        needs_recover || (is_recovered && has_no_plan)
     }
 
+    /// Whether more nodes are ahead of this store than follow it.
+    ///
     /// A single node that is ahead may come from another fleet, so it proves nothing about the others.
     fn most_nodes_are_ahead(&self, agents: &Agents) -> bool {
         self.ahead.len() > agents.following_count()
@@ -112,6 +114,8 @@ impl Takeover {
         self.most_nodes_are_ahead(agents) || self.ahead.values().any(awaits_wave)
     }
 
+    /// Confirms the pending deletions if no node enforces any of the deleted policies.
+    ///
     /// An outdated store holds deletions that the nodes have already carried out. Its plans would bring those objects back.
     pub fn complete_past_deletions(&self, index: &mut Index, agents: &Agents) {
         let registry = agents.registry();
@@ -129,7 +133,7 @@ impl Takeover {
         }
     }
 
-    /// Call it after each commit of the plans. `snapshot` is their input.
+    /// Updates the losses of each node that is ahead. Call it after each commit of the plans. `snapshot` is their input.
     pub fn compare_with_lost_plans(
         &mut self,
         raft: &Raft,

@@ -5,6 +5,8 @@ use sluice_status::NodeRegistry;
 
 /// At most one in this many of the requesting nodes has a turn. Other nodes do not count, because they may do other work.
 const NODES_PER_TURN: usize = 10;
+/// The request id of a node that wants no turn.
+const NO_REQUEST: u64 = 0;
 
 pub struct TurnQueue {
     granted: Turns,
@@ -38,10 +40,12 @@ impl TurnQueue {
             nodes.get(name).is_some_and(|node| !node.reported || node.turn_request == *id)
         });
         let remaining_in_fleet = before.0.keys().filter(|name| nodes.contains_key(*name)).count();
-        self.returned += remaining_in_fleet - holders.len();
+        let ended_turns = remaining_in_fleet - holders.len();
+        self.returned += ended_turns;
 
-        let requesting = nodes.iter().filter(|(_, node)| node.connected && node.turn_request != 0);
-        let limit = (requesting.clone().count() / NODES_PER_TURN).clamp(1, 1 + self.returned);
+        let requesting = nodes.iter().filter(|(_, node)| node.connected && node.turn_request != NO_REQUEST);
+        let share_of_requests = requesting.clone().count() / NODES_PER_TURN;
+        let limit = share_of_requests.clamp(1, 1 + self.returned);
         for (name, node) in requesting {
             if holders.len() < limit {
                 holders.insert(name.clone(), node.turn_request);

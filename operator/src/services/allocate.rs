@@ -26,6 +26,7 @@ pub struct Allocation<'a> {
 }
 
 impl Allocation<'_> {
+    /// Returns one address for each IP family of the Service. With PreferDualStack, a family without a free address is left out.
     pub fn addresses(&self) -> Result<Vec<IpAddr>, Problem> {
         let has_request = self.request.pool.is_some() || !self.request.addresses.is_empty();
         if !has_request && let Some(address) = self.foreign.first() {
@@ -38,12 +39,9 @@ impl Allocation<'_> {
         }
 
         let pools = self.pools()?;
-        let choose = |family: Family| match self
-            .request
-            .addresses
-            .iter()
-            .find(|address| Family::of(**address) == family)
-        {
+        let requested_of =
+            |family: Family| self.request.addresses.iter().find(|address| Family::of(**address) == family);
+        let choose = |family: Family| match requested_of(family) {
             Some(requested) => self.check_request(*requested, &pools).map(|()| *requested),
             None => self.choose(family, &pools),
         };

@@ -24,8 +24,10 @@ pub struct Backoff {
 }
 
 impl Backoff {
+    /// Carries the object's last attempt over to this pass, and returns whether the write may be tried now.
+    ///
     /// A new version of the object ends the wait, except after a failure.
-    pub fn is_due(&mut self, object: &str, version: &str) -> bool {
+    pub fn admit(&mut self, object: &str, version: &str) -> bool {
         let Some(attempt) = self.last_pass.remove(object) else { return true };
         let is_due = attempt.retry_at <= Instant::now() || (!attempt.failed && attempt.version != version);
         self.this_pass.insert(object.to_owned(), attempt);
@@ -51,7 +53,7 @@ mod tests {
 
     /// Runs a pass that wants to write one object, and returns whether it did.
     fn pass(backoff: &mut Backoff, version: &str, fails: bool) -> bool {
-        let is_due = backoff.is_due("shop", version);
+        let is_due = backoff.admit("shop", version);
         if is_due {
             backoff.record("shop".into(), version.into(), fails);
         }

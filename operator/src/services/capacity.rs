@@ -25,6 +25,7 @@ pub const PROTECTED: &str = "sluice.dev/Protected";
 /// The message of a true condition, or the reason for a false one.
 pub type Protected = Option<Result<String, Problem>>;
 
+/// Returns the capacity in the Service's annotations, or `None` if it has none.
 pub fn stated(service: &Service) -> Result<Option<Capacity>, Problem> {
     let read = |name: &str, max: u32| {
         let Some(text) =
@@ -52,6 +53,8 @@ pub fn stated(service: &Service) -> Result<Option<Capacity>, Problem> {
     Ok(if capacity == Capacity::default() { None } else { Some(capacity) })
 }
 
+/// Returns the Service's Protected condition, or `None` if the Service states no capacity.
+///
 /// `is_generated` is false if users write the Service's balancers. `ports` are the entries of the generated balancer.
 pub fn protected(
     service: &Service,
@@ -117,7 +120,7 @@ fn covers(protection: &Protection, address: IpAddr) -> bool {
         && (protection.targets.is_empty() || protection.targets.iter().any(|net| net.contains(&address)))
 }
 
-/// Returns `None` if the Service already has this condition.
+/// Returns the write that sets or removes the condition, or `None` if the Service already has this condition.
 pub fn update(service: &Service, protected: &Protected, now: jiff::Timestamp) -> Option<StatusUpdate> {
     let changed = match protected {
         Some(result) => changed_condition(service, PROTECTED, result, now)?,

@@ -89,6 +89,7 @@ impl<'a> Cluster<'a> {
     }
 }
 
+/// Returns the owners of the pool addresses that pods, Services, control endpoints and nodes use.
 fn taken(fleet: &Fleet, desired: &Desired, status: &FleetStatus) -> Taken {
     let pods = desired.pods.iter().flatten().map(|(address, pod)| (*address, Owner::Other(pod.clone())));
     let services = desired.services.iter().flatten().map(|(address, owner)| (*address, owner.clone()));

@@ -56,15 +56,17 @@ struct Managed<'a> {
     /// Generated balancers from a backup.
     restored: Vec<&'a XdpLoadBalancer>,
     /// The users' balancers that name the Service.
-    written: Vec<&'a XdpLoadBalancer>,
+    user_balancers: Vec<&'a XdpLoadBalancer>,
 }
 
+/// Decides every Service.
+///
 /// First assumes that every Service gets the addresses that it asks for, so that Services can exchange addresses. A Service for which
 /// that fails keeps its old ones in the next attempt.
 pub fn decide<'a>(cluster: &'a Cluster<'a>, assigned: &Assigned) -> Decisions<'a> {
     let managed = managed(cluster);
     let mut moves = Moves::new();
-    for service in managed.iter().filter(|service| service.written.is_empty()) {
+    for service in managed.iter().filter(|service| service.user_balancers.is_empty()) {
         if let Some(addresses) = service.wanted(cluster)
             && !addresses.is_empty()
         {
@@ -100,7 +102,7 @@ fn attempt<'a>(
     let mut failed = BTreeSet::new();
     let mut kept_balancers = BTreeSet::new();
     for managed in requesting.into_iter().chain(automatic) {
-        let is_generated = managed.written.is_empty();
+        let is_generated = managed.user_balancers.is_empty();
         let result = if is_generated {
             managed.allocate(cluster, &mut ledger, moves)
         } else {
@@ -164,7 +166,7 @@ fn hold_existing_addresses(ledger: &mut Ledger, all_managed: &[Managed], assigne
 /// Returns the Services that Sluice serves, the oldest first.
 fn managed<'a>(cluster: &Cluster<'a>) -> Vec<Managed<'a>> {
     let mut generated = BTreeMap::new();
-    let mut written = BTreeMap::<_, Vec<_>>::new();
+    let mut user_balancers = BTreeMap::<_, Vec<_>>::new();
     let mut restored = BTreeMap::<_, Vec<_>>::new();
     for &balancer in &cluster.balancers {
         if let Some(owner) = generated_for(balancer) {
@@ -172,7 +174,7 @@ fn managed<'a>(cluster: &Cluster<'a>) -> Vec<Managed<'a>> {
         } else if let Some(key) = restored_for(balancer) {
             restored.entry(key).or_default().push(balancer);
         } else if let Some(key) = ServiceKey::named_by(balancer) {
-            written.entry(key).or_default().push(balancer);
+            user_balancers.entry(key).or_default().push(balancer);
         }
     }
 
@@ -183,7 +185,7 @@ fn managed<'a>(cluster: &Cluster<'a>) -> Vec<Managed<'a>> {
             service,
             generated: generated.remove(&(service.namespace(), service.uid())),
             restored: restored.remove(key).unwrap_or_default(),
-            written: written.remove(key).unwrap_or_default(),
+            user_balancers: user_balancers.remove(key).unwrap_or_default(),
         })
         .collect();
     managed.sort_by_key(|managed| managed.service.creation_timestamp());
@@ -199,6 +201,7 @@ fn release<'a>(service: &'a Service, cluster: &Cluster) -> Decision<'a> {
 }
 
 impl<'a> Managed<'a> {
+    /// Returns the addresses that the Service requests or prefers, or `None` if it is invalid.
     fn wanted(&self, cluster: &Cluster) -> Option<Vec<IpAddr>> {
         let preferred = [preferred::restored(&self.restored), external_ips::preferred(self.service, cluster)];
         preferred::wanted(self.service, preferred.concat())
@@ -211,7 +214,7 @@ impl<'a> Managed<'a> {
     /// Returns the restored balancers once they can be deleted.
     fn spent_copies(&self) -> &[&'a XdpLoadBalancer] {
         let is_done = self.restored.is_empty()
-            || !self.written.is_empty()
+            || !self.user_balancers.is_empty()
             || preferred::is_restore_done(self.service, &self.restored);
         if is_done { &self.restored } else { &[] }
     }
@@ -272,7 +275,7 @@ impl<'a> Managed<'a> {
     /// Returns the addresses that another load balancer has assigned and that Sluice cannot take over. They stay in the status,
     /// which may be their only record.
     fn foreign_addresses(&self, ledger: &Ledger) -> Vec<IpAddr> {
-        let is_served = self.generated.is_some() || !self.written.is_empty() || is_ready(self.service);
+        let is_served = self.generated.is_some() || !self.user_balancers.is_empty() || is_ready(self.service);
         if is_served {
             return Vec::new();
         }
@@ -284,19 +287,19 @@ impl<'a> Managed<'a> {
     fn adopt(&self, cluster: &Cluster, ledger: &mut Ledger) -> Result<Decision<'a>, Problem> {
         let mut addresses = BTreeSet::new();
         let mut results = Vec::new();
-        for &written in &self.written {
+        for &user_balancer in &self.user_balancers {
             // Nodes run the previous version until the new one is planned, or for as long as it is rejected.
             let enforced = cluster.enforced.iter().filter(|balancer| {
-                Some(&balancer.object.uid) == written.metadata.uid.as_ref()
+                Some(&balancer.object.uid) == user_balancer.metadata.uid.as_ref()
                     && balancer.options.service.as_ref() == Some(&self.key.name)
             });
             addresses.extend(enforced.flat_map(|balancer| balancer.addresses.iter().copied()));
 
-            match self.check_written(written, ledger) {
+            match self.check_user_balancer(user_balancer, ledger) {
                 Ok(balancer) => {
                     addresses.extend(&balancer.addresses);
                     ledger.add(Arc::new(balancer));
-                    results.push(readiness(written));
+                    results.push(readiness(user_balancer));
                 }
                 Err(problem) => results.push(Err(problem)),
             }
@@ -316,16 +319,21 @@ impl<'a> Managed<'a> {
         }
     }
 
-    fn check_written(&self, written: &XdpLoadBalancer, ledger: &Ledger) -> Result<Balancer, Problem> {
-        let balancer = admit(written)?;
+    fn check_user_balancer(
+        &self,
+        user_balancer: &XdpLoadBalancer,
+        ledger: &Ledger,
+    ) -> Result<Balancer, Problem> {
+        let balancer = admit(user_balancer)?;
         let check = || {
             balancer.addresses.iter().try_for_each(|address| check_family(self.service, *address))?;
             check_service_ports(&balancer, &self.key, &service_ports(self.service))
                 .map_err(ClaimError::from)?;
             Ok(ledger.check(&self.key, &balancer)?)
         };
-        check()
-            .map_err(|problem: Problem| problem.within(&format!("XdpLoadBalancer {}", written.name_any())))?;
+        check().map_err(|problem: Problem| {
+            problem.within(&format!("XdpLoadBalancer {}", user_balancer.name_any()))
+        })?;
         Ok(balancer)
     }
 

@@ -10,6 +10,7 @@ use super::cluster::Cluster;
 use super::request::ADDRESSES_ANNOTATION;
 use super::status::{Problem, Status};
 
+/// Returns the Service's external IPs that are in a pool.
 /// Leaves out the addresses of nodes, which kube-proxy serves without a load balancer.
 fn in_pools(service: &Service, cluster: &Cluster) -> Vec<IpAddr> {
     let listed = service.spec.iter().flat_map(|spec| &spec.external_ips).flatten();

@@ -15,9 +15,16 @@ use super::decide::Decision;
 use super::status::event;
 use crate::fleet_status::FleetStatus;
 
-/// The active floods that have had their Event, as the uids of the Service and the record, and the record's phase.
+/// The active floods that have had their Event.
 #[derive(Default)]
-pub struct Announced(BTreeSet<(String, String, String)>);
+pub struct Announced(BTreeSet<Announcement>);
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Announcement {
+    service_uid: String,
+    record_uid: String,
+    phase: String,
+}
 
 /// Returns the active records of floods, without the requests to routers.
 pub fn active(status: &FleetStatus) -> Vec<Arc<Mitigation>> {
@@ -45,8 +52,11 @@ impl Announced {
         let mut events = Vec::new();
         for Decision { service, reserved, .. } in services {
             for record in records.iter().filter(|record| concerns(record, service, reserved)) {
-                let key =
-                    (service.uid().unwrap_or_default(), record.uid.clone(), record.shown_phase().to_string());
+                let key = Announcement {
+                    service_uid: service.uid().unwrap_or_default(),
+                    record_uid: record.uid.clone(),
+                    phase: record.shown_phase().to_string(),
+                };
                 if !before.contains(&key) {
                     events.push((*service, event_of(record)));
                 }
@@ -57,7 +67,7 @@ impl Announced {
     }
 }
 
-/// A flood at another port of a shared address belongs to another Service.
+/// Whether the flood targets the Service. A flood at another port of a shared address belongs to another Service.
 fn concerns(record: &Mitigation, service: &Service, addresses: &[IpAddr]) -> bool {
     let is_own = |(protocol, port): (Option<u8>, Option<u16>)| {
         let Some(port) = port else { return true };

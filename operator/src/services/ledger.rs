@@ -22,7 +22,7 @@ pub struct Ledger<'a> {
     held: BTreeMap<ServiceKey, Vec<IpAddr>>,
     /// The first Service that holds each address.
     holders: BTreeMap<IpAddr, ServiceKey>,
-    /// The balancers on each address, by name.
+    /// The balancers on each address, by namespace and name.
     balancers: BTreeMap<IpAddr, BTreeMap<(String, String), Arc<Balancer>>>,
     /// The addresses in any version of any balancer, valid or not.
     mentioned: BTreeSet<IpAddr>,

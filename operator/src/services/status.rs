@@ -88,6 +88,7 @@ pub fn is_ready(service: &Service) -> bool {
     condition(service, READY).is_some_and(|ready| ready.status == "True")
 }
 
+/// Whether the Service has any of Sluice's conditions.
 pub fn has_condition(service: &Service) -> bool {
     service
         .status
@@ -126,6 +127,7 @@ fn parts(result: &Result<String, Problem>) -> (&str, &str, &str) {
     (status, why, &message[..message.floor_char_boundary(MAX_MESSAGE_BYTES)])
 }
 
+/// Whether the condition already states this result.
 fn reports(condition: &Condition, result: &Result<String, Problem>) -> bool {
     (&*condition.status, &*condition.reason, &*condition.message) == parts(result)
 }
@@ -156,6 +158,7 @@ pub fn changed_condition(
     }))
 }
 
+/// Returns the write that publishes the addresses and the Ready condition, or `None` if the Service already has both.
 fn served(
     service: &Service,
     addresses: &[IpAddr],

@@ -26,6 +26,13 @@ const CONCURRENCY: usize = 16;
 const CONTROLLER: &str = "sluice.dev/operator";
 const FIELD_MANAGER: &str = "sluice-operator";
 
+// The HTTP status codes of the API server.
+const BAD_REQUEST: u16 = 400;
+const FORBIDDEN: u16 = 403;
+const NOT_FOUND: u16 = 404;
+const CONFLICT: u16 = 409;
+const UNPROCESSABLE: u16 = 422;
+
 pub struct Writer {
     client: Client,
     backoff: Mutex<Backoff>,
@@ -44,7 +51,7 @@ impl Writer {
         Writer { client, backoff: Mutex::default() }
     }
 
-    /// Returns the time at which a write should be retried.
+    /// Writes the Services and deletes the obsolete balancers. Returns the time at which a write should be retried.
     pub async fn write(&self, decisions: Decisions<'_>) -> Option<Instant> {
         iter(decisions.services)
             .for_each_concurrent(CONCURRENCY, |decision| self.write_service(decision))
@@ -133,6 +140,7 @@ impl Writer {
         }
     }
 
+    /// Sends a request about `target`, unless its backoff has not ended.
     async fn attempt<K: Resource<DynamicType = ()>, T>(
         &self,
         target: &K,
@@ -140,18 +148,20 @@ impl Writer {
     ) -> Outcome {
         let object = describe(target);
         let version = target.resource_version().unwrap_or_default();
-        if !self.backoff().is_due(&object, &version) {
+        if !self.backoff().admit(&object, &version) {
             return Outcome::Deferred;
         }
         let (outcome, error) = match timeout(CALL_TIMEOUT, request).await {
             Ok(Ok(_)) => (Outcome::Written, None),
             // The object has changed or is gone, and the watch will show that.
             Ok(Err(kube::Error::Api(status)))
-                if status.code == 409 || (status.code == 404 && !version.is_empty()) =>
+                if status.code == CONFLICT || (status.code == NOT_FOUND && !version.is_empty()) =>
             {
                 (Outcome::Deferred, None)
             }
-            Ok(Err(kube::Error::Api(status))) if matches!(status.code, 400 | 403 | 404 | 422) => {
+            Ok(Err(kube::Error::Api(status)))
+                if matches!(status.code, BAD_REQUEST | FORBIDDEN | NOT_FOUND | UNPROCESSABLE) =>
+            {
                 (Outcome::Rejected(status.message.clone()), Some(status.message))
             }
             Ok(Err(error)) => (Outcome::Deferred, Some(error.to_string())),

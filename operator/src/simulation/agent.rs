@@ -24,29 +24,31 @@ use super::world::World;
 
 pub async fn run(world: World, index: usize) -> turmoil::Result {
     let starts = {
-        let mut disk = world.held[index].lock().expect("no panic under the lock");
+        let mut disk = world.agent_disks[index].lock().expect("no panic under the lock");
         disk.starts += 1;
         disk.starts
     };
+    // Each start of each agent gets its own random sequence.
     let mut random = SmallRng::seed_from_u64(world.seed ^ (index as u64) << 32 ^ starts << 48);
     loop {
-        let to = random.random_range(0..REPLICAS);
-        session(&world, index, to).await;
+        let replica_index = random.random_range(0..REPLICAS);
+        session(&world, index, replica_index).await;
         sleep(Duration::from_millis(random.random_range(200..600))).await;
     }
 }
 
-async fn session(world: &World, index: usize, to: usize) -> Option<()> {
+/// Runs one stream to a replica until it fails or the replica closes it.
+async fn session(world: &World, index: usize, replica_index: usize) -> Option<()> {
     let purpose = [STREAM, agent(index).as_bytes()].concat();
-    let wire = dial(&format!("{}:{PORT}", replica(to)), &purpose).await.ok()?;
+    let wire = dial(&format!("{}:{PORT}", replica(replica_index)), &purpose).await.ok()?;
     let (sender, outgoing) = mpsc::channel::<AgentMessage>(4);
     let outgoing = stream::unfold(outgoing, |mut outgoing| async {
         outgoing.recv().await.map(|message| (message, outgoing))
     });
     let mut incoming = talk::<_, ServerMessage>(wire, outgoing.boxed());
     let mut hello = hello(world, index);
-    if is_previous(index) {
-        hello.have = have(world, index);
+    if is_previous_release(index) {
+        hello.have = resource_versions(world, index);
     }
     sender.send(message(AgentKind::Hello(hello))).await.ok()?;
     let mut nonce = 0;
@@ -59,7 +61,10 @@ async fn session(world: &World, index: usize, to: usize) -> Option<()> {
             }
             Kind::SayAgain(_) => {}
             Kind::AskHave(_) => {
-                sender.send(message(AgentKind::Have(Have { resources: have(world, index) }))).await.ok()?;
+                sender
+                    .send(message(AgentKind::Have(Have { resources: resource_versions(world, index) })))
+                    .await
+                    .ok()?;
                 continue;
             }
             Kind::GoAway(_) => return None,
@@ -71,44 +76,49 @@ async fn session(world: &World, index: usize, to: usize) -> Option<()> {
 }
 
 /// Every third agent acts as the previous release, which sends its resource versions without a request.
-fn is_previous(index: usize) -> bool {
+fn is_previous_release(index: usize) -> bool {
     index % 3 == 2
 }
 
-fn reads(index: usize) -> Vec<u32> {
-    if is_previous(index) { vec![Schema::V3.number(), Schema::V2.number()] } else { Schema::numbers() }
+fn readable_schemas(index: usize) -> Vec<u32> {
+    if is_previous_release(index) {
+        vec![Schema::V3.number(), Schema::V2.number()]
+    } else {
+        Schema::numbers()
+    }
 }
 
 fn hello(world: &World, index: usize) -> Hello {
-    let disk = world.held[index].lock().expect("no panic under the lock");
+    let disk = world.agent_disks[index].lock().expect("no panic under the lock");
     let applied = &disk.node.applied;
     let AppliedVersion { epoch, cluster_id, resources, .. } = applied;
     Hello {
         node: agent(index),
         boot_id: "boot".to_owned(),
-        plan_schemas: reads(index),
+        plan_schemas: readable_schemas(index),
         last_epoch: epoch.map(Into::into),
         cluster_id: cluster_id.clone(),
         fleet_hash: if resources.is_empty() { Vec::new() } else { applied.fleet_hash().0.to_vec() },
+        // The time is never 0, which would mean unknown.
         dialled: turmoil::sim_elapsed().map_or(0, |elapsed| elapsed.as_nanos() as u64 + 1),
         ..Hello::default()
     }
 }
 
-fn have(world: &World, index: usize) -> HashMap<String, Vec<u8>> {
-    let disk = world.held[index].lock().expect("no panic under the lock");
+fn resource_versions(world: &World, index: usize) -> HashMap<String, Vec<u8>> {
+    let disk = world.agent_disks[index].lock().expect("no panic under the lock");
     disk.node.applied.resources.iter().map(|(key, hash)| (key.clone(), hash.0.to_vec())).collect()
 }
 
 fn apply_update(world: &World, index: usize, update: &Update) {
-    let wrong = |what: &str| world.record.wrong(format!("{} {what}", agent(index)));
-    let node = &mut world.held[index].lock().expect("no panic under the lock").node;
+    let report = |violation: &str| world.invariants.add_violation(format!("{} {violation}", agent(index)));
+    let node = &mut world.agent_disks[index].lock().expect("no panic under the lock").node;
     let plan = update.set.iter().find(|resource| resource.key == PLAN);
-    if plan.is_some_and(|plan| !reads(index).contains(&plan.schema)) {
-        wrong("got an encoding that it does not read");
+    if plan.is_some_and(|plan| !readable_schemas(index).contains(&plan.schema)) {
+        report("got an encoding that it does not read");
     }
     if update.set.iter().any(|resource| Hash::of(&resource.bytes).0 != *resource.hash) {
-        wrong("got bytes that do not match their hash");
+        report("got bytes that do not match their hash");
     }
     let schema =
         plan.map_or(node.applied.schema, |plan| Schema::numbered(plan.schema).expect("a known schema"));
@@ -131,13 +141,13 @@ fn apply_update(world: &World, index: usize, update: &Update) {
     };
     node.apply(&unverified, plan.map(|plan| policies_of(schema, &plan.bytes)));
     if node.applied.fleet_hash().0.as_slice() != update.fleet_hash {
-        wrong("has a different fleet hash than the update");
+        report("has a different fleet hash than the update");
     }
-    world.record.taken(index, before, epoch, node.applied.fleet_hash());
+    world.invariants.record_applied(index, before, epoch, node.applied.fleet_hash());
 }
 
 fn verdicts(world: &World, index: usize, nonce: u64) -> Verdicts {
-    world.held[index].lock().expect("no panic under the lock").node.verdicts(nonce)
+    world.agent_disks[index].lock().expect("no panic under the lock").node.verdicts(nonce)
 }
 
 fn message(kind: AgentKind) -> AgentMessage {

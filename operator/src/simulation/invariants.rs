@@ -20,82 +20,88 @@ struct Observed {
     /// By epoch, the hash of each node's desired state.
     committed: BTreeMap<Epoch, Vec<Option<Hash>>>,
     /// By uid, the generation of each policy in the newest epoch that has it.
-    newest: BTreeMap<String, (Epoch, i64)>,
+    newest: BTreeMap<String, CommittedGeneration>,
     /// When each wave of a filter's version began, by uid, generation and the wave's number.
     waves: BTreeMap<(String, i64, usize), i64>,
     /// The newest epoch that each replica has published.
-    shown: BTreeMap<usize, Epoch>,
+    published: BTreeMap<usize, Epoch>,
     /// Violations are collected here, because a panic would end only the simulated process.
     violations: Vec<String>,
 }
 
+#[derive(Default)]
+struct CommittedGeneration {
+    epoch: Epoch,
+    generation: i64,
+}
+
 impl Invariants {
     /// Records a state that a replica has published.
-    pub fn shown(&self, index: usize, state: &State) {
-        let mut seen = self.seen();
+    pub fn record_published(&self, index: usize, state: &State) {
+        let mut observed = self.observed();
         let epoch = state.epoch;
-        let content: Vec<_> = (0..AGENTS).map(|node| wanted_of(state, &agent(node))).collect();
-        if !seen.committed.contains_key(&epoch) {
-            seen.decided(state);
+        let content: Vec<_> = (0..AGENTS).map(|node| desired_fleet_hash(state, &agent(node))).collect();
+        if !observed.committed.contains_key(&epoch) {
+            observed.check_continuity(state);
         }
-        if *seen.committed.entry(epoch).or_insert_with(|| content.clone()) != content {
-            seen.violations.push(format!("epoch {epoch} has two different contents"));
+        if *observed.committed.entry(epoch).or_insert_with(|| content.clone()) != content {
+            observed.violations.push(format!("epoch {epoch} has two different contents"));
         }
-        let before = seen.shown.insert(index, epoch).unwrap_or_default();
+        let before = observed.published.insert(index, epoch).unwrap_or_default();
         if before > epoch {
-            seen.violations.push(format!("{} went from {before} to {epoch}", replica(index)));
+            observed.violations.push(format!("{} went from {before} to {epoch}", replica(index)));
         }
     }
 
-    /// A replica lost its disk.
+    /// Forgets the last epoch of a replica that has lost its disk.
     pub fn forget(&self, index: usize) {
-        self.seen().shown.remove(&index);
+        self.observed().published.remove(&index);
     }
 
     /// Records that an agent has applied an update.
-    pub fn taken(&self, index: usize, before: Option<Epoch>, epoch: Epoch, fleet: Hash) {
-        let mut seen = self.seen();
+    pub fn record_applied(&self, index: usize, before: Option<Epoch>, epoch: Epoch, fleet: Hash) {
+        let mut observed = self.observed();
         let node = agent(index);
         if before.is_some_and(|before| before > epoch) {
-            seen.violations.push(format!("{node} went from {before:?} to {epoch}"));
+            observed.violations.push(format!("{node} went from {before:?} to {epoch}"));
         }
-        if seen.committed.get(&epoch).and_then(|nodes| nodes[index]) != Some(fleet) {
-            seen.violations.push(format!("{node} was sent uncommitted content under {epoch}"));
+        if observed.committed.get(&epoch).and_then(|nodes| nodes[index]) != Some(fleet) {
+            observed.violations.push(format!("{node} was sent uncommitted content under {epoch}"));
         }
     }
 
-    pub fn wrong(&self, what: String) {
-        self.seen().violations.push(what);
+    pub fn add_violation(&self, violation: String) {
+        self.observed().violations.push(violation);
     }
 
     /// Panics if there are several leaders now, or if a violation was recorded.
     pub fn check(&self, leaders: &[usize], seed: u64) {
         assert!(leaders.len() <= 1, "seed {seed}: replicas {leaders:?} are all leaders");
-        let wrong = self.seen().violations.join("; ");
-        assert!(wrong.is_empty(), "seed {seed}: {wrong}");
+        let violations = self.observed().violations.join("; ");
+        assert!(violations.is_empty(), "seed {seed}: {violations}");
     }
 
-    fn seen(&self) -> MutexGuard<'_, Observed> {
+    fn observed(&self) -> MutexGuard<'_, Observed> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Observed {
     /// Checks that a new leader continues from its predecessor's state: no generation decreases, and no wave starts twice.
-    fn decided(&mut self, state: &State) {
+    fn check_continuity(&mut self, state: &State) {
         let entries = index_store::read(state).entries;
         for entry in entries.values() {
             let newest = self.newest.entry(entry.uid.clone()).or_default();
             // A replica may publish an epoch after another has published the next.
-            if newest.0 < state.epoch {
+            if newest.epoch < state.epoch {
                 let uid = &entry.uid;
-                let before = newest.1;
+                let before = newest.generation;
                 let now = entry.generation;
                 if now < before {
                     self.violations
                         .push(format!("{uid} went from {before} back to {now} in epoch {}", state.epoch));
                 }
-                *newest = (state.epoch, now);
+                *newest = CommittedGeneration { epoch: state.epoch, generation: now };
             }
             let Some((generation, progress)) =
                 entry.rollout.as_ref().and_then(|rolling| Some((rolling.target?, &rolling.progress)))
@@ -118,7 +124,8 @@ impl Observed {
     }
 }
 
-pub fn wanted_of(state: &State, node: &str) -> Option<Hash> {
+/// Returns the hash of the plan and the sets that the state assigns to the node.
+pub fn desired_fleet_hash(state: &State, node: &str) -> Option<Hash> {
     let (_, plan) = state.plan_of(node)?;
     let sets = state.sets_of(plan).map(|(name, set)| (set_key(name), set.hash)).collect::<Vec<_>>();
     let all = std::iter::once((PLAN, plan.hash)).chain(sets.iter().map(|(key, hash)| (key.as_str(), *hash)));

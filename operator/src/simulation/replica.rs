@@ -43,8 +43,8 @@ struct Open {
 
 pub async fn run(world: World, index: usize) -> turmoil::Result {
     let listener = TcpListener::bind(("0.0.0.0", PORT)).await?;
-    let served = Arc::new(OnceLock::new());
-    tokio::spawn(serve(listener, served.clone()));
+    let services = Arc::new(OnceLock::new());
+    tokio::spawn(serve(listener, services.clone()));
     let address = |index| format!("{}:{PORT}", replica(index));
     let peers = Peers {
         own: address(index),
@@ -52,8 +52,8 @@ pub async fn run(world: World, index: usize) -> turmoil::Result {
         transport: Arc::new(SimulatedTransport),
     };
     let (raft, failed) = loop {
-        match begin(&world, index, peers.clone()).await {
-            Ok(begun) => break begun,
+        match open_store(&world, index, peers.clone()).await {
+            Ok(opened) => break opened,
             // The disk is full. A real process would exit and be restarted.
             Err(_) => sleep(Duration::from_millis(500)).await,
         }
@@ -61,8 +61,8 @@ pub async fn run(world: World, index: usize) -> turmoil::Result {
     let fleet_status = watch::Sender::new(Arc::new(FleetStatus::default()));
     let running = Running { raft: raft.clone(), fleet_status: fleet_status.subscribe(), failed: false };
     world.running()[index] = Some(running);
-    tokio::spawn(watched(world.clone(), index, raft.clone()));
-    let leader_loop = assemble(&world, index, &raft, fleet_status, &served);
+    tokio::spawn(record_states(world.clone(), index, raft.clone()));
+    let leader_loop = assemble(&world, index, &raft, fleet_status, &services);
     tokio::select! {
         biased;
         _ = failed => {}
@@ -75,7 +75,7 @@ pub async fn run(world: World, index: usize) -> turmoil::Result {
     std::future::pending().await
 }
 
-async fn begin(
+async fn open_store(
     world: &World,
     index: usize,
     peers: Peers,
@@ -93,7 +93,7 @@ fn assemble(
     index: usize,
     raft: &Raft,
     fleet_status: watch::Sender<Arc<FleetStatus>>,
-    served: &OnceLock<Open>,
+    services: &OnceLock<Open>,
 ) -> LeaderLoop {
     let (events, incoming) = mpsc::channel(64);
     let (again_sender, again) = watch::channel(0);
@@ -122,9 +122,9 @@ fn assemble(
         replication: ReplicationService::new(RaftHandler::Replica(raft.clone()), inbox),
         streams: distributor.streams(&CancellationToken::new()),
     };
-    assert!(served.set(open).is_ok(), "a replica is assembled only once");
+    assert!(services.set(open).is_ok(), "a replica is assembled only once");
     let relist = watch::Sender::new(world.desired[index].borrow().listed);
-    tokio::spawn(list(world.clone(), index, relist.subscribe()));
+    tokio::spawn(answer_relists(world.clone(), index, relist.subscribe()));
     LeaderLoop {
         raft: raft.clone(),
         relay_transport: Arc::new(SimulatedTransport),
@@ -153,9 +153,9 @@ fn assemble(
 }
 
 /// Handles each relist request, and retries until the source answers.
-async fn list(world: World, index: usize, mut asked: watch::Receiver<u64>) {
-    while asked.changed().await.is_ok() {
-        let request = *asked.borrow_and_update();
+async fn answer_relists(world: World, index: usize, mut requests: watch::Receiver<u64>) {
+    while requests.changed().await.is_ok() {
+        let request = *requests.borrow_and_update();
         sleep(Duration::from_millis(20)).await;
         while !world.list(index, request) {
             sleep(Duration::from_millis(200)).await;
@@ -164,34 +164,35 @@ async fn list(world: World, index: usize, mut asked: watch::Receiver<u64>) {
 }
 
 /// Records each state that this replica publishes.
-async fn watched(world: World, index: usize, raft: Raft) {
+async fn record_states(world: World, index: usize, raft: Raft) {
     let mut states = raft.state();
     loop {
         let state = states.borrow_and_update().clone();
-        world.record.shown(index, &state);
+        world.invariants.record_published(index, &state);
         if states.changed().await.is_err() {
             return;
         }
     }
 }
 
-async fn serve(listener: TcpListener, served: Arc<OnceLock<Open>>) {
+async fn serve(listener: TcpListener, services: Arc<OnceLock<Open>>) {
     while let Ok((stream, _)) = listener.accept().await {
-        tokio::spawn(answer(frames(stream), served.clone()));
+        tokio::spawn(answer(frames(stream), services.clone()));
     }
 }
 
-async fn answer(mut wire: Wire, served: Arc<OnceLock<Open>>) -> Option<()> {
+/// Serves one connection: a raft call, a relay or an agent's stream.
+async fn answer(mut wire: Wire, services: Arc<OnceLock<Open>>) -> Option<()> {
     let purpose = wire.next().await?.ok()?;
     if purpose == CALL {
         let request = wire.next().await?.ok()?;
-        let answer = match served.get() {
+        let answer = match services.get() {
             Some(open) => open.raft.answer(&request).await,
             None => answer_without_store(&request),
         };
         return wire.send(answer).await.ok();
     }
-    let open = served.get()?;
+    let open = services.get()?;
     if purpose == RELAY {
         let (sender, orders) = mpsc::channel(16);
         let relayed = talk::<_, Relayed>(wire, received(orders));

@@ -23,11 +23,11 @@ pub const CALL: &[u8] = b"call";
 pub const RELAY: &[u8] = b"relay";
 pub const STREAM: &[u8] = b"stream ";
 
-/// Simulates keepalives: both ends send an empty frame at this interval, and disconnect after `SILENCE` without a frame.
-const PING: Duration = Duration::from_secs(1);
-const SILENCE: Duration = Duration::from_millis(2500);
+/// Simulates keepalives: both ends send an empty frame at this interval, and disconnect after `SILENCE_TIMEOUT` without a frame.
+const PING_INTERVAL: Duration = Duration::from_secs(1);
+const SILENCE_TIMEOUT: Duration = Duration::from_millis(2500);
 /// The timeout for a lost call. A real connection would have closed by then.
-const UNANSWERED: Duration = Duration::from_secs(9);
+const CALL_TIMEOUT: Duration = Duration::from_secs(9);
 
 pub fn frames(stream: TcpStream) -> Wire {
     let codec = LengthDelimitedCodec::builder().max_frame_length(64 << 20).new_codec();
@@ -35,7 +35,7 @@ pub fn frames(stream: TcpStream) -> Wire {
 }
 
 pub async fn dial(address: &str, purpose: &[u8]) -> io::Result<Wire> {
-    let connected = timeout(PING, TcpStream::connect(address)).await;
+    let connected = timeout(PING_INTERVAL, TcpStream::connect(address)).await;
     let mut wire = frames(connected.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??);
     wire.send(Bytes::copy_from_slice(purpose)).await?;
     Ok(wire)
@@ -50,7 +50,7 @@ impl Transport for SimulatedTransport {
         let call = async move {
             let mut wire = dial(&address, CALL).await?;
             wire.send(request).await?;
-            timeout(UNANSWERED, wire.next())
+            timeout(CALL_TIMEOUT, wire.next())
                 .await?
                 .unwrap_or_else(|| Err(io::ErrorKind::UnexpectedEof.into()))
         };
@@ -98,6 +98,7 @@ fn received<I: Send + 'static>(
     })
 }
 
+/// Moves messages and pings over the connection until it fails or either stream ends.
 async fn carry<O, I>(
     mut wire: Wire,
     mut outgoing: BoxStream<'static, O>,
@@ -106,34 +107,34 @@ async fn carry<O, I>(
     O: prost::Message + 'static,
     I: prost::Message + Default + 'static,
 {
-    let mut ping = Instant::now() + PING;
-    let mut silent = Instant::now() + SILENCE;
+    let mut ping_at = Instant::now() + PING_INTERVAL;
+    let mut disconnect_at = Instant::now() + SILENCE_TIMEOUT;
     loop {
         tokio::select! {
             biased;
             () = incoming_sender.closed() => return,
             frame = wire.next() => {
                 let Some(Ok(frame)) = frame else { return };
-                silent = Instant::now() + SILENCE;
+                disconnect_at = Instant::now() + SILENCE_TIMEOUT;
                 if !frame.is_empty() && incoming_sender.send(Ok(I::decode(frame).expect("a message"))).await.is_err() {
                     return;
                 }
             }
             message = outgoing.next() => {
                 let Some(message) = message else { return };
-                // An empty message would be a ping.
+                // The receiver would take a message without bytes for a ping.
                 let bytes = message.encode_to_vec();
                 if wire.send(Bytes::from(bytes)).await.is_err() {
                     return;
                 }
             }
-            () = sleep_until(ping) => {
-                ping = Instant::now() + PING;
+            () = sleep_until(ping_at) => {
+                ping_at = Instant::now() + PING_INTERVAL;
                 if wire.send(Bytes::new()).await.is_err() {
                     return;
                 }
             }
-            () = sleep_until(silent) => return,
+            () = sleep_until(disconnect_at) => return,
         }
     }
 }

@@ -16,7 +16,7 @@ use sluice_raft::simulated::Disk;
 use sluice_status::NodeCounts;
 use tokio::sync::watch;
 
-use super::invariants::{Invariants, wanted_of};
+use super::invariants::{Invariants, desired_fleet_hash};
 use super::names::agent;
 use super::{AGENTS, REPLICAS};
 use crate::fleet_status::FleetStatus;
@@ -27,11 +27,12 @@ pub struct World {
     pub disks: Vec<Disk>,
     /// Each replica's view of the source.
     pub desired: Vec<watch::Sender<Arc<Desired>>>,
-    pub held: Vec<Arc<Mutex<OnDisk>>>,
+    pub agent_disks: Vec<Arc<Mutex<OnDisk>>>,
     pub authority: Arc<CertificateAuthority>,
-    pub record: Arc<Invariants>,
+    pub invariants: Arc<Invariants>,
     running: Arc<Mutex<Vec<Option<Running>>>>,
-    newest: Arc<Mutex<BTreeMap<String, i64>>>,
+    /// The last generation of each policy, by name.
+    generations: Arc<Mutex<BTreeMap<String, i64>>>,
     source: Arc<Mutex<Source>>,
 }
 
@@ -42,11 +43,15 @@ struct Source {
     /// How many edits each replica has seen.
     seen: [u64; REPLICAS],
     /// The replicas whose watch has stalled without an error.
-    silent: BTreeSet<usize>,
+    stalled: BTreeSet<usize>,
 }
 
-/// The number of edits so far, and the resulting desired state.
-pub type Edited = (u64, Arc<Desired>);
+/// The source after a number of edits.
+#[derive(Clone, Default)]
+pub struct Edited {
+    edit_count: u64,
+    desired: Arc<Desired>,
+}
 
 /// An agent's persistent state.
 #[derive(Clone, Default)]
@@ -65,34 +70,34 @@ pub struct Running {
 }
 
 thread_local! {
-    static JUMPED: Cell<i64> = const { Cell::new(0) };
+    static CLOCK_OFFSET_MS: Cell<i64> = const { Cell::new(0) };
 }
 
 /// The initial time of all clocks, in Unix milliseconds.
 pub const BEGINNING: i64 = 1_900_000_000_000;
 
 /// Returns the sum of all clock jumps, in milliseconds.
-pub fn jumped() -> i64 {
-    JUMPED.get()
+pub fn clock_offset_ms() -> i64 {
+    CLOCK_OFFSET_MS.get()
 }
 
 /// Shifts the wall clock of all hosts.
 pub fn jump(milliseconds: i64) {
-    JUMPED.set(JUMPED.get() + milliseconds);
+    CLOCK_OFFSET_MS.set(CLOCK_OFFSET_MS.get() + milliseconds);
 }
 
 impl World {
     pub fn new(seed: u64) -> World {
-        JUMPED.set(0);
+        CLOCK_OFFSET_MS.set(0);
         World {
             seed,
             disks: (0..REPLICAS).map(|_| Disk::default()).collect(),
             desired: (0..REPLICAS).map(|_| watch::channel(Arc::default()).0).collect(),
-            held: (0..AGENTS).map(|_| Arc::default()).collect(),
+            agent_disks: (0..AGENTS).map(|_| Arc::default()).collect(),
             authority: Arc::new(CertificateAuthority::generate(SystemTime::now()).unwrap().0),
-            record: Arc::default(),
+            invariants: Arc::default(),
             running: Arc::new(Mutex::new(vec![None; REPLICAS])),
-            newest: Arc::default(),
+            generations: Arc::default(),
             source: Arc::default(),
         }
     }
@@ -116,14 +121,14 @@ impl World {
 
     /// Writes a policy's next version to the source. A `port` of `None` deletes the policy.
     pub fn edit(&self, name: &str, port: Option<u16>, in_waves: bool) -> Edited {
-        let mut newest = self.newest.lock().unwrap();
+        let mut generations = self.generations.lock().unwrap();
         let mut source = self.source.lock().unwrap();
-        let mut next = Desired::clone(&source.newest.1);
+        let mut next = Desired::clone(&source.newest.desired);
         next.synced = true;
         let key = ObjectKey::new(Kind::XdpFilter, "", name);
         match port {
             Some(port) => {
-                let generation = newest.entry(name.to_owned()).or_default();
+                let generation = generations.entry(name.to_owned()).or_default();
                 *generation += 1;
                 next.objects.insert(key, Arc::new(filter(name, *generation, port, in_waves)));
             }
@@ -131,17 +136,17 @@ impl World {
                 next.objects.remove(&key);
             }
         }
-        source.newest = (source.newest.0 + 1, Arc::new(next));
+        source.newest = Edited { edit_count: source.newest.edit_count + 1, desired: Arc::new(next) };
         source.newest.clone()
     }
 
     /// Delivers an edit to a replica, unless its watch has stalled or it has a later edit.
-    pub fn show(&self, index: usize, (edit, desired): &Edited) {
+    pub fn deliver(&self, index: usize, Edited { edit_count, desired }: &Edited) {
         let mut source = self.source.lock().unwrap();
-        if source.silent.contains(&index) || *edit < source.seen[index] {
+        if source.stalled.contains(&index) || *edit_count < source.seen[index] {
             return;
         }
-        source.seen[index] = *edit;
+        source.seen[index] = *edit_count;
         let listed = self.desired[index].borrow().listed;
         self.desired[index].send_replace(Arc::new(Desired { listed, ..Desired::clone(desired) }));
     }
@@ -149,8 +154,8 @@ impl World {
     /// Relists the source for a replica. Returns false if the source does not answer.
     pub fn list(&self, index: usize, request: u64) -> bool {
         let newest = self.source.lock().unwrap().newest.clone();
-        self.show(index, &newest);
-        let answers = !self.source.lock().unwrap().silent.contains(&index);
+        self.deliver(index, &newest);
+        let answers = !self.source.lock().unwrap().stalled.contains(&index);
         if answers {
             self.desired[index].send_modify(|known| Arc::make_mut(known).listed = request);
         }
@@ -158,21 +163,21 @@ impl World {
     }
 
     /// Stalls or resumes a replica's watch of the source.
-    pub fn silence(&self, index: usize, is_silent: bool) {
+    pub fn set_watch_stalled(&self, index: usize, is_stalled: bool) {
         let newest = {
             let mut source = self.source.lock().unwrap();
-            if is_silent {
-                source.silent.insert(index);
+            if is_stalled {
+                source.stalled.insert(index);
             } else {
-                source.silent.remove(&index);
+                source.stalled.remove(&index);
             }
             source.newest.clone()
         };
-        self.show(index, &newest);
+        self.deliver(index, &newest);
     }
 
     /// Describes why the system has not converged, or returns `None` if it has.
-    pub fn missing(&self) -> Option<String> {
+    pub fn divergence(&self) -> Option<String> {
         let running = self.running();
         let open: Vec<&Running> = running.iter().flatten().filter(|replica| !replica.failed).collect();
         if open.len() < REPLICAS {
@@ -194,25 +199,28 @@ impl World {
                 return Some(format!("{key} is not known"));
             };
             let rolling = input.rollout().map(|rolling| &rolling.summary);
-            let wanted = filter.metadata.generation.unwrap_or_default();
+            let wanted_generation = filter.metadata.generation.unwrap_or_default();
             // Crashed agents are unreachable, so a gate may roll their version back. That is also a valid final state.
-            let taken_back =
+            let is_rolled_back =
                 rolling.is_some_and(|rolling| matches!(rolling.phase, Phase::RolledBack(Some(_))));
-            if input.generation == wanted && taken_back {
+            if input.generation == wanted_generation && is_rolled_back {
                 continue;
             }
-            if input.generation != wanted || input.active_generation.is_some() {
+            if input.generation != wanted_generation || input.active_generation.is_some() {
                 let why = rolling.map_or("", |rolling| &rolling.message);
-                return Some(format!("{key} is at {} instead of {wanted}: {why}", input.generation));
+                return Some(format!(
+                    "{key} is at {} instead of {wanted_generation}: {why}",
+                    input.generation
+                ));
             }
             let NodeCounts { programmed, desired, failing, .. } = state;
             if *desired != AGENTS as u32 || *programmed != AGENTS as u32 {
                 return Some(format!("{key} is on {programmed} of {desired} nodes: {failing:?}"));
             }
         }
-        self.held.iter().enumerate().find_map(|(index, disk)| {
+        self.agent_disks.iter().enumerate().find_map(|(index, disk)| {
             let applied = disk.lock().unwrap().node.applied.fleet_hash();
-            (wanted_of(&states[0], &agent(index)) != Some(applied))
+            (desired_fleet_hash(&states[0], &agent(index)) != Some(applied))
                 .then(|| format!("{} does not enforce the last committed plan", agent(index)))
         })
     }

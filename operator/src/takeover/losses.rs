@@ -87,7 +87,7 @@ impl<'a> Comparison<'a> {
         Comparison { index, snapshot, committed, objects, vips, summaries }
     }
 
-    /// `enforced` is `None` for an agent before release 0.6.0.
+    /// Returns what the node would lose under its committed plan. `enforced` is `None` for an agent before release 0.6.0.
     pub fn losses(&self, node: &str, enforced: Option<&PlanSummary>) -> Vec<Loss> {
         let Some(enforced) = enforced else { return vec![Loss::UnlistedPolicies] };
         let nothing = PlanSummary::default();
@@ -111,6 +111,7 @@ impl<'a> Comparison<'a> {
         losses.into_iter().collect()
     }
 
+    /// Returns what the node would lose of the policy `path`, if anything.
     fn lost_policy(
         &self,
         node: &str,
@@ -136,6 +137,7 @@ impl<'a> Comparison<'a> {
         None
     }
 
+    /// Whether the filter is rolling out, and no wave has reached the node.
     fn awaits_wave(&self, node: &str, entry: &IndexEntry) -> bool {
         let is_rolled_back = entry
             .rollout
@@ -167,6 +169,7 @@ impl<'a> Comparison<'a> {
         losses
     }
 
+    /// Returns the blocked addresses that the node has and the committed block list lacks.
     fn lost_blocks(&self, enforced: Option<&BlockList>) -> Option<Loss> {
         let planned = self.snapshot.sets.get(BLOCK_LIST);
         if let Some((enforced, planned)) = enforced.zip(planned)

@@ -22,8 +22,8 @@ pub async fn why(operator: &Operator, node: &str, policy: &str, reason: &str) ->
     let (mut admin, until) = (operator.port().admin().await, Instant::now() + PATIENCE);
     loop {
         let answer = admin.why(request.clone()).await.map(tonic::Response::into_inner);
-        if let Some(found) = answer.as_ref().ok().filter(|found| found.reason == reason) {
-            return found.clone();
+        if let Some(diagnosis) = answer.as_ref().ok().filter(|diagnosis| diagnosis.reason == reason) {
+            return diagnosis.clone();
         }
         assert!(Instant::now() < until, "{answer:?}");
         sleep(std::time::Duration::from_millis(20)).await;
@@ -31,9 +31,9 @@ pub async fn why(operator: &Operator, node: &str, policy: &str, reason: &str) ->
 }
 
 #[track_caller]
-fn says(found: &WhyResponse, by: &str, enforced: i64, part: &str) {
-    assert_eq!((found.said_by.as_str(), found.enforced), (by, enforced), "{found:?}");
-    assert!(found.message.contains(part), "{part:?}: {found:?}");
+fn says(diagnosis: &WhyResponse, by: &str, enforced: i64, part: &str) {
+    assert_eq!((diagnosis.said_by.as_str(), diagnosis.enforced), (by, enforced), "{diagnosis:?}");
+    assert!(diagnosis.message.contains(part), "{part:?}: {diagnosis:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -79,8 +79,8 @@ async fn a_rollout_that_waits_and_a_deletion_that_is_held_are_told() {
     let first = [why(&operator, "a", "edge", "RollingOut"), why(&operator, "b", "edge", "RollingOut")];
     let (waiting, _, _) = futures::future::select_all(first.map(Box::pin)).await;
     operator.save("edge.yaml", &ordered(2, "pause@2"));
-    let told = why(&operator, &waiting.node, "edge", "Paused").await;
-    says(&told, "operator", 1, "the node enforces generation 1");
+    let diagnosis = why(&operator, &waiting.node, "edge", "Paused").await;
+    says(&diagnosis, "operator", 1, "the node enforces generation 1");
 
     operator.remove("others.yaml");
     let until = Instant::now() + PATIENCE;
@@ -109,7 +109,7 @@ async fn a_node_that_is_ahead_is_told_from_one_that_never_came() {
     };
     let refused = operator.port().greet(&identity, "lost", ahead).await.map(drop);
     assert!(refused.is_err_and(|status| status.message().contains("kubectl sluice recover")));
-    let told = why(&operator, "lost", "edge", "EpochAhead").await;
-    assert!(told.message.contains("recover"), "{told:?}");
+    let diagnosis = why(&operator, "lost", "edge", "EpochAhead").await;
+    assert!(diagnosis.message.contains("recover"), "{diagnosis:?}");
     operator.end().await;
 }

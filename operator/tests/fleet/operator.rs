@@ -93,11 +93,11 @@ impl Operator {
     pub async fn ready(&self, object: &str, part: &str) -> String {
         let until = Instant::now() + PATIENCE;
         loop {
-            let said = self.says(object);
-            if said.contains(part) {
-                return said;
+            let readiness = self.says(object);
+            if readiness.contains(part) {
+                return readiness;
             }
-            assert!(Instant::now() < until, "after {PATIENCE:?}: {said}");
+            assert!(Instant::now() < until, "after {PATIENCE:?}: {readiness}");
             sleep(Duration::from_millis(50)).await;
         }
     }

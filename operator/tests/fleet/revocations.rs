@@ -119,7 +119,7 @@ fn is_revoked(status: &Status) {
 }
 
 async fn is_told(agent: &mut Agent, part: &str) {
-    let told = |link: &LinkState| matches!(link, LinkState::Waiting(reason) if reason.contains(part));
-    let seen = timeout(PATIENCE, agent.link.wait_for(told)).await.map(drop);
+    let has_reason = |link: &LinkState| matches!(link, LinkState::Waiting(reason) if reason.contains(part));
+    let seen = timeout(PATIENCE, agent.link.wait_for(has_reason)).await.map(drop);
     assert!(seen.is_ok(), "{part:?}: {:?}", agent.link.borrow());
 }

@@ -32,7 +32,7 @@ fn agents(operator: &Operator) -> Vec<Agent> {
 fn having(agents: &[Agent], name: &str, generation: i64) -> Vec<&'static str> {
     let of = |agent: &Agent| {
         let filters = agent.filters.borrow();
-        filters.iter().find(|(one, _)| one == name).map_or(0, |(_, generation)| *generation)
+        filters.iter().find(|(filter_name, _)| filter_name == name).map_or(0, |(_, generation)| *generation)
     };
     NODES.iter().zip(agents).filter(|(_, agent)| of(agent) == generation).map(|(node, _)| *node).collect()
 }
@@ -63,12 +63,14 @@ async fn wait_for_rollout(port: Port<'_>, name: &str, is: impl Fn(i64, &RolloutS
     let (mut admin, until) = (port.admin().await, Instant::now() + PATIENCE);
     loop {
         let request = ListRequest { name: name.to_owned() };
-        let found = admin.list_policies(request).await.expect("an answer").into_inner().policies;
-        if found.iter().any(|edge| edge.rollout.as_ref().is_some_and(|rollout| is(edge.generation, rollout)))
+        let policies = admin.list_policies(request).await.expect("an answer").into_inner().policies;
+        if policies
+            .iter()
+            .any(|edge| edge.rollout.as_ref().is_some_and(|rollout| is(edge.generation, rollout)))
         {
             return;
         }
-        assert!(Instant::now() < until, "{found:?}");
+        assert!(Instant::now() < until, "{policies:?}");
         sleep(Duration::from_millis(20)).await;
     }
 }
@@ -88,12 +90,12 @@ async fn a_version_goes_out_in_waves_and_a_new_operator_goes_on() {
     operator.save("edge.yaml", &filter("edge", "TCP", "", &waves("1h", "1h")));
     spread(&mut agents, "edge", 2, 2).await;
     let first = having(&agents, "edge", 2);
-    let said = operator.ready("xdpfilter-edge", "wave 1/3: 2 of 2 nodes updated; holding").await;
+    let readiness = operator.ready("xdpfilter-edge", "wave 1/3: 2 of 2 nodes updated; holding").await;
     assert!(
-        said.starts_with(
+        readiness.starts_with(
             "False RollingOut 2 of 5 nodes enforce generation 2; wave 1/3: 2 of 2 nodes updated; holding"
         ),
-        "{said}"
+        "{readiness}"
     );
     operator.save("edge.yaml", &filter("edge", "TCP", "", &waves("100ms", "1h")));
     spread(&mut agents, "edge", 3, 3).await;
@@ -126,13 +128,13 @@ async fn a_version_that_a_node_refuses_goes_back_by_itself() {
     spread(&mut agents, "other", 2, 1).await;
     let canary = having(&agents, "other", 2);
     operator.save("edge.yaml", &filter("edge", "TCP", "", HELD));
-    let said = operator.ready("xdpfilter-edge", "RolledBack").await;
-    assert!(said.contains("maxRejects failed: 1 of 1 nodes rejected it: "), "{said}");
+    let readiness = operator.ready("xdpfilter-edge", "RolledBack").await;
+    assert!(readiness.contains("maxRejects failed: 1 of 1 nodes rejected it: "), "{readiness}");
     assert!(
-        said.contains(
+        readiness.contains(
             "ProgramTooLarge: XdpFilter/edge: as the test wants it; promote it, or apply a new generation"
         ),
-        "{said}"
+        "{readiness}"
     );
     spread(&mut agents, "edge", 1, 5).await;
     assert_eq!(having(&agents, "other", 2), canary, "the other goes its own way");
@@ -229,8 +231,8 @@ async fn annotations_pause_resume_abort_and_promote() {
     completed(operator.port(), "edge").await;
     save("TCP", "pause@2");
     spread(&mut agents, "edge", 2, 1).await;
-    let said = operator.ready("xdpfilter-edge", "Paused").await;
-    assert!(said.contains("paused by annotation: resume, promote or abort it"), "{said}");
+    let readiness = operator.ready("xdpfilter-edge", "Paused").await;
+    assert!(readiness.contains("paused by annotation: resume, promote or abort it"), "{readiness}");
     sleep(Duration::from_millis(500)).await;
     assert_eq!(having(&agents, "edge", 2).len(), 1, "the hold is over and it waits");
     save("TCP", "resume@2");
@@ -274,8 +276,8 @@ async fn a_deletion_goes_in_waves_and_a_policy_that_comes_back_is_whole_again() 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_version_that_drops_too_much_goes_back() {
     let counted = |sent: u64, has_it: bool| counted("edge", sent, sent / if has_it { 4 } else { 10 });
-    let found = "maxDropRatio failed: it drops 25.0 % of all packets, the previous generation 10.0 %";
-    goes_back("maxDropRatio", counted, found).await;
+    let expected = "maxDropRatio failed: it drops 25.0 % of all packets, the previous generation 10.0 %";
+    goes_back("maxDropRatio", counted, expected).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -286,13 +288,13 @@ async fn a_version_with_which_balancers_lose_packets_goes_back() {
         let stats = stats.map(|(name, packets)| (name.to_owned(), packets)).into();
         Telemetry { stats, ..Telemetry::default() }
     };
-    let found = "maxBalancerErrorRatio failed: 20.0 % of the packets to virtual IPs reach no backend, with \
+    let expected = "maxBalancerErrorRatio failed: 20.0 % of the packets to virtual IPs reach no backend, with \
          the previous generation 0.0 %";
-    goes_back("maxBalancerErrorRatio", counted, found).await;
+    goes_back("maxBalancerErrorRatio", counted, expected).await;
 }
 
 /// From its first wave, by what the nodes count; `counted` is of so many packets, where the version is and elsewhere.
-async fn goes_back(gate: &str, counted: impl Fn(u64, bool) -> Telemetry, found: &str) {
+async fn goes_back(gate: &str, counted: impl Fn(u64, bool) -> Telemetry, expected: &str) {
     let operator = Operator::start();
     let mut agents = agents(&operator);
     let rollout = format!("{{steps: [{{nodes: \"20%\", hold: 1h}}], gates: {{{gate}: \"0.05\"}}}}");
@@ -311,11 +313,11 @@ async fn goes_back(gate: &str, counted: impl Fn(u64, bool) -> Telemetry, found: 
             sleep(Duration::from_millis(200)).await;
         }
     };
-    let said = tokio::select! {
+    let readiness = tokio::select! {
         () = counting => unreachable!("it counts for ever"),
-        said = operator.ready("xdpfilter-edge", "RolledBack") => said,
+        readiness = operator.ready("xdpfilter-edge", "RolledBack") => readiness,
     };
-    assert!(said.contains(found), "{said}");
+    assert!(readiness.contains(expected), "{readiness}");
     spread(&mut agents, "edge", 1, 5).await;
     operator.end().await;
 }

@@ -155,11 +155,11 @@ impl Trio {
 
     /// How many replicas have a line in their metrics.
     pub async fn metrics_of_all(&self, line: &str) -> usize {
-        let mut found = 0;
+        let mut count = 0;
         for index in 0..3 {
-            found += usize::from(self.get(index, "/metrics").await.lines().any(|it| it == line));
+            count += usize::from(self.get(index, "/metrics").await.lines().any(|it| it == line));
         }
-        found
+        count
     }
 
     /// The replica whose metrics tell of the fleet.
@@ -171,8 +171,8 @@ impl Trio {
         let until = Instant::now() + PATIENCE;
         loop {
             for &index in replicas {
-                let told = self.get(index, "/metrics").await;
-                if told.lines().any(|line| line == "sluice_raft_leads 1") {
+                let metrics = self.get(index, "/metrics").await;
+                if metrics.lines().any(|line| line == "sluice_raft_leads 1") {
                     return index;
                 }
             }
@@ -216,14 +216,14 @@ impl Trio {
     pub async fn says(&self, index: usize, part: &str) {
         let (mut admin, until) = (self.port(index).admin().await, Instant::now() + PATIENCE);
         loop {
-            let said = match admin.list_policies(ListRequest::default()).await {
+            let messages = match admin.list_policies(ListRequest::default()).await {
                 Ok(answer) => answer.into_inner().policies.into_iter().map(|policy| policy.message).collect(),
                 Err(status) => status.message().to_owned(),
             };
-            if said.contains(part) {
+            if messages.contains(part) {
                 return;
             }
-            assert!(Instant::now() < until, "replica {index}: {said}");
+            assert!(Instant::now() < until, "replica {index}: {messages}");
             sleep(Duration::from_millis(10)).await;
         }
     }

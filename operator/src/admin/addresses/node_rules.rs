@@ -13,7 +13,7 @@ use sluice_proto::v1::AddressRule;
 use super::listings::contains;
 use crate::fleet_status::address_facts::AddressFacts;
 
-/// Returns `None` if the record has no such rule.
+/// Describes the record's rule, or returns `None` if the record has no current rule that applies to the address.
 pub fn of(facts: &AddressFacts, record: &Mitigation, address: IpAddr) -> Option<AddressRule> {
     let is_current = record.is_standby() && record.is_active() && record.phase != MitigationPhase::Rejected;
     if !is_current {

@@ -11,9 +11,11 @@ use sluice_proto::v1::AddressRule;
 use super::listings::contains;
 use crate::fleet_status::address_facts::AddressFacts;
 
+/// Returns the rules that decide packets of the address.
 /// With `all_rules`, includes the rules that match some packets of every address.
 pub fn of(facts: &AddressFacts, machines: &[Machine], address: IpAddr, all_rules: bool) -> Vec<AddressRule> {
     let mut reported = Vec::new();
+    // The filters so far that end with Pass for the address. They can hide later filters.
     let mut passing: Vec<&Filter> = Vec::new();
     for filter in &facts.filters {
         if !passing.is_empty() && is_skipped(filter, &passing, machines) {
@@ -71,7 +73,7 @@ fn describe(filter: &Filter, rule: &str, action: &str) -> AddressRule {
     }
 }
 
-/// Returns `None` if the rule excludes the address, or never decides a packet.
+/// Describes how the rule applies to the address. Returns `None` if the rule excludes the address, or never decides a packet.
 fn matching(facts: &AddressFacts, filter: &Filter, rule: &Rule, address: IpAddr) -> Option<AddressRule> {
     let action = match rule.action {
         Action::Pass => "Pass",

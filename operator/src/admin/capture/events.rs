@@ -13,7 +13,7 @@ pub struct Events {
     totals: HashMap<String, Totals>,
     /// The coverage of each node that was last sent to the caller.
     coverage: HashMap<String, CaptureCoverage>,
-    /// By uid. A policy keeps its name here after it is deleted.
+    /// The key of each policy, by uid. A policy keeps its name here after it is deleted.
     policies: HashMap<String, ObjectKey>,
 }
 
@@ -37,7 +37,7 @@ impl Events {
         self.remaining == 0
     }
 
-    /// Returns `None` if the batch has nothing new.
+    /// Updates the node's totals, and returns the batch's event. Returns `None` if the batch has nothing new.
     pub fn of_batch(
         &mut self,
         fleet: &FleetStatus,
@@ -60,7 +60,7 @@ impl Events {
 
         let lost = lost.saturating_sub(before.lost).saturating_add(missed);
         let suppressed = suppressed.saturating_sub(before.suppressed);
-        let coverage = coverage.and_then(|coverage| self.if_changed(&node, coverage));
+        let coverage = coverage.and_then(|coverage| self.record_coverage(&node, coverage));
         let has_news = !packets.is_empty() || lost > 0 || suppressed > 0 || coverage.is_some();
         has_news.then_some(CaptureEvent { node, origins, packets, lost, suppressed, coverage })
     }
@@ -81,7 +81,7 @@ impl Events {
         let mut events = Vec::new();
         for node in selected {
             let Some(problem) = obstacle(fleet, node, &is_busy) else { continue };
-            let coverage = self.if_changed(node, CaptureCoverage { interfaces: Vec::new(), problem });
+            let coverage = self.record_coverage(node, CaptureCoverage { interfaces: Vec::new(), problem });
             if coverage.is_some() {
                 events.push(CaptureEvent { node: node.clone(), coverage, ..CaptureEvent::default() });
             }
@@ -90,7 +90,7 @@ impl Events {
     }
 
     /// Records the node's coverage, and returns it if the caller does not have it yet.
-    fn if_changed(&mut self, node: &str, coverage: CaptureCoverage) -> Option<CaptureCoverage> {
+    fn record_coverage(&mut self, node: &str, coverage: CaptureCoverage) -> Option<CaptureCoverage> {
         let before = self.coverage.insert(node.to_owned(), coverage.clone());
         (before.as_ref() != Some(&coverage)).then_some(coverage)
     }
@@ -118,6 +118,7 @@ impl Events {
     }
 }
 
+/// Returns the reason why the node cannot capture, if there is one.
 fn obstacle(fleet: &FleetStatus, node: &str, is_busy: impl Fn(&str) -> bool) -> Option<String> {
     let Some(state) = fleet.nodes.get(node).filter(|state| state.connected) else {
         return Some("no agent is connected: see `kubectl sluice nodes`".into());

@@ -56,6 +56,7 @@ fn check_limits(request: &CaptureRequest) -> Result<(), String> {
     }
 }
 
+/// Compiles a pcap expression into an encoded match program. An empty expression needs none.
 fn program(expression: &str) -> Result<Vec<u8>, String> {
     if expression.trim().is_empty() {
         return Ok(Vec::new());
@@ -65,6 +66,7 @@ fn program(expression: &str) -> Result<Vec<u8>, String> {
     Ok(sluice_plan::encode(&sluice_pattern::classic::translate(&filter.instructions)?))
 }
 
+/// Returns the uid of the policy that the request names, or an empty string if it names none.
 fn policy_uid(request: &CaptureRequest, fleet: &FleetStatus) -> Result<String, Status> {
     let name = &request.policy;
     if name.is_empty() {

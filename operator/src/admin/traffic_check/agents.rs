@@ -15,6 +15,7 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub struct Agents {
     steps: CheckSteps,
+    /// The nodes whose agent has timed out.
     silent: Mutex<BTreeSet<String>>,
 }
 
@@ -41,7 +42,7 @@ impl Agents {
         action: Action,
         step: CheckStep,
     ) -> Result<CheckObservation, StepError> {
-        // An agent that timed out may still receive the request to close its port.
+        // An agent that has timed out gets no further steps. It is only asked to close its port, without a wait for the answer.
         let is_silent = self.silent.lock().await.contains(node);
         let sent_action = if is_silent { Action::Close } else { action };
         let time_limit = if is_silent { Duration::ZERO } else { STEP_TIMEOUT };

@@ -11,6 +11,8 @@ use super::pairs::{MAX_NODES, NoPeer, Peer};
 pub const FLOWS: u32 = 32;
 /// TCP retransmits a SYN after a second, so a connection that is this much slower has waited for its timer.
 const TIMER_MS: u32 = 900;
+/// A challenged connection has two drops: the datagram before it, and its first SYN.
+const DROPS_PER_CHALLENGE: u32 = 2;
 const REPORT: &str = "report it with the output of `kubectl sluice check --traffic -o json`";
 
 fn finding(
@@ -49,6 +51,7 @@ pub struct Subject<'a> {
 }
 
 impl Subject<'_> {
+    /// Judges whether the peer reaches the port while no rule is armed.
     pub fn control(&self, connect_ms: Option<u32>, observation: &CheckObservation) -> TrafficFinding {
         let port = self.target.port();
         let Peer { name: peer, mtu } = self.peer;
@@ -99,6 +102,7 @@ impl Subject<'_> {
         Some(unknown("drop", message, fix))
     }
 
+    /// Judges whether the armed rule has dropped all of the peer's datagrams.
     pub fn drop(&self, observation: &CheckObservation) -> TrafficFinding {
         // The peer sends a small and a full-sized datagram for each flow.
         let sent = 2 * FLOWS;
@@ -127,7 +131,7 @@ impl Subject<'_> {
         }
     }
 
-    /// `syns` have reached the node's rule.
+    /// Judges whether the node's challenges reach the peer. `syns` is the number of SYNs that have reached the node's rule.
     pub fn transmit(&self, at_peer: &CheckObservation, syns: u32) -> TrafficFinding {
         let CheckEndpoint { interface, vlan_stripping_fix, withholds_challenges, .. } = self.endpoint;
         let peer = self.peer.name;
@@ -166,12 +170,12 @@ impl Subject<'_> {
         format!("{driver_fix}; let firewalls pass an ACK that answers a SYN{vlans}{vlan_stripping_fix}")
     }
 
-    /// A challenged connection has two drops: the datagram before it, and its first SYN.
+    /// Judges a challenged connection by its duration. `usual_ms` is the duration of a connection without a challenge.
     pub fn challenge(&self, usual_ms: u32, took_ms: Option<u32>, dropped: u32) -> TrafficFinding {
         // The first connection may itself have been retransmitted.
         let limit = if usual_ms < TIMER_MS { TIMER_MS + usual_ms } else { TIMER_MS };
         let outcome = match took_ms {
-            Some(ms) if ms < limit && dropped >= 2 => {
+            Some(ms) if ms < limit && dropped >= DROPS_PER_CHALLENGE => {
                 return passed("challenge", format!("a challenged connection took {ms} ms"));
             }
             Some(ms) if ms < limit => {
@@ -220,7 +224,7 @@ pub fn balance(tunnels: &[TrafficFinding]) -> Vec<TrafficFinding> {
     tunnels.iter().map(of_tunnel).collect()
 }
 
-/// `left_out` has one node of each kind that is not checked.
+/// Judges whether the checked nodes represent the fleet. `left_out` has one node of each kind that is not checked.
 pub fn coverage(checked: usize, all: usize, left_out: &[&str]) -> TrafficFinding {
     if all == 0 {
         return unknown("coverage", "no node is enrolled", "start the agents");

@@ -60,9 +60,19 @@ pub fn kernel(state: &NodeState) -> String {
 /// Returns the positions of the nodes to check, and one name for each kind that `MAX_NODES` leaves out.
 pub fn choose<'a>(nodes: &'a [Node], wanted: &[String]) -> (Vec<usize>, Vec<&'a str>) {
     let mut kinds = BTreeSet::new();
-    let (first_of_kind, others): (Vec<usize>, Vec<usize>) = (0..nodes.len())
-        .filter(|position| wanted.is_empty() || wanted.contains(&nodes[*position].name))
-        .partition(|position| kinds.insert(nodes[*position].kind()));
+    let mut first_of_kind: Vec<usize> = Vec::new();
+    let mut others = Vec::new();
+    for (position, node) in nodes.iter().enumerate() {
+        if !wanted.is_empty() && !wanted.contains(&node.name) {
+            continue;
+        }
+        let is_new_kind = kinds.insert(node.kind());
+        if is_new_kind {
+            first_of_kind.push(position);
+        } else {
+            others.push(position);
+        }
+    }
     let left_out =
         first_of_kind.iter().skip(MAX_NODES).map(|position| nodes[*position].name.as_str()).collect();
     (first_of_kind.into_iter().chain(others).take(MAX_NODES).collect(), left_out)

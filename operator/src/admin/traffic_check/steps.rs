@@ -13,6 +13,8 @@ use super::pairs::Peer;
 
 /// The datagrams of each size before any rule is armed.
 const CONTROL_FLOWS: u32 = 4;
+/// The count of a step that neither sends a number of packets nor waits for any.
+const NO_PACKETS: u32 = 0;
 /// One lost packet must not fail the challenge.
 const CONNECTION_ATTEMPTS: usize = 2;
 
@@ -43,25 +45,26 @@ impl<'a> Pair<'a> {
             report(error.finding(self.stage));
         }
         // The agent also closes the port by itself.
-        _ = self.on_node(Action::Close, 0).await;
+        _ = self.on_node(Action::Close, NO_PACKETS).await;
     }
 
     /// Stops at the first check that does not pass, because each one needs those before it.
     async fn stages(&mut self, report: Report<'_>) -> Result<(), StepError> {
-        let passes = |finding: TrafficFinding| {
+        // Reports a finding, and returns whether its check has passed.
+        let submit = |finding: TrafficFinding| {
             let has_passed = finding.verdict() == Verdict::Passed;
             report(finding);
             has_passed
         };
 
-        self.on_node(Action::Listen, 0).await?;
-        let usual_ms = self.on_peer(Action::Connect, 0).await?.connect_ms;
+        self.on_node(Action::Listen, NO_PACKETS).await?;
+        let usual_ms = self.on_peer(Action::Connect, NO_PACKETS).await?.connect_ms;
         let mut received = self.datagrams(CONTROL_FLOWS).await?;
         if received.small_datagrams > 0 && received.full_datagrams == 0 {
             // The peer may have learnt a smaller path MTU by now.
             received = self.datagrams(CONTROL_FLOWS).await?;
         }
-        if !passes(self.subject.control(usual_ms, &received)) {
+        if !submit(self.subject.control(usual_ms, &received)) {
             return Ok(());
         }
         if let Some(obstacle) = self.subject.obstacle() {
@@ -70,16 +73,16 @@ impl<'a> Pair<'a> {
         }
 
         self.stage = "drop";
-        self.on_node(Action::ArmDrop, 0).await?;
+        self.on_node(Action::ArmDrop, NO_PACKETS).await?;
         let received = self.datagrams(FLOWS).await?;
-        if !passes(self.subject.drop(&received)) {
+        if !submit(self.subject.drop(&received)) {
             return Ok(());
         }
 
         self.stage = "transmit";
         let at_peer = self.on_peer(Action::SendSyns, FLOWS).await?;
-        let at_node = self.on_node(Action::Count, 0).await?;
-        if !passes(self.subject.transmit(&at_peer, at_node.dropped)) {
+        let at_node = self.on_node(Action::Count, NO_PACKETS).await?;
+        if !submit(self.subject.transmit(&at_peer, at_node.dropped)) {
             return Ok(());
         }
 
@@ -88,17 +91,18 @@ impl<'a> Pair<'a> {
         Ok(())
     }
 
+    /// Has the peer send a small and a full-sized datagram for each flow, and returns what the node has observed.
     async fn datagrams(&self, flows: u32) -> Result<CheckObservation, StepError> {
         self.on_peer(Action::SendDatagrams, flows).await?;
         self.on_node(Action::Count, 2 * flows).await
     }
 
     async fn challenge(&self, usual_ms: u32) -> Result<TrafficFinding, StepError> {
-        self.on_node(Action::ArmChallenge, 0).await?;
+        self.on_node(Action::ArmChallenge, NO_PACKETS).await?;
         let mut finding = TrafficFinding::default();
         for _ in 0..CONNECTION_ATTEMPTS {
-            let took_ms = self.on_peer(Action::Connect, 0).await?.connect_ms;
-            let dropped = self.on_node(Action::Count, 0).await?.dropped;
+            let took_ms = self.on_peer(Action::Connect, NO_PACKETS).await?.connect_ms;
+            let dropped = self.on_node(Action::Count, NO_PACKETS).await?.dropped;
             finding = self.subject.challenge(usual_ms, took_ms, dropped);
             if finding.verdict() == Verdict::Passed {
                 break;

@@ -23,6 +23,7 @@ pub enum Exchange {
 /// By balancer uid and backend.
 pub type Exchanges = BTreeMap<String, BTreeMap<IpAddr, Exchange>>;
 
+/// Returns the result for each backend that has a weight. A node's exchange with its own address does not count.
 pub fn collect(snapshot: &Snapshot, registry: &NodeRegistry, now: i64) -> Exchanges {
     let mut exchanges = Exchanges::new();
     for class in snapshot.classes.values() {
@@ -57,6 +58,7 @@ fn reports_exchanges(node: &NodeState, now: i64) -> bool {
     !node.is_unreachable(now) && node.capabilities.as_ref().is_some_and(|capabilities| capabilities.exchanges)
 }
 
+/// Interprets one node's vote on a backend. A healthy vote with a detail means that the backend has not answered the exchange.
 fn judge(node: &str, vote: Option<&BackendHealth>, balancer: &Balancer, has_agent: bool) -> Exchange {
     let describe = |vote: &BackendHealth| format!("from node {node} to {}: {}", vote.address, vote.detail);
     match vote {

@@ -49,6 +49,7 @@ pub fn refusals(
     all
 }
 
+/// Describes the node's rejection of the balancer. Returns `None` if the node still runs a version on some interface.
 fn rejection(name: &str, node: &NodeState, uid: &str) -> Option<String> {
     let verdict = node.policies.get(uid)?;
     if verdict.stage() != VerdictStage::Rejected || !verdict.interfaces.is_empty() {

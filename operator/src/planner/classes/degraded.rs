@@ -215,6 +215,7 @@ impl Planner<'_> {
     }
 }
 
+/// Returns the plan with each reference to a set's earlier contents replaced by the set's name.
 fn with_newest_sets(plan: &Plan) -> Plan {
     Plan { sets: plan.sets.iter().map(|key| set_name(key).to_owned()).collect(), ..plan.clone() }
 }
