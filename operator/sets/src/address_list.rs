@@ -73,7 +73,8 @@ impl AddressList {
         if selection.is_empty() {
             return if self.has_several_origins() { Err(ListError::NothingSelected) } else { Ok(()) };
         }
-        if self.entries > 0 {
+        let has_entries_without_origin = self.entries > 0;
+        if has_entries_without_origin {
             return Err(ListError::NoOrigins);
         }
         if selection.lookup_only {

@@ -25,7 +25,7 @@ pub(crate) struct Parts {
     pub sets: Vec<Arc<Contents>>,
     pub except: Vec<IpNet>,
     pub except_sets: Vec<Arc<Contents>>,
-    /// Those of files and ConfigMaps. A feed makes its selection when it is downloaded.
+    /// The databases of files and ConfigMaps. A feed makes its selection when it is downloaded.
     pub databases: Vec<Arc<Database>>,
     pub selection: Selection,
 }

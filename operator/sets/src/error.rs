@@ -8,23 +8,23 @@ const MAX_QUOTED_CHARS: usize = 64;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ListError {
     #[error(
-        "line {line}: \"{found}\" is not a prefix or an address: write 192.0.2.0/24, 192.0.2.7 or 2001:db8::/32"
+        "line {line}: \"{text}\" is not a prefix or an address: write 192.0.2.0/24, 192.0.2.7 or 2001:db8::/32"
     )]
-    NoPrefix { line: usize, found: String },
+    NoPrefix { line: usize, text: String },
     /// A line with a known cause. `problem` continues the sentence and ends with the fix.
-    #[error("line {line}: \"{found}\" {problem}")]
-    Line { line: usize, found: String, problem: String },
+    #[error("line {line}: \"{text}\" {problem}")]
+    Line { line: usize, text: String, problem: String },
     #[error("line {line}: {problem}")]
     Json { line: usize, problem: String },
-    #[error("line {line} declares {named} records, but the list has {found}: the list is incomplete")]
-    NotWhole { line: usize, named: u64, found: u64 },
+    #[error("line {line} declares {named} records, but the list has {actual}: the list is incomplete")]
+    NotWhole { line: usize, named: u64, actual: u64 },
     #[error(
         "the closing metadata line is missing, so the download was cut short: wait for the next one, or set format \
          Plain if the list is not from Spamhaus"
     )]
     NoClosingLine,
-    #[error("\"{found}\" may be cut short: if the list is whole, end its last line with a line break")]
-    CutShort { found: String },
+    #[error("\"{text}\" may be cut short: if the list is whole, end its last line with a line break")]
+    CutShort { text: String },
     #[error("is a spreadsheet, or compressed with another program than gzip: unpack it, or save it as CSV")]
     Compressed,
     #[error("is damaged or was cut short ({0}): download it again")]
@@ -73,11 +73,11 @@ pub enum ListError {
 
 impl ListError {
     pub(crate) fn no_prefix(line: usize, text: &str) -> ListError {
-        ListError::NoPrefix { line, found: quote(text) }
+        ListError::NoPrefix { line, text: quote(text) }
     }
 
     pub(crate) fn at(line: usize, text: &str, problem: impl Into<String>) -> ListError {
-        ListError::Line { line, found: quote(text), problem: problem.into() }
+        ListError::Line { line, text: quote(text), problem: problem.into() }
     }
 }
 

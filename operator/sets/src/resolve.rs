@@ -48,7 +48,7 @@ impl Resolution {
 /// The reason why a set cannot be resolved.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unresolved {
-    #[error("refers to the set \"{0}\", which does not exist{hint}", hint = near(.1.as_deref()))]
+    #[error("refers to the set \"{0}\", which does not exist{hint}", hint = unknown_set_hint(.1.as_deref()))]
     UnknownSet(String, Option<String>),
     #[error("refers to the set \"{0}\", which has no contents yet: see its status")]
     WithoutContents(String),
@@ -56,13 +56,13 @@ pub enum Unresolved {
     Cycle(Vec<String>),
     #[error("{list}: {why}")]
     UnreadList { list: String, why: String },
-    #[error("has {found} prefixes after merging, but the limit is {MAX_PREFIXES}: split it")]
-    TooLarge { found: usize },
+    #[error("has {prefixes} prefixes after merging, but the limit is {MAX_PREFIXES}: split it")]
+    TooLarge { prefixes: usize },
     #[error(transparent)]
     Selection(#[from] SelectionTooLarge),
 }
 
-fn near(name: Option<&str>) -> String {
+fn unknown_set_hint(name: Option<&str>) -> String {
     name.map(|name| format!(": did you mean {name}?"))
         .unwrap_or_else(|| ": create it, or remove the reference".to_owned())
 }
@@ -149,6 +149,7 @@ impl Resolver<'_> {
         if let Some(cycle) = self.cycle(name) {
             return Err(Unresolved::Cycle(cycle));
         }
+        // All selected codes start as absent, and each list removes those that it has.
         let mut absent = AddressList::default().absent_codes(&parts.selection);
         for wanted in definition.list_keys() {
             let list = self.last_valid_list(definition, &wanted, resolution)?;
@@ -175,6 +176,7 @@ impl Resolver<'_> {
             absent.retain(|code| absent_from_list.contains(code));
 
             for warning in &list.warnings {
+                // `EVERY_ROW` is dropped if the user has asked for every row, or if `selection_warnings` reports an empty selection.
                 if warning != EVERY_ROW || definition.unselected == Unselected::Omitted {
                     resolution.warnings.push(format!("{wanted}: {warning}"));
                 }
@@ -273,7 +275,7 @@ fn compute_contents(old: &Resolution, parts: Parts) -> Result<(Arc<Contents>, Pa
     }
     let (addresses, entries) = parts.combine()?;
     if addresses.len() > MAX_PREFIXES {
-        return Err(Unresolved::TooLarge { found: addresses.len() });
+        return Err(Unresolved::TooLarge { prefixes: addresses.len() });
     }
     match &old.contents {
         Some(contents) if *contents.addresses == addresses && contents.entries == entries => {

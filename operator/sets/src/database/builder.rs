@@ -28,8 +28,8 @@ impl Builder {
         Builder { are_disjoint: true, ..Builder::default() }
     }
 
-    /// Returns the number by which [`Builder::add`] knows the origin.
-    pub fn index(&mut self, origin: Origin) -> Result<u32, ListError> {
+    /// Registers the origin if it is new. Returns its index, which [`Builder::add`] takes.
+    pub fn intern(&mut self, origin: Origin) -> Result<u32, ListError> {
         if let Some(index) = self.indexes.get(&origin) {
             return Ok(*index);
         }

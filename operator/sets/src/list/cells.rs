@@ -10,6 +10,8 @@ use crate::text::is_space;
 const DELIMITERS: [char; 4] = ['\t', ',', ';', '|'];
 /// Cells beyond this number are ignored, which limits the work for a very long line.
 const MAX_CELLS: usize = 256;
+/// The bytes of the opening and the closing quote of a cell.
+const BOTH_QUOTES: usize = 2;
 
 pub struct Row<'a> {
     /// Without quotes and surrounding white space.
@@ -31,36 +33,36 @@ impl<'a> Row<'a> {
     /// Uses the `known` delimiter of the table if the line has it, and otherwise the line's first delimiter.
     pub fn split(line: &'a str, known: Option<char>) -> Row<'a> {
         if let Some(delimiter) = known.filter(|delimiter| line.contains(*delimiter)) {
-            return Row::delimited(line, delimiter).or_words();
+            return Row::delimited(line, delimiter).or_split_at_spaces();
         }
-        // A quoted first cell may contain delimiters. The 2 stands for its quotes.
-        let first_end = line.strip_prefix('"').and_then(closing_quote).map_or(0, |end| end + 2);
+        // A quoted first cell may contain delimiters.
+        let first_end = line.strip_prefix('"').and_then(closing_quote).map_or(0, |end| end + BOTH_QUOTES);
         let content = line[first_end..].split('#').next().unwrap_or_default();
         let Some((at, delimiter)) = content.char_indices().find(|(_, char)| DELIMITERS.contains(char)) else {
-            return Row::delimited(line, ',').or_words();
+            return Row::delimited(line, ',').or_split_at_spaces();
         };
         let is_spaced = content[..at].ends_with(is_space) || content[at + 1..].starts_with(is_space);
         let mut row = Row::delimited(line, delimiter);
         if delimiter == ';' && is_spaced {
             row.separator = Separator::Comment;
         }
-        row.or_words()
+        row.or_split_at_spaces()
     }
 
     /// Splits a row of a database, where a cell such as `#REF!` is a value and not a comment.
     pub fn of_database(line: &'a str, delimiter: Option<char>) -> Row<'a> {
         match delimiter.filter(|delimiter| line.contains(*delimiter)) {
-            Some(delimiter) => Row::with_comments(line, delimiter, false),
+            Some(delimiter) => Row::split_until_comment(line, delimiter, false),
             None => Row::split(line, None),
         }
     }
 
     fn delimited(line: &'a str, delimiter: char) -> Row<'a> {
-        Row::with_comments(line, delimiter, true)
+        Row::split_until_comment(line, delimiter, true)
     }
 
     /// Splits at the delimiter, up to a comment. `comment_may_start_cell` makes a `#` at the start of a later cell a comment too.
-    fn with_comments(line: &'a str, delimiter: char, comment_may_start_cell: bool) -> Row<'a> {
+    fn split_until_comment(line: &'a str, delimiter: char, comment_may_start_cell: bool) -> Row<'a> {
         let mut row = Row { cells: Vec::new(), separator: Separator::Delimiter(delimiter), continues: false };
         let mut rest = line;
         while row.cells.len() < MAX_CELLS {
@@ -68,7 +70,7 @@ impl<'a> Row<'a> {
             let mut quoted_length = 0;
             if let Some(inner) = rest.strip_prefix('"') {
                 match closing_quote(inner) {
-                    Some(end) => quoted_length = end + 2,
+                    Some(end) => quoted_length = end + BOTH_QUOTES,
                     None => {
                         quoted_length = rest.len();
                         row.continues = true;
@@ -96,7 +98,7 @@ impl<'a> Row<'a> {
     }
 
     /// Splits the first cell at spaces instead if it is an entry followed by other words.
-    fn or_words(self) -> Row<'a> {
+    fn or_split_at_spaces(self) -> Row<'a> {
         let first = &self.cells[0];
         let mut words: Vec<&str> =
             first.split(is_space).filter(|word| !word.is_empty()).take(MAX_CELLS).collect();

@@ -11,7 +11,7 @@ pub fn indexes<'n>(names: &'n [String], row: &Row) -> Result<Vec<usize>, &'n str
     names.iter().map(index).collect()
 }
 
-/// Whether the choice has a name, so that the row in which [`indexes`] found it is the header.
+/// Whether a column is chosen by name rather than by number. The row in which [`indexes`] finds the name is then the header.
 pub fn needs_header(names: &[String]) -> bool {
     names.iter().any(|name| numbered_index(name).is_none())
 }

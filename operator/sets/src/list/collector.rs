@@ -22,7 +22,9 @@ pub struct Collector {
     prefixes_of_ranges: usize,
     max_invalid_lines: u32,
     skipped: Occurrences,
+    /// Addresses that the list has, but that are not read as entries.
     unread: Occurrences,
+    /// Prefixes of IPv4-mapped IPv6 addresses.
     mapped: Occurrences,
     too_wide: Occurrences,
     ends: Ends,
@@ -81,14 +83,15 @@ impl Collector {
         self.unread.add(|| problem().to_string());
     }
 
-    /// Takes the fields of a record whose entries are single addresses, which may be parts of a range or a network.
-    pub fn check_ends(&mut self, fields: &[Field], line: Option<usize>) {
+    /// Looks in a record with single addresses for the separate parts of a range or a network. Adds a clear network at once, and
+    /// leaves ranges to [`Collector::finish`].
+    pub fn detect_split_entries(&mut self, fields: &[Field], line: Option<usize>) {
         if let Some(network) = self.ends.observe(fields, line) {
             self.widen(network);
         }
     }
 
-    /// Adds the whole of an entry that has been counted already.
+    /// Adds a range or a network without counting it, because its address has already counted as an entry.
     fn widen(&mut self, whole: Entry) {
         let entries = self.entries;
         if let Some(unmerged) = &mut self.unmerged {

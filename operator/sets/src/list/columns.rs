@@ -15,6 +15,8 @@ use crate::text::is_space;
 const NOT_A_PREFIX_LENGTH: &str = "has a length that does not fit its address as a prefix length: write the first address of the \
     network, or rename the column if it is something else, such as a packet size";
 
+/// The beginnings of a netmask (`255.255.255.0`), a Cisco wildcard mask (`0.0.0.255`) and a prefix length (`/24`).
+const MASK_STARTS: [&str; 3] = ["255.", "0.", "/"];
 const IN_COMMENT: &str =
     "has a second address that counts as a comment: move it to its own line, or begin the comment with #";
 const IN_OTHER_COLUMN: &str =
@@ -39,6 +41,7 @@ impl Columns {
 
     /// Returns the entry of a row. `column` is the column of the entries.
     pub fn entry(&mut self, line: &Line, row: &Row, column: usize) -> Result<Entry, ListError> {
+        // If the cell is missing or empty, the error quotes the whole line.
         let cell = row.cells.get(column).filter(|cell| !cell.is_empty()).unwrap_or(&line.text);
         let mut entry = Entry::require(line.number, cell)?;
         let mut completing_column = None;
@@ -68,8 +71,10 @@ impl Columns {
         completing_column: Option<usize>,
     ) -> Result<(), ListError> {
         let header = self.header.as_ref().filter(|header| header.names_addresses());
+        // A spaced semicolon usually begins a comment, but in `A; B; C` it separates entries.
+        let has_several_separators = row.cells.len() > 2;
         let is_all_entries =
-            || row.cells.len() > 2 && row.cells.iter().all(|cell| Entry::parse(cell).is_some());
+            || has_several_separators && row.cells.iter().all(|cell| Entry::parse(cell).is_some());
         let is_ambiguous = |index: usize| match header {
             Some(header) => header.competes(index, column),
             None => row.separator != Separator::Comment || is_all_entries(),
@@ -85,7 +90,8 @@ impl Columns {
                 return Err(ListError::at(line.number, &line.text, SEVERAL_ADDRESSES));
             }
             let first_word = cell.split(is_space).next().unwrap_or_default();
-            if is_address || (first_word.len() < cell.len() && self.is_other_entry(entry, first_word)) {
+            let has_several_words = first_word.len() < cell.len();
+            if is_address || (has_several_words && self.is_other_entry(entry, first_word)) {
                 self.unread = Some(if header.is_some() { IN_OTHER_COLUMN } else { IN_COMMENT });
             }
         }
@@ -105,12 +111,13 @@ impl Columns {
         }
 
         let header = self.header.as_ref();
-        let is_mask = |cell: &str| ["255.", "0.", "/"].iter().any(|start| cell.starts_with(start));
+        let is_mask = |cell: &str| MASK_STARTS.iter().any(|start| cell.starts_with(start));
         let next_may_complete = row.cells.get(column + 1).is_some_and(|cell| is_mask(cell))
             || header.is_some_and(|header| header.may_complete(column + 1));
-        let has_whole_entries =
+        // If the user or the header names the column of the entries, the next cell is unrelated unless it looks like a mask or a size.
+        let is_named_entry_column =
             self.are_chosen || header.is_some_and(|header| header.column(column) == Column::Address);
-        if has_whole_entries && !next_may_complete {
+        if is_named_entry_column && !next_may_complete {
             return Ok(None);
         }
 
@@ -135,8 +142,10 @@ impl Columns {
             Some((index, row.cells.get(index).filter(|cell| !cell.is_empty())?))
         };
 
+        // A column that the user has chosen begins a range only if the header names it as a start.
+        let may_begin_range = !self.are_chosen || header.column(column) == Column::Start;
         if let Some((index, last)) = named_cell(Column::End)
-            && (!self.are_chosen || header.column(column) == Column::Start)
+            && may_begin_range
             && let Ok(last) = last.parse()
         {
             let range = Range::new(address, last)

@@ -15,7 +15,8 @@ const REGISTRIES: [&str; 7] = ["afrinic", "apnic", "arin", "iana", "lacnic", "ri
 
 /// Whether this is a record, or the version line, which has the registry in its second field.
 pub fn is_line(line: &str) -> bool {
-    line.matches('|').count() >= 5 && line.split('|').take(2).any(|field| REGISTRIES.contains(&field))
+    let has_enough_fields = line.matches('|').count() >= 5;
+    has_enough_fields && line.split('|').take(2).any(|field| REGISTRIES.contains(&field))
 }
 
 pub fn read(text: &[u8]) -> Result<AddressList, ListError> {
@@ -34,6 +35,7 @@ pub fn read(text: &[u8]) -> Result<AddressList, ListError> {
                 announced = Some((number, records.parse::<u64>().map_err(|_| invalid())?));
             }
             [_, _, _, _, _, "summary", ..] => {}
+            // AS numbers and unassigned addresses only count towards the announced number of records.
             [_, _, "asn", _, _, _, _, ..]
             | [_, _, _, _, _, _, "available" | "reserved" | "ianapool" | "ietf", ..] => {
                 record_count += 1;
@@ -42,7 +44,7 @@ pub fn read(text: &[u8]) -> Result<AddressList, ListError> {
                 record_count += 1;
                 let entry = entry(family, start, value).ok_or_else(invalid)?;
                 let country = if country.is_empty() { None } else { Some(country.to_owned()) };
-                let origin = database.index(Origin { country, ..Origin::default() })?;
+                let origin = database.intern(Origin { country, ..Origin::default() })?;
                 database.add(entry.ends(), origin)?;
             }
             _ => return Err(invalid()),
@@ -51,7 +53,7 @@ pub fn read(text: &[u8]) -> Result<AddressList, ListError> {
     if let Some((line, named)) = announced
         && record_count < named
     {
-        return Err(ListError::NotWhole { line, named, found: record_count });
+        return Err(ListError::NotWhole { line, named, actual: record_count });
     }
     Ok(database.finish().into())
 }

@@ -60,9 +60,10 @@ struct ReadAddress<'a> {
 }
 
 impl ReadAddress<'_> {
-    /// Beside a host's address, a length is more likely that of a packet.
+    /// Whether the address may begin a network. Beside a host's address, a length is more likely that of a packet.
     fn may_be_network(self) -> bool {
-        self.field.role == Role::Entry || bits(self.address) as u8 == 0
+        let last_byte = bits(self.address) as u8;
+        self.field.role == Role::Entry || last_byte == 0
     }
 
     /// Returns the network that begins at the address, if the value is its prefix length or its netmask.
@@ -151,7 +152,7 @@ impl Ends {
             format!(
                 "{}{first} and {last} may be the ends of a range, but are read as two addresses: write ranges as \
                  FIRST-LAST, or in ascending columns named start and end",
-                place(line)
+                line_prefix(line)
             )
         });
         match Range::new(first, last) {
@@ -198,7 +199,7 @@ impl Ends {
                 format!(
                     "{}{address} is read as one address, but a value beside it may be the size or the other end of its \
                      network: write a prefix or FIRST-LAST, or name the columns network and length, or start and end",
-                    place(line)
+                    line_prefix(line)
                 )
             });
         }
@@ -208,15 +209,18 @@ impl Ends {
     /// Returns the ranges that the list must gain, and the warnings.
     pub fn finish(self) -> (Vec<Range>, Vec<String>) {
         let pairs = self.ranges.len() + self.reversed;
-        let are_ranges = self.reversed == 0 && (self.are_named || 2 * self.aligned > pairs);
+        let most_are_aligned = 2 * self.aligned > pairs;
+        let are_ranges = self.reversed == 0 && (self.are_named || most_are_aligned);
         // Of two unrelated addresses, the first is often the higher one.
-        let may_be_ranges = !are_ranges && (self.are_named || 4 * self.reversed <= pairs);
+        let few_are_reversed = 4 * self.reversed <= pairs;
+        let may_be_ranges = !are_ranges && (self.are_named || few_are_reversed);
 
         let mut warnings = Vec::new();
         if may_be_ranges {
             warnings.extend(self.pair_warning);
         }
-        if 2 * self.fitting >= self.singles {
+        let at_least_half_fit = 2 * self.fitting >= self.singles;
+        if at_least_half_fit {
             warnings.extend(self.single_warning);
         }
         let ranges = if are_ranges { self.ranges } else { Vec::new() };
@@ -229,6 +233,6 @@ fn are_adjacent(left: IpAddr, right: IpAddr) -> bool {
     bits(left).abs_diff(bits(right)) < 2
 }
 
-fn place(line: Option<usize>) -> String {
+fn line_prefix(line: Option<usize>) -> String {
     line.map(|number| format!("line {number}: ")).unwrap_or_default()
 }

@@ -38,7 +38,8 @@ impl Range {
     /// Whether the ends lie on network boundaries, which two unrelated addresses hardly ever do.
     pub fn is_aligned(self) -> bool {
         let whole_last_byte = bits(self.first) as u8 == 0 && bits(self.last) as u8 == u8::MAX;
-        whole_last_byte || self.prefixes().nth(1).is_none()
+        let is_single_prefix = || self.prefixes().nth(1).is_none();
+        whole_last_byte || is_single_prefix()
     }
 }
 
@@ -110,6 +111,7 @@ pub fn rejection(line: usize, text: &str) -> ListError {
     let word = text.split([' ', '\t', ',', ';', '|']).next().unwrap_or_default();
     let numbers: Vec<&str> = word.split(['.', '/', '-']).collect();
     let is_dotted = numbers.len() >= 4 && numbers.iter().all(|part| part.parse::<u8>().is_ok());
+    let has_dotted_mask = is_dotted && numbers.len() == 8 && word.contains('/');
     let problem = match range_ends(text).or_else(|| range_ends(word)) {
         Some((first, last)) if first.is_ipv4() != last.is_ipv4() => {
             "mixes IPv4 and IPv6: write a range within one family".to_owned()
@@ -121,7 +123,7 @@ pub fn rejection(line: usize, text: &str) -> ListError {
         _ if is_dotted && numbers.iter().any(|part| part.len() > 1 && part.starts_with('0')) => {
             "has leading zeros, which some programs read as octal: remove them".to_owned()
         }
-        _ if is_dotted && numbers.len() == 8 && word.contains('/') => {
+        _ if has_dotted_mask => {
             "has an invalid netmask: write one as 255.255.255.0, or a prefix length".to_owned()
         }
         _ => return ListError::no_prefix(line, text),

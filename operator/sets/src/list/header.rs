@@ -29,8 +29,9 @@ pub struct Header {
 impl Header {
     /// Returns `None` for a row with an address or a host name, which is more likely a broken entry than a header.
     pub fn parse(row: &Row) -> Option<Header> {
-        let is_data = |cell: &str| cell.trim_end_matches('.').contains('.') || cell.matches(':').count() > 1;
-        if row.cells.iter().any(|cell| is_data(cell)) {
+        let is_address_or_host_name =
+            |cell: &str| cell.trim_end_matches('.').contains('.') || cell.matches(':').count() > 1;
+        if row.cells.iter().any(|cell| is_address_or_host_name(cell)) {
             return None;
         }
         let header = Header::of(row);

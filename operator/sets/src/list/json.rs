@@ -42,6 +42,7 @@ pub fn is_spamhaus(text: &[u8]) -> bool {
         && lines::with_content(text).next().is_some_and(|line| line.text.contains("\"sblid\""))
 }
 
+/// Visits each top-level value. The deserializer reports the end of the input as an error, even after a complete value.
 fn parse(text: &[u8], mut records: Records) -> Result<Records, ListError> {
     let text = without_comments(text);
     let mut input = serde_json::Deserializer::from_str(&text);
@@ -50,7 +51,7 @@ fn parse(text: &[u8], mut records: Records) -> Result<Records, ListError> {
         let Err(error) = Entries::top(&mut records).deserialize(&mut input) else { continue };
         let line = error.line();
         if let Some(Miscount { announced, actual }) = records.miscount {
-            return Err(ListError::NotWhole { line, named: announced, found: actual });
+            return Err(ListError::NotWhole { line, named: announced, actual });
         }
         let problem = match error.classify() {
             Category::Eof => {

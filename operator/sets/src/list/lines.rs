@@ -14,7 +14,7 @@ pub struct Line<'a> {
     pub text: Cow<'a, str>,
     /// In a tab-separated table, the number of empty cells before `text`.
     pub leading_tabs: usize,
-    /// The same after `text`.
+    /// The number of empty cells after `text`.
     pub trailing_tabs: usize,
 }
 

@@ -50,7 +50,10 @@ pub fn is_database(bytes: &[u8]) -> bool {
 
 /// Whether the text begins like a search tree, whose first records are small numbers.
 pub fn may_be_cut_short(text: &[u8]) -> bool {
-    text.iter().take(64).filter(|byte| **byte < b'\t').count() > 2
+    const INSPECTED_BYTES: usize = 64;
+    const MAX_CONTROL_BYTES_IN_TEXT: usize = 2;
+    let control_bytes = text.iter().take(INSPECTED_BYTES).filter(|byte| **byte < b'\t').count();
+    control_bytes > MAX_CONTROL_BYTES_IN_TEXT
 }
 
 pub fn read(bytes: &[u8]) -> Result<AddressList, ListError> {
@@ -77,7 +80,7 @@ pub fn read(bytes: &[u8]) -> Result<AddressList, ListError> {
             Entry::Occupied(known) => *known.get(),
             Entry::Vacant(new) => {
                 let origin = origin_of(&network).map_err(damaged)?;
-                let index = if origin.is_empty() { None } else { Some(database.index(origin)?) };
+                let index = if origin.is_empty() { None } else { Some(database.intern(origin)?) };
                 *new.insert(index)
             }
         };
@@ -106,6 +109,7 @@ fn origin_of(network: &Network) -> Result<Origin, MaxMindDbError> {
         NumberOrText::Number(number) => Some(number),
         NumberOrText::Text(text) => parse_asn(&text),
     });
+    // Databases write 0 for a network without an AS.
     let asn = asn?.filter(|asn| *asn != 0);
     Ok(Origin {
         country: first_value(network, &COUNTRY, origin::country)?,

@@ -74,6 +74,7 @@ impl Neighbors {
             return Some(Entry::Prefix(net));
         }
         let range = Range::new(address, second)?;
+        // An address in a comment is unrelated unless it ends a network.
         if separator == Separator::Comment && !range.is_aligned() {
             return None;
         }
@@ -101,6 +102,7 @@ pub fn with_mask(address: IpAddr, mask: IpAddr) -> Option<IpNet> {
     let IpAddr::V4(mask) = mask else { return None };
     // A range that ends at the last IPv4 address is not a host with a /32 netmask.
     let ends_range = mask.is_broadcast() && bits(address).trailing_zeros() >= 24;
+    // No host has an address from 240.0.0.0 on, or in 0.0.0.0/8.
     match mask.octets()[0] {
         240.. if !ends_range => with_netmask(address, mask),
         0 if !address.is_unspecified() => with_netmask(address, !mask),

@@ -54,7 +54,7 @@ pub fn read(text: &[u8], chosen: &[String], max_invalid_lines: u32) -> Result<Pa
         match layout.read(&row) {
             Ok((entry, origins)) => {
                 for origin in origins {
-                    let origin = database.index(origin)?;
+                    let origin = database.intern(origin)?;
                     database.add(entry.ends(), origin)?;
                 }
             }
@@ -77,6 +77,7 @@ fn column_names<'a>(titles: &[&'a TableRow], width: usize) -> &'a [String] {
     }
 }
 
+/// Whether a row before the first entry looks like an invalid entry rather than a title.
 fn is_broken_entry(row: &TableRow, width: usize) -> bool {
     row.cells.iter().any(|cell| looks_like_entry(cell) || cell.contains("::"))
         || (row.cells.len() == width && row.cells[0].starts_with(|char: char| char.is_ascii_digit()))

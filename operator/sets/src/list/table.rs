@@ -20,6 +20,7 @@ pub const OPEN_QUOTE: &str = "has an open quote: close it";
 pub fn read(text: &[u8], names: &[String], collector: Collector) -> Result<ParsedList, ListError> {
     let mut table = Table { collector, names, ..Table::default() };
     for (number, bytes) in lines::numbered(text) {
+        // The fast parser applies only after the header, outside quotes, and if the entries are in the first column.
         let is_among_entries =
             table.column == Some(0) && table.preamble.is_empty() && table.unfinished.is_none();
         if is_among_entries && let Some(net) = plain_v4(bytes) {
@@ -120,6 +121,7 @@ impl<'a> Table<'a> {
     }
 
     fn add_row(&mut self, line: &Line, row: &Row) -> Result<(), ListError> {
+        // `find_columns` has already counted this row as invalid.
         if self.column.is_none() {
             return Ok(());
         }
@@ -136,7 +138,7 @@ impl<'a> Table<'a> {
         }
         if are_addresses && row.cells.len() > 1 && row.separator != Separator::Comment {
             let fields = self.fields(row);
-            self.collector.check_ends(&fields, Some(line.number));
+            self.collector.detect_split_entries(&fields, Some(line.number));
         }
         if let Some(problem) = self.columns.unread.take() {
             self.collector.warn_of_unread(|| ListError::at(line.number, &line.text, problem));
@@ -144,6 +146,7 @@ impl<'a> Table<'a> {
         Ok(())
     }
 
+    /// Returns the cells that hold an address or a number.
     fn fields(&self, row: &Row) -> Vec<Field> {
         let header = self.columns.header.as_ref();
         let field = |index: usize| {
@@ -167,7 +170,9 @@ impl<'a> Table<'a> {
         let has_broken_entry = row.cells.iter().any(|cell| looks_like_entry(cell));
         if self.column.is_some() {
             // Without a known column name, only the number of columns shows that the previous line was a header.
-            if !header.is_some_and(|header| header.names_addresses() || header.width() == row.cells.len()) {
+            let follows_header =
+                header.is_some_and(|header| header.names_addresses() || header.width() == row.cells.len());
+            if !follows_header {
                 self.reject_preamble()?;
             }
         } else if self.has_named_columns() || (header.is_some() && has_broken_entry) {
@@ -182,7 +187,7 @@ impl<'a> Table<'a> {
         Ok(true)
     }
 
-    /// Returns false if the row is a title or a header.
+    /// Looks for the columns that the user has chosen. Returns false if the row is a title or a header.
     fn find_chosen(&mut self, row: &Row) -> bool {
         match choice::indexes(self.names, row) {
             Ok(indexes) => {
@@ -215,6 +220,7 @@ impl<'a> Table<'a> {
     }
 }
 
+/// Whether the line may be a row with an empty first cell. A comment has a space after its semicolon.
 pub fn is_semicolon_row(line: &Line) -> bool {
     line.text.starts_with(';') && !line.text.starts_with("; ")
 }
@@ -232,6 +238,7 @@ fn entry_column(row: &Row, header: Option<&Header>) -> Option<usize> {
     entries.min_by_key(rank).filter(|column| *column == 0 || (is_table && !follows_broken_entry))
 }
 
+/// Whether the cell resembles an IPv4 address, valid or not.
 pub fn looks_like_entry(cell: &str) -> bool {
     cell.matches('.').count() >= 3 && cell.starts_with(char::is_numeric)
 }
@@ -241,9 +248,10 @@ pub fn check_last_line(text: &[u8]) -> Result<(), ListError> {
     let last = String::from_utf8_lossy(text.rsplit(|byte| *byte == b'\n').next().unwrap_or_default());
     let cell = last.rsplit([' ', '\t', ',', ';', '|']).next().unwrap_or_default();
     let is_comment = last.contains('#') || last.contains("; ") || last.starts_with(';');
+    let has_room_for_digit = |net: ipnet::IpNet| (1..=net.max_prefix_len() / 10).contains(&net.prefix_len());
     match cell.parse::<ipnet::IpNet>() {
-        Ok(net) if !is_comment && (1..=net.max_prefix_len() / 10).contains(&net.prefix_len()) => {
-            Err(ListError::CutShort { found: cell.to_owned() })
+        Ok(net) if !is_comment && has_room_for_digit(net) => {
+            Err(ListError::CutShort { text: cell.to_owned() })
         }
         _ => Ok(()),
     }

@@ -16,12 +16,14 @@ const PIECE_BYTES: usize = 4096;
 /// `addresses` are those of all rows. A list of mostly single addresses is a block list, whose countries are only remarks.
 pub fn is_database(text: &[u8], is_json: bool, columns: &[String], addresses: &AddressSet) -> bool {
     let hosts = addresses.iter().filter(|net| net.prefix_len() == net.max_prefix_len()).count();
-    if 2 * hosts > addresses.len() {
+    let has_mostly_hosts = 2 * hosts > addresses.len();
+    if has_mostly_hosts {
         return false;
     }
     if is_json { json_has_origins(text) } else { table_has_origins(text, columns) }
 }
 
+/// Returns a short text whole, and evenly spaced samples of a long one.
 fn pieces(text: &[u8]) -> impl Iterator<Item = &[u8]> {
     if text.len() <= PIECES * PIECE_BYTES {
         text.chunks(PIECES * PIECE_BYTES).step_by(1)
@@ -69,5 +71,6 @@ fn json_has_origins(text: &[u8]) -> bool {
         pairs.extend(origins.map(|pair| (pair[0].to_owned(), pair[1].to_owned())));
     }
     let keys: BTreeSet<&String> = pairs.iter().map(|(key, _)| key).collect();
+    // More pairs than keys means that a key has several values.
     keys.len() < pairs.len()
 }

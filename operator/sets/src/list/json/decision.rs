@@ -1,4 +1,6 @@
-//! Recognises CrowdSec's decisions. Their `value` is an address only in the scopes `Ip` and `Range`, and otherwise a country or a user name.
+//! Recognises decisions, the objects in which the intrusion prevention system CrowdSec lists its bans.
+//!
+//! Their `value` is an address only in the scopes `Ip` and `Range`, and otherwise a country or a user name.
 
 pub const VALUE_KEY: &str = "value";
 pub const SCOPE_KEY: &str = "scope";
@@ -14,6 +16,14 @@ pub struct Decision {
     has_typical_key: bool,
 }
 
+/// The meaning of an object's `value`.
+pub enum Subject {
+    /// The text of an entry.
+    Entry(String),
+    /// The value is not an address, because the decision has this scope.
+    OtherScope(String),
+}
+
 impl Decision {
     /// `name` is the normalized key, and `text` its value if the visitor has kept that.
     pub fn take_field(&mut self, name: &str, is_chosen: bool, text: Option<String>) {
@@ -25,16 +35,16 @@ impl Decision {
         }
     }
 
-    /// Returns the entry's text, or the scope because of which it is skipped. `None` if the object has no chosen `value`.
-    pub fn finish(self) -> Option<Result<String, String>> {
+    /// Returns `None` if the object has no chosen `value`.
+    pub fn finish(self) -> Option<Subject> {
         let value = self.value?;
         match self.scope {
             Some(scope)
                 if self.has_typical_key && !ADDRESS_SCOPES.contains(&scope.to_lowercase().as_str()) =>
             {
-                Some(Err(scope))
+                Some(Subject::OtherScope(scope))
             }
-            _ => Some(Ok(value)),
+            _ => Some(Subject::Entry(value)),
         }
     }
 }

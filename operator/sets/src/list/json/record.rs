@@ -55,6 +55,7 @@ fn group(name: &str) -> Option<usize> {
 }
 
 impl Record {
+    /// Whether [`Record::set`] uses the value of this normalized key.
     pub fn wants(name: &str) -> bool {
         matches!(name, "type" | "records" | "servicearea")
             || LENGTH_KEYS.contains(&name)
@@ -86,6 +87,7 @@ impl Record {
             ("records", _, value) => self.records = value.as_u64(),
             // An endpoint set of Microsoft 365 may have only host names.
             ("servicearea", ..) => self.has_list = true,
+            // Apart from the keys above, only the `LENGTH_KEYS` have no group.
             ("cidr" | "prefix", _, Value::Number(length)) | (_, None, Value::Number(length)) => {
                 self.length = Some(length.to_string());
             }

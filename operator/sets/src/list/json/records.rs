@@ -22,6 +22,7 @@ pub struct Records {
     pub missing: BTreeMap<String, String>,
     /// The addresses under unknown keys.
     pub others: BTreeMap<String, Vec<Entry>>,
+    /// The list is GitHub's range file, in which the addresses under all keys are entries.
     pub is_github: bool,
     /// Some addresses under unknown keys may be the list itself.
     pub is_ambiguous: bool,
@@ -31,10 +32,10 @@ pub struct Records {
     /// Whether the current top-level value has begun. Otherwise the end of the input is the end of the list.
     pub has_begun: bool,
     /// The value that was visited last, if it is an address or a number.
-    pub scalar: Option<Value>,
-    /// If the next value is a text, the visitor copies it to `text`.
-    pub keeps_text: bool,
-    pub text: Option<String>,
+    pub last_scalar: Option<Value>,
+    /// If the next value is a string, the visitor copies it to `captured_string`.
+    pub captures_next_string: bool,
+    pub captured_string: Option<String>,
     /// The next value is an item of an array.
     pub in_array: bool,
 }
@@ -81,11 +82,11 @@ impl Records {
         self.collector.add_or_skip(entry.map_err(ListError::JsonEntry)).map_err(E::custom)
     }
 
-    /// Takes the addresses and numbers of one object or array.
-    pub fn check_ends(&mut self, scalars: &[Scalar]) {
+    /// Looks among the addresses and numbers of one object or array for the separate parts of a range or a network.
+    pub fn detect_split_entries(&mut self, scalars: &[Scalar]) {
         if scalars.len() > 1 && scalars.iter().any(|scalar| scalar.is_read) {
             let field = |scalar: &Scalar| Field::named(&scalar.key, scalar.value, scalar.is_read);
-            self.collector.check_ends(&scalars.iter().map(field).collect::<Vec<_>>(), None);
+            self.collector.detect_split_entries(&scalars.iter().map(field).collect::<Vec<_>>(), None);
         }
     }
 

@@ -1,4 +1,7 @@
 //! Walks a JSON document and collects its entries. Addresses under unknown keys are set aside, so that none is ignored silently.
+//!
+//! The visit of a value returns only its uncollected addresses. The enclosing object or array gets any other result from [`Records`]:
+//! `last_scalar` holds an address or a number, and `captured_string` holds a string that it has asked for with `captures_next_string`.
 
 use std::fmt;
 
@@ -17,6 +20,8 @@ use crate::list::role::Role;
 
 /// Only GitHub's range file has this key. All of its other keys with addresses are names of services.
 const GITHUB_KEY: &str = "verifiablepasswordauthentication";
+/// The key of a [`Scalar`] that is an item of an array.
+const NO_KEY: &str = "";
 
 /// What a value is expected to hold.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -29,7 +34,8 @@ enum Scope {
     Unknown,
     /// Anything. The visitor only looks for the chosen keys.
     Unchosen,
-    /// The same as `List`, but a single text is not collected yet, because the other keys of its object may exclude it.
+    /// The same as `List`, but a single string is not collected yet. Its object may be a CrowdSec [`Decision`] about a
+    /// country or a user.
     DecisionValue,
 }
 
@@ -52,14 +58,15 @@ impl<'a> Entries<'a> {
     /// Notes the start of an array or an object.
     fn begin_collection(&mut self) {
         self.records.has_begun = true;
-        self.records.keeps_text = false;
+        self.records.captures_next_string = false;
         if self.scope == Scope::DecisionValue {
             self.scope = Scope::List;
         }
     }
 
+    /// Visits a number, a boolean or null, none of which can be an entry.
     fn visit_other<E: Error>(self, value: impl ToString) -> Result<Vec<Entry>, E> {
-        self.records.keeps_text = false;
+        self.records.captures_next_string = false;
         if matches!(self.scope, Scope::List | Scope::DecisionValue) {
             self.records.add::<E>(Err(value.to_string()))?;
         }
@@ -67,13 +74,17 @@ impl<'a> Entries<'a> {
     }
 
     /// Visits an object whose keys have no meaning, unless the user has chosen them.
-    fn search<'de, A: MapAccess<'de>>(mut self, mut fields: A) -> Result<Vec<Entry>, A::Error> {
+    fn search_for_chosen_keys<'de, A: MapAccess<'de>>(
+        mut self,
+        mut fields: A,
+    ) -> Result<Vec<Entry>, A::Error> {
         let mut uncollected = Vec::new();
         let mut scalars = Vec::new();
         let mut decision = Decision::default();
         while let Some(key) = fields.next_key::<String>()? {
             let name = normalize(&key);
-            let is_read = self.is_chosen(&name);
+            self.records.missing.remove(&name);
+            let is_read = self.records.chosen.contains(&name);
             let scope = if !is_read {
                 self.scope
             } else if name == decision::VALUE_KEY {
@@ -81,35 +92,32 @@ impl<'a> Entries<'a> {
             } else {
                 Scope::List
             };
-            self.records.keeps_text = scope == Scope::DecisionValue || name == decision::SCOPE_KEY;
+            self.records.captures_next_string = scope == Scope::DecisionValue || name == decision::SCOPE_KEY;
             uncollected.extend(fields.next_value_seed(self.inner(scope))?);
-            decision.take_field(&name, is_read, self.records.text.take());
+            let string_value = self.records.captured_string.take();
+            decision.take_field(&name, is_read, string_value);
             scalars.extend(self.take_scalar(&key, is_read));
         }
         match decision.finish() {
-            Some(Ok(text)) => {
+            Some(decision::Subject::Entry(text)) => {
                 self.inner(Scope::List).visit_str::<A::Error>(&text)?;
-                self.records.scalar = None;
+                self.records.last_scalar = None;
             }
-            Some(Err(scope)) => {
+            Some(decision::Subject::OtherScope(scope)) => {
                 self.records.collector.warn_of_unread(|| ListError::OtherScope(quote(&scope)))
             }
             None => {}
         }
-        self.records.check_ends(&scalars);
+        self.records.detect_split_entries(&scalars);
         Ok(uncollected)
     }
 
+    /// Returns the value that was visited last, if it is an address or a number. `is_read` marks it as an entry of the list.
     fn take_scalar(&mut self, key: &str, is_read: bool) -> Option<Scalar> {
-        self.records.scalar.take().map(|value| Scalar { key: key.to_owned(), value, is_read })
+        self.records.last_scalar.take().map(|value| Scalar { key: key.to_owned(), value, is_read })
     }
 
-    /// Also records that the key has appeared.
-    fn is_chosen(&mut self, name: &str) -> bool {
-        self.records.missing.remove(name);
-        self.records.chosen.contains(name)
-    }
-
+    /// Reads the fields of one object, and collects the lists in it at once. Appends its addresses and numbers to `scalars`.
     fn read_fields<'de, A: MapAccess<'de>>(
         &mut self,
         mut fields: A,
@@ -120,7 +128,9 @@ impl<'a> Entries<'a> {
         while let Some(key) = fields.next_key::<String>()? {
             let name = normalize(&key);
             self.records.is_github |= name == GITHUB_KEY;
-            if self.is_chosen(&name) || (LIST_KEYS.contains(&name.as_str()) && !record.has_entry()) {
+            self.records.missing.remove(&name);
+            let is_chosen = self.records.chosen.contains(&name);
+            if is_chosen || (LIST_KEYS.contains(&name.as_str()) && !record.has_entry()) {
                 record.has_list = true;
                 fields.next_value_seed(self.inner(Scope::List))?;
                 scalars.extend(self.take_scalar(&key, true));
@@ -128,8 +138,9 @@ impl<'a> Entries<'a> {
                 match fields.next_value()? {
                     list @ Value::Array(_) if Record::is_entry_key(&name) => arrays.push((key, list)),
                     value => {
-                        let text = || value.as_str().and_then(|text| ends::Value::parse(text.trim()));
-                        self.records.scalar = value.as_u64().map(ends::Value::Number).or_else(text);
+                        let parse_string = || value.as_str().and_then(|text| ends::Value::parse(text.trim()));
+                        self.records.last_scalar =
+                            value.as_u64().map(ends::Value::Number).or_else(parse_string);
                         scalars.extend(self.take_scalar(&key, false));
                         record.set(&name, key, value);
                     }
@@ -162,14 +173,14 @@ impl<'a> Entries<'a> {
         let (entries, others) = record.into_entries();
         for text in entries {
             self.inner(Scope::List).visit_str::<E>(&text)?;
-            let Some(read) = self.records.scalar.take() else { continue };
+            let Some(read) = self.records.last_scalar.take() else { continue };
             let is_entry =
                 |scalar: &&mut Scalar| scalar.value == read && Record::is_entry_key(&normalize(&scalar.key));
             if let Some(scalar) = scalars.iter_mut().find(is_entry) {
                 scalar.is_read = true;
             }
         }
-        self.records.check_ends(&scalars);
+        self.records.detect_split_entries(&scalars);
 
         for (key, addresses) in others {
             if role.is_some_and(|role| Role::of(&key).competes_with(role)) {
@@ -185,7 +196,7 @@ impl<'de> DeserializeSeed<'de> for Entries<'_> {
     type Value = Vec<Entry>;
 
     fn deserialize<D: Deserializer<'de>>(self, input: D) -> Result<Vec<Entry>, D::Error> {
-        self.records.scalar = None;
+        self.records.last_scalar = None;
         input.deserialize_any(self)
     }
 }
@@ -199,9 +210,9 @@ impl<'de> Visitor<'de> for Entries<'_> {
 
     fn visit_str<E: Error>(self, text: &str) -> Result<Vec<Entry>, E> {
         let entry = || Entry::parse(text.trim());
-        self.records.scalar = ends::Value::parse(text.trim());
-        if std::mem::take(&mut self.records.keeps_text) {
-            self.records.text = Some(text.to_owned());
+        self.records.last_scalar = ends::Value::parse(text.trim());
+        if std::mem::take(&mut self.records.captures_next_string) {
+            self.records.captured_string = Some(text.to_owned());
         }
         match self.scope {
             Scope::List => self.records.add::<E>(entry().ok_or_else(|| format!("\"{}\"", quote(text))))?,
@@ -212,7 +223,7 @@ impl<'de> Visitor<'de> for Entries<'_> {
     }
 
     fn visit_u64<E: Error>(self, number: u64) -> Result<Vec<Entry>, E> {
-        self.records.scalar = Some(ends::Value::Number(number));
+        self.records.last_scalar = Some(ends::Value::Number(number));
         self.visit_other(number)
     }
 
@@ -236,20 +247,26 @@ impl<'de> Visitor<'de> for Entries<'_> {
         self.begin_collection();
         let scope = self.scope;
         let mut uncollected = Vec::new();
-        let mut first_three = Vec::new();
+        let mut item_count: usize = 0;
+        // The addresses and numbers among the first two items.
+        let mut pair = Vec::new();
         let is_nested = std::mem::replace(&mut self.records.in_array, true);
         while let Some(in_item) = items.next_element_seed(self.inner(scope))? {
             uncollected.extend(in_item);
             // Two addresses in an array of arrays may be a range. Elsewhere they are one only if they look like a network.
-            let scalar = self.take_scalar("", is_nested || first_three.is_empty());
-            if first_three.len() < 3 {
-                first_three.push(scalar);
+            let is_read = is_nested || item_count == 0;
+            let scalar = self.take_scalar(NO_KEY, is_read);
+            item_count += 1;
+            if item_count <= 2 {
+                pair.extend(scalar);
             }
+            // An item that is an array or an object has cleared the flag.
             self.records.in_array = true;
         }
         self.records.in_array = false;
-        if scope == Scope::List && first_three.len() == 2 {
-            self.records.check_ends(&first_three.into_iter().flatten().collect::<Vec<_>>());
+        let is_pair = item_count == 2;
+        if scope == Scope::List && is_pair {
+            self.records.detect_split_entries(&pair);
         }
         Ok(uncollected)
     }
@@ -258,7 +275,7 @@ impl<'de> Visitor<'de> for Entries<'_> {
         self.begin_collection();
         self.records.in_array = false;
         if matches!(self.scope, Scope::Unknown | Scope::Unchosen) {
-            return self.search(fields);
+            return self.search_for_chosen_keys(fields);
         }
         let mut scalars = Vec::new();
         let record = self.read_fields(fields, &mut scalars)?;
@@ -270,6 +287,7 @@ impl<'de> Visitor<'de> for Entries<'_> {
                            its key in spec.columns";
             return Err(A::Error::custom(message));
         }
+        // The object has addresses only under unknown keys, so they may be the list itself.
         if self.scope == Scope::List && !record.has_entry() && !record.has_list {
             self.records.is_ambiguous = true;
         }

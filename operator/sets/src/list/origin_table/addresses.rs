@@ -24,6 +24,7 @@ impl Addresses {
     /// Whether the cells are those of an entry rather than a title or a header.
     pub fn are_in(cells: &[impl AsRef<str>]) -> bool {
         let has_entry = cells.iter().any(|cell| Entry::parse(cell.as_ref()).is_some());
+        // Two numbers for the ends of the range, and at least one more cell for its origin.
         let has_numbered_range = || {
             cells.len() > 2
                 && cells.windows(2).any(|pair| pair.iter().all(|cell| cell.as_ref().parse::<u128>().is_ok()))
@@ -87,7 +88,7 @@ impl Addresses {
                 let last = cell(last);
                 let ends = match (first.parse(), last.parse()) {
                     (Ok(first), Ok(last)) => Some((first, last)),
-                    _ => numbered(first, last),
+                    _ => parse_numbered_ends(first, last),
                 };
                 let range = ends.and_then(|(first, last)| Range::new(first, last));
                 range.map(Entry::Range).ok_or_else(|| rejection(line, &format!("{first}-{last}")))
@@ -134,7 +135,7 @@ impl FirstRow<'_> {
         let Some(high) = self.number(first + 1) else { return false };
         let begins_at_low = |entry: Entry| {
             let (start, _) = entry.ends();
-            bits(start.to_canonical()) == low & mask(entry)
+            bits(start.to_canonical()) == low & family_mask(entry)
         };
         low <= high && self.entries().all(|(_, entry)| begins_at_low(entry))
     }
@@ -159,10 +160,13 @@ impl FirstRow<'_> {
             && fits_network(address, number)
         {
             // A routing table has the length, and then the AS number.
-            if number <= 128 && self.names.is_empty() && self.row.cells.len() > 2 {
+            let may_be_length = number <= 128;
+            let may_have_asn_column = self.row.cells.len() > 2;
+            if may_be_length && self.names.is_empty() && may_have_asn_column {
                 return Ok(Addresses::WithLength(at, at + 1));
             }
-            if bits(address) as u8 == 0 {
+            let last_byte = bits(address) as u8;
+            if last_byte == 0 {
                 return Err(self.row.error(MAYBE_LENGTH));
             }
         }
@@ -192,12 +196,12 @@ impl FirstRow<'_> {
 }
 
 /// The bits of a number that an entry's family has. IP2Location's IPv6 files number IPv4 addresses as mapped ones.
-fn mask(entry: Entry) -> u128 {
+fn family_mask(entry: Entry) -> u128 {
     if entry.ends().0.to_canonical().is_ipv4() { u32::MAX.into() } else { u128::MAX }
 }
 
 /// Parses the ends of a range that are written as numbers.
-fn numbered(first: &str, last: &str) -> Option<(IpAddr, IpAddr)> {
+fn parse_numbered_ends(first: &str, last: &str) -> Option<(IpAddr, IpAddr)> {
     let first: u128 = first.parse().ok()?;
     let last: u128 = last.parse().ok()?;
     Some(match (u32::try_from(first), u32::try_from(last)) {

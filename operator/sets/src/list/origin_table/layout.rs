@@ -137,6 +137,7 @@ impl Table<'_> {
         self.columns.iter().copied().find(|index| is_wanted(*index))
     }
 
+    /// Returns the column of the countries. It prefers a named one with codes, then any with codes, then a named one without values.
     fn country(&self) -> Option<usize> {
         let has_codes = |index| {
             self.has_mostly(index, |cell| origin::country(cell).is_some())
@@ -150,15 +151,16 @@ impl Table<'_> {
             .or_else(|| self.find(|index| is_named(index) && self.values(index).next().is_none()))
     }
 
-    /// Without a name, a number is an AS only next to the addresses or the country. Further on, it is a postcode or a date.
+    /// Returns the column of the AS numbers. Without a name, a number is an AS only next to the addresses or the
+    /// country. Further on, it is a postcode or a date.
     fn asn(&self, country: Option<usize>) -> Option<usize> {
         let is_number = |cell: &str| origin::systems(cell, is_routing_table(self.addresses)).is_some();
         let is_named = |index| ASN.contains(&self.name(index));
-        let first = self.find(|index| !self.repeats_addresses(index));
+        let first_own_column = self.find(|index| !self.repeats_addresses(index));
         let is_in_place = |index: usize| {
             let follows_leading_country =
-                country == first && country.is_some_and(|country| country + 1 == index);
-            self.names.is_empty() && (Some(index) == first || follows_leading_country)
+                country == first_own_column && country.is_some_and(|country| country + 1 == index);
+            self.names.is_empty() && (Some(index) == first_own_column || follows_leading_country)
         };
         self.find(|index| is_named(index) && self.has_mostly(index, is_number))
             .or_else(|| {

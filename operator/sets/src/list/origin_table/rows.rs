@@ -31,7 +31,7 @@ impl<'a> Rows<'a> {
     }
 
     /// Appends lines until the quoted cell ends. An address among them shows that the quote is a mistake.
-    fn complete(&mut self, line: &mut Line<'a>) -> Result<(), ListError> {
+    fn join_quoted_lines(&mut self, line: &mut Line<'a>) -> Result<(), ListError> {
         while Row::of_database(&line.text, self.delimiter).continues {
             match self.lines.next() {
                 Some(next) if line.text.len() < MAX_ROW_BYTES && !self.looks_like_row(&next) => {
@@ -79,7 +79,7 @@ impl<'a> Iterator for Rows<'a> {
             // Tab-separated databases do not quote, and some AS names in them begin with a quote.
             if !has_tabs
                 && line.text.contains('"')
-                && let Err(error) = self.complete(&mut line)
+                && let Err(error) = self.join_quoted_lines(&mut line)
             {
                 return Some(Err(error));
             }
