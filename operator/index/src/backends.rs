@@ -138,7 +138,8 @@ impl Resolver<'_> {
             Some(previous) if has_no_endpoints => &previous.backends,
             _ => &service.backends,
         };
-        // Without a tunnel, the weights decide nothing. An older agent would give up the VIP with its slots if the tunnel fails.
+        // Weights follow the pods only with a tunnel, because otherwise they decide nothing. All agents must also read the section
+        // Fallback: an older agent would give up the VIP with its slots if the tunnel fails.
         let follows_pods = balancer.options.tunnel != Tunnel::None
             && selected().all(|node| node.node.capabilities.sections.contains(Section::Fallback));
         let with_pods = if follows_pods {
@@ -166,10 +167,11 @@ impl Resolver<'_> {
         }
 
         // The tunnel check replaces a check that kube-proxy would drop.
-        let is_blocked = |port| {
+        let is_dropped_by_kube_proxy = |port| {
             service.excludes_nodes && service.ports.iter().any(|(_, service_port)| *service_port == port)
         };
-        let health_check = balancer.health_check.clone().filter(|check| !is_blocked(check.port));
+        let health_check =
+            balancer.health_check.clone().filter(|check| !is_dropped_by_kube_proxy(check.port));
         Balancer { backends, slots, health_check, ..balancer.clone() }
     }
 

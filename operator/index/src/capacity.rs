@@ -87,8 +87,10 @@ impl Change<'_> {
     }
 }
 
+/// Returns what a load balancer uses on one node. A node that is only its backend (`balances` is false) has no rings.
 fn usage(balancer: &Balancer, balances: bool) -> Usage {
     let ports = balancer.ports.len();
+    // Each VIP has one counter, one for each port, and one for each backend of each port.
     let counters = balancer.addresses.iter().map(|vip| 1 + ports * (1 + balancer.backends_of(*vip).count()));
     let slots = balancer.addresses.len() * ports * balancer.slots as usize;
     Usage { balancers: 1, counters: counters.sum(), ring_slots: if balances { slots } else { 0 } }
@@ -109,8 +111,11 @@ pub(crate) fn over_limit(
     snapshot.classes.values().flat_map(|class| over_limit_in(class, active)).collect()
 }
 
-/// Every balancer keeps what it has. The older ones get the remaining room first.
+/// Returns the uid and a message for each balancer that cannot grow on the nodes of one class.
+///
+/// Every balancer keeps its current usage. The older ones get the remaining room first.
 fn over_limit_in(class: &Class, active: &BTreeMap<&str, &Balancer>) -> Vec<(String, String)> {
+    // A filter has one counter for each rule, and one for its default action.
     let rule_counters = class.filters.iter().map(|filter| filter.rules.len() + 1).sum();
     let mut used = Usage { counters: rule_counters, ..Usage::default() };
     let mut changes = Vec::new();
@@ -120,8 +125,9 @@ fn over_limit_in(class: &Class, active: &BTreeMap<&str, &Balancer>) -> Vec<(Stri
         let before = active_version.map(|old| usage(old, chosen.balances)).unwrap_or_default();
         let after = usage(balancer, chosen.balances);
         used = used.plus(before);
-        // The planner leaves a new load balancer with static backends out on only those nodes that are full.
-        if before != after && (active_version.is_some() || balancer.options.service.is_some()) {
+        // A new load balancer with static backends is not checked here. The planner omits it only on the nodes that are full.
+        let is_new_and_static = active_version.is_none() && balancer.options.service.is_none();
+        if before != after && !is_new_and_static {
             changes.push(Change { balancer, before, after });
         }
     }

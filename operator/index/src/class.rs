@@ -174,7 +174,7 @@ pub struct Class {
 }
 
 impl Class {
-    /// Returns its filters and load balancers.
+    /// Returns the class's filters and load balancers.
     pub fn objects(&self) -> impl Iterator<Item = &ObjectRef> {
         self.filters
             .iter()

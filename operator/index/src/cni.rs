@@ -63,7 +63,7 @@ impl CiliumXdp {
             if is_off { None } else { Some((key, value, fix)) }
         })?;
         let devices = config.get("devices").into_iter().flat_map(|list| list.split([' ', ',']));
-        // An exclusion could free an interface, so ignoring it is safe for Cilium.
+        // A name with `!` excludes a device. Ignoring it can only report more conflicts, which is safe for Cilium.
         let devices =
             devices.filter(|name| !name.is_empty() && !name.starts_with('!')).map(str::to_owned).collect();
         Some(CiliumXdp {
@@ -74,7 +74,7 @@ impl CiliumXdp {
         })
     }
 
-    /// Only names can show that a selection avoids Cilium's devices.
+    /// Whether Cilium may use one of the selected interfaces. Only a selection by name can rule that out.
     fn may_use(&self, selected: &Interfaces) -> bool {
         let is_device = |name: &String| {
             self.devices.iter().any(|device| match device.strip_suffix('+') {

@@ -59,7 +59,8 @@ pub struct IndexEntry {
     /// For a filter with a staged rollout, the state of the current or last rollout.
     #[serde(default, rename = "rolling")]
     pub rollout: Option<RolloutState>,
-    /// The unparsed rollout annotations, one per line. A second field would make the entry unreadable for earlier releases.
+    /// The unparsed rollout annotations, one per line. They share one field, because earlier releases cannot read an
+    /// entry with a new field.
     #[serde(default, rename = "order")]
     pub rollout_command: Option<String>,
     /// The object was deleted from the source. A set remains while a filter uses it, and a filter remains until its rollout has
@@ -236,7 +237,8 @@ impl IndexEntry {
 
     /// Sets `first_seen` on a new entry, and uses it as the age of a load balancer without a creation time.
     pub(crate) fn first_seen_in(mut self, update: i64) -> IndexEntry {
-        if self.first_seen == 0 {
+        let is_new = self.first_seen == 0;
+        if is_new {
             self.first_seen = update;
         }
         if let Some(Policy::Balancer(balancer)) = &mut self.last_valid
@@ -318,8 +320,10 @@ fn identity(
     (uid_by_name(key), generation)
 }
 
+/// Returns the uid that an object has in directory mode.
 pub(crate) fn uid_by_name(key: &ObjectKey) -> String {
-    Hash::of(key.to_string().as_bytes()).to_hex()[..32].to_owned()
+    const UID_HEX_DIGITS: usize = 32;
+    Hash::of(key.to_string().as_bytes()).to_hex()[..UID_HEX_DIGITS].to_owned()
 }
 
 fn metadata(object: &Object) -> &ObjectMeta {

@@ -21,7 +21,8 @@ pub struct HostState {
 }
 
 impl HostState {
-    /// A family whose query failed keeps its addresses. A lookup without any address changes neither family.
+    /// Returns the state after a lookup. A family whose query failed keeps its addresses. A lookup without any address
+    /// changes neither family.
     #[must_use]
     pub fn after(&self, lookup: &HostLookup, now: i64) -> HostState {
         let error = lookup.iter().find_map(|answer| answer.clone().err());
@@ -31,7 +32,7 @@ impl HostState {
             return HostState { error: Some(error), ..self.clone() };
         }
 
-        let confirmed = addresses.len();
+        let confirmed_count = addresses.len();
         let [v4_answer, v6_answer] = lookup;
         for address in &self.addresses {
             let answer = if address.is_ipv6() { v6_answer } else { v4_answer };
@@ -39,10 +40,13 @@ impl HostState {
                 addresses.insert(*address);
             }
         }
-        let resolved_at = if addresses.len() == confirmed { Some(now) } else { self.resolved_at };
+        let are_all_confirmed = addresses.len() == confirmed_count;
+        let resolved_at = if are_all_confirmed { Some(now) } else { self.resolved_at };
         HostState { addresses, resolved_at, error }
     }
 
+    /// Returns the addresses as a list of an address set.
+    ///
     /// A name that has never resolved is an empty list with a warning, so that it does not hold up the rest of its set.
     pub fn list(&self) -> ListState {
         let mut fault = None;

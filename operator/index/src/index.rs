@@ -67,6 +67,7 @@ impl Index {
     /// Restores the committed contents of the address sets.
     #[must_use]
     pub fn with_contents(self, mut contents: BTreeMap<String, AddressSet>) -> Index {
+        // A set that has never loaded was committed as an empty placeholder, which must not count as its contents.
         contents.retain(|name, addresses| !(addresses.is_empty() && self.state.unloaded_sets.contains(name)));
         Index { sets: Sets::restore(contents), ..self }
     }
@@ -175,12 +176,12 @@ impl Index {
 
             let previous = self.state.entries.remove(key);
             let deleted_generation = self.state.take_deleted(key);
-            let earlier = previous.as_ref().map(|entry| (entry.uid.clone(), entry.age()));
+            let previous_uid_and_age = previous.as_ref().map(|entry| (entry.uid.clone(), entry.age()));
             let entry = IndexEntry::admit(previous, deleted_generation, key, object);
 
             // An object that returns from a held deletion keeps its age, or it would lose the conflicts that it had won.
             let is_restored = self.state.held_deletions.contains(key);
-            let age = match earlier {
+            let age = match previous_uid_and_age {
                 Some((uid, age)) if is_restored || uid == entry.uid => age,
                 _ => Age::default(),
             };

@@ -11,10 +11,10 @@ use sluice_policy::AddressPool;
 use crate::class::Snapshot;
 use crate::node::KnownNode;
 
-/// Returns the pool's VIPs for which nodes answer ARP and NDP outside their subnets, without a setting.
+/// Returns the pool's VIPs for which nodes answer ARP and NDP by default, although the VIPs are outside their subnets.
 pub(crate) fn vips(pool: &AddressPool, snapshot: &Snapshot, nodes: &[KnownNode]) -> BTreeSet<IpAddr> {
     let mut off_link = BTreeSet::new();
-    if !allows_default(pool) {
+    if !has_default_layer2(pool) {
         return off_link;
     }
     let subnets = overlapping_subnets(pool, nodes);
@@ -33,8 +33,10 @@ pub(crate) fn vips(pool: &AddressPool, snapshot: &Snapshot, nodes: &[KnownNode])
     off_link
 }
 
+/// Whether the pool leaves layer 2 to the default, because it sets neither layer 2 nor BGP peers.
+///
 /// A pool of the fleet configuration is left out, because it has no setting that turns layer 2 off.
-fn allows_default(pool: &AddressPool) -> bool {
+fn has_default_layer2(pool: &AddressPool) -> bool {
     let is_object = !pool.object.uid.is_empty();
     let names_peers = pool.peers.as_ref().is_some_and(|names| !names.is_empty());
     is_object && pool.layer2.is_none() && !names_peers

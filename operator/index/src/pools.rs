@@ -47,7 +47,7 @@ impl IndexState {
         })
     }
 
-    /// A pool gets no address that an older pool has.
+    /// Recomputes the effective pools. A pool gets no address that an older pool has.
     ///
     /// An address stays granted while a load balancer uses it. Deleting, renaming, shrinking or restricting an XdpAddressPool
     /// therefore interrupts no Service.
@@ -147,7 +147,7 @@ fn select_namespaces(pool: &AddressPool, desired: &Desired) -> Option<BTreeSet<S
     Some(selected.map(|(name, _)| name.clone()).collect())
 }
 
-/// Hides the pools that do not choose this peer from it.
+/// Returns the peer with the ranges of all pools that choose only other peers excluded.
 pub(crate) fn restrict(mut peer: BgpPeer, pools: &[AddressPool]) -> BgpPeer {
     let omits_peer =
         |pool: &&AddressPool| pool.peers.as_ref().is_some_and(|names| !names.contains(&peer.object.name));

@@ -67,7 +67,9 @@ fn facts(service: &Service, endpoints: &Endpoints, nodes: &BTreeMap<String, Node
     let spec = service.spec.as_ref();
     let is_local = spec.is_some_and(|spec| spec.external_traffic_policy.as_deref() == Some("Local"));
     let mut serving = endpoints.iter().filter(|(_, counts)| counts.ready + counts.terminating > 0);
-    let is_empty = !serving.any(|(node, _)| !is_local || nodes.contains_key(node));
+    // With the policy Local, only an endpoint on a known node can take connections.
+    let has_usable_endpoint = serving.any(|(node, _)| !is_local || nodes.contains_key(node));
+    let is_empty = !has_usable_endpoint;
 
     let mut facts = ServiceFacts { is_local, is_empty, ..ServiceFacts::default() };
     if is_local {

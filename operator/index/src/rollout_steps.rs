@@ -94,7 +94,7 @@ impl IndexEntry {
 
     /// Makes a renamed filter the previous version of this new one. A rollout that has begun keeps its progress.
     pub(crate) fn roll_out_from(&mut self, old: &Filter) {
-        let at_once = || Rollout {
+        let without_waves = || Rollout {
             canary: None,
             steps: Vec::new(),
             gates: Gates::default(),
@@ -102,7 +102,8 @@ impl IndexEntry {
             auto_rollback: false,
             confirm_timeout: None,
         };
-        let start = RolloutState::starting_from(old, &self.uid, old.rollout.clone().unwrap_or_else(at_once));
+        let start =
+            RolloutState::starting_from(old, &self.uid, old.rollout.clone().unwrap_or_else(without_waves));
         self.rollout = Some(match self.rollout.take() {
             Some(begun) => RolloutState { previous: start.previous, ..begun },
             None => start,
@@ -154,7 +155,7 @@ impl IndexEntry {
         Some(sluice_compile::filter_hash(version).short())
     }
 
-    /// Returns the command for that version.
+    /// Returns the command for the version that is rolling out, or was rolled out last.
     fn command(&self) -> Option<RolloutCommand> {
         let target = self.rollout.as_ref()?.target?;
         let applies = |targeted: &TargetedCommand| {
@@ -186,7 +187,7 @@ impl IndexEntry {
             }
             // If only the rollout settings changed, the progress stays. A different canary selector restarts the rollout instead.
             let keeps_progress = current.is_under_way()
-                && is_same(newest, self.active_filter())
+                && has_same_contents(newest, self.active_filter())
                 && (current.progress.phase == Phase::Done || current.rollout.canary == rollout.canary);
             if keeps_progress {
                 let mut next = RolloutState { target, rollout, ..current.clone() };
@@ -205,7 +206,7 @@ impl IndexEntry {
             rollout,
             previous: previous.cloned().map(Box::new),
         };
-        if !is_same(newest, previous) {
+        if !has_same_contents(newest, previous) {
             let observations = next.pending_observations(newest, nodes);
             next.progress = next.context(&self.uid, None).begin(&observations, now);
         }
@@ -280,6 +281,7 @@ impl RolloutState {
         nodes.iter().filter(is_selected).map(|node| pending_observation(node, &self.rollout)).collect()
     }
 
+    /// Whether the rollout is neither a deletion nor rolled back. A rollout that is done also counts.
     pub(crate) fn is_under_way(&self) -> bool {
         self.target.is_some() && !matches!(self.progress.phase, Phase::RolledBack(_))
     }
@@ -296,7 +298,7 @@ fn pending_observation<'a>(node: &KnownNode<'a>, rollout: &Rollout) -> NodeObser
 }
 
 /// Whether two versions are equal apart from their metadata and rollout settings.
-fn is_same(left: Option<&Filter>, right: Option<&Filter>) -> bool {
+fn has_same_contents(left: Option<&Filter>, right: Option<&Filter>) -> bool {
     let without_metadata =
         |filter: &Filter| Filter { object: ObjectRef::default(), rollout: None, ..filter.clone() };
     left.map(without_metadata) == right.map(without_metadata)

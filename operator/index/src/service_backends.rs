@@ -69,7 +69,8 @@ pub(crate) struct Candidate {
 /// Picks `count` backends for a Service with the policy Cluster. Only those in `with_pods` get a weight, because the failure of any other
 /// node should end no connection. The rest serve while those are unreachable.
 ///
-/// If most of `with_pods` are no candidates, all backends get a weight. Such a node may have no route for its replies.
+/// If most of `with_pods` are not candidates, all backends get a weight. A node that is not a candidate may have no
+/// route for its replies.
 /// Rendezvous hashing picks the rest, so that a node that joins or leaves replaces at most one.
 pub(crate) fn cluster_backends(
     uid: &str,
@@ -78,7 +79,8 @@ pub(crate) fn cluster_backends(
     count: usize,
 ) -> Vec<Backend> {
     let candidates_with_pods = candidates.iter().filter(|node| with_pods.contains(&node.address)).count();
-    let follows_pods = candidates_with_pods > 0 && candidates_with_pods * 2 >= with_pods.len();
+    let at_least_half_are_candidates = candidates_with_pods * 2 >= with_pods.len();
+    let follows_pods = candidates_with_pods > 0 && at_least_half_are_candidates;
     let is_spare = |address: &IpAddr| follows_pods && !with_pods.contains(address);
     if candidates.len() > count {
         candidates.sort_by_cached_key(|Candidate { address, is_out_of_service }| {

@@ -102,12 +102,12 @@ impl Sets {
 }
 
 fn is_same(old: &Resolution, new: &Resolution) -> bool {
-    let contents = match (&old.contents, &new.contents) {
+    let has_same_contents = match (&old.contents, &new.contents) {
         (Some(old), Some(new)) => Arc::ptr_eq(old, new),
         (None, None) => true,
         _ => false,
     };
-    contents
+    has_same_contents
         && old.unresolved == new.unresolved
         && old.faults == new.faults
         && old.warnings == new.warnings

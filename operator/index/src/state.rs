@@ -59,7 +59,7 @@ pub struct IndexState {
     pub unloaded_sets: BTreeSet<String>,
     /// The number of objects in an unconfirmed mass deletion. They stay active until a user confirms it.
     pub mass_deletion: Option<usize>,
-    /// Those objects. Release 0.4.0 and earlier store only their number, and hold every absent object.
+    /// The objects in that mass deletion. Release 0.4.0 and earlier store only their number, and hold every absent object.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub held_deletions: BTreeSet<ObjectKey>,
     /// The last generations of objects that were deleted from a directory, oldest first. A recreated object has the same uid and
@@ -94,9 +94,11 @@ impl IndexState {
             })
         };
         let deleted = self.deleted.iter().map(|(key, generation)| Item::Known(key, generation));
+        let of_first_release = entries(true);
+        let of_later_releases = entries(false);
         let stored = Stored {
-            held: entries(true).chain(self.foreign.entries.iter().map(Item::Foreign)).collect(),
-            newer: entries(false).collect(),
+            held: of_first_release.chain(self.foreign.entries.iter().map(Item::Foreign)).collect(),
+            newer: of_later_releases.collect(),
             deleted: deleted.chain(self.foreign.deleted.iter().map(Item::Foreign)).collect(),
             rest: self,
         };

@@ -81,7 +81,10 @@ impl Timetables {
 
     /// Returns the timetables that have records, by the name of their set.
     pub fn encoded(&self) -> BTreeMap<String, EncodedTimetable> {
-        let filled = self.cached.iter().filter(|(_, cached)| !cached.encoded.1.is_empty());
+        let filled = self.cached.iter().filter(|(_, cached)| {
+            let (_, shards) = &*cached.encoded;
+            !shards.is_empty()
+        });
         filled.map(|(name, cached)| (name.clone(), cached.encoded.clone())).collect()
     }
 }
@@ -89,7 +92,8 @@ impl Timetables {
 /// Returns the expiry time and the prefix of each entry that expires after `now`, in the set or in one that it includes.
 fn timed_entries(name: &str, definitions: &Definitions<'_>, now: i64) -> Vec<(i64, IpNet)> {
     let mut timed = Vec::new();
-    for set in reachable_sets(name, definitions, false).into_values() {
+    let with_excluded = false;
+    for set in reachable_sets(name, definitions, with_excluded).into_values() {
         for entry in &set.entries {
             if let Some(expiry) = entry.expires
                 && expiry > now
@@ -103,7 +107,8 @@ fn timed_entries(name: &str, definitions: &Definitions<'_>, now: i64) -> Vec<(i6
 
 /// Returns the set and all sets on which its contents depend.
 fn dependencies<'a>(name: &str, definitions: &Definitions<'a>) -> Definitions<'a> {
-    reachable_sets(name, definitions, true)
+    let with_excluded = true;
+    reachable_sets(name, definitions, with_excluded)
 }
 
 /// Returns the set and all that it includes, and optionally those that any of them excludes.

@@ -12,9 +12,11 @@ use crate::state::IndexState;
 pub(crate) fn update(state: &mut IndexState, sets: &Sets) {
     let known = sets.known(&state.entries);
     let mut names = std::mem::take(&mut state.unloaded_sets);
+    // `known` maps each existing set to whether it has contents.
+    let lacks_contents = |name: &String| known.get(name.as_str()) == Some(&false);
     for entry in state.entries.values().filter(|entry| !entry.deleted && entry.active_filter().is_none()) {
         if let Some(Policy::Filter(filter)) = &entry.last_valid
-            && filter.sets().any(|name| known.get(name.as_str()) == Some(&false))
+            && filter.sets().any(lacks_contents)
             && drops_without_contents(filter, &known)
         {
             names.extend(set_names(filter).cloned());
@@ -37,15 +39,15 @@ pub(crate) fn may_start(
 ) -> bool {
     let is_inherited =
         |name: &String| entry.active_filter().is_none_or(|active| set_names(active).any(|old| old == name));
-    let is_usable = |name: &String| {
-        known.get(name.as_str()) == Some(&true) || (unloaded.contains(name) && is_inherited(name))
-    };
+    let has_contents = |name: &String| known.get(name.as_str()) == Some(&true);
+    let is_usable = |name: &String| has_contents(name) || (unloaded.contains(name) && is_inherited(name));
     drops_without_contents(filter, known) && set_names(filter).all(is_usable)
 }
 
 /// Whether all sets of the filter exist, and it drops packets even if those without contents are empty.
 fn drops_without_contents(filter: &Filter, known: &BTreeMap<&str, bool>) -> bool {
     let is_loaded = |name: &String| known.get(name.as_str()) == Some(&true);
+    // A side of a rule can match only if it names no set, has its own prefixes, or has a loaded set.
     let drops = |rule: &Rule| {
         let mut sides = [&rule.matches.sources, &rule.matches.destinations].into_iter().flatten();
         matches!(rule.action, Action::Drop | Action::RateLimit(_))

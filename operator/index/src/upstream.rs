@@ -21,7 +21,7 @@ pub struct UpstreamRequest {
     pub obstacle: Option<String>,
 }
 
-/// The traffic that the failsafe passes. A router would not.
+/// The traffic that the failsafe passes. A router has no failsafe, so no announced rule may match this traffic.
 pub(crate) struct Protected<'a> {
     pub nodes: Vec<IpAddr>,
     pub failsafe: &'a Failsafe,
@@ -78,26 +78,26 @@ impl Protected<'_> {
 
     /// Whether the rule's source, protocols and ports match failsafe traffic to a node.
     fn is_hit_by(&self, rule: &FlowRule) -> bool {
-        let is_from = |address: IpAddr| rule.source.is_none_or(|source| source.contains(&address));
-        let has_clients = |ports: &[(u16, u16)]| {
+        let matches_source = |address: IpAddr| rule.source.is_none_or(|source| source.contains(&address));
+        let includes_client_ports = |ports: &[(u16, u16)]| {
             ports.is_empty() || ports.iter().any(|(_, last)| *last >= FIRST_EPHEMERAL_PORT)
         };
-        let is_to = |protocol, port| {
+        let matches_traffic_to = |protocol, port| {
             flow_allows(&rule.protocols, protocol)
                 && flow_allows(&rule.destination_ports, port)
-                && has_clients(&rule.source_ports)
+                && includes_client_ports(&rule.source_ports)
         };
-        let is_reply = |from: SocketAddr| {
-            is_from(from.ip())
+        let matches_replies_from = |from: SocketAddr| {
+            matches_source(from.ip())
                 && flow_allows(&rule.protocols, TCP)
                 && flow_allows(&rule.source_ports, from.port())
-                && has_clients(&rule.destination_ports)
+                && includes_client_ports(&rule.destination_ports)
         };
         let mut peers = self.peers.iter().map(|peer| &peer.settings);
-        let has_bfd = BFD_PORTS.into_iter().any(|port| is_to(UDP, port));
-        self.failsafe.ports.iter().any(|entry| is_to(entry.protocol.into(), entry.port))
-            || self.endpoints().any(is_reply)
-            || (has_bfd && peers.any(|peer| peer.bfd.is_some() && is_from(peer.address.ip())))
+        let matches_bfd = BFD_PORTS.into_iter().any(|port| matches_traffic_to(UDP, port));
+        self.failsafe.ports.iter().any(|entry| matches_traffic_to(entry.protocol.into(), entry.port))
+            || self.endpoints().any(matches_replies_from)
+            || (matches_bfd && peers.any(|peer| peer.bfd.is_some() && matches_source(peer.address.ip())))
     }
 }
 
@@ -128,7 +128,14 @@ fn accepted_announcements(
         let is_for_peer = request.obstacle.is_none()
             && request.peers.contains(&peer.object.name)
             && peer.settings.takes(discard);
-        if is_for_peer && peer.max_flow_routes.is_none_or(|limit| reserve(routes, discard, limit)) {
+        if !is_for_peer {
+            continue;
+        }
+        let fits = match peer.max_flow_routes {
+            Some(limit) => reserve(routes, discard, limit),
+            None => true,
+        };
+        if fits {
             accepted.push(request.announcement.clone());
         }
     }

@@ -262,9 +262,9 @@ fn prune_in_a_cluster(all: &str, count: usize, batch: usize) -> String {
     let mut index = Index::default();
     for deleted in (0..=count).step_by(batch) {
         let filters = all.chars().skip(deleted).map(|name| {
-            let mut one = filter(&name.to_string(), "192.0.2.0/24");
-            one["spec"]["rules"][0]["action"] = json!(if name == 'p' { "Pass" } else { "Drop" });
-            one
+            let mut manifest = filter(&name.to_string(), "192.0.2.0/24");
+            manifest["spec"]["rules"][0]["action"] = json!(if name == 'p' { "Pass" } else { "Drop" });
+            manifest
         });
         index.set_time(deleted as i64 * 100);
         index.update(Arc::new(Desired { nodes: Some(BTreeMap::new()), ..Desired::clone(&desired(filters)) }));
@@ -617,7 +617,7 @@ fn a_load_balancer_that_is_renamed_while_its_pool_is_mistyped_keeps_its_address(
     for (addresses, generation, name) in [("203.0.113.8/30", 1, "old"), ("198.51.100.8/30", 2, "new")] {
         index.update(with(addresses, generation, name));
         assert_eq!(
-            Vec::from_iter(index.snapshot().balancers.iter().map(|one| one.object.name.clone())),
+            Vec::from_iter(index.snapshot().balancers.iter().map(|balancer| balancer.object.name.clone())),
             [name]
         );
     }

@@ -74,7 +74,8 @@ fn plan(index: &mut Index, desired: Desired) -> (String, String) {
     let snapshot = index.snapshot();
     index.set_active(snapshot.balancers.iter().map(AsRef::as_ref), []);
     let backends = snapshot.balancers.iter().flat_map(|balancer| &balancer.backends);
-    let backends: Vec<String> = backends.map(|one| format!("{}*{}", one.address, one.weight)).collect();
+    let backends: Vec<String> =
+        backends.map(|backend| format!("{}*{}", backend.address, backend.weight)).collect();
     let rejections: Vec<String> =
         snapshot.rejected.values().map(|why| format!("{}: {why}", why.reason())).collect();
     (backends.join(" "), rejections.join("\n"))

@@ -35,14 +35,14 @@ fn begin(holds: [&str; 3]) -> Index {
 /// Reports one state per filter from its updated nodes. Returns the number of nodes that are then assigned each filter.
 fn say(index: &mut Index, now: i64, words: [NodePhase; 3]) -> [usize; 3] {
     let rollout_state = index.snapshot().rolling;
-    let said = FILTERS.into_iter().zip(words).map(|(uid, state)| {
+    let reports = FILTERS.into_iter().zip(words).map(|(uid, state)| {
         let seen = rollout_state.get(uid).into_iter().flatten().map(|(name, assigned)| {
             let state = if assigned.newest.is_some() { state.clone() } else { NodePhase::Programmed };
             NodeObservation { name, canary: false, state, packets: None, ns_per_packet: None }
         });
         (uid.to_owned(), seen.collect())
     });
-    index.observe_rollouts(&said.collect(), now);
+    index.observe_rollouts(&reports.collect(), now);
     let rollout_state = index.snapshot().rolling;
     FILTERS.map(|uid| rollout_state[uid].values().filter(|assigned| assigned.newest.is_some()).count())
 }

@@ -1,7 +1,7 @@
 //! Removes the objects that the source no longer has, and holds a mass deletion until a user confirms it.
 //!
-//! The guard keeps an empty source from leaving every node unfiltered. In a cluster it holds nothing that grants access, and
-//! nothing that no remaining object could report.
+//! The guard keeps an empty source from leaving every node unfiltered. In a cluster it never holds an object that grants access.
+//! It also needs a remaining object there, whose status reports the held deletion.
 
 use std::collections::BTreeSet;
 
@@ -218,6 +218,8 @@ impl Index {
         }
     }
 
+    /// Whether the guard may hold these deletions in a cluster.
+    ///
     /// One filter that passes traffic releases all objects, because the held Drop rules would otherwise take that traffic.
     fn may_hold_in_cluster(&self, held: &BTreeSet<ObjectKey>, desired: &Desired) -> bool {
         let entries = &self.state.entries;
@@ -241,9 +243,9 @@ impl Index {
 
     /// Whether `absent` is most of the objects, or most of the policies among them.
     fn is_mass_deletion(&self, absent: &BTreeSet<ObjectKey>, held: &BTreeSet<ObjectKey>) -> bool {
-        let written =
+        let user_written =
             self.state.entries.iter().filter(|(key, entry)| !entry.generated && !held.contains(key));
-        let objects: BTreeSet<&ObjectKey> = written.map(|(key, _)| key).chain(absent).collect();
+        let objects: BTreeSet<&ObjectKey> = user_written.map(|(key, _)| key).chain(absent).collect();
         let policies: BTreeSet<&ObjectKey> =
             objects.iter().copied().filter(|key| key.kind.guards_mass_deletion()).collect();
 
@@ -254,6 +256,7 @@ impl Index {
         is_mostly_absent(&objects) || is_mostly_absent(&policies)
     }
 
+    /// Puts the objects of the burst back into the index, and returns their keys.
     fn restore_burst(&mut self) -> Vec<ObjectKey> {
         let mut restored = Vec::new();
         for Deleted { key, entry, .. } in std::mem::take(&mut self.burst.deleted) {
@@ -264,7 +267,7 @@ impl Index {
         restored
     }
 
-    /// A deleted filter with a rollout remains until the last wave.
+    /// Removes the absent objects that are neither held nor stand-ins. A filter with a rollout remains until the last wave.
     fn remove_unheld(&mut self, desired: &Desired) {
         let mut held = self.state.held_deletions.clone();
         held.extend(self.stand_ins().keys().cloned());
@@ -275,7 +278,7 @@ impl Index {
         self.remove_unused_sets();
     }
 
-    /// A deleted set remains while a filter uses it, because its removal would change what the filter does.
+    /// Removes the deleted sets that no filter uses. A used set remains, because its removal would change what the filter does.
     pub(super) fn remove_unused_sets(&mut self) {
         let mut used = sets::in_use(&self.state.entries);
         used.extend(self.burst.sets().cloned());
@@ -285,6 +288,7 @@ impl Index {
     }
 }
 
+/// Whether the guard may hold the deletion of this object.
 fn is_guarded(guard: &DeletionGuard, desired: &Desired, key: &ObjectKey) -> bool {
     let exposes_cluster = desired.nodes.is_some() && key.kind == Kind::XdpLoadBalancer;
     guard.enabled && !exposes_cluster && !guard.confirmed.contains(&key.to_string())

@@ -15,7 +15,9 @@ const USUAL_API_PORT: u16 = 6443;
 /// The failsafe applies to all nodes, so this port would also exempt every ingress controller from the filters.
 const HTTPS_PORT: u16 = 443;
 
-/// Takes from `previous` whatever the source cannot read at present. Otherwise an allow-list could cut off the API server or pods.
+/// Returns the configured fleet with the API server's ports and the CNI's pools.
+///
+/// Values that the source cannot read at present come from `previous`. Otherwise an allow-list could cut off the API server or pods.
 pub fn complete(configured: &Fleet, desired: &Desired, previous: &Fleet) -> Fleet {
     let mut fleet = configured.clone();
 
@@ -63,13 +65,15 @@ fn nodes(desired: &Desired) -> impl Iterator<Item = &NodeObject> {
     desired.nodes.iter().flat_map(BTreeMap::values)
 }
 
-/// Such a pool would admit the whole LAN. The CNIs' defaults, 192.168.0.0/16 and 10.0.0.0/8, often do.
+/// Whether the pool contains a node's address, so that it would admit the whole LAN.
+/// The CNIs' defaults, 192.168.0.0/16 and 10.0.0.0/8, often do.
 fn contains_a_node(pool: &IpNet, desired: &Desired) -> bool {
     nodes(desired).flat_map(|node| &node.addresses).any(|address| pool.contains(address))
 }
 
 impl Index {
-    /// Returns a pool of the CNI of which at most the nodes' own subnet counts as the cluster.
+    /// Returns a pool of the CNI that the cluster's networks lack. A network inside the pool stands for it, unless that network
+    /// contains a node.
     pub fn omitted_pool(&self) -> Option<IpNet> {
         let networks = &self.state.fleet.cluster_networks;
         let is_listed = |pool: &IpNet| {

@@ -25,10 +25,10 @@ impl Index {
         }
         let state = self.state.hosts.entry(name.to_owned()).or_default();
         let before = std::mem::replace(state, state.after(lookup, now));
-        let period = |state: &HostState| state.resolved_at.map(|at| at / COMMIT_INTERVAL_MS);
+        let commit_interval_number = |state: &HostState| state.resolved_at.map(|at| at / COMMIT_INTERVAL_MS);
         let is_due = before.addresses != state.addresses
             || before.error != state.error
-            || period(&before) != period(state);
+            || commit_interval_number(&before) != commit_interval_number(state);
         if is_due {
             self.resolve_sets();
         }

@@ -50,12 +50,12 @@ impl Index {
         }
     }
 
-    /// The rollout of a later edit goes on.
+    /// Marks the rollout of the inherited version as done. The rollout of a later edit is not affected.
     fn complete_inherited_rollout(&mut self, key: &ObjectKey) {
         let Some(entry) = self.state.entries.get_mut(key) else { return };
-        let inherited = entry.previous().map(|filter| filter.object.generation);
+        let inherited_generation = entry.previous().map(|filter| filter.object.generation);
         let Some(rollout) = &mut entry.rollout else { return };
-        if rollout.target == inherited && rollout.is_under_way() {
+        if rollout.target == inherited_generation && rollout.is_under_way() {
             rollout.progress = Progress::done();
         }
     }

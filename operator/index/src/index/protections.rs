@@ -45,7 +45,7 @@ impl Index {
         self.is_paused = is_paused;
     }
 
-    /// Nodes drop nothing while a `neverDrop` set is missing.
+    /// Returns the settings of a protection's defences. Returns `None` while a `neverDrop` set is missing, so that nodes drop nothing.
     pub(super) fn standby(&self, protection: &Protection) -> Option<Standby> {
         let has_contents = |name: &String| self.sets.contents().any(|(loaded, _)| loaded == name);
         if !protection.never_drop_sets.iter().all(has_contents) {
@@ -56,6 +56,7 @@ impl Index {
         Some(protection.standby(self.state.fleet.sampling.max_samples_per_second, decisions))
     }
 
+    /// Returns the sampling filter of each protection, and the filters of the mitigations.
     pub(super) fn derived_filters(&self) -> impl Iterator<Item = Versions<'_>> {
         let sampling = self.protections().map(|protection| {
             Arc::new(Filter {
@@ -63,7 +64,7 @@ impl Index {
                 ..protection.sampling_filter()
             })
         });
-        // An empty stand-in for a `neverDrop` set would spare nobody.
+        // A mitigation waits for its `neverDrop` sets. Nodes treat an unloaded set as empty, so it would exempt no address.
         let has_sets =
             |filter: &&Arc<Filter>| filter.sets().all(|name| !self.state.unloaded_sets.contains(name));
         let mitigations = self.mitigations.iter().filter(has_sets).cloned().map(|filter| {

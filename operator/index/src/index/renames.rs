@@ -79,7 +79,7 @@ fn arriving_filter(entry: &IndexEntry) -> Option<&Filter> {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Resemblance {
     equal_rules: usize,
-    /// Counts a shared default drop. Also counts shared rule names, if the deletion would take its time anyway.
+    /// Counts a shared default drop. Shared rule names also count if the old filter has a rollout, which delays its deletion anyway.
     weak_similarities: usize,
 }
 

@@ -19,6 +19,7 @@ impl Index {
         let known = self.sets.known(&self.state.entries);
         let next_state =
             |entry: &IndexEntry| match usable_version::usable(entry, &known, &self.state.unloaded_sets) {
+                // The entry is not a filter, or has no usable version.
                 (None, _) if !entry.deleted => entry.rollout.clone(),
                 // A rolled-back version must not be retried just because its sets disappear and return.
                 (_, Some(_)) if entry.is_rolled_back() => entry.rollout.clone(),
@@ -55,6 +56,7 @@ impl Index {
         let mut moved = false;
         for entry in self.state.entries.values_mut() {
             if entry.observe(observations_of(observations, entry), awaits_other_rollout, now) {
+                // The nodes have not reported on this step yet, so the retried rollouts after it must wait.
                 awaits_other_rollout = true;
                 moved = true;
             }

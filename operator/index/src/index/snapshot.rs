@@ -33,7 +33,7 @@ impl Index {
         if too_large.is_empty() { snapshot } else { self.snapshot_with(&nodes, &resolved, &too_large) }
     }
 
-    /// The balancers in `too_large`, by uid, stay at their active version.
+    /// Builds a snapshot in which the balancers in `too_large`, by uid, stay at their active version.
     fn snapshot_with(
         &self,
         nodes: &[KnownNode],
@@ -54,7 +54,7 @@ impl Index {
 
         let sets = self.sets.contents().map(|(name, contents)| (name.clone(), contents.clone()));
         let unloaded = self.state.unloaded_sets.iter().map(|name| (name.clone(), Arc::default()));
-        let written = self.state.entries.values().filter(|entry| !entry.generated);
+        let user_written = self.state.entries.values().filter(|entry| !entry.generated);
         let unreadable = self.state.entries.iter().filter(|(_, entry)| entry.is_unreadable());
         Snapshot {
             fleet: self.resolved_fleet(),
@@ -62,7 +62,7 @@ impl Index {
             sets: unloaded.chain(sets).chain(self.built_in_sets(nodes)).collect(),
             timetables: self.sets.timetables.encoded(),
             rejected,
-            arrivals: written.map(|entry| (entry.uid.clone(), entry.first_seen)).collect(),
+            arrivals: user_written.map(|entry| (entry.uid.clone(), entry.first_seen)).collect(),
             pools,
             pool_overlaps: self.state.pool_overlaps(),
             upstream,

@@ -40,6 +40,7 @@ impl Index {
 
     /// Completes the deletions without waiting. Returns true if there were any.
     pub(super) fn release_stand_ins(&mut self) -> bool {
+        // Treat every object as working for one call, so that no deletion has a replacement to wait for.
         let all_versions = self.state.entries.values().map(version).collect();
         let working = std::mem::take(&mut self.stand_ins.working);
         let has_released = self.set_working(all_versions);
@@ -47,7 +48,7 @@ impl Index {
         has_released
     }
 
-    /// Hides the deletions that must wait.
+    /// Marks each deleted object that must wait for its replacement as unread in `desired`, so that the index keeps it.
     pub(super) fn keep_stand_ins(&mut self, desired: &mut Cow<Desired>) {
         let mut waiting = BTreeMap::new();
         for (key, entry) in &self.state.entries {
@@ -80,7 +81,9 @@ fn version(entry: &IndexEntry) -> (String, i64) {
     (entry.uid.clone(), entry.generation)
 }
 
-/// Whether `new` continues `old`, and is invalid or has other interfaces. Any other rename takes one step, and needs no room for both.
+/// Whether `new` continues `old`, and is invalid or has other interfaces.
+///
+/// Any other rename replaces the object in one step, so that nodes need no room for both objects.
 fn is_risky_rename(old: &IndexEntry, new: &IndexEntry, object: &Object) -> bool {
     match (&old.last_valid, &new.last_valid, object) {
         (Some(Policy::Filter(old)), Some(Policy::Filter(new)), _) => {
@@ -95,8 +98,8 @@ fn is_risky_rename(old: &IndexEntry, new: &IndexEntry, object: &Object) -> bool 
             old.interfaces != new.interfaces && old.nodes == new.nodes && old.targets == new.targets
         }
         (Some(Policy::Protection(_)), None, Object::Protection(_)) => true,
-        (Some(Policy::Balancer(old)), valid, Object::Balancer(written)) if !new.generated => {
-            continues(written, old)
+        (Some(Policy::Balancer(old)), valid, Object::Balancer(new_object)) if !new.generated => {
+            continues(new_object, old)
                 && !matches!(valid, Some(Policy::Balancer(new)) if new.interfaces == old.interfaces)
         }
         _ => false,

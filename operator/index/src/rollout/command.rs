@@ -9,7 +9,7 @@ use std::str::FromStr;
 pub const ANNOTATION: &str = "sluice.dev/rollout";
 /// The CLI repeats a pause or an abort here, because a GitOps tool restores a committed [`ANNOTATION`].
 pub const STOP_ANNOTATION: &str = "sluice.dev/rollout-stop";
-/// The stored suffix of a command that is older than the generation that it names.
+/// The stored suffix of a command that was written before the generation that it names existed.
 const EARLY: &str = " (early)";
 const HASH_DIGITS: usize = 12;
 

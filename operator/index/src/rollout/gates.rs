@@ -8,6 +8,8 @@ use crate::rollout::{Baseline, NodeObservation, NodePhase, Progress};
 const MIN_PACKETS_PER_SECOND: f64 = 100.0;
 /// The maximum number of nodes that a message lists.
 const MAX_LISTED_NODES: usize = 3;
+const PARTS_PER_MILLION: f64 = 1e6;
+const MILLIONTHS_PER_PERCENT: f64 = 1e4;
 
 /// A packet ratio that is compared between updated nodes and the other nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -227,12 +229,16 @@ impl Ratio {
                 }
             }
         }
-        if total >= MIN_PACKETS_PER_SECOND { Some((lost / total * 1e6).round() as u32) } else { None }
+        if total >= MIN_PACKETS_PER_SECOND {
+            Some((lost / total * PARTS_PER_MILLION).round() as u32)
+        } else {
+            None
+        }
     }
 }
 
 fn percent(millionths: u32) -> String {
-    format!("{:.1} %", f64::from(millionths) / 1e4)
+    format!("{:.1} %", f64::from(millionths) / MILLIONTHS_PER_PERCENT)
 }
 
 pub(crate) fn short_list(nodes: &[String]) -> String {

@@ -169,9 +169,9 @@ impl RolloutContext<'_> {
         }
 
         let waves = self.waves();
-        let begun = if progress.waits() { 0 } else { progress.wave + 1 };
+        let next_wave = if progress.waits() { 0 } else { progress.wave + 1 };
         let mut reach = progress.reach;
-        for (position, wave) in waves.iter().enumerate().skip(begun) {
+        for (position, wave) in waves.iter().enumerate().skip(next_wave) {
             reach = wave.scope.reach(self.policy, nodes, reach);
             if reach.covers(self.policy, node.name, node.canary) {
                 return Some((position + 1, waves.len()));
@@ -207,6 +207,7 @@ impl RolloutContext<'_> {
         progress.retried && self.awaits_other_rollout
     }
 
+    /// Steps a rollout whose gates pass. It waits for the wave to complete, holds, and then starts the next wave.
     fn advance(&self, progress: &Progress, phase: &Phase, nodes: &[NodeObservation], now: i64) -> Progress {
         // If the wave has lost all its nodes, another node must try the version before the next wave.
         if !nodes.is_empty() && self.reached(progress, nodes).next().is_none() {
@@ -214,7 +215,7 @@ impl RolloutContext<'_> {
             return Progress { phase: Phase::Advancing, reach, since: now, ..progress.clone() };
         }
         let complete = self.is_complete(progress, nodes);
-        let since = match phase {
+        let hold_start = match phase {
             // If the clock was set back, restart the hold rather than extend it.
             Phase::Holding { since } => (*since).min(now),
             _ if complete => now,
@@ -222,10 +223,10 @@ impl RolloutContext<'_> {
             Phase::Halted(_) => return progress.clone(),
             _ => return Progress { phase: Phase::Advancing, ..progress.clone() },
         };
-        let hold_end = since.saturating_add(self.hold_ms(progress));
+        let hold_end = hold_start.saturating_add(self.hold_ms(progress));
         // A new leader must have reports from the whole wave before it advances.
         if !complete || now < hold_end || self.waits_for_others(progress) {
-            return Progress { phase: Phase::Holding { since }, ..progress.clone() };
+            return Progress { phase: Phase::Holding { since: hold_start }, ..progress.clone() };
         }
         self.start_wave(progress, progress.wave + 1, nodes, now)
     }
@@ -244,6 +245,7 @@ impl RolloutContext<'_> {
         Progress { wave: waves.len() - 1, since: now, baseline, ..Progress::done() }
     }
 
+    /// Assigns the version to all nodes. The rollout is done once they all have been reached and none is pending.
     fn promote(&self, progress: &Progress, nodes: &[NodeObservation], now: i64) -> Progress {
         let last_wave = self.waves().len() - 1;
         let on_all_nodes = Progress { wave: last_wave, reach: WaveCutoff::ALL, ..progress.clone() };

@@ -36,6 +36,7 @@ impl WaveCutoff {
 /// Returns the hash that orders a policy's nodes. It is the same on every replica.
 fn node_hash(policy: &str, node: &str) -> u64 {
     let Hash(bytes) = Hash::of(format!("{policy}\n{node}").as_bytes());
+    // The first eight bytes, as a big-endian number.
     bytes.iter().take(8).fold(0, |hash, byte| (hash << 8) | u64::from(*byte))
 }
 

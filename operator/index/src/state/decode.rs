@@ -46,6 +46,7 @@ impl IndexState {
         (state, problems)
     }
 
+    /// Adds a stored `[key, entry]` pair. Returns a message if the pair is unreadable.
     fn add_entry(&mut self, pair: Value) -> Result<(), String> {
         let Ok(key) = ObjectKey::deserialize(&pair[0]) else {
             let problem = format!("entry {}: unknown kind", pair[0]);
@@ -67,7 +68,8 @@ impl IndexState {
     }
 }
 
-/// A value that is no list becomes one item, which is then carried along like any other unreadable item.
+/// Removes a field and returns its items. A value that is not a list becomes one item, which is then carried along like
+/// any other unreadable item.
 fn take_list(fields: &mut Map<String, Value>, name: &str) -> Vec<Value> {
     match fields.remove(name) {
         Some(Value::Array(items)) => items,
@@ -75,7 +77,9 @@ fn take_list(fields: &mut Map<String, Value>, name: &str) -> Vec<Value> {
     }
 }
 
-/// A node's agent reports these facts again when it connects. Its labels are kept, so that policies still select it.
+/// Resets the record of a node that this release cannot read.
+///
+/// The node's agent reports its facts again when it connects. Its labels are kept, so that policies still select it.
 fn reset_if_unreadable(node: &mut Value) {
     let readable = Node::deserialize(&*node).unwrap_or_else(|_| Node {
         labels: Deserialize::deserialize(&node["labels"]).unwrap_or_default(),
@@ -84,7 +88,9 @@ fn reset_if_unreadable(node: &mut Value) {
     *node = serde_json::to_value(readable).expect(STRING_KEYS);
 }
 
-/// Also fails on unknown fields that hold something: a rule read without one of its conditions would match too much.
+/// Deserializes a stored value, and fails if it has an unknown field that is not empty.
+///
+/// A rule read without one of its conditions would match too much.
 fn read_whole<T: DeserializeOwned + serde::Serialize>(stored: &Value) -> Result<T, String> {
     let read = T::deserialize(stored).map_err(|error| error.to_string())?;
     match lost_field(stored, &serde_json::to_value(&read).expect(STRING_KEYS)) {
