@@ -56,11 +56,14 @@ impl<'a> EventBuilder<'a> {
 
     /// Reports each new phase, and nodes that cannot load the rules.
     fn add_for_mitigation(&mut self, before: &Value, after: &Value) {
-        let phase = text(after, "phase");
+        let phase = string_field(after, "phase");
         if before["phase"] != phase {
             let peak = &after["peak"]["packetsPerSecond"];
-            let flood =
-                format!("{} to {}, peak {peak} packets/s", text(after, "vector"), text(after, "target"));
+            let flood = format!(
+                "{} to {}, peak {peak} packets/s",
+                string_field(after, "vector"),
+                string_field(after, "target")
+            );
             let note = match after["message"].as_str() {
                 Some(message) => format!("{flood}; {message}"),
                 None => flood,
@@ -77,14 +80,13 @@ impl<'a> EventBuilder<'a> {
     /// Returns the events for new drift on a node. `reported_count` gives the count that was already reported for each kind.
     pub fn of_drift(mut self, node: &NodeState, reported_count: impl Fn(&str) -> u64) -> Vec<Event> {
         for (kind, drift) in &node.drift {
-            let times = drift.times.saturating_sub(reported_count(kind));
-            if times > 0 {
+            let new_occurrences = drift.times.saturating_sub(reported_count(kind));
+            if new_occurrences > 0 {
                 let reason = if drift.repaired { "DriftRepaired" } else { "DriftFound" };
-                self.add(
-                    true,
+                self.add_warning(
                     reason,
                     format!("{kind} {}", drift.place).trim(),
-                    drift_note(kind, drift, times),
+                    drift_note(kind, drift, new_occurrences),
                 );
             }
         }
@@ -108,7 +110,7 @@ impl<'a> EventBuilder<'a> {
         if ready.status == "True" {
             let has_just_expired = has_new_reason && ready.reason == reason::EXPIRED;
             if ready_before.status != "True" || has_just_expired {
-                self.add(false, ready.reason, condition_type::READY, ready.message.to_owned());
+                self.add_normal(ready.reason, condition_type::READY, ready.message.to_owned());
             }
             return;
         }
@@ -116,10 +118,11 @@ impl<'a> EventBuilder<'a> {
         // A generation that waits for another object is rejected, but not yet Stalled.
         let is_rejected = Condition::of(after, condition_type::ACCEPTED).status == "False";
         if has_new_reason && (is_rejected || self.is_warning(&ready)) {
-            self.add(true, ready.reason, condition_type::READY, ready.message.to_owned());
+            self.add_warning(ready.reason, condition_type::READY, ready.message.to_owned());
         }
     }
 
+    /// Whether a Ready condition that is not true causes a Warning Event.
     fn is_warning(&self, ready: &Condition) -> bool {
         let policy_warnings = [
             reason::UNREACHABLE,
@@ -135,14 +138,18 @@ impl<'a> EventBuilder<'a> {
 
     /// Reports the start of each wave and the end of the rollout. Failures are reported as conditions.
     fn add_for_rollout(&mut self, before: &Value, after: &Value) {
-        let is_running = |rollout: &Value| ["Advancing", "Holding"].contains(&text(rollout, "phase"));
-        let wave = text(after, "wave");
-        let is_new_wave = !is_running(before) || text(before, "wave") != wave;
+        let is_running = |rollout: &Value| ["Advancing", "Holding"].contains(&string_field(rollout, "phase"));
+        let wave = string_field(after, "wave");
+        let is_new_wave = !is_running(before) || string_field(before, "wave") != wave;
         if is_running(after) && is_new_wave {
-            self.add(false, reason::ROLLING_OUT, &format!("wave {wave}"), text(after, "message").to_owned());
-        } else if text(after, "phase") == "Done" && is_running(before) {
+            self.add_normal(
+                reason::ROLLING_OUT,
+                &format!("wave {wave}"),
+                string_field(after, "message").to_owned(),
+            );
+        } else if string_field(after, "phase") == "Done" && is_running(before) {
             let note = format!("rollout finished: {} of {} nodes updated", after["updated"], after["total"]);
-            self.add(false, "RolledOut", "Done", note);
+            self.add_normal("RolledOut", "Done", note);
         }
     }
 
@@ -150,7 +157,7 @@ impl<'a> EventBuilder<'a> {
         let nics = |status: &Value| status["nics"].as_array().cloned().unwrap_or_default();
         let old_nics = nics(before);
         for nic in nics(after) {
-            let name = text(&nic, "name");
+            let name = string_field(&nic, "name");
             let foreign = &nic["foreignProgram"];
             let Some(id) = foreign["id"].as_u64() else { continue };
             if old_nics.iter().any(|old| old["name"] == name && old["foreignProgram"]["id"] == id) {
@@ -162,8 +169,16 @@ impl<'a> EventBuilder<'a> {
                 "interface {name} has a foreign XDP program (id {id}, mode {mode}, {program_name}), so policies with hook \
                  Xdp are not enforced on it: remove the program, or exclude the interface"
             );
-            self.add(true, "ForeignProgram", &format!("{name} {id}"), note);
+            self.add_warning("ForeignProgram", &format!("{name} {id}"), note);
         }
+    }
+
+    fn add_normal(&mut self, reason: &str, action: &str, note: String) {
+        self.add(false, reason, action, note);
+    }
+
+    fn add_warning(&mut self, reason: &str, action: &str, note: String) {
+        self.add(true, reason, action, note);
     }
 
     fn add(&mut self, warning: bool, reason: &str, action: &str, mut note: String) {
@@ -195,9 +210,9 @@ impl Condition<'_> {
             return Condition::default();
         };
         Condition {
-            status: text(condition, "status"),
-            reason: text(condition, "reason"),
-            message: text(condition, "message"),
+            status: string_field(condition, "status"),
+            reason: string_field(condition, "reason"),
+            message: string_field(condition, "message"),
         }
     }
 }
@@ -229,7 +244,7 @@ impl Cause<'_> {
 }
 
 /// Returns a string field of a JSON object, or an empty string if there is none.
-fn text<'a>(object: &'a Value, field: &str) -> &'a str {
+fn string_field<'a>(object: &'a Value, field: &str) -> &'a str {
     object[field].as_str().unwrap_or_default()
 }
 

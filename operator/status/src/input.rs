@@ -40,7 +40,8 @@ pub struct StatusInput {
     pub unready_nodes: Arc<BTreeSet<String>>,
     /// Wall-clock time in Unix milliseconds, for comparison with the creation times in `missing_agents`.
     pub at: i64,
-    /// The reason and message if a deleted object is still enforced. GitOps tools can learn that only from another object.
+    /// The reason and message if another object is deleted but still enforced. That object has no status left for
+    /// GitOps tools to read.
     pub blocked_deletion: Option<(&'static str, String)>,
     pub upstream: UpstreamInfo,
     pub cni_conflict: Option<sluice_index::CniConflict>,

@@ -161,7 +161,7 @@ fn round_share(value: f64) -> f64 {
     (value * 1e6).round() / 1e6
 }
 
-/// The API server's integers are signed.
+/// Rounds a rate. The values are capped at `i64::MAX`, because the API server's integers are signed.
 fn traffic_rate(rate: Rate) -> TrafficRate {
     let whole = |value: f64| (value.round() as i64).unsigned_abs();
     TrafficRate {

@@ -37,8 +37,9 @@ pub struct NodeCounts {
     pub unreachable: u32,
     /// The nodes among `unreachable` that Kubernetes reports as down.
     pub down: Vec<Arc<str>>,
-    /// The reachable nodes that still enforce an expired filter. The next field counts unreachable ones by their last report.
+    /// The reachable nodes that still enforce an expired filter.
     pub expired_but_active: u32,
+    /// The unreachable nodes whose last report has an expired filter.
     pub expired_but_unreachable: u32,
     /// The selected interfaces of all nodes, including missing interfaces.
     pub interfaces_desired: u32,
@@ -87,11 +88,14 @@ pub fn count_nodes(input: &StatusInput, registry: &NodeRegistry, now: i64) -> No
     counts.note_cni_conflict(input);
     let mut joining = 0;
     let served_since = LazyCell::new(|| registry.served_since(&input.uid, now));
-    // A node that lacks a Service attracts none of its traffic, so it still counts as away. One with an older generation may.
+    // A returning node that has not loaded a Service attracts none of its traffic, so it still counts as unreachable. A node with an
+    // older generation may attract traffic, so it counts as pending.
     let is_catching_up = |node: &NodeState| {
         input.balancer().is_some_and(|balancer| balancer.is_service)
             && node.policies.get(&input.uid).is_none()
-            && node.recent_return(now).is_some_and(|at| served_since.is_some_and(|since| since < at))
+            && node
+                .recent_return(now)
+                .is_some_and(|returned_at| served_since.is_some_and(|since| since < returned_at))
     };
 
     for expected in &*input.nodes {

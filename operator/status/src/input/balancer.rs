@@ -41,7 +41,7 @@ pub struct BalancerInfo {
     pub stranded: Option<(IpAddr, String)>,
     /// The reason and the message for a VIP that is meant for a LAN or a BGP peer, and that no node or an outdated node announces.
     pub unannounced: Option<(&'static str, String)>,
-    /// Describes a node that only the exclusion label keeps from being selected, if no node is.
+    /// If no node is selected, describes a node that would be selected without its exclusion label.
     pub exclusion: Option<String>,
     /// A VIP that has a blackhole route.
     pub blackholed: Option<IpAddr>,

@@ -33,7 +33,7 @@ impl<'a> BgpSessions<'a> {
         sessions.filter(|session| session.is_established).collect()
     }
 
-    /// Returns the sessions that a peer's status lists.
+    /// Returns the sessions that a peer's status lists. Those that are not established come first.
     pub fn listed(&self, uid: &str) -> Vec<BgpSession> {
         let mut sessions = self.by_peer.get(uid).cloned().unwrap_or_default();
         sessions.sort_by_key(|(_, session)| session.is_established);
@@ -49,7 +49,7 @@ impl<'a> BgpSessions<'a> {
     pub fn unannounced(&self, vip: IpAddr, peers: &[Arc<BgpPeer>]) -> Option<String> {
         let covering: Vec<_> =
             peers.iter().filter(|peer| peer.settings.covers(vip)).map(|peer| &peer.object).collect();
-        let first = &covering.first()?.name;
+        let first_peer = &covering.first()?.name;
 
         let mut established = Vec::new();
         for peer in &covering {
@@ -80,12 +80,12 @@ impl<'a> BgpSessions<'a> {
                 "no node announces {vip}: the nodes that have a session with XdpBgpPeer {peer} cannot serve it, or the session \
                  lacks its IP family: compare the nodeSelectors, and see the peer's status.sessions"
             ),
-            None => format!("no node announces {vip}: see the status of XdpBgpPeer {first}"),
+            None => format!("no node announces {vip}: see the status of XdpBgpPeer {first_peer}"),
         })
     }
 }
 
-/// An agent before release 0.5.0 reports only the IP families of its routes.
+/// Whether the session announces the VIP. An agent before release 0.5.0 reports only the IP families of its routes.
 pub(super) fn carries(session: &BgpSession, vip: IpAddr) -> bool {
     match (&session.routes, vip) {
         (Some(routes), IpAddr::V4(vip)) => routes.ipv4.as_chunks().0.binary_search(&vip.octets()).is_ok(),

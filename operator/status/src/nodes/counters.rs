@@ -21,8 +21,8 @@ pub fn counters_of<'a>(
     counters: &'a Counters,
     uid: &str,
 ) -> impl Iterator<Item = (&'a str, &'a str, &'a Total)> {
-    let first = (uid.to_owned(), String::new(), String::new());
-    let of_policy = counters.range(first..).take_while(move |((other, ..), _)| other == uid);
+    let lowest_key = (uid.to_owned(), String::new(), String::new());
+    let of_policy = counters.range(lowest_key..).take_while(move |((other, ..), _)| other == uid);
     of_policy.map(|((_, name, verdict), total)| (name.as_str(), verdict.as_str(), total))
 }
 

@@ -14,6 +14,8 @@ use crate::nodes::registry::NodeRegistry;
 
 /// Two nodes can both report a VIP for this long during a failover, because their reports are not synchronised.
 const HANDOVER_MS: i64 = 5_000;
+/// A node that has reported a VIP for longer than this is past any failover.
+const LASTING_OWNER_MS: i64 = 2 * HANDOVER_MS;
 
 /// The reports of all reachable nodes, by VIP.
 #[derive(Debug, Default)]
@@ -51,9 +53,9 @@ impl<'a> Announcers<'a> {
 
     fn add_node(&mut self, name: &'a str, node: &'a NodeState, now: i64) {
         let has_recent_report = node.connected && now - node.last_report < HANDOVER_MS;
-        for (vip, since) in &node.layer2.announced {
+        for (vip, announced_since) in &node.layer2.announced {
             self.nodes.entry(*vip).or_insert(name);
-            if has_recent_report && now - since > 2 * HANDOVER_MS {
+            if has_recent_report && now - announced_since > LASTING_OWNER_MS {
                 self.lasting_owners.entry(*vip).or_default().push(name);
             }
         }
@@ -84,7 +86,8 @@ impl<'a> Announcers<'a> {
         }
 
         let has_peer = || snapshot.bgp_peers.iter().any(|peer| peer.settings.covers(vip));
-        if AddressPool::layer2_of(&snapshot.pools, vip) != Some(true) || has_peer() {
+        let is_meant_for_lan = AddressPool::layer2_of(&snapshot.pools, vip) == Some(true);
+        if !is_meant_for_lan || has_peer() {
             return None;
         }
         let message = format!(
@@ -111,6 +114,7 @@ impl<'a> Announcers<'a> {
         Some((reason::PENDING, message))
     }
 
+    /// Describes a known cause that keeps every node from announcing the VIP.
     fn obstacle(&self, vip: IpAddr, snapshot: &Snapshot) -> Option<String> {
         if snapshot.bgp_peers.iter().any(|peer| peer.settings.covers(vip)) {
             return self.bgp.unannounced(vip, &snapshot.bgp_peers);
@@ -154,7 +158,8 @@ impl<'a> Announcers<'a> {
 
     fn other_host(&self, vips: &[IpAddr]) -> Option<String> {
         let (vip, (node, mac)) = vips.iter().find_map(|vip| self.conflicts.get_key_value(vip))?;
-        Some(if mac.is_empty() {
+        let is_network_or_broadcast = mac.is_empty();
+        Some(if is_network_or_broadcast {
             format!(
                 "{vip} is the network or broadcast address of a subnet of node {node}: use another address"
             )

@@ -133,6 +133,7 @@ pub struct DriftOnNode {
     /// The location of the last occurrence. `repaired` tells whether the agent repaired it.
     pub place: String,
     pub repaired: bool,
+    /// The time of the last occurrence, in milliseconds.
     pub(crate) at: i64,
     /// The agent's own count.
     pub(crate) counted: u64,
@@ -198,7 +199,9 @@ impl NodeState {
         let key =
             |sample: &CounterSample| (sample.policy_uid.clone(), sample.name.clone(), sample.verdict.clone());
         let samples: BTreeMap<_, _> = report.counters.iter().map(|sample| (key(sample), sample)).collect();
-        // Only a full report has an unchanged statistic. An agent sends one on each new stream, and after it removes a counter.
+        // An ordinary report omits unchanged values, so an unchanged statistic marks a full report. An agent sends a
+        // full report on each
+        // new stream, and after it removes a counter.
         let is_full_report = report.stats.iter().any(|(name, value)| self.stats.get(name) == Some(value));
         if is_full_report {
             for (key, _) in self.counters.extract_if(.., |key, _| !samples.contains_key(key)) {

@@ -16,6 +16,8 @@ use crate::nodes::policy_results::ResultInterner;
 const MAX_DRIFT_KINDS: usize = 32;
 /// Rates assume that a report covers at least this long.
 const MIN_REPORT_INTERVAL_MS: i64 = 100;
+/// The join time of a node that is not joining.
+const EXISTING_MEMBER: i64 = 0;
 
 /// The latest state of each node. The caller passes in all times, in milliseconds. Status snapshots share unchanged nodes.
 #[derive(Debug, Default)]
@@ -176,7 +178,7 @@ impl NodeRegistry {
     /// Ends the node's joining period, because its agent was expected long ago.
     pub fn overdue(&mut self, name: &str) {
         if let Some(node) = self.node_mut(name) {
-            node.joined = 0;
+            node.joined = EXISTING_MEMBER;
         }
     }
 
@@ -274,13 +276,14 @@ impl NodeRegistry {
 
 /// Returns the milliseconds that a report covers. The agent's clock is preferred, because reports that were held up arrive together.
 fn interval_ms(node: &NodeState, report: &Report, now: i64) -> i64 {
+    // `measured_at` is 0 before the first report, and if the agent does not report it.
     let has_clock = 0 < node.measured_at && node.measured_at < report.measured_at;
     if has_clock { report.measured_at - node.measured_at } else { now - node.last_report }
 }
 
 /// Returns the join time. A node that already has a plan is an existing member, even if this store does not know it.
 fn join_time(hello: &Hello, now: i64) -> i64 {
-    if hello.last_epoch.is_some() { 0 } else { now }
+    if hello.last_epoch.is_some() { EXISTING_MEMBER } else { now }
 }
 
 #[cfg(test)]

@@ -46,7 +46,7 @@ pub fn confinement(kind: RouteKind, communities: &[u32]) -> Option<String> {
 }
 
 impl UpstreamInfo {
-    /// Only the first problem is kept.
+    /// Records the problem, unless there already is one.
     fn add_problem(&mut self, problem: Problem) {
         if self.problem.is_none() {
             self.problem = Some(problem);
@@ -155,6 +155,7 @@ impl Carrier<'_> {
         })
     }
 
+    /// Checks that the peer exists, and has a session that can carry routes of this kind.
     fn check(&self, kind: RouteKind) -> Result<(), Problem> {
         let name = self.name;
         let message = match self.sessions.as_deref() {
@@ -174,6 +175,7 @@ impl Carrier<'_> {
         Err((reason::NOT_ANNOUNCED, message))
     }
 
+    /// Checks that the announcement fits within the peer's limit, and that a node has sent this generation of it.
     fn check_sent(&self, Announcement { uid, generation, .. }: &Announcement) -> Result<(), Problem> {
         let name = self.name;
         let sessions = || self.sessions.iter().flatten();

@@ -91,6 +91,7 @@ fn find_cause(query: &DiagnoseInput) -> Finding {
         .unwrap_or_else(|| from_report(query, expected, node))
 }
 
+/// Returns the generation that the node enforces, and the time at which it first reported that.
 fn enforced(query: &DiagnoseInput) -> Option<(i64, i64)> {
     let policies = &query.node?.policies;
     let uid = &query.input.uid;
@@ -201,7 +202,8 @@ fn from_report(query: &DiagnoseInput, expected: &Expected, node: &NodeState) -> 
 }
 
 fn pending_message(expected: &Expected, node: &NodeState) -> String {
-    if node.turn_request != 0 {
+    let waits_for_turn = node.turn_request != 0;
+    if waits_for_turn {
         return "the node waits for its turn to attach, because that can reset its link".to_owned();
     }
     let last_confirmed = match &node.plan {

@@ -46,10 +46,7 @@ pub(crate) fn node_progress(
     match &input.detail {
         Detail::Set(set) => set_on_node(node.sets.get(&set.name), expected, node, now),
         Detail::BgpPeer(_) => unserved(node, now).unwrap_or_else(|| session_on_node(input, expected, node)),
-        Detail::Protection(_)
-            if node.greeted
-                && !node.capabilities.as_ref().is_some_and(|capabilities| capabilities.sampling) =>
-        {
+        Detail::Protection(_) if is_known_to_lack_sampling(node) => {
             let message = format!(
                 "its agent (version {}) cannot sample, so floods to this node go undetected: upgrade the agent",
                 node.version
@@ -62,6 +59,10 @@ pub(crate) fn node_progress(
         | Detail::Mitigation(_)
         | Detail::AddressPool(_) => policy_on_node(input, expected, node, now),
     }
+}
+
+fn is_known_to_lack_sampling(node: &NodeState) -> bool {
+    node.greeted && !node.capabilities.as_ref().is_some_and(|capabilities| capabilities.sampling)
 }
 
 /// Returns the progress of a node that gets no plans, because it is ahead of the store or unreachable.
@@ -139,6 +140,7 @@ fn policy_on_node(input: &StatusInput, expected: &Expected, node: &NodeState, no
         if !has_health_checks {
             return NodeProgress::Programmed;
         }
+        // Health checks change the backends through new plans, so the node must also be able to load those.
         let obstacle = match &node.rejected {
             // Any rejected plan counts here, because each failed backend produces a new plan.
             Some(rejection) if !has_plan => Some(rejected(rejection)),

@@ -39,7 +39,8 @@ pub fn programmed_since(uid: &str, expected: &Expected, node: &NodeState) -> Opt
 
 /// Whether the version awaits confirmation. A version that was confirmed earlier stays so while a later plan is pending.
 fn is_unconfirmed(uid: &str, node: &NodeState) -> bool {
-    node.unconfirmed_since.is_some_and(|trial| node.policies.since(uid).is_none_or(|since| since >= trial))
+    node.unconfirmed_since
+        .is_some_and(|trial_start| node.policies.since(uid).is_none_or(|loaded_at| loaded_at >= trial_start))
 }
 
 fn node_phase(uid: &str, expected: &Expected, node: &NodeState, now: i64) -> NodePhase {
@@ -49,7 +50,9 @@ fn node_phase(uid: &str, expected: &Expected, node: &NodeState, now: i64) -> Nod
     }
     if node.is_unreachable(now) {
         let may_be_cause = node.cut_off_by.as_ref().is_none_or(|uids| uids.contains(uid));
-        return NodePhase::Unreachable((node.greeted && may_be_cause).then_some(node.last_seen));
+        // Without a time, the gate `maxUnreachable` does not blame this rollout for the node.
+        let last_seen = (node.greeted && may_be_cause).then_some(node.last_seen);
+        return NodePhase::Unreachable(last_seen);
     }
 
     match reported_state(uid, expected, node) {
@@ -74,6 +77,7 @@ fn reported_state(uid: &str, expected: &Expected, node: &NodeState) -> Option<No
             }
             _ => None,
         },
+        // The node must not have the policy, and does not report it.
         (None, None) if has_plan && expected.withheld.is_none() => Some(NodePhase::Programmed),
         _ => None,
     }

@@ -8,7 +8,7 @@ use crate::nodes::registry::NodeRegistry;
 /// Returns the text to append to a condition's message. It is empty if no node waits.
 pub fn remark(input: &StatusInput, registry: &NodeRegistry, now: i64) -> String {
     let holders = &registry.turn_holders;
-    let Some(first) = holders.first() else { return String::new() };
+    let Some(first_holder) = holders.first() else { return String::new() };
     let results = input
         .nodes
         .iter()
@@ -20,7 +20,7 @@ pub fn remark(input: &StatusInput, registry: &NodeRegistry, now: i64) -> String 
     let is_lost = |name: &&String| registry.nodes().get(*name).is_some_and(|node| node.is_unreachable(now));
     let turn = match holders.iter().find(is_lost) {
         Some(lost) => format!("{lost} has not returned from its turn: restore or remove that node"),
-        None => format!("{first} has the turn"),
+        None => format!("{first_holder} has the turn"),
     };
     format!("; nodes attach in turns, because that can reset their links ({waiting} left; {turn})")
 }

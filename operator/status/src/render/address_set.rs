@@ -88,7 +88,7 @@ impl Conditions<'_> {
             return self.conclude(input, false, why, message);
         }
         let faults = info.error();
-        let (accepted, message) = match faults {
+        let (accepted_reason, message) = match faults {
             Some(faults) => (reason::LAST_GOOD, format!("using the last valid version of {faults}")),
             None if !info.warnings.is_empty() => (
                 reason::ACCEPTED,
@@ -96,7 +96,7 @@ impl Conditions<'_> {
             ),
             None => (reason::ACCEPTED, "the set is valid, and all of its lists were read".to_owned()),
         };
-        self.set(condition_type::ACCEPTED, true, accepted, message);
+        self.set(condition_type::ACCEPTED, true, accepted_reason, message);
         if input.nodes.is_empty() {
             let (why, message) = match &info.copied_into {
                 Some(filter) => {

@@ -11,6 +11,10 @@ use crate::progress::NodeCounts;
 
 /// The maximum number of rules that a condition's message lists.
 const MAX_NAMED_RULES: usize = 10;
+/// The index gives this generation to the rules that a renamed or recreated filter takes over from its predecessor.
+const PREDECESSOR_GENERATION: i64 = 0;
+/// The generation of an XdpNode or an XdpMitigation, whose spec never changes.
+pub(super) const FIXED_GENERATION: i64 = 1;
 
 /// Builds the conditions of one object. `previous` supplies the transition times of unchanged conditions.
 pub struct Conditions<'a> {
@@ -33,7 +37,7 @@ impl<'a> Conditions<'a> {
         self.push(kind, "Unknown", reason, message);
     }
 
-    /// Adds Ready, and Reconciling or Stalled unless it is true. Every kind that users write ends its conditions here.
+    /// Adds Ready. If that is false, also adds Reconciling or Stalled. Every kind that users write ends its conditions here.
     pub(crate) fn conclude(
         mut self,
         input: &StatusInput,
@@ -80,7 +84,9 @@ impl<'a> Conditions<'a> {
     pub fn of_policy(mut self, input: &StatusInput, counts: &NodeCounts) -> Vec<Condition> {
         if let Some((why, message)) = &input.rejection {
             let consequence = match input.active_generation {
-                Some(0) => "the rules of the filter that it replaces stay active".to_owned(),
+                Some(PREDECESSOR_GENERATION) => {
+                    "the rules of the filter that it replaces stay active".to_owned()
+                }
                 Some(generation) => format!("generation {generation} stays active"),
                 None if claim_refused(why) => {
                     "no node runs this load balancer, because it cannot use its addresses".to_owned()
@@ -99,8 +105,8 @@ impl<'a> Conditions<'a> {
             self.set(condition_type::PROGRAMMED, false, why, consequence);
             return self.conclude(input, false, why, message);
         }
-        let (accepted, message) = acceptance(input);
-        self.set(condition_type::ACCEPTED, true, accepted, message);
+        let (accepted_reason, message) = acceptance(input);
+        self.set(condition_type::ACCEPTED, true, accepted_reason, message);
         self.of_nodes(input, counts)
     }
 

@@ -64,6 +64,7 @@ fn phase(phase: &Phase) -> RolloutPhase {
 /// ones.
 pub(super) fn warnings(lints: &[Warning], notes: &BTreeMap<String, NodeNote>) -> Vec<FilterWarning> {
     let room = MAX_WARNINGS.saturating_sub(notes.len());
+    // On overflow, one place is left for the item that counts the omitted warnings.
     let shown = if lints.len() > room { room.saturating_sub(1) } else { lints.len() };
     let warning = |rule: Option<String>, reason: String, message: &str| FilterWarning {
         rule,

@@ -9,7 +9,7 @@ use sluice_crds::{
 use sluice_proto::v1;
 
 use crate::nodes::node::NodeState;
-use crate::render::conditions::Conditions;
+use crate::render::conditions::{Conditions, FIXED_GENERATION};
 
 /// `monotonic_now` is the current time on the registry's monotonic clock.
 pub fn node_status(
@@ -18,7 +18,7 @@ pub fn node_status(
     now: jiff::Timestamp,
     monotonic_now: i64,
 ) -> XdpNodeStatus {
-    let mut conditions = Conditions::new(previous, 1, now);
+    let mut conditions = Conditions::new(previous, FIXED_GENERATION, now);
     match (&node.ahead, &node.rejected) {
         (Some(why), _) => conditions.set(condition_type::READY, false, reason::EPOCH_AHEAD, why.clone()),
         _ if node.is_unreachable(monotonic_now) => {

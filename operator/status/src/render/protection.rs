@@ -5,7 +5,7 @@ use sluice_crds::{
 };
 use sluice_flood::mitigation::{Mitigation, MitigationPhase};
 
-use super::conditions::Conditions;
+use super::conditions::{Conditions, FIXED_GENERATION};
 use super::filter::warnings;
 use super::summary::{interface_summary, node_summary};
 use crate::input::{ProtectionInfo, StatusInput};
@@ -47,7 +47,8 @@ pub fn mitigation_status(
         let (why, message) = problem.unwrap_or((reason::PROGRAMMED, sent));
         upstream.announced_to = sent_to;
         status.message = (why == reason::NOT_ANNOUNCED).then(|| message.clone());
-        status.conditions = Conditions::new(previous, 1, now).conclude(input, is_ready, why, message);
+        status.conditions =
+            Conditions::new(previous, FIXED_GENERATION, now).conclude(input, is_ready, why, message);
     }
     if !record.is_on_nodes() {
         return status;
@@ -57,8 +58,7 @@ pub fn mitigation_status(
     XdpMitigationStatus {
         dropped: (packets > 0).then(|| DroppedSummary { packets, per_second, observed_at: now.to_string() }),
         nodes: Some(node_summary(counts)),
-        // The object has an empty spec, so its own generation is always 1.
-        conditions: Conditions::new(previous, 1, now).of_nodes(input, counts),
+        conditions: Conditions::new(previous, FIXED_GENERATION, now).of_nodes(input, counts),
         ..status
     }
 }

@@ -41,8 +41,10 @@ pub(super) fn readiness(input: &StatusInput, counts: &NodeCounts) -> Readiness {
         .unwrap_or_else(|| Readiness::ready(ready_message(input, counts, progress)))
 }
 
-/// These states precede NoNodes. No node is assigned a filter that has expired, a filter during the last wave of its deletion, or
-/// a first version that was rolled back.
+/// Reports an unfinished rollout or an expiry.
+///
+/// This check runs before the one for NoNodes, because no node is assigned a filter that has expired, a filter during
+/// the last wave of its deletion, or a first version that was rolled back.
 fn check_rollout_and_expiry(input: &StatusInput, counts: &NodeCounts, progress: &str) -> Option<Readiness> {
     if let Some(rollout) = input.rollout()
         && rollout.is_deletion()
@@ -113,7 +115,9 @@ fn has_too_many_unreachable(input: &StatusInput, counts: &NodeCounts) -> bool {
         return false;
     }
     let allowed = input.rollout().map_or(Share::Percent(1), |rollout| rollout.max_unreachable);
-    let excused = if counts.unreachable < counts.desired { counts.down.len() } else { 0 };
+    // Nodes that Kubernetes reports as down do not count, unless no node is reachable at all.
+    let is_any_reachable = counts.unreachable < counts.desired;
+    let excused = if is_any_reachable { counts.down.len() } else { 0 };
     counts.unreachable as usize > allowed.at_most(counts.desired as usize) + excused
 }
 

@@ -41,19 +41,21 @@ pub fn judge<'a>(
     let is_blocked =
         why == reason::ROLLING_OUT && input.rollout().is_some_and(|rollout| rollout.summary.is_blocked);
     let why = if is_blocked { reason::UNREACHABLE } else { why };
-    let wait = previous.iter().find(|old| {
+    // The condition of an earlier fault in this generation. Its transition time is the start of the wait.
+    let earlier_fault = previous.iter().find(|old| {
         [RECONCILING, STALLED].contains(&old.type_.as_str())
             && old.observed_generation == Some(generation)
             && !ADVANCING.contains(&old.reason.as_str())
     });
-    let since = wait.map_or(now, |old| from_api_time(&old.last_transition_time));
-    let is_wait_over = wait.is_some_and(|old| old.type_ == STALLED) || now.duration_since(since) >= MAX_WAIT;
+    let wait_start = earlier_fault.map_or(now, |old| from_api_time(&old.last_transition_time));
+    let is_wait_over =
+        earlier_fault.is_some_and(|old| old.type_ == STALLED) || now.duration_since(wait_start) >= MAX_WAIT;
     if ADVANCING.contains(&why) {
         Judgement { condition_type: RECONCILING, reason: why, waiting_since: None }
     } else if is_wait_over || FINAL.contains(&why) {
         Judgement { condition_type: STALLED, reason: why, waiting_since: None }
     } else {
-        Judgement { condition_type: RECONCILING, reason: why, waiting_since: Some(since) }
+        Judgement { condition_type: RECONCILING, reason: why, waiting_since: Some(wait_start) }
     }
 }
 

@@ -7,13 +7,15 @@ use serde_json::{Value, json};
 use sluice_crds::{Condition, Kind, MitigationPhase, condition_type, reason};
 use sluice_index::ObjectKey;
 
-use crate::render::conditions::Conditions;
+use crate::render::conditions::{Conditions, FIXED_GENERATION};
 use crate::writer::ExistingStatus;
 
 /// Reason of a condition after an uninstall.
 const DETACHED: &str = "Detached";
 /// Maximum number of nodes that a message names.
 const MAX_NAMED_NODES: usize = 10;
+/// The `observedGeneration` of an object that the operator has never seen.
+const NEVER_OBSERVED: i64 = -1;
 
 /// Returns the final status of every object in `statuses`.
 ///
@@ -70,7 +72,7 @@ fn mitigation_status(mut status: Value, now: jiff::Timestamp) -> Value {
 
 /// Drops counts, hashes and rollout progress, which described a running fleet.
 fn policy_status(previous: &Value, message: &str, now: jiff::Timestamp) -> Value {
-    let generation = previous["observedGeneration"].as_i64().unwrap_or(-1);
+    let generation = previous["observedGeneration"].as_i64().unwrap_or(NEVER_OBSERVED);
     let previous = conditions_of(previous);
     let mut conditions = Conditions::new(&previous, generation.max(0), now);
     for kind in [condition_type::PROGRAMMED, condition_type::READY] {
@@ -83,7 +85,7 @@ fn policy_status(previous: &Value, message: &str, now: jiff::Timestamp) -> Value
 /// Keeps the facts about the node, except for Sluice's attachments if it was detached.
 fn node_status(status: Value, is_detached: bool, now: jiff::Timestamp) -> Value {
     let previous = conditions_of(&status);
-    let mut conditions = Conditions::new(&previous, 1, now);
+    let mut conditions = Conditions::new(&previous, FIXED_GENERATION, now);
     let mut status = if status.is_object() { status } else { json!({}) };
     if is_detached {
         let message = "Sluice was uninstalled and this node was detached; it enforces no policy";

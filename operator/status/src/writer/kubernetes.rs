@@ -54,6 +54,7 @@ impl KubernetesWriter {
     pub async fn existing(&self) -> Result<BTreeMap<ObjectKey, ExistingStatus>, WriteError> {
         let mut statuses = BTreeMap::new();
         for &kind in Kind::ALL {
+            // An empty namespace selects all namespaces, and `api` ignores the name.
             let api = self.api(&ObjectKey::new(kind, "", ""));
             let mut page = ListParams::default().limit(PAGE_SIZE);
             loop {
@@ -126,6 +127,7 @@ impl KubernetesWriter {
             let applied = self.apply(key, &metadata, &status).await;
             let Err(WriteError::Api(kube::Error::Api(error))) = &applied else { return applied };
             let Some(unknown) = undeclared(&error.message) else { return applied };
+            // The installed CRD lacks this field, so remove it and try again.
             let (parent, field) = unknown.rsplit_once('/').unwrap_or(("", unknown.as_str()));
             let parent = status.pointer_mut(parent).and_then(Value::as_object_mut);
             let removed = parent.and_then(|parent| parent.remove(field));
@@ -146,6 +148,7 @@ impl KubernetesWriter {
         Ok(same.and_then(|object| object.metadata.resource_version))
     }
 
+    /// Sends one patch of the status. Returns false if the object no longer exists.
     async fn apply(&self, key: &ObjectKey, metadata: &Value, status: &Value) -> Result<bool, WriteError> {
         let body = json!({
             "apiVersion": API_VERSION,

@@ -11,6 +11,7 @@ const SECOND: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub struct WriteRateLimiter {
     per_second: usize,
+    /// The time of each object's last write.
     objects: BTreeMap<ObjectKey, Instant>,
     /// The times of the writes in the last second.
     recent: VecDeque<Instant>,
