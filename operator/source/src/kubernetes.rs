@@ -275,7 +275,7 @@ impl Stores {
     }
 
     fn desired(&self, config: &StaticConfig, cache: &mut ObjectCache) -> Desired {
-        // This comes first, so that the objects are at least as new as the relist that it names.
+        // Read the relist number before the objects, so that they are at least as new as that relist.
         let listed = self
             .listed
             .iter()
@@ -286,9 +286,9 @@ impl Stores {
         let api_servers = self.api_servers();
         let fleet = Some(config.fleet(&api_servers));
         let mut desired = Desired { synced: true, fleet, listed, outages, ..Desired::default() };
-        let mut next = ObjectCache::default();
+        let mut next_cache = ObjectCache::default();
         for store in &self.objects {
-            store.read(cache, &mut next, &mut desired);
+            store.read(cache, &mut next_cache, &mut desired);
         }
         desired.api_error = self.api_error();
         self.approvals.read(&mut desired);
@@ -300,7 +300,7 @@ impl Stores {
                 .map(|node| (node.name_any(), config.node(node, &api_servers)))
                 .collect(),
         );
-        *cache = next;
+        *cache = next_cache;
         self.services.read(&mut desired);
         desired.endpoints_unread = api_servers.is_empty();
         self.namespaces.read(&mut desired);

@@ -20,7 +20,7 @@ const MISSING: &str = "is not among the files, so pass its manifest too; ConfigM
 pub struct ConfigMapManifests(Vec<ConfigMap>);
 
 impl ConfigMapManifests {
-    /// Ignores other objects and invalid text. A set that needed a ConfigMap from there reports it as missing.
+    /// Collects a file's ConfigMaps. Invalid text is ignored, so a set reports the ConfigMaps in it as missing.
     pub fn add(&mut self, file: &Path, text: &str) {
         let documents = YamlFile::new(file, text).documents().unwrap_or_default();
         let mut pending: Vec<_> = documents.into_iter().map(|(_, value)| value).collect();

@@ -71,6 +71,7 @@ impl YamlFile {
 
     /// The file's size is limited already, so the parser's limits only need to stop the expansion of aliases.
     fn options(&self) -> Options {
+        // A node takes at least two bytes of text: a character and a separator.
         let nodes = self.positions.text().len() / 2 + MAX_ALIASED_NODES;
         serde_saphyr::options! {
             budget: serde_saphyr::budget! {

@@ -11,7 +11,8 @@ use sluice_index::Problem;
 use sluice_sets::to_utf8;
 
 /// The size limit of a YAML file. An API server accepts 1.5 MB for each object.
-pub const MAX_FILE_BYTES: u64 = 4 << 20;
+pub const MAX_FILE_BYTES: u64 = 4 * MIB;
+const MIB: u64 = 1 << 20;
 /// Linux's error number for too many levels of symbolic links.
 const LINUX_ELOOP: i32 = 40;
 
@@ -19,6 +20,7 @@ const LINUX_ELOOP: i32 = 40;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stamp {
     modified: Option<SystemTime>,
+    /// The change time, in seconds and nanoseconds.
     #[cfg(unix)]
     changed: (i64, i64),
     bytes: u64,
@@ -46,8 +48,8 @@ pub fn read_bytes(file: &Path, limit: u64) -> Result<Vec<u8>, Problem> {
     let problem = |message: String| Problem { place: file.display().to_string(), message };
     let metadata = fs::metadata(file).map_err(|error| problem(read_failure(file, &error)))?;
     if metadata.len() > limit {
-        let size_mib = metadata.len() >> 20;
-        let limit_mib = limit >> 20;
+        let size_mib = metadata.len() / MIB;
+        let limit_mib = limit / MIB;
         return Err(problem(format!(
             "the file has {size_mib} MiB, more than the {limit_mib} MiB allowed: split it"
         )));
@@ -75,7 +77,7 @@ pub fn read_limited(input: impl Read) -> Result<String, String> {
         .read_to_end(&mut bytes)
         .map_err(|error| format!("cannot be read: {error}"))?;
     if bytes.len() as u64 > MAX_FILE_BYTES {
-        return Err(format!("the input has more than the {} MiB allowed: split it", MAX_FILE_BYTES >> 20));
+        return Err(format!("the input has more than the {} MiB allowed: split it", MAX_FILE_BYTES / MIB));
     }
     decode(&bytes)
 }

@@ -32,7 +32,7 @@ impl HistoryFile {
         HistoryFile { path, saved: saved.unwrap_or_default() }
     }
 
-    /// A failure does not stop policy changes. The next call tries again.
+    /// Writes the history if it has changed. A failure is only logged, and the next call tries again.
     pub fn save(&mut self, history: History) {
         if history == self.saved {
             return;

@@ -39,6 +39,7 @@ impl Lists {
             }
         }
         self.files.retain(|key, _| wanted.contains(key));
+        // Forget that a file had entries only once it is deleted and no set names it.
         self.filled.retain(|file| folder.join(file).exists() || wanted.iter().any(|(name, _)| name == file));
         let mut states = BTreeMap::new();
         for (file, reading) in wanted {
@@ -108,7 +109,8 @@ fn read_file(file: &Path, reading: &Reading, was_filled: bool) -> Result<Address
     }
     let read = if reading.is_database { read_database } else { read_columns };
     let list = read(&bytes, &reading.columns).map_err(|fault| fault.to_string())?;
-    // `[]` may be the result of a failed download. Any comment is enough for a list that has no entries to lose.
+    // `[]` may be the result of a failed download, so an empty list needs the line `# none`. If the last version was empty too,
+    // any comment is enough.
     let is_intended = || is_declared_empty(&bytes) || (!was_filled && has_comment(&bytes));
     if !has_entries(&list) && !is_intended() {
         return Err("the file has no entries: for an empty list, write the line # none".to_owned());

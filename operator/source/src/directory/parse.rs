@@ -126,7 +126,7 @@ fn parse_object(origin: Origin, mut value: Value) -> Result<Document, Vec<Proble
     Ok(Document { key, object, origin })
 }
 
-/// The error has the path of the field and the message.
+/// Reads an object's kind, namespace and name. The error has the path of the field and the message.
 fn object_key(value: &Value) -> Result<ObjectKey, (&'static str, String)> {
     let Some(kind) = value["kind"].as_str() else {
         let message = "kind is missing: write an object with apiVersion, kind, metadata and spec; the fleet \

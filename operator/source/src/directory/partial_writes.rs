@@ -65,7 +65,7 @@ impl PartialWrites {
 
     fn is_open(&self, file: &Path) -> bool {
         let Ok(file) = file.canonicalize() else { return false };
-        self.files().get(&file).is_some_and(|written| written.elapsed() < MAX_WRITER_IDLE)
+        self.files().get(&file).is_some_and(|last_write| last_write.elapsed() < MAX_WRITER_IDLE)
     }
 
     fn files(&self) -> MutexGuard<'_, BTreeMap<PathBuf, Instant>> {

@@ -47,7 +47,7 @@ pub struct Directory {
     owners: BTreeMap<ObjectKey, PathBuf>,
     /// The objects of the last reading.
     previous: BTreeMap<ObjectKey, Arc<Object>>,
-    /// Offline commands have none.
+    /// `None` for offline commands, which keep no history.
     history: Option<HistoryFile>,
 }
 
@@ -136,7 +136,7 @@ impl Directory {
         self.save_history();
 
         let partial = self.files.values().any(|state| state.unread);
-        let removed = if partial { self.removed(&objects) } else { BTreeSet::new() };
+        let removed = if partial { self.track_removed(&objects) } else { BTreeSet::new() };
         let fleet = self.fleet.clone();
         let ports_without_kubernetes = match &fleet {
             Some(fleet) if !self.lists_failsafe_ports => {
@@ -182,9 +182,9 @@ impl Directory {
         problems
     }
 
-    /// Returns the objects that this process has seen disappear, unless they may have moved into an unreadable file. An empty
-    /// placeholder file therefore does not block deletions.
-    fn removed(&mut self, objects: &BTreeMap<ObjectKey, Arc<Object>>) -> BTreeSet<ObjectKey> {
+    /// Records the objects as seen, and returns those that have disappeared, unless they may have moved into an unreadable file.
+    /// An empty placeholder file therefore does not block deletions.
+    fn track_removed(&mut self, objects: &BTreeMap<ObjectKey, Arc<Object>>) -> BTreeSet<ObjectKey> {
         self.seen.extend(objects.keys().cloned());
         if self.files.values().any(FileState::blocks_deletions) {
             return BTreeSet::new();
@@ -277,6 +277,7 @@ impl Directory {
         for (file, state) in &self.files {
             candidates.extend(state.objects.iter().map(|(key, object, _)| (file, key, object)));
         }
+        // The current owner of an object sorts first. An unread file has no candidates, so it stays in `owners` to keep its objects.
         candidates.sort_by_key(|&(file, key, _)| self.owners.get(key) != Some(file));
         self.owners.retain(|_, file| self.files.get(file.as_path()).is_some_and(|state| state.unread));
 
@@ -303,7 +304,9 @@ impl FileState {
 
     /// Takes the file's new objects. A file loses all its objects only if it says `# none`.
     fn accept(&mut self, documents: Vec<Document>, text: &str, started: bool) {
-        if (is_empty(text) && !started) || (self.unread && is_only_a_header(text)) {
+        // An earlier process may have read objects from such a file, so its objects count as unknown.
+        let has_unknown_objects = (is_empty(text) && !started) || (self.unread && is_only_a_header(text));
+        if has_unknown_objects {
             self.is_emptied = true;
             self.unread = true;
         } else if documents.is_empty() && self.is_filled && !says_none(text.as_bytes()) {

@@ -4,6 +4,8 @@ use serde_json::Value;
 
 /// The most characters of a value that a message quotes.
 const MAX_QUOTED_CHARS: usize = 64;
+/// The duration that a message suggests if the user has written no number.
+const EXAMPLE_SECONDS: u64 = 60;
 /// Larger numbers lose digits in floating-point notation.
 const MAX_EXACT_FLOAT: f64 = (1u64 << 53) as f64;
 
@@ -39,6 +41,7 @@ pub fn normalize(value: &mut Value, schema: &Value, field: &str) {
     }
 }
 
+/// Converts an item of a list of strings that YAML has read as a number or a boolean.
 fn item_as_text(item: &mut Value, field: &str) {
     match (field, &*item) {
         // EtherTypes are hexadecimal, and the number no longer shows whether it was written 8100 or 0x8100.
@@ -79,7 +82,7 @@ pub fn collect_mismatches(value: &Value, schema: &Value, path: &str, mismatches:
     }
 }
 
-/// A value that may be a number or text counts as text, because `normalize` converts the numbers.
+/// Returns the schema's type. A value that may be a number or text counts as text, because `normalize` converts the numbers.
 fn type_of(schema: &Value) -> Option<&str> {
     if schema["x-kubernetes-int-or-string"] == true { Some("string") } else { schema["type"].as_str() }
 }
@@ -140,7 +143,7 @@ fn advice(value: &Value, schema: &Value, path: &str) -> String {
             format!("one of {}", texts(&schema["enum"]).collect::<Vec<_>>().join(", "))
         }
         "string" if is_duration(schema) => {
-            format!("a duration with a unit, such as {}s", value.as_u64().unwrap_or(60))
+            format!("a duration with a unit, such as {}s", value.as_u64().unwrap_or(EXAMPLE_SECONDS))
         }
         "string" if schema["type"].is_null() => "a whole number, or text in quotes".to_owned(),
         "string" if value.is_number() || value.is_boolean() => "the value in quotes".to_owned(),
@@ -179,6 +182,7 @@ fn mapping_advice(schema: &Value, field: &str) -> String {
         Some(name) => format!("{{{name}: ...}}"),
         None => "{...}".to_owned(),
     };
-    let example = if field.ends_with(']') { example } else { format!("{field}: {example}") };
+    let is_list_item = field.ends_with(']');
+    let example = if is_list_item { example } else { format!("{field}: {example}") };
     format!("{example}; its fields are {}", names.join(", "))
 }

@@ -15,7 +15,13 @@ const MAX_DEPTH: usize = 6;
 
 /// Remembers which files hold policies, so that unchanged files are not read again.
 #[derive(Debug, Default)]
-pub struct SkippedFiles(BTreeMap<PathBuf, (Option<Stamp>, bool)>);
+pub struct SkippedFiles(BTreeMap<PathBuf, InspectedFile>);
+
+#[derive(Debug)]
+struct InspectedFile {
+    stamp: Option<Stamp>,
+    has_policy: bool,
+}
 
 impl SkippedFiles {
     pub fn refresh(&mut self, directory: &Path) {
@@ -23,10 +29,10 @@ impl SkippedFiles {
         for file in candidates(directory) {
             let stamp = Stamp::of(&file);
             let has_policy = match known.remove(&file) {
-                Some((old, has_policy)) if old == stamp => has_policy,
+                Some(old) if old.stamp == stamp => old.has_policy,
                 _ => has_policy(&file),
             };
-            self.0.insert(file, (stamp, has_policy));
+            self.0.insert(file, InspectedFile { stamp, has_policy });
         }
     }
 
@@ -39,11 +45,11 @@ impl SkippedFiles {
             };
             Problem { place: file.display().to_string(), message: message.to_owned() }
         };
-        self.0.iter().filter(|(_, (_, has_policy))| *has_policy).map(|(file, _)| note(file)).collect()
+        self.0.iter().filter(|(_, inspected)| inspected.has_policy).map(|(file, _)| note(file)).collect()
     }
 }
 
-/// The operator's own status files have no `spec`, and may lie in a subfolder.
+/// Whether the file seems to hold a policy. It must have a `spec`, because the operator's own status files may lie in a subfolder.
 fn has_policy(file: &Path) -> bool {
     let is_policy =
         |text: String| text.contains("sluice.dev/") && (text.contains("spec:") || text.contains("\"spec\""));

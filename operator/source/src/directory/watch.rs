@@ -65,8 +65,8 @@ pub async fn watch(
     let canonical = path.canonicalize().map_err(read_error)?;
     watcher.watch(&canonical, RecursiveMode::NonRecursive).map_err(watch_error)?;
 
-    let first = directory.read_for_status().map_err(read_error)?;
-    let (sender, receiver) = watch::channel(Arc::new(first));
+    let initial_state = directory.read_for_status().map_err(read_error)?;
+    let (sender, receiver) = watch::channel(Arc::new(initial_state));
     let mut watched = WatchedDirectory { directory, watcher, list, folders: BTreeMap::new() };
     watched.refresh(&sender);
     tokio::spawn(watched.follow(events, sender));

@@ -41,8 +41,8 @@ impl WatchList {
         let mut links = 0;
         loop {
             let mut components = rest.components();
-            let Some(first) = components.next() else { return resolved };
-            match first {
+            let Some(component) = components.next() else { return resolved };
+            match component {
                 Component::ParentDir => {
                     resolved.pop();
                 }

@@ -16,7 +16,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The server ends a watch after this many seconds. The next watch continues from the same resource version.
 const WATCH_SECONDS: u32 = 30;
 /// A watch that is silent for this long fails. That causes a relist, which is needed because the next server may have an older store.
-/// Two seconds later, the watcher would silently resume from its last resource version.
+/// The watcher's own timeout is two seconds longer, and would resume from the last resource version without a relist.
 const READ_TIMEOUT: Duration = Duration::from_secs(WATCH_SECONDS as u64 + 3);
 
 /// Returns a client that opens a new connection for each request. Watches restart when connections end, so a pooled connection is

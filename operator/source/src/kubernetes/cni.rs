@@ -51,7 +51,7 @@ pub async fn felix_config(client: &Client) -> kube::Result<Option<serde_json::Va
         let resource = ApiResource::from_gvk(&GroupVersionKind::gvk(group, version, "FelixConfiguration"));
         match Api::<DynamicObject>::all_with(client.clone(), &resource).get("default").await {
             Ok(config) => return Ok(Some(config.data["spec"].clone())),
-            // The answer for a missing CRD is no Status object, so `get_opt` does not recognise it.
+            // The answer for a missing CRD is not a Status object, so `get_opt` does not recognise it.
             Err(kube::Error::Api(status)) if status.code == 404 => {}
             Err(error) => return Err(error),
         }
@@ -59,7 +59,7 @@ pub async fn felix_config(client: &Client) -> kube::Result<Option<serde_json::Va
     Ok(None)
 }
 
-/// `xdpEnabled` is on by default. The eBPF data plane does not use it.
+/// Whether Felix removes other XDP programs. `xdpEnabled` is on by default. The eBPF data plane does not use it.
 pub fn felix_removes_xdp(spec: &serde_json::Value) -> bool {
     spec["xdpEnabled"] != false && spec["bpfEnabled"] != true
 }
@@ -158,7 +158,8 @@ async fn read(client: &Client, settings: &mut CniSettings, pools: &mut Pools) ->
         Err(error) => errors.push(error),
     }
     settings.pools = pools.cilium_config.iter().chain(&pools.calico).chain(&pools.cilium).copied().collect();
-    // A missing permission can last, and must not keep removed `clusterNetworks` in force.
+    // Forbidden pools count as read, because a missing permission can last. While pools are unread, the index keeps all earlier
+    // `clusterNetworks`, even those that a user has removed.
     if errors.iter().all(is_forbidden) {
         settings.pools_unread = false;
     }

@@ -116,7 +116,7 @@ pub(crate) fn read_manifest(data: BTreeMap<String, Vec<u8>>, wanted: &Wanted) ->
     state
 }
 
-/// A fault keeps the last good list.
+/// Updates `state` from the contents of a ConfigMap. A fault keeps the last good list.
 fn read(contents: &Contents, (wanted, reading): &Wanted, state: &mut ListState) {
     let was_filled = state.good.as_deref().is_some_and(has_entries);
     match list(contents, wanted.key.as_deref(), reading, was_filled) {
@@ -145,14 +145,14 @@ fn list(
         let keys: Vec<&str> = data.keys().map(String::as_str).collect();
         return Err(format!("has no key of that name: write one of {}", keys.join(", ")));
     }
-    let place =
+    let key_prefix =
         |name: &str| if key.is_none() && data.len() > 1 { format!("key {name}: ") } else { String::new() };
     // All values share the limit, because one ConfigMap can have a thousand of them.
-    let mut room = MAX_FEED_BYTES;
+    let mut bytes_left = MAX_FEED_BYTES;
     let mut values = Vec::new();
     for (name, bytes) in packed {
-        let bytes = unpack(bytes, room).map_err(|error| format!("{}{error}", place(name)))?;
-        room = room.saturating_sub(bytes.len() as u64);
+        let bytes = unpack(bytes, bytes_left).map_err(|error| format!("{}{error}", key_prefix(name)))?;
+        bytes_left = bytes_left.saturating_sub(bytes.len() as u64);
         values.push((name, bytes));
     }
     // A failed download leaves such a value.
@@ -161,7 +161,7 @@ fn list(
     }
     let read = if reading.is_database { read_database } else { read_complete_list };
     let lists = values.iter().map(|(name, bytes)| {
-        read(bytes, &reading.columns).map_err(|error| format!("{}{error}", place(name)))
+        read(bytes, &reading.columns).map_err(|error| format!("{}{error}", key_prefix(name)))
     });
     let lists: Vec<AddressList> = lists.collect::<Result<_, _>>()?;
     let is_only_a_header = || {
@@ -226,7 +226,8 @@ fn permission_error(error: &watcher::Error) -> Option<String> {
     else {
         return None;
     };
-    if status.code != 403 {
+    let is_forbidden = status.code == 403;
+    if !is_forbidden {
         return None;
     }
     let message = "RBAC does not allow the operator to read it: add its namespace to the Helm value \

@@ -45,9 +45,9 @@ impl EndpointWatch {
     ///
     /// After an API server outage, the EndpointSlice controller may still be backing off when the kubelet stops the pod.
     pub fn note_deletion(&self, pod: &ObjectMeta) {
-        if let (Some(namespace), Some(uid)) = (&pod.namespace, &pod.uid)
-            && lock(&self.slices).note_deletion(namespace, uid)
-        {
+        let (Some(namespace), Some(uid)) = (&pod.namespace, &pod.uid) else { return };
+        let has_changed = lock(&self.slices).note_deletion(namespace, uid);
+        if has_changed {
             let _ = self.changed.try_send(());
         }
     }
@@ -127,7 +127,8 @@ impl Slices {
 
     fn read(&mut self, wanted: BTreeSet<ServiceKey>, listed: u64) -> BTreeMap<ServiceKey, Endpoints> {
         self.wanted = wanted;
-        if self.listed < Some(listed) {
+        let is_fresh = self.listed.is_some_and(|completed| completed >= listed);
+        if !is_fresh {
             return BTreeMap::new();
         }
         let mut by_service = BTreeMap::<(&str, &str), Vec<&Summary>>::new();
@@ -142,7 +143,7 @@ impl Slices {
         self.wanted.iter().map(|key| (key.clone(), endpoints(key))).collect()
     }
 
-    /// A dual-stack pod is in one slice of each family, so a node gets the larger of its two counts.
+    /// Sums a Service's slices by node. A dual-stack pod is in one slice of each family, so a node gets the larger of its two counts.
     fn endpoints(slices: &[&Summary]) -> Endpoints {
         let mut ipv4 = Endpoints::new();
         let mut ipv6 = Endpoints::new();

@@ -23,6 +23,8 @@ impl NamespaceWatch {
         NamespaceWatch { store, listed }
     }
 
+    /// Adds the namespaces' labels to `desired` if a pool needs them.
+    ///
     /// Namespaces count as unread until they are as fresh as the pools, because old labels could revoke addresses. Every cluster
     /// has namespaces, so an empty store is unread too.
     pub fn read(&self, desired: &mut Desired) {

@@ -87,7 +87,7 @@ impl Node {
         }
     }
 
-    /// The cluster autoscaler taints a node instead of cordoning it.
+    /// Whether the node is cordoned or about to be removed. The cluster autoscaler taints a node instead of cordoning it.
     pub fn is_cordoned(&self) -> bool {
         let is_scaled_down =
             self.spec.taints.iter().any(|taint| taint.key == "ToBeDeletedByClusterAutoscaler");

@@ -28,7 +28,7 @@ pub struct PodWatch {
     client: Client,
     endpoints: EndpointWatch,
     changed: mpsc::Sender<()>,
-    /// It only grows, because an earlier version of a pool may still be active.
+    /// The pools' ranges. None is ever removed, because an earlier version of a pool may still be active.
     ranges: Vec<AddressRange>,
     owners: watch::Receiver<Owners>,
     task: JoinSet<()>,
@@ -40,7 +40,8 @@ impl PodWatch {
         PodWatch { client, endpoints, changed, ranges: Vec::new(), owners, task: JoinSet::new() }
     }
 
-    /// If the pools have new addresses, it first lists the pods again and waits up to `max_wait` for them.
+    /// Adds the pods' addresses to `desired`. If the pools have new addresses, it first lists the pods again and waits
+    /// up to `max_wait` for them.
     pub async fn read(&mut self, desired: &mut Desired, max_wait: Duration) {
         let fleet_pools = desired.fleet.iter().flat_map(|fleet| &fleet.address_pools).map(AddressPool::from);
         let pools = fleet_pools.chain(desired.pools().filter_map(|pool| admit_address_pool(pool).ok()));

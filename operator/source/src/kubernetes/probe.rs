@@ -39,6 +39,7 @@ async fn run<F: Future<Output = Option<String>>>(
             timeout(TIMEOUT, list()).await.unwrap_or_else(|_| Some("a list of nodes timed out".to_owned()));
         let had_failed = has_failed;
         has_failed = error.is_some();
+        // A single failure is not reported.
         let error = if had_failed { error } else { None };
         if error.is_some() != failure.borrow().is_some() {
             if let Some(error) = &error {

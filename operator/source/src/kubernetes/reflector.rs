@@ -43,7 +43,7 @@ pub fn reflect<K: Watchable + 'static>(
 pub struct ListProgress {
     /// The last relist request that the list reflects.
     pub relist_request: AtomicU64,
-    /// The number of lists and watches that had failed before it.
+    /// The number of lists and watches that had failed before that list.
     pub errors: AtomicU64,
     /// The first error of a list since the last one that succeeded.
     pub failure: watch::Sender<Option<String>>,
@@ -175,7 +175,8 @@ fn reflect_from<
     (store, listed)
 }
 
-/// The parsed field sets of `managedFields` take several times the memory of the object. Traces need only the entries' times.
+/// Removes the field sets of `managedFields`, which take several times the memory of the object.
+/// Traces need only the entries' times.
 fn drop_field_sets<K: Watchable>(object: &mut K) {
     for entry in object.meta_mut().managed_fields.iter_mut().flatten() {
         entry.fields_v1 = None;

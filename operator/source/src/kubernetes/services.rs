@@ -44,6 +44,8 @@ impl ServiceWatch {
         ServiceWatch { store, listed, endpoints: LazyLock::new(Box::new(start)) }
     }
 
+    /// Adds the Services and their endpoints to `desired`.
+    ///
     /// Services and endpoints count as unread until they are as fresh as the policies in `desired`. A new leader could otherwise
     /// restore old backends, or delete the balancer of a Service that it has not seen.
     pub fn read(&self, desired: &mut Desired) {

@@ -62,8 +62,8 @@ impl Positions {
     /// Returns the line of `path`, or of its nearest ancestor, in the document that begins at `first_line`.
     pub fn line(&self, first_line: u64, path: &str) -> u64 {
         let Index { nodes, roots, children } = self.index();
-        let later = roots.partition_point(|root| nodes[*root].value_at.line <= first_line);
-        let Some(mut node) = roots.get(later.saturating_sub(1)).copied() else { return first_line };
+        let begun_documents = roots.partition_point(|root| nodes[*root].value_at.line <= first_line);
+        let Some(mut node) = roots.get(begun_documents.saturating_sub(1)).copied() else { return first_line };
         for step in path.replace('[', ".[").split('.').filter(|step| !step.is_empty()) {
             let Some(child) = children.get(&(node, step.to_owned())) else { break };
             node = *child;

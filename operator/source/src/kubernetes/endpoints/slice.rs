@@ -51,6 +51,8 @@ pub struct Summary {
 }
 
 impl Slice {
+    /// Counts the endpoints on each node. Returns `None` for a slice of host names, or one without a Service.
+    ///
     /// Unset conditions have the defaults of the EndpointSlice API. The deleted pods of the `previous` summary stay deleted.
     pub fn summary(&self, previous: Option<&Summary>) -> Option<Summary> {
         if self.address_type == "FQDN" {
