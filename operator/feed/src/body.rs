@@ -9,6 +9,8 @@ use hyper::body::{Body, Incoming};
 use crate::error::FetchError;
 
 const GZIP: &[u8] = &[0x1f, 0x8b];
+/// A server may compress a gzip file again for the transfer.
+const MAX_GZIP_LAYERS: usize = 2;
 
 /// Returns the whole body, unpacked if it is gzip.
 pub async fn read(mut body: Incoming, limit: u64) -> Result<Vec<u8>, FetchError> {
@@ -23,8 +25,7 @@ pub async fn read(mut body: Incoming, limit: u64) -> Result<Vec<u8>, FetchError>
         }
         bytes.extend_from_slice(&data);
     }
-    // A server may compress a gzip file again for the transfer.
-    for _ in 0..2 {
+    for _ in 0..MAX_GZIP_LAYERS {
         if bytes.starts_with(GZIP) {
             bytes = unpack(&bytes, limit)?;
         }

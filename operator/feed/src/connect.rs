@@ -20,6 +20,9 @@ use crate::error::FetchError;
 use crate::proxy::Proxy;
 use crate::ssrf::Targets;
 
+const HTTPS_PORT: u16 = 443;
+const PROXY_AUTHENTICATION_REQUIRED: u16 = 407;
+
 pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
@@ -116,7 +119,9 @@ async fn tunnel(
         return Ok(Box::new(TokioIo::new(hyper::upgrade::on(response).await?)));
     }
     let fix = match status.as_u16() {
-        407 => "put the proxy's user and password into the proxy variable".to_owned(),
+        PROXY_AUTHENTICATION_REQUIRED => {
+            "put the proxy's user and password into the proxy variable".to_owned()
+        }
         _ if destination == authority(url) => {
             "allow the server on the proxy, or add it to NO_PROXY".to_owned()
         }
@@ -205,7 +210,7 @@ fn host(url: &Url) -> String {
 }
 
 fn port(url: &Url) -> u16 {
-    url.port_or_known_default().unwrap_or(443)
+    url.port_or_known_default().unwrap_or(HTTPS_PORT)
 }
 
 fn authority(url: &Url) -> String {

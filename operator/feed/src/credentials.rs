@@ -13,7 +13,7 @@ const MIN_KEY_CHARS: usize = 8;
 /// A message may quote the start of a key. A shorter start is not recognised.
 const MIN_QUOTED_CHARS: usize = 4;
 
-/// Has no `Debug`, so that it cannot be logged.
+/// A feed's secret and the URLs that may get it. It has no `Debug`, so that it cannot be logged.
 pub(crate) struct Credential {
     scope: Url,
     secret: String,

@@ -87,6 +87,7 @@ impl Fetcher {
         if let Some(credential) = credential {
             credential.fill(&mut url);
         }
+        let is_conditional = *cached != Validators::default();
         for _ in 0..=MAX_REDIRECTS {
             if !matches!(url.scheme(), "http" | "https") {
                 return Err(FetchError::Url(url.to_string()));
@@ -98,7 +99,7 @@ impl Fetcher {
             let response = self.send(&url, cached, targets, authorize).await?;
             match response.status() {
                 StatusCode::OK => return read_response(response, feed.max_bytes).await,
-                StatusCode::NOT_MODIFIED if *cached != Validators::default() => {
+                StatusCode::NOT_MODIFIED if is_conditional => {
                     return Ok(Fetched::Unchanged);
                 }
                 status if status.is_redirection() && status != StatusCode::NOT_MODIFIED => {
@@ -128,7 +129,7 @@ impl Fetcher {
         Err(FetchError::Redirects)
     }
 
-    /// Sends one request, which `adapt` makes from a GET.
+    /// Builds a GET request, lets `adapt` change it, and sends it.
     pub(crate) async fn send(
         &self,
         url: &Url,

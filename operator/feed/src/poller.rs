@@ -1,4 +1,4 @@
-//! Polls task feed at its interval.
+//! Polls each feed at its interval.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -54,7 +54,7 @@ pub async fn fetch_once(
         Err(FetchError::RetryAfter { delay, .. }) => Some(delay),
         _ => None,
     };
-    let has_list = matches!(fetched, Ok(_) | Err(FetchError::TooLarge { .. }));
+    let server_sent_list = matches!(fetched, Ok(_) | Err(FetchError::TooLarge { .. }));
     let download = match fetched {
         Err(error) => Err(error.to_string()),
         Ok(Fetched::Unchanged) => Ok(None),
@@ -64,7 +64,8 @@ pub async fn fetch_once(
         }),
     };
 
-    let mut after = FeedState { retry_after, is_rejected: has_list && download.is_err(), ..known.clone() };
+    let mut after =
+        FeedState { retry_after, is_rejected: server_sent_list && download.is_err(), ..known.clone() };
     match download {
         Ok(new) => {
             after.state.fault = None;
@@ -80,7 +81,7 @@ pub async fn fetch_once(
     after
 }
 
-/// Runs on another thread, because a database takes long enough to delay raft's heartbeats.
+/// Parses a download on another thread, because a database takes long enough to delay raft's heartbeats.
 async fn read(fetcher: &Fetcher, feed: &Feed, bytes: Vec<u8>) -> Result<AddressList, String> {
     let feed = feed.clone();
     let shared = fetcher.databases.clone();
@@ -207,7 +208,9 @@ impl FeedTask {
             let targets = self.targets.borrow_and_update().clone();
             let now = jiff::Timestamp::now().as_millisecond();
             known = fetch_once(&self.fetcher, &feed, &known, &targets, now).await;
-            failures = if known.state.fault.is_some() && !known.is_rejected { failures + 1 } else { 0 };
+            // A rejected list waits for the whole interval, because an early retry would get the same list.
+            let needs_early_retry = known.state.fault.is_some() && !known.is_rejected;
+            failures = if needs_early_retry { failures + 1 } else { 0 };
             if self.results.send((feed.clone(), known.clone())).await.is_err() {
                 return;
             }
@@ -226,7 +229,7 @@ impl FeedTask {
 /// addresses are ignored, because they change often and rarely cause a download to fail.
 async fn targets_changed(targets: &mut watch::Receiver<Targets>, before: &Targets) -> bool {
     targets
-        .wait_for(|now| now.allowed != before.allowed || now.credentials != before.credentials)
+        .wait_for(|current| current.allowed != before.allowed || current.credentials != before.credentials)
         .await
         .is_ok()
 }

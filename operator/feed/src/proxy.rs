@@ -53,6 +53,7 @@ impl Proxies {
         let intercept =
             |no_proxy: &str| Matcher::builder().all(value).no(no_proxy).build_lossy().intercept(&origin);
         let invalid = || FetchError::ProxyVariable(variable);
+        // Match without NO_PROXY first, to tell an invalid proxy URL from an excluded host.
         let matched = intercept("").ok_or_else(invalid)?;
         if intercept(&self.no_proxy).is_none() {
             return Ok(None);

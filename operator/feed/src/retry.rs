@@ -6,6 +6,7 @@ use hyper::header::{DATE, HeaderMap, RETRY_AFTER};
 
 /// Delay after the first failure. It doubles with each further failure, up to the feed's interval.
 const FIRST_RETRY: Duration = Duration::from_secs(5);
+const MAX_DOUBLINGS: u32 = 16;
 /// Longest `Retry-After` that is honoured, so that one wrong header cannot freeze a blocklist.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(24 * 3600);
 
@@ -28,7 +29,7 @@ pub fn retry_after(headers: &HeaderMap, now: SystemTime) -> Option<Duration> {
 pub fn pause(interval: Duration, failures: u32) -> Duration {
     let base = match failures {
         0 => interval,
-        _ => interval.min(FIRST_RETRY * 2u32.saturating_pow((failures - 1).min(16))),
+        _ => interval.min(FIRST_RETRY * 2u32.saturating_pow((failures - 1).min(MAX_DOUBLINGS))),
     };
     base.mul_f64(rand::random_range(0.9..1.1))
 }

@@ -98,10 +98,10 @@ fn forbidden_v6(address: Ipv6Addr) -> Option<&'static str> {
 /// The IPv4 host that NAT64 (RFC 6052) or 6to4 (RFC 3056) leads to.
 fn translated(address: Ipv6Addr) -> Option<Ipv4Addr> {
     let octets = address.octets();
-    let v4 = |at: usize| Some(Ipv4Addr::from(*octets[at..].first_chunk::<4>()?));
+    let v4_at_byte = |at: usize| Some(Ipv4Addr::from(*octets[at..].first_chunk::<4>()?));
     match address.segments() {
-        [0x64, 0xff9b, 0, 0, 0, 0, ..] => v4(12),
-        [0x2002, ..] => v4(2),
+        [0x64, 0xff9b, 0, 0, 0, 0, ..] => v4_at_byte(12),
+        [0x2002, ..] => v4_at_byte(2),
         _ => None,
     }
 }

@@ -259,8 +259,8 @@ async fn state(
     feeds: &mut watch::Receiver<Arc<FeedStates>>,
     holds: impl Fn(&FeedState) -> bool,
 ) -> FeedState {
-    let found = once(feeds, |all| all.values().next().is_some_and(&holds)).await;
-    found.values().next().expect("waited for").clone()
+    let states = once(feeds, |all| all.values().next().is_some_and(&holds)).await;
+    states.values().next().expect("waited for").clone()
 }
 
 #[tokio::test]
