@@ -14,13 +14,17 @@ use sluice_raft::Bytes;
 
 /// The limit of the uncompressed size.
 pub const MAX_BYTES: usize = 192 << 20;
+const ZLIB_LEVEL: u32 = 3;
 
 /// The new chunks, and the offset and length of each piece of the output. Offsets run through the base and then the new chunks.
 type Recipe = (Bytes, Vec<(usize, usize)>);
 
 /// Cuts the bytes into content-defined chunks, and returns each with its offset.
 fn chunks(bytes: &[u8]) -> impl Iterator<Item = (&[u8], usize)> {
-    let chunker = FastCDC::new(bytes, 256, 1024, 8192);
+    let min_chunk_bytes = 256;
+    let average_chunk_bytes = 1024;
+    let max_chunk_bytes = 8192;
+    let chunker = FastCDC::new(bytes, min_chunk_bytes, average_chunk_bytes, max_chunk_bytes);
     chunker.map(|chunk| (&bytes[chunk.offset..chunk.offset + chunk.length], chunk.offset))
 }
 
@@ -33,6 +37,7 @@ pub fn encode(base: &[u8], contents: &[u8]) -> std::io::Result<Vec<u8>> {
             new.extend_from_slice(chunk);
             base.len() + new.len() - chunk.len()
         });
+        // If the bytes after the last piece equal this chunk, that piece grows instead.
         match pieces.last_mut() {
             Some((start, length)) if tail(base, &new, *start)[*length..].starts_with(chunk) => {
                 *length += chunk.len()
@@ -43,7 +48,7 @@ pub fn encode(base: &[u8], contents: &[u8]) -> std::io::Result<Vec<u8>> {
 
     let recipe = sluice_plan::encode::<Recipe>(&(new.into(), pieces));
     let mut compressed = Vec::new();
-    ZlibEncoder::new(&recipe[..], Compression::new(3)).read_to_end(&mut compressed)?;
+    ZlibEncoder::new(&recipe[..], Compression::new(ZLIB_LEVEL)).read_to_end(&mut compressed)?;
     Ok(compressed)
 }
 

@@ -72,7 +72,7 @@ impl Lease {
     pub async fn acquire(&self) -> Option<String> {
         let mut seen_version = None;
         let mut seen_at = Instant::now();
-        let mut reported = String::new();
+        let mut logged_cause = String::new();
         loop {
             let attempt = async {
                 let lease = self.read().await?;
@@ -102,17 +102,17 @@ impl Lease {
             };
             match attempt.await.map_err(|error| format!("{error:#}")) {
                 Ok(previous) => return previous,
-                Err(cause) if cause == reported => {}
+                Err(cause) if cause == logged_cause => {}
                 Err(cause) => {
                     tracing::warn!(cause, "waiting for the Lease {NAME}");
-                    reported = cause;
+                    logged_cause = cause;
                 }
             }
             sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// Fails only if the Lease has another holder. An operator keeps serving its nodes while the API server is down.
+    /// Renews the Lease, and fails only if it has another holder. An operator keeps serving its nodes while the API server is down.
     pub async fn renew(&self) -> Result<(), Superseded> {
         if let Err(error) = self.extend(DURATION_SECONDS).await {
             if error.is::<Superseded>() {
@@ -131,7 +131,9 @@ impl Lease {
         Superseded
     }
 
-    /// Lets a successor begin after one second. The holder stays, which tells a restarted process that no other has written.
+    /// Lets a successor begin after one second. The holder's name stays in the Lease, so a restarted process can tell
+    /// that no other pod
+    /// has written meanwhile.
     pub async fn release(&self) -> anyhow::Result<()> {
         if self.extend(RELEASED_SECONDS).await.is_ok() {
             return Ok(());
@@ -194,7 +196,8 @@ impl Lease {
         if *self.uid.borrow() != written.uid() {
             self.uid.send_replace(written.uid());
         }
-        self.valid_until.send_replace(if seconds == DURATION_SECONDS { begun + VALIDITY } else { begun });
+        let is_release = seconds != DURATION_SECONDS;
+        self.valid_until.send_replace(if is_release { begun } else { begun + VALIDITY });
         Ok(())
     }
 }

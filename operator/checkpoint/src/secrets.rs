@@ -91,8 +91,9 @@ impl Secrets {
         Ok(backup)
     }
 
-    /// Returns the size as a percentage of the nearer limit. From 100 on, it removes the checkpoint, because an outdated one would
-    /// undo changes.
+    /// Saves the backup, and returns its size as a percentage of the nearer limit.
+    ///
+    /// From 100% on, it removes the checkpoint instead, because an outdated one would undo changes.
     pub async fn save(&mut self, backup: Backup) -> anyhow::Result<usize> {
         let contents = Bytes::from(spawn_blocking(move || backup.encode()).await?);
         let mut base = self.base.clone();
@@ -109,6 +110,7 @@ impl Secrets {
         let mut new_parts = Vec::new();
         let has_shrunk_by_a_quarter = contents.len() < base.contents.len() / 4 * 3;
         if delta.len() > MAX_DELTA_BYTES || has_shrunk_by_a_quarter {
+            // The contents become the new base, so the head only refers to that.
             new_parts = compress(&Bytes::new(), &contents).await?;
             base = Base { parts: Vec::new(), contents: contents.clone(), compressed_bytes: new_parts.len() };
             delta = compress(&contents, &contents).await?;

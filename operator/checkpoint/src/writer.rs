@@ -84,6 +84,7 @@ impl Writer {
     /// Runs until the API server has the checkpoint of a successor.
     pub async fn run(&mut self, raft: &Raft) -> Superseded {
         let mut committed = self.committed.subscribe();
+        // The rate limit: each write moves this time forward by its cost, and the next write waits until the time has passed.
         let mut budget_until = Instant::now() - BURST;
         loop {
             let state =
@@ -116,6 +117,7 @@ impl Writer {
 
             sleep(if self.has_volume { SLOW_INTERVAL } else { pause }).await;
             sleep_until(budget_until).await;
+            // Wait for the next commit. Save earlier if the last write failed, or if someone else has changed the Secrets.
             while self.is_loaded && timeout(SLOW_INTERVAL, committed.changed()).await.is_err() {
                 self.is_loaded = self.secrets.are_unchanged().await;
             }
@@ -129,6 +131,8 @@ impl Writer {
         self.save(raft, state).await.map(drop)
     }
 
+    /// Saves the state, and returns its size as a percentage of the limit.
+    ///
     /// A failed or cancelled write may have taken effect, so the next call reads the Secrets again.
     async fn save(&mut self, raft: &Raft, state: Arc<State>) -> anyhow::Result<usize> {
         let backup = Backup { cluster_id: raft.identity().cluster_id.clone(), state };
