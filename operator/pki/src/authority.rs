@@ -55,6 +55,7 @@ impl CertificateAuthority {
             .map_err(|error| PkiError::Authority { part: "key", reason: error.to_string() })?;
         let mut params = base_params(now, 10 * YEAR, NODE_CLOCK_LAG);
         params.distinguished_name = subject("sluice-ca", "sluice");
+        // The path length 0 forbids intermediate CAs.
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let certificate = params.self_signed(&pair).map_err(request_error)?.pem();
@@ -95,7 +96,8 @@ impl CertificateAuthority {
     ) -> Result<NodeCertificate, PkiError> {
         let request = CertificateSigningRequestParams::from_der(&request.into()).map_err(request_error)?;
         let mut params = client_params(now, lifetime, node.as_str(), Peer::NODE);
-        if series > 0 {
+        let was_revoked = series > 0;
+        if was_revoked {
             params.distinguished_name.push(DnType::OrganizationalUnitName, series.to_string());
         }
         let leaf = params.signed_by(&request.public_key, &self.issuer).map_err(request_error)?;
@@ -139,7 +141,7 @@ impl CertificateAuthority {
         let mut params = base_params(now, lifetime, NODE_CLOCK_LAG);
         for name in names {
             let named = CertificateParams::new(vec![name.clone()]);
-            let named = named.map_err(|_| PkiError::ServerName { found: name.clone() })?;
+            let named = named.map_err(|_| PkiError::ServerName { name: name.clone() })?;
             params.subject_alt_names.extend(named.subject_alt_names);
         }
         params.distinguished_name = subject("sluice-operator", Peer::OPERATOR);
@@ -179,7 +181,8 @@ const NODE_CLOCK_LAG: Duration = Duration::from_secs(24 * 60 * 60);
 /// which includes the backdated part.
 const OPERATOR_CLOCK_LAG: Duration = Duration::from_secs(300);
 
-/// Backdates the certificate for peers whose clock is behind.
+/// Returns the parameters that all certificates share. It backdates the certificate for peers whose clock is behind, by at most a
+/// quarter of its lifetime.
 fn base_params(now: SystemTime, lifetime: Duration, clock_lag: Duration) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.not_before = (now - clock_lag.min(lifetime / 4)).into();

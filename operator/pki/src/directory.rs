@@ -7,6 +7,9 @@ use std::time::SystemTime;
 use crate::authority::YEAR;
 use crate::{CertificateAuthority, KeyAndCertificate, PkiError, Tokens, files};
 
+const KEY_FILE_MODE: u32 = 0o600;
+const PUBLIC_FILE_MODE: u32 = 0o644;
+
 /// `DATA/pki`, or another directory that replicas share: ca.crt, ca.key, token.key, admin.crt, admin.key. Keys have mode 0600.
 pub struct Directory {
     pub authority: CertificateAuthority,
@@ -24,8 +27,8 @@ impl Directory {
     /// Like [`Directory::open`], but takes the PKI directory itself.
     pub fn at(path: PathBuf, now: SystemTime) -> Result<Directory, PkiError> {
         make_private(&path)?;
-        let authority = authority(&path, now)?;
-        let tokens = tokens(&path)?;
+        let authority = load_or_create_authority(&path, now)?;
+        let tokens = load_or_create_tokens(&path)?;
         ensure_admin(&path, &authority, now)?;
         Ok(Directory { authority, tokens, path })
     }
@@ -36,6 +39,7 @@ impl Directory {
     }
 }
 
+/// Creates the directory with access for its owner only, unless it exists.
 fn make_private(path: &Path) -> Result<(), PkiError> {
     let io = |source| PkiError::Io { path: path.to_owned(), source };
     if path.is_dir() {
@@ -52,7 +56,7 @@ fn make_private(path: &Path) -> Result<(), PkiError> {
 
 /// Loads or creates the CA. The key is written first, because a certificate alone would look like a lost key after a crash.
 /// A lost certificate is reissued for the same key, so nodes with the old one keep working.
-fn authority(dir: &Path, now: SystemTime) -> Result<CertificateAuthority, PkiError> {
+fn load_or_create_authority(dir: &Path, now: SystemTime) -> Result<CertificateAuthority, PkiError> {
     let cert_path = dir.join("ca.crt");
     let key_path = dir.join("ca.key");
     match (files::read(&cert_path)?, files::read(&key_path)?) {
@@ -64,19 +68,19 @@ fn authority(dir: &Path, now: SystemTime) -> Result<CertificateAuthority, PkiErr
         (None, Some(key)) => {
             let authority = CertificateAuthority::of_key(&key, now)
                 .map_err(|error| PkiError::Damaged { path: key_path, reason: error.to_string() })?;
-            files::write(&cert_path, authority.pem().as_bytes(), 0o644)?;
+            files::write(&cert_path, authority.pem().as_bytes(), PUBLIC_FILE_MODE)?;
             Ok(authority)
         }
         (None, None) => {
             let (authority, pair) = CertificateAuthority::generate(now)?;
-            files::write(&key_path, pair.key.as_bytes(), 0o600)?;
-            files::write(&cert_path, pair.certificate.as_bytes(), 0o644)?;
+            files::write(&key_path, pair.key.as_bytes(), KEY_FILE_MODE)?;
+            files::write(&cert_path, pair.certificate.as_bytes(), PUBLIC_FILE_MODE)?;
             Ok(authority)
         }
     }
 }
 
-fn tokens(dir: &Path) -> Result<Tokens, PkiError> {
+fn load_or_create_tokens(dir: &Path) -> Result<Tokens, PkiError> {
     let path = dir.join("token.key");
     if let Some(text) = files::read(&path)? {
         let key = hex::decode(text.trim()).ok().and_then(|key| key.try_into().ok());
@@ -85,7 +89,7 @@ fn tokens(dir: &Path) -> Result<Tokens, PkiError> {
             .ok_or_else(|| PkiError::Damaged { path, reason: "not 64 hex digits".into() });
     }
     let key: [u8; 32] = rand::random();
-    files::write(&path, hex::encode(key).as_bytes(), 0o600)?;
+    files::write(&path, hex::encode(key).as_bytes(), KEY_FILE_MODE)?;
     Ok(Tokens::new(&key))
 }
 
@@ -99,6 +103,6 @@ fn ensure_admin(dir: &Path, authority: &CertificateAuthority, now: SystemTime) -
         return Ok(());
     }
     let KeyAndCertificate { certificate, key } = authority.issue_admin("admin", now)?;
-    files::write(&key_path, key.as_bytes(), 0o600)?;
-    files::write(&cert_path, certificate.as_bytes(), 0o644)
+    files::write(&key_path, key.as_bytes(), KEY_FILE_MODE)?;
+    files::write(&cert_path, certificate.as_bytes(), PUBLIC_FILE_MODE)
 }

@@ -10,11 +10,11 @@ pub enum PkiError {
     )]
     Damaged { path: PathBuf, reason: String },
     #[error(
-        "node name {found:?}: write lower-case letters, digits, '-' and '.', at most 253, as in a DNS name"
+        "node name {name:?}: write lower-case letters, digits, '-' and '.', at most 253, as in a DNS name"
     )]
-    NodeName { found: String },
-    #[error("server name {found:?} is neither a DNS name nor an IP address")]
-    ServerName { found: String },
+    NodeName { name: String },
+    #[error("server name {name:?} is neither a DNS name nor an IP address")]
+    ServerName { name: String },
     #[error("invalid certificate request: {0}")]
     Request(String),
     #[error("cannot parse the CA's {part}: {reason}")]

@@ -2,15 +2,18 @@ use std::fmt;
 
 use crate::PkiError;
 
+const MAX_NAME_BYTES: usize = 253;
+const MAX_LABEL_BYTES: usize = 63;
+
 /// A node name that is safe in a certificate: an RFC 1123 subdomain, as in Kubernetes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeName(String);
 
 impl NodeName {
     pub fn parse(name: &str) -> Result<NodeName, PkiError> {
-        let is_valid = (1..=253).contains(&name.len()) && name.split('.').all(is_label);
+        let is_valid = (1..=MAX_NAME_BYTES).contains(&name.len()) && name.split('.').all(is_label);
         if !is_valid {
-            return Err(PkiError::NodeName { found: name.to_owned() });
+            return Err(PkiError::NodeName { name: name.to_owned() });
         }
         Ok(NodeName(name.to_owned()))
     }
@@ -29,7 +32,7 @@ impl fmt::Display for NodeName {
 fn is_label(label: &str) -> bool {
     let bytes = label.as_bytes();
     let is_alphanumeric = |byte: &u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
-    (1..=63).contains(&bytes.len())
+    (1..=MAX_LABEL_BYTES).contains(&bytes.len())
         && bytes.iter().all(|byte| is_alphanumeric(byte) || *byte == b'-')
         && bytes.first().is_some_and(is_alphanumeric)
         && bytes.last().is_some_and(is_alphanumeric)

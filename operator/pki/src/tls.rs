@@ -106,6 +106,8 @@ fn set_socket_options(stream: &TcpStream) -> io::Result<()> {
     socket.set_tcp_user_timeout(Some(TCP_USER_TIMEOUT))
 }
 
+/// Whether the client has already closed its connection.
+///
 /// When thousands of clients connect at once, some time out in the backlog or choose another replica. Their handshakes would
 /// delay the clients that still wait.
 fn has_hung_up(client: &TcpStream) -> bool {

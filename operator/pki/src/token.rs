@@ -77,7 +77,7 @@ fn split(token: &str) -> Option<(&str, &str)> {
     token.trim().rsplit_once('.')
 }
 
-/// The head has a fixed length, so the boundary between it and the name is unambiguous.
+/// Returns the bytes that the HMAC covers. The head has a fixed length, so the boundary between it and the name is unambiguous.
 fn signed(head: &[u8], node: &NodeName) -> Vec<u8> {
     [head, node.as_str().as_bytes()].concat()
 }

@@ -32,6 +32,8 @@ pub fn verify(
     verifier.verify_client_cert(leaf, intermediates, now).map(drop).map_err(|error| error.to_string())
 }
 
+/// Verifies an X.509 v1 certificate.
+///
 /// `openssl x509 -req` before OpenSSL 3.2 makes X.509 v1 certificates, which the API server accepts and webpki does not.
 /// They have no extensions to check. Only those that a root signed directly are accepted.
 fn verify_version_1(
