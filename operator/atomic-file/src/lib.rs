@@ -12,7 +12,9 @@ pub fn write_durably(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
 
 /// Replaces the file without waiting for the disk, for contents that are written again after a crash.
 pub fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    replace(path, bytes, 0o666, |_| Ok(()))
+    /// The usual mode of a new file, which the umask then narrows.
+    const DEFAULT_MODE: u32 = 0o666;
+    replace(path, bytes, DEFAULT_MODE, |_| Ok(()))
 }
 
 /// Renames a damaged file or directory to `NAME.damaged-N`, with the first unused number. Returns the new path.
