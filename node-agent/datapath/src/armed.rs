@@ -79,8 +79,9 @@ impl ArmedMaps {
         let rules = &rules[..rules.len().min(MAX_ARMED)];
         let Placement { positions, kept } = place(&table, rules);
         let ends_rules = table.armed != kept;
-        if ends_rules || rules.len() != kept.count_ones() as usize {
-            // The index names rules by their positions.
+        let adds_rules = rules.len() != kept.count_ones() as usize;
+        if ends_rules || adds_rules {
+            // The index names rules by their positions, so it must not outlast a change of them.
             index::clear(self.index.as_fd())?;
         }
         table.armed = kept;
@@ -115,6 +116,7 @@ impl ArmedMaps {
 
     /// Sets the first state of the bucket of the capacity at this position.
     fn start_bucket(&self, position: usize, full_at: FullAt) -> io::Result<()> {
+        // Each rule has two buckets, and the second is that of its limit.
         let bucket = 2 * position as u32 + 1;
         bpf::update(self.tokens.as_fd(), &bucket.to_ne_bytes(), &full_at.to_ne_bytes())
     }
@@ -147,6 +149,7 @@ struct Placement {
     kept: u64,
 }
 
+/// Keeps each rule that is already armed at its position, and gives the others the lowest free positions.
 fn place(table: &ArmedRules, rules: &[KernelRule]) -> Placement {
     let mut kept = 0u64;
     let mut armed_positions = Vec::with_capacity(rules.len());
@@ -192,7 +195,8 @@ fn exempt_networks<'a>(
     sets: impl Iterator<Item = &'a ExemptNetworks>,
 ) -> ExemptNetworks {
     // A traffic check exempts nearly every source, and the fast path does not apply its rules.
-    let defences = rules.iter().filter(|kernel_rule| kernel_rule.rule.action < armed_action::CHECK_DROP);
+    let is_check = |rule: &ArmedRule| rule.action >= armed_action::CHECK_DROP;
+    let defences = rules.iter().filter(|kernel_rule| !is_check(&kernel_rule.rule));
     let prefixes = defences.flat_map(|defence| defence.exemptions.iter().copied());
     sets.fold(ExemptNetworks::of(prefixes), ExemptNetworks::with)
 }

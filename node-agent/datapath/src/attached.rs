@@ -43,8 +43,8 @@ pub fn attached(ifindex: u32) -> io::Result<Option<Attached>> {
         LinkAttribute::Xdp(nested) => Some(nested),
         _ => None,
     });
-    let Some((place, program_id)) = nested.and_then(|nested| parse(&nested)) else { return Ok(None) };
-    Ok(Some(Attached { program_id, place, name: program_name(program_id) }))
+    let Some((mode, program_id)) = nested.and_then(|nested| parse(&nested)) else { return Ok(None) };
+    Ok(Some(Attached { program_id, place: mode, name: program_name(program_id) }))
 }
 
 /// Returns a program's name, if this process has the privilege to read it.
@@ -54,7 +54,7 @@ fn program_name(id: u32) -> Option<String> {
 }
 
 fn parse(nested: &[LinkXdp]) -> Option<(AttachedMode, u32)> {
-    let place = nested.iter().find_map(|attribute| match attribute {
+    let mode = nested.iter().find_map(|attribute| match attribute {
         LinkXdp::Attached(XdpAttached::Driver) => Some(AttachedMode::Native),
         LinkXdp::Attached(XdpAttached::SocketBuffer) => Some(AttachedMode::Generic),
         LinkXdp::Attached(XdpAttached::Hardware) => Some(AttachedMode::Offload),
@@ -68,7 +68,7 @@ fn parse(nested: &[LinkXdp]) -> Option<(AttachedMode, u32)> {
         }
         _ => None,
     })?;
-    Some((place, id))
+    Some((mode, id))
 }
 
 fn get_link(ifindex: u32) -> io::Result<LinkMessage> {

@@ -19,6 +19,7 @@ pub struct BannedSource {
     pub rule: String,
     /// The rule only counts the packets.
     pub is_audited: bool,
+    /// The time until the ban ends.
     pub left: Duration,
     /// The time since the ban began.
     pub age: Duration,
@@ -66,7 +67,7 @@ impl<'a> BanTable<'a> {
         })
     }
 
-    /// Writes only the groups that `change` alters.
+    /// Calls `change` with each ban and its fingerprint, and writes back the groups that it has altered.
     fn edit(&self, mut change: impl FnMut(&mut Ban, &mut u16)) -> io::Result<()> {
         for (index, bytes) in (0u32..).zip(bpf::array_values(self.map)?.chunks_exact(size_of::<BanGroup>())) {
             let mut group: BanGroup = bytemuck::pod_read_unaligned(bytes);
@@ -84,7 +85,7 @@ impl<'a> BanTable<'a> {
         self.rules.iter().find(|rule| rule.settings.id == ban.rule)
     }
 
-    /// Returns `None` if the ban has ended.
+    /// Returns `None` if the ban has ended, or if the plan lacks its rule.
     fn describe(&self, ban: &Ban) -> Option<BannedSource> {
         let BanningRule { filter, name, is_audited, limit, settings } = self.rule(ban)?;
         let left = Duration::from_nanos(ban.end(*settings)).saturating_sub(self.now);

@@ -39,8 +39,8 @@ pub struct Stats([u64; STATS as usize]);
 impl Stats {
     /// [`Stat::Packets`] includes the packets of sampled interfaces.
     pub fn get(&self, stat: Stat) -> u64 {
-        let pool = if stat == Stat::Packets { self.0[Stat::SamplePool as usize] } else { 0 };
-        self.0[stat as usize] + pool
+        let on_sampled_interfaces = if stat == Stat::Packets { self.0[Stat::SamplePool as usize] } else { 0 };
+        self.0[stat as usize] + on_sampled_interfaces
     }
 }
 

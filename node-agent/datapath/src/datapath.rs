@@ -223,7 +223,7 @@ impl Datapath {
         self.attachments.waiting_interfaces()
     }
 
-    /// Whether a program is attached. Before the first plan, that tells a restart of the agent from a boot.
+    /// Whether a program is attached. Before the first plan, true means that only the agent has restarted, and not the node.
     pub fn has_links(&self) -> bool {
         self.attachments.has_links()
     }

@@ -15,6 +15,8 @@ pub const NO_NATIVE_XDP: &str = "the driver has no native XDP, so only generic m
 const IF_NONE_ATTACHED: u32 = 1;
 /// `XDP_FLAGS_REPLACE`: the request applies only to the expected program.
 const IF_EXPECTED: u32 = 16;
+/// The descriptor that detaches the program.
+const NO_PROGRAM: i32 = -1;
 
 /// An attach that failed.
 #[derive(Debug)]
@@ -49,8 +51,10 @@ impl DriverError {
             Ok(Reply::Ack) => {
                 // The driver accepted the second attempt. Only a link may hold the program, so detach it for the next retry.
                 let expected = LinkXdp::ExpectedFd(fd.cast_unsigned());
-                let detached =
-                    set_xdp(ifindex, vec![LinkXdp::Fd(-1), expected, LinkXdp::Flags(flags | IF_EXPECTED)]);
+                let detached = set_xdp(
+                    ifindex,
+                    vec![LinkXdp::Fd(NO_PROGRAM), expected, LinkXdp::Flags(flags | IF_EXPECTED)],
+                );
                 if !matches!(detached, Ok(Reply::Ack)) {
                     tracing::error!(ifindex, "an XDP program attached over netlink could not be detached");
                 }

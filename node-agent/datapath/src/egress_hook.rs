@@ -121,12 +121,15 @@ impl EgressHook {
         Ok(())
     }
 
+    /// Returns what has happened to the interface's attachment, or `None` if it is intact.
+    ///
     /// Any program other than `program_id`, such as that of an earlier process, counts as detached.
     pub fn damage(&self, ifindex: u32, program_id: u32, filter: Option<BorrowedFd<'_>>) -> Option<Damage> {
         let Some(Attachment { link, pin }) = self.attached.get(&ifindex) else {
             return Some(Damage::Detached);
         };
         let Some(link) = link.as_ref().map(AsFd::as_fd) else {
+            // An intact filter is the first of the chain, at position 0.
             return match clsact::position(ifindex, program_id).unwrap_or_default() {
                 None => Some(Damage::Detached),
                 Some(0) if pin.exists() => None,

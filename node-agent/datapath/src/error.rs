@@ -86,11 +86,11 @@ pub enum Error {
     )]
     BpffsMissing { path: PathBuf },
     #[error(
-        "Linux {found} is too old: Sluice needs 6.1 or later, so install a newer kernel, such as linux-generic-hwe-22.04 \
+        "Linux {release} is too old: Sluice needs 6.1 or later, so install a newer kernel, such as linux-generic-hwe-22.04 \
          on Ubuntu 22.04 (this one lacks {})",
         missing.join(", ")
     )]
-    KernelTooOld { found: String, missing: Vec<&'static str> },
+    KernelTooOld { release: String, missing: Vec<&'static str> },
     #[error(
         "the kernel has no type information (/sys/kernel/btf/vmlinux), so it cannot verify Sluice's programs: use a kernel \
          built with CONFIG_DEBUG_INFO_BTF=y"
@@ -116,22 +116,22 @@ pub enum Error {
     )]
     NoEthernet { interface: String },
     #[error(
-        "interface {interface} already runs another tool's XDP program ({found}), which Sluice does not replace: \
+        "interface {interface} already runs another tool's XDP program ({program}), which Sluice does not replace: \
          remove it (`ip link set dev {interface} xdp off`, for a bpf_link `bpftool link detach`, or the tool that \
          attached it) or exclude this interface"
     )]
-    ForeignProgram { interface: String, found: Attached },
+    ForeignProgram { interface: String, program: Attached },
     #[error(
-        "interface {interface} already runs libxdp's dispatcher ({found}) for the programs of another tool, which \
+        "interface {interface} already runs libxdp's dispatcher ({program}) for the programs of another tool, which \
          Sluice does not replace: list them with `xdp-loader status {interface}` and remove them with `xdp-loader \
          unload {interface} --all`, or exclude this interface, or filter after them with attach.hook TcIngress"
     )]
-    Dispatcher { interface: String, found: Attached },
+    Dispatcher { interface: String, program: Attached },
     #[error(
-        "interface {interface} already runs a program of another Sluice on this node ({found}), which this agent \
+        "interface {interface} already runs a program of another Sluice on this node ({program}), which this agent \
          does not replace: stop the other agent if it still runs, then {}", removal_instructions(pins.as_deref())
     )]
-    OtherSluice { interface: String, found: Attached, pins: Option<PathBuf> },
+    OtherSluice { interface: String, program: Attached, pins: Option<PathBuf> },
     #[error("interface {interface} rejected the XDP program in mode {mode:?}: {}", driver.describe(interface))]
     AttachRefused { interface: String, mode: LinkMode, driver: DriverError },
     #[error(
@@ -148,10 +148,10 @@ pub enum Error {
     #[error("the kernel rejected the program: {detail}")]
     VerifierRefused { detail: String },
     #[error(
-        "the program for interface {interface} needs {found} {what}, and the agent's limit is {limit}: select the \
+        "the program for interface {interface} needs {size} {what}, and the agent's limit is {limit}: select the \
          interface with fewer filters, or use fewer kinds of fields in their rules"
     )]
-    ProgramTooLarge { interface: String, what: &'static str, found: u32, limit: u32 },
+    ProgramTooLarge { interface: String, what: &'static str, size: u32, limit: u32 },
     /// A new version of a filter that is active on the node cannot be loaded.
     #[error("{}; the node keeps its previous plan", problem.detail)]
     FilterRejected { problem: Problem },

@@ -51,6 +51,7 @@ impl Exceptions {
 
 const COMMON_REASONS: [&str; 5] = ["aborted", "tx", "redirect", "transmit", "forward"];
 
+/// Returns the name of the counter at this index.
 fn reason(index: u32) -> String {
     // Each kind of exception has `ERRNOS` consecutive counters.
     let number = index % ERRNOS;
@@ -63,6 +64,7 @@ fn reason(index: u32) -> String {
         _ => "unknown",
     };
     match number {
+        // The exception has no error number.
         0 => name.to_owned(),
         number => format!("{name}_{:?}", Errno::from_raw(number as i32)).to_lowercase(),
     }

@@ -21,7 +21,8 @@ impl ExemptNetworks {
                     }
                 }
                 IpNet::V6(net) => {
-                    // A network of IPv6 is a /32. The networks of a /16 already have every hash.
+                    // A network of IPv6 is a /32. The 2^16 networks of a /16 already set every bit, so a shorter prefix needs
+                    // no more.
                     let first = (net.network().to_bits() >> 96) as u32;
                     let last = (net.broadcast().to_bits() >> 96) as u32;
                     for start in (first..=last).take(1 << 16) {

@@ -96,8 +96,9 @@ impl FlowRecorders {
         let without_ethernet = interfaces.iter().filter(|interface| interface.without_ethernet);
         self.without_ethernet = without_ethernet.map(|interface| interface.ifindex).collect();
         let is_first_load = self.recorder.is_none();
+        let records_remote_ends = !audited.is_empty();
         for LocalInterface { name, ifindex, .. } in interfaces {
-            if let Err(error) = self.attach(*ifindex, seed, !audited.is_empty(), filter_of(*ifindex)) {
+            if let Err(error) = self.attach(*ifindex, seed, records_remote_ends, filter_of(*ifindex)) {
                 let detail = format!(
                     "interface {name}: cannot record outgoing flows ({error}), so this node's samples can only cause rules for \
                      reflection vectors and abnormal packets, rules do not spare its own flows, `connection` matches nothing, and \
@@ -208,7 +209,8 @@ impl FlowRecorders {
         let is_damaged = |hook: &EgressHook| hook.damage(ifindex, program.id, filter).is_some();
         if is_damaged(&self.hook) {
             self.seeded_at = None;
-            // In a gap, a filter with `allowEstablished` would drop the replies to new flows.
+            // Try an update first, because reattaching leaves a gap. During it, a filter with `allowEstablished` would drop the
+            // replies to new flows.
             self.hook.update(ifindex, program.fd.as_fd(), program.id);
             if is_damaged(&self.hook) {
                 self.hook.attach(ifindex, program.fd.as_fd(), filter)?;
@@ -257,7 +259,9 @@ fn load_program(root: &Path, name: &str, seed: u64, node_features: u64) -> Resul
     Ok(load_flow_program(name, &maps, &Config { node_features, ..node_config(seed) })?)
 }
 
-/// The recorder of release 0.4.0 does not update the summary, so one that has survived a rollback would hide that recorder's flows.
+/// Resets the summary of the flow table, if it is pinned.
+///
+/// The recorder of release 0.4.0 does not update the summary. After a rollback, an old summary would hide that recorder's flows.
 fn reset_summary(root: &Path) -> Result<()> {
     if !root.join(SharedMap::FlowSummary.pin()).exists() {
         return Ok(());

@@ -22,18 +22,20 @@ const LIBXDP_BPFFS: &str = "/sys/fs/bpf";
 /// Refines [`Error::ForeignProgram`] if the program belongs to another Sluice installation or is libxdp's
 /// dispatcher.
 pub fn identify_owner(error: Error, root: &Path, ifindex: u32) -> Error {
-    let Error::ForeignProgram { interface, found } = error else { return error };
-    if is_dispatcher(root, ifindex, &found) {
-        return Error::Dispatcher { interface, found };
+    let Error::ForeignProgram { interface, program: attached } = error else { return error };
+    if is_dispatcher(root, ifindex, &attached) {
+        return Error::Dispatcher { interface, program: attached };
     }
-    let pins = pinned_beside(root, found.program_id);
-    if pins.is_some() || found.name.as_deref() == Some(program(Hook::Xdp)) {
-        Error::OtherSluice { interface, found, pins }
+    let pins = pinned_beside(root, attached.program_id);
+    if pins.is_some() || attached.name.as_deref() == Some(program(Hook::Xdp)) {
+        Error::OtherSluice { interface, program: attached, pins }
     } else {
-        Error::ForeignProgram { interface, found }
+        Error::ForeignProgram { interface, program: attached }
     }
 }
 
+/// Whether the program is libxdp's dispatcher.
+///
 /// The pin of a dispatcher is named after its interface and program (libxdp, `xdp_mp_get_pin_path`).
 fn is_dispatcher(root: &Path, ifindex: u32, attached: &Attached) -> bool {
     let pin = format!("xdp/dispatch-{ifindex}-{}", attached.program_id);

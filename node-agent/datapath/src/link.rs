@@ -49,7 +49,7 @@ impl Link {
         mark_link: Option<BorrowedFd<'_>>,
     ) -> Result<Link> {
         let interface = &selection.interface.name;
-        let (ifindex, hook) = selection.place();
+        let (ifindex, hook) = selection.attach_point();
         let root = if target.has_root { Some(Root::load(target.program)?) } else { None };
         let program = root.as_ref().map_or(target.program, Root::fd);
         let NewLink { fd, mode, fallback } = match hook {
@@ -74,7 +74,8 @@ impl Link {
             let fd = bpf::get(&pin, Kind::Link).context(|| format!("opening the link {}", pin.display()))?;
             let info =
                 bpf::link_info(fd.as_fd()).context(|| format!("querying the link {}", pin.display()))?;
-            if info.ifindex == 0 {
+            let is_interface_gone = info.ifindex == 0;
+            if is_interface_gone {
                 pin::remove(&pin)?;
                 continue;
             }
@@ -110,7 +111,7 @@ impl Link {
         self.mode.hook()
     }
 
-    pub fn place(&self) -> AttachPoint {
+    pub fn attach_point(&self) -> AttachPoint {
         (self.ifindex, self.hook())
     }
 

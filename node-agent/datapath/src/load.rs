@@ -104,6 +104,7 @@ pub fn load_within(
 ) -> Result<Loaded, LoadError> {
     let with_standby = load_once(plan, spec, patches, true);
     let is_too_large = match &with_standby {
+        // The error is discarded, so it needs no interface name.
         Ok(loaded) => limits.check(&loaded.facts()?, "").is_err(),
         Err(LoadError::Program { source, .. }) => source.raw_os_error() == Some(libc::E2BIG),
         Err(_) => false,
@@ -117,6 +118,7 @@ pub fn load_within(
     load_once(plan, spec, patches, false)
 }
 
+/// With `inlines_standby`, the fast path applies the armed rules. Otherwise it leaves them to the pipeline.
 fn load_once(
     plan: &NodePlan,
     spec: &LoadSpec,
@@ -136,17 +138,18 @@ fn load_once(
     let btf = elf_cache::btf(spec.hook)?;
     let maps = maps::create(&object, spec, &config, &tables, btf)?;
     let fast_path = FastPath::new(plan, spec, &config);
-    let linked = link::link(plan, spec, &mut object, &maps, fast_path.as_ref(), &snippets, inlines_standby)?;
+    let function_key =
+        link::link(plan, spec, &mut object, &maps, fast_path.as_ref(), &snippets, inlines_standby)?;
     // Every test that loads a program checks these, whatever its plan and its kernel.
-    let stack = CallChain::deepest(&object.functions[&linked], &object);
+    let stack = CallChain::deepest(&object.functions[&function_key], &object);
     debug_assert!(stack.bytes() <= STACK_BUDGET, "a call chain exceeds the BPF stack budget: {stack}");
     debug_assert_eq!(
-        maps::undeclared(&object.functions[&linked], &maps, &config),
+        maps::undeclared(&object.functions[&function_key], &maps, &config),
         [],
         "no enabled Feature lists these maps"
     );
     debug_assert!(
-        Code::of(&object.functions[&linked]).longest_jump() <= MAX_JUMP,
+        Code::of(&object.functions[&function_key]).longest_jump() <= MAX_JUMP,
         "constant blinding would break a jump"
     );
     let program = link::load_linked(&object, spec)?;

@@ -104,11 +104,13 @@ impl MapSnapshot {
                     if is_by_port(name) { self.ports(name, intervals) } else { self.bytes(name, intervals) };
             }
         }
+        // An interface without any entry gets no features, and the others omit the optional ones that they do not need.
         let has_no_features = self.config.features == 0;
         let features = self.config.features | planned.features & OPTIONAL_FEATURES;
         let dimensions: &[u8] = bytemuck::cast_slice(&self.config.dimensions);
         FilterTables {
             features: if has_no_features { planned.features } else { features },
+            // The loader gives a row at least one word, even if the plan has none.
             words: if planned.words == 0 && self.config.words == 1 { 0 } else { self.config.words },
             dimensions: unless_absent(dimensions, &planned.dimensions),
             entries: entries_with_slots(&self.bytes("ENTRIES", &planned.entries), &[]),
@@ -148,11 +150,14 @@ impl MapSnapshot {
         }
     }
 
+    /// Returns the inlined comparisons without their counter slots.
+    ///
     /// The constants lack the comparisons of other interfaces, so those are taken from the plan.
     fn straight(&self, planned: &[u8]) -> Vec<u8> {
         let mut bytes = Vec::new();
         for (planned, loaded) in planned.chunks_exact(size_of::<Straight>()).zip(&self.config.straight) {
-            if loaded.tests == 0 {
+            let is_left_out = loaded.tests == 0;
+            if is_left_out {
                 bytes.extend_from_slice(planned);
             } else {
                 bytes.extend_from_slice(bytemuck::bytes_of(&Straight { slot: 0, ..*loaded }));
@@ -161,6 +166,7 @@ impl MapSnapshot {
         bytes
     }
 
+    /// Returns the kernel's bytes of a table, cut to the length of the planned table.
     fn bytes(&self, name: &str, planned: &[u8]) -> Vec<u8> {
         let padded = &self.tables[name].bytes[..];
         if planned.is_empty() {
@@ -225,7 +231,7 @@ fn table_difference(name: &'static str, loaded: &Table, expected: &Table) -> Opt
             return Some(Mismatch::Element {
                 table: name,
                 index,
-                found: hex::encode(loaded),
+                actual: hex::encode(loaded),
                 expected: hex::encode(expected),
             });
         }
@@ -234,7 +240,7 @@ fn table_difference(name: &'static str, loaded: &Table, expected: &Table) -> Opt
     let loaded_length = loaded.bytes.len() / loaded.element;
     let expected_length = expected.bytes.len() / expected.element;
     if loaded_length != expected_length {
-        return Some(Mismatch::Length { table: name, found: loaded_length, expected: expected_length });
+        return Some(Mismatch::Length { table: name, actual: loaded_length, expected: expected_length });
     }
     None
 }

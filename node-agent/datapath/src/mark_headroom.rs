@@ -42,6 +42,7 @@ impl MarkHeadroom {
         running: impl Fn(u32) -> Option<Running>,
     ) -> Result<bool> {
         let counts = read_stat(stats, Stat::Unmarked)?;
+        // Each CPU notes the interface of its last unmarked packet.
         let last_interfaces = read_stat(stats, Stat::UnmarkedAt)?;
         let previous_counts = std::mem::replace(&mut self.counts, counts);
 

@@ -35,10 +35,8 @@ pub struct Needs {
 }
 
 impl Needs {
-    /// The MTU of the interface with the backend's address stands for that of the tunnel's path.
+    /// Returns the sizes and the interfaces that this node needs for the plan's load balancers.
     pub fn of(plan: &Balancers, interfaces: &[LocalInterface], site: &Site) -> Needs {
-        let usable =
-            || interfaces.iter().filter(|interface| !interface.without_ethernet && !interface.is_loopback());
         let services = plan.parts.iter().filter(|part| part.settings.is_service);
         let sizes = services.flat_map(|part| &part.vips).map(|vip| (vip.address, NO_LIMIT)).collect();
         let mut needs = Needs { sizes, ..Needs::default() };
@@ -50,12 +48,7 @@ impl Needs {
                 else {
                     continue;
                 };
-                let with_address = usable().find(|interface| interface.backend_addresses.contains(&backend));
-                let Some(interface) =
-                    with_address.or_else(|| usable().find(|interface| interface.default_route))
-                else {
-                    continue;
-                };
+                let Some(interface) = tunnel_interface(interfaces, backend) else { continue };
                 let Some(size) = interface.mtu.checked_sub(header_bytes(part, backend, vip.address)) else {
                     continue;
                 };
@@ -63,9 +56,9 @@ impl Needs {
                 needs.interfaces.insert(interface.ifindex);
             }
         }
-
         if !needs.sizes.is_empty() {
-            let routed = usable().filter(|interface| interface.default_route || interface.has_subnet);
+            let routed =
+                usable(interfaces).filter(|interface| interface.default_route || interface.has_subnet);
             needs.interfaces.extend(routed.map(|interface| interface.ifindex));
         }
         needs
@@ -74,6 +67,18 @@ impl Needs {
     pub fn includes(&self, part: &BalancerPart) -> bool {
         part.vips.iter().any(|vip| self.sizes.contains_key(&vip.address))
     }
+}
+
+/// Yields the interfaces on which the program can run.
+fn usable(interfaces: &[LocalInterface]) -> impl Iterator<Item = &LocalInterface> {
+    interfaces.iter().filter(|interface| !interface.without_ethernet && !interface.is_loopback())
+}
+
+/// Returns the interface whose MTU stands for that of the tunnel's path: the one with the backend's address, or else one with a
+/// default route.
+fn tunnel_interface(interfaces: &[LocalInterface], backend: IpAddr) -> Option<&LocalInterface> {
+    let with_address = usable(interfaces).find(|interface| interface.backend_addresses.contains(&backend));
+    with_address.or_else(|| usable(interfaces).find(|interface| interface.default_route))
 }
 
 /// Returns the bytes in front of a segment's data: the tunnel's headers, and those of IP and TCP.
@@ -176,7 +181,7 @@ impl MssClamp {
     }
 }
 
-/// The flow recorder runs before this program, so its position does not count.
+/// A displaced clamp needs no repair, because the flow recorder is meant to run before it.
 fn needs_repair(damage: Damage) -> bool {
     damage != Damage::Displaced
 }

@@ -28,6 +28,7 @@ pub fn dump<Message: NetlinkSerializable + NetlinkDeserializable>(
                 Ok(NetlinkPayload::Error(error)) => return Err(error.to_io()),
                 _ => {}
             }
+            // Messages are aligned to four bytes.
             rest = rest.get(length.max(HEADER).next_multiple_of(4)..).unwrap_or_default();
         }
     }

@@ -14,6 +14,9 @@ const PROTOCOL: u32 = 0xffff_f000;
 const PACKET_TYPE: u32 = 0xffff_f004;
 const ACCEPT: Instruction = (RETURN, 0, 0, u32::MAX);
 const REJECT: Instruction = (RETURN, 0, 0, 0);
+/// A socket with this EtherType receives nothing until it is bound.
+const NO_ETHER_TYPE: u16 = 0;
+const ALL_INTERFACES: u32 = 0;
 
 /// A non-blocking socket. It needs `CAP_NET_RAW`.
 #[derive(Debug)]
@@ -43,23 +46,23 @@ impl PacketSocket {
     /// Like [`Self::open`], but receives frames before tc ingress, where a CNI's firewall may drop unknown EtherTypes. A frame in a
     /// VLAN, bond or bridge arrives once for each device. `filter` further limits the frames, unless it is empty.
     pub fn before_tc(ether_type: u16, filter: &[Instruction]) -> io::Result<PacketSocket> {
-        let socket = PacketSocket::open(0)?;
+        let socket = PacketSocket::open(NO_ETHER_TYPE)?;
         let start = [(LOAD_WORD, 0, 0, PROTOCOL), (JUMP_IF_EQUAL, 1, 0, ether_type.into()), REJECT];
         socket.filter(&[&start, filter, &[ACCEPT]].concat())?;
         // Otherwise the kernel clones every outgoing packet for this socket.
         socket.set_option(libc::SOL_PACKET, libc::PACKET_IGNORE_OUTGOING, &1i32)?;
-        socket.bind_to_all_types(0)
+        socket.bind_to_all_types(ALL_INTERFACES)
     }
 
     /// Opens a socket that receives the frames that leave an interface, after tc egress.
     pub(crate) fn outgoing(ifindex: u32) -> io::Result<PacketSocket> {
-        let socket = PacketSocket::open(0)?;
+        let socket = PacketSocket::open(NO_ETHER_TYPE)?;
         let is_outgoing = (JUMP_IF_EQUAL, 1, 0, libc::PACKET_OUTGOING.into());
         socket.filter(&[(LOAD_WORD, 0, 0, PACKET_TYPE), is_outgoing, REJECT, ACCEPT])?;
         socket.bind_to_all_types(ifindex)
     }
 
-    /// The index 0 stands for all interfaces.
+    /// Makes the socket receive frames of every EtherType on this interface.
     fn bind_to_all_types(self, ifindex: u32) -> io::Result<PacketSocket> {
         let address =
             libc::sockaddr_ll { sll_protocol: (libc::ETH_P_ALL as u16).to_be(), ..link_address(ifindex) };

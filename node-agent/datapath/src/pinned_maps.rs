@@ -66,6 +66,7 @@ impl PinnedMaps {
         Buckets { tokens: self.tokens.as_fd(), tables: self.limit_tables.as_fd() }
     }
 
+    /// Returns the maps of maps that hold the address sets.
     pub fn set_places(&self) -> SetSlots<'_> {
         SetSlots {
             blocks: self.sets.as_fd(),
@@ -155,8 +156,8 @@ pub fn load_replacing_pins(plan: &NodePlan, spec: &LoadSpec) -> Result<Loaded> {
     // Each attempt replaces at most one pin.
     for _ in pins::all() {
         match load(plan, spec) {
-            Err(LoadError::Pin { path, field, found, expected }) => {
-                tracing::warn!(pin = %path.display(), field, found, expected, "recreating a shared map that has another version's layout");
+            Err(LoadError::Pin { path, field, actual, expected }) => {
+                tracing::warn!(pin = %path.display(), field, found = actual, expected, "recreating a shared map that has another version's layout");
                 pin::remove(&path)?;
             }
             result => return result.map_err(Error::from),

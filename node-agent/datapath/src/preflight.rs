@@ -34,7 +34,8 @@ pub fn check(bpffs: &Path) -> Result<()> {
     check_bpffs(bpffs)
 }
 
-/// Ignores the version number: distributions such as RHEL 9 backport BPF features to an old one.
+/// Checks for the required helpers. It ignores the version number: distributions such as RHEL 9 backport BPF features to an old
+/// one.
 fn check_kernel(has_helper: impl Fn(BpfHelper) -> bool) -> Result<()> {
     let missing = REQUIRED_HELPERS.into_iter().filter(|(helper, _)| !has_helper(*helper));
     let missing: Vec<_> = missing.map(|(_, name)| name).collect();
@@ -42,7 +43,7 @@ fn check_kernel(has_helper: impl Fn(BpfHelper) -> bool) -> Result<()> {
         return Ok(());
     }
     let names = uname().map_err(std::io::Error::from).context(|| "uname".into())?;
-    Err(Error::KernelTooOld { found: names.release().to_string_lossy().into_owned(), missing })
+    Err(Error::KernelTooOld { release: names.release().to_string_lossy().into_owned(), missing })
 }
 
 /// Explains why the kernel has rejected the program of an empty plan. A missing file alone is no error, because a container may hide it.

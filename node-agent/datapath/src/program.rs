@@ -155,7 +155,7 @@ fn all_maps() -> impl Iterator<Item = &'static str> {
     tables().chain([IMAGE, RODATA]).chain(SCRATCH_MAPS)
 }
 
-/// bpffs does not allow dots in names.
+/// Returns the part of a map's name after its last dot, because bpffs does not allow dots in names.
 fn pin_name(map: &str) -> &str {
     map.rsplit('.').next().unwrap_or(map)
 }

@@ -30,11 +30,12 @@ impl Proofs {
         let identity = entry[0];
         let is_same_source = (identity >> 32) as u32 == hash as u32;
         let is_confirmed = identity & 1 == 1;
-        let seconds = flow.seconds_since(identity >> 1);
-        if !is_same_source || !is_confirmed || seconds >= TRUST_SECONDS.into() {
+        // A tick is 2^`FLOW_TIME_SHIFT` ns, which is about a second.
+        let age_ticks = flow.seconds_since(identity >> 1);
+        if !is_same_source || !is_confirmed || age_ticks >= TRUST_SECONDS.into() {
             return None;
         }
-        Some(Duration::from_nanos(seconds << FLOW_TIME_SHIFT))
+        Some(Duration::from_nanos(age_ticks << FLOW_TIME_SHIFT))
     }
 
     /// Returns the time since the node last sent from this UDP port.
@@ -51,15 +52,20 @@ impl Proofs {
 
     /// Returns how many clients in a row have connected without answering their challenge, and the time since the last.
     pub fn unanswered_challenges(&self) -> Option<(u64, Duration)> {
-        Some((self.word(proof::UNANSWERED)?, self.age(proof::UNANSWERED + 1)?))
+        let count = self.word(proof::UNANSWERED)?;
+        // The next word has the time of the last such client.
+        let age = self.age(proof::UNANSWERED + 1)?;
+        Some((count, age))
     }
 
+    /// Returns the time since the timestamp in this word.
     fn age(&self, index: u32) -> Option<Duration> {
         let now = since_boot().ok()?;
         let written_at = Duration::from_nanos(self.word(index)?);
         Some(now.saturating_sub(written_at))
     }
 
+    /// Returns `None` if the word is 0, which means that it is unset.
     fn word(&self, index: u32) -> Option<u64> {
         let mut word = [0; 8];
         bpf::lookup(self.words.as_fd(), &index.to_ne_bytes(), &mut word).ok()?;

@@ -46,7 +46,7 @@ pub fn read_back(
         return Ok(Err(mismatch));
     }
     if program.tag() != tag {
-        return Ok(Err(Mismatch::Tag { found: hex::encode(program.tag()), expected: hex::encode(tag) }));
+        return Ok(Err(Mismatch::Tag { actual: hex::encode(program.tag()), expected: hex::encode(tag) }));
     }
     if rebuilt.failsafe != plan.failsafe {
         return Ok(Err(Mismatch::ControlEndpoints));
@@ -54,7 +54,7 @@ pub fn read_back(
     let rebuilt_hash = rebuilt.hash();
     let planned_hash = plan.hash();
     if rebuilt_hash != planned_hash {
-        return Ok(Err(Mismatch::PlanHash { found: rebuilt_hash, expected: planned_hash }));
+        return Ok(Err(Mismatch::PlanHash { actual: rebuilt_hash, expected: planned_hash }));
     }
     Ok(Ok(ReadBack { plan_hash: rebuilt_hash, program_tag: program.tag() }))
 }

@@ -21,6 +21,7 @@ pub fn udp_ports() -> io::Result<BTreeSet<u16>> {
 
 /// Returns the IP protocols for which a raw socket is open.
 pub fn raw_protocols() -> io::Result<BTreeSet<u16>> {
+    // The table of raw sockets has the protocol in the column of the port.
     local_ports("raw")
 }
 

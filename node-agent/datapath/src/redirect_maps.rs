@@ -27,7 +27,7 @@ impl RedirectMaps {
     /// Registers a socket that is bound to the key's interface and queue. It replaces an earlier one with that key.
     pub fn register(&self, key: TargetKey, socket: BorrowedFd<'_>) -> io::Result<()> {
         let sockets = self.sockets.lock().unwrap_or_else(PoisonError::into_inner);
-        let registered = self.read(|key| key.queue != ANY_QUEUE)?;
+        let registered = self.read(is_socket)?;
         let used: BTreeSet<u32> = registered.values().copied().collect();
         let position =
             registered.get(&key).copied().or_else(|| (0..MAX_SOCKETS).find(|free| !used.contains(free)));
@@ -41,7 +41,7 @@ impl RedirectMaps {
     /// Returns the registered sockets, and forgets those whose interface is gone. A closed socket stays listed until a packet
     /// misses it.
     pub fn sockets(&self, interface_exists: impl Fn(u32) -> bool) -> io::Result<Vec<TargetKey>> {
-        let registered = self.read(|key| key.queue != ANY_QUEUE)?.into_keys();
+        let registered = self.read(is_socket)?.into_keys();
         let (present, gone): (Vec<_>, Vec<_>) = registered.partition(|key| interface_exists(key.ingress));
         for key in &gone {
             self.remove(key)?;
@@ -51,7 +51,7 @@ impl RedirectMaps {
 
     /// Replaces the interface targets. Each value is the index of the interface that transmits.
     pub fn set_interfaces(&self, wanted: &BTreeMap<TargetKey, u32>) -> io::Result<()> {
-        let present = self.read(|key| key.queue == ANY_QUEUE)?;
+        let present = self.read(|key| !is_socket(key))?;
         for key in present.keys() {
             if !wanted.contains_key(key) {
                 self.remove(key)?;
@@ -83,4 +83,9 @@ impl RedirectMaps {
             result => result,
         }
     }
+}
+
+/// A socket is bound to one queue, and an interface target applies to all.
+fn is_socket(key: &TargetKey) -> bool {
+    key.queue != ANY_QUEUE
 }

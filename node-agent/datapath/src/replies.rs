@@ -30,6 +30,7 @@ impl ReplyLimits<'_> {
 
     /// Replaces the permitted sources. Among many thousands, the later ones may find no room.
     pub fn set_sources(&self, sources: &[ReplySource]) -> io::Result<()> {
+        // All rows before that of the budget hold sources. A free word is 0.
         let mut rows = vec![Row::default(); BUDGET_ROW as usize];
         for &(ingress, [a, b, c, d, e, f]) in sources {
             let key = reply::key(ingress, u64::from_le_bytes([a, b, c, d, e, f, 0, 0]));

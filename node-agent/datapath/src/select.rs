@@ -67,7 +67,7 @@ pub struct Conflict {
 }
 
 impl Selection {
-    pub fn place(&self) -> AttachPoint {
+    pub fn attach_point(&self) -> AttachPoint {
         (self.interface.ifindex, self.variant.hook)
     }
 
@@ -114,8 +114,8 @@ pub type AttachPoint = (u32, Hook);
 const HOOKS: [Hook; 3] = [Hook::Xdp, Hook::TcIngress, Hook::TcEgress];
 
 impl Conflict {
-    /// Only XDP has modes.
-    pub fn place(&self) -> AttachPoint {
+    /// Returns the XDP hook of the interface, because only XDP has modes.
+    pub fn attach_point(&self) -> AttachPoint {
         (self.interface.ifindex, Hook::Xdp)
     }
 
@@ -194,6 +194,7 @@ fn new_selection(
     filters: Vec<usize>,
     balancers: Vec<usize>,
 ) -> std::result::Result<Selection, Box<Conflict>> {
+    // Begin with all entries, because `with_filters` only removes some.
     variant.entries = [u64::MAX; WORDS];
     variant.has_image = !balancers.is_empty();
     variant = variant.with_filters(plan, &filters);

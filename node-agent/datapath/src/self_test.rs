@@ -28,6 +28,9 @@ use tables::Tables;
 
 pub use packet::unmatched_packets;
 
+/// The value of a trace's entry fields if no entry has matched.
+const NO_ENTRY: u16 = u16::MAX;
+
 /// The number of entries to test at each end of the list.
 const TESTED_PER_END: usize = 8;
 
@@ -82,8 +85,8 @@ fn compare(expected: &Expected, outcome: &Outcome) -> std::result::Result<(), St
         return Ok(());
     }
     let balanced = trace.stage == Stage::Balancer as u8;
-    let entry = (trace.entry != u16::MAX).then_some(usize::from(trace.entry));
-    let audited = (trace.audited != u16::MAX).then_some(usize::from(trace.audited));
+    let entry = (trace.entry != NO_ENTRY).then_some(usize::from(trace.entry));
+    let audited = (trace.audited != NO_ENTRY).then_some(usize::from(trace.audited));
     let dropped = *verdict == XdpAction::Drop;
     // The balancer decides on a packet that the rules let through, so only a missed drop is wrong there.
     let verdict_agrees =

@@ -67,7 +67,7 @@ impl ProgramIdentity {
     }
 }
 
-/// The object files take megabytes, and each verification of the plan needs their hashes.
+/// Returns the hash of the hook's object file. It is cached, because the file takes megabytes and each verification needs it.
 fn object_hash(hook: Hook) -> Hash {
     static XDP_HASH: OnceLock<Hash> = OnceLock::new();
     static TC_HASH: OnceLock<Hash> = OnceLock::new();

@@ -80,7 +80,9 @@ impl Tap {
 
     /// Runs the drop stream for `duration` from now. Zero stops it.
     pub fn stream_drops(&mut self, duration: Duration) -> Result<()> {
-        if self.settings.until == 0 {
+        let is_off = self.settings.until == 0;
+        if is_off {
+            // Discard what is left of the previous stream.
             self.gather()?;
             self.drops = DropStream::starting_at(&self.stats()?);
         }
@@ -107,7 +109,7 @@ impl Tap {
         }
     }
 
-    /// Empties the ring. It must be called before a slot changes its owner.
+    /// Moves the samples of the ring to the drop stream and the flow sampler. It must be called before a slot changes its owner.
     pub fn gather(&mut self) -> Result<()> {
         let next = || self.ring.next().map(|element| bytemuck::try_pod_read_unaligned::<Sample>(&element));
         let samples: Vec<Sample> = std::iter::from_fn(next).take(MAX_READ).flatten().collect();

@@ -24,6 +24,7 @@ pub(crate) const STAGED: u32 = 1;
 
 /// The clock's start value for timed test runs, in nanoseconds.
 const CLOCK_START_NS: u64 = 1_000_000_000;
+const NO_TIMESTAMP: u64 = 0;
 
 /// Return values of a tcx program.
 const TCX_NEXT: u32 = -1i32 as u32;
@@ -86,13 +87,13 @@ impl RunError {
 impl Loaded {
     /// Runs one frame with the staged counters. The frame never exceeds a rate limit.
     pub fn run(&self, frame: &[u8]) -> Result<Outcome, RunError> {
-        self.run_timed(frame, 0, Layout::Plain)
+        self.run_timed(frame, NO_TIMESTAMP, Layout::Plain)
     }
 
     /// Runs one frame with the staged counters as if it arrived at `time`, and charges it to the rate limits.
     /// The program must have private maps.
     pub fn run_at(&self, frame: &[u8], time: Duration, layout: Layout) -> Result<Outcome, RunError> {
-        // The offset avoids 0, which means that the run has no timestamp.
+        // The offset keeps a time of zero from being `NO_TIMESTAMP`.
         self.run_timed(frame, time.as_nanos() as u64 + CLOCK_START_NS, layout)
     }
 

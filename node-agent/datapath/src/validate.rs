@@ -22,7 +22,8 @@ use table::ensure;
 
 pub use table::elements;
 
-/// The searched dimensions: index, name of the kernel program's map, size of an interval.
+/// The dimensions that are stored as intervals. Each has its index, the name of its table in the program, and the size of an
+/// interval.
 pub const BOUNDS: [(usize, &str, usize); 13] = [
     (dimension::SOURCE_V4, "SRC4", size_of::<Bound32>()),
     (dimension::DESTINATION_V4, "DST4", size_of::<Bound32>()),
@@ -66,6 +67,7 @@ pub fn check(plan: &NodePlan) -> Result<()> {
     check_balancers(plan)
 }
 
+/// Returns the number of entries.
 fn check_entries(plan: &NodePlan) -> Result<usize> {
     let entries: Vec<Entry> = elements("entries", &plan.filters.tables.entries)?;
     ensure(entries.len() <= MAX_ENTRIES, "entries", || format!("{}, at most {MAX_ENTRIES}", entries.len()))?;

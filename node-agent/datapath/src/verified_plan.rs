@@ -20,7 +20,7 @@ pub fn is_verified_plan(root: &Path, digest: Hash) -> bool {
     path(root, digest).is_dir()
 }
 
-/// Replaces the earlier note.
+/// Notes that the plan with this digest is verified, and removes the earlier note.
 pub(crate) fn note(root: &Path, digest: Hash) -> io::Result<()> {
     let note = path(root, digest);
     fs::create_dir_all(&note)?;

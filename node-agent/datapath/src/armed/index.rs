@@ -18,16 +18,18 @@ use crate::exempt_networks::ExemptNetworks;
 
 const KEY: [u8; 4] = [0; 4];
 const TCP_PSH: u8 = 0x08;
+/// A signature has the destination port in its lowest 16 bits, and the source port above it.
+const SOURCE_PORT_SHIFT: u32 = 16;
 
-/// Returns the index of a table, without its lease.
+/// Returns the index of a table. [`write`](fn@write) adds its lease, the time until which it is valid.
 pub fn of(table: &ArmedRules, exempt: &ExemptNetworks) -> Box<ArmedIndex> {
     let numbers = pipeline_order(table);
     let rules: Vec<&ArmedRule> = numbers.iter().map(|number| &table.rules[*number]).collect();
     let mut index = Box::new(ArmedIndex::zeroed());
 
-    for (position, family) in [kind::FAMILY_V4 as u8, kind::FAMILY_V6 as u8].into_iter().enumerate() {
-        index.by_udp_port[position] = excluded_by_port(&rules, family, UDP);
-        index.by_tcp_port[position] = excluded_by_port(&rules, family, TCP);
+    for (family_index, family) in [kind::FAMILY_V4 as u8, kind::FAMILY_V6 as u8].into_iter().enumerate() {
+        index.by_udp_port[family_index] = excluded_by_port(&rules, family, UDP);
+        index.by_tcp_port[family_index] = excluded_by_port(&rules, family, TCP);
     }
     index.by_fragment_protocol = excluded(&rules, |rule, protocol| {
         Traffic::of(rule) == Traffic { family: kind::FAMILY_V4 as u8, class: LATER_FRAGMENT, protocol }
@@ -35,7 +37,7 @@ pub fn of(table: &ArmedRules, exempt: &ExemptNetworks) -> Box<ArmedIndex> {
     index.by_address =
         excluded(&rules, |rule, byte| low_byte_matches(rule.destination[1], rule.destination_mask[1], byte));
     index.by_source_port = excluded(&rules, |rule, port| {
-        low_byte_matches(rule.signature >> 16, rule.signature_mask >> 16, port)
+        low_byte_matches(rule.signature >> SOURCE_PORT_SHIFT, rule.signature_mask >> SOURCE_PORT_SHIFT, port)
     });
     index.by_tcp_flags = excluded(&rules, |rule, flags| {
         Traffic::of(rule).class == of_tcp(flags.into()) && (!counts_requests(rule) || flags & TCP_PSH != 0)
@@ -115,7 +117,9 @@ fn counts_requests(rule: &ArmedRule) -> bool {
     class == REQUEST
 }
 
+/// Returns the index's entry for the rule at position `number` of the table. `all` has every armed rule.
 fn indexed(rule: &ArmedRule, number: usize, all: &[&ArmedRule]) -> IndexedRule {
+    // A capacity that may match the same packets also limits the wanted ones.
     let has_capacity = all.iter().any(|other| {
         let different_ports = (other.signature ^ rule.signature) & other.signature_mask & rule.signature_mask;
         other.action == CAPACITY && Traffic::of(other) == Traffic::of(rule) && different_ports as u32 == 0
@@ -135,7 +139,7 @@ fn indexed(rule: &ArmedRule, number: usize, all: &[&ArmedRule]) -> IndexedRule {
         request,
         unwanted,
         wanted: wanted as u8,
-        // The index does not know the lists.
+        // The index lacks the lists of sources and services, so a rule with a list may not match after all. 0 stands for that.
         number: if rule.flags & (LISTED_SOURCES | LISTED_SERVICES) == 0 { number as u8 + 1 } else { 0 },
         flags: (rule.flags & (CLOSED_PORTS | DIFFERENT_PORTS | SPARES_REGULARS)) as u16,
         passed_lengths: if rule.flags & SPARES_REGULARS == 0 { [0; 2] } else { lengths },

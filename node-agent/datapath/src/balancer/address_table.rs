@@ -11,20 +11,26 @@ use crate::addresses::address_bytes;
 const SPARSENESS: usize = 4;
 /// An insertion that displaces this many entries is taken to be in a cycle.
 const MAX_MOVES: usize = 64;
+/// The seeds to try come from a linear congruential generator. Its even increment keeps them odd.
+const FIRST_SEED: u64 = 0x9e37_79b9_7f4a_7c15;
+const SEED_MULTIPLIER: u64 = 0xd134_2543_de82_ef95;
+const SEED_INCREMENT: u64 = 2;
 
-/// Returns the table's parameters, without its offset, and its entries. Every entry needs a role.
+/// Returns the table's parameters, without its offset, and its entries. Every entry needs a role, because a cell without one
+/// counts as empty.
 pub fn build(entries: &BTreeMap<IpAddr, AddressEntry>) -> (AddressTable, Vec<AddressEntry>) {
     let size = (entries.len() * SPARSENESS).next_power_of_two();
-    let mut seed = 0x9e37_79b9_7f4a_7c15_u64;
+    let mut seed = FIRST_SEED;
     loop {
         let table = AddressTable { seed, offset: 0, mask: size as u32 - 1 };
         let mut cells = vec![AddressEntry::default(); size];
         let mut keyed =
             entries.iter().map(|(address, entry)| AddressEntry { address: halves(*address), ..*entry });
-        if keyed.all(|entry| insert(&table, &mut cells, entry)) {
+        let has_placed_all = keyed.all(|entry| insert(&table, &mut cells, entry));
+        if has_placed_all {
             return (table, cells);
         }
-        seed = seed.wrapping_mul(0xd134_2543_de82_ef95).wrapping_add(2);
+        seed = seed.wrapping_mul(SEED_MULTIPLIER).wrapping_add(SEED_INCREMENT);
     }
 }
 
@@ -33,7 +39,8 @@ fn insert(table: &AddressTable, cells: &mut [AddressEntry], mut entry: AddressEn
     let mut position = table.positions(entry.address)[0];
     for _ in 0..MAX_MOVES {
         entry = std::mem::replace(&mut cells[position as usize], entry);
-        if entry.roles == 0 {
+        let was_empty = entry.roles == 0;
+        if was_empty {
             return true;
         }
         let [first, second] = table.positions(entry.address);

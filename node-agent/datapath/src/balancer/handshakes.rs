@@ -12,6 +12,7 @@ use crate::bpf;
 /// The pin of releases up to 0.5.0. Its map has one entry for each group, without a time.
 pub const FORMER_HANDSHAKES: &str = "handshakes";
 
+/// Copies the entries of the former map into their groups, with the current time. An entry is lost if its group is full.
 pub fn migrate_handshakes(former: BorrowedFd<'_>, groups: BorrowedFd<'_>) -> io::Result<()> {
     let now = now_ticks()?;
     let values = bpf::array_values(former)?;

@@ -91,7 +91,8 @@ impl<'a> Image<'a> {
             let address_slots: BTreeMap<IpAddr, u32> =
                 part.addresses().into_iter().zip(&mut unused_address_slots).collect();
             for port in ports(part, first_vip, first_target) {
-                let ring = if balances { rings.get(&port.position.1) } else { None };
+                let (_, index_in_plan) = port.position;
+                let ring = if balances { rings.get(&index_in_plan) } else { None };
                 image.add_port(&port, ring, &address_slots);
             }
             first_vip += part.vips.len();
@@ -189,6 +190,7 @@ impl<'a> Image<'a> {
     /// Appends a VIP's services, and returns its entry without the address.
     fn append_vip(&mut self, VipServices { slot, mut services }: VipServices) -> AddressEntry {
         services.sort_by_key(|service| service.first);
+        // The list is padded to a power of two with copies of its last service.
         services.resize(services.len().next_power_of_two(), services.last().copied().unwrap_or_default());
         let roles = services.iter().fold(0, |roles, service| roles | service.roles);
         AddressEntry {
@@ -225,7 +227,7 @@ impl<'a> Image<'a> {
         AddressTable { offset: self.append(&cells), ..table }
     }
 
-    /// Ports with equal rings or lists share them.
+    /// Like [`Image::append`], but reuses equal elements that the current load balancer has already appended.
     fn append_shared<T: Pod>(&mut self, elements: &[T]) -> u32 {
         let bytes: &[u8] = bytemuck::cast_slice(elements);
         let offset = self.shared.get(bytes).copied().unwrap_or_else(|| self.append(elements));
@@ -233,7 +235,7 @@ impl<'a> Image<'a> {
         offset
     }
 
-    /// Returns the offset of the elements.
+    /// Appends the elements at the next cache line, and returns their offset.
     fn append<T: Pod>(&mut self, elements: &[T]) -> u32 {
         let offset = self.bytes.len().next_multiple_of(ALIGNMENT);
         self.bytes.resize(offset, 0);

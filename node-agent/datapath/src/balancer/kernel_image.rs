@@ -21,7 +21,9 @@ const ONLY_KEY: [u8; 4] = [0; 4];
 /// Returns the capacity for an image of this size. It has spare space, so that adding backends rarely needs a
 /// new program.
 pub fn capacity_for(bytes: u32) -> u64 {
-    (u64::from(bytes) * 5 / 4 + (64 << 10)).next_power_of_two()
+    const MIN_SPARE_BYTES: u64 = 64 << 10;
+    let bytes = u64::from(bytes);
+    (bytes + bytes / 4 + MIN_SPARE_BYTES).next_power_of_two()
 }
 
 pub fn new_outer_map(config: &Config) -> io::Result<OwnedFd> {
@@ -63,10 +65,12 @@ impl KernelImage {
         Ok(KernelImage { id: bpf::map_info(map.as_fd())?.id, map, hash: Hash::of(bytes), slots })
     }
 
+    /// Whether the image was made from these bytes.
     pub fn holds(&self, bytes: &[u8]) -> bool {
         self.hash == Hash::of(bytes)
     }
 
+    /// Whether a program's map of maps refers to this image.
     pub fn is_in(&self, outer: BorrowedFd<'_>) -> bool {
         let mut id = [0; 4];
         bpf::lookup(outer, &ONLY_KEY, &mut id).is_ok() && u32::from_ne_bytes(id) == self.id

@@ -11,8 +11,10 @@ impl BalancerMask {
     pub const ALL: BalancerMask = BalancerMask([u64::MAX; _]);
     pub const NONE: BalancerMask = BalancerMask([0; _]);
 
-    /// Returns the mask for the `selected` positions, which are sorted. Bits without a meaning are set, so that an interface that runs
-    /// every load balancer keeps its mask, and with it its program, when one is added.
+    /// Returns the mask for the `selected` positions, which are sorted.
+    ///
+    /// Only the bits of load balancers that balance on other interfaces are clear. An interface that runs every load balancer
+    /// therefore keeps its mask, and with it its program, when one is added.
     pub fn of(parts: &[BalancerPart], selected: &[usize]) -> BalancerMask {
         if !selected.iter().any(|position| parts[*position].balances) {
             return BalancerMask::NONE;

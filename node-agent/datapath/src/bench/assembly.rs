@@ -138,10 +138,11 @@ fn restore_length(code: &mut Assembler, frame: &[u8]) {
     code.compute(op::MOV, excess, Register(SPARE));
     code.compute(op::SUB, excess, Register(FRAME));
     code.compute(op::SUB, excess, Constant(frame.len() as u32));
-    code.jump_if_zero(excess, true, done);
+    code.jump_if_zero(excess, done);
     code.compute(op::MOV, argument::FIRST, Register(CONTEXT));
     if is_tcp(frame) {
         code.jump_on(op::JSGT, excess, Constant(0), grown);
+        // The constant is sign-extended to -1, so this negates the excess.
         code.compute(op::MUL, excess, Constant(u32::MAX));
         code.call_helper(ADJUST_TAIL);
         code.jump(adjusted);
@@ -171,7 +172,7 @@ fn is_tcp(frame: &[u8]) -> bool {
     protocol(frame) == TCP
 }
 
-/// The number of bytes must be even.
+/// Writes these bytes to the start of the frame. Their number must be even.
 fn restore(code: &mut Assembler, start: &[u8]) {
     for (word, offset) in start.chunks(4).zip((0..).step_by(4)) {
         let value = word.iter().rfold(0, |value, byte| value << 8 | u32::from(*byte));
@@ -219,6 +220,7 @@ fn make_unicast(code: &mut Assembler) {
     code.compute(op::OR, NUMBER, Constant(UNICAST_BITS));
 }
 
+/// Emits the code that gives each run its flow.
 fn vary(code: &mut Assembler, frame: &[u8], flows: &Flows, table: RawFd) {
     const VALUE: Operand = Register(NUMBER);
     let (source, port) = if is_v6(frame) { (SOURCE_V6 + 2, SOURCE_PORT + 20) } else { (SOURCE, SOURCE_PORT) };
@@ -297,6 +299,7 @@ fn vary_chosen(code: &mut Assembler, frame: &[u8], source_bytes: usize) {
 fn vary_with_checksums(code: &mut Assembler, frame: &[u8], table: RawFd, source: i16, port: i16) {
     let cancel_sum = |code: &mut Assembler, field| {
         code.compute(op::MOV, argument::FIRST, Register(SUM));
+        // Fold the sum to 16 bits, as the Internet checksum does.
         for _ in 0..3 {
             code.compute(op::MOV, SPARE, Register(argument::FIRST));
             code.compute(op::RSH, SPARE, Constant(16));

@@ -195,7 +195,7 @@ pub type Element = (Vec<u8>, Vec<u8>);
 /// Returns every element, in the kernel's order.
 pub fn read_all(map: BorrowedFd<'_>) -> io::Result<Vec<Element>> {
     let info = map_info(map)?;
-    let (keys, values) = read_range(map, &info, 0, info.max_entries, info.value_size as usize)?;
+    let Batch { keys, values } = read_range(map, &info, 0, info.max_entries, info.value_size as usize)?;
     let elements = keys
         .chunks_exact(info.key_size as usize)
         .zip(values.chunks_exact(info.value_size as usize))
@@ -207,13 +207,13 @@ pub fn read_all(map: BorrowedFd<'_>) -> io::Result<Vec<Element>> {
 /// Returns the values of an array that is not per CPU, one after another.
 pub fn array_values(map: BorrowedFd<'_>) -> io::Result<Vec<u8>> {
     let info = map_info(map)?;
-    Ok(read_range(map, &info, 0, info.max_entries, info.value_size as usize)?.1)
+    Ok(read_range(map, &info, 0, info.max_entries, info.value_size as usize)?.values)
 }
 
 /// Like [`array_values`], for `count` elements from index `first`.
 pub fn array_range(map: BorrowedFd<'_>, first: u32, count: u32) -> io::Result<Vec<u8>> {
     let info = map_info(map)?;
-    Ok(read_range(map, &info, first, count, info.value_size as usize)?.1)
+    Ok(read_range(map, &info, first, count, info.value_size as usize)?.values)
 }
 
 /// Whether an array's concatenated values equal `values`.
@@ -227,7 +227,7 @@ pub fn holds(map: BorrowedFd<'_>, values: &[u8]) -> io::Result<bool> {
         (0..).step_by(BATCH_SIZE as usize).zip(values.chunks(BATCH_SIZE as usize * stride))
     {
         let count = (expected.len() / stride) as u32;
-        if read_range(map, &info, first, count, stride)?.1 != expected {
+        if read_range(map, &info, first, count, stride)?.values != expected {
             return Ok(false);
         }
     }
@@ -244,8 +244,14 @@ pub fn per_cpu_elements(
 ) -> io::Result<Vec<Vec<u8>>> {
     let info = map_info(map)?;
     let stride = (info.value_size as usize).next_multiple_of(8) * cpus;
-    let (_, values) = read_range(map, &info, first, count, stride)?;
+    let values = read_range(map, &info, first, count, stride)?.values;
     Ok(values.chunks_exact(stride).map(<[u8]>::to_vec).collect())
+}
+
+/// The concatenated keys and the concatenated values of some elements.
+struct Batch {
+    keys: Vec<u8>,
+    values: Vec<u8>,
 }
 
 /// Reads `count` elements in one batch, starting at index `first`. For a hash map, `first` must be 0.
@@ -255,9 +261,9 @@ fn read_range(
     first: u32,
     count: u32,
     stride: usize,
-) -> io::Result<(Vec<u8>, Vec<u8>)> {
+) -> io::Result<Batch> {
     if count == 0 {
-        return Ok((Vec::new(), Vec::new()));
+        return Ok(Batch { keys: Vec::new(), values: Vec::new() });
     }
     let mut keys = vec![0u8; count as usize * info.key_size as usize];
     let mut values = vec![0u8; count as usize * stride];
@@ -280,7 +286,7 @@ fn read_range(
     }
     keys.truncate(attr.count as usize * info.key_size as usize);
     values.truncate(attr.count as usize * stride);
-    Ok((keys, values))
+    Ok(Batch { keys, values })
 }
 
 /// The kernel takes key and value sizes from the map, so a shorter slice would be accessed out of bounds.

@@ -75,7 +75,7 @@ impl Reader {
         }
     }
 
-    /// Empties the ring. It reads at most one ring's size, because a flood refills the ring meanwhile.
+    /// Moves the packets of the ring to `waiting`. It reads at most one ring's size, because a flood refills the ring meanwhile.
     pub fn set_aside(&mut self, slots: &SlotTable) -> Result<()> {
         for _ in 0..MAX_BATCHES {
             let batch = self.read(slots, BATCH_BYTES)?;
@@ -96,9 +96,10 @@ impl Reader {
         self.discarded
     }
 
+    /// Reads packets from the ring until they take `limit` bytes.
     fn read(&mut self, slots: &SlotTable, limit: usize) -> Result<CapturedPackets> {
         let boot_unix_nanos =
-            boot_time()?.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_nanos() as u64);
+            boot_time()?.duration_since(UNIX_EPOCH).map_or(0, |since_epoch| since_epoch.as_nanos() as u64);
         let mut batch = CapturedPackets::default();
         let mut size = 0;
         let mut origin_indexes = HashMap::new();

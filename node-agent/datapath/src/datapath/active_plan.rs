@@ -55,7 +55,7 @@ impl ActivePlan {
         &self.interfaces
     }
 
-    /// Returns the rejections that still hold for the next plan.
+    /// Returns the rejections that still hold for the next plan. Any change of the filters clears them.
     pub fn rejections_for(&self, next: &NodePlan) -> RejectedFilters {
         if self.plan.filters == next.filters { self.rejected.clone() } else { RejectedFilters::new() }
     }

@@ -19,7 +19,8 @@ impl Datapath {
     /// its load parameters is kept, without a load or a link update. Other programs are replaced.
     pub fn adopt(&mut self, plan: &NodePlan, interfaces: &[LocalInterface]) -> Result<Applied> {
         self.recognise(plan, interfaces)?;
-        // A node that has booted enforces at once. An agent that has only restarted finds its programs, even if they were not attached.
+        // After a boot, the node attaches without waiting for its turn. After a restart of the agent alone, there are pinned
+        // programs, even if none is attached.
         let has_booted = self.programs.all().is_empty() && !self.attachments.has_links();
         let had_turn = self.attachments.has_turn();
         self.attachments.set_has_turn(had_turn || has_booted);
@@ -33,6 +34,7 @@ impl Datapath {
         validate::check(plan)?;
         let code = code_hash(plan);
         let names = CounterNames::of(plan)?;
+        // No pinned program can belong to a plan whose slots were never allocated.
         let Some(allocations) = self.allocator.existing(&names) else { return Ok(()) };
         self.node.widen_peers(self.plan(), plan, &self.pinned)?;
 

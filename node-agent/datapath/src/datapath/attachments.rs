@@ -39,7 +39,7 @@ impl Attachments {
     pub fn open(root: &Path, links: Vec<Link>, stats: BorrowedFd<'_>) -> Result<Attachments> {
         Ok(Attachments {
             root: root.to_owned(),
-            links: links.into_iter().map(|link| (link.place(), link)).collect(),
+            links: links.into_iter().map(|link| (link.attach_point(), link)).collect(),
             rejected_modes: BTreeMap::new(),
             resets: LinkResets::default(),
             marks: Marks::open(root.join("marks"))?,
@@ -61,8 +61,8 @@ impl Attachments {
     }
 
     /// Returns `None` if nothing is attached there.
-    pub fn mode_at(&self, place: AttachPoint) -> Option<LinkMode> {
-        self.links.get(&place).map(Link::mode)
+    pub fn mode_at(&self, point: AttachPoint) -> Option<LinkMode> {
+        self.links.get(&point).map(Link::mode)
     }
 
     /// Returns the link of the interface's filter at tc egress.
@@ -71,9 +71,9 @@ impl Attachments {
     }
 
     /// Whether a program is attached there, and the filter was not left out of it.
-    pub fn may_enforce(&self, place: AttachPoint, filter: &FilterPart) -> bool {
-        let (ifindex, _) = place;
-        self.live_link(place).is_some() && !self.excluded.contains(ifindex, filter)
+    pub fn may_enforce(&self, point: AttachPoint, filter: &FilterPart) -> bool {
+        let (ifindex, _) = point;
+        self.live_link(point).is_some() && !self.excluded.contains(ifindex, filter)
     }
 
     /// Returns the ids of the programs that the links run.
@@ -147,13 +147,13 @@ impl Attachments {
         Ok(interfaces.into_iter().collect())
     }
 
-    fn live_link(&self, place: AttachPoint) -> Option<&Link> {
-        self.links.get(&place).filter(|link| !link.is_dead())
+    fn live_link(&self, point: AttachPoint) -> Option<&Link> {
+        self.links.get(&point).filter(|link| !link.is_dead())
     }
 
     /// Returns whether a program other than the mark program runs before this link at its tc hook.
     fn is_displaced(&self, link: &Link) -> bool {
-        link.is_displaced(self.marks.link_before(link.place()))
+        link.is_displaced(self.marks.link_before(link.attach_point()))
     }
 }
 
@@ -166,6 +166,7 @@ fn attached_interface(links: &Links, interfaces: &[LocalInterface], ingress: u32
     upper.map_or(ingress, |upper| upper.ifindex)
 }
 
+/// Returns the XDP program that runs on the interface.
 fn running_xdp(links: &Links, ifindex: u32) -> Option<Running> {
     let link = links.get(&(ifindex, Hook::Xdp))?;
     Some(Running { program_id: link.program_id().ok()?, mode: link.mode() })

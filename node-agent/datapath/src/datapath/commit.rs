@@ -58,12 +58,16 @@ impl Datapath {
         }
     }
 
-    /// Returns the read-back of the first program. Freezes the tables first, so they cannot change after the read-back.
+    /// Reads back every staged program and the address sets, and returns the first program's result.
+    ///
+    /// It freezes the tables first, so they cannot change after the read-back.
     fn read_back(&self, staged: &Staged) -> Result<Option<ReadBack>> {
         let mut first = None;
         let mut read_programs = BTreeSet::new();
         for (selection, loaded) in &staged.selections {
-            if !read_programs.insert(loaded.id()) {
+            // Interfaces may share a program.
+            let is_new = read_programs.insert(loaded.id());
+            if !is_new {
                 continue;
             }
             loaded.program.freeze()?;
@@ -110,7 +114,7 @@ impl Datapath {
         let largest_program = facts.max_by_key(|facts| facts.verified_instructions);
         let ns_per_packet = programs.iter().filter_map(|program| program.ns_per_packet()).max();
 
-        let selected_places = staged.selected_places();
+        let selected_points = staged.selected_points();
         let marking_interfaces = staged.marking_interfaces(&outcomes)?;
         let selections = staged.selections.iter().map(|(selection, _)| selection);
         self.attachments.record_exclusions(&staged.plan, selections)?;
@@ -128,7 +132,7 @@ impl Datapath {
         self.allocator.commit(staged.allocations, params.map(LoadParams::identity).collect());
         self.sets.commit(staged.sets);
 
-        self.attachments.retire_links(&selected_places, active.interfaces(), &mut outcomes)?;
+        self.attachments.retire_links(&selected_points, active.interfaces(), &mut outcomes)?;
         self.attachments.retain_marks(&marking_interfaces)?;
         // The recorder must run first, so it attaches last.
         self.egress.attach_clamp(clamp_needs, active, &self.attachments, &mut policies);

@@ -58,6 +58,8 @@ impl EgressPrograms {
         self.clamp.lower(needs)
     }
 
+    /// Attaches the MSS clamp wherever it is needed.
+    ///
     /// A failure is only a warning, because the backend still serves. `policies` ends with the balancers, in the plan's order.
     pub fn attach_clamp(
         &mut self,
@@ -102,7 +104,9 @@ impl EgressPrograms {
     }
 
     pub fn detach_all(&mut self) -> Result<()> {
-        self.recorders.attach_to(&[], &[], 0, |_| None)?;
+        // Without interfaces, no recorder is loaded.
+        let unused_seed = 0;
+        self.recorders.attach_to(&[], &[], unused_seed, |_| None)?;
         self.clamp.follow(&Needs::default(), |_| None)?;
         Ok(())
     }
@@ -125,7 +129,10 @@ impl EgressPrograms {
         let mut evidence = Evidence { later_programs: Vec::new(), gaps: self.recorders.failures().to_vec() };
         for interface in answering_interfaces(interfaces, is_selected) {
             let ifindex = interface.ifindex;
-            if !has_other_program(ifindex, own_hooks, attachments.egress_filter(ifindex)).unwrap_or(true) {
+            // If the query fails, assume that there is such a program.
+            let has_later_program =
+                has_other_program(ifindex, own_hooks, attachments.egress_filter(ifindex)).unwrap_or(true);
+            if !has_later_program {
                 continue;
             }
             evidence.later_programs.push(LaterProgram { interface: interface.name.clone(), ifindex });

@@ -30,7 +30,7 @@ impl Enforcement<'_> {
                 && part.hook == filter.hook
                 && selects(&part.interfaces, &selection.interface)
         };
-        self.attachments.may_enforce(selection.place(), filter)
+        self.attachments.may_enforce(selection.attach_point(), filter)
             && self.active_plan.is_none_or(|plan| plan.filters.parts.iter().any(is_earlier_version))
     }
 
@@ -90,7 +90,7 @@ pub fn find_rejected(
     mut error: Error,
     mut try_load: impl FnMut(&[usize]) -> Result<()>,
 ) -> Result<Exclusion> {
-    // The first `failing` filters are rejected together, and any fewer than `low` are accepted.
+    // The first `failing` filters are rejected together, and every list shorter than `low` is accepted.
     let mut low = 0;
     let mut failing = filters.len();
     while low < failing {
@@ -120,13 +120,15 @@ fn matches_on_tags(plan: &NodePlan, filter: usize) -> bool {
     [OUTER_VLAN, INNER_VLAN].into_iter().any(|field| matches_on_field(&plan.filters.tables, &entries, field))
 }
 
+/// Whether the program could read stripped VLAN tags from XDP metadata.
+///
 /// Metadata exists only in native mode. An interface that runs in generic mode stays there, because a change would leave a gap.
 fn can_read_tags(attachments: &Attachments, selection: &Selection) -> bool {
     let will_be_native = match selection.attach {
         AttachMode::Native => true,
         AttachMode::Generic => false,
         AttachMode::Auto => {
-            attachments.mode_at(selection.place()).is_none_or(|mode| mode == LinkMode::Native)
+            attachments.mode_at(selection.attach_point()).is_none_or(|mode| mode == LinkMode::Native)
         }
     };
     selection.interface.has_vlan_metadata && will_be_native && vlan_metadata::is_available()

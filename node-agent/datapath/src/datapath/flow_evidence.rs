@@ -53,28 +53,31 @@ impl Evidence {
         if self.gaps.is_empty() && self.later_programs.is_empty() {
             return;
         }
-        let reading = parts_reading_flows(plan);
-        let matching = parts_with(plan, matches_flows);
+        let reading_flows = parts_reading_flows(plan);
+        let matching_flows = parts_with(plan, matches_flows);
         let with_connection = parts_with(plan, matches_connection);
         for outcome in policies {
             if outcome.policy.is_protection()
-                || reading.iter().any(|part| part.policy.uid == outcome.policy.uid)
+                || reading_flows.iter().any(|part| part.policy.uid == outcome.policy.uid)
             {
-                outcome.notes.extend(self.warnings(&outcome.policy, &matching, &with_connection));
+                outcome.notes.extend(self.warnings(&outcome.policy, &matching_flows, &with_connection));
             }
         }
     }
 
+    /// Returns the gaps, and a warning if another egress program makes the policy ignore the local ports of flows.
     fn warnings(
         &self,
         policy: &PolicyRef,
-        matching: &[&FilterPart],
+        matching_flows: &[&FilterPart],
         with_connection: &[&FilterPart],
     ) -> Vec<Problem> {
         let mut warnings = self.gaps.clone();
         let Some(LaterProgram { interface, .. }) = self.later_programs.first() else { return warnings };
-        let Some(part) = matching.iter().find(|part| part.policy.uid == policy.uid) else { return warnings };
-        // Only a firewall promises to tell the flows of one remote end apart.
+        let Some(part) = matching_flows.iter().find(|part| part.policy.uid == policy.uid) else {
+            return warnings;
+        };
+        // A mitigation needs no warning: only a user's filter promises to tell the flows of one remote end apart.
         if part.spares_flows {
             return warnings;
         }

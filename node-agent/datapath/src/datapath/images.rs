@@ -56,14 +56,16 @@ impl ImageBuilder<'_> {
         Ok(())
     }
 
-    /// Returns the program's present image if that is still right, and `None` for a program without a balancer.
+    /// Returns the program's present image if that is still right, and otherwise a new one. A program without a balancer gets
+    /// `None`.
     fn image_for(
         &self,
         program: &LoadedProgram,
         plan: &NodePlan,
         slots: &BalancerSlots,
     ) -> Result<Option<Arc<KernelImage>>> {
-        let Some(params) = program.params.as_ref().filter(|params| params.config.image_mask != 0) else {
+        let has_balancer = |config: &sluice_abi::Config| config.image_mask != 0;
+        let Some(params) = program.params.as_ref().filter(|params| has_balancer(&params.config)) else {
             return Ok(None);
         };
         let bytes = self.bytes(plan, &params.spec.balancers, slots);

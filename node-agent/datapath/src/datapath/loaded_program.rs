@@ -37,7 +37,7 @@ pub fn code_hash(plan: &NodePlan) -> Hash {
         schema: Schema::NEWEST,
         balancers: Balancers::default(),
         bgp_peers: Vec::new(),
-        // The agent reads the settings. The program only has the stage or lacks it.
+        // The program depends only on whether the plan has any standby defences, and not on their settings.
         standby: vec![Default::default(); plan.standby.len().min(1)],
         ..plan.clone()
     }
@@ -111,6 +111,7 @@ impl LoadedProgram {
         self.serving.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
+    /// Installs the image, if there is one, and records the plan that the program now enforces.
     pub fn serve(&self, serving: Serving) -> Result<()> {
         if let Some(image) = &serving.image {
             image
@@ -138,7 +139,8 @@ impl LoadedProgram {
     pub fn fits(&self, code: Hash, spec: &LoadSpec) -> bool {
         let Some(params) = &self.params else { return false };
         // An image of another size needs no new program, as long as it fits.
-        if params.code != code || params.spec != (LoadSpec { image: params.spec.image, ..spec.clone() }) {
+        let spec_with_own_image = LoadSpec { image: params.spec.image, ..spec.clone() };
+        if params.code != code || params.spec != spec_with_own_image {
             return false;
         }
         match spec.image {

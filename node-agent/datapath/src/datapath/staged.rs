@@ -58,9 +58,9 @@ impl Staged {
     }
 
     /// Returns the attach points that any policy selects, even if the policy cannot be applied there.
-    pub(super) fn selected_places(&self) -> BTreeSet<AttachPoint> {
-        let selected = self.selections.iter().map(|(selection, _)| selection.place());
-        selected.chain(self.conflicts.iter().map(Conflict::place)).collect()
+    pub(super) fn selected_points(&self) -> BTreeSet<AttachPoint> {
+        let selected = self.selections.iter().map(|(selection, _)| selection.attach_point());
+        selected.chain(self.conflicts.iter().map(Conflict::attach_point)).collect()
     }
 
     /// Returns the interfaces with Mark rules, and those that keep a previous program, which may have such

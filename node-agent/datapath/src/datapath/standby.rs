@@ -99,6 +99,7 @@ impl Datapath {
         defended
     }
 
+    /// Arms the rules of a traffic check, or removes them for `None`.
     pub fn set_check_rules(&self, check: Option<CheckRules>) -> Result<()> {
         let mut rules: Vec<KernelRule> = Vec::new();
         if let Some(check) = check

@@ -29,9 +29,10 @@ impl CheckRules {
     pub(super) fn kernel_rules(self, slot: u32, interfaces: &BTreeSet<u32>) -> [KernelRule; RULES] {
         let CheckRules { target, peer, admits } = self;
         let family = if target.is_ipv4() { kind::FAMILY_V4 } else { kind::FAMILY_V6 } as u8;
+        let (address, _) = widened(target.ip().into());
         let rule = |class, protocol, action| KernelRule {
             rule: ArmedRule {
-                destination: halves(widened(target.ip().into()).0),
+                destination: halves(address),
                 destination_mask: [u64::MAX; 2],
                 signature: packet_signature(family, class, protocol, 0, target.port()),
                 signature_mask: packet_signature(u8::MAX, u8::MAX, u8::MAX, 0, u16::MAX),
@@ -54,9 +55,13 @@ pub(super) fn count_drops(table: BorrowedFd, buckets: BorrowedFd) -> io::Result<
     let mut drops = 0u64;
     let mut armed_rules = 0;
     for (number, rule) in (0u32..).zip(&table.rules) {
-        if table.armed >> number & 1 == 1 && rule.action >= CHECK_DROP {
+        let is_armed = table.armed >> number & 1 == 1;
+        let is_of_check = rule.action >= CHECK_DROP;
+        if is_armed && is_of_check {
+            // Each rule has two buckets, and counts in the first.
+            let bucket = 2 * number;
             let mut count = [0; 8];
-            bpf::lookup(buckets, &(2 * number).to_ne_bytes(), &mut count)?;
+            bpf::lookup(buckets, &bucket.to_ne_bytes(), &mut count)?;
             drops = drops.wrapping_add(u64::from_ne_bytes(count));
             armed_rules += 1;
         }

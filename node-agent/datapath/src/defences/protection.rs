@@ -98,8 +98,8 @@ impl Protection {
         let max_age = Duration::from_nanos(Served::MAX_FLOOD << Served::TIME_SHIFT);
         let age = rule.began.elapsed().min(max_age);
         let now = since_boot().ok()?;
-        let began = (now.saturating_sub(age).as_nanos() >> Served::TIME_SHIFT) as u32;
-        let mut flags = rule.flags | began << armed_flags::BEGAN_SHIFT;
+        let began_ticks = (now.saturating_sub(age).as_nanos() >> Served::TIME_SHIFT) as u32;
+        let mut flags = rule.flags | began_ticks << armed_flags::BEGAN_SHIFT;
         if self.has_generic_link {
             flags |= armed_flags::GENERIC;
         }

@@ -64,6 +64,7 @@ impl DefenceView {
     /// Writes the rules that the plan allows. The last ones are left out of a full table.
     pub(crate) fn write(&self, WantedRules { rules, open_ports, check }: &WantedRules) -> Result<()> {
         let Some(maps) = &self.maps else { return Ok(()) };
+        // The other actions depend on the flow table.
         let can_apply = |rule: &&StandbyRule| {
             self.has_flow_evidence || matches!(rule.action, armed_action::LIMIT | armed_action::CHALLENGE)
         };

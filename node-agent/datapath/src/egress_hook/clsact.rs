@@ -17,7 +17,7 @@ const EGRESS: TcHandle = TcHandle { major: 0xffff, minor: 0xfff3 };
 /// The priority in the high half, and the protocol in network order in the low half.
 const PRIORITY_AND_PROTOCOL: u32 = 1 << 16 | (libc::ETH_P_ALL as u16).to_be() as u32;
 
-/// Adds a clsact qdisc too if necessary. That is never removed, because other programs can share it.
+/// Adds the role's filter, and a clsact qdisc if necessary. The qdisc is never removed, because other programs can share it.
 pub fn add(role: Role, ifindex: u32, program: BorrowedFd<'_>) -> io::Result<()> {
     match qdisc_kind(ifindex)?.as_deref() {
         None => create(Message::NewQueueDiscipline(message(ifindex, TcHandle::CLSACT, QDISC, "clsact")))?,

@@ -10,8 +10,8 @@ pub enum LoadError {
     #[error("{table} of the plan: {problem}")]
     Plan { table: &'static str, problem: String },
     /// A pinned map belongs to another version or another tool.
-    #[error("{}: pinned map has {field} {found}, expected {expected}; remove the pin (its counters are lost)", path.display())]
-    Pin { path: PathBuf, field: &'static str, found: u32, expected: u32 },
+    #[error("{}: pinned map has {field} {actual}, expected {expected}; remove the pin (its counters are lost)", path.display())]
+    Pin { path: PathBuf, field: &'static str, actual: u32, expected: u32 },
     #[error("the embedded object: {0}")]
     Object(String),
     /// The verifier rejected the program, or a capability is missing (CAP_BPF, CAP_NET_ADMIN, CAP_PERFMON).

@@ -9,12 +9,12 @@ pub enum Mismatch {
     Element {
         table: &'static str,
         index: usize,
-        found: String,
+        actual: String,
         expected: String,
     },
     Length {
         table: &'static str,
-        found: usize,
+        actual: usize,
         expected: usize,
     },
     Constant {
@@ -26,12 +26,12 @@ pub enum Mismatch {
     },
     ControlEndpoints,
     Tag {
-        found: String,
+        actual: String,
         expected: String,
     },
     /// The link does not run the program that was read back.
     OtherProgram {
-        found: u32,
+        actual: u32,
         expected: u32,
     },
     /// The index of this address set holds a different map.
@@ -40,7 +40,7 @@ pub enum Mismatch {
     },
     /// All compared bytes are equal, but the hash differs.
     PlanHash {
-        found: Hash,
+        actual: Hash,
         expected: Hash,
     },
 }
@@ -48,11 +48,11 @@ pub enum Mismatch {
 impl fmt::Display for Mismatch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Mismatch::Element { table, index, found, expected } => {
-                write!(f, "{table}[{index}] is {found}, the plan has {expected}")
+            Mismatch::Element { table, index, actual, expected } => {
+                write!(f, "{table}[{index}] is {actual}, the plan has {expected}")
             }
-            Mismatch::Length { table, found, expected } => {
-                write!(f, "{table} has {found} elements, the plan has {expected}")
+            Mismatch::Length { table, actual, expected } => {
+                write!(f, "{table} has {actual} elements, the plan has {expected}")
             }
             Mismatch::Constant { field } => write!(f, "the constant {field} differs from the plan"),
             Mismatch::OtherMap { id } => {
@@ -61,17 +61,17 @@ impl fmt::Display for Mismatch {
             Mismatch::ControlEndpoints => {
                 f.write_str("a control endpoint of the plan is missing from the control peers")
             }
-            Mismatch::Tag { found, expected } => {
-                write!(f, "the program's tag is {found}, expected {expected}")
+            Mismatch::Tag { actual, expected } => {
+                write!(f, "the program's tag is {actual}, expected {expected}")
             }
-            Mismatch::OtherProgram { found, expected } => {
-                write!(f, "the link runs program {found}, the plan's is {expected}")
+            Mismatch::OtherProgram { actual, expected } => {
+                write!(f, "the link runs program {actual}, the plan's is {expected}")
             }
             Mismatch::OtherSet { set } => {
                 write!(f, "the slot of the address set {set} holds a different set")
             }
-            Mismatch::PlanHash { found, expected } => {
-                write!(f, "the plan's hash is {found}, expected {expected}")
+            Mismatch::PlanHash { actual, expected } => {
+                write!(f, "the plan's hash is {actual}, expected {expected}")
             }
         }
     }

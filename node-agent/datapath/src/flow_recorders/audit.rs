@@ -28,6 +28,14 @@ const TOLERANCE: u32 = 8;
 /// Two failed rounds within this time are a failure, which lasts for the same time.
 const FAILURE_WINDOW: Duration = Duration::from_secs(10 * 60);
 const ETHERNET_LENGTH: usize = 14;
+const ETHER_TYPE_IPV4: u16 = 0x0800;
+const ETHER_TYPE_IPV6: u16 = 0x86dd;
+/// The first byte of an IPv4 header: version 4, and a length of five words.
+const IPV4_WITHOUT_OPTIONS: u8 = 0x45;
+const IPV4_PROTOCOL_OFFSET: usize = 9;
+const IPV6_NEXT_HEADER_OFFSET: usize = 6;
+const DESTINATION_PORT_OFFSET: usize = 2;
+const TCP_FLAGS_OFFSET: usize = 13;
 const RST: u8 = 0x04;
 
 /// The audit of one interface. Its thread ends when this is dropped.
@@ -56,6 +64,7 @@ impl Audit {
 
     pub fn failure(&self) -> Option<String> {
         let findings = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        // If the last but one failed round is within the window, two have failed there.
         if findings.previous_failed_round.is_some_and(|failed_at| failed_at.elapsed() < FAILURE_WINDOW) {
             return Some("another eBPF program at tc egress changes their remote address or port".to_owned());
         }
@@ -114,26 +123,27 @@ impl RemoteEnd {
     fn of(frame: &[u8]) -> Option<RemoteEnd> {
         let (ether_type, packet) = frame.get(ETHERNET_LENGTH - 2..)?.split_first_chunk()?;
         let (address, protocol, transport) = match u16::from_be_bytes(*ether_type) {
-            0x0800 => {
+            ETHER_TYPE_IPV4 => {
                 let (header, transport) = packet.split_first_chunk::<20>()?;
-                let has_options = header[0] != 0x45;
+                let has_options = header[0] != IPV4_WITHOUT_OPTIONS;
+                // These bits are the flag More Fragments and the fragment offset.
                 let is_fragment = header[6] & 0x3f != 0 || header[7] != 0;
                 if has_options || is_fragment {
                     return None;
                 }
-                (u32::from_be_bytes(*header.last_chunk()?).into(), header[9], transport)
+                (u32::from_be_bytes(*header.last_chunk()?).into(), header[IPV4_PROTOCOL_OFFSET], transport)
             }
-            0x86dd => {
+            ETHER_TYPE_IPV6 => {
                 let (header, transport) = packet.split_first_chunk::<40>()?;
-                (u128::from_be_bytes(*header.last_chunk()?), header[6], transport)
+                (u128::from_be_bytes(*header.last_chunk()?), header[IPV6_NEXT_HEADER_OFFSET], transport)
             }
             _ => return None,
         };
-        let is_recorded = protocol == UDP || (protocol == TCP && transport.get(13)? & RST == 0);
+        let is_recorded = protocol == UDP || (protocol == TCP && transport.get(TCP_FLAGS_OFFSET)? & RST == 0);
         if !is_recorded {
             return None;
         }
-        let port = u16::from_be_bytes(*transport.get(2..)?.first_chunk()?);
+        let port = u16::from_be_bytes(*transport.get(DESTINATION_PORT_OFFSET..)?.first_chunk()?);
         Some(RemoteEnd { address, protocol, port })
     }
 }

@@ -80,7 +80,7 @@ pub fn of_conntrack(mut visit: impl FnMut(Connection)) -> io::Result<()> {
     })
 }
 
-/// An entry that is not assured may come from a single forged packet.
+/// Visits the established and assured entries. An entry that is not assured may come from a single forged packet.
 fn established_entries(mut visit: impl FnMut(&[ConntrackAttribute])) -> io::Result<()> {
     let header = NetfilterHeader::new(NetfilterProtoFamily::Unspec, 0, 0);
     netlink::dump(
@@ -111,7 +111,8 @@ fn has_status(entry: &[ConntrackAttribute], wanted: Status) -> bool {
     )
 }
 
-/// A tuple describes the packets that arrive from one side, before NAT.
+/// Returns the addresses, ports and protocol of a conntrack tuple. A tuple describes the packets that arrive from one side,
+/// before NAT.
 pub(crate) fn ends(tuple: &[Tuple]) -> Option<TrackedConnection> {
     let mut source_address = None;
     let mut destination_address = None;

@@ -10,13 +10,13 @@ use std::time::Duration;
 use super::open_connections::{self, Connection};
 use crate::load::test_run;
 
-/// Well within the lifetime of a connection's entry.
+/// The time between two seedings, which is well within the lifetime of a connection's entry.
 pub const INTERVAL: Duration = Duration::from_secs(30 * 60);
 
 const ETHERNET_LENGTH: usize = 14;
 const ACK: u8 = 0x10;
 
-/// Takes several microseconds for each connection.
+/// Runs the recorder on a packet of each open connection. That takes several microseconds for each.
 pub fn seed(recorder: &OwnedFd) {
     let mut recorded = 0u64;
     let mut record = |connection: Connection| {
@@ -40,11 +40,13 @@ fn outgoing_packet(connection: &Connection) -> [u8; ETHERNET_LENGTH + 60] {
     let mut put = |offset: usize, bytes: &[u8]| frame[offset..offset + bytes.len()].copy_from_slice(bytes);
     let transport = match connection.remote {
         IpAddr::V4(remote) => {
+            // The EtherType, then the header up to its protocol: no options, a total length of 40, and a TTL of 64.
             put(ETHERNET_LENGTH - 2, &[0x08, 0x00, 0x45, 0, 0, 40, 0, 0, 0, 0, 64, connection.protocol]);
             put(ETHERNET_LENGTH + 16, &remote.octets());
             ETHERNET_LENGTH + 20
         }
         IpAddr::V6(remote) => {
+            // The EtherType, then the header up to its addresses: a payload of 20 bytes, and a hop limit of 64.
             put(ETHERNET_LENGTH - 2, &[0x86, 0xdd, 0x60, 0, 0, 0, 0, 20, connection.protocol, 64]);
             put(ETHERNET_LENGTH + 24, &remote.octets());
             ETHERNET_LENGTH + 40
@@ -52,6 +54,7 @@ fn outgoing_packet(connection: &Connection) -> [u8; ETHERNET_LENGTH + 60] {
     };
     put(transport, &connection.local_port.to_be_bytes());
     put(transport + 2, &connection.remote_port.to_be_bytes());
+    // A TCP header length of five words, and the flags.
     put(transport + 12, &[0x50, ACK]);
     frame
 }

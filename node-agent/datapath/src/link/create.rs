@@ -58,6 +58,7 @@ pub fn create_xdp(
     }
 }
 
+/// Converts the error of a failed XDP attach into one that names the cause.
 fn explain(
     error: io::Error,
     program: BorrowedFd<'_>,
@@ -70,7 +71,7 @@ fn explain(
         Some(libc::ENODEV) => Error::InterfaceMissing { interface },
         Some(libc::EPERM | libc::EACCES) => Error::NoPrivilege { missing: vec!["CAP_NET_ADMIN"] },
         _ => match attached::attached(ifindex) {
-            Ok(Some(found)) => Error::ForeignProgram { interface, found },
+            Ok(Some(other)) => Error::ForeignProgram { interface, program: other },
             _ if error.raw_os_error() == Some(libc::EEXIST) => Error::BelowProgram { interface },
             _ => Error::AttachRefused {
                 interface,

@@ -9,6 +9,7 @@ use super::instruction::{
 
 /// Makes a byte swap convert from big-endian.
 const BIG_ENDIAN: u8 = 0x08;
+/// After this many instructions, [`Assembler::relay`] extends the pending jumps.
 /// The rest of [`MAX_JUMP`] is for the code between two labels, and for the relaying jumps themselves.
 const RELAY_INTERVAL: usize = MAX_JUMP / 2;
 
@@ -102,7 +103,9 @@ impl Assembler {
         self.is_unreachable = false;
     }
 
-    /// Ends every pending jump at a new jump to its label, so that none exceeds [`MAX_JUMP`]. Other code continues at `next`.
+    /// Splits each pending jump in two, so that none exceeds [`MAX_JUMP`]. The jump lands here, on a new jump to its label.
+    ///
+    /// `next` is the label that is about to be bound. The preceding code jumps there, past the new jumps.
     fn relay(&mut self, next: Label) {
         self.relayed_at = self.code.len();
         let far: Vec<_> = self.pending.extract_if(.., |label, _| *label != next).collect();
@@ -212,10 +215,15 @@ impl Assembler {
     }
 
     /// Tests all 64 bits, as the verifier requires for a pointer.
-    pub fn jump_if_zero(&mut self, register: u8, is_zero: bool, target: Label) {
+    pub fn jump_if_zero(&mut self, register: u8, target: Label) {
         self.note_jump(target);
-        let operation = if is_zero { op::JEQ } else { op::JNE };
-        self.push(class::JMP | operation, register, 0, 0, 0);
+        self.push(class::JMP | op::JEQ, register, 0, 0, 0);
+    }
+
+    /// The opposite of [`Assembler::jump_if_zero`].
+    pub fn jump_unless_zero(&mut self, register: u8, target: Label) {
+        self.note_jump(target);
+        self.push(class::JMP | op::JNE, register, 0, 0, 0);
     }
 
     /// Looks up the key at this stack offset in the map in the first argument. The result is the value's address.
@@ -224,7 +232,7 @@ impl Assembler {
         const MAP_LOOKUP_ELEM: i32 = 1;
         self.address(argument::SECOND, super::instruction::FRAME, key.into());
         self.call_helper(MAP_LOOKUP_ELEM);
-        self.jump_if_zero(argument::RESULT, true, missing);
+        self.jump_if_zero(argument::RESULT, missing);
     }
 
     /// Calls the function at this position of the existing program.
@@ -323,6 +331,7 @@ impl Assembler {
         }
     }
 
+    /// Emits a load of a 64-bit immediate, which takes two slots. `meaning` is 0 for a plain number.
     fn wide(&mut self, register: u8, meaning: u8, low: i32, high: i32) {
         self.push(LDDW, register, meaning, 0, low);
         self.push(0, 0, 0, 0, high);
@@ -357,7 +366,7 @@ mod tests {
         function.exit(Operand::Constant(0));
         let mut code = Assembler::default();
         let far = code.label();
-        code.jump_if_zero(1, true, far);
+        code.jump_if_zero(1, far);
         let (function, end) = (function.finish().expect("it has no jumps"), code.label());
         code.inline(
             function
@@ -379,7 +388,7 @@ mod tests {
     fn a_far_jump_reaches_its_label_in_short_hops() {
         let mut code = Assembler::default();
         let far = [code.label(), code.label()];
-        far.into_iter().for_each(|label| code.jump_if_zero(1, true, label));
+        far.into_iter().for_each(|label| code.jump_if_zero(1, label));
         for (result, label) in (1..).zip(far) {
             for _ in 0..20_000 {
                 let step = code.label();

@@ -20,6 +20,7 @@ impl ImageNeeds {
         ImageNeeds { bytes: image.len() as u32, slots: slots.all().max().map_or(0, |last| last + 1) }
     }
 
+    /// Returns the needs of a program that only runs test packets, or `None` if the plan has no balancers.
     pub(super) fn for_tests(plan: &NodePlan) -> Option<ImageNeeds> {
         if plan.balancers.parts.is_empty() {
             return None;
@@ -30,6 +31,7 @@ impl ImageNeeds {
     }
 }
 
+/// Returns a site from which every backend is reachable, without an MTU limit.
 pub(super) fn test_site(plan: &NodePlan) -> Site {
     let hop = NextHop { mtu: u16::MAX, state: HopState::Resolved as u8, ..NextHop::default() };
     let targets = plan.balancers.parts.iter().flat_map(|part| &part.targets);

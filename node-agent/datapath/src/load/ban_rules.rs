@@ -19,6 +19,8 @@ pub fn all(plan: &NodePlan) -> impl Iterator<Item = BanningRule<'_>> {
     plan.filters.tables.bans.iter().filter_map(|&(setting, seconds)| find(plan, setting, seconds))
 }
 
+/// Returns the rule whose rate limit has the number `setting`.
+///
 /// A rule keeps its id, and so its bans, while its name, its mode and its prefix lengths stay the same.
 fn find(plan: &NodePlan, setting: u16, seconds: u32) -> Option<BanningRule<'_>> {
     let entry = entries(plan)
@@ -28,11 +30,12 @@ fn find(plan: &NodePlan, setting: u16, seconds: u32) -> Option<BanningRule<'_>> 
     let limit: Limit = element(&plan.filters.tables.limits, setting.into())?;
     let is_audited = entry.flags & (entry_flags::AUDIT_RULE | entry_flags::AUDIT_FILTER) != 0;
     let hash = Hash::of(&encode(&(&filter.policy.uid, name, is_audited, limit.mask_v4, limit.mask)));
+    // Setting a bit keeps the id from being 0, which an empty ban has.
     let id = u32::from_le_bytes(*hash.0.first_chunk()?) | 1;
     Some(BanningRule { filter, name, is_audited, limit, settings: BanRule { id, seconds } })
 }
 
-/// `config` must already have the places of the sets.
+/// Writes the ban settings into the constants. `config` must already have the places of the sets.
 pub fn put(plan: &NodePlan, config: &mut Config) -> Result<(), LoadError> {
     let incomplete = || LoadError::Plan {
         table: "bans",

@@ -101,20 +101,21 @@ pub fn node_config(limit_seed: u64) -> Config {
     Config { limit_seed, multipliers, tick_ns: tick_ns(), ..Config::EMPTY }
 }
 
-/// The resolution of the coarse clock is the length of a jiffy.
+/// Returns the length of a jiffy, which is the resolution of the coarse clock.
 fn tick_ns() -> u64 {
     clock_getres(ClockId::CLOCK_MONOTONIC_COARSE).map_or(0, |tick| Duration::from(tick).as_nanos() as u64)
 }
 
 /// Returns the plan's features without those that no entry of this interface needs.
 fn plan_features(tables: &FilterTables, spec: &LoadSpec, bits: usize, straight: &[Straight]) -> u64 {
-    let selected = |index: usize| spec.mask[index / 64] >> (index % 64) & 1 == 1;
-    if !(0..bits.min(MAX_BITS)).any(selected) {
+    let is_selected = |index: usize| spec.mask[index / 64] >> (index % 64) & 1 == 1;
+    if !(0..bits.min(MAX_BITS)).any(is_selected) {
         return 0;
     }
     tables.features & !unused_features(tables, &spec.mask, straight)
 }
 
+/// Returns the features that depend on the node and the interface, and not only on the filter tables.
 fn node_features(plan: &NodePlan, spec: &LoadSpec) -> u64 {
     let has_flow_table = spec.samples && plan.filters.parts.iter().any(FilterPart::is_sampled);
     let has_connections = has_xdp_entry(plan, spec, |entry| entry.flags & entry_flags::CONNECTION != 0);
@@ -169,7 +170,7 @@ fn has_xdp_entry(plan: &NodePlan, spec: &LoadSpec, is_wanted: impl Fn(Entry) -> 
     spec.hook == Hook::Xdp && entries(plan).any(is_wanted)
 }
 
-/// Only XDP programs have a balancer.
+/// Returns the needs of the program's balancer image. Only XDP programs have a balancer.
 fn image(spec: &LoadSpec) -> Option<ImageNeeds> {
     if spec.hook == Hook::Xdp { spec.image } else { None }
 }
@@ -192,6 +193,7 @@ fn unused_features(tables: &FilterTables, mask: &[u64; WORDS], straight: &[Strai
     };
     // A set's row has the bits of the entries that match on the set.
     let rows_use_sets = |side: usize, first: u32| {
+        // A dimension of sets keeps a bit for each used set in `intervals`.
         let used = element::<Dimension>(&tables.dimensions, side).unwrap_or_default().intervals;
         (0..MAX_SETS as u32).any(|set| used >> set & 1 == 1 && has_selected_entry(&direct_row(first + set)))
     };
@@ -233,6 +235,7 @@ fn slots(spec: &LoadSpec) -> u32 {
     if spec.pins.is_some() { shared.unwrap_or(MAX_SLOTS) } else { used.min(MAX_SLOTS) }
 }
 
+/// Returns the number of 64-bit words that a row uses, after checking that they hold all bits.
 fn words(plan: &NodePlan, count: &Counts) -> Result<u32, LoadError> {
     let needed = count.bits.div_ceil(64).max(1);
     let words = (plan.filters.tables.words as usize).max(1);

@@ -29,7 +29,7 @@ impl DirectTable {
     }
 }
 
-/// Returns the tables in the order of [`table`].
+/// Returns the directly addressed tables, in the order of [`table`].
 pub fn addressed(plan: &NodePlan, spec: &LoadSpec) -> Result<Vec<DirectTable>, LoadError> {
     let mut tables = Vec::new();
     let mut end = 0usize;
@@ -69,7 +69,7 @@ fn contents(tables: &FilterTables, spec: &LoadSpec, number: usize) -> Result<Vec
         }
         table::SOURCE_TRIE => from_intervals(tables, dimension::SOURCE_V4, trie::addresses)?,
         table::DESTINATION_TRIE => from_intervals(tables, dimension::DESTINATION_V4, trie::addresses)?,
-        _ => searched(number)
+        _ => interval_dimension(number)
             .and_then(|(dimension, _)| tables.bounds.get(dimension))
             .cloned()
             .unwrap_or_default(),
@@ -78,8 +78,8 @@ fn contents(tables: &FilterTables, spec: &LoadSpec, number: usize) -> Result<Vec
 
 /// Appends a sentinel rank, because a packet may continue after the last entry.
 fn ranks(ranks: &[u8]) -> Vec<u8> {
-    let end = if ranks.is_empty() { Vec::new() } else { (MAX_BITS as u32).to_ne_bytes().to_vec() };
-    [ranks, &end].concat()
+    let sentinel = if ranks.is_empty() { Vec::new() } else { (MAX_BITS as u32).to_ne_bytes().to_vec() };
+    [ranks, &sentinel].concat()
 }
 
 /// Builds a table from a dimension's intervals. The table is empty if there are none, or if `make` returns
@@ -111,12 +111,12 @@ pub fn element_size(number: usize) -> usize {
         table::RECORDS4 => size_of::<RecordV4>(),
         table::RECORDS6 => size_of::<RecordV6>(),
         table::SPORT | table::DPORT => size_of::<u32>(),
-        _ => searched(number).map_or(size_of::<u32>(), |(_, element)| element),
+        _ => interval_dimension(number).map_or(size_of::<u32>(), |(_, element)| element),
     }
 }
 
 /// Returns the dimension whose intervals a table holds, and the size of one interval.
-fn searched(number: usize) -> Option<(usize, usize)> {
+fn interval_dimension(number: usize) -> Option<(usize, usize)> {
     let &(dimension, _, element) = BOUNDS.iter().find(|(_, name, _)| *name == table::NAMES[number])?;
     Some((dimension, element))
 }

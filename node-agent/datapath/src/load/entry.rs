@@ -16,6 +16,7 @@ pub fn remove_placeholder(program: &mut Function, btf: Option<&Btf>) -> Result<(
     if functions.get(1).map(|second| second.type_id) != type_of(btf, "pipeline") {
         return Err(LoadError::Object("the pipeline does not follow the entry point".into()));
     }
+    // The pipeline begins where the entry point ends.
     let length = functions.remove(1).insn_off;
     for function in &mut functions[1..] {
         function.insn_off -= length;
@@ -25,7 +26,7 @@ pub fn remove_placeholder(program: &mut Function, btf: Option<&Btf>) -> Result<(
     Ok(())
 }
 
-/// Returns the code that stands in for a missing fast path. It sets the handover.
+/// Returns the code that stands in for a missing fast path. It tells the pipeline to begin at the first entry.
 pub fn without_fast_path() -> Vec<Instruction> {
     let mut code = Assembler::default();
     code.set(argument::SECOND, 0);

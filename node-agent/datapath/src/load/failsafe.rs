@@ -11,6 +11,9 @@ use sluice_plan::{Exception, Failsafe, FailsafeEntry};
 
 use crate::error::LoadError;
 
+/// The bits in front of an IPv4 address that is mapped to IPv6.
+const MAPPED_PREFIX_BITS: u8 = 96;
+
 pub fn put(failsafe: &Failsafe, config: &mut Config) -> Result<(), LoadError> {
     let ports = &failsafe.ports;
     let sources: usize = ports.iter().map(|port| port.sources.len()).sum();
@@ -58,7 +61,9 @@ pub fn ports(config: &Config) -> Vec<FailsafeEntry> {
 
 fn source(net: IpNet, port_index: usize) -> FailsafeSource {
     let (family, address, length) = match net {
-        IpNet::V4(net) => (kind::FAMILY_V4, net.network().to_ipv6_mapped(), net.prefix_len() + 96),
+        IpNet::V4(net) => {
+            (kind::FAMILY_V4, net.network().to_ipv6_mapped(), net.prefix_len() + MAPPED_PREFIX_BITS)
+        }
         IpNet::V6(net) => (kind::FAMILY_V6, net.network(), net.prefix_len()),
     };
     let mask = u128::MAX.checked_shl(128 - u32::from(length)).unwrap_or_default();
@@ -74,7 +79,7 @@ fn prefix(source: &FailsafeSource) -> IpNet {
     let length = joined(source.mask).leading_ones() as u8;
     if source.family == kind::FAMILY_V4 {
         let address = Ipv4Addr::from(source.address[1] as u32);
-        IpNet::new_assert(IpAddr::V4(address), length.saturating_sub(96))
+        IpNet::new_assert(IpAddr::V4(address), length.saturating_sub(MAPPED_PREFIX_BITS))
     } else {
         IpNet::new_assert(IpAddr::V6(Ipv6Addr::from(joined(source.address))), length)
     }

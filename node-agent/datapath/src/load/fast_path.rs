@@ -71,14 +71,15 @@ impl FastPath {
             }
             emitter.stage(Stage::Reply, *shape, "reply")?;
         }
-        let first = Shape::numbered(0);
+        // The stages Drop and Resume are the same for all shapes, and exist only under the number of the first.
+        let any_shape = Shape::numbered(0);
         for family in Shape::all().filter(|shape| *shape == shape.family()) {
             emitter.stage(Stage::Balance, family, "balance")?;
         }
-        emitter.stage(Stage::Drop, first, "drop")?;
+        emitter.stage(Stage::Drop, any_shape, "drop")?;
         // A stage without code leaves its packets to the pipeline.
         emitter.bind_missing(Stage::Armed);
-        emitter.stage(Stage::Resume, first, "resume")?;
+        emitter.stage(Stage::Resume, any_shape, "resume")?;
         emitter.bind_missing(Stage::Rules);
         emitter.code.copy(CONTEXT, argument::FIRST);
         emitter.code.bind(emitter.defer);

@@ -8,7 +8,7 @@ use sluice_abi::{FLOW_BUCKETS, PEER_BUCKETS, SUMMARY_BATCH, SUMMARY_WORDS};
 use super::run::test_run;
 use crate::bpf;
 
-/// Makes the summary rule no flow out, which is right whatever the table holds.
+/// Zeroes the summary. It then excludes no flow, so it is correct whatever the table holds.
 pub fn reset(summary: BorrowedFd<'_>) -> io::Result<()> {
     let keys = Vec::from_iter(0..SUMMARY_WORDS);
     let zeros = vec![0; SUMMARY_WORDS as usize * size_of::<u64>()];

@@ -83,11 +83,15 @@ pub const MAP_VALUE: u8 = 2;
 const FUNCTION: u8 = 4;
 /// The value of `src` in a call to a BPF function.
 pub const LOCAL: u8 = 1;
+/// The flag of an atomic operation that also returns the old value.
 const FETCH: i32 = 1;
 
 /// A bit set of registers.
 pub type Registers = u16;
+const RESULT_REGISTER: Registers = 0b1;
+/// Registers 1 to 5.
 const ARGUMENTS: Registers = 0b11_1110;
+/// Registers 0 to 5, which a call overwrites.
 const CLOBBERED: Registers = 0b11_1111;
 
 /// One 8-byte instruction slot.
@@ -177,7 +181,10 @@ impl Instruction {
 
     /// Returns the helper number if the instruction stands for a jump to a stage of the fast path.
     pub fn jump_to_stage(self) -> Option<i32> {
-        (self.is_call() && self.src == 0 && self.imm >> 24 == FIRST_JUMP >> 24).then_some(self.imm)
+        let calls_helper = self.is_call() && self.src == 0;
+        // The helper numbers of all jumps have the same top byte.
+        let is_jump_number = self.imm >> 24 == FIRST_JUMP >> 24;
+        if calls_helper && is_jump_number { Some(self.imm) } else { None }
     }
 
     pub fn is_exit(self) -> bool {
@@ -236,10 +243,10 @@ impl Instruction {
             class::LDX => src,
             class::ST => dst,
             // A compare-and-exchange reads the expected value from register 0.
-            class::STX if self.code & MODE == MODE_ATOMIC => dst | src | 1,
+            class::STX if self.code & MODE == MODE_ATOMIC => dst | src | RESULT_REGISTER,
             class::STX => dst | src,
             _ if self.is_call() => ARGUMENTS,
-            _ if self.is_exit() => 1,
+            _ if self.is_exit() => RESULT_REGISTER,
             _ if self.is_jump() => 0,
             _ => {
                 let left = if self.is_alu() && self.op() == op::MOV { 0 } else { dst };
@@ -254,7 +261,7 @@ impl Instruction {
         match self.class() {
             class::LD | class::LDX | class::ALU | class::ALU64 => dst,
             // A fetch writes either `src` or register 0, so treat both as overwritten.
-            class::STX if self.code & MODE == MODE_ATOMIC && self.imm & FETCH != 0 => src | 1,
+            class::STX if self.code & MODE == MODE_ATOMIC && self.imm & FETCH != 0 => src | RESULT_REGISTER,
             _ if self.is_call() => CLOBBERED,
             _ => 0,
         }
@@ -275,13 +282,13 @@ impl Code {
     }
 
     /// Returns the number of 8-byte slots that the instruction takes.
-    pub fn slots(&self, place: usize) -> usize {
-        if self.0[place].is_wide() { 2 } else { 1 }
+    pub fn slots(&self, position: usize) -> usize {
+        if self.0[position].is_wide() { 2 } else { 1 }
     }
 
     /// Returns the target of a jump, branch, call or function pointer.
-    pub fn target(&self, place: usize) -> Option<usize> {
-        let instruction = self.0[place];
+    pub fn target(&self, position: usize) -> Option<usize> {
+        let instruction = self.0[position];
         let distance = if instruction.is_jump() || instruction.is_branch() {
             isize::from(instruction.off)
         } else if (instruction.is_call() && instruction.src == LOCAL)
@@ -291,7 +298,7 @@ impl Code {
         } else {
             return None;
         };
-        place.checked_add_signed(1 + distance)
+        position.checked_add_signed(1 + distance)
     }
 
     pub fn longest_jump(&self) -> usize {
@@ -299,8 +306,9 @@ impl Code {
         jumps.map(|instruction| instruction.off.unsigned_abs().into()).max().unwrap_or(0)
     }
 
-    pub fn retarget(&mut self, place: usize, distance: i64) {
-        let instruction = &mut self.0[place];
+    /// Sets the distance from the next instruction to the target of a jump, branch, call or function pointer.
+    pub fn retarget(&mut self, position: usize, distance: i64) {
+        let instruction = &mut self.0[position];
         // The code only shrinks, so the new distance always fits.
         if instruction.is_jump() || instruction.is_branch() {
             instruction.off = distance as i16;
@@ -310,12 +318,14 @@ impl Code {
     }
 
     /// Whether the instruction's target is a function.
-    pub fn calls(&self, place: usize) -> bool {
-        self.0[place].is_call() || self.0[place].is_wide()
+    pub fn targets_function(&self, position: usize) -> bool {
+        self.0[position].is_call() || self.0[position].is_wide()
     }
 
     /// Whether execution can continue with the next instruction.
-    pub fn falls_through(&self, place: usize) -> bool {
-        !(self.0[place].is_jump() || self.0[place].is_exit() || self.0[place].jump_to_stage().is_some())
+    pub fn falls_through(&self, position: usize) -> bool {
+        !(self.0[position].is_jump()
+            || self.0[position].is_exit()
+            || self.0[position].jump_to_stage().is_some())
     }
 }

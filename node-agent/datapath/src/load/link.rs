@@ -22,6 +22,9 @@ use crate::object::{
     CAPTURE_MAPS, EXCEPTIONS_MAP, MARK_PROGRAM, MSS_CLAMP, MSS_MAP, RODATA, TRACE_PROGRAMS, program,
 };
 
+/// The descriptor of a map that the program must not use.
+const NO_DESCRIPTOR: RawFd = -1;
+
 /// Links the program to its maps, specialises it and adds the generated code. Returns its key in `object.functions`.
 pub fn link(
     plan: &NodePlan,
@@ -118,7 +121,7 @@ pub fn load_flow_program(
         if name == RODATA {
             return constants.map;
         }
-        maps.iter().find(|(given, _)| *given == name).map_or(-1, |(_, map)| map.as_raw_fd())
+        maps.iter().find(|(given, _)| *given == name).map_or(NO_DESCRIPTOR, |(_, map)| map.as_raw_fd())
     };
     object.programs.retain(|other, _| other == name);
     let maps = definitions.iter().map(|(name, definition)| (name.as_str(), descriptor(name), definition));
@@ -231,5 +234,5 @@ fn broken(error: impl std::fmt::Display) -> LoadError {
 
 /// A program without a capture gets an invalid descriptor. The kernel rejects it unless specialisation has removed every use.
 fn capture_descriptor(spec: &LoadSpec, name: &str) -> RawFd {
-    spec.capture.as_ref().map_or(-1, |parts| parts.map(name).as_raw_fd())
+    spec.capture.as_ref().map_or(NO_DESCRIPTOR, |parts| parts.map(name).as_raw_fd())
 }

@@ -125,7 +125,8 @@ impl Loaded {
         let failed =
             |source| LoadError::Map { name: SharedMap::LimitTables.name().into(), action: "fill", source };
         Buckets { tokens, tables }.add_tables(plan, &spec.limit_regions).map_err(failed)?;
-        if self.config.image_mask == 0 { Ok(()) } else { self.put_balancers(plan, spec, &test_site(plan)) }
+        let has_balancer = self.config.image_mask != 0;
+        if has_balancer { self.put_balancers(plan, spec, &test_site(plan)) } else { Ok(()) }
     }
 
     /// Installs the plan's address sets. The program must have private maps.
@@ -183,7 +184,7 @@ impl Loaded {
         Ok(self.per_cpu::<u64>(SharedMap::Statistics, stat as u32)?.iter().sum())
     }
 
-    /// `T` is the map's value and a multiple of 8 bytes long, which is the kernel's stride.
+    /// Returns an element's value on each CPU. `T` is the map's value and a multiple of 8 bytes long, which is the kernel's stride.
     fn per_cpu<T: bytemuck::Pod>(&self, map: SharedMap, index: u32) -> Result<Vec<T>, LoadError> {
         let name = map.name();
         const { assert!(size_of::<T>().is_multiple_of(8)) };

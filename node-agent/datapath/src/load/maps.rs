@@ -28,7 +28,7 @@ pub fn create(
     let mut maps = BTreeMap::new();
     for (name, definition) in object.maps.iter().filter(|(name, _)| !CAPTURE_MAPS.contains(&name.as_str())) {
         let definition = definition.clone();
-        let map = if let Some(map) = new_map::shared(name) {
+        let map = if let Some(map) = new_map::shared_map_named(name) {
             shared(map, definition, spec, config, btf)?
         } else if let Some(table) = tables.iter().find(|table| table.name == name) {
             filled(table, definition, btf)?

@@ -30,7 +30,7 @@ use translate::Access;
 
 pub use capture_expression::link as link_capture;
 
-/// Takes a specialised program. Only the programs that the interface's filters use are added.
+/// Adds the match programs that the interface's filters use, and returns their positions. `program` must be specialised.
 pub fn link(
     program: &mut Function,
     btf: Option<&Btf>,
@@ -40,6 +40,7 @@ pub fn link(
     let no_placeholders = || LoadError::Object("it has no placeholders for match programs".into());
     let checks_type = type_of(btf, "checks_hold").ok_or_else(no_placeholders)?;
     let program_type = type_of(btf, "match_program").ok_or_else(no_placeholders)?;
+    // Specialisation has removed the placeholder if the program runs no checks.
     let Some(placeholder) = starts(program, checks_type).next() else { return Ok(Positions::new()) };
 
     let entries: Vec<&EntryChecks> = tables

@@ -4,6 +4,8 @@ use aya_obj::generated::bpf_insn;
 
 /// The opcode of a helper call.
 const CALL: u8 = 0x85;
+/// The value of `src` in a call of a helper.
+const HELPER: u8 = 0;
 const ADJUST_META: i32 = 54;
 /// The opcode that moves a constant into a register. A call's `dst` is 0, so its replacement writes register
 /// 0.
@@ -20,7 +22,7 @@ pub fn is_missing(log: &str) -> bool {
 /// are counted.
 pub fn without(instructions: &[bpf_insn]) -> Vec<bpf_insn> {
     let patched = |instruction: &bpf_insn| match (instruction.code, instruction.src_reg(), instruction.imm) {
-        (CALL, 0, ADJUST_META) => bpf_insn { code: MOVE, imm: -libc::EOPNOTSUPP, ..*instruction },
+        (CALL, HELPER, ADJUST_META) => bpf_insn { code: MOVE, imm: -libc::EOPNOTSUPP, ..*instruction },
         _ => *instruction,
     };
     instructions.iter().map(patched).collect()

@@ -11,7 +11,7 @@ use sluice_abi::SharedMap;
 use crate::bpf;
 use crate::error::LoadError;
 
-/// Creates and pins the map if the pin does not exist.
+/// Opens the pinned map. Creates and pins it if the pin does not exist.
 pub fn open_or_pin(
     name: &str,
     definition: aya_obj::Map,
@@ -26,9 +26,10 @@ pub fn open_or_pin(
     Ok(map)
 }
 
+/// Creates a map. A map of constants is also filled and frozen.
 pub fn new(name: &str, definition: aya_obj::Map, btf: BorrowedFd<'_>) -> Result<MapData, LoadError> {
-    // aya cannot create a map of maps for another loader.
-    if let Some(shape) = shared(name).map(SharedMap::shape).filter(|shape| shape.inner.is_some()) {
+    // A map of maps needs a template of its inner maps, which aya's `MapData::create` does not take.
+    if let Some(shape) = shared_map_named(name).map(SharedMap::shape).filter(|shape| shape.inner.is_some()) {
         return wrap(name, bpf::create_map(name, &shape));
     }
     let constants =
@@ -47,8 +48,8 @@ pub fn new(name: &str, definition: aya_obj::Map, btf: BorrowedFd<'_>) -> Result<
     Ok(map)
 }
 
-/// Returns the declaration of the map with this name in the object file, if programs share it.
-pub fn shared(name: &str) -> Option<SharedMap> {
+/// Returns the shared map that has this name in the object file, or `None` for a map that belongs to one program.
+pub fn shared_map_named(name: &str) -> Option<SharedMap> {
     SharedMap::ALL.iter().copied().find(|map| map.name() == name)
 }
 

@@ -9,13 +9,16 @@ use sluice_abi::{COUNTER_SHARDS, MAX_SLOTS, MapShape, SharedMap, VERDICTS};
 
 use crate::error::LoadError;
 
+/// `BPF_MAP_TYPE_ARRAY`.
+const ARRAY: u32 = 2;
+
 /// Sizes of the node's counter arrays, in slots. A program counts in the smallest that holds its slots.
 pub const COUNTER_CAPACITIES: [u32; 4] = [256, 1024, 4096, MAX_SLOTS];
 
 /// The pin and the shape of the plain array that replaces the largest counter array on a node with many CPUs.
 pub const SHARDED_PIN: &str = "counters_sharded";
 pub const SHARDED: MapShape =
-    MapShape { kind: 2, entries: COUNTER_SHARDS * MAX_SLOTS * VERDICTS, ..SharedMap::Counters.shape() };
+    MapShape { kind: ARRAY, entries: COUNTER_SHARDS * MAX_SLOTS * VERDICTS, ..SharedMap::Counters.shape() };
 
 /// Returns the pin name of a counter array. The largest has the name and layout of the only array of release 0.2.0.
 pub fn counters_pin(capacity: u32) -> String {
@@ -60,8 +63,8 @@ fn check_shape(path: &Path, shape: &MapShape) -> Result<(), LoadError> {
         ("max_entries", info.max_entries(), shape.entries),
         ("flags", info.map_flags(), shape.flags),
     ];
-    match pairs.into_iter().find(|(_, found, expected)| found != expected) {
-        Some((field, found, expected)) => Err(LoadError::Pin { path: path.into(), field, found, expected }),
+    match pairs.into_iter().find(|(_, actual, expected)| actual != expected) {
+        Some((field, actual, expected)) => Err(LoadError::Pin { path: path.into(), field, actual, expected }),
         None => Ok(()),
     }
 }

@@ -94,6 +94,7 @@ pub fn load(request: &ProgramRequest<'_>) -> Result<OwnedFd, (io::Error, String)
         Ok(fd) => return Ok(fd),
         Err(source) => source,
     };
+    // A missing capability fails the load before the verifier runs, so there is no log.
     if source.raw_os_error() == Some(libc::EPERM) {
         return Err((source, String::new()));
     }

@@ -26,12 +26,7 @@ impl ProgramLimits {
     pub(crate) fn check(&self, facts: &ProgramFacts, interface: &str) -> Result<()> {
         let check = |what: &'static str, size: u32, limit: u32| {
             if size > limit {
-                return Err(Error::ProgramTooLarge {
-                    interface: interface.to_owned(),
-                    what,
-                    found: size,
-                    limit,
-                });
+                return Err(Error::ProgramTooLarge { interface: interface.to_owned(), what, size, limit });
             }
             Ok(())
         };

@@ -34,11 +34,11 @@ impl Snippets {
         for program in relocated.programs.values() {
             object.functions.remove(&program.function_key());
         }
-        let text = relocated.functions.keys().map(|(section, _)| *section).collect();
+        let text_sections = relocated.functions.keys().map(|(section, _)| *section).collect();
         let maps = Vec::from_iter(object.maps.keys().cloned());
         let numbered = (0..).zip(&maps).map(|(number, name)| (name.as_str(), number, &object.maps[name]));
-        relocated.relocate_maps(numbered, &text).map_err(|error| error.to_string())?;
-        relocated.relocate_calls(&text).map_err(|error| error.to_string())?;
+        relocated.relocate_maps(numbered, &text_sections).map_err(|error| error.to_string())?;
+        relocated.relocate_calls(&text_sections).map_err(|error| error.to_string())?;
         let mut functions = BTreeMap::new();
         for (name, program) in &relocated.programs {
             if let Some(function) = relocated.functions.remove(&program.function_key()) {
@@ -49,19 +49,20 @@ impl Snippets {
     }
 }
 
-/// Cuts off the functions that a snippet calls.
+/// Removes the functions that relocation has appended to a snippet. Each call then names its function by type; see
+/// [`FIRST_FUNCTION`].
 fn detach(mut snippet: Function) -> Function {
     let mut code = Code::of(&snippet);
     let functions = &mut snippet.func_info.func_info;
     let length = functions.get(1).map_or(code.0.len(), |second| second.insn_off as usize);
-    for place in 0..length {
-        if !code.calls(place) {
+    for position in 0..length {
+        if !code.targets_function(position) {
             continue;
         }
-        let target = code.target(place);
+        let target = code.target(position);
         if let Some(callee) = functions.iter().find(|function| Some(function.insn_off as usize) == target) {
-            code.0[place].src = 0;
-            code.0[place].imm = FIRST_FUNCTION + callee.type_id as i32;
+            code.0[position].src = 0;
+            code.0[position].imm = FIRST_FUNCTION + callee.type_id as i32;
         }
     }
     functions.truncate(1);
@@ -77,7 +78,7 @@ pub struct Host<'a> {
     pub maps: &'a BTreeMap<String, MapData>,
     pub constants: &'a Constants<'a>,
     pub match_programs: &'a Positions,
-    /// Otherwise the pipeline applies the armed rules.
+    /// The fast path applies the armed rules. Otherwise the pipeline does.
     pub inlines_standby: bool,
 }
 
@@ -110,7 +111,8 @@ impl Host<'_> {
         instruction.is_call() && instruction.imm >= FIRST_FUNCTION && instruction.jump_to_stage().is_none()
     }
 
-    /// Returns the position of the function that such a call names. `match_program` stands for the match program with this number.
+    /// Returns the position of the function that such a call names. A call of the placeholder for match programs goes to
+    /// the program with the number `match_program`.
     pub fn callee(&self, call: Instruction, match_program: u16) -> Option<usize> {
         let type_id = (call.imm - FIRST_FUNCTION) as u32;
         if Some(type_id) == type_of(self.btf, "match_program") {

@@ -40,9 +40,9 @@ fn keep_only(program: &mut Function, code: Code, needed: Vec<bool>) {
     let compacted = dead_code::compact(code, needed);
     let functions = &mut program.func_info;
     for function in &mut functions.func_info {
-        function.insn_off = compacted.places[function.insn_off as usize];
+        function.insn_off = compacted.new_positions[function.insn_off as usize];
     }
-    // A removed function now begins where the next one does.
+    // A removed function now begins where the next one does, so keep only the last function at each position.
     functions.func_info.reverse();
     functions.func_info.dedup_by_key(|function| function.insn_off);
     functions.func_info.reverse();

@@ -54,18 +54,23 @@ fn function_name(object: &Object, type_id: u32) -> Option<String> {
 /// The number and the frame of each function in a chain.
 type Frames = Vec<(usize, u32)>;
 
-/// BPF has no recursion. A callback counts as a call of the function that takes its address.
+/// Returns the chain from this function that takes the most stack.
+///
+/// BPF has no recursion, so every chain ends. A function that takes the address of a callback counts as calling it.
 fn deepest_from(function: usize, code: &Code, starts: &[usize], cache: &mut [Option<Frames>]) -> Frames {
     if let Some(chain) = &cache[function] {
         return chain.clone();
     }
-    let places = starts[function]..starts[function + 1];
-    let targets = places.clone().filter(|place| code.calls(*place)).filter_map(|place| code.target(place));
+    let positions = starts[function]..starts[function + 1];
+    let targets = positions
+        .clone()
+        .filter(|position| code.targets_function(*position))
+        .filter_map(|position| code.target(position));
     let callees = targets.filter_map(|target| starts.binary_search(&target).ok());
     let chains = callees.map(|callee| deepest_from(callee, code, starts, cache));
     let mut chain =
         chains.max_by_key(|chain| chain.iter().map(|(_, bytes)| bytes).sum::<u32>()).unwrap_or_default();
-    let frame = frame_size(&code.0[places]).max(1).next_multiple_of(FRAME_ALIGNMENT);
+    let frame = frame_size(&code.0[positions]).max(1).next_multiple_of(FRAME_ALIGNMENT);
     chain.insert(0, (function, frame));
     cache[function] = Some(chain.clone());
     chain

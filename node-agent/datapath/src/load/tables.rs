@@ -23,7 +23,7 @@ pub struct Table {
 }
 
 impl Table {
-    /// The kernel does not allow empty maps.
+    /// Returns at least 1, because the kernel does not allow empty maps.
     pub fn max_entries(&self) -> u32 {
         self.count.max(1) as u32
     }
@@ -65,6 +65,7 @@ pub fn tables(
         Table::array("PATTERNS", &filters.patterns, size_of::<Pattern>())?,
         Table::array("REGIONS", bytemuck::cast_slice(&spec.limit_regions), size_of::<u32>())?,
     ];
+    // The directly addressed tables share the single value of one map.
     let mut joined = Vec::new();
     for DirectTable { offset, bytes, .. } in addressed {
         joined.resize(offset, 0);

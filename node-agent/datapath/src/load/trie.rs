@@ -4,6 +4,11 @@
 
 use sluice_abi::{Bound32, trie};
 
+/// Each element of the root covers a /16.
+const ROOT_ELEMENT_BITS: u32 = 16;
+/// Each further level resolves this many bits of the address.
+const BITS_PER_LEVEL: u32 = 8;
+
 /// The row of each port.
 pub fn ports(bounds: &[Bound32]) -> Vec<u32> {
     const PORTS: usize = 1 << 16;
@@ -20,7 +25,7 @@ pub fn addresses(bounds: &[Bound32]) -> Option<Vec<u32>> {
     let mut trie = Trie(vec![0; trie::ROOT]);
     for (index, bound) in bounds.iter().enumerate() {
         let last = bounds.get(index + 1).map_or(u32::MAX, |next| next.start - 1);
-        trie.put(0, bound.start, last, 16, bound.row)?;
+        trie.put(0, bound.start, last, ROOT_ELEMENT_BITS, bound.row)?;
     }
     Some(trie.0)
 }
@@ -31,21 +36,24 @@ impl Trie {
     /// Assigns `row` to the addresses `first..=last` within the block that starts at `block`. Each element of
     /// that block covers `2^element_bits` addresses.
     fn put(&mut self, block: usize, first: u32, last: u32, element_bits: u32, row: u32) -> Option<()> {
-        let length = if element_bits == 16 { trie::ROOT } else { trie::BLOCK_LEN };
-        let place = |address: u32| block + (address as usize >> element_bits) % length;
+        let length = if element_bits == ROOT_ELEMENT_BITS { trie::ROOT } else { trie::BLOCK_LEN };
+        let index_of = |address: u32| block + (address as usize >> element_bits) % length;
         let low_bits = (1 << element_bits) - 1;
-        let mut from = place(first);
-        let mut to = place(last) + 1;
+        let mut from = index_of(first);
+        let mut to = index_of(last) + 1;
         // A partly covered element at either end needs a child block.
-        if first & low_bits != 0 || (from + 1 == to && last & low_bits != low_bits) {
-            let block = self.block(from)?;
-            let end = if from + 1 == to { last } else { first | low_bits };
-            self.put(block, first, end, element_bits - 8, row)?;
+        let starts_inside_element = first & low_bits != 0;
+        let ends_inside_element = last & low_bits != low_bits;
+        let is_single_element = from + 1 == to;
+        if starts_inside_element || (is_single_element && ends_inside_element) {
+            let block = self.child_block(from)?;
+            let end = if is_single_element { last } else { first | low_bits };
+            self.put(block, first, end, element_bits - BITS_PER_LEVEL, row)?;
             from += 1;
         }
-        if from < to && last & low_bits != low_bits {
-            let block = self.block(to - 1)?;
-            self.put(block, last & !low_bits, last, element_bits - 8, row)?;
+        if from < to && ends_inside_element {
+            let block = self.child_block(to - 1)?;
+            self.put(block, last & !low_bits, last, element_bits - BITS_PER_LEVEL, row)?;
             to -= 1;
         }
         self.0[from..to].fill(row);
@@ -53,8 +61,8 @@ impl Trie {
     }
 
     /// Returns an element's child block, and creates it if necessary.
-    fn block(&mut self, place: usize) -> Option<usize> {
-        let element = self.0[place];
+    fn child_block(&mut self, index: usize) -> Option<usize> {
+        let element = self.0[index];
         if element & trie::BLOCK != 0 {
             return Some((element & !trie::BLOCK) as usize);
         }
@@ -63,7 +71,7 @@ impl Trie {
             return None;
         }
         self.0.resize(block + trie::BLOCK_LEN, element);
-        self.0[place] = trie::BLOCK | block as u32;
+        self.0[index] = trie::BLOCK | block as u32;
         Some(block)
     }
 }

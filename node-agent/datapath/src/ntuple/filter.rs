@@ -44,11 +44,11 @@ impl Filter {
                 return Err("an address belongs to the other IP family");
             }
             let prefix = IpNet::new(address, length).map_err(|_| "a prefix is longer than its address")?;
-            filter.compare(offset, &octets(prefix.network()), &octets(prefix.netmask()));
+            filter.set_field(offset, &octets(prefix.network()), &octets(prefix.netmask()));
         }
         for (offset, port) in [(2 * width, rule.source_port), (2 * width + 2, rule.destination_port)] {
             if let Some(port) = port {
-                filter.compare(offset, &port.to_be_bytes(), &[0xff; 2]);
+                filter.set_field(offset, &port.to_be_bytes(), &[0xff; 2]);
             }
         }
         Ok(filter)
@@ -79,19 +79,24 @@ impl Filter {
     /// IPv6 and the port masks at those of IPv4. The source's mask then covers the ports' masks, so with a source address only
     /// the values show which ports are compared, and port 0 counts as any port.
     pub fn with_i40e_masks_restored(&self) -> Filter {
+        // The offsets at which the driver reports the masks.
+        const REPORTED_SOURCE: usize = 0;
+        const REPORTED_PORTS: usize = 8;
+        const REPORTED_DESTINATION: usize = 16;
+
         let width = self.address_width();
         let is_reported = |offset: usize| self.masks[offset] != 0;
         let has_port = |offset: usize| {
-            if is_reported(0) {
+            if is_reported(REPORTED_SOURCE) {
                 self.values[2 * width + offset..][..2] != [0; 2]
             } else {
-                is_reported(8 + offset)
+                is_reported(REPORTED_PORTS + offset)
             }
         };
         let mut masks = [0; 52];
         for (offset, length, is_compared) in [
-            (0, width, is_reported(0)),
-            (width, width, is_reported(16)),
+            (0, width, is_reported(REPORTED_SOURCE)),
+            (width, width, is_reported(REPORTED_DESTINATION)),
             (2 * width, 2, has_port(0)),
             (2 * width + 2, 2, has_port(2)),
         ] {
@@ -126,7 +131,7 @@ impl Filter {
         std::array::from_fn(|index| self.values[index] & self.masks[index])
     }
 
-    fn compare(&mut self, offset: usize, value: &[u8], mask: &[u8]) {
+    fn set_field(&mut self, offset: usize, value: &[u8], mask: &[u8]) {
         self.values[offset..][..value.len()].copy_from_slice(value);
         self.masks[offset..][..mask.len()].copy_from_slice(mask);
     }

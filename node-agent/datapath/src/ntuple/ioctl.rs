@@ -55,7 +55,7 @@ pub(super) struct Nic {
 
 impl Nic {
     pub fn open(interface: &str) -> io::Result<Nic> {
-        // The kernel would cut the name at these places and could find another interface.
+        // The kernel cuts a name that is too long, or at a NUL or a colon. It could then find another interface.
         if interface.len() >= libc::IFNAMSIZ || interface.contains(['\0', ':']) {
             return Err(io::Error::from_raw_os_error(libc::ENODEV));
         }
@@ -100,6 +100,7 @@ impl Nic {
         })
     }
 
+    /// Runs an ethtool command on the filters or queues, and returns the answer.
     fn classify(&self, number: u32, filter: Filter) -> io::Result<Command> {
         let mut command = Command::new(number, filter);
         // SAFETY: every caller passes a command on `struct ethtool_rxnfc`. Its count is 0, so no locations follow it.
@@ -165,7 +166,9 @@ impl Driver for Nic {
     }
 }
 
-/// Asks for exactly as many locations as the driver has counted. mlx5 answers a larger number with `EINVAL`, and Intel's drivers
+/// Reads the driver's table, and retries if filters change between counting and listing them.
+///
+/// It asks for exactly as many locations as the driver has counted. mlx5 answers a larger number with `EINVAL`, and Intel's drivers
 /// answer a smaller one with `EMSGSIZE`.
 pub(super) fn read_table(
     count: impl Fn() -> io::Result<Command>,

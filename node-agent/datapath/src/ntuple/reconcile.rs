@@ -34,7 +34,7 @@ pub(super) fn reconcile(
     }
 }
 
-/// Keeps `locations` equal to the locations that Sluice owns, also when it fails.
+/// Installs the rules' filters. Afterwards `locations` has the locations that Sluice owns, even after a failure.
 fn update(
     driver: &mut impl Driver,
     rules: &[QueueRule],
@@ -70,7 +70,8 @@ fn update(
     outcome
 }
 
-/// Omits a rule that repeats an earlier match. It could never apply, and drivers reject it or let it replace the earlier one.
+/// Encodes the rules, and omits one that repeats an earlier match. It could never apply, and drivers reject it or let it
+/// replace the earlier one.
 fn encode(rules: &[QueueRule]) -> Result<Vec<Wanted<'_>>, Box<Failure>> {
     let mut wanted: Vec<Wanted<'_>> = Vec::new();
     for rule in rules {
@@ -92,7 +93,7 @@ fn read(driver: &impl Driver, location: u32) -> io::Result<Filter> {
     })
 }
 
-/// Gives up a location that is empty, or that holds a kind of filter that Sluice never writes.
+/// Reads Sluice's filters. It gives up a location that is empty, or that holds a kind of filter that Sluice never writes.
 fn read_owned(driver: &impl Driver, table: &Table, locations: &BTreeSet<u32>) -> io::Result<Owned> {
     let mut owned = Owned::new();
     for &location in locations.intersection(&table.used) {

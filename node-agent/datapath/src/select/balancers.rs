@@ -8,6 +8,8 @@ use sluice_plan::{BalancerPart, BgpPart};
 use super::interface::{LocalInterface, selects};
 use crate::balancer::Site;
 
+/// Returns the indexes of the interfaces that need the program for this load balancer.
+///
 /// A node that balances needs the named interfaces and those that lead to backends: most drivers transmit XDP frames only while
 /// they run a program, and backends return packets there. It also needs those that lead to the BGP peers that get its VIPs, because
 /// their traffic arrives there.

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use sluice_abi::{Entry, EntryAction, Feature, Row, WORDS, dimension, entry_flags, ip_options};
 
 use super::packet::Packet;
-use super::row::{bit, last_from};
+use super::row::{bit, row_containing};
 use super::tables::Tables;
 use super::{inline, payload};
 
@@ -13,7 +13,9 @@ use super::{inline, payload};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Expected {
     pub drops: bool,
+    /// The entry that decides, if any does.
     pub entry: Option<usize>,
+    /// The first entry in Audit mode that would have dropped the packet.
     pub audited: Option<usize>,
 }
 
@@ -29,6 +31,7 @@ impl Tables {
         self.first_match(packet, &matched)
     }
 
+    /// Returns the bits that are set in the interface's mask and in all of the packet's rows.
     fn matched(&self, packet: &Packet) -> Row {
         let mut matched = self.config.mask;
         for row in self.rows_of(packet) {
@@ -42,7 +45,7 @@ impl Tables {
     /// Returns the first entry from `from` on whose fields match. Its checks may still fail.
     fn next_candidate(&self, packet: &Packet, matched: &Row, from: usize) -> Option<usize> {
         match &self.trees {
-            Some(trees) => trees.first(packet, matched, from),
+            Some(trees) => trees.first_match(packet, matched, from),
             None => (from..self.entries.len()).find(|entry| bit(matched, *entry)),
         }
     }
@@ -73,72 +76,79 @@ impl Tables {
         Expected { drops: false, entry: None, audited }
     }
 
-    /// Returns the packet's row in each dimension that the program uses. A field that the packet lacks gets the dimension's row for absent fields.
+    /// Returns the packet's row in each dimension that the program uses.
     fn rows_of(&self, packet: &Packet) -> Vec<Row> {
-        let (source, destination) = match packet.source {
-            IpAddr::V4(_) => (dimension::SOURCE_V4, dimension::DESTINATION_V4),
-            IpAddr::V6(_) => (dimension::SOURCE_V6, dimension::DESTINATION_V6),
-        };
-        let flags = packet.flags.map(|flags| self.direct_row(dimension::DIRECT_TCP_FLAGS + u32::from(flags)));
-        let is_v4 = packet.source.is_ipv4();
-        let rows = [
-            (dimension::KIND, Some(self.direct_row(dimension::DIRECT_KIND + packet.kind()))),
-            (
-                dimension::PROTOCOL,
-                Some(self.direct_row(dimension::DIRECT_PROTOCOL + u32::from(packet.protocol))),
-            ),
-            (source, Some(self.address_row(source, packet.source))),
-            (destination, Some(self.address_row(destination, packet.destination))),
-            (
-                dimension::SOURCE_PORT,
-                packet.ports.map(|ports| self.searched(dimension::SOURCE_PORT, ports.source.into())),
-            ),
-            (
-                dimension::DESTINATION_PORT,
-                packet
-                    .ports
-                    .map(|ports| self.searched(dimension::DESTINATION_PORT, ports.destination.into())),
-            ),
-            (dimension::TCP_FLAGS, flags),
-            (dimension::ICMP, packet.icmp.map(|value| self.searched(dimension::ICMP, value))),
-            (
-                dimension::HOP_LIMIT,
-                Some(self.direct_row(dimension::DIRECT_HOP_LIMIT + u32::from(packet.hop_limit))),
-            ),
-            (
-                dimension::TRAFFIC_CLASS,
-                Some(self.direct_row(dimension::DIRECT_TRAFFIC_CLASS + u32::from(packet.traffic_class))),
-            ),
-            (dimension::LENGTH, Some(self.searched(dimension::LENGTH, packet.length()))),
-            (
-                dimension::IP_OPTIONS,
-                is_v4.then(|| self.direct_row(dimension::DIRECT_IP_OPTIONS + ip_options::NONE)),
-            ),
-            (
-                dimension::EXTENSION_HEADERS,
-                (!is_v4).then(|| self.direct_row(dimension::DIRECT_EXTENSION_HEADERS)),
-            ),
-            (
-                dimension::SOURCE_MAC,
-                Some(last_from(self.intervals_mac(dimension::SOURCE_MAC), packet.source_mac)),
-            ),
-            (
-                dimension::DESTINATION_MAC,
-                Some(last_from(self.intervals_mac(dimension::DESTINATION_MAC), packet.destination_mac)),
-            ),
-            (dimension::OUTER_VLAN, Some(self.searched(dimension::OUTER_VLAN, dimension::NO_VLAN))),
-            (dimension::INNER_VLAN, Some(self.searched(dimension::INNER_VLAN, dimension::NO_VLAN))),
-            (dimension::ETHER_TYPE, Some(self.searched(dimension::ETHER_TYPE, packet.ether_type().into()))),
-            // Test packets belong to no connection.
-            (dimension::ESTABLISHED, Some(self.direct_row(dimension::DIRECT_ESTABLISHED))),
-        ];
-        rows.into_iter()
-            .filter(|(dimension, _)| self.uses(*dimension))
-            .map(|(dimension, row)| row.unwrap_or_else(|| self.absent(dimension)))
-            .chain(payload::rows(self, packet))
-            .chain(self.set_rows(packet.source, packet.destination))
-            .collect()
+        let mut rows = Vec::new();
+        for (dimension, lookup) in header_lookups(packet) {
+            if self.uses(dimension) {
+                rows.push(self.look_up(dimension, lookup));
+            }
+        }
+        rows.extend(payload::rows(self, packet));
+        rows.extend(self.set_rows(packet.source, packet.destination));
+        rows
     }
+
+    fn look_up(&self, dimension: usize, lookup: Lookup) -> Row {
+        match lookup {
+            Lookup::Absent => self.absent(dimension),
+            Lookup::Direct(index) => self.direct_row(index),
+            Lookup::Interval(value) => self.interval_row(dimension, value),
+            Lookup::Address(address) => self.address_row(dimension, address),
+            Lookup::Mac(mac) => row_containing(self.intervals_mac(dimension), mac),
+        }
+    }
+}
+
+/// The key that selects a packet's row in one dimension.
+enum Lookup {
+    /// The packet lacks the field.
+    Absent,
+    /// An index into the direct table.
+    Direct(u32),
+    /// A value to find among the dimension's intervals.
+    Interval(u32),
+    Address(IpAddr),
+    Mac(u64),
+}
+
+/// Returns each dimension that matches on the headers, with the packet's key in it.
+fn header_lookups(packet: &Packet) -> Vec<(usize, Lookup)> {
+    use Lookup::{Absent, Address, Direct, Interval, Mac};
+
+    let is_v4 = packet.source.is_ipv4();
+    let source_dimension = if is_v4 { dimension::SOURCE_V4 } else { dimension::SOURCE_V6 };
+    let destination_dimension = if is_v4 { dimension::DESTINATION_V4 } else { dimension::DESTINATION_V6 };
+    let source_port = packet.ports.map_or(Absent, |ports| Interval(ports.source.into()));
+    let destination_port = packet.ports.map_or(Absent, |ports| Interval(ports.destination.into()));
+    let tcp_flags =
+        packet.flags.map_or(Absent, |flags| Direct(dimension::DIRECT_TCP_FLAGS + u32::from(flags)));
+    // Test packets have neither IP options nor extension headers.
+    let options = if is_v4 { Direct(dimension::DIRECT_IP_OPTIONS + ip_options::NONE) } else { Absent };
+    let extension_headers = if is_v4 { Absent } else { Direct(dimension::DIRECT_EXTENSION_HEADERS) };
+
+    vec![
+        (dimension::KIND, Direct(dimension::DIRECT_KIND + packet.kind())),
+        (dimension::PROTOCOL, Direct(dimension::DIRECT_PROTOCOL + u32::from(packet.protocol))),
+        (source_dimension, Address(packet.source)),
+        (destination_dimension, Address(packet.destination)),
+        (dimension::SOURCE_PORT, source_port),
+        (dimension::DESTINATION_PORT, destination_port),
+        (dimension::TCP_FLAGS, tcp_flags),
+        (dimension::ICMP, packet.icmp.map_or(Absent, Interval)),
+        (dimension::HOP_LIMIT, Direct(dimension::DIRECT_HOP_LIMIT + u32::from(packet.hop_limit))),
+        (dimension::TRAFFIC_CLASS, Direct(dimension::DIRECT_TRAFFIC_CLASS + u32::from(packet.traffic_class))),
+        (dimension::LENGTH, Interval(packet.length())),
+        (dimension::IP_OPTIONS, options),
+        (dimension::EXTENSION_HEADERS, extension_headers),
+        (dimension::SOURCE_MAC, Mac(packet.source_mac)),
+        (dimension::DESTINATION_MAC, Mac(packet.destination_mac)),
+        (dimension::OUTER_VLAN, Interval(dimension::NO_VLAN)),
+        (dimension::INNER_VLAN, Interval(dimension::NO_VLAN)),
+        (dimension::ETHER_TYPE, Interval(packet.ether_type().into())),
+        // Test packets belong to no connection.
+        (dimension::ESTABLISHED, Direct(dimension::DIRECT_ESTABLISHED)),
+    ]
 }
 
 /// Whether evaluation continues after this entry. A test run without a timestamp never exceeds a rate limit.

@@ -22,6 +22,8 @@ pub fn packet_for(entry: usize, comparisons: &[Straight], sets: &Sets) -> Option
     of_entry.find_map(|comparison| satisfying(comparison, sets))
 }
 
+/// Builds a packet that satisfies the comparison.
+///
 /// Returns `None` if the comparison needs a malformed packet, an established connection, ports of a protocol
 /// without ports, an IPv6 extension header as the protocol, or a set without addresses of the packet's
 /// family.
@@ -68,9 +70,10 @@ fn matches(comparison: &Straight, sets: &Sets, packet: &Packet) -> bool {
         && (!has_test(tests::FAMILY_V4) || is_v4)
         && (!has_test(tests::FAMILY_V6) || !is_v4)
         && (!has_test(tests::PROTOCOL) || packet.protocol == comparison.protocol)
-        && (!has_test(tests::SOURCE) || is_in(packet.source, comparison.source, comparison.source_mask))
+        && (!has_test(tests::SOURCE)
+            || is_in_prefix(packet.source, comparison.source, comparison.source_mask))
         && (!has_test(tests::DESTINATION)
-            || is_in(packet.destination, comparison.destination, comparison.destination_mask))
+            || is_in_prefix(packet.destination, comparison.destination, comparison.destination_mask))
         && (!has_test(tests::SOURCE_SETS) || sets.of(packet.source) & comparison.source_sets != 0)
         && (!has_test(tests::DESTINATION_SETS)
             || sets.of(packet.destination) & comparison.destination_sets != 0)
@@ -80,7 +83,7 @@ fn matches(comparison: &Straight, sets: &Sets, packet: &Packet) -> bool {
             || between(packet.ports.map(|ports| ports.destination), comparison.destination_ports))
 }
 
-fn is_in(address: IpAddr, prefix: [u64; 2], mask: [u64; 2]) -> bool {
+fn is_in_prefix(address: IpAddr, prefix: [u64; 2], mask: [u64; 2]) -> bool {
     let bits = match address {
         IpAddr::V4(v4) => v4.to_ipv6_mapped().to_bits(),
         IpAddr::V6(v6) => v6.to_bits(),

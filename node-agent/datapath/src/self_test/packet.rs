@@ -16,6 +16,7 @@ pub const DEFAULT_DESTINATION_MAC: u64 = 0x0200_0000_0001;
 pub const HOP_LIMIT: u8 = 64;
 /// ICMP defaults to echo requests, because the failsafe would pass neighbour discovery.
 pub const ECHO: u32 = 8 << 8;
+/// ICMPv6 type 128, in the encoding of [`Packet::icmp`].
 pub const ECHO_V6: u32 = 0x1_8000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,6 +51,7 @@ impl Packet {
         (self.network_header() + self.layer4().len()) as u32
     }
 
+    /// Returns the length of the IP header.
     pub fn network_header(&self) -> usize {
         if self.source.is_ipv4() { 20 } else { 40 }
     }
@@ -69,19 +71,23 @@ impl Packet {
 
     pub fn frame(&self) -> Vec<u8> {
         let payload = self.layer4();
+        // A MAC address is the low six bytes of its number.
         let mut frame =
             [&self.destination_mac.to_be_bytes()[2..], &self.source_mac.to_be_bytes()[2..]].concat();
         frame.extend(self.ether_type().to_be_bytes());
         match (self.source, self.destination) {
             (IpAddr::V4(source), IpAddr::V4(destination)) => {
                 let length = (20 + payload.len()) as u16;
+                // Version 4, and a header length of five words.
                 frame.extend([0x45, self.traffic_class]);
                 frame.extend(length.to_be_bytes());
+                // The identification, the flag Don't Fragment, the TTL, the protocol and an empty checksum.
                 frame.extend([0, 0, 0x40, 0, self.hop_limit, self.protocol, 0, 0]);
                 frame.extend(source.octets());
                 frame.extend(destination.octets());
             }
             (source, destination) => {
+                // Version 6, the traffic class and an empty flow label.
                 frame.extend((6 << 28 | u32::from(self.traffic_class) << 20).to_be_bytes());
                 frame.extend((payload.len() as u16).to_be_bytes());
                 frame.extend([self.protocol, self.hop_limit]);
@@ -108,6 +114,7 @@ impl Packet {
                 // The checksum and the urgent pointer.
                 header.extend([0; 4]);
             }
+            // A length of eight bytes, and no checksum.
             UDP | UDP_LITE => header.extend([0, 8, 0, 0]),
             SCTP | DCCP => header.extend([0; 8]),
             _ => {}
@@ -163,7 +170,10 @@ pub fn unmatched_packets() -> Vec<Vec<u8>> {
 /// Returns an ARP request, which the failsafe passes by default.
 pub fn arp() -> Vec<u8> {
     let mut frame = vec![0xff; 6];
-    frame.extend([2, 0, 0, 0, 0, 2, 0x08, 0x06, 0, 1, 0x08, 0, 6, 4, 0, 1]);
+    // The source address, and the EtherType of ARP.
+    frame.extend([2, 0, 0, 0, 0, 2, 0x08, 0x06]);
+    // Ethernet and IPv4, the lengths of their addresses, and the operation "request".
+    frame.extend([0, 1, 0x08, 0, 6, 4, 0, 1]);
     frame.resize(60, 0);
     frame
 }

@@ -30,9 +30,9 @@ pub fn packet_for(tables: &Tables, entry: usize) -> Option<Packet> {
 
 /// Yields the protocols with transport fields first, because they satisfy the most rules.
 fn protocols(is_v4: bool) -> impl Iterator<Item = u8> {
-    let first = [TCP, UDP, if is_v4 { ICMP } else { ICMPV6 }, UDP_LITE, SCTP, DCCP];
-    let others = (0..=u8::MAX).filter(move |protocol| !first.contains(protocol));
-    first.into_iter().chain(others).filter(move |protocol| is_v4 || !EXTENSIONS.contains(protocol))
+    let preferred = [TCP, UDP, if is_v4 { ICMP } else { ICMPV6 }, UDP_LITE, SCTP, DCCP];
+    let others = (0..=u8::MAX).filter(move |protocol| !preferred.contains(protocol));
+    preferred.into_iter().chain(others).filter(move |protocol| is_v4 || !EXTENSIONS.contains(protocol))
 }
 
 /// The fields of a packet that are chosen before its protocol.
@@ -63,12 +63,13 @@ struct Search<'a> {
 impl Search<'_> {
     fn packet_of_family(&self, family: u32) -> Option<Packet> {
         let is_v4 = family == kind::FAMILY_V4;
-        if !self
-            .accepts_direct(dimension::KIND, dimension::DIRECT_KIND + kind::of(family, kind::WHOLE, false))
-        {
+        let is_malformed = false;
+        let packet_kind = kind::of(family, kind::WHOLE, is_malformed);
+        if !self.accepts_direct(dimension::KIND, dimension::DIRECT_KIND + packet_kind) {
             return None;
         }
 
+        // The rows lack the addresses, protocol and ports of an entry that is stored in a tree. Its record has them.
         if let Some(trees) = &self.tables.trees
             && !trees.is_wide(self.entry)
         {
@@ -158,12 +159,12 @@ impl Search<'_> {
                 && self.accepts_direct(dimension::EXTENSION_HEADERS, dimension::DIRECT_EXTENSION_HEADERS)
         };
         accepts_header
-            && self.accepts_searched(dimension::LENGTH, packet.length())
-            && self.accepts_searched(dimension::OUTER_VLAN, dimension::NO_VLAN)
-            && self.accepts_searched(dimension::INNER_VLAN, dimension::NO_VLAN)
-            && self.accepts_searched(dimension::ETHER_TYPE, packet.ether_type().into())
-            && payload::rows(self.tables, packet).all(|row| self.is_in(&row))
-            && self.tables.set_rows(packet.source, packet.destination).all(|row| self.is_in(&row))
+            && self.accepts_value(dimension::LENGTH, packet.length())
+            && self.accepts_value(dimension::OUTER_VLAN, dimension::NO_VLAN)
+            && self.accepts_value(dimension::INNER_VLAN, dimension::NO_VLAN)
+            && self.accepts_value(dimension::ETHER_TYPE, packet.ether_type().into())
+            && payload::rows(self.tables, packet).all(|row| self.has_entry_bit(&row))
+            && self.tables.set_rows(packet.source, packet.destination).all(|row| self.has_entry_bit(&row))
     }
 
     fn ports(&self, endpoints: &Endpoints) -> Option<Ports> {
@@ -198,12 +199,12 @@ impl Search<'_> {
         } else {
             tables.intervals_v6(prefixes).into_iter().map(|(start, _)| IpAddr::V6(start.into())).collect()
         };
-        let used_sets = if tables.uses(sets) { tables.config.dimensions[sets].intervals } else { 0 };
+        let used_sets = if tables.uses(sets) { tables.used_sets(sets) } else { 0 };
 
         let mut candidates = starts.into_iter().chain(tables.sets.members(used_sets, default.is_ipv4()));
         candidates.find(|address| {
-            (!tables.uses(prefixes) || self.is_in(&tables.address_row(prefixes, *address)))
-                && (!tables.uses(sets) || self.is_in(&tables.set_row(sets, first_set, *address)))
+            (!tables.uses(prefixes) || self.has_entry_bit(&tables.address_row(prefixes, *address)))
+                && (!tables.uses(sets) || self.has_entry_bit(&tables.set_row(sets, first_set, *address)))
         })
     }
 
@@ -211,7 +212,8 @@ impl Search<'_> {
         if !self.tables.uses(dimension) {
             return Some(default);
         }
-        let (start, _) = self.tables.intervals_mac(dimension).into_iter().find(|(_, row)| self.is_in(row))?;
+        let (start, _) =
+            self.tables.intervals_mac(dimension).into_iter().find(|(_, row)| self.has_entry_bit(row))?;
         Some(start)
     }
 
@@ -224,7 +226,7 @@ impl Search<'_> {
         let ends = intervals.iter().skip(1).map(|(start, _)| *start).chain([u32::MAX]);
         for ((start, row), end) in intervals.iter().zip(ends) {
             let overlap = range.start.max(*start)..range.end.min(end);
-            if self.is_in(row) && !overlap.is_empty() {
+            if self.has_entry_bit(row) && !overlap.is_empty() {
                 return Some(overlap.start);
             }
         }
@@ -236,23 +238,23 @@ impl Search<'_> {
         if !self.tables.uses(dimension) {
             return Some(default);
         }
-        (0..=u8::MAX).find(|value| self.is_in(&self.tables.direct_row(first + u32::from(*value))))
+        (0..=u8::MAX).find(|value| self.has_entry_bit(&self.tables.direct_row(first + u32::from(*value))))
     }
 
     /// Whether the entry accepts a packet without this field.
     fn accepts_absent(&self, dimension: usize) -> bool {
-        !self.tables.uses(dimension) || self.is_in(&self.tables.absent(dimension))
+        !self.tables.uses(dimension) || self.has_entry_bit(&self.tables.absent(dimension))
     }
 
     fn accepts_direct(&self, dimension: usize, index: u32) -> bool {
-        !self.tables.uses(dimension) || self.is_in(&self.tables.direct_row(index))
+        !self.tables.uses(dimension) || self.has_entry_bit(&self.tables.direct_row(index))
     }
 
-    fn accepts_searched(&self, dimension: usize, value: u32) -> bool {
-        !self.tables.uses(dimension) || self.is_in(&self.tables.searched(dimension, value))
+    fn accepts_value(&self, dimension: usize, value: u32) -> bool {
+        !self.tables.uses(dimension) || self.has_entry_bit(&self.tables.interval_row(dimension, value))
     }
 
-    fn is_in(&self, row: &Row) -> bool {
+    fn has_entry_bit(&self, row: &Row) -> bool {
         bit(row, self.entry_bit)
     }
 }

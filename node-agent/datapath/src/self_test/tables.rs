@@ -1,4 +1,7 @@
 //! Decodes a plan's tables and looks up the row for a field's value.
+//!
+//! A row is a bitmap of the entries that accept a value, and a dimension is a field that rules match on. A dimension with few
+//! values has an element for each of them in the direct table. The others have a sorted list of intervals.
 
 use std::net::IpAddr;
 
@@ -9,7 +12,7 @@ use sluice_abi::{
 };
 use sluice_plan::{MatchPrograms, NodePlan};
 
-use super::row::{bit, last_from};
+use super::row::{bit, row_containing};
 use super::sets::Sets;
 use super::trees::Trees;
 use crate::error::Result;
@@ -20,7 +23,9 @@ pub struct Tables {
     pub config: Config,
     pub entries: Vec<Entry>,
     pub rows: Vec<Row>,
+    /// The direct table, whose elements are indexes into `rows`.
     pub direct: Vec<u32>,
+    /// The encoded intervals of each dimension.
     pub bounds: Vec<Vec<u8>>,
     pub patterns: Vec<Pattern>,
     pub programs: MatchPrograms,
@@ -47,15 +52,17 @@ impl Tables {
         })
     }
 
+    /// Whether the entry's filter selects the interface.
     pub fn applies(&self, entry: usize) -> bool {
         self.bit_of(entry).is_some_and(|position| bit(&self.config.mask, position))
     }
 
-    /// Returns an entry's bit in the rows. With decision trees, narrow entries share their column's bit.
+    /// Returns an entry's bit in the rows. With decision trees, several entries may share a bit.
     pub fn bit_of(&self, entry: usize) -> Option<usize> {
         self.trees.as_ref().map_or(Some(entry), |trees| trees.bit_of(entry))
     }
 
+    /// Whether the program looks this dimension up.
     pub fn uses(&self, dimension: usize) -> bool {
         self.config.features & features::dimension(dimension) != 0
     }
@@ -74,7 +81,7 @@ impl Tables {
         self.direct.get(index as usize).map_or([0; WORDS], |row| self.row(*row))
     }
 
-    /// Returns the start and the row of every interval of a searched dimension of 32 bits.
+    /// Returns the start and the row of every interval of a dimension with values of up to 32 bits.
     pub fn intervals(&self, dimension: usize) -> Vec<(u32, Row)> {
         self.bounds_of::<Bound32>(dimension)
             .into_iter()
@@ -98,13 +105,14 @@ impl Tables {
 
     pub fn address_row(&self, dimension: usize, address: IpAddr) -> Row {
         match address {
-            IpAddr::V4(v4) => self.searched(dimension, u32::from(v4)),
-            IpAddr::V6(v6) => last_from(self.intervals_v6(dimension), u128::from(v6)),
+            IpAddr::V4(v4) => self.interval_row(dimension, u32::from(v4)),
+            IpAddr::V6(v6) => row_containing(self.intervals_v6(dimension), u128::from(v6)),
         }
     }
 
-    pub fn searched(&self, dimension: usize, value: u32) -> Row {
-        last_from(self.intervals(dimension), value)
+    /// Returns the row of the interval that holds `value`.
+    pub fn interval_row(&self, dimension: usize, value: u32) -> Row {
+        row_containing(self.intervals(dimension), value)
     }
 
     /// Yields the rows for the set memberships of a packet's source and destination.
@@ -114,19 +122,27 @@ impl Tables {
             (dimension::DESTINATION_SETS, dimension::DIRECT_DESTINATION_SETS, destination),
         ];
         let used = sides.into_iter().filter(|(dimension, ..)| self.uses(*dimension));
-        used.map(|(dimension, first, address)| self.set_row(dimension, first, address))
+        used.map(|(dimension, first_set_index, address)| self.set_row(dimension, first_set_index, address))
     }
 
-    /// Returns the row for [`dimension::SOURCE_SETS`] or [`dimension::DESTINATION_SETS`].
-    pub fn set_row(&self, dimension: usize, first: u32, address: IpAddr) -> Row {
-        let sets = self.sets.of(address) & self.config.dimensions[dimension].intervals;
+    /// Returns the entries that accept the address in [`dimension::SOURCE_SETS`] or [`dimension::DESTINATION_SETS`].
+    ///
+    /// Those are the entries that use no set, and the entries of each set that contains the address. The rows of the sets begin at
+    /// `first_set_index` in the direct table.
+    pub fn set_row(&self, dimension: usize, first_set_index: u32, address: IpAddr) -> Row {
+        let containing_sets = self.sets.of(address) & self.used_sets(dimension);
         let mut row = self.absent(dimension);
-        for set in (0..u32::BITS).filter(|set| sets >> set & 1 == 1) {
-            for (word, set_word) in row.iter_mut().zip(self.direct_row(first + set)) {
+        for set in (0..u32::BITS).filter(|set| containing_sets >> set & 1 == 1) {
+            for (word, set_word) in row.iter_mut().zip(self.direct_row(first_set_index + set)) {
                 *word |= set_word;
             }
         }
         row
+    }
+
+    /// Returns a bit for each set that an entry uses in this dimension. A dimension of sets keeps that mask in `intervals`.
+    pub fn used_sets(&self, dimension: usize) -> u32 {
+        self.config.dimensions[dimension].intervals
     }
 
     fn bounds_of<T: Pod>(&self, dimension: usize) -> Vec<T> {

@@ -1,4 +1,7 @@
 //! Evaluates the tables of the decision-tree classifier naively, as a reference for the self-test.
+//!
+//! A wide entry has a bit of its own in the rows. A narrow entry has records in the trees, which hold its addresses, protocols and
+//! ports. Narrow entries that agree in all other fields share one bit, their column. `ebpf/abi/src/large.rs` has the details.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -99,7 +102,7 @@ impl Trees {
     }
 
     /// Returns the first matching entry at or after `from`. `matched` is the result of the bitmap lookups.
-    pub fn first(&self, packet: &Packet, matched: &Row, from: usize) -> Option<usize> {
+    pub fn first_match(&self, packet: &Packet, matched: &Row, from: usize) -> Option<usize> {
         let words = words(packet);
         let ip_family = if packet.source.is_ipv4() { family::V4 } else { family::V6 };
         let first_in_tree = |root: &u32| {
@@ -114,14 +117,16 @@ impl Trees {
         self.roots[ip_family].iter().filter_map(first_in_tree).chain(self.first_wide(matched, from)).min()
     }
 
-    /// Like [`Trees::first`], among the entries that have a bit of their own.
+    /// Like [`Trees::first_match`], among the entries that have a bit of their own.
     fn first_wide(&self, matched: &Row, from: usize) -> Option<usize> {
         let rank = self.ranks.get(from).map_or(self.bits.len(), |rank| *rank as usize);
         let position = (rank..self.wide_words * 64).find(|position| bit(matched, *position))?;
         let entry = usize::from(self.bits[position].entry);
+        // An unused bit has `NO_ENTRY`, which is above every entry.
         if entry < self.bit_of.len() { Some(entry) } else { None }
     }
 
+    /// Returns the leaf that a packet with these words reaches from `root`.
     fn descend(&self, root: u32, words: &[u64; word::COUNT]) -> u32 {
         let mut child = root;
         for _ in 0..MAX_DEPTH {

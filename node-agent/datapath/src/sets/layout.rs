@@ -37,24 +37,25 @@ impl Layout {
             return None;
         }
         let mut parts = Parts::<B>::new(bounds);
-        parts.add_node(0, bounds.len(), 1);
-        let Parts { nodes, cells, buckets, searched, .. } = parts;
+        let root_level = 1;
+        parts.add_node(0, bounds.len(), root_level);
+        let Parts { nodes, cells, buckets, search_bounds, .. } = parts;
         let nodes: &[u8] = bytemuck::cast_slice(&nodes);
         let cells: &[u8] = bytemuck::cast_slice(&cells);
         let buckets: &[u8] = bytemuck::cast_slice(&buckets);
-        let searched: &[u8] = bytemuck::cast_slice(&searched);
+        let search_bounds: &[u8] = bytemuck::cast_slice(&search_bounds);
 
         // The nodes follow the head. Each later part begins a new block.
         let block_after = |offset: usize, part: &[u8]| (offset + part.len()).next_multiple_of(SET_BLOCK);
         let nodes_offset = size_of::<SetHead>();
         let cells_offset = block_after(nodes_offset, nodes);
         let buckets_offset = block_after(cells_offset, cells);
-        let searched_offset = block_after(buckets_offset, buckets);
-        let length = block_after(searched_offset, searched);
+        let search_bounds_offset = block_after(buckets_offset, buckets);
+        let length = block_after(search_bounds_offset, search_bounds);
         let head = SetHead {
             cells: (cells_offset / SET_BLOCK) as u32,
             buckets: (buckets_offset / SET_BLOCK) as u32,
-            bounds: (searched_offset / SET_BLOCK) as u32,
+            bounds: (search_bounds_offset / SET_BLOCK) as u32,
             ..SetHead::default()
         };
 
@@ -65,7 +66,7 @@ impl Layout {
         put(nodes_offset, nodes);
         put(cells_offset, cells);
         put(buckets_offset, buckets);
-        put(searched_offset, searched);
+        put(search_bounds_offset, search_bounds);
         Some(Layout { words })
     }
 
@@ -118,7 +119,7 @@ mod tests {
             bytemuck::cast_slice(&layout.bytes()[size_of::<SetHead>()..SET_BLOCK * head.cells as usize]);
         let cells: &[u32] = bytemuck::cast_slice(from(head.cells));
         let buckets: &[B] = bytemuck::cast_slice(from(head.buckets));
-        let searched: &[B::Bound] = bytemuck::cast_slice(from(head.bounds));
+        let search_bounds: &[B::Bound] = bytemuck::cast_slice(from(head.bounds));
         let among = |below: u32, bounds: &[B::Bound]| {
             let up_to = bounds.iter().filter(|bound| B::number(**bound) <= number).count();
             (below as usize + up_to) & 1 == 1
@@ -133,7 +134,7 @@ mod tests {
                 return (node.below + node.bounds) & 1 == 1;
             }
             if node.scale == 0 {
-                return among(node.below, &searched[node.first as usize..][..node.bounds as usize]);
+                return among(node.below, &search_bounds[node.first as usize..][..node.bounds as usize]);
             }
             let above = ((number - joined(node.lowest)) >> node.shift) as u64;
             let cell = ((above * node.scale) >> 32) as u32;

@@ -1,4 +1,8 @@
 //! Builds the nodes, cells and buckets of an address set's lookup structure.
+//!
+//! A bound is an address at which a range of members begins, or the first address after such a range. A node divides the span
+//! of its bounds into buckets of equal width, and each bucket into cells. A cell's bit is set if it holds a member.
+//! `ebpf/abi/src/set.rs` has the details.
 
 use bytemuck::Pod;
 use sluice_abi::{BucketV4, BucketV6, CUT_BUCKET, SET_CELLS, SET_DEPTH, SetNode};
@@ -69,12 +73,13 @@ pub struct Parts<'a, B: Bucket> {
     /// For each bucket, a bit for each of its cells.
     pub cells: Vec<u32>,
     pub buckets: Vec<B>,
-    pub searched: Vec<B::Bound>,
+    /// The bounds of the nodes that have no buckets and use binary search.
+    pub search_bounds: Vec<B::Bound>,
 }
 
 impl<'a, B: Bucket> Parts<'a, B> {
     pub fn new(bounds: &'a [B::Number]) -> Parts<'a, B> {
-        Parts { bounds, nodes: Vec::new(), cells: Vec::new(), buckets: Vec::new(), searched: Vec::new() }
+        Parts { bounds, nodes: Vec::new(), cells: Vec::new(), buckets: Vec::new(), search_bounds: Vec::new() }
     }
 
     /// Adds a node that distributes the bounds `first..end` over buckets. Returns the node's index.
@@ -86,14 +91,14 @@ impl<'a, B: Bucket> Parts<'a, B> {
         let mut node = SetNode {
             lowest: halves(lowest),
             highest: halves(highest),
-            first: self.searched.len() as u32,
+            first: self.search_bounds.len() as u32,
             below: first as u32,
             bounds: bounds.len() as u32,
             ..SetNode::default()
         };
-        // Even a few bounds get buckets, because a search takes a map lookup for each step.
+        // Binary search takes a map lookup for each step, so only the deepest level and a single bound use it.
         if level == SET_DEPTH || bounds.len() == 1 {
-            self.searched.extend(bounds.iter().map(|bound| B::bound(*bound)));
+            self.search_bounds.extend(bounds.iter().map(|bound| B::bound(*bound)));
             self.nodes.push(node);
             return number as u32;
         }
@@ -101,6 +106,7 @@ impl<'a, B: Bucket> Parts<'a, B> {
         let buckets = bounds.len().div_ceil(B::CAPACITY / 2);
         let range = highest - lowest;
         node.first = self.buckets.len() as u32;
+        // The shift reduces an offset from `lowest` to 32 bits. The scale, with 32 fractional bits, maps that to a cell.
         node.shift = (u128::BITS - range.leading_zeros()).saturating_sub(u32::BITS);
         let steps = (range >> node.shift) as u64 + 1;
         node.scale = ((buckets as u64 * u64::from(SET_CELLS)) << 32) / steps;

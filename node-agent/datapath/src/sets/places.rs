@@ -120,6 +120,7 @@ fn id_at((map, index): Element<'_>) -> Result<Option<u32>> {
     bpf::inner_id(map, index).context(|| "looking up the set in a slot".into())
 }
 
+/// Yields the places that have no owner.
 fn free(places: &SlotTable) -> impl Iterator<Item = u32> + use<> {
     let owned: BTreeSet<u32> = places.taken().collect();
     (0..SET_PLACES).filter(move |place| !owned.contains(place))

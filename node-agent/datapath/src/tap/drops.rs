@@ -12,7 +12,7 @@ use crate::error::{Context, Result};
 use crate::slots::SlotKey;
 use crate::test_run::XdpAction;
 
-/// Samples per second of one sender at one rule, and the number that it takes at once before it skips packets.
+/// The rate limit for the samples of one sender at one rule. It is also the burst.
 pub const SAMPLES_PER_SECOND: u64 = 20;
 
 const SECOND_NS: u32 = 1_000_000_000;

@@ -54,7 +54,7 @@ fn found_marked(datapath: &Datapath, ports: &[u16]) -> Option<BTreeSet<u16>> {
 /// filter has a warning instead.
 fn are_marked(datapath: &mut Datapath, eth: &[LocalInterface], ports: &[u16], marked: &[u16]) {
     match found_marked(datapath, ports) {
-        Some(found) => assert_eq!(found, marked.iter().copied().collect()),
+        Some(actual) => assert_eq!(actual, marked.iter().copied().collect()),
         None => {
             assert!(datapath.detect_unmarked().unwrap());
             let applied = datapath.interfaces_changed(eth).unwrap().expect("a plan is active");

@@ -9,13 +9,13 @@ use crate::traffic::{passes, udp};
 use crate::world;
 
 fn pins_below(dir: &Path) -> Vec<PathBuf> {
-    let mut found = Vec::new();
+    let mut paths = Vec::new();
     for entry in std::fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
-        if path.is_dir() { found.extend(pins_below(&path)) } else { found.push(path) }
+        if path.is_dir() { paths.extend(pins_below(&path)) } else { paths.push(path) }
     }
-    found.sort();
-    found
+    paths.sort();
+    paths
 }
 
 #[test]
@@ -28,9 +28,9 @@ fn pins_are_restored_after_single_and_bulk_removal() {
         assert!(pins.len() > 30, "{pins:?}");
         for pin in &pins {
             std::fs::remove_file(pin).unwrap();
-            let found = datapath.drift(&eth);
-            assert!(found.iter().all(|drift| drift.what() == Some("pin_removed")), "{found:?}");
-            assert_eq!(found.len(), 1, "{}", pin.display());
+            let drifts = datapath.drift(&eth);
+            assert!(drifts.iter().all(|drift| drift.what() == Some("pin_removed")), "{drifts:?}");
+            assert_eq!(drifts.len(), 1, "{}", pin.display());
             let applied = datapath.interfaces_changed(&eth).unwrap().expect("a plan is active");
             assert_eq!((applied.loaded, &applied.policies[0].problems[..]), (0, &[][..]));
             assert!(pin.exists(), "{}", pin.display());

@@ -87,7 +87,7 @@ fn one_filter(version: Version, index: usize) -> Filter {
 /// Returns address and port rules that do not match the flood. The versions share none of them.
 fn filler(version: Version, index: usize) -> Vec<sluice_policy::Rule> {
     let third = if version.mark == "a" { 0 } else { 100 } + index;
-    let one = |number: u16| {
+    let numbered_rule = |number: u16| {
         let mut rule = drop_port(1000 + number);
         rule.name = format!("{}-{number}", version.mark);
         let prefix = format!("10.{third}.{}.0/24", number % 250);
@@ -95,7 +95,7 @@ fn filler(version: Version, index: usize) -> Vec<sluice_policy::Rule> {
             Some(sluice_policy::PrefixSet { v4: vec![prefix.parse().unwrap()], ..Default::default() });
         rule
     };
-    (0..RULES).map(one).collect()
+    (0..RULES).map(numbered_rule).collect()
 }
 
 /// The shared state of the two senders.
@@ -149,9 +149,9 @@ impl Flood {
 }
 
 fn on_processor(processor: usize) {
-    let mut one = nix::sched::CpuSet::new();
-    one.set(processor).unwrap();
-    nix::sched::sched_setaffinity(nix::unistd::Pid::from_raw(0), &one).unwrap();
+    let mut cpus = nix::sched::CpuSet::new();
+    cpus.set(processor).unwrap();
+    nix::sched::sched_setaffinity(nix::unistd::Pid::from_raw(0), &cpus).unwrap();
 }
 
 /// Calls `change` repeatedly during the flood. Returns the number of frames that passed but should have been

@@ -77,8 +77,8 @@ impl World {
 
 /// Returns an interface's active XDP program.
 pub fn running(interface: &LocalInterface) -> Option<Attached> {
-    let found = attached(interface.ifindex).unwrap()?;
-    Some(Attached { program_id: xdp::running_program(found.program_id), ..found })
+    let root_program = attached(interface.ifindex).unwrap()?;
+    Some(Attached { program_id: xdp::running_program(root_program.program_id), ..root_program })
 }
 
 pub fn ip(arguments: &[&str]) {

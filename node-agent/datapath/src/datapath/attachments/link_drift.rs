@@ -46,21 +46,23 @@ impl Attachments {
         applied: &[LocalInterface],
         current: &[LocalInterface],
     ) -> Option<Drift> {
-        let (ifindex, _) = link.place();
+        let (ifindex, _) = link.attach_point();
         let interface = name_of(applied, ifindex);
         let program_id = match link.program_id() {
             Ok(program_id) if !link.is_dead() => program_id,
             _ if interface_exists(ifindex) => return Some(Drift::LinkGone { interface }),
             _ => return Some(Drift::InterfaceGone { interface }),
         };
-        if !self.resets.is_idle(link.place()) && programs.with_id(program_id).is_none() {
+        // An idle link runs only its root, which is not among the programs.
+        if !self.resets.is_idle(link.attach_point()) && programs.with_id(program_id).is_none() {
             return Some(Drift::OtherProgram { interface, program_id });
         }
         if !link.is_pinned() {
             return Some(Drift::LinkUnpinned { interface });
         }
 
-        if !applied.iter().any(|before| before.ifindex == ifindex) {
+        let has_known_name = applied.iter().any(|before| before.ifindex == ifindex);
+        if !has_known_name {
             return None;
         }
         let renamed = current.iter().find(|now| now.ifindex == ifindex && now.name != interface)?;

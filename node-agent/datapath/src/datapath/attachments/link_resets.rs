@@ -37,9 +37,10 @@ pub(super) struct LinkResets {
 }
 
 impl LinkResets {
-    pub fn is_idle(&self, place: AttachPoint) -> bool {
-        self.idle.contains(&place)
+    pub fn is_idle(&self, point: AttachPoint) -> bool {
+        self.idle.contains(&point)
     }
+    /// Whether a change of this interface must wait for the node's turn.
     fn postpones(&self, interface: &LocalInterface) -> bool {
         let may_reset = match self.setting {
             TakeTurns::Auto => interface.resets_link,
@@ -70,12 +71,12 @@ impl Attachments {
         &self.resets.waiting
     }
 
-    /// Whether the selection needs a first native program or another mode, and that must wait.
+    /// Whether the selection must wait for the node's turn, because it needs a first native program or another mode.
     pub(super) fn must_wait(&self, selection: &Selection) -> bool {
         if selection.variant.hook != Hook::Xdp || !self.resets.postpones(&selection.interface) {
             return false;
         }
-        match self.links.get(&selection.place()) {
+        match self.links.get(&selection.attach_point()) {
             Some(link) => !link.satisfies(selection.attach),
             None if selection.attach == AttachMode::Generic => false,
             // Beside another tool's program, the kernel rejects the attach without asking the driver.
@@ -96,9 +97,9 @@ impl Attachments {
         self.resets.idle.clear();
 
         let unused: Vec<AttachPoint> =
-            self.links.keys().copied().filter(|place| !selected.contains(place)).collect();
-        for place in unused {
-            let (ifindex, _) = place;
+            self.links.keys().copied().filter(|point| !selected.contains(point)).collect();
+        for point in unused {
+            let (ifindex, _) = point;
             let interface = interfaces.iter().find(|interface| interface.ifindex == ifindex);
             // A filter that moves from a bridge to its port, or to another hook, keeps running until its successor does.
             let has_successor = interface.is_some_and(|interface| {
@@ -106,10 +107,10 @@ impl Attachments {
                     || interface.related.iter().any(|related| attaching.contains(related))
             });
             if !has_successor {
-                self.stop_filtering(place, interface)?;
+                self.stop_filtering(point, interface)?;
             }
 
-            if let Some(link) = self.links.get(&place) {
+            if let Some(link) = self.links.get(&point) {
                 let attachment =
                     Attachment { program_id: link.attached_id()?, mode: link.mode(), fallback: None };
                 outcomes.push(InterfaceOutcome {
@@ -127,15 +128,15 @@ impl Attachments {
     }
 
     /// Detaches the link. If that must wait, the link passes every packet instead.
-    fn stop_filtering(&mut self, place: AttachPoint, interface: Option<&LocalInterface>) -> Result<()> {
+    fn stop_filtering(&mut self, point: AttachPoint, interface: Option<&LocalInterface>) -> Result<()> {
         let is_postponed = interface.is_some_and(|interface| self.resets.postpones(interface));
         if is_postponed
-            && let Some(link) = self.links.get_mut(&place)
+            && let Some(link) = self.links.get_mut(&point)
             && link.mode() == LinkMode::Native
         {
             link.pass_everything()?;
-            self.resets.idle.insert(place);
-        } else if let Some(link) = self.links.remove(&place) {
+            self.resets.idle.insert(point);
+        } else if let Some(link) = self.links.remove(&point) {
             link.detach()?;
         }
         Ok(())

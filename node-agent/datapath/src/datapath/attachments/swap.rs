@@ -47,7 +47,7 @@ impl Previous {
 enum Undo {
     /// Swaps the link back to its previous program, if that is known.
     Swap {
-        place: AttachPoint,
+        point: AttachPoint,
         new: Arc<LoadedProgram>,
         previous: Option<Previous>,
     },
@@ -74,7 +74,7 @@ impl Attachments {
                 // A pod's interface can disappear at any time. Failing to attach to a removed interface is
                 // not an error.
                 _ if !interface_exists(selection.interface.ifindex) => {
-                    if let Some(link) = self.links.remove(&selection.place()) {
+                    if let Some(link) = self.links.remove(&selection.attach_point()) {
                         link.forget();
                     }
                     outcomes.push(self.outcome(selection, None));
@@ -89,6 +89,8 @@ impl Attachments {
         Ok(outcomes)
     }
 
+    /// Makes one interface run `program`.
+    ///
     /// Returns the problem if the interface rejects the attach. A failed update of an existing link is an error.
     fn swap_interface(
         &mut self,
@@ -97,7 +99,7 @@ impl Attachments {
         program: &Arc<LoadedProgram>,
     ) -> Result<Option<Problem>> {
         let interface = &selection.interface;
-        let place = selection.place();
+        let point = selection.attach_point();
         if selection.variant.hook == Hook::Xdp
             && let Some(error) = xdp_obstacle(interface)
         {
@@ -109,12 +111,12 @@ impl Attachments {
         {
             return Ok(Some(Problem::from(&error)));
         }
-        if self.links.get(&place).is_some_and(|link| !link.satisfies(selection.attach)) {
+        if self.links.get(&point).is_some_and(|link| !link.satisfies(selection.attach)) {
             return self.change_mode(swap, selection, program);
         }
-        self.rejected_modes.remove(&place);
+        self.rejected_modes.remove(&point);
 
-        if self.links.contains_key(&place) {
+        if self.links.contains_key(&point) {
             let move_error = self.move_to_front(swap, selection, program).err();
             self.swap_link(swap, selection, program)?;
             return Ok(move_error.as_ref().map(Problem::from));
@@ -125,7 +127,7 @@ impl Attachments {
         if let Err(error) = self.attach(selection, target(selection, program)) {
             return Ok(Some(Problem::from(&error)));
         }
-        swap.undo.push(Undo::Detach(place));
+        swap.undo.push(Undo::Detach(point));
         Ok(None)
     }
 
@@ -136,50 +138,51 @@ impl Attachments {
         selection: &Selection,
         program: &Arc<LoadedProgram>,
     ) -> Result<()> {
-        let place = selection.place();
-        let Some(link) = self.links.get(&place).filter(|link| self.is_displaced(link)) else { return Ok(()) };
+        let point = selection.attach_point();
+        let Some(link) = self.links.get(&point).filter(|link| self.is_displaced(link)) else { return Ok(()) };
         // The link was displaced after staging, so no second copy is loaded. The next drift check repairs it.
         if link.program_id()? == program.id() {
             return Ok(());
         }
 
-        let previous = self.previous(place, swap.programs);
-        if let Some(link) = self.links.get_mut(&place) {
-            link.move_to_front(program.fd(), &selection.interface.name, self.marks.link_before(place))?;
-            swap.undo.push(Undo::Swap { place, new: program.clone(), previous });
+        let previous = self.previous(point, swap.programs);
+        if let Some(link) = self.links.get_mut(&point) {
+            link.move_to_front(program.fd(), &selection.interface.name, self.marks.link_before(point))?;
+            swap.undo.push(Undo::Swap { point, new: program.clone(), previous });
         }
         Ok(())
     }
 
+    /// Makes an existing link run `program`, and checks that it does.
     fn swap_link(
         &mut self,
         swap: &mut Swap<'_>,
         selection: &Selection,
         program: &Arc<LoadedProgram>,
     ) -> Result<()> {
-        let place = selection.place();
+        let point = selection.attach_point();
         let new = target(selection, program);
-        let previous = self.previous(place, swap.programs);
-        let Some(link) = self.links.get_mut(&place) else { return Ok(()) };
+        let previous = self.previous(point, swap.programs);
+        let Some(link) = self.links.get_mut(&point) else { return Ok(()) };
         if link.program_id()? != program.id() || link.attached_root().is_some() != new.has_root {
             link.replace(new, previous.as_ref().map(|previous| previous.program.fd()))?;
-            swap.undo.push(Undo::Swap { place, new: program.clone(), previous });
+            swap.undo.push(Undo::Swap { point, new: program.clone(), previous });
         }
 
         let running = link.program_id()?;
         if running != program.id() {
-            let mismatch = Mismatch::OtherProgram { found: running, expected: program.id() };
+            let mismatch = Mismatch::OtherProgram { actual: running, expected: program.id() };
             return Err(Error::ReadBackMismatch { interface: selection.interface.name.clone(), mismatch });
         }
         link.ensure_pinned()
     }
 
     fn attach(&mut self, selection: &Selection, target: Target<'_>) -> Result<()> {
-        let mark_link = self.marks.link_before(selection.place());
+        let mark_link = self.marks.link_before(selection.attach_point());
         let link = Link::attach(&self.root.join("links"), target, selection, mark_link).map_err(|error| {
             foreign_program::identify_owner(error, &self.root, selection.interface.ifindex)
         })?;
-        self.links.insert(selection.place(), link);
+        self.links.insert(selection.attach_point(), link);
         Ok(())
     }
 
@@ -194,11 +197,11 @@ impl Attachments {
         program: &Arc<LoadedProgram>,
     ) -> Result<Option<Problem>> {
         let interface = &selection.interface;
-        let place = selection.place();
+        let point = selection.attach_point();
         let parts = &swap.plan.filters.parts;
         let filters: Vec<PolicyRef> =
             selection.filters.iter().map(|position| parts[*position].policy.clone()).collect();
-        if let Some(rejected) = self.rejected_modes.get(&place)
+        if let Some(rejected) = self.rejected_modes.get(&point)
             && rejected.filters == filters
             && rejected.mtu == interface.mtu
         {
@@ -212,8 +215,8 @@ impl Attachments {
             return Ok(Some(Problem::from(&Error::AwaitsTurn { interface: interface.name.clone() })));
         }
 
-        let previous = self.previous(place, swap.programs);
-        let Some(link) = self.links.remove(&place) else { return Ok(None) };
+        let previous = self.previous(point, swap.programs);
+        let Some(link) = self.links.remove(&point) else { return Ok(None) };
         let in_old_mode = Selection { attach: link.mode().into(), ..selection.clone() };
         let reattach = previous.map(|previous| Undo::Attach(Box::new(in_old_mode), previous));
         link.detach()?;
@@ -224,16 +227,16 @@ impl Attachments {
             }
             let problem = Problem::from(&error);
             let rejected = RejectedMode { filters, mtu: interface.mtu, problem: problem.clone() };
-            self.rejected_modes.insert(place, rejected);
+            self.rejected_modes.insert(point, rejected);
             return Ok(Some(problem));
         }
         swap.undo.extend(reattach);
-        swap.undo.push(Undo::Detach(place));
+        swap.undo.push(Undo::Detach(point));
         Ok(None)
     }
 
     fn outcome(&self, selection: &Selection, problem: Option<Problem>) -> InterfaceOutcome {
-        let link = self.links.get(&selection.place());
+        let link = self.links.get(&selection.attach_point());
         let attachment = link.and_then(|link| {
             let program_id = link.attached_id().ok()?;
             Some(Attachment { program_id, mode: link.mode(), fallback: link.fallback(selection) })
@@ -257,11 +260,11 @@ impl Attachments {
 
     fn undo_step(&mut self, step: Undo) -> Result<()> {
         match step {
-            Undo::Swap { place, new, previous } => match (self.links.get_mut(&place), previous) {
+            Undo::Swap { point, new, previous } => match (self.links.get_mut(&point), previous) {
                 (Some(link), Some(previous)) => link.replace(previous.target(), Some(new.fd())),
                 _ => Ok(()),
             },
-            Undo::Detach(place) => self.links.remove(&place).map_or(Ok(()), Link::detach),
+            Undo::Detach(point) => self.links.remove(&point).map_or(Ok(()), Link::detach),
             Undo::Attach(selection, previous) => self.attach(&selection, previous.target()),
         }
     }
@@ -270,12 +273,12 @@ impl Attachments {
         for (_, link) in self.links.extract_if(.., |_, link| link.is_dead()) {
             link.forget();
         }
-        self.rejected_modes.retain(|place, _| self.links.contains_key(place));
+        self.rejected_modes.retain(|point, _| self.links.contains_key(point));
     }
 
-    /// Returns `None` unless a link runs one of `programs` there.
-    fn previous(&self, place: AttachPoint, programs: &Programs) -> Option<Previous> {
-        let link = self.links.get(&place)?;
+    /// Returns the program that runs at this attach point, or `None` unless it is one of `programs`.
+    fn previous(&self, point: AttachPoint, programs: &Programs) -> Option<Previous> {
+        let link = self.links.get(&point)?;
         let program = programs.with_id(link.program_id().ok()?)?.clone();
         Some(Previous { program, has_root: link.attached_root().is_some() })
     }

@@ -10,6 +10,9 @@ use crate::load::assembler::Operand::{Constant, Register};
 use crate::load::assembler::{Assembler, Condition, Label, Relation::*};
 use crate::load::instruction::op;
 
+/// The byte of a TCP header whose high four bits count its words.
+const TCP_DATA_OFFSET: i16 = 12;
+
 /// The field, or its high half.
 const VALUE: u8 = 1;
 /// The low half of an IPv6 address, or the length of a TCP header.
@@ -23,7 +26,8 @@ const DATA_END: i16 = 4;
 
 pub fn ranges(code: &mut Assembler, field: Field, ranges: &[RangeInclusive<u128>], fail: Label) {
     let Some((last, others)) = ranges.split_last() else { return code.jump(fail) };
-    if !others.is_empty() && *ranges[0].start() == 0 && *last.end() == field.max() {
+    let reaches_both_ends = *ranges[0].start() == 0 && *last.end() == field.max();
+    if !others.is_empty() && reaches_both_ends {
         // Few packets fall into the gaps, so the CPU predicts these branches.
         let gaps: Vec<_> = ranges.windows(2).map(|pair| pair[0].end() + 1..=pair[1].start() - 1).collect();
         return jump_if_any(code, field, &gaps, fail);
@@ -54,10 +58,11 @@ fn range(code: &mut Assembler, field: Field, range: &RangeInclusive<u128>, outsi
     if is_prefix {
         let mask = (!width).to_be_bytes();
         let value = first.to_be_bytes();
-        let unused = 16 - field.bytes;
+        let unused = size_of::<u128>() - field.bytes;
         return masked(code, NETWORK, field.offset, &mask[unused..], &value[unused..], outside);
     }
     if field.bytes <= 4 {
+        // The subtraction wraps for a value below `first`, so one comparison tests both bounds.
         code.load_big_endian(field.bytes, VALUE, NETWORK, field.offset);
         code.compute32(op::SUB, VALUE, Constant(first as u32));
         return Condition(VALUE, AtMost, Constant(width as u32));
@@ -155,8 +160,8 @@ pub fn pattern(code: &mut Assembler, shape: Shape, pattern: &Pattern, fail: Labe
 /// Jumps to `fail` unless the IP packet has `end` bytes from there.
 fn load_base_in_packet(code: &mut Assembler, shape: Shape, skips_tcp_header: bool, end: i16, fail: Label) {
     if skips_tcp_header {
-        // The high four bits of this byte count the header's words.
-        code.load(1, SECOND_VALUE, NETWORK, shape.transport() + 12);
+        // The shift and the mask turn the number of words into bytes.
+        code.load(1, SECOND_VALUE, NETWORK, shape.transport() + TCP_DATA_OFFSET);
         code.compute32(op::RSH, SECOND_VALUE, Constant(2));
         code.compute32(op::AND, SECOND_VALUE, Constant(0x3c));
     } else {

@@ -120,10 +120,10 @@ impl<'a> Emitter<'a> {
     pub fn step(&mut self, name: &str, shape: Shape) -> Option<()> {
         let name = format!("{name}_{}", shape.number);
         let end = self.code.label();
-        let written =
+        let written_registers =
             self.snippet(&name)?.iter().fold(0, |written, instruction| written | instruction.writes());
         let kept = [CONTEXT, NETWORK].into_iter().zip(self.stack.saved);
-        let saved = Vec::from_iter(kept.filter(|(register, _)| written >> register & 1 == 1));
+        let saved = Vec::from_iter(kept.filter(|(register, _)| written_registers >> register & 1 == 1));
 
         self.pass_packet();
         for &(register, offset) in &saved {
@@ -143,6 +143,8 @@ impl<'a> Emitter<'a> {
         self.code.copy(argument::SECOND, NETWORK);
     }
 
+    /// Copies a compiled snippet here, unless this position is unreachable.
+    ///
     /// With `end`, the snippet returns to that label. Otherwise its result is the verdict.
     pub fn copy(&mut self, name: &str, end: Option<Label>) -> Option<()> {
         if self.code.is_unreachable() {

@@ -39,7 +39,7 @@ fn connection(entry: &Entry) -> Option<u32> {
     Some(OR_FORWARDED | retries)
 }
 
-/// Returns `None` if only the pipeline can apply the entry.
+/// Returns the entry's exemption and action, or `None` if only the pipeline can apply the entry.
 fn translate(
     tables: &FilterTables,
     entry: &Entry,
@@ -92,6 +92,7 @@ fn translate(
     Some((exemption, action))
 }
 
+/// Returns the rate limit with this number, or `None` unless its key is the source or the destination address.
 fn charge(tables: &FilterTables, setting: u16, shape: Shape) -> Option<Charge> {
     let limit: Limit = element(&tables.limits, setting.into())?;
     let bans = tables.bans.iter().any(|(limit, _)| *limit == setting);

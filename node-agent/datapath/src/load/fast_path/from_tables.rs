@@ -123,7 +123,8 @@ impl Reader<'_> {
             && accepts(dimension::EXTENSION_HEADERS, accepts_extensions)
     }
 
-    /// Also evaluates the transport fields that this protocol lacks, or that are in the first fragment.
+    /// Whether the entry accepts the protocol. If such packets lack a transport field, or have it only in their first fragment,
+    /// the entry must accept that too.
     fn accepts_protocol(&self, number: u8) -> bool {
         let fields = [
             (dimension::SOURCE_PORT, protocol_has_ports(number)),
@@ -133,7 +134,7 @@ impl Reader<'_> {
         ];
         let accepts = |(dimension, has_field): (usize, bool)| match (has_field, self.shape.is_later()) {
             (false, _) => self.ignores(dimension),
-            (true, true) => self.is_in(self.config.dimensions[dimension].special + LATER),
+            (true, true) => self.row_has_entry(self.config.dimensions[dimension].special + LATER),
             (true, false) => true,
         };
         (!self.uses(dimension::PROTOCOL)
@@ -184,7 +185,7 @@ impl Reader<'_> {
         Some(())
     }
 
-    /// Adds the test for a searched dimension, whose values are `bias` above the field's and end at `last`.
+    /// Adds the test for a dimension of intervals. Its values are those of the field plus `bias`, and `last` is the highest.
     fn add_range_test(&mut self, dimension: usize, field: Field, bias: u128, last: u128) -> Option<()> {
         if !self.restricts(dimension) {
             return Some(());
@@ -209,6 +210,7 @@ impl Reader<'_> {
         }
         let first = payload_group(group) + if self.shape.is_later() { dimension::PAYLOAD_LATER } else { 0 };
         let bits = required_bits(&self.accepted_bytes(first)?);
+        // Each bit stands for a pattern. The fast path can test only that patterns match, and not that one fails.
         let Some((required, _)) = bits.filter(|(mask, value)| mask == value) else {
             self.rule.defer();
             return Some(());
@@ -255,21 +257,23 @@ impl Reader<'_> {
         }
     }
 
-    /// Returns the accepted values of a dimension that a byte indexes.
+    /// Returns the accepted values of a one-byte field, whose rows begin at `first` in the direct table.
     fn accepted_bytes(&self, first: u32) -> Option<Vec<u8>> {
         let accepted: Vec<u8> =
             (0..=u8::MAX).filter(|byte| self.accepts_direct(first + u32::from(*byte))).collect();
         if accepted.is_empty() { None } else { Some(accepted) }
     }
 
-    /// Yields the start of each interval of a searched dimension, and whether the entry accepts it.
+    /// Yields the start of each interval of a dimension, and whether the entry accepts it.
     fn intervals(&self, dimension: usize) -> Box<dyn Iterator<Item = (u128, bool)> + '_> {
         let bytes = self.tables.bounds.get(dimension).map_or(&[][..], Vec::as_slice);
         if [dimension::SOURCE_V6, dimension::DESTINATION_V6].contains(&dimension) {
             let start = |bound: &Bound128| u128::from(bound.high) << 64 | u128::from(bound.low);
-            Box::new(decoded(bytes).map(move |bound: Bound128| (start(&bound), self.is_in(bound.row))))
+            Box::new(
+                decoded(bytes).map(move |bound: Bound128| (start(&bound), self.row_has_entry(bound.row))),
+            )
         } else {
-            Box::new(decoded(bytes).map(|bound: Bound32| (bound.start.into(), self.is_in(bound.row))))
+            Box::new(decoded(bytes).map(|bound: Bound32| (bound.start.into(), self.row_has_entry(bound.row))))
         }
     }
 
@@ -281,16 +285,16 @@ impl Reader<'_> {
         self.uses(dimension) && !self.ignores(dimension)
     }
 
-    /// The row for packets without a field holds exactly the entries that ignore the field.
+    /// Whether the entry ignores a field. Exactly those entries are in the row for packets that lack the field.
     fn ignores(&self, dimension: usize) -> bool {
-        self.is_in(self.config.dimensions[dimension].special + ABSENT)
+        self.row_has_entry(self.config.dimensions[dimension].special + ABSENT)
     }
 
     fn accepts_direct(&self, index: u32) -> bool {
-        element(&self.tables.direct, index as usize).is_some_and(|row| self.is_in(row))
+        element(&self.tables.direct, index as usize).is_some_and(|row| self.row_has_entry(row))
     }
 
-    fn is_in(&self, row: u32) -> bool {
+    fn row_has_entry(&self, row: u32) -> bool {
         let word = element::<u64>(&self.tables.rows, row as usize * WORDS + self.entry / 64);
         word.is_some_and(|word| word >> (self.entry % 64) & 1 == 1)
     }

@@ -40,7 +40,7 @@ pub enum Established {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exemption {
     WithinRate(Charge),
-    /// It has further `flow_request` flags.
+    /// The packet belongs to a flow that the node wants. The number holds the `flow_request` flags of that lookup.
     WantedFlow(u32),
 }
 
@@ -70,6 +70,7 @@ pub enum Action {
 }
 
 impl Rule {
+    /// Returns a rule without tests, which gives every packet the action.
     pub fn always(entry: u16, action: Action) -> Rule {
         Rule {
             entry,
@@ -83,6 +84,7 @@ impl Rule {
         }
     }
 
+    /// Makes the rule leave the packets that pass its tests to the pipeline.
     pub fn defer(&mut self) {
         *self = Rule { tests: std::mem::take(&mut self.tests), ..Rule::always(self.entry, Action::Defer) };
     }
@@ -171,6 +173,7 @@ impl Test {
         field: Field,
         is_wanted: impl Fn(usize) -> bool,
     ) -> Option<Test> {
+        // A dimension of sets keeps a bit for each used set in `intervals`.
         let used = config.dimensions[side].intervals;
         let sets = (0..MAX_SETS).filter(|set| used >> set & 1 == 1 && is_wanted(*set));
         let places: Vec<u32> = sets.map(|set| config.set_places[set]).collect();

@@ -58,7 +58,7 @@ struct RuleWriter<'a, 'b> {
     shape: Shape,
     /// The entry and the first instruction of each rule.
     starts: Vec<(u16, Label)>,
-    /// These three follow a store of the decision.
+    /// The code stores its decision on the stack before it jumps to one of these three labels.
     pass: Label,
     drop: Label,
     drop_unless_established: Label,
@@ -128,7 +128,7 @@ impl<'a> RuleWriter<'a, '_> {
             && rule.entry == 0
             && let [Test::Ranges(field, ranges)] = &rule.tests[..]
         {
-            // The usual packet then takes no jump.
+            // Jumping straight to the shared code for deferring lets all other packets fall through.
             compare::jump_if_any(&mut self.emitter.code, *field, ranges, self.emitter.defer);
             return Some(());
         }
@@ -254,6 +254,7 @@ impl<'a> RuleWriter<'a, '_> {
     /// Leaves a packet that a Challenge rule has chosen to the pipeline, at that rule.
     fn defer_chosen(&mut self) {
         let Emitter { code, stack, hand_over, .. } = &mut *self.emitter;
+        // The entry is the upper half of the stored decision.
         code.load(2, SECOND, STACK, stack.chosen + 2);
         code.jump_if(Condition(SECOND, NotEqual, Constant(Decision::NONE.entry())), *hand_over);
     }
@@ -301,6 +302,7 @@ impl<'a> RuleWriter<'a, '_> {
         Some(())
     }
 
+    /// Returns the index of the rule's counter in the counter array.
     fn counter(&self, counted: Counted, rule: &Rule) -> u32 {
         counted as u32 * self.emitter.slots + rule.slot
     }

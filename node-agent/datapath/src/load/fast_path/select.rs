@@ -65,6 +65,8 @@ fn candidates<'a>(
 }
 
 /// Moves the test of `allowEstablished` from its own entry to the later rules whose effect depends on it.
+///
+/// Returns `None` for a rule whose test has moved.
 fn with_established(mut rule: Rule, spec: &LoadSpec, config: &Config, shape: Shape) -> Option<Rule> {
     let established_entry = config.established_entry;
     if let Some(&slot) = spec.entry_slots.get(established_entry as usize) {
@@ -91,14 +93,18 @@ fn reachable(candidates: impl Iterator<Item = Rule>, end: u16) -> Vec<Rule> {
     for mut rule in candidates {
         let is_target = targets.first().is_some_and(|first| *first <= rule.entry);
         targets.retain(|target| *target > rule.entry);
-        if !is_target && !rules.last().is_some_and(Rule::falls_through) {
+        let is_reachable = is_target || rules.last().is_some_and(Rule::falls_through);
+        if !is_reachable {
             if targets.is_empty() {
                 break;
             }
             continue;
         }
-        if rule.action != Action::End && (rule.entry >= end || !budget.admits(&rule, &rules)) {
-            rule = Rule::always(rule.entry, Action::Defer);
+        if rule.action != Action::End {
+            let is_generated = rule.entry < end && budget.try_charge(&rule, &rules);
+            if !is_generated {
+                rule = Rule::always(rule.entry, Action::Defer);
+            }
         }
         if let Action::Skip(_, target) = rule.action {
             targets.insert(target);
@@ -116,7 +122,7 @@ struct Budget {
 
 impl Budget {
     /// Charges the rule to the budget, and returns whether it still fits.
-    fn admits(&mut self, rule: &Rule, earlier: &[Rule]) -> bool {
+    fn try_charge(&mut self, rule: &Rule, earlier: &[Rule]) -> bool {
         // Every mitigation begins with the same test for the cluster's addresses, whose result is cached.
         let is_cached = matches!(rule.tests[..], [Test::Sets(..)])
             && earlier.iter().any(|other| other.tests == rule.tests);

@@ -6,6 +6,7 @@ use sluice_abi::{Config, FIRST_PROBE_PORT, FastPathRole, Feature, GUE_PORT, PROT
 
 use super::rule::{Action, Rule, Test};
 
+/// The packets that the failsafe or the load balancer may handle before the rules.
 #[derive(Default)]
 pub struct Taken {
     /// Protocols and destination ports.

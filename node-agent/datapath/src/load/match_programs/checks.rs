@@ -32,12 +32,12 @@ pub struct Dispatcher<'a> {
 }
 
 impl Dispatcher<'_> {
-    /// The function returns 0 for any other entry.
+    /// Emits a function that returns 1 if its entry is one of `entries` and all checks of that entry hold, and otherwise 0.
     pub fn emit(&self, code: &mut Assembler, entries: &[&EntryChecks]) {
         let fail = code.label();
         code.copy(CONTEXT, FIRST);
         code.copy(PACKET, SECOND);
-        code.jump_if_zero(PACKET, true, fail);
+        code.jump_if_zero(PACKET, fail);
         self.search(code, entries, fail);
         code.bind(fail);
         code.exit(Constant(0));
@@ -70,6 +70,7 @@ impl Dispatcher<'_> {
         let is_layer4 = program_kind.is_layer4();
         let skip = code.label();
         if is_layer4 {
+            // A later fragment has no transport header, so it skips the check.
             code.load(4, RESULT, PACKET, field::FRAGMENT as i16);
             code.jump_if(Condition(RESULT, AtLeast, Constant(kind::LATER)), skip);
         }
@@ -80,9 +81,11 @@ impl Dispatcher<'_> {
         code.bind(skip);
     }
 
+    /// Calls the direct translation if the frame's first buffer holds the whole frame, and otherwise the one that uses helpers.
     fn call(&self, code: &mut Assembler, program_kind: ProgramKind, functions: Functions) {
         let is_split = code.label();
         let done = code.label();
+        // `RESULT` gets the length of the first buffer, `data_end - data`.
         code.load(4, FIRST, CONTEXT, data_offset(self.hook));
         code.load(4, RESULT, CONTEXT, data_offset(self.hook) + 4);
         code.compute(op::SUB, RESULT, Register(FIRST));

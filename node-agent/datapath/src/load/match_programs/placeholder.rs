@@ -9,9 +9,9 @@ use crate::load::specialise::remove_unreachable;
 pub fn replace_placeholder(program: &mut Function, placeholder: usize, generated: Vec<Instruction>) {
     let start = program.instructions.len();
     let mut code = Code(program.instructions.iter().map(Into::into).chain(generated).collect());
-    for place in 0..start {
-        if code.0[place].is_call() && code.target(place) == Some(placeholder) {
-            code.retarget(place, (start - place - 1) as i64);
+    for position in 0..start {
+        if code.0[position].is_call() && code.target(position) == Some(placeholder) {
+            code.retarget(position, (start - position - 1) as i64);
         }
     }
     remove_unreachable(program, code);

@@ -46,16 +46,17 @@ pub fn data_offset(hook: Hook) -> i16 {
 }
 
 #[derive(Clone, Copy)]
-enum Place {
+enum Location {
     Register(u8),
     Stack(i16),
 }
 
-/// The program must be valid.
+/// Emits the function for a match program, which must be valid.
 pub fn function(code: &mut Assembler, program: &Program, spec: &LoadSpec, access: Access) {
     let labels: Vec<Label> = program.instructions.iter().map(|_| code.label()).collect();
     let out_of_bounds = code.label();
-    let mut translator = Translator { code, places: places(program, access), spec, access, out_of_bounds };
+    let mut translator =
+        Translator { code, locations: locations(program, access), spec, access, out_of_bounds };
     translator.enter();
     for (instruction, label) in program.instructions.iter().zip(&labels) {
         translator.code.bind(*label);
@@ -65,40 +66,41 @@ pub fn function(code: &mut Assembler, program: &Program, spec: &LoadSpec, access
     code.exit(Constant(0));
 }
 
-/// Gives registers to the lowest variables.
-fn places(program: &Program, access: Access) -> BTreeMap<Var, Place> {
+/// Assigns the free registers to the variables with the lowest numbers, and stack words to the others.
+fn locations(program: &Program, access: Access) -> BTreeMap<Var, Location> {
     let (registers, mut stack): (&[u8], i16) = match access {
         Access::Direct => (&[6, 7, 8, 9, 3, 0], 0),
         Access::Helper => (&[6, 7, 8], BUFFER),
     };
     let used: BTreeSet<Var> =
         program.instructions.iter().flat_map(|instruction| instruction.variables()).collect();
-    let mut places = BTreeMap::new();
+    let mut locations = BTreeMap::new();
     for (rank, variable) in used.into_iter().enumerate() {
-        let place = match registers.get(rank) {
-            Some(register) => Place::Register(*register),
+        let location = match registers.get(rank) {
+            Some(register) => Location::Register(*register),
             None => {
                 stack -= SLOT as i16;
-                Place::Stack(stack)
+                Location::Stack(stack)
             }
         };
-        places.insert(variable, place);
+        locations.insert(variable, location);
     }
-    places
+    locations
 }
 
 struct Translator<'a> {
     code: &'a mut Assembler,
-    places: BTreeMap<Var, Place>,
+    locations: BTreeMap<Var, Location>,
     spec: &'a LoadSpec,
     access: Access,
     out_of_bounds: Label,
 }
 
 impl Translator<'_> {
-    /// The inputs have the lowest numbers, so they leave their argument registers before anything overwrites those.
+    /// Initialises the variables. The inputs have the lowest numbers, so they are copied before their argument registers are
+    /// overwritten.
     fn enter(&mut self) {
-        for variable in Vec::from_iter(self.places.keys().copied()) {
+        for variable in Vec::from_iter(self.locations.keys().copied()) {
             let is_input = usize::from(variable.0) < Var::INPUTS;
             self.assign(variable, if is_input { Register(SECOND + variable.0) } else { Constant(0) });
         }
@@ -171,7 +173,7 @@ impl Translator<'_> {
             self.code.address(THIRD, STACK, BUFFER.into());
             self.code.set(FOURTH, bytes.into());
             self.code.call_helper(if self.spec.hook == Hook::Xdp { XDP_LOAD_BYTES } else { SKB_LOAD_BYTES });
-            self.code.jump_if_zero(RESULT, false, self.out_of_bounds);
+            self.code.jump_unless_zero(RESULT, self.out_of_bounds);
             (STACK, BUFFER)
         };
         let register = self.register(to);
@@ -181,17 +183,17 @@ impl Translator<'_> {
 
     /// Returns the register in which to compute a variable.
     fn register(&self, variable: Var) -> u8 {
-        match self.places[&variable] {
-            Place::Register(register) => register,
-            Place::Stack(_) => LEFT,
+        match self.locations[&variable] {
+            Location::Register(register) => register,
+            Location::Stack(_) => LEFT,
         }
     }
 
     /// Returns a register with the variable's value, which is `spare` for a variable on the stack.
     fn fetch(&mut self, variable: Var, spare: u8) -> u8 {
-        match self.places[&variable] {
-            Place::Register(register) => register,
-            Place::Stack(offset) => {
+        match self.locations[&variable] {
+            Location::Register(register) => register,
+            Location::Stack(offset) => {
                 self.code.load(8, spare, STACK, offset);
                 spare
             }
@@ -206,10 +208,10 @@ impl Translator<'_> {
     }
 
     fn assign(&mut self, variable: Var, value: Operand) {
-        match (self.places[&variable], value) {
-            (Place::Register(register), Register(source)) if register == source => {}
-            (Place::Register(register), _) => self.code.compute(op::MOV, register, value),
-            (Place::Stack(offset), _) => self.code.store(8, STACK, offset, value),
+        match (self.locations[&variable], value) {
+            (Location::Register(register), Register(source)) if register == source => {}
+            (Location::Register(register), _) => self.code.compute(op::MOV, register, value),
+            (Location::Stack(offset), _) => self.code.store(8, STACK, offset, value),
         }
     }
 }

@@ -25,9 +25,9 @@ const NOTHING_KNOWN: State = [Unknown; REGISTERS];
 /// instruction is reachable.
 pub fn fold(code: &mut Code, constants: &Constants) -> Vec<bool> {
     let before = propagate(code, constants);
-    for (place, state) in before.iter().enumerate() {
+    for (position, state) in before.iter().enumerate() {
         if let Some(state) = state {
-            rewrite(&mut code.0[place], state, constants);
+            rewrite(&mut code.0[position], state, constants);
         }
     }
     before.iter().map(Option::is_some).collect()
@@ -37,42 +37,50 @@ pub fn fold(code: &mut Code, constants: &Constants) -> Vec<bool> {
 fn propagate(code: &Code, constants: &Constants) -> Vec<Option<State>> {
     let mut before = vec![None; code.0.len()];
     let mut pending = vec![(0, NOTHING_KNOWN)];
-    while let Some((place, state)) = pending.pop() {
+    while let Some((position, state)) = pending.pop() {
         // Leave a jump beyond the end for the verifier to reject.
-        let Some(known) = before.get_mut(place) else { continue };
+        let Some(known) = before.get_mut(position) else { continue };
         let joined = known.map_or(state, |known| join(&known, &state));
         if *known == Some(joined) {
             continue;
         }
         *known = Some(joined);
-        follow(code, place, joined, constants, &mut pending);
+        follow(code, position, joined, constants, &mut pending);
     }
     before
 }
 
+/// Keeps the values on which two paths agree.
 fn join(left: &State, right: &State) -> State {
     std::array::from_fn(|register| if left[register] == right[register] { left[register] } else { Unknown })
 }
 
 /// Queues the successors of an instruction with their register states.
-fn follow(code: &Code, place: usize, state: State, constants: &Constants, pending: &mut Vec<(usize, State)>) {
-    let instruction = code.0[place];
+fn follow(
+    code: &Code,
+    position: usize,
+    state: State,
+    constants: &Constants,
+    pending: &mut Vec<(usize, State)>,
+) {
+    let instruction = code.0[position];
     let taken = if instruction.is_branch() { decide(instruction, &state) } else { None };
-    let after = execute(code, place, &state, constants);
+    let after = execute(code, position, &state, constants);
     if taken != Some(false)
-        && let Some(target) = code.target(place)
+        && let Some(target) = code.target(position)
     {
         // A function may be called with any arguments.
         let is_function = instruction.is_call() || instruction.is_wide();
         pending.push((target, if is_function { NOTHING_KNOWN } else { after }));
     }
-    if code.falls_through(place) && taken != Some(true) {
-        pending.push((place + code.slots(place), after));
+    if code.falls_through(position) && taken != Some(true) {
+        pending.push((position + code.slots(position), after));
     }
 }
 
-fn execute(code: &Code, place: usize, state: &State, constants: &Constants) -> State {
-    let instruction = code.0[place];
+/// Returns the register state after the instruction.
+fn execute(code: &Code, position: usize, state: &State, constants: &Constants) -> State {
+    let instruction = code.0[position];
     let written = instruction.writes();
     let mut after = *state;
     for (register, value) in after.iter_mut().enumerate() {
@@ -81,8 +89,9 @@ fn execute(code: &Code, place: usize, state: &State, constants: &Constants) -> S
         }
     }
     if instruction.is_wide() {
-        let high = code.0.get(place + 1).map_or(0, |second| second.imm as u32 as u64);
+        let high = code.0.get(position + 1).map_or(0, |second| second.imm as u32 as u64);
         after[usize::from(instruction.dst)] = match instruction.src {
+            // The immediate is a plain number.
             0 => Number(high << 32 | instruction.imm as u32 as u64),
             MAP_VALUE if instruction.imm == constants.map => Constant(high),
             _ => Unknown,

@@ -5,45 +5,53 @@ use crate::load::instruction::{Code, Instruction, MAX_JUMP};
 pub struct Compacted {
     pub instructions: Vec<Instruction>,
     /// The new position of each original instruction. A removed instruction maps to the next remaining one.
-    pub places: Vec<u32>,
+    pub new_positions: Vec<u32>,
 }
 
+/// Keeps the instructions that are marked in `kept` and reachable, and adjusts their jumps and calls.
 pub fn compact(mut code: Code, mut kept: Vec<bool>) -> Compacted {
     let next = next_kept(&kept);
     let targets = threaded_targets(&code, &kept, &next);
     kept = reachable(&code, &targets, &next);
-    let mut places = places(&kept);
-    loop {
-        // Remove jumps to the next instruction. Each removal can produce another such jump.
-        let is_idle = |place: &usize| {
-            kept[*place]
-                && code.0[*place].is_jump()
-                && targets[*place].is_some_and(|target| places[target] == places[*place] + 1)
-        };
-        let idle: Vec<_> = (0..kept.len()).filter(is_idle).collect();
-        if idle.is_empty() {
-            break;
-        }
-        for place in idle {
-            kept[place] = false;
-        }
-        places = self::places(&kept);
-    }
-    for place in (0..kept.len()).filter(|place| kept[*place]) {
-        if let Some(target) = targets[place] {
-            code.retarget(place, i64::from(places[target]) - i64::from(places[place]) - 1);
+    remove_idle_jumps(&code, &targets, &mut kept);
+    let new_positions = new_positions(&kept);
+
+    for position in (0..kept.len()).filter(|position| kept[*position]) {
+        if let Some(target) = targets[position] {
+            code.retarget(
+                position,
+                i64::from(new_positions[target]) - i64::from(new_positions[position]) - 1,
+            );
         }
     }
     let instructions =
         code.0.into_iter().zip(&kept).filter_map(|(instruction, kept)| kept.then_some(instruction)).collect();
-    Compacted { instructions, places }
+    Compacted { instructions, new_positions }
+}
+
+/// Removes the jumps to the next kept instruction. Each removal can produce another such jump.
+fn remove_idle_jumps(code: &Code, targets: &[Option<usize>], kept: &mut [bool]) {
+    loop {
+        let new_positions = new_positions(kept);
+        let is_idle = |position: &usize| {
+            let is_next = |target: usize| new_positions[target] == new_positions[*position] + 1;
+            kept[*position] && code.0[*position].is_jump() && targets[*position].is_some_and(is_next)
+        };
+        let idle: Vec<usize> = (0..kept.len()).filter(is_idle).collect();
+        if idle.is_empty() {
+            return;
+        }
+        for position in idle {
+            kept[position] = false;
+        }
+    }
 }
 
 /// Returns the target of each instruction, skipping jumps that only lead to another jump. `next` is the result of [`next_kept`].
 fn threaded_targets(code: &Code, kept: &[bool], next: &[usize]) -> Vec<Option<usize>> {
-    let mut targets: Vec<_> = (0..kept.len()).map(|place| code.target(place)).collect();
-    for place in (0..kept.len()).filter(|place| kept[*place] && !code.calls(*place)) {
-        let Some(mut target) = targets[place] else { continue };
+    let mut targets: Vec<_> = (0..kept.len()).map(|position| code.target(position)).collect();
+    for position in (0..kept.len()).filter(|position| kept[*position] && !code.targets_function(*position)) {
+        let Some(mut target) = targets[position] else { continue };
         // Limit the steps, because the jumps may form a cycle.
         for _ in 0..code.0.len() {
             let landing = next[target];
@@ -52,11 +60,11 @@ fn threaded_targets(code: &Code, kept: &[bool], next: &[usize]) -> Vec<Option<us
                 break;
             }
             match code.target(landing) {
-                Some(further) if further.abs_diff(place) <= MAX_JUMP => target = further,
+                Some(further) if further.abs_diff(position) <= MAX_JUMP => target = further,
                 _ => break,
             }
         }
-        targets[place] = Some(target);
+        targets[position] = Some(target);
     }
     targets
 }
@@ -65,20 +73,20 @@ fn threaded_targets(code: &Code, kept: &[bool], next: &[usize]) -> Vec<Option<us
 fn reachable(code: &Code, targets: &[Option<usize>], next: &[usize]) -> Vec<bool> {
     let mut reached = vec![false; targets.len()];
     let mut pending = vec![0];
-    while let Some(place) = pending.pop() {
-        let place = next[place];
-        if place == reached.len() || reached[place] {
+    while let Some(position) = pending.pop() {
+        let position = next[position];
+        if position == reached.len() || reached[position] {
             continue;
         }
-        reached[place] = true;
-        if code.slots(place) == 2 {
-            reached[place + 1] = true;
+        reached[position] = true;
+        if code.0[position].is_wide() {
+            reached[position + 1] = true;
         }
-        if let Some(target) = targets[place] {
+        if let Some(target) = targets[position] {
             pending.push(target);
         }
-        if code.falls_through(place) {
-            pending.push(place + code.slots(place));
+        if code.falls_through(position) {
+            pending.push(position + code.slots(position));
         }
     }
     reached
@@ -87,21 +95,21 @@ fn reachable(code: &Code, targets: &[Option<usize>], next: &[usize]) -> Vec<bool
 /// Returns the first kept instruction at or after each position.
 fn next_kept(kept: &[bool]) -> Vec<usize> {
     let mut next = vec![kept.len(); kept.len() + 1];
-    for place in (0..kept.len()).rev() {
-        next[place] = if kept[place] { place } else { next[place + 1] };
+    for position in (0..kept.len()).rev() {
+        next[position] = if kept[position] { position } else { next[position + 1] };
     }
     next
 }
 
 /// Returns the number of kept instructions before each position.
-fn places(kept: &[bool]) -> Vec<u32> {
-    let mut places = Vec::with_capacity(kept.len());
+fn new_positions(kept: &[bool]) -> Vec<u32> {
+    let mut new_positions = Vec::with_capacity(kept.len());
     let mut kept_before = 0;
     for &is_kept in kept {
-        places.push(kept_before);
+        new_positions.push(kept_before);
         if is_kept {
             kept_before += 1;
         }
     }
-    places
+    new_positions
 }

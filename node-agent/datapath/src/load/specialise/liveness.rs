@@ -6,11 +6,12 @@ use crate::load::instruction::{Code, FRAME, Registers, SLOT, class};
 pub fn needed(code: &Code, reached: &[bool]) -> Vec<bool> {
     let spills = Spills::of(code, reached);
     let live = live_after(code, reached, &spills);
-    let mut needed: Vec<_> =
-        (0..code.0.len()).map(|place| reached[place] && spills.is_needed(code, place, live[place])).collect();
-    for place in 0..code.0.len() {
-        if needed[place] && code.slots(place) == 2 {
-            needed[place + 1] = true;
+    let mut needed: Vec<_> = (0..code.0.len())
+        .map(|position| reached[position] && spills.is_needed(code, position, live[position]))
+        .collect();
+    for position in 0..code.0.len() {
+        if needed[position] && code.0[position].is_wide() {
+            needed[position + 1] = true;
         }
     }
     needed
@@ -25,23 +26,25 @@ struct Live {
     words: u64,
 }
 
+/// Returns the live registers and words after each instruction.
 fn live_after(code: &Code, reached: &[bool], spills: &Spills) -> Vec<Live> {
     let mut after = vec![Live::default(); code.0.len()];
     loop {
         let mut settled = true;
         // Iterate backwards, so that a program without loops converges in one pass.
-        for place in (0..code.0.len()).rev().filter(|place| reached[*place]) {
-            let next = if code.falls_through(place) { Some(place + code.slots(place)) } else { None };
+        for position in (0..code.0.len()).rev().filter(|position| reached[*position]) {
+            let next =
+                if code.falls_through(position) { Some(position + code.slots(position)) } else { None };
             // A call already counts as reading its arguments, so do not follow it.
-            let target = if code.calls(place) { None } else { code.target(place) };
+            let target = if code.targets_function(position) { None } else { code.target(position) };
             let mut live = Live::default();
             for next in next.into_iter().chain(target).filter(|next| *next < code.0.len()) {
                 let before = spills.before(code, next, after[next]);
                 live.registers |= before.registers;
                 live.words |= before.words;
             }
-            if after[place] != live {
-                after[place] = live;
+            if after[position] != live {
+                after[position] = live;
                 settled = false;
             }
         }
@@ -54,36 +57,40 @@ fn live_after(code: &Code, reached: &[bool], spills: &Spills) -> Vec<Live> {
 /// Identifies register spills: stack words below the lowest address that their function takes.
 struct Spills {
     /// For each instruction, the depth in bytes of the lowest stack address that its function takes.
-    addressed: Vec<i32>,
+    address_depths: Vec<i32>,
 }
 
 impl Spills {
     fn of(code: &Code, reached: &[bool]) -> Spills {
         let mut function_starts: Vec<usize> = vec![0, code.0.len()];
         function_starts.extend(
-            (0..code.0.len()).filter(|place| code.calls(*place)).filter_map(|place| code.target(place)),
+            (0..code.0.len())
+                .filter(|position| code.targets_function(*position))
+                .filter_map(|position| code.target(position)),
         );
         function_starts.sort_unstable();
-        let mut addressed = vec![0; code.0.len()];
+        let mut address_depths = vec![0; code.0.len()];
         for function in function_starts.windows(2) {
-            let places = function[0]..function[1];
-            let addresses =
-                places.clone().filter(|place| reached[*place]).map(|place| address_depth(code, place));
+            let positions = function[0]..function[1];
+            let addresses = positions
+                .clone()
+                .filter(|position| reached[*position])
+                .map(|position| address_depth(code, position));
             let lowest = addresses.max().unwrap_or(0);
-            addressed[places].fill(lowest);
+            address_depths[positions].fill(lowest);
         }
-        Spills { addressed }
+        Spills { address_depths }
     }
 
     /// Returns the spilled word that an instruction reads or writes.
-    fn word(&self, code: &Code, place: usize) -> Option<u32> {
-        let instruction = code.0[place];
+    fn word(&self, code: &Code, position: usize) -> Option<u32> {
+        let instruction = code.0[position];
         let base = if instruction.class() == class::LDX { instruction.src } else { instruction.dst };
         let depth = -i32::from(instruction.off);
         let is_spill = instruction.is_word()
             && base == FRAME
             && depth % SLOT == 0
-            && depth >= self.addressed[place] + SLOT;
+            && depth >= self.address_depths[position] + SLOT;
         if !is_spill {
             return None;
         }
@@ -91,9 +98,9 @@ impl Spills {
         if word < u64::BITS { Some(word) } else { None }
     }
 
-    fn is_needed(&self, code: &Code, place: usize, live: Live) -> bool {
-        let instruction = code.0[place];
-        match self.word(code, place) {
+    fn is_needed(&self, code: &Code, position: usize, live: Live) -> bool {
+        let instruction = code.0[position];
+        match self.word(code, position) {
             Some(word) if instruction.class() != class::LDX => live.words >> word & 1 == 1,
             _ => {
                 instruction.has_effects()
@@ -104,13 +111,13 @@ impl Spills {
     }
 
     /// Computes the live set before an instruction from the live set after it.
-    fn before(&self, code: &Code, place: usize, after: Live) -> Live {
-        if !self.is_needed(code, place, after) {
+    fn before(&self, code: &Code, position: usize, after: Live) -> Live {
+        if !self.is_needed(code, position, after) {
             return after;
         }
-        let instruction = code.0[place];
+        let instruction = code.0[position];
         let registers = after.registers & !instruction.writes() | instruction.reads();
-        let words = match self.word(code, place) {
+        let words = match self.word(code, position) {
             Some(word) if instruction.class() == class::LDX => after.words | 1 << word,
             Some(word) => after.words & !(1 << word),
             // Conservatively assume that any other stack access reads every word.
@@ -123,12 +130,12 @@ impl Spills {
 
 /// Returns the depth of the stack address that an instruction takes, or the whole frame's size if the depth
 /// is unknown.
-fn address_depth(code: &Code, place: usize) -> i32 {
+fn address_depth(code: &Code, position: usize) -> i32 {
     const FRAME_SIZE: i32 = 512;
-    let instruction = code.0[place];
+    let instruction = code.0[position];
     if instruction.copies(FRAME) {
         // The compiler adds the offset in the next instruction.
-        return match code.0.get(place + 1) {
+        return match code.0.get(position + 1) {
             Some(next) if next.adds_constant() && next.dst == instruction.dst && next.imm < 0 => -next.imm,
             _ => FRAME_SIZE,
         };

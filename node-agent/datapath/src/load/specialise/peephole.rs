@@ -4,15 +4,16 @@ use sluice_abi::fast_path::DIRECT_VALUE;
 
 use crate::load::instruction::{BY_REGISTER, Code, Instruction, MAP_VALUE, class, op};
 
-/// Makes each marked load of a map yield the address of its value.
+/// Makes each marked load of a map yield the address of its value. The mark is `register ^= DIRECT_VALUE` after the load.
 pub fn address_values(code: &mut Code) {
-    for place in 2..code.0.len() {
-        if code.0[place].code == class::ALU64 | op::XOR
-            && code.0[place].imm == DIRECT_VALUE
-            && code.0[place - 2].is_wide()
-        {
-            code.0[place - 2].src = MAP_VALUE;
-            code.0[place] = Instruction::NOTHING;
+    const LOAD_SLOTS: usize = 2;
+    for position in LOAD_SLOTS..code.0.len() {
+        let instruction = code.0[position];
+        let is_mark = instruction.code == class::ALU64 | op::XOR && instruction.imm == DIRECT_VALUE;
+        let load = position - LOAD_SLOTS;
+        if is_mark && code.0[load].is_wide() {
+            code.0[load].src = MAP_VALUE;
+            code.0[position] = Instruction::NOTHING;
         }
     }
 }
@@ -21,17 +22,18 @@ pub fn address_values(code: &mut Code) {
 /// The second instruction of each joined pair becomes a jump to the next one.
 pub fn join_pairs(code: &mut Code) {
     let mut is_target = vec![false; code.0.len() + 1];
-    for target in (0..code.0.len()).filter_map(|place| code.target(place)) {
+    for target in (0..code.0.len()).filter_map(|position| code.target(position)) {
         is_target[target.min(code.0.len())] = true;
     }
-    for place in (1..code.0.len()).filter(|place| !is_target[*place]) {
-        if let Some(instruction) = joined(code.0[place - 1], code.0[place]) {
-            code.0[place - 1] = instruction;
-            code.0[place] = Instruction::NOTHING;
+    for position in (1..code.0.len()).filter(|position| !is_target[*position]) {
+        if let Some(instruction) = joined(code.0[position - 1], code.0[position]) {
+            code.0[position - 1] = instruction;
+            code.0[position] = Instruction::NOTHING;
         }
     }
 }
 
+/// Returns one instruction with the effect of both, if there is one.
 fn joined(first: Instruction, second: Instruction) -> Option<Instruction> {
     let shift =
         |operation| Instruction { code: class::ALU64 | operation, dst: first.dst, src: 0, off: 0, imm: 32 };

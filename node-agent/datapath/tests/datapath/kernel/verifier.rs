@@ -99,8 +99,8 @@ fn check(plan: &NodePlan, budget: u32) {
     if version.lt([7, 3]) {
         return drop(loaded(plan));
     }
-    let found = verified(plan);
-    assert!(found <= budget, "{found} instructions");
+    let instruction_count = verified(plan);
+    assert!(instruction_count <= budget, "{instruction_count} instructions");
 }
 
 #[test]

@@ -41,7 +41,7 @@ pub struct Observed {
 
 impl Observed {
     pub fn all_get(&self, verdict: XdpAction) -> bool {
-        self.verdicts.iter().all(|(found, _)| *found == verdict)
+        self.verdicts.iter().all(|(actual, _)| *actual == verdict)
     }
 
     pub fn counted(&self, wanted: Counted) -> u64 {
