@@ -84,6 +84,7 @@ pub(crate) enum Step<T> {
 }
 
 impl<T> Step<T> {
+    /// Converts the result of a streaming parser, and applies `convert` to a complete record.
     pub fn of<P, E>(result: IResult<&[u8], P, E>, convert: impl FnOnce(P) -> T) -> Step<T> {
         match result {
             Ok((_, parsed)) => Step::Done(Some(convert(parsed))),

@@ -25,6 +25,7 @@ const MAC_BYTES: u16 = 6;
 /// The EtherTypes of an 802.1Q tag and an 802.1ad tag.
 const VLAN_TYPES: [u16; 2] = [0x8100, 0x88a8];
 const VLAN_TAG_BYTES: usize = 4;
+const MAX_VLAN_TAGS: usize = 2;
 const TCP: u8 = 6;
 
 /// The parts of another link type's header that an Ethernet header needs.
@@ -54,6 +55,7 @@ pub(crate) fn to_ethernet(packet: &Packet) -> Option<Frame> {
         _ => return None,
     };
 
+    // The header has the destination MAC, the source MAC and the EtherType. An unknown address stays zero.
     let mut bytes = vec![0; ETHERNET_HEADER_BYTES];
     if header.is_broadcast {
         bytes[..6].fill(0xff);
@@ -66,7 +68,8 @@ pub(crate) fn to_ethernet(packet: &Packet) -> Option<Frame> {
     Some(Frame::new(&bytes, payload_length.saturating_add(ETHERNET_HEADER_BYTES as u32), packet.time))
 }
 
-/// Reads the header of LINKTYPE_LINUX_SLL.
+/// Reads the header of LINKTYPE_LINUX_SLL. Its fields, with their sizes in bytes, are the packet type (2), the device
+/// type (2), the address length (2), the address (8) and the protocol (2).
 fn cooked_header(data: &[u8]) -> Option<LinkHeader<'_>> {
     let header = data.get(..16)?;
     let address_length = read_u16(header, 4);
@@ -78,7 +81,8 @@ fn cooked_header(data: &[u8]) -> Option<LinkHeader<'_>> {
     })
 }
 
-/// Reads the header of LINKTYPE_LINUX_SLL2.
+/// Reads the header of LINKTYPE_LINUX_SLL2. Its fields, with their sizes in bytes, are the protocol (2), padding (2), the
+/// interface index (4), the device type (2), the packet type (1), the address length (1) and the address (8).
 fn cooked_v2_header(data: &[u8]) -> Option<LinkHeader<'_>> {
     let header = data.get(..20)?;
     let address_length = u16::from(header[11]);
@@ -100,11 +104,12 @@ fn raw_ip_header(data: &[u8]) -> Option<LinkHeader<'_>> {
 /// Fills in the IP length of a merged TCP packet (TSO, BIG TCP), which a capture shows as 0. The segments on the wire had
 /// valid lengths, so rules apply to them.
 pub(crate) fn restore_merged_length(frame: &mut Frame) {
-    if frame.bytes.len() <= MAX_STANDARD_FRAME_BYTES {
+    let may_be_merged = frame.bytes.len() > MAX_STANDARD_FRAME_BYTES;
+    if !may_be_merged {
         return;
     }
     let Some(offsets) = IpOffsets::of(&frame.bytes) else { return };
-    // A longer packet keeps its 0, which the tc hooks understand.
+    // A packet that is too long for the field keeps its 0, which the tc hooks understand.
     let Ok(length) = u16::try_from(frame.bytes.len() - offsets.counted_from) else { return };
 
     let lacks_length = read_u16(&frame.bytes, offsets.length_field) == 0;
@@ -126,7 +131,7 @@ impl IpOffsets {
     fn of(frame: &[u8]) -> Option<IpOffsets> {
         let ether_type_before = |offset: usize| read_u16(frame, offset - 2);
         let mut ip = ETHERNET_HEADER_BYTES;
-        for _ in 0..2 {
+        for _ in 0..MAX_VLAN_TAGS {
             if VLAN_TYPES.contains(&ether_type_before(ip)) {
                 ip += VLAN_TAG_BYTES;
             }

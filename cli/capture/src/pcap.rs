@@ -40,6 +40,7 @@ impl Pcap {
     }
 
     fn packet(&self, record: &LegacyPcapBlock) -> Packet {
+        // Despite its name, `ts_usec` counts nanoseconds in a capture with that precision.
         let fraction = if self.header.is_nanosecond_precision() {
             Duration::from_nanos(record.ts_usec.into())
         } else {

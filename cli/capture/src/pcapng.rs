@@ -18,6 +18,12 @@ const BIG_ENDIAN_MAGIC: [u8; 4] = [0x1a, 0x2b, 0x3c, 0x4d];
 const OLD_PACKET: u32 = 2;
 /// Every block has a type and two copies of its length.
 const MIN_BLOCK_BYTES: usize = 12;
+/// Offsets in a block. The block's last word repeats the length.
+const TYPE_OFFSET: usize = 0;
+const LENGTH_OFFSET: usize = 4;
+const WORD_BYTES: usize = 4;
+/// If this bit of `if_tsresol` is set, the other bits are an exponent of two instead of ten.
+const BINARY_RESOLUTION: u8 = 0x80;
 const NANOSECONDS_PER_SECOND: u128 = 1_000_000_000;
 
 #[derive(Default)]
@@ -38,8 +44,8 @@ impl PcapNg {
     pub fn next_packet(&mut self, input: &mut Input) -> Result<Option<Packet>, CaptureError> {
         while input.advance()? {
             let packet = match self.read_block(input)? {
-                IDB_MAGIC | EPB_MAGIC | SPB_MAGIC => self.parse(input.record(), input)?,
-                OLD_PACKET => self.parse(&self.as_enhanced_packet(input.record()), input)?,
+                IDB_MAGIC | EPB_MAGIC | SPB_MAGIC => self.handle_block(input.record(), input)?,
+                OLD_PACKET => self.handle_block(&self.as_enhanced_packet(input.record()), input)?,
                 _ => None,
             };
             if packet.is_some() {
@@ -52,18 +58,19 @@ impl PcapNg {
     /// Reads one whole block and returns its type.
     fn read_block(&mut self, input: &mut Input) -> Result<u32, CaptureError> {
         input.fill(MIN_BLOCK_BYTES)?;
+        // A section header sets the byte order, and ends the interfaces of the previous section.
         if input.record().starts_with(&MAGIC) {
             *self = PcapNg { big_endian: input.record()[8..12] == BIG_ENDIAN_MAGIC, interfaces: Vec::new() };
         }
-        let length = self.read_u32(input.record(), 4) as usize;
-        if length < MIN_BLOCK_BYTES || !length.is_multiple_of(4) {
+        let length = self.read_u32(input.record(), LENGTH_OFFSET) as usize;
+        if length < MIN_BLOCK_BYTES || !length.is_multiple_of(WORD_BYTES) {
             return Err(input.damaged("a block has an invalid length"));
         }
         input.fill(length)?;
-        if self.read_u32(input.record(), length - 4) as usize != length {
+        if self.read_u32(input.record(), length - WORD_BYTES) as usize != length {
             return Err(input.damaged("a block begins and ends with different lengths"));
         }
-        Ok(self.read_u32(input.record(), 0))
+        Ok(self.read_u32(input.record(), TYPE_OFFSET))
     }
 
     fn read_u32(&self, bytes: &[u8], offset: usize) -> u32 {
@@ -71,8 +78,8 @@ impl PcapNg {
         if self.big_endian { u32::from_be_bytes(word) } else { u32::from_le_bytes(word) }
     }
 
-    /// The library does not know the Packet Block. It differs from its successor only in having a 16-bit interface number
-    /// followed by a drop count.
+    /// Rewrites a Packet Block, which the library does not know, as an Enhanced Packet Block. The only difference is that
+    /// the old block has a 16-bit interface number followed by a drop count.
     fn as_enhanced_packet(&self, block: &[u8]) -> Vec<u8> {
         let mut block = block.to_vec();
         let (block_type, interface) = if self.big_endian {
@@ -85,7 +92,8 @@ impl PcapNg {
         block
     }
 
-    fn parse(&mut self, block: &[u8], input: &Input) -> Result<Option<Packet>, CaptureError> {
+    /// Returns the packet of a packet block, or records the interface of an interface block.
+    fn handle_block(&mut self, block: &[u8], input: &Input) -> Result<Option<Packet>, CaptureError> {
         let parsed = if self.big_endian { parse_block_be(block) } else { parse_block_le(block) };
         let (_, block) = parsed.map_err(|_| input.damaged("a block is too short for its contents"))?;
         let (interface_id, ticks, mut data, length) = match &block {
@@ -93,6 +101,7 @@ impl PcapNg {
                 let ticks = u64::from(packet.ts_high) << 32 | u64::from(packet.ts_low);
                 (packet.if_id, ticks, packet.packet_data(), packet.origlen)
             }
+            // A Simple Packet Block belongs to the first interface, and has no time.
             Block::SimplePacket(packet) => (0, 0, packet.packet_data(), packet.origlen),
             Block::InterfaceDescription(description) => {
                 self.interfaces.push(Interface::new(description, self.big_endian));
@@ -118,9 +127,8 @@ impl PcapNg {
 
 impl Interface {
     fn new(block: &InterfaceDescriptionBlock, big_endian: bool) -> Interface {
-        // The high bit selects a power of two instead of a power of ten.
         let ticks_per_second = match block.if_tsresol {
-            bits if bits & 0x80 != 0 => 1u64.checked_shl((bits & 0x7f).into()),
+            bits if bits & BINARY_RESOLUTION != 0 => 1u64.checked_shl((bits & !BINARY_RESOLUTION).into()),
             digits => 10u64.checked_pow(digits.into()),
         };
         // The library reads this option as little-endian in every section.
@@ -139,6 +147,7 @@ impl Interface {
         }
     }
 
+    /// Converts a packet's timestamp to the time since the Unix epoch.
     fn time(&self, ticks: u64) -> Duration {
         let seconds = (ticks / self.ticks_per_second).saturating_add_signed(self.offset_seconds);
         let nanoseconds = u128::from(ticks % self.ticks_per_second) * NANOSECONDS_PER_SECOND

@@ -13,6 +13,8 @@ use crate::pcap::Pcap;
 use crate::pcapng::{self, PcapNg};
 
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
+/// The number of leading bytes that identify a format.
+const MAGIC_BYTES: u64 = 4;
 
 pub struct Reader<'a> {
     input: Input<'a>,
@@ -78,10 +80,9 @@ impl<'a> Reader<'a> {
             *self.skipped.entry(packet.link_type).or_default() += 1;
         }
 
+        let are_all_skipped = self.skipped.values().sum::<u64>() == self.packets;
         match self.describe_skipped() {
-            Some(skipped) if self.skipped.values().sum::<u64>() == self.packets => {
-                Err(CaptureError::AllSkipped { skipped })
-            }
+            Some(skipped) if are_all_skipped => Err(CaptureError::AllSkipped { skipped }),
             _ => Ok(None),
         }
     }
@@ -122,6 +123,6 @@ fn describe_packet_count(packets: u64) -> String {
 /// Returns up to four bytes from the start, and a source that still begins with them.
 fn peek(mut source: Source) -> io::Result<(Vec<u8>, Source)> {
     let mut magic = Vec::new();
-    source.by_ref().take(4).read_to_end(&mut magic)?;
+    source.by_ref().take(MAGIC_BYTES).read_to_end(&mut magic)?;
     Ok((magic.clone(), Box::new(Cursor::new(magic).chain(source))))
 }
