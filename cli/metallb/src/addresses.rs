@@ -10,7 +10,7 @@ use crate::report::Result;
 pub struct Addresses {
     pub first: IpAddr,
     pub last: IpAddr,
-    /// The entry in an XdpAddressPool.
+    /// The entry as an XdpAddressPool writes it.
     pub text: String,
 }
 
@@ -30,7 +30,8 @@ fn parse(text: &str) -> Option<Addresses> {
     };
     let prefix = IpNet::new(address(start)?, length.trim().parse().ok()?).ok()?.trunc();
     let addresses = range(prefix.network(), prefix.broadcast())?;
-    // MetalLB assigns both ends of a prefix. Sluice does so only in a range, and IPv4 addresses are scarce.
+    // MetalLB assigns the first and the last address of a prefix, but Sluice assigns them only in a range. IPv4 addresses
+    // are scarce, so an IPv4 prefix is written as a range.
     if addresses.first.is_ipv4() {
         return Some(addresses);
     }

@@ -12,6 +12,10 @@ use crate::selector::Selector;
 const COMMUNITY: &str = "a community such as \"64512:100\" or \"large:64512:1:100\"";
 
 const MAX_INTERFACE_NAME_BYTES: usize = 127;
+/// The numbers of the well-known communities of RFC 1997.
+const WELL_KNOWN_ASN: u32 = 0xffff;
+const NO_EXPORT: u32 = 0xff01;
+const NO_ADVERTISE: u32 = 0xff02;
 
 /// Communities in Sluice's notation, by the name that a Community object gives them.
 type Aliases<'a> = BTreeMap<&'a str, String>;
@@ -31,6 +35,7 @@ pub struct Advertisement<'a> {
 }
 
 impl Advertisement<'_> {
+    /// Whether the advertisement sends its pools to this peer.
     pub fn reaches(&self, peer: &Peer) -> bool {
         self.is_bgp && (self.peers.is_empty() || self.peers.contains(peer.object.name.as_str()))
     }
@@ -78,14 +83,14 @@ fn read_bgp<'a>(
         is_bgp: true,
         communities: spec.get("communities")?.list(|field| field.parse(&expected, resolve))?,
         local_preference: spec.get("localPref")?.number(0..=u32::MAX)?,
-        peers: references(&spec.get("peers")?, input, "BGPPeer")?.into_iter().collect(),
+        peers: read_references(&spec.get("peers")?, input, "BGPPeer")?.into_iter().collect(),
         ..read_common_fields(spec, input, pools)?
     })
 }
 
 /// Reads the fields that both kinds have.
 fn read_common_fields<'a>(spec: &Field<'a>, input: &Input, pools: &[Pool<'a>]) -> Result<Advertisement<'a>> {
-    let names = references(&spec.get("ipAddressPools")?, input, "IPAddressPool")?;
+    let names = read_references(&spec.get("ipAddressPools")?, input, "IPAddressPool")?;
     let selectors = spec.get("ipAddressPoolSelectors")?.list(Selector::read)?;
     let services = spec.get("serviceSelectors")?;
     let nodes = spec.get("nodeSelectors")?;
@@ -136,7 +141,8 @@ pub fn by_pool<'a, 'b>(
     lists
 }
 
-fn references<'a>(list: &Field<'a>, input: &Input, kind: &'static str) -> Result<Vec<&'a str>> {
+/// Reads a list of object names, and adds a note for each name that the input lacks.
+fn read_references<'a>(list: &Field<'a>, input: &Input, kind: &'static str) -> Result<Vec<&'a str>> {
     list.list(|field| {
         let name = field.text()?;
         if !input.contains(kind, name) {
@@ -177,8 +183,8 @@ fn community(text: &str) -> Option<String> {
     let numbers: Vec<u32> =
         large.unwrap_or(text).split(':').map(|part| part.parse().ok()).collect::<Option<_>>()?;
     match (large, &numbers[..]) {
-        (None, [0xffff, 0xff01]) => Some("no-export".to_owned()),
-        (None, [0xffff, 0xff02]) => Some("no-advertise".to_owned()),
+        (None, [WELL_KNOWN_ASN, NO_EXPORT]) => Some("no-export".to_owned()),
+        (None, [WELL_KNOWN_ASN, NO_ADVERTISE]) => Some("no-advertise".to_owned()),
         (None, [asn @ ..=0xffff, value @ ..=0xffff]) => Some(format!("{asn}:{value}")),
         (Some(_), [asn, function, value]) => Some(format!("{asn}:{function}:{value}")),
         _ => None,

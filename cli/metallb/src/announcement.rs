@@ -31,7 +31,10 @@ pub fn add(
     spec["withoutEndpoints"] = json!("Withdraw");
 }
 
-/// MetalLB answers for any address. The nodes of a routed pool are often on several LANs, which would each elect an owner.
+/// Returns the pool's `layer2` field, or null for Sluice's default. `is_routed` means that the pool also uses BGP.
+///
+/// MetalLB answers ARP and NDP for any address. A routed pool keeps Sluice's narrower default, because its nodes are often on
+/// several LANs, which would each elect an owner.
 fn layer2(pool: &Object, advertisements: &[&Advertisement], is_routed: bool) -> Value {
     let is_enabled = advertisements.iter().any(|advertisement| !advertisement.is_bgp);
     let uses_all_interfaces = advertisements
@@ -48,6 +51,7 @@ fn layer2(pool: &Object, advertisements: &[&Advertisement], is_routed: bool) -> 
     json!({"enabled": is_enabled})
 }
 
+/// Returns the pool's `nodeSelector`, or null for Sluice's default.
 fn nodes(pool: &Object, advertisements: &[&Advertisement], exclusion: &Exclusion) -> Value {
     let field = Field { path: "nodeSelector".to_owned(), ..pool.root() };
     let selectors: Vec<_> = advertisements.iter().map(|advertisement| advertisement.nodes.clone()).collect();
@@ -65,6 +69,7 @@ fn nodes(pool: &Object, advertisements: &[&Advertisement], exclusion: &Exclusion
     if joined.is_everything() { Value::Null } else { joined.without_label(exclusion::LABEL).to_json() }
 }
 
+/// Returns the pool's `interfaces`, or null for Sluice's default.
 fn interfaces(pool: &Object, advertisements: &[&Advertisement]) -> Value {
     let names: BTreeSet<_> =
         advertisements.iter().flat_map(|advertisement| &advertisement.interfaces).collect();
@@ -90,7 +95,8 @@ fn interfaces(pool: &Object, advertisements: &[&Advertisement]) -> Value {
     json!({"names": names, "defaultRoute": true})
 }
 
-/// Names the peers where possible, so that XdpBgpPeers that MetalLB never had do not receive the pool.
+/// Returns the pool's `bgp` field. It names the peers where possible, so that XdpBgpPeers that MetalLB never had do not
+/// receive the pool.
 fn bgp(pool: &Object, advertisements: &[&Advertisement], peers: &[Peer]) -> Value {
     let is_reached = |peer: &&Peer| advertisements.iter().any(|advertisement| advertisement.reaches(peer));
     let names: Vec<_> = peers.iter().filter(is_reached).map(|peer| peer.object.new_name()).collect();

@@ -64,6 +64,7 @@ fn communities(peer: &Peer, advertisements: &[&Advertisement], pools: &[Pool], p
     json!(peer.object.at_most(MAX_COMMUNITIES, "communities", common))
 }
 
+/// Returns the preference on which all advertisements agree. Adds a note instead if the peer cannot have it.
 fn local_preference(peer: &Peer, advertisements: &[&Advertisement]) -> Option<u32> {
     let preference = advertisements.iter().find_map(|advertisement| advertisement.local_preference)?;
     let cause = if peer.spec["asn"] != peer.spec["localAsn"] {

@@ -30,12 +30,17 @@ impl Exclusion {
 
     /// Returns true if there are speakers, and all of them ignore the label.
     pub fn is_ignored(&self) -> bool {
-        self.flag_values.len() == 1 && self.flag_values.contains(&true)
+        self.is_known() && self.flag_values.contains(&true)
+    }
+
+    /// Whether the input has speakers, and all of them agree.
+    fn is_known(&self) -> bool {
+        self.flag_values.len() == 1
     }
 
     /// Returns a note if the input has no speaker, or speakers that disagree.
     pub fn note(&self) -> Option<Note> {
-        if self.flag_values.len() == 1 {
+        if self.is_known() {
             return None;
         }
         Some(Note::new(

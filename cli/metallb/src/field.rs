@@ -74,7 +74,7 @@ impl<'a> Field<'a> {
         self.items().map(|item| read(&item)).collect()
     }
 
-    /// Go's clients write zero values for unset fields.
+    /// Whether the field has a value. An empty text and 0 do not count, because Go's clients write them for unset fields.
     pub fn is_set(&self) -> bool {
         !(self.value.is_null() || self.value == "" || self.value == 0)
     }

@@ -26,6 +26,9 @@ const LEGACY: &str = "the format of MetalLB 0.12 and older is not imported";
 const CONVERT_CONFIG_MAP: &str = "save the ConfigMap as config.yaml, convert it with MetalLB's image \
     quay.io/metallb/configmaptocrs, and pass the resulting resources.yaml with -f";
 const CONVERT_POOL: &str = "rewrite it as an IPAddressPool with an L2Advertisement or a BGPAdvertisement";
+/// The parser's budget is one node for each byte of the file, and this many more.
+const SPARE_YAML_NODES: usize = 10_000;
+const YAML_EVENTS_PER_NODE: usize = 4;
 
 #[derive(Default)]
 pub struct Input {
@@ -39,11 +42,12 @@ impl Input {
     /// # Errors
     /// A syntax error, or an error of [`Input::add`].
     pub fn read(&mut self, file: &str, text: &str) -> Result<()> {
+        // Files that were concatenated can each begin with a byte order mark.
         let text = text.trim_start_matches('\u{feff}').replace("\n\u{feff}", "\n");
         // The limits admit any file without aliases, and stop aliases from expanding to gigabytes.
-        let limit = text.len() + 10_000;
+        let limit = text.len() + SPARE_YAML_NODES;
         let options = serde_saphyr::options! {
-            budget: serde_saphyr::budget! { max_nodes: limit, max_events: 4 * limit, max_documents: limit },
+            budget: serde_saphyr::budget! { max_nodes: limit, max_events: YAML_EVENTS_PER_NODE * limit, max_documents: limit },
             leading_zero_numbers_as_strings: true,
             emit_comments: false,
             with_snippet: false,
@@ -61,24 +65,14 @@ impl Input {
     ///
     /// # Errors
     /// An object has an invalid name or `apiVersion`, or was added before.
-    pub fn add(&mut self, place: &str, mut value: Value) -> Result<()> {
+    pub fn add(&mut self, place: &str, value: Value) -> Result<()> {
         if let Value::Array(items) = value {
             return items.into_iter().try_for_each(|item| self.add(place, item));
         }
         let version = value["apiVersion"].as_str().unwrap_or_default().to_owned();
         let kind = value["kind"].as_str().unwrap_or_default().to_owned();
         if let Some(item_kind) = kind.strip_suffix("List") {
-            for item in value["items"].as_array_mut().into_iter().flatten() {
-                // The API server omits the type from the items of a ServiceList.
-                if !item_kind.is_empty()
-                    && let Some(fields) = item.as_object_mut()
-                {
-                    fields.entry("apiVersion").or_insert(version.as_str().into());
-                    fields.entry("kind").or_insert(item_kind.into());
-                }
-                self.add(place, item.take())?;
-            }
-            return Ok(());
+            return self.add_items(place, value, &version, item_kind);
         }
 
         let is_relevant = match kind.as_str() {
@@ -88,10 +82,12 @@ impl Input {
                 )));
             }
             "Service" => value["spec"]["type"] == "LoadBalancer",
+            // Only one flag of a DaemonSet matters, so the object itself is not kept.
             "DaemonSet" => {
                 self.exclusion.read(&value);
                 false
             }
+            // MetalLB 0.12 and older kept their configuration in a ConfigMap.
             "ConfigMap" => {
                 value["data"]["config"].as_str().is_some_and(|text| text.contains("address-pools:"))
             }
@@ -102,6 +98,21 @@ impl Input {
             _ => version.starts_with("metallb.io/") && !STATUS_KINDS.contains(&kind.as_str()),
         };
         if is_relevant { self.insert(Object::new(place, kind, value)?) } else { Ok(()) }
+    }
+
+    /// Adds the items of a list object. `item_kind` is empty for the generic kind `List`.
+    fn add_items(&mut self, place: &str, mut list: Value, version: &str, item_kind: &str) -> Result<()> {
+        for item in list["items"].as_array_mut().into_iter().flatten() {
+            // The API server omits the type from the items of a ServiceList.
+            if !item_kind.is_empty()
+                && let Some(fields) = item.as_object_mut()
+            {
+                fields.entry("apiVersion").or_insert(version.into());
+                fields.entry("kind").or_insert(item_kind.into());
+            }
+            self.add(place, item.take())?;
+        }
+        Ok(())
     }
 
     fn insert(&mut self, object: Object) -> Result<()> {
@@ -196,12 +207,12 @@ fn conversion(object: &Object) -> &'static str {
     if object.kind == "ConfigMap" { CONVERT_CONFIG_MAP } else { CONVERT_POOL }
 }
 
-/// Omits the library's message, which can quote a password.
+/// Describes a YAML error by its position and a fix. It omits the library's message, which can quote a password.
 fn syntax_error(file: &str, text: &str, error: &serde_saphyr::Error) -> Error {
     use serde_saphyr::Error::{Budget, DuplicateMappingKey, NonFiniteFloat, UnknownAnchor};
 
     let (line, column) = error.location().map_or((1, 1), |location| (location.line(), location.column()));
-    // The parser often notices a mistake one line late.
+    // The parser often notices a mistake one line late, so this takes the reported line and the one before it.
     let nearby_text: String = text.lines().skip(line.saturating_sub(2) as usize).take(2).collect();
     let advice = match error {
         DuplicateMappingKey { .. } => "a field is given twice: remove one, or begin a new object with ---",

@@ -87,6 +87,7 @@ fn asn(field: &Field) -> Result<u32> {
     number.ok_or_else(|| field.wrong("an AS number that is not reserved, such as 64512"))
 }
 
+/// Returns `None`, with a note, if the peer accepts any external AS number.
 fn router_asn(spec: &Field, local_asn: u32) -> Result<Option<u32>> {
     let fixed = spec.get("peerASN")?;
     let dynamic = spec.get("dynamicASN")?;
@@ -100,6 +101,7 @@ fn router_asn(spec: &Field, local_asn: u32) -> Result<Option<u32>> {
     }
 }
 
+/// Returns `None`, with a note, if Sluice cannot reach the router in the configured way.
 fn router_address(spec: &Field) -> Result<Option<IpAddr>> {
     const USE_ADDRESS: &str = "write a routable address of the router in peerAddress";
     let field = spec.get("peerAddress")?;

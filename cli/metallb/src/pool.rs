@@ -18,6 +18,7 @@ pub struct Pool<'a> {
     pub object: &'a Object,
     pub addresses: Vec<Addresses>,
     pub spec: Value,
+    /// MetalLB's priority.
     priority: Option<u32>,
 }
 
@@ -27,9 +28,9 @@ pub fn read_all(input: &Input) -> Result<Vec<Pool<'_>>> {
     check_overlaps(&pools)?;
     // MetalLB tries the lowest number first and pools without a priority last. Sluice tries the highest first.
     let priorities: BTreeSet<u32> = pools.iter().filter_map(|pool| pool.priority).collect();
-    let ranks: BTreeMap<u32, usize> = priorities.into_iter().rev().zip(1..).collect();
+    let sluice_priorities: BTreeMap<u32, usize> = priorities.into_iter().rev().zip(1..).collect();
     for pool in &mut pools {
-        pool.spec["priority"] = json!(pool.priority.and_then(|priority| ranks.get(&priority)));
+        pool.spec["priority"] = json!(pool.priority.and_then(|priority| sluice_priorities.get(&priority)));
     }
     Ok(pools)
 }

@@ -48,6 +48,7 @@ impl<'a> Selector<'a> {
         self.0.is_empty()
     }
 
+    /// Narrows the selector to the nodes that lack this label.
     pub fn without_label(mut self, key: &'a str) -> Self {
         self.0.insert(Requirement { key, operator: "DoesNotExist", values: BTreeSet::new() });
         self

@@ -24,9 +24,15 @@ struct PortCount {
     merged: usize,
 }
 
+/// A Service's use of an address or a sharing key.
+struct Claim<'a> {
+    /// The field that names the address or the key.
+    field: Field<'a>,
+    ports: PortCount,
+}
+
 pub fn check_all(input: &Input, pools: &[Pool]) -> Result<()> {
-    // The fields that claim each address or sharing key, with the number of their Service's ports.
-    let mut claims: BTreeMap<String, Vec<(Field, PortCount)>> = BTreeMap::new();
+    let mut claims: BTreeMap<String, Vec<Claim>> = BTreeMap::new();
     let pool_names: BTreeSet<String> = pools.iter().map(|pool| pool.object.new_name()).collect();
     // The last address of each range, by its first address.
     let ranges: BTreeMap<IpAddr, IpAddr> =
@@ -37,7 +43,8 @@ pub fn check_all(input: &Input, pools: &[Pool]) -> Result<()> {
         let addresses = addresses(service)?;
         let sharing_key = annotation(service, "allow-shared-ip")?;
         if addresses.is_empty() && sharing_key.is_set() {
-            claims.entry(format!("the key {}", sharing_key.value)).or_default().push((sharing_key, ports));
+            let shared = format!("the key {}", sharing_key.value);
+            claims.entry(shared).or_default().push(Claim { field: sharing_key, ports });
         }
         for (address, field) in addresses {
             let is_in_pool = ranges.range(..=address).next_back().is_some_and(|(_, last)| address <= *last);
@@ -46,7 +53,7 @@ pub fn check_all(input: &Input, pools: &[Pool]) -> Result<()> {
                     format!("no imported pool has {address}, so Sluice would report AddressNotGranted");
                 field.note(&difference, "add the address to a pool");
             }
-            claims.entry(address.to_string()).or_default().push((field, ports));
+            claims.entry(address.to_string()).or_default().push(Claim { field, ports });
         }
     }
     for (shared, users) in &claims {
@@ -55,8 +62,9 @@ pub fn check_all(input: &Input, pools: &[Pool]) -> Result<()> {
     Ok(())
 }
 
-fn check_sharing(shared: &str, users: &[(Field, PortCount)]) {
-    let namespaces = users.iter().map(|(field, _)| field.object.namespace.as_deref().unwrap_or("default"));
+/// Adds a note to each Service if they cannot all use `shared`, which describes an address or a sharing key.
+fn check_sharing(shared: &str, users: &[Claim]) {
+    let namespaces = users.iter().map(|claim| claim.field.object.namespace.as_deref().unwrap_or("default"));
     let difference = if BTreeSet::from_iter(namespaces).len() > 1 {
         format!(
             "several namespaces share {shared}, and Sluice shares an address only within one, so the newer Services would lose it"
@@ -68,32 +76,42 @@ fn check_sharing(shared: &str, users: &[(Field, PortCount)]) {
     } else {
         return;
     };
-    for (field, _) in users {
+    for Claim { field, .. } in users {
         field.note(&difference, "give the Services separate addresses");
     }
 }
 
-/// A Service merges its ports only if the earlier Services have left too few entries.
-fn shared_entries(users: &[(Field, PortCount)]) -> usize {
+/// Counts the port entries of Services that share an address. A Service merges its ports into ranges only if the earlier
+/// Services have left too few entries.
+fn shared_entries(users: &[Claim]) -> usize {
     let mut entries = 0;
-    for (_, ports) in users {
+    for Claim { ports, .. } in users {
         entries += if entries + ports.listed <= MAX_PORTS { ports.listed } else { ports.merged };
     }
     entries
 }
 
 fn count_ports(ports: &Field) -> Result<PortCount> {
+    #[derive(PartialEq, Eq, PartialOrd, Ord)]
+    struct Port {
+        is_udp: bool,
+        number: u64,
+    }
+
     let listed = ports.list(|port| {
         let is_udp = port.get("protocol")?.value == "UDP";
-        Ok((is_udp, port.get("port")?.value.as_u64().unwrap_or_default()))
+        Ok(Port { is_udp, number: port.get("port")?.value.as_u64().unwrap_or_default() })
     })?;
     // A port that follows another one joins that port's range.
-    let successors: BTreeSet<(bool, u64)> =
-        listed.iter().map(|(is_udp, port)| (*is_udp, port.saturating_add(1))).collect();
+    let successors: BTreeSet<Port> = listed
+        .iter()
+        .map(|port| Port { is_udp: port.is_udp, number: port.number.saturating_add(1) })
+        .collect();
     let merged = listed.iter().filter(|port| !successors.contains(port)).count();
     Ok(PortCount { listed: listed.len(), merged })
 }
 
+/// Adds notes about the class and the ports, and returns the number of ports.
 fn check_spec(spec: &Field) -> Result<PortCount> {
     let class = spec.get("loadBalancerClass")?;
     if class.value != CLASS {

@@ -12,10 +12,11 @@ use crate::report::Result;
 const DEFAULT_HOLD_SECONDS: u32 = 90;
 const MIN_HOLD_SECONDS: u32 = 3;
 const MAX_HOLD_SECONDS: u32 = 3600;
+const KEEPALIVES_PER_HOLD_TIME: u32 = 3;
 const DEFAULT_BFD_MULTIPLIER: u32 = 3;
 const DEFAULT_BFD_MILLISECONDS: u32 = 300;
 const MIN_BFD_MILLISECONDS: u32 = 50;
-/// The units of a Go duration, in seconds.
+/// The units of a Go duration, in seconds. The first match counts, so `ms` must come before `m`.
 const UNITS: [(&str, f64); 6] =
     [("h", 3600.0), ("ms", 1e-3), ("m", 60.0), ("s", 1.0), ("us", 1e-6), ("ns", 1e-9)];
 
@@ -27,7 +28,8 @@ pub fn hold_time(spec: &Field) -> Result<String> {
     let hold_field = spec.get("holdTime")?;
     let keepalive_field = spec.get("keepaliveTime")?;
     let keepalive = duration(&keepalive_field)?;
-    let configured = duration(&hold_field)?.or(keepalive.map(|seconds| seconds * 3.0));
+    let configured =
+        duration(&hold_field)?.or(keepalive.map(|seconds| seconds * f64::from(KEEPALIVES_PER_HOLD_TIME)));
     // BGP carries whole seconds.
     let wanted = configured.map_or(DEFAULT_HOLD_SECONDS, |seconds| seconds as u32);
     let allowed = wanted.clamp(MIN_HOLD_SECONDS, MAX_HOLD_SECONDS);
@@ -37,7 +39,7 @@ pub fn hold_time(spec: &Field) -> Result<String> {
             "check that the router accepts it",
         );
     }
-    if keepalive.is_some_and(|seconds| seconds as u32 != allowed / 3) {
+    if keepalive.is_some_and(|seconds| seconds as u32 != allowed / KEEPALIVES_PER_HOLD_TIME) {
         keepalive_field
             .note("Sluice sends a keepalive after a third of the hold time", "adjust holdTime if necessary");
     }
@@ -53,6 +55,7 @@ fn duration(field: &Field) -> Result<Option<f64>> {
 /// Parses a Go duration.
 fn seconds(mut text: &str) -> Option<f64> {
     let mut total = 0.0;
+    // Go accepts a zero without a unit.
     while !["", "0"].contains(&text) {
         let unit_start = text.find(|char| !matches!(char, '0'..='9' | '.'))?;
         let (number, rest) = text.split_at(unit_start);

@@ -81,8 +81,9 @@ fn a_router_with_an_ipv4_link_local_address_is_kept() {
 #[test]
 fn only_attributes_of_all_pools_are_kept() {
     let all = object("BGPAdvertisement", "all", "communities: ['1:1']");
-    let one = object("BGPAdvertisement", "one", "communities: ['1:2'], localPref: 7, ipAddressPools: [p2]");
-    let import = import(&[pool(1, ""), pool(2, ""), peer("a", ""), all, one]);
+    let only_p2 =
+        object("BGPAdvertisement", "one", "communities: ['1:2'], localPref: 7, ipAddressPools: [p2]");
+    let import = import(&[pool(1, ""), pool(2, ""), peer("a", ""), all, only_p2]);
     assert_eq!(import.objects[2]["spec"]["communities"], json!(["1:1"]));
     assert_note(&import, "1:2 was left out because only some of the peer's pools have it (p2)");
     assert_note(&import, "localPref was left out because it differs");
