@@ -57,7 +57,8 @@ pub async fn block(connection: &Connection, args: &Block) -> anyhow::Result<Exit
                 offline::reports(&store, &addresses, error).await?
             }
         };
-        own::refuse_own(&addresses, &reports, matches!(store, Store::Directory(_)))?;
+        let is_directory = matches!(store, Store::Directory(_));
+        own::refuse_own(&addresses, &reports, is_directory)?;
     }
 
     let expires = expiry(args.time)?;
@@ -76,27 +77,21 @@ pub async fn block(connection: &Connection, args: &Block) -> anyhow::Result<Exit
 
     let requested: HashSet<&IpNet> = addresses.iter().collect();
     let blocked: Vec<&Ban> = outcome.after.iter().filter(|ban| requested.contains(&ban.prefix)).collect();
-    let on_nodes = progress::describe(enforcement.as_ref());
     if is_structured(change.output) {
         let nodes = enforcement.as_ref().map(Enforcement::structured);
         let result =
             json!({"blocked": structured(blocked), "replaced": structured(replaced), "nodes": nodes});
         print_structured(&result, change.output)?;
-    } else if is_summarized(change.output, &addresses) {
-        print_line(format_args!(
-            "{} addresses are blocked{}{on_nodes}",
-            addresses.len(),
-            until_suffix(expires)
-        ))?;
     } else {
-        for ban in blocked {
-            let reason =
-                ban.reason.as_ref().map(|reason| format!(": {}", printable(reason))).unwrap_or_default();
+        let on_nodes = progress::describe(enforcement.as_ref());
+        if is_summarized(change.output, &addresses) {
             print_line(format_args!(
-                "{} is blocked{}{on_nodes}{reason}",
-                ban.prefix,
-                until_suffix(ban.expires)
+                "{} addresses are blocked{}{on_nodes}",
+                addresses.len(),
+                until_suffix(expires)
             ))?;
+        } else {
+            print_each_block(&blocked, &on_nodes)?;
         }
     }
 
@@ -123,6 +118,14 @@ fn expiry(time: Option<Duration>) -> anyhow::Result<Option<Timestamp>> {
     let end = Timestamp::now() + time.min(MAX_DURATION);
     // Rounding up to a whole second never shortens the block.
     Ok(Some(Timestamp::from_second(end.as_second() + 1)?))
+}
+
+fn print_each_block(blocked: &[&Ban], on_nodes: &str) -> std::io::Result<()> {
+    for ban in blocked {
+        let reason = ban.reason.as_ref().map(|reason| format!(": {}", printable(reason))).unwrap_or_default();
+        print_line(format_args!("{} is blocked{}{on_nodes}{reason}", ban.prefix, until_suffix(ban.expires)))?;
+    }
+    Ok(())
 }
 
 fn print_replaced(replaced: &[&Ban], addresses: &[IpNet], output: Output) -> std::io::Result<()> {
@@ -161,7 +164,8 @@ fn warn_about_gaps(reports: &[AddressReport]) {
     }
 }
 
-/// The default action of an allow-list does not count, because it spares the allowed ports.
+/// Whether a rule that names the address drops all its packets. The default action of an allow-list does not count, because it
+/// spares the allowed ports.
 fn is_dropped_by_address(report: &AddressReport) -> bool {
     Verdict::of(report) == Verdict::Blocked && report.rules.iter().any(|rule| rule.by_address)
 }
@@ -170,8 +174,8 @@ fn until_suffix(expires: Option<Timestamp>) -> String {
     expires.map(|expires| format!(" until {expires}")).unwrap_or_default()
 }
 
-/// Connects again after a failure. When hundreds of callers start at once, the operator closes the connections whose handshakes
-/// are too slow.
+/// Looks the addresses up, and connects again after a failure. When hundreds of callers start at once, the operator closes the
+/// connections whose handshakes are too slow.
 async fn look_up_with_retries(
     connection: &Connection,
     first_connection: anyhow::Result<Operator>,
@@ -223,19 +227,19 @@ pub async fn list(connection: &Connection, args: &Blocked) -> anyhow::Result<Exi
         Err(error) => Err(error),
     };
     // `None` if the bans of rate limits are unknown.
-    let by_rate = rate_bans::ok_or_warn(response).map(|response| response.bans);
+    let rate_limit_bans = rate_bans::ok_or_warn(response).map(|response| response.bans);
     if is_structured(args.output) {
-        let by_rate = by_rate.as_deref().map(rate_bans::structured);
-        print_structured(&json!({"blocked": structured(&bans), "rateBans": by_rate}), args.output)?;
+        let rate_limit_bans = rate_limit_bans.as_deref().map(rate_bans::structured);
+        print_structured(&json!({"blocked": structured(&bans), "rateBans": rate_limit_bans}), args.output)?;
         return Ok(ExitCode::SUCCESS);
     }
 
-    let known_by_rate = by_rate.as_deref().unwrap_or_default();
-    if !bans.is_empty() || !known_by_rate.is_empty() {
-        print_blocked(&bans, known_by_rate, now, args.output)?;
+    let known_rate_limit_bans = rate_limit_bans.as_deref().unwrap_or_default();
+    if !bans.is_empty() || !known_rate_limit_bans.is_empty() {
+        print_blocked(&bans, known_rate_limit_bans, now, args.output)?;
     } else if is_deleted {
         print_line("The blocked addresses are unknown.")?;
-    } else if by_rate.is_some() {
+    } else if rate_limit_bans.is_some() {
         print_line("No blocked addresses.")?;
     } else {
         print_line("The block list is empty.")?;
@@ -243,7 +247,12 @@ pub async fn list(connection: &Connection, args: &Blocked) -> anyhow::Result<Exi
     Ok(ExitCode::SUCCESS)
 }
 
-fn print_blocked(bans: &[Ban], by_rate: &[RateBan], now: Timestamp, output: Output) -> std::io::Result<()> {
+fn print_blocked(
+    bans: &[Ban],
+    rate_limit_bans: &[RateBan],
+    now: Timestamp,
+    output: Output,
+) -> std::io::Result<()> {
     let heads = ["ADDRESS", "LEFT", "EXPIRES", "REASON"].map(Head::Text);
     let mut rows = if output == Output::Wide { wide_table(&heads) } else { table(&heads) };
     for ban in bans {
@@ -252,7 +261,7 @@ fn print_blocked(bans: &[Ban], by_rate: &[RateBan], now: Timestamp, output: Outp
         let reason = printable(ban.reason.as_deref().unwrap_or("-")).into_owned();
         rows.add_row([ban.prefix.to_string(), time_left, expires, reason]);
     }
-    for ban in by_rate {
+    for ban in rate_limit_bans {
         let time_left = time_span(ban.seconds_left.into());
         let expires = rate_bans::expiry(ban, now).to_string();
         rows.add_row([ban.prefix.clone(), time_left, expires, rate_bans::reason(ban)]);
@@ -260,7 +269,7 @@ fn print_blocked(bans: &[Ban], by_rate: &[RateBan], now: Timestamp, output: Outp
     print_table(&rows)
 }
 
-/// Returns `None` if the user does not want to wait, or the operator is unreachable.
+/// Waits until the nodes enforce the change. Returns `None` if the user does not want to wait, or the operator is unreachable.
 async fn wait(
     operator: anyhow::Result<Operator>,
     change: &BlockChange,
@@ -279,7 +288,10 @@ async fn wait(
     }
 }
 
-/// One of the fleet's own addresses may be in `adminNetworks`, so it does not show that the setting is missing.
+/// Returns a note if a blocked address still reaches SSH.
+///
+/// The note suggests `adminNetworks` only if a foreign address gets in, because one of the fleet's own addresses may already be
+/// in that setting.
 fn ssh_note(reports: &[AddressReport]) -> Option<&'static str> {
     let reaches_ssh = |report: &&AddressReport| report.open_ports.iter().any(|port| port == "TCP 22");
     let with_ssh: Vec<&AddressReport> = reports.iter().filter(reaches_ssh).collect();

@@ -22,7 +22,7 @@ use self::facts::Facts;
 use self::outcome::{Outcome, Verdict};
 use crate::args::{Check, Connection, Output};
 use crate::connect::cluster_client;
-use crate::output::{Head, Tone, for_terminal, print_line, print_structured, print_table, table, toned};
+use crate::output::{Head, Tone, escape_controls, print_line, print_structured, print_table, table, toned};
 
 pub async fn run(connection: &Connection, args: &Check) -> anyhow::Result<ExitCode> {
     if args.traffic {
@@ -71,7 +71,7 @@ fn print(outcomes: &[Outcome]) -> anyhow::Result<()> {
         rows.add_row([
             Cell::new(name),
             toned(format!("{result:?}"), tone),
-            Cell::new(for_terminal(message, false)),
+            Cell::new(escape_controls(message)),
         ]);
     }
     print_table(&rows)?;

@@ -85,11 +85,11 @@ fn print(report: &Report) -> std::io::Result<()> {
 /// Compiles the plan of a node that all the policies select.
 pub fn plan(policies: &Policies) -> anyhow::Result<NodePlan> {
     let rings = rings(policies);
-    let balancers = policies
-        .balancers
-        .iter()
-        .zip(&rings)
-        .map(|(balancer, rings)| sluice_compile::BalancerInput::steady(balancer, true, rings));
+    let is_balancing_node = true;
+    let balancers =
+        policies.balancers.iter().zip(&rings).map(|(balancer, rings)| {
+            sluice_compile::BalancerInput::steady(balancer, is_balancing_node, rings)
+        });
     let filters = Vec::from_iter(&policies.filters);
     let filters = sluice_compile::inline_sets(&policies.fleet, &filters, |name| policies.sets.get(name));
     Ok(sluice_compile::compile(&sluice_compile::ClassInput {
@@ -199,7 +199,7 @@ fn tables(plan: &NodePlan) -> Vec<Table> {
     add("entries", filters.entries.len(), size_of::<Entry>());
     add("straight", filters.straight.len(), size_of::<Straight>());
     add("rows", filters.rows.len(), size_of::<Row>());
-    add("direct", filters.direct.len(), 4);
+    add("direct", filters.direct.len(), size_of::<u32>());
     add("patterns", filters.patterns.len(), size_of::<Pattern>());
     for (index, name, element_bytes) in DIMENSIONS {
         add(name, filters.bounds.get(index).map_or(0, Vec::len), element_bytes);
@@ -207,12 +207,12 @@ fn tables(plan: &NodePlan) -> Vec<Table> {
 
     let large = &filters.large;
     add("nodes", large.nodes.len(), size_of::<sluice_abi::Node>());
-    add("children", large.children.len(), 4);
+    add("children", large.children.len(), size_of::<u32>());
     add("recordsIPv4", large.records_v4.len(), size_of::<sluice_abi::RecordV4>());
     add("recordsIPv6", large.records_v6.len(), size_of::<sluice_abi::RecordV6>());
 
     let balancers = &plan.balancers.tables;
-    add("ring", balancers.ring.len(), 4);
+    add("ring", balancers.ring.len(), size_of::<u32>());
     add("targets", balancers.targets.len(), size_of::<sluice_abi::Address>());
     tables
 }

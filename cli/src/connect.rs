@@ -70,7 +70,10 @@ pub fn is_cluster(connection: &Connection) -> bool {
 
 /// Whether the flags select directory mode, regardless of local data directories.
 pub fn names_directory(connection: &Connection) -> bool {
-    locate_operator(connection, true, &[]) != OperatorLocation::Cluster
+    // These two arguments rule out every local data directory, so only the flags decide.
+    let has_kubeconfig_variable = true;
+    let default_data: &[&Path] = &[];
+    locate_operator(connection, has_kubeconfig_variable, default_data) != OperatorLocation::Cluster
 }
 
 pub async fn connect(connection: &Connection) -> anyhow::Result<Operator> {
@@ -241,13 +244,14 @@ mod tests {
 
     #[test]
     fn grpc_errors_become_readable_messages() {
-        let said = |status| answer::<()>(Err(status)).expect_err("a refusal").to_string();
+        let message_of = |status| answer::<()>(Err(status)).expect_err("a refusal").to_string();
         assert_eq!(
-            said(Status::permission_denied("jane may not list")),
+            message_of(Status::permission_denied("jane may not list")),
             "error from the operator: jane may not list"
         );
         assert!(
-            said(Status::unauthenticated("give a token")).ends_with("authentication failed: give a token")
+            message_of(Status::unauthenticated("give a token"))
+                .ends_with("authentication failed: give a token")
         );
     }
 

@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::args::{Connection, Detach};
 use crate::connect::{cluster_client, names_directory};
+use crate::http_status::NOT_FOUND;
 use crate::output::print_line;
 use nodes::{Nodes, Stage};
 use pods::{COMPONENT, POLL_INTERVAL, is_ready, node_of, pods_of};
@@ -32,6 +33,10 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(15);
 /// The detach pods get the order of at most this many nodes, which keeps them small.
 /// Further nodes derive their turns from their names.
 const MAX_ORDERED_NODES: usize = 100;
+/// The nodes' turns are spread over this many sixths of the timeout, so the last turn begins before the wait gives up.
+const SPREAD_SIXTHS_OF_TIMEOUT: u64 = 5;
+/// The pause between two polls is at least this multiple of the time that the last poll took.
+const POLL_BACKOFF_FACTOR: u32 = 5;
 
 pub async fn run(connection: &Connection, args: &Detach) -> anyhow::Result<ExitCode> {
     if names_directory(connection) {
@@ -54,7 +59,8 @@ pub async fn run(connection: &Connection, args: &Detach) -> anyhow::Result<ExitC
 
     // Without an uninstall, the command may be ending an outage, so no node waits.
     let stagger = if args.uninstall { stagger_variables(&nodes, args.timeout) } else { Vec::new() };
-    if !replace_agents(&sets, &stagger).await? {
+    let is_installed = replace_agents(&sets, &stagger).await?;
+    if !is_installed {
         // The user may have detached the nodes before uninstalling the Helm release.
         if args.ignore_unreached {
             print_line(format_args!("no agents in namespace {namespace}: nothing to detach"))?;
@@ -85,10 +91,12 @@ pub async fn run(connection: &Connection, args: &Detach) -> anyhow::Result<ExitC
     Ok(if args.ignore_unreached { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Returns the variables that stagger the nodes' link resets. The last turn begins before the wait for progress times out.
+/// Returns the environment variables that make the detach pods take turns, so that the nodes' links do not all reset at once.
 fn stagger_variables(nodes: &Nodes, timeout: Duration) -> Vec<EnvVar> {
-    let order = Vec::from_iter(nodes.detached().into_keys().take(MAX_ORDERED_NODES)).join(",");
-    let spread = format!("{}s", timeout.as_secs() * 5 / 6);
+    let node_names = nodes.detached().into_keys();
+    let order = Vec::from_iter(node_names.take(MAX_ORDERED_NODES)).join(",");
+    let spread_seconds = timeout.as_secs() * SPREAD_SIXTHS_OF_TIMEOUT / 6;
+    let spread = format!("{spread_seconds}s");
     let variable = |name: &str, value| EnvVar { name: name.to_owned(), value: Some(value), value_from: None };
     vec![variable("SLUICE_DETACH_ORDER", order), variable("SLUICE_DETACH_SPREAD", spread)]
 }
@@ -110,7 +118,7 @@ async fn replace_agents(sets: &Api<DaemonSet>, stagger: &[EnvVar]) -> anyhow::Re
 async fn remove(sets: &Api<DaemonSet>, name: &str) -> anyhow::Result<()> {
     match sets.delete(name, &DeleteParams::background()).await {
         Ok(_) => Ok(()),
-        Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
+        Err(kube::Error::Api(status)) if status.code == NOT_FOUND => Ok(()),
         Err(error) => Err(error).with_context(|| format!("deleting DaemonSet {name}")),
     }
 }
@@ -181,7 +189,8 @@ async fn wait(
         for pod in current_pods {
             let Some(node) = node_of(&pod) else { continue };
             let stage = if is_ready(&pod) { Stage::Clean } else { Stage::Replaced };
-            if !nodes.advance(&node, stage) {
+            let has_progressed = nodes.advance(&node, stage);
+            if !has_progressed {
                 continue;
             }
             progressed_at = Instant::now();
@@ -201,7 +210,7 @@ async fn wait(
             return Ok(wanted.unwrap_or_default());
         }
         // Poll less often if listing is slow, as it is with thousands of pods.
-        sleep(POLL_INTERVAL.max(polled_at.elapsed() * 5)).await;
+        sleep(POLL_INTERVAL.max(polled_at.elapsed() * POLL_BACKOFF_FACTOR)).await;
     }
 }
 

@@ -71,7 +71,7 @@ pub async fn run(connection: &Connection, args: &Drops) -> anyhow::Result<ExitCo
         loop {
             sleep(NODE_CHECK_INTERVAL).await;
             let mut operator = current_operator.borrow().clone();
-            coverage.check(&mut operator).await;
+            coverage.report_silent_nodes(&mut operator).await;
         }
     };
 
@@ -89,7 +89,7 @@ pub async fn run(connection: &Connection, args: &Drops) -> anyhow::Result<ExitCo
     ended?;
     let mut operator = current_operator.borrow().clone();
     let last_checks = async {
-        coverage.check(&mut operator).await;
+        coverage.report_silent_nodes(&mut operator).await;
         if is_empty && args.output == DropsOutput::Text {
             eprintln!("{}", coverage.without_samples(&mut operator, has_lost_samples).await);
         }
@@ -183,7 +183,9 @@ impl Watch<'_> {
     /// Shows the batch's selected drops. Returns true once `--count` is reached.
     fn show_batch(&mut self, batch: &DropBatch) -> anyhow::Result<bool> {
         let args = self.args;
-        if !args.selects_node(&batch.node) && !batch.node.is_empty() {
+        // A batch without a node reports samples that the operator itself has lost.
+        let is_from_operator = batch.node.is_empty();
+        if !is_from_operator && !args.selects_node(&batch.node) {
             return Ok(false);
         }
         let is_wanted = |drop: &&Drop| {

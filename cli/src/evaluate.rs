@@ -95,8 +95,9 @@ pub fn narrow(policies: &mut Policies, place: &NodeArgs) {
     let labels = place.node_labels.as_ref().map(|labels| labels.iter().cloned().collect());
     let selects_node =
         |nodes: &sluice_policy::NodeSelector| labels.as_ref().is_none_or(|labels| nodes.matches(labels));
+    let has_default_route = false;
     let selects_interface = |interfaces: &Interfaces| {
-        place.interface.as_ref().is_none_or(|name| selects(interfaces, name, false))
+        place.interface.as_ref().is_none_or(|name| selects(interfaces, name, has_default_route))
     };
     policies.filters.retain(|filter| {
         filter.hook == place.hook.into()

@@ -23,7 +23,8 @@ pub fn run(args: &Explain) -> anyhow::Result<()> {
     let interpreter = Interpreter::new(&policies, &args.place);
     if let Some(description) = &args.description {
         let frame = packet::frame(description).map_err(|error| anyhow!("packet: {}", printable(&error)))?;
-        return explain(&interpreter, args.output, 1, &Frame::whole(frame));
+        let packet_number = 1;
+        return explain(&interpreter, args.output, packet_number, &Frame::whole(frame));
     }
     let path = args.pcap.as_ref().expect("clap requires a description or a capture");
     let mut frames = pcap::open(path)?;
@@ -36,7 +37,7 @@ pub fn run(args: &Explain) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Without `--node-address`, the packet is taken to be for the node itself, as far as the failsafe is concerned.
+/// Prints the explanation of one frame. Without `--node-address`, the failsafe assumes that the packet is for the node itself.
 fn explain(interpreter: &Interpreter, output: LineOutput, number: u64, frame: &Frame) -> anyhow::Result<()> {
     let packet = interpreter.parse(&frame.bytes);
     let mut explanation = interpreter.explain(&frame.bytes);

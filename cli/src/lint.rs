@@ -124,7 +124,7 @@ mod tests {
             no_kubernetes: false,
         }) {
             Ok(policies) => {
-                warnings(&policies, &[], true).iter().map(|(_, one)| one.reason.as_str()).collect()
+                warnings(&policies, &[], true).iter().map(|(_, warning)| warning.reason.as_str()).collect()
             }
             Err(error) => error.to_string(),
         }

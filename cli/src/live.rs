@@ -18,6 +18,8 @@ use crate::output::{print_json_line, print_line, print_structured};
 use feed::Feed;
 use view::View;
 
+const ANY_FREE_PORT: u16 = 0;
+
 pub async fn top(connection: &Connection, args: &Top) -> anyhow::Result<ExitCode> {
     let mut feed = Feed::start(connection, args.refresh.interval, !args.refresh.no_sources).await?;
     if !args.is_json() && !args.once && !args.watch && is_interactive() {
@@ -52,7 +54,7 @@ pub async fn top(connection: &Connection, args: &Top) -> anyhow::Result<ExitCode
 pub async fn ui(connection: &Connection, args: &Ui) -> anyhow::Result<ExitCode> {
     let feed = Feed::start(connection, args.refresh.interval, !args.refresh.no_sources).await?;
     let (sender, views) = watch::channel(feed.view());
-    let server = server::Server::bind(args.port.unwrap_or(0)).await?;
+    let server = server::Server::bind(args.port.unwrap_or(ANY_FREE_PORT)).await?;
     print_line(server.url()?)?;
     eprintln!("Open this address in a browser, and keep its token secret. Press Ctrl-C to stop.");
     tokio::select! {

@@ -7,12 +7,14 @@ mod check;
 mod compile;
 mod completion;
 mod connect;
+mod counter_name;
 mod counters;
 mod detach;
 mod drops;
 mod evaluate;
 mod explain;
 mod health;
+mod http_status;
 mod import;
 mod join;
 mod lint;
@@ -45,7 +47,7 @@ use clap::parser::ValueSource;
 use clap::{CommandFactory, FromArgMatches};
 
 use crate::args::{Cli, Command, Get, Import};
-use crate::output::{for_terminal, is_closed_pipe};
+use crate::output::{escape_controls, is_closed_pipe};
 
 fn main() -> ExitCode {
     match parse_and_run() {
@@ -53,7 +55,7 @@ fn main() -> ExitCode {
         // A closed pipe, as with `head`, is not an error.
         Err(error) if is_closed_pipe(&error) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("error: {}", for_terminal(&format!("{error:#}"), false));
+            eprintln!("error: {}", escape_controls(&format!("{error:#}")));
             ExitCode::FAILURE
         }
     }
@@ -80,6 +82,7 @@ fn parse_and_run() -> anyhow::Result<ExitCode> {
 }
 
 fn run(cli: Cli) -> anyhow::Result<ExitCode> {
+    // The offline commands need no async runtime, and `standalone` starts its own.
     match cli.command {
         Command::Compile(args) => return compile::run(&args).map(|()| ExitCode::SUCCESS),
         Command::Lint(args) => return lint::run(&args),

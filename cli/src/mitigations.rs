@@ -41,8 +41,8 @@ pub async fn run(connection: &Connection, args: &Mitigations) -> anyhow::Result<
                 DecideMitigationRequest { name: named.mitigation.clone(), approve: false, limit: None };
             decide(connection, request, args.output).await?;
         }
-        MitigationCommand::Pause => pause(connection, true, args.output).await?,
-        MitigationCommand::Resume => pause(connection, false, args.output).await?,
+        MitigationCommand::Pause => set_paused(connection, true, args.output).await?,
+        MitigationCommand::Resume => set_paused(connection, false, args.output).await?,
         MitigationCommand::Export(export) => {
             export::run(&fetch_one(connection, &export.mitigation).await?, export, args.output)?;
         }
@@ -51,7 +51,8 @@ pub async fn run(connection: &Connection, args: &Mitigations) -> anyhow::Result<
 }
 
 async fn list(connection: &Connection, args: &Mitigations) -> anyhow::Result<()> {
-    let ListMitigationsResponse { mitigations, paused } = fetch(connection, "").await?;
+    let any_name = "";
+    let ListMitigationsResponse { mitigations, paused } = fetch(connection, any_name).await?;
     if paused {
         eprintln!(
             "warning: automatic dropping is paused; to end that, run: kubectl sluice mitigations resume"
@@ -99,7 +100,7 @@ async fn decide(
     }
 }
 
-async fn pause(connection: &Connection, paused: bool, output: Output) -> anyhow::Result<()> {
+async fn set_paused(connection: &Connection, paused: bool, output: Output) -> anyhow::Result<()> {
     let request = async {
         answer(connect(connection).await?.pause_mitigations(PauseMitigationsRequest { paused }).await)
     };
@@ -181,7 +182,8 @@ fn describe_dropped(status: &XdpMitigationStatus) -> String {
     }
 }
 
-/// The column NODES is beside it, so only the colour shows whether the nodes have the rules. Routers have no column.
+/// Returns the phase, coloured by whether the flood is really dropped. Only a mitigation at the routers also says that in words,
+/// because the column NODES shows it for the others.
 fn phase_cell(status: &XdpMitigationStatus) -> Cell {
     let (label, tone) = Dropping::of(status).label(status.phase);
     let Some(tone) = tone else { return Cell::new(status.phase) };
@@ -196,11 +198,15 @@ fn phase_cell(status: &XdpMitigationStatus) -> Cell {
 
 /// Formats the time since an RFC 3339 timestamp as kubectl does: 90s, 5m, 3h, 2d.
 fn age(since: &str) -> String {
+    const MINUTE: i64 = 60;
+    const HOUR: i64 = 60 * MINUTE;
+    const DAY: i64 = 24 * HOUR;
+
     let Ok(since) = since.parse::<jiff::Timestamp>() else { return "-".to_owned() };
     match jiff::Timestamp::now().duration_since(since).as_secs().max(0) {
-        seconds @ ..120 => format!("{seconds}s"),
-        seconds @ ..7_200 => format!("{}m", seconds / 60),
-        seconds @ ..172_800 => format!("{}h", seconds / 3_600),
-        seconds => format!("{}d", seconds / 86_400),
+        seconds if seconds < 2 * MINUTE => format!("{seconds}s"),
+        seconds if seconds < 2 * HOUR => format!("{}m", seconds / MINUTE),
+        seconds if seconds < 2 * DAY => format!("{}h", seconds / HOUR),
+        seconds => format!("{}d", seconds / DAY),
     }
 }

@@ -8,6 +8,8 @@ use sluice_crds::printable;
 
 use crate::args::Output;
 
+const COLUMN_GAP: u16 = 2;
+
 /// A column heading. Columns of numbers are right-aligned.
 #[derive(Clone, Copy, Debug)]
 pub enum Head {
@@ -31,7 +33,7 @@ pub fn table(heads: &[Head]) -> Table {
     }));
     let last = heads.len().saturating_sub(1);
     for (index, (column, head)) in table.column_iter_mut().zip(heads).enumerate() {
-        column.set_padding((0, if index == last { 0 } else { 2 }));
+        column.set_padding((0, if index == last { 0 } else { COLUMN_GAP }));
         if let Head::Number(_) = head {
             column.set_cell_alignment(CellAlignment::Right);
         }
@@ -92,8 +94,14 @@ pub fn print_line(line: impl std::fmt::Display) -> io::Result<()> {
     writeln!(io::stdout().lock(), "{}", for_terminal(&line.to_string(), uses_colours()))
 }
 
+/// Escapes all control characters except line breaks and tabs.
+pub fn escape_controls(text: &str) -> String {
+    let keeps_colours = false;
+    for_terminal(text, keeps_colours)
+}
+
 /// Escapes control characters from names and messages. Keeps line breaks and tabs, and colour codes if they are in use.
-pub fn for_terminal(text: &str, keeps_colours: bool) -> String {
+fn for_terminal(text: &str, keeps_colours: bool) -> String {
     let mut shown = String::with_capacity(text.len());
     for (offset, char) in text.char_indices() {
         if matches!(char, '\n' | '\t') || (keeps_colours && starts_with_colour_code(&text[offset..])) {
@@ -127,7 +135,7 @@ pub fn is_closed_pipe(error: &anyhow::Error) -> bool {
     error.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::BrokenPipe)
 }
 
-/// Abbreviates a number, such as 1234567 to 1.2M.
+/// Abbreviates a number, such as 1234567 to 1.2M. A number below 10,000 keeps all its digits.
 pub fn short(value: f64) -> String {
     if value >= 1e9 {
         format!("{:.1}G", value / 1e9)

@@ -17,7 +17,7 @@ pub use write::Writer;
 pub struct Frames {
     name: String,
     reader: Reader<'static>,
-    /// Without a frame the command fails with an error, which makes the notes redundant.
+    /// Whether a frame was read. If none was, the command fails with an error, which makes the notes redundant.
     has_frames: bool,
 }
 

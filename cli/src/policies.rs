@@ -45,7 +45,7 @@ pub struct Policies {
     pub protections: Vec<Protection>,
     pub pools: Vec<AddressPool>,
     pub fleet: Fleet,
-    /// Warnings that the validated policies above cannot yield, each with the name of its object.
+    /// Warnings that arose while the files were read, each with the name of its object.
     pub warnings: Vec<(String, Warning)>,
 }
 
@@ -77,6 +77,7 @@ pub fn read(args: &PolicyFiles) -> anyhow::Result<Policies> {
         let lines: Vec<_> = loader.problems.iter().map(|problem| printable(problem)).collect();
         bail!("{}", lines.join("\n"));
     }
+    // A single fleet file may be checked without any policy.
     if loader.file_by_object.is_empty() && !is_only_fleet {
         let files: Vec<String> = args.files.iter().map(|file| file.display().to_string()).collect();
         bail!(
@@ -105,11 +106,12 @@ impl Loader {
         }
         for document in objects {
             let key = &document.key;
-            if let Some(first) = self.file_by_object.insert(key.clone(), file.clone()) {
+            let earlier_file = self.file_by_object.insert(key.clone(), file.clone());
+            if let Some(earlier_file) = earlier_file {
                 self.problems.push(format!(
                     "{}: {key} is already in {}: rename or remove one of them",
                     file.display(),
-                    first.display()
+                    earlier_file.display()
                 ));
             }
             match self.validate(&document) {
@@ -125,7 +127,9 @@ impl Loader {
 
     /// Records the object's errors and warnings. Returns its policy if it is valid.
     fn validate(&mut self, Document { key, object, origin }: &Document) -> Option<Policy> {
-        let entry = IndexEntry::admit(None, 0, key, object);
+        // An object in a file has no earlier version.
+        let deleted_generation = 0;
+        let entry = IndexEntry::admit(None, deleted_generation, key, object);
         if !entry.errors.is_empty() {
             self.problems.extend(field_paths::locate(&entry.errors, object, origin));
         }
@@ -173,7 +177,8 @@ impl Loader {
 
     fn check_set_references(&mut self) {
         // A set without contents already has an error, so treat every set as resolved.
-        let known_sets = self.sets.names().map(|name| (name, true)).collect();
+        let is_resolved = true;
+        let known_sets = self.sets.names().map(|name| (name, is_resolved)).collect();
         for filter in &self.policies.filters {
             if let Some(error) = check_sets(filter, &known_sets) {
                 self.problems.push(format!("XdpFilter/{}: {error}", filter.object.name));
@@ -255,7 +260,7 @@ mod tests {
         for files in
             [by_name[..1].to_vec(), by_name, vec![with.clone(), without.clone()], vec![without, with]]
         {
-            let found = read(&PolicyFiles {
+            let policies = read(&PolicyFiles {
                 files,
                 recursive: false,
                 fleet: None,
@@ -263,7 +268,7 @@ mod tests {
                 no_kubernetes: false,
             })
             .expect("policies");
-            assert_eq!(found.fleet.failsafe.packets_per_second, 7);
+            assert_eq!(policies.fleet.failsafe.packets_per_second, 7);
         }
     }
 }

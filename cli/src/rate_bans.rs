@@ -12,6 +12,9 @@ use tonic::Code;
 
 use crate::connect::{ADDRESSES_PER_REQUEST, Operator, answer};
 
+/// A longer list of nodes is shortened to its first name and a count.
+const MAX_NAMED_NODES: usize = 3;
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Query {
     Running,
@@ -118,7 +121,9 @@ pub fn reason(ban: &RateBan) -> String {
 
 fn describe_nodes(names: &[String]) -> String {
     match names {
-        [first, others @ ..] if others.len() > 2 => format!("{first} and {} other nodes", others.len()),
+        [first, others @ ..] if names.len() > MAX_NAMED_NODES => {
+            format!("{first} and {} other nodes", others.len())
+        }
         _ => names.join(", "),
     }
 }

@@ -15,6 +15,7 @@ use crate::connect::{Operator, answer, connect, connect_to_each};
 use crate::output::print_line;
 
 pub async fn run(connection: &Connection, args: &Recover) -> anyhow::Result<ExitCode> {
+    // With 0, the operator takes the highest incarnation that the nodes report.
     let seen_incarnation = args.seen_incarnation.map_or(0, NonZeroU64::get);
     let request = RecoverRequest { seen_incarnation, lost: args.lost.clone() };
     let recovered = if args.lost.is_empty() {
@@ -41,7 +42,7 @@ pub async fn run(connection: &Connection, args: &Recover) -> anyhow::Result<Exit
     Ok(ExitCode::SUCCESS)
 }
 
-/// Returns whether it has printed anything.
+/// Prints what the nodes will lose in a recovery. Returns false if they will lose nothing.
 async fn print_effects(operator: &mut Operator) -> anyhow::Result<bool> {
     let effects = match operator.list_policies(ListRequest::default()).await {
         Err(status) if status.code() == Code::PermissionDenied => {

@@ -15,6 +15,9 @@ use crate::pcap::{self, Frame, Frames, Writer};
 use crate::policies::Policies;
 use printer::Printer;
 
+/// The number of the one interface in the file of `--write`.
+const ONLY_INTERFACE: u32 = 0;
+
 pub fn run(args: &Simulate) -> anyhow::Result<()> {
     if let Some(write) = &args.write {
         let name = write.display();
@@ -25,7 +28,7 @@ pub fn run(args: &Simulate) -> anyhow::Result<()> {
     let evaluator = Evaluator::new(&policies, args)?;
     let mut writer = args.write.as_deref().map(Writer::create).transpose()?;
     if let Some(writer) = &mut writer {
-        writer.interface("", "verdicts of kubectl sluice simulate")?;
+        writer.unnamed_interface("verdicts of kubectl sluice simulate")?;
         if evaluator.kernel.is_none() && !policies.balancers.is_empty() {
             eprintln!("note: --interpret writes balanced packets without their tunnel headers");
         }
@@ -65,7 +68,8 @@ fn run_packets(
     let mut clock = Clock::default();
     let mut has_noted_failsafe = false;
     while let Some((number, frame)) = frames.next_numbered()? {
-        let (decision, transmitted) = evaluator.decide(&frame, clock.since_first(frame.time))?;
+        let elapsed = clock.advance_to(frame.time);
+        let (decision, transmitted) = evaluator.decide(&frame, elapsed)?;
         if !has_noted_failsafe
             && decision.verdict != "Pass"
             && let Some(address) = evaluator.interpreter.failsafe_address(&frame.bytes)
@@ -77,7 +81,7 @@ fn run_packets(
             printer.print(number, &decision)?;
         }
         if let Some(writer) = &mut writer {
-            writer.write(0, &rewritten(frame, transmitted), &decision)?;
+            writer.write(ONLY_INTERFACE, &rewritten(frame, transmitted), &decision)?;
         }
     }
     Ok(())
@@ -86,26 +90,25 @@ fn run_packets(
 /// Returns the frame as the load balancer transmits it. The bytes that the capture lacks stay uncaptured.
 fn rewritten(frame: Frame, transmitted: Option<Vec<u8>>) -> Frame {
     let Some(bytes) = transmitted else { return frame };
-    Frame {
-        captured: bytes.len().saturating_sub(frame.bytes.len() - frame.captured),
-        bytes,
-        time: frame.time,
-    }
+    let uncaptured = frame.bytes.len() - frame.captured;
+    Frame { captured: bytes.len().saturating_sub(uncaptured), bytes, time: frame.time }
 }
 
 /// Derives the time for rate limits from packet timestamps.
 #[derive(Default)]
 struct Clock {
-    first: Option<Duration>,
-    last: Duration,
+    started_at: Option<Duration>,
+    elapsed: Duration,
 }
 
 impl Clock {
+    /// Takes a packet's timestamp, and returns the time since the first packet.
+    ///
     /// An out-of-order packet gets the previous packet's time. Captures from several queues have such packets.
-    fn since_first(&mut self, time: Duration) -> Duration {
-        let first = *self.first.get_or_insert(time);
-        self.last = self.last.max(time.saturating_sub(first));
-        self.last
+    fn advance_to(&mut self, time: Duration) -> Duration {
+        let started_at = *self.started_at.get_or_insert(time);
+        self.elapsed = self.elapsed.max(time.saturating_sub(started_at));
+        self.elapsed
     }
 }
 

@@ -42,7 +42,7 @@ fn run_case(interpreters: &mut Interpreters, path: &Path, case: Case) -> anyhow:
     let frame = frame(path, &case)
         .with_context(|| format!("{}: test \"{}\"", path.display(), printable(&case.name)))?;
     let policies = interpreters.policies;
-    let interpreter = interpreters.at(&case.place());
+    let interpreter = interpreters.get_or_create(&case.place());
     let decision = interpreter.decide(&frame);
     if decision.verdict != "Pass"
         && let Some(address) = interpreter.failsafe_address(&frame)
@@ -85,7 +85,7 @@ struct Interpreters<'a> {
 }
 
 impl Interpreters<'_> {
-    fn at(&mut self, place: &NodeArgs) -> &mut Interpreter {
+    fn get_or_create(&mut self, place: &NodeArgs) -> &mut Interpreter {
         self.by_place.entry(place.clone()).or_insert_with(|| {
             let mut policies = self.policies.clone();
             evaluate::narrow(&mut policies, place);

@@ -50,9 +50,10 @@ fn print(why: &WhyResponse) -> anyhow::Result<()> {
 }
 
 fn verdict(why: &WhyResponse) -> (Tone, &'static str) {
+    let enforces_earlier_generation = why.enforced > 0 && why.enforced < why.generation;
     if why.programmed {
         (Tone::Good, "is enforced")
-    } else if (1..why.generation).contains(&why.enforced) {
+    } else if enforces_earlier_generation {
         (Tone::Doubtful, "is enforced in an earlier version")
     } else {
         (Tone::Bad, "is not enforced")
@@ -67,8 +68,9 @@ fn name(why: &WhyResponse) -> String {
 }
 
 fn generation(why: &WhyResponse) -> String {
-    let since = since(why).map(|since| format!(", since {since}")).unwrap_or_default();
+    let since = enforced_since(why).map(|since| format!(", since {since}")).unwrap_or_default();
     match why.enforced {
+        // The node enforces no generation.
         0 => why.generation.to_string(),
         enforced if enforced == why.generation => format!("{enforced}{since}"),
         enforced => format!("{}; the node enforces {enforced}{since}", why.generation),
@@ -76,7 +78,7 @@ fn generation(why: &WhyResponse) -> String {
 }
 
 /// Returns when the current leader first learned that the node enforces this generation.
-fn since(why: &WhyResponse) -> Option<String> {
+fn enforced_since(why: &WhyResponse) -> Option<String> {
     if why.since <= 0 {
         return None;
     }
@@ -95,7 +97,7 @@ fn structured(why: &WhyResponse) -> Value {
         "node": why.node, "kind": why.kind, "namespace": why.namespace, "name": why.policy,
         "generation": why.generation, "programmed": why.programmed, "reason": why.reason,
         "message": why.message, "saidBy": why.said_by,
-        "enforced": (why.enforced > 0).then_some(why.enforced), "since": since(why),
+        "enforced": (why.enforced > 0).then_some(why.enforced), "since": enforced_since(why),
         "epoch": why.epoch.map(|epoch| Epoch::from(epoch).to_string()), "plan": why.plan_hash,
         "interfaces": why.interfaces.iter().map(interface).collect::<Vec<_>>(),
         "notes": why.notes.iter().map(|note| json!({"reason": note.reason, "message": note.detail})).collect::<Vec<_>>(),

@@ -95,6 +95,8 @@ pub struct BlockPlace {
     pub policies: Option<PathBuf>,
 }
 
+/// Parses an address or a prefix.
+///
 /// Logs of dual-stack servers show an IPv4 client as `::ffff:192.0.2.7`, so that form means the IPv4 address.
 pub fn prefix(text: &str) -> Result<IpNet, String> {
     match text.parse::<IpAddr>() {

@@ -62,6 +62,11 @@ impl Drops {
         self.mode.is_none_or(|mode| (mode == DropMode::Audit) == is_audited)
     }
 
+    /// Whether `--mode` includes the packets that are really dropped.
+    pub fn selects_enforced_drops(&self) -> bool {
+        self.mode != Some(DropMode::Audit)
+    }
+
     pub fn selects_node(&self, node: &str) -> bool {
         self.nodes.is_empty() || self.nodes.iter().any(|wanted| wanted == node)
     }

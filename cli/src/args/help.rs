@@ -34,7 +34,8 @@ fn template(root: &Command) -> String {
     format!("{text}\n{style}Options:{style:#}\n{{options}}{{after-help}}")
 }
 
-/// A command's own flag takes the place of the global flag with the same name.
+/// Hides the global flags in the help of an offline command. It adds a hidden copy of each, because clap prefers a
+/// command's own flag to the global flag with the same name.
 fn hide_if_offline(command: Command, global_flags: &[Arg]) -> Command {
     if !OFFLINE.contains(&command.get_name()) {
         return command;

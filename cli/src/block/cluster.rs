@@ -73,6 +73,7 @@ impl ClusterStore {
         }
     }
 
+    /// Reads the set, computes the edit and saves it. It starts again, after a random pause, if the write may succeed later.
     pub async fn edit(&self, name: &str, editor: Editor<'_>) -> anyhow::Result<Outcome> {
         let deadline = Instant::now() + RETRY_PERIOD;
         let mut pause = FIRST_PAUSE;
@@ -84,8 +85,10 @@ impl ClusterStore {
             let set = match self.read(name).await {
                 Ok(set) => set,
                 Err(error) => {
+                    // A read is repeated only if it times out after a failed write.
                     let is_retry = rejected_version.is_some();
-                    if is_retry && error.downcast_ref().is_some_and(is_timeout) && Instant::now() < deadline {
+                    let has_timed_out = error.downcast_ref().is_some_and(is_timeout);
+                    if is_retry && has_timed_out && Instant::now() < deadline {
                         sleep(pause).await;
                         continue;
                     }
@@ -98,6 +101,7 @@ impl ClusterStore {
             let mut outcome = edit.outcome(bans);
 
             let Err(error) = saved else {
+                // The result includes the entries that an earlier, timed-out write has really removed.
                 maybe_removed.retain(|ban| !outcome.after.contains(ban) && !outcome.removed.contains(ban));
                 outcome.removed.extend(maybe_removed);
                 if let Some(set) = &set {

@@ -79,7 +79,7 @@ impl DirectoryStore {
         };
 
         let text = read_limited(file).map_err(|error| anyhow!("{}: {error}", path.display()))?;
-        // A part that somebody has edited takes the strict parser below.
+        // The fast JSON parser is enough for a file that is exactly as this command writes it. Others need the strict parser.
         if let Ok(set) = serde_json::from_str::<XdpAddressSet>(&text)
             && set.metadata.name.as_deref() == Some(name)
             && json_text(&set)? == text
@@ -230,10 +230,10 @@ fn json_text(set: &XdpAddressSet) -> anyhow::Result<String> {
 /// Writes through a symbolic link, so that the file can live outside a directory that deployments replace.
 fn write(path: &Path, text: &str) -> anyhow::Result<()> {
     let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
-    let written = sluice_atomic_file::write_durably(&path, text.as_bytes(), FILE_MODE);
+    let result = sluice_atomic_file::write_durably(&path, text.as_bytes(), FILE_MODE);
     #[cfg(unix)]
-    let written = written.and_then(|()| fs::set_permissions(&path, fs::Permissions::from_mode(FILE_MODE)));
-    written.with_context(|| format!("cannot write {}", path.display()))
+    let result = result.and_then(|()| fs::set_permissions(&path, fs::Permissions::from_mode(FILE_MODE)));
+    result.with_context(|| format!("cannot write {}", path.display()))
 }
 
 #[cfg(test)]

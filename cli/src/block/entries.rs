@@ -118,9 +118,9 @@ impl Edit {
     pub fn inherit_reasons(&mut self, bans: &[Option<Ban>], now: Timestamp) {
         let active = bans.iter().flatten().filter(|ban| !ban.has_expired(now));
         // A later insertion replaces an earlier one, so the reversed order keeps the first block.
-        let first: HashMap<IpNet, &Ban> = active.rev().map(|ban| (ban.prefix, ban)).collect();
+        let first_by_prefix: HashMap<IpNet, &Ban> = active.rev().map(|ban| (ban.prefix, ban)).collect();
         for ban in self.add.iter_mut().filter(|ban| ban.reason.is_none()) {
-            ban.reason = first.get(&ban.prefix).and_then(|earlier| earlier.reason.clone());
+            ban.reason = first_by_prefix.get(&ban.prefix).and_then(|earlier| earlier.reason.clone());
         }
     }
 
@@ -168,6 +168,7 @@ impl Edit {
         entries.extend(self.add.iter().map(Ban::entry));
     }
 
+    /// Returns the result of applying the edit to the entries `before`.
     pub fn outcome(self, before: Vec<Option<Ban>>) -> Outcome {
         let mut outcome = Outcome { removed: Vec::new(), after: Vec::new() };
         for (index, ban) in before.into_iter().enumerate() {

@@ -12,7 +12,8 @@ use sluice_sets::{UnmergedList, read_unmerged};
 use super::parts::MAX_BLOCKS;
 
 /// Leaves room for a full block list with several columns.
-const MAX_BYTES: u64 = 32 << 20;
+const MAX_BYTES: u64 = 32 * MIB;
+const MIB: u64 = 1 << 20;
 
 /// Returns each address once, in the order of its first appearance.
 ///
@@ -63,12 +64,12 @@ fn read(path: &Path, columns: &[String]) -> anyhow::Result<UnmergedList> {
     ensure!(
         bytes.len() as u64 <= MAX_BYTES,
         "the input has more than the {} MiB allowed: split it",
-        MAX_BYTES >> 20
+        MAX_BYTES / MIB
     );
     read_unmerged(&bytes, columns, MAX_BYTES).map_err(|error| anyhow!(with_flag_names(&error)))
 }
 
-/// The reader's advice names the field of an address set.
+/// Adapts a message of the list reader, which names a field of an address set where this command has a flag.
 fn with_flag_names(message: &str) -> String {
     message.replace("spec.columns", "--columns")
 }
@@ -81,15 +82,15 @@ mod tests {
         let place = tempfile::tempdir().unwrap();
         let path = place.path().join("list.txt");
         std::fs::write(&path, text).unwrap();
-        let found = addresses(named, &[path], &[], false).map_err(|error| format!("{error:#}"))?;
-        Ok(found.iter().map(IpNet::to_string).collect())
+        let prefixes = addresses(named, &[path], &[], false).map_err(|error| format!("{error:#}"))?;
+        Ok(prefixes.iter().map(IpNet::to_string).collect())
     }
 
     #[test]
     fn comments_empty_lines_and_repeated_addresses_are_skipped() {
         let text = "# scanners\r\n\r\n 198.51.100.0/24 ; a note\r\n::ffff:192.0.2.7\n2001:db8::1 # another";
-        let found = with_file(&["192.0.2.7/32".parse().unwrap()], text).unwrap();
-        assert_eq!(found, ["192.0.2.7/32", "198.51.100.0/24", "2001:db8::1/128"]);
+        let prefixes = with_file(&["192.0.2.7/32".parse().unwrap()], text).unwrap();
+        assert_eq!(prefixes, ["192.0.2.7/32", "198.51.100.0/24", "2001:db8::1/128"]);
     }
 
     #[test]

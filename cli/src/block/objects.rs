@@ -56,8 +56,9 @@ fn candidates(node: NodeStatus) -> Vec<Candidate> {
         node.capabilities.is_some_and(|capabilities| capabilities.without_ethernet);
     let candidate = |nic: Nic| {
         let is_outward = nic.details.as_ref().is_some_and(|details| details.outward);
+        let lacks_ethernet = nic.mac.is_empty();
         let can_filter =
-            if nic.mac.is_empty() { filters_without_ethernet } else { !nic.lro && nic.foreign.is_none() };
+            if lacks_ethernet { filters_without_ethernet } else { !nic.lro && nic.foreign.is_none() };
         Candidate { is_suitable: nic.default_route || (is_outward && can_filter), nic }
     };
     node.facts.into_iter().flat_map(|facts| facts.nics).map(candidate).collect()

@@ -9,6 +9,8 @@ use sluice_proto::v1::AddressReport;
 /// An address that the operator does not report, and its description.
 type LocalAddress = (IpAddr, &'static str);
 
+/// Fails if one of `addresses` overlaps an own address. With `is_directory`, this machine's addresses count too.
+///
 /// A policy directory is on the operator's machine, so agents reach the operator at one of this machine's addresses.
 pub fn refuse_own(addresses: &[IpNet], reports: &[AddressReport], is_directory: bool) -> anyhow::Result<()> {
     let mut local_addresses: Vec<LocalAddress> = Vec::new();

@@ -37,6 +37,7 @@ pub fn stages() -> [Vec<(String, Vec<String>)>; 3] {
     [leaves, heads, vec![main]]
 }
 
+/// Whether the main set includes the parts.
 pub fn is_divided(main: &XdpAddressSet) -> bool {
     main.spec.sets.iter().any(|set| set.as_str() == name(0))
 }

@@ -117,8 +117,9 @@ async fn committed_statuses(
         *pending = rest;
     }
     let policies = answer(operator.list_policies(ListRequest { name: NAME.to_owned() }).await)?.policies;
-    // The operator must know both the set and the filter.
-    if policies.len() < 2 {
+    // The set and the filter have the same name.
+    let knows_set_and_filter = policies.len() >= 2;
+    if !knows_set_and_filter {
         return Ok(None);
     }
     Ok(Some(policies))
@@ -129,6 +130,7 @@ fn enforcing_nodes(policy: &PolicyStatus) -> u32 {
     policy.programmed + policy.partly_programmed
 }
 
+/// Whether every node has confirmed the policy, or is known to have failed.
 fn has_settled(policy: &PolicyStatus) -> bool {
     policy.programmed + policy.rejected + policy.unreachable >= policy.desired
 }

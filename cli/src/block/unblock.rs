@@ -23,7 +23,8 @@ pub async fn unblock(connection: &Connection, args: &Unblock) -> anyhow::Result<
     let change = &args.change;
     let reason = args.reason.as_deref();
     let now = Timestamp::now();
-    let named = input::addresses(&args.addresses, &change.files, &change.columns, true)?;
+    let allows_wide = true;
+    let named = input::addresses(&args.addresses, &change.files, &change.columns, allows_wide)?;
     let store = Store::open(connection, &change.place).await?;
     let edit = |bans: &[Option<Ban>]| {
         if args.all {
@@ -142,7 +143,7 @@ impl Effects<'_> {
     }
 }
 
-/// Prints each lifted ban. A caller with a reason removes only its own blocks.
+/// Lifts the bans of rate limits, and prints them. With `--reason` it lifts none, because that caller removes only its own blocks.
 async fn lift_rate_bans(
     connection: &Connection,
     args: &Unblock,
@@ -175,7 +176,8 @@ async fn lift_rate_bans(
     Ok(lifted)
 }
 
-/// Ignores exemptions, and the default action of an allow-list, which treats the address like any other.
+/// Whether a rule still blocks the address. Exemptions do not count, nor does the default action of an allow-list, which treats
+/// the address like any other.
 fn has_other_rule(report: &AddressReport) -> bool {
     let is_block =
         |rule: &AddressRule| rule.rule != "_default" && !matches!(rule.action.as_str(), "Pass" | "Next");
@@ -187,6 +189,7 @@ struct Remaining<'a> {
     bans: Vec<&'a Ban>,
     /// The first block of each prefix.
     exact: HashMap<IpNet, &'a Ban>,
+    /// All addresses of `bans`.
     covered: AddressSet,
 }
 
@@ -194,6 +197,7 @@ impl<'a> Remaining<'a> {
     fn of(after: &'a [Ban], addresses: &[IpNet]) -> Remaining<'a> {
         let unblocked = AddressSet::collect(addresses.iter().copied());
         let bans: Vec<_> = after.iter().filter(|ban| unblocked.overlap(ban.prefix).is_some()).collect();
+        // A later insertion replaces an earlier one, so the reversed order keeps the first block.
         let exact = bans.iter().rev().map(|ban| (ban.prefix, *ban)).collect();
         Remaining { covered: bans.iter().map(|ban| ban.prefix).collect(), exact, bans }
     }

@@ -2,8 +2,10 @@
 
 use sluice_proto::v1::{AuditedRule, PacketOrigin, PacketVerdict};
 
+use crate::counter_name;
 use crate::evaluate::{Decision, WouldDrop};
 
+/// Every other stage counts as `Filter`.
 const STAGES: [&str; 5] = ["Failsafe", "Default", "Malformed", "Established", "LoadBalancer"];
 
 /// Returns `eth0` for XDP, and `eth0:ingress` or `eth0:egress` for a tc hook.
@@ -24,11 +26,8 @@ pub fn decision(origin: &PacketOrigin) -> Decision {
         (namespace, name) => format!("{namespace}/{name}"),
     };
 
-    // A load balancer's counter is named `VIP:PORT/PROTOCOL>BACKEND`.
-    let backend = match origin.name.split_once('>') {
-        Some((_, backend)) if stage == "LoadBalancer" => Some(backend.to_owned()),
-        _ => None,
-    };
+    let backend =
+        if stage == "LoadBalancer" { counter_name::backend(&origin.name).map(str::to_owned) } else { None };
     Decision {
         verdict: match origin.verdict() {
             PacketVerdict::Aborted => "Aborted",

@@ -38,12 +38,12 @@ impl Output {
         Ok(Output { events, result })
     }
 
-    /// Returns `None` if writing has failed. [`Output::finish`] has the error.
+    /// Waits for room in the queue. Returns `None` if writing has failed. [`Output::finish`] has the error.
     pub async fn reserve(&self) -> Option<mpsc::Permit<'_, CaptureEvent>> {
         self.events.reserve().await.ok()
     }
 
-    /// Returns `None` if writing fails first.
+    /// Waits for `work`. Returns `None` if writing fails first.
     pub async fn unless_failed<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             () = self.events.closed() => None,

@@ -15,11 +15,12 @@ pub struct Tally {
 struct Counts {
     packets: u64,
     lost: u64,
+    /// Packets above the rate limit.
     suppressed: u64,
 }
 
 impl Tally {
-    /// Returns the messages to show at once.
+    /// Counts the event, and returns the messages to show at once.
     pub fn add(&mut self, event: &CaptureEvent) -> Vec<String> {
         let counts = self.nodes.entry(event.node.clone()).or_default();
         let mut messages = Vec::new();
@@ -33,7 +34,8 @@ impl Tally {
             }
         }
 
-        if event.lost > 0 && counts.lost == 0 {
+        let is_first_loss = event.lost > 0 && counts.lost == 0;
+        if is_first_loss {
             messages.push("packets are being lost: lower --rate or --snap-length".to_owned());
         }
         if !event.packets.is_empty() {

@@ -57,8 +57,8 @@ pub fn kernels(facts: &Facts) -> CheckResult {
 
     if !old.is_empty() {
         // RHEL 9 has backports, but the agent has never run there.
-        let verdict =
-            if old.iter().all(|node| node.contains(".el9")) { Verdict::Warning } else { Verdict::Failed };
+        let are_all_rhel9 = old.iter().all(|node| node.contains(".el9"));
+        let verdict = if are_all_rhel9 { Verdict::Warning } else { Verdict::Failed };
         let fix = "install a newer kernel, such as linux-generic-hwe-22.04 on Ubuntu 22.04, or exclude those nodes with the Helm value agent.nodeSelector";
         return problem(verdict, format!("older than Linux 6.1: {}", abbreviated_list(&old)), fix);
     }

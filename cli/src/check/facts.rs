@@ -15,6 +15,8 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use sluice_source::kubernetes::cni;
 
+use crate::http_status::FORBIDDEN;
+
 const SLUICE_LABEL: &str = "app.kubernetes.io/name=sluice";
 
 /// A fact, or the reason why it is unreadable.
@@ -116,7 +118,7 @@ async fn kube_proxy_config(client: &Client) -> Fact<Option<Value>> {
 
 fn fact<T>(subject: &str, result: kube::Result<T>) -> Fact<T> {
     result.map_err(|error| match error {
-        kube::Error::Api(status) if status.code == 403 => format!("you may not read {subject}"),
+        kube::Error::Api(status) if status.code == FORBIDDEN => format!("you may not read {subject}"),
         kube::Error::Api(status) => format!("cannot read {subject}: {}", status.message),
         other => format!("cannot read {subject}: {other}"),
     })

@@ -8,6 +8,7 @@ use super::outcome::{CheckResult, abbreviated_list, passed};
 const EFFECT: &str = "the first policy can interrupt the link for a few seconds, so nodes attach in turns";
 
 pub fn before_installation(facts: &Facts) -> CheckResult {
+    // The result is unknown if the check could not find out whether Sluice is installed.
     facts.operator.as_ref()?;
     passed(format!("installing attaches nothing; on a physical NIC, {EFFECT}"))
 }

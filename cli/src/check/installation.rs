@@ -86,7 +86,8 @@ fn pods(facts: &Facts) -> CheckResult {
         "{} of {} operator pods and {} of {} agents are ready",
         operators.ready, operators.wanted, agents.ready, agents.wanted
     );
-    if operators.ready >= operators.wanted.max(1) && agents.ready >= agents.wanted.max(1) {
+    let are_ready = |pods: PodCounts| pods.ready >= pods.wanted.max(1);
+    if are_ready(operators) && are_ready(agents) {
         return passed(message);
     }
     problem(
@@ -110,11 +111,11 @@ fn diagnosis(nodes: &[NodeStatus]) -> CheckResult {
         }
     }
 
-    let Some((first, finding)) = troubled.first() else { return passed("no NIC has a problem") };
+    let Some((first_node, finding)) = troubled.first() else { return passed("no NIC has a problem") };
     let names: Vec<String> =
         troubled.iter().map(|(node, finding)| format!("{node} ({})", finding.reason)).collect();
     let fix = format!(
-        "on {first}, {}: {}; `kubectl sluice nodes NODE` shows all findings",
+        "on {first_node}, {}: {}; `kubectl sluice nodes NODE` shows all findings",
         finding.message, finding.fix
     );
     problem(Verdict::Warning, abbreviated_list(&names), fix)

@@ -62,7 +62,7 @@ pub fn cni(facts: &Facts) -> CheckResult {
         cnis.insert("Calico");
     }
     if cnis.is_empty() {
-        // Unreadable DaemonSets are the better explanation.
+        // If the DaemonSets were unreadable, that error explains the empty result.
         by_daemon_set?;
         return Err("no known CNI has a DaemonSet; k3s and others embed theirs".to_owned());
     }
@@ -87,7 +87,7 @@ fn kube_proxy_replacement(facts: &Facts) -> Option<&'static str> {
 
 /// kubeadm's ConfigMap often outlives kube-proxy, so only the DaemonSet shows that it runs.
 fn has_kube_proxy(facts: &Facts) -> Result<bool, String> {
-    Ok(!running(facts, &[("kube-proxy", "")])?.is_empty())
+    Ok(!running(facts, &[("kube-proxy", "kube-proxy")])?.is_empty())
 }
 
 pub fn service_proxy(facts: &Facts) -> CheckResult {

@@ -90,7 +90,8 @@ fn has_free_volume(class: &StorageClass, volumes: &[PersistentVolume]) -> bool {
     })
 }
 
-/// Returns `None` for other provisioners, such as `rancher.io/local-path`, because no object shows whether they run.
+/// Returns the CSI driver that serves the class. Returns `None` for other provisioners, such as `rancher.io/local-path`, because
+/// no object shows whether they run.
 fn csi_driver(class: &StorageClass) -> Option<&str> {
     let name = class.provisioner.as_str();
     if let Some((_, driver)) = MIGRATED.iter().find(|(provisioner, _)| *provisioner == name) {

@@ -12,7 +12,7 @@ use sluice_proto::v1::{CheckEndpoint, CheckTrafficRequest, TrafficFinding};
 use super::outcome::abbreviated_list;
 use crate::args::{Check, Connection, Output};
 use crate::connect::{answer, connect, refusal};
-use crate::output::{Head, Tone, for_terminal, print_line, print_structured, print_table, table, toned};
+use crate::output::{Head, Tone, escape_controls, print_line, print_structured, print_table, table, toned};
 
 pub async fn run(connection: &Connection, args: &Check) -> anyhow::Result<ExitCode> {
     let request = CheckTrafficRequest { nodes: args.nodes.clone(), port: args.port.into() };
@@ -44,6 +44,7 @@ pub async fn run(connection: &Connection, args: &Check) -> anyhow::Result<ExitCo
     Ok(if has_problem { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
+/// Returns the endpoint's address without its prefix length.
 fn address(endpoint: &CheckEndpoint) -> &str {
     endpoint.address.split('/').next().unwrap_or_default()
 }
@@ -97,7 +98,7 @@ fn print_rows(findings: &[TrafficFinding], is_wide: bool) -> anyhow::Result<()> 
 /// Shows an empty text as a dash.
 fn cell(text: &str) -> Cell {
     let text = if text.is_empty() { "-" } else { text };
-    Cell::new(for_terminal(text, false))
+    Cell::new(escape_controls(text))
 }
 
 /// Prints each fix once, with the nodes that need it.
@@ -110,7 +111,7 @@ fn print_fixes(findings: &[TrafficFinding]) -> anyhow::Result<()> {
         let nodes = abbreviated_list(&Vec::from_iter(nodes));
         let line =
             if nodes.is_empty() { format!("{check}: {fix}") } else { format!("{check} on {nodes}: {fix}") };
-        print_line(format_args!("\n{}", for_terminal(&line, false)))?;
+        print_line(format_args!("\n{}", escape_controls(&line)))?;
     }
     Ok(())
 }

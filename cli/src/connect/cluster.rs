@@ -84,7 +84,8 @@ fn impersonate(auth: &mut AuthInfo, connection: &Connection) {
 
 /// Connects to any replica, because each forwards calls to the leader.
 pub async fn connect(connection: &Connection) -> anyhow::Result<Operator> {
-    let (mut operators, _) = connect_to(connection, 1).await?;
+    let max_replicas = 1;
+    let (mut operators, _) = connect_to(connection, max_replicas).await?;
     Ok(operators.remove(0))
 }
 
@@ -125,7 +126,7 @@ struct Dialer {
     credentials: Credentials,
 }
 
-/// Also returns the running operator pods, of which there is at least one.
+/// Returns a dialer and the running operator pods, of which there is at least one.
 async fn dialer(connection: &Connection) -> anyhow::Result<(Dialer, Vec<Pod>)> {
     let server = api_server(connection).await?;
     let client = server.client.clone();
@@ -232,6 +233,7 @@ fn last_error_of_container(container: &ContainerStatus) -> Option<&str> {
     exit.message.as_ref()?.trim_end().lines().next_back()
 }
 
+/// Returns the pod's port `agents`, which also serves the admin API.
 fn port(pod: &Pod) -> Option<u16> {
     let mut ports =
         pod.spec.as_ref()?.containers.iter().flat_map(|container| container.ports.iter().flatten());

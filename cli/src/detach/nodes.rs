@@ -48,7 +48,8 @@ impl Nodes {
         let unclean = self.0.iter().filter(|(_, stage)| **stage != Stage::Clean);
         let names: Vec<&str> = unclean.map(|(node, _)| node.as_str()).collect();
         let (named, others) = names.split_at(names.len().min(MAX_LISTED));
-        let more = others.len() + wanted.saturating_sub(self.0.len());
+        let nodes_without_pod = wanted.saturating_sub(self.0.len());
+        let more = others.len() + nodes_without_pod;
         match (named, more) {
             ([], 0) => None,
             (named, 0) => Some(named.join(", ")),

@@ -9,6 +9,8 @@ use kube::api::{Api, ListParams, Patch, PatchParams};
 use kube::{Client, ResourceExt};
 use serde_json::{Value, json};
 
+use crate::http_status::NOT_FOUND;
+
 const PAGE_SIZE: u32 = 200;
 
 pub async fn mark_detached(client: &Client, concurrency: usize) -> anyhow::Result<()> {
@@ -36,7 +38,7 @@ async fn mark(client: &Client, service: Service) -> anyhow::Result<()> {
     let api: Api<Service> = Api::namespaced(client.clone(), &namespace);
     let patch = Patch::Strategic(json!({"status": {"conditions": conditions}}));
     match api.patch_status(&name, &PatchParams::default(), &patch).await {
-        Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
+        Err(kube::Error::Api(status)) if status.code == NOT_FOUND => Ok(()),
         result => {
             result.map(drop).with_context(|| format!("writing the status of Service {namespace}/{name}"))
         }
@@ -50,13 +52,14 @@ fn final_conditions(service: &Service) -> Vec<Value> {
         if !current.type_.starts_with("sluice.dev/") {
             continue;
         }
-        let since = if current.status == "False" { json!(current.last_transition_time) } else { json!(now) };
+        let transition_time =
+            if current.status == "False" { json!(current.last_transition_time) } else { json!(now) };
         conditions.push(json!({
             "type": current.type_,
             "status": "False",
             "reason": "Detached",
             "message": "Sluice was uninstalled, and no longer serves this Service",
-            "lastTransitionTime": since,
+            "lastTransitionTime": transition_time,
         }));
     }
     conditions

@@ -18,6 +18,7 @@ use tokio::time::{Instant, sleep};
 use super::nodes::Nodes;
 use super::pods::{POLL_INTERVAL, node_of, pods_of};
 use super::services;
+use crate::http_status::NOT_FOUND;
 
 const OPERATOR: &str = "sluice-operator";
 const CHECKPOINT_LABEL: &str = "sluice.dev/checkpoint";
@@ -34,9 +35,10 @@ pub async fn finish(client: &Client, namespace: &str, nodes: &Nodes) -> anyhow::
     let statuses = uninstalled(existing, &detached, jiff::Timestamp::now());
     stream::iter(statuses.into_iter().map(Ok))
         .try_for_each_concurrent(CONCURRENT_WRITES, |(key, object)| async move {
-            // No uid is given: the status is also true of an object that was recreated meanwhile.
-            let written = writer.write(&key, "", &object.status).await;
-            written.map(drop).with_context(|| format!("writing the status of {key}"))
+            // The status is also true of an object that was recreated meanwhile.
+            let any_uid = "";
+            let result = writer.write(&key, any_uid, &object.status).await;
+            result.map(drop).with_context(|| format!("writing the status of {key}"))
         })
         .await?;
     // The role of an earlier chart has no access to Services.
@@ -52,6 +54,10 @@ pub async fn finish(client: &Client, namespace: &str, nodes: &Nodes) -> anyhow::
     Ok(())
 }
 
+fn is_missing(result: &kube::Result<()>) -> bool {
+    matches!(result, Err(kube::Error::Api(status)) if status.code == NOT_FOUND)
+}
+
 /// Deletes the operator and waits for its pods, except for those on unreachable nodes, which stay Terminating.
 async fn stop_operator(
     client: &Client,
@@ -60,8 +66,7 @@ async fn stop_operator(
 ) -> anyhow::Result<()> {
     let sets: Api<StatefulSet> = Api::namespaced(client.clone(), namespace);
     let deployments: Api<Deployment> = Api::namespaced(client.clone(), namespace);
-    let is_missing =
-        |result: &kube::Result<()>| matches!(result, Err(kube::Error::Api(status)) if status.code == 404);
+    // The operator is a StatefulSet or a Deployment.
     let mut deleted = sets.delete(OPERATOR, &DeleteParams::background()).await.map(drop);
     if is_missing(&deleted) {
         deleted = deployments.delete(OPERATOR, &DeleteParams::background()).await.map(drop);

@@ -7,6 +7,7 @@ use sluice_proto::v1::{ListRequest, NodeCounters};
 
 use crate::args::Drops;
 use crate::connect::Operator;
+use crate::counter_name;
 use crate::counters::silent_nodes;
 
 pub struct Coverage<'a> {
@@ -25,7 +26,7 @@ impl<'a> Coverage<'a> {
     pub async fn start(operator: &mut Operator, args: &'a Drops) -> anyhow::Result<Coverage<'a>> {
         let mut coverage =
             Coverage { args, silent: BTreeSet::new(), dropped_at_start: None, is_unchecked: false };
-        coverage.check(operator).await;
+        coverage.report_silent_nodes(operator).await;
         if let Some(nodes) = counters(operator).await {
             match coverage.check_names(&nodes) {
                 Err(error) if args.follow => eprintln!("warning: {error}"),
@@ -37,31 +38,35 @@ impl<'a> Coverage<'a> {
     }
 
     /// Reports each disconnected node once, on standard error.
-    pub async fn check(&mut self, operator: &mut Operator) {
+    pub async fn report_silent_nodes(&mut self, operator: &mut Operator) {
         let Some(silent) = silent_nodes(operator).await else {
             self.is_unchecked = true;
             return;
         };
         for node in silent {
-            if self.args.selects_node(&node) && self.silent.insert(node.clone()) {
+            if !self.args.selects_node(&node) {
+                continue;
+            }
+            let is_newly_silent = self.silent.insert(node.clone());
+            if is_newly_silent {
                 eprintln!("{node}: its agent is not connected, so its drops are not shown");
             }
         }
     }
 
-    /// Returns the last line of a run without any sample.
+    /// Returns the closing message of a run that has shown no packet. It names any reason to doubt that nothing was dropped.
     pub async fn without_samples(&self, operator: &mut Operator, has_lost_samples: bool) -> String {
         let dropped_now = counters(operator).await.map(|nodes| self.dropped_packets(&nodes));
-        let counted = match (self.dropped_at_start, dropped_now) {
+        let newly_dropped = match (self.dropped_at_start, dropped_now) {
             (Some(at_start), Some(now)) => now.saturating_sub(at_start),
             _ => 0,
         };
 
         let doubt = if !self.silent.is_empty() {
             format!("{} could not be watched", Vec::from_iter(self.silent.iter().cloned()).join(", "))
-        } else if counted > 0 {
+        } else if newly_dropped > 0 {
             format!(
-                "the drop counters rose by {counted}; those packets were dropped before sampling began, or by a NIC"
+                "the drop counters rose by {newly_dropped}; those packets were dropped before sampling began, or by a NIC"
             )
         } else if has_lost_samples {
             "samples were lost".to_owned()
@@ -77,6 +82,7 @@ impl<'a> Coverage<'a> {
         format!("no dropped packet was sampled, but {doubt}")
     }
 
+    /// Fails if `--node` or `--rule` names something that does not exist.
     fn check_names(&self, nodes: &[NodeCounters]) -> anyhow::Result<()> {
         for name in &self.args.nodes {
             let exists = self.silent.contains(name) || nodes.iter().any(|node| node.node == *name);
@@ -84,7 +90,7 @@ impl<'a> Coverage<'a> {
         }
         let Some(rule) = &self.args.rule else { return Ok(()) };
         // Built-in counters and those of VIPs appear with their first packet. Without counters, no name can be checked.
-        let is_user_rule = !rule.starts_with('_') && !rule.contains(['.', ':']);
+        let is_user_rule = !counter_name::is_built_in(rule) && !counter_name::is_of_vip(rule);
         let has_counters = nodes.iter().any(|node| !node.counters.is_empty());
         if !is_user_rule || !has_counters {
             return Ok(());
@@ -101,13 +107,14 @@ impl<'a> Coverage<'a> {
         Ok(())
     }
 
+    /// Sums the drop counters that the flags select.
     fn dropped_packets(&self, nodes: &[NodeCounters]) -> u64 {
         let args = self.args;
         let counters =
             nodes.iter().filter(|node| args.selects_node(&node.node)).flat_map(|node| &node.counters);
         let selected = counters.filter(|counter| {
             counter.verdict == "drop"
-                && args.selects_mode(false)
+                && args.selects_enforced_drops()
                 && args.selects_policy(&counter.kind, &counter.namespace, &counter.policy)
                 && args.rule.as_ref().is_none_or(|rule| *rule == counter.rule)
         });

@@ -7,13 +7,20 @@ use std::time::Duration;
 use sluice_proto::v1::{Drop, DropSample};
 
 use super::line::{mode, place, policy, verdict};
+use crate::counter_name;
 use crate::evaluate::Decision;
 use crate::pcap::{Frame, Writer};
 
 pub struct File {
     writer: Writer,
-    /// The pcapng interface IDs, by node and interface name.
-    interfaces: HashMap<(String, String), u32>,
+    /// The pcapng ID of each interface.
+    interfaces: HashMap<NodeInterface, u32>,
+}
+
+#[derive(PartialEq, Eq, Hash)]
+struct NodeInterface {
+    node: String,
+    interface: String,
 }
 
 impl File {
@@ -22,7 +29,7 @@ impl File {
     }
 
     pub fn write(&mut self, node: &str, drop: &Drop, sample: &DropSample) -> anyhow::Result<()> {
-        let key = (node.to_owned(), place(sample));
+        let key = NodeInterface { node: node.to_owned(), interface: place(sample) };
         let interface = match self.interfaces.get(&key) {
             Some(number) => *number,
             None => {
@@ -60,7 +67,7 @@ fn decision(drop: &Drop, sample: &DropSample) -> Decision {
         policy: Some(policy(drop)),
         rule: (stage == "Filter").then(|| sample.name.clone()),
         mode: Some(mode(sample)),
-        backend: sample.name.split_once('>').map(|(_, backend)| backend.to_owned()),
+        backend: counter_name::backend(&sample.name).map(str::to_owned),
         ..Decision::default()
     }
 }

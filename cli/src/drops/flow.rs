@@ -5,8 +5,11 @@ use std::net::IpAddr;
 use etherparse::{Ipv6ExtensionSlice, LaxNetSlice, LaxSlicedPacket, TransportSlice};
 use sluice_plan::protocol::{TCP, UDP};
 
-/// Protocols whose header begins with two ports. The last three are DCCP, SCTP and UDP-Lite.
-const WITH_PORTS: [u8; 5] = [TCP, UDP, 33, 132, 136];
+const DCCP: u8 = 33;
+const SCTP: u8 = 132;
+const UDP_LITE: u8 = 136;
+/// Protocols whose header begins with two ports.
+const WITH_PORTS: [u8; 5] = [TCP, UDP, DCCP, SCTP, UDP_LITE];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Flow {
@@ -45,7 +48,7 @@ impl Flow {
             Some(TransportSlice::Udp(udp)) => {
                 Some(Ports { source: udp.source_port(), destination: udp.destination_port() })
             }
-            // The parser leaves first fragments, truncated headers and the rarer protocols alone.
+            // The parser finds no transport header in a first fragment, a truncated header or a rarer protocol.
             _ if WITH_PORTS.contains(&protocol) && !is_later_fragment(network) => {
                 leading_ports(payload.payload)
             }

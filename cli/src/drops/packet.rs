@@ -13,6 +13,8 @@ use sluice_policy::pattern::DnsMatch;
 use crate::pcap::Frame;
 
 const DNS_PORT: u16 = 53;
+const ETHER_TYPE_IPV4: u16 = 0x0800;
+const ETHER_TYPE_IPV6: u16 = 0x86dd;
 
 /// Returns a line such as `IP 192.0.2.1.4000 > 198.51.100.1.53: UDP A? example.uk`. A frame without IP shows its EtherType.
 pub fn summary(packet: &[u8], length: u32) -> String {
@@ -126,8 +128,8 @@ fn flags(tcp: &TcpSlice<'_>) -> String {
 fn describe_without_ip(sliced: &LaxSlicedPacket<'_>) -> String {
     match (&sliced.link, sliced.ether_payload()) {
         (Some(LinkSlice::Ethernet2(_)), Some(payload)) => match payload.ether_type.0 {
-            0x0800 => "IP, broken header".to_owned(),
-            0x86dd => "IP6, broken header".to_owned(),
+            ETHER_TYPE_IPV4 => "IP, broken header".to_owned(),
+            ETHER_TYPE_IPV6 => "IP6, broken header".to_owned(),
             number => format!("ethertype {number:#06x}"),
         },
         _ => "no IP".to_owned(),

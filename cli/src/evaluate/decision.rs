@@ -54,6 +54,8 @@ pub struct Decider {
 }
 
 impl Decision {
+    /// Combines the entry that decided with the first Drop in Audit mode that matched.
+    ///
     /// If only an audited Drop matched, the decision names it, because the user is looking for that rule.
     pub fn of_filters(
         verdict: &'static str,

@@ -111,7 +111,7 @@ impl Interpreter {
         self.explain_failsafe(frame).map(|(address, _)| address)
     }
 
-    /// Returns that address, and the explanation on a node that has it.
+    /// Returns the address of [`Interpreter::failsafe_address`], and the frame's explanation on a node that has this address.
     pub fn explain_failsafe(&self, frame: &[u8]) -> Option<(IpAddr, Explanation<'_>)> {
         let NodeContext { hook, services, failsafe, node_addresses, .. } = &self.node;
         if !node_addresses.is_empty() {
@@ -149,6 +149,7 @@ impl Interpreter {
             end = end.max(packet.pattern_ends(&rule.matches.patterns));
         }
 
+        // The types of errors are 3, 4, 11 and 12 in ICMP, and 1 to 4 in ICMPv6.
         let is_icmp_error = matches!(packet.transport, Transport::Icmp { icmp_type: 1..=4 | 11 | 12, .. });
         if is_icmp_error
             && !self.node.services.is_empty()

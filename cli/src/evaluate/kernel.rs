@@ -22,6 +22,9 @@ use crate::args::NodeArgs;
 use crate::compile;
 use crate::policies::Policies;
 
+/// A rate in packets per second that no replay reaches.
+const UNLIMITED_RATE: u32 = 1_000_000_000;
+
 pub struct Kernel {
     plan: NodePlan,
     loaded: Loaded,
@@ -32,7 +35,7 @@ impl Kernel {
     pub fn load(policies: &Policies, place: &NodeArgs) -> anyhow::Result<Option<Kernel>> {
         let mut plan = compile::plan(&for_test_runs(policies, place.queue))?;
         // A capture replays faster than it was recorded, so the failsafe's rate limit would give wrong verdicts.
-        plan.failsafe.packets_per_second = 1_000_000_000;
+        plan.failsafe.packets_per_second = UNLIMITED_RATE;
         plan.failsafe.burst = u32::MAX;
         let spec = LoadSpec { hook: place.hook.into(), ..LoadSpec::everything(&plan) };
         let loaded = load(&plan, &spec).map_err(explain_load_error)?;
@@ -46,7 +49,7 @@ impl Kernel {
         Ok(Some(Kernel { plan, loaded }))
     }
 
-    /// No kernel runs a test frame without a whole Ethernet header.
+    /// Whether the frame has a whole Ethernet header, without which no kernel runs it.
     pub fn accepts(&self, frame: &[u8]) -> bool {
         frame.len() >= MIN_FRAME
     }
@@ -76,6 +79,7 @@ impl Kernel {
             XdpAction::Drop => "Drop",
             XdpAction::Pass => "Pass",
             XdpAction::Redirect if outcome.trace.stage == Stage::Filter as u8 => "Redirect",
+            // Only a rule's redirect is shown as one. The redirect of another stage transmits the packet.
             XdpAction::Tx | XdpAction::Redirect => "Tx",
         };
         let trace = outcome.trace;
@@ -89,6 +93,7 @@ impl Kernel {
         Decision::of_filters(verdict, decided, self.entry(trace.audited), trace.malformed != 0)
     }
 
+    /// Returns the policy and the rule of the classifier's entry with this index, or `None` if there is no such entry.
     fn entry(&self, index: u16) -> Option<Decider> {
         let entries: &[Entry] = bytemuck::try_cast_slice(&self.plan.filters.tables.entries).ok()?;
         let entry = entries.get(usize::from(index))?;
@@ -163,8 +168,10 @@ fn for_test_runs(policies: &Policies, queue: u16) -> Policies {
         }
         let lists = filter.rules.iter_mut().map(|rule| &mut rule.matches.patterns.queues);
         for queues in lists.filter(|queues| !queues.is_empty()) {
-            let matches = queues.iter().any(|range| range.contains(&queue));
-            *queues = vec![if matches { 0..=0 } else { 1..=1 }];
+            let has_queue = queues.iter().any(|range| range.contains(&queue));
+            let test_queue = 0..=0;
+            let other_queue = 1..=1;
+            *queues = vec![if has_queue { test_queue } else { other_queue }];
         }
     }
     policies

@@ -7,6 +7,7 @@ use sluice_metallb::{Input, RESOURCES};
 
 use crate::args::Connection;
 use crate::connect::cluster_client;
+use crate::http_status::{FORBIDDEN, NOT_FOUND};
 
 /// The speaker's DaemonSet shows whether MetalLB ignores the exclusion label. Without it, the import prints a note.
 const DAEMON_SETS: [&str; 4] = ["apps", "v1", "DaemonSet", "daemonsets"];
@@ -21,9 +22,9 @@ pub async fn read(connection: &Connection) -> anyhow::Result<Input> {
         let items = match api.list(&ListParams::default()).await {
             Ok(list) => list.items,
             // The set of CRDs depends on MetalLB's version.
-            Err(kube::Error::Api(status)) if status.code == 404 => continue,
-            Err(kube::Error::Api(status)) if status.code == 403 && kind == "DaemonSet" => continue,
-            Err(kube::Error::Api(status)) if status.code == 403 => {
+            Err(kube::Error::Api(status)) if status.code == NOT_FOUND => continue,
+            Err(kube::Error::Api(status)) if status.code == FORBIDDEN && kind == "DaemonSet" => continue,
+            Err(kube::Error::Api(status)) if status.code == FORBIDDEN => {
                 bail!(
                     "you may not list {plural} in all namespaces: get that permission, or pass files with -f"
                 )

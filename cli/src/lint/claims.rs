@@ -15,6 +15,7 @@ pub fn warnings(policies: &Policies) -> Vec<(String, Warning)> {
         pool.namespaces.extend(namespaces.clone());
     }
     pools.extend(policies.fleet.address_pools.iter().map(AddressPool::from));
+    // Without any pool, every address is allowed, so only conflicts between load balancers remain.
     if pools.is_empty() {
         let everything = [IpNet::V4(Default::default()), IpNet::V6(Default::default())];
         pools.push(AddressPool { ranges: everything.map(Into::into).into(), ..AddressPool::default() });

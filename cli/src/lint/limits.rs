@@ -9,10 +9,10 @@ use crate::policies::Policies;
 /// Compiles each group of filters that certainly share a node: those with one selector, and those without any. Returns the
 /// name of each filter that exceeds a limit, with the warning.
 pub fn warnings(policies: &Policies) -> Vec<(String, Warning)> {
-    let mut selectors = Vec::new();
     let mut warnings = Vec::new();
     let sampling: Vec<Filter> = policies.protections.iter().map(Protection::sampling_filter).collect();
     let filters = || policies.filters.iter().chain(&sampling);
+    let mut selectors = Vec::new();
     for filter in filters() {
         if !selectors.contains(&&filter.nodes) {
             selectors.push(&filter.nodes);

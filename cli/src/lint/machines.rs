@@ -13,8 +13,8 @@ pub fn warnings(policies: &Policies, addresses: &[IpAddr]) -> Vec<(String, Warni
     let mut warnings = Vec::new();
     let mut selectors = Vec::new();
     let mut seen = BTreeSet::new();
-    let now = jiff::Timestamp::now().as_millisecond();
-    let active = || policies.filters.iter().filter(move |filter| !filter.has_ended(now));
+    let now_ms = jiff::Timestamp::now().as_millisecond();
+    let active = || policies.filters.iter().filter(move |filter| !filter.has_ended(now_ms));
     for selector in active().map(|filter| &filter.nodes) {
         if selectors.contains(&selector) {
             continue;
@@ -22,7 +22,9 @@ pub fn warnings(policies: &Policies, addresses: &[IpAddr]) -> Vec<(String, Warni
         selectors.push(selector);
         let machine = Machine { addresses: addresses.to_vec(), ..Machine::assumed(selector, active()) };
         for (filter, warning) in machine.warnings(&policies.regions) {
-            if seen.insert((&filter.object.name, warning.rule.clone(), warning.reason)) {
+            // A filter can run on several machines, but each of its warnings is reported once.
+            let is_new = seen.insert((&filter.object.name, warning.rule.clone(), warning.reason));
+            if is_new {
                 warnings.push((filter.object.name.clone(), warning));
             }
         }

@@ -117,11 +117,13 @@ impl<'a> Feed<'a> {
         );
         let answers = Answers { policies, nodes, counters, mitigations, drops };
         match answers.total_failure() {
+            // Only this cause means an outage. An operator that denies the queries, or does not know them, is still reachable.
             Some(failure) if failure.cause == Cause::Failed => bail!("{}", failure.message),
             _ => Ok(answers),
         }
     }
 
+    /// Opens the stream of samples, unless it is already open.
     async fn watch_drops(&mut self, mut operator: Operator) -> Result<(), Failure> {
         if !self.wants_sources {
             return Err(Failure { cause: Cause::Disabled, message: "--no-sources is set".to_owned() });
@@ -134,6 +136,7 @@ impl<'a> Feed<'a> {
     }
 }
 
+/// Returns the response's message, or the cause of its failure.
 fn classify<T>(result: Result<Response<T>, Status>) -> Result<T, Failure> {
     result.map(Response::into_inner).map_err(|status| {
         let (cause, message) = match status.code() {

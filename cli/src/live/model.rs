@@ -77,23 +77,24 @@ impl Model {
         }
         self.operator = OperatorState { error: None, answered_ms: now_ms };
         self.notices.clear();
-        if let Some(policies) = self.accept(Part::Policies, answers.policies) {
+        if let Some(policies) = self.record_answer(Part::Policies, answers.policies) {
             self.policies = policies;
         }
 
-        if let Some(nodes) = self.accept(Part::Nodes, answers.nodes) {
+        if let Some(nodes) = self.record_answer(Part::Nodes, answers.nodes) {
             self.nodes = nodes;
         }
-        let counters = self.accept(Part::Counters, answers.counters);
+        let counters = self.record_answer(Part::Counters, answers.counters);
         if let Some(counters) = &counters {
-            let dropping = self.samples.nodes_since(self.now_ms);
+            let previous_update_ms = self.now_ms;
+            let dropping = self.samples.nodes_since(previous_update_ms);
             self.rates.update(now_ms, &counters.nodes, &self.nodes.nodes, &dropping);
         }
 
-        if let Some(mitigations) = self.accept(Part::Attacks, answers.mitigations) {
+        if let Some(mitigations) = self.record_answer(Part::Attacks, answers.mitigations) {
             self.mitigations = mitigations;
         }
-        self.accept(Part::Sources, answers.drops);
+        self.record_answer(Part::Sources, answers.drops);
         self.samples.expire(now_ms);
         self.traffic_samples.expire(now_ms);
         self.origins.expire(now_ms);
@@ -185,8 +186,9 @@ impl Model {
         Some(Notice { part: Part::Counters, cause: Cause::Late, message })
     }
 
-    /// Returns the new data of a part, which is empty after a denial. `None` means that the earlier data stays.
-    fn accept<T: Default>(&mut self, part: Part, answer: Result<T, Failure>) -> Option<T> {
+    /// Returns the new data of a part, and records a notice if its query has failed. The data is empty after a denial. `None`
+    /// means that the earlier data stays.
+    fn record_answer<T: Default>(&mut self, part: Part, answer: Result<T, Failure>) -> Option<T> {
         match answer {
             Ok(data) => Some(data),
             Err(Failure { cause, message }) => {

@@ -59,7 +59,7 @@ fn draw(screen: &mut Screen, view: &View) -> io::Result<()> {
         _ => (DEFAULT_COLUMNS, DEFAULT_ROWS),
     };
     let mut frame = Vec::new();
-    for (row, line) in (0..height).zip(screen.lines(view, width.into(), height.into())) {
+    for (row, line) in (0..height).zip(screen.lay_out(view, width.into(), height.into())) {
         queue!(frame, MoveTo(0, row), Clear(ClearType::CurrentLine), Print(line.render(width.into())))?;
     }
     // One write for the whole frame avoids flicker.

@@ -31,7 +31,7 @@ fn write_evidence(mitigation: &Mitigation, name: &str, path: &Path) -> anyhow::R
         "the operator sent no evidence for {name}: you need permission to patch xdpmitigations.sluice.dev"
     );
     let mut writer = Writer::create(path)?;
-    let interface = writer.interface("", &format!("samples of XdpMitigation {name}"))?;
+    let interface = writer.unnamed_interface(&format!("samples of XdpMitigation {name}"))?;
     for packet in &mitigation.evidence {
         let time = Duration::from_millis(packet.at.try_into().unwrap_or_default());
         writer.write_plain(interface, &Frame::new(&packet.packet, packet.length, time))?;

@@ -19,7 +19,9 @@ impl Dropping {
         let is_announced = status.upstream.as_ref().is_some_and(|upstream| !upstream.announced_to.is_empty());
         let is_armed = is_enforced && !status.armed_by.is_empty();
         if is_announced || is_armed {
-            return if status.message.is_none() { Dropping::Everywhere } else { Dropping::Partly };
+            // The message says why a part of the flood is not dropped.
+            let has_gap = status.message.is_some();
+            return if has_gap { Dropping::Partly } else { Dropping::Everywhere };
         }
 
         let Some(nodes) = &status.nodes else { return Dropping::Nowhere };

@@ -10,6 +10,7 @@ use crate::output::{Tone, style};
 /// Returns the lines to print. Control characters in the node's text are escaped.
 pub fn lines(node: &NodeStatus, findings: &[Finding]) -> Vec<String> {
     let nics = node.facts.as_ref().map_or(&[][..], |facts| &facts.nics);
+    // An older agent sends no details at all, so every interface is shown then.
     let has_details = nics.iter().any(|nic| nic.details.is_some());
     let (shown, omitted): (Vec<&Nic>, Vec<&Nic>) =
         nics.iter().partition(|nic| nic.details.is_some() || !has_details);
@@ -60,13 +61,15 @@ fn interface(nic: &Nic, node_nics: &[Nic]) -> Vec<String> {
     let details = nic.details.as_ref().unwrap_or(&no_details);
     let identity = [&nic.driver, &details.bus_address, &nic.mac].map(|text| Some(text.clone()));
     let roles = [text_if(nic.default_route, "default route"), labelled("member of", &details.controller)];
+    let [active_offloads, inactive_offloads] = [true, false].map(|active| offloads(details, active));
+    // A row without a label continues the previous one.
     let mut rows = vec![
         ("link", link(nic, details)),
         ("xdp", xdp(nic)),
         ("errors", errors(nic)),
         ("queues", queues(nic, details)),
-        ("offloads", offloads(details, true)),
-        ("", offloads(details, false)),
+        ("offloads", active_offloads),
+        ("", inactive_offloads),
     ];
     if let Some(sriov) = &details.sriov {
         rows.push(("sr-iov", format!("{} of {} virtual functions enabled", sriov.enabled, sriov.max)));

@@ -31,7 +31,8 @@ pub fn diagnose(node: &NodeStatus, now_ms: i64) -> Vec<Finding> {
 fn agent(node: &NodeStatus) -> Option<Finding> {
     let nics = node.facts.as_ref().map_or(&[][..], |facts| &facts.nics);
     let check_agent = "check that the agent runs on the node, and read its log";
-    if !node.connected && node.last_seen == 0 {
+    let has_never_connected = !node.connected && node.last_seen == 0;
+    if has_never_connected {
         let message = "no agent has connected from this node, so its NICs are unknown";
         Some(Finding::new(Severity::Warning, "NoAgent", message, check_agent))
     } else if !node.connected {

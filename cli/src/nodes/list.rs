@@ -16,6 +16,7 @@ pub fn print(nodes: &[NodeStatus], wide: bool) -> anyhow::Result<()> {
     for node in nodes {
         let nics = node.facts.iter().flat_map(|facts| &facts.nics).filter(|nic| nic.name != "lo");
         let mut lines: Vec<Vec<Cell>> = nics.map(|nic| nic_cells(nic, wide)).collect();
+        // A node without interfaces still gets its line.
         if lines.is_empty() {
             lines.push(Vec::new());
         }
@@ -43,9 +44,10 @@ fn heads(wide: bool) -> Vec<Head> {
 }
 
 fn node_cells(node: &NodeStatus, wide: bool) -> Vec<Cell> {
+    let has_never_connected = node.last_seen == 0;
     let agent = if node.connected {
         toned("connected", Tone::Good)
-    } else if node.last_seen == 0 {
+    } else if has_never_connected {
         toned("none", Tone::Bad)
     } else {
         toned("silent", Tone::Bad)

@@ -44,6 +44,7 @@ fn encoded_name(text: &str) -> Result<Vec<u8>, String> {
             encoded.push(byte.ok_or_else(wildcard_error)?);
         }
     }
+    // The empty root label ends the name.
     encoded.push(0);
     Ok(encoded)
 }

@@ -9,6 +9,9 @@ const ROUTING: u8 = 43;
 const FRAGMENT: u8 = 44;
 const AUTHENTICATION: u8 = 51;
 const DESTINATION_OPTIONS: u8 = 60;
+/// The next header and the length, with which an extension header begins.
+const FIXED_BYTES: usize = 2;
+const UNIT_BYTES: usize = 8;
 
 pub fn header(layer: &mut Layer, inner: &Inner) -> Result<Inner, String> {
     let next = match layer.given_number("next")? {
@@ -32,9 +35,10 @@ pub fn header(layer: &mut Layer, inner: &Inner) -> Result<Inner, String> {
 /// Returns the length field and the data. The length counts 8-byte units after the first. Zeros (Pad1) pad the data.
 fn length_and_data(layer: &mut Layer) -> Result<Vec<u8>, String> {
     let mut data = layer.bytes("data")?;
-    let length = (data.len() + 2).next_multiple_of(8);
-    data.resize(length - 2, 0);
-    let units = u8::try_from(length / 8 - 1).map_err(|_| "data is longer than 2046 bytes: shorten it")?;
+    let length = (data.len() + FIXED_BYTES).next_multiple_of(UNIT_BYTES);
+    data.resize(length - FIXED_BYTES, 0);
+    let units =
+        u8::try_from(length / UNIT_BYTES - 1).map_err(|_| "data is longer than 2046 bytes: shorten it")?;
     Ok([&[units][..], &data].concat())
 }
 
@@ -43,6 +47,7 @@ fn authentication() -> Vec<u8> {
     [&[4][..], &[0; 22]].concat()
 }
 
+/// Returns a reserved byte, the 13-bit offset with three bits of flags, and the identification.
 fn fragment(layer: &mut Layer) -> Result<Vec<u8>, String> {
     let offset = fragment_offset(layer.number("offset", 0)?)?.value();
     let offset_and_flags = offset << 3 | layer.bit_field("more", 1)?;

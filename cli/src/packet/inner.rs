@@ -1,5 +1,9 @@
 //! The partly built packet that each layer wraps.
 
+/// These identify a bare payload. RFC 3692 and IEEE 802 reserve them for experiments.
+const EXPERIMENTAL_PROTOCOL: u8 = 253;
+const EXPERIMENTAL_ETHER_TYPE: u16 = 0x88b5;
+
 /// The layers built so far, with the EtherType or IP protocol by which the enclosing layer identifies them.
 #[derive(Debug, Default)]
 pub struct Inner {
@@ -16,8 +20,7 @@ impl Inner {
         match self.protocol {
             Some(number) => Ok(number),
             None if self.ether_type.is_some() => Err(format!("{} cannot follow it", self.name)),
-            // Reserved for experiments (RFC 3692).
-            None => Ok(253),
+            None => Ok(EXPERIMENTAL_PROTOCOL),
         }
     }
 
@@ -27,8 +30,7 @@ impl Inner {
             None if self.protocol.is_some() => {
                 Err(format!("{} must follow ip or ip6: insert one of them", self.name))
             }
-            // Reserved for experiments (IEEE 802, local experimental).
-            None => Ok(0x88b5),
+            None => Ok(EXPERIMENTAL_ETHER_TYPE),
         }
     }
 }

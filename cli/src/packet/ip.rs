@@ -43,6 +43,7 @@ pub fn v4(layer: &mut Layer, inner: &Inner) -> Result<Inner, String> {
     };
     header.header_checksum = header.calc_header_checksum();
     let mut bytes = header.to_bytes().to_vec();
+    // The library cannot write a wrong version or header length. They are the two halves of the first byte.
     let version = layer.number("version", 4u8)? & 0x0f;
     let header_words = layer.number("ihl", bytes[0] & 0x0f)? & 0x0f;
     bytes[0] = (version << 4) | header_words;
@@ -64,6 +65,7 @@ pub fn v6(layer: &mut Layer, inner: &Inner) -> Result<Inner, String> {
         destination: layer.take("dst", ipv6)?.unwrap_or(HOST6).octets(),
     };
     let mut bytes = header.to_bytes().to_vec();
+    // The library cannot write a wrong version. It is the upper half of the first byte.
     let version = layer.number("version", 6u8)? & 0x0f;
     bytes[0] = (version << 4) | (bytes[0] & 0x0f);
     bytes.extend(&inner.bytes);

@@ -9,6 +9,10 @@ use super::layer::{Layer, ipv4, mac};
 
 const HOST: [u8; 6] = [2, 0, 0, 0, 0, 2];
 const SENDER: [u8; 6] = [2, 0, 0, 0, 0, 1];
+const UNKNOWN_MAC: [u8; 6] = [0; 6];
+/// The EtherType of an IEEE 802.1Q tag.
+const VLAN_TAG_TYPE: u16 = 0x8100;
+const ARP_REQUEST: u16 = 1;
 
 pub fn ethernet(layer: &mut Layer, inner: &Inner) -> Result<Inner, String> {
     let header = Ethernet2Header {
@@ -34,7 +38,7 @@ pub fn vlan(layer: &mut Layer, inner: &Inner) -> Result<Inner, String> {
             None => inner.ether_type()?,
         }),
     };
-    let tpid = layer.number("tpid", 0x8100)?;
+    let tpid = layer.number("tpid", VLAN_TAG_TYPE)?;
     Ok(Inner {
         bytes: [&header.to_bytes()[..], &inner.bytes].concat(),
         ether_type: Some(tpid),
@@ -45,14 +49,14 @@ pub fn vlan(layer: &mut Layer, inner: &Inner) -> Result<Inner, String> {
 pub fn arp(layer: &mut Layer, inner: &Inner) -> Result<Inner, String> {
     let source = layer.take("src", ipv4)?.unwrap_or(super::ip::CLIENT4);
     let destination = layer.take("dst", ipv4)?.unwrap_or(super::ip::HOST4);
-    let operation = ArpOperation(layer.number("op", 1)?);
+    let operation = ArpOperation(layer.number("op", ARP_REQUEST)?);
     let packet = ArpPacket::new(
         ArpHardwareId::ETHERNET,
         EtherType::IPV4,
         operation,
         &SENDER,
         &source.octets(),
-        &[0; 6],
+        &UNKNOWN_MAC,
         &destination.octets(),
     )
     .expect("MAC and IPv4 addresses have valid lengths");

@@ -2,22 +2,32 @@
 
 use super::layer::{hex, integer};
 
+/// The kinds of options.
+const END_OF_LIST: u8 = 0;
+const NO_OPERATION: u8 = 1;
+const MAX_SEGMENT_SIZE: u8 = 2;
+const WINDOW_SCALE: u8 = 3;
+const SACK_PERMITTED: u8 = 4;
+const TIMESTAMPS: u8 = 8;
+
 /// Each item of the list is a named option or hexadecimal bytes.
 pub fn parse(text: &str) -> Result<Vec<u8>, String> {
     let options: Result<Vec<Vec<u8>>, String> = text.split(',').map(option).collect();
     Ok(options?.concat())
 }
 
+/// Encodes one option as its kind, its total length and its value. `eol` and `nop` have only a kind.
 fn option(text: &str) -> Result<Vec<u8>, String> {
     let parts: Vec<&str> = text.split(':').collect();
-    let timestamps =
-        |value: u32, echoed: u32| [&[8, 10][..], &value.to_be_bytes(), &echoed.to_be_bytes()].concat();
+    let timestamps = |value: u32, echoed: u32| {
+        [&[TIMESTAMPS, 10][..], &value.to_be_bytes(), &echoed.to_be_bytes()].concat()
+    };
     Ok(match parts[..] {
-        ["eol"] => vec![0],
-        ["nop"] => vec![1],
-        ["mss", size] => [[2, 4], number::<u16>(size)?.to_be_bytes()].concat(),
-        ["ws", scale] => vec![3, 3, number(scale)?],
-        ["sok"] => vec![4, 2],
+        ["eol"] => vec![END_OF_LIST],
+        ["nop"] => vec![NO_OPERATION],
+        ["mss", size] => [[MAX_SEGMENT_SIZE, 4], number::<u16>(size)?.to_be_bytes()].concat(),
+        ["ws", scale] => vec![WINDOW_SCALE, 3, number(scale)?],
+        ["sok"] => vec![SACK_PERMITTED, 2],
         ["ts"] => timestamps(1, 0),
         ["ts", value] => timestamps(number(value)?, 0),
         ["ts", value, echoed] => timestamps(number(value)?, number(echoed)?),

@@ -14,13 +14,17 @@ const SYN: u8 = 0b10;
 /// Offsets in the TCP header.
 const DATA_OFFSET_BYTE: usize = 12;
 const FLAGS_BYTE: usize = 13;
+/// The ports of a description that names none.
+const CLIENT_PORT: u16 = 40_000;
+const HTTP_PORT: u16 = 80;
+const DNS_PORT: u16 = 53;
 
 fn with_header(protocol: IpNumber, header: &[u8], inner: &Inner) -> Inner {
     Inner { bytes: [header, &inner.bytes].concat(), protocol: Some(protocol.0), ..Inner::default() }
 }
 
 pub fn tcp(layer: &mut Layer, inner: &Inner) -> Result<Inner, String> {
-    let (source, destination) = ports(layer, 80)?;
+    let (source, destination) = ports(layer, HTTP_PORT)?;
     let mut header =
         TcpHeader::new(source, destination, layer.number("seq", 1)?, layer.number("window", 65535)?);
     header.acknowledgment_number = layer.number("ack", 0)?;
@@ -72,7 +76,7 @@ fn flags_by_letters(word: &str) -> Option<u8> {
 }
 
 pub fn udp(layer: &mut Layer, inner: &Inner) -> Result<Inner, String> {
-    let (source_port, destination_port) = ports(layer, 53)?;
+    let (source_port, destination_port) = ports(layer, DNS_PORT)?;
     let length = layer.number("len", (UdpHeader::LEN + inner.bytes.len()) as u16)?;
     let header = UdpHeader { source_port, destination_port, length, checksum: 0 };
     Ok(with_header(IpNumber::UDP, &header.to_bytes(), inner))
@@ -85,14 +89,15 @@ pub fn ports_only(layer: &mut Layer, inner: &Inner) -> Result<Inner, String> {
         "sctp" => (IpNumber::SCTP, 12),
         _ => (IpNumber::UDP_LITE, 8),
     };
-    let (source, destination) = ports(layer, 80)?;
+    let (source, destination) = ports(layer, HTTP_PORT)?;
     let mut header = [source.to_be_bytes(), destination.to_be_bytes()].concat();
     header.resize(length, 0);
     Ok(with_header(protocol, &header, inner))
 }
 
+/// Reads the source port and the destination port.
 fn ports(layer: &mut Layer, default_destination: u16) -> Result<(u16, u16), String> {
-    Ok((layer.number("sport", 40_000)?, layer.number("dport", default_destination)?))
+    Ok((layer.number("sport", CLIENT_PORT)?, layer.number("dport", default_destination)?))
 }
 
 pub fn icmp(layer: &mut Layer, inner: &Inner) -> Result<Inner, String> {
@@ -110,7 +115,8 @@ pub fn gre(layer: &mut Layer, inner: &Inner) -> Result<Inner, String> {
         Some(number) => number,
         None => inner.ether_type()?,
     };
-    Ok(with_header(IpNumber::GRE, &[&[0, 0][..], &ether_type.to_be_bytes()].concat(), inner))
+    let flags_and_version = [0u8; 2];
+    Ok(with_header(IpNumber::GRE, &[&flags_and_version[..], &ether_type.to_be_bytes()].concat(), inner))
 }
 
 pub fn esp(layer: &mut Layer, inner: &Inner) -> Result<Inner, String> {

@@ -26,7 +26,9 @@ pub struct Report {
     pub attack: Size,
     pub baseline: Size,
     pub patterns: Vec<PatternReport>,
+    /// The share of the attack capture that the patterns match, from 0 to 1.
     pub covered: f64,
+    /// The reason why a notable part of the attack has no safe pattern.
     pub remainder: Option<String>,
     pub notes: Vec<String>,
 }

@@ -23,6 +23,13 @@ const VERDICT_OPTION: u16 = 7;
 const XDP_VERDICT_TYPE: u8 = 2;
 /// The format counts nanoseconds in 64 bits.
 const LATEST_TIME: Duration = Duration::from_nanos(u64::MAX);
+const NO_SNAP_LENGTH: u32 = 0;
+/// The values of the kernel's `enum xdp_action`.
+const XDP_ABORTED: u64 = 0;
+const XDP_DROP: u64 = 1;
+const XDP_PASS: u64 = 2;
+const XDP_TX: u64 = 3;
+const XDP_REDIRECT: u64 = 4;
 
 pub struct Writer {
     path: PathBuf,
@@ -65,10 +72,14 @@ impl Writer {
         Ok(Writer { path: path.to_owned(), out: out.map_err(|error| write_error(path, error))? })
     }
 
+    pub fn unnamed_interface(&mut self, description: &str) -> anyhow::Result<u32> {
+        self.interface("", description)
+    }
+
     /// Adds an interface description and returns its number. `name` may be empty.
     pub fn interface(&mut self, name: &str, description: &str) -> anyhow::Result<u32> {
         let number = self.out.interfaces().len() as u32;
-        let mut interface = InterfaceDescriptionBlock::new(DataLink::ETHERNET, 0);
+        let mut interface = InterfaceDescriptionBlock::new(DataLink::ETHERNET, NO_SNAP_LENGTH);
         if !name.is_empty() {
             interface.options.push(InterfaceDescriptionOption::IfName(printable(name)));
         }
@@ -125,7 +136,7 @@ impl Writer {
     pub fn finish(mut self) -> anyhow::Result<()> {
         // libpcap rejects a file without an interface.
         if self.out.interfaces().is_empty() {
-            self.interface("", "no packets were captured")?;
+            self.unnamed_interface("no packets were captured")?;
         }
         self.out.into_inner().flush().with_context(|| self.path.display().to_string())
     }
@@ -134,11 +145,11 @@ impl Writer {
 /// Returns the option with the verdict type and `enum xdp_action`.
 fn verdict(decision: &Decision) -> CommonOption<'static> {
     let action: u64 = match decision.verdict {
-        "Aborted" => 0,
-        "Drop" => 1,
-        "Tx" => 3,
-        "Redirect" => 4,
-        _ => 2,
+        "Aborted" => XDP_ABORTED,
+        "Drop" => XDP_DROP,
+        "Tx" => XDP_TX,
+        "Redirect" => XDP_REDIRECT,
+        _ => XDP_PASS,
     };
     let value = [&[XDP_VERDICT_TYPE][..], &action.to_le_bytes()].concat();
     CommonOption::Unknown(UnknownOption { code: VERDICT_OPTION, value: value.into() })

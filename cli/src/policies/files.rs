@@ -39,8 +39,10 @@ pub fn read(args: &PolicyFiles, problems: &mut Vec<String>) -> anyhow::Result<Ve
         };
         for file in files {
             let (name, text) = read_text(&file)?;
+            // A fleet.yaml that the user has named may still hold ordinary objects.
+            let is_named_by_user = file == *path;
             let is_fleet =
-                file == *path && file.ends_with(FLEET_FILE) && parse_documents(&name, &text).is_err();
+                is_named_by_user && file.ends_with(FLEET_FILE) && parse_documents(&name, &text).is_err();
             let contents = if is_fleet {
                 Contents { fleet: or_report(fleet::read(&name, &text), problems), ..Contents::default() }
             } else {

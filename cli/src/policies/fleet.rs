@@ -62,6 +62,7 @@ pub fn in_manifests(name: &Path, text: &str) -> Option<Result<FleetFile, Vec<Pro
     None
 }
 
+/// Reads the configuration from Helm values. Returns `None` if the document has none.
 fn in_values(origin: &Origin, document: &Value) -> Option<Result<FleetFile, Vec<Problem>>> {
     let has_values =
         |path: &&str| CHART_KEYS.iter().any(|key| document.pointer(&format!("{path}/{key}")).is_some());
@@ -88,6 +89,7 @@ fn field_path(pointer: &str) -> String {
 
 /// Returns the chart's values that differ from a fleet's own defaults.
 fn chart_defaults() -> Value {
+    // These are the ports of SSH, the kubelet, the operator, the API server, and etcd's clients and peers.
     let ports =
         [22, 10250, OPERATOR_PORT, 6443, 2379, 2380].map(|port| json!({"port": port, "protocol": TCP}));
     json!({"failsafe": {"ports": ports, "packetsPerSecond": 10_000, "burst": 20_000}})
@@ -107,7 +109,7 @@ fn merge(defaults: &mut Value, values: &Value) {
     }
 }
 
-/// The chart moves the entry of the default port, unless the new port has its own.
+/// Changes the operator's failsafe port to `port`, as the chart does, unless the failsafe already lists that port.
 fn move_operator_port(fleet: &mut Fleet, port: u16) {
     let ports = &mut fleet.failsafe.ports;
     let position = |port| ports.iter().position(|entry| (entry.port, entry.protocol) == (port, TCP));
@@ -118,9 +120,10 @@ fn move_operator_port(fleet: &mut Fleet, port: u16) {
     }
 }
 
-/// Gives each error the line of its field in the enclosing file. A message has the field's path before its first colon.
+/// Parses a configuration that is embedded in another file, and gives each error the line of its field in that file.
 fn parse_nested(origin: &Origin, text: &str) -> Result<FleetFile, Vec<Problem>> {
     let locate = |Problem { message, .. }| {
+        // The field's path is the last word before the message's first colon.
         let path = message.split(':').next().and_then(|head| head.rsplit(' ').next());
         Problem { place: origin.place(path.unwrap_or_default()), message }
     };

@@ -7,7 +7,9 @@ use sluice_plan::Fleet;
 
 pub fn resolve(name: &str) -> HostState {
     // The final dot turns the search domains off, as in the operator.
-    match (format!("{name}."), 0).to_socket_addrs() {
+    let absolute_name = format!("{name}.");
+    let any_port: u16 = 0;
+    match (absolute_name, any_port).to_socket_addrs() {
         Ok(sockets) => {
             HostState { addresses: sockets.map(|socket| socket.ip()).collect(), ..HostState::default() }
         }

@@ -49,9 +49,9 @@ impl SetFiles {
         let is_unfetched = |list: &ListRef| !fetch && matches!(list, ListRef::Feed(_) | ListRef::Host(_));
         let empty = list_of(&[]);
         let full = list_of(&[IpNet::V4(Default::default()), IpNet::V6(Default::default())]);
-        // The unfetched lists of the set `filled` have every address, and all others have none.
-        let list_state = |set: &SetDefinition, wanted: &ListRef, filled: &str| match wanted {
-            _ if is_unfetched(wanted) && set.object.name == filled => Some(full.clone()),
+        // An unfetched list counts as empty. In the set that `filled` names, it counts as having every address instead.
+        let list_state = |set: &SetDefinition, wanted: &ListRef, filled: Option<&str>| match wanted {
+            _ if is_unfetched(wanted) && filled == Some(set.object.name.as_str()) => Some(full.clone()),
             _ if is_unfetched(wanted) => Some(empty.clone()),
             ListRef::Feed(feed) => fetched.get(feed).cloned(),
             ListRef::Host(name) => Some(super::hosts::resolve(name).list()),
@@ -59,9 +59,9 @@ impl SetFiles {
         };
         let definitions =
             self.definitions.iter().map(|(name, definition)| (name.as_str(), definition)).collect();
-        let now = jiff::Timestamp::now().as_millisecond();
+        let now_ms = jiff::Timestamp::now().as_millisecond();
         let resolutions =
-            resolve(&definitions, &|set, wanted| list_state(set, wanted, ""), &BTreeMap::new(), now);
+            resolve(&definitions, &|set, wanted| list_state(set, wanted, None), &BTreeMap::new(), now_ms);
 
         for (name, set) in &self.definitions {
             if !set.lists.iter().any(is_unfetched) {
@@ -71,8 +71,13 @@ impl SetFiles {
                 let note = format!("XdpAddressSet/{name}: {list} counts as empty: pass --fetch to read it");
                 eprintln!("note: {}", printable(&note));
             }
-            let if_filled =
-                resolve(&definitions, &|set, wanted| list_state(set, wanted, name), &resolutions, now);
+            // The other extreme lets `test` find the verdicts that depend on this set's unfetched lists.
+            let if_filled = resolve(
+                &definitions,
+                &|set, wanted| list_state(set, wanted, Some(name.as_str())),
+                &resolutions,
+                now_ms,
+            );
             for (name, resolution) in if_filled {
                 if let Some(contents) = resolution.contents {
                     policies.possible_sets.push((name, contents.addresses.clone()));
@@ -95,8 +100,8 @@ impl SetFiles {
         let mut fetched = BTreeMap::new();
         for feed in feeds {
             let previous = FeedState::default();
-            let now = jiff::Timestamp::now().as_millisecond();
-            let current = runtime.block_on(fetch_once(&fetcher, feed, &previous, &targets, now));
+            let now_ms = jiff::Timestamp::now().as_millisecond();
+            let current = runtime.block_on(fetch_once(&fetcher, feed, &previous, &targets, now_ms));
             fetched.insert(feed.clone(), current.state);
         }
         Ok(fetched)

@@ -31,6 +31,7 @@ pub async fn write(connection: &Connection, name: &str, command: RolloutCommand)
     }
 
     let filters: Api<XdpFilter> = Api::all(cluster_client(connection).await?);
+    // For the other commands the second value is null, which removes that annotation.
     let annotations = json!({ANNOTATION: command, STOP_ANNOTATION: stops.then_some(&command)});
     let patch = Patch::Merge(json!({"metadata": {"annotations": annotations}}));
     // Flux removes the fields of every manager whose name starts with "kubectl".

@@ -13,22 +13,26 @@ use crate::args::{Connection, History, Output};
 use crate::connect::{answer, connect};
 use crate::output::{Head, Tone, print_line, print_structured, print_table, style, table};
 
+/// The number of unchanged lines around each change in a diff.
+const CONTEXT_LINES: usize = 3;
+
 struct Version {
     generation: i64,
-    since: String,
+    active_since: String,
     spec: Value,
 }
 
 pub async fn run(connection: &Connection, args: &History) -> anyhow::Result<ExitCode> {
     let mut operator = connect(connection).await?;
+    // This fails with a clear message if the filter does not exist or has no rollout.
     rollout_of(&mut operator, &args.filter).await?;
     let request = ListRequest { name: args.filter.clone() };
     let revisions = answer(operator.list_revisions(request).await)?.revisions;
     let parse = |revision: sluice_proto::v1::Revision| {
         let spec =
             serde_json::from_str(&revision.spec).context("the operator's response is not valid JSON")?;
-        let since = jiff::Timestamp::from_millisecond(revision.at).unwrap_or_default();
-        Ok(Version { generation: revision.generation, since: format!("{since:.0}"), spec })
+        let active_since = jiff::Timestamp::from_millisecond(revision.at).unwrap_or_default();
+        Ok(Version { generation: revision.generation, active_since: format!("{active_since:.0}"), spec })
     };
 
     let versions: Vec<Version> = revisions.into_iter().map(parse).collect::<anyhow::Result<_>>()?;
@@ -44,20 +48,20 @@ pub async fn run(connection: &Connection, args: &History) -> anyhow::Result<Exit
 }
 
 fn structured(version: &Version) -> Value {
-    json!({"generation": version.generation, "at": version.since, "spec": version.spec})
+    json!({"generation": version.generation, "at": version.active_since, "spec": version.spec})
 }
 
 fn print_list(versions: &[Version]) -> anyhow::Result<()> {
     let mut rows = table(&[Head::Number("GENERATION"), Head::Text("SINCE"), Head::Text("LINES")]);
     let mut before: Option<String> = None;
     for version in versions {
-        let lines = yaml(&version.spec)?;
+        let spec_text = yaml(&version.spec)?;
         let changed = match &before {
-            Some(before) => count_changes(before, &lines),
+            Some(before) => count_changes(before, &spec_text),
             None => "-".to_owned(),
         };
-        rows.add_row([Cell::new(version.generation), Cell::new(&version.since), Cell::new(changed)]);
-        before = Some(lines);
+        rows.add_row([Cell::new(version.generation), Cell::new(&version.active_since), Cell::new(changed)]);
+        before = Some(spec_text);
     }
     Ok(print_table(&rows)?)
 }
@@ -75,6 +79,7 @@ fn print_changes(versions: &[Version], generation: i64) -> anyhow::Result<()> {
         bail!("generation {generation} is not in the history, which has {}", known.join(", "));
     };
     let after = yaml(&versions[index].spec)?;
+    // The oldest generation has nothing to be compared with, so it is printed in full.
     if index == 0 {
         return Ok(print_line(after.trim_end())?);
     }
@@ -84,7 +89,8 @@ fn print_changes(versions: &[Version], generation: i64) -> anyhow::Result<()> {
     let diff = TextDiff::from_lines(&before_text, &after);
     let old_heading = format!("generation {}", before.generation);
     let new_heading = format!("generation {generation}");
-    let text = diff.unified_diff().context_radius(3).header(&old_heading, &new_heading).to_string();
+    let text =
+        diff.unified_diff().context_radius(CONTEXT_LINES).header(&old_heading, &new_heading).to_string();
     for line in text.lines() {
         let tone = match line.as_bytes().first() {
             Some(b'+') => Some(Tone::Good),

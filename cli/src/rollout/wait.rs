@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep};
 use super::state::{filter_in, is_complete, is_rejected, with_rollout};
 use crate::args::Connection;
 use crate::connect::{Outage, cluster_client, connect, is_cluster, policies};
+use crate::http_status::FORBIDDEN;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Time for the operator to see a recent change, such as a rollout command or an address set that the filter lacked.
@@ -41,12 +42,12 @@ pub async fn until_complete(
                 if progress != Progress::Stalled {
                     last_active = now;
                 }
-                let end = match progress {
+                let stop_at = match progress {
                     Progress::Unread | Progress::Advancing => deadline,
                     Progress::Stalled => deadline.min(last_active + GRACE_PERIOD),
                     Progress::Ended => now,
                 };
-                if now >= end {
+                if now >= stop_at {
                     if progress == Progress::Unread {
                         bail!("the operator has not read the latest generation of XdpFilter {name} yet");
                     }
@@ -116,6 +117,7 @@ struct SavedGeneration {
 }
 
 impl SavedGeneration {
+    /// Whether the operator's status describes this generation or a later one.
     fn is_read(&self, filter: Option<&PolicyStatus>) -> bool {
         filter.is_some_and(|filter| filter.uid == self.uid && filter.generation >= self.generation)
     }
@@ -130,7 +132,7 @@ async fn saved_generation(connection: &Connection, name: &str) -> anyhow::Result
     // Use `list` instead of `get`, because the operator requires that permission too.
     let by_name = ListParams::default().fields(&format!("metadata.name={name}"));
     let response = match filters.list_metadata(&by_name).await {
-        Err(kube::Error::Api(status)) if status.code == 403 => return Ok(None),
+        Err(kube::Error::Api(status)) if status.code == FORBIDDEN => return Ok(None),
         response => response.with_context(|| format!("reading XdpFilter {name}"))?,
     };
     Ok(response.items.into_iter().next().map(|filter| SavedGeneration {

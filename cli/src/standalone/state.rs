@@ -38,7 +38,7 @@ impl State {
             return Err(error);
         }
         let mut temporary = temporary_directory()?;
-        if copy(configured, temporary.path()).is_err() || repair(temporary.path()).await.is_err() {
+        if copy_and_repair(configured, temporary.path()).await.is_err() {
             temporary = temporary_directory()?;
             repair(temporary.path()).await?;
         }
@@ -64,6 +64,12 @@ pub fn lock(state: &Path) -> anyhow::Result<Option<File>> {
     }
 }
 
+async fn copy_and_repair(from: &Path, to: &Path) -> anyhow::Result<()> {
+    copy(from, to)?;
+    repair(to).await
+}
+
+/// Checks that the directory is writable, and replaces the damaged files of the operator and the agent.
 async fn repair(state: &Path) -> anyhow::Result<()> {
     let data = state.join("operator");
     let agent = state.join("agent");
@@ -72,7 +78,8 @@ async fn repair(state: &Path) -> anyhow::Result<()> {
     let mut probe = tempfile::tempfile_in(&data)?;
     io::copy(&mut io::repeat(0).take(NEEDED_BYTES), &mut probe)?;
     drop(probe);
-    if repair::repair_pki(&data)? {
+    let is_ca_lost = repair::repair_pki(&data)?;
+    if is_ca_lost {
         for signed in [data.join("raft"), agent.join(store::FILE)] {
             repair::set_aside(&signed, "its CA is lost")?;
         }

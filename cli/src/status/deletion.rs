@@ -20,8 +20,8 @@ pub async fn confirm_deletion(connection: &Connection) -> anyhow::Result<ExitCod
     Ok(ExitCode::SUCCESS)
 }
 
-/// Describes the effect of the confirmation. `policies` are those from before it, if they could be listed. `is_awaited` means that
-/// the operator has asked for it.
+/// Describes the effect of the confirmation. `policies` is the list from before the confirmation, or `None` if the user may not
+/// list them. `is_awaited` means that the operator was holding a deletion back.
 fn summary(policies: Option<&[PolicyStatus]>, is_awaited: bool) -> String {
     let was_held = is_awaited
         || policies.is_none_or(|policies| policies.iter().any(|policy| policy.reason == MASS_DELETION));

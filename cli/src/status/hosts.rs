@@ -7,6 +7,9 @@ use sluice_proto::v1::HostAddresses;
 
 use crate::output::{Head, print_line, print_table, time_span, wide_table};
 
+/// A longer list is shortened to two addresses and a count.
+const MAX_LISTED_ADDRESSES: usize = 3;
+
 pub fn print(hosts: &[HostAddresses]) -> std::io::Result<()> {
     if hosts.is_empty() {
         return Ok(());
@@ -27,7 +30,7 @@ pub fn print(hosts: &[HostAddresses]) -> std::io::Result<()> {
 /// Names the first addresses. `-o json` has them all.
 fn summary(addresses: &[String]) -> String {
     match addresses {
-        [first, second, others @ ..] if others.len() > 1 => {
+        [first, second, others @ ..] if addresses.len() > MAX_LISTED_ADDRESSES => {
             format!("{first},{second} and {} more", others.len())
         }
         all => all.join(","),

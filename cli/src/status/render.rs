@@ -176,6 +176,7 @@ fn set_heads(wide: bool) -> Vec<Head> {
     heads
 }
 
+/// Returns the headings of a kind whose rows end with [`progress_cells`]. `of_kind` follows the name.
 fn heads(name_heading: &'static str, of_kind: &[Head], wide: bool) -> Vec<Head> {
     let mut heads = vec![Head::Text(name_heading)];
     heads.extend(of_kind);
@@ -260,7 +261,8 @@ fn set_cells(mut cells: Vec<Cell>, policy: &PolicyStatus, wide: bool) -> Vec<Cel
 
 /// Returns the time of the last fetch in RFC 3339 format, in whole seconds.
 fn fetched(set: &SetStatus) -> Option<String> {
-    if set.last_fetch <= 0 {
+    let was_fetched = set.last_fetch > 0;
+    if !was_fetched {
         return None;
     }
     let time = jiff::Timestamp::from_second(set.last_fetch / 1000).ok()?;

@@ -15,6 +15,7 @@ use crate::output::{print_json_line, print_line, print_structured};
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Clears the terminal and moves the cursor to the top.
 const CLEAR: &str = "\x1b[2J\x1b[H";
+const ANY_NAME: &str = "";
 
 /// Prints the policies whenever their status changes, until standard output is closed. Retries if the operator becomes
 /// unreachable.
@@ -25,11 +26,13 @@ pub async fn watch(connection: &Connection, output: Output) -> anyhow::Result<In
     let mut operator = Some(connect(connection).await?);
     let mut last = LastOutput::default();
     loop {
-        match policies(connection, &mut operator, "").await {
-            Ok(response) if !last.needs_printing(&response) => {}
+        match policies(connection, &mut operator, ANY_NAME).await {
             Ok(response) => {
-                show(&response, output, last.shown.is_none())?;
-                last.shown = Some(response);
+                let must_print = last.record_success(&response);
+                if must_print {
+                    show(&response, output, last.shown.is_none())?;
+                    last.shown = Some(response);
+                }
             }
             Err(error) => last.outage.report(&error),
         }
@@ -45,9 +48,12 @@ struct LastOutput {
 }
 
 impl LastOutput {
+    /// Ends any outage, and returns whether the response must be printed.
+    ///
     /// An unchanged status is printed again after an outage, because the error would otherwise remain the last output.
-    fn needs_printing(&mut self, response: &ListPoliciesResponse) -> bool {
-        self.outage.end() || self.shown.as_ref() != Some(response)
+    fn record_success(&mut self, response: &ListPoliciesResponse) -> bool {
+        let had_outage = self.outage.end();
+        had_outage || self.shown.as_ref() != Some(response)
     }
 }
 
@@ -79,11 +85,11 @@ mod tests {
     fn an_unchanged_status_is_printed_again_after_an_outage() {
         let response = ListPoliciesResponse::default();
         let mut last = LastOutput::default();
-        assert!(last.needs_printing(&response));
+        assert!(last.record_success(&response));
         last.shown = Some(response.clone());
-        assert!(!last.needs_printing(&response));
+        assert!(!last.record_success(&response));
         last.outage.report(&anyhow::anyhow!("no operator"));
-        assert!(last.needs_printing(&response));
-        assert!(!last.needs_printing(&response));
+        assert!(last.record_success(&response));
+        assert!(!last.record_success(&response));
     }
 }

@@ -36,6 +36,7 @@ pub fn deciding_set<'a>(
     // Each bit of `flips` inverts the result of one unknown lookup.
     for flips in 1..(1u32 << unknown.len()) {
         let is_flipped = |lookup| unknown.binary_search(&lookup).is_ok_and(|bit| flips & (1 << bit) != 0);
+        // Only the packet's two addresses are looked up, so each simulated set holds at most those.
         let mut sets = BTreeMap::new();
         for &Lookup { set, .. } in &lookups {
             let is_member = |&address: &IpAddr| {

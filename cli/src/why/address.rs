@@ -42,9 +42,10 @@ pub async fn run(operator: &mut Operator, address: IpAddr, output: Output) -> an
         .context("the operator sent no answer")?;
     let RateBansResponse { bans, ended, .. } = rate_bans::with_history(operator, address).await?;
     let history = super::history::merge(ended, std::mem::take(&mut report.ended_blocks));
+    // A rate limit's ban matters only if no rule blocks the address anyway.
     let is_banned = bans.iter().any(|ban| !ban.audited) && Verdict::of(&report) != Verdict::Blocked;
     if is_banned {
-        // The operator derives these ports from the rules alone.
+        // The operator derives the reachable ports from the rules alone, so the list is wrong during a ban.
         report.reachable.clear();
     }
     let verdict = if is_banned { Verdict::PartlyBlocked } else { Verdict::of(&report) };
@@ -83,6 +84,8 @@ pub async fn run(operator: &mut Operator, address: IpAddr, output: Output) -> an
     })
 }
 
+/// Whether all nodes are known to enforce the current filters and sets.
+///
 /// A node that lags behind may enforce an earlier version of a policy. A disconnected node may also enforce a deleted one.
 fn all_nodes_confirm(policies: &[PolicyStatus], nodes: &[NodeStatus]) -> bool {
     let can_block = |policy: &&PolicyStatus| policy.kind == Kind::XdpFilter.name() || policy.set.is_some();
@@ -105,15 +108,17 @@ impl Verdict {
             // Next only leaves its own filter.
             let is_exempted =
                 exemptions.iter().any(|earlier| earlier.action == "Pass" || earlier.policy == rule.policy);
-            let takes_all = rule.conditions.is_empty() && rule.action != "RateLimit";
-            if !takes_all && !rule.by_address {
+            let blocks_all = rule.conditions.is_empty() && rule.action != "RateLimit";
+            // A rule that limits some packets of every address does not block this one in particular.
+            if !blocks_all && !rule.by_address {
                 continue;
             }
-            if rule.programmed == 0 {
+            let is_on_no_node = rule.programmed == 0;
+            if is_on_no_node {
                 if verdict == Verdict::NotBlocked {
                     verdict = Verdict::Unconfirmed;
                 }
-            } else if takes_all && !is_exempted && !rule.egress {
+            } else if blocks_all && !is_exempted && !rule.egress {
                 return Verdict::Blocked;
             } else {
                 verdict = Verdict::PartlyBlocked;
@@ -239,6 +244,7 @@ fn describe_listing(listing: &AddressListing, now: Timestamp) -> String {
     }
 }
 
+/// Converts an expiry time, where 0 means that there is none.
 fn time(unix_ms: i64) -> Option<Timestamp> {
     if unix_ms == 0 {
         return None;
@@ -251,7 +257,7 @@ fn until(unix_ms: i64, now: Timestamp) -> Option<String> {
 }
 
 fn structured(address: IpAddr, verdict: Verdict, report: &AddressReport) -> Value {
-    let or_null = |or_null: &String| (!or_null.is_empty()).then(|| or_null.clone());
+    let or_null = |text: &String| (!text.is_empty()).then(|| text.clone());
     let expiry = |unix_ms| time(unix_ms).map(|time| time.to_string());
     let rule = |rule: &AddressRule| {
         json!({

@@ -41,7 +41,7 @@ fn describe(ban: &EndedBan) -> String {
 }
 
 pub fn structured(ban: &EndedBan) -> Value {
-    let or_null = |or_null: &String| (!or_null.is_empty()).then(|| or_null.clone());
+    let or_null = |text: &String| (!text.is_empty()).then(|| text.clone());
     json!({
         "kind": if is_block(ban) { "Block" } else { "RateBan" }, "address": ban.prefix,
         "beganAt": time(ban.began).to_string(), "endedAt": time(ban.ended).to_string(), "lifted": ban.lifted,
@@ -50,6 +50,7 @@ pub fn structured(ban: &EndedBan) -> Value {
     })
 }
 
+/// Whether the entry comes from the block list. Only the ban of a rate limit names a filter.
 fn is_block(ban: &EndedBan) -> bool {
     ban.filter.is_empty()
 }

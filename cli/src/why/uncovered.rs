@@ -2,7 +2,9 @@
 
 use sluice_proto::v1::{AddressReport, AddressRule};
 
-/// Returns the interfaces on which no ban drops all packets of the address. Without a ban, allow-lists count instead.
+/// Returns the interfaces that every rule which drops all packets of the address leaves out.
+///
+/// If a rule names the address, only such rules count. Otherwise the rules for every address count, as in an allow-list.
 pub fn interfaces(report: &AddressReport) -> Vec<&str> {
     let drops_all = |rule: &&AddressRule| {
         rule.action == "Drop"
@@ -11,9 +13,9 @@ pub fn interfaces(report: &AddressReport) -> Vec<&str> {
             && !rule.egress
             && rule.programmed > 0
     };
-    let has_ban = report.rules.iter().filter(drops_all).any(|rule| rule.by_address);
+    let is_named_by_rule = report.rules.iter().filter(drops_all).any(|rule| rule.by_address);
     let rules: Vec<&AddressRule> =
-        report.rules.iter().filter(drops_all).filter(|rule| rule.by_address == has_ban).collect();
+        report.rules.iter().filter(drops_all).filter(|rule| rule.by_address == is_named_by_rule).collect();
     let Some((first, others)) = rules.split_first() else { return Vec::new() };
 
     let mut uncovered = Vec::new();

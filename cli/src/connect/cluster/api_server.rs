@@ -50,7 +50,7 @@ impl ApiServer {
         options: &KubeConfigOptions,
         variable: impl Fn(&str) -> Option<String>,
     ) -> anyhow::Result<ApiServer> {
-        // kube reads the proxy variables only for a cluster without a proxy-url. A URL without a host stands for "none".
+        // kube would read the proxy variables itself for a cluster without a proxy-url. A placeholder without a host prevents that.
         for cluster in kubeconfig.clusters.iter_mut().filter_map(|named| named.cluster.as_mut()) {
             if cluster.proxy_url.as_deref().is_none_or(str::is_empty) {
                 cluster.proxy_url = Some("/".to_owned());
@@ -69,6 +69,7 @@ impl ApiServer {
     pub fn new(config: Config, proxy: Option<Proxy>) -> anyhow::Result<ApiServer> {
         let auth = config.auth_layer()?;
         let tls = tls_config(&config)?;
+        // The resolver has at most one certificate, so it needs no hints from a server.
         let certificate = tls.client_auth_cert_resolver.resolve(&[], &[]);
         let mut tcp = HttpConnector::new();
         tcp.enforce_http(false);

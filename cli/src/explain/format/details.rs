@@ -106,6 +106,7 @@ pub fn range(range: &RangeInclusive<u16>) -> String {
     }
 }
 
+/// Lists the numbers of IP options or extension headers.
 fn numbers(numbers: &[u8]) -> String {
     let numbers: Vec<String> = numbers.iter().map(ToString::to_string).collect();
     format!("number {}", numbers.join(", "))

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use etherparse::{LaxNetSlice, LaxSlicedPacket, TransportSlice};
 use sluice_proto::v1::{TrafficBatch, TrafficSample};
 
-use super::rates::{CounterKey, qualified_name};
+use super::rates::{BITS_PER_BYTE, CounterKey, qualified_name};
 use super::sources::{MAX_RULE_SAMPLES, MAX_SOURCES, MIN_SAMPLES_FOR_ESTIMATE, WINDOW_MS};
 use crate::drops::packet::summary;
 use crate::live::view::{AllTraffic, RuleSample, Talker};
@@ -24,6 +24,7 @@ pub struct TrafficSamples {
 struct Batch {
     received_ms: i64,
     node: String,
+    /// The time during which the node took these samples.
     seconds: f64,
     samples: Vec<Sample>,
 }
@@ -112,6 +113,8 @@ impl TrafficSamples {
         shown.collect()
     }
 
+    /// Returns the busiest sources, targets and ports.
+    ///
     /// A backend samples a balanced packet again after it has removed the tunnel header. Only the balancer's samples count.
     pub fn top(&self, is_backend: impl Fn(&str) -> bool) -> AllTraffic {
         let balanced_services: HashSet<_> = self
@@ -212,7 +215,7 @@ where
         let group = groups.entry(key).or_default();
         group.samples += 1;
         group.pps += pps;
-        group.bps += pps * f64::from(sample.raw.length) * 8.0;
+        group.bps += pps * f64::from(sample.raw.length) * BITS_PER_BYTE;
         if sample.raw.dropped {
             group.dropped_pps += pps;
         }

@@ -7,6 +7,7 @@ use sluice_crds::{AttackStatus, Kind, MitigationPhase, XdpMitigation};
 use sluice_proto::v1::Mitigation;
 
 use super::rates::Counters;
+use crate::counter_name;
 use crate::live::view::{Attack, Cause, Notice, Part};
 use crate::mitigations::attacks::vectors;
 use crate::mitigations::state::Dropping;
@@ -22,7 +23,8 @@ enum GroupKey {
     Single(usize),
 }
 
-/// Also returns a notice if this CLI cannot read a mitigation, so that an attack is never hidden silently.
+/// Returns the active attacks, the largest first, and then the latest ones that have ended. Also returns a notice if this CLI
+/// cannot read a mitigation, so that an attack is never hidden silently.
 pub fn list(mitigations: &[Mitigation], counters: &Counters) -> (Vec<Attack>, Option<Notice>) {
     let mut groups = BTreeMap::<GroupKey, Vec<XdpMitigation>>::new();
     let mut unreadable = 0;
@@ -61,6 +63,7 @@ fn attack_status(object: &XdpMitigation) -> Option<AttackStatus> {
 fn merged(group: Vec<XdpMitigation>, counters: &Counters) -> Option<Attack> {
     let overall = attack_status(group.first()?);
     let mut parts = Vec::from_iter(group.into_iter().map(|object| attack(object, counters)));
+    // A mitigation that names no attack is alone in its group.
     let Some(overall) = overall else { return parts.pop() };
     let mitigations = parts.iter().map(|part| part.name.clone()).collect();
     let is_active = parts.iter().any(|part| part.ended_ms.is_none());
@@ -68,6 +71,7 @@ fn merged(group: Vec<XdpMitigation>, counters: &Counters) -> Option<Attack> {
         parts.retain(|part| part.ended_ms.is_none());
     }
 
+    // A mitigation that awaits approval is the most urgent, and then the one that drops on the fewest nodes.
     let urgency = |part: &&Attack| (part.phase == MitigationPhase::AwaitingApproval, part.dropping as u8);
     let most_urgent = parts.iter().max_by_key(urgency)?.clone();
     let ended_ms =
@@ -90,7 +94,8 @@ fn attack(object: XdpMitigation, counters: &Counters) -> Attack {
     let status = object.status.unwrap_or_default();
     let matched = counters.iter().filter(|(key, _)| {
         // Built-in counters, such as `_cluster`, count exempt packets.
-        let is_match = matches!(key.verdict.as_str(), "drop" | "audited") && !key.rule.starts_with('_');
+        let is_match =
+            matches!(key.verdict.as_str(), "drop" | "audited") && !counter_name::is_built_in(&key.rule);
         is_match && key.kind == Kind::XdpMitigation.name() && key.policy == name
     });
 

@@ -82,12 +82,12 @@ mod tests {
                 ..NodeCounters::default()
             };
             let now_ms = second as i64 * 1_000;
-            let mut found = answers(now_ms, None, Vec::new());
-            found.counters.as_mut().unwrap().nodes = vec![
+            let mut round = answers(now_ms, None, Vec::new());
+            round.counters.as_mut().unwrap().nodes = vec![
                 counters("edge-1", [("packets", 300), ("transmitted", 300)]),
                 counters("web", [("packets", 400), ("decapsulated", 300)]),
             ];
-            model.update(now_ms, found);
+            model.update(now_ms, round);
         }
         let view = model.view();
         let sources: Vec<_> =

@@ -5,6 +5,10 @@
 
 /// A node whose totals have not changed keeps its rates for this long, because its next report may still be due.
 pub const REPORT_WAIT_MS: i64 = 6_000;
+/// The time between two reports is plausible from a third of the time between the queries up to twice that time, or up to
+/// `REPORT_WAIT_MS` if that is longer.
+const SHORTEST_INTERVAL_DIVISOR: i64 = 3;
+const LONGEST_INTERVAL_FACTOR: i64 = 2;
 
 /// The times of one reading, in milliseconds.
 #[derive(Clone, Copy)]
@@ -18,24 +22,27 @@ pub struct Times {
 }
 
 impl Times {
-    /// An idle node sends no reports, so the time since its last one can be much longer than its new traffic has lasted.
+    /// Returns the seconds between two readings, by the best clock that gives a plausible time.
     pub fn seconds_since(self, previous: Times, was_idle: bool) -> f64 {
-        let elapsed_ms = self.queried_ms - previous.queried_ms;
-        let longest_ms = REPORT_WAIT_MS.max(elapsed_ms * 2);
+        let between_queries_ms = self.queried_ms - previous.queried_ms;
+
+        // An idle node sends no reports, so the time since its last one can be much longer than its new traffic has lasted.
+        let longest_ms = REPORT_WAIT_MS.max(between_queries_ms * LONGEST_INTERVAL_FACTOR);
         if let Some(by_node_ms) = difference(self.measured_ms, previous.measured_ms)
             && by_node_ms > 0
             && (!was_idle || by_node_ms <= longest_ms)
         {
             return to_seconds(by_node_ms);
         }
-        // A much shorter time between reports ended with a heartbeat.
-        let shortest_ms = (elapsed_ms / 3).max(1);
+
+        // The operator also records the arrival of heartbeats, which carry no totals and can make the time much too short.
+        let shortest_ms = (between_queries_ms / SHORTEST_INTERVAL_DIVISOR).max(1);
         if let Some(by_operator_ms) = difference(self.reported_ms, previous.reported_ms)
             && (shortest_ms..=longest_ms).contains(&by_operator_ms)
         {
             return to_seconds(by_operator_ms);
         }
-        to_seconds(elapsed_ms)
+        to_seconds(between_queries_ms)
     }
 }
 

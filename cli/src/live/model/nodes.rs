@@ -25,9 +25,10 @@ fn node(status: &NodeStatus, rates: &Rates, now_ms: i64) -> Node {
     let mut nics: Vec<Nic> = reported_nics.map(|reported| nic(reported, &warnings)).collect();
     nics.sort_by_key(|nic| (nic.findings.is_empty(), nic.xdp_mode.is_empty()));
 
+    let has_never_connected = status.last_seen == 0;
     let agent = if status.connected {
         "connected"
-    } else if status.last_seen == 0 {
+    } else if has_never_connected {
         "none"
     } else {
         "silent"

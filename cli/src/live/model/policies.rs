@@ -7,6 +7,7 @@ use sluice_proto::v1::{HealthProblem, PolicyStatus};
 
 use super::optional_rate::add;
 use super::rates::{Counter, CounterKey, Counters, qualified_name};
+use crate::counter_name;
 use crate::health;
 use crate::live::view::{Backend, Balancer, Policy, Rollout, Rule, RuleSample};
 
@@ -54,10 +55,9 @@ pub fn busiest_rules(
     latest_packets: impl Fn(&CounterKey) -> Vec<RuleSample>,
 ) -> Vec<Rule> {
     let shown = counters.iter().filter(|(key, counter)| {
-        let is_exemption = key.kind == Kind::XdpMitigation.name() && key.rule.starts_with('_');
-        counter.packets > 0
-            && !is_exemption
-            && (key.kind != Kind::XdpLoadBalancer.name() || key.verdict == "drop")
+        let is_exemption = key.kind == Kind::XdpMitigation.name() && counter_name::is_built_in(&key.rule);
+        let is_delivered = key.kind == Kind::XdpLoadBalancer.name() && key.verdict != "drop";
+        counter.packets > 0 && !is_exemption && !is_delivered
     });
 
     let mut shown: Vec<_> = shown.collect();
@@ -109,7 +109,7 @@ fn idle_backend(address: &str) -> Backend {
 fn backend_rates(counters: &Counters) -> BTreeMap<&str, BTreeMap<&str, Backend>> {
     let mut backends = BTreeMap::<&str, BTreeMap<&str, Backend>>::new();
     for (key, counter) in counters.iter().filter(|(key, _)| key.kind == Kind::XdpLoadBalancer.name()) {
-        let Some((_, address)) = key.rule.split_once('>') else { continue };
+        let Some(address) = counter_name::backend(&key.rule) else { continue };
         let by_address = backends.entry(key.policy.as_str()).or_default();
         let backend = by_address.entry(address).or_insert_with(|| idle_backend(address));
         match key.verdict.as_str() {

@@ -7,6 +7,7 @@ use sluice_proto::v1::{NodeCounters, NodeStatus};
 use super::fleet_traffic::{self, NodeTraffic};
 use super::interval::{REPORT_WAIT_MS, Times};
 use super::optional_rate::add;
+use crate::counter_name;
 use crate::counters::MEASURED_AT;
 use crate::live::view::Traffic;
 
@@ -15,6 +16,9 @@ use crate::live::view::Traffic;
 const IDLE_AFTER_MS: i64 = 60_000;
 /// A node that receives this many packets per second should have samples of them.
 const BUSY_PPS: f64 = 10.0;
+/// A new counter whose rate exceeds this multiple of the node's received packets also holds older packets.
+const MAX_NEW_COUNTER_FACTOR: f64 = 2.0;
+pub const BITS_PER_BYTE: f64 = 8.0;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CounterKey {
@@ -56,6 +60,7 @@ struct Reading {
     traffic: Option<Traffic>,
     /// The totals had grown since the previous reading.
     was_busy: bool,
+    /// The node's report is overdue, so its rates are unknown.
     is_late: bool,
     /// The agent is not connected, so the totals are of unknown age.
     is_disconnected: bool,
@@ -96,7 +101,7 @@ impl Rates {
             traffic.received_bps = match (traffic.received_pps, mean_lengths.get(node.as_str())) {
                 (Some(received_pps), Some(mean_length)) => {
                     let passed_pps = (received_pps - traffic.dropped_pps).max(0.0);
-                    Some(traffic.dropped_bps + passed_pps * mean_length * 8.0)
+                    Some(traffic.dropped_bps + passed_pps * mean_length * BITS_PER_BYTE)
                 }
                 _ => None,
             };
@@ -163,7 +168,10 @@ impl Rates {
 impl Reading {
     fn new(queried_ms: i64, reported_ms: Option<i64>, node: &NodeCounters) -> Reading {
         // Idle backends are shown, but idle rules are not, and a node can have thousands of those.
-        let shown = node.counters.iter().filter(|counter| counter.packets > 0 || counter.rule.contains('>'));
+        let shown = node
+            .counters
+            .iter()
+            .filter(|counter| counter.packets > 0 || counter_name::backend(&counter.rule).is_some());
         let counters = shown.map(|counter| {
             let key = CounterKey {
                 kind: counter.kind.clone(),
@@ -197,7 +205,8 @@ impl Reading {
             return previous;
         }
 
-        // Rule counters often stand still, but the count of all packets on a busy node hardly does.
+        // A busy node hardly ever stops receiving packets, so an unchanged count of them means that its report is late.
+        // Unchanged rule counters alone prove nothing.
         let has_stalled =
             previous.was_busy && self.received.is_some() && (0..IDLE_AFTER_MS).contains(&elapsed_ms);
         if is_unchanged && (has_stalled || is_dropping) {
@@ -216,6 +225,7 @@ impl Reading {
         self
     }
 
+    /// Sets the rates from the growth of the totals over `seconds`.
     fn measure(&mut self, previous: &Reading, seconds: f64) {
         // A total that fell was reset, for example by a reboot.
         let rate = |now: u64, before: u64| now.saturating_sub(before) as f64 / seconds;
@@ -228,9 +238,12 @@ impl Reading {
         for (key, counter) in &mut self.counters {
             let before = previous.counters.get(key).copied().unwrap_or_default();
             let pps = rate(counter.packets, before.packets);
-            let bps = rate(counter.bytes, before.bytes) * 8.0;
+            let bps = rate(counter.bytes, before.bytes) * BITS_PER_BYTE;
             // A counter that has just become visible can hold old packets, far more than the node has received since.
-            if before.packets == 0 && traffic.received_pps.is_some_and(|received| pps > received * 2.0) {
+            let is_new = before.packets == 0;
+            let is_implausible =
+                traffic.received_pps.is_some_and(|received| pps > received * MAX_NEW_COUNTER_FACTOR);
+            if is_new && is_implausible {
                 continue;
             }
             counter.pps = Some(pps);

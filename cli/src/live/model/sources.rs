@@ -67,6 +67,7 @@ impl Samples {
         self.0.retain(|sample| (now_ms - WINDOW_MS..=now_ms).contains(&sample.received_ms));
     }
 
+    /// Returns the nodes that have sent a sample after this time.
     pub fn nodes_since(&self, time_ms: i64) -> HashSet<&str> {
         self.0
             .iter()

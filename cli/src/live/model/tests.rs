@@ -185,8 +185,9 @@ fn a_few_heavy_samples_outweigh_many_light_ones() {
     }
     model.update(2_000, steady(2_000));
     let sources = model.view().sources.addresses;
-    let found: Vec<_> = sources.iter().map(|source| (source.source.as_str(), source.estimated_pps)).collect();
-    assert_eq!(found, [("198.51.100.2", Some(800.0)), ("198.51.100.1", Some(200.0))]);
+    let estimates: Vec<_> =
+        sources.iter().map(|source| (source.source.as_str(), source.estimated_pps)).collect();
+    assert_eq!(estimates, [("198.51.100.2", Some(800.0)), ("198.51.100.1", Some(200.0))]);
 }
 
 #[test]

@@ -3,6 +3,15 @@
 const PAGE_ROWS: isize = 10;
 const CTRL_C: u8 = 0x03;
 const ESCAPE: u8 = 0x1b;
+/// The final bytes of the escape sequences of these keys.
+const UP: u8 = b'A';
+const DOWN: u8 = b'B';
+const RIGHT: u8 = b'C';
+const LEFT: u8 = b'D';
+const SHIFT_TAB: u8 = b'Z';
+/// The sequences of these keys have a number, followed by `~`.
+const PAGE_UP: u8 = b'5';
+const PAGE_DOWN: u8 = b'6';
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Key {
@@ -43,12 +52,12 @@ fn key(sequence: &[u8]) -> Option<Key> {
         [b'q' | CTRL_C] => Key::Quit,
         [b'p' | b' '] => Key::Pause,
         [digit @ b'1'..=b'9'] => Key::Tab(usize::from(digit - b'1')),
-        [b'\t'] | [ESCAPE, _, b'C'] => Key::NextTab,
-        [ESCAPE, _, b'D' | b'Z'] => Key::PreviousTab,
-        [b'j'] | [ESCAPE, _, b'B'] => Key::Scroll(1),
-        [b'k'] | [ESCAPE, _, b'A'] => Key::Scroll(-1),
-        [ESCAPE, _, b'6', b'~'] => Key::Scroll(PAGE_ROWS),
-        [ESCAPE, _, b'5', b'~'] => Key::Scroll(-PAGE_ROWS),
+        [b'\t'] | [ESCAPE, _, RIGHT] => Key::NextTab,
+        [ESCAPE, _, LEFT | SHIFT_TAB] => Key::PreviousTab,
+        [b'j'] | [ESCAPE, _, DOWN] => Key::Scroll(1),
+        [b'k'] | [ESCAPE, _, UP] => Key::Scroll(-1),
+        [ESCAPE, _, PAGE_DOWN, b'~'] => Key::Scroll(PAGE_ROWS),
+        [ESCAPE, _, PAGE_UP, b'~'] => Key::Scroll(-PAGE_ROWS),
         _ => return None,
     })
 }

@@ -10,6 +10,11 @@ use super::text::{Line, Span, sparkline};
 use crate::live::view::{Cause, Notice, Part, Traffic, View};
 use crate::output::Tone;
 
+/// A cell may take a quarter of the terminal's width, or this many columns on a narrow terminal.
+const MIN_CELL_LIMIT: usize = 16;
+/// The index of the attacks in `SECTIONS`.
+const ATTACKS: usize = 0;
+
 type Section = fn(&View, Detail) -> Vec<Line>;
 
 /// The tabs after the overview, in the overview's order.
@@ -55,15 +60,17 @@ impl Screen {
     }
 
     /// Returns exactly `height` lines, and limits the scroll position to the content.
-    pub fn lines(&mut self, view: &View, width: usize, height: usize) -> Vec<Line> {
+    pub fn lay_out(&mut self, view: &View, width: usize, height: usize) -> Vec<Line> {
         let mut lines = header(view, width.saturating_sub(RATE_WIDTH));
         if self.is_paused {
-            lines[0].0.insert(0, Span::toned("PAUSED  ", Tone::Doubtful).bold());
+            let Line(summary_spans) = &mut lines[0];
+            summary_spans.insert(0, Span::toned("PAUSED  ", Tone::Doubtful).bold());
         }
         // The footer takes one line.
         let room = height.saturating_sub(lines.len() + 1);
         let is_overview = self.tab == 0;
-        let detail = Detail { everything: !is_overview, max_cell: (width / 4).max(16) };
+        let max_cell = (width / 4).max(MIN_CELL_LIMIT);
+        let detail = Detail { everything: !is_overview, max_cell };
         if is_overview {
             lines.extend(overview(SECTIONS.map(|(_, section)| section(view, detail)), room));
         } else {
@@ -106,7 +113,9 @@ impl Screen {
 }
 
 pub fn report(view: &View) -> Vec<Line> {
-    let mut lines = header(view, 0);
+    // A report has no sparklines.
+    let chart_width = 0;
+    let mut lines = header(view, chart_width);
     for (_, section) in SECTIONS {
         lines.extend(shortened(
             section(view, Detail { everything: false, max_cell: usize::MAX }),
@@ -120,12 +129,13 @@ pub fn report(view: &View) -> Vec<Line> {
 fn overview(sections: [Vec<Line>; SECTIONS.len()], mut room: usize) -> Vec<Line> {
     // The number of lines that each section shows. A section that shows any also needs a blank line before them.
     let mut shares = [0; SECTIONS.len()];
-    let attack_lines = sections[0].len().min(room / 3);
+    let attack_lines = sections[ATTACKS].len().min(room / 3);
     if attack_lines > 0 {
-        shares[0] = attack_lines;
+        shares[ATTACKS] = attack_lines;
         room -= attack_lines + 1;
     }
 
+    // Each round that adds anything uses at least one line, so this many rounds are enough.
     let rounds = room;
     for _ in 0..rounds {
         for (share, section) in shares.iter_mut().zip(&sections) {
@@ -246,7 +256,7 @@ mod tests {
 
     #[test]
     fn every_section_fits_a_terminal_of_24_lines() {
-        let shown = text(&Screen::default().lines(&busy_fleet().view(), 80, 24));
+        let shown = text(&Screen::default().lay_out(&busy_fleet().view(), 80, 24));
         for expected in
             ["ATTACK ON", "rule-39", "198.51.100.7", "Holding", "192.0.2.11", "edge-1", "more)", "q quit"]
         {
@@ -260,7 +270,7 @@ mod tests {
         let mut screen = Screen::default();
         for _ in 0..TABS {
             for (width, height) in [(1, 1), (20, 5), (80, 24), (300, 100)] {
-                assert_eq!(screen.lines(&view, width, height).len(), height);
+                assert_eq!(screen.lay_out(&view, width, height).len(), height);
             }
             screen.press(Key::NextTab);
         }
@@ -272,7 +282,7 @@ mod tests {
         let mut screen = Screen::default();
         screen.press(Key::Tab(2));
         screen.press(Key::Scroll(1_000));
-        let lines = screen.lines(&view, 80, 24);
+        let lines = screen.lay_out(&view, 80, 24);
         assert!(text(&lines[22..23]).contains("rule-0 "), "{}", text(&lines));
     }
 

@@ -36,7 +36,7 @@ fn rate(value: impl Into<Option<f64>>) -> Span {
     Span::new(number(value))
 }
 
-/// A table has the column ORIGIN only if one of its rows has an origin.
+/// Returns an empty cell for an unknown origin.
 fn origin_cell(origin: Option<&Origin>) -> Span {
     Span::new(origin.map(ToString::to_string).unwrap_or_default())
 }
@@ -60,7 +60,8 @@ pub fn attacks(view: &View, detail: Detail) -> Vec<Line> {
     });
 
     let mut rows = table(&heads, rows, detail).into_iter();
-    let mut lines: Vec<Line> = rows.next().into_iter().collect();
+    let heading = rows.next();
+    let mut lines: Vec<Line> = heading.into_iter().collect();
     for (row, attack) in rows.zip(shown) {
         lines.push(row);
         lines.extend(attack_notes(attack).into_iter().map(Line::from));
@@ -81,8 +82,8 @@ fn attack_notes(attack: &Attack) -> Vec<Span> {
 
     if let Some(sources) = &attack.sources {
         // The largest prefix of forged addresses says nothing about the attacker.
-        let listed = if sources.forged.is_some() { 0 } else { 1 };
-        let texts: Vec<_> = sources.lines(listed).into_iter().map(|(_, text)| text).collect();
+        let listed_prefixes = if sources.forged.is_some() { 0 } else { 1 };
+        let texts: Vec<_> = sources.lines(listed_prefixes).into_iter().map(|(_, text)| text).collect();
         notes.push(Span::new(format!("  from {}", texts.join("; "))));
     }
 

@@ -26,6 +26,7 @@ impl Span {
 
     /// Has no effect where colours are off.
     pub fn bold(self) -> Span {
+        // Any tone has a plain style while colours are off.
         let is_styled = !style(Some(Tone::Good)).is_plain();
         Span { style: if is_styled { self.style.bold() } else { self.style }, ..self }
     }

@@ -53,10 +53,10 @@ fn finding(subject: &Subject<'_>, counter: &NicErrorCounter) -> Option<Finding> 
 /// Whether `CrcErrors` already explains the receive errors, which include CRC errors.
 fn are_crc_errors(subject: &Subject<'_>, receive_errors: &NicErrorCounter) -> bool {
     let crc = subject.details.errors.iter().find(|counter| counter.name == "rxCrc");
-    crc.is_some_and(|crc| {
-        crc.grew_within_seconds > 0
-            || (receive_errors.grew_within_seconds == 0 && receive_errors.count <= crc.count)
-    })
+    let Some(crc) = crc else { return false };
+    let is_crc_growing = crc.grew_within_seconds > 0;
+    let are_errors_growing = receive_errors.grew_within_seconds > 0;
+    is_crc_growing || (!are_errors_growing && receive_errors.count <= crc.count)
 }
 
 fn missed_packets_fix(Subject { nic, details, device }: &Subject<'_>) -> String {
@@ -69,7 +69,7 @@ fn missed_packets_fix(Subject { nic, details, device }: &Subject<'_>) -> String 
     }
 }
 
-/// Rounds up, so that the statement stays true.
+/// Formats the time in minutes, or from two hours on in hours. It rounds up, so that "in the last N minutes" stays true.
 fn period(seconds: u32) -> String {
     match seconds.div_ceil(60) {
         minutes @ ..120 => format!("{minutes} minutes"),

@@ -30,7 +30,8 @@ fn generic_xdp(subject: &Subject<'_>) -> Option<Finding> {
     if subject.nic.xdp_mode != "generic" {
         return None;
     }
-    let (severity, fix) = if subject.has_xdp_feature("basic") {
+    let supports_native_xdp = subject.has_xdp_feature("basic");
+    let (severity, fix) = if supports_native_xdp {
         (
             Severity::Warning,
             "unless a filter's `attach.mode` asks for it, `kubectl sluice why` shows the driver's objection and the fix",
@@ -81,6 +82,7 @@ fn single_queue(subject: &Subject<'_>) -> Option<Finding> {
     Some(Finding::new(Severity::Note, "SingleQueue", message, fix))
 }
 
+/// Reports SR-IOV virtual functions, whose traffic does not pass the interface's program.
 fn bypassing_functions(subject: &Subject<'_>) -> Option<Finding> {
     let enabled = subject.details.sriov.as_ref()?.enabled;
     if enabled == 0 || !subject.has_own_program() {

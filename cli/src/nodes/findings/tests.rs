@@ -124,9 +124,11 @@ fn harmless_states_have_no_finding() {
 #[test]
 fn old_crc_errors_do_not_hide_new_receive_errors_and_warnings_come_first() {
     let findings = diagnose(&node(|_, d| d.errors = vec![old("rxCrc", 9), growing("rxErrors")]), NOW_MS);
-    let found: Vec<_> =
-        findings.iter().map(|one| (one.severity, one.reason, one.interface.as_deref())).collect();
-    assert_eq!(found, [(Warning, "ReceiveErrors", Some("eth0")), (Note, "CrcErrors", Some("eth0"))]);
+    let actual: Vec<_> = findings
+        .iter()
+        .map(|finding| (finding.severity, finding.reason, finding.interface.as_deref()))
+        .collect();
+    assert_eq!(actual, [(Warning, "ReceiveErrors", Some("eth0")), (Note, "CrcErrors", Some("eth0"))]);
 }
 
 #[test]
