@@ -41,6 +41,7 @@ impl Groups {
         Ok(())
     }
 
+    /// Returns the position of a socket that can join another group, and opens one if necessary.
     fn socket_with_room(&mut self) -> io::Result<usize> {
         let has_room = |socket: &usize| {
             self.joined.values().filter(|holder| *holder == socket).count() < GROUPS_PER_SOCKET

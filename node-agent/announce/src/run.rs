@@ -33,6 +33,7 @@ pub async fn run(mut wanted: watch::Receiver<Announcements>, outcome: watch::Sen
                 if changed.is_err() {
                     return;
                 }
+                // The update removes the announcements for which no socket can be opened.
                 let mut feasible = wanted.borrow_and_update().clone();
                 let result = sockets.update(&mut feasible);
                 if !is_failing && let Err(error) = &result {
@@ -51,7 +52,7 @@ pub async fn run(mut wanted: watch::Receiver<Announcements>, outcome: watch::Sen
                         sockets.send(ifindex, &reply);
                     }
                 }
-                // Waiting for readiness never yields during a flood.
+                // During a flood the socket is always ready, so this task must yield explicitly.
                 tokio::task::coop::consume_budget().await;
             }
             () = sleep_until(next_poll.into()), if idle_until.is_some() => {

@@ -18,6 +18,8 @@ use crate::{Announcements, Binding};
 const FRAME_BYTES: usize = 1514;
 /// The number of frames that are read before the timers get a turn.
 const BATCH_FRAMES: usize = 64;
+/// The EtherType of a packet socket that receives nothing.
+const SEND_ONLY: u16 = 0;
 
 /// A classic BPF instruction: the operation, the jump if true, the jump if false, and the operand.
 type Instruction = (u16, u8, u8, u32);
@@ -92,7 +94,7 @@ impl Sockets {
             bindings().filter(|binding| binding.address.is_ipv6()).map(|binding| binding.ifindex).collect();
         let needs_sender = !all_interfaces.is_empty() || !wanted.backends.is_empty();
         if self.sender.is_none() && needs_sender {
-            match PacketSocket::open(0) {
+            match PacketSocket::open(SEND_ONLY) {
                 Ok(sender) => self.sender = Some(sender),
                 Err(error) => {
                     *wanted = Announcements::default();
