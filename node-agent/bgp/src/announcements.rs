@@ -55,7 +55,9 @@ impl Announcements {
         !self.refresh_requests.is_empty()
     }
 
-    /// Returns routes before rules, because a router validates a rule against the route to its destination.
+    /// Returns the UPDATEs that the assignment needs, and records them as sent.
+    ///
+    /// Routes come before rules, because a router validates a rule against the route to its destination.
     pub fn update(&mut self, assignment: &Assignment) -> Vec<UpdateMessage> {
         let peer = &assignment.peer;
         let mut unsent = self.not_negotiated(peer);

@@ -44,7 +44,8 @@ pub async fn run(
 ) {
     while updates.has_changed().is_ok() {
         let settings = *updates.borrow_and_update();
-        reporter.update(|status| status.bfd_is_up = settings.map(|_| false));
+        let bfd_is_up = if settings.is_some() { Some(false) } else { None };
+        reporter.update(|status| status.bfd_is_up = bfd_is_up);
         let Some(settings) = settings else {
             _ = updates.changed().await;
             continue;

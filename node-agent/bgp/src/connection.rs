@@ -44,7 +44,7 @@ impl Connection {
         socket::acknowledged_bytes(&self.stream)
     }
 
-    /// Cancel safe.
+    /// Reads and writes until a message has arrived or the queue is flushed. Cancel safe.
     pub async fn next_event(&mut self) -> Result<Event, Failure> {
         // One read can hold hundreds of messages. Counting each keeps a full table from delaying other tasks.
         tokio::task::coop::consume_budget().await;

@@ -4,6 +4,8 @@ use bytes::Bytes;
 use rustbgpd_wire::notification::{cease_subcode, description, extract_shutdown_communication, open_subcode};
 use rustbgpd_wire::{DecodeError, Message, NotificationCode as Code, NotificationMessage};
 
+const NO_SUBCODE: u8 = 0;
+
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
     #[error(
@@ -108,8 +110,8 @@ impl Failure {
             Self::WrongAsn { .. } => (Code::OpenMessage, open_subcode::BAD_PEER_AS),
             Self::BadIdentifier => (Code::OpenMessage, open_subcode::BAD_BGP_IDENTIFIER),
             Self::BadHoldTime => (Code::OpenMessage, open_subcode::UNACCEPTABLE_HOLD_TIME),
-            Self::OutOfOrder => (Code::FsmError, 0),
-            Self::HoldTimer => (Code::HoldTimerExpired, 0),
+            Self::OutOfOrder => (Code::FsmError, NO_SUBCODE),
+            Self::HoldTimer => (Code::HoldTimerExpired, NO_SUBCODE),
             Self::BfdDown => (Code::Cease, cease_subcode::BFD_DOWN),
             _ => return None,
         };

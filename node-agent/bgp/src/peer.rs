@@ -71,7 +71,7 @@ impl Driver<'_> {
             };
             let outcome = tokio::select! {
                 outcome = attempt => outcome,
-                () = async { while self.next_assignment(config).await.is_some() {} } => return,
+                () = self.until_session_is_obsolete(config) => return,
             };
             let failure = match outcome {
                 Ok(session) => {
@@ -100,12 +100,18 @@ impl Driver<'_> {
         }
     }
 
+    /// Returns once the peer is removed or needs a session with another configuration.
+    async fn until_session_is_obsolete(&mut self, config: &PeerConfig) {
+        while self.next_assignment(config).await.is_some() {}
+    }
+
     /// Waits for a change, and returns `None` if a session with `config` cannot carry it out.
     async fn next_assignment(&mut self, config: &PeerConfig) -> Option<Assignment> {
         let next = self.assignments.next().await;
         self.accept(next, config)
     }
 
+    /// Returns the assignment if a session with `config` can carry it out, and then also applies its BFD settings.
     fn accept(&self, next: Option<Assignment>, config: &PeerConfig) -> Option<Assignment> {
         let next = next?;
         if !is_same_session(config, &next.peer.config) {
@@ -150,8 +156,8 @@ impl Driver<'_> {
         _ = timeout(BFD_WAIT, reporter.wait_for(|status| status.bfd_is_up != Some(false))).await;
 
         let mut bfd_failed = std::pin::pin!(bfd_failures.notified());
-        let first = self.assignments.current();
-        let mut next = self.accept(first, config);
+        let current = self.assignments.current();
+        let mut next = self.accept(current, config);
         while let Some(assignment) = next {
             next = tokio::select! {
                 next = self.next_assignment(config) => next,
@@ -167,6 +173,7 @@ impl Driver<'_> {
     }
 }
 
+/// Whether a running session can continue with `new`. BFD runs separately, and a session over IPv4 does not use `router_id`.
 fn is_same_session(old: &PeerConfig, new: &PeerConfig) -> bool {
     let router_id = if new.address.is_ipv4() { old.router_id } else { new.router_id };
     *old == PeerConfig { router_id, bfd: old.bfd, ..new.clone() }

@@ -80,6 +80,7 @@ impl Session {
         reporter: &Reporter,
     ) -> Result<Infallible, Failure> {
         let hold_time = self.hold_time;
+        let keepalive_interval = hold_time / 3;
         let has_timers = !hold_time.is_zero();
         let mut is_outdated = true;
         loop {
@@ -93,7 +94,7 @@ impl Session {
             tokio::select! {
                 // The hold timer comes last, so that messages that arrived while this process was stalled count.
                 biased;
-                () = sleep_until(self.last_keepalive + hold_time / 3), if has_timers && can_send => {
+                () = sleep_until(self.last_keepalive + keepalive_interval), if has_timers && can_send => {
                     self.connection.queue(&Message::Keepalive);
                     self.last_keepalive = Instant::now();
                 }

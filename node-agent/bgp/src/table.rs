@@ -98,6 +98,7 @@ impl Table {
                 .collect();
             match self.sent_path.as_ref().and_then(|path| path.announce(&changed, preference)) {
                 Some(announcements) => updates.extend(announcements),
+                // There is no path, or its attributes leave no room for a route. These routes count as not sent.
                 None => wanted.retain(|_, other| *other != preference),
             }
         }

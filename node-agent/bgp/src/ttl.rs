@@ -10,6 +10,8 @@ use crate::PeerConfig;
 
 pub const MAX_TTL: u8 = 255;
 
+/// Returns the TTL for a session with this peer.
+///
 /// A router with TTL security (RFC 5082) accepts only the highest TTL, and other routers accept any.
 /// An eBGP router outside the node's subnets gets a TTL of 1, so that only `multihop` lets a session cross a gateway.
 /// Gateways do not forward packets to a link-local address, which is often the far end of a /32.

@@ -81,11 +81,14 @@ impl Machine {
     }
 
     pub fn receive(&mut self, packet: &Packet, now: Instant) {
-        if self.last_sent.is_none() && packet.state == State::Up {
+        let continues_previous_session = self.last_sent.is_none() && packet.state == State::Up;
+        if continues_previous_session {
             self.discriminator = packet.your_discriminator;
             self.state = State::Init;
         }
-        if ![0, self.discriminator].contains(&packet.your_discriminator) {
+        // A peer sends 0 until it has learned this session's discriminator.
+        let is_for_this_session = [0, self.discriminator].contains(&packet.your_discriminator);
+        if !is_for_this_session {
             return;
         }
 
@@ -186,6 +189,7 @@ impl Machine {
         if self.is_up() { self.interval } else { self.interval.max(IDLE_INTERVAL) }
     }
 
+    /// Returns the end of the detection time, at which a silent peer counts as down.
     fn expiry(&self) -> Option<Instant> {
         let (remote, received) = self.remote?;
         let required_rx = self.interval.max(self.previous_interval.unwrap_or_default());
@@ -193,6 +197,7 @@ impl Machine {
     }
 
     fn next_transmission(&self) -> Option<Instant> {
+        // A new session listens for two intervals before it sends.
         let Some(last_sent) = self.last_sent else { return Some(self.started + self.desired_tx() * 2) };
         let mut interval = self.desired_tx().min(self.previous_interval.unwrap_or(MAX_INTERVAL));
         if let Some((remote, _)) = self.remote {

@@ -6,6 +6,10 @@ use bytes::{Buf, BufMut};
 
 const VERSION: u8 = 1;
 const LENGTH: u8 = 24;
+/// The first byte holds the version and the diagnostic. The second holds the state and the flags.
+const VERSION_SHIFT: u8 = 5;
+const DIAGNOSTIC_MASK: u8 = 0x1f;
+const STATE_SHIFT: u8 = 6;
 const POLL: u8 = 0x20;
 const FINAL: u8 = 0x10;
 const AUTHENTICATED: u8 = 0x04;
@@ -37,18 +41,21 @@ pub struct Packet {
 impl Packet {
     /// Returns `None` for a packet that section 6.8.6 says to discard.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        let (&[first, flags, multiplier, length], mut rest) = bytes.split_first_chunk()?;
-        if first >> 5 != VERSION || length < LENGTH || usize::from(length) > bytes.len() {
+        let (&[version_and_diagnostic, flags, multiplier, length], mut rest) = bytes.split_first_chunk()?;
+        if version_and_diagnostic >> VERSION_SHIFT != VERSION
+            || length < LENGTH
+            || usize::from(length) > bytes.len()
+        {
             return None;
         }
-        let state = match flags >> 6 {
+        let state = match flags >> STATE_SHIFT {
             0 => State::AdminDown,
             1 => State::Down,
             2 => State::Init,
             _ => State::Up,
         };
         let packet = Self {
-            diagnostic: first & 0x1f,
+            diagnostic: version_and_diagnostic & DIAGNOSTIC_MASK,
             state,
             is_poll: flags & POLL != 0,
             is_final: flags & FINAL != 0,
@@ -70,8 +77,12 @@ impl Packet {
     pub fn encode(&self) -> Vec<u8> {
         let flag = |is_set, bit| if is_set { bit } else { 0 };
         let flags = flag(self.is_poll, POLL) | flag(self.is_final, FINAL) | flag(self.is_demand, DEMAND);
-        let mut bytes =
-            vec![VERSION << 5 | self.diagnostic, (self.state as u8) << 6 | flags, self.multiplier, LENGTH];
+        let mut bytes = vec![
+            VERSION << VERSION_SHIFT | self.diagnostic,
+            (self.state as u8) << STATE_SHIFT | flags,
+            self.multiplier,
+            LENGTH,
+        ];
         bytes.put_u32(self.my_discriminator);
         bytes.put_u32(self.your_discriminator);
         // The last interval declines echo packets.

@@ -62,6 +62,7 @@ pub fn negotiate(
     if identifier.is_unspecified() || (config.is_internal() && identifier == ours.bgp_identifier) {
         return Err(Failure::BadIdentifier);
     }
+    // A hold time of 0 is valid, and turns the timers off.
     if (1..MIN_HOLD_SECONDS).contains(&theirs.hold_time) {
         return Err(Failure::BadHoldTime);
     }
@@ -75,6 +76,7 @@ pub fn negotiate(
             _ => {}
         }
     }
+    // A router without the multiprotocol capability supports only IPv4 unicast.
     if offered.is_empty() {
         offered.push(Family::Ipv4Unicast.codes());
     }

@@ -12,7 +12,7 @@ use crate::{Attributes, Preference};
 
 const DEFAULT_LOCAL_PREFERENCE: u32 = 100;
 const LAST_RESORT_PATH_LENGTH: usize = 4;
-/// Decides if the router ignores the path length or overwrites the local preference.
+/// The MED ranks the routes on a router that ignores the path length or overwrites the local preference.
 const LAST_RESORT_MED: u32 = 1000;
 
 /// The inputs of the path attributes that all routes of one family share on a session.

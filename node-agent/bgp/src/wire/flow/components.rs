@@ -50,6 +50,7 @@ fn prefix(network: IpNet) -> Result<FlowSpecPrefix, Unsent> {
     }
 }
 
+/// Encodes a single value as one term, and a range as `>= first` and `<= last`. Returns `None` if there are no ranges.
 fn ranges(name: &'static str, ranges: &[(u16, u16)], max: u16) -> Result<Option<Vec<NumericMatch>>, Unsent> {
     let mut terms = Vec::new();
     for &(first, last) in ranges {
@@ -80,6 +81,8 @@ fn tcp_flags(set: u8, unset: u8) -> Result<Option<Vec<BitmaskMatch>>, Unsent> {
     if terms.is_empty() { Ok(None) } else { Ok(Some(terms)) }
 }
 
+/// Returns `None` if the rule matches whole packets and all fragments.
+///
 /// A whole packet has neither bit, so a rule that includes whole packets negates the bits of the kinds that it omits.
 fn fragments(kinds: &[FlowFragment]) -> Option<Vec<BitmaskMatch>> {
     let not_bit = kinds.contains(&FlowFragment::None);
