@@ -135,7 +135,9 @@ async fn renew(
 ) -> Result<Identity, ClientError> {
     let request = Request::new(config)?;
     let (_, channel) = connect_any(endpoints, config, identity).await?;
-    enroll(channel, config, &request, String::new()).await
+    // The channel's client certificate authenticates the request.
+    let no_token = String::new();
+    enroll(channel, config, &request, no_token).await
 }
 
 #[cfg(test)]

@@ -30,7 +30,9 @@ pub(crate) async fn resolve(operators: &str) -> Result<Vec<SocketAddr>, ClientEr
     let mut last_error = None;
     for operator in operators.split(',') {
         let address = operator.rsplit_once(':');
-        if !address.is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok()) {
+        let is_well_formed =
+            address.is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok());
+        if !is_well_formed {
             return Err(ClientError::Address(operator.into()));
         }
         match tokio::net::lookup_host(operator).await {
@@ -103,7 +105,7 @@ pub(crate) async fn connect_any(
         if error.is_refused() {
             dialling.push(dial(endpoint, true));
         }
-        // Most candidates have a closed port, so any other error says more.
+        // Most candidates have a closed port, so any other error is more useful to report.
         if failed_endpoints == 0 || !error.is_refused() {
             failure = error;
         }
@@ -193,6 +195,9 @@ mod tests {
             ["[::1]:9443".parse().expect("an address")]
         );
         let several = resolve("192.0.2.1:1,192.0.2.2:1").await.expect("addresses");
-        assert_eq!(several, ["192.0.2.1:1", "192.0.2.2:1"].map(|one| one.parse().expect("an address")));
+        assert_eq!(
+            several,
+            ["192.0.2.1:1", "192.0.2.2:1"].map(|address| address.parse().expect("an address"))
+        );
     }
 }

@@ -95,8 +95,8 @@ mod tests {
             ("UnknownIssuer", "copy ca.crt"),
             ("BadSignature", "copy ca.crt"),
         ] {
-            let told = explain(&format!("transport error: invalid peer certificate: {cause}"));
-            assert!(told.contains(way_out), "{told}");
+            let explanation = explain(&format!("transport error: invalid peer certificate: {cause}"));
+            assert!(explanation.contains(way_out), "{explanation}");
         }
         assert_eq!(explain("connection refused"), "connection refused");
     }

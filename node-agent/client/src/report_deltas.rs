@@ -9,8 +9,7 @@ use crate::{DriftCount, Telemetry};
 /// The values that were last reported on a stream.
 #[derive(Default)]
 pub(crate) struct Deltas {
-    /// By policy uid, counter name and verdict.
-    counters: HashMap<(String, String, String), Count>,
+    counters: HashMap<CounterKey, Count>,
     backends: Vec<v1::BackendHealth>,
     services: v1::ServiceStates,
     stats: BTreeMap<String, u64>,
@@ -19,6 +18,13 @@ pub(crate) struct Deltas {
     bgp: Vec<v1::BgpSession>,
     /// The reported count of each kind of drift.
     drift: BTreeMap<String, u64>,
+}
+
+#[derive(PartialEq, Eq, Hash)]
+struct CounterKey {
+    policy_uid: String,
+    name: String,
+    verdict: String,
 }
 
 #[derive(Clone, Copy, Default, PartialEq)]
@@ -41,11 +47,11 @@ impl Deltas {
     pub fn report(&mut self, telemetry: &Telemetry) -> Option<v1::Report> {
         let is_full = self.forget_removed_counters(telemetry);
         let counters: Vec<_> =
-            telemetry.counters.iter().filter_map(|sample| self.counter(sample, is_full)).collect();
+            telemetry.counters.iter().filter_map(|sample| self.record_counter(sample, is_full)).collect();
         let stats = self.changed_stats(telemetry, is_full);
-        let drift = self.drift(telemetry);
-        let facts = self.facts(telemetry);
-        let layer2 = self.layer2(telemetry);
+        let drift = self.record_drift(telemetry);
+        let facts = self.record_facts(telemetry);
+        let layer2 = self.record_layer2(telemetry);
         let backends = record_if_changed(&mut self.backends, &telemetry.backends);
         let services = record_if_changed(&mut self.services, &telemetry.services);
         let bgp =
@@ -90,7 +96,7 @@ impl Deltas {
     }
 
     /// Returns the facts if they have changed, and records them as reported.
-    fn facts(&mut self, telemetry: &Telemetry) -> Option<v1::NodeFacts> {
+    fn record_facts(&mut self, telemetry: &Telemetry) -> Option<v1::NodeFacts> {
         if self.facts.as_ref().is_some_and(|reported| !differs(reported, &telemetry.facts)) {
             return None;
         }
@@ -99,7 +105,7 @@ impl Deltas {
     }
 
     /// Returns the layer 2 report if it has changed, and records it as reported.
-    fn layer2(&mut self, telemetry: &Telemetry) -> Option<v1::Layer2Report> {
+    fn record_layer2(&mut self, telemetry: &Telemetry) -> Option<v1::Layer2Report> {
         if telemetry.layer2.is_none() || telemetry.layer2 == self.layer2 {
             return None;
         }
@@ -107,7 +113,8 @@ impl Deltas {
         self.layer2.clone()
     }
 
-    fn drift(&mut self, telemetry: &Telemetry) -> Vec<v1::Drift> {
+    /// Returns the new drift, and records it as reported.
+    fn record_drift(&mut self, telemetry: &Telemetry) -> Vec<v1::Drift> {
         let unreported = telemetry.drift.iter().filter(|drifted| self.is_unreported(*drifted));
         let drift: Vec<_> = unreported
             .map(|(what, drifted)| v1::Drift {
@@ -126,7 +133,7 @@ impl Deltas {
         self.drift.get(what) != Some(&drifted.count)
     }
 
-    /// Returns true if there were any.
+    /// Forgets the counters that the telemetry no longer has. Returns true if there were any.
     fn forget_removed_counters(&mut self, telemetry: &Telemetry) -> bool {
         let current: HashSet<_> = telemetry
             .counters
@@ -134,12 +141,21 @@ impl Deltas {
             .map(|sample| (&sample.policy_uid, &sample.name, &sample.verdict))
             .collect();
         let before = self.counters.len();
-        self.counters.retain(|(uid, name, verdict), _| current.contains(&(uid, name, verdict)));
+        self.counters.retain(|key, _| current.contains(&(&key.policy_uid, &key.name, &key.verdict)));
         self.counters.len() < before
     }
 
-    fn counter(&mut self, sample: &v1::CounterSample, even_if_unchanged: bool) -> Option<v1::CounterSample> {
-        let key = (sample.policy_uid.clone(), sample.name.clone(), sample.verdict.clone());
+    /// Returns the sample with its deltas if it has changed, and records it as reported.
+    fn record_counter(
+        &mut self,
+        sample: &v1::CounterSample,
+        even_if_unchanged: bool,
+    ) -> Option<v1::CounterSample> {
+        let key = CounterKey {
+            policy_uid: sample.policy_uid.clone(),
+            name: sample.name.clone(),
+            verdict: sample.verdict.clone(),
+        };
         let current = Count { packets: sample.packets, bytes: sample.bytes };
         let previous = self.counters.insert(key, current);
         if previous == Some(current) && !even_if_unchanged {
@@ -172,7 +188,8 @@ fn record_if_changed<T: Clone + PartialEq>(reported: &mut T, current: &T) -> Opt
     Some(current.clone())
 }
 
-/// Ignores the NIC loss counters, which would cause a resend of all facts every second. They are sent along with other changes.
+/// Whether the facts have changed.
+/// It ignores the NIC loss counters, which would cause a resend of all facts every second. They are sent along with other changes.
 fn differs(reported: &v1::NodeFacts, now: &v1::NodeFacts) -> bool {
     without_loss_counters(reported) != without_loss_counters(now)
 }
@@ -267,9 +284,9 @@ mod tests {
         };
         let mut deltas = Deltas::after_hello(v1::NodeFacts::default());
         assert!(deltas.is_urgent(&with(1)));
-        let told = deltas.report(&with(1)).expect("a report").drift;
-        assert_eq!((told.len(), told[0].count, told[0].place.as_str()), (1, 1, "eth0"));
-        assert!(told[0].repaired && (9_000..60_000).contains(&told[0].age_ms), "{told:?}");
+        let reported = deltas.report(&with(1)).expect("a report").drift;
+        assert_eq!((reported.len(), reported[0].count, reported[0].place.as_str()), (1, 1, "eth0"));
+        assert!(reported[0].repaired && (9_000..60_000).contains(&reported[0].age_ms), "{reported:?}");
         assert!(!deltas.is_urgent(&with(1)));
         assert_eq!(deltas.report(&with(1)), None);
         assert_eq!(deltas.report(&with(3)).expect("a report").drift[0].count, 3);

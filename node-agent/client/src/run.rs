@@ -107,6 +107,8 @@ struct Client {
 }
 
 impl Client {
+    /// Whether the node waits for the operator to confirm its plan or to grant its turn.
+    ///
     /// While this is true, delays and the connect timeout do not grow. After a rollback, the agent restores the unconfirmed plan
     /// permanently unless it reaches the operator soon without it.
     fn awaits_confirmation(&self) -> bool {
@@ -135,12 +137,13 @@ impl Client {
         };
         let mut endpoints = self.endpoints().await?;
         let others = self.candidates.iter().filter(|candidate| !endpoints.contains(candidate));
-        let all = Vec::from_iter(endpoints.iter().chain(others).copied());
+        let with_candidates = Vec::from_iter(endpoints.iter().chain(others).copied());
 
-        self.allow(&all).await?;
-        self.certificates.ensure_certificate(&self.config, &all).await?;
-        let (endpoint, channel) = dial::connect_any(&all, &self.config, self.certificates.identity()).await?;
-        if all != endpoints {
+        self.allow(&with_candidates).await?;
+        self.certificates.ensure_certificate(&self.config, &with_candidates).await?;
+        let (endpoint, channel) =
+            dial::connect_any(&with_candidates, &self.config, self.certificates.identity()).await?;
+        if with_candidates != endpoints {
             // The other candidates leave the failsafe again.
             self.known = vec![endpoint];
             endpoints = vec![endpoint];
@@ -216,6 +219,7 @@ impl Client {
         }
     }
 
+    /// Asks the engine to add these addresses to the failsafe, and waits briefly for that.
     async fn allow(&self, endpoints: &[SocketAddr]) -> Result<(), ClientError> {
         let (allowed, answer) = oneshot::channel();
         let dialling = Dialling { endpoints: endpoints.to_vec(), allowed };
@@ -226,6 +230,7 @@ impl Client {
         Ok(())
     }
 
+    /// Records the addresses that the operator suggests, and returns the pause before the next attempt.
     fn on_go_away(&mut self, go_away: GoAway) -> Duration {
         tracing::info!(reason = go_away.reason, "the operator requested a reconnect");
         self.channels.link.send_replace(LinkState::Waiting(go_away.reason));

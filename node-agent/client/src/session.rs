@@ -30,7 +30,7 @@ pub(crate) enum CloseReason {
     GoAway(v1::GoAway),
     /// Shards that did not fit on the disk fit now. A new stream delivers the update again.
     DiskSpaceFreed,
-    /// The operator does not know the node's versions and did not ask for them, as older releases do not.
+    /// The operator does not know the node's versions, and did not ask for them. Older releases never ask.
     VersionsUnknown,
 }
 
@@ -101,6 +101,7 @@ impl<'a> Session<'a> {
         session.send(Out::Hello(hello)).await?;
         session.channels.verdicts.mark_changed();
         session.channels.telemetry.mark_changed();
+        // Discard the batches that were queued before this stream.
         while session.channels.samples.try_recv().is_ok() {}
         while session.channels.flows.try_recv().is_ok() {}
 
@@ -161,7 +162,8 @@ impl<'a> Session<'a> {
                     last_beat_unix_ms = now_ms();
                     interval_share = 1.0;
                     self.send(Out::Heartbeat(v1::Heartbeat { at: now_ms(), granted_turn: None })).await?;
-                    if self.disk_space_freed().await {
+                    let has_disk_space = self.retry_unsaved_shards().await;
+                    if has_disk_space {
                         return Ok(CloseReason::DiskSpaceFreed);
                     }
                 }
@@ -202,8 +204,8 @@ impl<'a> Session<'a> {
     }
 
     fn heartbeat_interval(&self) -> Duration {
-        let waits = self.unsaved_shards.is_some() || self.channels.applied.borrow().awaits_confirmation;
-        if waits { self.config.intervals.waiting } else { self.config.intervals.heartbeat }
+        let is_waiting = self.unsaved_shards.is_some() || self.channels.applied.borrow().awaits_confirmation;
+        if is_waiting { self.config.intervals.waiting } else { self.config.intervals.heartbeat }
     }
 
     /// Resends the node's whole state, for a new leader.
@@ -275,7 +277,7 @@ impl<'a> Session<'a> {
     }
 
     /// Retries storing the shards that did not fit on the disk. Returns true if that succeeds.
-    async fn disk_space_freed(&mut self) -> bool {
+    async fn retry_unsaved_shards(&mut self) -> bool {
         match self.unsaved_shards.take() {
             Some(shards) => self.persist(shards).await.is_ok(),
             None => false,

@@ -29,7 +29,7 @@ pub(crate) struct PendingUpdate {
 }
 
 impl ShardFetch {
-    /// `sent` is the message from which `update` was verified.
+    /// Finds the shards that the update needs and the store lacks. `sent` is the message from which `update` was verified.
     pub async fn begin(
         update: Update,
         sent: &v1::Update,
@@ -71,6 +71,7 @@ impl PendingUpdate {
         let missing = shard_store.missing(&needed).map_err(UpdateError::NotPersisted)?;
         let mut pending =
             PendingUpdate { update, missing: missing.into_iter().collect(), has_requested: false };
+        // Keep only the included shards that the store lacks. They need no request.
         included.retain(|(hash, _)| pending.missing.remove(hash));
         // If the disk is full, request these shards like any other missing ones, so that the usual retry applies.
         if !included.is_empty() && shard_store.put(&included).is_err() {
@@ -88,13 +89,13 @@ impl PendingUpdate {
         Some(self.missing.iter().map(|hash| hash.0.to_vec()).collect())
     }
 
-    /// Verifies the shards and returns those that were missing.
+    /// Verifies the shards, and returns those that were missing. They no longer count as missing.
     pub fn receive(&mut self, shards: v1::Shards) -> Result<Shards, UpdateError> {
         let shards = shards.shards.into_iter().map(verified).collect::<Result<Vec<_>, _>>()?;
         Ok(shards.into_iter().filter(|(hash, _)| self.missing.remove(hash)).collect())
     }
 
-    /// Call this after storing the shards from `receive`.
+    /// Ends the fetch if no shard is missing. Call this after storing the shards from `receive`.
     pub fn settle(self) -> ShardFetch {
         if self.missing.is_empty() { ShardFetch::Done(self.update) } else { ShardFetch::Pending(self) }
     }

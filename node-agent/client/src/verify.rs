@@ -51,10 +51,10 @@ pub enum UpdateError {
     #[error("the update does not match its fleet hash")]
     FleetHash,
     #[error(
-        "the plan has encoding {found}, but this agent reads {}: upgrade the older of agent and operator",
+        "the plan has encoding {actual}, but this agent reads {}: upgrade the older of agent and operator",
         Schema::ALL.map(|schema| schema.to_string()).join(", ")
     )]
-    Schema { found: u32 },
+    Schema { actual: u32 },
     #[error("address set `{key}`: {problem}")]
     Set { key: String, problem: CorruptShard },
     #[error("`{key}` is a delta against a version that this node does not have")]
@@ -118,13 +118,13 @@ pub(crate) struct UpdateVerifier<'a> {
 }
 
 impl UpdateVerifier<'_> {
-    /// Checks the signature first, so that no other unauthenticated content is processed.
+    /// Returns the verified update. It checks the signature first, so that no other unauthenticated content is processed.
     pub fn verify(&self, update: &v1::Update, applied: &AppliedVersion) -> Result<Update, UpdateError> {
         let epoch = update.epoch.map(Epoch::from).ok_or(UpdateError::NoEpoch)?;
-        let number = schema(update, applied);
-        let signature = self.verify_signature(update, epoch, number)?;
+        let schema_number = schema(update, applied);
+        let signature = self.verify_signature(update, epoch, schema_number)?;
         check_epoch(update, epoch, applied)?;
-        let schema = Schema::numbered(number).ok_or(UpdateError::Schema { found: number })?;
+        let schema = Schema::numbered(schema_number).ok_or(UpdateError::Schema { actual: schema_number })?;
 
         let set = update.set.iter().map(resource).collect::<Result<Vec<_>, _>>()?;
         let keys: BTreeSet<&str> = set.iter().map(|(key, ..)| key.as_str()).collect();

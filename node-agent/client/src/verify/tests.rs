@@ -200,7 +200,7 @@ fn plan_in_an_unknown_schema_is_rejected() {
         "bytes that are good in one are not in another"
     );
     let refusal = verify(&signed(&SIGNER, NODE, later), &held(at(1, 5))).expect_err("it would be misread");
-    assert_eq!((&refusal, refusal.reason()), (&UpdateError::Schema { found: 5 }, "UnknownSchema"));
+    assert_eq!((&refusal, refusal.reason()), (&UpdateError::Schema { actual: 5 }, "UnknownSchema"));
     assert!(refusal.to_string().contains("has encoding 5, but this agent reads 4, 3, 2:"), "{refusal}");
 }
 

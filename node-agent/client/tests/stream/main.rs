@@ -112,8 +112,8 @@ async fn token_of_another_node_is_not_sent_to_the_operator() {
     operator.write_token(dir.path(), "edge-2");
     let agent = Agent::start(dir.path(), &operator, AppliedVersion::default(), Arc::default());
     let words = "the token is for node `edge-2`, but this node is `edge-1`";
-    let told = |link: &LinkState| matches!(link, LinkState::Waiting(reason) if reason.contains(words));
-    timeout(WITHIN, agent.link.clone().wait_for(told)).await.expect("in time").expect("the client runs");
+    let has_words = |link: &LinkState| matches!(link, LinkState::Waiting(reason) if reason.contains(words));
+    timeout(WITHIN, agent.link.clone().wait_for(has_words)).await.expect("in time").expect("the client runs");
     assert_eq!(operator.enrolled(), Vec::<String>::new(), "it was not shown to the operator");
 }
 
@@ -328,9 +328,9 @@ async fn reports_contain_counter_deltas() {
     for (packets, delta) in [(100, 0), (130, 30)] {
         agent.telemetry.send_replace(counted(packets));
         let report = conversation.next(report).await;
-        let found =
+        let reported =
             report.counters.iter().map(|sample| (sample.packets, sample.packets_delta)).collect::<Vec<_>>();
-        assert_eq!(found, [(packets, delta)]);
+        assert_eq!(reported, [(packets, delta)]);
     }
 }
 

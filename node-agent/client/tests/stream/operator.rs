@@ -145,8 +145,8 @@ impl Conversation {
         let wanted = async {
             loop {
                 let message = self.from_agent.recv().await.expect("the stream is open");
-                if let Some(found) = message.kind.and_then(&pick) {
-                    return found;
+                if let Some(picked) = message.kind.and_then(&pick) {
+                    return picked;
                 }
             }
         };

@@ -175,8 +175,10 @@ async fn delta_is_applied_when_disk_space_is_freed() {
 
 /// Starts an agent that has applied `brought`. Its store has the manifest but no shards.
 fn agent_with(brought: &v1::Update, dir: &Path, operator: &Operator) -> Agent {
-    let applied =
-        brought.set.iter().map(|one| (one.key.clone(), Hash::from_slice(&one.hash).expect("a hash")));
+    let applied = brought
+        .set
+        .iter()
+        .map(|resource| (resource.key.clone(), Hash::from_slice(&resource.hash).expect("a hash")));
     let applied = AppliedVersion { resources: applied.collect(), ..AppliedVersion::default() };
     let agent = Agent::start(dir, operator, applied, Arc::default());
     agent.shelf.manifests.lock().expect("no panic").push(brought.set[1].bytes.clone());
