@@ -19,7 +19,7 @@ pub enum TunnelResult {
     Unknown(String),
 }
 
-/// Without `has_tcp`, only the tunnel itself is tested.
+/// Tests the tunnel, replies from the VIP, the MTU and the server. Without `has_tcp`, only the tunnel itself is tested.
 pub async fn examine(sessions: &Sessions, way: Tunnel, has_tcp: bool) -> TunnelResult {
     let asker = Asker { sessions, ports: &mut Ports::starting_at(rand::random()), timeout: TIMEOUT };
     stages(asker, way, has_tcp).await.unwrap_or_else(TunnelResult::Fails)

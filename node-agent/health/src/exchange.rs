@@ -15,7 +15,7 @@ use crate::tunnel::{self, Answer, Question};
 /// A proof is repeated after this time, because firewalls change.
 const PROOF_LIFETIME: Duration = Duration::from_secs(10);
 
-/// The last exchange of one check.
+/// The tunnel and the time of the last successful exchange of one check.
 #[derive(Default)]
 pub(crate) struct Proof(Option<(Tunnel, Instant)>);
 
@@ -44,7 +44,7 @@ impl Asker<'_> {
         }
     }
 
-    /// Keeps the proof of a node that has just answered a ping.
+    /// Renews the proof of a node that has just answered a ping, unless it is still fresh.
     ///
     /// All Services share it. The VIP of the last proof also counts, so that a new VIP cannot take the tunnel from the others.
     pub async fn prove_after_pong(&mut self, way: Tunnel, proof: &mut Proof) -> Result<(), Failure> {
@@ -68,7 +68,7 @@ impl Asker<'_> {
         Err(replies_dropped(&way))
     }
 
-    /// Keeps the proof of any backend, on all of its VIPs.
+    /// Renews the proof of any backend on all of its VIPs, unless it is still fresh.
     pub async fn prove(
         &mut self,
         ways: &[Tunnel],
@@ -112,7 +112,7 @@ impl Asker<'_> {
         }
     }
 
-    /// A pong counts too, because older agents cannot reply from the VIP.
+    /// Whether the backend replies from the VIP. A pong counts too, because older agents cannot reply from the VIP.
     async fn gets_reply(&mut self, way: Tunnel) -> Outcome<bool> {
         Ok(self.ask(way, Question::VipReply).await?.is_some())
     }

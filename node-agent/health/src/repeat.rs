@@ -46,8 +46,8 @@ pub(crate) async fn repeat(
             let next = started + state.pause(interval);
             match timeout_at(next, settings.changed()).await {
                 Ok(Ok(())) if state.health().is_some() => {}
-                Ok(Err(_)) => return,
-                _ => break,
+                Ok(Err(_closed)) => return,
+                Ok(Ok(())) | Err(_) => break,
             }
         }
     }

@@ -13,7 +13,7 @@ use crate::probe::Prober;
 use crate::repeat::repeat;
 use crate::{Check, CheckId, Checks, Health};
 
-/// The first checks of new backends are spread over this time for each of them.
+/// New checks start at random times within a window. Each new check lengthens that window by this much.
 const SPREAD_PER_CHECK: Duration = Duration::from_micros(400);
 /// Results that arrive within this time are published together.
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(5);
@@ -67,7 +67,8 @@ impl Drop for Task {
 impl Running {
     fn adjust(&mut self, wanted: &Checks) {
         self.tasks.retain(|id, _| wanted.contains_key(id));
-        let spread = SPREAD_PER_CHECK * (wanted.len() - self.tasks.len()) as u32;
+        let new_checks = wanted.len() - self.tasks.len();
+        let spread = SPREAD_PER_CHECK * new_checks as u32;
         for (id, check) in wanted {
             match self.tasks.get(id) {
                 Some(task) if *task.check.borrow() == *check => {}

@@ -10,6 +10,8 @@ use sluice_tunnel::{Reply, Session};
 
 const TTL: u8 = 64;
 const WINDOW: u16 = 1024;
+/// The sequence number of a SYN-ACK that the backend's XDP program sends from the VIP.
+const VIP_REPLY_SEQUENCE: u32 = 0;
 const IPV4_AND_TCP_HEADER_BYTES: usize = 40;
 const IPV6_AND_TCP_HEADER_BYTES: usize = 60;
 
@@ -92,7 +94,7 @@ impl Flow {
     pub fn answer(&self, reply: &Reply) -> Option<Answer> {
         let (Reply::Pong(packet) | Reply::FromVip(packet)) = reply;
         let TransportSlice::Tcp(tcp) = SlicedPacket::from_ip(packet).ok()?.transport? else { return None };
-        // A reset also acknowledges the payload.
+        // The SYN itself counts as one byte. A reset also acknowledges the payload.
         let acknowledged = tcp.acknowledgment_number().wrapping_sub(self.sequence);
         let acknowledges_syn =
             tcp.ack() && [1, 1 + strays::PAYLOAD as u32, 1 + self.padding].contains(&acknowledged);
@@ -104,7 +106,7 @@ impl Flow {
             })),
             Reply::FromVip(_) if !acknowledges_syn => None,
             Reply::FromVip(_) if tcp.rst() => Some(Answer::Reset),
-            Reply::FromVip(_) if tcp.sequence_number() == 0 => Some(Answer::VipReply),
+            Reply::FromVip(_) if tcp.sequence_number() == VIP_REPLY_SEQUENCE => Some(Answer::VipReply),
             Reply::FromVip(_) if tcp.syn() => Some(Answer::SynAck),
             Reply::FromVip(_) => None,
         }

@@ -15,6 +15,7 @@ impl Resend {
         Resend(Duration::ZERO)
     }
 
+    /// Doubles the delay, and returns the time of the next retransmission.
     pub fn next(&mut self) -> Instant {
         self.0 = (self.0 * 2).clamp(Resend::MIN_DELAY, Resend::MAX_DELAY);
         Instant::now() + self.0

@@ -41,15 +41,15 @@ fn udp(expect: &str) -> Probe {
 
 struct Checker {
     wanted: channel::Sender<Checks>,
-    found: channel::Receiver<Vec<Health>>,
+    results: channel::Receiver<Vec<Health>>,
     task: JoinHandle<()>,
 }
 
 impl Checker {
     fn start(sessions: Option<Sessions>) -> Checker {
         let (wanted, checks) = channel::channel(Checks::new());
-        let (sender, found) = channel::channel(Vec::new());
-        Checker { wanted, found, task: tokio::spawn(watch(checks, sender, sessions)) }
+        let (sender, results) = channel::channel(Vec::new());
+        Checker { wanted, results, task: tokio::spawn(watch(checks, sender, sessions)) }
     }
 
     /// A check's position is its identity.
@@ -59,7 +59,7 @@ impl Checker {
     }
 
     async fn until(&mut self, condition: impl FnMut(&Vec<Health>) -> bool) -> Vec<Health> {
-        let seen = timeout(PATIENCE, self.found.wait_for(condition)).await;
+        let seen = timeout(PATIENCE, self.results.wait_for(condition)).await;
         seen.expect("in time").expect("the checks run").clone()
     }
 }
@@ -68,7 +68,7 @@ impl Checker {
 async fn outcome(check: Check, sessions: Option<Sessions>) -> Result<(), String> {
     let mut checker = Checker::start(sessions);
     checker.want([check]);
-    let health = checker.until(|found| !found.is_empty()).await.remove(0);
+    let health = checker.until(|results| !results.is_empty()).await.remove(0);
     if health.healthy { Ok(()) } else { Err(health.detail) }
 }
 

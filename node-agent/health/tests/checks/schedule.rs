@@ -17,12 +17,12 @@ async fn a_backend_that_stops_becomes_unhealthy_and_recovers() {
     let address = listener.local_addr().expect("bound");
     let mut checker = Checker::start(None);
     checker.want([Check { interval: OFTEN, rise: 2, fall: 3, ..check(Probe::Tcp, Route::Direct(address)) }]);
-    checker.until(|found| found.iter().any(|health| health.healthy)).await;
+    checker.until(|results| results.iter().any(|health| health.healthy)).await;
     drop(listener);
-    let down = checker.until(|found| found.iter().any(|health| !health.healthy)).await;
+    let down = checker.until(|results| results.iter().any(|health| !health.healthy)).await;
     assert!(down[0].detail.contains("refused"), "{}", down[0].detail);
     let _listener = TcpListener::bind(address).await.expect("the same port");
-    checker.until(|found| found.iter().any(|health| health.healthy)).await;
+    checker.until(|results| results.iter().any(|health| health.healthy)).await;
 
     checker.want([]);
     checker.until(Vec::is_empty).await;
@@ -38,9 +38,9 @@ async fn a_new_backend_is_retried_before_the_interval_without_becoming_unhealthy
     let mut checker = Checker::start(None);
     checker.want([Check { fall: 2, ..check(Probe::Tcp, route) }]);
     sleep(OFTEN * 10).await;
-    assert_eq!(*checker.found.borrow(), []);
+    assert_eq!(*checker.results.borrow(), []);
     let _listener = socket.listen(8).expect("listening");
-    assert!(checker.until(|found| !found.is_empty()).await[0].healthy);
+    assert!(checker.until(|results| !results.is_empty()).await[0].healthy);
 }
 
 #[tokio::test]
@@ -48,11 +48,11 @@ async fn a_new_route_keeps_the_state() {
     let on = |route| [Check { interval: OFTEN, rise: u32::MAX, ..check(Probe::Tcp, route) }];
     let mut checker = Checker::start(None);
     checker.want(on(Route::Fail("no route".into())));
-    checker.until(|found| !found.is_empty()).await;
+    checker.until(|results| !results.is_empty()).await;
     checker.want(on(Route::Unknown));
     checker.until(Vec::is_empty).await;
     checker.want(on(Route::Pass));
-    assert!(!checker.until(|found| !found.is_empty()).await[0].healthy, "a new check would pass at once");
+    assert!(!checker.until(|results| !results.is_empty()).await[0].healthy, "a new check would pass at once");
     checker.want(on(Route::Fail("another cause".into())));
-    checker.until(|found| found[0].detail == "another cause").await;
+    checker.until(|results| results[0].detail == "another cause").await;
 }

@@ -126,6 +126,6 @@ mod timed {
         let (_backend, sessions) = Backend::start(Behaviour { has_agent: true, ..Behaviour::default() });
         let mut checker = Checker::start(Some(sessions));
         checker.want(vec![ping; 4096]);
-        assert!(checker.until(|found| found.len() == 4096).await.iter().all(|health| health.healthy));
+        assert!(checker.until(|results| results.len() == 4096).await.iter().all(|health| health.healthy));
     }
 }
