@@ -14,6 +14,7 @@ const MAX_QUIET_PERIOD: Duration = Duration::from_secs(24 * 3600);
 const RELAPSE_FACTOR: u32 = 4;
 const MAX_CARRIER_LOSSES: usize = 3;
 
+/// The names of the reported counters.
 /// `rx_dropped` is not among them: it also counts unknown protocols, and so grows on healthy, idle links.
 const NAMES: [&str; 4] = ["rxCrc", "rxMissed", "rxErrors", "txErrors"];
 
@@ -99,7 +100,8 @@ impl Trend {
             self.quiet_period = (self.quiet_period * RELAPSE_FACTOR).min(MAX_QUIET_PERIOD);
         }
         self.value = value;
-        if !was_growing || self.last_growth.is_none() {
+        let keeps_growing = was_growing && self.last_growth.is_some();
+        if !keeps_growing {
             self.reported = value;
         }
     }

@@ -112,6 +112,8 @@ impl Netlink {
         }
     }
 
+    /// Returns the interface on which frames for this one leave, or `None` if it has no MAC address.
+    ///
     /// XDP cannot transmit on an Open vSwitch bridge, so frames leave through its NIC.
     async fn egress(&self, index: u32) -> Result<Option<Egress>, NetdevError> {
         let Some(link) = self.link_message(index).await? else { return Ok(None) };

@@ -78,6 +78,7 @@ pub(crate) fn open() -> io::Result<(AbortHandle, ConnectionHandle<Nexthop>)> {
 /// Subscribes to changes of nexthop objects, which can move a route without a route notification.
 pub(crate) fn subscribe() -> io::Result<(AbortHandle, Notifications)> {
     let (mut connection, _, notifications): (Connection<Nexthop>, _, _) = new_connection(NETLINK_ROUTE)?;
+    // The mask has one bit for each multicast group, and group numbers start at 1.
     let groups = 1 << (MulticastGroup::Nexthop as u32 - 1);
     connection.socket_mut().socket_mut().bind(&SocketAddr::new(0, groups))?;
     Ok((tokio::spawn(connection).abort_handle(), notifications))

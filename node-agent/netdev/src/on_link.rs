@@ -23,7 +23,7 @@ pub struct OnLinkPrefix {
 }
 
 impl Netlink {
-    /// Dumps the routing table, which can be long, only if an Ethernet interface has a /128.
+    /// Returns the on-link IPv6 prefixes. It dumps the routing table, which can be long, only if an Ethernet interface has a /128.
     pub(crate) async fn on_link_prefixes(
         &self,
         nics: &[Nic],

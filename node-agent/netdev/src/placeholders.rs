@@ -37,6 +37,7 @@ impl Netlink {
             if is_still_wanted {
                 continue;
             }
+            // Removing the placeholder keeps the routes if the interface has another address, or has no routes.
             if addressed.contains(&index) || !self.has_ipv4_route(index).await? {
                 let removed = self.route.address().del(placeholder).execute().await;
                 result = result.and(NetdevError::unless_gone(removed));

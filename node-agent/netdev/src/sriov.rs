@@ -47,7 +47,8 @@ impl Netlink {
         nic.details.physical_function = link_target(&directory.join("physfn"));
 
         let max = read_number(&directory.join("sriov_totalvfs")).unwrap_or(0);
-        if max == 0 {
+        let is_physical_function = max > 0;
+        if !is_physical_function {
             return;
         }
         let enabled = read_number(&directory.join("sriov_numvfs")).unwrap_or(0);
@@ -62,7 +63,7 @@ impl Netlink {
     }
 
     async fn virtual_functions(&self, index: u32) -> Option<Vec<VirtualFunction>> {
-        // Some drivers query their firmware for the statistics of each function.
+        // Skip the statistics, for which some drivers query their firmware once per function.
         let mask = vec![LinkExtentMask::Vf, LinkExtentMask::SkipStats];
         let request = self.route.link().get().match_index(index).set_filter_mask(AddressFamily::Unspec, mask);
         let mut replies = std::pin::pin!(request.execute());

@@ -17,7 +17,9 @@ fn has_driver_in(nic: &Nic, drivers: &[&str]) -> bool {
 
 /// Returns the interfaces directly below `nic`.
 pub(crate) fn lower_devices<'a>(nic: &Nic, all: &'a [Nic]) -> Vec<&'a Nic> {
-    if !has_driver_in(nic, &DELEGATING) && !has_driver_in(nic, &SWITCHING) && nic.vlan_parent.is_none() {
+    let is_stacked =
+        has_driver_in(nic, &DELEGATING) || has_driver_in(nic, &SWITCHING) || nic.vlan_parent.is_some();
+    if !is_stacked {
         return Vec::new();
     }
     all.iter()
@@ -61,6 +63,7 @@ pub fn physical_ports<'a>(nic: &Nic, all: &'a [Nic]) -> Vec<&'a Nic> {
     ports
 }
 
+/// Returns the devices at the bottom of the stack below `nic`. A bond or a synthetic NIC counts as one device.
 fn lowest_ports<'a>(nic: &Nic, all: &'a [Nic]) -> Vec<&'a Nic> {
     if let Some(ports) = possible_ports(nic, all) {
         return ports;

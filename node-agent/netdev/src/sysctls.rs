@@ -9,6 +9,9 @@ use crate::vips::LOOPBACK;
 use crate::{NetdevError, Netlink};
 
 const IFLA_INET_CONF: u16 = 1;
+const IPV4_DEVCONF_RP_FILTER: u16 = 8;
+const IPV4_DEVCONF_ARP_ANNOUNCE: u16 = 18;
+const IPV4_DEVCONF_ARP_IGNORE: u16 = 19;
 
 /// The agent stores these on disk, so new variants go last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -41,9 +44,9 @@ impl Sysctl {
     /// Returns the `IPV4_DEVCONF_*` constant.
     fn id(self) -> u16 {
         match self {
-            Sysctl::ArpIgnore => 19,
-            Sysctl::ArpAnnounce => 18,
-            Sysctl::RpFilter => 8,
+            Sysctl::ArpIgnore => IPV4_DEVCONF_ARP_IGNORE,
+            Sysctl::ArpAnnounce => IPV4_DEVCONF_ARP_ANNOUNCE,
+            Sysctl::RpFilter => IPV4_DEVCONF_RP_FILTER,
         }
     }
 

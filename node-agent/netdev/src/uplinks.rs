@@ -14,6 +14,8 @@ const MAX_PREFIX_LENGTH: u8 = 7;
 /// The start of 2000::/3, which holds every public IPv6 address.
 const GLOBAL_UNICAST: u128 = Ipv6Addr::new(0x2000, 0, 0, 0, 0, 0, 0, 0).to_bits();
 const GLOBAL_UNICAST_PREFIX_LENGTH: u8 = 3;
+/// Multicast and reserved IPv4 addresses start at 224.0.0.0.
+const FIRST_MULTICAST_OCTET: u8 = 224;
 /// Name prefixes of the devices by which network plugins steer pod traffic, with default routes in tables of their own.
 const PLUGIN_DEVICES: [&str; 7] =
     ["cilium_", "flannel-wg", "egress.calico", "wireguard.cali", "wg-v6.cali", "antrea-", "ovn-k8s-"];
@@ -95,15 +97,17 @@ fn is_default(route: &RouteMessage) -> bool {
 pub(crate) fn has_default_prefix(route: &RouteMessage) -> bool {
     let length = route.header.destination_prefix_length;
     let is_public = |attribute: &RouteAttribute| match attribute {
-        // Multicast and reserved addresses start at 224.0.0.0.
-        RouteAttribute::Destination(RouteAddress::Inet(network)) => network.octets()[0] < 224,
+        RouteAttribute::Destination(RouteAddress::Inet(network)) => {
+            network.octets()[0] < FIRST_MULTICAST_OCTET
+        }
         RouteAttribute::Destination(RouteAddress::Inet6(network)) => {
             let common_bits = (network.to_bits() ^ GLOBAL_UNICAST).leading_zeros();
             common_bits >= length.min(GLOBAL_UNICAST_PREFIX_LENGTH).into()
         }
         _ => false,
     };
-    length <= 1 || (length <= MAX_PREFIX_LENGTH && route.attributes.iter().any(is_public))
+    let covers_half_of_all_addresses = length <= 1;
+    covers_half_of_all_addresses || (length <= MAX_PREFIX_LENGTH && route.attributes.iter().any(is_public))
 }
 
 impl Nic {

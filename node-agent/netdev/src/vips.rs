@@ -29,7 +29,8 @@ impl Netlink {
         let mut result = Ok(());
         for (address, message) in self.on_loopback().await? {
             let is_wanted = wanted.contains(&address);
-            if !is_ours(&message) || (is_wanted && is_never_a_source(address, &message)) {
+            let can_stay = !is_ours(&message) || (is_wanted && is_never_a_source(address, &message));
+            if can_stay {
                 missing.remove(&address);
             } else if !is_wanted || address.is_ipv4() {
                 // Release 0.2.0 left VIPs with global scope, and the scope of an IPv4 address cannot be changed in place.
@@ -56,6 +57,7 @@ impl Netlink {
         if vip.is_ipv4() {
             message.header.scope = AddressScope::Host;
         } else {
+            // The address is deprecated at once, and valid forever.
             let mut lifetimes = CacheInfo::default();
             lifetimes.ifa_preferred = 0;
             lifetimes.ifa_valid = u32::MAX;

@@ -26,6 +26,7 @@ const BATCH_PAUSE: Duration = Duration::from_millis(20);
 const MAX_BATCH_TIME: Duration = Duration::from_millis(100);
 /// The wait after a failed dump.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
+const QUEUED_BATCHES: usize = 16;
 
 const GROUPS: [MulticastGroup; 6] = [
     MulticastGroup::Link,
@@ -57,15 +58,15 @@ pub async fn watch() -> Result<(Snapshot, mpsc::Receiver<Changes>), NetdevError>
     let connection = tokio::spawn(connection).abort_handle();
     let (nexthop_task, nexthops) = nexthops::subscribe()?;
     let netlink = Netlink::open()?;
-    let first = netlink.snapshot().await?;
-    let (sender, receiver) = mpsc::channel(16);
-    let state = first.clone();
+    let initial = netlink.snapshot().await?;
+    let (sender, receiver) = mpsc::channel(QUEUED_BATCHES);
+    let state = initial.clone();
     tokio::spawn(async move {
         follow(netlink, messages, nexthops, state, sender).await;
         nexthop_task.abort();
         connection.abort();
     });
-    Ok((first, receiver))
+    Ok((initial, receiver))
 }
 
 type Messages = UnboundedReceiver<(NetlinkMessage<RouteNetlinkMessage>, SocketAddr)>;
@@ -137,10 +138,11 @@ async fn collect_batch(messages: &mut Messages, batch: &mut Batch) {
 /// The effect of a batch of notifications.
 #[derive(Default)]
 struct Batch {
-    /// The last snapshot, with the changes of these pods' interfaces.
+    /// The last snapshot, updated with the changes of the interfaces in `pods`.
     now: Snapshot,
     pods: Vec<Nic>,
-    /// On a router, neighbours and routes change constantly and the routing table is large, so they need no dump.
+    /// The snapshot must be read again. Neighbours and ordinary routes do not set this, because on a router they change
+    /// constantly and the routing table is large.
     needs_dump: bool,
     /// Next hops may have changed.
     have_paths_changed: bool,

@@ -6,6 +6,8 @@ use netlink_packet_route::RouteNetlinkMessage::{self, DelAddress, DelLink, NewAd
 use crate::addresses::node_address;
 use crate::{LinkState, Nic, Snapshot, links};
 
+/// Applies a notification about a pod's interface to the snapshot.
+///
 /// Returns the interface's index, names, driver and controller, or `None` if the notification needs a dump.
 pub fn apply(snapshot: &mut Snapshot, message: &RouteNetlinkMessage) -> Option<Nic> {
     match message {
@@ -49,7 +51,7 @@ fn known_pod(snapshot: &Snapshot, index: u32) -> Option<Nic> {
     if is_of_pod(snapshot, &nic) { Some(nic) } else { None }
 }
 
-/// A change of such an interface cannot remove a default route.
+/// Whether the interface looks like a pod's. A change of such an interface cannot remove a default route.
 fn is_of_pod(snapshot: &Snapshot, nic: &Nic) -> bool {
     matches!(nic.driver.as_deref(), Some("veth" | "netkit"))
         && !snapshot.default_routes.contains(&nic.index)
