@@ -35,7 +35,13 @@ pub struct Refusal {
 }
 
 impl Refusal {
-    pub(crate) fn during(self, action: &'static str, modules: &'static str) -> Error {
+    /// Returns the error of an action that needs no further kernel module.
+    pub(crate) fn during(self, action: &'static str) -> Error {
+        Error::Kernel { action, modules: "", refusal: self }
+    }
+
+    /// Returns the error of an action that fails if one of these kernel modules is missing.
+    pub(crate) fn during_with_modules(self, action: &'static str, modules: &'static str) -> Error {
         Error::Kernel { action, modules, refusal: self }
     }
 }

@@ -14,7 +14,7 @@ use netlink_packet_route::RouteNetlinkMessage as Request;
 use netlink_packet_route::tc::{TcAttribute, TcHandle, TcMessage};
 use sluice_plan::flower::{FlowerFilter, Fragment, Verdict};
 
-use crate::socket::{Socket, message};
+use crate::socket::{NO_FLAGS, Socket, message};
 use crate::{Counters, Error, Placement, Refusal, qdisc};
 use cookie::Cookie;
 use installed::Installed;
@@ -42,9 +42,11 @@ pub(crate) fn set(
             missing.push((cookie, filter));
         }
     }
+    // Pass filters sort before drop filters.
     missing.sort_by_key(|(_, filter)| filter.verdict);
 
     if let Err(error) = add_all(socket, ifindex, &missing, Priorities::new(&installed)) {
+        // Remove the filters that were added before the failure.
         let partial = installed::read(socket, ifindex)?;
         remove_all_but(socket, ifindex, partial, &present)?;
         return Err(error);
@@ -100,9 +102,9 @@ fn add_all(
 }
 
 fn explain(socket: &mut Socket, ifindex: u32, placement: Placement, refusal: Refusal) -> Error {
-    if placement == Placement::Software || [libc::ENOENT, libc::EPERM, libc::ENODEV].contains(&refusal.errno)
-    {
-        return refusal.during("add a flower filter", MODULES);
+    let is_unrelated_to_driver = [libc::ENOENT, libc::EPERM, libc::ENODEV].contains(&refusal.errno);
+    if placement == Placement::Software || is_unrelated_to_driver {
+        return refusal.during_with_modules("add a flower filter", MODULES);
     }
     Error::Offload { interface: socket.interface_name(ifindex), refusal }
 }
@@ -114,7 +116,9 @@ fn ensure_qdisc(socket: &mut Socket, ifindex: u32) -> Result<(), Error> {
     let handle = TcHandle { major: u16::MAX, minor: 0 };
     let clsact = message(ifindex, TcHandle::CLSACT, handle, vec![TcAttribute::Kind("clsact".to_owned())]);
     match socket.request(Request::NewQueueDiscipline(clsact), NLM_F_CREATE | NLM_F_EXCL)? {
-        Err(refusal) if refusal.errno != libc::EEXIST => Err(refusal.during("add the clsact qdisc", MODULES)),
+        Err(refusal) if refusal.errno != libc::EEXIST => {
+            Err(refusal.during_with_modules("add the clsact qdisc", MODULES))
+        }
         _ => Ok(()),
     }
 }
@@ -130,9 +134,9 @@ fn remove_all_but(
     installed.sort_by_key(|filter| filter.priority);
     for filter in installed.iter().rev() {
         let request = filter_message(ifindex, filter.priority, filter.protocol, filter.handle, Vec::new());
-        match socket.request(Request::DelTrafficFilter(request), 0)? {
+        match socket.request(Request::DelTrafficFilter(request), NO_FLAGS)? {
             Err(refusal) if refusal.errno != libc::ENOENT => {
-                return Err(refusal.during("remove a flower filter", ""));
+                return Err(refusal.during("remove a flower filter"));
             }
             _ => {}
         }

@@ -21,6 +21,11 @@ impl Qdisc {
         self.parent == TcHandle::ROOT && self.handle == HANDLE && self.kind == "htb"
     }
 
+    /// Whether the kernel has added this qdisc by itself.
+    pub(crate) fn is_default(&self) -> bool {
+        self.handle == 0
+    }
+
     /// Whether this is the clsact or ingress qdisc, which holds filters and queues nothing.
     pub(crate) fn is_ingress(&self) -> bool {
         self.parent == TcHandle::INGRESS

@@ -11,7 +11,7 @@ use netlink_packet_route::tc::TcHandle;
 
 use crate::qdisc::{self, Qdisc};
 use crate::reply::Object;
-use crate::socket::{Socket, message};
+use crate::socket::{NO_FLAGS, Socket, message};
 use crate::{Error, HANDLE, ShapeClass};
 
 const ROOT: TcHandle = class_id(0);
@@ -41,17 +41,24 @@ pub(crate) fn set(socket: &mut Socket, ifindex: u32, classes: &[ShapeClass]) -> 
         let current = installed.iter().find(|object| object.header.handle == id);
         if current.and_then(|object| htb::Class::parse(object.options)) != Some(settings) {
             let request = Request::NewTrafficClass(message(ifindex, ROOT, id, settings.attributes()));
-            socket
-                .request(request, NLM_F_CREATE)?
-                .map_err(|refusal| refusal.during("set a shaping rate", ""))?;
+            socket.request(request, NLM_F_CREATE)?.map_err(|refusal| refusal.during("set a shaping rate"))?;
         }
         leaf::set(socket, ifindex, class, qdiscs.iter().find(|qdisc| qdisc.parent == id))?;
     }
 
+    remove_stale_classes(socket, ifindex, &installed, classes)
+}
+
+fn remove_stale_classes(
+    socket: &mut Socket,
+    ifindex: u32,
+    installed: &[Object<'_>],
+    classes: &[ShapeClass],
+) -> Result<(), Error> {
     let is_stale = |id: &TcHandle| id.major == HANDLE && classes.iter().all(|class| class.minor != id.minor);
     for id in installed.iter().map(|object| object.header.handle).filter(is_stale) {
         let request = Request::DelTrafficClass(message(ifindex, TcHandle::UNSPEC, id, Vec::new()));
-        socket.request(request, 0)?.map_err(|refusal| refusal.during("remove a shaping class", ""))?;
+        socket.request(request, NO_FLAGS)?.map_err(|refusal| refusal.during("remove a shaping class"))?;
     }
     Ok(())
 }
@@ -68,17 +75,17 @@ fn validate(classes: &[ShapeClass]) -> Result<(), Error> {
 }
 
 fn add_root(socket: &mut Socket, ifindex: u32, qdiscs: &[Qdisc]) -> Result<(), Error> {
-    if let Some(foreign) = qdiscs.iter().find(|qdisc| qdisc.handle != 0 && !qdisc.is_ingress()) {
+    if let Some(foreign) = qdiscs.iter().find(|qdisc| !qdisc.is_default() && !qdisc.is_ingress()) {
         let interface = socket.interface_name(ifindex);
         return Err(Error::ForeignQdisc { interface, kind: foreign.kind.clone(), handle: foreign.handle });
     }
     // Without NLM_F_REPLACE the kernel replaces only a default qdisc, so a root that was added meanwhile is safe too.
     let request = Request::NewQueueDiscipline(message(ifindex, TcHandle::ROOT, ROOT, htb::root()));
     let answer = socket.request(request, NLM_F_CREATE | NLM_F_EXCL)?;
-    answer.map(drop).map_err(|refusal| refusal.during("add the HTB qdisc", MODULES))
+    answer.map(drop).map_err(|refusal| refusal.during_with_modules("add the HTB qdisc", MODULES))
 }
 
 fn remove_root(socket: &mut Socket, ifindex: u32) -> Result<(), Error> {
     let request = Request::DelQueueDiscipline(message(ifindex, TcHandle::ROOT, ROOT, Vec::new()));
-    socket.request(request, 0)?.map(drop).map_err(|refusal| refusal.during("remove the HTB qdisc", ""))
+    socket.request(request, NO_FLAGS)?.map(drop).map_err(|refusal| refusal.during("remove the HTB qdisc"))
 }

@@ -20,6 +20,8 @@ const ACK_BYTES: usize = 20;
 const NLMSGERR_ATTR_MSG: u16 = 1;
 const LINK_HEADER_BYTES: usize = 16;
 const IFLA_IFNAME: u16 = 3;
+/// The flags of a request that reads, changes or deletes an existing object.
+pub(crate) const NO_FLAGS: u16 = 0;
 
 /// The payloads of the replies, or the kernel's refusal.
 pub(crate) type Answer = Result<Vec<Vec<u8>>, Refusal>;
@@ -43,14 +45,14 @@ impl Socket {
     }
 
     pub(crate) fn dump(&mut self, message: RouteNetlinkMessage) -> Result<Vec<Vec<u8>>, Error> {
-        self.exchange(message, NLM_F_DUMP)?.map_err(|refusal| refusal.during("read the tc configuration", ""))
+        self.exchange(message, NLM_F_DUMP)?.map_err(|refusal| refusal.during("read the tc configuration"))
     }
 
     /// Returns the interface's name for an error message, or a placeholder.
     pub(crate) fn interface_name(&mut self, ifindex: u32) -> String {
         let mut link = LinkMessage::default();
         link.header.index = ifindex;
-        let replies = self.request(RouteNetlinkMessage::GetLink(link), 0).ok().and_then(Result::ok);
+        let replies = self.request(RouteNetlinkMessage::GetLink(link), NO_FLAGS).ok().and_then(Result::ok);
         let name = |reply: &Vec<u8>| Some(Value(reply.get(LINK_HEADER_BYTES..)?).get(IFLA_IFNAME)?.text());
         replies.iter().flatten().find_map(name).unwrap_or_else(|| "INTERFACE".to_owned())
     }
@@ -67,6 +69,7 @@ impl Socket {
                 let reply = NetlinkBuffer::new_checked(rest).map_err(io::Error::other)?;
                 let padded_length = (reply.length() as usize).next_multiple_of(4);
                 rest = rest.get(padded_length..).unwrap_or_default();
+                // Skip the remaining replies to an earlier request.
                 if reply.sequence_number() != self.sequence {
                     continue;
                 }
@@ -93,6 +96,7 @@ impl Socket {
     }
 }
 
+/// Returns `None` if the acknowledgement reports success.
 fn refusal(acknowledgement: &[u8]) -> Option<Refusal> {
     let code = Value(acknowledgement).u32_at(0)?.cast_signed();
     if code >= 0 {

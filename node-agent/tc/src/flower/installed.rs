@@ -15,6 +15,9 @@ const TCA_ACT_STATS: u16 = 4;
 const TCA_ACT_COOKIE: u16 = 6;
 const TCA_STATS_BASIC: u16 = 1;
 const TCA_STATS_PKT64: u16 = 8;
+/// Offsets in `struct gnet_stats_basic`.
+const BYTES_OFFSET: usize = 0;
+const PACKETS_OFFSET: usize = 8;
 
 /// A filter of any owner.
 pub(super) struct Installed {
@@ -26,7 +29,7 @@ pub(super) struct Installed {
     pub counters: Counters,
 }
 
-/// An interface without an ingress qdisc has no filters, and neither has one that no longer exists.
+/// Returns the ingress filters. The list is empty if the interface has no ingress qdisc or no longer exists.
 pub(super) fn read(socket: &mut Socket, ifindex: u32) -> Result<Vec<Installed>, Error> {
     let request = message(ifindex, PARENT, TcHandle::UNSPEC, Vec::new());
     let replies = socket.dump(RouteNetlinkMessage::GetTrafficFilter(request))?;
@@ -52,7 +55,7 @@ fn counters(action: Value<'_>) -> Option<Counters> {
     let basic = statistics.get(TCA_STATS_BASIC)?;
     let packets = match statistics.get(TCA_STATS_PKT64) {
         Some(wide) => wide.u64_at(0)?,
-        None => basic.u32_at(8)?.into(),
+        None => basic.u32_at(PACKETS_OFFSET)?.into(),
     };
-    Some(Counters { packets, bytes: basic.u64_at(0)? })
+    Some(Counters { packets, bytes: basic.u64_at(BYTES_OFFSET)? })
 }

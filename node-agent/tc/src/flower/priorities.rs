@@ -12,8 +12,13 @@ use crate::Placement;
 const PASS: Range<u16> = 20_000..20_100;
 const DROP: Range<u16> = 20_100..20_400;
 
-/// The verdict, whether the filters run in hardware, and the protocol.
-type Group = (Verdict, bool, u16);
+/// The properties that the filters of one priority share.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Group {
+    verdict: Verdict,
+    is_in_hardware: bool,
+    protocol: u16,
+}
 
 pub(super) struct Priorities {
     /// The priorities of Sluice's filters.
@@ -23,7 +28,7 @@ pub(super) struct Priorities {
 }
 
 fn group(cookie: Cookie, protocol: u16) -> Group {
-    (cookie.verdict(), cookie.placement() == Placement::Hardware, protocol)
+    Group { verdict: cookie.verdict(), is_in_hardware: cookie.placement() == Placement::Hardware, protocol }
 }
 
 impl Priorities {

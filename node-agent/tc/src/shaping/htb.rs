@@ -46,9 +46,9 @@ impl Class {
     }
 
     pub(super) fn parse(options: Value<'_>) -> Option<Class> {
-        let read = |wide, offset| match options.get(wide) {
+        let read = |attribute_64_bit, offset_32_bit| match options.get(attribute_64_bit) {
             Some(value) => value.u64_at(0),
-            None => options.get(TCA_HTB_PARMS)?.u32_at(offset).map(u64::from),
+            None => options.get(TCA_HTB_PARMS)?.u32_at(offset_32_bit).map(u64::from),
         };
         Some(Class {
             rate: read(TCA_HTB_RATE64, RATE_OFFSET)?,

@@ -7,7 +7,7 @@ use netlink_packet_route::tc::{TcAttribute, TcHandle, TcOption, TcQdiscFqCodelOp
 use super::class_id;
 use crate::qdisc::Qdisc;
 use crate::reply::{TCA_OPTIONS, Value};
-use crate::socket::{Socket, message};
+use crate::socket::{NO_FLAGS, Socket, message};
 use crate::{Error, MIN_QUEUE_BYTES, ShapeClass};
 
 const TCA_FQ_CODEL_TARGET: u16 = 1;
@@ -16,6 +16,8 @@ const TCA_FQ_CODEL_MEMORY_LIMIT: u16 = 9;
 const TARGET_MICROS: u32 = 5_000;
 const INTERVAL_MICROS: u32 = 100_000;
 const MAX_TARGET_MICROS: u32 = 1_000_000;
+/// The kernel rounds the target down to units of 1,024 ns, so it reports a slightly lower one.
+const TARGET_TOLERANCE_MICROS: u32 = 2;
 /// The target delay must allow for 1.5 full frames, or CoDel keeps a slow class below its rate.
 const TARGET_BYTES: u64 = 2_271;
 /// fq_codel limits the memory of the packets' buffers, which is about twice their length.
@@ -50,9 +52,9 @@ pub(super) fn set(
         socket.request(RouteNetlinkMessage::NewQueueDiscipline(message), flags)
     };
     let answer = match current {
-        Some(qdisc) if qdisc.handle != 0 => match (qdisc.kind.as_str(), Value(&qdisc.options)) {
-            ("fq_codel", options) if !leaf.equals_fq_codel(options) => send(Kind::FqCodel, 0)?,
-            ("bfifo", options) if options.u32_at(0) != Some(leaf.limit_bytes) => send(Kind::Bfifo, 0)?,
+        Some(qdisc) if !qdisc.is_default() => match (qdisc.kind.as_str(), Value(&qdisc.options)) {
+            ("fq_codel", options) if !leaf.equals_fq_codel(options) => send(Kind::FqCodel, NO_FLAGS)?,
+            ("bfifo", options) if options.u32_at(0) != Some(leaf.limit_bytes) => send(Kind::Bfifo, NO_FLAGS)?,
             _ => return Ok(()),
         },
         // The class has no queue yet, or only the kernel's default one.
@@ -61,7 +63,7 @@ pub(super) fn set(
             answer => answer,
         },
     };
-    answer.map(drop).map_err(|refusal| refusal.during("set the queue of a shaping class", ""))
+    answer.map(drop).map_err(|refusal| refusal.during("set the queue of a shaping class"))
 }
 
 impl Leaf {
@@ -77,11 +79,12 @@ impl Leaf {
         }
     }
 
-    /// The kernel rounds the target down to units of 1,024 ns.
+    /// Whether an installed fq_codel already has these settings.
     fn equals_fq_codel(&self, options: Value<'_>) -> bool {
         let read = |kind| options.get(kind)?.u32_at(0);
         read(TCA_FQ_CODEL_MEMORY_LIMIT) == Some(self.memory_bytes)
-            && read(TCA_FQ_CODEL_TARGET).is_some_and(|target| target.abs_diff(self.target_micros) <= 2)
+            && read(TCA_FQ_CODEL_TARGET)
+                .is_some_and(|target| target.abs_diff(self.target_micros) <= TARGET_TOLERANCE_MICROS)
     }
 
     fn attributes(&self, kind: Kind) -> Vec<TcAttribute> {
