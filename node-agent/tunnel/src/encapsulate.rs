@@ -6,6 +6,10 @@ use sluice_abi::{FIRST_GUE_SOURCE_PORT, GUE_PORT, Target, signal, target};
 use crate::fragment::set_checksum;
 
 const DONT_FRAGMENT: u8 = 0x40;
+/// The first byte of an IPv4 header without options: version 4, and a length of five words.
+const IPV4_VERSION_AND_LENGTH: u8 = 0x45;
+/// The data plane stores an IPv4 address in the last four of 16 bytes.
+const IPV4_ADDRESS_OFFSET: usize = 12;
 const IPV6_HEADER_BYTES: u16 = 40;
 const UDP_HEADER_BYTES: u16 = 8;
 /// Bytes of an Ethernet header with a VLAN tag.
@@ -16,7 +20,9 @@ const LINK_HEADER_BYTES: usize = 18;
 /// `entropy` chooses the flow label and the GUE source port. The result is `None` if `packet` is not IP or is too large for IP.
 pub fn encapsulate(packet: &[u8], target: &Target, entropy: u32, signal: u32) -> Option<Vec<u8>> {
     let first_word = u16::from_be_bytes(*packet.first_chunk()?);
-    let (traffic_class, inner_protocol) = match first_word >> 12 {
+    // The word begins with four bits of version. The traffic class is its last byte in IPv4, and follows the version in IPv6.
+    let ip_version = first_word >> 12;
+    let (traffic_class, inner_protocol) = match ip_version {
         4 => (first_word as u8, IpNumber::IPV4),
         6 => ((first_word >> 4) as u8, IpNumber::IPV6),
         _ => return None,
@@ -29,7 +35,8 @@ pub fn encapsulate(packet: &[u8], target: &Target, entropy: u32, signal: u32) ->
     let mut frame = Vec::with_capacity(LINK_HEADER_BYTES + usize::from(size));
     frame.extend(target.hop.destination_mac);
     frame.extend(target.hop.source_mac);
-    if target.hop.tag != 0 {
+    let has_vlan_tag = target.hop.tag != 0;
+    if has_vlan_tag {
         frame.extend(target.hop.tag.to_be_bytes());
     }
     if target.flags & target::IPV6 != 0 {
@@ -66,7 +73,8 @@ impl OuterHeader {
             signal::LABEL | signal::without_flag(self.signal)
         };
         frame.extend(EtherType::IPV6.0.to_be_bytes());
-        frame.extend((6 << 28 | u32::from(self.traffic_class) << 20 | label).to_be_bytes());
+        let version_class_and_label = 6 << 28 | u32::from(self.traffic_class) << 20 | label;
+        frame.extend(u32::to_be_bytes(version_class_and_label));
         frame.extend((self.size - IPV6_HEADER_BYTES).to_be_bytes());
         frame.extend([self.protocol, signal::hop_limit(self.signal) as u8]);
         frame.extend(target.hop.source);
@@ -77,12 +85,13 @@ impl OuterHeader {
     fn write_ipv4(&self, frame: &mut Vec<u8>, target: &Target) {
         frame.extend(EtherType::IPV4.0.to_be_bytes());
         let header_start = frame.len();
-        frame.extend([0x45, self.traffic_class]);
+        frame.extend([IPV4_VERSION_AND_LENGTH, self.traffic_class]);
         frame.extend(self.size.to_be_bytes());
-        frame.extend((self.signal as u16).to_be_bytes());
+        let identification = self.signal as u16;
+        frame.extend(identification.to_be_bytes());
         frame.extend([DONT_FRAGMENT, 0, signal::time_to_live(self.signal) as u8, self.protocol, 0, 0]);
-        frame.extend(&target.hop.source[12..]);
-        frame.extend(&target.address[12..]);
+        frame.extend(&target.hop.source[IPV4_ADDRESS_OFFSET..]);
+        frame.extend(&target.address[IPV4_ADDRESS_OFFSET..]);
         set_checksum(&mut frame[header_start..]);
     }
 }

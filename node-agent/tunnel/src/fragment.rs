@@ -4,6 +4,13 @@ use etherparse::Ipv4HeaderSlice;
 use etherparse::checksum::Sum16BitWords;
 
 const FIXED_HEADER_BYTES: usize = 20;
+/// Positions in the header.
+const TOTAL_LENGTH_FIELD: std::ops::Range<usize> = 2..4;
+const FRAGMENT_FIELD: std::ops::Range<usize> = 6..8;
+const CHECKSUM_FIELD: std::ops::Range<usize> = 10..12;
+/// The version in the first byte. The other four bits are the length of the header in words.
+const VERSION_4: u8 = 0x40;
+const WORD_BYTES: usize = 4;
 const MORE_FRAGMENTS: u16 = 0x2000;
 /// Fragment offsets count units of this many bytes.
 const UNIT: usize = 8;
@@ -36,8 +43,8 @@ pub fn fragment(packet: &[u8], mtu: usize) -> Option<Vec<Vec<u8>>> {
         let more = if parsed.more_fragments() || !remainder.is_empty() { MORE_FRAGMENTS } else { 0 };
 
         let mut fragment = [header, data].concat();
-        fragment[2..4].copy_from_slice(&((header.len() + data.len()) as u16).to_be_bytes());
-        fragment[6..8].copy_from_slice(&(more | (offset / UNIT) as u16).to_be_bytes());
+        fragment[TOTAL_LENGTH_FIELD].copy_from_slice(&((header.len() + data.len()) as u16).to_be_bytes());
+        fragment[FRAGMENT_FIELD].copy_from_slice(&(more | (offset / UNIT) as u16).to_be_bytes());
         set_checksum(&mut fragment[..header.len()]);
         fragments.push(fragment);
 
@@ -65,16 +72,16 @@ fn with_copied_options(header: &[u8]) -> Option<Vec<u8>> {
         }
         options = rest;
     }
-    copy.resize(copy.len().next_multiple_of(4), END_OF_OPTIONS);
-    copy[0] = 0x40 | (copy.len() / 4) as u8;
+    copy.resize(copy.len().next_multiple_of(WORD_BYTES), END_OF_OPTIONS);
+    copy[0] = VERSION_4 | (copy.len() / WORD_BYTES) as u8;
     Some(copy)
 }
 
 /// Recomputes the checksum of a complete IPv4 header.
 pub(crate) fn set_checksum(header: &mut [u8]) {
-    header[10..12].fill(0);
+    header[CHECKSUM_FIELD].fill(0);
     let checksum = Sum16BitWords::new().add_slice(header).ones_complement();
-    header[10..12].copy_from_slice(&checksum.to_ne_bytes());
+    header[CHECKSUM_FIELD].copy_from_slice(&checksum.to_ne_bytes());
 }
 
 #[cfg(test)]

@@ -49,7 +49,8 @@ fn forward(frame: &[u8], cookie: u64) -> Option<(u32, Vec<Vec<u8>>)> {
     let header_length = Ipv4HeaderSlice::from_slice(packet).ok()?.slice().len();
     let mut packet = packet.to_vec();
     if !signal::is_answer(diverted.signal) {
-        if packet[TTL_OFFSET] <= 1 {
+        let has_expired = packet[TTL_OFFSET] <= 1;
+        if has_expired {
             return None;
         }
         packet[TTL_OFFSET] -= 1;

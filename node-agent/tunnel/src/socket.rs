@@ -56,7 +56,8 @@ impl Socket {
             match self.socket.async_io(Interest::READABLE, |socket| socket.receive(buffer)).await {
                 Ok(received) => {
                     let length = received.length.min(buffer.len());
-                    if !self.is_copy(received.ifindex, &buffer[..length]) {
+                    let is_copy = self.note_frame(received.ifindex, &buffer[..length]);
+                    if !is_copy {
                         return &buffer[..length];
                     }
                 }
@@ -68,8 +69,9 @@ impl Socket {
         }
     }
 
-    /// Whether this is the last frame again, as a VLAN, bond or bridge device above its interface receives it.
-    fn is_copy(&self, ifindex: u32, frame: &[u8]) -> bool {
+    /// Remembers a new frame. Returns true for a copy of the last frame, which a VLAN, bond or bridge device above its
+    /// interface receives too.
+    fn note_frame(&self, ifindex: u32, frame: &[u8]) -> bool {
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         let is_copy = last.ifindex != ifindex && last.bytes == frame;
         if !is_copy {
@@ -83,6 +85,7 @@ impl Socket {
 /// Returns the bytes after the Ethernet header and any VLAN tags, if the frame has this EtherType.
 pub(crate) fn payload(frame: &[u8], ether_type: u16) -> Option<&[u8]> {
     let mut rest = frame.get(MAC_ADDRESSES_BYTES..)?;
+    // Skip 802.1Q and 802.1ad tags.
     while let [0x81, 0x00, _, _, inner @ ..] | [0x88, 0xa8, _, _, inner @ ..] = rest {
         rest = inner;
     }
