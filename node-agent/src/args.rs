@@ -13,6 +13,8 @@ use sluice_telemetry::{LevelArgs, TelemetryArgs};
 use crate::Config;
 
 const MIN_REPORT_INTERVAL: Duration = Duration::from_millis(100);
+/// The kernel's default, main and local routing tables.
+const KERNEL_ROUTE_TABLES: [u32; 3] = [253, 254, 255];
 
 const EXAMPLES: &str = "Examples:
   sluice-agent --node edge-1 --operator 192.0.2.1:9443 --ca ca.crt --token-file edge-1.token --label role=edge
@@ -237,7 +239,7 @@ fn take_turns(text: &str) -> Result<TakeTurns, &'static str> {
 
 fn route_table(text: &str) -> Result<u32, String> {
     match text.parse() {
-        Ok(253..=255) => Err(format!(
+        Ok(table) if KERNEL_ROUTE_TABLES.contains(&table) => Err(format!(
             "table {text} is the kernel's default, main or local table, where the routes would drop traffic: write an unused number, such as 5353"
         )),
         Ok(table) => Ok(table),

@@ -95,6 +95,7 @@ impl Capturer {
         }
     }
 
+    /// Replaces or removes the capture, and waits until the engine has reloaded the programs.
     async fn switch(&self, datapath: &DatapathHandle, capture: Option<Arc<Capture>>) -> anyhow::Result<()> {
         if let Err(error) = datapath.call(move |datapath| datapath.set_capture(capture)).await? {
             tracing::warn!(%error, "cannot stop the previous capture");

@@ -52,6 +52,8 @@ impl DatapathHandle {
         Ok((DatapathHandle { work }, thread))
     }
 
+    /// Runs `work` on the thread, and returns its result.
+    ///
     /// # Errors
     /// The thread has exited, which is fatal for the agent.
     pub async fn call<R: Send + 'static>(
@@ -86,7 +88,11 @@ fn serve(datapath: &mut Datapath, queue: &mpsc::Receiver<Work>) {
             Err(RecvTimeoutError::Disconnected) => return,
         }
         if checked_at.elapsed() >= CHECK_INTERVAL {
-            waiters.retain_mut(|waiter| !waiter.wake.is_closed() && !(waiter.condition)(datapath));
+            // Removing a waiter drops its sender, which wakes the waiting task.
+            waiters.retain_mut(|waiter| {
+                let is_done = waiter.wake.is_closed() || (waiter.condition)(datapath);
+                !is_done
+            });
             checked_at = Instant::now();
         }
     }

@@ -68,7 +68,7 @@ fn remove_state(state: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns `None` if no agent has ever run.
+/// Opens the store, and waits up to `wait` for a running agent to release it. Returns `None` if no agent has ever run.
 async fn open(state: &Path, wait: Duration) -> Result<Option<Store>, StoreError> {
     let deadline = Instant::now() + wait;
     while state.join(FILE).exists() {

@@ -224,6 +224,7 @@ impl Engine {
                 changes = inputs.changes.recv() => {
                     self.on_host_event(changes.context("the interface watch has stopped")?).await?;
                 }
+                // No other event is ready, so the next update need not wait.
                 () = std::future::ready(()), if update_hold.is_some() => update_hold = None,
             }
         }
@@ -248,6 +249,7 @@ impl Engine {
         Ok(())
     }
 
+    /// Reads the data plane's counters, and publishes them as telemetry.
     async fn sample(&mut self) -> anyhow::Result<()> {
         let read = self.datapath.call(|datapath| {
             let counters = datapath.counters()?;
@@ -256,7 +258,7 @@ impl Engine {
             let unmarked = datapath.detect_unmarked()?;
             Ok::<_, sluice_datapath::Error>((counters, stats, exceptions, unmarked))
         });
-        let unmarked = match read.await? {
+        let has_unmarked_packets = match read.await? {
             Ok((counters, stats, exceptions, unmarked)) => {
                 self.outputs.telemetry.send_modify(|telemetry| {
                     telemetry.counters = counters::counters(&counters);
@@ -276,7 +278,7 @@ impl Engine {
             }
         };
         // Reapplying the plan adds a warning to the filters whose packets have begun to go unmarked.
-        if unmarked { self.verify().await } else { Ok(()) }
+        if has_unmarked_packets { self.verify().await } else { Ok(()) }
     }
 
     fn publish_health(&self, health: &[sluice_health::Health]) {
@@ -352,7 +354,8 @@ impl Engine {
         }
     }
 
-    /// First completes the plan outside the eBPF program, so that no filter is reported before all of it works.
+    /// Publishes the result of each policy. It first syncs the parts of the plan outside the eBPF program, so that no filter is
+    /// reported before all of it works.
     async fn publish_verdicts(&mut self) {
         if let Some(applied) = self.applied.applied()
             && self.steering.is_needed(&self.applied.plan)
@@ -372,9 +375,9 @@ impl Engine {
 
         let mut verdicts = self.applied.verdicts();
         self.steering.amend(&mut verdicts);
-        if let Some(plan) = verdicts.resources.first_mut() {
-            plan.turn_request = self.turn_request.as_ref().map_or(0, |request| request.id);
-            plan.on_trial = matches!(self.confirmation, Some(Confirmation::Pending { .. }));
+        if let Some(plan_verdict) = verdicts.resources.first_mut() {
+            plan_verdict.turn_request = self.turn_request.as_ref().map_or(0, |request| request.id);
+            plan_verdict.on_trial = matches!(self.confirmation, Some(Confirmation::Pending { .. }));
         }
         send_if_changed(&self.outputs.verdicts, verdicts);
     }

@@ -50,9 +50,10 @@ async fn execute(cli: Cli) -> anyhow::Result<()> {
 async fn run(cli: Cli, mut telemetry: Telemetry) -> anyhow::Result<()> {
     match cli.command {
         Some(Command::Detach(args)) => {
-            let stop = args.stay.then(CancellationToken::new);
+            let stays_running = args.stay;
             sluice_agent::detach(args).await?;
-            if let Some(stop) = stop {
+            if stays_running {
+                let stop = CancellationToken::new();
                 stop_on_signal(stop.clone())?;
                 stop.cancelled().await;
             }

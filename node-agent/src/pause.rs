@@ -21,8 +21,9 @@ pub fn set_paused(state: &Path, is_paused: bool) -> anyhow::Result<()> {
         state.display()
     );
     let path = state.join(FILE);
-    let written = if is_paused { fs::write(&path, "") } else { fs::remove_file(&path) };
-    let result = match written {
+    let change = if is_paused { fs::write(&path, "") } else { fs::remove_file(&path) };
+    let result = match change {
+        // The agent was not paused.
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         result => result,
     };

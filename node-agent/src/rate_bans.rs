@@ -11,6 +11,8 @@ use sluice_proto::v1::{RateBan, RateBansRequest, RateBansResponse};
 use crate::datapath_thread::DatapathHandle;
 use history::BanHistory;
 
+/// Lists the requested bans, and lifts them if the request says so.
+///
 /// The response names at most `limit` running bans, and as many ended ones.
 pub async fn answer(
     kernel: &DatapathHandle,
@@ -27,8 +29,8 @@ pub async fn answer(
     if request.history {
         ended = history.ended(&AddressSet::collect(prefixes.iter().copied()), limit).await;
     }
-    let lifts = request.lift;
-    let bans = kernel.call(move |datapath| select(datapath, prefixes, lifts)).await??;
+    let should_lift = request.lift;
+    let bans = kernel.call(move |datapath| list_or_lift(datapath, prefixes, should_lift)).await??;
     let omitted = bans.len().saturating_sub(limit) as u64;
     Ok(RateBansResponse {
         bans: bans.into_iter().take(limit).map(message).collect(),
@@ -38,19 +40,21 @@ pub async fn answer(
     })
 }
 
-/// No ban applies to the cluster or to an administrator, even within a banned prefix.
-fn select(
+/// Returns the running bans that overlap `prefixes`. With `should_lift`, it also ends them.
+///
+/// It skips exempt prefixes. No ban applies to the cluster or to an administrator, even within a banned prefix.
+fn list_or_lift(
     datapath: &Datapath,
     prefixes: Vec<IpNet>,
-    lifts: bool,
+    should_lift: bool,
 ) -> sluice_datapath::Result<Vec<BannedSource>> {
     let exempt = datapath.sets().get(NEVER_BANNED);
     let is_exempt = |prefix: IpNet| {
         exempt.and_then(|set| set.contents().overlap(prefix)).is_some_and(|net| net.contains(&prefix))
     };
-    let chosen = AddressSet::collect(prefixes.into_iter().filter(|prefix| !is_exempt(*prefix)));
-    datapath
-        .with_bans(|bans| bans.select(|prefix| chosen.overlap(prefix).is_some() && !is_exempt(prefix), lifts))
+    let requested = AddressSet::collect(prefixes.into_iter().filter(|prefix| !is_exempt(*prefix)));
+    let is_requested = |prefix: IpNet| requested.overlap(prefix).is_some() && !is_exempt(prefix);
+    datapath.with_bans(|bans| bans.select(is_requested, should_lift))
 }
 
 fn message(BannedSource { prefix, filter, rule, is_audited, left, .. }: BannedSource) -> RateBan {

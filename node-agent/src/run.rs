@@ -8,9 +8,10 @@ use anyhow::Context;
 use futures::future::BoxFuture;
 use sluice_client::{AppliedVersion, ClientChannels, Intervals, LinkState, Telemetry};
 use sluice_netdev::{Changes, Netlink, watch as watch_interfaces};
+use sluice_plan::NodePlan;
 use sluice_proto::v1;
 use sluice_telemetry::{Watchdog, listen_when_free};
-use tokio::sync::{Notify, mpsc, watch};
+use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -19,6 +20,7 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::Config;
 use crate::balancer::BalancerTasks;
 use crate::capture::Capturer;
+use crate::datapath_thread::DatapathHandle;
 use crate::engine::{Engine, Inputs, Outputs, Started};
 use crate::host::capabilities;
 use crate::http::{self, HttpState};
@@ -53,15 +55,17 @@ async fn run_until_stopped(config: Config, stop: CancellationToken) -> anyhow::R
     let (started, thread) = start(&config).await?;
     // The store's lock keeps the next agent away from the pins until the datapath thread has ended.
     let _store = started.store.clone();
-    let result = follow(config, started, stop).await;
+    let result = run_tasks(config, started, stop).await;
     tokio::task::spawn_blocking(move || thread.join()).await?.ok().context("the datapath thread panicked")?;
     result
 }
 
-async fn follow(config: Config, started: Started, stop: CancellationToken) -> anyhow::Result<()> {
+/// Starts the engine and all other tasks. Returns when `stop` is cancelled or any of them ends.
+async fn run_tasks(config: Config, started: Started, stop: CancellationToken) -> anyhow::Result<()> {
     let (snapshot, changes) = watch_interfaces().await.context("watching this node's interfaces")?;
     let shard_store = Arc::new(DiskShardStore::new(started.store.clone()));
     let channels = create_channels(&config, changes, shard_store.clone());
+    let http_state = channels.http_state();
     let set_prefixes = config.set_prefixes.unwrap_or_else(capabilities::set_prefixes);
     let client = client_config(&config, &started, set_prefixes);
     let identity_store = Arc::new(DiskIdentityStore(started.store.clone()));
@@ -78,14 +82,13 @@ async fn follow(config: Config, started: Started, stop: CancellationToken) -> an
 
     let mut tasks = JoinSet::<anyhow::Result<()>>::new();
     let _readiness = AbortOnDropHandle::new(tokio::spawn(readiness::announce(
-        channels.http.applied.clone(),
+        http_state.applied.clone(),
         config.first_plan_timeout,
     )));
     if let Some(address) = config.metrics {
-        let state = channels.http;
         let stop = stop.clone();
         tasks.spawn(async move {
-            http::serve(listen_when_free(address).await, state, stop).await.context("serving metrics")
+            http::serve(listen_when_free(address).await, http_state, stop).await.context("serving metrics")
         });
     }
     tasks.spawn(registrations);
@@ -96,25 +99,7 @@ async fn follow(config: Config, started: Started, stop: CancellationToken) -> an
     tasks.spawn(channels.checker.run(datapath.clone(), bans));
     tasks.spawn(channels.capturer.run(datapath.clone()));
 
-    let batches = channels.sampler.traffic_batches.clone();
-    tasks.spawn(
-        DropSampler::new(datapath.clone(), plan.clone(), batches, config.log_drops).run(channels.sampling),
-    );
-    tasks.spawn(pause::follow(
-        config.state.clone(),
-        datapath.clone(),
-        channels.traffic_lease.reapply.clone(),
-    ));
-
-    let defences = datapath.call(|datapath| datapath.defences().clone()).await?;
-    let sampler = Sampler::new(defences, Netlink::open()?, channels.sampler);
-    tasks.spawn(sampler.run(
-        datapath.clone(),
-        plan,
-        channels.traffic_lease.is_watched.subscribe(),
-        channels.traffic_lease.reapply.clone(),
-    ));
-    tasks.spawn(channels.traffic_lease.run(datapath));
+    spawn_sampling_tasks(&mut tasks, &config, datapath, plan, channels.sampling).await?;
     tasks.spawn(async move { Ok(sluice_client::run(client, identity_store, channels.client).await?) });
 
     let result = tokio::select! {
@@ -130,17 +115,63 @@ async fn follow(config: Config, started: Started, stop: CancellationToken) -> an
     result
 }
 
+/// Starts the tasks that sample drops and flows, and the one that pauses automatic dropping.
+async fn spawn_sampling_tasks(
+    tasks: &mut JoinSet<anyhow::Result<()>>,
+    config: &Config,
+    datapath: DatapathHandle,
+    plan: watch::Receiver<Arc<NodePlan>>,
+    channels: SamplingChannels,
+) -> anyhow::Result<()> {
+    let SamplingChannels { requests, sampler: sampler_channels, traffic_lease } = channels;
+    let reapply = traffic_lease.reapply.clone();
+
+    let batches = sampler_channels.traffic_batches.clone();
+    let drop_sampler = DropSampler::new(datapath.clone(), plan.clone(), batches, config.log_drops);
+    tasks.spawn(drop_sampler.run(requests));
+    tasks.spawn(pause::follow(config.state.clone(), datapath.clone(), reapply.clone()));
+
+    let defences = datapath.call(|datapath| datapath.defences().clone()).await?;
+    let sampler = Sampler::new(defences, Netlink::open()?, sampler_channels);
+    tasks.spawn(sampler.run(datapath.clone(), plan, traffic_lease.is_watched.subscribe(), reapply));
+    tasks.spawn(traffic_lease.run(datapath));
+    Ok(())
+}
+
+/// The ends of all channels, grouped by the task that owns them.
 struct Channels {
     outputs: Outputs,
     inputs: Inputs,
     client: ClientChannels,
-    http: HttpState,
     balancer: BalancerTasks,
     capturer: Capturer,
     checker: TrafficChecker,
-    traffic_lease: TrafficLease,
-    sampling: watch::Receiver<v1::SampleRequest>,
+    sampling: SamplingChannels,
+}
+
+struct SamplingChannels {
+    requests: watch::Receiver<v1::SampleRequest>,
     sampler: SamplerChannels,
+    traffic_lease: TrafficLease,
+}
+
+impl Channels {
+    /// Subscribes to the values that the probes and metrics show.
+    fn http_state(&self) -> HttpState {
+        HttpState {
+            telemetry: self.outputs.telemetry.subscribe(),
+            plan: self.outputs.plan.subscribe(),
+            applied: self.outputs.applied.subscribe(),
+            verdicts: self.outputs.verdicts.subscribe(),
+            link: self.client.link.subscribe(),
+            received: self.client.received.clone(),
+            sent: self.client.sent.clone(),
+            watchdog: self.inputs.watchdog.clone(),
+            sampler: self.sampling.sampler.stats.subscribe(),
+            announced: self.balancer.announced.subscribe(),
+            routed: self.balancer.routed.subscribe(),
+        }
+    }
 }
 
 fn create_channels(
@@ -148,125 +179,110 @@ fn create_channels(
     changes: mpsc::Receiver<Changes>,
     shards: Arc<DiskShardStore>,
 ) -> Channels {
-    let (applied, applied_rx) = watch::channel(AppliedVersion::default());
-    let (verdicts, verdicts_rx) = watch::channel(v1::Verdicts::default());
-    let (telemetry, telemetry_rx) = watch::channel(Telemetry::default());
-    let (plan, plan_rx) = watch::channel(Arc::default());
-    let (paths, path_changes) = watch::channel(());
-    let (view, view_rx) = watch::channel(Arc::default());
-    let (announced, announced_rx) = watch::channel(BTreeSet::new());
-    let (routed, routed_rx) = watch::channel(BTreeSet::new());
-
-    let network = Arc::<Notify>::default();
-    let received = Arc::<AtomicU64>::default();
-    let sent = Arc::<AtomicU64>::default();
-    let watchdog = Watchdog::default();
-
     // A capacity of one makes the stream wait while the engine is busy with an update.
-    let (updates_tx, updates) = mpsc::channel(1);
-    let (dialling_tx, dialling) = mpsc::channel(1);
-    let (link, link_rx) = watch::channel(LinkState::default());
-    let (health, health_rx) = watch::channel(Vec::new());
-    let (sampling_tx, sampling) = watch::channel(v1::SampleRequest::default());
-    let (last_heartbeat_tx, last_heartbeat) = watch::channel(Instant::now());
-    let (granted_turn_tx, granted_turn) = watch::channel(None);
-    let (samples, samples_rx) = mpsc::channel(SAMPLE_BATCHES);
-    let (flows, flows_rx) = mpsc::channel(SAMPLE_BATCHES);
-    let (sampler_stats, sampler) = watch::channel(SamplerStats::default());
-    let (capture, leases) = watch::channel(v1::CaptureLease::default());
-    let (batches, captured) = mpsc::channel(1);
-    let (reapply_tx, reapply) = mpsc::channel(1);
-    let (are_mitigations_needed, are_mitigations_needed_rx) = watch::channel(false);
-    let (check_steps, steps) = mpsc::channel(MAX_STEPS);
-    let (observed, observations) = mpsc::channel(MAX_STEPS);
-    let is_loading_mitigation = watch::Sender::new(false);
-    let tunnels = watch::Sender::default();
+    let (updates_tx, updates_rx) = mpsc::channel(1);
+    let (dialling_tx, dialling_rx) = mpsc::channel(1);
+    let (reapply_tx, reapply_rx) = mpsc::channel(1);
+    let (samples_tx, samples_rx) = mpsc::channel(SAMPLE_BATCHES);
+    let (flows_tx, flows_rx) = mpsc::channel(SAMPLE_BATCHES);
+    let (captured_tx, captured_rx) = mpsc::channel(1);
+    let (steps_tx, steps_rx) = mpsc::channel(MAX_STEPS);
+    let (observations_tx, observations_rx) = mpsc::channel(MAX_STEPS);
 
-    Channels {
-        checker: TrafficChecker { steps, observed, view: view_rx.clone(), tunnels: tunnels.subscribe() },
-        sampler: SamplerChannels {
-            batches: flows,
-            is_loading_mitigation: is_loading_mitigation.subscribe(),
-            traffic_batches: samples,
-            stats: sampler_stats,
-            link: link_rx.clone(),
-            are_mitigations_needed,
-        },
-        traffic_lease: TrafficLease {
-            requests: sampling.clone(),
-            reapply: reapply_tx.clone(),
-            is_watched: watch::Sender::new(false),
-        },
-        capturer: Capturer { leases, batches, reapply: reapply_tx },
-        balancer: BalancerTasks {
-            plan: plan_rx.clone(),
-            view: view_rx,
-            path_changes,
-            link: link_rx.clone(),
-            health,
-            telemetry: telemetry.clone(),
-            announced,
-            routed,
-            tunnels,
-        },
-        outputs: Outputs {
-            is_loading_mitigation,
-            applied,
-            verdicts,
-            telemetry,
-            plan,
-            view,
-            paths,
-            network: network.clone(),
-        },
-        inputs: Inputs {
-            updates,
-            dialling,
-            changes,
-            reapply,
-            health: health_rx,
-            last_heartbeat,
-            granted_turn,
-            are_mitigations_needed: are_mitigations_needed_rx,
-            report_interval: config.report_interval,
-            watchdog: watchdog.clone(),
-        },
-        http: HttpState {
-            telemetry: telemetry_rx.clone(),
-            plan: plan_rx,
-            applied: applied_rx.clone(),
-            verdicts: verdicts_rx.clone(),
-            link: link_rx,
-            received: received.clone(),
-            sent: sent.clone(),
-            watchdog,
-            sampler,
-            announced: announced_rx,
-            routed: routed_rx,
-        },
-        client: ClientChannels {
-            applied: applied_rx,
-            verdicts: verdicts_rx,
-            telemetry: telemetry_rx,
-            updates: updates_tx,
-            shards,
-            dialling: dialling_tx,
-            link,
-            received,
-            sent,
-            network,
-            sampling: sampling_tx,
-            last_heartbeat: last_heartbeat_tx,
-            granted_turn: granted_turn_tx,
-            samples: samples_rx,
-            flows: flows_rx,
-            capture,
-            captured,
-            check_steps,
-            observations,
-        },
-        sampling,
+    let outputs = engine_outputs();
+    let client = ClientChannels {
+        applied: outputs.applied.subscribe(),
+        verdicts: outputs.verdicts.subscribe(),
+        telemetry: outputs.telemetry.subscribe(),
+        updates: updates_tx,
+        shards,
+        dialling: dialling_tx,
+        link: watch::Sender::new(LinkState::default()),
+        received: Arc::<AtomicU64>::default(),
+        sent: Arc::<AtomicU64>::default(),
+        network: outputs.network.clone(),
+        sampling: watch::Sender::new(v1::SampleRequest::default()),
+        last_heartbeat: watch::Sender::new(Instant::now()),
+        granted_turn: watch::Sender::new(None),
+        samples: samples_rx,
+        flows: flows_rx,
+        capture: watch::Sender::new(v1::CaptureLease::default()),
+        captured: captured_rx,
+        check_steps: steps_tx,
+        observations: observations_rx,
+    };
+    let balancer = balancer_channels(&outputs, &client);
+    let sampling = sampling_channels(&outputs, &client, flows_tx, samples_tx, reapply_tx.clone());
+    let capturer = Capturer { leases: client.capture.subscribe(), batches: captured_tx, reapply: reapply_tx };
+    let checker = TrafficChecker {
+        steps: steps_rx,
+        observed: observations_tx,
+        view: outputs.view.subscribe(),
+        tunnels: balancer.tunnels.subscribe(),
+    };
+    let inputs = Inputs {
+        updates: updates_rx,
+        dialling: dialling_rx,
+        changes,
+        reapply: reapply_rx,
+        health: balancer.health.subscribe(),
+        last_heartbeat: client.last_heartbeat.subscribe(),
+        granted_turn: client.granted_turn.subscribe(),
+        are_mitigations_needed: sampling.sampler.are_mitigations_needed.subscribe(),
+        report_interval: config.report_interval,
+        watchdog: Watchdog::default(),
+    };
+    Channels { outputs, inputs, client, balancer, capturer, checker, sampling }
+}
+
+fn engine_outputs() -> Outputs {
+    Outputs {
+        is_loading_mitigation: watch::Sender::new(false),
+        applied: watch::Sender::new(AppliedVersion::default()),
+        verdicts: watch::Sender::new(v1::Verdicts::default()),
+        telemetry: watch::Sender::new(Telemetry::default()),
+        plan: watch::Sender::new(Arc::default()),
+        view: watch::Sender::new(Arc::default()),
+        paths: watch::Sender::new(()),
+        network: Arc::<Notify>::default(),
     }
+}
+
+fn balancer_channels(outputs: &Outputs, client: &ClientChannels) -> BalancerTasks {
+    BalancerTasks {
+        plan: outputs.plan.subscribe(),
+        view: outputs.view.subscribe(),
+        path_changes: outputs.paths.subscribe(),
+        link: client.link.subscribe(),
+        health: watch::Sender::new(Vec::new()),
+        telemetry: outputs.telemetry.clone(),
+        announced: watch::Sender::new(BTreeSet::new()),
+        routed: watch::Sender::new(BTreeSet::new()),
+        tunnels: watch::Sender::default(),
+    }
+}
+
+fn sampling_channels(
+    outputs: &Outputs,
+    client: &ClientChannels,
+    flows: mpsc::Sender<v1::FlowBatch>,
+    samples: mpsc::Sender<v1::SampleBatch>,
+    reapply: mpsc::Sender<oneshot::Sender<()>>,
+) -> SamplingChannels {
+    let sampler = SamplerChannels {
+        batches: flows,
+        is_loading_mitigation: outputs.is_loading_mitigation.subscribe(),
+        traffic_batches: samples,
+        stats: watch::Sender::new(SamplerStats::default()),
+        link: client.link.subscribe(),
+        are_mitigations_needed: watch::Sender::new(false),
+    };
+    let traffic_lease = TrafficLease {
+        requests: client.sampling.subscribe(),
+        reapply,
+        is_watched: watch::Sender::new(false),
+    };
+    SamplingChannels { requests: client.sampling.subscribe(), sampler, traffic_lease }
 }
 
 fn client_config(config: &Config, started: &Started, set_prefixes: u64) -> sluice_client::Config {

@@ -185,9 +185,10 @@ impl Sampler {
                     self.set_rate();
                 }
                 () = sleep_until(self.polled_at + POLL_INTERVAL), if !is_asleep && is_sampling => self.poll(),
-                woken = timeout_at(self.polled_at + MAX_SLEEP, first_sample(&self.kernel)), if is_asleep && self.is_protecting => {
+                sample_arrival = timeout_at(self.polled_at + MAX_SLEEP, first_sample(&self.kernel)), if is_asleep && self.is_protecting => {
                     self.wake();
-                    if woken.is_ok() {
+                    if sample_arrival.is_ok() {
+                        // The sampler stays awake for one poll, which reads the sample.
                         self.awake_until = self.polled_at;
                     }
                 }
@@ -227,6 +228,7 @@ impl Sampler {
         }
     }
 
+    /// Reads the kernel's samples, adapts the sampling rate, and passes the samples to the watchers, the guards and the exporter.
     fn poll(&mut self) {
         let mut flows = self.kernel.flow_samples().unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot read flow samples");
@@ -237,7 +239,8 @@ impl Sampler {
 
         let has_new_flow =
             flows.samples.iter().any(|sample| sample.flow.is_none_or(|flow| !flow.was_wanted()));
-        if has_new_flow || self.defences.is_active() || self.budget.rate().one_in > 1 {
+        let is_over_budget = self.budget.rate().one_in > 1;
+        if has_new_flow || self.defences.is_active() || is_over_budget {
             self.awake_until = now + SLEEP_AFTER;
         }
 
@@ -314,10 +317,8 @@ impl Sampler {
         let delay = if self.exporter.is_empty() { IDLE_INTERVAL } else { BATCH_DELAY };
         let can_report = self.is_connected() && self.channels.batches.capacity() > 0;
         let reports = if can_report { self.defences.take_reports() } else { Vec::new() };
-        if self.notes.len() >= BATCH_SAMPLES
-            || !reports.is_empty()
-            || self.sent_at.is_none_or(|at| at.elapsed() >= delay)
-        {
+        let is_batch_full = self.notes.len() >= BATCH_SAMPLES;
+        if is_batch_full || !reports.is_empty() || self.sent_at.is_none_or(|at| at.elapsed() >= delay) {
             self.send(reports);
         }
     }
@@ -332,6 +333,7 @@ impl Sampler {
         }
     }
 
+    /// Sends the exported samples to the collectors and to the operator. `armed` holds the guards' encoded reports.
     fn send(&mut self, armed: Vec<String>) {
         self.sent_at = Some(Instant::now());
         let datagrams = self.exporter.finish(self.collectors.agent_address());

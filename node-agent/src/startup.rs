@@ -45,6 +45,7 @@ impl Records {
     }
 }
 
+/// Opens the store and the data plane, and restores the stored plan.
 /// Also returns the datapath thread, which ends when its last handle is dropped.
 pub async fn start(config: &Config) -> anyhow::Result<(Started, JoinHandle<()>)> {
     let begun = Instant::now();
@@ -103,7 +104,7 @@ fn log_restored(restored: &RestoredPlan, took: Duration) {
     }
 }
 
-/// The operator may be unreachable, so the log is the only place where a policy that is not enforced shows.
+/// Logs each policy that is not enforced. The operator may be unreachable, so the log may be the only report.
 fn log_problems(applied: &Applied) {
     for outcome in &applied.policies {
         let PolicyRef { kind, name, .. } = &outcome.policy;
@@ -117,6 +118,7 @@ fn log_problems(applied: &Applied) {
 /// The longest time that next hop resolution may delay the filters, however many backends there are.
 const NEXT_HOP_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// Enforces the stored plan. Without one, it only gives the data plane the node's addresses.
 async fn restore(
     plan: Option<PersistedPlan>,
     store: &Arc<Store>,

@@ -72,7 +72,7 @@ impl Steering {
         self.maps.clone()
     }
 
-    /// Most nodes use none of this, and can skip [`Steering::sync`].
+    /// Whether [`Steering::sync`] has anything to set up or to remove. On most nodes it has not.
     pub fn is_needed(&self, plan: &NodePlan) -> bool {
         !self.is_clean || !plan.filters.tables.steering.is_empty()
     }

@@ -21,7 +21,7 @@ use crate::datapath_thread::DatapathHandle;
 use crate::rate_bans::history::BanHistory;
 use target::Target;
 
-/// The steps that can wait, and those that can run at once.
+/// The most steps that can wait in the queue, and also the most that can run at the same time.
 pub const MAX_STEPS: usize = 8;
 /// The most flows of one step.
 const MAX_COUNT: u32 = 32;
@@ -57,13 +57,13 @@ impl TrafficChecker {
                 };
                 _ = observed.try_send(CheckObservation { id, ..observation });
             };
-            let done = |()| CheckObservation::default();
+            let empty_observation = |()| CheckObservation::default();
             match step.action() {
-                Action::Listen => report(target.listen(&step).await.map(done)),
+                Action::Listen => report(target.listen(&step).await.map(empty_observation)),
                 Action::Count => report(target.count(step.count).await),
-                Action::ArmDrop => report(target.arm(false).await.map(done)),
-                Action::ArmChallenge => report(target.arm(true).await.map(done)),
-                Action::Close => report(target.close().await.map(done)),
+                Action::ArmDrop => report(target.arm_drop().await.map(empty_observation)),
+                Action::ArmChallenge => report(target.arm_challenge().await.map(empty_observation)),
+                Action::Close => report(target.close().await.map(empty_observation)),
                 _ => {
                     let work = observe(
                         step,

@@ -52,7 +52,7 @@ pub async fn run(
         let current = view.borrow_and_update().clone();
         let needs = Needs::of(&current);
         let needs_nothing = needs == Needs::default();
-        if !(is_idle && needs_nothing) {
+        if !is_idle || !needs_nothing {
             let result = setup.converge(&needs).await;
             is_idle = needs_nothing && result.is_ok();
             last_failure.note(result);
@@ -102,10 +102,8 @@ impl Setup {
         let present: BTreeSet<IpAddr> =
             addresses.iter().filter(|local| local.vip).map(|local| local.address).collect();
         if !present.is_subset(&needs.vips) {
-            self.netlink
-                .set_vips(&(&present & &needs.vips))
-                .await
-                .context("cannot remove a VIP from the loopback")?;
+            let still_needed = &present & &needs.vips;
+            self.netlink.set_vips(&still_needed).await.context("cannot remove a VIP from the loopback")?;
         }
 
         let values = self.netlink.sysctls().await.context("cannot read this node's sysctls")?;
@@ -141,6 +139,7 @@ impl Setup {
         result.map(drop).context("cannot add a VIP to the loopback, so this backend does not serve it")
     }
 
+    /// Sets the needed sysctls, and restores those that are no longer needed. It tries all of them, even after a failure.
     async fn set_sysctls(&mut self, values: &[SysctlValue], mut needs: SysctlNeeds) -> anyhow::Result<()> {
         let step = |value: &SysctlValue| {
             self.overrides.step(value, needs.get(&(value.ifindex, value.sysctl)).copied())
@@ -156,14 +155,14 @@ impl Setup {
             let key = (value.ifindex, value.sysctl);
             if let Some(wanted) = step.write {
                 let name = format!("net.ipv4.conf.{}.{}", value.interface, value.sysctl.name());
-                let written = self.netlink.set_sysctl(value.ifindex, value.sysctl, wanted).await;
+                let write_result = self.netlink.set_sysctl(value.ifindex, value.sysctl, wanted).await;
                 let was_suitable =
                     self.controlled.get(&key).is_some_and(|before| needs.get(&key) == Some(before));
                 if was_suitable {
-                    drift::count(&self.telemetry, drift::SYSCTL_CHANGED, &name, written.is_ok());
+                    drift::count(&self.telemetry, drift::SYSCTL_CHANGED, &name, write_result.is_ok());
                 }
-                if written.is_err() {
-                    result = written.with_context(|| format!("cannot set {name} to {wanted}"));
+                if write_result.is_err() {
+                    result = write_result.with_context(|| format!("cannot set {name} to {wanted}"));
                     needs.remove(&key);
                     continue;
                 }

@@ -109,6 +109,8 @@ impl Bgp {
     }
 }
 
+/// Removes the status of each established session whose settings have changed.
+///
 /// A session with the old settings is about to close, so its status does not apply to the new ones.
 fn forget_reconfigured(statuses: &mut Statuses, previous: &Wanted, next: &Wanted) {
     statuses.retain(|name, status| {
@@ -118,12 +120,12 @@ fn forget_reconfigured(statuses: &mut Statuses, previous: &Wanted, next: &Wanted
     });
 }
 
-/// No event announces a changed password or an expired announcement.
+/// Whether the peer has a password or announcements. No event signals that a password has changed or an announcement has expired.
 fn must_poll(peer: &BgpPart) -> bool {
     peer.settings.password_key.is_some() || !peer.settings.announcements.is_empty()
 }
 
-/// Closes the sessions that the plan marks, and lowers the preference of the `movable` VIPs in the others. Graceful
+/// Closes the sessions that have `withdraws_on_exit`, and lowers the preference of the `movable` VIPs in the others. Graceful
 /// restart would otherwise make routers send traffic to a node that is shutting down, or that misses updates.
 async fn withdraw_on_exit(
     peers: &[BgpPart],

@@ -53,7 +53,7 @@ struct DriverState {
     votes: Vec<Health>,
     /// The number of load balancers with a detour.
     bypassing: usize,
-    /// The outputs that the kernel has not accepted yet.
+    /// `proxies` and `detours` hold the outputs that the kernel has not accepted yet.
     proxies: Option<u16>,
     detours: Option<BTreeMap<String, Detours>>,
 }
@@ -92,7 +92,13 @@ impl Driver {
             let (programs, strays) = self.read_kernel().await?;
             let now = Instant::now();
             node.handle(Input::Programs(programs.clone()));
-            state.strays_failure.note(strays.map(|strays| node.handle(Input::Strays(strays))));
+            match strays {
+                Ok(strays) => {
+                    node.handle(Input::Strays(strays));
+                    state.strays_failure.note(Ok(()));
+                }
+                Err(error) => state.strays_failure.note(Err(error)),
+            }
 
             self.install(&mut state).await?;
             while let Some(output) = node.poll_output(now) {

@@ -45,7 +45,7 @@ pub async fn maintain(
         changes.mark_unchanged();
         let started = Instant::now();
         resolver.round(&mut plan).await?;
-        let duration = started.elapsed();
+        let round_time = started.elapsed();
         let ended = Instant::now();
 
         let is_idle =
@@ -53,13 +53,13 @@ pub async fn maintain(
         let event = async {
             changes.changed().await?;
             // The pause limits lookups to half of the time, however many events arrive.
-            sleep_until(ended + duration.clamp(MIN_PAUSE, REFRESH_INTERVAL)).await;
+            sleep_until(ended + round_time.clamp(MIN_PAUSE, REFRESH_INTERVAL)).await;
             anyhow::Ok(())
         };
         tokio::select! {
             changed = plan.changed() => if changed.is_err() { return Ok(()) },
             Ok(()) = event, if !is_idle => {}
-            () = sleep(REFRESH_INTERVAL.max(duration * REFRESH_BACKOFF_FACTOR)), if !is_idle => {}
+            () = sleep(REFRESH_INTERVAL.max(round_time * REFRESH_BACKOFF_FACTOR)), if !is_idle => {}
         }
     }
 }
@@ -81,16 +81,16 @@ impl Resolver {
         loop {
             let plan = plans.borrow_and_update().clone();
             let wanted = destinations(&plan);
-            let known = self.paths.borrow().clone();
-            pending.retain(|backend| wanted.contains(backend) && known.contains_key(backend));
+            let known_paths = self.paths.borrow().clone();
+            pending.retain(|backend| wanted.contains(backend) && known_paths.contains_key(backend));
 
             let mut batch: Vec<IpAddr> = wanted
                 .iter()
-                .filter(|backend| !known.contains_key(backend))
+                .filter(|backend| !known_paths.contains_key(backend))
                 .take(BATCH_SIZE)
                 .copied()
                 .collect();
-            let is_last = batch.is_empty() && pending.len() <= BATCH_SIZE;
+            let is_last_batch = batch.is_empty() && pending.len() <= BATCH_SIZE;
             if batch.is_empty() {
                 batch.extend(pending.drain(..pending.len().min(BATCH_SIZE)));
             }
@@ -104,7 +104,7 @@ impl Resolver {
                 lookups.insert(backend, lookup);
             }
             self.update(&plan, &wanted, lookups).await?;
-            if is_last {
+            if is_last_batch {
                 break;
             }
         }

@@ -38,6 +38,7 @@ impl NodeView {
     pub(super) fn summary(&self) -> View {
         let mut addresses: Vec<_> =
             self.facts.addresses.iter().filter(|local| local.global && !local.vip).collect();
+        // The addresses of uplinks come first.
         addresses.sort_by_key(|local| !self.facts.nic(local.index).is_some_and(|nic| nic.default_route));
 
         let parts = &self.plan.balancers.parts;

@@ -6,7 +6,7 @@ use sluice_datapath::{CaptureCoverage, CaptureOptions, CapturedPacket, PacketOri
 use sluice_plan::Hook;
 use sluice_proto::v1;
 
-/// [`Capture::new`](sluice_datapath::Capture::new) validates the result.
+/// Decodes the operator's options. [`Capture::new`](sluice_datapath::Capture::new) validates the result.
 pub fn options(options: v1::CaptureOptions) -> Result<CaptureOptions, String> {
     let v1::CaptureOptions { program, policy_uid, rule, verdicts, snap_length, rate } = options;
     let expression = if program.is_empty() {

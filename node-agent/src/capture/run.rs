@@ -17,7 +17,7 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(2);
 pub struct Run {
     id: u64,
     /// Distinguishes this run from an earlier one of the same capture.
-    started: u64,
+    started_unix_nanos: u64,
     /// The error says why the capture could not start or continue.
     capture: Result<Arc<Capture>, String>,
     expires_at: Instant,
@@ -32,7 +32,7 @@ impl Run {
         let capture = messages::options(lease.options.unwrap_or_default()).and_then(Capture::new);
         Run {
             id: lease.id,
-            started: UNIX_EPOCH.elapsed().map_or(0, |since| since.as_nanos() as u64),
+            started_unix_nanos: UNIX_EPOCH.elapsed().map_or(0, |since| since.as_nanos() as u64),
             capture: capture.map(Arc::new).inspect_err(|problem| tracing::warn!(problem, "cannot capture")),
             expires_at: Instant::now(),
             sent_packets: 0,
@@ -68,21 +68,21 @@ impl Run {
         let (captured, losses, coverage) = self.read().unwrap_or_else(|problem| {
             (CapturedPackets::default(), self.losses, CaptureCoverage { interfaces: Vec::new(), problem })
         });
-        let has_coverage = coverage != self.coverage || now >= self.repeat_at;
-        if !has_coverage && captured.packets.is_empty() && losses == self.losses {
+        let reports_coverage = coverage != self.coverage || now >= self.repeat_at;
+        if !reports_coverage && captured.packets.is_empty() && losses == self.losses {
             return None;
         }
         let batch = CaptureBatch {
             id: self.id,
-            run: self.started,
+            run: self.started_unix_nanos,
             sent_before: self.sent_packets,
             lost: losses.lost,
             suppressed: losses.suppressed,
-            coverage: has_coverage.then(|| coverage.clone()),
+            coverage: reports_coverage.then(|| coverage.clone()),
             origins: captured.origins.into_iter().map(messages::origin).collect(),
             packets: captured.packets.into_iter().map(messages::packet).collect(),
         };
-        if has_coverage {
+        if reports_coverage {
             self.repeat_at = now + REPEAT_INTERVAL;
         }
         self.sent_packets += batch.packets.len() as u64;

@@ -9,7 +9,7 @@ use crate::args::DetachTurn;
 /// The nodes are divided into this many groups, which detach one after another.
 const TURNS: usize = 5;
 
-/// Returns at once unless detaching may interrupt a link.
+/// Waits for this node's turn if detaching may interrupt a link.
 pub async fn wait(netlink: &Netlink, turn: &DetachTurn) {
     let delay = delay(turn);
     if delay.is_zero() {
@@ -27,9 +27,10 @@ pub async fn wait(netlink: &Netlink, turn: &DetachTurn) {
     }
 }
 
-/// Neighbours in the order get different turns, because similar names suggest similar roles. A large cluster lists only some nodes.
+/// Returns the time until this node's turn. Neighbours in the order get different turns, because similar names suggest similar roles.
 fn delay(DetachTurn { spread, order, node }: &DetachTurn) -> Duration {
     let listed_position = order.iter().position(|name| name == node);
+    // A large cluster lists only some nodes. The others derive a position from their name.
     let position = listed_position.unwrap_or_else(|| node.bytes().map(usize::from).sum());
     let turn_length = *spread / TURNS as u32;
     turn_length * (position % TURNS) as u32

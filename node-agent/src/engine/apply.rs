@@ -109,7 +109,7 @@ impl Engine {
         self.apply_or_confirm(provenance, wanted, is_offered).await
     }
 
-    /// `is_offered` means that the update sets or removes the plan. Otherwise the kernel may need no change.
+    /// Applies a changed plan, or only confirms an unchanged one. `is_offered` means that the update sets or removes the plan.
     async fn apply_or_confirm(
         &mut self,
         provenance: Provenance,
@@ -143,33 +143,27 @@ impl Engine {
         }
 
         let confirmation = self.confirmation_for(*hash, plan);
-        let is_new =
-            |uid: &String| self.applied.plan.filters.parts.iter().all(|part| part.policy.uid != *uid);
-        let adds_mitigation =
-            plan.filters.parts.iter().any(|part| part.spares_flows && is_new(&part.policy.uid));
-        self.outputs.is_loading_mitigation.send_replace(adds_mitigation);
+        self.outputs.is_loading_mitigation.send_replace(adds_mitigation(&self.applied.plan, plan));
         let result = self.apply(provenance, wanted, confirmation).await;
         self.outputs.is_loading_mitigation.send_replace(false);
         result
     }
 
-    /// The caller first completes the facts for the plan.
+    /// Loads and persists the plan, or records its rejection. The caller first completes the facts for the plan.
     pub(super) async fn apply(
         &mut self,
         provenance: Provenance,
         desired: DesiredPlan,
         confirmation: Option<Confirmation>,
     ) -> anyhow::Result<()> {
-        let DesiredPlan { schedule, manifests } = desired.clone();
-        let HashedPlan { hash, plan } = schedule.current().clone();
-        let epoch = provenance.epoch;
+        let plan = desired.schedule.current().plan.clone();
         self.sync_addresses(&plan).await?;
         next_hops::prepare(&self.datapath, &self.netlink, &plan).await?;
 
         let job = ApplyJob {
             provenance: provenance.clone(),
-            schedule: schedule.clone(),
-            manifests: manifests.clone(),
+            schedule: desired.schedule.clone(),
+            manifests: desired.manifests.clone(),
             previous_manifests: self.applied.manifests.clone(),
             interfaces: interfaces::interfaces(&self.facts, &plan),
             previous: self.applied.epoch().map(|_| self.applied.plan.clone()),
@@ -177,46 +171,80 @@ impl Engine {
             set_prefixes: self.set_prefixes,
             confirmation: confirmation.clone(),
         };
-        let attached = self.applied.applied().map_or(&[][..], |applied| &applied.interfaces);
-        self.steering.prepare(&Node {
-            plan: &plan,
-            facts: &self.facts,
-            interfaces: &job.interfaces,
-            attached,
-            addresses: &self.addresses,
-            operators: &self.operators,
-        });
+        self.prepare_steering(&plan, &job.interfaces);
         self.find_drift().await?;
 
         let span = self.span.clone();
         match self.datapath.call(move |datapath| span.in_scope(|| job.run(datapath))).await? {
-            Ok(JobOutcome { applied, is_persisted }) => {
-                self.store_is_stale = !is_persisted;
-                let took_ms = applied.took.as_millis() as u64;
-                tracing::info!(%epoch, %hash, took_ms, loaded = applied.loaded, "plan applied");
-                // Only a policy change restarts the wait. Frequent updates of sets and backends must not prevent confirmation.
-                let is_unconfirmed = matches!(confirmation, Some(Confirmation::Pending { .. }));
-                if is_unconfirmed && policies_of(&self.applied.plan) != policies_of(&plan) {
-                    self.settled_at = Instant::now() + SETTLE_TIME;
-                }
-                self.span.clone().in_scope(|| {
-                    let _confirming = tracing::info_span!("confirm").entered();
-                    self.applied.confirm(provenance, schedule, manifests, applied);
-                });
-                self.confirmation = confirmation;
-                self.outputs.plan.send_replace(plan);
-            }
-            Err(problem) => {
-                // The previous plan stays active, so restore the node addresses that belong to it.
-                let previous_plan = self.applied.plan.clone();
-                self.sync_addresses(&previous_plan).await?;
-                if [STATE_NOT_KEPT, reason::BPFFS_MISSING].contains(&problem.reason.as_str()) {
-                    self.deferred = Some(DeferredPlan { provenance, desired });
-                }
-                self.reject(epoch, hash, &manifests, problem);
-            }
+            Ok(outcome) => self.on_applied(provenance, desired, confirmation, outcome),
+            Err(problem) => self.on_apply_failed(provenance, desired, problem).await?,
         }
         self.note_drift().await
+    }
+
+    fn prepare_steering(&self, plan: &NodePlan, interfaces: &[LocalInterface]) {
+        let attached = self.applied.applied().map_or(&[][..], |applied| &applied.interfaces);
+        self.steering.prepare(&Node {
+            plan,
+            facts: &self.facts,
+            interfaces,
+            attached,
+            addresses: &self.addresses,
+            operators: &self.operators,
+        });
+    }
+
+    /// Records the plan as the active one, and passes it to the other tasks.
+    fn on_applied(
+        &mut self,
+        provenance: Provenance,
+        desired: DesiredPlan,
+        confirmation: Option<Confirmation>,
+        outcome: JobOutcome,
+    ) {
+        let DesiredPlan { schedule, manifests } = desired;
+        let HashedPlan { hash, plan } = schedule.current().clone();
+        let JobOutcome { applied, is_persisted } = outcome;
+        let epoch = provenance.epoch;
+
+        self.store_is_stale = !is_persisted;
+        let took_ms = applied.took.as_millis() as u64;
+        tracing::info!(%epoch, %hash, took_ms, loaded = applied.loaded, "plan applied");
+
+        // Only a policy change restarts the wait. Frequent updates of sets and backends must not prevent confirmation.
+        let is_unconfirmed = matches!(confirmation, Some(Confirmation::Pending { .. }));
+        if is_unconfirmed && policies_of(&self.applied.plan) != policies_of(&plan) {
+            self.settled_at = Instant::now() + SETTLE_TIME;
+        }
+
+        self.span.clone().in_scope(|| {
+            let _confirming = tracing::info_span!("confirm").entered();
+            self.applied.confirm(provenance, schedule, manifests, applied);
+        });
+        self.confirmation = confirmation;
+        self.outputs.plan.send_replace(plan);
+    }
+
+    /// Rejects the plan. If only the disk or the BPF file system has failed, it also keeps the plan for a retry.
+    async fn on_apply_failed(
+        &mut self,
+        provenance: Provenance,
+        desired: DesiredPlan,
+        problem: Problem,
+    ) -> anyhow::Result<()> {
+        // The previous plan stays active, so restore the node addresses that belong to it.
+        let previous_plan = self.applied.plan.clone();
+        self.sync_addresses(&previous_plan).await?;
+
+        let epoch = provenance.epoch;
+        let hash = desired.hash();
+        let manifests = desired.manifests.clone();
+        let can_retry = [STATE_NOT_KEPT, reason::BPFFS_MISSING].contains(&problem.reason.as_str());
+        if can_retry {
+            self.deferred = Some(DeferredPlan { provenance, desired });
+        }
+        self.reject(epoch, hash, &manifests, problem);
+        Ok(())
     }
 
     /// Retries the deferred plan. Does not touch the kernel until a test write shows that the plan fits on disk.
@@ -264,6 +292,12 @@ impl Engine {
         self.applied.confirm(provenance, schedule, manifests, applied);
         Ok(())
     }
+}
+
+/// Whether `next` has a mitigation that `active` lacks. Only the filters of mitigations spare flows.
+fn adds_mitigation(active: &NodePlan, next: &NodePlan) -> bool {
+    let is_new = |uid: &String| active.filters.parts.iter().all(|part| part.policy.uid != *uid);
+    next.filters.parts.iter().any(|part| part.spares_flows && is_new(&part.policy.uid))
 }
 
 fn is_known_resource(key: &str) -> bool {

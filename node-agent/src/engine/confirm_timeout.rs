@@ -55,14 +55,15 @@ impl Engine {
                 _ => None,
             };
         }
-        if plan.confirm_ms == 0 {
+        let has_confirm_timeout = plan.confirm_ms != 0;
+        if !has_confirm_timeout {
             return None;
         }
         let former = match &self.confirmation {
             // Keep the rollback target, because the active plan is itself unconfirmed.
             Some(Confirmation::Pending { former, .. }) => former.clone(),
             // Rolling back the first plan leaves an unsigned empty plan, which would fail verification after a restart.
-            _ => self.bundle().filter(|bundle| bundle.schedule != PlanSchedule::default()),
+            _ => self.active_bundle().filter(|bundle| bundle.schedule != PlanSchedule::default()),
         };
         Some(Confirmation::Pending { until: now() + i64::from(plan.confirm_ms), former })
     }
@@ -133,7 +134,7 @@ impl Engine {
     /// Rolls back to the previous plan. Reapplies the newest plan if a rollback has not restored contact with the operator.
     pub(super) async fn on_confirm_timeout(&mut self) -> anyhow::Result<()> {
         let timeout_ms = self.confirm_timeout_ms();
-        match (self.confirmation.take(), self.bundle()) {
+        match (self.confirmation.take(), self.active_bundle()) {
             (Some(Confirmation::Pending { former, .. }), Some(undone)) => {
                 tracing::error!(
                     epoch = %undone.plan.epoch, hash = %undone.plan.hash,
@@ -141,7 +142,9 @@ impl Engine {
                 );
                 let confirmation =
                     Confirmation::RolledBack { until: now() + timeout_ms, undone: undone.clone() };
-                if !self.switch_to(former.as_ref(), &undone, Some(confirmation)).await? {
+                let is_rolled_back = self.switch_to(former.as_ref(), &undone, Some(confirmation)).await?;
+                if !is_rolled_back {
+                    // The agent tries the rollback again after another timeout.
                     let until = now() + timeout_ms;
                     self.confirmation = Some(Confirmation::Pending { until, former });
                 }
@@ -159,7 +162,7 @@ impl Engine {
         Ok(())
     }
 
-    /// Returns true if the target plan is now active.
+    /// Applies `target`, or an empty plan if there is none. Returns true if that plan is now active.
     async fn switch_to(
         &mut self,
         target: Option<&PlanBundle>,
@@ -203,7 +206,7 @@ impl Engine {
         Ok(spawn_blocking(move || shard_store.retain(used)).await?)
     }
 
-    fn bundle(&self) -> Option<PlanBundle> {
+    fn active_bundle(&self) -> Option<PlanBundle> {
         let provenance = self.applied.provenance.as_ref()?;
         Some(PlanBundle::new(provenance, &self.applied.schedule, &self.applied.manifests))
     }

@@ -27,7 +27,8 @@ impl Engine {
             || self.applied.is_degraded()
     }
 
-    /// Also detects that an XDP program was attached or detached. That changes a driver's features, and may free the hook.
+    /// Repairs drift, and reads the facts again if an XDP program was attached or detached.
+    /// That changes a driver's features, and may free the hook.
     pub(super) async fn follow_up(&mut self) -> anyhow::Result<()> {
         self.needs_follow_up = false;
         let selected = self.applied.applied().map_or(&[][..], |applied| &applied.interfaces);
@@ -122,7 +123,9 @@ impl Engine {
             }
             must_verify = true;
             if went_down && !self.is_of_pod(name) {
-                self.count_drift(INTERFACE_DOWN, name, true);
+                // The program is still attached, so nothing needs a repair.
+                let repaired = true;
+                self.count_drift(INTERFACE_DOWN, name, repaired);
             }
         }
         must_verify

@@ -27,8 +27,9 @@ pub(super) struct EntryExpiry {
 impl Engine {
     /// Returns when a filter or an entry expires, or when to read the clock again.
     pub(super) fn next_expiry(&mut self) -> Option<Instant> {
-        if !Arc::ptr_eq(&self.entry_expiry.manifests, &self.applied.manifests) {
-            self.find_entry_expiry(i64::MIN);
+        let have_sets_changed = !Arc::ptr_eq(&self.entry_expiry.manifests, &self.applied.manifests);
+        if have_sets_changed {
+            self.update_entry_expiry(i64::MIN);
         }
         let next = self.applied.schedule.next_switch().into_iter().chain(self.entry_expiry.at).min()?;
         let left_ms = next.saturating_sub(now()).max(0);
@@ -42,12 +43,13 @@ impl Engine {
         if self.entry_expiry.at.is_some_and(|at| at <= now) {
             // Applying the plan again rebuilds its sets. A failure leaves the plan degraded, and is retried as such.
             self.verify().await?;
-            self.find_entry_expiry(now);
+            self.update_entry_expiry(now);
         }
         Ok(())
     }
 
-    fn find_entry_expiry(&mut self, after: i64) {
+    /// Records the first expiry of an entry that is later than `after`, in Unix milliseconds.
+    fn update_entry_expiry(&mut self, after: i64) {
         let manifests = self.applied.manifests.clone();
         self.entry_expiry =
             EntryExpiry { at: timetables::next_expiry(&self.store, &manifests, after), manifests };
@@ -63,6 +65,7 @@ impl Engine {
             return Ok(());
         }
 
+        // Only the filters of mitigations spare flows.
         let ordinary_filters =
             |plan: &NodePlan| plan.filters.parts.iter().filter(|part| !part.spares_flows).count();
         if are_mitigations_needed
@@ -77,7 +80,8 @@ impl Engine {
         let wanted = DesiredPlan::with_all_manifests(schedule, self.applied.manifests.clone());
         self.complete_facts(&wanted.schedule.current().plan).await;
         self.apply(provenance, wanted, self.confirmation.clone()).await?;
-        if self.applied.schedule.switches() != switches {
+        let has_switched = self.applied.schedule.switches() == switches;
+        if !has_switched {
             self.expiry_retry_at = Instant::now() + FACTS_INTERVAL;
         }
         self.report_rollback();

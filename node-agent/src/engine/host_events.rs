@@ -42,12 +42,12 @@ impl Engine {
         let has_other_subnets = subnets != interfaces::with_subnet(&self.facts);
         let has_other_addresses = self.sync_addresses(&plan).await?;
 
-        if !relevant_events.is_empty()
+        let affects_plan = !relevant_events.is_empty()
             || has_flapped
             || has_other_addresses
             || has_moved_backend
-            || has_other_subnets
-        {
+            || has_other_subnets;
+        if affects_plan {
             self.verify().await?;
         } else {
             // A redirect target may have gone up or down.
@@ -95,6 +95,7 @@ impl Engine {
         Ok(())
     }
 
+    /// Applies the active plan again to the current interfaces, and records the result without publishing it.
     pub(super) async fn reapply(&mut self) -> anyhow::Result<()> {
         let Some(hash) = self.applied.hash() else { return Ok(()) };
         self.find_drift().await?;

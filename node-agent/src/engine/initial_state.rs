@@ -38,6 +38,7 @@ pub struct RestoredPlan {
     pub outcome: Result<Applied, Problem>,
 }
 
+/// Converts the operator's addresses into the endpoints whose replies the failsafe passes.
 pub fn endpoints(operators: &[SocketAddr]) -> BTreeSet<ControlEndpoint> {
     operators
         .iter()

@@ -10,7 +10,7 @@ use crate::plan::schedule::now;
 pub(super) struct TurnRequest {
     /// A grant carries this id, so that an old grant cannot answer a new request.
     pub id: u64,
-    /// `None` until the node has used its turn. It then has the changed interfaces that were up before.
+    /// The interfaces that the turn has changed and that were up before it. `None` until the node has used its turn.
     changed: Option<BTreeSet<u32>>,
 }
 
@@ -20,7 +20,9 @@ impl Engine {
         let is_needed = !self.waiting_interfaces().await.is_empty();
         match &self.turn_request {
             None if is_needed => {
-                self.turn_request = Some(TurnRequest { id: now().unsigned_abs().max(1), changed: None })
+                // In a report, the id 0 means that the node has no request.
+                let id = now().unsigned_abs().max(1);
+                self.turn_request = Some(TurnRequest { id, changed: None });
             }
             Some(TurnRequest { changed: None, .. }) if !is_needed => self.turn_request = None,
             _ => {}
@@ -38,7 +40,9 @@ impl Engine {
                 self.use_turn(*id).await?
             }
             Some(TurnRequest { changed: Some(changed), .. }) if at >= self.settled_at => {
-                if changed.iter().filter_map(|index| self.facts.nic(*index)).any(|nic| !nic.up) {
+                let is_any_link_down =
+                    changed.iter().filter_map(|index| self.facts.nic(*index)).any(|nic| !nic.up);
+                if is_any_link_down {
                     return Ok(());
                 }
                 tracing::info!("the links work after the node's turn");

@@ -16,11 +16,12 @@ const CHALLENGES_PER_MEGABIT: u32 = 1_000_000 / (84 * 8) / 2;
 
 #[derive(Default)]
 pub(super) struct Replies {
-    /// `None` once the node's facts are newer.
+    /// The cached forwarding databases. Each new reading of the node's facts clears them.
     pub fdb: Option<Vec<FdbEntry>>,
     /// The budget that the user has set.
     budget: Option<NonZeroU32>,
-    written: Option<ReplyLimits>,
+    /// The limits that the data plane has.
+    installed: Option<ReplyLimits>,
 }
 
 #[derive(PartialEq)]
@@ -76,18 +77,18 @@ impl Engine {
         let budget = self.replies.budget.unwrap_or_else(|| default_budget(working.map(|nic| nic.speed_mbps)));
         let wanted =
             ReplyLimits { challenges_per_second: budget, sources: self.ranked_reply_sources(&programs) };
-        if self.replies.written.as_ref() == Some(&wanted) {
+        if self.replies.installed.as_ref() == Some(&wanted) {
             return;
         }
 
-        let written = self.datapath.call(move |datapath| {
+        let write = self.datapath.call(move |datapath| {
             let limits = datapath.reply_limits();
             limits.set_budget(wanted.challenges_per_second)?;
             limits.set_sources(&wanted.sources)?;
             anyhow::Ok(wanted)
         });
-        match written.await.flatten() {
-            Ok(written) => self.replies.written = Some(written),
+        match write.await.flatten() {
+            Ok(limits) => self.replies.installed = Some(limits),
             Err(error) => tracing::error!(%error, "cannot write the limits of challenges"),
         }
     }

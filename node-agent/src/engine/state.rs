@@ -120,7 +120,8 @@ impl AppliedState {
         }
     }
 
-    /// Omits a plan that is not active, so that the operator resends it with its sets.
+    /// Returns the epoch and the resources that the node enforces.
+    /// It omits a plan that is not active, so that the operator resends it with its sets.
     pub fn version(&self) -> AppliedVersion {
         let mut resources = BTreeMap::new();
         let mut steps = Vec::new();
@@ -174,7 +175,7 @@ impl AppliedState {
         manifests.map(|(name, bytes)| (set_key(name), Hash::of(bytes))).collect()
     }
 
-    /// Also lists the stored successors and timetables.
+    /// Returns the results for the operator: those of the plan and its sets, and then the stored successors and timetables.
     pub fn verdicts(&self) -> v1::Verdicts {
         let mut verdicts = self.plan_verdicts();
         for plan in verdicts.resources.iter_mut().filter(|resource| resource.key == PLAN) {
@@ -195,8 +196,9 @@ impl AppliedState {
             if let Some(hash) = self.hash
                 && let Some(applied) = self.applied()
             {
-                let enforced = apply_results::programmed(self.nonce, *epoch, hash, applied).resources;
-                verdicts.resources.splice(..0, enforced);
+                let mut resources = apply_results::programmed(self.nonce, *epoch, hash, applied).resources;
+                resources.append(&mut verdicts.resources);
+                verdicts.resources = resources;
             }
             verdicts
                 .resources

@@ -16,7 +16,7 @@ use crate::host::memory;
 const BYTES_PER_PREFIX: u64 = 96;
 /// The memory for the agent itself and for the tables of a protection.
 const RESERVED_BYTES: u64 = 128 << 20;
-/// An agent whose memory is too small for a protection still has its memory divided by this number for its sets.
+/// Address sets get at least the memory divided by this number, even if the rest is less than [`RESERVED_BYTES`].
 const MIN_SHARE_DIVISOR: u64 = 8;
 
 /// Directories that show an installed kubelet or control plane. Processes would not, because Sluice starts first at boot.
@@ -40,7 +40,7 @@ pub fn capabilities(set_prefixes: u64) -> Capabilities {
     }
 }
 
-/// A directory that the agent cannot check counts as present.
+/// Whether the node has a directory of Kubernetes. A directory that the agent cannot check counts as present.
 fn may_have_kubernetes() -> bool {
     KUBERNETES_DIRECTORIES.iter().any(|path| Path::new(path).try_exists().unwrap_or(true))
 }
@@ -50,6 +50,7 @@ pub fn set_prefixes() -> u64 {
     prefixes_within(memory::limit(Path::new("/")).unwrap_or(u64::MAX))
 }
 
+/// Returns how many prefixes fit into `memory` bytes.
 /// The result is a power of two, so that nodes with similar memory get the same limit.
 fn prefixes_within(memory: u64) -> u64 {
     let available = memory.saturating_sub(RESERVED_BYTES).max(memory / MIN_SHARE_DIVISOR);

@@ -99,9 +99,9 @@ pub fn addresses(facts: &Facts, plan: &NodePlan) -> BTreeSet<IpAddr> {
     let vips: BTreeSet<IpAddr> = vips(plan).collect();
     let mut addresses: Vec<&NodeAddr> =
         facts.addresses.iter().filter(|local| !local.vip && !vips.contains(&local.address)).collect();
-    let services = of_services(facts);
+    let ipvs_device = of_services(facts);
     // Pods' link-local addresses and Service addresses can number thousands, so the node's primary addresses come first.
-    addresses.sort_by_key(|local| (services == Some(local.index), !local.global, local.is_single()));
+    addresses.sort_by_key(|local| (ipvs_device == Some(local.index), !local.global, local.is_single()));
     addresses.iter().take(MAX_NODE_SET as usize).map(|local| local.address).collect()
 }
 

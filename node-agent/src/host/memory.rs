@@ -3,13 +3,16 @@
 use std::fs;
 use std::path::Path;
 
+/// Precedes the path of the cgroup v2 in `/proc/self/cgroup`.
+const CGROUP_V2_PREFIX: &str = "0::/";
+
 /// Returns the minimum of the machine's memory and the limits of the process's cgroup (v2) and its ancestors, in bytes.
 /// Returns `None` if none of them is known. `root` is the directory that contains `/proc` and `/sys`.
 pub fn limit(root: &Path) -> Option<u64> {
     let read = |path: &Path| fs::read_to_string(path).unwrap_or_default();
     let machine = read(&root.join("proc/meminfo")).lines().find_map(total_bytes);
     let groups = read(&root.join("proc/self/cgroup"));
-    let own_group = groups.lines().find_map(|line| line.strip_prefix("0::/")).unwrap_or_default();
+    let own_group = groups.lines().find_map(|line| line.strip_prefix(CGROUP_V2_PREFIX)).unwrap_or_default();
     let limits = Path::new(own_group).ancestors().filter_map(|group| {
         let max = read(&root.join("sys/fs/cgroup").join(group).join("memory.max"));
         // The value `max` means no limit, and does not parse.

@@ -21,9 +21,9 @@ pub struct OwnProgram {
 
 /// Describes the node. `own_programs` is keyed by interface index.
 pub fn node_facts(facts: &Facts, own_programs: &BTreeMap<u32, OwnProgram>) -> v1::NodeFacts {
-    let services = of_services(facts);
+    let ipvs_device = of_services(facts);
     let addresses =
-        facts.addresses.iter().filter(|local| local.global && !local.vip && services != Some(local.index));
+        facts.addresses.iter().filter(|local| local.global && !local.vip && ipvs_device != Some(local.index));
     let softnet = facts.softnet.unwrap_or_default();
 
     let is_reported = |nic: &&Nic| {
@@ -102,7 +102,9 @@ fn nic_message(nic: &Nic, own_program: Option<&OwnProgram>) -> v1::Nic {
     }
 }
 
-/// Queries the kernel again before reporting a foreign program. The NIC's facts may predate the last swap, and then show
+/// Returns the NIC's XDP program if it belongs to other software.
+///
+/// It queries the kernel again before it reports one. The NIC's facts may predate the last swap, and then show
 /// the agent's previous program.
 fn foreign(
     nic: &Nic,

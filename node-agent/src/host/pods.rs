@@ -9,6 +9,7 @@ use sluice_plan::NodePlan;
 use super::interfaces::interfaces;
 use super::nic_roles::is_of_pod;
 
+/// Whether the NIC is a pod's interface on which the plan does not depend.
 pub fn is_ignored(nic: &Nic, facts: &Facts, plan: &NodePlan) -> bool {
     // The ports of an uplink's bridge or bond determine its features and its guests.
     let is_pod_switch = |index| {
@@ -38,6 +39,7 @@ pub fn others(facts: &Facts, plan: &NodePlan) -> Vec<LocalInterface> {
     interfaces(&Facts { nics, addresses: facts.addresses.clone(), ..Facts::default() }, plan)
 }
 
+/// Whether the NIC is an uplink, carries VLANs, has an XDP program, or is selected by a policy.
 fn is_in_use(nic: &Nic, plan: &NodePlan) -> bool {
     let interface = LocalInterface {
         name: nic.name.clone(),

@@ -30,7 +30,9 @@ pub fn reply_sources(nic: &Nic, is_native: bool, facts: &Facts, fdb: &[FdbEntry]
             return false;
         }
         match entry.bridge {
+            // A guest sits behind another port of a bridge above `nic`.
             Some(bridge) => bridge != nic.index && stack.contains(&bridge) && !stack.contains(&entry.port),
+            // The interface itself accepts the address, for a device such as a macvlan.
             None => stack.contains(&entry.port),
         }
     };

@@ -32,5 +32,6 @@ pub fn top_controller<'a>(facts: &'a Facts, nic: &'a Nic) -> &'a Nic {
 /// Whether the interface strips the tags of VLAN devices on itself, or on its bond or bridge.
 pub fn loses_vlan_tags(nic: &Nic, facts: &Facts) -> bool {
     let chain = std::iter::successors(Some(nic), |nic| facts.nic(nic.controller?));
-    chain.take(facts.nics.len()).any(|nic| nic.vlan_devices) && vlan_stripping_fix(nic, &facts.nics).is_some()
+    let carries_vlans = chain.take(facts.nics.len()).any(|nic| nic.vlan_devices);
+    carries_vlans && vlan_stripping_fix(nic, &facts.nics).is_some()
 }

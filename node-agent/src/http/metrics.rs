@@ -130,7 +130,7 @@ impl Collector for MetricsSnapshot {
 
 impl MetricsSnapshot {
     fn encode_rules(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
-        let sums = bounded(self.sums());
+        let sums = bounded(self.traffic_by_rule());
         let packets = sums.iter().map(|(labels, sum)| (labels.clone(), sum.packets));
         counters(encoder, "rule_packets", "Packets that a rule matched", packets)?;
         counters(
@@ -148,7 +148,7 @@ impl MetricsSnapshot {
         counters(encoder, "verdict_bytes", "Bytes that all policies dropped or redirected", bytes)
     }
 
-    fn sums(&self) -> BTreeMap<RuleLabels, Traffic> {
+    fn traffic_by_rule(&self) -> BTreeMap<RuleLabels, Traffic> {
         let filters = self.plan.filters.parts.iter().map(|part| &part.policy);
         let balancers = self.plan.balancers.parts.iter().map(|part| &part.policy);
         let by_uid: HashMap<&str, &PolicyRef> =
@@ -238,7 +238,7 @@ impl MetricsSnapshot {
         counters(encoder, "bgp_session_drops", "Established BGP sessions that have ended", drops)
     }
 
-    /// A tunnel exchange counts only if it fails, because one that was not needed passes too.
+    /// Counts the checked and the healthy backends. A tunnel exchange counts only if it fails, because a skipped one also passes.
     fn encode_backends(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
         let backends = self
             .telemetry
@@ -369,7 +369,7 @@ mod tests {
 
     #[test]
     fn many_rules_share_one_series_and_no_packet_is_lost() {
-        let sums = bounded(moment(300).sums());
+        let sums = bounded(moment(300).traffic_by_rule());
         assert_eq!(sums.len(), MAX_RULE_SERIES + 1);
         let total: u64 = sums.values().map(|sum| sum.packets).sum();
         assert_eq!(total, (0..300).map(|rule| 1000 - rule).sum::<u64>());

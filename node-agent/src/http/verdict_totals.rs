@@ -18,16 +18,21 @@ pub struct Traffic {
     pub bytes: u64,
 }
 
-/// A packet can be counted with the other verdicts more than once, so their sums would mislead.
+/// The verdicts that are summed. The others can count one packet several times, so their sums would mislead.
 const VERDICTS: [&str; 2] = ["drop", "redirect"];
 
 struct Accumulator {
     totals: Totals,
-    /// By policy uid, counter name and verdict. `None` before the first reading, whose counts predate this agent.
+    /// The last reading. `None` before the first reading, whose counts predate this agent.
     previous: Option<HashMap<CounterKey, Traffic>>,
 }
 
-type CounterKey = (String, String, String);
+#[derive(PartialEq, Eq, Hash)]
+struct CounterKey {
+    policy_uid: String,
+    name: String,
+    verdict: String,
+}
 
 impl Accumulator {
     fn new() -> Accumulator {
@@ -38,7 +43,11 @@ impl Accumulator {
         let mut current = HashMap::new();
         for sample in samples {
             let Some(total) = self.totals.get_mut(sample.verdict.as_str()) else { continue };
-            let key = (sample.policy_uid.clone(), sample.name.clone(), sample.verdict.clone());
+            let key = CounterKey {
+                policy_uid: sample.policy_uid.clone(),
+                name: sample.name.clone(),
+                verdict: sample.verdict.clone(),
+            };
             if let Some(previous) = &self.previous {
                 // A lower count belongs to a rule that was removed and added again.
                 let before = match previous.get(&key) {

@@ -18,7 +18,8 @@ use crate::store::{Key, Store, StoredPlan, StoredSuccessors, Update};
 
 /// Written in the same transaction as the active plan.
 pub const CONFIRMATION: Key<Confirmation> = Key::new("confirmation");
-/// The post-expiry plans of the other plan. They are a separate record, like [`SUCCESSORS`](crate::store::SUCCESSORS).
+/// The successors of the plan that [`Confirmation::other`] returns.
+/// They are a separate record, like [`SUCCESSORS`](crate::store::SUCCESSORS).
 pub const OTHER_SUCCESSORS: Key<StoredSuccessors> = Key::new("confirmation-successors");
 /// The hash of a rejected plan's policies, which must not be applied again as part of another plan.
 pub const REJECTED_POLICIES: Key<Hash> = Key::new("confirmation-refused-policies");

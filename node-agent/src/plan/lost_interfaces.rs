@@ -29,7 +29,8 @@ fn object_path(PolicyRef { kind, namespace, name, .. }: &PolicyRef) -> String {
     parts.join("/")
 }
 
-/// A mitigation follows its protection, and a backend's interfaces follow its routes.
+/// Returns each policy with its interface selector. It skips mitigations, which follow their protection. It also skips the
+/// load balancers for which this node is only a backend, whose interfaces follow the routes.
 fn selections(plan: &NodePlan) -> impl Iterator<Item = (&PolicyRef, &Interfaces)> {
     let filters = plan.filters.parts.iter().filter(|part| part.policy.kind != "XdpMitigation");
     let balancers = plan.balancers.parts.iter().filter(|part| part.balances);
@@ -38,6 +39,8 @@ fn selections(plan: &NodePlan) -> impl Iterator<Item = (&PolicyRef, &Interfaces)
         .chain(balancers.map(|part| (&part.policy, &part.interfaces)))
 }
 
+/// Returns the problem if `new` gives up an interface of `old` and names one that the node lacks.
+///
 /// A name that was already missing does not count, because a list may hold the names of several kinds of nodes.
 fn newly_missing(old: &Interfaces, new: &Interfaces, interfaces: &[LocalInterface]) -> Option<Problem> {
     let loses_interface =

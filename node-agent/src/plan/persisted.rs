@@ -96,6 +96,7 @@ pub fn verify_signature(
     Err(reason)
 }
 
+/// Returns the fleet hash that the operator has signed. It covers the plan, its successors and its sets.
 fn signed_hash(plan: Hash, successors: &StoredSuccessors, manifests: &Manifests) -> Hash {
     let sets = manifests.iter().map(|(name, bytes)| (set_key(name), Hash::of(bytes)));
     let next = successors.next.iter().map(|(at, bytes)| (successor_key(*at), Hash::of(bytes)));

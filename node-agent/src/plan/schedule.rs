@@ -140,8 +140,8 @@ fn hashed(schema: Schema, hash: Hash, bytes: &[u8]) -> Result<HashedPlan, Decode
 
 /// Returns the wall clock time in Unix milliseconds.
 pub fn now() -> i64 {
-    let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
+    let since_epoch = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
+    i64::try_from(since_epoch.as_millis()).unwrap_or(i64::MAX)
 }
 
 #[cfg(test)]

@@ -41,10 +41,13 @@ pub fn offer(
         let Some(bytes) = manifests.get(name) else { continue };
         let hash = Hash::of(bytes);
         let expired = timetables::expired(store, manifests, name, now());
-        if datapath.sets().get(name).is_some_and(|set| set.hash() == hash && *set.expired() == expired) {
+        let is_current =
+            datapath.sets().get(name).is_some_and(|set| set.hash() == hash && *set.expired() == expired);
+        if is_current {
             continue;
         }
 
+        // The active set can be the base of the new one only if it has exactly the contents of its manifest.
         let former = match (datapath.sets().get(name), before.get(name)) {
             (Some(set), Some(manifest)) if set.hash() == Hash::of(manifest) && set.expired().is_empty() => {
                 Some((set.contents(), manifest))

@@ -39,7 +39,7 @@ fn timetables(store: &Store, manifest: &[u8]) -> impl Iterator<Item = Timetable>
     hashes.into_iter().map_while(move |hash| read(store, &[hash]))
 }
 
-/// A damaged timetable must not keep the set from being loaded.
+/// Returns `None` for a damaged timetable, which must not keep the set from being loaded.
 fn read(store: &Store, hashes: &[sluice_plan::Hash]) -> Option<Timetable> {
     match Timetable::from_shards(hashes, |hash| store.shards(&[hash]).ok()?.pop()?) {
         Ok(timetable) => Some(timetable),

@@ -32,7 +32,7 @@ impl UnverifiedPlan {
         })
     }
 
-    /// Leaves out the filters that have expired.
+    /// Describes the plan for the operator. It leaves out the filters that have expired.
     pub fn summary(&self, store: &Store) -> PlanSummary {
         let schedule = self.schedule.clone().at(now());
         PlanSummary {

@@ -79,7 +79,8 @@ impl BanHistory {
     /// The data plane's thread has exited.
     pub async fn update(&self, kernel: &DatapathHandle) -> anyhow::Result<()> {
         let mut state = self.state.lock().await;
-        let read = kernel.call(|datapath| datapath.with_bans(|bans| bans.select(|_| true, false)));
+        let should_lift = false;
+        let read = kernel.call(move |datapath| datapath.with_bans(|bans| bans.select(|_| true, should_lift)));
         let running = match read.await? {
             Ok(running) => running,
             Err(error) => {
@@ -120,12 +121,13 @@ impl BanHistory {
         selected.take(limit).map(message).collect()
     }
 
+    /// Whether the history is on disk and has no running ban whose end it must still record.
     async fn is_settled(&self) -> bool {
         let state = self.state.lock().await;
         state.is_saved && !state.history.has_active()
     }
 
-    /// After a failure, the next change tries again.
+    /// Writes the history to disk. A failed write is repeated only after the next change.
     async fn save(&self, state: &mut State) {
         state.is_saved = true;
         state.next_save = Instant::now() + SAVE_INTERVAL;
@@ -155,7 +157,8 @@ fn log(changes: &Changes<BanningRule>) {
         tracing::info!(address = %prefix, filter = cause.filter, rule = cause.rule, mode = mode(cause), end, "ban ended");
     }
     for Ban { prefix, cause, expires, .. } in changes.begun.iter().take(MAX_LINES) {
-        let until = expires.and_then(|at| Timestamp::from_second(at / 1000).ok()).unwrap_or_default();
+        let until =
+            expires.and_then(|unix_ms| Timestamp::from_second(unix_ms / 1000).ok()).unwrap_or_default();
         tracing::info!(address = %prefix, filter = cause.filter, rule = cause.rule, mode = mode(cause), %until, "source banned");
     }
     if changes.begun.len() > MAX_LINES || changes.ended.len() > MAX_LINES {

@@ -11,14 +11,14 @@ use sluice_proto::v1::{BackendHealth, CounterSample};
 pub fn counters(counts: &BTreeMap<SlotKey, Counts>) -> Vec<CounterSample> {
     let samples = counts.iter().flat_map(|(key, counts)| {
         let Counts { pass, drop, next, audited, oversize, continued } = *counts;
-        // Rules count redirects where VIPs and backends count oversize packets. Only the latter have an address in their name.
-        let shared = if key.name.contains(['.', ':']) { "oversize" } else { "redirect" };
+        // One field counts the oversize packets of a VIP or a backend, and the redirects of a rule.
+        let shared_verdict = if has_address(&key.name) { "oversize" } else { "redirect" };
         let by_verdict = [
             ("pass", pass),
             ("drop", drop),
             ("next", next),
             ("audited", audited),
-            (shared, oversize),
+            (shared_verdict, oversize),
             ("continue", continued),
         ];
         by_verdict
@@ -27,6 +27,11 @@ pub fn counters(counts: &BTreeMap<SlotKey, Counts>) -> Vec<CounterSample> {
             .map(|(verdict, counter)| sample(key, verdict, counter))
     });
     samples.collect()
+}
+
+/// Whether a counter's name contains an IP address, as only those of VIPs and backends do.
+fn has_address(name: &str) -> bool {
+    name.contains(['.', ':'])
 }
 
 const STATS: [(&str, Stat); 14] = [

@@ -13,7 +13,7 @@ const LINES_PER_PERIOD: u32 = 200;
 const PERIOD: Duration = Duration::from_secs(10);
 /// One remote address gets this many lines in a period.
 const LINES_PER_PEER: u32 = 5;
-/// The further lines of addresses may use only this many of a period's lines. The rest is for the first line of each address.
+/// Addresses that already have a line share this many of a period's lines. The rest is for the first line of each address.
 const LINES_FOR_REPEATS: u32 = LINES_PER_PERIOD / 4;
 
 pub struct DropLog {
@@ -37,7 +37,7 @@ impl DropLog {
         }
     }
 
-    /// Call it regularly, even without packets, so that it reports the end of each period.
+    /// Logs the packets that fit into the limits. Call it regularly, even without packets, so that it reports the end of each period.
     pub fn write(&mut self, packets: &[DroppedPacket], plan: &NodePlan, now: Instant) {
         if now >= self.period_end {
             if self.unlogged_packets > 0 {
@@ -51,7 +51,8 @@ impl DropLog {
                 .as_ref()
                 .map(|packet| if dropped.is_outgoing { packet.destination() } else { packet.source() });
             let represented_packets = u64::from(dropped.weight);
-            if self.admits(peer) {
+            let has_line = self.take_line(peer);
+            if has_line {
                 log(dropped, packet.as_ref(), plan);
                 self.unlogged_packets += represented_packets.saturating_sub(1);
             } else {
@@ -60,8 +61,8 @@ impl DropLog {
         }
     }
 
-    /// Whether the peer gets another line, which then counts.
-    fn admits(&mut self, peer: Option<IpAddr>) -> bool {
+    /// Counts another line for the peer. Returns false, and counts nothing, if a limit of this period is reached.
+    fn take_line(&mut self, peer: Option<IpAddr>) -> bool {
         if self.lines >= LINES_PER_PERIOD {
             return false;
         }
@@ -107,7 +108,7 @@ mod tests {
     use super::*;
 
     fn admitted(log: &mut DropLog, hosts: impl Iterator<Item = u32>) -> u32 {
-        hosts.map(|host| u32::from(log.admits(Some(Ipv4Addr::from_bits(host).into())))).sum()
+        hosts.map(|host| u32::from(log.take_line(Some(Ipv4Addr::from_bits(host).into())))).sum()
     }
 
     #[test]

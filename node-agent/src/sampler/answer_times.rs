@@ -21,7 +21,7 @@ const MEDIAN_LIFETIME: Duration = Duration::from_secs(600);
 /// A port's slowest answer counts as recent for this long.
 const SLOWEST_LIFETIME: Duration = Duration::from_secs(5);
 
-/// Has only the ports that are slower than the first check.
+/// The answer times of the ports that are slower than the first check. Other ports have no entry.
 #[derive(Default)]
 pub struct AnswerTimes {
     /// A running median.
@@ -57,11 +57,12 @@ impl AnswerTimes {
 
     /// Notes an answer that was first seen at this position in [`CHECKS`].
     pub fn add(&mut self, port: u16, check: usize, now: Instant) {
-        if check >= self.slowest_check(port, now).max(1) {
+        let is_slow = check > 0;
+        if is_slow && check >= self.slowest_check(port, now) {
             self.slowest.insert(port, SlowestAnswer { check, seen_at: now });
         }
         // The middle of the check's range keeps single outliers from changing the result.
-        let goal = if check == 0 { 0 } else { check * ANSWERS_PER_STEP + ANSWERS_PER_STEP / 2 };
+        let goal = if is_slow { check * ANSWERS_PER_STEP + ANSWERS_PER_STEP / 2 } else { 0 };
         let level = self.level(port, now);
         let new_level = goal.clamp(level.saturating_sub(1), level + 1);
         if new_level == 0 {

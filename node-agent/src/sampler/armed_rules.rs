@@ -17,7 +17,7 @@ const MAX_SEPARATE_CAPACITIES: usize = MAX_ARMED / 4;
 /// The banned sources that the rules of one guard may list.
 const MAX_BANNED_SOURCES: usize = MAX_EXEMPTIONS as usize / 2;
 
-/// `origin` is the guard's time 0.
+/// Returns the data plane's rules for a guard. The guard counts its milliseconds from `origin`.
 pub fn of(guard: &Guard, origin: Instant) -> Vec<StandbyRule> {
     let mut rules = Vec::new();
     let mut capacities = Vec::new();
@@ -54,10 +54,10 @@ fn merged(capacities: Vec<StandbyRule>) -> Vec<StandbyRule> {
     let mut groups = BTreeMap::<_, StandbyRule>::new();
     for rule in capacities {
         let service = (rule.target, rule.destination_port.unwrap_or_default());
-        let target = IpNet::new_assert(rule.target.addr(), 0).trunc();
-        let key = (target, rule.protocol, rule.class, rule.flags, rule.limit, rule.source_limit);
+        let whole_family = IpNet::new_assert(rule.target.addr(), 0).trunc();
+        let key = (whole_family, rule.protocol, rule.class, rule.flags, rule.limit, rule.source_limit);
         let flags = rule.flags | LISTED_SERVICES;
-        let shared = StandbyRule { target, destination_port: None, flags, ..rule };
+        let shared = StandbyRule { target: whole_family, destination_port: None, flags, ..rule };
         groups.entry(key).or_insert(shared).listed.push(service);
     }
     groups.into_values().collect()

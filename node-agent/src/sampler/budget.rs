@@ -13,19 +13,24 @@ const BURST: f64 = 2_000.0;
 const MAX_SAMPLES_PER_POLL: f64 = 512.0;
 /// Above this packet rate, dropped packets get at most half of the samples. A second flood then still shows beside a large one.
 const SPLIT_ABOVE_PER_SECOND: f64 = 250_000.0;
-/// The most packets per second that the kernel then chooses before it thins the dropped ones. Each takes the slow path.
+/// Above that rate, the kernel chooses at most this many packets per second, and then thins out the dropped ones among them.
+/// Each chosen packet takes the slow path.
 const MAX_CHOSEN_PER_SECOND: f64 = 64_000.0;
+/// The smallest `drop_thinning` that is used. It is an exponent: the kernel then keeps one in four of the chosen dropped packets.
+const MIN_DROP_THINNING: u32 = 2;
+/// Keeps an empty interval from causing a division by zero.
+const MIN_INTERVAL_SECONDS: f64 = 0.001;
 
 #[derive(Debug)]
 pub struct Budget {
     burst: f64,
     samples_per_second: f64,
     packets_per_second: f64,
-    /// The part that is not dropped.
+    /// The packets per second that are not dropped.
     passed_per_second: f64,
     /// Samples sent beyond twice the budget, up to the burst.
     debt: f64,
-    /// Numbers the samples for thinning.
+    /// Counts the samples. A hash of the count decides which of them thinning keeps.
     seen: u64,
 }
 
@@ -53,7 +58,7 @@ impl Budget {
 
     /// Records the packets and the samples of the last `elapsed`.
     pub fn observe(&mut self, packets: u64, samples: &[FlowSample], elapsed: Duration) {
-        let seconds = elapsed.as_secs_f64().max(0.001);
+        let seconds = elapsed.as_secs_f64().max(MIN_INTERVAL_SECONDS);
         self.packets_per_second = updated_estimate(self.packets_per_second, packets, seconds);
 
         // The exact count is better if nothing is dropped, because a full ring loses samples.
@@ -83,7 +88,7 @@ impl Budget {
         let drop_thinning =
             ((one_in_dropped / one_in_passed).log2() as u32).min(SamplingRate::THINNING as u32);
 
-        if self.packets_per_second < SPLIT_ABOVE_PER_SECOND || drop_thinning < 2 {
+        if self.packets_per_second < SPLIT_ABOVE_PER_SECOND || drop_thinning < MIN_DROP_THINNING {
             return SamplingRate::uniform(one_in_all as u32);
         }
         SamplingRate { one_in: (one_in_dropped as u32).div_ceil(1 << drop_thinning), drop_thinning }

@@ -38,7 +38,7 @@ struct Totals {
     counters: u32,
 }
 
-/// Returns the new total.
+/// Adds to a wrapping total, and returns its new value.
 fn add(total: &mut u32, amount: u32) -> u32 {
     *total = total.wrapping_add(amount);
     *total

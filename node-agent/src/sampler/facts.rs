@@ -27,8 +27,9 @@ impl Facts<'_> {
         self.view.proofs.as_ref()
     }
 
-    fn recorded(&self, flow: u64, age: i64) -> Option<sluice_abi::Reaction> {
-        self.view.reaction(SampledFlow::from_word(flow)?, Duration::from_millis(age.unsigned_abs()))
+    /// Returns the kernel's record of the reaction to a packet that arrived `age_ms` ago.
+    fn recorded(&self, flow: u64, age_ms: i64) -> Option<sluice_abi::Reaction> {
+        self.view.reaction(SampledFlow::from_word(flow)?, Duration::from_millis(age_ms.unsigned_abs()))
     }
 }
 
@@ -103,7 +104,7 @@ impl Node for Facts<'_> {
     }
 
     fn serves_dns_over_tcp(&self, address: IpAddr) -> bool {
-        // The node's own packets do not pass its load balancer.
+        // A test connection cannot check a VIP, because the node's own packets do not pass its load balancer.
         if let Some(has_dns_port) = self.vips.get(&address) {
             return *has_dns_port;
         }

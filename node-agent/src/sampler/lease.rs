@@ -49,8 +49,10 @@ impl TrafficLease {
             let is_leased = !lease.is_zero();
             let was_leased = *self.is_watched.borrow();
             let has_lingered = !was_leased && deadline <= Instant::now();
-            if is_leased != is_loaded && (is_leased || has_lingered) {
-                self.load(&datapath, is_leased).await?;
+            let must_load = is_leased && !is_loaded;
+            let must_unload = !is_leased && is_loaded && has_lingered;
+            if must_load || must_unload {
+                self.reload_programs(&datapath, is_leased).await?;
                 is_loaded = is_leased;
             }
 
@@ -63,7 +65,7 @@ impl TrafficLease {
         }
     }
 
-    async fn load(&self, datapath: &DatapathHandle, with_sampler: bool) -> anyhow::Result<()> {
+    async fn reload_programs(&self, datapath: &DatapathHandle, with_sampler: bool) -> anyhow::Result<()> {
         datapath.call(move |datapath| datapath.set_traffic_watched(with_sampler)).await?;
         let (done, applied) = oneshot::channel();
         self.reapply.send(done).await.ok().context("the engine has stopped")?;

@@ -20,8 +20,8 @@ pub type Observed = (FlowSample, SampleNote);
 pub struct PendingSamples {
     packets: Vec<PendingPacket>,
     answer_times: AnswerTimes,
-    /// While the node has a mitigation, samples wait for the slowest answers. A wrong rule must be lifted even if it has left a port
-    /// mostly with its fast requests.
+    /// While the node has a mitigation, samples wait for the slowest answers. A wrong rule may drop mostly the slow requests of a
+    /// port, which shortens the port's usual answer time. Such a rule must still be lifted.
     pub is_mitigating: bool,
 }
 
@@ -79,7 +79,8 @@ impl PendingSamples {
             let waited = now - packet.read_at;
             // A dropped packet waits too. Otherwise a new rule would make its samples overtake the earlier ones, and the rate would
             // seem to double.
-            if packet.flow.is_some_and(|flow| !flow.was_wanted()) && waited < CHECKS[packet.next_check] {
+            let is_new_flow = packet.flow.is_some_and(|flow| !flow.was_wanted());
+            if is_new_flow && waited < CHECKS[packet.next_check] {
                 return true;
             }
 
@@ -101,7 +102,8 @@ impl PendingSamples {
             }
 
             packet.next_check += 1;
-            (may_change || is_held) && packet.next_check < CHECKS.len()
+            let has_checks_left = packet.next_check < CHECKS.len();
+            (may_change || is_held) && has_checks_left
         });
         observed
     }

@@ -99,7 +99,7 @@ impl Defences {
         self.is_write_due || !self.mitigations.is_empty() || self.has_rules()
     }
 
-    /// Takes the samples of an interval.
+    /// Gives the guards the samples of an interval, and arms their rules if those have changed.
     pub fn tick(
         &mut self,
         kernel: &DefenceHandle,
@@ -110,7 +110,8 @@ impl Defences {
         let now_ms = (interval.end - self.started).as_millis() as i64;
         let elapsed_ms = (interval.end - interval.start).as_millis() as i64;
         let view = &*kernel.view();
-        if self.configure(view, now_ms) {
+        let has_new_settings = self.configure(view, now_ms);
+        if has_new_settings {
             self.is_write_due = true;
         }
 
@@ -163,7 +164,7 @@ impl Defences {
     }
 
     pub fn take_reports(&mut self) -> Vec<String> {
-        let now = self.now();
+        let now = self.now_ms();
         self.guards
             .iter_mut()
             .flat_map(|guard| guard.take_reports(REPORTS_PER_BATCH, now))
@@ -176,7 +177,9 @@ impl Defences {
         self.guards.iter().flat_map(warnings::of_guard).collect()
     }
 
-    /// A limit that is armed again within this time keeps its bucket, and has no gap.
+    /// Whether the previous agent's rules stay armed for now. The first call starts the takeover time.
+    ///
+    /// A limit that is armed again within that time keeps its bucket, and has no gap.
     fn keeps_inherited_rules(&mut self, view: &DefenceView, now: i64) -> bool {
         let ends_at = *self.takeover_ends_at.get_or_insert(now + TAKEOVER_MS);
         now < ends_at && !self.has_rules() && !self.guards.is_empty() && !view.is_paused
@@ -186,11 +189,11 @@ impl Defences {
         self.guards.iter().any(|guard| guard.rules().next().is_some())
     }
 
-    fn now(&self) -> i64 {
+    fn now_ms(&self) -> i64 {
         self.started.elapsed().as_millis() as i64
     }
 
-    /// Returns true if the guards received new settings.
+    /// Gives the guards the current settings, unless they already have them. Returns true if they received new ones.
     fn configure(&mut self, view: &DefenceView, now: i64) -> bool {
         let is_paused = view.is_paused;
         if self.configured_as_paused == Some(is_paused) {
@@ -257,7 +260,7 @@ impl Defences {
         }
     }
 
-    /// Determines who has dropped the packet.
+    /// Determines which kind of rule has dropped the packet.
     fn drop_treatment(&self, sample: &FlowSample) -> Treatment {
         let Some(owner) = &sample.owner else { return Treatment::Dropped };
         let is_by_protection = self.settings.iter().any(|standby| standby.protection == owner.policy);

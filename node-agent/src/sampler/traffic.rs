@@ -36,7 +36,8 @@ impl TrafficBatcher {
         let mut samples = flows.samples.clone();
         // Without the samples, the budget treats all verdicts alike.
         self.budget.observe(flows.packets, &[], elapsed);
-        self.budget.thin(&mut samples, SamplingRate::uniform(1));
+        let every_packet = SamplingRate::uniform(1);
+        self.budget.thin(&mut samples, every_packet);
         self.samples.extend(samples.into_iter().map(message));
         self.covered += elapsed;
         if self.covered < BATCH_DELAY {

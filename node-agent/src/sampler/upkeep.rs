@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use super::warnings;
 use crate::datapath_thread::DatapathHandle;
 
-/// The data plane seeds the table only when that is due.
+/// The interval between two rounds. The data plane itself decides in which of them it seeds the table.
 const INTERVAL: Duration = Duration::from_secs(5);
 
 /// Runs until the plan's sender is dropped. `reapply` makes the engine apply the plan again.
@@ -31,10 +31,12 @@ pub async fn run(
         };
         let have_warnings_changed = datapath.call(work).await?;
         if have_warnings_changed {
-            // A full queue already has such a request.
-            _ = reapply.try_send(oneshot::channel().0);
+            // This task needs no answer. A full queue already has such a request.
+            let (done, _) = oneshot::channel();
+            _ = reapply.try_send(done);
         }
-        if let Ok(Err(_)) = timeout(INTERVAL, plans.changed()).await {
+        let is_closed = matches!(timeout(INTERVAL, plans.changed()).await, Ok(Err(_)));
+        if is_closed {
             return Ok(());
         }
     }

@@ -7,14 +7,16 @@ use sluice_datapath::{Datapath, Problem, challenging_filters, reason};
 use sluice_flood::standby::{Guard, Warning};
 use sluice_plan::NodePlan;
 
-/// Some clients are behind a firewall of their own, but rarely this many in a row.
+/// The warning needs this many clients in a row that did not answer. A single client's own firewall may drop the challenge.
 const MIN_UNANSWERED_CLIENTS: u64 = 5;
 const WARNING_LIFETIME: Duration = Duration::from_secs(3_600);
 
 /// Returns the warning for each policy that challenges SYNs, if the answers do not come back.
 pub fn of_challenges(datapath: &Datapath, plan: &NodePlan) -> Vec<(String, Problem)> {
     let unanswered = datapath.proofs().and_then(|proofs| proofs.unanswered_challenges());
-    if !unanswered.is_some_and(|(clients, age)| clients >= MIN_UNANSWERED_CLIENTS && age < WARNING_LIFETIME) {
+    let are_answers_lost =
+        unanswered.is_some_and(|(clients, age)| clients >= MIN_UNANSWERED_CLIENTS && age < WARNING_LIFETIME);
+    if !are_answers_lost {
         return Vec::new();
     }
     let detail = "clients connect without answering their challenge, so each new client waits a second; \
@@ -24,6 +26,7 @@ pub fn of_challenges(datapath: &Datapath, plan: &NodePlan) -> Vec<(String, Probl
     uids.map(|uid| (uid, Problem::new(reason::CHALLENGE_UNANSWERED, detail.to_owned()))).collect()
 }
 
+/// Returns one warning for each reason, with the uid of the guard's protection.
 pub fn of_guard(guard: &Guard) -> impl Iterator<Item = (String, Problem)> {
     let sorted_warnings = BTreeSet::from_iter(guard.warnings());
     let mut problems: Vec<Problem> = sorted_warnings.into_iter().map(describe).collect();

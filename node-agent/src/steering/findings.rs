@@ -10,8 +10,13 @@ use sluice_proto::v1::{self, VerdictStage};
 pub struct Findings {
     /// By the filter's UID.
     filters: BTreeMap<String, Filter>,
-    /// By UID and rule.
-    drops: BTreeMap<(String, String), Drops>,
+    drops: BTreeMap<RuleKey, Drops>,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct RuleKey {
+    uid: String,
+    rule: String,
 }
 
 #[derive(Default)]
@@ -31,7 +36,7 @@ struct Filter {
 }
 
 impl Findings {
-    fn of(&mut self, part: &FilterPart) -> &mut Filter {
+    fn filter_entry(&mut self, part: &FilterPart) -> &mut Filter {
         let new = || Filter { name: part.policy.name.clone(), ..Filter::default() };
         self.filters.entry(part.policy.uid.clone()).or_insert_with(new)
     }
@@ -45,25 +50,26 @@ impl Findings {
     ) {
         let problem = Problem::new(reason, format!("interface {interface}: {detail}"));
         let rejection = (interface.to_owned(), problem);
-        let problems = &mut self.of(part).problems;
+        let problems = &mut self.filter_entry(part).problems;
         if !problems.contains(&rejection) {
             problems.push(rejection);
         }
     }
 
     pub fn warn(&mut self, part: &FilterPart, note: Problem) {
-        let notes = &mut self.of(part).notes;
+        let notes = &mut self.filter_entry(part).notes;
         if !notes.contains(&note) {
             notes.push(note);
         }
     }
 
     pub fn offload(&mut self, part: &FilterPart, interface: &str) {
-        self.of(part).offloaded.push(interface.to_owned());
+        self.filter_entry(part).offloaded.push(interface.to_owned());
     }
 
     pub fn count_drops(&mut self, part: &FilterPart, rule: &str, packets: u64, bytes: u64) {
-        let total = self.drops.entry((part.policy.uid.clone(), rule.to_owned())).or_default();
+        let key = RuleKey { uid: part.policy.uid.clone(), rule: rule.to_owned() };
+        let total = self.drops.entry(key).or_default();
         total.packets += packets;
         total.bytes += bytes;
     }
@@ -82,6 +88,7 @@ impl Findings {
         }
     }
 
+    /// Adds a filter's offloaded interfaces, warnings and problems to its verdict. Any problem makes the verdict a rejection.
     pub fn amend(&self, verdict: &mut v1::PolicyVerdict) {
         let Some(Filter { problems, notes, offloaded, .. }) = self.filters.get(&verdict.uid) else { return };
         let state = |name: &String| v1::InterfaceState {
@@ -109,7 +116,7 @@ impl Findings {
 
     pub fn counters(&self) -> Vec<v1::CounterSample> {
         let counted = self.drops.iter().filter(|(_, drops)| drops.packets > 0);
-        let samples = counted.map(|((uid, rule), Drops { packets, bytes })| v1::CounterSample {
+        let samples = counted.map(|(RuleKey { uid, rule }, Drops { packets, bytes })| v1::CounterSample {
             policy_uid: uid.clone(),
             name: rule.clone(),
             verdict: "drop".into(),

@@ -25,7 +25,7 @@ impl<'a> Node<'a> {
         &self.plan.filters.tables.steering
     }
 
-    /// The data plane has validated the positions.
+    /// Returns the filter at this position in the plan. The data plane has validated the positions.
     pub fn filter(&self, position: u16) -> &'a FilterPart {
         &self.plan.filters.parts[usize::from(position)]
     }

@@ -72,6 +72,7 @@ impl Offloads {
             }
 
             count_drops(tc, node, interface, &nic.accepted, findings).await;
+            // After a failure, the interface may still have filters that the next sync must remove.
             if !offloads.is_empty() || failure.is_some() {
                 self.0.insert(interface.ifindex, nic);
             }
@@ -100,6 +101,8 @@ impl Nic {
         self.reconcile(wanted, Instant::now(), check, set).await
     }
 
+    /// Programs the wanted rules through `set`.
+    ///
     /// A filter that the driver refuses keeps its previous rules, and delays neither the other filters nor the failsafe. Rules that
     /// fail `check` are never programmed, and are removed if a change of the failsafe makes them fail it.
     async fn reconcile<F: Future<Output = Result<(), String>>>(
@@ -126,9 +129,12 @@ impl Nic {
             wanted.iter().filter(is_due).map(|(uid, rules)| (uid.clone(), rules.clone())).collect();
         // After a restart every filter is due. One attempt for all of them leaves the installed rules in place.
         let all: Drops = self.accepted.clone().into_iter().chain(due.clone()).collect();
-        if due.len() > 1 && set(all.clone()).await.is_ok() {
-            self.accepted = all;
-            return Ok(());
+        if due.len() > 1 {
+            let result = set(all.clone()).await;
+            if result.is_ok() {
+                self.accepted = all;
+                return Ok(());
+            }
         }
 
         for (uid, rules) in due {

@@ -108,6 +108,7 @@ impl InstalledRules {
     }
 }
 
+/// Replaces the NIC's `installed` filters with `rules`.
 /// Returns the locations that Sluice owns afterwards. They can change even if the driver refuses.
 fn program(interface: &str, rules: Vec<QueueRule>, installed: &[u32]) -> (Vec<u32>, Option<Refusal>) {
     match ntuple::set(interface, &rules, installed) {

@@ -10,10 +10,11 @@ use super::node::Node;
 
 const _: () = assert!(sluice_tc::HANDLE as u32 == sluice_abi::SHAPER_HANDLE as u32);
 
-/// `shaped` holds the interfaces that may have Sluice's qdisc.
+/// Sets the classes of every interface. `shaped` holds the interfaces that may have Sluice's qdisc.
 pub async fn sync(tc: &Tc, node: &Node<'_>, shaped: &mut BTreeSet<u32>, findings: &mut Findings) {
     let before = std::mem::take(shaped);
     for interface in node.interfaces {
+        // A shape's position in the plan, counted from 1, is the minor number of its class.
         let numbered = (1u16..).zip(&node.steering().shapes);
         let shapes: Vec<_> = numbered.filter(|(_, shape)| node.selects(shape.filter, interface)).collect();
         if shapes.is_empty() && !before.contains(&interface.ifindex) {

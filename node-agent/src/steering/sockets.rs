@@ -13,7 +13,7 @@ use crate::xsk::Request;
 /// The name of the registration socket in the agent's state directory.
 const FILE: &str = "xsk.sock";
 
-/// Never returns. The agent keeps enforcing its policies if it cannot listen.
+/// Serves registrations, and never returns. The agent keeps enforcing its policies if it cannot listen.
 pub async fn serve(state: PathBuf, maps: Option<Arc<RedirectMaps>>) -> anyhow::Result<()> {
     let path = state.join(FILE);
     let accept = move |request, socket| match &maps {

@@ -10,11 +10,13 @@ use sluice_plan::steering::RedirectTarget;
 use super::findings::Findings;
 use super::node::Node;
 
-/// The plan has not been validated yet. A failure here is repeated, and reported, by [`sync`].
+/// Adds the interface targets of a plan that has not been validated yet. It ignores failures, which [`sync`] reports later.
 pub fn prepare(maps: &RedirectMaps, node: &Node<'_>) {
-    let redirects = node.steering().redirects.iter();
-    for redirect in redirects.filter(|redirect| usize::from(redirect.filter) < node.plan.filters.parts.len())
-    {
+    for redirect in &node.steering().redirects {
+        let has_valid_filter = usize::from(redirect.filter) < node.plan.filters.parts.len();
+        if !has_valid_filter {
+            continue;
+        }
         let RedirectTarget::Interface(name) = &redirect.target else { continue };
         for from in ingress_interfaces(node, redirect.filter) {
             if let Ok(to) = resolve(node, from, name) {
@@ -26,6 +28,7 @@ pub fn prepare(maps: &RedirectMaps, node: &Node<'_>) {
     }
 }
 
+/// Writes the interface targets, and records a finding for each target that is missing or unusable.
 pub fn sync(maps: &RedirectMaps, node: &Node<'_>, findings: &mut Findings) {
     let redirects = &node.steering().redirects;
     // The facts can be older than a registration, so ask the kernel before treating an interface as removed.
@@ -108,6 +111,7 @@ struct Obstacle {
     fix: &'static str,
 }
 
+/// Returns the interface called `name`, if it can send the packets that arrive on `from`.
 fn resolve<'a>(node: &Node<'a>, from: &LocalInterface, name: &str) -> Result<&'a Nic, Obstacle> {
     let named =
         node.facts.nics.iter().find(|nic| nic.name == name || nic.alt_names.iter().any(|alt| alt == name));

@@ -81,7 +81,7 @@ fn tap(target: SocketAddr) -> io::Result<UdpSocket> {
     // A driver may charge a page for each packet.
     socket.set_recv_buffer_size(1 << 20)?;
     socket.connect(&SocketAddr::new(target.ip(), 0).into())?;
-    // Other segments may have arrived before the filter.
+    // Discard the segments that arrived before the filter was attached.
     while io::Read::read(&mut &socket, &mut [0]).is_ok() {}
     UdpSocket::from_std(socket.into())
 }
@@ -90,7 +90,8 @@ fn tap(target: SocketAddr) -> io::Result<UdpSocket> {
 fn parse_challenge(packet: &[u8], from: IpAddr, to: IpAddr) -> Option<Challenge> {
     let segment = if from.is_ipv4() { Ipv4Slice::from_slice(packet).ok()?.payload().payload } else { packet };
     let tcp = TcpSlice::from_slice(segment).ok()?;
-    if !tcp.ack() || tcp.syn() || tcp.rst() || tcp.fin() {
+    let is_plain_ack = tcp.ack() && !tcp.syn() && !tcp.rst() && !tcp.fin();
+    if !is_plain_ack {
         return None;
     }
 

@@ -46,10 +46,11 @@ fn endpoints_on(facts: &Facts, is_chosen: impl Fn(&Nic) -> bool) -> Vec<CheckEnd
             .iter()
             .filter(|local| local.global && !local.vip && stack.contains(&local.index))
             .collect();
-        // An address without a subnet may be another program's floating address.
+        // An address without a subnet comes last, because it may be another program's floating address.
         addresses.sort_by_key(|local| local.is_single());
         for local in addresses {
-            if seen_device_families.insert((local.index, local.address.is_ipv4())) {
+            let is_first_of_family = seen_device_families.insert((local.index, local.address.is_ipv4()));
+            if is_first_of_family {
                 endpoints.push(endpoint(facts, nic, local));
             }
         }
@@ -58,7 +59,8 @@ fn endpoints_on(facts: &Facts, is_chosen: impl Fn(&Nic) -> bool) -> Vec<CheckEnd
 }
 
 fn endpoint(facts: &Facts, nic: &Nic, local: &NodeAddr) -> CheckEndpoint {
-    let ports = [vec![nic], physical_ports(nic, &facts.nics), members(nic, false, facts)].concat();
+    let is_of_pod = false;
+    let ports = [vec![nic], physical_ports(nic, &facts.nics), members(nic, is_of_pod, facts)].concat();
     let mut drivers = Vec::from_iter(ports.iter().filter_map(|port| port.driver.as_deref()));
     drivers.dedup();
     let is_native = nic.xdp.is_some_and(|xdp| xdp.mode == XdpMode::Native);

@@ -41,7 +41,7 @@ impl Target {
         Target { kernel, port: None }
     }
 
-    /// Fails if another program uses the port, so the rules never apply to its traffic.
+    /// Opens the step's port. It fails if another program uses the port, so the rules never apply to its traffic.
     pub async fn listen(&mut self, step: &CheckStep) -> anyhow::Result<()> {
         self.close().await?;
         let address: SocketAddr = step.target.parse()?;
@@ -55,7 +55,19 @@ impl Target {
         Ok(())
     }
 
-    pub async fn arm(&mut self, admits: bool) -> anyhow::Result<()> {
+    /// Arms rules that drop the peer's packets to the port.
+    pub async fn arm_drop(&mut self) -> anyhow::Result<()> {
+        let admits = false;
+        self.arm(admits).await
+    }
+
+    /// Arms rules that let the peer in once it has answered a challenge.
+    pub async fn arm_challenge(&mut self) -> anyhow::Result<()> {
+        let admits = true;
+        self.arm(admits).await
+    }
+
+    async fn arm(&mut self, admits: bool) -> anyhow::Result<()> {
         let port = self.port.as_mut().context(ENDED)?;
         let peer = port.peer.context("no datagram of the peer has arrived")?;
         let rules = CheckRules { target: port.datagrams.local_addr()?, peer, admits };

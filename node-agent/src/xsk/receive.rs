@@ -22,17 +22,18 @@ pub(crate) async fn receive(stream: &UnixStream) -> Result<(Request, OwnedFd), S
     let mut length = 0;
     let mut descriptors = Vec::new();
     let end = loop {
-        let count = stream
+        let bytes_read = stream
             .async_io(Interest::READABLE, || read(stream, &mut message[length..], &mut descriptors))
             .await
             .map_err(|error| format!("cannot read the request: {error}"))?;
-        length += count;
+        length += bytes_read;
+        let is_end_of_stream = bytes_read == 0;
         if descriptors.len() > 1 {
             return Err(format!("the request carries several descriptors; {ONE_DESCRIPTOR}"));
         }
         match message[..length].iter().position(|byte| *byte == b'\n') {
             Some(newline) => break newline,
-            None if count == 0 => break length,
+            None if is_end_of_stream => break length,
             None if length == MAX_REQUEST_BYTES => {
                 return Err(format!("the request is too long; send at most {MAX_REQUEST_BYTES} bytes"));
             }

@@ -19,8 +19,8 @@ impl ForeignProgram {
     /// `object` names a BPF object file in the libxdp package.
     pub fn load(network: &Network, object: &str) -> ForeignProgram {
         let libraries = std::fs::read_dir("/usr/lib").expect("read /usr/lib").flatten();
-        let found = libraries.map(|dir| dir.path().join("bpf").join(object)).find(|file| file.exists());
-        let object = found.unwrap_or_else(|| panic!("no {object} below /usr/lib: install libxdp"));
+        let installed = libraries.map(|dir| dir.path().join("bpf").join(object)).find(|file| file.exists());
+        let object = installed.unwrap_or_else(|| panic!("no {object} below /usr/lib: install libxdp"));
         let pin = Path::new("/sys/fs/bpf").join(format!("{}-foreign", network.edge.name()));
         let paths = [object, pin.clone()].map(|path| path.display().to_string());
         run("bpftool", &["prog", "load", &paths[0], &paths[1], "type", "xdp"]);

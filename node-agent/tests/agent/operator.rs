@@ -158,15 +158,15 @@ impl Operator {
 
     /// Waits for the next agent event for which `pick` returns a value.
     pub async fn wait_for<T>(&mut self, mut pick: impl FnMut(AgentEventKind) -> Option<T>) -> T {
-        let found = timeout(TIMEOUT, async {
+        let wait = timeout(TIMEOUT, async {
             loop {
                 let event = self.events.recv().await.expect("the server is running");
-                if let Some(found) = pick(event.kind) {
-                    return found;
+                if let Some(picked) = pick(event.kind) {
+                    return picked;
                 }
             }
         });
-        found.await.expect("the agent sends the expected event before the timeout")
+        wait.await.expect("the agent sends the expected event before the timeout")
     }
 
     /// Waits for the next verdict on the plan in the epoch with this index.

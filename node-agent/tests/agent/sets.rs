@@ -42,8 +42,8 @@ fn set_update_needs_no_new_plan_or_program_load() {
         let _agent = node.start();
         let hash = operator.plan_with_set(1, &plan(), SET, &large_set());
         let verdicts = operator.verdicts(1).await;
-        let (stage, found, bytes) = set_verdict(&verdicts);
-        assert_eq!((stage, found), (VerdictStage::Programmed, &hash.0[..]));
+        let (stage, reported_hash, bytes) = set_verdict(&verdicts);
+        assert_eq!((stage, reported_hash), (VerdictStage::Programmed, &hash.0[..]));
         assert!(bytes > 20_000 * 4, "{bytes} bytes for 20,000 range boundaries");
         assert!(network.control_answers_ping());
 

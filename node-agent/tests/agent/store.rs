@@ -108,18 +108,18 @@ fn shards_persist_until_they_are_pruned() {
     let dir = tempfile::tempdir().unwrap();
     let store = Store::open(dir.path()).unwrap();
     let shard = |text: &'static str| (Hash::of(text.as_bytes()), Bytes::from_static(text.as_bytes()));
-    let (one, two, three) = (shard("one"), shard("two"), shard("three"));
-    let all = [one.0, two.0, three.0];
+    let (first, second, third) = (shard("one"), shard("two"), shard("three"));
+    let all = [first.0, second.0, third.0];
     assert_eq!(store.missing_shards(&all).unwrap(), all);
     assert_eq!(store.shards(&all).unwrap(), [None, None, None]);
     store.retain_shards(&BTreeSet::new()).unwrap();
-    store.put_shards(&[one.clone(), two.clone()]).unwrap();
-    assert_eq!(store.missing_shards(&all).unwrap(), [three.0]);
+    store.put_shards(&[first.clone(), second.clone()]).unwrap();
+    assert_eq!(store.missing_shards(&all).unwrap(), [third.0]);
     drop(store);
     let store = Store::open(dir.path()).unwrap();
-    assert_eq!(store.shards(&all).unwrap(), [Some(one.1), Some(two.1.clone()), None]);
-    store.retain_shards(&[two.0].into()).unwrap();
-    assert_eq!(store.shards(&all).unwrap(), [None, Some(two.1), None]);
+    assert_eq!(store.shards(&all).unwrap(), [Some(first.1), Some(second.1.clone()), None]);
+    store.retain_shards(&[second.0].into()).unwrap();
+    assert_eq!(store.shards(&all).unwrap(), [None, Some(second.1), None]);
 }
 
 #[test]

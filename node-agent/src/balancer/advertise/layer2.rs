@@ -15,10 +15,12 @@ use crate::balancer::node_view::balancing_interfaces;
 use crate::host::interfaces;
 use crate::host::stacking::with_upper_devices;
 
-/// Announces each served VIP on the interfaces on whose link it lies and whose frames pass the balancer. If there is none,
-/// [`off_link`] chooses. A pool can turn the announcements off.
+/// Returns the addresses that this node announces, with their interfaces.
 ///
-/// The node takes those served VIPs that are also in `last_resort` only while no fitter candidate exists.
+/// A served VIP is announced on each interface that has it in a subnet and whose frames pass the load balancer. If there is no
+/// such interface, [`off_link`] chooses. A pool can turn the announcements off.
+///
+/// The node claims a VIP in `last_resort` only while the election has no better candidate.
 pub fn announcements(
     view: &NodeView,
     served: &BTreeSet<IpAddr>,
@@ -39,12 +41,14 @@ pub fn announcements(
         if !view.plan.bgp_peers.is_empty() {
             let with_subnet = subnets.iter().map(|(index, _)| *index);
             heartbeat_links.extend(with_subnet.filter(|index| links.covered.contains(index)));
+            // The lowest bit keeps the hash from being 0, which stands for a node without BGP.
             wanted.plan_revision = (wanted.plan_revision ^ revision(part)) | 1;
         }
 
         let vips: BTreeSet<IpAddr> = part.vips.iter().map(|vip| vip.address).collect();
         for vip in vips {
-            if part.advertising.layer2_of(vip) == Some(false) {
+            let is_turned_off = part.advertising.layer2_of(vip) == Some(false);
+            if is_turned_off {
                 continue;
             }
             let chosen = links.choose(vip);
@@ -146,8 +150,8 @@ impl<'a> BalancerLinks<'a> {
 
 /// Whether the VIP is the network or broadcast address. A point-to-point subnet has neither (RFC 3021, RFC 6164).
 fn is_reserved(subnet: &IpNet, vip: IpAddr) -> bool {
-    subnet.prefix_len() + 1 < subnet.max_prefix_len()
-        && (vip == subnet.network() || (vip.is_ipv4() && vip == subnet.broadcast()))
+    let is_point_to_point = subnet.prefix_len() + 1 >= subnet.max_prefix_len();
+    !is_point_to_point && (vip == subnet.network() || (vip.is_ipv4() && vip == subnet.broadcast()))
 }
 
 /// Returns the interfaces on which the kernel may answer ARP for an address of another device, such as `lo` or `kube-ipvs0`.
@@ -166,7 +170,7 @@ fn answering_interfaces(facts: &Facts, subnets: &[(u32, IpNet)]) -> impl Iterato
 /// Returns one of the node's own addresses on the interface, preferably IPv4.
 fn own_binding(view: &NodeView, ifindex: u32) -> Option<Binding> {
     let candidates = view.facts.addresses.iter().filter(|local| local.index == ifindex && !local.vip);
-    // A single address may be one that moves between nodes.
+    // An address without a subnet comes last, because it may move between nodes.
     let chosen = candidates.min_by_key(|local| (local.is_single(), local.address))?;
     binding(&view.facts, ifindex, chosen.address)
 }

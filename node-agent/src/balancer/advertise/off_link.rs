@@ -35,7 +35,7 @@ pub fn interfaces(
     nics.iter().map(|nic| nic.index).collect()
 }
 
-/// The load balancer also runs on interfaces that only lead to backends or routers.
+/// Whether the load balancer's selector matches the NIC. Its program also runs on interfaces that only lead to backends or routers.
 fn is_selected(part: &BalancerPart, nic: &Nic) -> bool {
     let interface = LocalInterface {
         name: nic.name.clone(),
@@ -53,7 +53,7 @@ fn is_routable(facts: &Facts, nic: &Nic, vip: IpAddr) -> bool {
     }
     let stack = with_upper_devices(facts, [nic.index].into());
     let mut addresses = facts.addresses.iter().filter(|local| stack.contains(&local.index) && !local.vip);
-    // Every interface has an IPv6 link-local address.
+    // Only a global IPv6 address counts, because every interface has a link-local one.
     addresses.any(|local| local.address.is_ipv4() || (vip.is_ipv6() && local.global))
 }
 

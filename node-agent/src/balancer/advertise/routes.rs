@@ -62,7 +62,8 @@ impl RouteKeeper {
             .await
             .with_context(|| format!("cannot read routing table {table}"))?;
         let present: BTreeSet<IpAddr> = listed.into_iter().map(|route| route.vip).collect();
-        let wanted = readiness.serving(&(&present | &self.routed));
+        let routed_so_far = &present | &self.routed;
+        let wanted = readiness.serving(&routed_so_far);
         let previously_routed = std::mem::replace(&mut self.routed, present.clone());
 
         let mut result = Ok(());

@@ -42,9 +42,8 @@ impl Needs {
         let mut needs = Needs::default();
         let mut tunnel_ends = BTreeSet::new();
         for part in &view.plan.balancers.parts {
-            if part.settings.is_service
-                || part.targets.iter().any(|target| node_addresses.contains(&target.backend))
-            {
+            let is_backend = part.targets.iter().any(|target| node_addresses.contains(&target.backend));
+            if part.settings.is_service || is_backend {
                 needs.off_link_interfaces.extend(off_link_interfaces(view, part));
             }
             // A draining target still has connections, so its health does not matter.
@@ -69,6 +68,8 @@ impl Needs {
         needs
     }
 
+    /// Returns the sysctls that let asymmetric traffic in, and that keep the kernel from answering ARP for a VIP.
+    ///
     /// Host scope does not hide a VIP while the loopback is routed, which kube-proxy turns on in iptables mode.
     pub fn sysctls(&self, addresses: &BTreeSet<NodeAddr>, loopback_is_routed: bool) -> SysctlNeeds {
         let asymmetric = self.tunnel_interfaces.union(&self.off_link_interfaces);
@@ -105,7 +106,10 @@ impl Needs {
 fn off_link_interfaces(view: &NodeView, part: &BalancerPart) -> BTreeSet<u32> {
     let balancing = balancing_interfaces(view, part);
     let vips: BTreeSet<IpAddr> = part.vips.iter().map(|vip| vip.address).filter(IpAddr::is_ipv4).collect();
-    vips.into_iter().flat_map(|vip| off_link::interfaces(view, part, &balancing, vip, false)).collect()
+    let is_on_other_link = false;
+    vips.into_iter()
+        .flat_map(|vip| off_link::interfaces(view, part, &balancing, vip, is_on_other_link))
+        .collect()
 }
 
 fn has_ipvs_copy(view: &NodeView) -> bool {

@@ -7,6 +7,8 @@ use sluice_netdev::{Sysctl, SysctlValue};
 
 /// `rp_filter`: the route back to the source must use the receiving interface.
 const STRICT: i32 = 1;
+/// `arp_ignore`: answer for the addresses of all interfaces.
+const IGNORE_NOTHING: i32 = 0;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Override {
@@ -36,6 +38,7 @@ impl Overrides {
             _ => current,
         };
 
+        // The kernel uses the larger of the interface's value and the one under `all`.
         let effective = original.max(all);
         let applied = match needed {
             Some(needed) if is_unsuitable(sysctl, effective, needed) => Some(needed),
@@ -66,7 +69,7 @@ impl Overrides {
 
 fn is_unsuitable(sysctl: Sysctl, effective: i32, needed: i32) -> bool {
     match sysctl {
-        Sysctl::ArpIgnore => effective == 0,
+        Sysctl::ArpIgnore => effective == IGNORE_NOTHING,
         Sysctl::ArpAnnounce => effective < needed,
         Sysctl::RpFilter => effective == STRICT,
     }

@@ -57,6 +57,7 @@ pub fn of(
         let mut peer = peer(node, settings, password, routes);
         match (source, previous.peers.get(&session(part))) {
             (Ok(source), _) if has_password => peer.config.source = source,
+            // The password or the source address is missing, so only a running session continues.
             (_, Some(running)) => peer.config = running.config.clone(),
             (_, None) => continue,
         }
@@ -102,8 +103,11 @@ fn peer(node: &str, settings: &BgpSettings, password: Option<Vec<u8>>, routes: O
 
 /// Returns the identifier for sessions over IPv6. It looks like a unicast address, because some routers insist on that.
 fn router_id(node: &str) -> Ipv4Addr {
+    // Addresses that begin with 0 or 127 are reserved.
+    const MAX_FIRST_OCTET: u8 = 126;
+
     let [first, second, third, fourth, ..] = Hash::of(node.as_bytes()).0;
-    Ipv4Addr::new(1 + first % 126, second, third, fourth)
+    Ipv4Addr::new(1 + first % MAX_FIRST_OCTET, second, third, fourth)
 }
 
 /// Maps each of the node's addresses to one of the other IP family on the same interface.

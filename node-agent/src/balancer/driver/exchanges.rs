@@ -13,9 +13,10 @@ use sluice_proto::{EXCHANGE, exchange_of};
 
 use crate::balancer::next_hops::Path;
 
-/// A backend that passes gets a packet only when its proof expires.
+/// The interval and the timeout of an exchange. A backend that passes gets a packet only when its last proof expires.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The first attempt can fail because the backend's agent is still loading the same edit.
+/// The failed attempts after which an exchange counts as failed.
+/// The first can fail because the backend's agent is still loading the same edit.
 const FALL: u32 = 2;
 
 pub fn checks(plan: &NodePlan, paths: &BTreeMap<IpAddr, Path>, interfaces: &BTreeSet<u32>) -> Checks {
@@ -52,24 +53,26 @@ fn destinations(part: &BalancerPart) -> BTreeMap<IpAddr, BTreeMap<IpAddr, Destin
     by_backend
 }
 
+/// Returns the route of the exchange with one backend's VIPs.
+///
 /// An exchange that is needless or impossible passes, so that the operator does not wait for it.
 fn route(vips: &[Destination], path: Option<&Path>, interfaces: &BTreeSet<u32>) -> Route {
     let Some(first) = vips.first() else { return Route::Pass };
     let has_tcp = first.tcp_port().is_some();
     let checks_tcp = !matches!(first.part.settings.probe, Probe::Udp { .. });
     let ways = Vec::from_iter(vips.iter().filter_map(|destination| destination.tunnel(path?, interfaces)));
+    let is_covered_by_health_check = first.part.check.is_some() && checks_tcp == has_tcp && vips.len() == 1;
     match first.route(path, interfaces) {
         route @ (Route::Unknown | Route::Pass | Route::Fail(_)) => route,
-        // The health check is the exchange.
-        Route::Tunnel(_) if first.part.check.is_some() && checks_tcp == has_tcp && vips.len() == 1 => {
-            Route::Pass
-        }
+        Route::Tunnel(_) if is_covered_by_health_check => Route::Pass,
         _ if ways.is_empty() => Route::Pass,
         _ => Route::Exchange { ways, has_tcp },
     }
 }
 
-/// Returns the results for the operator. A backend that never answers this node may still serve clients, so it gets only a detail.
+/// Returns the results for the operator. Only a lost exchange counts as unhealthy.
+///
+/// A backend that never answers this node may still serve clients, so only its `detail` reports the failure.
 pub fn votes(results: &[Health]) -> impl Iterator<Item = Health> {
     let exchanges = results.iter().filter(|health| health.policy.ends_with(EXCHANGE));
     exchanges.map(|health| Health { healthy: health.cause != Cause::ExchangeLost, ..health.clone() })

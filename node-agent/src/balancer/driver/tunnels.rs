@@ -22,6 +22,7 @@ pub struct Tunnels {
 }
 
 impl Tunnels {
+    /// Whether this node tunnels to a backend on another host.
     pub fn exist(&self, plan: &NodePlan) -> bool {
         self.remote_targets(plan).next().is_some()
     }
@@ -44,8 +45,16 @@ impl Tunnels {
         shuffled.sort_by_cached_key(|destination| hasher.hash_one((random, identity(destination))));
 
         let mut seen_backends = BTreeSet::new();
-        let (mut chosen, repeats): (Vec<_>, Vec<_>) =
-            shuffled.into_iter().partition(|destination| seen_backends.insert(destination.backend));
+        let mut chosen = Vec::new();
+        let mut repeats = Vec::new();
+        for destination in shuffled {
+            let is_first_of_backend = seen_backends.insert(destination.backend);
+            if is_first_of_backend {
+                chosen.push(destination);
+            } else {
+                repeats.push(destination);
+            }
+        }
         chosen.extend(repeats);
         chosen.truncate(MAX_TESTED);
 

@@ -28,12 +28,12 @@ pub struct Source {
 pub fn destinations(plan: &NodePlan) -> BTreeSet<IpAddr> {
     let balancing = || plan.balancers.parts.iter().filter(|part| part.balances);
     let backends = balancing().flat_map(|part| &part.targets).map(|target| target.backend);
-    let routers =
-        plan.bgp_peers.iter().filter(|peer| peer.settings.takes_vips && balancing().next().is_some());
+    let balances_any = balancing().next().is_some();
+    let routers = plan.bgp_peers.iter().filter(|peer| peer.settings.takes_vips && balances_any);
     backends.chain(routers.map(|peer| peer.settings.address.ip())).collect()
 }
 
-/// Also makes the kernel resolve a neighbour whose entry is missing or stale.
+/// Looks up the next hop to a backend. It also makes the kernel resolve a neighbour whose entry is missing or stale.
 pub async fn look_up(netlink: &Netlink, backend: IpAddr) -> Lookup {
     match netlink.hop(backend).await {
         Ok(Ok(hop)) => Lookup::Found(next_hop(&hop)),

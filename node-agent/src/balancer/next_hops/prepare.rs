@@ -73,7 +73,7 @@ async fn resolve(netlink: &Netlink, backends: &BTreeSet<IpAddr>) -> BTreeMap<IpA
     resolved
 }
 
-/// Returns the backends whose neighbour has not answered yet.
+/// Adds the hops that it finds to `resolved`. Returns the backends whose neighbour has not answered yet.
 async fn look_up_all(
     netlink: &Netlink,
     backends: Vec<IpAddr>,
