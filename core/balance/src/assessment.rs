@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use sluice_plan::{BalancerPart, NodePlan};
 
-use crate::checks::kube_proxy::{healthz_id, pod_check_id};
+use crate::checks::kube_proxy::{has_cluster_policy, healthz_id, pod_check_id};
 use crate::checks::routes::{check_id, is_ping};
 use crate::checks::{CheckId, Checks, Health, Paths};
 use crate::forwarding::Detours;
@@ -113,12 +113,16 @@ pub struct Assessor {
     awaited: BTreeMap<CheckId, Instant>,
     /// The time at which kube-proxy's port closed, if it had answered before.
     proxy_closed_at: Option<Instant>,
-    troubles: BTreeMap<Key, Trouble>,
+    troubles: BTreeMap<BackendId, Trouble>,
     outages: Outages,
 }
 
-/// A balancer's uid and a backend.
-type Key = (String, IpAddr);
+/// One backend of the load balancer with this uid.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct BackendId {
+    uid: String,
+    address: IpAddr,
+}
 
 type Results<'a> = BTreeMap<CheckId, &'a Health>;
 
@@ -135,14 +139,15 @@ struct Round<'a> {
     was_absent: bool,
     /// Several nodes are silent and none answers, so the fault is probably this node's.
     is_cut_off: bool,
-    /// This field and the next have the assessor's state after the previous round.
-    troubles: BTreeMap<Key, Trouble>,
+    /// The assessor's troubles after the previous round.
+    troubles: BTreeMap<BackendId, Trouble>,
+    /// The assessor's running waits after the previous round.
     awaited: BTreeMap<CheckId, Instant>,
     now: Instant,
 }
 
 impl Round<'_> {
-    /// Returns `None` if this node does not check that. A check without a result has found no pod.
+    /// Whether `node` has a ready pod of the Service. Returns `None` if this node has no such check, and false while it has no result.
     fn has_pod(&self, part: &BalancerPart, node: IpAddr) -> Option<bool> {
         let id = pod_check_id(part, node);
         self.checks.contains_key(&id).then(|| self.results.get(&id).is_some_and(|pods| pods.healthy))
@@ -150,7 +155,8 @@ impl Round<'_> {
 
     /// Whether this node routed around the backend after the previous round.
     fn avoids(&self, uid: &str, backend: IpAddr) -> bool {
-        self.troubles.get(&(uid.to_owned(), backend)).is_some_and(|trouble| !trouble.detour.is_over)
+        let id = BackendId { uid: uid.to_owned(), address: backend };
+        self.troubles.get(&id).is_some_and(|trouble| !trouble.detour.is_over)
     }
 }
 
@@ -178,7 +184,8 @@ impl Assessor {
         for part in &plan.balancers.parts {
             let Some(detours) = Detours::find(detours, part) else { continue };
             for (&backend, &detour) in &detours.backends {
-                self.troubles.entry((part.policy.uid.clone(), backend)).or_insert(Trouble { since, detour });
+                let id = BackendId { uid: part.policy.uid.clone(), address: backend };
+                self.troubles.entry(id).or_insert(Trouble { since, detour });
             }
         }
     }
@@ -254,6 +261,7 @@ impl Assessor {
         of_others.map(|id| id.policy.clone()).collect()
     }
 
+    /// Forgets that kube-proxy has ever answered, once its port has been closed for [`PROXY_REMOVAL_TIME`].
     fn forget_removed_proxy(&mut self, results: &Results, now: Instant) {
         let healthz = healthz_id();
         let is_port_closed =
@@ -269,7 +277,8 @@ impl Assessor {
     }
 }
 
-/// An unreachable port does not prove that there are no pods, because a firewall may block it.
+/// Whether the port has answered with a failure. An unreachable port does not prove that there are no pods, because a firewall may
+/// block it.
 fn has_refused(health: &Health) -> bool {
     !health.healthy && !health.cannot_connect()
 }
@@ -278,7 +287,7 @@ fn has_refused(health: &Health) -> bool {
 pub(crate) fn may_hand_off(part: &BalancerPart, proxy: &Proxy) -> bool {
     match proxy {
         Proxy::Open => true,
-        Proxy::Unknown | Proxy::Absent(_) => part.settings.is_service && part.service.health_port == 0,
+        Proxy::Unknown | Proxy::Absent(_) => has_cluster_policy(part),
         Proxy::Closed(_) => false,
     }
 }

@@ -61,6 +61,7 @@ pub(crate) struct Attractor {
     /// The last time at which the agent had a connection to the operator, or else its start.
     connected_at: Instant,
     standing: Standing,
+    /// The VIPs that this node served after the last decision.
     /// `None` at first, so that a restarted agent stays a candidate until its checks have results.
     served: Option<BTreeSet<IpAddr>>,
 }

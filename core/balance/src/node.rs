@@ -80,6 +80,7 @@ pub struct Node {
     assessor: Assessor,
     assessment: Assessment,
     attractor: Attractor,
+    /// The first step that the next decision must repeat.
     outdated: Option<Step>,
     decided_at: Instant,
     published: Published,
@@ -142,6 +143,7 @@ impl Node {
         (!is_idle).then(|| self.decided_at + TICK)
     }
 
+    /// Repeats the outdated steps and queues their outputs.
     /// The detours come before the attraction, so that the node attracts no traffic that it would lose.
     fn decide(&mut self, now: Instant) {
         let outdated = self.outdated.take();
@@ -155,15 +157,18 @@ impl Node {
         if outdated >= Some(Step::Assess) || self.assessor.has_timers() {
             self.assess(now);
         }
-        if self.release_detours() {
+        let has_released = self.release_detours();
+        if has_released {
             self.assess(now);
         }
         let report = Report::of(&self.assessment);
-        self.outputs.extend(if_changed(&mut self.published.report, report).map(Output::Report));
+        self.outputs.extend(store_if_changed(&mut self.published.report, report).map(Output::Report));
         let attraction = self.attractor.decide(&self.view, &self.paths, &self.assessment, now);
-        self.outputs.extend(if_changed(&mut self.published.attraction, attraction).map(Output::Attraction));
+        self.outputs
+            .extend(store_if_changed(&mut self.published.attraction, attraction).map(Output::Attraction));
     }
 
+    /// Hands ended detours over to the leader, and returns true if there were any.
     /// Only a current plan shows that the leader keeps the slots unsettled.
     fn release_detours(&mut self) -> bool {
         self.attractor.is_connected
@@ -188,15 +193,15 @@ impl Node {
         assessor.is_connected = self.attractor.is_connected;
         let findings =
             assessor.assess(&view.plan, &self.checks, &self.paths, &self.results, &view.addresses, now);
-        outputs.extend(if_changed(&mut published.proxies, findings.proxies).map(Output::Proxies));
-        outputs.extend(if_changed(&mut published.detours, findings.detours).map(Output::Detours));
-        outputs.extend(if_changed(&mut published.votes, findings.votes).map(Output::Votes));
+        outputs.extend(store_if_changed(&mut published.proxies, findings.proxies).map(Output::Proxies));
+        outputs.extend(store_if_changed(&mut published.detours, findings.detours).map(Output::Detours));
+        outputs.extend(store_if_changed(&mut published.votes, findings.votes).map(Output::Votes));
         self.assessment = findings.assessment;
     }
 }
 
 /// Stores and returns the value if it differs from the `last` one.
-fn if_changed<T: Clone + PartialEq>(last: &mut Option<T>, value: T) -> Option<T> {
+fn store_if_changed<T: Clone + PartialEq>(last: &mut Option<T>, value: T) -> Option<T> {
     if last.as_ref() == Some(&value) {
         return None;
     }

@@ -8,7 +8,7 @@ use sluice_abi::proxy::KUBE_PROXY;
 use sluice_plan::{BalancerPart, Probe};
 
 use super::troubles::{Trouble, next_trouble};
-use super::{Assessor, BackendState, Proxy, Round, has_refused};
+use super::{Assessor, BackendId, BackendState, Proxy, Round, has_refused};
 use crate::checks::kube_proxy::pod_check_id;
 use crate::checks::routes::{check_id, sends_pings};
 use crate::checks::{CheckId, Health, Route};
@@ -98,9 +98,11 @@ impl Assessor {
         let is_awaited = will_be_checked && planned.uses(address) && !is_own && !has_passed;
         let owes_pong = is_awaited && planned.sends_pings();
         // The backend failed before this agent started, and other nodes have sent it connections.
-        let is_missed = owes_pong && round.working_tunnels.contains(&check.policy);
+        let failed_before_start = owes_pong && round.working_tunnels.contains(&check.policy);
         let state = match round.results.get(&check) {
-            None if is_missed && self.has_waited(&check, FIRST_PONG_WAIT, round) => BackendState::Dead,
+            None if failed_before_start && self.continue_wait(&check, FIRST_PONG_WAIT, round) => {
+                BackendState::Dead
+            }
             None => BackendState::Unknown,
             Some(health) if !health.healthy => BackendState::Dead,
             Some(_) if is_own && matches!(proxy, Proxy::Closed(_)) => BackendState::Closed,
@@ -108,7 +110,7 @@ impl Assessor {
             Some(health) => Self::remote_state(part, health, round),
         };
         let is_silent = state == BackendState::Dead && part.settings.probe == Probe::Tunnel;
-        let has_connections = !part.settings.is_service || has_passed || is_missed;
+        let has_connections = !part.settings.is_service || has_passed || failed_before_start;
         let answers = round.results.get(&check).is_some_and(|health| health.healthy);
         let owes_first_check = is_awaited && !part.settings.is_service && state == BackendState::Unknown;
         Some(Observed {
@@ -123,8 +125,8 @@ impl Assessor {
         })
     }
 
-    /// Whether every round for at least this long has asked about the check.
-    pub(super) fn has_waited(&mut self, id: &CheckId, wait: Duration, round: &Round) -> bool {
+    /// Starts or continues a wait for the check, and returns true once it has lasted `wait`. A round without this call ends the wait.
+    pub(super) fn continue_wait(&mut self, id: &CheckId, wait: Duration, round: &Round) -> bool {
         let since = round.awaited.get(id).copied().unwrap_or(round.now);
         self.awaited.insert(id.clone(), since);
         round.now >= since + wait
@@ -138,8 +140,8 @@ impl Assessor {
             return BackendState::Closed;
         }
         // The flags of a node without a running agent may be outdated, whereas the Service's port proves that its proxy works.
-        let proven = if round.has_pod(part, health.address) == Some(true) { KUBE_PROXY } else { 0 };
-        health.proxies.map_or(BackendState::Open, |flags| round.proxies.state(flags | proven))
+        let proven_flags = if round.has_pod(part, health.address) == Some(true) { KUBE_PROXY } else { 0 };
+        health.proxies.map_or(BackendState::Open, |flags| round.proxies.state(flags | proven_flags))
     }
 
     /// Stores and returns the backend's failure state.
@@ -151,7 +153,7 @@ impl Assessor {
     ) -> Option<Trouble> {
         let address = backend.check.backend;
         let now = round.now;
-        let key = (planned.part.policy.uid.clone(), address);
+        let key = BackendId { uid: planned.part.policy.uid.clone(), address };
         // The other nodes may have routed around this one. Only pongs would show that.
         let is_returning = backend.is_own
             && planned.has_slots(address)
@@ -181,11 +183,11 @@ impl Assessor {
     /// Whether the backend's Service proxy may be outdated, and that of a usable backend is current or catches up sooner.
     fn has_fresher_peer(&self, planned: &Planned, backend: &Observed, round: &Round) -> bool {
         let part = planned.part;
-        let until = self.outages.outdated_until(&backend.check, round.now);
+        let outdated_until = self.outages.outdated_until(&backend.check, round.now);
         let is_fresher = |&other: &IpAddr| {
             !round.avoids(&part.policy.uid, other)
-                && self.outages.outdated_until(&check_id(part, other), round.now) < until
+                && self.outages.outdated_until(&check_id(part, other), round.now) < outdated_until
         };
-        until.is_some() && part.settings.is_service && planned.with_slots.iter().any(is_fresher)
+        outdated_until.is_some() && part.settings.is_service && planned.with_slots.iter().any(is_fresher)
     }
 }

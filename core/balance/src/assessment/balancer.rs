@@ -12,7 +12,7 @@ use super::{
     Assessor, BackendState, BalancerState, Findings, Proxy, Round, has_refused, may_hand_off, strays,
 };
 use crate::checks::Health;
-use crate::checks::kube_proxy::{THIS_NODE, healthz_id, pod_check_id};
+use crate::checks::kube_proxy::{THIS_NODE, has_local_policy, healthz_id, pod_check_id};
 use crate::forwarding::Detours;
 
 impl Assessor {
@@ -80,6 +80,7 @@ impl Assessor {
         }
     }
 
+    /// Returns the state of this node's Service proxy. The Service's health check port takes precedence over kube-proxy's own health.
     fn proxy(&self, part: &BalancerPart, round: &Round) -> Proxy {
         if !part.settings.is_service {
             return Proxy::Unknown;
@@ -89,7 +90,7 @@ impl Assessor {
             return Proxy::Closed(reason.to_owned());
         }
 
-        let has_health_port = part.service.health_port != 0;
+        let has_health_port = has_local_policy(part);
         let pods = if has_health_port { round.results.get(&pod_check_id(part, THIS_NODE)) } else { None };
         match (pods, round.results.get(&healthz_id())) {
             (Some(pods), _) if pods.healthy => Proxy::Open,
@@ -124,14 +125,14 @@ impl BalancerState {
         if backend.will_be_checked {
             self.backends.insert(address, backend.state);
         }
-        let reaches_pod = part.service.health_port == 0 || round.has_pod(part, address) == Some(true);
+        let reaches_pod = !has_local_policy(part) || round.has_pod(part, address) == Some(true);
         if reaches_pod && backend.state == BackendState::Open && part.fallback.excludes(address) {
             self.recovered.insert(address);
         }
     }
 }
 
-/// A vote against a backend ends its connections, so a silent backend counts as healthy while it `may_return`.
+/// Returns this node's vote on a backend. A vote against it ends its connections, so a silent one counts as healthy while it `may_return`.
 fn vote(part: &BalancerPart, health: &Health, may_return: bool) -> Health {
     Health {
         policy: part.policy.uid.clone(),

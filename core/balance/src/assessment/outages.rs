@@ -22,6 +22,7 @@ struct Outage {
 }
 
 impl Outages {
+    /// Starts, extends or ends the outage of the node behind this ping, and updates the time at which it will have caught up.
     pub fn note(&mut self, ping: &CheckId, is_cut_off: bool, now: Instant) {
         if is_cut_off {
             let outage = self.0.entry(ping.clone()).or_insert(Outage { since: None, caught_up_at: now });
@@ -35,7 +36,7 @@ impl Outages {
         }
     }
 
-    /// Returns `None` if the node has caught up.
+    /// Returns the time at which the node's Service proxy will have caught up, or `None` if it already has.
     pub fn outdated_until(&self, ping: &CheckId, now: Instant) -> Option<Instant> {
         self.0.get(ping).map(|outage| outage.caught_up_at).filter(|until| now < *until)
     }

@@ -19,7 +19,7 @@ pub struct Proxies {
 }
 
 impl Proxies {
-    /// `passed` are the checks that have ever passed.
+    /// Collects this node's proxy flags and those in the pongs. `passed` are the checks that have ever passed.
     pub fn of(results: &Results, passed: &BTreeSet<CheckId>, has_cni_program: bool) -> Proxies {
         let kube_proxy = results.get(&healthz_id());
         let cilium = results.get(&cilium_id());
@@ -43,9 +43,10 @@ impl Proxies {
     /// Returns the state of a node with these flags.
     pub fn state(self, flags: u16) -> BackendState {
         let missing = self.expected & !flags;
+        let has_checked_itself = flags & CHECKED != 0;
         if missing == 0 {
             BackendState::Open
-        } else if flags & CHECKED == 0 {
+        } else if !has_checked_itself {
             BackendState::Unknown
         } else {
             BackendState::Closed
@@ -54,6 +55,8 @@ impl Proxies {
 
     /// Whether this node's check has found that it lacks a proxy that other nodes have.
     pub fn lacks(self, proxy: u16) -> bool {
-        self.own & CHECKED != 0 && self.expected & !self.own & proxy != 0
+        let has_checked_itself = self.own & CHECKED != 0;
+        let missing = self.expected & !self.own;
+        has_checked_itself && missing & proxy != 0
     }
 }

@@ -19,26 +19,28 @@ impl Assessor {
         let has_ended = |uid: &str, trouble: &Trouble| trouble.detour.is_over && !is_pinged(uid);
 
         let mut affected_uids = BTreeSet::new();
-        for ((uid, _), trouble) in &self.troubles {
-            if has_ended(uid, trouble) {
-                affected_uids.insert(uid.as_str());
+        for (backend, trouble) in &self.troubles {
+            if has_ended(&backend.uid, trouble) {
+                affected_uids.insert(backend.uid.as_str());
             }
         }
         if affected_uids.is_empty() {
             return false;
         }
 
-        let mut settled = BTreeSet::new();
+        // A detour must stay while its backend still owns a settled slot.
+        let mut settled_owners = BTreeSet::new();
         for ring in TcpRing::all(&plan.balancers) {
             let uid = ring.part.policy.uid.as_str();
             if affected_uids.contains(uid) {
-                settled.extend(ring.settled_owners().map(|owner| (uid, owner)));
+                settled_owners.extend(ring.settled_owners().map(|owner| (uid, owner)));
             }
         }
 
         let troubles_before = self.troubles.len();
-        self.troubles.retain(|(uid, backend), trouble| {
-            !has_ended(uid, trouble) || settled.contains(&(uid.as_str(), *backend))
+        self.troubles.retain(|backend, trouble| {
+            let uid = backend.uid.as_str();
+            !has_ended(uid, trouble) || settled_owners.contains(&(uid, backend.address))
         });
         self.troubles.len() < troubles_before
     }

@@ -50,6 +50,7 @@ impl Assessor {
             *backend_state == BackendState::Open && round.has_pod(part, *backend) == Some(true)
         });
         let mut without_pods = BTreeSet::new();
+        // Without a pod on any node, the sessions have nowhere to move.
         if !has_open_backend && state.proxy != Proxy::Open {
             return without_pods;
         }
@@ -64,7 +65,11 @@ impl Assessor {
                 .get(&check)
                 .is_some_and(|pods| has_refused(pods) || (had_refused && !pods.healthy));
             let has_leader_noticed = self.is_connected && !has_weight(part, target);
-            if has_no_ready_pod && !has_leader_noticed && self.has_waited(&check, POD_WAIT, round) {
+            if !has_no_ready_pod || has_leader_noticed {
+                continue;
+            }
+            let has_waited = self.continue_wait(&check, POD_WAIT, round);
+            if has_waited {
                 without_pods.insert(target.backend);
             }
         }

@@ -23,10 +23,12 @@ impl Trouble {
         Trouble { since: now, detour: Detour { is_over: true, has_connections: true } }
     }
 
+    /// Whether the detour ended at least [`STRAYS_WAIT`] ago.
     pub fn has_expired(&self, now: Instant) -> bool {
         self.detour.is_over && now >= self.since + STRAYS_WAIT
     }
 
+    /// Whether the backend has connections, and has been silent for less than [`SILENCE_LIMIT`].
     pub fn may_return(&self, now: Instant) -> bool {
         self.detour.has_connections && now < self.since + SILENCE_LIMIT
     }

@@ -8,6 +8,7 @@ use sluice_plan::{BalancerPart, Balancers};
 
 use crate::assessment::{Assessment, BackendState, BalancerState};
 use crate::checks::from_abi;
+use crate::checks::kube_proxy::has_cluster_policy;
 use crate::forwarding::planned_rings;
 
 /// Returns the VIPs for which this node has every slot of every Service with a pod, and that can move here without harm.
@@ -40,10 +41,9 @@ pub fn preferred_vips(plan: &Balancers, assessment: &Assessment) -> BTreeSet<IpA
 pub fn pinned_vips(plan: &Balancers, assessment: &Assessment) -> BTreeSet<IpAddr> {
     let may_hide_connections = |part: &&BalancerPart| {
         let Some(state) = assessment.get(&part.policy.uid) else { return false };
-        let has_cluster_policy = part.settings.is_service && part.service.health_port == 0;
         let has_detour = !state.bypassed.is_empty() || !state.silent.is_empty();
         let has_strays = state.has_tcp_strays || state.has_udp_strays;
-        has_cluster_policy && (has_detour || has_strays) && state.own_backend.is_none()
+        has_cluster_policy(part) && (has_detour || has_strays) && state.own_backend.is_none()
     };
     plan.parts.iter().filter(may_hide_connections).flat_map(BalancerPart::addresses).collect()
 }
@@ -69,12 +69,12 @@ fn serving_backend(state: &BalancerState) -> Option<IpAddr> {
 fn sole_owner(plan: &Balancers, ring: &Vip) -> Option<IpAddr> {
     let (all_slots, _) = plan.tables.ring.as_chunks::<4>();
     let start = ring.ring as usize;
-    let (first, rest) = all_slots.get(start..=start + ring.mask as usize)?.split_first()?;
-    if rest.iter().any(|slot| slot != first) {
+    let (first_slot, other_slots) = all_slots.get(start..=start + ring.mask as usize)?.split_first()?;
+    if other_slots.iter().any(|slot| slot != first_slot) {
         return None;
     }
     let targets: &[Address] = plan.tables.targets.as_chunks().0;
-    targets.get(u32::from_ne_bytes(*first) as usize).copied().map(from_abi)
+    targets.get(u32::from_ne_bytes(*first_slot) as usize).copied().map(from_abi)
 }
 
 #[cfg(test)]

@@ -37,6 +37,7 @@ pub struct Readiness {
 }
 
 impl Backends<'_> {
+    /// Combines this node's path to a backend with the result of its check.
     fn state(&self, state: &BalancerState, backend: IpAddr, is_service: bool) -> BackendState {
         match ((self.has_path)(backend), state.backends.get(&backend)) {
             // The node routes around a backend only after its check has failed.
@@ -48,6 +49,7 @@ impl Backends<'_> {
         }
     }
 
+    /// Returns how well this node serves one VIP, through a tunnel or by itself.
     /// `planned` holds the VIP's backends that have slots in the plan.
     fn fitness(&self, part: &BalancerPart, planned: &BTreeSet<IpAddr>) -> Fitness {
         let is_service = part.settings.is_service;
@@ -59,7 +61,7 @@ impl Backends<'_> {
         let is_tunnelled = |backend: &&IpAddr| {
             !is_service || (!part.service.without_tunnel && Some(**backend) != state.own_backend)
         };
-        let reached = planned.iter().chain(&state.recovered).filter(is_tunnelled).map(|backend| {
+        let backend_fitnesses = planned.iter().chain(&state.recovered).filter(is_tunnelled).map(|backend| {
             match self.state(state, *backend, is_service) {
                 BackendState::Open => Fitness::Fit,
                 BackendState::Unknown => Fitness::Unknown,
@@ -67,7 +69,7 @@ impl Backends<'_> {
                 BackendState::Dead => Fitness::Unfit,
             }
         });
-        let by_tunnel = reached.max().unwrap_or(Fitness::Unfit);
+        let by_tunnel = backend_fitnesses.max().unwrap_or(Fitness::Unfit);
         // Until the first tunnel check ends, the node does not know whether it must use its own kube-proxy.
         if !is_service || by_tunnel == Fitness::Unknown {
             return by_tunnel;

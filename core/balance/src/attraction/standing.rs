@@ -25,7 +25,7 @@ pub struct Standing {
     /// The connection to the operator has been through an outage. TCP may be in a long backoff, so its silence proves nothing.
     is_backed_off: bool,
     /// The start of the wait for a current plan.
-    since: Instant,
+    waiting_since: Instant,
     /// The node's epoch at that time.
     stored_epoch: Epoch,
     /// The node has no connections to lose. `None` until it has a load balancer for which it could hold back.
@@ -93,9 +93,9 @@ impl Standing {
     pub fn new(stored: &View, now: Instant) -> Standing {
         Standing {
             is_backed_off: false,
-            since: now,
+            waiting_since: now,
             stored_epoch: stored.epoch,
-            is_new: if relevant(&stored.plan).next().is_some() { Some(false) } else { None },
+            is_new: if relevant_parts(&stored.plan).next().is_some() { Some(false) } else { None },
             tunnels_have_worked: false,
             connected_at: None,
             isolated_at: None,
@@ -120,6 +120,7 @@ impl Standing {
     }
 
     pub fn set_router(&mut self, is_established: bool) {
+        // Before the first session, the lack of one is no outage.
         if self.has_router.is_none() && !is_established {
             return;
         }
@@ -129,7 +130,7 @@ impl Standing {
 
     /// Starts to wait for a current plan again.
     fn note_outage(&mut self, view: &View, now: Instant) {
-        self.since = now;
+        self.waiting_since = now;
         self.stored_epoch = view.epoch;
         self.connected_at = None;
         self.has_current_plan = false;
@@ -137,6 +138,7 @@ impl Standing {
         self.is_backed_off = true;
     }
 
+    /// Updates the node's standing.
     /// Returns the VIPs that other nodes should attract, or `None` until the node knows whether the tunnel works.
     pub fn held_back(
         &mut self,
@@ -145,13 +147,14 @@ impl Standing {
         is_connected: bool,
         now: Instant,
     ) -> Option<BTreeSet<IpAddr>> {
-        let states = States(relevant(&view.plan).map(|part| assessment.get(&part.policy.uid)).collect());
+        let states =
+            States(relevant_parts(&view.plan).map(|part| assessment.get(&part.policy.uid)).collect());
         let lacks_answers = states.assessed().any(|state| state.lacks_answers);
         if self.is_new.is_none() && states.assessed().next().is_some() {
             // Only the first nodes of a new Service are admitted before they have confirmed it.
             let is_admitted = states.assessed().any(|state| state.is_admitted);
             self.is_new = Some(lacks_answers && !is_admitted);
-            self.since = now;
+            self.waiting_since = now;
         }
         self.watch_isolation(view, &states, has_working_tunnel(&view.plan, assessment), now);
         self.watch_router(view, &states, now);
@@ -163,7 +166,7 @@ impl Standing {
             self.has_joined = true;
         }
         // A node that is cut off learns of no new pod. If it has one, the others have failed.
-        if self.has_joined || states.has_new_pod() || now >= self.since + SETTLING_TIME {
+        if self.has_joined || states.has_new_pod() || now >= self.waiting_since + SETTLING_TIME {
             self.was_cut_off = false;
         }
 
@@ -204,6 +207,7 @@ impl Standing {
         }
     }
 
+    /// Notes an outage if the BGP sessions have changed.
     /// A node without another backend pings nobody, so only its BGP sessions show an outage.
     fn watch_router(&mut self, view: &View, states: &States, now: Instant) {
         let has_router_changed = std::mem::take(&mut self.has_router_changed);
@@ -230,15 +234,17 @@ impl Standing {
     }
 
     fn is_patient(&self, now: Instant) -> bool {
-        now < self.since + PATIENCE
+        now < self.waiting_since + PATIENCE
     }
 }
 
 /// Yields the load balancers for which a node may hold back.
-fn relevant(plan: &NodePlan) -> impl Iterator<Item = &BalancerPart> {
+fn relevant_parts(plan: &NodePlan) -> impl Iterator<Item = &BalancerPart> {
     plan.balancers.parts.iter().filter(|part| part.balances && (part.settings.is_service || is_movable(part)))
 }
 
+/// Whether another backend answers through a tunnel.
+///
 /// All Services share the path to a node, so one working tunnel also counts for a Service whose only backend is this node.
 pub fn has_working_tunnel(plan: &NodePlan, assessment: &Assessment) -> bool {
     let mut states =

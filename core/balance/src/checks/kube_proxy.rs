@@ -31,6 +31,18 @@ const HEALTHZ_RISE: u32 = 3;
 const FIRST_INTERVAL: Duration = Duration::from_millis(100);
 /// The consecutive failures after which a health check port counts as failed.
 const POD_FALL: u32 = 2;
+/// A withdrawn Service counts as empty again after one failed connection to its cluster IP.
+const CLUSTER_IP_FALL: u32 = 1;
+
+/// Whether the load balancer is a Service with the policy Local. Only those have a health check port.
+pub(crate) fn has_local_policy(part: &BalancerPart) -> bool {
+    part.service.health_port != 0
+}
+
+/// Whether the load balancer is a Service with the policy Cluster.
+pub(crate) fn has_cluster_policy(part: &BalancerPart) -> bool {
+    part.settings.is_service && !has_local_policy(part)
+}
 
 pub fn healthz_id() -> CheckId {
     CheckId { policy: "kube-proxy".to_owned(), backend: THIS_NODE }
@@ -44,11 +56,11 @@ pub fn pod_check_id(part: &BalancerPart, node: IpAddr) -> CheckId {
     CheckId { policy: format!("kube-proxy {}", part.policy.uid), backend: node }
 }
 
-/// `own_addresses` also gives an address of this node for the Services whose backends reveal none.
+/// Returns the checks of the Service proxies and of the Services' pods. `own_addresses` are those of this node.
 pub fn checks(plan: &NodePlan, paths: &BTreeMap<IpAddr, Path>, own_addresses: &[IpAddr]) -> Checks {
     let services = || plan.balancers.parts.iter().filter(|part| part.settings.is_service);
     let mut health_ports = BTreeMap::new();
-    for part in services().filter(|part| part.service.health_port != 0) {
+    for part in services().filter(|part| has_local_policy(part)) {
         health_ports.extend(health_ports_of(part, paths, own_addresses));
     }
 
@@ -60,7 +72,7 @@ pub fn checks(plan: &NodePlan, paths: &BTreeMap<IpAddr, Path>, own_addresses: &[
     }
     for part in services() {
         if let Some(address) = cluster_ip_address(part) {
-            let check = Check { probe: Probe::Tcp, ..http_check(address, interval, 1) };
+            let check = Check { probe: Probe::Tcp, ..http_check(address, interval, CLUSTER_IP_FALL) };
             checks.insert(pod_check_id(part, THIS_NODE), check);
         }
     }
@@ -116,7 +128,7 @@ fn drains_udp(part: &BalancerPart, target: &TargetRef) -> bool {
     is_udp && drains.any(|drain| drain.previous.contains(&target.backend))
 }
 
-/// kube-proxy may serve health check ports only on the node's primary address.
+/// Returns the address at which this node checks its own health check port. kube-proxy may serve it only on the primary address.
 fn own_address(
     part: &BalancerPart,
     paths: &BTreeMap<IpAddr, Path>,

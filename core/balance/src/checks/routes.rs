@@ -49,9 +49,10 @@ pub fn checks(plan: &NodePlan, paths: &BTreeMap<IpAddr, Path>, interfaces: &BTre
     let mut checks = Checks::new();
     for part in plan.balancers.parts.iter().filter(|part| part.balances) {
         let Some(settings) = &part.check else { continue };
-        for (backend, position) in first_vips(part) {
+        for (backend, position) in first_vip_positions(part) {
             let Some(vip) = part.vips.get(position as usize) else { continue };
             let id = check_id(part, backend);
+            // Services share their ping. The first one that has a route defines it.
             if checks.get(&id).is_some_and(|check| check.route != Route::Unknown) {
                 continue;
             }
@@ -72,6 +73,7 @@ pub fn checks(plan: &NodePlan, paths: &BTreeMap<IpAddr, Path>, interfaces: &BTre
     checks
 }
 
+/// Gives all pings one pace, which is slower in a large cluster.
 fn pace_pings(checks: &mut Checks) {
     let pings = Vec::from_iter(checks.values_mut().filter(|check| matches!(check.route, Route::Ping(_))));
     // Rounding keeps the other checks' settings when one is added.
@@ -89,7 +91,7 @@ pub fn fail_pings(checks: &mut Checks, reason: &str) {
 }
 
 /// Returns the position of the first VIP that each backend serves.
-fn first_vips(part: &BalancerPart) -> BTreeMap<IpAddr, u32> {
+fn first_vip_positions(part: &BalancerPart) -> BTreeMap<IpAddr, u32> {
     let mut first = BTreeMap::new();
     for target in &part.targets {
         let position = first.entry(target.backend).or_insert(target.vip);
@@ -108,6 +110,7 @@ pub struct Destination<'a> {
 }
 
 impl Destination<'_> {
+    /// Chooses the route of the check. `path` is `None` until the backend's next hop has been looked up.
     pub fn route(&self, path: Option<&Path>, interfaces: &BTreeSet<u32>) -> Route {
         if self.part.service.without_tunnel {
             return Route::Pass;

@@ -17,10 +17,12 @@ pub struct CheckState {
     last_failure: Failure,
     /// The start of the last attempt that counted towards `rise` or `fall`.
     counted_at: Option<Instant>,
+    /// The pause before the next attempt, while the backend's health is unknown.
     retry: Duration,
 }
 
 impl CheckState {
+    /// Returns the check with its `pace` as its interval and timeout, once the backend's health is known.
     pub fn paced(&self, check: &Check) -> Check {
         let pace = if self.health().is_some() { check.pace } else { None };
         Check {
@@ -30,7 +32,7 @@ impl CheckState {
         }
     }
 
-    /// The quick retries of a new backend count as at most one failure per interval.
+    /// Takes the result of an attempt. The quick retries of a new backend count as at most one failure per interval.
     pub fn record(&mut self, check: &Check, started: Instant, result: Result<(), Failure>) {
         let is_retry =
             self.health().is_none() && self.counted_at.is_some_and(|last| started < last + check.interval);

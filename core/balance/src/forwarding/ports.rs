@@ -12,7 +12,7 @@ use crate::checks::from_abi;
 /// One port of one VIP, with its positions in the plan.
 pub struct Port<'a> {
     pub part: &'a BalancerPart,
-    /// Within the part, and among the VIPs of all parts.
+    /// The VIP's position within the part, and its position among the VIPs of all parts.
     pub position: (u32, usize),
     /// Each with its position among the targets of all parts.
     pub targets: Vec<(&'a TargetRef, usize)>,
@@ -25,6 +25,11 @@ impl Port<'_> {
 
     pub(super) fn vip(&self) -> &VipRef {
         &self.part.vips[self.position_in_part() as usize]
+    }
+
+    /// Returns the number of the extra target that stands for this node's kube-proxy. It follows the port's own targets.
+    pub(super) fn kube_proxy_number(&self) -> u16 {
+        self.targets.len() as u16
     }
 
     pub(super) fn is_udp(&self) -> bool {

@@ -11,7 +11,7 @@ use sluice_plan::substitute;
 
 use super::detours::Detours;
 use super::ports::Port;
-use crate::checks::kube_proxy::{THIS_NODE, has_weight};
+use crate::checks::kube_proxy::{THIS_NODE, has_cluster_policy, has_local_policy, has_weight};
 use crate::strays;
 
 /// The backends of one port. Numbers are positions among the port's targets.
@@ -45,9 +45,8 @@ impl<'a> Receivers<'a> {
         let targets = || port.targets.iter().map(|(target, _)| *target);
         let numbers: BTreeMap<IpAddr, u16> = targets().map(|target| target.backend).zip(0..).collect();
         let with_slots = || targets().filter(|target| target.healthy).map(|target| target.backend);
-        let kube_proxy = port.part.settings.is_service.then_some(port.targets.len() as u16);
-        let needs_spares =
-            port.part.settings.is_service && port.part.service.health_port == 0 && own_backend.is_none();
+        let kube_proxy = port.part.settings.is_service.then_some(port.kube_proxy_number());
+        let needs_spares = has_cluster_policy(port.part) && own_backend.is_none();
         let spares = targets().filter(|target| needs_spares && !has_weight(port.part, target));
         let mut receivers = Receivers {
             port,
@@ -75,14 +74,15 @@ impl<'a> Receivers<'a> {
         receivers
     }
 
+    /// Returns the targets without a pod for a UDP port.
     /// Under the policy Local, a node that has lost its pods would claim its UDP sessions and then drop them.
     fn find_without_pods(&self) -> BTreeSet<u16> {
         let part = self.port.part;
-        if !self.port.is_udp() || part.service.health_port == 0 {
+        if !self.port.is_udp() || !has_local_policy(part) {
             return BTreeSet::new();
         }
         let draining: BTreeSet<&IpAddr> = self.port.drains().flat_map(|drain| &drain.previous).collect();
-        let mut without_pods = BTreeSet::from([self.port.targets.len() as u16]);
+        let mut without_pods = BTreeSet::from([self.port.kube_proxy_number()]);
         for (number, (target, _)) in (0..).zip(&self.port.targets) {
             let is_planned = has_weight(part, target) || draining.contains(&target.backend);
             if !is_planned || self.detours.without_pods.contains(&target.backend) {
@@ -98,6 +98,7 @@ impl<'a> Receivers<'a> {
         without_pods
     }
 
+    /// Returns the targets that announce strays of this port, and may keep them.
     fn find_with_strays(&self) -> Vec<u16> {
         let bit = strays::bit(self.port.vip().address, self.port.vip().protocol);
         let nodes = self.detours.strays.iter().filter(|(_, groups)| *groups & bit != 0);
@@ -199,7 +200,8 @@ impl<'a> Receivers<'a> {
         (named, if is_last_unreached { first } else { last })
     }
 
-    /// Without a usable backend, `first` may be silent. The open connections of the others must not wait for it.
+    /// Returns `first`, or another backend if `first` is silent. That happens only without a usable backend, and the open connections of
+    /// the others must not wait for it.
     fn first_answering(&self, first: u16, previous: &[u16]) -> u16 {
         if !self.is_silent(first) {
             return first;
@@ -217,6 +219,7 @@ impl<'a> Receivers<'a> {
         substitute(slot, others).map(|backend| self.numbers[&backend])
     }
 
+    /// Whether a packet to the target would not come back.
     /// The balancer itself answers for a backend without an agent, so only other nodes can be silent.
     fn is_silent(&self, number: u16) -> bool {
         Some(number) != self.own
@@ -224,7 +227,8 @@ impl<'a> Receivers<'a> {
             && self.address(number).is_some_and(|backend| self.detours.is_silent(backend))
     }
 
-    /// All nodes choose the same backend. If there is none, a spare, this node's kube-proxy or a recovered backend takes its place.
+    /// Returns the backend `among` these that replaces the slot's owner. All nodes choose the same one. If there is none, a spare, this
+    /// node's kube-proxy or a recovered backend takes its place.
     ///
     /// No other node finds the flows in the kube-proxy of a node that is no backend, so such a node prefers a spare.
     fn substitute(&self, slot: u32, owner: u16, among: &[IpAddr]) -> Option<u16> {

@@ -15,6 +15,7 @@ use crate::checks::to_abi;
 #[derive(Default)]
 pub struct SlotTable {
     pub slots: Vec<Slot>,
+    /// The lists of backends that unsettled slots ask. The first element is a placeholder.
     pub previous: Vec<u64>,
     /// The position of each list in `previous`.
     positions: BTreeMap<u64, u16>,
@@ -33,7 +34,7 @@ impl SlotTable {
         detours: Option<&Detours>,
         own_backend: Option<IpAddr>,
     ) -> SlotTable {
-        let this_node = port.targets.len() as u16;
+        let this_node = port.kube_proxy_number();
         let mut table = SlotTable { previous: vec![u64::MAX], ..SlotTable::default() };
         if port.part.service.without_tunnel {
             return SlotTable { slots: vec![Slot::settled(this_node)], hands_off: true, ..table };
@@ -81,22 +82,25 @@ impl SlotTable {
                 let owner = if has_owner { planned } else { first };
                 let (named, last) = receivers.named(slot, owner, previous);
                 let receiver = named[0];
+                let asked = &named[1..];
                 let has_substitute = receivers.runs_sluice(receiver) && (!has_owner || receiver != planned);
-                self.slots[slot as usize] = match self.position_of(&named[1..], last) {
+                let list_position = self.add_list(asked, last);
+                self.slots[slot as usize] = match list_position {
                     Some(position) => Slot::unsettled(receiver, position, has_substitute),
                     None => Slot::settled(receiver),
                 };
             }
         }
-        self.hands_off |= receivers.own == Some(port.targets.len() as u16);
+        self.hands_off |= receivers.own == Some(port.kube_proxy_number());
         self.is_incomplete = receivers.is_incomplete;
-        if self.previous.len() > 1 && (receivers.own.is_some() || !receivers.holders.is_empty()) {
+        let has_unsettled_slots = self.previous.len() > 1;
+        if has_unsettled_slots && (receivers.own.is_some() || !receivers.holders.is_empty()) {
             self.holders = holders(receivers);
         }
     }
 
-    /// Returns the position of this list in `previous`, and adds it if necessary. Returns `None` if there are too many lists.
-    fn position_of(&mut self, asked: &[u16], last: u16) -> Option<u16> {
+    /// Adds the list to `previous` unless it is there, and returns its position. Returns `None` if there are too many lists.
+    fn add_list(&mut self, asked: &[u16], last: u16) -> Option<u16> {
         // Each number takes 16 bits. From the lowest on, the list has the last receiver, the asked backends, and then only ones.
         let packed_asked = asked.iter().rfold(u64::MAX, |later, number| later << 16 | u64::from(*number));
         let list = packed_asked << 16 | u64::from(last);
@@ -110,6 +114,7 @@ impl SlotTable {
     }
 }
 
+/// Encodes the backends that a search asks: a header, their sorted entries, and end markers up to the header's span.
 fn holders(receivers: &Receivers) -> Vec<u64> {
     let own_number = receivers.own.filter(|number| receivers.may_claim(*number));
     let header = Header::new(receivers.holders.len() as u16, own_number.unwrap_or(NO_BACKEND));

@@ -49,6 +49,7 @@ impl Evidence {
         !(self.lacks_pod_network || (self.is_spare && self.is_agent_unreachable))
     }
 
+    /// Whether the node lacks the Service's current ports. While its report is pending, a node in use and a new Service are trusted.
     fn is_unconfirmed(&self) -> bool {
         !self.has_confirmed.unwrap_or(self.is_in_use || self.is_new_service)
     }

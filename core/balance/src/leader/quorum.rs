@@ -12,7 +12,9 @@ pub type BackendVotes = BTreeMap<IpAddr, Vote>;
 
 #[derive(Debug, Default)]
 pub struct Vote {
+    /// The number of nodes whose check fails.
     pub down: usize,
+    /// The number of nodes that have voted.
     pub all: usize,
     /// The error of the first failed check.
     pub reason: String,
@@ -72,6 +74,7 @@ impl Ballot {
         }
     }
 
+    /// Returns the votes on each backend.
     /// Outdated votes count if there are no others, so that a dead backend does not return when its only voter disconnects.
     pub fn count(mut self) -> BackendVotes {
         self.outdated.append(&mut self.current);
@@ -79,8 +82,10 @@ impl Ballot {
     }
 }
 
-/// Judges the backends of each VIP family separately, and then the `leaving` ones, which are no longer in the spec. `rings` are
-/// the committed ones, which a new balancer does not have. `held` are the backends that have slots or drain.
+/// Returns the backends that the nodes have voted out, and the new ones that still wait for their first passed check.
+///
+/// Each VIP family has its own quorum. The `leaving` backends are no longer in the spec. `rings` are the committed ones, which a new
+/// balancer does not have. `held` are the backends that have slots or drain.
 pub fn unhealthy<'a>(
     balancer: &Balancer,
     leaving: impl Iterator<Item = &'a IpAddr>,

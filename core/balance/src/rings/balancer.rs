@@ -119,9 +119,9 @@ pub fn held_backends(rings: &Rings, drains: &Drains) -> BTreeSet<IpAddr> {
     held
 }
 
-/// The ports of a Service have one seed. Their rings are then equal, and a node stores only one.
+/// Returns the seed of a VIP's ring. All ports of a Service have the same seed, so their rings are equal and a node stores only one.
 fn seed(balancer: &Balancer, vip: Vip) -> u64 {
-    let port = u64::from(vip.port) << 8 | u64::from(vip.protocol);
-    let salt = if balancer.options.service.is_some() { 0 } else { port };
+    let port_and_protocol = u64::from(vip.port) << 8 | u64::from(vip.protocol);
+    let salt = if balancer.options.service.is_some() { 0 } else { port_and_protocol };
     hash::mix(hash::address(0, vip.address) ^ salt)
 }

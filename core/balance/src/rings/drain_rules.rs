@@ -113,32 +113,35 @@ impl<'a> DrainRules<'a> {
         let mut drains: Vec<Drain> =
             slots_by_list.into_iter().map(|(previous, slots)| Drain { previous, slots }).collect();
         if !self.is_held() {
-            drains.extend(self.departed(&drains));
+            drains.extend(self.slotless_drains(&drains));
         }
         drains
     }
 
     /// Returns a slot's previous backends in the ring `after`, given its `list` in the ring `before`. A settled slot has none.
     fn next_list(&self, slot: u32, list: Option<&[Previous]>) -> Vec<Previous> {
-        let former = self.before.owner(slot as usize % self.before.len());
-        let (Some(former), Some(owner)) = (former, self.after.owner(slot as usize)) else {
+        let former_owner = self.before.owner(slot as usize % self.before.len());
+        let (Some(former_owner), Some(owner)) = (former_owner, self.after.owner(slot as usize)) else {
             return Vec::new();
         };
-        let stays_settled = list.is_none() && former == owner && !self.is_bypassed(owner);
+        let stays_settled = list.is_none() && former_owner == owner && !self.is_bypassed(owner);
         if stays_settled {
             return Vec::new();
         }
         let list = list.unwrap_or_default();
         if self.is_held() {
-            self.held_list(former, owner, list)
+            self.held_list(former_owner, owner, list)
         } else {
-            self.searched_list(slot, former, owner, list)
+            self.list_for_search(slot, former_owner, owner, list)
         }
     }
 
+    /// Returns the drains of a ring that was empty, which unsettle all of its slots or none.
+    ///
     /// While a Service's ring is empty, each node hands new connections to its own kube-proxy. Any of them may therefore hold some.
     fn after_empty_ring(&self) -> Vec<Drain> {
-        if self.has_pongs || self.is_held() || !self.waits_for_strays || self.live.serving.len() < 2 {
+        let has_several_nodes = self.live.serving.len() > 1;
+        if self.has_pongs || self.is_held() || !self.waits_for_strays || !has_several_nodes {
             return Vec::new();
         }
         let mut owned = BTreeMap::<IpAddr, Vec<u32>>::new();
@@ -147,11 +150,11 @@ impl<'a> DrainRules<'a> {
         }
         owned
             .into_iter()
-            .map(|(owner, slots)| Drain { previous: vec![self.starting(owner)], slots })
+            .map(|(owner, slots)| Drain { previous: vec![self.new_entry(owner)], slots })
             .collect()
     }
 
-    /// Most plans change nothing here, and this check is much cheaper than the rules.
+    /// Whether all drains stay as they are. That is true for most plans, and much cheaper to check than to apply the rules.
     fn is_unchanged(&self) -> bool {
         let is_running = |entry: &Previous| {
             self.now < entry.deadline
@@ -168,40 +171,65 @@ impl<'a> DrainRules<'a> {
         self.vip.is_udp() && self.live.unsearchable.holds_udp_slots()
     }
 
+    /// Whether some node routes around the backend, and the other nodes learn that only from the plan.
     fn is_bypassed(&self, backend: IpAddr) -> bool {
         !self.has_pongs && self.live.bypassed.contains(&backend)
     }
 
-    fn held_list(&self, former: IpAddr, owner: IpAddr, list: &[Previous]) -> Vec<Previous> {
-        let running = list.first().map(|entry| self.updated(*entry));
-        held_by(owner, running, self.starting(former)).into_iter().filter(|entry| self.lasts(entry)).collect()
+    /// Returns the list of a [held](Self::is_held) slot, which names at most one backend.
+    fn held_list(&self, former_owner: IpAddr, owner: IpAddr, list: &[Previous]) -> Vec<Previous> {
+        let running = list.first().map(|entry| self.with_current_deadline(*entry));
+        held_by(owner, running, self.new_entry(former_owner))
+            .into_iter()
+            .filter(|entry| self.is_draining(entry))
+            .collect()
     }
 
-    /// Returns the previous backends of a slot whose flows the balancers search for.
-    fn searched_list(&self, slot: u32, former: IpAddr, owner: IpAddr, list: &[Previous]) -> Vec<Previous> {
-        let mut entries = self.possible_holders(slot, former, owner, list);
-        let deadline = entries.iter().map(|entry| entry.deadline).max().unwrap_or(self.now);
-        let mut others = self.holders.iter().chain(&self.spares).filter(|other| **other != owner);
-        if deadline <= self.now && !others.any(|other| self.may_have_strays(*other)) {
+    /// Returns the previous backends of a slot whose flows the balancers search for. An empty list settles the slot.
+    fn list_for_search(
+        &self,
+        slot: u32,
+        former_owner: IpAddr,
+        owner: IpAddr,
+        list: &[Previous],
+    ) -> Vec<Previous> {
+        let mut entries = self.possible_holders(slot, former_owner, owner, list);
+        let latest_deadline = entries.iter().map(|entry| entry.deadline).max().unwrap_or(self.now);
+        let has_expired = latest_deadline <= self.now;
+        if has_expired && !self.may_have_strays_beside(owner) {
             return Vec::new();
         }
-        entries.retain(|entry| entry.backend != owner && self.lasts(entry));
+
+        entries.retain(|entry| entry.backend != owner && self.is_draining(entry));
+        // No backend is left to name, and the nodes learn of any other strays from the pongs.
         if entries.is_empty() && self.has_pongs {
-            return entries;
+            return Vec::new();
         }
 
-        // The backend that owned the slot when it was last settled stays at the end.
-        let oldest = list.last().map_or(former, |entry| entry.backend);
-        let last = entries.extract_if(.., |entry| entry.backend == oldest).next();
-        if entries.len() >= MAX_PREVIOUS {
-            entries.truncate(MAX_PREVIOUS - 1);
-        }
-        entries.push(last.unwrap_or(Previous { backend: owner, deadline }));
+        // The list ends with the backend that owned the slot when it was last settled. If that no longer drains, the present owner
+        // takes its place, which keeps the slot unsettled.
+        let settled_owner = list.last().map_or(former_owner, |entry| entry.backend);
+        let settled_entry = entries.extract_if(.., |entry| entry.backend == settled_owner).next();
+        let last_entry = settled_entry.unwrap_or(Previous { backend: owner, deadline: latest_deadline });
+        entries.truncate(MAX_PREVIOUS - 1);
+        entries.push(last_entry);
         entries
     }
 
+    /// Whether any other backend than `owner` may have flows outside its own slots.
+    fn may_have_strays_beside(&self, owner: IpAddr) -> bool {
+        let mut others = self.holders.iter().chain(&self.spares).filter(|other| **other != owner);
+        others.any(|other| self.may_have_strays(*other))
+    }
+
     /// Returns each backend that may have flows in the slot once, the newest first.
-    fn possible_holders(&self, slot: u32, former: IpAddr, owner: IpAddr, list: &[Previous]) -> Vec<Previous> {
+    fn possible_holders(
+        &self,
+        slot: u32,
+        former_owner: IpAddr,
+        owner: IpAddr,
+        list: &[Previous],
+    ) -> Vec<Previous> {
         let substitute_of = |backend| self.substitute(slot, backend).unwrap_or(owner);
         let mut entries = Vec::<Previous>::new();
         let mut add =
@@ -213,34 +241,34 @@ impl<'a> DrainRules<'a> {
         if self.is_bypassed(owner) {
             add(Previous { backend: substitute_of(owner), deadline: OPEN_ENDED });
         }
-        if former != owner {
-            add(self.starting(former));
+        if former_owner != owner {
+            add(self.new_entry(former_owner));
             let has_failed =
-                self.is_bypassed(former) || (!self.has_pongs && self.unhealthy.contains(&former));
+                self.is_bypassed(former_owner) || (!self.has_pongs && self.unhealthy.contains(&former_owner));
             if has_failed {
-                add(self.starting(substitute_of(former)));
+                add(self.new_entry(substitute_of(former_owner)));
             }
         }
         for entry in list {
-            add(self.updated(*entry));
+            add(self.with_current_deadline(*entry));
         }
         entries
     }
 
     /// Returns a drain without slots for each backend that has left the ring and may have a flow in an `unsettled` slot.
-    fn departed(&self, unsettled: &[Drain]) -> Vec<Drain> {
+    fn slotless_drains(&self, unsettled: &[Drain]) -> Vec<Drain> {
         if unsettled.is_empty() {
             return Vec::new();
         }
-        let slotless_drains = self.drains.iter().filter(|drain| drain.slots.is_empty());
+        let earlier_drains = self.drains.iter().filter(|drain| drain.slots.is_empty());
         let departed_earlier =
-            slotless_drains.flat_map(|drain| &drain.previous).map(|entry| self.updated(*entry));
-        let former_owners = self.before.backends().iter().map(|backend| self.starting(*backend));
+            earlier_drains.flat_map(|drain| &drain.previous).map(|entry| self.with_current_deadline(*entry));
+        let former_owners = self.before.backends().iter().map(|backend| self.new_entry(*backend));
 
         let mut drains = Vec::new();
         for entry in departed_earlier.chain(former_owners) {
             let has_left = self.after.backends().binary_search(&entry.backend).is_err();
-            if has_left && self.lasts(&entry) {
+            if has_left && self.is_draining(&entry) {
                 drains.push(Drain { previous: vec![entry], slots: Vec::new() });
             }
         }
@@ -254,19 +282,21 @@ impl<'a> DrainRules<'a> {
         substitute(slot % self.before.len() as u32, others)
     }
 
-    fn starting(&self, backend: IpAddr) -> Previous {
-        self.updated(Previous { backend, deadline: OPEN_ENDED })
+    /// Returns the entry of a backend whose drain starts now.
+    fn new_entry(&self, backend: IpAddr) -> Previous {
+        self.with_current_deadline(Previous { backend, deadline: OPEN_ENDED })
     }
 
     /// Applies a shortened timeout, and starts the time of an open-ended entry.
-    fn updated(&self, entry: Previous) -> Previous {
+    fn with_current_deadline(&self, entry: Previous) -> Previous {
         if self.waits_for_strays && self.live.unsearchable.has_old_agent {
             return Previous { deadline: OPEN_ENDED, ..entry };
         }
         Previous { deadline: entry.deadline.min(self.after_now(self.timeout)), ..entry }
     }
 
-    fn lasts(&self, entry: &Previous) -> bool {
+    /// Whether the entry's backend may still have flows, and may keep them.
+    fn is_draining(&self, entry: &Previous) -> bool {
         self.holders.contains(&entry.backend)
             && (self.now < entry.deadline || self.may_have_strays(entry.backend))
     }
@@ -280,6 +310,8 @@ impl<'a> DrainRules<'a> {
     }
 }
 
+/// Returns the duration of a drain.
+///
 /// A backend notices a stray only by its next packet, so a Service's drain lasts at least as long as a flow may be idle.
 fn timeout(balancer: &Balancer, vip: Vip) -> Duration {
     let Draining { tcp, udp } = balancer.options.draining;

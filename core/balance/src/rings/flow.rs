@@ -33,7 +33,7 @@ impl Flow {
 
     /// Returns the flow's slot in a ring whose size is a power of two.
     pub fn slot(&self, size: u32) -> u32 {
-        (hash(self, 0) >> 32) as u32 & (size - 1)
+        slot_hash(self) & (size - 1)
     }
 }
 
@@ -41,13 +41,18 @@ impl Ring {
     /// Returns the slot that the eBPF program picks for the flow, or `None` if the ring has size 0.
     pub fn slot_of(&self, flow: &Flow) -> Option<usize> {
         let mask = self.len().checked_sub(1)?;
-        Some((hash(flow, 0) >> 32) as usize & mask)
+        Some(slot_hash(flow) as usize & mask)
     }
 
     /// Returns the current backend of the flow's slot.
     pub fn backend(&self, flow: &Flow) -> Option<IpAddr> {
         self.owner(self.slot_of(flow)?)
     }
+}
+
+/// Returns the bits that select a slot: the upper half of the hash without a seed.
+fn slot_hash(flow: &Flow) -> u32 {
+    (hash(flow, 0) >> 32) as u32
 }
 
 fn hash(flow: &Flow, seed: u64) -> u64 {

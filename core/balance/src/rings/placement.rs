@@ -32,8 +32,8 @@ impl Placement {
         let options = &balancer.options;
         let is_tunnelled_service = options.service.is_some() && options.tunnel != Tunnel::None;
         let has_udp_port = balancer.ports.iter().any(|port| port.protocol == UDP);
-        let has_hidden_state = options.client_affinity || has_udp_port;
-        if !(has_cluster_policy && is_tunnelled_service && has_hidden_state) {
+        let has_state_in_kube_proxy = options.client_affinity || has_udp_port;
+        if !(has_cluster_policy && is_tunnelled_service && has_state_in_kube_proxy) {
             Placement::ByWeight
         } else if uses_bgp {
             Placement::KeptSpread
@@ -97,6 +97,7 @@ impl KeptRing<'_> {
         Ring::new(&owners)
     }
 
+    /// Returns the healthy backends with a weight. If there are none, it returns the healthy `owners`.
     fn usable_backends(&self, owners: &[Option<IpAddr>]) -> BTreeSet<IpAddr> {
         let healthy = || self.backends.iter().filter(|(backend, _)| !self.unhealthy.contains(backend));
         let weighted: BTreeSet<IpAddr> =

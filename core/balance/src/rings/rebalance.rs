@@ -46,7 +46,7 @@ pub fn repair(
         }
     }
     let mut owners = scaled(previous, slots as usize);
-    let held = held(&owners);
+    let held = slots_by_owner(&owners);
     let counts = held.iter().map(|(address, slots)| (*address, slots.len() as u64)).collect();
     let targets = targets(&healthy, &counts, owners.len());
     let missing = missing(&targets, &counts);
@@ -64,6 +64,8 @@ fn depths(drains: &[Drain], size: usize, slots: usize) -> Vec<usize> {
     Drain::by_slot(drains, size, slots).iter().map(|previous| previous.map_or(0, <[_]>::len)).collect()
 }
 
+/// Returns the owners of the `previous` ring, repeated or cut to this number of slots.
+///
 /// A packet's slot is its hash masked by the size, so slot `i` of a ring twice as large has taken over part of slot
 /// `i % size`.
 pub(super) fn scaled(previous: Option<&Ring>, slots: usize) -> Vec<Option<IpAddr>> {
@@ -73,7 +75,7 @@ pub(super) fn scaled(previous: Option<&Ring>, slots: usize) -> Vec<Option<IpAddr
     }
 }
 
-fn held(owners: &[Option<IpAddr>]) -> Held {
+fn slots_by_owner(owners: &[Option<IpAddr>]) -> Held {
     let mut held = Held::new();
     for (slot, owner) in owners.iter().enumerate() {
         if let Some(owner) = owner {
@@ -130,12 +132,13 @@ fn release(
         }
         let key = hash::address(seed, *address);
         let mut slots = slots.clone();
+        // The slots that sort last are freed.
         slots.sort_by_cached_key(|&slot| {
-            let is_missed = home[slot].is_some_and(|home| missing.contains_key(&home));
+            let home_lacks_slots = home[slot].is_some_and(|home| missing.contains_key(&home));
             let is_away_from_home = home[slot] != Some(*address);
             let has_room = depths[slot] < MAX_PREVIOUS;
             let is_settled = depths[slot] == 0;
-            (has_room, is_away_from_home, is_missed, is_settled, hash::mix(key ^ slot as u64))
+            (has_room, is_away_from_home, home_lacks_slots, is_settled, hash::mix(key ^ slot as u64))
         });
         for &slot in &slots[kept..] {
             owners[slot] = None;

@@ -21,7 +21,9 @@ impl Unsearchable {
     }
 }
 
-/// Returns the one backend that holds a UDP slot. The slot's owner has received no flows, even if the drain ends now.
+/// Returns the one backend that holds a UDP slot, or `None` if that is its owner.
+///
+/// A `running` drain takes precedence over the `starting` one, because the owners since then have received no flows.
 pub(super) fn held_by(owner: IpAddr, running: Option<Previous>, starting: Previous) -> Option<Previous> {
     Some(running.unwrap_or(starting)).filter(|entry| entry.backend != owner)
 }
