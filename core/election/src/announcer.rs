@@ -16,7 +16,7 @@ use crate::pacer::{ARP_GAP, NDP_GAP, Pacer};
 use crate::tenure::Task;
 use crate::{Announcements, Binding, Conflict, Epoch, Mac, Outcome};
 
-/// The times of the broadcasts for a new backend address.
+/// The delays of the broadcasts for a new backend address.
 const BACKEND_BROADCASTS: [Duration; 3] =
     [Duration::ZERO, Duration::from_millis(250), Duration::from_secs(1)];
 
@@ -79,6 +79,7 @@ impl Announcer {
     pub fn receive(&mut self, ifindex: u32, frame: &[u8], now: Instant) -> Option<Vec<u8>> {
         let message = frames::parse(frame)?;
         let link = self.links.get_mut(&ifindex)?;
+        // The frame is one of this node's own.
         if message.sender() == link.mac() {
             return None;
         }
@@ -98,7 +99,7 @@ impl Announcer {
         }
         for is_ipv4 in [true, false] {
             for _ in 0..self.frame_budget(is_ipv4, now) {
-                let Some(frame) = self.most_urgent_frame(is_ipv4, now) else { break };
+                let Some(frame) = self.take_most_urgent_frame(is_ipv4, now) else { break };
                 self.pacer(is_ipv4).on_sent(now);
                 due.push(frame);
             }
@@ -117,9 +118,10 @@ impl Announcer {
         }
     }
 
-    fn most_urgent_frame(&mut self, is_ipv4: bool, now: Instant) -> Option<(u32, Vec<u8>)> {
+    /// Returns the next frame with its interface, and records it as sent. Liveness checks come first, then backends, then VIPs.
+    fn take_most_urgent_frame(&mut self, is_ipv4: bool, now: Instant) -> Option<(u32, Vec<u8>)> {
         for (ifindex, link) in &mut self.links {
-            if let Some(check) = link.liveness_check(is_ipv4, now) {
+            if let Some(check) = link.take_liveness_check(is_ipv4, now) {
                 return Some((*ifindex, check));
             }
         }
@@ -131,6 +133,7 @@ impl Announcer {
         let jobs =
             self.links.iter().filter_map(|(ifindex, link)| Some((link.next_job(is_ipv4, now)?, *ifindex)));
         let (job, ifindex) = jobs.min()?;
+        // A node that was cut off must not redirect the neighbours from the VIP's new owner.
         if job.task == Task::Refresh && (self.was_cut_off || !self.pacer(is_ipv4).allows_refresh(now)) {
             return None;
         }

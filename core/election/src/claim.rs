@@ -54,12 +54,14 @@ pub struct Contender {
 }
 
 impl Contender {
+    /// Whether it has a later epoch and another configuration of the VIP.
+    ///
     /// A later epoch alone proves nothing, because the operator skips nodes that an epoch does not affect.
     pub fn has_newer_plan_than(&self, other: &Contender) -> bool {
         self.claim.revision != other.claim.revision && self.epoch > other.epoch
     }
 
-    /// A node that can serve the VIP beats a last resort, even one with a newer plan.
+    /// Whether this claim wins against the other. A node that can serve the VIP beats a last resort, even one with a newer plan.
     pub fn outranks(&self, other: &Contender, vip: IpAddr) -> bool {
         let rank = |contender: &Contender, rival: &Contender| {
             let Contender { mac, claim, .. } = *contender;

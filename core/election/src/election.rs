@@ -215,6 +215,7 @@ impl Election {
         Claim { stage, is_fit, is_in_demand: self.demand(now).is_some(), since, revision }
     }
 
+    /// Yields to a better claim. Otherwise broadcasts again if a rival may have redirected the neighbours, and advances the tenure.
     fn poll_owner(&mut self, this_node: &Contender, &Context { peers, now, .. }: &Context) {
         let Role::Owner { tenure, rival, rejoined_at, .. } = &mut self.role else { return };
         let wins =
@@ -226,12 +227,13 @@ impl Election {
             return;
         }
         let stages = peers.contenders(self.vip).map(|other| other.claim.stage);
-        let redirecting = stages.filter(|stage| *stage != Stage::Pending).max();
-        let before = *rival;
-        *rival = redirecting;
+        // A pending rival has sent nothing that redirects the neighbours.
+        let current_rival = stages.filter(|stage| *stage != Stage::Pending).max();
+        let previous_rival = *rival;
+        *rival = current_rival;
         // A rival that disappears without yielding has answered requests until then.
-        let may_be_redirected =
-            before != redirecting && (redirecting.is_some() || before == Some(Stage::Active));
+        let may_be_redirected = previous_rival != current_rival
+            && (current_rival.is_some() || previous_rival == Some(Stage::Active));
         let has_rejoined = rejoined_at.is_some_and(|rejoined_at| now >= rejoined_at + REJOIN_WAIT);
         if has_rejoined {
             *rejoined_at = None;
@@ -249,6 +251,7 @@ impl Election {
         tenure.advance(now);
     }
 
+    /// Claims the VIP once it is vacant or its owner is at fault, and the better candidates have had their turn.
     fn poll_candidate(&mut self, this_node: &Contender, context: &Context) {
         let Role::Candidate(candidate) = &mut self.role else { return };
         let now = context.now;
@@ -262,9 +265,9 @@ impl Election {
             return;
         }
         let listen_time = if context.has_all_claims { LISTEN } else { MAX_LISTEN };
-        let listened_at = self.candidate_since + listen_time;
+        let listens_until = self.candidate_since + listen_time;
         let previous_owner = candidate.owner;
-        if now < due.max(listened_at) + self.claim_delay(this_node, previous_owner) {
+        if now < due.max(listens_until) + self.claim_delay(this_node, previous_owner) {
             return;
         }
 
@@ -310,7 +313,8 @@ impl Election {
         self.role = Role::Owner { tenure: Tenure::active(now), since, rival: None, rejoined_at: None };
     }
 
-    /// The previous owner got requests that this node did not see. Those that it saw still come first.
+    /// Marks the VIP as in demand, because its previous owner got requests. The date is in the past, so that the VIPs whose requests this
+    /// node has seen itself are broadcast first.
     fn inherit_demand(&mut self, now: Instant) {
         if self.demand(now).is_none() {
             self.asked_at = Some(now.checked_sub(DEMAND / 2).unwrap_or(now));

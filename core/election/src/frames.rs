@@ -7,6 +7,7 @@ mod ndp;
 pub mod tests;
 
 use std::net::{IpAddr, Ipv4Addr};
+use std::ops::Range;
 
 pub use ndp::solicited_node_group;
 
@@ -19,6 +20,14 @@ pub const ETHER_TYPE_IPV6: u16 = 0x86dd;
 pub const ETHER_TYPE_HEARTBEAT: u16 = 0x88b5;
 /// The destination of heartbeats: a locally administered multicast address, which other hosts' NICs ignore.
 pub const HEARTBEAT_MAC: Mac = [0x03, 0x53, 0x4c, 0x55, 0x43, 0x45];
+
+const BROADCAST_MAC: Mac = [0xff; 6];
+/// The target hardware address of an ARP request.
+const UNKNOWN_MAC: Mac = [0; 6];
+/// Set in the first byte of a multicast or broadcast MAC address.
+const GROUP_BIT: u8 = 1;
+/// The place of the source in an Ethernet header.
+const SOURCE_MAC_BYTES: Range<usize> = 6..12;
 
 /// A received frame that concerns the election or an owner.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,7 +81,7 @@ pub fn parse(frame: &[u8]) -> Option<Message> {
         }
         _ => return None,
     };
-    let is_unicast = message.sender()[0] & 1 == 0;
+    let is_unicast = message.sender()[0] & GROUP_BIT == 0;
     is_unicast.then_some(message)
 }
 
@@ -80,7 +89,7 @@ pub fn parse(frame: &[u8]) -> Option<Message> {
 /// cache, and Linux does not answer it as a proxy.
 pub fn probe(address: IpAddr, mac: Mac) -> Vec<u8> {
     match address {
-        IpAddr::V4(address) => arp_probe([0xff; 6], address, mac),
+        IpAddr::V4(address) => arp_probe(BROADCAST_MAC, address, mac),
         IpAddr::V6(address) => ndp::duplicate_address_probe(mac, address),
     }
 }
@@ -94,13 +103,15 @@ pub fn liveness_check(node: Mac, address: IpAddr, mac: Mac) -> Vec<u8> {
 }
 
 fn arp_probe(destination: Mac, address: Ipv4Addr, mac: Mac) -> Vec<u8> {
-    arp::frame(destination, arp::REQUEST, (mac, Ipv4Addr::UNSPECIFIED), ([0; 6], address))
+    arp::frame(destination, arp::REQUEST, (mac, Ipv4Addr::UNSPECIFIED), (UNKNOWN_MAC, address))
 }
 
 /// Builds a gratuitous ARP request or an unsolicited advertisement, which overrides the neighbours' cache entries.
 pub fn broadcast(address: IpAddr, mac: Mac) -> Vec<u8> {
     match address {
-        IpAddr::V4(address) => arp::frame([0xff; 6], arp::REQUEST, (mac, address), ([0; 6], address)),
+        IpAddr::V4(address) => {
+            arp::frame(BROADCAST_MAC, arp::REQUEST, (mac, address), (UNKNOWN_MAC, address))
+        }
         IpAddr::V6(address) => ndp::advertisement(ndp::ALL_NODES_MAC, None, mac, address),
     }
 }
@@ -120,6 +131,6 @@ pub fn reply(request: &Request, mac: Mac) -> Vec<u8> {
 /// Builds a reply that names `owner`. Its Ethernet source is `mac`, so that switches do not learn the owner on the wrong port.
 pub fn reply_for(request: &Request, owner: Mac, mac: Mac) -> Vec<u8> {
     let mut frame = reply(request, owner);
-    frame[6..12].copy_from_slice(&mac);
+    frame[SOURCE_MAC_BYTES].copy_from_slice(&mac);
     frame
 }

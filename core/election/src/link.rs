@@ -126,7 +126,8 @@ impl Link {
                 self.has_work |= self.elections.get_mut(&vip)?.on_legacy_heartbeat(sender, now);
             }
             Message::Advertisement { address, sender } => {
-                if self.peers.on_advertisement(sender, address, now) && self.alive.len() < MAX_NAMED_NODES {
+                let answers_check = self.peers.on_advertisement(sender, address, now);
+                if answers_check && self.alive.len() < MAX_NAMED_NODES {
                     self.alive.push(sender);
                 }
                 self.on_use(address, sender, now);
@@ -150,6 +151,7 @@ impl Link {
         self.is_heartbeat_urgent |= effects.needs_response;
     }
 
+    /// Handles a frame in which `sender` uses the address as its own.
     fn on_use(&mut self, address: IpAddr, sender: Mac, now: Instant) {
         if let Some(election) = self.elections.get_mut(&address) {
             self.has_work |= election.on_use(sender, &self.peers, now);
@@ -159,7 +161,8 @@ impl Link {
     fn on_request(&mut self, request: &Request, now: Instant) -> Option<Vec<u8>> {
         self.on_use(request.sender_address, request.sender, now);
         let election = self.elections.get_mut(&request.target)?;
-        if !request.sender_address.is_unspecified() {
+        let is_probe = request.sender_address.is_unspecified();
+        if !is_probe {
             election.on_request(now);
         } else if self.peers.is_sluice_node(request.sender) {
             // Heartbeats settle a peer's claim. Answers to its probes would only add ARP frames.
@@ -183,12 +186,12 @@ impl Link {
         self.end_startup(now);
         let mut due: Vec<Heartbeat> =
             std::iter::from_fn(|| self.own_claims.next_entries(now)).take(HEARTBEATS_PER_POLL).collect();
-        due.extend(self.periodic_heartbeat(now));
+        due.extend(self.take_periodic_heartbeat(now));
         due.into_iter().map(|heartbeat| self.frame_of(heartbeat)).collect()
     }
 
     /// Returns the heartbeat without entries, if it is due.
-    fn periodic_heartbeat(&mut self, now: Instant) -> Option<Heartbeat> {
+    fn take_periodic_heartbeat(&mut self, now: Instant) -> Option<Heartbeat> {
         let is_urgent = self.is_heartbeat_urgent || !self.alive.is_empty();
         let gap = if is_urgent { MIN_HEARTBEAT_GAP } else { HEARTBEAT_INTERVAL };
         if self.heartbeat_at.is_some_and(|sent_at| now < sent_at + gap) {
@@ -259,11 +262,11 @@ impl Link {
     }
 
     /// Returns a liveness check of this family for a silent owner, if one is due.
-    pub fn liveness_check(&mut self, is_ipv4: bool, now: Instant) -> Option<Vec<u8>> {
+    pub fn take_liveness_check(&mut self, is_ipv4: bool, now: Instant) -> Option<Vec<u8>> {
         if now < self.next_check {
             return None;
         }
-        let (node, address) = self.peers.next_check(self.mac, is_ipv4, now)?;
+        let (node, address) = self.peers.start_check(self.mac, is_ipv4, now)?;
         self.next_check = now + MIN_CHECK_GAP;
         Some(frames::liveness_check(node, address, self.mac))
     }
@@ -275,7 +278,8 @@ impl Link {
         }
         let job = |(vip, election): (&IpAddr, &Election)| {
             let (task, due) = election.tenure()?.task(now)?;
-            let asked_at = if task < Task::Recheck { election.demand(now) } else { None };
+            let is_urgent_task = task < Task::Recheck;
+            let asked_at = if is_urgent_task { election.demand(now) } else { None };
             Some(Job { can_wait: asked_at.is_none(), task, asked_at: Reverse(asked_at), due, vip: *vip })
         };
         self.elections.iter().filter(|(vip, _)| vip.is_ipv4() == is_ipv4).filter_map(job).min()
@@ -292,9 +296,11 @@ impl Link {
         })
     }
 
+    /// Adds this link's announced VIPs and conflicts to the outcome.
     pub fn add_to(&self, outcome: &mut Outcome) {
         let Some(now) = self.elected_at else { return };
-        outcome.is_behind |= self.revision != 0 && self.peers.has_newer_plan(self.epoch, self.revision);
+        let announces_with_bgp = self.revision != 0;
+        outcome.is_behind |= announces_with_bgp && self.peers.has_newer_plan(self.epoch, self.revision);
         for (vip, election) in &self.elections {
             let Some(tenure) = election.tenure() else { continue };
             if tenure.answers(now) {

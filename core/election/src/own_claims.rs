@@ -13,7 +13,7 @@ const RESEND_GAP: Duration = Duration::from_millis(400);
 
 #[derive(Default)]
 pub struct OwnClaims {
-    /// The claims as a peer has them that received every heartbeat.
+    /// The claims that this node has sent. A peer that has missed no heartbeat has the same.
     sent: BTreeMap<IpAddr, Claim>,
     digest: u64,
     unsent: BTreeMap<IpAddr, Option<Claim>>,
@@ -47,10 +47,10 @@ impl OwnClaims {
 
     /// Returns a heartbeat with the next changes or the next page, if any are due.
     pub fn next_entries(&mut self, now: Instant) -> Option<Heartbeat> {
-        self.changes().or_else(|| self.page(now))
+        self.take_changes().or_else(|| self.take_page(now))
     }
 
-    fn changes(&mut self) -> Option<Heartbeat> {
+    fn take_changes(&mut self) -> Option<Heartbeat> {
         let entries: Vec<_> = std::iter::from_fn(|| self.unsent.pop_first()).take(MAX_ENTRIES).collect();
         for &(vip, claim) in &entries {
             let replaced = match claim {
@@ -62,7 +62,8 @@ impl OwnClaims {
         (!entries.is_empty()).then(|| Heartbeat { entries, ..self.summary() })
     }
 
-    fn page(&mut self, now: Instant) -> Option<Heartbeat> {
+    /// Returns the next page of a resend. It starts a requested resend unless the last one was too recent.
+    fn take_page(&mut self, now: Instant) -> Option<Heartbeat> {
         let may_start =
             self.next_page.is_none() && self.resent_at.is_none_or(|resent_at| now >= resent_at + RESEND_GAP);
         if self.is_resend_requested && may_start {

@@ -23,6 +23,7 @@ impl Pacer {
         Pacer { gap, sent_at: None, replies: 0 }
     }
 
+    /// Whether the next frame may be sent. Each reply since the last frame adds one gap to the wait.
     pub fn allows(&self, now: Instant) -> bool {
         let gap = self.gap.saturating_mul(self.replies.saturating_add(1)).min(MAX_GAP);
         self.sent_at.is_none_or(|sent_at| now >= sent_at + gap)

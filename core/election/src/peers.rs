@@ -55,6 +55,7 @@ pub struct Effects {
 }
 
 impl Peers {
+    /// Records the sender, and applies the heartbeat's entries to its claims.
     pub fn on_heartbeat(&mut self, sender: Mac, heartbeat: &Heartbeat, now: Instant) -> Effects {
         for node in &heartbeat.alive {
             self.keep_alive(*node, now);
@@ -131,12 +132,13 @@ impl Peers {
         self.live.values().map(|peer| peer.heard_at + OVERDUE).min()
     }
 
-    /// Returns an overdue owner whose kernel must be checked now, with its address of this family.
+    /// Chooses an overdue owner whose kernel must be checked now, and notes the check. Returns it with its address of this family.
     ///
     /// Only the node with the lowest MAC address checks. Answers to all nodes could exceed the ARP limit of the owner's port.
-    pub fn next_check(&mut self, own_mac: Mac, is_ipv4: bool, now: Instant) -> Option<(Mac, IpAddr)> {
+    pub fn start_check(&mut self, own_mac: Mac, is_ipv4: bool, now: Instant) -> Option<(Mac, IpAddr)> {
         let is_overdue = |peer: &Peer| now >= peer.heard_at + OVERDUE;
-        if !self.live.range(..own_mac).all(|(_, peer)| is_overdue(peer)) {
+        let is_lowest_node = self.live.range(..own_mac).all(|(_, peer)| is_overdue(peer));
+        if !is_lowest_node {
             return None;
         }
         let is_due = |peer: &Peer| {
@@ -167,6 +169,7 @@ impl Peers {
         is_among_lowest_two.then_some(owner.mac)
     }
 
+    /// Yields the claims of all live peers to the VIP.
     pub fn contenders(&self, vip: IpAddr) -> impl Iterator<Item = Contender> {
         self.claimants.range((vip, [0; 6])..=(vip, [0xff; 6])).filter_map(move |(_, mac)| {
             let peer = self.live.get(mac)?;
@@ -174,6 +177,7 @@ impl Peers {
         })
     }
 
+    /// Whether a peer has a later epoch and other load balancers. A peer with the revision 0 does not use BGP, and does not count.
     pub fn has_newer_plan(&self, epoch: Epoch, revision: u32) -> bool {
         self.live.values().any(|peer| peer.epoch > epoch && peer.revision != 0 && peer.revision != revision)
     }

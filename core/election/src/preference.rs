@@ -40,6 +40,7 @@ impl Preference {
         {
             return None;
         }
+        // No date precedes that of a pinned owner, and this node must not look pinned itself.
         owner.claim.since.checked_sub(1).filter(|date| *date > PINNED_DATE)
     }
 }

@@ -50,12 +50,14 @@ pub struct Tenure {
 
 #[derive(Clone, Copy, Debug)]
 struct Probing {
+    /// The number of probes that are still to be sent.
     left: u8,
+    /// The time of the next probe, or the end of the wait for an answer to the last one.
     due: Instant,
 }
 
 impl Tenure {
-    /// An address that another node announced until now needs no probes.
+    /// Starts a tenure with its probes. An inherited address, which another node announced until now, needs none.
     pub fn new(is_inherited: bool, now: Instant) -> Tenure {
         let probing = Some(Probing { left: if is_inherited { 0 } else { PROBES }, due: now + HOLD });
         Tenure {
@@ -78,6 +80,7 @@ impl Tenure {
         self.is_active
     }
 
+    /// Whether the owner answers requests. It does so before its probes have ended if the rate limit delays them.
     pub fn answers(&self, now: Instant) -> bool {
         self.is_active || (self.holder.is_none() && now >= self.began + MAX_PROBE_DELAY)
     }
@@ -117,6 +120,7 @@ impl Tenure {
         }
     }
 
+    /// Activates the tenure and starts its broadcasts once the last probe has gone unanswered.
     pub fn advance(&mut self, now: Instant) {
         let is_found_free = self.probing.is_some_and(|probing| probing.left == 0 && now >= probing.due);
         if is_found_free {

@@ -28,12 +28,14 @@ pub fn parse(packet: &[u8], is_heartbeat: bool) -> Option<Message> {
     let (&operation, rest) = packet.strip_prefix(&PREFIX)?.split_first()?;
     let (&sender, rest) = rest.split_first_chunk::<6>()?;
     let (&sender_address, rest) = rest.split_first_chunk::<4>()?;
-    let &target = rest.get(6..)?.first_chunk::<4>()?;
+    let (_target_mac, rest) = rest.split_first_chunk::<6>()?;
+    let &target = rest.first_chunk::<4>()?;
+    let is_gratuitous = sender_address == target;
     if is_heartbeat {
-        return (sender_address == target).then(|| Message::LegacyHeartbeat { vip: target.into(), sender });
+        return is_gratuitous.then(|| Message::LegacyHeartbeat { vip: target.into(), sender });
     }
     match operation {
-        REQUEST if sender_address != target => Some(Message::Request(Request {
+        REQUEST if !is_gratuitous => Some(Message::Request(Request {
             target: target.into(),
             sender_address: sender_address.into(),
             sender,

@@ -145,6 +145,7 @@ impl Reader<'_> {
         Some(*bytes)
     }
 
+    /// Consumes the next byte if it is 0, which is the length of a missing address. Returns true if it was.
     fn skip_zero(&mut self) -> bool {
         let Some(rest) = self.0.strip_prefix(&[0]) else { return false };
         self.0 = rest;
@@ -163,6 +164,7 @@ impl Reader<'_> {
         }
     }
 
+    /// Reads a count of at most `limit`, and then that many items.
     fn list<T>(&mut self, limit: usize, item: impl Fn(&mut Self) -> Option<T>) -> Option<Vec<T>> {
         let [count] = self.take()?;
         if usize::from(count) > limit {

@@ -37,13 +37,16 @@ pub fn advertisement(destination: Mac, client: Option<Ipv6Addr>, mac: Mac, targe
 
 pub fn duplicate_address_probe(mac: Mac, target: Ipv6Addr) -> Vec<u8> {
     let group = solicited_node_group(target);
+    // The MAC address of a multicast group is 33:33 and the group's last four bytes (RFC 2464).
     let [.., a, b, c, d] = group.octets();
     let message = [&SOLICITATION_HEADER[..], &target.octets()].concat();
     frame((mac, Ipv6Addr::UNSPECIFIED), ([0x33, 0x33, a, b, c, d], group), message)
 }
 
-/// The source is the link-local address that derives from `mac` (RFC 4291). The node need not have that address.
+/// Builds a solicitation for one node.
+/// Its source is the link-local address that derives from `mac` (RFC 4291). The node need not have that address.
 pub fn unicast_solicitation(destination: Mac, mac: Mac, target: Ipv6Addr) -> Vec<u8> {
+    // The modified EUI-64 format inverts the universal/local bit, and inserts ff:fe.
     let identifier = u64::from_be_bytes([mac[0] ^ 2, mac[1], mac[2], 0xff, 0xfe, mac[3], mac[4], mac[5]]);
     let source = Ipv6Addr::from_bits((0xfe80 << 112) | u128::from(identifier));
     let message = [&SOLICITATION_HEADER[..], &target.octets(), &SOURCE_MAC_OPTION, &mac].concat();
@@ -55,18 +58,21 @@ fn frame((mac, from): (Mac, Ipv6Addr), (destination, to): (Mac, Ipv6Addr), mut m
     let to = to.octets();
     let sum = checksum(from, to, &message);
     message[2..4].copy_from_slice(&sum);
+    // The version 6 without a traffic class or flow label, the payload length, the next header and the hop limit.
     let header = [0x60, 0, 0, 0, 0, message.len() as u8, ICMPV6, HOP_LIMIT];
     [&destination[..], &mac, &ETHER_TYPE_IPV6.to_be_bytes(), &header, &from, &to, &message].concat()
 }
 
 pub fn parse(packet: &[u8], sender: Mac, is_heartbeat: bool) -> Option<Message> {
-    let (&[0x60..=0x6f, _, _, _, high, low, ICMPV6, HOP_LIMIT], rest) = packet.split_first_chunk::<8>()?
+    // The first byte has the version 6 in its upper half.
+    let (&[0x60..=0x6f, _, _, _, length_high, length_low, ICMPV6, HOP_LIMIT], rest) =
+        packet.split_first_chunk::<8>()?
     else {
         return None;
     };
     let (&from, rest) = rest.split_first_chunk::<16>()?;
     let (&to, rest) = rest.split_first_chunk::<16>()?;
-    let message = rest.get(..u16::from_be_bytes([high, low]).into())?;
+    let message = rest.get(..u16::from_be_bytes([length_high, length_low]).into())?;
     let (&[kind, code, ..], rest) = message.split_first_chunk::<8>()?;
     let target = (*rest.first_chunk::<16>()?).into();
     if code != 0 || checksum(from, to, message) != [0, 0] {
@@ -77,8 +83,8 @@ pub fn parse(packet: &[u8], sender: Mac, is_heartbeat: bool) -> Option<Message> 
         ADVERTISEMENT if is_heartbeat => Some(Message::LegacyHeartbeat { vip: target, sender }),
         ADVERTISEMENT => {
             // A switch that answers for a host names that host in the option.
-            let named = rest.get(16..)?.strip_prefix(&TARGET_MAC_OPTION).and_then(<[u8]>::first_chunk);
-            Some(Message::Advertisement { address: target, sender: named.copied().unwrap_or(sender) })
+            let target_mac = rest.get(16..)?.strip_prefix(&TARGET_MAC_OPTION).and_then(<[u8]>::first_chunk);
+            Some(Message::Advertisement { address: target, sender: target_mac.copied().unwrap_or(sender) })
         }
         _ => None,
     }
