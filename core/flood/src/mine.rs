@@ -43,7 +43,7 @@ pub(crate) use clients::{has_recurring_flows, has_recurring_senders, is_stream, 
 pub(crate) use condition::{Condition, Conditions};
 pub(crate) use counts::{count_where, holds_for_most, ranked};
 pub use evidence::{Evidence, FieldEvidence};
-pub(crate) use field::Field;
+pub(crate) use field::{Field, icmp_type_of};
 pub(crate) use library::{is_amplified, reflector_port};
 pub(crate) use names::MAX_EXCEPTIONS;
 pub use names::Name;

@@ -14,11 +14,15 @@ const MAX_VIPS: usize = 16_384;
 pub(crate) struct Backends(HashMap<IpAddr, i64>);
 
 impl Backends {
-    /// Takes every sample. Returns `true` for a load balancer's sample that those of the backends replace.
-    pub fn replace(&mut self, sample: &Sample, destination: IpAddr, now: i64) -> bool {
+    /// Notes the destination of a backend's sample, and ignores any other sample.
+    pub fn observe(&mut self, sample: &Sample, destination: IpAddr, now: i64) {
         if sample.is_at_backend && (self.0.len() < MAX_VIPS || self.0.contains_key(&destination)) {
             self.0.insert(destination, now);
         }
+    }
+
+    /// Whether this is a load balancer's sample for a VIP whose backends send samples too.
+    pub fn replaces(&self, sample: &Sample, destination: IpAddr) -> bool {
         sample.fate == Fate::Balanced && self.0.contains_key(&destination)
     }
 

@@ -25,6 +25,7 @@ pub(crate) enum Standing {
     Ordinary,
     /// Its class was growing fast, so it may belong to a flood that ramps up.
     Doubtful,
+    /// It arrived during an anomaly or an attack, and is not learned.
     Tainted,
 }
 
@@ -59,19 +60,22 @@ impl Baseline {
     }
 
     pub fn offer(&mut self, packet: Packet, now: i64, random: &mut SmallRng) {
-        if self.admits(random) && self.quarantine.len() < self.capacity {
+        let is_admitted = self.draw_admission(random);
+        if is_admitted && self.quarantine.len() < self.capacity {
             self.quarantine.push_back(Quarantined { arrived: now, packet });
         }
     }
 
     /// Like [`Baseline::offer`], without the quarantine.
     pub fn offer_wanted(&mut self, packet: Packet, random: &mut SmallRng) {
-        if self.admits(random) {
+        let is_admitted = self.draw_admission(random);
+        if is_admitted {
             self.insert(Learned { is_doubtful: false, packet }, random);
         }
     }
 
-    fn admits(&mut self, random: &mut SmallRng) -> bool {
+    /// Counts an offered sample, and decides at random whether the reservoir takes it.
+    fn draw_admission(&mut self, random: &mut SmallRng) -> bool {
         self.offered += 1;
         random.random::<f64>() < self.admission
     }

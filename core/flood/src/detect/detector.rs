@@ -73,7 +73,7 @@ impl Detector {
         self
     }
 
-    /// Keeps everything that was learned.
+    /// Replaces the settings, and keeps everything that was learned.
     pub fn configure(&mut self, settings: Settings) {
         let mut watches = Vec::new();
         for flood in &settings.known {
@@ -126,7 +126,8 @@ impl Detector {
     /// Returns the usual rates that are high enough to raise their target's threshold.
     pub fn usual_rates(&self) -> Vec<UsualRates> {
         let factor = f64::from(self.settings.threshold.baseline_factor);
-        self.targets.usual_rates(self.settings.floor().scaled(1.0 / factor))
+        let min_rate = self.settings.floor().scaled(1.0 / factor);
+        self.targets.usual_rates(min_rate)
     }
 
     /// Returns the targets of thinly spread floods, each with the divisor of the nodes' threshold.

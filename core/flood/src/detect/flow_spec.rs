@@ -19,7 +19,10 @@ pub(crate) fn judge(target: IpNet, patterns: &[Pattern], baseline: &Baseline) ->
     verdicts
 }
 
-/// Rejects the rules that match this packet. A wanted flow can change its lengths, so they only count for an unmistakable pattern.
+/// Rejects the rules that match this packet.
+///
+/// The next packet of a wanted flow may have another length.
+/// A rule's lengths therefore spare such a flow only if its pattern is unmistakable.
 pub(crate) fn protect(verdicts: &mut [FlowSpecVerdict], patterns: &[Pattern], packet: &Packet) {
     for (verdict, pattern) in verdicts.iter_mut().zip(patterns) {
         let Ok(rules) = verdict else { continue };

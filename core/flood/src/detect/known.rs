@@ -20,6 +20,8 @@ const MIN_ACCEPTED_WITHOUT_FLOOD: u32 = 3;
 const MAX_IGNORED_PER_SECOND: f64 = 10.0;
 /// A defence has dropped one packet of each client before it let the next one in.
 const PACKETS_PER_CLIENT: f64 = 2.0;
+/// The length of a sample in a meter of which only the packets matter.
+const NO_LENGTH: u32 = 0;
 /// The failsafe is worth a mention if it passes this share of a flood.
 const FAILSAFE_SHARE: f64 = 0.1;
 
@@ -43,6 +45,7 @@ pub enum RuleKind {
 }
 
 impl KnownFlood {
+    /// Returns the pattern that makes the packet a part of this flood. `is_defended` says that a node's own rule has met the packet.
     pub(crate) fn pattern_of(&self, packet: &Packet, is_defended: bool) -> Option<&Pattern> {
         let applies = match self.kind {
             RuleKind::Mined => true,
@@ -109,8 +112,9 @@ pub(crate) struct FloodWatch {
     is_defence: bool,
     regulars: Regulars,
     existing_names: BTreeSet<Name>,
-    /// Each has one bit for each of the last packets that got through.
+    /// One bit for each of the last 32 packets that got through, set if the node accepted it.
     accepted: u32,
+    /// One bit for each of the same packets, set if the node did not reject it although it rejected the flood at first.
     no_longer_rejected: u32,
 }
 
@@ -171,13 +175,13 @@ impl FloodWatch {
     fn add_reaction(&mut self, is_accepted: bool, is_no_longer_rejected: bool) {
         self.has_new_reactions = true;
         if !is_accepted {
-            self.ignored_samples.add(1.0, 0);
+            self.ignored_samples.add(1.0, NO_LENGTH);
         }
         self.accepted = self.accepted << 1 | u32::from(is_accepted);
         self.no_longer_rejected = self.no_longer_rejected << 1 | u32::from(is_no_longer_rejected);
     }
 
-    /// `floor` is the protection's threshold.
+    /// Ends an interval, and updates the flood's rates. `floor` is the protection's threshold.
     pub fn tick(&mut self, interval: Interval, floor: Rate) {
         let release_rate = floor.scaled(TUNING.release_share);
         self.is_quiet = !self.all.latest(interval).exceeds(release_rate);
@@ -204,7 +208,7 @@ impl FloodWatch {
         self.regulars.tick(interval.seconds);
     }
 
-    /// `floor` is the protection's threshold.
+    /// Returns the flood's current state. Only mined rules are judged. `floor` is the protection's threshold.
     pub fn report(&self, floor: Rate, kind: RuleKind) -> FloodReport {
         if kind != RuleKind::Mined {
             // A pattern makes a narrower FlowSpec rule, so the miner goes first.
@@ -245,9 +249,10 @@ impl FloodWatch {
             accepted >= MIN_ACCEPTED_WITHOUT_FLOOD
         };
 
+        let rejects_none = self.no_longer_rejected == u32::MAX;
         if accepts_too_many {
             Some(Mistake::Accepted)
-        } else if self.no_longer_rejected == u32::MAX {
+        } else if rejects_none {
             Some(Mistake::NoLongerRejected)
         } else {
             None
@@ -257,6 +262,7 @@ impl FloodWatch {
 
 /// Whether the node treats the packet as a client's. A single answer counts if the node ignored or rejected the flood at first.
 fn is_accepted(sample: &Sample, packet: &Packet, reaction_before_rule: Reaction) -> bool {
+    // The answer NXDOMAIN does not accept a query.
     if packet.name_exists == Some(false) {
         return false;
     }

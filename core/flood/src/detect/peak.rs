@@ -33,7 +33,8 @@ impl Peak {
 
         let steady_floor =
             self.estimate.scaled(MIN_STEADY_SHARE_OF_ESTIMATE).max(highest.scaled(STEADY_SHARE));
-        if lowest.exceeds(steady_floor) {
+        let are_readings_steady = lowest.exceeds(steady_floor);
+        if are_readings_steady {
             self.estimate = Rate::default();
         }
     }
@@ -43,6 +44,7 @@ impl Peak {
         self.highest = self.highest.max(peak);
     }
 
+    /// Returns the measured peak, or the estimate while the measurement is far below it.
     pub fn rate(&self) -> Rate {
         if self.highest.exceeds(self.estimate.scaled(MIN_PEAK_SHARE_OF_ESTIMATE)) {
             self.highest

@@ -50,7 +50,7 @@ impl Regulars {
             self.vote(client, packets);
             return;
         }
-        if let Some(tally) = self.slot(client)
+        if let Some(tally) = self.slot_mut(client)
             && tally.key == client
         {
             tally.others += packets;
@@ -94,9 +94,10 @@ impl Regulars {
         sources
     }
 
+    /// Counts a sample for its key if that holds the slot, and otherwise against the key that does.
     fn vote(&mut self, key: Key, packets: f64) {
         let now = self.seconds;
-        let slot = self.slot(key);
+        let slot = self.slot_mut(key);
         let tally = slot.get_or_insert(Tally { key, votes: 0, since: now, packets: 0.0, others: 0.0 });
         // A sender that has been slow so far begins anew, so that its past does not hide a burst.
         let age_seconds = now - tally.since;
@@ -112,7 +113,8 @@ impl Regulars {
         }
     }
 
-    fn slot(&mut self, key: Key) -> &mut Option<Tally> {
+    fn slot_mut(&mut self, key: Key) -> &mut Option<Tally> {
+        // The table is allocated on its first use.
         self.slots.resize(SLOTS, None);
         let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(key);
         &mut self.slots[hash as usize % SLOTS]

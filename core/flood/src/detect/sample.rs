@@ -69,7 +69,7 @@ pub fn reaction_after(output: Output, reported: Reaction) -> Reaction {
 }
 
 impl Sample<'_> {
-    /// Returns the packets that it adds to a current rate. A late sample has faded as if it had come on time.
+    /// Returns the packets that it adds to a current rate. A late sample adds only what would be left of it if it had come on time.
     pub(crate) fn packets(&self) -> f64 {
         if self.late_ms == 0 {
             return f64::from(self.rate);

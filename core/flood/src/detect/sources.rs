@@ -101,7 +101,7 @@ fn largest_groups(origins: &BTreeMap<Origin, u64>, part_of: fn(Origin) -> Origin
     largest(known_parts).map(|(origin, samples)| Group { samples, origin }).collect()
 }
 
-/// Later fragments mostly belong to amplified answers.
+/// Whether the pattern's packets come from reflectors. Later fragments count, because they mostly belong to amplified answers.
 fn is_reflection(pattern: &Pattern) -> bool {
     ["-amplification", "-reflection", "-fragments"].iter().any(|end| pattern.vector().ends_with(end))
 }
@@ -141,8 +141,9 @@ fn sign_of_forgery(packets: &[&Packet]) -> Option<&'static str> {
     None
 }
 
-/// Private and reserved ranges do not count, because clusters use them.
+/// Whether no host can send from this address. Private and reserved ranges do not count, because clusters use them.
 fn is_impossible(address: IpAddr) -> bool {
+    // In IPv4 that is 0.0.0.0/8. In IPv6 it is the space on both sides of the global unicast range, 2000::/3.
     let is_unassigned = match address {
         IpAddr::V4(address) => address.octets()[0] == 0,
         IpAddr::V6(address) => matches!(address.segments()[0], 0x0100..0x2000 | 0x4000..0xfc00),
@@ -164,6 +165,7 @@ fn sum_by_key<K: Ord>(counts: impl Iterator<Item = (K, u64)>) -> BTreeMap<K, u64
     sums
 }
 
+/// Yields the [`MAX_NAMED`] keys with the largest sums, the largest first.
 fn largest<K>(sums: BTreeMap<K, u64>) -> impl Iterator<Item = (K, u64)> {
     let mut sums: Vec<_> = sums.into_iter().collect();
     sums.sort_by_key(|(_, samples)| Reverse(*samples));

@@ -21,6 +21,7 @@ pub(crate) fn divisor(target: &Target, newest: &[AttackSample], floor: Rate) -> 
     if !is_flood {
         return None;
     }
+    // This estimates the number of nodes that share the flood.
     let sharing_nodes = passed.len() as f64 / passed_at_busiest as f64;
     Some((sharing_nodes / TUNING.second_vector_share) as u32)
 }

@@ -42,12 +42,14 @@ pub(crate) struct AttackSample {
 }
 
 impl AttackSample {
-    /// An answered datagram may as well come from a crowd. A handshake that never completes does not.
+    /// Whether the node does not want the packet. An answered datagram may come from a crowd, but an unfinished handshake does not.
     pub fn is_unwanted(&self) -> bool {
         self.packet.reaction() != Reaction::Answered || self.packet.protocol() == TCP
     }
 
-    /// Early traffic may be steady traffic of any kind. Without reactions, only reflection and abnormal packets get a pattern.
+    /// Returns the packet, without its reaction if its sender was warming up.
+    ///
+    /// Such traffic may have been there all along. Without reactions, only reflection and abnormal packets get a pattern.
     fn packet_for_miner(&self) -> Packet {
         let packet = self.packet.clone();
         if self.is_early { packet.with_reaction(Reaction::Unknown) } else { packet }
@@ -179,9 +181,10 @@ impl Suspect {
         let are_datagrams = holds_for_most(packets, |packet| {
             packet.protocol() != TCP && packet.reaction() != Reaction::Rejected
         });
+        let has_mitigation = self.floor != self.current_floor;
         // Clients retry at a server that restarts, and the nodes have found no reason for a defence.
         let are_retries = self.disabled_defences.is_empty()
-            && self.floor == self.current_floor
+            && !has_mitigation
             && holds_for_most(packets, |packet| packet.reaction().is_visible())
             && has_recurring_senders(packets);
         are_datagrams || are_retries
@@ -199,8 +202,9 @@ impl Suspect {
         remaining_share
     }
 
-    /// A target from which the nodes never send anything may answer by another way, as a server behind IPVS in direct routing mode
-    /// does. Its silence is no evidence.
+    /// Removes the samples' reactions if the nodes never send anything from the target.
+    ///
+    /// Such a target may answer by another way, as a server behind IPVS in direct routing mode does. Its silence is no evidence.
     fn discount_silence(&mut self) {
         let has_reactions = self.attack.iter().any(|sample| sample.packet.reaction().is_visible());
         if !has_reactions && !self.baseline.has_reactions_at(&self.target) {
@@ -247,6 +251,8 @@ impl Suspect {
         self.attack.iter().filter(move |sample| !is_exempt(sample.packet.source()))
     }
 
+    /// Returns the safe patterns without the retry test, or else the first one with it.
+    ///
     /// A pattern with the retry test has a mitigation of its own. The next analysis finds the omitted patterns again.
     fn patterns_for_mitigation(&self, mined: Vec<Pattern>) -> Vec<Pattern> {
         let safe = mined.into_iter().filter_map(|pattern| self.within_defence(pattern));
@@ -255,7 +261,8 @@ impl Suspect {
         if plain.is_empty() { with_retry_test } else { plain }
     }
 
-    /// Keeps a pattern from dropping what the node's own rule would spare. Only the node knows which of its ports are open.
+    /// Keeps a pattern from dropping what the node's own rule would spare. It adds the retry test, or leaves the pattern to the routers,
+    /// because only the node knows which of its ports are open. Returns `None` if no router would get it either.
     fn within_defence(&self, mut pattern: Pattern) -> Option<Pattern> {
         // Resolvers do not retry. Nor may a trickle reach a server that accepts the flood's requests.
         let (_, port) = pattern.service();

@@ -22,7 +22,7 @@ const GROWTH_FACTOR: f64 = 1.5;
 const GROWTH_THRESHOLD_SHARE: f64 = 0.005;
 /// An anomaly that lasts this long without a pattern is learned as ordinary traffic, unless the node's reactions rule that out.
 const NEW_NORMAL_MS: i64 = 300_000;
-/// The rest of an anomaly crosses its limit again within this time.
+/// A new anomaly within this time of a mitigation is the rest of the anomaly that the mitigation has interrupted.
 const RESUMES_MS: i64 = 600;
 /// A target below this many packets per second is forgotten.
 const IDLE_PACKETS_PER_SECOND: f64 = 0.001;
@@ -70,7 +70,7 @@ pub(crate) struct Target {
     /// The classes above their limit at the last tick.
     anomalous: [bool; CLASSES],
     /// When the current anomaly began.
-    pub since: Option<i64>,
+    pub anomalous_since: Option<i64>,
     interruption: Option<Interruption>,
     /// The anomaly cannot be ordinary traffic, however long it lasts.
     pub is_hostile: bool,
@@ -148,7 +148,7 @@ impl Targets {
         }
     }
 
-    /// Returns the usual rates that exceed `least`, in the order of their targets.
+    /// Returns the usual rates that exceed `min_rate`, in the order of their targets.
     pub fn usual_rates(&self, min_rate: Rate) -> Vec<UsualRates> {
         let busy = self.by_net.iter().filter(|(_, target)| target.usual[UNWANTED].exceeds(min_rate));
         let mut kept: Vec<_> =
@@ -177,7 +177,7 @@ impl Targets {
     }
 
     pub fn anomalies(&self) -> impl Iterator<Item = (&IpNet, &Target)> {
-        self.by_net.iter().filter(|(_, target)| target.since.is_some())
+        self.by_net.iter().filter(|(_, target)| target.anomalous_since.is_some())
     }
 
     /// Updates every rate and finds the anomalies.
@@ -263,7 +263,7 @@ impl Target {
     /// Returns the start of the current anomaly. If that is the rest of one that a mitigation has interrupted, the earlier start
     /// counts. The other vectors of a flood then need not wait again.
     pub fn anomaly_start(&self) -> Option<i64> {
-        let since = self.since?;
+        let since = self.anomalous_since?;
         match self.interruption {
             Some(interruption) if since - interruption.mitigated_at <= RESUMES_MS => {
                 Some(interruption.anomaly_start)
@@ -292,6 +292,7 @@ impl Target {
         self.settles_at = Some(self.settles_at.map_or(warm_at, |settles_at| settles_at.min(warm_at)));
     }
 
+    /// Resets the unwanted rates to their usual values, and ends the anomaly. It remembers the anomaly's start, in case that resumes.
     fn restart(&mut self, now: i64) {
         for (meter, usual) in self.meters[..WANTED].iter_mut().zip(self.usual) {
             *meter = Meter::default();
@@ -299,11 +300,11 @@ impl Target {
         }
         self.interruption =
             self.anomaly_start().map(|anomaly_start| Interruption { anomaly_start, mitigated_at: now });
-        self.since = None;
+        self.anomalous_since = None;
         self.not_before = 0;
     }
 
-    /// The traffic of a sender that warms up is no growth.
+    /// Notes the classes that grow fast. The traffic of a sender that warms up is no growth.
     fn watch_growth(&mut self, now: i64, interval: Interval, floor: Rate) {
         for class in 0..UNWANTED {
             let usual = self.usual[class];
@@ -350,16 +351,17 @@ impl Target {
             self.anomalous[class] = self.meters[class].rate.exceeds(limit);
         }
         if self.anomalous.contains(&true) {
-            self.since.get_or_insert(now);
+            self.anomalous_since.get_or_insert(now);
         } else {
             // The anomaly was only the usual traffic of a sender that was warming up.
-            if is_settling && self.since.is_some() {
+            if is_settling && self.anomalous_since.is_some() {
                 self.tainted_at = None;
             }
-            self.since = None;
+            self.anomalous_since = None;
         }
 
-        let is_tainted = self.since.is_some_and(|since| self.is_hostile || now - since < NEW_NORMAL_MS);
+        let is_tainted =
+            self.anomalous_since.is_some_and(|since| self.is_hostile || now - since < NEW_NORMAL_MS);
         if is_tainted {
             self.tainted_at = Some(now);
         } else if limits.may_learn {
@@ -368,7 +370,7 @@ impl Target {
     }
 
     fn learn_usual_rates(&mut self, interval: Interval, limits: Limits) {
-        let is_anomalous = self.since.is_some();
+        let is_anomalous = self.anomalous_since.is_some();
         let memory_seconds =
             if self.is_inherited { USUAL_SECONDS } else { limits.age_seconds.min(USUAL_SECONDS) };
         let weight = (interval.seconds / memory_seconds).min(1.0);

@@ -103,7 +103,9 @@ impl Accepted {
     }
 }
 
-/// Searches the specific seeds before the general ones, so that two vectors do not merge into one vague pattern.
+/// Returns the best safe candidate, or else the reason against the refused ones if there were any.
+///
+/// It searches the specific seeds before the general ones, so that two vectors do not merge into one vague pattern.
 fn next_candidate<'a>(
     samples: &Samples<'a>,
     accepted: &[Accepted],

@@ -61,6 +61,7 @@ pub(crate) fn close<'a>(
     closed
 }
 
+/// Adds the shared values that take a `payload` entry, as far as the pattern and the budget have room.
 fn add_bytes(closed: &mut Candidate, fits: impl Fn(&Conditions) -> bool) {
     for condition in byte_conditions(&closed.members) {
         let has_field = closed.conditions.iter().any(|old| match (old.field, condition.field) {
@@ -94,6 +95,7 @@ fn neighbourhood(candidate: &Candidate) -> Conditions {
     candidate.seed.conditions.iter().filter(|condition| is_kept(condition.field)).cloned().collect()
 }
 
+/// Returns the conditions on the shared options, extension headers, fragment kind, flags, ICMP type and ports.
 fn header_conditions(candidate: &Candidate) -> Vec<Condition> {
     let Candidate { conditions, members, seed } = candidate;
     let mut additions: Vec<Condition> = shared(members, Field::IpOptions).into_iter().collect();
@@ -120,6 +122,7 @@ fn header_conditions(candidate: &Candidate) -> Vec<Condition> {
     additions
 }
 
+/// Returns the conditions on the length and the TTL.
 fn range_conditions(candidate: &Candidate) -> Vec<Condition> {
     let Candidate { conditions, members, seed } = candidate;
     let is_fragment =
@@ -189,6 +192,7 @@ fn shared(members: &[&Packet], field: Field) -> Option<Condition> {
     is_nearly_all(count, members.len()).then(|| Condition::equal(field, value))
 }
 
+/// Returns a condition that lists the most frequent ports, if nearly all members have one of them.
 fn few_ports(members: &[&Packet], field: Field) -> Option<Condition> {
     let mut ports = counts::values(members, field);
     ports.truncate(MAX_LISTED_PORTS);
@@ -204,12 +208,13 @@ fn few_ports(members: &[&Packet], field: Field) -> Option<Condition> {
 /// Returns the lengths of the samples, widened by a quarter for those that the sample missed.
 pub(crate) fn length_range(members: &[&Packet]) -> Option<Range> {
     let (shortest, longest) = counts::span(members, Field::Length)?;
-    let spacing = (longest - shortest) / members.len() as u32;
-    let first = shortest.saturating_sub((shortest / 4).max(2 * spacing));
+    let mean_gap = (longest - shortest) / members.len() as u32;
+    let first = shortest.saturating_sub((shortest / 4).max(2 * mean_gap));
     let last = if longest >= LONG_PACKET_BYTES { MAX_U16 } else { longest + longest / 4 };
     Some((first, last))
 }
 
+/// Returns `None` unless the TTLs are all high, or close together.
 fn ttl_condition(members: &[&Packet]) -> Option<Condition> {
     let (lowest, highest) = counts::span(members, Field::Ttl)?;
     if lowest >= HIGH_TTL.0 {

@@ -57,7 +57,7 @@ impl Condition {
         Condition::within(field, ranges)
     }
 
-    /// Joins adjacent ranges.
+    /// Joins adjacent ranges, by taking their complement twice.
     pub fn merged(self) -> Condition {
         let whole = (0, MAX_U16);
         let complement = gaps(whole, self.ranges);

@@ -2,10 +2,20 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::mine::packet::{EXTENSIONS, PORTED, Packet, TCP};
+use crate::mine::packet::{EXTENSIONS, PORTED, Packet, TCP, TCP_FLAGS_OFFSET};
 
 /// A range of a field's values, with both ends included.
 pub(crate) type Range = (u32, u32);
+
+/// Returns the ICMP type in a value of [`Field::Icmp`].
+pub(crate) fn icmp_type_of(type_and_code: u32) -> u32 {
+    type_and_code >> 8
+}
+
+/// Returns the ICMP code in a value of [`Field::Icmp`].
+pub(crate) fn icmp_code_of(type_and_code: u32) -> u32 {
+    type_and_code & 0xff
+}
 
 /// The order of the variants is the order in which a pattern lists its conditions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -74,14 +84,15 @@ impl Field {
             Field::Protocol => packet.has_protocol.then_some(packet.protocol.into()),
             Field::Extension(number) => {
                 let bit = EXTENSIONS.iter().position(|extension| *extension == number)?;
-                (packet.extensions >> bit & 1 == 1).then_some(1)
+                let has_extension = packet.extensions >> bit & 1 == 1;
+                has_extension.then_some(1)
             }
             Field::IpOptions => packet.has_ip_options.then_some(1),
             Field::Fragment => Some(packet.fragment as u32),
             Field::SourcePort if has_ports() => packet.transport.number(0, 2),
             Field::DestinationPort if has_ports() => packet.transport.number(2, 2),
             Field::TcpFlags(mask) if has_tcp_flags() => {
-                Some(packet.transport.number(13, 1)? & u32::from(mask))
+                Some(packet.transport.number(TCP_FLAGS_OFFSET, 1)? & u32::from(mask))
             }
             Field::Icmp if packet.has_header && packet.is_icmp() => packet.transport.number(0, 2),
             Field::SourcePort | Field::DestinationPort | Field::TcpFlags(_) | Field::Icmp => None,

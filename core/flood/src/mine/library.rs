@@ -16,6 +16,7 @@ pub(crate) struct Vector {
     is_symmetric: bool,
 }
 
+/// `amplified_size` is in bytes of UDP payload. With 0, every reply from the port counts as amplified.
 const fn vector(name: &'static str, port: u16, amplified_size: u32) -> Vector {
     Vector { name, port, amplified_size: Some(amplified_size), signature: None, is_symmetric: false }
 }

@@ -65,9 +65,10 @@ impl Names {
         }
     }
 
-    /// Returns the name as a message has it, if the set has only one.
+    /// Returns the set's only name in the format of a DNS message, or `None` if the set has wildcards.
     pub fn on_the_wire(&self) -> Option<Vec<u8>> {
-        if self.depths != [0] {
+        let is_single_name = self.depths == [0];
+        if !is_single_name {
             return None;
         }
         let mut bytes = Vec::new();
@@ -86,7 +87,7 @@ impl Names {
             && !self.except.iter().any(|name| name.is_asked(question))
     }
 
-    /// Also true if the question is truncated and its missing part could make it match.
+    /// Like [`Names::matches`], but also true if the question is truncated and its missing part could make it match.
     pub fn may_match(&self, question: &Question) -> bool {
         if question.is_whole() {
             return self.matches(question);

@@ -1,7 +1,7 @@
 //! Names the attack vector of a pattern.
 
 use crate::mine::condition::Conditions;
-use crate::mine::field::Field;
+use crate::mine::field::{Field, icmp_type_of};
 use crate::mine::library;
 use crate::mine::packet::{
     ACK, ECHO_REQUEST, ECHO_REQUEST_V6, ESP, FIN, FRAGMENT_HEADER, Fragment, GRE, ICMP, ICMPV6, RST, SYN,
@@ -22,7 +22,8 @@ pub(crate) fn vector(conditions: &Conditions) -> String {
     if conditions.get(Field::Fragment).is_some_and(|kinds| kinds.contains(Fragment::Later as u32)) {
         return format!("{protocol}-fragments");
     }
-    if conditions.names().is_some_and(|names| names.on_the_wire().is_none()) {
+    let has_wildcard_names = conditions.names().is_some_and(|names| names.on_the_wire().is_none());
+    if has_wildcard_names {
         return "dns-random-subdomains".to_owned();
     }
     let reflector = conditions.value(Field::SourcePort).and_then(library::find);
@@ -35,7 +36,7 @@ pub(crate) fn vector(conditions: &Conditions) -> String {
     }
     let flags = conditions.tcp_flags().map(|(_, set)| set & (SYN | ACK | RST | FIN));
     let is_from_servers = conditions.exact(Field::SourcePort).is_some();
-    let icmp_type = conditions.value(Field::Icmp).map(|type_and_code| type_and_code >> 8);
+    let icmp_type = conditions.value(Field::Icmp).map(icmp_type_of);
     let name = match (flags, icmp_type) {
         (Some(SYN), _) => "syn-flood",
         (Some(ACK), _) => "ack-flood",

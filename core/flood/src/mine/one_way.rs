@@ -16,6 +16,8 @@ const MAX_NOISE_PERCENT: usize = 25;
 /// The flood comes from the known senders if they have more than this share of its samples.
 const MAX_FLOOD_PERCENT: usize = 25;
 
+/// Returns the one-way senders that a rule must spare.
+///
 /// `usual` has the ordinary packets to the ports of a rule, and `flood` the samples that the rule is for. `expects_answers` says
 /// that real senders get answers there.
 ///

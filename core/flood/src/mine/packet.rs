@@ -19,6 +19,8 @@ pub(crate) const SYN: u8 = 0x02;
 pub(crate) const RST: u8 = 0x04;
 pub(crate) const PSH: u8 = 0x08;
 pub(crate) const ACK: u8 = 0x10;
+/// The place of the flags in a TCP header.
+pub(crate) const TCP_FLAGS_OFFSET: u8 = 13;
 /// All TCP flags except the two of ECN, which routers and clients set independently of the others.
 pub(crate) const CONTROL_FLAGS: u8 = 0x3f;
 /// The data offset of a TCP header without options, in its place in the header.
@@ -172,7 +174,7 @@ impl Packet {
         if self.protocol != TCP || !self.has_header {
             return None;
         }
-        self.transport.bytes().get(13).copied()
+        self.transport.bytes().get(usize::from(TCP_FLAGS_OFFSET)).copied()
     }
 
     /// Whether it is a DNS query that asks for recursion and has no additional record, as those of stub resolvers are.

@@ -76,9 +76,9 @@ impl Pattern {
         let evidence =
             measure.pattern(fields, |packet| conditions.holds(packet) && is_from(&sources, packet));
         let reactions = uses_reactions.then(|| candidate.reactions());
-        let is_harmless = matches!(candidate.seed.origin, Origin::Amplified | Origin::Abnormal);
-        let needs_flow =
-            !is_harmless && reactions.is_some_and(|reactions| reactions.typical() != Reaction::Unknown);
+        let is_safe_without_flow = matches!(candidate.seed.origin, Origin::Amplified | Origin::Abnormal);
+        let needs_flow = !is_safe_without_flow
+            && reactions.is_some_and(|reactions| reactions.typical() != Reaction::Unknown);
         Pattern {
             needs_flow,
             may_refine: needs_flow,
@@ -115,7 +115,8 @@ impl Pattern {
         (self.conditions.protocol(), self.conditions.value(Field::DestinationPort).map(|port| port as u16))
     }
 
-    /// Only a ban has `sources`. Any other defence applies to all, because forged ones can change at any time.
+    /// Makes it the pattern of a defence. Only a ban has `sources`. Any other defence applies to all sources, because forged ones can
+    /// change at any time.
     fn into_defence(
         mut self,
         defence: Defence,

@@ -80,7 +80,8 @@ pub(crate) fn by_content<'a>(
     min_support: usize,
 ) -> Vec<Candidate<'a>> {
     let Candidate { conditions, members, seed } = candidate;
-    if *conditions != seed.conditions {
+    let is_seed = *conditions == seed.conditions;
+    if !is_seed {
         return Vec::new();
     }
 
@@ -120,14 +121,14 @@ fn unused_lengths(candidate: &Candidate, ordinary: &[&Packet]) -> Option<Conditi
     if ordinary.is_empty() || (is_service && ordinary.len() < MIN_SERVICE_SAMPLES) {
         return None;
     }
-    let mut used = spared_lengths(members, ordinary);
+    let mut excluded = spared_lengths(members, ordinary);
     if let Some(allowed) = seed.conditions.get(Field::Length) {
-        used.extend(gaps((0, MAX_U16), allowed.ranges.clone()));
+        excluded.extend(gaps((0, MAX_U16), allowed.ranges.clone()));
     }
     let samples_in = |&(first, last): &Range| {
         counts::count_where(members, |packet| (first..=last).contains(&packet.length.into()))
     };
-    let mut ranges = gaps(length_range(members)?, used);
+    let mut ranges = gaps(length_range(members)?, excluded);
     ranges.retain(|range| samples_in(range) > 0);
     ranges.sort_by_cached_key(|range| std::cmp::Reverse(samples_in(range)));
     ranges.truncate(MAX_LENGTH_RANGES);
@@ -184,7 +185,7 @@ fn unused_ports(candidate: &Candidate, ordinary: &[&Packet]) -> Option<Condition
     Some(Condition::within(Field::DestinationPort, gaps((0, MAX_U16), exempt)))
 }
 
-/// A port that has one peer and is in the ephemeral range belongs to a connection, and the next one gets another port.
+/// Whether the port belongs to a service. An ephemeral port with one peer belongs to a connection, and the next one gets another port.
 fn is_service_port(port: u32, ordinary: &[&Packet]) -> bool {
     if port < FIRST_EPHEMERAL_PORT {
         return true;

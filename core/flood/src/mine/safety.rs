@@ -14,7 +14,7 @@ use crate::mine::closure::HIGH_TTL;
 use crate::mine::condition::{Condition, Conditions, Form};
 use crate::mine::field::Field;
 use crate::mine::library::ESSENTIAL_PORTS;
-use crate::mine::packet::{ACK, ICMP, ICMPV6, PLAIN_DATA_OFFSET, Packet, RST, SYN, TCP, UDP};
+use crate::mine::packet::{ACK, Fragment, ICMP, ICMPV6, PLAIN_DATA_OFFSET, Packet, RST, SYN, TCP, UDP};
 use crate::mine::reaction::Reaction;
 use crate::mine::refine::similar_lengths;
 use crate::mine::tolerances::MIN_SERVICE_SAMPLES;
@@ -76,6 +76,7 @@ pub(crate) struct Samples<'a> {
     pub uses_reactions: bool,
 }
 
+/// Returns the first reason why a rule for the candidate could drop ordinary traffic.
 pub(crate) fn check(candidate: &Candidate, samples: &Samples) -> Result<(), Refusal> {
     let Candidate { conditions, members, seed } = candidate;
     let baseline = samples.baseline;
@@ -103,6 +104,7 @@ pub(crate) fn check(candidate: &Candidate, samples: &Samples) -> Result<(), Refu
     let generalized: Conditions =
         conditions.iter().filter_map(|condition| traits.generalize(condition)).collect();
     refuse_if(baseline.matches(&generalized), Refusal::LikeClients)?;
+    // The accepted pattern that causes these packets has passed the remaining checks.
     if seed.origin == Origin::SideEffect {
         return Ok(());
     }
@@ -113,6 +115,7 @@ pub(crate) fn check(candidate: &Candidate, samples: &Samples) -> Result<(), Refu
     }
     if let Some(reaction) = reaction {
         check_reaction(candidate, reaction, &generalized, &service)?;
+        // Packets that the node rejects have no receiver, so the signs of clients do not matter.
         if reaction == Reaction::Rejected {
             return Ok(());
         }
@@ -181,6 +184,8 @@ fn check_stream_clients(
     refuse_if(is_well_formed, Refusal::LikeClients)
 }
 
+/// Refuses a candidate whose packets, by the node's reaction, may come from clients or one-way senders.
+///
 /// `generalized` has the conditions that similar clients would satisfy too, and `service` the baseline's packets to the same service.
 fn check_reaction(
     candidate: &Candidate,
@@ -308,6 +313,7 @@ fn is_forged(candidate: &Candidate) -> bool {
     has_fixed_id || clients::repeats_contents(&candidate.members)
 }
 
+/// True if the flags of a plain SYN satisfy the conditions.
 fn may_be_syn(conditions: &Conditions) -> bool {
     conditions.tcp_flags().is_none_or(|(mask, set)| SYN & mask == set)
 }
@@ -321,7 +327,7 @@ fn is_odd_for_syn(condition: &Condition) -> bool {
         Field::TcpWindow => !condition.values().any(clients::is_common_window),
         Field::TcpAcknowledgment => !condition.contains(0),
         Field::Length => !COMMON_SYN_LENGTHS.into_iter().any(|length| condition.contains(length)),
-        Field::Fragment => !condition.contains(0),
+        Field::Fragment => !condition.contains(Fragment::None as u32),
         _ => false,
     }
 }

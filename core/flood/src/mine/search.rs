@@ -12,7 +12,7 @@ use crate::mine::{closure, refine};
 const MAX_CANDIDATES: usize = 120;
 /// Each `payload` entry lowers a candidate's score by this much, so the entry must be worth that coverage.
 const ENTRY_PENALTY_PERCENT: usize = 1;
-/// So does a reflector's port without a guard.
+/// A candidate for all packets from a reflector's port, whether amplified or not, loses this much of its score.
 const REFLECTOR_PORT_PENALTY_PERCENT: usize = 2;
 
 /// The `payload` entries that accepted patterns use, and their limit.
@@ -48,6 +48,7 @@ pub(crate) fn best<'a>(
             Err(refusal) => refusal,
         };
         let is_large = candidate.members.len() * 2 >= samples.uncovered.len();
+        // Most wide candidates match the baseline, so the reason against a large narrower one says more.
         if reason.is_none() || (reason == Some(Refusal::InBaseline) && is_large) {
             reason = Some(refusal);
         }
@@ -60,6 +61,7 @@ pub(crate) fn best<'a>(
     Err(reason)
 }
 
+/// Whether the closure has each condition of `narrower`. A condition on the value 0 counts too: the closure omits some of those on purpose.
 fn is_implied(narrower: &Candidate, closed: &Candidate) -> bool {
     narrower.conditions.iter().all(|condition| {
         closed.conditions.get(condition.field) == Some(condition) || condition.ranges == [(0, 0)]
@@ -118,6 +120,7 @@ impl<'a> Queue<'_, 'a> {
     }
 }
 
+/// Returns the number of matching samples, weighted by 100 percent less the candidate's penalties.
 fn score(candidate: &Candidate) -> usize {
     let mut percent = 100 - candidate.conditions.payload_entries().count() * ENTRY_PENALTY_PERCENT;
     if candidate.seed.origin == Origin::ReflectorPort {

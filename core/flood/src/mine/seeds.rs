@@ -10,7 +10,7 @@ use crate::mine::packet::{
 };
 use crate::mine::{counts, library};
 
-/// Flag combinations that no TCP stack sends, as mask and value.
+/// Flag combinations that no TCP stack sends. Each has a mask, and the flags that are set under it.
 const INVALID_FLAGS: [(u8, u8); 4] =
     [(SYN | FIN, SYN | FIN), (SYN | RST, SYN | RST), (FIN | RST, FIN | RST), (SYN | ACK | RST, 0)];
 /// Protocols that networks carry in practice: ICMP, IGMP, tunnels, TCP, UDP, IPsec, routing and SCTP.
@@ -100,6 +100,7 @@ impl<'a> Seeds<'a> {
         seeds
     }
 
+    /// Returns the seeds for invalid TCP flags, SYNs with too few options, ACKs of nothing, and the port 0.
     fn abnormal_headers(&self) -> Vec<Seed> {
         let abnormal =
             |name, conditions: &[Condition]| self.seed(Origin::Abnormal, name, conditions.to_vec());
@@ -108,11 +109,13 @@ impl<'a> Seeds<'a> {
             seeds.push(abnormal(Some("invalid-tcp-flags"), &[protocol(TCP), flags(mask, set)]));
         }
         // Current TCP stacks offer at least two options in a SYN.
-        let length =
+        let length_with_options =
             |options: u32| Condition::equal(Field::Length, self.ip_header() + TCP_HEADER_BYTES + options);
-        for shape in
-            [length(0), length(MSS_OPTION_BYTES), Condition::equal(Field::TcpDataOffset, PLAIN_DATA_OFFSET)]
-        {
+        for shape in [
+            length_with_options(0),
+            length_with_options(MSS_OPTION_BYTES),
+            Condition::equal(Field::TcpDataOffset, PLAIN_DATA_OFFSET),
+        ] {
             seeds.push(abnormal(None, &[protocol(TCP), flags(SYN | ACK | RST | FIN, SYN), shape]));
         }
         let acknowledges_nothing = Condition::equal(Field::TcpAcknowledgment, 0u8);
@@ -125,6 +128,7 @@ impl<'a> Seeds<'a> {
         seeds
     }
 
+    /// Returns the seeds for IP protocols that neither networks nor the baseline have, and for GRE from many sources.
     fn abnormal_protocols(&self, baseline: &Baseline) -> Vec<Seed> {
         let seed = |condition| self.seed(Origin::Abnormal, None, [condition]);
         let is_unused = |number: &u32| {

@@ -81,10 +81,10 @@ impl Signature {
 
 /// Returns the narrowest form that covers the TTLs of the sample and those of slightly longer paths.
 fn ttl((lowest, highest): Range) -> P0fTtl {
-    let reach = u32::from(P0fTtl::MAX_DISTANCE);
+    let max_distance = u32::from(P0fTtl::MAX_DISTANCE);
     match INITIAL_TTLS.into_iter().find(|initial| u32::from(*initial) >= highest) {
-        Some(initial) if u32::from(initial) - lowest + TTL_MARGIN <= reach => P0fTtl::Initial(initial),
-        Some(initial) if highest - lowest <= reach => P0fTtl::AtMost(initial),
+        Some(initial) if u32::from(initial) - lowest + TTL_MARGIN <= max_distance => P0fTtl::Initial(initial),
+        Some(initial) if highest - lowest <= max_distance => P0fTtl::AtMost(initial),
         // The sample may have missed the highest of widely spread TTLs.
         _ => P0fTtl::AtMost(u8::MAX),
     }
@@ -94,6 +94,7 @@ fn window(packet: &Packet) -> Option<u16> {
     Field::TcpWindow.read(packet).map(|window| window as u16)
 }
 
+/// Returns the value that nearly all packets have.
 fn shared<T: Ord + Copy>(packets: &[&Packet], read: impl Fn(&Packet) -> Option<T>) -> Option<T> {
     let (value, count) = *counts::ranked(packets.iter().filter_map(|packet| read(packet))).first()?;
     is_nearly_all(count, packets.len()).then_some(value)

@@ -50,11 +50,11 @@ pub(crate) fn splits(candidate: &Candidate, baseline: &Baseline, min_support: us
     let real: Vec<&Question> = baseline.matching(&service).filter_map(Packet::question).collect();
     let flood: Vec<&Question> = queries.iter().filter_map(|packet| packet.question()).collect();
     let unique: Vec<Labels> = singletons(&flood).into_iter().map(from_right).collect();
-    let has_codes = queries.iter().any(|packet| packet.name_exists.is_some());
+    let has_response_codes = queries.iter().any(|packet| packet.name_exists.is_some());
 
     let mut splits = Vec::new();
     for domain in attacked_domains(&unique, min_support) {
-        let zone = Zone::below(domain, &unique, has_codes);
+        let zone = Zone::below(domain, &unique, has_response_codes);
         if let Some(names) = zone.widest_safe(&real) {
             splits.push(vec![port.clone(), Condition::of(Form::Names(names))]);
         } else if let Some((names, query_type)) = zone.widest_safe_with_type(&flood, &real) {
@@ -98,6 +98,7 @@ pub(crate) fn are_random(conditions: &Conditions, members: &[&Packet], service: 
     distinct * 100 >= members.len() * MIN_DISTINCT_PERCENT && existing * MIN_MISSING_PER_EXISTING <= missing
 }
 
+/// Whether the baseline has nearly all real names.
 /// The names that occur once estimate the share of queries for names that the baseline lacks (Good-Turing).
 fn is_complete(real: &[&Question]) -> bool {
     singletons(real).len() * 100 <= real.len() * MAX_SINGLETON_PERCENT
@@ -122,12 +123,12 @@ struct Zone<'a> {
     /// Not empty. Each has more than `size` labels.
     names: Vec<&'a Labels<'a>>,
     /// The nodes report the server's response codes, so a rule can learn further names that exist.
-    has_codes: bool,
+    has_response_codes: bool,
 }
 
 impl<'a> Zone<'a> {
     /// Extends a domain by each label that enough of its names share.
-    fn below(domain: &[&[u8]], unique: &'a [Labels<'a>], has_codes: bool) -> Zone<'a> {
+    fn below(domain: &[&[u8]], unique: &'a [Labels<'a>], has_response_codes: bool) -> Zone<'a> {
         let mut size = domain.len();
         let mut names: Vec<&Labels> =
             unique.iter().filter(|name| name.len() > size && name[..size] == *domain).collect();
@@ -140,7 +141,7 @@ impl<'a> Zone<'a> {
             names.retain(|name| name.len() > size + 1 && name[size] == label);
             size += 1;
         }
-        Zone { size, names, has_codes }
+        Zone { size, names, has_response_codes }
     }
 
     /// Returns all names in the zone.
@@ -149,8 +150,11 @@ impl<'a> Zone<'a> {
         Names { zone, depths: Vec::new(), lengths: vec![ANY_LENGTH], except: BTreeSet::new() }
     }
 
-    /// Tries the names with any label next to the zone. It then tries the flood's lengths without the real names, and last the
-    /// lengths that no real name has.
+    /// Returns the first of these sets that matches no `real` name:
+    ///
+    /// 1. The names with any label next to the zone.
+    /// 2. The names with the flood's lengths, except the real names.
+    /// 3. The names with the lengths that no real name has.
     fn widest_safe(&self, real: &[&Question]) -> Option<Names> {
         let is_safe = |names: &Names| {
             !names.lengths.is_empty() && !real.iter().any(|question| names.may_match(question))
@@ -192,6 +196,8 @@ impl<'a> Zone<'a> {
         sets
     }
 
+    /// Returns the names with the flood's lengths, and with the real names as exceptions.
+    ///
     /// Returns `None` if the real names are too many, or if the baseline probably lacks some.
     fn without_real_names(&self, wide: &Names, real: &[&Question]) -> Option<Names> {
         let in_zone: Vec<&Question> =
@@ -204,7 +210,7 @@ impl<'a> Zone<'a> {
             .collect();
         // The rule needs room for the names that it learns later.
         let has_room = except.len() <= MAX_EXCEPTIONS / 2;
-        if !self.has_codes || !is_complete(&in_zone) || !has_room {
+        if !self.has_response_codes || !is_complete(&in_zone) || !has_room {
             return None;
         }
         Some(Names { except, ..names })

@@ -32,6 +32,7 @@ impl Mitigation {
         self.patterns.iter().enumerate().map(|(position, pattern)| {
             let earlier =
                 self.patterns[..position].iter().filter(|other| other.vector() == pattern.vector()).count();
+            // Further patterns of the same vector get the suffixes -2, -3 and so on.
             let name = if earlier == 0 {
                 pattern.vector().to_owned()
             } else {
@@ -158,7 +159,9 @@ fn rule(name: String, action: Action, matches: Match) -> Rule {
     }
 }
 
-/// Patterns come from an attacker's packets, so they get the limits of a user's rule. The parsers hold those of names and signatures.
+/// Checks a rule against the limits of a user's rule, because its pattern comes from an attacker's packets.
+///
+/// Only the parsers know the limits of DNS names and p0f signatures, so those are formatted and parsed again.
 fn validate(rule: &Rule) -> Result<(), InvalidRule> {
     let invalid = |problem: String| InvalidRule { rule: rule.name.clone(), problem };
     if let Some(list) = rule.matches.overlong_list() {

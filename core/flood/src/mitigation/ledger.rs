@@ -87,6 +87,7 @@ impl Ledger {
         !self.changes.names.is_empty()
     }
 
+    /// Returns the changes since the last call. Each transition gets the current figures of its attack.
     pub fn take_changes(&mut self) -> Changes {
         let mut changes = std::mem::take(&mut self.changes);
         for announced in &mut changes.transitions {
@@ -104,13 +105,14 @@ impl Ledger {
         }
     }
 
-    /// Also ends the records that the new one replaces. If a part of the flood still has no rule, the detector reports that again.
+    /// Adds a record, and ends those that it replaces. If a part of the flood still has no rule, the detector reports that again.
     fn start_record(&mut self, protection: &Protection, record: Mitigation, now: i64) {
         let has_rule = !record.patterns.is_empty() && !record.is_doubtful;
         if has_rule {
             self.end_replaced_by(&record, now);
         }
 
+        // A user's rejection of a node's rule also applies to the mined rules for the same flood.
         let rejected = self.active_positions(|old| {
             old.phase == MitigationPhase::Rejected && standby::replaces(&record, old)
         });
@@ -134,6 +136,7 @@ impl Ledger {
         }
     }
 
+    /// Updates the figures of an active mitigation, and notes whether its flood continues.
     pub fn observe(&mut self, protection: &Protection, name: &str, observation: Observation, now: i64) {
         let floor = Rate {
             packets_per_second: protection.threshold.packets_per_second as f64,
@@ -220,11 +223,12 @@ impl Ledger {
         positions
     }
 
+    /// Returns the time since the record's flood was last seen.
     fn idle_ms(&self, position: usize, now: i64) -> i64 {
         self.last_seen.get(&self.records[position].name).map_or(0, |seen_at| now - seen_at)
     }
 
-    /// The figures are committed with the next renewal.
+    /// Updates a record's peak and its count of drops. They are committed with the next renewal.
     fn update_figures(&mut self, position: usize, observation: Observation, is_flooded: bool, now: i64) {
         if is_flooded {
             self.update_peak(position, |peak| peak.add(observation.rate));
@@ -285,6 +289,7 @@ impl Ledger {
     }
 }
 
+/// Returns the phase that an active record should have in this mode.
 fn phase_of(record: &Mitigation, mode: ProtectionMode) -> MitigationPhase {
     match mode {
         _ if record.phase == MitigationPhase::Rejected => MitigationPhase::Rejected,
@@ -309,6 +314,7 @@ fn hold_down_ms(protection: &Protection) -> i64 {
     i64::try_from(protection.hold_down.as_millis()).unwrap_or(i64::MAX)
 }
 
+/// Returns the time from a renewal to the new deadline.
 fn lease_ms(protection: &Protection) -> i64 {
     hold_down_ms(protection).saturating_mul(2).max(MIN_LEASE_MS)
 }

@@ -22,6 +22,9 @@ const NAME_PART_LENGTH: usize = 27;
 const NAME_SUFFIX_LENGTH: usize = 6;
 const UID_LENGTH: usize = 32;
 
+/// Stands for the switches in [`Mitigation::sole_witness`].
+pub(super) const SWITCHES: &str = "";
+
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Mitigation {
@@ -338,7 +341,8 @@ impl Mitigation {
         if !self.is_active() || self.patterns.is_empty() {
             return None;
         }
-        let kind = if !self.is_standby() || self.rejections().next().is_some() {
+        let is_rejected_defence = self.rejections().next().is_some();
+        let kind = if !self.is_standby() || is_rejected_defence {
             RuleKind::Mined
         } else if self.phase == MitigationPhase::Enforced {
             RuleKind::Armed
@@ -353,7 +357,7 @@ impl Mitigation {
             target: self.target,
             patterns: self.patterns.clone(),
             sole_witness: self.sole_witness.as_deref().map(|name| match name {
-                "" => Witness::Switches,
+                SWITCHES => Witness::Switches,
                 name => Witness::Node(name.into()),
             }),
         })
@@ -383,7 +387,7 @@ impl Mitigation {
 }
 
 fn name_of(witness: &Witness) -> String {
-    if let Witness::Node(name) = witness { name.to_string() } else { String::new() }
+    if let Witness::Node(name) = witness { name.to_string() } else { SWITCHES.to_owned() }
 }
 
 fn name_and_uid(protection: &Protection, vector: &str, identity: &str) -> (String, String) {

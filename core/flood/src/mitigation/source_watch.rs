@@ -45,7 +45,8 @@ impl SourceWatch {
             return;
         }
         for sample in samples.iter().filter(|sample| !sample.reaction.is_welcome()) {
-            if self.random.random_range(0..THINNING) != 0 {
+            let is_drawn = self.random.random_range(0..THINNING) == 0;
+            if !is_drawn {
                 continue;
             }
             let Some(packet) = Packet::parse(sample.header, sample.length) else { continue };

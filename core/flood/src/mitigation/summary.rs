@@ -1,6 +1,6 @@
 //! Describes a mitigation for users.
 
-use crate::mitigation::record::{Mitigation, MitigationPhase, Route};
+use crate::mitigation::record::{Mitigation, MitigationPhase, Route, SWITCHES};
 
 const ONLY_SWITCHES: &str =
     "only switches report the flood, so no node has the rules until its own samples show it";
@@ -115,7 +115,7 @@ impl Mitigation {
             None
         } else if let Some(failure) = &self.load_failure {
             Some(failure)
-        } else if self.sole_witness.as_deref() == Some("") {
+        } else if self.sole_witness.as_deref() == Some(SWITCHES) {
             Some(ONLY_SWITCHES)
         } else if self.is_overridden {
             Some(OVERRIDDEN)

@@ -35,13 +35,14 @@ pub(super) enum Ending {
     Blocked,
 }
 
-/// The queries that the data plane truncates.
+/// Which queries the data plane truncates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Truncated {
     /// A trial, so that a real crowd stays on UDP.
     Few,
     /// The trial waits for its sources.
     None,
+    /// The queries of all sources that have not proved their address.
     Unknown,
     /// Resolvers cannot reach the server over TCP. Their first queries get no answer, so that they repeat them.
     Silenced,
@@ -137,7 +138,7 @@ pub struct Armed {
 }
 
 impl Armed {
-    /// The guard adds the threshold and the spared sources.
+    /// Returns a rule that is only proposed. The guard then sets its threshold and its spared sources.
     pub(super) fn new(proposal: &Proposal, now: i64) -> Armed {
         let &Proposal { rule, ref samples, began, rate } = proposal;
         let reactions = samples.iter().map(|sample| sample.packet.reaction()).collect();
@@ -183,7 +184,8 @@ impl Armed {
         }
     }
 
-    /// A limit lasts while it drops anything. Senders that back off would otherwise end it, and then return at their full rate.
+    /// Returns the rule for a limit, which lasts while it drops anything.
+    /// Senders that back off would otherwise end it, and then return at their full rate.
     pub(super) fn of_limit(proposal: &Proposal, limit: Limit, now: i64) -> Armed {
         let armed = Armed { limit: Some(limit), has_trickle: false, ..Armed::new(proposal, now) };
         armed.ended_by(|armed, tested| {
@@ -194,6 +196,7 @@ impl Armed {
         })
     }
 
+    /// Replaces the trickle's judgement with a check that runs at the end of each interval.
     pub(super) fn ended_by(
         self,
         check: impl FnMut(&mut Armed, &Tested) -> Option<Ending> + Send + 'static,
@@ -236,7 +239,9 @@ impl Armed {
     pub(super) fn add(&mut self, sample: &NodeSample) {
         let packets = f64::from(sample.rate);
         let length = sample.captured.length;
-        if self.rule.is_capacity() || !matches!(sample.treatment, Treatment::Passed | Treatment::Balanced) {
+        // A limit measures all of its traffic. A defence leaves out the packets that it admits.
+        let is_admitted = matches!(sample.treatment, Treatment::Passed | Treatment::Balanced);
+        if self.rule.is_capacity() || !is_admitted {
             self.open_reading.volume = self.open_reading.volume.plus(Rate::of(packets, length));
         }
         match sample.treatment {
@@ -245,7 +250,8 @@ impl Armed {
                 self.dropped.add(packets, length);
                 self.flood.add(packets, length);
                 if self.limit.is_none() {
-                    self.regulars.add(&sample.packet, packets, false, &self.pattern);
+                    let is_accepted = false;
+                    self.regulars.add(&sample.packet, packets, is_accepted, &self.pattern);
                 }
                 self.total_dropped += u64::from(sample.rate);
                 self.dropped_samples.push(sample.clone());
@@ -257,7 +263,8 @@ impl Armed {
         }
     }
 
-    /// Takes a sample that the rule has admitted, once the node has reacted to it.
+    /// Takes a sample that the rule has admitted, once the node has reacted to it. `is_new` says that its source was no client before
+    /// the flood.
     pub(super) fn add_admitted(&mut self, sample: &NodeSample, is_served: bool, is_new: bool) {
         let source = sample.packet.source();
         if self.passes_stubs && sample.packet.is_stub_query() {
@@ -269,7 +276,7 @@ impl Armed {
                 self.repeaters.push(Repeater { source, is_stub: sample.packet.is_stub_query() });
             }
             self.repeaters.drain(..self.repeaters.len().saturating_sub(MAX_SPARED));
-            self.regulars.add(&sample.packet, sample.rate.into(), true, &self.pattern);
+            self.regulars.add(&sample.packet, sample.rate.into(), is_served, &self.pattern);
         } else if self.passed_lengths.contains(&sample.packet.length) {
             self.leaked.add(sample.rate.into(), sample.captured.length);
         } else if self.busy.contains(&source) && sample.packet.reaction() != Reaction::Unknown {
@@ -282,17 +289,17 @@ impl Armed {
         &mut self,
         node: &dyn Node,
         hold_down_ms: i64,
-        elapsed: i64,
+        elapsed_ms: i64,
         now: i64,
     ) -> Option<Ending> {
-        let interval = Interval::of(elapsed);
+        let interval = Interval::of(elapsed_ms);
         let release_rate = self.threshold.scaled(TUNING.release_share);
         let had_flood_in_interval = self.flood.latest(interval).exceeds(release_rate);
         for meter in [&mut self.dropped, &mut self.flood, &mut self.admitted, &mut self.leaked] {
             meter.tick(interval);
         }
         self.regulars.tick(interval.seconds);
-        self.read_peak(elapsed);
+        self.read_peak(elapsed_ms);
         self.close_leaks();
         if self.is_trial() || (had_flood_in_interval && self.flood.rate.exceeds(release_rate)) {
             self.flooded_at = now;
@@ -306,8 +313,8 @@ impl Armed {
         (now - self.flooded_at > timeout_ms).then_some(Ending::Expired)
     }
 
-    fn read_peak(&mut self, elapsed: i64) {
-        self.open_reading.covered_ms += elapsed;
+    fn read_peak(&mut self, elapsed_ms: i64) {
+        self.open_reading.covered_ms += elapsed_ms;
         if self.open_reading.covered_ms >= READING_MS && !self.is_proposed {
             let OpenReading { volume, covered_ms } = std::mem::take(&mut self.open_reading);
             self.rate = volume.scaled(1e3 / covered_ms as f64);

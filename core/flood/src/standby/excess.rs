@@ -28,7 +28,7 @@ const IDLE_MS: i64 = 5_000;
 pub(super) struct Excesses(BTreeMap<(Rule, Wait), Excess>);
 
 impl Excesses {
-    /// Returns `None` if a new excess has no room.
+    /// Returns the excess of this rule and wait, which it adds if necessary. Returns `None` if a new excess has no room.
     pub fn of(&mut self, wide: Rule, wait: Wait, now: i64) -> Option<&mut Excess> {
         if self.0.len() >= MAX_EXCESSES && !self.0.contains_key(&(wide, wait)) {
             return None;
@@ -48,7 +48,7 @@ impl Excesses {
         self.0.iter().filter(|(_, excess)| excess.is_positive()).map(|((wide, _), _)| *wide)
     }
 
-    /// A node with many services must keep room for the one that is attacked next.
+    /// Removes the excesses at zero if the table is full. A node with many services must keep room for the one that is attacked next.
     pub fn make_room(&mut self) {
         if self.0.len() >= MAX_EXCESSES {
             self.0.retain(|_, excess| excess.is_positive());
@@ -75,7 +75,7 @@ pub(super) struct Excess {
     pub began: i64,
     latest: i64,
     /// The time in which its first samples arrived. It is long if the agent was busy, as with a new plan.
-    first_interval: i64,
+    first_interval_ms: i64,
     /// The last arrival that exceeded the threshold.
     exceeded_at: Option<i64>,
     /// Its packets and bits so far.
@@ -125,7 +125,7 @@ impl Excess {
         self.volume = Rate::default();
         self.began = arrived;
         self.latest = arrived;
-        self.first_interval = 0;
+        self.first_interval_ms = 0;
         self.active_at = None;
     }
 
@@ -134,11 +134,11 @@ impl Excess {
     }
 
     /// Subtracts the traffic that the threshold allows in an interval. Returns true if there is a flood.
-    pub fn trips_after(&mut self, allowed: f64, interval: i64) -> bool {
-        if self.first_interval == 0 {
-            self.first_interval = interval;
+    pub fn end_interval(&mut self, allowed_seconds: f64, interval_ms: i64) -> bool {
+        if self.first_interval_ms == 0 {
+            self.first_interval_ms = interval_ms;
         }
-        self.seconds = (self.seconds - allowed).max(0.0);
+        self.seconds = (self.seconds - allowed_seconds).max(0.0);
         if self.seconds > EXCEEDING_SAMPLES * self.last_load
             && let Some(last) = self.samples.back()
         {
@@ -151,8 +151,8 @@ impl Excess {
     pub fn proposal(&self, rule: Rule) -> Proposal {
         let samples = self.samples.iter().map(|kept| &kept.sample);
         let samples = samples.filter(|sample| rule.matches(&sample.packet)).cloned().collect();
-        let lasted = self.first_interval.max(1) + self.latest - self.began;
-        Proposal { rule, samples, began: self.began, rate: self.volume.scaled(1e3 / lasted as f64) }
+        let lasted_ms = self.first_interval_ms.max(1) + self.latest - self.began;
+        Proposal { rule, samples, began: self.began, rate: self.volume.scaled(1e3 / lasted_ms as f64) }
     }
 
     /// Notes when the port of a sample had last sent, as of the sample's arrival.

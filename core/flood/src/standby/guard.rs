@@ -22,7 +22,7 @@ use crate::tuning::TUNING;
 
 /// The number of defences that one protection can have, besides its limits. As many ended ones wait for their reports.
 const MAX_RULES: usize = 32;
-/// An ended rule is reported this often, because nothing confirms a report.
+/// An ended rule is reported this many times, because nothing confirms a report.
 const FINAL_REPORTS: u32 = 30;
 
 #[derive(Default)]
@@ -48,8 +48,10 @@ impl Guard {
         self.limits.configure(settings);
         let mut endings = Vec::new();
         for armed in &mut self.armed {
-            let stays = self.knowledge.allows(&armed.rule)
-                && armed.limit.as_mut().is_none_or(|limit| limit.adapt(&armed.rule, settings));
+            let mut stays = self.knowledge.allows(&armed.rule);
+            if stays && let Some(limit) = &mut armed.limit {
+                stays = limit.adapt(&armed.rule, settings);
+            }
             if stays {
                 armed.is_proposed = !is_enforced(armed, &self.knowledge);
             }
@@ -62,31 +64,31 @@ impl Guard {
         &self.knowledge.settings
     }
 
-    /// Takes the samples of the last `elapsed`. Call it about every 50 ms. Returns true if the data plane needs the rules again,
+    /// Takes the samples of the last `elapsed_ms`. Call it about every 50 ms. Returns true if the data plane needs the rules again,
     /// which it does every second while there are any.
     pub fn tick<'a>(
         &mut self,
         samples: impl Iterator<Item = &'a NodeSample>,
         node: &dyn Node,
-        elapsed: i64,
+        elapsed_ms: i64,
         now: i64,
     ) -> bool {
-        self.waiting.begin(elapsed, now);
-        self.limits.begin(elapsed, now);
+        self.waiting.begin(elapsed_ms, now);
+        self.limits.begin(elapsed_ms, now);
         let samples = Vec::from_iter(samples);
         let threshold = self.knowledge.settings.packets_per_second;
         let spares_more =
-            self.defences.syn_challenge.find_shared_sources(&samples, threshold, node, elapsed, now);
+            self.defences.syn_challenge.find_shared_sources(&samples, threshold, node, elapsed_ms, now);
         self.has_changed |= spares_more && !self.armed.is_empty();
         for sample in samples {
             self.receive(sample, node, now);
         }
-        self.follow_rules(node, elapsed, now);
+        self.follow_rules(node, elapsed_ms, now);
         for wait in Wait::ALL {
             let covered_ms = self.judge_due(wait, node, now);
-            self.arm_tripped(wait, covered_ms, elapsed, node, now);
+            self.arm_tripped(wait, covered_ms, elapsed_ms, node, now);
         }
-        self.arm_limits(elapsed, now);
+        self.arm_limits(elapsed_ms, now);
         if now - self.tidied_at >= SECOND {
             self.tidy(node, now);
         }
@@ -132,7 +134,7 @@ impl Guard {
     fn judge_due(&mut self, wait: Wait, node: &dyn Node, now: i64) -> i64 {
         let mut covered_ms = 0;
         while let Some(batch) = self.waiting.next_due(wait, now) {
-            covered_ms += batch.elapsed;
+            covered_ms += batch.elapsed_ms;
             for waiter in batch.waiters {
                 self.judge(waiter, wait, batch.read_at, node, now);
             }
@@ -140,7 +142,7 @@ impl Guard {
         covered_ms
     }
 
-    fn follow_rules(&mut self, node: &dyn Node, elapsed: i64, now: i64) {
+    fn follow_rules(&mut self, node: &dyn Node, elapsed_ms: i64, now: i64) {
         let hold_down_ms = i64::try_from(self.knowledge.settings.hold_down_ms).unwrap_or(i64::MAX);
         let data_plane_settings = |armed: &Armed| {
             (armed.has_trickle, armed.truncated, armed.passed_lengths.clone(), armed.passes_stubs)
@@ -148,7 +150,7 @@ impl Guard {
         let mut endings = Vec::new();
         for armed in &mut self.armed {
             let before = data_plane_settings(armed);
-            let own_ending = armed.tick(node, hold_down_ms, elapsed, now);
+            let own_ending = armed.tick(node, hold_down_ms, elapsed_ms, now);
             self.has_changed |= data_plane_settings(armed) != before;
             let defence = self.defences.against(armed.rule.traffic);
             let ending = defence.and_then(|defence| defence.check(armed, &mut self.knowledge, node, now));
@@ -181,8 +183,8 @@ impl Guard {
         true
     }
 
-    fn arm_limits(&mut self, elapsed: i64, now: i64) {
-        for armed in self.limits.tick(&mut self.armed, &self.knowledge.settings, elapsed, now) {
+    fn arm_limits(&mut self, elapsed_ms: i64, now: i64) {
+        for armed in self.limits.tick(&mut self.armed, &self.knowledge.settings, elapsed_ms, now) {
             let is_guess = armed
                 .limit
                 .as_ref()
@@ -204,7 +206,7 @@ impl Guard {
         self.end(endings, now);
     }
 
-    /// `endings` is empty, or has one element for each armed rule.
+    /// Ends each armed rule that has an ending. `endings` is empty, or has one element for each armed rule.
     fn end(&mut self, endings: Vec<Option<Ending>>, now: i64) {
         let mut endings = endings.into_iter();
         for armed in std::mem::take(&mut self.armed) {
@@ -218,6 +220,7 @@ impl Guard {
 
     fn end_rule(&mut self, mut armed: Armed, ending: Ending, now: i64) {
         self.has_changed = true;
+        // A trial that ends has not found a flood, so the leader gets no report.
         if armed.is_trial() {
             self.knowledge.signs.confirm(Sign::NeedsNoTruncation(armed.rule.target.addr()), now);
             return;

@@ -56,6 +56,7 @@ impl Knowledge {
         overlapping.map(|(_, divisor)| *divisor).fold(1, u32::max)
     }
 
+    /// Whether the settings have the rule's defence and its target, and no user has rejected its traffic.
     pub fn allows(&self, rule: &Rule) -> bool {
         let Standby { targets, rejections, .. } = &self.settings;
         let description = rule.traffic.description();
@@ -114,6 +115,7 @@ impl Knowledge {
             || self.signs.has(Sign::Listened(address, port))
     }
 
+    /// Notes what the node's reaction shows about the packet's address and port.
     pub fn learn(&mut self, packet: &Packet, reaction: Reaction, now: i64) {
         if reaction.is_visible() {
             self.signs.see(Sign::Sends(packet.destination()), now);

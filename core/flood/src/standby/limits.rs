@@ -36,7 +36,7 @@ pub(super) struct Limits {
     interval_start: i64,
 }
 
-/// Returns the rule whose limit would count the sample.
+/// Returns the rule whose limit would count the sample. A packet of full size belongs to a transfer, and is no request.
 pub(super) fn rule_for(sample: &NodeSample, node: &dyn Node) -> Option<Rule> {
     let packet = &sample.packet;
     let has_reached_limit =
@@ -75,9 +75,9 @@ impl Limits {
     }
 
     /// Call it before the samples of an interval.
-    pub fn begin(&mut self, elapsed: i64, now: i64) {
-        self.age_ms += elapsed;
-        self.interval_start = now - elapsed;
+    pub fn begin(&mut self, elapsed_ms: i64, now: i64) {
+        self.age_ms += elapsed_ms;
+        self.interval_start = now - elapsed_ms;
     }
 
     /// Whether a sample counts as soon as it arrives. Without a limit, a new flow counts only once the node has served it.
@@ -113,14 +113,14 @@ impl Limits {
     }
 
     /// Ends an interval, and updates the limits among `armed`. Returns the rules that are new, and the proposals that still hold.
-    pub fn tick(&mut self, armed: &mut [Armed], settings: &Standby, elapsed: i64, now: i64) -> Vec<Armed> {
+    pub fn tick(&mut self, armed: &mut [Armed], settings: &Standby, elapsed_ms: i64, now: i64) -> Vec<Armed> {
         let enforced = armed.iter_mut().filter(|armed| armed.limit.is_some() && !armed.is_proposed);
         let mut enforced: BTreeMap<Rule, &mut Armed> = enforced.map(|armed| (armed.rule, armed)).collect();
         let mut needed = Vec::new();
         self.services.retain(|rule, service| {
             match enforced.get_mut(rule) {
-                Some(armed) => service.follow_limit(armed, elapsed, now),
-                None => needed.extend(service.watch(*rule, settings, elapsed, now)),
+                Some(armed) => service.follow_limit(armed, elapsed_ms, now),
+                None => needed.extend(service.watch(*rule, settings, elapsed_ms, now)),
             }
             !service.is_idle(now)
         });

@@ -7,11 +7,11 @@ use crate::detect::{CapturedPacket, Rate};
 use crate::mine::{Packet, Reaction};
 
 pub trait Node {
-    /// Returns the node's reaction so far to a packet of this flow that arrived `age` ago.
-    fn reaction(&self, flow: u64, age: i64) -> Reaction;
+    /// Returns the node's reaction so far to a packet of this flow that arrived `age_ms` ago.
+    fn reaction(&self, flow: u64, age_ms: i64) -> Reaction;
 
     /// Whether that reaction was the DNS answer NXDOMAIN.
-    fn lacks_name(&self, flow: u64, age: i64) -> bool;
+    fn lacks_name(&self, flow: u64, age_ms: i64) -> bool;
 
     /// Whether only incoming packets keep this wanted flow alive.
     fn is_one_sided(&self, flow: u64) -> bool;

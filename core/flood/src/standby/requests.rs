@@ -70,7 +70,8 @@ impl Requests {
 
 fn differs_in_length(usual: &[&Packet], proposal: &Proposal) -> bool {
     let Some((_, share)) = lengths_of(usual, proposal) else { return false };
-    // This bounds the chance that so many of a crowd's requests span the lengths of so small a share of it.
+    // If the flood were a crowd, the usual requests would be a random sample of it. This bounds the chance that the range of their
+    // lengths then covers so small a share of the flood.
     let chance = usual.len() as f64 * share.max(TUNING.leak_share).powi(usual.len() as i32 - 1);
     share < 1.0 - TUNING.false_positive_share && chance < MAX_CHANCE
 }

@@ -140,6 +140,7 @@ impl Rule {
             packet_class::SEGMENT => Some(flags(SYN, 0)),
             packet_class::REQUEST if self.protocol() == TCP => Some(flags(SYN | RST | PSH, PSH)),
             packet_class::LATER_FRAGMENT => Some(Condition::equal(Field::Fragment, Fragment::Later as u8)),
+            // The type is in the high byte, and the code is 0.
             packet_class::ECHO_REQUEST => Some(Condition::equal(Field::Icmp, echo_type << 8)),
             _ => None,
         }

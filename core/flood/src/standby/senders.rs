@@ -47,7 +47,7 @@ impl Sender {
         self.served * 1e3 >= TUNING.busy_source_per_second * (self.last_seen - self.first_seen) as f64
     }
 
-    /// A few answers do not count, because another client may share its address.
+    /// Whether the node ignores nearly all of its packets. A few answers do not count, because another client may share its address.
     fn is_one_way(&self) -> bool {
         self.served < TUNING.overload_answer_share * self.ignored
     }

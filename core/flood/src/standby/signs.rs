@@ -113,7 +113,8 @@ impl Signs {
         })
     }
 
-    /// A resolver's own requests leave a sign at every port. In a crowded table, the rarely seen ones therefore make room.
+    /// Removes the signs whose lifetime is over. A crowded table also loses rarely seen ones, because a resolver's own requests leave a
+    /// sign at every port.
     pub fn expire(&mut self, now: i64) {
         let is_crowded = self.0.len() > CAPACITY / 2;
         self.0.retain(|sign, sightings| {

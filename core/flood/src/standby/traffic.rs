@@ -12,7 +12,7 @@ use sluice_plan::StandbyDefence::{
 };
 use sluice_plan::protocol::{ICMP, ICMPV6, TCP, UDP};
 
-use crate::mine::{self, DNS_PORT, Field, Fragment, Packet};
+use crate::mine::{self, DNS_PORT, Field, Fragment, Packet, icmp_type_of};
 
 /// The vector of a limit for requests.
 pub const REQUESTS_VECTOR: &str = "requests";
@@ -179,7 +179,7 @@ pub(super) fn class_of(packet: &Packet) -> Option<u8> {
         protocol @ (ICMP | ICMPV6) => {
             let echo_type = if protocol == ICMP { mine::ECHO_REQUEST } else { mine::ECHO_REQUEST_V6 };
             let type_and_code = Field::Icmp.read(packet)?;
-            (type_and_code >> 8 == echo_type).then_some(ECHO_REQUEST)
+            (icmp_type_of(type_and_code) == echo_type).then_some(ECHO_REQUEST)
         }
         _ => Some(OTHER),
     }

@@ -38,6 +38,7 @@ impl Probe {
 }
 
 impl Trickle {
+    /// Starts to follow the sample's flow. `was_answered` says that the node answered the flood before it had a rule.
     pub fn add(&mut self, sample: &NodeSample, was_answered: bool, now: i64) {
         let Some(flow) = sample.flow else { return };
         self.probes.push_back(Probe {
@@ -50,6 +51,7 @@ impl Trickle {
         self.probes.drain(..self.probes.len().saturating_sub(KEPT_PROBES));
     }
 
+    /// Updates the reactions that can still change.
     pub fn poll(&mut self, node: &dyn Node, now: i64) {
         if now - self.polled_at < POLL_INTERVAL_MS {
             return;
@@ -73,6 +75,7 @@ impl Trickle {
         self.probes.is_empty()
     }
 
+    /// Whether the node has accepted most packets in any run of [`RUN_LENGTH`].
     pub fn is_accepted(&self) -> bool {
         let outcomes: Vec<bool> = self.probes.iter().map(Probe::is_accepted).collect();
         outcomes.windows(RUN_LENGTH).any(|run| {

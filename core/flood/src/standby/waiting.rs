@@ -6,7 +6,7 @@ use std::ops::Range;
 use super::node::NodeSample;
 use super::rule::Rule;
 
-/// The interval of reports and of other work that need not be prompt.
+/// One second in milliseconds. It is the interval of reports and of other work that need not be prompt.
 pub(super) const SECOND: i64 = 1_000;
 
 /// The time that the node gets for its reaction.
@@ -46,7 +46,7 @@ pub(super) struct Waiter {
 pub(super) struct Batch {
     pub read_at: i64,
     /// The length of the interval.
-    pub elapsed: i64,
+    pub elapsed_ms: i64,
     pub waiters: Vec<Waiter>,
 }
 
@@ -56,9 +56,9 @@ pub(super) struct Waiting([VecDeque<Batch>; Wait::ALL.len()]);
 
 impl Waiting {
     /// Starts the batches of an interval. An empty batch still accounts for its time.
-    pub fn begin(&mut self, elapsed: i64, now: i64) {
+    pub fn begin(&mut self, elapsed_ms: i64, now: i64) {
         for queue in &mut self.0 {
-            queue.push_back(Batch { read_at: now, elapsed, waiters: Vec::new() });
+            queue.push_back(Batch { read_at: now, elapsed_ms, waiters: Vec::new() });
         }
     }
 

@@ -53,12 +53,12 @@ impl World {
                 self.number += 1;
                 let (number, is_client) =
                     (scattered(self.number), at * CLIENT_SAMPLES % (CLIENT_SAMPLES + extra) < CLIENT_SAMPLES);
-                let one = if is_client {
+                let packet = if is_client {
                     client(number, CLIENTS, self.server)
                 } else {
                     sampled(number, self.server)
                 };
-                one.send(&mut self.detector, self.now);
+                packet.send(&mut self.detector, self.now);
             }
             self.now += TICK_MS;
             for finding in self.detector.tick(self.now).into_iter().filter_map(|suspect| suspect.analyse()) {

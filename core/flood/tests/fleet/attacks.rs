@@ -10,9 +10,10 @@ use crate::detection::defences::imitation;
 use crate::detection::world::Sampled;
 
 fn attacks(fleet: &Fleet) -> Vec<Attack> {
-    let mut found = Vec::from_iter(fleet.ledger.records().iter().filter_map(|record| record.attack.clone()));
-    found.dedup();
-    found
+    let mut attacks =
+        Vec::from_iter(fleet.ledger.records().iter().filter_map(|record| record.attack.clone()));
+    attacks.dedup();
+    attacks
 }
 
 fn assert_is(attack: &Attack, began: i64, ended: i64, peak: f64) {

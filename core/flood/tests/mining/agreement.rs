@@ -27,8 +27,8 @@ fn cases(random: &mut StdRng) -> Vec<(Pattern, Vec<Frame>)> {
         let frames = flood.frames(random, 200, is_ipv6);
         // Copies of one frame give a pattern in which every field is fixed.
         for attack in [frames.clone(), vec![frames[0].clone(); 100]] {
-            let found = mine(&sample(&attack), &baseline, &Options::default()).patterns;
-            cases.extend(found.into_iter().map(|pattern| (pattern, [&attack[..100], &others].concat())));
+            let patterns = mine(&sample(&attack), &baseline, &Options::default()).patterns;
+            cases.extend(patterns.into_iter().map(|pattern| (pattern, [&attack[..100], &others].concat())));
         }
     }
     assert!(cases.len() > 3 * FLOODS.len());

@@ -35,16 +35,20 @@ impl Case<'_> {
         let random = &mut StdRng::seed_from_u64(seed);
         let analysis = self.mine(random);
         let dropped = |packets: Vec<Packet>| {
-            packets.iter().filter(|packet| analysis.patterns.iter().any(|one| one.matches(packet))).count()
+            packets
+                .iter()
+                .filter(|packet| analysis.patterns.iter().any(|pattern| pattern.matches(packet)))
+                .count()
         };
         let lost = dropped(sample(&self.clients.frames(random, 1000)));
         let check = |flood: &&Flood| {
             let recall = dropped(sample(&flood.frames(random, 1000, self.clients.is_ipv6)));
             let is_named = analysis.patterns.iter().any(|pattern| pattern.vector().starts_with(flood.vector));
-            let found: Vec<_> = analysis.patterns.iter().map(|one| (one.vector(), one.tcpdump())).collect();
+            let descriptions: Vec<_> =
+                analysis.patterns.iter().map(|pattern| (pattern.vector(), pattern.tcpdump())).collect();
             (recall < 950 || lost > 0 || !is_named).then(|| {
                 format!(
-                    "{}, seed {seed}, {:?}, {} hosts: {recall} dropped, {lost} lost, {found:?}, {:?}",
+                    "{}, seed {seed}, {:?}, {} hosts: {recall} dropped, {lost} lost, {descriptions:?}, {:?}",
                     flood.name, self.sizes, self.clients.hosts, analysis.remainder
                 )
             })
@@ -97,11 +101,11 @@ fn the_limits_on_patterns_and_payload_entries_hold() {
     };
     for limit in 0..3 {
         let mut entries = BTreeSet::new();
-        for found in analysis(Options { max_payload_entries: Some(limit), ..Options::default() }).patterns {
-            let found = export_mined_match(&found.to_match());
-            entries.extend(found.payload.iter().map(|entry| format!("{entry:?}")));
-            entries.extend(found.tcp_window.map(|window| format!("window {window}")));
-            entries.extend(found.ip_id.map(|id| format!("id {id}")));
+        for pattern in analysis(Options { max_payload_entries: Some(limit), ..Options::default() }).patterns {
+            let exported = export_mined_match(&pattern.to_match());
+            entries.extend(exported.payload.iter().map(|entry| format!("{entry:?}")));
+            entries.extend(exported.tcp_window.map(|window| format!("window {window}")));
+            entries.extend(exported.ip_id.map(|id| format!("id {id}")));
         }
         assert_eq!(entries.len(), limit);
         let few = analysis(Options { max_patterns: Some(limit), ..Options::default() });

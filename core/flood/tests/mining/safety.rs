@@ -15,8 +15,12 @@ fn patterns(random: &mut StdRng, surge: Vec<Frame>, usual: Clients, baseline: us
     let baseline = sample(&usual.frames(random, baseline));
     let analyses = [None, Some(0.9)]
         .map(|excess_share| mine(&attack, &baseline, &Options { excess_share, ..Options::default() }));
-    assert!(analyses.iter().all(|one| !one.patterns.is_empty() || one.remainder.is_some()));
-    analyses.iter().flat_map(|one| &one.patterns).map(|pattern| format!("{:?}", pattern.to_match())).collect()
+    assert!(analyses.iter().all(|analysis| !analysis.patterns.is_empty() || analysis.remainder.is_some()));
+    analyses
+        .iter()
+        .flat_map(|analysis| &analysis.patterns)
+        .map(|pattern| format!("{:?}", pattern.to_match()))
+        .collect()
 }
 
 #[test]
@@ -38,10 +42,10 @@ fn a_flash_crowd_of_new_clients_gets_no_pattern() {
         let (size, baseline) =
             ([200, 1000][random.random_range(0..2)], [0, 300, 600, 3000][random.random_range(0..4)]);
         let surge = crowd.frames(random, size);
-        let found = patterns(random, surge, usual, baseline);
-        if !found.is_empty() {
+        let mined = patterns(random, surge, usual, baseline);
+        if !mined.is_empty() {
             failures.push(format!(
-                "seed {seed}, {crowd:?}, baseline {baseline} of {} hosts: {found:?}",
+                "seed {seed}, {crowd:?}, baseline {baseline} of {} hosts: {mined:?}",
                 usual.hosts
             ));
         }
@@ -146,9 +150,9 @@ fn resets_that_clients_also_send_are_not_dropped_with_a_reflection() {
     };
     let resets = [80, 443].map(reset);
     let baseline = sample(&[FEW.frames(random, 1000), resets.to_vec()].concat());
-    let found = mine(&flood, &baseline, &Options::default()).patterns;
-    assert_eq!(found[0].vector(), "syn-ack-reflection");
-    assert!(found.iter().all(|pattern| sample(&resets).iter().all(|reset| !pattern.matches(reset))));
+    let mined = mine(&flood, &baseline, &Options::default()).patterns;
+    assert_eq!(mined[0].vector(), "syn-ack-reflection");
+    assert!(mined.iter().all(|pattern| sample(&resets).iter().all(|reset| !pattern.matches(reset))));
 }
 
 #[test]

@@ -129,8 +129,8 @@ fn mined_on_a_node(no_such_name: bool) -> (Vec<Pattern>, Vec<sluice_flood::mine:
     let mut random = StdRng::seed_from_u64(7);
     let mut answered = |names: &[&str], count, no_such_name| {
         let packets = sample(&queries(&mut random, names, &[A, 28], count)).into_iter();
-        Vec::from_iter(packets.map(|one| {
-            one.with_reaction(sluice_flood::mine::Reaction::Answered).with_dns_answer(Some(no_such_name))
+        Vec::from_iter(packets.map(|packet| {
+            packet.with_reaction(sluice_flood::mine::Reaction::Answered).with_dns_answer(Some(no_such_name))
         }))
     };
     let baseline = answered(&["www.victim.example", "autodiscover.victim.example"], 1000, false);

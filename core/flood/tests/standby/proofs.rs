@@ -28,7 +28,7 @@ fn game_server() -> World {
 }
 
 fn count(world: &World, treatment: Treatment) -> usize {
-    world.treatments.iter().filter(|one| **one == treatment).count()
+    world.treatments.iter().filter(|recorded| **recorded == treatment).count()
 }
 
 #[test]

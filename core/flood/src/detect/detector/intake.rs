@@ -22,7 +22,8 @@ impl Detector {
     fn observe_sample(&mut self, sample: &Sample, witness: &Witness, warm_at: Option<i64>, now: i64) {
         let Some(packet) = packet_of(sample) else { return };
         let Some(nets) = self.settings.nets_of(packet.destination()) else { return };
-        let is_replaced_by_backend = self.backends.replace(sample, packet.destination(), now);
+        self.backends.observe(sample, packet.destination(), now);
+        let is_replaced_by_backend = self.backends.replaces(sample, packet.destination());
         self.reject_matching_flow_specs(sample, &packet);
 
         let is_defended = sample.fate == Fate::Defended;
@@ -38,12 +39,14 @@ impl Detector {
             if !is_replaced_by_backend {
                 watch.add(sample, witness, &packet, pattern);
             }
+            // The samples of a known flood count towards an anomaly only until the miner has had its chance to refine the rule.
             if !watch.awaits_miner(flood.kind) {
                 return;
             }
         }
 
         let is_dropped = sample.fate == Fate::Dropped;
+        // A packet that a node drops has still used the uplink.
         let fills_uplink = self.settings.guards_uplink && *witness != Witness::Switches;
         if is_replaced_by_backend || (is_dropped && !fills_uplink) {
             return;

@@ -81,12 +81,14 @@ impl Detector {
         merged
     }
 
-    /// Returns `None` while the anomaly has too few samples.
+    /// Collects the samples of an anomaly, and schedules its next analysis. Returns `None` while it has too few samples.
+    ///
+    /// It also lowers the nodes' threshold if the flood is spread thinly.
     pub(super) fn suspect(&mut self, net: IpNet, now: i64) -> Option<Suspect> {
         let target = self.targets.get_mut(&net)?;
-        let since = target.anomaly_start()?;
-        let lasted_ms = now - since;
-        let flood_start = since - LEAD_MS;
+        let anomaly_start = target.anomaly_start()?;
+        let lasted_ms = now - anomaly_start;
+        let flood_start = anomaly_start - LEAD_MS;
 
         let mut draw = |start, is_chosen: &dyn Fn(&RecentSample) -> bool| {
             let mut samples = self.recent.draw(start, &mut self.random, is_chosen);
@@ -157,6 +159,7 @@ fn is_carpet(whole: &Anomaly, parts: &[Anomaly]) -> bool {
     parts.len() >= MIN_CARPET_PARTS || rate_of_parts < whole.packets_per_second() / 2.0
 }
 
+/// Returns the pause before the next analysis.
 /// The first retries come quickly. An anomaly that persists has no pattern, and is analysed less often.
 fn retry_delay_ms(lasted_ms: i64, has_enough_samples: bool) -> i64 {
     let shortest = if has_enough_samples { MIN_RETRY_DELAY_MS } else { 0 };
@@ -166,7 +169,9 @@ fn retry_delay_ms(lasted_ms: i64, has_enough_samples: bool) -> i64 {
 /// Removes the samples that a mined rule matches. A sample for which a node has proposed a rule counts as defended.
 fn apply_known_floods(samples: &mut Vec<AttackSample>, settings: &Settings) {
     samples.retain_mut(|sample| {
-        let Some((position, _)) = settings.flood_of(&sample.packet, false) else { return true };
+        // The node's armed rules do not count here, because their samples are already marked.
+        let is_defended = false;
+        let Some((position, _)) = settings.flood_of(&sample.packet, is_defended) else { return true };
         sample.is_defended = true;
         settings.known[position].kind != RuleKind::Mined
     });

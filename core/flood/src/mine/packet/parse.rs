@@ -7,12 +7,22 @@ use std::sync::Arc;
 
 use super::{
     Chain, Content, DCCP, EXTENSIONS, FRAGMENT_HEADER, Fragment, PORTED, Packet, Prefix, Question, SCTP, SYN,
-    Syn, TCP, UDP,
+    Syn, TCP, TCP_FLAGS_OFFSET, UDP,
 };
 use crate::mine::reaction::Reaction;
 
 const VLAN_TAGS: [u16; 3] = [0x8100, 0x88a8, 0x9100];
+const MAX_VLAN_TAGS: usize = 2;
+const VLAN_TAG_BYTES: usize = 4;
+/// The place of the EtherType in a frame without VLAN tags.
+const ETHER_TYPE_OFFSET: usize = 12;
+const IPV4_HEADER: usize = 20;
+const IPV6_HEADER: usize = 40;
+/// The parts of the IPv4 header's field for fragments.
+const FRAGMENT_OFFSET_MASK: u16 = 0x1fff;
+const MORE_FRAGMENTS: u16 = 0x2000;
 const MAX_EXTENSIONS: usize = 8;
+const HOP_BY_HOP_HEADER: u8 = 0;
 const AUTHENTICATION_HEADER: u8 = 51;
 const UDP_HEADER: usize = 8;
 const ETHER_TYPE_IPV4: u16 = 0x0800;
@@ -29,10 +39,10 @@ struct HeaderLengths {
 }
 
 pub(super) fn ethernet(frame: &[u8], wire: usize) -> Option<Packet> {
-    let mut offset = 12;
-    for _ in 0..2 {
+    let mut offset = ETHER_TYPE_OFFSET;
+    for _ in 0..MAX_VLAN_TAGS {
         if VLAN_TAGS.contains(&u16_at(frame, offset)?) {
-            offset += 4;
+            offset += VLAN_TAG_BYTES;
         }
     }
     let ether_type = u16_at(frame, offset)?;
@@ -45,18 +55,22 @@ pub(super) fn ethernet(frame: &[u8], wire: usize) -> Option<Packet> {
 }
 
 fn ipv4(bytes: &[u8], wire: usize) -> Option<Packet> {
-    let header = bytes.first_chunk::<20>()?;
+    let header = bytes.first_chunk::<IPV4_HEADER>()?;
+    let version = header[0] >> 4;
     let header_length = usize::from(header[0] & 0x0f) * 4;
-    if header[0] >> 4 != 4 || header_length < 20 || header_length > wire {
+    if version != 4 || header_length < IPV4_HEADER || header_length > wire {
         return None;
     }
     let source = *header[12..].first_chunk::<4>()?;
     let destination = *header[16..].first_chunk::<4>()?;
-    let mut packet = bare(source.into(), destination.into(), header[9], header[8], u16_at(header, 2)?);
+    let total_length = u16_at(header, 2)?;
+    let ttl = header[8];
+    let protocol = header[9];
+    let mut packet = bare(source.into(), destination.into(), protocol, ttl, total_length);
     let fragment = u16_at(header, 6)?;
-    packet.fragment = fragment_kind(fragment & 0x1fff, fragment & 0x2000 != 0);
+    packet.fragment = fragment_kind(fragment & FRAGMENT_OFFSET_MASK, fragment & MORE_FRAGMENTS != 0);
     packet.ip_id = u16_at(header, 4);
-    packet.has_ip_options = header_length > 20;
+    packet.has_ip_options = header_length > IPV4_HEADER;
     let end = usize::from(packet.length).clamp(header_length, wire);
     transport(&mut packet, captured(bytes, header_length, end), end - header_length);
     read_content(&mut packet, captured(bytes, 0, end), header_length, end);
@@ -64,17 +78,20 @@ fn ipv4(bytes: &[u8], wire: usize) -> Option<Packet> {
 }
 
 fn ipv6(bytes: &[u8], wire: usize) -> Option<Packet> {
-    let header = bytes.first_chunk::<40>()?;
-    if header[0] >> 4 != 6 {
+    let header = bytes.first_chunk::<IPV6_HEADER>()?;
+    let version = header[0] >> 4;
+    if version != 6 {
         return None;
     }
     let payload_length = usize::from(u16_at(header, 4)?);
-    let is_jumbogram = payload_length == 0 && header[6] == 0;
-    let length = if is_jumbogram { wire } else { 40 + payload_length };
+    let next_header = header[6];
+    let hop_limit = header[7];
+    let is_jumbogram = payload_length == 0 && next_header == HOP_BY_HOP_HEADER;
+    let length = if is_jumbogram { wire } else { IPV6_HEADER + payload_length };
     let source = *header[8..].first_chunk::<16>()?;
     let destination = *header[24..].first_chunk::<16>()?;
-    let stated = u16::try_from(length).unwrap_or(u16::MAX);
-    let mut packet = bare(source.into(), destination.into(), header[6], header[7], stated);
+    let stated_length = u16::try_from(length).unwrap_or(u16::MAX);
+    let mut packet = bare(source.into(), destination.into(), next_header, hop_limit, stated_length);
     let end = length.min(wire);
     skip_extensions(&mut packet, captured(bytes, 0, end), end);
     packet.has_protocol = !EXTENSIONS.contains(&packet.protocol);
@@ -103,9 +120,11 @@ fn skip_extensions(packet: &mut Packet, bytes: &[u8], wire: usize) -> Option<()>
             return None;
         }
         if number == FRAGMENT_HEADER {
-            let field = u16_at(bytes, offset + 2)?;
+            let offset_and_flags = u16_at(bytes, offset + 2)?;
+            let fragment_offset = offset_and_flags >> 3;
+            let has_more = offset_and_flags & 1 != 0;
             packet.chain.fragment_at = Some(start);
-            match fragment_kind(field >> 3, field & 1 != 0) {
+            match fragment_kind(fragment_offset, has_more) {
                 Fragment::None => {}
                 kind => packet.fragment = kind,
             }
@@ -122,6 +141,7 @@ fn skip_extensions(packet: &mut Packet, bytes: &[u8], wire: usize) -> Option<()>
     Some(())
 }
 
+/// Stores the start of the transport header and of the payload in the packet. A later fragment has neither.
 fn transport(packet: &mut Packet, bytes: &[u8], wire: usize) {
     if packet.fragment == Fragment::Later {
         return;
@@ -140,6 +160,7 @@ fn transport(packet: &mut Packet, bytes: &[u8], wire: usize) {
 }
 
 fn header_lengths(packet: &Packet, bytes: &[u8]) -> HeaderLengths {
+    // A header states its length in words of four bytes, in the upper bits of the byte at `offset`.
     let stated_length =
         |offset: usize, shift: u8| bytes.get(offset).map_or(0, |words| usize::from(words >> shift) * 4);
     match packet.protocol {
@@ -164,7 +185,7 @@ fn read_content(packet: &mut Packet, bytes: &[u8], start: usize, wire: usize) {
     };
     let content = match packet.protocol {
         UDP if packet.has_header => question().map(Content::Question),
-        TCP if packet.transport.number(13, 1).is_some_and(|flags| flags as u8 & SYN != 0) => {
+        TCP if packet.transport.number(TCP_FLAGS_OFFSET, 1).is_some_and(|flags| flags as u8 & SYN != 0) => {
             Syn::parse(bytes, packet.has_data).map(Content::Syn)
         }
         _ => None,
@@ -172,6 +193,7 @@ fn read_content(packet: &mut Packet, bytes: &[u8], start: usize, wire: usize) {
     packet.content = content.map(Arc::new);
 }
 
+/// Returns a packet that has only these fields of its IP header.
 fn bare(source: IpAddr, destination: IpAddr, protocol: u8, ttl: u8, length: u16) -> Packet {
     Packet {
         source,

@@ -4,6 +4,8 @@ const HEADER: usize = 12;
 const MAX_LABEL: u8 = 63;
 /// The longest name on the wire, without the zero that ends it.
 const MAX_NAME: usize = 254;
+/// The bytes that follow the labels of a name: a zero, the type and the class.
+const AFTER_NAME: usize = 5;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Question {
@@ -17,7 +19,8 @@ impl Question {
     /// Reads the captured `bytes` of a UDP payload that had `wire` bytes. Returns `None` if it has no readable question.
     pub fn parse(bytes: &[u8], wire: usize) -> Option<Question> {
         let (header, body) = bytes.split_first_chunk::<HEADER>()?;
-        if header[4..6] == [0, 0] {
+        let question_count = u16::from_be_bytes([header[4], header[5]]);
+        if question_count == 0 {
             return None;
         }
         let mut end = 0;
@@ -27,8 +30,7 @@ impl Question {
                 return None;
             }
         }
-        // The name is followed by a zero, the type and the class.
-        if HEADER + end + 5 > wire {
+        if HEADER + end + AFTER_NAME > wire {
             return None;
         }
         let kind = body.get(end + 1..end + 3).map(|kind| u16::from_be_bytes([kind[0], kind[1]]));

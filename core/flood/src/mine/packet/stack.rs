@@ -88,6 +88,7 @@ impl Stack {
 
     /// True if a common operating system may send it.
     pub fn is_common(&self) -> bool {
+        // The SYN's main options must appear in this order, and some may be missing.
         let follows = |order: &[u8; 4]| {
             let mut rest = order.iter();
             let mut main = self.layout.kinds.iter().filter(|kind| order.contains(kind));

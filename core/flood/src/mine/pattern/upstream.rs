@@ -8,7 +8,7 @@ use sluice_plan::{FlowFragment, FlowRanges, FlowRule, flow_allows};
 
 use super::Pattern;
 use crate::mine::condition::{MAX_U16, gaps};
-use crate::mine::field::{Field, Range};
+use crate::mine::field::{Field, Range, icmp_code_of, icmp_type_of};
 use crate::mine::library::{self, ESSENTIAL_PORTS};
 use crate::mine::packet::{Fragment, GRE, ICMP, ICMPV6, Packet, TCP, UDP};
 use crate::mine::reaction::Reaction;
@@ -53,11 +53,12 @@ impl Pattern {
             }
     }
 
+    /// Whether a router can apply the whole pattern: it needs no flow and no defence, and FlowSpec has all of its conditions.
     fn is_stateless_and_exact(&self) -> bool {
         !self.needs_flow && self.defence.is_none() && self.flowspec().omitted.is_empty()
     }
 
-    /// Omits the conditions that FlowSpec lacks.
+    /// Returns the pattern as a FlowSpec rule, without its sources and without the conditions that FlowSpec lacks.
     fn widened(&self, destination: IpNet) -> FlowRule {
         let ranges = |field| {
             self.conditions
@@ -66,6 +67,7 @@ impl Pattern {
                 .unwrap_or_default()
         };
         let (mask, set) = self.conditions.tcp_flags().unwrap_or_default();
+        // The high byte of each value is the ICMP type.
         let mut icmp_types: FlowRanges =
             ranges(Field::Icmp).iter().map(|(first, last)| (first >> 8, last >> 8)).collect();
         icmp_types.dedup();
@@ -78,7 +80,7 @@ impl Pattern {
             source_ports: ranges(Field::SourcePort),
             icmp_types,
             icmp_codes: to_flow_ranges(
-                self.conditions.value(Field::Icmp).map(|value| (value & 0xff, value & 0xff)),
+                self.conditions.value(Field::Icmp).map(icmp_code_of).map(|code| (code, code)),
             ),
             tcp_set: set,
             tcp_unset: mask & !set,
@@ -88,6 +90,7 @@ impl Pattern {
         }
     }
 
+    /// Narrows the rule so that it spares DNS and NTP replies. Returns the reason if it could still drop clients.
     fn spare_clients(&self, rule: &mut FlowRule) -> Result<(), &'static str> {
         let reaction = self.evidence.reactions.unwrap_or_default().typical();
         let closes_port = self.conditions.exact(Field::DestinationPort).is_some()
@@ -153,15 +156,15 @@ impl Packet {
         let allows = |ranges: &FlowRanges, value: Option<u32>| {
             value.map_or(ranges.is_empty(), |value| flow_allows(ranges, value as u16))
         };
-        let flags = rule.tcp_set | rule.tcp_unset;
+        let tested_flags = rule.tcp_set | rule.tcp_unset;
         rule.destination.contains(&self.destination)
             && rule.source.is_none_or(|source| source.contains(&self.source))
             && allows(&rule.protocols, Field::Protocol.read(self))
             && allows(&rule.destination_ports, Field::DestinationPort.read(self))
             && allows(&rule.source_ports, Field::SourcePort.read(self))
-            && allows(&rule.icmp_types, Field::Icmp.read(self).map(|value| value >> 8))
-            && allows(&rule.icmp_codes, Field::Icmp.read(self).map(|value| value & 0xff))
-            && (flags == 0 || Field::TcpFlags(flags).read(self) == Some(rule.tcp_set.into()))
+            && allows(&rule.icmp_types, Field::Icmp.read(self).map(icmp_type_of))
+            && allows(&rule.icmp_codes, Field::Icmp.read(self).map(icmp_code_of))
+            && (tested_flags == 0 || Field::TcpFlags(tested_flags).read(self) == Some(rule.tcp_set.into()))
             && (rule.fragments.is_empty() || rule.fragments.contains(&FRAGMENTS[self.fragment as usize]))
     }
 }

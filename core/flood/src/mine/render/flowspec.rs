@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::text;
 use crate::mine::condition::{Condition, Conditions, MAX_U16};
-use crate::mine::field::Field;
+use crate::mine::field::{Field, icmp_code_of, icmp_type_of};
 use crate::mine::packet::Packet;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,17 +24,17 @@ pub struct FlowSpec {
 pub(crate) fn flowspec_holds(conditions: &Conditions, packet: &Packet) -> bool {
     conditions.iter().filter(|condition| is_in_flowspec(condition.field)).all(|condition| {
         match condition.field {
-            Field::Icmp if condition.value().is_none() => {
-                Field::Icmp.read(packet).is_some_and(|kind| icmp_types(condition).contains(&(kind >> 8)))
-            }
+            Field::Icmp if condition.value().is_none() => Field::Icmp
+                .read(packet)
+                .is_some_and(|kind| icmp_types(condition).contains(&icmp_type_of(kind))),
             _ => condition.holds(packet),
         }
     })
 }
 
-/// FlowSpec cannot pair several types with different codes, so such a rule lists only the types.
+/// Returns the ICMP types of a condition. FlowSpec cannot pair several types with different codes, so such a rule lists only the types.
 fn icmp_types(condition: &Condition) -> BTreeSet<u32> {
-    condition.ranges.iter().map(|(first, _)| first >> 8).collect()
+    condition.ranges.iter().map(|(first, _)| icmp_type_of(*first)).collect()
 }
 
 fn is_in_flowspec(field: Field) -> bool {
@@ -77,7 +77,7 @@ fn component(condition: &Condition, is_ipv6: bool) -> Option<String> {
         }
         Field::TcpFlags(mask) => tcp_flags(value as u8, mask),
         Field::Icmp if condition.value().is_some() => {
-            format!("icmp-type ={}; icmp-code ={};", value >> 8, value & 0xff)
+            format!("icmp-type ={}; icmp-code ={};", icmp_type_of(value), icmp_code_of(value))
         }
         Field::Icmp => numeric("icmp-type", &Condition::one_of(Field::Icmp, icmp_types(condition))),
         _ => return None,
@@ -96,6 +96,7 @@ fn tcp_flags(value: u8, mask: u8) -> String {
     format!("tcp-flags [ {} ];", terms.join("&"))
 }
 
+/// Writes a component that compares a number with the ranges of a condition.
 fn numeric(name: &str, condition: &Condition) -> String {
     let terms = condition.ranges.iter().map(|range| match *range {
         (first, last) if first == last => format!("={first}"),

@@ -10,6 +10,8 @@ use crate::mine::packet::{Chain, DCCP, Fragment, ICMP, ICMPV6, PORTED, SCTP, TCP
 
 const IPV4_HEADER: &str = "(ip[0] & 0xf) * 4";
 const IPV6_HEADER_BYTES: u32 = 40;
+/// A term that matches no packet.
+const NO_PACKET: &str = "len = 0";
 
 /// Returns `None` if no expression selects exactly the same packets.
 pub(crate) fn tcpdump(conditions: &Conditions, sources: &[IpAddr], chains: &[Chain]) -> Option<String> {
@@ -42,11 +44,12 @@ pub(crate) fn tcpdump(conditions: &Conditions, sources: &[IpAddr], chains: &[Cha
 /// Writes the terms for IPv4, or for a single IPv6 header chain.
 struct Writer<'a> {
     conditions: &'a Conditions,
+    /// `None` for IPv4.
     chain: Option<Chain>,
 }
 
 impl Writer<'_> {
-    /// Returns `None` if no packet with this chain matches.
+    /// Returns the terms that must all hold, or `None` if no packet with this chain matches.
     fn terms(&self) -> Option<Vec<String>> {
         let mut terms = Vec::new();
         if let Some(number) = self.chain.and_then(|chain| chain.first_extension) {
@@ -56,16 +59,17 @@ impl Writer<'_> {
         for condition in self.conditions.iter() {
             if !reads_transport && is_transport(condition.field) {
                 reads_transport = true;
-                terms.extend(self.has_transport_header());
+                terms.extend(self.without_later_fragments());
             }
             terms.extend(self.term(condition)?);
         }
         Some(terms)
     }
 
+    /// Like [`Writer::terms`], for one condition.
     fn term(&self, condition: &Condition) -> Option<Vec<String>> {
-        let ip = |v4: &str, v6: &str| compare(if self.chain.is_some() { v6 } else { v4 }, condition, 0);
-        let transport = |bytes| compare(&self.load(bytes, None), condition, 0);
+        let ip = |v4: &str, v6: &str| compare(if self.chain.is_some() { v6 } else { v4 }, condition);
+        let transport = |bytes| compare(&self.load(bytes, None), condition);
         let term = match (condition.field, self.chain) {
             (Field::Family, _) => return Some(Vec::new()),
             (Field::Extension(_), chain) => return chain?.first_extension.map(|_| Vec::new()),
@@ -74,10 +78,10 @@ impl Writer<'_> {
                 ip("ip[9]", &format!("ip6[{}]", chain.unwrap_or(Chain::PLAIN).protocol_at))
             }
             (Field::IpOptions, _) => "ip[0] & 0xf > 5".to_owned(),
-            (Field::Length, Some(_)) => compare("ip6[4:2]", condition, IPV6_HEADER_BYTES),
-            (Field::Length, None) => compare("ip[2:2]", condition, 0),
+            (Field::Length, Some(_)) => compare_with_bias("ip6[4:2]", condition, IPV6_HEADER_BYTES),
+            (Field::Length, None) => compare("ip[2:2]", condition),
             (Field::Ttl, _) => ip("ip[8]", "ip6[7]"),
-            (Field::IpId, _) => compare("ip[4:2]", condition, 0),
+            (Field::IpId, _) => compare("ip[4:2]", condition),
             (Field::SourcePort | Field::Icmp, _) => transport(Bytes::at(0, 2)),
             (Field::DestinationPort, _) => transport(Bytes::at(2, 2)),
             (Field::TcpFlags(mask), _) => transport(Bytes { offset: 13, width: 1, mask: mask.into() }),
@@ -135,8 +139,8 @@ impl Writer<'_> {
         Some(vec![format!("{load} & {:#x} = {expected:#x}", offset_mask | more_flag)])
     }
 
-    /// Excludes later fragments. Loads such as `udp[0]` do so by themselves.
-    fn has_transport_header(&self) -> Option<String> {
+    /// Returns the term that excludes later fragments, if one is needed. Loads such as `udp[0]` exclude them by themselves.
+    fn without_later_fragments(&self) -> Option<String> {
         match self.chain {
             Some(chain) => chain.fragment_at.map(|at| format!("ip6[{}:2] & 0xfff8 = 0", at + 2)),
             None => self.keyword().is_none().then(|| "ip[6:2] & 0x1fff = 0".to_owned()),
@@ -158,7 +162,8 @@ impl Writer<'_> {
         let moved = Bytes { offset: bytes.offset + fixed, ..bytes };
         let mut terms = vec![format!("{} = {}", self.load(moved, variable.as_deref()), bytes.hex(value))];
         // Ethernet pads short frames with zeros, which are not payload.
-        if value & 0xff == 0 && self.chain.is_none() {
+        let ends_with_zero = value & 0xff == 0;
+        if ends_with_zero && self.chain.is_none() {
             let header = variable.map(|length| format!(" + {length}")).unwrap_or_default();
             terms.push(format!("ip[2:2] >= {IPV4_HEADER}{header} + {}", moved.offset + moved.width));
         }
@@ -201,8 +206,13 @@ fn is_transport(field: Field) -> bool {
     ) || field.tcp_bytes().is_some()
 }
 
-/// Compares a load with the ranges of a condition. The loaded value is the field minus `bias`.
-fn compare(load: &str, condition: &Condition, bias: u32) -> String {
+/// Compares a load with the ranges of a condition.
+fn compare(load: &str, condition: &Condition) -> String {
+    compare_with_bias(load, condition, 0)
+}
+
+/// Like [`compare`], for a load that gives the field's value minus `bias`.
+fn compare_with_bias(load: &str, condition: &Condition, bias: u32) -> String {
     let number = |value: u32| match condition.field {
         Field::Icmp | Field::TcpFlags(_) | Field::TcpDataOffset => format!("{value:#x}"),
         _ => value.saturating_sub(bias).to_string(),
@@ -213,7 +223,7 @@ fn compare(load: &str, condition: &Condition, bias: u32) -> String {
         (0, last) => format!("{load} <= {}", number(last)),
         (first, last) => format!("({load} >= {} and {load} <= {})", number(first), number(last)),
     });
-    any(ranges.collect()).unwrap_or_else(|| "len = 0".to_owned())
+    any(ranges.collect()).unwrap_or_else(|| NO_PACKET.to_owned())
 }
 
 fn big_endian(bytes: impl Iterator<Item = u8>) -> u32 {

@@ -1,7 +1,7 @@
 //! Values of conditions as plain text.
 
 use crate::mine::condition::{Condition, Form, MAX_U16};
-use crate::mine::field::{Field, Range};
+use crate::mine::field::{Field, Range, icmp_type_of};
 
 /// In the order of their bits.
 const FLAG_NAMES: [&str; 8] = ["FIN", "SYN", "RST", "PSH", "ACK", "URG", "ECE", "CWR"];
@@ -29,6 +29,7 @@ pub(crate) fn describe(condition: &Condition) -> String {
         Field::Fragment => ["none", "first", "later"][value.min(2) as usize].to_owned(),
         Field::TcpFlags(mask) => tcp_flags(mask, value as u8),
         Field::Icmp => list(icmp_kinds(condition).into_iter().map(icmp_kind).collect()),
+        // The upper four bits count words of four bytes.
         Field::TcpDataOffset => ((value >> 4) * 4).to_string(),
         Field::Payload(bytes) if bytes.is_masked() => {
             format!("{} under mask {}", bytes.hex(value), bytes.hex(bytes.mask))
@@ -76,9 +77,13 @@ pub(super) fn flag_names(flags: u8) -> Vec<&'static str> {
 
 /// Returns the ICMP types of a condition, each with a code unless all codes match.
 pub(super) fn icmp_kinds(condition: &Condition) -> Vec<(u8, Option<u8>)> {
-    let kinds = |&(first, last): &Range| match last - first {
-        255 => vec![((first >> 8) as u8, None)],
-        _ => (first..=last).map(|value| ((value >> 8) as u8, Some(value as u8))).collect(),
+    let kinds = |&(first, last): &Range| {
+        let has_all_codes = last - first == u32::from(u8::MAX);
+        if has_all_codes {
+            vec![(icmp_type_of(first) as u8, None)]
+        } else {
+            (first..=last).map(|value| (icmp_type_of(value) as u8, Some(value as u8))).collect()
+        }
     };
     condition.ranges.iter().flat_map(kinds).collect()
 }

@@ -9,7 +9,7 @@ use crate::mitigation::record::{Attack, Mitigation, MitigationPhase};
 
 /// An attack is over after a pause of this length. It resumes if its flood returns while one of its records is active.
 const PAUSE_MS: i64 = 3_000;
-/// The vectors are added up this often.
+/// The rates of an attack's records are added up this often.
 const READING_MS: i64 = 500;
 
 #[derive(Debug, Default)]
@@ -103,16 +103,18 @@ impl Ledger {
             matches!(record.phase, Observed | AwaitingApproval) && !record.is_in_doubt()
         }) {
             let record = &self.records[position];
-            let allowed =
+            let allowed_per_second =
                 f64::from(record.limit.map_or(0, |limit| limit.per_second)) * record.armed_by.len() as f64;
-            // A report is up to two seconds old.
+            // The leader prefers its own samples, because a node's report is up to two seconds old.
             let is_sampled = self.readings.contains_key(&record.name);
             let rate = if is_sampled { self.rate(record, now) } else { self.armed.rate(&record.name, now) };
-            let packets = (rate.packets_per_second - allowed) * seconds;
+            let packets = (rate.packets_per_second - allowed_per_second) * seconds;
             Arc::make_mut(&mut self.records[position]).would_drop += packets.round() as u64;
         }
     }
 
+    /// Returns the rate of all these floods together.
+    ///
     /// Two protections may see the same packets, so only the records of one add up. The leader gets only some of the nodes' samples,
     /// so their own reports may be higher.
     fn total_rate<'a>(&self, records: impl Iterator<Item = &'a Mitigation>, now: i64) -> Rate {
@@ -127,7 +129,7 @@ impl Ledger {
             .fold(Rate::default(), |highest, totals| highest.max(totals.sampled).max(totals.reported))
     }
 
-    /// The figures of a running attack are committed with the next renewal.
+    /// Stores the attack in a record. The figures of a running attack are committed with the next renewal.
     fn set_attack(&mut self, position: usize, attack: &Attack) {
         let Some(old) = &self.records[position].attack else { return };
         if old == attack {
@@ -153,7 +155,7 @@ fn share_attack(first: &Mitigation, second: &Mitigation, now: i64) -> bool {
     targets_overlap && times_overlap && !first.is_in_doubt() && !second.is_in_doubt()
 }
 
-/// A new attack's peak is only an estimate, so the measurement of its peak starts at zero.
+/// Returns the value from which an attack's peak is measured. That is zero for a new attack, whose peak is only an estimate.
 fn initial_peak(attack: &Attack, now: i64) -> Peak {
     let mut peak = Peak::default();
     if attack.is_over || now - attack.began > PAUSE_MS {

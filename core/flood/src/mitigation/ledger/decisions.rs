@@ -31,30 +31,8 @@ impl Ledger {
     /// Approves or rejects a mitigation, and returns its phase. Repeating a decision changes nothing, and an approval undoes a
     /// rejection.
     pub fn decide(&mut self, name: &str, approve: bool) -> Result<MitigationPhase, DecisionError> {
-        use MitigationPhase::{Announced, AwaitingApproval, Doubtful, Enforced, Rejected};
         let position = self.position_of(name)?;
-        let record = &self.records[position];
-        match (approve, record.phase) {
-            (true, Enforced | Announced) | (false, Rejected) => {}
-            (true, AwaitingApproval | Rejected) | (false, _)
-                if record.escalation.is_some() && record.is_active() =>
-            {
-                self.decide_escalation(position, approve)
-            }
-            (true, AwaitingApproval | Rejected | Doubtful)
-                if record.is_active() && !record.patterns.is_empty() =>
-            {
-                self.edit(position).is_approved = true;
-                self.last_seen.insert(name.to_owned(), self.now);
-                self.set_phase(position, Enforced);
-            }
-            (true, phase) => return Err(DecisionError::NotAwaiting { name: name.to_owned(), phase }),
-            (false, Enforced) if record.limit.is_some() && !record.is_doubtful => {
-                return Err(DecisionError::StatedCapacity(name.to_owned()));
-            }
-            (false, _) => return self.reject(position),
-        }
-        Ok(self.records[position].phase)
+        if approve { self.approve(position) } else { self.reject(position) }
     }
 
     /// Approves a limit at a lower rate than the nodes propose, and returns its phase. A later call can change the rate again.
@@ -62,14 +40,15 @@ impl Ledger {
         let position = self.position_of(name)?;
         let record = &self.records[position];
         let limit = record.limit.ok_or_else(|| DecisionError::NoLimit(name.to_owned()))?;
-        if !record.is_doubtful {
+        let is_stated_capacity = !record.is_doubtful;
+        if is_stated_capacity {
             return Err(DecisionError::LimitIsStated(name.to_owned()));
         }
         let proposed = record.proposed_limit.unwrap_or(limit.per_second);
         if !(1..=proposed).contains(&per_second) {
             return Err(DecisionError::LimitOutOfRange { name: name.to_owned(), proposed });
         }
-        let phase = self.decide(name, true)?;
+        let phase = self.approve(position)?;
         let record = self.edit(position);
         record.is_approved = true;
         record.proposed_limit = Some(proposed);
@@ -82,13 +61,51 @@ impl Ledger {
     pub fn apply_annotation(&mut self, name: &str, approve: bool) {
         let is_pending = |record: &Mitigation| record.name == name && record.annotation != Some(approve);
         let Some(position) = self.records.iter().position(|record| is_pending(record)) else { return };
-        if self.decide(name, approve).is_ok() {
+        let decision = self.decide(name, approve);
+        if decision.is_ok() {
             self.edit(position).annotation = Some(approve);
         }
     }
 
-    /// Rejects the record, and the mined rules for the same flood.
+    fn approve(&mut self, position: usize) -> Result<MitigationPhase, DecisionError> {
+        use MitigationPhase::{Announced, AwaitingApproval, Doubtful, Enforced, Rejected};
+        let record = &self.records[position];
+        let name = record.name.clone();
+        let phase = record.phase;
+        let is_active_escalation = record.is_active() && record.escalation.is_some();
+        let has_active_rules = record.is_active() && !record.patterns.is_empty();
+        match phase {
+            Enforced | Announced => {}
+            AwaitingApproval | Rejected if is_active_escalation => self.decide_escalation(position, true),
+            AwaitingApproval | Rejected | Doubtful if has_active_rules => {
+                self.edit(position).is_approved = true;
+                self.last_seen.insert(name, self.now);
+                self.set_phase(position, Enforced);
+            }
+            _ => return Err(DecisionError::NotAwaiting { name, phase }),
+        }
+        Ok(self.records[position].phase)
+    }
+
     fn reject(&mut self, position: usize) -> Result<MitigationPhase, DecisionError> {
+        let record = &self.records[position];
+        if record.phase == MitigationPhase::Rejected {
+            return Ok(MitigationPhase::Rejected);
+        }
+        if record.is_active() && record.escalation.is_some() {
+            self.decide_escalation(position, false);
+            return Ok(MitigationPhase::Rejected);
+        }
+        // A limit that a node has chosen is doubtful. Any other limit is a capacity that a user has stated.
+        let is_stated_capacity = record.limit.is_some() && !record.is_doubtful;
+        if record.phase == MitigationPhase::Enforced && is_stated_capacity {
+            return Err(DecisionError::StatedCapacity(record.name.clone()));
+        }
+        self.reject_rules(position)
+    }
+
+    /// Rejects the record, and the mined rules for the same flood.
+    fn reject_rules(&mut self, position: usize) -> Result<MitigationPhase, DecisionError> {
         let record = &self.records[position];
         let is_itself_with_rules =
             |other: &Mitigation| other.name == record.name && !other.patterns.is_empty();

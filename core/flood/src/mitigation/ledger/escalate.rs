@@ -36,6 +36,8 @@ struct Context<'a> {
 }
 
 impl Context<'_> {
+    /// Whether the flood has several witnesses, or one with a BGP session.
+    ///
     /// A node with a session could announce any route itself. Other lone witnesses must not gain that power through their samples.
     fn trusts(&self, flood: &Mitigation) -> bool {
         let lone_witness =
@@ -67,9 +69,9 @@ impl Ledger {
             if let Some(limits) = &upstream.blackhole {
                 obstacles.extend(self.try_blackhole(position, limits, &context));
             }
-            let text = Some(obstacles.join("; "));
-            if !obstacles.is_empty() && self.records[position].not_announced != text {
-                self.edit(position).not_announced = text;
+            let reasons = Some(obstacles.join("; "));
+            if !obstacles.is_empty() && self.records[position].not_announced != reasons {
+                self.edit(position).not_announced = reasons;
             }
         }
     }
@@ -145,6 +147,7 @@ impl Ledger {
         in_use.map(|(_, escalation)| escalation.route.rules().len()).sum()
     }
 
+    /// Whether all floods at the target exceed the threshold, and this one is a notable part of them.
     fn needs_flow_spec(&self, flood: &Mitigation, limits: &FlowSpecLimits, now: i64) -> bool {
         let threshold = limits.above_bits_per_second as f64;
         self.bits_per_second(flood, now) > NOTABLE_SHARE * threshold
@@ -154,7 +157,8 @@ impl Ledger {
     /// Starts a blackhole if the flood needs one. Returns the reason why it cannot have one.
     fn try_blackhole(&mut self, position: usize, limits: &Blackhole, context: &Context) -> Option<String> {
         let flood = self.records[position].clone();
-        if !self.has_lasting_overload(&flood, limits, context.now) {
+        let has_lasting_overload = self.track_overload(&flood, limits, context.now);
+        if !has_lasting_overload {
             return None;
         }
 
@@ -170,7 +174,8 @@ impl Ledger {
         let routes_in_use =
             blackholes.iter().filter(|record| record.phase != MitigationPhase::Rejected).count();
 
-        let obstacle = if target.prefix_len() < target.max_prefix_len() {
+        let is_prefix = target.prefix_len() < target.max_prefix_len();
+        let obstacle = if is_prefix {
             "the flood is spread over a prefix"
         } else if !limits.cidrs.iter().any(|cidr| cidr.contains(&target)) {
             "spec.upstream.blackhole.cidrs lacks the address"
@@ -187,7 +192,7 @@ impl Ledger {
     }
 
     /// Notes whether the flood's target is above the threshold. Returns true once it has been for [`BLACKHOLE_DELAY_MS`].
-    fn has_lasting_overload(&mut self, flood: &Mitigation, limits: &Blackhole, now: i64) -> bool {
+    fn track_overload(&mut self, flood: &Mitigation, limits: &Blackhole, now: i64) -> bool {
         let is_overloaded = self.bits_at_target(flood, |_| true, now) > limits.above_bits_per_second as f64;
         let Some(reading) = self.readings.get_mut(&flood.name) else { return false };
         if !is_overloaded {
@@ -219,6 +224,7 @@ impl Ledger {
         None
     }
 
+    /// Adds the record of an escalation.
     /// `doubt` is the reason to wait for approval. The hold time doubles if the flood has outlasted an earlier escalation.
     fn start_escalation(&mut self, position: usize, route: Route, doubt: Option<&str>, context: &Context) {
         let flood = &self.records[position];

@@ -30,7 +30,7 @@ impl Ledger {
         }
     }
 
-    /// Does nothing unless the record is an active escalation.
+    /// Lifts, extends or ends the record if it is an active escalation.
     fn advance_escalation(&mut self, position: usize, protections: &[&Protection], now: i64) {
         let record = self.records[position].clone();
         let Some(escalation) = &record.escalation else { return };
@@ -54,7 +54,7 @@ impl Ledger {
 
         let is_stale_proposal = record.phase == MitigationPhase::AwaitingApproval
             && self.idle_ms(position, now) >= hold_down_ms(protection);
-        if let Some(reason) = self.mistake(escalation) {
+        if let Some(reason) = self.reason_to_withdraw(escalation) {
             self.lift(position, &reason, now);
         } else if is_visible && record.deadline - now < escalation.hold_ms / 2 {
             self.edit(position).deadline = now + escalation.hold_ms;
@@ -63,8 +63,8 @@ impl Ledger {
         }
     }
 
-    /// Returns the reason to withdraw the escalation early.
-    fn mistake(&self, escalation: &Escalation) -> Option<String> {
+    /// Returns `None` unless the nodes no longer enforce the flood's rules, or a FlowSpec rule has turned out to be unsafe.
+    fn reason_to_withdraw(&self, escalation: &Escalation) -> Option<String> {
         let parent = self.records.iter().find(|record| record.name == escalation.parent)?;
         let is_flow_spec = escalation.route != Route::Blackhole;
         let is_held_back = is_flow_spec && parent.phase == MitigationPhase::AwaitingApproval;
@@ -75,7 +75,7 @@ impl Ledger {
         rules.find_map(|(pattern_index, _)| parent.unsafe_upstream.get(pattern_index).cloned())
     }
 
-    /// The hold time starts again. A rejected escalation keeps a new one from starting during that time.
+    /// Approves or rejects an escalation, and restarts its hold time. A rejected one keeps a new one from starting during that time.
     pub(super) fn decide_escalation(&mut self, position: usize, approve: bool) {
         let now = self.now;
         let record = self.edit(position);

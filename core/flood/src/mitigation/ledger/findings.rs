@@ -29,6 +29,8 @@ impl Ledger {
         }
     }
 
+    /// Adds the finding's new patterns to a record of the same flood, or starts a record for them.
+    ///
     /// `covering` has the positions of the leader's records whose targets contain that of the finding.
     fn add_patterns(&mut self, protection: &Protection, mut finding: Finding, covering: &[usize], now: i64) {
         let rule_of = |pattern: &Pattern| (pattern.to_match(), pattern.spared().to_vec());
@@ -48,7 +50,8 @@ impl Ledger {
             return;
         }
 
-        if !self.make_room(protection, now) {
+        let has_room = self.make_room(protection, now);
+        if !has_room {
             let limit = protection.max_mitigations;
             finding.remainder =
                 Some(format!("the protection already has {limit} mitigations: raise spec.maxMitigations"));
@@ -99,10 +102,11 @@ impl Ledger {
 
         self.note_rate(position, finding.rate, now);
         self.note_flood_seen(position, now);
-        self.update_figures(position, Observation { rate: finding.rate, dropped: 0 }, true, now);
+        let is_flooded = true;
+        self.update_figures(position, Observation { rate: finding.rate, dropped: 0 }, is_flooded, now);
     }
 
-    /// Returns whether the protection can have another mitigation with rules.
+    /// Ends the longest idle mitigation if the protection is at `maxMitigations`. Returns true if it can have another one with rules.
     fn make_room(&mut self, protection: &Protection, now: i64) -> bool {
         let with_rules = self.active_positions(|record| {
             record.protection_uid == protection.object.uid

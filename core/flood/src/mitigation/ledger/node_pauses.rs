@@ -32,18 +32,20 @@ impl Ledger {
     }
 }
 
+/// Returns `None` unless a node that has the record's rules is paused. Each of `nodes` has a name, and true if it is paused.
 fn pause_of(record: &Mitigation, nodes: &[(&str, bool)]) -> Option<NodePause> {
     let named = if record.is_standby() { &record.armed_by } else { record.sole_witness.as_slice() };
+    // A full list of names may lack further nodes.
     let may_be_on_all = named.is_empty() || named.len() >= MAX_NAMED;
     let mut with_rules =
         nodes.iter().filter(|(node, _)| may_be_on_all || named.iter().any(|name| name == node));
     let mut paused = with_rules.clone().filter(|(_, is_paused)| *is_paused);
-    let (first, _) = paused.next()?;
-    let others = paused.count();
-    let others = if others == 0 { String::new() } else { format!(" and {others} more") };
+    let (first_node, _) = paused.next()?;
+    let other_nodes = paused.count();
+    let others = if other_nodes == 0 { String::new() } else { format!(" and {other_nodes} more") };
     Some(NodePause {
         message: format!(
-            "automatic dropping is paused on node {first}{others}: run `sluice-agent resume` there"
+            "automatic dropping is paused on node {first_node}{others}: run `sluice-agent resume` there"
         ),
         is_total: with_rules.all(|(_, is_paused)| *is_paused),
     })

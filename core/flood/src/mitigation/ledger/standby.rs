@@ -57,6 +57,24 @@ impl ArmedRules {
         self.0.retain(|_, armed| now - armed.reported_at < SILENT_MS);
     }
 
+    /// Stores the figures of a report for the record with this name. Returns those of the node's previous report on the same rule.
+    fn store_report(&mut self, arming: Arming, record: &str, report: &Report, now: i64) -> Option<ArmedRule> {
+        let unseen_peak = match self.0.get(&arming) {
+            Some(previous) => previous.unseen_peak,
+            None => unseen_peak_of(report),
+        };
+        let armed = ArmedRule {
+            record: record.to_owned(),
+            dropped: report.dropped,
+            rate: report.rate,
+            limit: report.limit,
+            unseen_peak,
+            has_ended: report.ended_ms_ago.is_some(),
+            reported_at: now,
+        };
+        self.0.insert(arming, armed)
+    }
+
     /// Adds up the unseen peaks of a record's nodes. One node may have armed the rule several times in a row.
     fn unseen_peak(&self, record: &str) -> Rate {
         let mut peaks = BTreeMap::<&str, Rate>::new();
@@ -88,67 +106,69 @@ impl Ledger {
     /// Takes a node's report. It gets a record unless a mitigation already describes its flood.
     pub fn adopt(&mut self, protection: &Protection, node: &str, report: &Report, now: i64) {
         let arming = Arming { node: node.to_owned(), rule: report.rule, report_id: report.id };
-        let has_room = self.armed.0.len() < MAX_FOLLOWED;
-        match self.armed.0.get_mut(&arming) {
-            Some(armed) if armed.has_ended => {
-                armed.reported_at = now;
-                return;
-            }
-            None if !has_room => return,
-            _ => {}
+        let is_new = !self.armed.0.contains_key(&arming);
+        if is_new && self.armed.0.len() >= MAX_FOLLOWED {
+            return;
+        }
+        // A node repeats its final report, because nothing confirms a report. Only the first one counts.
+        if let Some(armed) = self.armed.0.get_mut(&arming)
+            && armed.has_ended
+        {
+            armed.reported_at = now;
+            return;
         }
         if !allows(protection, &report.rule) {
             return;
         }
-        let Some(position) = self.record_of(protection, node, report, now) else { return };
-
+        let Some(position) = self.find_or_start_record(protection, node, report, now) else { return };
         let name = self.records[position].name.clone();
-        let has_ended = report.ended_ms_ago.is_some();
-        let [began_ms_ago, seen_ms_ago] =
-            report.flood_ms_ago.unwrap_or([report.armed_ms_ago, report.ended_ms_ago.unwrap_or(0)]);
-        let unseen_peak = match self.armed.0.get(&arming) {
-            Some(previous) => previous.unseen_peak,
-            None if i64::from(seen_ms_ago) > REPORT_GAP_MS => report.peak,
-            None => Rate::default(),
-        };
-        let armed = ArmedRule {
-            record: name.clone(),
-            dropped: report.dropped,
-            rate: report.rate,
-            limit: report.limit,
-            unseen_peak,
-            has_ended,
-            reported_at: now,
-        };
-        let previous = self.armed.0.insert(arming, armed);
 
-        if previous.as_ref().is_some_and(|previous| previous.reported_at / FIGURES_MS != now / FIGURES_MS) {
+        let previous = self.armed.store_report(arming, &name, report, now);
+        let are_figures_due =
+            previous.as_ref().is_some_and(|previous| previous.reported_at / FIGURES_MS != now / FIGURES_MS);
+        if are_figures_due {
             self.commit_figures(position, report);
         }
         self.adopt_limit(position, protection, report);
         self.add_arming_node(position, node);
+        let [began_ms_ago, seen_ms_ago] = flood_ms_ago(report);
         self.note_flood_seen(position, now - i64::from(began_ms_ago));
         self.note_flood_seen(position, now - i64::from(seen_ms_ago));
+        self.adopt_peak(position, report, previous.as_ref());
+        self.adopt_drops(position, report, previous.as_ref());
 
-        // The first report of a rule has only an estimate.
-        if has_ended || previous.is_some() || unseen_peak != Rate::default() {
-            let unseen = if previous.is_none() { self.armed.unseen_peak(&name) } else { unseen_peak };
-            self.update_peak(position, |peak| peak.raise(report.peak.max(unseen)));
+        if report.ended_ms_ago.is_none() {
+            self.last_seen.insert(name, now);
+        } else if self.armed.of(&name).all(|armed| armed.has_ended) {
+            self.adopt_last_ending(position, report, now);
         }
+    }
 
+    /// Raises the record's peak to the reported one. `previous` is the node's last report on the same rule.
+    fn adopt_peak(&mut self, position: usize, report: &Report, previous: Option<&ArmedRule>) {
+        let unseen_peak = match previous {
+            Some(previous) => previous.unseen_peak,
+            None => {
+                // The first report of a flood that is still running has only an estimate.
+                let is_running = report.ended_ms_ago.is_none() && unseen_peak_of(report) == Rate::default();
+                if is_running {
+                    return;
+                }
+                self.armed.unseen_peak(&self.records[position].name)
+            }
+        };
+        self.update_peak(position, |peak| peak.raise(report.peak.max(unseen_peak)));
+    }
+
+    /// Adds the node's banned sources, and the packets that it has dropped since its `previous` report.
+    fn adopt_drops(&mut self, position: usize, report: &Report, previous: Option<&ArmedRule>) {
         let record = Arc::make_mut(&mut self.records[position]);
         list_banned_sources(record, report);
         record.dropped = match previous {
             Some(previous) => record.dropped.saturating_add(report.dropped.saturating_sub(previous.dropped)),
             // An earlier leader may have counted a part of it.
-            None => record.dropped.max(self.armed.dropped(&name)),
+            None => record.dropped.max(self.armed.dropped(&record.name)),
         };
-
-        if !has_ended {
-            self.last_seen.insert(name, now);
-        } else if self.armed.of(&name).all(|armed| armed.has_ended) {
-            self.adopt_last_ending(position, report, now);
-        }
     }
 
     /// Marks the record as changed, and updates its limit to the largest that a node has.
@@ -214,7 +234,8 @@ impl Ledger {
         })
     }
 
-    /// A node that is cut off may still have the rule, so its silence ends the record only after `holdDown`.
+    /// Whether a node may still have the record's rule.
+    /// A node that is cut off keeps it, so its silence ends the record only after `holdDown`.
     pub(super) fn is_still_armed(&self, position: usize, protection: &Protection, now: i64) -> bool {
         let record = &self.records[position];
         let has_reports = self.armed.of(&record.name).next().is_some();
@@ -223,6 +244,17 @@ impl Ledger {
         let max_idle_ms = if is_over { REPORT_GAP_MS } else { hold_down_ms(protection).max(REPORT_GAP_MS) };
         self.idle_ms(position, now) < max_idle_ms
     }
+}
+
+/// Returns how long ago the flood began and was last seen. For release 0.5.0, the times of the rule stand in for those.
+fn flood_ms_ago(report: &Report) -> [u32; 2] {
+    report.flood_ms_ago.unwrap_or([report.armed_ms_ago, report.ended_ms_ago.unwrap_or(0)])
+}
+
+/// Takes the first report on a rule. Returns its peak if the flood was already over, and otherwise zero.
+fn unseen_peak_of(report: &Report) -> Rate {
+    let [_, seen_ms_ago] = flood_ms_ago(report);
+    if i64::from(seen_ms_ago) > REPORT_GAP_MS { report.peak } else { Rate::default() }
 }
 
 /// Whether the protection has the rule's defence and its target.
@@ -256,6 +288,7 @@ pub(super) fn replaces(mined: &Mitigation, record: &Mitigation) -> bool {
     record.is_standby() && record.protection_uid == mined.protection_uid && describes(mined, &record.evidence)
 }
 
+/// Whether the record's rules for the nodes match more than half of these packets.
 fn matches_most(record: &Mitigation, evidence: &[CapturedPacket]) -> bool {
     let matches = |packet: &Packet| {
         record.target.contains(&packet.destination())

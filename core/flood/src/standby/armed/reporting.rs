@@ -12,14 +12,14 @@ use crate::tuning::TUNING;
 impl Armed {
     /// Whether the leader should get reports on the rule. A proposal that needs an approval waits until its flood has lasted.
     pub(in crate::standby) fn is_worth_reporting(&self, settings: &Standby) -> bool {
-        let lasted = self.flooded_at - self.armed_at;
+        let lasted_ms = self.flooded_at - self.armed_at;
         match self.limit.as_ref().map(|limit| limit.origin) {
             // Sparse samples may have armed it below the capacity.
             Some(Origin::User | Origin::Automatic) => self.total_dropped > 0,
             Some(Origin::Unapproved) => true,
             // Another rule may yet describe the traffic.
-            Some(Origin::Proposed) => lasted >= TUNING.report_delay_ms,
-            None if self.is_proposed => settings.defences.is_empty() || lasted >= SECOND,
+            Some(Origin::Proposed) => lasted_ms >= TUNING.report_delay_ms,
+            None if self.is_proposed => settings.defences.is_empty() || lasted_ms >= SECOND,
             None => !self.is_trial(),
         }
     }

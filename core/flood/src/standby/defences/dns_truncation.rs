@@ -58,7 +58,8 @@ impl Defence for DnsTruncation {
     }
 
     fn check(&self, armed: &Armed, knowledge: &mut Knowledge, node: &dyn Node, now: i64) -> Option<Ending> {
-        is_tcp_blocked(armed.rule.target.addr(), &mut knowledge.signs, node, now).then_some(Ending::Blocked)
+        let is_blocked = update_tcp_block(armed.rule.target.addr(), &mut knowledge.signs, node, now);
+        is_blocked.then_some(Ending::Blocked)
     }
 }
 
@@ -85,6 +86,8 @@ fn count_query(sample: &NodeSample, context: &mut Context) {
     }
 }
 
+/// Whether the datagram adds to the excess of queries.
+///
 /// The server's reaction does not matter, because it answers forged queries too. The clients from before `began` are no flood.
 fn counts_as_flood(
     sample: &NodeSample,
@@ -111,8 +114,8 @@ fn note_failure(packet: &Packet, signs: &mut Signs, now: i64) {
     }
 }
 
-/// Also raises or clears the warning.
-fn is_tcp_blocked(address: IpAddr, signs: &mut Signs, node: &dyn Node, now: i64) -> bool {
+/// Returns true if clients cannot connect to TCP port 53. It raises the warning in that case, and clears it once a client has connected.
+fn update_tcp_block(address: IpAddr, signs: &mut Signs, node: &dyn Node, now: i64) -> bool {
     if !signs.has(Sign::BlocksDnsOverTcp(address)) {
         return false;
     }
@@ -125,7 +128,7 @@ fn is_tcp_blocked(address: IpAddr, signs: &mut Signs, node: &dyn Node, now: i64)
     true
 }
 
-/// Returns `None` unless TCP port 53 works.
+/// Returns a rule that truncates a few queries, or `None` if the queries may be wanted or TCP port 53 does not work.
 fn start_trial(case: &mut Case) -> Option<Armed> {
     let &mut Case { node, now, .. } = case;
     let rule = case.proposal.rule;
@@ -145,7 +148,11 @@ fn start_trial(case: &mut Case) -> Option<Armed> {
     });
     let address = rule.target.addr();
     let signs = &mut case.knowledge.signs;
-    let has_tcp = node.serves_dns_over_tcp(address) && !is_tcp_blocked(address, signs, node, now);
+    let mut has_tcp = node.serves_dns_over_tcp(address);
+    if has_tcp {
+        let is_blocked = update_tcp_block(address, signs, node, now);
+        has_tcp = !is_blocked;
+    }
     if !has_tcp {
         signs.confirm(Sign::CannotTruncate(address), now);
     }
@@ -258,6 +265,8 @@ impl Probes {
         (now - self.reached_at > LONGEST_WAIT_MS).then_some(Ending::Lifted)
     }
 
+    /// Returns the share of the probes from networks of which a source has come back over TCP.
+    ///
     /// A busy network exceeds its budget for answers, so its returning sources stand for the others.
     fn returned_share(&self) -> f64 {
         let is_live = |network| self.outcomes.contains(&Outcome { network, has_returned: true });
@@ -275,7 +284,7 @@ impl Probes {
             self.is_reached = has_tcp;
         }
         let without_tcp_ms = tested.now - self.reached_at;
-        // The guard is still judging the queries that passed before.
+        // The repeaters so far may have got in before the rule, because the guard judges each query only after a wait.
         if without_tcp_ms <= LONGEST_WAIT_MS {
             armed.repeaters.clear();
         }

@@ -84,7 +84,7 @@ impl Defence for HeavySources {
         armed.contains(wide).then_some(TUNING.ban_share)
     }
 
-    /// Spares one-way streams. The flows of the others prove their addresses.
+    /// Bans the sources of junk, and spares one-way streams. The node has answered their flows before, so their addresses are real.
     fn propose(&self, case: &mut Case) -> Option<Armed> {
         let packets = case.proposal.packets();
         let sends_junk = |source| {
@@ -116,7 +116,7 @@ impl HeavySources {
         is_most.then(|| ban.into_rule(case.now))
     }
 
-    /// Returns `None` if no source with several samples may be banned.
+    /// Returns a ban of the sources that have several samples and satisfy `may_ban`, or `None` if there are none.
     fn ban(&self, flood: &Proposal, may_ban: impl Fn(IpAddr) -> bool) -> Option<Ban> {
         let mut proposal = flood.clone();
         proposal.rule.traffic = Traffic::HeavySources { port: flood.rule.traffic.port()? };

@@ -36,6 +36,7 @@ pub struct NoReceiver {
     pub open_ports: BTreeSet<u16>,
     /// A datagram for each of a few ports that have answered nobody.
     silent: BTreeMap<(IpAddr, u16), Packet>,
+    /// The silent ports are not checked for a listener before this time.
     not_before: i64,
 }
 
@@ -148,8 +149,10 @@ impl NoReceiver {
     }
 }
 
+/// Returns a rule for one closed port or for all, unless too much of the flood has a receiver.
 fn propose_for_ports(case: &mut Case, port: Option<u16>) -> Option<Armed> {
-    let receivers = find_receivers(case, |_| true, true)?;
+    let assumes_receivers = true;
+    let receivers = find_receivers(case, |_| true, assumes_receivers)?;
     let packets = case.proposal.packets();
     let rejected = packets.iter().filter(|packet| packet.reaction() == Reaction::Rejected).count();
     let is_local = packets.iter().all(|packet| case.node.is_local(packet.destination()));
@@ -160,6 +163,7 @@ fn propose_for_ports(case: &mut Case, port: Option<u16>) -> Option<Armed> {
     Some(rule_without_receiver(case, receivers.is_certain || (port.is_none() && is_local)))
 }
 
+/// Returns a rule if the node knows that nothing receives the protocol, or has rejected it.
 fn propose_for_protocol(case: &Case, number: u8) -> Option<Armed> {
     let packets = case.proposal.packets();
     let is_certain = !KERNEL_PROTOCOLS.contains(&number)
@@ -169,7 +173,7 @@ fn propose_for_protocol(case: &Case, number: u8) -> Option<Armed> {
     (is_certain || is_rejected).then(|| rule_without_receiver(case, is_certain))
 }
 
-/// If only the node's rejections show that there is no receiver, the rule is lifted when they stop.
+/// Returns the case's rule. If only the node's rejections show that there is no receiver, the rule is lifted when they stop.
 fn rule_without_receiver(case: &Case, is_certain: bool) -> Armed {
     case.armed_rule().ended_by(move |armed, tested| {
         let ending = armed.follow(&tested.trickled, tested);

@@ -37,6 +37,8 @@ impl Defence for OutOfStateTcp {
     }
 }
 
+/// Whether the node would see an answer to the flood.
+///
 /// A server may answer by a path that the node does not record, so the node must have sent from the attacked address.
 pub fn sees_answers(case: &Case) -> bool {
     let has_sent_from = |address| case.knowledge.signs.has(Sign::Sends(address));

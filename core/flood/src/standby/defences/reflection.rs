@@ -51,14 +51,16 @@ impl Defence for Reflection {
         let is_safe = if case.proposal.rule.traffic == Traffic::Fragments {
             has_rule_for_first_parts(case)
         } else {
-            let receivers = find_receivers(case, |packet| !is_amplified(packet), false)?;
+            let assumes_receivers = false;
+            let receivers = find_receivers(case, |packet| !is_amplified(packet), assumes_receivers)?;
             receivers.packets * 2 < case.proposal.samples.len()
         };
         is_safe.then(|| case.armed_rule())
     }
 }
 
-/// Large one-way datagrams look like reflected ones, so fragments are dropped only beside their first parts.
+/// Whether another rule at the target drops the first fragments. Later fragments get no rule without one, because those of large one-way
+/// datagrams look like reflected ones.
 fn has_rule_for_first_parts(case: &Case) -> bool {
     let mut others = case.armed.iter().filter(|other| other.rule.overlaps(&case.proposal.rule.target));
     others.any(|other| matches!(other.rule.traffic, Traffic::Replies { .. } | Traffic::ClosedPorts { .. }))

@@ -87,7 +87,7 @@ impl Defence for RetryTest {
     }
 }
 
-/// A server whose queue grows answers ever later, and so after the samples have been judged.
+/// Whether the server has answered the samples after they were judged. A server whose queue grows answers ever later.
 fn is_answering_late(case: &Case) -> bool {
     let answered = case.excess.samples.iter().filter(|ExcessSample { sample, arrived }| {
         sample.flow.is_some_and(|flow| case.node.reaction(flow, case.now - arrived).is_reply())
@@ -95,6 +95,7 @@ fn is_answering_late(case: &Case) -> bool {
     answered.count() as f64 >= TUNING.overload_answer_share * case.proposal.samples.len() as f64
 }
 
+/// Whether the port is that of DNS, and the target already has a truncation.
 fn is_truncated(case: &Case) -> bool {
     let rule = case.proposal.rule;
     let truncation = Rule { traffic: Traffic::Queries, ..rule };
@@ -119,12 +120,14 @@ struct Trickled {
 }
 
 impl Answers {
+    /// Stops the trickle while the server may hold a slot for it. Lifts the rule if the node accepts or answers most tested packets.
     fn tick(&mut self, armed: &mut Armed, tested: &Tested) -> Option<Ending> {
         for flow in tested.trickled.iter().filter_map(|sample| sample.flow) {
             self.pending.push(Trickled { flow, arrived: tested.now, is_during_flood: tested.is_flooded });
         }
         let has_pending_answer = self.resolve_pending(tested.node, tested.now);
-        let may_hold_slot = has_pending_answer && self.answered == 0;
+        let has_recent_single_answer = self.answered != 0;
+        let may_hold_slot = has_pending_answer && !has_recent_single_answer;
         armed.has_trickle = tested.now >= self.closed_until && !may_hold_slot;
 
         // The node accepts the flow of a dropped packet only if its sender retries.

@@ -89,7 +89,8 @@ impl Defence for SynChallenge {
         } else {
             knowledge.load_of(sample)
         };
-        load * chance_of_failure(sample, excess, now)
+        let chance_of_failure = record_outcome(sample, excess, now);
+        load * chance_of_failure
     }
 
     fn narrow(&self, _: Traffic, samples: &mut Vec<NodeSample>) -> Traffic {
@@ -122,13 +123,13 @@ impl SynChallenge {
         self.shared.keys().copied()
     }
 
-    /// Takes the samples of the last `elapsed`. Returns true if it has found a new shared source.
+    /// Takes the samples of the last `elapsed_ms`. Returns true if it has found a new shared source.
     pub fn find_shared_sources(
         &mut self,
         samples: &[&NodeSample],
         threshold: u64,
         node: &dyn Node,
-        elapsed: i64,
+        elapsed_ms: i64,
         now: i64,
     ) -> bool {
         let mut syns = BTreeMap::<IpAddr, Vec<&NodeSample>>::new();
@@ -136,17 +137,17 @@ impl SynChallenge {
             syns.entry(sample.packet.source()).or_default().push(sample);
         }
         let shared_before = self.shared.len();
-        let mut spare_rate = COOKIES_PER_SECOND.max(threshold as f64);
+        let mut remaining_cookie_rate = COOKIES_PER_SECOND.max(threshold as f64);
         for (source, source_syns) in syns {
             if source_syns.len() < MIN_SHARED_SAMPLES {
                 continue;
             }
-            let rate =
-                source_syns.iter().map(|sample| f64::from(sample.rate)).sum::<f64>() * 1e3 / elapsed as f64;
-            let has_room =
-                rate < spare_rate && (self.shared.len() < MAX_SPARED || self.shared.contains_key(&source));
+            let rate = source_syns.iter().map(|sample| f64::from(sample.rate)).sum::<f64>() * 1e3
+                / elapsed_ms as f64;
+            let has_room = rate < remaining_cookie_rate
+                && (self.shared.len() < MAX_SPARED || self.shared.contains_key(&source));
             if has_room && node.trust_age(source_syns[0]).is_some_and(|age| age < SHARED_MS) {
-                spare_rate -= rate;
+                remaining_cookie_rate -= rate;
                 self.shared.entry(source).or_default().seen_at = now;
             }
         }
@@ -158,18 +159,21 @@ fn rule_for_service(packet: &Packet) -> Rule {
     Rule { target: packet.destination().into(), traffic: Traffic::Syns { port: packet.destination_port() } }
 }
 
+/// Returns the rule that names the SYN's excess.
+///
 /// A service with a low capacity has an excess of its own, so that it does not get other services challenged.
 fn wide_rule(packet: &Packet, knowledge: &Knowledge) -> Option<Rule> {
     let service = rule_for_service(packet);
-    if knowledge.threshold_of(&service) == knowledge.threshold(service.target) {
+    let has_usual_threshold = knowledge.threshold_of(&service) == knowledge.threshold(service.target);
+    if has_usual_threshold {
         knowledge.rule_for_network(packet, Traffic::Syns { port: None })
     } else {
         Some(service)
     }
 }
 
-/// Also notes the outcome of a handshake that the node has seen.
-fn chance_of_failure(sample: &NodeSample, excess: &mut Excess, now: i64) -> f64 {
+/// Notes the outcome of a SYN's handshake if the node has seen it. Returns the chance that the SYN counts as failed.
+fn record_outcome(sample: &NodeSample, excess: &mut Excess, now: i64) -> f64 {
     match (sample.treatment, sample.packet.reaction()) {
         // The node's own share of a load balancer's connections stands for the others.
         (Treatment::Balanced, Reaction::Unknown) => excess.failed_share(now).unwrap_or(1.0),
@@ -184,7 +188,7 @@ fn chance_of_failure(sample: &NodeSample, excess: &mut Excess, now: i64) -> f64 
     }
 }
 
-/// The clients of a server that restarts are refused, and try again and again.
+/// Whether the SYNs may come from the clients of a server that restarts. Those are refused, and try again and again.
 fn is_server_restarting(case: &Case) -> bool {
     let rule = case.proposal.rule;
     let mut refused = case.proposal.packets();
@@ -195,7 +199,8 @@ fn is_server_restarting(case: &Case) -> bool {
     had_server && refused.len() * 2 >= case.proposal.samples.len() && has_recurring_senders(&refused)
 }
 
-/// A load balancer learns nothing from a trickle. It lifts the rule if most sources pass the challenge.
+/// Lifts the rule if the node accepts its trickle.
+/// A load balancer has no trickle to judge, and lifts it if most sources pass the challenge.
 fn lift_for_clients(armed: &mut Armed, tested: &Tested) -> Option<Ending> {
     let admitted = armed.admitted.rate.packets_per_second;
     let dropped = armed.flood.rate.packets_per_second;

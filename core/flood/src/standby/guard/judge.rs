@@ -16,9 +16,11 @@ use crate::standby::waiting::{Wait, Waiter};
 use crate::tuning::TUNING;
 
 impl Guard {
+    /// Takes a new sample. Every defence observes it, and it waits for the node's reaction if one of them suspects it.
     pub(super) fn receive(&mut self, sample: &NodeSample, node: &dyn Node, now: i64) {
         let packet = &sample.packet;
         let Some(class) = class_of(packet) else { return };
+        // The protection does not cover this destination.
         if self.knowledge.targets.nets_of(packet.destination()).is_none() {
             return;
         }
@@ -61,7 +63,7 @@ impl Guard {
         let is_datagram = judged.udp_port().is_some();
         let is_served = sample.treatment == Treatment::Passed
             && (reaction == Reaction::Accepted || (is_datagram && reaction.is_reply()));
-        // The start of a flood of queries is no crowd.
+        // The queries that pass a truncation may be the start of its flood, so they must not count as a crowd of clients.
         let is_under_truncation =
             testing_rule.is_some_and(|position| self.armed[position].truncated.is_some());
         if is_served && !is_under_truncation {
@@ -70,6 +72,8 @@ impl Guard {
         if sample.packet.is_syn() && reaction == Reaction::Answered {
             self.limits.note_listener(&sample, &self.knowledge.settings, arrived);
         }
+
+        // A sample that an armed rule has admitted only tells about that rule, and adds to no excess.
         if let Some(position) = testing_rule {
             let armed = &mut self.armed[position];
             let is_new = !self.knowledge.senders.is_client(sample.packet.source(), &armed.rule, armed.began);
@@ -85,6 +89,7 @@ impl Guard {
         self.add_to_excess(Waiter { sample, wide, sent_at }, wait, arrived, now);
     }
 
+    /// Returns the first defence's claim on the sample. A packet that an armed rule has let through is only learned from.
     fn suspect(&mut self, arrival: &Arrival, node: &dyn Node) -> Option<Suspicion> {
         match arrival.sample.treatment {
             Treatment::Trickled if arrival.udp_port().is_some() => {
@@ -138,6 +143,7 @@ impl Guard {
         let Some(excess) = self.excesses.of(wide, wait, now) else { return };
         excess.note_activity(waiter.sent_at, arrived);
         let load = defence.load(&waiter.sample, excess, &self.knowledge, now);
+        // A negative load is an answer, which offsets ignored packets.
         if load < 0.0 {
             excess.subtract(-load);
         } else {
@@ -148,7 +154,7 @@ impl Guard {
     /// Counts a new flow or a request towards the capacity of its service.
     fn count_arrival(&mut self, sample: &NodeSample, node: &dyn Node, now: i64) {
         let Some(rule) = limits::rule_for(sample, node) else { return };
-        let enforced = self.enforced(&rule);
+        let enforced = self.position_if_enforced(&rule);
         let counts =
             enforced.is_some() || self.limits.counts_on_arrival(&rule, sample, &self.knowledge.settings);
         if !counts || self.knowledge.is_never_dropped(&sample.packet, node) {
@@ -164,7 +170,7 @@ impl Guard {
     fn count_served(&mut self, judged: &Judged, node: &dyn Node) {
         let sample = judged.sample;
         if let Some(rule) = limits::rule_for(sample, node)
-            && self.enforced(&rule).is_none()
+            && self.position_if_enforced(&rule).is_none()
             && self.limits.counts_when_served(&rule, &self.knowledge.settings)
         {
             self.limits.add(rule, sample, &self.knowledge.settings, judged.arrived);
@@ -175,7 +181,7 @@ impl Guard {
     }
 
     /// Returns the position of the rule, if the data plane has it.
-    fn enforced(&self, rule: &Rule) -> Option<usize> {
+    fn position_if_enforced(&self, rule: &Rule) -> Option<usize> {
         self.armed.iter().position(|armed| armed.rule == *rule && !armed.is_proposed)
     }
 

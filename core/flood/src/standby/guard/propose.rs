@@ -25,12 +25,14 @@ const MITIGATION_SETTLES_MS: i64 = 300;
 const CAUSING_SHARE: f64 = 0.25;
 
 impl Guard {
-    /// `covered_ms` is the time in which the samples arrived that have just been judged.
+    /// Ends an interval for the excesses with this wait, and arms a rule for each that trips.
+    ///
+    /// `covered_ms` is the time span in which the samples that have just been judged arrived.
     pub(super) fn arm_tripped(
         &mut self,
         wait: Wait,
         covered_ms: i64,
-        elapsed: i64,
+        elapsed_ms: i64,
         node: &dyn Node,
         now: i64,
     ) {
@@ -40,7 +42,8 @@ impl Guard {
         for (wide, excess) in excesses.with_wait(wait) {
             let share = self.threshold_share(&wide, &fragments);
             let allowed_seconds = share * covered_ms as f64 / 1e3;
-            if !excess.trips_after(allowed_seconds, covered_ms.max(elapsed)) || now < excess.not_before {
+            let has_tripped = excess.end_interval(allowed_seconds, covered_ms.max(elapsed_ms));
+            if !has_tripped || now < excess.not_before {
                 continue;
             }
             // The samples that wait for an application may be older than a mitigation that drops their flood.
@@ -69,7 +72,8 @@ impl Guard {
         let rules = self.propose(wide, excess, node, now);
         excess.reset();
         for rule in rules {
-            if self.arm(rule, now) {
+            let is_taken = self.arm(rule, now);
+            if is_taken {
                 self.find_open_ports(node, now);
                 break;
             }
@@ -91,7 +95,8 @@ impl Guard {
         }
         let mut attacks = armed.iter().chain(fragments.iter().filter(|rule| *rule != wide));
         let is_attacked = attacks.any(|rule| rule.overlaps(&wide.target));
-        if is_attacked && self.knowledge.divisor(wide.target) == 1 { TUNING.second_vector_share } else { 1.0 }
+        let is_lowered_by_leader = self.knowledge.divisor(wide.target) > 1;
+        if is_attacked && !is_lowered_by_leader { TUNING.second_vector_share } else { 1.0 }
     }
 
     /// Returns the multiple of the threshold at which unanswered traffic has lately passed. Its newest samples have no reactions yet.
@@ -99,7 +104,7 @@ impl Guard {
         let mut load = 0.0;
         let mut covered_ms = 0;
         for batch in self.waiting.read_within(wait, now - MITIGATION_SETTLES_MS..now) {
-            covered_ms += batch.elapsed;
+            covered_ms += batch.elapsed_ms;
             let of_excess = batch.waiters.iter().filter(|waiter| waiter.wide == Some(wide));
             for sample in of_excess.map(|waiter| &waiter.sample) {
                 let reaction =
@@ -114,8 +119,9 @@ impl Guard {
         load * 1e3 / covered_ms.max(1) as f64
     }
 
-    /// `wide` is the rule for all traffic that adds to the excess. Known senders that it finds no longer add to the excess, so that they
-    /// cannot hide a flood.
+    /// Returns the safe rules for a tripped excess, the mildest first. `wide` is the rule for all traffic that adds to the excess.
+    ///
+    /// If known one-way senders cause the excess, it gets no rule. They then no longer add to it, so that they cannot hide a flood.
     fn propose(&mut self, wide: Rule, excess: &mut Excess, node: &dyn Node, now: i64) -> Vec<Armed> {
         let Some(defence) = self.defences.against(wide.traffic) else { return Vec::new() };
         let mut samples = Vec::from_iter(excess.samples.iter().map(|kept| kept.sample.clone()));

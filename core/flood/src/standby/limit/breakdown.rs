@@ -48,6 +48,7 @@ pub(in crate::standby) fn network_of(address: IpAddr) -> IpNet {
 }
 
 impl Breakdown {
+    /// Finds the networks that the `limit` holds back.
     /// `samples` yields the source of each sample, and the packets per second for which it stands.
     pub(in crate::standby) fn of(samples: impl Iterator<Item = (IpAddr, f64)>, limit: u32) -> Breakdown {
         let mut networks = BTreeMap::<IpNet, Network>::new();
@@ -95,13 +96,15 @@ impl Network {
 
 /// Returns the rate to which the heaviest must be held so that all fit into the limit. `rates` has the highest first.
 fn equal_share(rates: &[f64], limit: f64) -> Option<f64> {
-    let mut left = limit;
+    // The lightest network comes first. One that needs less than its share leaves the rest to the heavier ones.
+    let mut remaining = limit;
     for (position, rate) in rates.iter().enumerate().rev() {
-        let share = left / (position + 1) as f64;
+        let remaining_networks = position + 1;
+        let share = remaining / remaining_networks as f64;
         if *rate > share {
             return Some(share);
         }
-        left -= rate;
+        remaining -= rate;
     }
     None
 }

@@ -18,7 +18,7 @@ pub enum Planned {
 }
 
 impl Planned {
-    /// `rule` is a rule for new flows or for requests.
+    /// Returns the plan's limit for a rule on new flows or requests. A stated one comes first, then an approved one, then an automatic one.
     pub fn of(rule: &Rule, settings: &Standby) -> Planned {
         let Some(load) = rule.load() else { return Planned::Unlimited };
         let (stated, approved, of_other_load) = match load {
@@ -64,6 +64,7 @@ impl Planned {
 /// Whether the protection has `fairShare: Auto`, and no user has rejected a mitigation at the service.
 pub fn allows_automatic_limit(rule: &Rule, settings: &Standby) -> bool {
     let address = rule.target.addr();
+    // The plan expresses `fairShare: Auto` as an approval of this defence for all ports.
     let has_standing_approval = settings.guard.approvals.iter().any(|approval| {
         approval.defence == StandbyDefence::HeavySources
             && approval.destination_port.is_none()

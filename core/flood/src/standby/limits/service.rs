@@ -71,8 +71,9 @@ impl Service {
     }
 
     /// Ends an interval in which the service had no limit. Returns the rule that it needs.
-    pub fn watch(&mut self, rule: Rule, settings: &Standby, elapsed: i64, now: i64) -> Option<Armed> {
-        self.advance(true, elapsed, now);
+    pub fn watch(&mut self, rule: Rule, settings: &Standby, elapsed_ms: i64, now: i64) -> Option<Armed> {
+        let learns = true;
+        self.advance(learns, elapsed_ms, now);
         let total_overload = self.window.overload(self.total_rate(settings));
         let source_overload = self.source_rate().map(|rate| self.window.overload_by_one_source(rate));
         let overload = total_overload.max(source_overload.unwrap_or(Overload::None));
@@ -84,9 +85,10 @@ impl Service {
         let has_waited =
             self.planned.enforced_rate().is_some() && now - overloaded_since >= UNCERTAIN_WAIT_MS;
         let is_justified = overload == Overload::Certain || has_waited;
-        if !is_justified || !self.start_examination(now) {
+        if !is_justified || !self.is_examination_due(now) {
             return None;
         }
+        self.examined_at = Some(now);
         // One busy flow is a download, a tunnel or a session with a database.
         let is_guess = self.planned == Planned::Nothing;
         if is_guess && rule.load() == Some(Load::Requests) && self.window.is_mostly_one_flow() {
@@ -104,24 +106,26 @@ impl Service {
     }
 
     /// Ends an interval in which the data plane had the service's limit.
-    pub fn follow_limit(&mut self, armed: &mut Armed, elapsed: i64, now: i64) {
+    pub fn follow_limit(&mut self, armed: &mut Armed, elapsed_ms: i64, now: i64) {
         self.doubted_at = Some(armed.flooded_at);
         // The traffic that a limit drops must never become usual.
-        self.advance(!self.is_doubtful(now), elapsed, now);
+        self.advance(!self.is_doubtful(now), elapsed_ms, now);
         if let Some(limit) = &mut armed.limit
-            && self.start_examination(now)
+            && self.is_examination_due(now)
         {
+            self.examined_at = Some(now);
             self.describe_sources(limit);
         }
     }
 
-    /// The usual rate learns from the samples that leave the window. By then, a surge has shown whether it is doubtful.
-    fn advance(&mut self, learns: bool, elapsed: i64, now: i64) {
-        let starts_second = self.age_ms / SECOND != (self.age_ms + elapsed) / SECOND;
-        self.age_ms += elapsed;
+    /// Moves the window on.
+    /// If it `learns`, the usual rate takes the samples that leave the window. By then, a surge has shown whether it is doubtful.
+    fn advance(&mut self, learns: bool, elapsed_ms: i64, now: i64) {
+        let starts_second = self.age_ms / SECOND != (self.age_ms + elapsed_ms) / SECOND;
+        self.age_ms += elapsed_ms;
         let volume = self.window.expire(now);
         if learns && self.age_ms > WINDOW_MS {
-            self.usual.learn(volume, self.is_doubtful(now), elapsed);
+            self.usual.learn(volume, self.is_doubtful(now), elapsed_ms);
         }
         if starts_second {
             self.window.forget_old_sources(now);
@@ -134,13 +138,8 @@ impl Service {
         is_limited_elsewhere || self.doubted_at.is_some_and(|time| now - time <= TUNING.doubt_timeout_ms)
     }
 
-    /// Returns false if the window has already been examined within the last second.
-    fn start_examination(&mut self, now: i64) -> bool {
-        let is_due = self.examined_at.is_none_or(|time| now - time >= SECOND);
-        if is_due {
-            self.examined_at = Some(now);
-        }
-        is_due
+    fn is_examination_due(&self, now: i64) -> bool {
+        self.examined_at.is_none_or(|examined_at| now - examined_at >= SECOND)
     }
 
     fn describe_sources(&self, limit: &mut Limit) {

@@ -36,16 +36,16 @@ impl Usual {
     }
 
     /// Takes the packets and bits of an interval. A young service follows them at once, and one with a doubt only slowly.
-    pub fn learn(&mut self, volume: Rate, is_doubtful: bool, elapsed: i64) {
-        let elapsed = elapsed.max(1);
+    pub fn learn(&mut self, volume: Rate, is_doubtful: bool, elapsed_ms: i64) {
+        let elapsed_ms = elapsed_ms.max(1);
         let memory_ms = if is_doubtful {
             TUNING.baseline_in_doubt_ms
         } else {
-            self.history_ms += elapsed;
+            self.history_ms += elapsed_ms;
             self.history_ms.min(TUNING.baseline_ms)
         };
-        let weight = (elapsed as f64 / memory_ms as f64).min(1.0);
-        self.rate.approach(volume.scaled(1e3 / elapsed as f64), weight);
+        let weight = (elapsed_ms as f64 / memory_ms as f64).min(1.0);
+        self.rate.approach(volume.scaled(1e3 / elapsed_ms as f64), weight);
     }
 
     pub fn unusual_rate(&self) -> f64 {
@@ -73,13 +73,14 @@ impl Usual {
         }
     }
 
+    /// Returns the packets per second that the node would propose as a limit.
     fn limit(&self, settings: &Standby) -> f64 {
         let min_limit = TUNING.min_limit_share * settings.packets_per_second as f64;
         self.unusual_rate().max(min_limit).max(MIN_LIMIT_PER_SECOND)
     }
 }
 
-/// Keeps two significant digits.
+/// Rounds up to two significant digits.
 fn rounded_up(rate: f64) -> u32 {
     let rate = (rate.ceil() as u32).clamp(1, u32::MAX / 2);
     let step = 10u32.pow(rate.ilog10().saturating_sub(1));

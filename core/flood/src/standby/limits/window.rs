@@ -111,6 +111,7 @@ impl Window {
     pub fn is_steadily_above(&self, per_second: f64, now: i64) -> bool {
         let mut packets = [0.0; STEADY_SLICES];
         for arrival in &self.arrivals {
+            // Slice 0 is the newest.
             let slice = (now - arrival.counted_at - 1).max(0) / SLICE_MS;
             if let Some(packets) = packets.get_mut(slice as usize) {
                 *packets += f64::from(arrival.packets);
@@ -136,6 +137,7 @@ impl Window {
         new.map(|arrival| f64::from(arrival.packets)).sum::<f64>() / WINDOW_SECONDS
     }
 
+    /// Whether one source and port have nearly all samples.
     pub fn is_mostly_one_flow(&self) -> bool {
         let flows = ranked(self.arrivals.iter().map(|arrival| (arrival.source, arrival.source_port)));
         let largest = flows.first().map_or(0, |(_, samples)| *samples);
@@ -171,7 +173,7 @@ impl Count {
     }
 }
 
-/// A node that samples every packet counts exactly.
+/// Returns the variance that a sample for this many packets adds. It is 0 on a node that samples every packet.
 fn variance_of(packets: u32) -> f64 {
     f64::from(packets) * f64::from(packets.saturating_sub(1))
 }

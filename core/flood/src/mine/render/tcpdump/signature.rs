@@ -20,12 +20,12 @@ pub(super) fn is_expressible(stack: &Stack) -> bool {
     let kinds = &stack.layout.kinds;
     let is_single =
         |kind: u8| kind == option::NOP || kinds.iter().filter(|other| **other == kind).count() == 1;
-    kinds.iter().all(|kind| length(*kind).is_some() && is_single(*kind))
+    kinds.iter().all(|kind| option_length(*kind).is_some() && is_single(*kind))
         && !stack.has(P0fQuirk::BadOptions)
         && !stack.has(P0fQuirk::NonZeroPadding)
 }
 
-fn length(kind: u8) -> Option<u8> {
+fn option_length(kind: u8) -> Option<u8> {
     match kind {
         option::NOP => Some(1),
         option::SACK_PERMITTED => Some(2),
@@ -39,11 +39,11 @@ fn length(kind: u8) -> Option<u8> {
 impl Writer<'_> {
     pub(super) fn signature(&self, signature: &Signature) -> Vec<String> {
         let stack = &signature.stack;
-        let (options, length) = self.options(signature);
+        let (options, tcp_length) = self.options(signature);
         let (lowest, highest) = signature.ttls();
         let ttl = Condition::between(Field::Ttl, lowest, highest);
-        let mut terms = vec![compare(if self.chain.is_some() { "ip6[7]" } else { "ip[8]" }, &ttl, 0)];
-        terms.extend(self.ip_header(stack, length));
+        let mut terms = vec![compare(if self.chain.is_some() { "ip6[7]" } else { "ip[8]" }, &ttl)];
+        terms.extend(self.ip_header(stack, tcp_length));
         let mut flags = SYN;
         if stack.has(P0fQuirk::PushFlag) {
             flags |= PSH;
@@ -52,7 +52,8 @@ impl Writer<'_> {
             flags |= URG;
         }
         let offset_and_flags = self.load(Bytes { offset: 12, width: 2, mask: 0xf03f }, None);
-        terms.push(format!("{offset_and_flags} = {:#x}", u16::from(length / 4) << 12 | u16::from(flags)));
+        terms.push(format!("{offset_and_flags} = {:#x}", u16::from(tcp_length / 4) << 12 | u16::from(flags)));
+        // p0f counts the ECN bits of the IP header, and the TCP flags NS, CWR and ECE.
         let ip_ecn = if self.chain.is_some() { "ip6[1] & 0x30" } else { "ip[1] & 3" };
         let tcp_ecn = self.load(Bytes { offset: 12, width: 2, mask: 0x01c0 }, None);
         if stack.has(P0fQuirk::Ecn) {
@@ -60,10 +61,13 @@ impl Writer<'_> {
         } else {
             terms.push(format!("{ip_ecn} = 0 and {tcp_ecn} = 0"));
         }
-        terms.push(zero_test(&self.tcp(4, 4), stack.has(P0fQuirk::ZeroSequence)));
-        terms.push(zero_test(&self.tcp(8, 4), !stack.has(P0fQuirk::NonZeroAck)));
+        let sequence_number = self.tcp(4, 4);
+        let ack_number = self.tcp(8, 4);
+        terms.push(zero_test(&sequence_number, stack.has(P0fQuirk::ZeroSequence)));
+        terms.push(zero_test(&ack_number, !stack.has(P0fQuirk::NonZeroAck)));
         if !stack.has(P0fQuirk::UrgentFlag) {
-            terms.push(zero_test(&self.tcp(18, 2), !stack.has(P0fQuirk::UrgentPointer)));
+            let urgent_pointer = self.tcp(18, 2);
+            terms.push(zero_test(&urgent_pointer, !stack.has(P0fQuirk::UrgentPointer)));
         }
         terms.extend(signature.window.map(|window| format!("{} = {window}", self.tcp(14, 2))));
         terms.extend(options);
@@ -102,7 +106,7 @@ impl Writer<'_> {
         let mut terms = Vec::new();
         let mut offset = TCP_HEADER;
         for &kind in &stack.layout.kinds {
-            let Some(length) = length(kind) else { continue };
+            let Some(length) = option_length(kind) else { continue };
             match kind {
                 option::NOP => terms.push(format!("{} = {kind}", self.tcp(offset, 1))),
                 _ => terms.push(format!("{} = 0x{kind:02x}{length:02x}", self.tcp(offset, 2))),
@@ -134,6 +138,7 @@ impl Writer<'_> {
         (terms, offset)
     }
 
+    /// Returns the expression that loads `width` bytes of the TCP header.
     fn tcp(&self, offset: u8, width: u8) -> String {
         self.load(Bytes::at(offset, width), None)
     }

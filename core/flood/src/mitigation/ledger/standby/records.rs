@@ -28,7 +28,7 @@ struct ReportedRule<'a> {
 
 impl Ledger {
     /// Returns the position of the report's record, which it starts if that is due.
-    pub(super) fn record_of(
+    pub(super) fn find_or_start_record(
         &mut self,
         protection: &Protection,
         node: &str,
@@ -44,6 +44,7 @@ impl Ledger {
             return existing;
         }
 
+        // Only a rule for a capacity has a limit.
         let is_consistent = report.rule.is_capacity() == report.limit.is_some();
         if !is_consistent
             || !reported.fits_mode()
@@ -66,6 +67,8 @@ impl Ledger {
         alike.len() < MAX_RECORDS
     }
 
+    /// Whether a mined rule already describes the flood, so that the report needs no record.
+    ///
     /// A rule that is still armed drops the part of the flood that the mined rules miss, so it needs a record of its own.
     fn has_mined_rule_for(&self, reported: &ReportedRule) -> bool {
         let is_armed = !reported.report.is_proposed && reported.ended.is_none();
@@ -112,20 +115,22 @@ impl<'a> ReportedRule<'a> {
             && record.patterns.iter().map(match_of).eq([match_of(&self.pattern)])
     }
 
+    /// Whether the traffic may be clients.
+    ///
     /// Outside the mode Auto, an agent of release 0.7.0 only proposes a share that it would otherwise arm.
     fn is_doubtful(&self) -> bool {
         let is_automatic_share = self.report.share.is_some() && self.protection.has_automatic_share;
         self.report.is_doubtful() && !is_automatic_share
     }
 
-    /// An approved limit for DNS queries brings the truncation with it.
+    /// Whether the node has armed a truncation in the mode Approve. An approved limit for DNS queries brings the truncation with it.
     fn is_approved(&self) -> bool {
         self.report.rule.traffic == Traffic::Queries
             && self.protection.mode == ProtectionMode::Approve
             && !self.report.is_proposed
     }
 
-    /// A node may still have the plan of another mode.
+    /// Whether the report is a proposal exactly if the mode calls for one. A node may still have the plan of another mode.
     fn fits_mode(&self) -> bool {
         let expects_proposal = self.protection.mode != ProtectionMode::Auto;
         self.report.is_doubtful() || self.is_approved() || self.report.is_proposed == expects_proposal

@@ -14,9 +14,14 @@ const KEPT_PER_SECOND: f64 = 0.8;
 const MIN_ANSWERS: f64 = 0.25;
 
 /// A source, with the destination and the port to which it sends.
-type Key = (IpAddr, IpAddr, Option<u16>);
+#[derive(PartialEq, Eq, Hash)]
+struct Key {
+    source: IpAddr,
+    destination: IpAddr,
+    port: Option<u16>,
+}
 
-/// It has only the sources that have had an answer.
+/// The answered and the ignored datagrams of each source that has had an answer.
 #[derive(Default)]
 pub(super) struct Answers(HashMap<Key, Counts>);
 
@@ -63,11 +68,12 @@ impl Answers {
         self.0.retain(|_, counts| {
             counts.answered *= KEPT_PER_SECOND;
             counts.ignored *= KEPT_PER_SECOND;
-            counts.answered >= MIN_ANSWERS && !(is_crowded && counts.ignored == 0.0)
+            let was_never_ignored = counts.ignored == 0.0;
+            counts.answered >= MIN_ANSWERS && !(is_crowded && was_never_ignored)
         });
     }
 }
 
 fn key_of(packet: &Packet) -> Key {
-    (packet.source(), packet.destination(), packet.destination_port())
+    Key { source: packet.source(), destination: packet.destination(), port: packet.destination_port() }
 }
