@@ -71,6 +71,7 @@ impl AddressRange {
     fn hosts(&self) -> RangeInclusive<u128> {
         let first = number(self.first);
         let last = number(self.last);
+        // A prefix with only one or two addresses has no reserved ones.
         let is_subnet = self.is_prefix && last - first > 1;
         if !is_subnet {
             first..=last

@@ -105,7 +105,8 @@ impl ListRef {
         }
     }
 
-    /// A feed stays as it is, because it has its own copy of the set's selection.
+    /// Marks a ConfigMap or a file as a database if `is_database` is set. A feed stays as it is, because it has its own
+    /// copy of the set's selection.
     #[must_use]
     pub fn read_as_database(self, is_database: bool) -> ListRef {
         if is_database && self.feed().is_none() && self.host().is_none() {

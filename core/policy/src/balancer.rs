@@ -35,7 +35,7 @@ pub struct BalancerOptions {
     /// Hash the client's address only, so that all its connections reach one backend.
     pub client_affinity: bool,
     pub draining: Draining,
-    /// Its total is for all backends together.
+    /// The limit on new flows. Its total is for all backends together.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub capacity: Option<sluice_plan::FlowLimit>,
     /// The requests per second of all backends together.

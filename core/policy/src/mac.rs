@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+const MAC_BITS: u32 = 48;
+
 /// Matches the MAC addresses that equal `address` under `mask`. `address` has no bits outside the mask.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MacMatch {
@@ -16,14 +18,14 @@ impl MacMatch {
     /// Returns the number of address ranges that this match expands to. Each wildcard bit above the mask's lowest set bit doubles
     /// it.
     pub fn ranges(&self) -> u64 {
-        1 << (48 - self.mask_bits().count_ones() - self.free_below())
+        1 << (MAC_BITS - self.mask_bits().count_ones() - self.free_below())
     }
 
     /// Returns the first and last address of each range as integers, in ascending order.
     pub fn spans(&self) -> impl Iterator<Item = (u64, u64)> + use<> {
         let within_range = (1u64 << self.free_below()) - 1;
         // Each combination of the upper wildcard bits starts another range.
-        let upper_wildcards = !self.mask_bits() & ((1 << 48) - 1) & !within_range;
+        let upper_wildcards = !self.mask_bits() & ((1 << MAC_BITS) - 1) & !within_range;
         let address = self.address_bits();
         let next_combination = move |combination: &u64| {
             // Setting the other bits to 1 makes the carry pass through them.
@@ -36,7 +38,7 @@ impl MacMatch {
 
     /// Returns the number of wildcard bits below the mask's lowest set bit. These bits vary within a range.
     pub fn free_below(&self) -> u32 {
-        self.mask_bits().trailing_zeros().min(48)
+        self.mask_bits().trailing_zeros().min(MAC_BITS)
     }
 
     pub fn address_bits(&self) -> u64 {

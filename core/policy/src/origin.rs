@@ -52,6 +52,7 @@ impl fmt::Display for Origin {
 pub fn parse_asn(text: &str) -> Option<u32> {
     let has_prefix = text.get(..2).is_some_and(|start| start.eq_ignore_ascii_case("AS"));
     let digits = if has_prefix { &text[2..] } else { text };
+    // `parse` would accept a sign.
     if digits.starts_with('+') {
         return None;
     }

@@ -2,6 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
+const TCP_WINDOW_OFFSET: u16 = 14;
+const IPV4_ID_OFFSET: u16 = 4;
+
 /// Matches if the packet's bytes at the offset equal `value` under `mask`. A packet that is too short does not match.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct PayloadMatch {
@@ -38,12 +41,12 @@ impl Layer {
 impl PayloadMatch {
     /// Returns the entry for `tcpWindow`. The rule must match only TCP.
     pub fn tcp_window(window: u16) -> PayloadMatch {
-        PayloadMatch::word(Layer::L4, 14, window)
+        PayloadMatch::word(Layer::L4, TCP_WINDOW_OFFSET, window)
     }
 
     /// Returns the entry for `ipId`. The rule must match only IPv4.
     pub fn ip_id(id: u16) -> PayloadMatch {
-        PayloadMatch::word(Layer::L3, 4, id)
+        PayloadMatch::word(Layer::L3, IPV4_ID_OFFSET, id)
     }
 
     fn word(from: Layer, offset: u16, value: u16) -> PayloadMatch {

@@ -188,7 +188,8 @@ impl Protection {
         StandbyDefence::LISTED.into_iter().filter(is_enabled).collect()
     }
 
-    /// An automatic protection disables a listed defence by leaving it out of the list, so it is not repeated here.
+    /// Returns the disabled defences for the guard's settings. An automatic protection omits those that [`Self::listed_defences`]
+    /// already leaves out.
     fn disabled_in_guard(&self, is_automatic: bool) -> Vec<StandbyDefence> {
         let mut disabled = Vec::new();
         for defence in StandbyDefence::ALL {
@@ -212,7 +213,7 @@ impl StandbyDecisions {
     }
 }
 
-/// Agents of release 0.7.0 also understand this approval without a port.
+/// Approves the fair share on all ports of the target. Agents of release 0.7.0 also understand this form.
 fn fair_share_approval(target: IpNet) -> Approval {
     let defence = StandbyDefence::HeavySources;
     Approval { target, defence, vector: defence.counter().to_owned(), destination_port: None }

@@ -18,6 +18,7 @@ pub enum Sparing {
 }
 
 impl Sparing {
+    /// Whether the rule spares no packets that a load balancer forwards.
     pub(crate) fn is_local(&self) -> bool {
         *self != Sparing::WantedAndForwarded
     }

@@ -105,6 +105,7 @@ pub fn traffic_classes(dscp: &[RangeInclusive<u16>], ecn: &[RangeInclusive<u16>]
     Ranges::numbers(matching.map(u128::from))
 }
 
+/// Returns the values of the field `IpOptions` that have one of the options. [`MAX_IP_OPTIONS`] describes the encoding.
 pub fn ip_options(options: &[IpOption]) -> Ranges {
     let has_any = |value: &u128| options.iter().any(|option| has_option(value - 1, *option));
     Ranges::numbers((1..=MAX_IP_OPTIONS).filter(has_any))
