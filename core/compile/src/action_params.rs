@@ -23,6 +23,7 @@ pub fn settings(flat: &mut Flat) -> Settings {
     for (entry, matcher) in flat.entries.iter_mut().zip(&flat.matchers) {
         let Matcher::Rule(rule) = matcher else { continue };
         let current_rule = Some((entry.filter, entry.rule));
+        // A split rule has several adjacent entries, which share one setting.
         if current_rule == previous_rule {
             entry.setting = previous_setting;
             continue;
@@ -52,16 +53,17 @@ pub fn settings(flat: &mut Flat) -> Settings {
 }
 
 fn limit(RateLimit { rate, burst, per, .. }: &RateLimit) -> Limit {
-    // The time in which the rate earns `amount` packets or bytes, with `digits` further binary digits.
-    let time_to_earn = |amount: u64, digits: u32| {
-        let units = (UNITS_PER_SECOND << digits) * u128::from(amount) * u128::from(rate.seconds())
+    // The time in which the rate earns `amount` packets or bytes, as a fixed-point number with `fraction_bits`.
+    let time_to_earn = |amount: u64, fraction_bits: u32| {
+        let units = (UNITS_PER_SECOND << fraction_bits) * u128::from(amount) * u128::from(rate.seconds())
             / u128::from(rate.amount().max(1));
         u64::try_from(units).unwrap_or(u64::MAX)
     };
+    // The masked key selects the bucket. With a mask of 0, all packets of the rule share one bucket.
     let (key, mask_v4, mask) = match *per {
         LimitKey::Rule => (Key::Source, 0, 0),
         LimitKey::Source => (Key::Source, u64::MAX, u128::MAX),
-        LimitKey::SourcePrefix { v4, v6 } => (Key::Source, leading_v4(v4), leading_v6(v6)),
+        LimitKey::SourcePrefix { v4, v6 } => (Key::Source, prefix_mask_v4(v4), prefix_mask_v6(v6)),
         LimitKey::Destination => (Key::Destination, u64::MAX, u128::MAX),
         LimitKey::SourceMac => (Key::SourceMac, u64::MAX, u128::MAX),
     };
@@ -76,10 +78,10 @@ fn limit(RateLimit { rate, burst, per, .. }: &RateLimit) -> Limit {
 }
 
 /// Returns a prefix mask for the low half of an IPv4-mapped address.
-fn leading_v4(length: u8) -> u64 {
+fn prefix_mask_v4(length: u8) -> u64 {
     u64::MAX.checked_shl(32 - u32::from(length.min(32))).unwrap_or(0)
 }
 
-fn leading_v6(length: u8) -> u128 {
+fn prefix_mask_v6(length: u8) -> u128 {
     u128::MAX.checked_shl(128 - u32::from(length.min(128))).unwrap_or(0)
 }

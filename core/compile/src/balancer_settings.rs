@@ -29,7 +29,7 @@ pub fn health_check(balancer: &Balancer) -> Option<HealthCheck> {
     }
 }
 
-/// Returns the settings of the part that has these VIPs and targets.
+/// Returns a balancer's entry in the `balancing` section. `vips` and `targets` are those of its part of the plan.
 pub fn settings(input: &BalancerInput, vips: &[VipRef], targets: &[TargetRef]) -> BalancerSettings {
     let balancer = input.balancer;
     let drains = if input.balances { listed_drains(input) } else { Vec::new() };
@@ -41,15 +41,15 @@ pub fn settings(input: &BalancerInput, vips: &[VipRef], targets: &[TargetRef]) -
     }
     let is_mixed =
         |target: &TargetRef| target.backend.is_ipv4() != vips[target.vip as usize].address.is_ipv4();
-    // The VIPs are each address with each port.
-    let ports = (0..vips.len() as u32).zip(balancer.ports.iter().cycle());
+    // `vips` lists all ports of the first address, then all ports of the second, and so on. The ports therefore repeat.
+    let port_of_each_vip = (0..vips.len() as u32).zip(balancer.ports.iter().cycle());
     BalancerSettings {
         is_service: balancer.options.service.is_some(),
         is_gue: balancer.options.tunnel == Tunnel::Gue,
         has_client_affinity: balancer.options.client_affinity,
         mixes_families: targets.iter().any(is_mixed),
         probe: probe(balancer),
-        end_ports: ports.filter_map(|(position, port)| Some((position, port.end_port?))).collect(),
+        end_ports: port_of_each_vip.filter_map(|(position, port)| Some((position, port.end_port?))).collect(),
         drains,
         agents: agents.into_iter().collect(),
     }
@@ -85,16 +85,21 @@ fn layer2_setting(pools: &[AddressPool], vip: IpAddr) -> Option<bool> {
     }
 }
 
-/// A static backend with the weight 0 is no fallback, because the user has taken it out.
+/// Returns what a node needs to restore traffic without the operator: the unhealthy backends, and the cluster IP of a
+/// withdrawn Service.
 pub fn fallback(input: &BalancerInput) -> Fallback {
     let balancer = input.balancer;
-    let includes_weight_zero = balancer.options.service.is_some() && input.health_port == 0;
+    // Only a Service with the traffic policy Local has a health check node port.
+    let is_local_policy = input.health_port != 0;
+    // With the policy Cluster, a node with the weight 0 is a spare. A static backend has that weight because the user has
+    // taken it out.
+    let includes_weight_zero = balancer.options.service.is_some() && !is_local_policy;
     let mut candidates = BTreeSet::new();
     if input.balances {
         let backends = balancer.backends.iter().filter(|backend| backend.weight > 0 || includes_weight_zero);
         candidates.extend(backends.map(|backend| backend.address));
     }
-    let needs_cluster_ip = input.health_port == 0 && !advertising(input).withdrawn.is_empty();
+    let needs_cluster_ip = !is_local_policy && !advertising(input).withdrawn.is_empty();
     Fallback {
         excluded: candidates.intersection(&input.unhealthy).copied().collect(),
         cluster_ip: if needs_cluster_ip { input.cluster_ip } else { None },
@@ -111,27 +116,37 @@ fn probe(balancer: &Balancer) -> Probe {
     }
 }
 
-/// Plans carry no deadlines, so drains that differ only in those are merged.
+/// Drains with equal keys differ only in their slots and deadlines. Plans carry no deadlines, so such drains are merged.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct DrainKey {
+    /// The VIP's position in the balancer.
+    vip: u32,
+    previous: Vec<IpAddr>,
+}
+
+/// Returns the drains that the plan lists, sorted by VIP.
 fn listed_drains(input: &BalancerInput) -> Vec<Drain> {
-    let mut merged = BTreeMap::<(u32, Vec<IpAddr>), Vec<u32>>::new();
+    let mut merged = BTreeMap::<DrainKey, Vec<u32>>::new();
     for (position, vip) in (0..).zip(vips(input.balancer)) {
+        // The plan's ring already gives these draining slots to their previous backends.
         if input.holds_slots_of(vip) {
             continue;
         }
         let drains = input.drains_of(vip);
         let backends_with_slots = draining_backends(drains.iter().filter(|drain| !drain.slots.is_empty()));
         for drain in drains {
-            // A drain without slots is listed only if no other drain names its backends.
+            // A drain without slots only keeps its backends among those that nodes ask for connections. It is redundant if
+            // drains with slots already name all of them.
             let adds_backend =
                 drain.previous.iter().any(|entry| !backends_with_slots.contains(&entry.backend));
             if drain.slots.is_empty() && !adds_backend {
                 continue;
             }
             let previous = drain.previous.iter().map(|entry| entry.backend).collect();
-            merged.entry((position, previous)).or_default().extend(&drain.slots);
+            merged.entry(DrainKey { vip: position, previous }).or_default().extend(&drain.slots);
         }
     }
-    let drain = |((vip, previous), mut slots): (_, Vec<u32>)| {
+    let drain = |(DrainKey { vip, previous }, mut slots): (DrainKey, Vec<u32>)| {
         slots.sort_unstable();
         Drain { vip, previous, slots }
     };

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use sluice_abi::{Address, MAX_BALANCERS, MAX_RING_SLOTS, MAX_SLOTS, NO_TARGET, Vip as VipEntry, VipKey};
-use sluice_balance::rings::{Ring, Vip, draining_backends};
+use sluice_balance::rings::{Drain, Ring, Vip, draining_backends};
 use sluice_plan::{BalancerPart, BalancerTables, TargetRef, VipRef};
 use sluice_policy::{Balancer, ObjectRef};
 
@@ -43,7 +43,7 @@ pub fn balancers(
             });
         }
         parts.push(tables.add(position, input));
-        tables.check(blamed, entries)?;
+        tables.check_limits(blamed, entries)?;
     }
     Ok((parts, tables.encode()))
 }
@@ -89,28 +89,23 @@ impl Tables {
         }
     }
 
-    /// Appends the ring of a VIP whose `targets` are appended next. A VIP without a committed ring has no backend yet.
+    /// Appends the ring of a VIP. The caller must append `targets` next, because the ring holds their future positions.
+    ///
+    /// A VIP without a committed ring gets a ring without backends.
     fn add_ring(&mut self, balancer: u32, vip: Vip, input: &BalancerInput, targets: &[TargetRef]) {
-        let numbers: BTreeMap<IpAddr, u32> =
+        let target_indexes: BTreeMap<IpAddr, u32> =
             targets.iter().map(|target| target.backend).zip(self.targets.len() as u32..).collect();
-        let number = |backend: &IpAddr| numbers.get(backend).copied().unwrap_or(NO_TARGET);
+        let target_index = |backend: &IpAddr| target_indexes.get(backend).copied().unwrap_or(NO_TARGET);
         let start = self.ring.len();
         let ring = input.rings.get(&vip);
         if let Some(ring) = ring {
-            let owners: Vec<u32> = ring.backends().iter().map(number).collect();
+            let owners: Vec<u32> = ring.backends().iter().map(target_index).collect();
             self.ring.extend(ring.positions().iter().map(|&position| owners[usize::from(position)]));
         }
         let size = ring.map_or(input.balancer.slots as usize, Ring::len);
         self.ring.resize(start + size, NO_TARGET);
         if input.holds_slots_of(vip) {
-            for drain in input.drains_of(vip) {
-                let Some(previous) = drain.previous.first() else { continue };
-                for &slot in &drain.slots {
-                    if let Some(target) = self.ring.get_mut(start + slot as usize) {
-                        *target = number(&previous.backend);
-                    }
-                }
-            }
+            give_slots_to_previous_backends(&mut self.ring[start..], input.drains_of(vip), target_index);
         }
 
         let key =
@@ -121,7 +116,7 @@ impl Tables {
         );
     }
 
-    fn check(&self, object: &ObjectRef, entries: usize) -> Result<(), CompileError> {
+    fn check_limits(&self, object: &ObjectRef, entries: usize) -> Result<(), CompileError> {
         let counters = entries + self.address_count + self.vip_count as usize + self.targets.len();
         if counters > MAX_SLOTS as usize {
             let object = Box::new(object.clone());
@@ -142,6 +137,22 @@ impl Tables {
             vips.extend_from_slice(bytemuck::bytes_of(vip));
         }
         BalancerTables { vips, ring: bytes(&self.ring), targets: bytes(&self.targets) }
+    }
+}
+
+/// Points each draining slot of a VIP's ring at the first previous backend of its drain.
+fn give_slots_to_previous_backends(
+    ring: &mut [u32],
+    drains: &[Drain],
+    target_index: impl Fn(&IpAddr) -> u32,
+) {
+    for drain in drains {
+        let Some(previous) = drain.previous.first() else { continue };
+        for &slot in &drain.slots {
+            if let Some(target) = ring.get_mut(slot as usize) {
+                *target = target_index(&previous.backend);
+            }
+        }
     }
 }
 

@@ -21,6 +21,8 @@ pub fn parts(peers: &[&BgpPeer]) -> Vec<BgpPart> {
     parts
 }
 
+/// Returns the failsafe with each peer as a control endpoint.
+///
 /// Multihop BFD takes one of the failsafe's ports, unless the fleet already lists that port or has used them all.
 pub fn failsafe(mut failsafe: Failsafe, peers: &[BgpPart]) -> Failsafe {
     let mut bfd = MULTIHOP_BFD;

@@ -70,8 +70,9 @@ impl Rows {
         self.push(set)
     }
 
-    /// Stores a dimension's two special rows next to each other, and returns the index of the first.
-    pub fn special(&mut self, absent: &EntrySet, later: &EntrySet) -> u32 {
+    /// Stores a dimension's special rows next to each other, and returns the index of the first. `absent` is the row for packets
+    /// without the field, and `later` is the row for later fragments.
+    pub fn intern_special(&mut self, absent: &EntrySet, later: &EntrySet) -> u32 {
         const { assert!(ABSENT == 0 && LATER == 1) };
         let neighbours = self.rows.array_windows().position(|[a, b]| *a == absent.row && *b == later.row);
         if let Some(first) = neighbours {

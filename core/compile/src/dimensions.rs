@@ -14,7 +14,7 @@ use crate::{kinds, payload, sets};
 /// How the eBPF program finds the row of a value.
 #[derive(Clone, Copy)]
 enum Lookup {
-    /// It indexes the direct table, in which the values below `count` have the elements from `first` on.
+    /// It reads the element `first + value` of the direct table. The values are below `count`.
     Direct {
         first: u32,
         count: u32,
@@ -78,36 +78,37 @@ pub fn bitmap_tables(flat: &Flat) -> Tables {
 
 /// Builds the dimension of a field if any entry restricts the field.
 fn add_field(flat: &Flat, tables: &mut Tables, field: Field, dimension: usize, lookup: Lookup) {
+    // `users` are the entries that restrict the field. `open` has all others, which accept every value.
     let Some((users, open)) = flat.users(|rule| needs_table(field, &rule.matches)) else { return };
     let special = add_special_rows(tables, field, &users, &open);
     let accepted = accepted_by_entry(field, &users, PacketKind::V4);
     match lookup {
         Lookup::Direct { first, count } => {
             for (element, row) in (first..).zip(&direct_rows(&accepted, &open, count)) {
-                tables.direct(element, row);
+                tables.set_direct_row(element, row);
             }
-            tables.used_with(dimension, special);
+            tables.enable_with_special_row(dimension, special);
         }
         Lookup::Search32 => {
             let bounds = sweep(&accepted, &open, u32::MAX.into(), &mut tables.rows, bound32);
-            tables.searched(dimension, special, &bounds);
+            tables.set_bounds(dimension, special, &bounds);
         }
         Lookup::Search64 => {
             let bounds = sweep(&accepted, &open, u64::MAX.into(), &mut tables.rows, bound64);
-            tables.searched(dimension, special, &bounds);
+            tables.set_bounds(dimension, special, &bounds);
         }
         // Both families need a table, because a rule with prefixes of one family must not match the other.
         Lookup::Addresses { v6_dimension } => {
             let bounds = sweep(&accepted, &open, u32::MAX.into(), &mut tables.rows, bound32);
-            tables.searched(dimension, special, &bounds);
+            tables.set_bounds(dimension, special, &bounds);
             let accepted = accepted_by_entry(field, &users, PacketKind::V6);
             let bounds = sweep(&accepted, &open, u128::MAX, &mut tables.rows, bound128);
-            tables.searched(v6_dimension, special, &bounds);
+            tables.set_bounds(v6_dimension, special, &bounds);
         }
     }
 }
 
-/// Address sets have their own dimensions.
+/// Whether a match needs the field's table. One that only names address sets does not, because sets have their own dimensions.
 fn needs_table(field: Field, matches: &Match) -> bool {
     match field {
         Field::Source => has_prefix_condition(&matches.sources),
@@ -131,9 +132,11 @@ fn add_special_rows(tables: &mut Tables, field: Field, users: &[(usize, &Rule)],
             later_fragments.insert(*entry);
         }
     }
-    tables.rows.special(open, &later_fragments)
+    tables.rows.intern_special(open, &later_fragments)
 }
 
+/// Returns the values of the field that each entry accepts.
+///
 /// `family` matters only for addresses. Every other dimension has one table for both IP families.
 fn accepted_by_entry(field: Field, users: &[(usize, &Rule)], family: PacketKind) -> Vec<Accepted> {
     let values = |matches: &Match| match field {
@@ -185,7 +188,7 @@ fn add_established(flat: &Flat, tables: &mut Tables) {
             not_established.remove(entry);
         }
     }
-    tables.direct(dimension::DIRECT_ESTABLISHED + 1, &established);
-    tables.direct(dimension::DIRECT_ESTABLISHED, &not_established);
-    tables.used(dimension::ESTABLISHED);
+    tables.set_direct_row(dimension::DIRECT_ESTABLISHED + 1, &established);
+    tables.set_direct_row(dimension::DIRECT_ESTABLISHED, &not_established);
+    tables.enable(dimension::ESTABLISHED);
 }

@@ -32,36 +32,37 @@ impl Tables {
     }
 
     /// Enables a dimension without special rows.
-    pub fn used(&mut self, index: usize) {
+    pub fn enable(&mut self, index: usize) {
         self.features |= features::dimension(index);
     }
 
     /// Enables a dimension whose field a packet may lack.
-    pub fn used_with(&mut self, index: usize, special: u32) {
-        self.used(index);
+    pub fn enable_with_special_row(&mut self, index: usize, special: u32) {
+        self.enable(index);
         self.dimensions[index].special = special;
     }
 
     /// Puts a row at one element of the directly indexed table.
-    pub fn direct(&mut self, element: u32, row: &EntrySet) {
+    pub fn set_direct_row(&mut self, element: u32, row: &EntrySet) {
         let element = element as usize;
         self.direct.resize(self.direct.len().max(element + 1), 0);
         self.direct[element] = self.rows.intern(row);
     }
 
-    /// Fills in a searched dimension.
-    pub fn searched<B: Pod>(&mut self, index: usize, special: u32, bounds: &[B]) {
-        self.used_with(index, special);
+    /// Enables a dimension that the eBPF program searches, and stores the bounds of its intervals.
+    pub fn set_bounds<B: Pod>(&mut self, index: usize, special: u32, bounds: &[B]) {
+        self.enable_with_special_row(index, special);
         self.dimensions[index].intervals = bounds.len() as u32;
         self.bounds[index] = bytes(bounds);
     }
 
-    /// Stores the bitmask of the address sets that a dimension uses.
-    pub fn sets(&mut self, index: usize, used: u32) {
+    /// Stores the bitmask of the address sets that a dimension uses. Such a dimension has no intervals, so the mask takes
+    /// that field.
+    pub fn set_address_sets(&mut self, index: usize, used: u32) {
         self.dimensions[index].intervals = used;
     }
 
-    pub fn patterns(&mut self, patterns: &[Pattern]) {
+    pub fn set_patterns(&mut self, patterns: &[Pattern]) {
         self.dimensions[dimension::PAYLOADS].intervals = patterns.len() as u32;
         self.patterns = bytes(patterns);
     }
@@ -73,11 +74,11 @@ impl Tables {
         let sides = [(dimension::SOURCE_SETS, source_sets), (dimension::DESTINATION_SETS, destination_sets)];
         let mut tables = Tables::new();
         for (index, sets) in sides.into_iter().filter(|(_, sets)| *sets != 0) {
-            tables.used(index);
-            tables.sets(index, sets);
+            tables.enable(index);
+            tables.set_address_sets(index, sets);
         }
         if straight.iter().any(|entry| entry.tests & tests::ESTABLISHED != 0) {
-            tables.used(dimension::ESTABLISHED);
+            tables.enable(dimension::ESTABLISHED);
         }
         FilterTables {
             features: Feature::Straight.bits() | tables.features | entry_features(entries),
@@ -118,6 +119,7 @@ impl Tables {
     }
 }
 
+/// Returns the bits of the features that the eBPF program needs for these entries.
 fn entry_features(entries: &[Entry]) -> u64 {
     let audit = entry_flags::AUDIT_RULE | entry_flags::AUDIT_FILTER;
     let terminal_actions = [EntryAction::Pass as u8, EntryAction::Drop as u8];

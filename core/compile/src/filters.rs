@@ -25,7 +25,7 @@ pub fn filters(filters: &[&Filter]) -> Result<(Filters, usize), CompileError> {
     let programs = programs(&flat)?;
     let tables = match straight(&flat) {
         Some(straight) => Tables::straight(&flat.entries, &straight),
-        None if flat.entries.len() <= MAX_BITS => rows(&flat),
+        None if flat.entries.len() <= MAX_BITS => tables_without_trees(&flat),
         None => tree::tables(&flat)?,
     };
     let tables =
@@ -33,6 +33,6 @@ pub fn filters(filters: &[&Filter]) -> Result<(Filters, usize), CompileError> {
     Ok((Filters { parts: flat.parts, tables }, flat.entries.len()))
 }
 
-fn rows(flat: &Flat) -> FilterTables {
+fn tables_without_trees(flat: &Flat) -> FilterTables {
     bitmap_tables(flat).encode(&flat.entries, flat.entries.len(), LargeTables::default())
 }

@@ -18,7 +18,7 @@ use crate::reserved::{is_own_filter, is_own_set};
 use crate::spec_hash::filter_ref;
 use crate::split::Split;
 
-/// Maximum number of users' filters on one node. Sluice's own filters have as many places again.
+/// Maximum number of users' filters on one node. The same limit applies separately to Sluice's own filters.
 pub const MAX_FILTERS: usize = 64;
 /// Maximum number of non-terminal rules on one node, including rules in Audit mode. Each adds an iteration to
 /// the eBPF program's bounded loop.
@@ -85,12 +85,14 @@ pub fn ordered<'a>(filters: &[&'a Filter]) -> Vec<&'a Filter> {
     ordered
 }
 
+/// Lists the entries of all filters, and checks the limits of a node.
 pub fn flatten<'a>(filters: &'a [Split<'a>]) -> Result<Flat<'a>, CompileError> {
     let mut flat = Flat::default();
     let mut counts = Counts::default();
     for split in filters {
         let filter = split.filter;
         let first = flat.entries.len();
+        // An offloaded filter runs in the NIC, so it has no entries.
         if filter.attach != selection::AttachMode::Offload {
             add_filter(&mut flat, split);
         }
@@ -98,7 +100,7 @@ pub fn flatten<'a>(filters: &'a [Split<'a>]) -> Result<Flat<'a>, CompileError> {
         counts.check(filter, flat.entries.len())?;
         flat.parts.push(part(filter, first, flat.entries.len()));
     }
-    // The first count blames a user's filter if the users' sets alone are too many.
+    // The users' sets are checked by themselves first, so that the error names a user's filter if they exceed the limit.
     used_sets(filters, |name| !is_own_set(name))?;
     flat.sets = used_sets(filters, |_| true)?;
     check_steps(filters)?;
@@ -117,15 +119,18 @@ fn used_sets<'a>(filters: &[Split<'a>], is_counted: fn(&&str) -> bool) -> Result
     Ok(sets.into_iter().collect())
 }
 
-/// Rejects a mitigation for which the eBPF program's loop has no iterations left. Protections and blocks need none.
+/// Checks that the eBPF program's loop has enough iterations for all filters together.
+///
+/// The limits of users' filters fit the loop, and protections and blocks need no iteration. Only a mitigation can exceed it.
 fn check_steps(filters: &[Split]) -> Result<(), CompileError> {
     let rules = || filters.iter().flat_map(|split| &split.filter.rules);
-    let can_be_left = |filter: &Filter| {
+    let can_skip_to_next_filter = |filter: &Filter| {
         filter.mode == Mode::Audit || filter.rules.iter().any(|rule| rule.action == Action::Next)
     };
-    let total = filters.iter().filter(|split| can_be_left(split.filter)).count()
-        + rules().filter(|rule| rule.continues()).count()
-        + rules().filter(|rule| rule.matches.patterns.has_programs()).count().min(MAX_CHECKED_RULES);
+    let skipping_filters = filters.iter().filter(|split| can_skip_to_next_filter(split.filter)).count();
+    let continuing_rules = rules().filter(|rule| rule.continues()).count();
+    let rules_with_programs = rules().filter(|rule| rule.matches.patterns.has_programs()).count();
+    let total = skipping_filters + continuing_rules + rules_with_programs.min(MAX_CHECKED_RULES);
     if total <= MAX_STEPS {
         return Ok(());
     }
@@ -248,6 +253,8 @@ fn add_filter<'a>(flat: &mut Flat<'a>, Split { filter, rules }: &'a Split<'a>) {
     flat.entries[first..].iter_mut().for_each(|entry| entry.next_filter = next);
 }
 
+/// Returns the action of the filter's entry for malformed packets, if it needs one.
+///
 /// Passing a malformed packet needs an entry only where the default action would do otherwise.
 fn malformed_action(filter: &Filter) -> Option<EntryAction> {
     match (filter.malformed, filter.default_action) {
@@ -287,6 +294,7 @@ fn entry_action(action: Action) -> EntryAction {
     }
 }
 
+/// Describes a filter whose entries have the indexes `first..end`.
 fn part(filter: &Filter, first: usize, end: usize) -> FilterPart {
     FilterPart {
         policy: filter_ref(filter),

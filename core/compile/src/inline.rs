@@ -11,7 +11,7 @@ use crate::flatten::{Flat, Matcher};
 const INLINED_FIELDS: [Field; 5] =
     [Field::Source, Field::Destination, Field::Protocol, Field::SourcePort, Field::DestinationPort];
 
-/// Returns `None` if the entries need too many comparisons or cannot be inlined. An entry needs one
+/// Returns the comparisons of all entries, or `None` if they are too many or an entry cannot be inlined. An entry needs one
 /// comparison for each combination of the items in its lists.
 pub fn straight(flat: &Flat) -> Option<Vec<Straight>> {
     let mut all = Vec::new();
@@ -25,6 +25,7 @@ pub fn straight(flat: &Flat) -> Option<Vec<Straight>> {
 }
 
 fn comparisons(number: usize, entry: &Entry, matcher: &Matcher, sets: &[&str]) -> Option<Vec<Straight>> {
+    // A comparison can only pass or drop. Flags, such as that of Audit mode, need the tables.
     let decides = [EntryAction::Pass as u8, EntryAction::Drop as u8].contains(&entry.action);
     if entry.flags != 0 || !decides {
         return None;

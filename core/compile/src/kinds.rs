@@ -31,11 +31,12 @@ pub fn kinds(flat: &Flat, tables: &mut Tables) {
         for (fragment, fragment_value) in FRAGMENTS {
             for is_malformed in [false, true] {
                 let row = kind_row(flat, family, fragment_value, is_malformed);
-                tables.direct(dimension::DIRECT_KIND + kind::of(family, fragment, is_malformed), &row);
+                let element = dimension::DIRECT_KIND + kind::of(family, fragment, is_malformed);
+                tables.set_direct_row(element, &row);
             }
         }
     }
-    tables.used(dimension::KIND);
+    tables.enable(dimension::KIND);
 }
 
 fn kind_row(flat: &Flat, family: u32, fragment: u128, is_malformed: bool) -> EntrySet {

@@ -18,9 +18,11 @@ pub fn payloads(flat: &Flat, tables: &mut Tables) {
     for (number, group) in distinct.chunks(PATTERNS_OF_GROUP).enumerate() {
         add_group(flat, tables, number, group);
     }
-    tables.patterns(&distinct.into_iter().map(pattern).collect::<Vec<_>>());
+    tables.set_patterns(&distinct.into_iter().map(pattern).collect::<Vec<_>>());
 }
 
+/// Builds the dimension of one group. It has a row for each combination of matching patterns, and a second one for later
+/// fragments.
 fn add_group(flat: &Flat, tables: &mut Tables, number: usize, group: &[&PayloadMatch]) {
     let uses = |rule: &Rule| rule.matches.payload.iter().any(|pattern| group.contains(&pattern));
     let Some((users, open)) = flat.users(uses) else { return };
@@ -35,10 +37,10 @@ fn add_group(flat: &Flat, tables: &mut Tables, number: usize, group: &[&PayloadM
                     row.insert(*entry);
                 }
             }
-            tables.direct(first + bits, &row);
+            tables.set_direct_row(first + bits, &row);
         }
     }
-    tables.used(dimension::PAYLOADS + number);
+    tables.enable(dimension::PAYLOADS + number);
 }
 
 /// Bits of a group that a rule needs.
@@ -51,13 +53,17 @@ struct RequiredPatterns {
 
 impl RequiredPatterns {
     fn of(rule: &Rule, group: &[&PayloadMatch]) -> RequiredPatterns {
-        let bits = |layer4: bool| {
-            let of_layer = rule.matches.payload.iter().filter(|pattern| pattern.from.is_layer4() == layer4);
+        let bits_where = |is_included: fn(Layer) -> bool| {
+            let of_layer = rule.matches.payload.iter().filter(|pattern| is_included(pattern.from));
             let bits = of_layer.filter_map(|pattern| group.iter().position(|known| *known == pattern));
             bits.fold(0, |bits, bit| bits | 1 << bit)
         };
         let accepts_later_fragments = rule.later_fragments != LaterFragments::NoMatch;
-        RequiredPatterns { below_layer4: bits(false), layer4: bits(true), accepts_later_fragments }
+        RequiredPatterns {
+            below_layer4: bits_where(|layer| !layer.is_layer4()),
+            layer4: bits_where(Layer::is_layer4),
+            accepts_later_fragments,
+        }
     }
 
     /// `matching` has the bits of the patterns that the packet matches.

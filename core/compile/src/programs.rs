@@ -20,7 +20,7 @@ pub fn programs(flat: &Flat) -> Result<MatchPrograms, CompileError> {
     compile(flat, &checked).map_err(|error| first_error(flat, &checked).unwrap_or(error))
 }
 
-/// Compiles one more filter each time, and returns the first error.
+/// Returns the error of the first filter that exceeds a limit. It compiles the first filter, then the first two, and so on.
 fn first_error(flat: &Flat, checked: &[(usize, &Patterns)]) -> Option<CompileError> {
     let entries_up_to = |end: u16| checked.partition_point(|(entry, _)| *entry < end.into());
     let mut ends: Vec<usize> = flat.parts.iter().map(|part| entries_up_to(part.end)).collect();
@@ -37,7 +37,7 @@ fn compile(flat: &Flat, checked: &[(usize, &Patterns)]) -> Result<MatchPrograms,
         }
         Ok(())
     };
-    // A packet meets only one of the entries of a rule.
+    // A split rule counts once, because a packet matches at most one of its entries.
     let rule_of = |entry: usize| (flat.entries[entry].filter, flat.entries[entry].rule);
     let rules = checked.chunk_by(|(previous, _), (next, _)| rule_of(*previous) == rule_of(*next)).count();
     check_limit(
@@ -67,6 +67,9 @@ fn compile(flat: &Flat, checked: &[(usize, &Patterns)]) -> Result<MatchPrograms,
     Ok(compiled)
 }
 
+/// A `pcap` or `queues` match has a program of its own, which reports the match in its lowest bit.
+const ONLY_BIT: usize = 0;
+
 #[derive(Clone, Copy, PartialEq)]
 enum Source<'a> {
     Dns,
@@ -89,23 +92,24 @@ impl<'a> Distinct<'a> {
         let Patterns { dns, p0f, pcap, queues, connection: _ } = patterns;
         let mut checks = Vec::new();
         if !queues.is_empty() {
-            checks.push(self.check(Source::Queues(queues), 0));
+            checks.push(self.intern_check(Source::Queues(queues), ONLY_BIT));
         }
         if let Some(pcap) = pcap {
-            checks.push(self.check(Source::Pcap(pcap), 0));
+            checks.push(self.intern_check(Source::Pcap(pcap), ONLY_BIT));
         }
         if let Some(dns) = dns {
             let bit = intern(&mut self.dns, dns);
-            checks.push(self.check(Source::Dns, bit));
+            checks.push(self.intern_check(Source::Dns, bit));
         }
         if !p0f.is_empty() {
             let bit = intern(&mut self.p0f, p0f);
-            checks.push(self.check(Source::P0f, bit));
+            checks.push(self.intern_check(Source::P0f, bit));
         }
         checks
     }
 
-    fn check(&mut self, source: Source<'a>, bit: usize) -> Check {
+    /// Registers the program if it is new, and returns the check of one bit of its result.
+    fn intern_check(&mut self, source: Source<'a>, bit: usize) -> Check {
         let program = intern(&mut self.programs, source) as u16;
         // The caller rejects more matches than there are bits.
         Check { program, bits: 1 << (bit % MAX_MATCHES) }
@@ -126,6 +130,7 @@ impl<'a> Distinct<'a> {
     }
 }
 
+/// Returns a program whose result is 1 if the receive queue is in one of the ranges.
 fn queues(ranges: &[RangeInclusive<u16>]) -> Program {
     const QUEUE: Var = Var(0);
     let mut code = Builder::default();

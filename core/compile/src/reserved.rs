@@ -38,10 +38,11 @@ pub fn inline_sets<'a, 's>(
         used.into_iter().partition(|name| is_own_set(name));
     let surplus = (own_sets.len() + user_sets.len()).saturating_sub(MAX_SETS);
     let mut inlined = Vec::from_iter(filters.iter().copied().map(Cow::Borrowed));
+    // If the users' sets alone exceed the limit, they stay, so that the compiler rejects the plan.
     if surplus == 0 || user_sets.len() > MAX_SETS {
         return inlined;
     }
-    // Standby defences look their sets up by name.
+    // Standby defences look their sets up by name, so those sets cannot be inlined.
     for name in filters.iter().flat_map(|filter| &filter.standby).flat_map(|standby| &standby.exempt_sets) {
         user_sets.remove(name.as_str());
     }

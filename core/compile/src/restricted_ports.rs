@@ -19,6 +19,7 @@ pub fn restrict_ports<'a>(fleet: &Fleet, filters: &[&'a Filter]) -> (Failsafe, V
     for filter in filters.iter_mut().filter(|filter| can_cut_off(filter)) {
         // A mitigation comes and goes, so it must not change what the other filters see.
         let action = if filter.object.kind == MITIGATION_KIND { Action::Next } else { Action::Pass };
+        // The rule of `allowCluster` must stay first.
         let position = if filter.allows_cluster() { 1 } else { 0 };
         let exemptions = exemption_rules(fleet, filter.hook, action);
         filter.to_mut().rules.splice(position..position, exemptions);
@@ -26,6 +27,7 @@ pub fn restrict_ports<'a>(fleet: &Fleet, filters: &[&'a Filter]) -> (Failsafe, V
     (fleet.unrestricted_failsafe(), filters)
 }
 
+/// Whether the filter can keep a packet from reaching the node.
 fn can_cut_off(filter: &Filter) -> bool {
     let can_drop = |action| {
         matches!(action, Action::Drop | Action::RateLimit(_) | Action::Redirect(_) | Action::Challenge)

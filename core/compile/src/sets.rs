@@ -36,7 +36,7 @@ pub fn destinations(flat: &Flat, tables: &mut Tables) {
     );
 }
 
-/// Builds the dimension `index`. The rows of the sets have the elements of the direct table from `first` on.
+/// Builds the dimension `index`. The row of the set with bit `n` is the element `first + n` of the direct table.
 fn add_side(
     flat: &Flat,
     tables: &mut Tables,
@@ -58,10 +58,10 @@ fn add_side(
         }
         let mut row = EntrySet::default();
         entries.into_iter().for_each(|entry| row.insert(entry));
-        tables.direct(first + bit, &row);
+        tables.set_direct_row(first + bit, &row);
         used_sets |= 1 << bit;
     }
     let special = tables.rows.intern(&open);
-    tables.used_with(index, special);
-    tables.sets(index, used_sets);
+    tables.enable_with_special_row(index, special);
+    tables.set_address_sets(index, used_sets);
 }

@@ -73,6 +73,7 @@ fn with_implied_fields(mut rule: Cow<'_, Rule>) -> Cow<'_, Rule> {
     if rule.matches.patterns.dns.is_some() {
         let matches = &mut rule.to_mut().matches;
         matches.protocols = vec![UDP];
+        // The full range accepts every port, but makes the port table decide about later fragments.
         if !matches.has_ports() {
             matches.destination_ports.push(PortRange { first: 0, last: u16::MAX });
         }

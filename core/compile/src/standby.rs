@@ -40,6 +40,7 @@ fn capacities(input: &BalancerInput, total: FlowLimit) -> Vec<Capacity> {
         let total_weight: u64 = of_family.clone().map(|backend| u64::from(backend.weight)).sum();
         let share =
             |weight: u16| (u64::from(total.per_second) * u64::from(weight)).div_ceil(total_weight) as u32;
+        // The largest share becomes the limit. The plan lists only the backends with a smaller one.
         let mut smaller_shares =
             Vec::from_iter(of_family.map(|backend| (backend.address, share(backend.weight))));
         let largest = smaller_shares.iter().map(|(_, share)| *share).max().unwrap_or(total.per_second);

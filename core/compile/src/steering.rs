@@ -9,9 +9,11 @@ use crate::error::CompileError;
 use crate::flatten::{Flat, Matcher};
 use crate::offload::{self, Unsupported};
 
+/// Returns the plan's steering section.
+///
 /// `filters` are in the order of the plan. Sets `Entry::setting` of the entries that redirect or shape.
 pub fn steering(flat: &mut Flat, filters: &[&Filter]) -> Result<Steering, CompileError> {
-    let mut steering = actions(flat, filters);
+    let mut steering = assign_actions(flat, filters);
     if let Some(first_excess) = steering.redirects.get(MAX_REDIRECTS) {
         return Err(CompileError::TooManyPrograms {
             object: Box::new(filters[usize::from(first_excess.filter)].object.clone()),
@@ -43,7 +45,8 @@ fn not_offloadable(filter: &Filter, unsupported: &[Unsupported]) -> CompileError
     }
 }
 
-fn actions(flat: &mut Flat, filters: &[&Filter]) -> Steering {
+/// Lists the enforced redirects and shapes, and stores the position of each in its rule's entries.
+fn assign_actions(flat: &mut Flat, filters: &[&Filter]) -> Steering {
     let mut steering = Steering::default();
     let mut previous_rule = None;
     for (entry, matcher) in flat.entries.iter_mut().zip(&flat.matchers) {
@@ -84,12 +87,12 @@ fn plan_target(target: policy::RedirectTarget) -> RedirectTarget {
 
 /// An ntuple filter has one IP family, so a rule without addresses needs two.
 fn queue_rules(rule: &SteeringRule) -> impl Iterator<Item = QueueRule> {
-    let families: &[bool] = match rule.source.or(rule.destination) {
+    let is_ipv6_values: &[bool] = match rule.source.or(rule.destination) {
         Some(prefix) if prefix.addr().is_ipv6() => &[true],
         Some(_) => &[false],
         None => &[false, true],
     };
-    families.iter().map(|&is_ipv6| QueueRule {
+    is_ipv6_values.iter().map(|&is_ipv6| QueueRule {
         name: rule.name.clone(),
         queue: rule.queue.into(),
         is_ipv6,

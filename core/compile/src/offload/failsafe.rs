@@ -20,6 +20,17 @@ const IGMP: u8 = 2;
 const OSPF: u8 = 89;
 const VRRP: u8 = 112;
 const BFD_PORT: u16 = 3784;
+const DHCP_SERVER_PORT: u16 = 67;
+const DHCP_CLIENT_PORT: u16 = 68;
+const DHCPV6_SERVER_PORT: u16 = 547;
+const DHCPV6_CLIENT_PORT: u16 = 546;
+
+// The EtherTypes of the exceptions below IP.
+const ARP: u16 = 0x0806;
+const HEARTBEAT: u16 = 0x88b5;
+const EAPOL: u16 = 0x888e;
+const LACP: u16 = 0x8809;
+const LLDP: u16 = 0x88cc;
 
 const BRIDGES: Masked<[u8; 6]> =
     Masked { value: [0x01, 0x80, 0xc2, 0, 0, 0], mask: [0xff, 0xff, 0xff, 0xff, 0xff, 0xf0] };
@@ -77,6 +88,7 @@ fn to(prefix: IpNet) -> FlowerFilter {
     FlowerFilter { destination: Some(prefix), ..of_type(Some(ether_type_of(&prefix))) }
 }
 
+/// Returns the filters that together match the node's addresses as the destination.
 fn to_node(addresses: &[IpAddr]) -> Vec<FlowerFilter> {
     let of_family = |family| {
         let all = addresses.iter().map(|address| to(IpNet::from(*address)));
@@ -108,7 +120,7 @@ fn open_ports(config: &Failsafe, node: &[FlowerFilter]) -> Vec<FlowerFilter> {
     filters
 }
 
-/// Matches the packets in which flower cannot find the headers that identify failsafe traffic.
+/// Returns pass filters for the packets in which flower cannot find the headers that identify failsafe traffic.
 fn unreadable() -> impl Iterator<Item = FlowerFilter> {
     let first_fragment = |family| FlowerFilter { fragment: Some(Fragment::First), ..of_type(Some(family)) };
     let opaque = |header| FlowerFilter { protocol: Some(header), ..of_type(Some(IPV6)) };
@@ -116,15 +128,16 @@ fn unreadable() -> impl Iterator<Item = FlowerFilter> {
     [IPV4, IPV6].map(first_fragment).into_iter().chain(OPAQUE_HEADERS.map(opaque)).chain(tags)
 }
 
+/// Returns the pass filters of one built-in exception. `node` is the result of [`to_node`].
 fn built_in(exception: Exception, node: &[FlowerFilter], endpoints: &[SocketAddr]) -> Vec<FlowerFilter> {
     let to_mac = |mac, ether_type| FlowerFilter { destination_mac: Some(mac), ..of_type(ether_type) };
     let with_ttl = |protocol, ttl, base| FlowerFilter { protocol: Some(protocol), ttl: byte(ttl), ..base };
     let node_filters = node.iter().cloned();
     match exception {
-        Exception::Arp => vec![of_type(Some(0x0806)), to_mac(HEARTBEAT_GROUP, Some(0x88b5))],
-        Exception::Eapol => vec![of_type(Some(0x888e))],
-        Exception::Lacp => vec![to_mac(BRIDGES, Some(0x8809))],
-        Exception::Lldp => vec![to_mac(BRIDGES, Some(0x88cc))],
+        Exception::Arp => vec![of_type(Some(ARP)), to_mac(HEARTBEAT_GROUP, Some(HEARTBEAT))],
+        Exception::Eapol => vec![of_type(Some(EAPOL))],
+        Exception::Lacp => vec![to_mac(BRIDGES, Some(LACP))],
+        Exception::Lldp => vec![to_mac(BRIDGES, Some(LLDP))],
         Exception::Stp => vec![to_mac(BRIDGES, None)],
         Exception::Isis => ISIS_ROUTERS.map(|mac| to_mac(mac, None)).to_vec(),
         Exception::Ndp => vec![with_ttl(ICMPV6, 255, of_type(Some(IPV6)))],
@@ -166,9 +179,13 @@ fn dhcp() -> Vec<FlowerFilter> {
     };
     let broadcast = Some(Masked { value: [0xff; 6], mask: [0xff; 6] });
     vec![
-        between(67, 68, of_type(Some(IPV4))),
-        between(68, 67, FlowerFilter { destination_mac: broadcast, ..of_type(Some(IPV4)) }),
-        between(547, 546, to(LINK_LOCAL)),
-        between(546, 547, to(DHCP_SERVERS)),
+        between(DHCP_SERVER_PORT, DHCP_CLIENT_PORT, of_type(Some(IPV4))),
+        between(
+            DHCP_CLIENT_PORT,
+            DHCP_SERVER_PORT,
+            FlowerFilter { destination_mac: broadcast, ..of_type(Some(IPV4)) },
+        ),
+        between(DHCPV6_SERVER_PORT, DHCPV6_CLIENT_PORT, to(LINK_LOCAL)),
+        between(DHCPV6_CLIENT_PORT, DHCPV6_SERVER_PORT, to(DHCP_SERVERS)),
     ]
 }

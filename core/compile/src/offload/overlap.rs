@@ -27,14 +27,16 @@ fn overlaps(pass: &FlowerFilter, drop: &FlowerFilter) -> bool {
         && field_overlaps(pass.destination_port, drop.destination_port, masks_overlap)
 }
 
-/// Compares a field that both filters restrict. Otherwise they overlap in that field.
+/// Whether two filters overlap in a field. They always do unless both restrict it.
 fn field_overlaps<T>(a: Option<T>, b: Option<T>, overlap: impl Fn(T, T) -> bool) -> bool {
     a.zip(b).is_none_or(|(a, b)| overlap(a, b))
 }
 
+/// Whether two filters overlap in their VLAN tags and EtherTypes.
 fn link_overlaps(pass: &FlowerFilter, drop: &FlowerFilter) -> bool {
     let is_same_tagging = (pass.tag == Tag::Absent) == (drop.tag == Tag::Absent);
     match (pass.ether_type, drop.ether_type) {
+        // A drop filter with neither an EtherType nor a tag also matches tagged frames.
         (_, None) => is_same_tagging || drop.tag == Tag::Absent,
         // A pass filter without an EtherType protects only IEEE 802.3 frames.
         (None, Some(dropped)) => is_same_tagging && dropped == LONG_802_3,

@@ -10,9 +10,14 @@ use crate::offload::product::{ICMP, ICMPV6, IPV4, IPV6, Product, TCP, UDP, byte,
 
 /// The protocols whose ports flower reads: TCP, UDP and SCTP.
 pub(crate) const PORT_PROTOCOLS: [u8; 3] = [TCP, UDP, SCTP];
+// The widths of the fields within the traffic class: DSCP lies above ECN.
+const DSCP_BITS: u32 = 6;
+const ECN_BITS: u32 = 2;
+
 /// Rules match the protocol after these IPv6 headers, never the headers themselves.
 const EXTENSION_HEADERS: [u8; 8] = [0, 43, 44, 51, 60, 135, 139, 140];
 
+/// Whether the match has a field that only IP packets can satisfy.
 pub(crate) fn is_ip_only(matches: &Match) -> bool {
     let Match { sources, destinations, protocols, hop_limit, dscp, ecn, fragments, .. } = matches;
     sources.is_some()
@@ -41,6 +46,7 @@ pub(crate) fn products(matches: &Match) -> Vec<Product> {
     }
 }
 
+/// Turns one combination of conditions into a drop filter of the rule at position `rule`.
 pub(crate) fn drop_filter(rule: u16, matches: &Match, mut filter: FlowerFilter) -> FlowerFilter {
     // Flower reads the transport fields of a fragment as zeros. Only filters that accept zeros get the fragment key,
     // because several drivers lack it.
@@ -79,9 +85,9 @@ fn network(product: Product, matches: &Match, family: u16) -> Product {
     product
         .one_of(prefixes(matches.sources.as_ref(), family), |filter, prefix| filter.source = prefix)
         .one_of(prefixes(matches.destinations.as_ref(), family), |filter, prefix| filter.destination = prefix)
-        .optional(masks::of_bit_field(&matches.hop_limit, 8, 0), |filter, ttl| filter.ttl = Some(ttl))
-        .optional(masks::of_bit_field(&matches.dscp, 6, 2), add_to_traffic_class)
-        .optional(masks::of_bit_field(&matches.ecn, 2, 0), add_to_traffic_class)
+        .optional(masks::of_bit_field(&matches.hop_limit, u8::BITS, 0), |filter, ttl| filter.ttl = Some(ttl))
+        .optional(masks::of_bit_field(&matches.dscp, DSCP_BITS, ECN_BITS), add_to_traffic_class)
+        .optional(masks::of_bit_field(&matches.ecn, ECN_BITS, 0), add_to_traffic_class)
         .optional(fragment, |filter, kind| filter.fragment = Some(kind))
 }
 

@@ -30,7 +30,7 @@ impl Findings {
 pub(crate) fn check(filter: &Filter) -> Vec<Unsupported> {
     let mut findings = Findings { prefix: "spec".to_owned(), unsupported: Vec::new() };
     let other_mode = "or use another attach.mode";
-    for (is_set, field, value) in [
+    for (is_unsupported, field, supported_value) in [
         (filter.mode != Mode::Enforce, "mode", "Enforce"),
         (filter.default_action != Action::Next, "defaultAction", "Next"),
         (filter.malformed != Malformed::Pass, "malformed", "Pass"),
@@ -38,7 +38,12 @@ pub(crate) fn check(filter: &Filter) -> Vec<Unsupported> {
         (filter.allows_cluster(), "allowCluster", "false"),
     ] {
         let problem = format!("this value of {field} cannot be offloaded");
-        findings.reject_if(is_set, field, &problem, &format!("set it to {value}, {other_mode}"));
+        findings.reject_if(
+            is_unsupported,
+            field,
+            &problem,
+            &format!("set it to {supported_value}, {other_mode}"),
+        );
     }
     for (index, rule) in filter.spec_rules().iter().enumerate() {
         findings.prefix = format!("spec.rules[{index}]");
@@ -110,10 +115,12 @@ fn check_unreadable_fields(matches: &Match, findings: &mut Findings) {
 /// Rejects the values that flower cannot match in fields that it otherwise supports.
 fn check_values(matches: &Match, findings: &mut Findings) {
     let lists_any = |protocols: &[u8]| matches.protocols.iter().any(|protocol| protocols.contains(protocol));
+    // TCP flags restrict the rule to TCP, whose ports flower reads.
+    let may_need_unread_ports = matches.has_ports()
+        && matches.tcp_flags.is_none()
+        && (!lists_any(&PORT_PROTOCOLS) || lists_any(&UNREAD_PORT_PROTOCOLS));
     findings.reject_if(
-        matches.has_ports()
-            && matches.tcp_flags.is_none()
-            && (!lists_any(&PORT_PROTOCOLS) || lists_any(&UNREAD_PORT_PROTOCOLS)),
+        may_need_unread_ports,
         "protocols",
         "an offloaded rule cannot match the ports of UDP-Lite and DCCP",
         "list the protocols from TCP, UDP and SCTP",
@@ -130,10 +137,10 @@ fn check_values(matches: &Match, findings: &mut Findings) {
         "an offloaded rule cannot match a third VLAN tag",
         MOVE,
     );
+    let matches_untagged = matches.outer_vlan.iter().any(|ids| ids.contains(&NO_VLAN));
+    let matches_any_ether_type = matches.ether_types.is_empty() && !is_ip_only(matches);
     findings.reject_if(
-        matches.outer_vlan.iter().any(|ids| ids.contains(&NO_VLAN))
-            && matches.ether_types.is_empty()
-            && !is_ip_only(matches),
+        matches_untagged && matches_any_ether_type,
         "vlans.outer",
         "an offloaded rule can match untagged frames only by their EtherType",
         "add etherTypes",

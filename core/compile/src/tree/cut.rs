@@ -1,4 +1,7 @@
 //! Chooses the word and the slice width of a node, minimising the records to scan.
+//!
+//! The cost model assumes that each region gets the same share of the packets. A leaf with n regions then gets n shares, and each
+//! of its packets scans n records. The leaf therefore costs n², and a cut costs the sum of the leaves that it would create.
 
 use sluice_abi::{MAX_LEAF, MAX_SLICES, word};
 
@@ -12,6 +15,9 @@ const FEWER_SLICES_LOG2: u32 = 2;
 const MORE_SLICES_LOG2: u32 = 2;
 /// Number of child list elements that cost as much as scanning one record.
 const CHILDREN_PER_RECORD: u64 = 4;
+
+/// Regions that fit into one leaf are cut only if that divides the cost by more than this factor.
+const MIN_GAIN_OF_OPTIONAL_CUT: u64 = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cut {
@@ -41,14 +47,16 @@ pub fn best(regions: &[&Region], space: &Words) -> Option<Cut> {
     }
     let cuts = (0..word::COUNT).flat_map(|word| candidates(regions, space, word));
     let (cost, cut) = cuts.map(|cut| (cost(regions, space, &cut), cut)).min_by_key(|(cost, _)| *cost)?;
-    let leaf_cost = count * count;
+    let uncut_cost = leaf_cost(count);
     let fits_in_leaf = count <= u64::from(MAX_LEAF);
-    let pays_off = if fits_in_leaf { cost * 2 < leaf_cost } else { cost < leaf_cost };
+    let pays_off =
+        if fits_in_leaf { cost * MIN_GAIN_OF_OPTIONAL_CUT < uncut_cost } else { cost < uncut_cost };
     if pays_off { Some(cut) } else { None }
 }
 
 /// Returns cuts of several widths that span the regions which do not cover the whole word.
 fn candidates(regions: &[&Region], space: &Words, word: usize) -> Vec<Cut> {
+    // An earlier node has already found the port to be outside all of its slices.
     if space[word] == OUTSIDE {
         return Vec::new();
     }
@@ -64,6 +72,7 @@ fn candidates(regions: &[&Region], space: &Words, word: usize) -> Vec<Cut> {
     cuts
 }
 
+/// Returns the cut with the narrowest slices that covers `first..=last` with at most `max_slices`.
 fn cut(word: usize, first: u64, last: u64, max_slices: u64) -> Cut {
     let slices = |shift: u32| (last >> shift) - (first >> shift) + 1;
     let fits = |shift: &u32| (last >> shift) - (first >> shift) < max_slices.min(MAX_SLICES);
@@ -71,11 +80,15 @@ fn cut(word: usize, first: u64, last: u64, max_slices: u64) -> Cut {
     Cut { word, shift, base: first >> shift, slices: slices(shift) }
 }
 
-/// Estimates the records to scan, assuming that all records match equally often, and adds the cost of the
-/// child list.
+fn leaf_cost(regions: u64) -> u64 {
+    regions * regions
+}
+
+/// Returns the cost of the child list and of all children, as if each were a leaf.
 fn cost(regions: &[&Region], space: &Words, cut: &Cut) -> u64 {
     // How many more regions each slice has than the slice before it.
     let mut changes = vec![0i64; cut.slices as usize + 1];
+    // The regions that accept every value of the word. Each child has all of them.
     let mut covering = 0;
     for region in regions {
         if region.covers(cut.word, space) {
@@ -87,11 +100,12 @@ fn cost(regions: &[&Region], space: &Words, cut: &Cut) -> u64 {
         changes[*slices.end() + 1] -= 1;
     }
     let mut in_slice = 0;
-    let mut cost = covering * covering + cut.slices / CHILDREN_PER_RECORD;
+    // The slices without regions of their own share one leaf, which has only the covering regions.
+    let mut cost = leaf_cost(covering) + cut.slices / CHILDREN_PER_RECORD;
     for change in &changes[..cut.slices as usize] {
         in_slice += change;
         if in_slice > 0 {
-            cost += (in_slice as u64 + covering) * (in_slice as u64 + covering);
+            cost += leaf_cost(in_slice as u64 + covering);
         }
     }
     cost

@@ -72,7 +72,7 @@ fn record_v6(region: &Region, entries: &[Entry]) -> RecordV6 {
 
 fn record(region: &Region, entries: &[Entry]) -> Record {
     let entry = &entries[usize::from(region.entry)];
-    let mut flags = if region.later { record_flags::LATER } else { 0 };
+    let mut flags = if region.accepts_later_fragments { record_flags::LATER } else { 0 };
     if entry.action == EntryAction::Drop as u8 {
         flags |= record_flags::DROPS;
     }
@@ -80,7 +80,7 @@ fn record(region: &Region, entries: &[Entry]) -> Record {
         flags |= record_flags::DROPS_LATER;
     }
     // A word that accepts any value is stored as a flag, with an empty span.
-    let mut span = |word: usize, any: Span<u64>, flag: u8| {
+    let mut span_or_set_flag = |word: usize, any: Span<u64>, flag: u8| {
         let accepted = region.words[word];
         if accepted == any {
             flags |= flag;
@@ -88,9 +88,10 @@ fn record(region: &Region, entries: &[Entry]) -> Record {
         }
         Span { first: accepted.first as u16, last: accepted.last as u16 }
     };
-    let protocol = span(word::PROTOCOL, ANY_PROTOCOL, record_flags::ANY_PROTOCOL);
-    let source_port = span(word::SOURCE_PORT, ANY_PORT, record_flags::ANY_SOURCE_PORT);
-    let destination_port = span(word::DESTINATION_PORT, ANY_PORT, record_flags::ANY_DESTINATION_PORT);
+    let protocol = span_or_set_flag(word::PROTOCOL, ANY_PROTOCOL, record_flags::ANY_PROTOCOL);
+    let source_port = span_or_set_flag(word::SOURCE_PORT, ANY_PORT, record_flags::ANY_SOURCE_PORT);
+    let destination_port =
+        span_or_set_flag(word::DESTINATION_PORT, ANY_PORT, record_flags::ANY_DESTINATION_PORT);
     Record {
         entry: region.entry,
         column: region.column,

@@ -10,18 +10,24 @@ use super::store::Store;
 use crate::error::CompileError;
 use crate::flatten::Flat;
 
+// The trees of one family, by the kind of regions that they hold.
+const SELECTIVE_SOURCE_TREE: usize = 0;
+const SELECTIVE_DESTINATION_TREE: usize = 1;
+const BROAD_ADDRESS_TREE: usize = 2;
+const ANY_ADDRESS_TREE: usize = 3;
+
 pub struct Forest {
     /// Empty trees come last.
     pub roots: [[u32; TREES]; family::COUNT],
     pub store: Store,
     /// Entries that must become wide, because no cut separates them from the others in their leaf.
-    pub alike: BTreeSet<u16>,
+    pub inseparable: BTreeSet<u16>,
 }
 
 impl Forest {
     pub fn grow(regions: &[Vec<Region>; family::COUNT], threshold: u32) -> Forest {
         let roots = [[leaf::EMPTY; TREES]; family::COUNT];
-        let mut forest = Forest { roots, store: Store::default(), alike: BTreeSet::new() };
+        let mut forest = Forest { roots, store: Store::default(), inseparable: BTreeSet::new() };
         for family_index in [family::V4, family::V6] {
             let mut used_roots = 0;
             for tree in 0..TREES {
@@ -65,31 +71,30 @@ impl Forest {
     }
 
     pub fn too_many_alike(&self, flat: &Flat) -> CompileError {
-        let first = self.alike.first().copied().unwrap_or(0);
+        let first = self.inseparable.first().copied().unwrap_or(0);
         let object = flat.object(usize::from(first));
         let limit = MAX_LEAF as usize;
-        CompileError::TooManyAlike { object, total: self.alike.len() + limit, limit }
+        CompileError::TooManyAlike { object, total: self.inseparable.len() + limit, limit }
     }
 }
 
-/// Chooses a region's tree: 0 for a narrow source, 1 for a narrow destination, 2 for broad addresses and 3
-/// for the rest.
+/// Chooses a region's tree. An address is selective if its prefix has at least `threshold` bits.
 fn tree_of(region: &Region, family_index: usize, threshold: u32) -> usize {
-    let source = narrowness(region, family_index, word::SOURCE_HIGH);
-    let destination = narrowness(region, family_index, word::DESTINATION_HIGH);
+    let source = prefix_length(region, family_index, word::SOURCE_HIGH);
+    let destination = prefix_length(region, family_index, word::DESTINATION_HIGH);
     if source >= threshold && source >= destination {
-        0
+        SELECTIVE_SOURCE_TREE
     } else if destination >= threshold {
-        1
+        SELECTIVE_DESTINATION_TREE
     } else if source > 0 || destination > 0 {
-        2
+        BROAD_ADDRESS_TREE
     } else {
-        3
+        ANY_ADDRESS_TREE
     }
 }
 
 /// Returns the length of the common prefix of the region's addresses, up to 32. Two IPv6 bits count as one.
-fn narrowness(region: &Region, family_index: usize, high: usize) -> u32 {
+fn prefix_length(region: &Region, family_index: usize, high: usize) -> u32 {
     let common_bits = |span: Span<u64>| (span.first ^ span.last).leading_zeros();
     let high_bits = common_bits(region.words[high]);
     let low_bits = common_bits(region.words[high + 1]);
@@ -114,12 +119,12 @@ impl Grower<'_> {
         if self.is_full() {
             return leaf::EMPTY;
         }
-        let list = self.visible(list, space);
+        let list = self.without_shadowed(list, space);
         let regions: Vec<&Region> = list.iter().map(|region| &self.regions[*region as usize]).collect();
         let cut = if depth < MAX_DEPTH { cut::best(&regions, space) } else { None };
         match cut {
-            Some(cut) => self.node(&list, space, depth, &cut),
-            None => self.leaf(list),
+            Some(cut) => self.add_node(&list, space, depth, &cut),
+            None => self.add_leaf(list),
         }
     }
 
@@ -131,7 +136,7 @@ impl Grower<'_> {
 
     /// Removes shadowed regions. A terminal region shadows later ones of its column if it covers the whole
     /// space, or the same part of it.
-    fn visible(&self, mut list: Vec<u32>, space: &Words) -> Vec<u32> {
+    fn without_shadowed(&self, mut list: Vec<u32>, space: &Words) -> Vec<u32> {
         let mut ended_columns = HashSet::new();
         let mut ended_parts = HashSet::new();
         list.retain(|region| {
@@ -140,9 +145,9 @@ impl Grower<'_> {
             if ended_columns.contains(&region.column) || ended_parts.contains(&part) {
                 return false;
             }
-            if region.ends && region.fills(space) {
+            if region.is_terminal && region.fills(space) {
                 ended_columns.insert(region.column);
-            } else if region.ends {
+            } else if region.is_terminal {
                 ended_parts.insert(part);
             }
             true
@@ -150,15 +155,15 @@ impl Grower<'_> {
         list
     }
 
-    /// If the list is too long for a leaf, its broadest entries must become wide, until the leaf is half full.
-    fn leaf(&mut self, mut list: Vec<u32>) -> u32 {
+    /// Stores a leaf. If the list is too long, its broadest entries are recorded as inseparable until the leaf is half full.
+    fn add_leaf(&mut self, mut list: Vec<u32>) -> u32 {
         if list.len() > MAX_LEAF as usize {
             let mut broadest = list.clone();
             broadest.sort_by_key(|region| std::cmp::Reverse(self.breadth(*region)));
             let leaving = broadest.into_iter().take(list.len() - MAX_LEAF as usize / 2);
             let leaving: BTreeSet<u16> = leaving.map(|region| self.regions[region as usize].entry).collect();
             list.retain(|region| !leaving.contains(&self.regions[*region as usize].entry));
-            self.forest.alike.extend(leaving);
+            self.forest.inseparable.extend(leaving);
         }
         self.forest.store.leaf(self.family_index, &list)
     }
@@ -172,14 +177,14 @@ impl Grower<'_> {
             .sum()
     }
 
-    fn node(&mut self, list: &[u32], space: &Words, depth: u32, cut: &Cut) -> u32 {
+    fn add_node(&mut self, list: &[u32], space: &Words, depth: u32, cut: &Cut) -> u32 {
         // A covering region accepts every value of the cut's word, so it belongs to every child.
         let (covering, mut partial): (Vec<u32>, Vec<u32>) =
             list.iter().partition(|region| self.regions[**region as usize].covers(cut.word, space));
         let mut children = self.grow_slices(&covering, &partial, space, depth, cut);
 
         // The last child is for the values outside all slices.
-        partial.retain(|region| self.regions[*region as usize].reaches_beyond(cut.word));
+        partial.retain(|region| self.regions[*region as usize].can_match_outside_slices(cut.word));
         children.push(self.grow(merged(&covering, &partial), &outside(space, cut), depth + 1));
 
         let node = Node {
@@ -240,6 +245,7 @@ impl Grower<'_> {
     }
 }
 
+/// Returns the space of a node's last child, which gets the values outside all slices.
 fn outside(space: &Words, cut: &Cut) -> Words {
     let mut outside = *space;
     if matches!(cut.word, word::SOURCE_PORT | word::DESTINATION_PORT) {

@@ -1,4 +1,5 @@
-//! Converts narrow entries to boxes of intervals. An entry has one box for each combination of its fields' ranges.
+//! Converts [narrow entries](super) to regions, which are boxes of intervals. An entry has one box for each combination of
+//! its fields' ranges.
 
 use sluice_abi::family;
 use sluice_policy::match_space::{Field, PacketKind};
@@ -95,11 +96,18 @@ pub fn regions(
     for (entry, rule) in flat.rules() {
         let Some(column) = columns[entry] else { continue };
         let Some(lists) = &lists[entry] else { continue };
-        let later = rule.matches.has_ports() && rule.later_fragments != LaterFragments::NoMatch;
-        let ends = ends_filter(rule);
+        let accepts_later_fragments =
+            rule.matches.has_ports() && rule.later_fragments != LaterFragments::NoMatch;
+        let is_terminal = ends_filter(rule);
         for family in [family::V4, family::V6] {
             lists.for_each_combination(family, |words| {
-                regions[family].push(Region { entry: entry as u16, column, words, later, ends });
+                regions[family].push(Region {
+                    entry: entry as u16,
+                    column,
+                    words,
+                    accepts_later_fragments,
+                    is_terminal,
+                });
             });
         }
     }

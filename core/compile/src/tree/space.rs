@@ -35,19 +35,20 @@ pub struct Region {
     pub column: u16,
     pub words: Words,
     /// Later fragments, which have no ports, satisfy the port ranges.
-    pub later: bool,
+    pub accepts_later_fragments: bool,
     /// A match ends the evaluation of the filter.
-    pub ends: bool,
+    pub is_terminal: bool,
 }
 
 impl Region {
+    /// Whether the region accepts every value that the word has in `space`.
     pub fn covers(&self, word: usize, space: &Words) -> bool {
         self.words[word].first <= space[word].first && self.words[word].last >= space[word].last
     }
 
-    /// Whether packets outside every interval of the word can match.
-    pub fn reaches_beyond(&self, word: usize) -> bool {
-        self.later && matches!(word, word::SOURCE_PORT | word::DESTINATION_PORT)
+    /// Whether the region can match a packet outside all slices of the word. Only a later fragment can, because it has no ports.
+    pub fn can_match_outside_slices(&self, word: usize) -> bool {
+        self.accepts_later_fragments && matches!(word, word::SOURCE_PORT | word::DESTINATION_PORT)
     }
 
     /// Returns the intersection with `space`, which the region must overlap. Regions with equal results match
@@ -61,9 +62,10 @@ impl Region {
                 whole => Span { first: accepted.first.max(whole.first), last: accepted.last.min(whole.last) },
             };
         }
-        (part, self.later)
+        (part, self.accepts_later_fragments)
     }
 
+    /// Whether the region covers `space` in every word.
     pub fn fills(&self, space: &Words) -> bool {
         (0..word::COUNT).all(|word| self.covers(word, space))
     }

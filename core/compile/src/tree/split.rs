@@ -1,4 +1,4 @@
-//! Chooses the wide entries, and assigns columns to the others.
+//! Chooses the wide entries, and assigns columns to the others. The [parent module](super) defines both terms.
 
 use std::collections::HashMap;
 
@@ -37,6 +37,13 @@ pub fn wide(flat: &Flat, lists: &[Option<Lists>]) -> Result<Vec<bool>, CompileEr
     Ok(wide)
 }
 
+/// Entries with equal keys share a column.
+#[derive(PartialEq, Eq, Hash)]
+struct ColumnKey {
+    filter: u16,
+    encoded_rule: Vec<u8>,
+}
+
 /// The assignment of row bits to wide entries and columns.
 pub struct Split {
     pub bits: Vec<Bit>,
@@ -52,27 +59,29 @@ impl Split {
         let bit = |entry: usize, number: u16| Bit { entry: number, filter: flat.entries[entry].filter };
         let mut bits: Vec<Bit> =
             (0..wide.len()).filter(|entry| wide[*entry]).map(|entry| bit(entry, entry as u16)).collect();
+        // The columns begin at a new word, so unused bits pad the wide entries.
         let wide_words = bits.len().div_ceil(64);
         bits.resize(wide_words * 64, Bit { entry: NO_ENTRY, filter: NO_FILTER });
         let mut split = Split { bits, wide_words, columns: Vec::new(), column: vec![None; wide.len()] };
         let mut column_bits = HashMap::new();
         for (entry, rule) in flat.rules().filter(|(entry, _)| !wide[*entry]) {
             let column = column(rule);
-            let key = (flat.entries[entry].filter, sluice_plan::encode(&column));
+            let key =
+                ColumnKey { filter: flat.entries[entry].filter, encoded_rule: sluice_plan::encode(&column) };
             let number = *column_bits.entry(key).or_insert_with(|| {
                 split.columns.push(column);
                 split.bits.push(bit(entry, NO_ENTRY));
                 split.bits.len() - 1
             });
             split.column[entry] = Some(number as u16);
-            split.check(flat, entry)?;
+            split.check_bit_limit(flat, entry)?;
         }
         let last_wide = wide.iter().rposition(|wide| *wide).unwrap_or(0);
-        split.check(flat, last_wide)?;
+        split.check_bit_limit(flat, last_wide)?;
         Ok(split)
     }
 
-    fn check(&self, flat: &Flat, entry: usize) -> Result<(), CompileError> {
+    fn check_bit_limit(&self, flat: &Flat, entry: usize) -> Result<(), CompileError> {
         let total = self.bits.len();
         if total > MAX_BITS {
             return Err(CompileError::TooManyWide { object: flat.object(entry), total, limit: MAX_BITS });

@@ -96,7 +96,9 @@ fn link(wanted: &Match, link: Link) -> bool {
     };
     let is = |wanted: &[MacMatch], own: Option<[u8; 6]>| {
         wanted.is_empty()
-            || own.is_some_and(|own| wanted.iter().any(|one| mac(own) & mac(one.mask) == mac(one.address)))
+            || own.is_some_and(|own| {
+                wanted.iter().any(|entry| mac(own) & mac(entry.mask) == mac(entry.address))
+            })
     };
     is(&wanted.source_macs, link.macs.map(|macs| macs.0))
         && is(&wanted.destination_macs, link.macs.map(|macs| macs.1))
@@ -117,13 +119,15 @@ fn network(wanted: &Match, packet: &Packet) -> bool {
         wanted.is_empty()
             || v4
                 && parts > 0
-                && wanted.iter().any(|one| *one == IpOption::Any || bit(&OPTIONS, *one, parts - 1))
+                && wanted.iter().any(|option| *option == IpOption::Any || bit(&OPTIONS, *option, parts - 1))
     };
     let headers = |wanted: &[ExtensionHeader]| {
         wanted.is_empty()
             || v6
                 && parts > 0
-                && wanted.iter().any(|one| *one == ExtensionHeader::Any || bit(&HEADERS, *one, parts))
+                && wanted
+                    .iter()
+                    .any(|header| *header == ExtensionHeader::Any || bit(&HEADERS, *header, parts))
     };
     let fits = |ranges: &[RangeInclusive<u16>], value: u16| {
         ranges.is_empty() || packet.addresses.is_some() && ranges.iter().any(|range| range.contains(&value))
@@ -146,7 +150,7 @@ const HEADERS: [ExtensionHeader; 8] = {
 };
 
 fn bit<T: PartialEq>(order: &[T], wanted: T, bits: u16) -> bool {
-    order.iter().position(|one| *one == wanted).is_some_and(|bit| bits >> bit & 1 == 1)
+    order.iter().position(|listed| *listed == wanted).is_some_and(|bit| bits >> bit & 1 == 1)
 }
 
 fn layer4(rule: &Rule, packet: &Packet) -> bool {

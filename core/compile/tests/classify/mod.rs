@@ -33,8 +33,9 @@ fn disagreement(filters: &[Filter], plan: &NodePlan) -> Option<String> {
     let tables = Tables::decode(plan);
     let ordered = judge::ordered(filters);
     probes(filters).into_iter().find_map(|packet| {
-        let (expected, found) = (judge::judge(&ordered, &packet), tables.classify(&packet));
-        (expected != found).then(|| format!("{packet:?}: expected {expected:?}, tables returned {found:?}"))
+        let expected = judge::judge(&ordered, &packet);
+        let actual = tables.classify(&packet);
+        (expected != actual).then(|| format!("{packet:?}: expected {expected:?}, tables returned {actual:?}"))
     })
 }
 

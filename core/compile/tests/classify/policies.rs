@@ -132,11 +132,11 @@ fn link() -> impl Strategy<Value = Match> {
             [1, 0, 0, 0, 0, 0],
             [0xff, 0xff, 0xff, 0xff, 0xff, 0xf1],
         ]);
-        let one = (address, mask).prop_map(|(address, mask): ([u8; 6], [u8; 6])| MacMatch {
+        let mac_match = (address, mask).prop_map(|(address, mask): ([u8; 6], [u8; 6])| MacMatch {
             address: std::array::from_fn(|octet| address[octet] & mask[octet]),
             mask,
         });
-        prop_oneof![6 => Just(Vec::new()), 1 => vec(one, 1..3)]
+        prop_oneof![6 => Just(Vec::new()), 1 => vec(mac_match, 1..3)]
     };
     (macs(), macs(), ids(), ids(), types).prop_map(
         |(source_macs, destination_macs, outer_vlan, inner_vlan, ether_types)| Match {

@@ -83,8 +83,8 @@ impl Tables {
 
     /// The first of the entry's comparisons that holds.
     fn comparison(&self, entry: usize, packet: &Packet) -> Option<&Straight> {
-        let mut own = self.straight.iter().filter(|one| usize::from(one.entry) == entry);
-        own.find(|one| straight::matches(one, packet))
+        let mut own = self.straight.iter().filter(|comparison| usize::from(comparison.entry) == entry);
+        own.find(|comparison| straight::matches(comparison, packet))
     }
 
     fn first(&self, packet: &Packet, row: &Row, from: usize) -> Option<usize> {
@@ -118,12 +118,12 @@ impl Tables {
         // Inlined rules have no rows, even if they enable a dimension.
         let used = if self.straight.is_empty() { self.features } else { 0 };
         for index in (0..dimension::COUNT).filter(|index| used & features::dimension(*index) != 0) {
-            let found = match index {
+            let dimension_row = match index {
                 dimension::SOURCE_SETS | dimension::DESTINATION_SETS => Some(self.in_sets(index, packet)),
-                _ => self.look_up(index, packet).map(|found| self.rows[found as usize]),
+                _ => self.look_up(index, packet).map(|position| self.rows[position as usize]),
             };
-            if let Some(found) = found {
-                row.iter_mut().zip(found).for_each(|(word, other)| *word &= other);
+            if let Some(dimension_row) = dimension_row {
+                row.iter_mut().zip(dimension_row).for_each(|(word, other)| *word &= other);
             }
         }
         row
@@ -140,8 +140,8 @@ impl Tables {
         let mut row = self.rows[special as usize];
         for (bit, set) in self.sets.iter().enumerate().filter(|(bit, _)| used >> bit & 1 == 1) {
             if address.is_some_and(|address| set.contains(address)) {
-                let found = self.rows[self.direct[first as usize + bit] as usize];
-                row.iter_mut().zip(found).for_each(|(word, other)| *word |= other);
+                let set_row = self.rows[self.direct[first as usize + bit] as usize];
+                row.iter_mut().zip(set_row).for_each(|(word, other)| *word |= other);
             }
         }
         row
@@ -193,7 +193,8 @@ impl Tables {
             self.patterns.chunks(PATTERNS_OF_GROUP).nth(group).expect("a group in use has patterns");
         let missing = |pattern: &Pattern| packet.is_later() && pattern.layer >= PatternLayer::L4 as u32;
         let holds = |pattern: &Pattern| !missing(pattern) && packet.held >> pattern.offset & 1 == 1;
-        let bits = (0..).zip(patterns).fold(0, |bits, (bit, one)| bits | u32::from(holds(one)) << bit);
+        let bits =
+            (0..).zip(patterns).fold(0, |bits, (bit, pattern)| bits | u32::from(holds(pattern)) << bit);
         let later = if packet.is_later() { dimension::PAYLOAD_LATER } else { 0 };
         self.direct[(dimension::payload_group(group) + later + bits) as usize]
     }

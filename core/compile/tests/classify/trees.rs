@@ -81,9 +81,9 @@ impl Trees {
                     self.records_v4[at];
                 let inside =
                     |word: usize, first: u32, last: u32| (first..=last).contains(&(words[word] as u32));
-                let found = inside(word::SOURCE_LOW, first_source, last_source)
+                let has_addresses = inside(word::SOURCE_LOW, first_source, last_source)
                     && inside(word::DESTINATION_LOW, first_destination, last_destination);
-                (record, found)
+                (record, has_addresses)
             }
             _ => {
                 let RecordV6 { record, first_source, last_source, first_destination, last_destination } =
@@ -91,9 +91,9 @@ impl Trees {
                 let inside = |word: usize, first: [u64; 2], last: [u64; 2]| {
                     (0..2).all(|half| (first[half]..=last[half]).contains(&words[word + half]))
                 };
-                let found = inside(word::SOURCE_HIGH, first_source, last_source)
+                let has_addresses = inside(word::SOURCE_HIGH, first_source, last_source)
                     && inside(word::DESTINATION_HIGH, first_destination, last_destination);
-                (record, found)
+                (record, has_addresses)
             }
         };
         (addresses && others(&record, packet, words)).then_some(record)
