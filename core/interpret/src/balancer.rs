@@ -13,6 +13,14 @@ use crate::outcome::{AtVip, Outcome, Stage, Verdict};
 use crate::packet::{Fragment, Ip, Packet, Transport, protocol};
 
 const FRAGMENT_HEADER: u8 = 44;
+const ICMP_ECHO_REQUEST: u8 = 8;
+const ICMPV6_ECHO_REQUEST: u8 = 128;
+
+const IPV4_HEADER_BYTES: usize = 20;
+const IPV6_HEADER_BYTES: usize = 40;
+const IPV6_NEXT_HEADER_OFFSET: usize = 6;
+/// The IPv4 header and the IPv6 fragment header both have the identification at this offset.
+const IDENTIFICATION_OFFSET: usize = 4;
 
 pub(crate) fn run<'w>(
     context: &'w NodeContext,
@@ -28,12 +36,15 @@ pub(crate) fn run<'w>(
     };
     let services = || context.services.iter().filter(has_vip);
     let name = |service: &&'w Service| (&service.balancer.object.namespace, &service.balancer.object.name);
-    let Some(first) = services().min_by_key(name) else { return };
+    // A packet that belongs to no listed port counts for the first service by name.
+    let Some(first_service) = services().min_by_key(name) else { return };
     let connection = connection(packet, ip, arrival);
     let (service, at_vip) = match connection {
-        Some(connection) => listed_flow(services(), connection).unwrap_or((first, AtVip::UnlistedPort)),
-        None if is_ping(packet, ip) => (first, AtVip::Ping),
-        None => (first, AtVip::NoFlow),
+        Some(connection) => {
+            listed_flow(services(), connection).unwrap_or((first_service, AtVip::UnlistedPort))
+        }
+        None if is_ping(packet, ip) => (first_service, AtVip::Ping),
+        None => (first_service, AtVip::NoFlow),
     };
 
     // A packet without a hop left may not enter a tunnel.
@@ -64,7 +75,8 @@ fn listed_flow<'w>(
     None
 }
 
-/// A later fragment has the ports of the last first fragment with the same identification.
+/// Returns the packet's connection. `arrival` records the ports of a first fragment, and supplies them for the datagram's
+/// later ones.
 fn connection(packet: &Packet, ip: Ip, arrival: &mut Arrival) -> Option<Connection> {
     if packet.malformed {
         return None;
@@ -78,7 +90,7 @@ fn connection(packet: &Packet, ip: Ip, arrival: &mut Arrival) -> Option<Connecti
     let protocol = packet.protocol.filter(|number| [protocol::TCP, protocol::UDP].contains(number))?;
     let identification = identification(packet, ip)?;
     let datagram = Datagram { source: ip.source, destination: ip.destination, protocol, identification };
-    let ports = arrival.datagram_ports(datagram, ports)?;
+    let ports = arrival.record_or_recall_ports(datagram, ports)?;
     Some(Connection {
         protocol,
         local: SocketAddr::new(ip.destination, ports.destination),
@@ -86,22 +98,22 @@ fn connection(packet: &Packet, ip: Ip, arrival: &mut Arrival) -> Option<Connecti
     })
 }
 
-/// In IPv6 the fragment header must be the first extension header.
+/// Returns the identification of a fragment's datagram. In IPv6 the fragment header must be the first extension header.
 fn identification(packet: &Packet, ip: Ip) -> Option<u32> {
     let header = packet.frame.get(packet.layers.network?..)?;
     if ip.destination.is_ipv4() {
-        return Some(u16::from_be_bytes(*header.get(4..)?.first_chunk()?).into());
+        return Some(u16::from_be_bytes(*header.get(IDENTIFICATION_OFFSET..)?.first_chunk()?).into());
     }
-    if header.get(6) != Some(&FRAGMENT_HEADER) {
+    if header.get(IPV6_NEXT_HEADER_OFFSET) != Some(&FRAGMENT_HEADER) {
         return None;
     }
-    Some(u32::from_be_bytes(*header.get(44..)?.first_chunk()?))
+    Some(u32::from_be_bytes(*header.get(IPV6_HEADER_BYTES + IDENTIFICATION_OFFSET..)?.first_chunk()?))
 }
 
 /// Whether the packet is a whole echo request without IP options or extension headers.
 fn is_ping(packet: &Packet, ip: Ip) -> bool {
-    let echo_request = if ip.destination.is_ipv4() { 8 } else { 128 };
-    let header_length = if ip.destination.is_ipv4() { 20 } else { 40 };
+    let echo_request = if ip.destination.is_ipv4() { ICMP_ECHO_REQUEST } else { ICMPV6_ECHO_REQUEST };
+    let header_length = if ip.destination.is_ipv4() { IPV4_HEADER_BYTES } else { IPV6_HEADER_BYTES };
     packet.transport == Transport::Icmp { icmp_type: echo_request, code: 0 }
         && packet.layers.transport == packet.layers.network.map(|network| network + header_length)
         && packet.fragment == Fragment::Whole

@@ -26,7 +26,7 @@ impl Connection {
     pub fn named_by(packet: &Packet) -> Option<Connection> {
         match packet.transport {
             Transport::Icmp { icmp_type, .. } => quoted(packet, icmp_type),
-            _ => replied_by(packet),
+            _ => from_headers(packet),
         }
     }
 
@@ -42,7 +42,7 @@ impl Connection {
     }
 }
 
-fn replied_by(packet: &Packet) -> Option<Connection> {
+fn from_headers(packet: &Packet) -> Option<Connection> {
     let ip = packet.ip?;
     let protocol = packet.protocol?;
     let ports = packet.ports()?;
@@ -67,6 +67,7 @@ fn quoted(packet: &Packet, icmp_type: u8) -> Option<Connection> {
         source: u16::from_be_bytes([ports[0], ports[1]]),
         destination: u16::from_be_bytes([ports[2], ports[3]]),
     };
+    // The error concerns the node only if the node has sent the quoted packet.
     if source != node {
         return None;
     }
@@ -90,9 +91,10 @@ struct QuotedHeader {
 fn quoted_v4(bytes: &[u8]) -> Option<QuotedHeader> {
     let header = bytes.first_chunk::<20>()?;
     let address = |offset: usize| Some(IpAddr::V4(Ipv4Addr::from(*header[offset..].first_chunk::<4>()?)));
+    let version = header[0] >> 4;
     let length = usize::from(header[0] & 0x0f) * 4;
-    let is_later = header[6] & 0x1f != 0 || header[7] != 0;
-    if header[0] >> 4 != 4 || length < 20 || is_later {
+    let has_fragment_offset = header[6] & 0x1f != 0 || header[7] != 0;
+    if version != 4 || length < header.len() || has_fragment_offset {
         return None;
     }
     Some(QuotedHeader { protocol: header[9], source: address(12)?, destination: address(16)?, length })
@@ -102,7 +104,8 @@ fn quoted_v4(bytes: &[u8]) -> Option<QuotedHeader> {
 fn quoted_v6(bytes: &[u8]) -> Option<QuotedHeader> {
     let header = bytes.first_chunk::<40>()?;
     let address = |offset: usize| Some(IpAddr::V6(Ipv6Addr::from(*header[offset..].first_chunk::<16>()?)));
-    if header[0] >> 4 != 6 {
+    let version = header[0] >> 4;
+    if version != 6 {
         return None;
     }
     Some(QuotedHeader { protocol: header[6], source: address(8)?, destination: address(24)?, length: 40 })

@@ -97,6 +97,8 @@ fn link_protocol(packet: &Packet) -> Option<FailsafeReason> {
     }
 }
 
+/// Returns the built-in exception that covers an IP packet.
+///
 /// A TTL of 255 proves that a packet was sent on the link. A TTL of 1 does not, so it also needs an address that routers do
 /// not forward.
 fn network_protocol(
@@ -108,6 +110,7 @@ fn network_protocol(
     let is_egress = context.hook == Hook::TcEgress;
     let is_own = || context.is_own(if is_egress { ip.source } else { ip.destination });
     let is_multicast = ip.destination.is_multicast();
+    // ICMPv6 types 133 to 137 are neighbour discovery (RFC 4861). Types 130 to 132 and 143 are MLD (RFC 2710, RFC 3810).
     let (reason, applies) = match (packet.protocol?, packet.transport) {
         (protocol::ICMPV6, Transport::Icmp { icmp_type: 133..=137, .. }) => {
             (FailsafeReason::NeighbourDiscovery, ip.hop_limit == 255 && packet.fragment == Fragment::Whole)
@@ -162,7 +165,10 @@ fn for_node(context: &NodeContext, failsafe: &Failsafe, ip: &Ip, packet: &Packet
         return None;
     }
 
-    let is_reply = matches!(packet.transport, Transport::Tcp { flags, .. } if is_egress || flags & ACK != 0)
+    // An incoming segment needs ACK to be a reply. The node may send any segment, including its SYN.
+    let has_reply_flags =
+        matches!(packet.transport, Transport::Tcp { flags, .. } if is_egress || flags & ACK != 0);
+    let is_reply = has_reply_flags
         && !failsafe.disabled.contains(&Exception::ControlReplies)
         && failsafe.control_peers.contains(&ControlPeer { address: peer.ip(), port: peer.port() });
     if is_reply {
@@ -171,6 +177,7 @@ fn for_node(context: &NodeContext, failsafe: &Failsafe, ip: &Ip, packet: &Packet
 
     let opens_connection =
         matches!(packet.transport, Transport::Tcp { flags, .. } if flags & (SYN | ACK) == SYN);
+    // At egress, a failsafe port exempts only the node's answers, and no connection that the node opens from it.
     if is_egress && opens_connection {
         return None;
     }

@@ -24,6 +24,7 @@ pub(crate) fn run<'w>(
     let applies =
         |filter: &&Filter| filter.hook == context.hook && selects(&filter.interfaces, context, interface);
     let mut filters: Vec<&Filter> = context.filters.iter().filter(applies).collect();
+    // Offloaded filters come first, because they run in the NIC.
     filters.sort_by_key(|filter| {
         (filter.attach != AttachMode::Offload, Reverse(filter.priority), &filter.object.name)
     });
@@ -114,7 +115,8 @@ fn first_match<'w>(
         return Some(Hit { name: ESTABLISHED_NAME, action: Action::Pass, stage: Stage::Established });
     }
     for rule in &filter.rules {
-        if !watch.matches(&context.sets, filter, rule, packet) {
+        let is_match = watch.evaluate(&context.sets, filter, rule, packet);
+        if !is_match {
             continue;
         }
         let action = effective_action(filter, rule, packet, arrival);
@@ -143,16 +145,21 @@ fn first_match<'w>(
     }
 }
 
+/// Charges the packet to the rule's rate limit, if it has one.
+///
 /// Returns the rule's action, or Drop if `laterFragments` or an exceeded rate requires it.
 fn effective_action(filter: &Filter, rule: &Rule, packet: &Packet, arrival: &mut Arrival<'_>) -> Action {
     let drops_later = rule.later_fragments == LaterFragments::Drop && rule.matches.has_layer4_fields();
     if drops_later && packet.is_later_fragment() {
         return Action::Drop;
     }
-    match rule.action {
-        Action::RateLimit(limit) if arrival.is_above(filter, rule, &limit, packet) => Action::Drop,
-        action => action,
+    if let Action::RateLimit(limit) = rule.action {
+        let is_within_rate = arrival.try_charge(filter, rule, &limit, packet);
+        if !is_within_rate {
+            return Action::Drop;
+        }
     }
+    rule.action
 }
 
 impl Hit<'_> {
@@ -171,7 +178,7 @@ impl<'w> Outcome<'w> {
         self.mark = Mark { value: (self.mark.value & !mask) | value, mask: self.mark.mask | mask };
     }
 
-    /// Only the first Drop is recorded.
+    /// Records the first entry that would have dropped the packet outside Audit mode.
     fn audit(&mut self, filter: &'w Filter, name: &'w str, action: Action) {
         if action == Action::Drop && self.audited.is_none() {
             self.audited = Some(DecidedBy { policy: &filter.object, name });

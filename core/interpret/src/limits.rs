@@ -3,6 +3,7 @@
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};
+use std::ops::Range;
 use std::time::Duration;
 
 use ipnet::IpNet;
@@ -13,10 +14,17 @@ use crate::packet::{Packet, Ports};
 /// The state of one node. All interfaces must share it, because rate limits apply per node.
 #[derive(Clone, Debug, Default)]
 pub struct Limits {
-    /// The time at which each bucket is full again, by policy, rule and key. It is in ns multiplied by the
+    /// The time at which each bucket is full again. It is in ns multiplied by the
     /// rate, which avoids rounding.
-    full_at: HashMap<(String, String, Key), u128>,
+    full_at: HashMap<Bucket, u128>,
     fragmented: HashMap<Datagram, Ports>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Bucket {
+    filter_uid: String,
+    rule: String,
+    key: Key,
 }
 
 /// The fields that all fragments of a datagram share.
@@ -29,6 +37,8 @@ pub(crate) struct Datagram {
 }
 
 const NS_PER_SECOND: u128 = 1_000_000_000;
+/// The position of the source address in an Ethernet frame.
+const SOURCE_MAC: Range<usize> = 6..12;
 
 /// The properties of a packet that rate limits use.
 pub(crate) struct Arrival<'l> {
@@ -41,30 +51,31 @@ pub(crate) struct Arrival<'l> {
 
 impl<'l> Arrival<'l> {
     pub fn new(frame: &[u8], state: Option<(&'l mut Limits, Duration)>) -> Arrival<'l> {
-        let source_mac = frame.get(6..12).unwrap_or_default();
+        let source_mac = frame.get(SOURCE_MAC).unwrap_or_default();
         let source_mac = source_mac.iter().fold(0, |mac, byte| mac << 8 | u128::from(*byte));
         Arrival { state, length: frame.len(), source_mac }
     }
 
-    /// Charges the packet. Returns true if it exceeds the rate.
-    pub fn is_above(&mut self, filter: &Filter, rule: &Rule, limit: &RateLimit, packet: &Packet) -> bool {
+    /// Charges the packet to its bucket. Returns false, and charges nothing, if the packet exceeds the rate.
+    pub fn try_charge(&mut self, filter: &Filter, rule: &Rule, limit: &RateLimit, packet: &Packet) -> bool {
         let key = self.key(limit.per, packet);
-        let Some((limits, time)) = &mut self.state else { return false };
+        let Some((limits, time)) = &mut self.state else { return true };
         let amount = if limit.rate.counts_bytes() { self.length } else { 1 };
+        // Times are in ns multiplied by the rate's amount. In that unit, one packet or byte costs `period`.
         let period = u128::from(limit.rate.seconds()) * NS_PER_SECOND;
         let now = time.as_nanos() * u128::from(limit.rate.amount());
-        let bucket = (filter.object.uid.clone(), rule.name.clone(), key);
+        let bucket = Bucket { filter_uid: filter.object.uid.clone(), rule: rule.name.clone(), key };
         let full_at = limits.full_at.entry(bucket).or_default();
         let next = (*full_at).max(now) + amount as u128 * period;
         if next - now > u128::from(limit.burst) * period {
-            return true;
+            return false;
         }
         *full_at = next;
-        false
+        true
     }
 
     /// Records the ports of a first fragment, or recalls them for a later one.
-    pub fn datagram_ports(&mut self, datagram: Datagram, ports: Option<Ports>) -> Option<Ports> {
+    pub fn record_or_recall_ports(&mut self, datagram: Datagram, ports: Option<Ports>) -> Option<Ports> {
         let Some((limits, _)) = &mut self.state else { return ports };
         if let Some(ports) = ports {
             limits.fragmented.insert(datagram, ports);

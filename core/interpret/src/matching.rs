@@ -134,7 +134,7 @@ impl Field {
             payload,
             patterns: Patterns { dns, p0f, pcap, queues, connection },
         } = &rule.matches;
-        let later = self.is_layer4(rule) && packet.is_later_fragment();
+        let lacks_field = self.is_layer4(rule) && packet.is_later_fragment();
         // `laterFragments` decides whether the fields that a later fragment lacks count as matching.
         let accepts_later = rule.later_fragments != LaterFragments::NoMatch;
         let later_matches_ports = accepts_later && transport::may_have_ports(packet.protocol);
@@ -171,18 +171,18 @@ impl Field {
             Field::SourcePorts => {
                 let port = packet.ports().map(|ports| ports.source);
                 non_empty(source_ports)
-                    .map(|ranges| if later { later_matches_ports } else { in_any(ranges, port) })
+                    .map(|ranges| if lacks_field { later_matches_ports } else { in_any(ranges, port) })
             }
             Field::DestinationPorts => {
                 let port = packet.ports().map(|ports| ports.destination);
                 non_empty(destination_ports)
-                    .map(|ranges| if later { later_matches_ports } else { in_any(ranges, port) })
+                    .map(|ranges| if lacks_field { later_matches_ports } else { in_any(ranges, port) })
             }
-            Field::TcpFlags if later => {
+            Field::TcpFlags if lacks_field => {
                 tcp_flags.map(|_| accepts_later && transport::may_have_flags(packet.protocol))
             }
             Field::TcpFlags => tcp_flags.as_ref().map(|wanted| fits_flags(wanted, packet)),
-            Field::Icmp if later => {
+            Field::Icmp if lacks_field => {
                 non_empty(icmp).map(|wanted| accepts_later && could_be_icmp(wanted, packet))
             }
             Field::Icmp => {
@@ -190,16 +190,16 @@ impl Field {
             }
             Field::Payload => non_empty(payload)
                 .map(|wanted| wanted.iter().all(|entry| payload::holds(entry, packet, accepts_later))),
-            Field::Dns if later => {
+            Field::Dns if lacks_field => {
                 dns.as_ref().map(|_| accepts_later && packet.protocol == Some(protocol::UDP))
             }
             Field::Dns => dns.as_ref().map(|wanted| dns::matches(wanted, packet)),
-            Field::P0f if later => {
+            Field::P0f if lacks_field => {
                 non_empty(p0f).map(|_| accepts_later && packet.protocol == Some(protocol::TCP))
             }
             Field::P0f => non_empty(p0f).map(|wanted| p0f::matches(wanted, packet)),
             Field::Pcap => pcap.as_ref().map(|wanted| pcap::matches(wanted, packet)),
-            // The interpreter has no flows, like a test run.
+            // The interpreter records no flows, so every IP packet counts as unrequested and unknown.
             Field::Connection => connection.map(|_| packet.ip.is_some()),
             Field::Queues => {
                 non_empty(queues).map(|wanted| wanted.iter().any(|range| range.contains(&packet.queue)))
@@ -237,6 +237,7 @@ fn could_be_icmp(wanted: &[IcmpMatch], packet: &Packet) -> bool {
     })
 }
 
+/// Whether the address is in a rule's `sources` or `destinations`.
 fn holds(wanted: &PrefixSet, sets: &Sets, address: Option<IpAddr>) -> bool {
     let PrefixSet { v4, v6, sets: names, except_v4, except_v6 } = wanted;
     let Some(address) = address else { return false };

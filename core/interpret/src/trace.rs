@@ -28,7 +28,8 @@ pub(crate) enum Watch<'w> {
 }
 
 impl<'w> Watch<'w> {
-    pub fn matches(&mut self, sets: &Sets, filter: &'w Filter, rule: &'w Rule, packet: &Packet) -> bool {
+    /// Returns whether the rule matches the packet.
+    pub fn evaluate(&mut self, sets: &Sets, filter: &'w Filter, rule: &'w Rule, packet: &Packet) -> bool {
         let mut checked = fields(rule, packet, sets);
         match self {
             Watch::Off => checked.all(|checked| checked.fits),

@@ -56,6 +56,7 @@ impl Packet<'_> {
     }
 }
 
+/// Returns the labels and the type of the first question, or `None` if it is missing or malformed.
 fn question(message: &[u8]) -> Option<(Vec<&[u8]>, u16)> {
     let (header, section) = message.split_first_chunk::<DNS_HEADER>()?;
     let question_count = u16::from_be_bytes([header[4], header[5]]);
@@ -82,6 +83,7 @@ fn question(message: &[u8]) -> Option<(Vec<&[u8]>, u16)> {
 }
 
 fn has_name(wanted: &DnsName, labels: &[&[u8]], ignore_case: bool) -> bool {
+    // A leading `**` needs at least one extra label. A trailing `**` allows any number.
     let compared = match labels.len().checked_sub(wanted.labels.len()) {
         Some(extra_labels @ 1..) if wanted.any_prefix => &labels[extra_labels..],
         Some(extra_labels) if !wanted.any_prefix && (extra_labels == 0 || wanted.any_suffix) => labels,

@@ -23,6 +23,13 @@ const SACK_PERMITTED: u8 = 4;
 const SACK: u8 = 5;
 const TIMESTAMPS: u8 = 8;
 
+/// A larger window scale is the quirk `exws`.
+const MAX_SCALE: u8 = 14;
+/// With a smaller MSS, p0f does not describe the window as a multiple.
+const MIN_MSS: usize = 100;
+/// The space that the timestamps option takes in each segment.
+const TIMESTAMPS_BYTES: usize = 12;
+
 /// Whether the packet is a SYN with one of the signatures.
 pub fn matches(wanted: &[P0fSignature], packet: &Packet) -> bool {
     Syn::read(packet).is_some_and(|syn| wanted.iter().any(|signature| syn.has(signature)))
@@ -100,6 +107,7 @@ impl Syn {
             }
             if kind == END_OF_LIST {
                 self.layout.padding = Some(behind.len() as u8);
+                // p0f does not examine the last byte of the padding.
                 self.note(P0fQuirk::NonZeroPadding, behind.iter().rev().skip(1).any(|byte| *byte != 0));
                 break;
             }
@@ -115,6 +123,7 @@ impl Syn {
                 (WINDOW_SCALE, _) => 3,
                 (SACK_PERMITTED, _) => 2,
                 (TIMESTAMPS, _) => 10,
+                // A SACK option has 10 to 34 bytes. No option is shorter than its kind and length.
                 (SACK, ..10 | 35..) | (_, ..2) => return None,
                 _ => declared,
             };
@@ -131,7 +140,7 @@ impl Syn {
             MSS => self.mss = number(value) as u16,
             WINDOW_SCALE => {
                 self.scale = value[0];
-                self.note(P0fQuirk::ExcessiveScale, self.scale > 14);
+                self.note(P0fQuirk::ExcessiveScale, self.scale > MAX_SCALE);
             }
             TIMESTAMPS => {
                 self.timestamp = number(&value[..4]);
@@ -182,13 +191,15 @@ impl Syn {
     fn window_as_multiple(&self) -> Option<P0fWindow> {
         let window = usize::from(self.window);
         let mss = usize::from(self.mss);
-        if window == 0 || mss < 100 {
+        if window == 0 || mss < MIN_MSS {
             return None;
         }
         let for_ipv6 = |size: usize| self.is_ipv6.then_some(size);
-        let with_timestamps = (self.timestamp != 0).then_some(mss - 12);
+        let with_timestamps = (self.timestamp != 0).then_some(mss - TIMESTAMPS_BYTES);
+        // The constants are Ethernet's MSS for IPv4 and IPv6, each without and with timestamps.
         let segment_sizes =
             [Some(mss), with_timestamps, Some(1460), Some(1448), for_ipv6(1440), for_ipv6(1428)];
+        // The IP and TCP headers take at least 40 bytes in IPv4, and 60 in IPv6.
         let mtus = [Some(mss + 40), Some(mss + self.headers_length), for_ipv6(mss + 60), Some(1500)];
         let factor = |sizes: &[Option<usize>]| {
             sizes

@@ -4,10 +4,10 @@ use sluice_policy::{Layer, PayloadMatch};
 
 use crate::packet::Packet;
 
-/// `takes_later` is the result for a later fragment that lacks the pattern's layer.
-pub fn holds(wanted: &PayloadMatch, packet: &Packet, takes_later: bool) -> bool {
+/// `accepts_later_fragments` is the result for a later fragment that lacks the pattern's layer.
+pub fn holds(wanted: &PayloadMatch, packet: &Packet, accepts_later_fragments: bool) -> bool {
     if wanted.from.is_layer4() && packet.is_later_fragment() {
-        return takes_later;
+        return accepts_later_fragments;
     }
     let Some(bytes) = packet.bytes_at(wanted) else { return false };
     let masked = bytes.iter().zip(&wanted.mask).map(|(byte, mask)| byte & mask);

@@ -9,6 +9,15 @@ const MAX_ROUNDS: usize = 8;
 /// No load can end beyond this offset.
 const MAX_END: usize = 0xffff;
 
+// The fields of an opcode.
+const CLASS_MASK: u16 = 0x07;
+const SOURCE_MASK: u16 = 0xe0;
+const OPERATION_MASK: u16 = 0xf0;
+/// Set if the operand is the index register instead of the constant.
+const INDEX_OPERAND: u16 = 0x08;
+/// Set if a copy between the registers writes the accumulator.
+const TO_ACCUMULATOR: u16 = 0x80;
+
 // The classes of instructions, in the low three bits of the opcode.
 const LOAD: u16 = 0;
 const LOAD_INDEX: u16 = 1;
@@ -58,18 +67,20 @@ impl<'f> Machine<'f> {
         loop {
             let ClassicInstruction(code, if_true, if_false, constant) = *program.get(next)?;
             next += 1;
-            let operand = if code & 0x08 == 0 { constant } else { self.index };
-            match code & 0x07 {
+            let operand = if code & INDEX_OPERAND == 0 { constant } else { self.index };
+            match code & CLASS_MASK {
                 LOAD => self.accumulator = self.fetch(code, constant)?,
                 LOAD_INDEX => self.index = self.fetch(code, constant)?,
                 STORE => *self.scratch.get_mut(constant as usize)? = self.accumulator,
                 STORE_INDEX => *self.scratch.get_mut(constant as usize)? = self.index,
                 ARITHMETIC => self.accumulator = calculate(code, self.accumulator, operand)?,
+                // A jump without further bits is unconditional. It leads backwards in the loop of `protochain`.
                 JUMP if code == JUMP => {
                     let distance = constant.cast_signed();
                     next = next.checked_add_signed(distance as isize)?;
                     if distance < 0 {
-                        if loop_starts.iter().filter(|start| **start == next).count() == MAX_ROUNDS {
+                        let rounds = loop_starts.iter().filter(|start| **start == next).count();
+                        if rounds == MAX_ROUNDS {
                             return None;
                         }
                         loop_starts.push(next);
@@ -81,15 +92,16 @@ impl<'f> Machine<'f> {
                 }
                 RETURN => return Some(if code == RETURN { constant } else { self.accumulator }),
                 // The last class copies one register to the other.
-                _ if code & 0x80 == 0 => self.index = self.accumulator,
+                _ if code & TO_ACCUMULATOR == 0 => self.index = self.accumulator,
                 _ => self.accumulator = self.index,
             }
         }
     }
 
     fn fetch(&mut self, code: u16, constant: u32) -> Option<u32> {
+        // Bits 3 and 4 select a size of 4, 2 or 1 bytes.
         let bytes = 4 >> (code >> 3 & 3);
-        match code & 0xe0 {
+        match code & SOURCE_MASK {
             CONSTANT => Some(constant),
             ABSOLUTE => self.read(constant as usize, bytes),
             INDEXED => self.read((self.index as usize).saturating_add(constant as usize), bytes),
@@ -112,7 +124,7 @@ impl<'f> Machine<'f> {
 }
 
 fn calculate(code: u16, left: u32, right: u32) -> Option<u32> {
-    match code & 0xf0 {
+    match code & OPERATION_MASK {
         0x00 => Some(left.wrapping_add(right)),
         0x10 => Some(left.wrapping_sub(right)),
         0x20 => Some(left.wrapping_mul(right)),
@@ -129,7 +141,7 @@ fn calculate(code: u16, left: u32, right: u32) -> Option<u32> {
 }
 
 fn compare(code: u16, left: u32, right: u32) -> Option<bool> {
-    match code & 0xf0 {
+    match code & OPERATION_MASK {
         0x10 => Some(left == right),
         0x20 => Some(left > right),
         0x30 => Some(left >= right),

@@ -4,6 +4,9 @@ use std::ops::Range;
 
 use super::{Packet, protocol};
 
+pub(crate) const DHCP_SERVER_PORT: u16 = 67;
+pub(crate) const DHCP_CLIENT_PORT: u16 = 68;
+
 /// The fixed fields and the magic cookie.
 const MIN_MESSAGE_BYTES: usize = 240;
 /// The position of `chaddr` in a message.
@@ -20,7 +23,10 @@ pub(crate) fn message(packet: &Packet) -> Option<Range<usize>> {
         return None;
     }
     let ports = packet.ports()?;
-    let has_ports = matches!((ports.source, ports.destination), (67, 68) | (68, 67));
+    let has_ports = matches!(
+        (ports.source, ports.destination),
+        (DHCP_SERVER_PORT, DHCP_CLIENT_PORT) | (DHCP_CLIENT_PORT, DHCP_SERVER_PORT)
+    );
     let payload = packet.layers.payload?..packet.layers.end?;
     (has_ports && packet.ip?.source.is_ipv4() && payload.len() >= MIN_MESSAGE_BYTES).then_some(payload)
 }

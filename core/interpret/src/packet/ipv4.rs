@@ -48,7 +48,8 @@ pub(super) fn read(bytes: &[u8], packet: &mut Packet) {
 fn valid_header(bytes: &[u8]) -> Option<(&[u8; MIN_HEADER], usize)> {
     let header = bytes.first_chunk()?;
     let length = usize::from(header[0] & 0x0f) * 4;
-    (header[0] >> 4 == 4 && length >= MIN_HEADER && length <= bytes.len()).then_some((header, length))
+    let version = header[0] >> 4;
+    (version == 4 && length >= MIN_HEADER && length <= bytes.len()).then_some((header, length))
 }
 
 fn option_kinds(mut options: &[u8]) -> Vec<u8> {
@@ -59,6 +60,7 @@ fn option_kinds(mut options: &[u8]) -> Vec<u8> {
             NO_OPERATION => rest,
             _ => {
                 kinds.push(kind);
+                // An option's length includes its kind and length bytes.
                 let length = rest.first().filter(|length| **length >= 2);
                 let Some(behind) = length.and_then(|length| options.get(usize::from(*length)..)) else {
                     break;

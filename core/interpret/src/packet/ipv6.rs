@@ -101,11 +101,13 @@ fn walk<'p>(mut number: u8, mut rest: &'p [u8], packet: &mut Packet) -> Result<U
         rest = behind;
         if extension == Extension::Fragment {
             let field = u16_at(header, 2).ok_or(BrokenChain)?;
-            match (field >> 3, field & 1 != 0) {
+            let offset = field >> 3;
+            let has_more_fragments = field & 1 != 0;
+            match (offset, has_more_fragments) {
                 // An atomic fragment (RFC 6946) is a complete packet.
                 (0, false) => {}
                 (0, true) => packet.fragment = Fragment::First { tiny: false },
-                (offset, _) => {
+                _ => {
                     packet.fragment = Fragment::Later { tiny: offset == 1 };
                     return Ok(Upper::InFirstFragment(Extension::of(next).is_none().then_some(next)));
                 }

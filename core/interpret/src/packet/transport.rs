@@ -7,6 +7,7 @@ use super::{Fragment, Packet, Ports, Transport, protocol, u16_at};
 
 /// Minimum TCP bytes in a first fragment that includes the flags. Fragments are multiples of eight bytes.
 const TCP_START: usize = 16;
+const TCP_FLAGS_OFFSET: usize = 13;
 
 /// Sets the packet's layer-4 fields and error flags. `payload` runs from the upper-layer header to the end of
 /// the IP packet.
@@ -17,7 +18,7 @@ pub(super) fn read(number: u8, payload: &[u8], packet: &mut Packet) {
     let start = packet.headers;
     packet.layers.transport = Some(start);
     let is_v4 = packet.ip.is_some_and(|ip| ip.source.is_ipv4());
-    let Some(length) = header_length(number, is_v4) else {
+    let Some(length) = min_header_length(number, is_v4) else {
         packet.layers.payload = Some(start);
         return;
     };
@@ -25,7 +26,7 @@ pub(super) fn read(number: u8, payload: &[u8], packet: &mut Packet) {
     match payload.get(..length).and_then(|header| fields(number, header, payload.len())) {
         Some(transport) => {
             packet.transport = transport;
-            packet.layers.payload = whole_length(number, payload).map(|length| start + length);
+            packet.layers.payload = length_with_options(number, payload).map(|length| start + length);
             if number == protocol::UDP && packet.fragment == Fragment::Whole && !udp_length_fits(payload) {
                 packet.malformed = true;
             }
@@ -50,7 +51,7 @@ fn partial_fields(number: u8, payload: &[u8]) -> Option<Transport> {
     match number {
         protocol::TCP => {
             let start = payload.first_chunk::<TCP_START>()?;
-            Some(Transport::Tcp { ports: ports(start)?, flags: start[13] })
+            Some(Transport::Tcp { ports: ports(start)?, flags: start[TCP_FLAGS_OFFSET] })
         }
         protocol::ICMP | protocol::ICMPV6 => None,
         _ => Some(Transport::Ported(ports(payload)?)),
@@ -58,7 +59,7 @@ fn partial_fields(number: u8, payload: &[u8]) -> Option<Transport> {
 }
 
 /// Returns the minimum header length, or `None` for a protocol without fields that rules can match.
-fn header_length(number: u8, is_v4: bool) -> Option<usize> {
+fn min_header_length(number: u8, is_v4: bool) -> Option<usize> {
     match (number, is_v4) {
         (protocol::TCP, _) => Some(20),
         (protocol::UDP | protocol::UDP_LITE, _) => Some(8),
@@ -70,27 +71,34 @@ fn header_length(number: u8, is_v4: bool) -> Option<usize> {
 }
 
 /// Returns the header length including options, or `None` if the header declares less than its minimum.
-fn whole_length(number: u8, header: &[u8]) -> Option<usize> {
+fn length_with_options(number: u8, header: &[u8]) -> Option<usize> {
     match number {
-        protocol::TCP => Some(usize::from(header[12] >> 4) * 4),
+        protocol::TCP => Some(declared_tcp_length(header)),
         protocol::SCTP => Some(12),
         protocol::DCCP => Some(usize::from(header[4]) * 4).filter(|length| *length >= 12),
         _ => Some(8),
     }
 }
 
+/// Reads the fields of a header.
+///
 /// `available` counts the bytes from the header to the packet's end. Returns `None` if TCP's data offset is
 /// invalid.
 fn fields(number: u8, header: &[u8], available: usize) -> Option<Transport> {
     match number {
         protocol::TCP => {
-            let length = usize::from(header[12] >> 4) * 4;
+            let length = declared_tcp_length(header);
             let is_whole = length >= header.len() && length <= available;
-            is_whole.then_some(Transport::Tcp { ports: ports(header)?, flags: header[13] })
+            is_whole.then_some(Transport::Tcp { ports: ports(header)?, flags: header[TCP_FLAGS_OFFSET] })
         }
         protocol::ICMP | protocol::ICMPV6 => Some(Transport::Icmp { icmp_type: header[0], code: header[1] }),
         _ => Some(Transport::Ported(ports(header)?)),
     }
+}
+
+/// Converts the data offset of a TCP header to bytes.
+fn declared_tcp_length(header: &[u8]) -> usize {
+    usize::from(header[12] >> 4) * 4
 }
 
 fn ports(payload: &[u8]) -> Option<Ports> {
