@@ -23,9 +23,11 @@ use question::{END, RESULT, VALUE};
 pub fn compile(matches: &[&DnsMatch]) -> Program {
     assert!(matches.len() <= crate::MAX_MATCHES);
     let mut code = Builder::default();
+    // A pattern with a leading `**` is compared with the name's last labels, so the parser must remember their positions.
     let names = matches.iter().flat_map(|dns| &dns.names);
     let last_labels = names.filter(|name| name.any_prefix).map(|name| name.labels.len()).max().unwrap_or(0);
     question::parse(&mut code, last_labels, bits_where(matches, |dns| dns.malformed));
+    // A match without names accepts every readable name.
     code.set(RESULT, bits_where(matches, |dns| dns.names.is_empty() && !dns.is_only_malformed()));
     tree::match_names(&mut code, matches);
 

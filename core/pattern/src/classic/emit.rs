@@ -37,6 +37,7 @@ impl Emitter<'_> {
         self.code.bind(self.labels[position]);
         match step {
             Step::Copy { to, from } => {
+                // A copy that no later step reads is left out.
                 if let Some(to) = variables.before(position + 1, to) {
                     self.code.compute32(to, Operation::Move, operand(from));
                 }
@@ -46,11 +47,13 @@ impl Emitter<'_> {
             }
             Step::LoadHeaderLength { offset } => {
                 self.load(INDEX, 1, None, offset);
+                // The low four bits count words of four bytes.
                 self.code.compute32(INDEX, Operation::And, 0xf);
                 self.code.compute32(INDEX, Operation::ShiftLeft, 2);
             }
             Step::Compute(operation, right) => self.compute(operation, operand(right)),
             Step::Branch { relation, right, if_true, if_false } => match opposite(relation) {
+                // If the true case is the next step, the opposite test saves a jump.
                 Some(opposite) if if_true == position + 1 => {
                     self.code.jump_if(ACCUMULATOR, opposite, operand(right), self.labels[if_false]);
                 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::MAX_ROUNDS;
 use super::decode::{Step, Value};
 
-/// A copy of a step. Every jump leads to a greater place.
+/// The position of one copy of a step in the unrolled program. In the order of this type, every jump leads forward.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Place {
     /// The first step of the enclosing loop, or the step itself outside loops.
@@ -31,6 +31,7 @@ pub fn unroll(steps: &[Step]) -> Result<Vec<Step>, String> {
         Place { head, round, position }
     };
     let step_at = |place: Place| {
+        // A frame that needs more rounds does not match.
         if place.round > MAX_ROUNDS { Step::Return(Value::Constant(0)) } else { steps[place.position] }
     };
 

@@ -12,7 +12,7 @@ pub const INDEX: Var = Var(1);
 type Slots = [Option<Var>; SLOTS];
 
 pub struct Variables {
-    /// The cells that are needed before each step, as a set of [`bit`]s. A last entry is empty.
+    /// The cells that are needed before each step, as a set of [`bit`]s. One more entry, which is empty, follows the last step.
     needed: Vec<u32>,
     /// The assignment before each step, and after the last.
     slots: Vec<Slots>,
@@ -48,6 +48,7 @@ pub fn assign(steps: &[Step]) -> Option<Variables> {
     let mut slots = Vec::new();
     for position in 0..=steps.len() {
         let is_kept = |ends: &[Option<usize>]| ends[position] >= Some(position);
+        // Free the variables of the slots that are no longer needed, and then give one to each slot that lacks it.
         for (variable, ends) in current.iter_mut().zip(&slot_ends) {
             if !is_kept(ends) {
                 *variable = None;
@@ -81,6 +82,7 @@ fn kept_until(cell: Cell, steps: &[Step], needed: &[u32]) -> Vec<Option<usize>> 
     ends
 }
 
+/// Returns the cell's bit in a set of cells.
 fn bit(cell: Cell) -> u32 {
     match cell {
         Cell::Scratch(slot) => 1 << slot,
@@ -90,6 +92,7 @@ fn bit(cell: Cell) -> u32 {
     }
 }
 
+/// Returns, for each step, the cells whose values it or a later step reads. This is a backward liveness analysis.
 fn needed(steps: &[Step]) -> Vec<u32> {
     let accumulator = bit(Cell::Accumulator);
     let index = bit(Cell::Index);

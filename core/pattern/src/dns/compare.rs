@@ -83,6 +83,7 @@ pub fn hash(code: &mut Builder, longest: &Text, offset: usize, fail: Label) {
     code.compute(VALUE, Subtract, WORD as u64);
     code.load(VALUE, WORD as u8, Some(VALUE), offset as u32);
     code.jump_if(SPAN, AtLeast, WORD as u64, whole_word);
+    // The text is shorter than a word. Shifting by 8 bits for each missing byte removes the bytes before it.
     code.set(SPARE, WORD as u64);
     code.compute(SPARE, Subtract, SPAN);
     code.compute(SPARE, ShiftLeft, 3);
@@ -97,6 +98,7 @@ fn bytes_left(code: &mut Builder, to: Var) {
     code.compute(to, Subtract, CURSOR);
 }
 
+/// Emits the step that mixes the word in [`VALUE`] into [`HASH`].
 fn mix(code: &mut Builder, ignores_case: bool) {
     if ignores_case {
         lower_case(code);
@@ -108,7 +110,7 @@ fn mix(code: &mut Builder, ignores_case: bool) {
     code.compute(HASH, Xor, VALUE);
 }
 
-/// Converts the ASCII capitals among the eight bytes of [`VALUE`]. No length byte is one, since labels are shorter than 64.
+/// Converts the ASCII capitals among the eight bytes of [`VALUE`]. Length bytes are below 64, so they stay unchanged.
 fn lower_case(code: &mut Builder) {
     let each = |byte: u8| u64::from_ne_bytes([byte; WORD]);
     code.set(SPARE, VALUE);

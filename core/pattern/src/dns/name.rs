@@ -25,6 +25,7 @@ fn name(text: &str) -> Result<DnsName, Problem> {
         return Ok(name);
     }
     let parts = split(text);
+    // The length in wire format, beginning with the final zero.
     let mut length = 1;
     let mut wildcards = 0;
     for (number, &(start, part)) in parts.iter().enumerate() {
@@ -66,7 +67,7 @@ fn name(text: &str) -> Result<DnsName, Problem> {
     Ok(name)
 }
 
-/// Splits at the dots that no backslash escapes, and returns each part with its offset. A final dot ends no part of its own.
+/// Splits at the dots that no backslash escapes, and returns each part with its offset. A final dot adds no empty part.
 fn split(text: &str) -> Vec<(usize, &str)> {
     let mut parts = Vec::new();
     let mut start = 0;

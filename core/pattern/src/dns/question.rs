@@ -29,22 +29,23 @@ const DNS_HEADER: u32 = 12;
 const QUESTION_COUNT: u32 = 4;
 const TYPE_AND_CLASS: u64 = 4;
 
-/// Falls through with [`CURSOR`] at the name, or returns `malformed`. It remembers the positions of the name's `last_labels`.
+/// Emits the code that checks the question. That code falls through with [`CURSOR`] at the name, or exits with the result bits
+/// `malformed`. It remembers the positions of as many of the name's last labels as `last_labels` says.
 pub fn parse(code: &mut Builder, last_labels: usize, malformed: u64) {
     let no_datagram = code.label();
     let unreadable = code.label();
     let parsed = code.label();
-    let name = u64::from(UDP_HEADER + DNS_HEADER);
+    let name_offset = u64::from(UDP_HEADER + DNS_HEADER);
     require(code, UDP_HEADER.into(), no_datagram);
     code.load(VALUE, 2, Some(CURSOR), UDP_LENGTH);
     code.compute(VALUE, Add, CURSOR);
     lower_end_to_value(code);
-    require(code, name + 1 + TYPE_AND_CLASS, unreadable);
+    require(code, name_offset + 1 + TYPE_AND_CLASS, unreadable);
     code.load(VALUE, 2, Some(CURSOR), UDP_HEADER + QUESTION_COUNT);
     code.jump_if(VALUE, Equal, 0, unreadable);
 
     // From here on, every length byte must lie before END.
-    code.compute(CURSOR, Add, name);
+    code.compute(CURSOR, Add, name_offset);
     code.compute(END, Subtract, TYPE_AND_CLASS);
     code.set(VALUE, CURSOR);
     code.compute(VALUE, Add, MAX_NAME as u64);
@@ -52,6 +53,7 @@ pub fn parse(code: &mut Builder, last_labels: usize, malformed: u64) {
     code.set(START, CURSOR);
     let positions = &POSITIONS[..last_labels.div_ceil(8)];
     positions.iter().for_each(|word| code.opaque_zero(*word, CURSOR));
+    // Programs have no loops, so this code repeats for each possible label. A label takes at least two bytes.
     for _ in 0..MAX_NAME.div_ceil(2) {
         code.load(VALUE, 1, Some(CURSOR), 0);
         code.jump_if(VALUE, Equal, 0, parsed);
@@ -80,6 +82,7 @@ pub fn position_of_last(code: &mut Builder, count: usize) {
     code.compute(VALUE, And, 0xff);
 }
 
+/// Jumps to `fail` unless this many bytes lie between the cursor and [`END`].
 fn require(code: &mut Builder, bytes: u64, fail: Label) {
     code.set(VALUE, CURSOR);
     code.compute(VALUE, Add, bytes);
@@ -93,6 +96,7 @@ fn lower_end_to_value(code: &mut Builder) {
     code.bind(keep);
 }
 
+/// Shifts the cursor's position within the name into the lowest byte of `positions`.
 fn push_position(code: &mut Builder, positions: &[Var]) {
     if let [low, high] = *positions {
         code.set(SPAN, low);

@@ -36,6 +36,7 @@ pub fn match_names(code: &mut Builder, matches: &[&DnsMatch]) {
     }
     for (number, (last_labels, patterns)) in (1..).zip(&roots) {
         let patterns: Node = patterns.iter().map(|(steps, bits)| (&steps[..], *bits)).collect();
+        // Each root but the last must leave the cursor at the start of the name.
         let restores_cursor = number < roots.len();
         match *last_labels {
             None => node(code, &patterns, 0, restores_cursor),
@@ -71,6 +72,7 @@ fn steps(name: &DnsName, ignores_case: bool) -> Vec<Step> {
     };
     let mut steps: Vec<Step> = name.labels.iter().map(step).collect();
     if !name.any_suffix {
+        // The labels behind the last wildcard label become one text, together with the name's final zero.
         let mut rest = vec![Some(0)];
         while let Some(Step::Text(label)) = steps.pop_if(|step| matches!(step, Step::Text(_))) {
             rest.splice(..0, label.bytes);
@@ -101,24 +103,40 @@ fn node(code: &mut Builder, patterns: &Node, offset: usize, restores_cursor: boo
     }
 }
 
+fn node_restoring_cursor(code: &mut Builder, patterns: &Node, offset: usize) {
+    node(code, patterns, offset, true);
+}
+
+/// Texts of one kind are hashed in the same way.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct TextKind {
+    /// False for a text with a wildcard.
+    has_hash: bool,
+    ends_name: bool,
+    ignores_case: bool,
+}
+
 /// Groups the texts that one hash can tell apart. It searches a large group by that hash, and compares the others one by one.
 fn match_texts(code: &mut Builder, texts: BTreeMap<&Text, Node>, offset: usize) {
-    let mut kinds: BTreeMap<_, Vec<(&Text, Node)>> = BTreeMap::new();
+    let mut kinds: BTreeMap<TextKind, Vec<(&Text, Node)>> = BTreeMap::new();
     for (text, child) in texts {
-        kinds
-            .entry((text.hash().is_some(), text.ends_name, text.ignores_case))
-            .or_default()
-            .push((text, child));
+        let kind = TextKind {
+            has_hash: text.hash().is_some(),
+            ends_name: text.ends_name,
+            ignores_case: text.ignores_case,
+        };
+        kinds.entry(kind).or_default().push((text, child));
     }
-    for ((has_hash, ..), children) in &kinds {
-        if *has_hash && children.len() > MAX_COMPARED_TEXTS {
+
+    for (kind, children) in &kinds {
+        if kind.has_hash && children.len() > MAX_COMPARED_TEXTS {
             search(code, children, offset);
             continue;
         }
         for (text, child) in children {
             let next = code.label();
             text.compare(code, offset, next);
-            node(code, child, offset + text.bytes.len(), true);
+            node_restoring_cursor(code, child, offset + text.bytes.len());
             code.bind(next);
         }
     }
@@ -134,6 +152,7 @@ fn search(code: &mut Builder, children: &[(&Text, Node)], offset: usize) {
     let mut continuations = BTreeMap::<(usize, &Node), Label>::new();
     for (text, child) in children {
         let is_leaf = child.keys().all(|steps| steps.is_empty());
+        // A leaf reads nothing more, so leaves at different offsets can share their code.
         let offset = if is_leaf { 0 } else { offset + text.bytes.len() };
         let label = *continuations.entry((offset, child)).or_insert_with(|| code.label());
         cases.extend(text.hash().map(|hash| (hash, label)));
@@ -142,12 +161,13 @@ fn search(code: &mut Builder, children: &[(&Text, Node)], offset: usize) {
     code.switch(VALUE, &Vec::from_iter(cases), done);
     for ((offset, child), label) in continuations {
         code.bind(label);
-        node(code, child, offset, true);
+        node_restoring_cursor(code, child, offset);
         code.jump(done);
     }
     code.bind(done);
 }
 
+/// Skips one label with a length from `min` to `max`, and matches `child` behind it.
 fn any_label(code: &mut Builder, (min, max): (u8, u8), child: &Node, offset: usize, restores_cursor: bool) {
     let next = code.label();
     code.load(VALUE, 1, Some(CURSOR), offset as u32);

@@ -41,10 +41,12 @@ pub const IPV6_CLASSES: [u64; 2] = [1 << 58, 1 << 59];
 pub const IPV6: u64 = IPV6_CLASSES[0] | IPV6_CLASSES[1];
 pub const CLASSES: u64 = 0x3f << 54;
 
+/// Returns the position of the field's lowest bit.
 pub fn shift(field: u64) -> u64 {
     field.trailing_zeros().into()
 }
 
+/// Returns the quirk's bit in [`FACTS`], or 0 for a quirk that the classes express.
 pub fn bit(quirk: P0fQuirk) -> u64 {
     match quirk {
         P0fQuirk::DontFragment | P0fQuirk::NonZeroId | P0fQuirk::ZeroId | P0fQuirk::FlowLabel => 0,
@@ -52,7 +54,7 @@ pub fn bit(quirk: P0fQuirk) -> u64 {
     }
 }
 
-/// Records a quirk that may be recorded already.
+/// Records a quirk that may be recorded already. The XOR with the zero in [`RESULT`] hides the bit from the verifier again.
 pub fn mark(code: &mut Builder, quirk: P0fQuirk) {
     code.compute(FACTS, Or, bit(quirk));
     code.compute(FACTS, Xor, RESULT);

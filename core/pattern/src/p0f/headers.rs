@@ -16,6 +16,8 @@ mod ipv4 {
     pub const RESERVED: u64 = 0x8000;
     pub const DONT_FRAGMENT: u64 = 0x4000;
     pub const FRAGMENT: u64 = 0x3fff;
+    /// The first byte of a header without options: version 4, and a length of 5 words.
+    pub const PLAIN_FIRST_BYTE: u64 = 0x45;
 }
 
 /// Bits in the first 8 bytes of an IPv6 header.
@@ -45,6 +47,7 @@ pub fn read(code: &mut Builder, miss: Label) {
     code.opaque_zero(RESULT, Var::END);
     read_ip(code, miss);
     read_flags(code);
+    // The sequence number is the high half of this word, and the acknowledgement number the low half.
     code.load(SCRATCH, 8, Some(TCP), 4);
     mark_unless(code, P0fQuirk::ZeroSequence, SCRATCH, AtLeast, 1 << 32);
     mark_if_any(code, P0fQuirk::NonZeroAck, SCRATCH, u32::MAX.into());
@@ -84,8 +87,9 @@ fn read_ip(code: &mut Builder, miss: Label) {
     code.jump_if(SCRATCH, Overlaps, ipv4::FRAGMENT, miss);
     mark_if_any(code, P0fQuirk::Ecn, SCRATCH, ipv4::ECN);
     mark_if_any(code, P0fQuirk::ReservedFlag, SCRATCH, ipv4::RESERVED);
+    // The first byte exceeds that of a plain header by the number of option words.
     code.compute(SCRATCH, ShiftRight, 56);
-    code.compute(SCRATCH, Subtract, 0x45);
+    code.compute(SCRATCH, Subtract, ipv4::PLAIN_FIRST_BYTE);
     code.compute(SCRATCH, ShiftLeft, facts::shift(facts::IP_OPTIONS));
     code.compute(FACTS, Xor, SCRATCH);
     code.jump(done);
@@ -127,7 +131,7 @@ fn read_flags(code: &mut Builder) {
 
 fn read_length(code: &mut Builder, miss: Label) {
     let done = code.label();
-    // Loading it again leaves behind what the verifier has learned about the flags.
+    // The length is loaded anew, so that the verifier forgets what it has learned about the flags in the same word.
     load_tcp_length(code, WORD);
     code.set(SCRATCH, TCP);
     code.compute(SCRATCH, Add, WORD);

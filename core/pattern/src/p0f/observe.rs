@@ -19,15 +19,18 @@ pub fn of_packet(ip_packet: &[u8]) -> Option<P0fSignature> {
         _ => return None,
     };
     let tcp = ip_packet.get(ip.tcp_start..)?;
-    let tcp_length = tcp.get(12)? >> 4 << 2;
+    let data_offset_words = tcp.get(12)? >> 4;
+    let tcp_length = data_offset_words * 4;
     let options = read_options(tcp.get(TCP_HEADER.into()..tcp_length.into())?);
     let payload_length = ip.total_length.checked_sub(ip.tcp_start + usize::from(tcp_length))?;
     let [fin, syn, rst, push, ack, urgent] = [0, 1, 2, 3, 4, 5].map(|bit| tcp[13] >> bit & 1 != 0);
     if !syn || fin || rst || ack {
         return None;
     }
+    let has_nonce_sum = tcp[12] & 1 != 0;
+    let has_ece_or_cwr = tcp[13] & 0xc0 != 0;
     let tcp_quirks = present([
-        (P0fQuirk::Ecn, tcp[12] & 1 != 0 || tcp[13] & 0xc0 != 0),
+        (P0fQuirk::Ecn, has_nonce_sum || has_ece_or_cwr),
         (P0fQuirk::ZeroSequence, is_zero(&tcp[4..8])),
         (P0fQuirk::NonZeroAck, !is_zero(&tcp[8..12])),
         (P0fQuirk::UrgentPointer, !urgent && !is_zero(&tcp[18..20])),
@@ -144,6 +147,7 @@ fn read_options(mut rest: &[u8]) -> Options {
     {
         if kind == options::END_OF_LIST {
             parsed.layout.padding = Some(rest.len() as u8 - 1);
+            // p0f does not examine the last byte of the padding.
             let examined = rest.get(1..rest.len() - 1).unwrap_or_default();
             if !is_zero(examined) {
                 parsed.quirks.insert(P0fQuirk::NonZeroPadding);
@@ -191,6 +195,7 @@ impl Options {
     }
 }
 
+/// Returns the window as p0f prints it: as a multiple of the MSS or MTU if possible, and otherwise as a number.
 fn window_form(window: u16, ip: &Ip, tcp_length: u8, options: &Options) -> P0fWindow {
     if window == 0 || options.mss < MIN_MSS {
         return P0fWindow::Exactly(window);

@@ -71,6 +71,7 @@ fn fields(text: &str) -> Parsed<[Span<'_>; 8]> {
     if let Some(space) = text.find(char::is_whitespace) {
         return whole.after(space).fail("a signature has no white space; remove it");
     }
+    // The error points at the first surplus field, or at the end if fields are missing.
     whole.split(':').try_into().or_else(|fields: Vec<Span>| {
         let place = fields.get(8).copied().unwrap_or(whole.after(text.len()));
         place.fail(format!(

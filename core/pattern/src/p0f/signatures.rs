@@ -84,7 +84,7 @@ impl Signatures {
         self.all_bits |= bit;
     }
 
-    /// Emits the comparisons and returns the result. Each step loads the window anew, so the verifier's paths merge.
+    /// Emits the comparisons, and the exit with their result. Each step loads the window anew, so the verifier's paths merge.
     pub fn emit(&self, code: &mut Builder) {
         if let Some(conditions) = self.by_window.get(&P0fWindow::Any) {
             self.compare(code, conditions);
@@ -145,6 +145,7 @@ impl Signatures {
             code.compute(SCRATCH, And, condition.mask);
             code.compute(SCRATCH, Subtract, condition.least);
             code.jump_if(SCRATCH, Above, condition.ttl_span, next);
+            // No other condition can add a bit, so the program ends here.
             if bits == self.all_bits {
                 code.exit(bits);
             } else {
@@ -174,6 +175,7 @@ fn find_factor(code: &mut Builder, mss: Label, mtu: Option<Label>, none: Label) 
             // The first divisor is the MSS itself.
             code.jump_if(WORD, Below, u64::from(MIN_MSS), none);
         }
+        // The divisor leaves no remainder if the quotient times the divisor equals the window.
         code.set(SCRATCH, WINDOW);
         code.compute32(SCRATCH, Divide, WORD);
         code.compute(WORD, Multiply, SCRATCH);
@@ -211,6 +213,7 @@ fn load_divisor(code: &mut Builder, divisor: Divisor) {
             code.compute(WORD, Add, SCRATCH);
             code.set(SCRATCH, FACTS);
             code.compute(SCRATCH, And, facts::IP_OPTIONS);
+            // Shifting by two bits less converts the words to bytes.
             code.compute(SCRATCH, ShiftRight, shift(facts::IP_OPTIONS) - 2);
             code.compute(WORD, Add, SCRATCH);
             code.compute(WORD, Add, u64::from(IPV4_HEADER));

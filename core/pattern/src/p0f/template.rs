@@ -39,6 +39,7 @@ impl<'s> Template<'s> {
             let start = bytes.len();
             options.push((start as u32, kind));
             bytes.extend([Some(kind), Some(size)]);
+            // This adds the value bytes. For `nop`, which has only one byte, it removes the length byte.
             bytes.resize(start + usize::from(size), None);
         }
         let end_of_list = layout.padding.map(|padding| (bytes.len() as u32, padding));
@@ -80,7 +81,9 @@ impl<'s> Template<'s> {
     fn emit(&self, code: &mut Builder, mismatch: Label) {
         self.verify(code, mismatch);
         for &(offset, kind) in &self.options {
-            values::read(code, kind, TCP, offset, false);
+            // A template has no repeated option.
+            let is_repeated = false;
+            values::read(code, kind, TCP, offset, is_repeated);
         }
         if let Some((offset, padding)) = self.end_of_list {
             values::read_padding(code, padding, TCP, offset);
@@ -89,7 +92,8 @@ impl<'s> Template<'s> {
     }
 }
 
-/// Returns the result if a template fits the packet, and otherwise jumps to `mismatch` with the facts unchanged.
+/// Emits code that exits with the result if a template fits the packet, and otherwise jumps to `mismatch` with the facts
+/// unchanged.
 /// [`WORD`] holds the length of the TCP header.
 pub fn emit(code: &mut Builder, templates: &[Template], mismatch: Label) {
     let by_length = templates.iter().map(|template| (template.bytes.len() as u64, template));

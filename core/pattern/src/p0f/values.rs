@@ -33,6 +33,7 @@ pub fn read(code: &mut Builder, kind: u8, base: Var, offset: u32, is_repeated: b
 fn record_timestamps(code: &mut Builder) {
     let timestamped = code.label();
     let done = code.label();
+    // The sender's timestamp is the high half of the word, and the echoed timestamp the low half.
     code.jump_if(SCRATCH, AtLeast, 1 << 32, timestamped);
     mark(code, P0fQuirk::ZeroTimestamp);
     code.jump(done);

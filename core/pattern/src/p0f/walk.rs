@@ -15,7 +15,7 @@ use super::{headers, values};
 
 type Group<'s> = (&'s P0fLayout, &'s Signatures);
 
-/// Returns the result if the packet has one of the layouts, and otherwise jumps to `miss`.
+/// Emits code that exits with the result if the packet has one of the layouts, and otherwise jumps to `miss`.
 pub fn emit(code: &mut Builder, groups: &[Group], miss: Label) {
     let fixed_part = u64::from(TCP_HEADER);
     headers::load_tcp_length(code, LEFT);
@@ -27,6 +27,7 @@ pub fn emit(code: &mut Builder, groups: &[Group], miss: Label) {
 
 /// Continues after the `depth` options that the groups share. `aborted` is the target for a last option that is unreadable.
 fn node(code: &mut Builder, groups: &[Group], depth: usize, aborted: Option<Label>, miss: Label) {
+    // The group whose layout ends here, if there is one.
     let complete = groups.iter().find(|(layout, _)| next_kind(layout, depth).is_none());
     let end = code.label();
     code.jump_if(LEFT, Equal, 0, end);
@@ -65,7 +66,10 @@ fn option(code: &mut Builder, kind: u8, groups: &[Group], depth: usize, miss: La
             code.jump_if(LEFT, Below, size, aborted);
             code.load(SCRATCH, 1, Some(CURSOR), 1);
             mark_unless(code, P0fQuirk::BadOptions, SCRATCH, Equal, size);
-            values::read(code, kind, CURSOR, 0, groups[0].0.kinds[..depth].contains(&kind));
+            // All groups share the options before this one.
+            let (layout, _) = groups[0];
+            let is_repeated = layout.kinds[..depth].contains(&kind);
+            values::read(code, kind, CURSOR, 0, is_repeated);
             advance(code, size.into());
         }
         Size::Declared(sizes) => {
