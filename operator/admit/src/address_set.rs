@@ -17,11 +17,19 @@ use sluice_policy::{
 };
 
 use crate::addresses::prefix;
+use crate::digits::has_sign_or_leading_zero;
 use crate::duration::duration;
 use crate::error::{ValidationError, Validator};
 use crate::expiry::expiry_ms;
-use crate::names::{check_name, is_name, set_names};
+use crate::names::{MAX_NAME_LENGTH, MAX_SUBDOMAIN_LENGTH, check_name, is_name, set_names};
 use crate::origins::{as_numbers, country_codes};
+
+const MAX_COLUMN_CHARACTERS: usize = 128;
+const MAX_COMMENT_CHARACTERS: usize = 128;
+const MAX_PATH_BYTES: usize = 255;
+const MAX_URL_BYTES: usize = 1024;
+const MIN_FEED_INTERVAL: Duration = Duration::from_secs(10);
+const MAX_FEED_INTERVAL: Duration = Duration::from_hours(168);
 
 /// # Errors
 /// Returns every invalid field.
@@ -113,7 +121,7 @@ fn check_columns(names: &[String], validator: &mut Validator) {
     let message = "is not a column: write a name or a JSON key of 1 to 128 characters, or a number from 1";
     for (index, name) in names.iter().enumerate() {
         validator.require(
-            (1..=128).contains(&name.chars().count()),
+            (1..=MAX_COLUMN_CHARACTERS).contains(&name.chars().count()),
             &format!("spec.columns[{index}]"),
             message,
         );
@@ -147,7 +155,9 @@ fn exceptions(texts: &[PrefixOrSet], validator: &mut Validator) -> (Vec<IpNet>, 
     for (index, text) in texts.iter().map(PrefixOrSet::as_str).enumerate() {
         match prefix(text) {
             Ok(net) => prefixes.push(net),
-            Err(_) if is_name(text, 63) && text.contains(char::is_alphabetic) => sets.push(text.to_owned()),
+            Err(_) if is_name(text, MAX_NAME_LENGTH) && text.contains(char::is_alphabetic) => {
+                sets.push(text.to_owned())
+            }
             Err(message) => validator.reject(format!("spec.except[{index}]"), message),
         }
     }
@@ -169,7 +179,7 @@ fn check_unique<'a>(texts: impl Iterator<Item = &'a str>, path: &str, validator:
 fn entry(api_entry: &ApiEntry, index: usize, validator: &mut Validator) -> Option<SetEntry> {
     let path = format!("spec.entries[{index}]");
     let ApiEntry { cidr, comment, expires_at } = api_entry;
-    if comment.as_ref().is_some_and(|text| text.chars().count() > 128) {
+    if comment.as_ref().is_some_and(|text| text.chars().count() > MAX_COMMENT_CHARACTERS) {
         validator.reject(format!("{path}.comment"), "is longer than 128 characters: shorten it");
     }
     let expires = expiry_ms(expires_at.as_ref(), &format!("{path}.expiresAt"), validator);
@@ -180,12 +190,12 @@ fn entry(api_entry: &ApiEntry, index: usize, validator: &mut Validator) -> Optio
 fn config_map(list: &ConfigMapList, path: &str, validator: &mut Validator) -> ListRef {
     let ConfigMapList { namespace, name, key } = list.clone();
     validator.label(&namespace, &format!("{path}.namespace"));
-    if !is_name(&name, 253) {
+    if !is_name(&name, MAX_SUBDOMAIN_LENGTH) {
         let message =
             format!("\"{name}\" is not a valid ConfigMap name: use lower-case letters, digits, - and .");
         validator.reject(format!("{path}.name"), message);
     }
-    if key.as_ref().is_some_and(|key| key.is_empty() || key.len() > 253) {
+    if key.as_ref().is_some_and(|key| key.is_empty() || key.len() > MAX_SUBDOMAIN_LENGTH) {
         validator.reject(format!("{path}.key"), "is not a valid ConfigMap key: write 1 to 253 characters");
     }
     ListRef::ConfigMap { namespace, name, key }
@@ -194,7 +204,7 @@ fn config_map(list: &ConfigMapList, path: &str, validator: &mut Validator) -> Li
 fn file(file: &ListFile, path: &str, validator: &mut Validator) -> Option<ListRef> {
     let text = file.as_str();
     let is_outside = text.starts_with('/') || text.split('/').any(|part| part == "..");
-    if text.is_empty() || text.len() > 255 || is_outside {
+    if text.is_empty() || text.len() > MAX_PATH_BYTES || is_outside {
         let message = format!(
             "\"{text}\" is outside the directory of this file: write a relative path, such as lists/scanners.txt"
         );
@@ -256,21 +266,21 @@ fn check_url(feed_url: &FeedUrl, path: &str, validator: &mut Validator) {
     };
     let Ok(url) = url::Url::parse(text) else { return validator.reject(path, message()) };
     let is_http = matches!(url.scheme(), "http" | "https") && url.has_host();
-    validator.require(is_http && text.len() <= 1024, path, &message());
+    validator.require(is_http && text.len() <= MAX_URL_BYTES, path, &message());
     let lacks_credentials = url.username().is_empty() && url.password().is_none();
     let message = "the URL contains credentials, which any reader of the object could see: remove the part before the @";
     validator.require(lacks_credentials, path, message);
 }
 
 fn feed_interval(interval: &FeedInterval, path: &str, validator: &mut Validator) -> Duration {
-    let Some(parsed) = interval.to_std().filter(|_| !interval.as_str().contains("ms")) else {
+    let has_milliseconds = interval.as_str().contains("ms");
+    let Some(parsed) = interval.to_std().filter(|_| !has_milliseconds) else {
         let message = format!("\"{interval}\" is not a duration: write \"30m\", \"1h\" or \"24h\"");
         validator.reject(path, message);
         return Duration::ZERO;
     };
-    let week = Duration::from_secs(168 * 3600);
     let message = format!("\"{interval}\" is out of range: write a time from 10s to 168h");
-    validator.require((Duration::from_secs(10)..=week).contains(&parsed), path, &message);
+    validator.require((MIN_FEED_INTERVAL..=MAX_FEED_INTERVAL).contains(&parsed), path, &message);
     parsed
 }
 
@@ -300,7 +310,7 @@ fn growth(limit: &Growth, path: &str, validator: &mut Validator) -> Option<MaxGr
 /// Parses `50%`. Like the CRD, it rejects a sign and leading zeros.
 fn parse_percent<T: FromStr>(text: &str) -> Option<T> {
     let digits = text.strip_suffix('%')?;
-    if digits != "0" && digits.starts_with(['0', '+']) {
+    if has_sign_or_leading_zero(digits) {
         return None;
     }
     digits.parse().ok()

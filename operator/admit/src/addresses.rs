@@ -6,6 +6,7 @@ use ipnet::IpNet;
 use sluice_crds::{AddressMatch, Cidr, IpAddress, MAX_ENTRIES, RouterAddress};
 use sluice_policy::PrefixSet;
 
+use crate::digits::has_sign_or_leading_zero;
 use crate::error::Validator;
 use crate::names::set_names;
 
@@ -52,7 +53,7 @@ fn parse_net(text: &str) -> Option<IpNet> {
     let Some((address, length)) = text.split_once('/') else {
         return text.parse::<IpAddr>().ok().map(IpNet::from);
     };
-    if length != "0" && length.starts_with(['0', '+']) {
+    if has_sign_or_leading_zero(length) {
         return None;
     }
     IpNet::new(address.parse().ok()?, length.parse().ok()?).ok()
@@ -69,7 +70,8 @@ pub(crate) fn router(text: &RouterAddress, path: &str, validator: &mut Validator
     address(text.as_str(), is_allowed, "IPv6 link-local", path, validator)
 }
 
-/// `link_local` describes the link-local addresses that `is_allowed` rejects.
+/// Parses an address, and requires its canonical form. `link_local` is the message's term for the link-local addresses that
+/// `is_allowed` rejects.
 fn address(
     text: &str,
     is_allowed: fn(IpAddr) -> bool,

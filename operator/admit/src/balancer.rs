@@ -18,6 +18,10 @@ use crate::health_check::admit_check;
 use crate::names::check_name;
 use crate::selection;
 
+const MIN_SLOTS: u32 = 256;
+const MAX_SLOTS: u32 = 131_072;
+const MAX_DRAIN_TIMEOUT: Duration = Duration::from_hours(24);
+
 /// Validates a load balancer. With `backends.service` the result has no backends yet: the index adds them.
 ///
 /// # Errors
@@ -98,7 +102,7 @@ fn admit_vips(addresses: &[IpAddress], validator: &mut Validator) -> Vec<IpAddr>
 }
 
 fn check_slots(slots: u32, validator: &mut Validator) {
-    if !slots.is_power_of_two() || !(256..=131_072).contains(&slots) {
+    if !slots.is_power_of_two() || !(MIN_SLOTS..=MAX_SLOTS).contains(&slots) {
         validator.reject(
             "spec.hashing.slots",
             format!("{slots} is not a power of two from 256 to 131072: write 65536"),
@@ -206,7 +210,7 @@ fn admit_static(listed: &[StaticBackend], vips: &[IpAddr], validator: &mut Valid
 fn admit_draining(draining: &ApiDraining, validator: &mut Validator) -> Draining {
     let mut timeout = |timeout: Option<&DrainTimeout>, field: &str| {
         let text = timeout?.as_str();
-        let length = ApiDuration::from(text).to_std().filter(|length| *length <= Duration::from_hours(24));
+        let length = ApiDuration::from(text).to_std().filter(|length| *length <= MAX_DRAIN_TIMEOUT);
         if length.is_none() {
             let message =
                 format!("\"{text}\" is not a time from 0s to 24h: write \"0s\", \"30s\" or \"15m\"");

@@ -14,7 +14,7 @@ use sluice_policy::{BgpPeer, ObjectRef};
 use crate::addresses::{prefix, prefixes, router};
 use crate::duration::duration;
 use crate::error::{ValidationError, Validator};
-use crate::names::{check_name, is_name};
+use crate::names::{MAX_NAME_LENGTH, MAX_SUBDOMAIN_LENGTH, check_name, is_name};
 use crate::selection;
 
 const DEFAULT_PORT: u16 = 179;
@@ -22,6 +22,9 @@ const DEFAULT_HOLD_TIME: Duration = Duration::from_secs(9);
 const DEFAULT_RESTART_TIME: Duration = Duration::from_secs(30);
 const DEFAULT_BFD_INTERVAL: Duration = Duration::from_millis(300);
 const DEFAULT_BFD_MULTIPLIER: u8 = 3;
+const MIN_HOLD_SECONDS: u64 = 3;
+const MIN_RESTART_SECONDS: u64 = 1;
+const MIN_BFD_MULTIPLIER: u8 = 2;
 /// The well-known communities of RFC 1997.
 const NO_EXPORT: u32 = 0xffff_ff01;
 const NO_ADVERTISE: u32 = 0xffff_ff02;
@@ -58,7 +61,7 @@ pub(crate) fn peer_names(names: &[String], path: &str, validator: &mut Validator
     validator.at_most(names.len(), MAX_PEER_NAMES, path);
     for (index, name) in names.iter().enumerate() {
         let message = format!("{name:?} is not a valid name: write the name of an XdpBgpPeer");
-        validator.require(is_name(name, 63), &format!("{path}[{index}]"), &message);
+        validator.require(is_name(name, MAX_NAME_LENGTH), &format!("{path}[{index}]"), &message);
     }
     names.to_vec()
 }
@@ -84,7 +87,12 @@ fn settings(spec: &XdpBgpPeerSpec, validator: &mut Validator) -> BgpSettings {
         "0 is reserved for nodes of last resort: write 1 or more",
     );
     let restart = spec.graceful_restart.clone().unwrap_or_default();
-    let restart_time = duration_of_at_least(restart.time.as_ref(), 1, "spec.gracefulRestart.time", validator);
+    let restart_time = duration_of_at_least(
+        restart.time.as_ref(),
+        MIN_RESTART_SECONDS,
+        "spec.gracefulRestart.time",
+        validator,
+    );
     let (communities, large_communities) = communities(&spec.communities, "spec.communities", validator);
     let kinds = spec.announce.as_deref().unwrap_or(&[RouteKind::VIPs]);
     validator.require(!kinds.is_empty(), "spec.announce", "is empty: write VIPs, FlowSpec or Blackhole");
@@ -94,8 +102,13 @@ fn settings(spec: &XdpBgpPeerSpec, validator: &mut Validator) -> BgpSettings {
         local_asn: spec.local_asn,
         password_key: spec.password_secret.as_ref().map(|secret| password_key(&secret.key, validator)),
         multihop: spec.multihop.unwrap_or_default(),
-        hold_time: duration_of_at_least(spec.hold_time.as_ref(), 3, "spec.holdTime", validator)
-            .unwrap_or(DEFAULT_HOLD_TIME),
+        hold_time: duration_of_at_least(
+            spec.hold_time.as_ref(),
+            MIN_HOLD_SECONDS,
+            "spec.holdTime",
+            validator,
+        )
+        .unwrap_or(DEFAULT_HOLD_TIME),
         graceful_restart: (restart.enabled != Some(false))
             .then_some(restart_time.unwrap_or(DEFAULT_RESTART_TIME)),
         bfd: spec.bfd.as_ref().map(|settings| bfd(settings, validator)),
@@ -151,10 +164,12 @@ pub(crate) fn duration_of_at_least(
     Some(time)
 }
 
-/// Agents use the key as a file name.
+/// Validates the key of the password's Secret. Agents use it as a file name.
 fn password_key(key: &str, validator: &mut Validator) -> String {
     let is_allowed = |character: char| character.is_ascii_alphanumeric() || "-_.".contains(character);
-    let is_valid = (1..=253).contains(&key.len()) && !key.starts_with('.') && key.chars().all(is_allowed);
+    let is_valid = (1..=MAX_SUBDOMAIN_LENGTH).contains(&key.len())
+        && !key.starts_with('.')
+        && key.chars().all(is_allowed);
     let message = format!(
         "{key:?} is not a key of a Secret: write letters, digits, '-', '_' and '.', and no '.' first"
     );
@@ -162,11 +177,12 @@ fn password_key(key: &str, validator: &mut Validator) -> String {
     key.to_owned()
 }
 
+/// Returns the interval and the detection multiplier.
 fn bfd(settings: &Bfd, validator: &mut Validator) -> (Duration, u8) {
     let interval = settings.interval.as_ref().and_then(|text| duration(text, "spec.bfd.interval", validator));
     let multiplier = settings.multiplier.unwrap_or(DEFAULT_BFD_MULTIPLIER);
     validator.require(
-        multiplier >= 2,
+        multiplier >= MIN_BFD_MULTIPLIER,
         "spec.bfd.multiplier",
         &format!("{multiplier} is out of range: write 2 to 255"),
     );

@@ -6,6 +6,9 @@ use sluice_crds::Duration as ApiDuration;
 
 use crate::error::Validator;
 
+const MIN_DURATION: Duration = Duration::from_millis(50);
+const MAX_DURATION: Duration = Duration::from_hours(1);
+
 pub(crate) fn duration(
     api_duration: &ApiDuration,
     path: &str,
@@ -16,7 +19,7 @@ pub(crate) fn duration(
         validator.reject(path, format!("\"{text}\" is not a duration: write \"2s\", \"500ms\" or \"1m30s\""));
         return None;
     };
-    if length < Duration::from_millis(50) || length > Duration::from_secs(3600) {
+    if !(MIN_DURATION..=MAX_DURATION).contains(&length) {
         validator.reject(path, format!("\"{text}\" is out of range: write a time from 50ms to 1h"));
     }
     Some(length)

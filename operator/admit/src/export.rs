@@ -35,6 +35,7 @@ pub fn export_mitigation(name: &str, protection: &Protection, rules: &[Rule]) ->
 
 fn rule(rule: &Rule) -> api::FilterRule {
     let mut matches = export_mined_match(&rule.matches);
+    // A mitigation's Drop rules spare the flows on which the node has sent. In a filter, `connection` does that.
     if rule.action == Action::Drop {
         matches.connection.get_or_insert(api::Connection::Unrequested);
     }
@@ -69,6 +70,7 @@ fn rule(rule: &Rule) -> api::FilterRule {
 /// Reverses validation for the fields that the miner sets. It sets no MAC address, VLAN, DSCP, ECN, queue or `pcap` expression.
 pub fn export_mined_match(matches: &Match) -> api::Match {
     let mut payload = matches.payload.clone();
+    // Validation appends the entry of `tcpWindow` and then that of `ipId`, so they are removed in the opposite order.
     let ip_id = pop_word(&mut payload, PayloadMatch::ip_id);
     let tcp_window = pop_word(&mut payload, PayloadMatch::tcp_window);
     let ports = |ports: &PortRange| range(ports.first, ports.last);

@@ -58,7 +58,9 @@ pub fn admit_filter(api_filter: &XdpFilter) -> Result<Filter, Vec<ValidationErro
     );
     validator.at_most(rules.len(), MAX_RULES, "spec.rules");
     check_unique(rules, &mut validator);
-    let rules = if crate::pattern::check_count(rules, &mut validator) { &rules[..] } else { &[] };
+    // The rules of a filter with too many patterns are not validated, because compiling those would take long.
+    let has_few_patterns = crate::pattern::check_count(rules, &mut validator);
+    let rules = if has_few_patterns { &rules[..] } else { &[] };
     let mut filter = Filter {
         object,
         nodes: selection::nodes(node_selector.as_ref(), "spec.nodeSelector", &mut validator),
@@ -149,7 +151,7 @@ fn rule(api_rule: &FilterRule, index: usize, validator: &mut Validator) -> Rule 
     }
 }
 
-/// Each action takes its settings from the field of its name.
+/// Returns the rule's action with its settings. If those are missing, it rejects the rule and returns Drop as a placeholder.
 fn admit_action(api_rule: &FilterRule, path: &str, validator: &mut Validator) -> Action {
     let &FilterRule { action, ref rate_limit, ref mark, ref redirect, ref shape, .. } = api_rule;
     validator.require(

@@ -8,7 +8,7 @@ use sluice_policy::ObjectRef;
 use crate::addresses::prefix;
 use crate::error::{ValidationError, Validator};
 use crate::fleet_sampling;
-use crate::names::is_name;
+use crate::names::{MAX_SUBDOMAIN_LENGTH, is_name};
 
 /// The number of ports that the kernel program compares.
 pub const MAX_FAILSAFE_PORTS: usize = 8;
@@ -78,7 +78,7 @@ fn restrict_ssh(fleet: &mut Fleet, validator: &mut Validator) {
         validator.at_most(admin_networks.len(), MAX_SOURCES, "adminNetworks");
         return;
     }
-    // SSH can be on any TCP port. `restrictFailsafePorts` then limits that port.
+    // Any TCP port is enough, because SSH may listen on another port than 22. `restrictFailsafePorts` then limits that port.
     if !failsafe.ports.iter().any(|entry| entry.protocol == TCP) {
         let message = "keeps no port open, because failsafe.ports lacks TCP port 22 and any other TCP port: add your SSH port";
         validator.reject("adminNetworks", message);
@@ -101,7 +101,8 @@ fn check_feed_target(target: &FeedTarget, path: &str, validator: &mut Validator)
     if let Some(host) = host {
         validator.require(text.is_empty(), path, "has both prefix and host: write one entry for each");
         let message = format!("\"{host}\" is not a host name: write a name as feeds.example, or use prefix");
-        let is_name = is_name(host, 253) && matches!(url::Host::parse(host), Ok(url::Host::Domain(_)));
+        let is_name =
+            is_name(host, MAX_SUBDOMAIN_LENGTH) && matches!(url::Host::parse(host), Ok(url::Host::Domain(_)));
         validator.require(is_name, &format!("{path}.host"), &message);
     } else if let Err(message) = prefix(text) {
         validator.reject(format!("{path}.prefix"), message);

@@ -15,6 +15,9 @@ use sluice_policy::{
 use crate::bgp_peer::upstream_peers;
 use crate::error::Validator;
 
+const IPV4: u16 = 0x0800;
+const IPV6: u16 = 0x86dd;
+
 pub(crate) fn admit(upstream: &ApiUpstream, filter: &Filter, validator: &mut Validator) -> FilterUpstream {
     check_settings(filter, validator);
     let rules = flow_rules(filter, validator);
@@ -112,9 +115,9 @@ fn obstacle(rule: &Rule) -> Option<String> {
     if let Some((_, subject)) = unsupported.into_iter().find(|(is_used, _)| *is_used) {
         return Some(format!("FlowSpec cannot express {subject}"));
     }
-    let is_open =
+    let matches_every_destination =
         destinations.as_ref().is_none_or(|set| prefixes(set).any(|prefix| prefix.prefix_len() == 0));
-    if is_open {
+    if matches_every_destination {
         return Some("an announced rule needs your own prefixes in match.destinations".to_owned());
     }
     None
@@ -147,7 +150,7 @@ fn rules_for(destination: IpNet, matches: &Match) -> Vec<FlowRule> {
 
 /// Returns one rule for each ICMP entry, or else a single one. Returns none if no packet of this IP family can match.
 fn without_addresses(matches: &Match, is_ipv4: bool) -> Vec<FlowRule> {
-    let ether_type = if is_ipv4 { 0x0800 } else { 0x86dd };
+    let ether_type = if is_ipv4 { IPV4 } else { IPV6 };
     let has_family = matches.ether_types.is_empty() || matches.ether_types.contains(&ether_type);
     let implied = implied_protocol(matches, is_ipv4);
     let has_protocol =
@@ -184,6 +187,7 @@ fn without_addresses(matches: &Match, is_ipv4: bool) -> Vec<FlowRule> {
     rules.collect()
 }
 
+/// Returns the protocol that `tcpFlags` or `icmp` requires.
 fn implied_protocol(matches: &Match, is_ipv4: bool) -> Option<u8> {
     if matches.tcp_flags.is_some() {
         Some(TCP)

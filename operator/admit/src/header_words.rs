@@ -16,18 +16,21 @@ pub(crate) fn add(
     path: &str,
     validator: &mut Validator,
 ) {
-    let written = matches.payload.len();
+    // `payloads` has already rejected a list that is too long by itself.
+    let was_within_limit = matches.payload.len() <= MAX_PAYLOADS;
     if let Some(window) = tcp_window {
         let message = "only TCP has a window: add TCP to protocols, or remove tcpWindow";
-        validator.require(narrow(&mut matches.protocols, TCP), &format!("{path}.tcpWindow"), message);
+        validator.require(allows(&matches.protocols, TCP), &format!("{path}.tcpWindow"), message);
+        matches.protocols = vec![TCP];
         matches.payload.push(PayloadMatch::tcp_window(window));
     }
     if let Some(id) = ip_id {
         let message = "only IPv4 has an identification field: add IPv4 to etherTypes, or remove ipId";
-        validator.require(narrow(&mut matches.ether_types, IPV4), &format!("{path}.ipId"), message);
+        validator.require(allows(&matches.ether_types, IPV4), &format!("{path}.ipId"), message);
+        matches.ether_types = vec![IPV4];
         matches.payload.push(PayloadMatch::ip_id(id));
     }
-    if written <= MAX_PAYLOADS && matches.payload.len() > MAX_PAYLOADS {
+    if was_within_limit && matches.payload.len() > MAX_PAYLOADS {
         let message = format!(
             "tcpWindow and ipId count as payload entries, and a rule can have {MAX_PAYLOADS}: remove an entry"
         );
@@ -35,11 +38,9 @@ pub(crate) fn add(
     }
 }
 
-/// Reduces an "any of" list to one value. Returns false if the list excludes that value.
-fn narrow<T: PartialEq>(list: &mut Vec<T>, value: T) -> bool {
-    let is_allowed = list.is_empty() || list.contains(&value);
-    *list = vec![value];
-    is_allowed
+/// Whether a list of a match accepts the value. An empty list accepts every value.
+fn allows<T: PartialEq>(list: &[T], value: T) -> bool {
+    list.is_empty() || list.contains(&value)
 }
 
 #[cfg(test)]

@@ -10,11 +10,12 @@ use crate::duration::duration;
 use crate::error::Validator;
 
 const PATH: &str = "spec.healthCheck";
+const MAX_RISE_OR_FALL: u32 = 32;
 
 pub(crate) fn admit_check(check: &ApiCheck, validator: &mut Validator) -> Option<HealthCheck> {
     let probe = admit_probe(check, validator);
     for (value, name) in [(check.rise, "rise"), (check.fall, "fall")] {
-        if !(1..=32).contains(&value) {
+        if !(1..=MAX_RISE_OR_FALL).contains(&value) {
             validator.reject(format!("{PATH}.{name}"), format!("{value} is out of range: write 1 to 32"));
         }
     }
@@ -26,6 +27,7 @@ pub(crate) fn admit_check(check: &ApiCheck, validator: &mut Validator) -> Option
     Some(HealthCheck { port, interval, timeout, rise: check.rise, fall: check.fall, probe })
 }
 
+/// Returns the port and the probe.
 fn admit_probe(check: &ApiCheck, validator: &mut Validator) -> Option<(u16, Probe)> {
     let (kind, port, probe) = match (&check.tcp, &check.http, &check.grpc, &check.udp) {
         (Some(tcp), None, None, None) => ("tcp", tcp.port, Probe::Tcp),

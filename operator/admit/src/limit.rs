@@ -41,9 +41,10 @@ pub(crate) fn admit(limit: &ApiLimit, path: &str, validator: &mut Validator) -> 
         let message = "burst is smaller than a full-size frame, which would never pass: write at least 1518";
         validator.reject(path, message);
     }
-    let max = rate.amount().saturating_mul(MAX_BURST_SECONDS / rate.seconds()).max(1);
+    let max_burst = rate.amount().saturating_mul(MAX_BURST_SECONDS / rate.seconds()).max(1);
+    // A rate of 0 was rejected above, and gives no useful limit for the burst.
     if rate.amount() != 0 {
-        check_range(*burst, 1, max, &format!("{path}.burst"), validator);
+        check_range(*burst, 1, max_burst, &format!("{path}.burst"), validator);
     }
     let per = key(per.unwrap_or_default(), prefix.as_ref(), path, validator);
     let ban_seconds = ban_for.as_ref().and_then(|time| ban_seconds(time, per, path, validator));
@@ -78,8 +79,8 @@ fn key(per: ApiKey, prefix: Option<&PrefixLengths>, path: &str, validator: &mut 
         validator
             .reject(path, "prefix applies only to SourcePrefix: write per: SourcePrefix, or remove prefix");
     }
-    let mut length = |written: Option<u8>, default, max, name| {
-        let length = written.unwrap_or(default);
+    let mut length = |given_length: Option<u8>, default, max, name| {
+        let length = given_length.unwrap_or(default);
         check_range(length.into(), 0, max, &format!("{path}.prefix.{name}"), validator);
         length
     };

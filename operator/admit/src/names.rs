@@ -4,11 +4,16 @@ use sluice_crds::{MAX_SET_NAMES, SetName};
 
 use crate::error::Validator;
 
+/// The limit on the names of Sluice's objects, which counters and metrics use.
+pub(crate) const MAX_NAME_LENGTH: usize = 63;
+/// The limit on a DNS subdomain (RFC 1123). Kubernetes also applies it to the keys of ConfigMaps and Secrets.
+pub(crate) const MAX_SUBDOMAIN_LENGTH: usize = 253;
+
 /// Validates references to XdpAddressSets.
 pub(crate) fn set_names(names: &[SetName], path: &str, validator: &mut Validator) -> Vec<String> {
     validator.at_most(names.len(), MAX_SET_NAMES, path);
     for (index, name) in names.iter().enumerate() {
-        if !is_name(name.as_str(), 63) {
+        if !is_name(name.as_str(), MAX_NAME_LENGTH) {
             let message = format!(
                 "\"{name}\" is not a valid XdpAddressSet name: use lower-case letters, digits, - and ."
             );
@@ -18,6 +23,7 @@ pub(crate) fn set_names(names: &[SetName], path: &str, validator: &mut Validator
     names.iter().map(|name| name.as_str().to_owned()).collect()
 }
 
+/// Whether the name has only lower-case letters, digits, `-` and `.`, with a letter or digit at each end.
 pub(crate) fn is_name(name: &str, max_length: usize) -> bool {
     let is_alphanumeric = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
     let bytes = name.as_bytes();
@@ -29,5 +35,5 @@ pub(crate) fn is_name(name: &str, max_length: usize) -> bool {
 
 pub(crate) fn check_name(name: &str, validator: &mut Validator) {
     let message = "the name is longer than 63 characters, the limit for counters and metrics: shorten it";
-    validator.require(name.len() <= 63, "metadata.name", message);
+    validator.require(name.len() <= MAX_NAME_LENGTH, "metadata.name", message);
 }

@@ -34,7 +34,7 @@ pub(crate) fn patterns(
     }
 }
 
-/// Returns whether the filter could fit a node. It spares compiling a thousand expressions that would be rejected anyway.
+/// Rejects a filter that has more rules with patterns than a node allows. Returns whether the filter is within that limit.
 pub(crate) fn check_count(rules: &[FilterRule], validator: &mut Validator) -> bool {
     let has_pattern = |matches: &Match| {
         matches.dns.is_some()
@@ -54,6 +54,7 @@ pub(crate) fn check_count(rules: &[FilterRule], validator: &mut Validator) -> bo
 
 fn expression(text: &str) -> Result<PcapFilter, PatternError> {
     let filter = crate::pcap::compile(text)?;
+    // The translation only checks that a node can run the program. The compiler translates it again.
     classic::translate(&filter.instructions).map_err(|message| PatternError::at(text, 0, message))?;
     Ok(filter)
 }

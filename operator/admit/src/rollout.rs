@@ -8,6 +8,7 @@ use sluice_crds::{
 };
 use sluice_policy::{Gates, Rollout, Share, Step};
 
+use crate::digits::has_sign_or_leading_zero;
 use crate::duration::duration;
 use crate::error::Validator;
 use crate::selection;
@@ -16,6 +17,7 @@ const MAX_HOLD: Duration = Duration::from_secs(168 * 3600);
 const MIN_CONFIRM_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_REJECTS: u32 = 100_000;
 const MAX_NS_PER_PACKET: u32 = 100_000;
+const MAX_NODE_COUNT: u32 = 99_999;
 
 pub(crate) fn admit(rollout: &ApiRollout, path: &str, validator: &mut Validator) -> Rollout {
     let ApiRollout { canary, steps, gates, max_unreachable, auto_rollback, confirm_timeout } = rollout;
@@ -54,7 +56,7 @@ fn admit_confirm(api_duration: &ApiDuration, path: &str, validator: &mut Validat
     Some(timeout)
 }
 
-/// Numbers and shares cannot be compared before the nodes are known.
+/// Whether `after` may be more nodes than `before`. A count and a percentage cannot be compared before the nodes are known.
 fn grows(before: Share, after: Share) -> bool {
     match (before, after) {
         (Share::Percent(before), Share::Percent(after)) => before < after,
@@ -93,14 +95,14 @@ fn admit_gates(gates: &RolloutGates, path: &str, validator: &mut Validator) -> G
 fn share(share: &NodeShare, path: &str, validator: &mut Validator) -> Share {
     let text = share.as_str();
     let number = |digits: &str, max: u32| {
-        let is_plain = digits == "0" || !digits.starts_with(['0', '+']);
+        let is_plain = !has_sign_or_leading_zero(digits);
         digits.parse::<u32>().ok().filter(|number| is_plain && *number <= max)
     };
     let parsed = match text.strip_suffix('%') {
         Some(digits) => {
             number(digits, 100).and_then(|percent| u8::try_from(percent).ok()).map(Share::Percent)
         }
-        None => number(text, 99_999).map(Share::Count),
+        None => number(text, MAX_NODE_COUNT).map(Share::Count),
     };
     parsed.unwrap_or_else(|| {
         let message =
@@ -123,7 +125,7 @@ fn ratio(ratio: &Ratio, path: &str, validator: &mut Validator) -> u32 {
     }
 }
 
-/// Parses 0 or 1, with up to six decimals.
+/// Parses a number such as `0.05` or `1` into millionths. It has the whole part 0 or 1, and up to six decimals.
 fn parse_millionths(text: &str) -> Option<u32> {
     let (whole, decimals) = text.split_once('.').unwrap_or((text, "0"));
     let whole = match whole {

@@ -6,6 +6,9 @@ use sluice_policy::{Interfaces, NodeSelector, Requirement};
 use crate::error::Validator;
 
 const MAX_EXPRESSIONS: usize = 16;
+/// The limit of alternative names, ALTIFNAMSIZ, without the terminating zero.
+const MAX_INTERFACE_NAME_BYTES: usize = 127;
+const MAX_PATTERN_BYTES: usize = 63;
 
 pub(crate) fn nodes(selector: Option<&LabelSelector>, path: &str, validator: &mut Validator) -> NodeSelector {
     let Some(selector) = selector else { return NodeSelector::default() };
@@ -28,7 +31,8 @@ fn requirement(
     let values = expression.values.clone().unwrap_or_default();
     let takes_values = matches!(expression.operator.as_str(), "In" | "NotIn");
     let message = "In and NotIn need values, Exists and DoesNotExist take none: add or remove values";
-    validator.require(takes_values != values.is_empty(), path, message);
+    let has_values = !values.is_empty();
+    validator.require(takes_values == has_values, path, message);
     match expression.operator.as_str() {
         "In" => Some(Requirement::In { key, values }),
         "NotIn" => Some(Requirement::NotIn { key, values }),
@@ -53,9 +57,8 @@ pub(crate) fn interfaces(selector: &InterfaceSelector, validator: &mut Validator
         |text: &str| text.chars().any(|char| char == '/' || char == ':' || char.is_whitespace());
     for (index, name) in selector.names.iter().enumerate() {
         let name = name.as_str();
-        // The limit of alternative names, ALTIFNAMSIZ, without the terminating zero.
-        if name.is_empty() || name.len() > 127 || name == "." || name == ".." || has_forbidden_character(name)
-        {
+        let has_valid_length = (1..=MAX_INTERFACE_NAME_BYTES).contains(&name.len());
+        if !has_valid_length || name == "." || name == ".." || has_forbidden_character(name) {
             let fix = "write a name as ip link shows it, at most 127 characters, without spaces, / and :";
             validator.reject(
                 format!("{path}.names[{index}]"),
@@ -65,7 +68,7 @@ pub(crate) fn interfaces(selector: &InterfaceSelector, validator: &mut Validator
     }
     for (index, pattern) in selector.patterns.iter().enumerate() {
         let pattern = pattern.as_str();
-        if pattern.is_empty() || pattern.len() > 63 || has_forbidden_character(pattern) {
+        if pattern.is_empty() || pattern.len() > MAX_PATTERN_BYTES || has_forbidden_character(pattern) {
             let fix = "write a glob such as eth* or ens[0-9], without spaces, / and :";
             validator.reject(
                 format!("{path}.patterns[{index}]"),

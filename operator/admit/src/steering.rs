@@ -14,9 +14,10 @@ use crate::error::Validator;
 const UNITS: [(&str, f64); 4] = [("gbit", 1e9), ("mbit", 1e6), ("kbit", 1e3), ("bit", 1.0)];
 const MIN_BITS_PER_SECOND: f64 = 8e3;
 const MAX_BITS_PER_SECOND: f64 = 1e11;
-/// The default queue holds this fraction of a second, and at least two merged packets.
+/// The default queue holds the traffic of a twentieth of a second.
 const QUEUES_PER_SECOND: u64 = 20;
-const MIN_DEFAULT_QUEUE: u64 = 128 << 10;
+/// The default queue holds at least two merged packets.
+const MIN_DEFAULT_QUEUE_BYTES: u64 = 128 << 10;
 
 pub(crate) fn redirect(redirect: &ApiRedirect, path: &str, validator: &mut Validator) -> Redirect {
     let ApiRedirect { interface, socket, fallback } = redirect;
@@ -52,7 +53,8 @@ pub(crate) fn shape(shape: &ApiShape, path: &str, validator: &mut Validator) -> 
             format!("{bytes} is out of range: write a number from {MIN_QUEUE_BYTES} to {MAX_QUEUE_BYTES}");
         validator.reject(format!("{path}.queueBytes"), message);
     }
-    let default = (bytes_per_second / QUEUES_PER_SECOND).clamp(MIN_DEFAULT_QUEUE, MAX_QUEUE_BYTES.into());
+    let default =
+        (bytes_per_second / QUEUES_PER_SECOND).clamp(MIN_DEFAULT_QUEUE_BYTES, MAX_QUEUE_BYTES.into());
     Shape { bytes_per_second, queue_bytes: queue_bytes.unwrap_or(default as u32) }
 }
 

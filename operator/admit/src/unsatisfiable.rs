@@ -108,7 +108,8 @@ fn has_value_in(field: Field, matches: &Match, kind: PacketKind) -> bool {
     field.accepted(matches, kind).is_none_or(|accepted| accepted.meets(&field.values(kind)))
 }
 
-/// Ignores the exceptions, because a rule that excepts all of its addresses is valid.
+/// Whether the addresses can include the IP family of `kind`. It ignores the exceptions, because a rule that excepts all of
+/// its addresses is valid.
 fn names_family(addresses: &PrefixSet, kind: PacketKind) -> bool {
     let has_prefix = if kind.is_v4() { !addresses.v4.is_empty() } else { !addresses.v6.is_empty() };
     has_prefix || addresses.is_open() || !addresses.sets.is_empty()

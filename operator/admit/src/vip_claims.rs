@@ -114,12 +114,15 @@ pub fn grant_claims<'a>(
 
 /// Checks that each younger balancer that shares an address with `active` has a version that can share it with `newest`.
 fn check_edit(newest: &Balancer, active: Option<&Balancer>, younger: &[Claim]) -> Result<(), ClaimError> {
+    // Without an active version that differs from the newest, there is no edit.
     let Some(active) = active.filter(|active| active.object != newest.object) else { return Ok(()) };
     for &address in newest.addresses.iter().filter(|address| active.addresses.contains(address)) {
         for other in younger {
             let shares = |version: &&Balancer| version.addresses.contains(&address);
             let Some(running) = other.active.filter(shares) else { continue };
-            if shares(&other.newest) && check_sharing(newest, address, [other.newest]).is_err() {
+            let conflicts_with_newest =
+                shares(&other.newest) && check_sharing(newest, address, [other.newest]).is_err();
+            if conflicts_with_newest {
                 check_sharing(newest, address, [running])?;
             }
         }
@@ -136,7 +139,7 @@ fn service_vips<'a>(claims: &[Claim<'a>]) -> BTreeSet<(&'a str, IpAddr)> {
     versions.filter(|version| version.options.service.is_some()).flat_map(vips).collect()
 }
 
-/// Returns the oldest running balancer for each VIP that one has and still asks for.
+/// Returns, for each VIP, the oldest balancer that has it in both its active and its newest version.
 fn running_vips<'a>(claims: &[Claim<'a>]) -> BTreeMap<IpAddr, &'a Balancer> {
     let mut running = BTreeMap::new();
     for claim in claims {
@@ -174,6 +177,7 @@ impl Owners<'_> {
         }
         check_sharing(balancer, address, self.balancers.get(&address).into_iter().flatten().copied())?;
 
+        // A balancer that runs in another namespace keeps the address while a pool grants it, even if it is younger.
         if let Some(Balancer { object, .. }) = self.running.get(&address)
             && object.namespace != namespace
             && self.is_in_pool_of(&object.namespace, address)

@@ -14,8 +14,8 @@ fn balancer(namespace: &str, name: &str, created: i64, address: &str) -> Balance
          backends: {{static: [{{address: 192.0.2.11}}]}}\n"
     );
     let yaml = format!("apiVersion: sluice.dev/v1alpha1\nkind: XdpLoadBalancer\n{yaml}");
-    let found: XdpLoadBalancer = serde_saphyr::from_str(&yaml).expect("a balancer");
-    Balancer { created, ..admit_balancer(&found).expect("a good balancer") }
+    let api_balancer: XdpLoadBalancer = serde_saphyr::from_str(&yaml).expect("a balancer");
+    Balancer { created, ..admit_balancer(&api_balancer).expect("a good balancer") }
 }
 
 fn pool(prefix: &str, namespaces: &[&str]) -> AddressPool {

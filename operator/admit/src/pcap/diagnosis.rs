@@ -7,7 +7,8 @@ use sluice_pattern::PatternError;
 use crate::pcap::libpcap;
 use crate::pcap::tokens::{self, Token};
 
-/// The scanner rejects this address with a message of its own. The parser only asks for it if it has accepted all earlier tokens.
+/// An invalid address that is appended to test a part of an expression. libpcap's scanner rejects it with another message than a
+/// syntax error, but reaches it only if the parser has accepted all earlier tokens.
 const PROBE: &str = "::999.0.0.0";
 const SYNTAX_ERROR: &str = "expression: syntax error";
 const MANUAL: &str = "see `man pcap-filter`";
@@ -38,14 +39,15 @@ const FIXES: [(&str, &str); 19] = [
 /// Explains an error that occurs without the optimizer.
 pub fn of_parser(expression: &str, message: &str) -> PatternError {
     let tokens = tokens::split(expression);
-    let prefix = |token: &Token| &expression[..token.end()];
+    let text_through = |token: &Token| &expression[..token.end()];
     if !message.contains(SYNTAX_ERROR) {
-        let is_before = |token: &Token| libpcap::compile(prefix(token)).err().as_deref() != Some(message);
-        let offset = tokens.get(tokens.partition_point(is_before)).map_or(0, |token| token.start);
+        let precedes_error =
+            |token: &Token| libpcap::compile(text_through(token)).err().as_deref() != Some(message);
+        let offset = tokens.get(tokens.partition_point(precedes_error)).map_or(0, |token| token.start);
         return PatternError::at(expression, offset, with_fix(message));
     }
     let is_accepted = |token: &Token| {
-        !libpcap::compile(&format!("{} {PROBE}", prefix(token)))
+        !libpcap::compile(&format!("{} {PROBE}", text_through(token)))
             .is_err_and(|error| error.contains(SYNTAX_ERROR))
     };
     let (accepted, rejected) = tokens.split_at(tokens.partition_point(is_accepted));

@@ -14,6 +14,8 @@ use crate::error::Validator;
 
 const DEFAULT_DURATION: Duration = Duration::from_mins(10);
 const DEFAULT_MAX_RULES: u32 = 20;
+const DEFAULT_MAX_ROUTES: u32 = 1;
+const MIN_DURATION_SECONDS: u64 = 5;
 /// RFC 7999 defines the first and recommends the second.
 const DEFAULT_COMMUNITIES: [&str; 2] = ["65535:666", "no-export"];
 const ZERO_IS_INVALID: &str = "0 is out of range: write 1 or more";
@@ -23,8 +25,13 @@ pub fn admit(upstream: &ApiUpstream, validator: &mut Validator) -> Upstream {
     validator.require(has_route, "spec.upstream", "nothing is announced: write flowSpec or blackhole");
     Upstream {
         peers: upstream_peers(&upstream.peers, validator),
-        duration: duration_of_at_least(upstream.duration.as_ref(), 5, "spec.upstream.duration", validator)
-            .unwrap_or(DEFAULT_DURATION),
+        duration: duration_of_at_least(
+            upstream.duration.as_ref(),
+            MIN_DURATION_SECONDS,
+            "spec.upstream.duration",
+            validator,
+        )
+        .unwrap_or(DEFAULT_DURATION),
         flow_spec: upstream.flow_spec.as_ref().map(|limits| flow_spec(limits, validator)),
         blackhole: upstream.blackhole.as_ref().map(|settings| blackhole(settings, validator)),
     }
@@ -47,7 +54,7 @@ fn flow_spec(settings: &UpstreamFlowSpec, validator: &mut Validator) -> FlowSpec
 
 fn blackhole(settings: &UpstreamBlackhole, validator: &mut Validator) -> Blackhole {
     let path = |field: &str| format!("spec.upstream.blackhole.{field}");
-    let max_routes = settings.max_routes.unwrap_or(1);
+    let max_routes = settings.max_routes.unwrap_or(DEFAULT_MAX_ROUTES);
     validator.within(max_routes, 1..=MAX_BLACKHOLES, &path("maxRoutes"));
     validator.require(settings.above_bits_per_second > 0, &path("aboveBitsPerSecond"), ZERO_IS_INVALID);
     validator.require(
