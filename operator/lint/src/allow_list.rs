@@ -13,13 +13,15 @@ use crate::traffic_class::{
 };
 use crate::warning::{Reason, Warning};
 
-/// Masquerading picks any port from 1024 on, so rules for the node's own ports miss these.
+/// Masquerading picks any port from 1024 on. These ports test whether a rule passes more than the node's own ephemeral range.
 const ABOVE_EPHEMERAL: PortRange = PortRange { first: 61_000, last: 65_535 };
 /// Destination unreachable, time exceeded and parameter problem.
 const ICMP_ERRORS: [u8; 3] = [3, 11, 12];
 /// The same errors in ICMPv6, and packet too big.
 const ICMPV6_ERRORS: [u8; 4] = [1, 2, 3, 4];
 
+/// Returns a warning if `filter` is an allow-list that drops needed traffic.
+///
 /// `before` are the filters that run earlier and may pass the traffic.
 pub(crate) fn warning(filter: &Filter, before: &[&Filter]) -> Option<Warning> {
     let subject = final_drop(filter)?;
@@ -80,6 +82,7 @@ fn missing_traffic(chain: &Chain, is_considered: fn(&Rule) -> bool) -> Option<St
     if missing.is_empty() { None } else { Some(missing.join("; ")) }
 }
 
+/// Returns the packets that each considered rule may pass, and those that `allowEstablished` may pass.
 fn passed_traffic(chain: &Chain, is_considered: fn(&Rule) -> bool) -> Vec<MatchSpace> {
     let mut passed = Vec::new();
     for step in &chain.steps {

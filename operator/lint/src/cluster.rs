@@ -104,6 +104,7 @@ fn traffic_warning(message: String) -> Warning {
     Warning { rule: None, reason: Reason::ClusterTrafficDropped, message }
 }
 
+/// Matches the SYN that opens a connection to this port.
 fn connection(port: u16) -> Match {
     Match { tcp_flags: Some(TcpFlags { set: SYN, unset: !SYN }), ..between_ports(TCP, CLIENT_PORT, port) }
 }
@@ -160,7 +161,7 @@ fn with_set_contents(rule: &Rule, cluster: &Cluster) -> Rule {
     rule
 }
 
-/// Assumes that address sets are empty.
+/// Warns if the filter's rules or default action drop cluster traffic. It assumes that address sets are empty.
 fn rule_warning(filter: &Filter, before: &[&Filter], cluster: &Cluster) -> Option<Warning> {
     if filter.mode == Mode::Audit {
         return None;
@@ -205,7 +206,7 @@ fn allow_cluster_gap(cluster: &Cluster) -> Option<String> {
     None
 }
 
-/// `peer_field` holds the address of the other host.
+/// Returns the cluster traffic that the chain's last filter drops. `peer_field` holds the address of the other host.
 fn dropped_by_last_filter(chain: &Chain, cluster: &Cluster, peer_field: Field) -> Vec<Traffic> {
     let mut undecided = cluster_traffic(cluster);
     let mut dropped = Vec::new();
@@ -213,7 +214,7 @@ fn dropped_by_last_filter(chain: &Chain, cluster: &Cluster, peer_field: Field) -
     for step in chain.steps.iter().filter(|step| step.rule.matches.patterns.is_empty()) {
         if chain.spares(step) {
             let passed = possible_packets(&step.rule);
-            undecided.retain_mut(|traffic| traffic.remains_after(&passed, peer_field));
+            undecided.retain_mut(|traffic| traffic.remove_passed(&passed, peer_field));
         } else if chain.is_of_last_filter(step) && drops_or_redirects(&step.rule) {
             let matched = certain_packets(&step.rule);
             dropped.extend(undecided.extract_if(.., |traffic| traffic.is_matched_by(&matched)));
@@ -242,7 +243,7 @@ struct Traffic {
 impl Traffic {
     /// Removes what a rule may pass, and returns whether anything is left. Every pod range must be passed. For nodes any overlap
     /// is enough, because a node's addresses need not all carry cluster traffic.
-    fn remains_after(&mut self, passed: &MatchSpace, peer_field: Field) -> bool {
+    fn remove_passed(&mut self, passed: &MatchSpace, peer_field: Field) -> bool {
         let Some(passed) = passed.part(self.kind) else { return true };
         if !passed.meets(&self.packets) {
             return true;
@@ -254,7 +255,8 @@ impl Traffic {
     /// Whether the rule matches all of this traffic between some of the known addresses, or between all of the assumed ones.
     fn is_matched_by(&self, rule: &MatchSpace) -> bool {
         let Some(rule) = rule.part(self.kind) else { return false };
-        if self.hosts.is_none() {
+        let are_addresses_assumed = self.hosts.is_none();
+        if are_addresses_assumed {
             return rule.covers(&self.packets);
         }
         rule.covers_except(&self.packets, &ADDRESSES)

@@ -27,6 +27,7 @@ fn warning(rule: &Rule) -> Option<Warning> {
     })
 }
 
+/// Whether the match restricts the port, in its fields or with a `port` term of its `pcap` expression.
 fn names_port(matches: &Match) -> bool {
     matches.has_ports() || matches.patterns.pcap.as_ref().is_some_and(|pcap| pcap.expression.contains("port"))
 }

@@ -56,7 +56,7 @@ impl<'a> ExemptTraffic<'a> {
         }
     }
 
-    /// Returns the classes on which the rule is meant to act.
+    /// Returns the exempt classes on which the rule is meant to act.
     fn missed_by(&self, rule: &Rule, bounds: &Bounds) -> Vec<&TrafficClass> {
         let mut missed: Vec<&TrafficClass> =
             self.of_network.iter().filter(|class| is_aimed_at(rule, bounds, class, &[])).collect();
@@ -121,7 +121,7 @@ pub fn ssh_note<'a>(
 pub const SSH_NOTE: &str = "blocked addresses still reach SSH, which the failsafe passes first: to change that, set adminNetworks in the fleet \
      configuration";
 
-/// Returns `None` for the actions that the failsafe does not defeat.
+/// Returns the action's verb for a message, or `None` for an action that the failsafe does not defeat.
 fn verb(action: Action) -> Option<&'static str> {
     match action {
         Action::Pass | Action::Next => None,
@@ -135,7 +135,7 @@ fn verb(action: Action) -> Option<&'static str> {
     }
 }
 
-/// Omits the classes that an earlier rule decides completely.
+/// Returns the warning about the `missed` classes. It omits those that an earlier rule decides completely.
 fn warning(
     rule: &Rule,
     verb: &str,
@@ -160,7 +160,9 @@ fn warning(
     Some(Warning { rule: Some(rule.name.clone()), reason: Reason::ShadowedByFailsafe, message })
 }
 
-/// A limit or a counter for all of UDP works as intended although it misses DHCP, so only a broad Drop rule counts.
+/// Whether the rule is meant to act on the class: it matches nothing else, or it drops all of the class.
+///
+/// Other broad rules do not count. A limit or a counter for all of UDP works as intended although it misses DHCP.
 fn is_aimed_at(rule: &Rule, bounds: &Bounds, class: &TrafficClass, ignored: &[Field]) -> bool {
     matches_only(&bounds.at_least, &class.packets, ignored)
         || (rule.action == Action::Drop && matches_all(&bounds.at_least, &class.packets, ignored))
@@ -184,7 +186,7 @@ fn matches_only(rule: &MatchSpace, class: &MatchSpace, ignored: &[Field]) -> boo
     matches_some
 }
 
-/// Assumes that the named sets are empty.
+/// Whether the address matches even if the named sets are empty.
 fn certainly_holds(set: &PrefixSet, address: IpAddr) -> bool {
     let is_listed = match address {
         IpAddr::V4(address) => set.v4.iter().any(|prefix| prefix.contains(&address)),

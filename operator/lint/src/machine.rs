@@ -55,8 +55,9 @@ pub fn run_order(filter: &Filter) -> impl Ord + use<'_> {
 }
 
 fn run_order_at(hook: Hook, filter: &Filter) -> impl Ord + use<'_> {
-    let hook = [Hook::Xdp, Hook::TcIngress, Hook::TcEgress].iter().position(|other| *other == hook);
-    (hook, filter.attach != AttachMode::Offload, Reverse(filter.priority), &filter.object.name)
+    let hook_position = [Hook::Xdp, Hook::TcIngress, Hook::TcEgress].iter().position(|other| *other == hook);
+    // Within a hook, offloaded filters run first.
+    (hook_position, filter.attach != AttachMode::Offload, Reverse(filter.priority), &filter.object.name)
 }
 
 impl Interface {
@@ -142,7 +143,10 @@ impl<'a> Machine<'a> {
         self.outward().filter(|interface| !(interface.lacks_ethernet && self.filters_only_ethernet))
     }
 
-    /// The first `block` selects the interfaces that exist at that time, so its filter misses a VPN that starts later.
+    /// Warns about outward interfaces that the block list does not cover.
+    ///
+    /// The first `kubectl sluice block` selects the interfaces that exist at that time, so its filter misses a VPN that
+    /// starts later.
     fn interfaces_without_blocks(&self) -> Option<(&'a Filter, Warning)> {
         let position = self.filters.iter().position(|filter| filter.object.name == BLOCK_LIST)?;
         let uncovered = self.filterable_outward().filter(|interface| !interface.filters.contains(&position));
@@ -164,11 +168,12 @@ impl<'a> Machine<'a> {
         let mut open = Vec::new();
         for interface in self.filterable_outward() {
             let chain = Chain::of(self, interface, Direction::Incoming);
-            let defaults: Vec<_> = chain.steps.iter().filter(|step| step.decides_everything()).collect();
-            if defaults.is_empty() {
+            let catch_all_steps: Vec<_> =
+                chain.steps.iter().filter(|step| step.decides_everything()).collect();
+            if catch_all_steps.is_empty() {
                 open.push(interface.name.as_str());
             }
-            let dropping = defaults.iter().find(|step| step.rule.action == Action::Drop);
+            let dropping = catch_all_steps.iter().find(|step| step.rule.action == Action::Drop);
             allow_list = allow_list.or(dropping.map(|step| step.filter));
         }
         let allow_list = allow_list?;

@@ -51,10 +51,10 @@ fn country() -> AddressSet {
 fn assert_warning(machine: &Machine, expected: &str) {
     let (set, contents) =
         (SetDefinition { countries: vec!["NL".into()], ..SetDefinition::default() }, country());
-    let found = machine.warnings(&Regions::of(&[("geo".to_owned(), set)].into(), |_| Some(&contents)));
-    let found = Vec::from_iter(found.iter().map(|(_, warning)| warning.to_string()));
-    assert_eq!(found.len(), usize::from(!expected.is_empty()), "{found:?} instead of {expected:?}");
-    assert!(found.concat().contains(expected), "{found:?} instead of {expected:?}");
+    let warnings = machine.warnings(&Regions::of(&[("geo".to_owned(), set)].into(), |_| Some(&contents)));
+    let warnings = Vec::from_iter(warnings.iter().map(|(_, warning)| warning.to_string()));
+    assert_eq!(warnings.len(), usize::from(!expected.is_empty()), "{warnings:?} instead of {expected:?}");
+    assert!(warnings.concat().contains(expected), "{warnings:?} instead of {expected:?}");
 }
 
 #[test]
@@ -158,12 +158,12 @@ fn open_ports_name_their_sources() {
     ] {
         let filters = filters(specs);
         let machine = machine(&filters, IPV4);
-        let found =
+        let openings =
             machine.open_ports(&machine.interfaces[0], Direction::Incoming, &context).expect("few rules");
-        let words = |one: &Opening| {
-            format!("{:?} {}{}", one.ports, one.from, if one.is_conditional { "?" } else { "" })
+        let words = |opening: &Opening| {
+            format!("{:?} {}{}", opening.ports, opening.from, if opening.is_conditional { "?" } else { "" })
         };
-        let of_tcp = found.iter().filter(|opening| opening.protocols.contains(&"TCP"));
+        let of_tcp = openings.iter().filter(|opening| opening.protocols.contains(&"TCP"));
         assert_eq!(Vec::from_iter(of_tcp.map(words)).join("; "), expected);
     }
 }
@@ -177,8 +177,9 @@ fn a_filter_on_another_interface_or_node_does_not_complete_an_allow_list() {
         all[0].interfaces.names = vec![interface.into()];
         all[0].nodes.match_labels.insert("role".into(), role.into());
         all[1].nodes.match_labels.insert("role".into(), "web".into());
-        let found = sluice_lint::lint_all(&[&all[0], &all[1]], &Default::default(), &[]).concat();
-        let has_warning = found.iter().any(|one| one.reason == sluice_lint::Reason::AllowListIncomplete);
+        let warnings = sluice_lint::lint_all(&[&all[0], &all[1]], &Default::default(), &[]).concat();
+        let has_warning =
+            warnings.iter().any(|warning| warning.reason == sluice_lint::Reason::AllowListIncomplete);
         assert_eq!(has_warning, is_warned, "{interface} of {role}");
     }
 }
@@ -198,8 +199,9 @@ fn the_warnings_about_needed_traffic_follow_the_chain_of_each_interface() {
         }
         all[2].interfaces.names.push("eth1".into());
         let all = Vec::from_iter(&all);
-        let found = sluice_lint::lint_all(&all, &Default::default(), &[]).concat();
-        let is_incomplete = found.iter().any(|one| one.reason == sluice_lint::Reason::AllowListIncomplete);
+        let warnings = sluice_lint::lint_all(&all, &Default::default(), &[]).concat();
+        let is_incomplete =
+            warnings.iter().any(|warning| warning.reason == sluice_lint::Reason::AllowListIncomplete);
         let drops_cluster = sluice_lint::cluster_warning(all[2], &all[..2], &Default::default()).is_some();
         assert_eq!([is_incomplete, drops_cluster], [is_warned; 2], "{patterns:?}");
     }
@@ -222,8 +224,9 @@ fn a_vip_is_closed_only_if_no_client_can_connect() {
     ] {
         let (filters, port) =
             (filters(&[spec]), VipPort { name: "web".into(), protocol: 6, port, end_port: None });
-        let found = VipRules::of(&machine(&filters, IPV4)).closing("eth0", [203, 0, 113, 10].into(), &port);
-        assert_eq!(found.as_deref(), expected, "{spec}");
+        let closing_rule =
+            VipRules::of(&machine(&filters, IPV4)).closing("eth0", [203, 0, 113, 10].into(), &port);
+        assert_eq!(closing_rule.as_deref(), expected, "{spec}");
     }
 }
 
@@ -267,12 +270,13 @@ fn a_rule_that_its_own_filter_defeats_is_reported() {
             "every new connection",
         ),
     ] {
-        let found = sluice_lint::lint_all(&[&filters(&[&spec])[0]], &Default::default(), &[]).concat();
-        let found = found.iter().find(|one| one.reason == sluice_lint::Reason::PartlyShadowed);
+        let warnings = sluice_lint::lint_all(&[&filters(&[&spec])[0]], &Default::default(), &[]).concat();
+        let partly_shadowed =
+            warnings.iter().find(|warning| warning.reason == sluice_lint::Reason::PartlyShadowed);
         assert_eq!(
-            found.map(|one| one.message.contains(expected)),
+            partly_shadowed.map(|warning| warning.message.contains(expected)),
             (!expected.is_empty()).then_some(true),
-            "{spec}: {found:?}"
+            "{spec}: {partly_shadowed:?}"
         );
     }
 }

@@ -18,18 +18,22 @@ fn warnings_of(filter: &Filter, before: &[&Filter], addresses: &[&str]) -> Vec<(
     let addresses: Vec<_> = addresses.iter().map(|address| address.parse().unwrap()).collect();
     let failsafe = sluice_plan::Failsafe::default();
     let around = LintContext { failsafe: &failsafe, node_addresses: &addresses, before };
-    let said = lint(filter, &around).into_iter();
-    said.map(|one| (one.rule.unwrap_or_default(), one.reason, one.message)).collect()
+    let warnings = lint(filter, &around).into_iter();
+    warnings.map(|warning| (warning.rule.unwrap_or_default(), warning.reason, warning.message)).collect()
 }
 
 /// (rule, words of the message) of one reason.
-fn said(rules: &str, reason: Reason) -> Vec<(String, String)> {
-    let found = warnings_of(&filter("f", "priority: 0", rules), &[], &[]);
-    found.into_iter().filter(|one| one.1 == reason).map(|(rule, _, message)| (rule, message)).collect()
+fn messages_of(rules: &str, reason: Reason) -> Vec<(String, String)> {
+    let warnings = warnings_of(&filter("f", "priority: 0", rules), &[], &[]);
+    warnings
+        .into_iter()
+        .filter(|warning| warning.1 == reason)
+        .map(|(rule, _, message)| (rule, message))
+        .collect()
 }
 
 fn shadowed(rules: &str) -> Vec<String> {
-    said(rules, Reason::Shadowed)
+    messages_of(rules, Reason::Shadowed)
         .into_iter()
         .map(|(rule, message)| {
             let by = message.split("shadowed by ").nth(1).unwrap().split(':').next().unwrap();
@@ -42,8 +46,10 @@ fn shadowed(rules: &str) -> Vec<String> {
 fn a_last_drop_rule_makes_an_allow_list() {
     let rules =
         "\n- {name: web, action: Pass, match: {destinationPorts: ['80']}}\n- {name: rest, action: Drop}";
-    assert!(said(rules, Reason::AllowListIncomplete)[0].1.starts_with("rule rest drops all other packets"));
-    assert!(said(rules, Reason::ShadowedByFailsafe)[0].1.ends_with("with defaultAction: Drop"));
+    assert!(
+        messages_of(rules, Reason::AllowListIncomplete)[0].1.starts_with("rule rest drops all other packets")
+    );
+    assert!(messages_of(rules, Reason::ShadowedByFailsafe)[0].1.ends_with("with defaultAction: Drop"));
 }
 
 #[test]
@@ -174,13 +180,13 @@ fn a_rule_that_matches_everything_gets_one_warning_for_all_later_rules() {
 - {name: rest, action: Next}
 - {name: a, action: Drop, match: {protocols: [TCP]}}
 - {name: b, action: Drop, match: {protocols: [UDP]}}";
-    let found = said(rules, Reason::MatchesEverything);
-    assert_eq!(found.len(), 1);
-    assert_eq!(found[0].0, "rest");
-    assert!(found[0].1.contains("(a, b)"), "{}", found[0].1);
+    let warnings = messages_of(rules, Reason::MatchesEverything);
+    assert_eq!(warnings.len(), 1);
+    assert_eq!(warnings[0].0, "rest");
+    assert!(warnings[0].1.contains("(a, b)"), "{}", warnings[0].1);
     assert_eq!(shadowed(rules), [""; 0]);
     let last = "\n- {name: rest, action: Drop}";
-    assert!(said(last, Reason::MatchesEverything).is_empty(), "nothing is behind it");
+    assert!(messages_of(last, Reason::MatchesEverything).is_empty(), "nothing is behind it");
 }
 
 #[test]
@@ -195,15 +201,18 @@ fn a_rule_that_excepts_all_its_addresses_never_matches() {
 - name: cut-off-behind-the-ports
   action: Drop
   match: {fragments: [Tiny], destinationPorts: [\"23\"]}";
-    let found = said(rules, Reason::NeverMatches);
-    assert_eq!(found.iter().map(|one| &one.0).collect::<Vec<_>>(), ["excepted", "icmp-of-the-other"]);
+    let warnings = messages_of(rules, Reason::NeverMatches);
+    assert_eq!(
+        warnings.iter().map(|warning| &warning.0).collect::<Vec<_>>(),
+        ["excepted", "icmp-of-the-other"]
+    );
 }
 
 #[test]
 fn an_allow_list_without_the_nodes_own_traffic_says_what_is_missing() {
     let missing = |beside: &str, rules: &str, before: &[&Filter]| -> Option<String> {
-        let found = warnings_of(&filter("f", beside, rules), before, &[]);
-        found.into_iter().find(|one| one.1 == Reason::AllowListIncomplete).map(|one| one.2)
+        let warnings = warnings_of(&filter("f", beside, rules), before, &[]);
+        warnings.into_iter().find(|warning| warning.1 == Reason::AllowListIncomplete).map(|warning| warning.2)
     };
     let drop = "defaultAction: Drop";
     let web = "\n- {name: web, action: Pass, match: {protocols: [TCP], destinationPorts: [\"443\"]}}";
@@ -233,9 +242,12 @@ fn an_allow_list_without_the_nodes_own_traffic_says_what_is_missing() {
 
 #[test]
 fn drops_of_failsafe_traffic_are_named() {
-    let found = |beside: &str, rules: &str, addresses: &[&str]| -> Vec<(String, String)> {
-        let found = warnings_of(&filter("f", beside, rules), &[], addresses).into_iter();
-        found.filter(|one| one.1 == Reason::ShadowedByFailsafe).map(|one| (one.0, one.2)).collect()
+    let failsafe_warnings = |beside: &str, rules: &str, addresses: &[&str]| -> Vec<(String, String)> {
+        let warnings = warnings_of(&filter("f", beside, rules), &[], addresses).into_iter();
+        warnings
+            .filter(|warning| warning.1 == Reason::ShadowedByFailsafe)
+            .map(|warning| (warning.0, warning.2))
+            .collect()
     };
     for (rules, says) in [
         ("{name: r, action: Drop, match: {protocols: [TCP], destinationPorts: [\"22\"]}}", "TCP port 22"),
@@ -251,10 +263,10 @@ fn drops_of_failsafe_traffic_are_named() {
         ("{name: r, action: Drop, match: {icmp: [{family: IPv6}]}}", "neighbour discovery"),
         ("{name: r, action: Drop}", "ARP"),
     ] {
-        let found = found("priority: 0", &format!("\n- {rules}"), &[]);
-        assert_eq!(found.len(), 1, "{rules}: {found:?}");
-        assert_eq!(found[0].0, "r");
-        assert!(found[0].1.contains(says), "{says} is not in {found:?}");
+        let warnings = failsafe_warnings("priority: 0", &format!("\n- {rules}"), &[]);
+        assert_eq!(warnings.len(), 1, "{rules}: {warnings:?}");
+        assert_eq!(warnings[0].0, "r");
+        assert!(warnings[0].1.contains(says), "{says} is not in {warnings:?}");
     }
     for rules in [
         "{name: r, action: Drop, match: {sources: {cidrs: [192.0.2.0/24]}}}",
@@ -264,23 +276,33 @@ fn drops_of_failsafe_traffic_are_named() {
         "{name: r, action: Drop, match: {fragments: [Later]}}",
         "{name: r, action: Drop, match: {destinations: {cidrs: [203.0.113.0/24]}}}",
     ] {
-        assert_eq!(found("priority: 0", &format!("\n- {rules}"), &["198.51.100.1"]), [], "{rules}");
+        assert_eq!(
+            failsafe_warnings("priority: 0", &format!("\n- {rules}"), &["198.51.100.1"]),
+            [],
+            "{rules}"
+        );
     }
     let victim = "\n- {name: r, action: Drop, match: {destinations: {cidrs: [203.0.113.0/24]}}}";
-    assert!(found("priority: 0", victim, &["203.0.113.9"])[0].1.contains("TCP port 22"), "a node is in it");
+    assert!(
+        failsafe_warnings("priority: 0", victim, &["203.0.113.9"])[0].1.contains("TCP port 22"),
+        "a node is in it"
+    );
     let behind = "
 - {name: a, action: Pass, match: {protocols: [TCP]}}
 - {name: r, action: Drop}";
-    let found = found("defaultAction: Drop", behind, &[]);
-    assert_eq!(found.len(), 1, "a default action is meant to leave it be: {found:?}");
-    assert!(!found[0].1.contains("port 22"), "TCP is passed by a rule: {found:?}");
+    let warnings = failsafe_warnings("defaultAction: Drop", behind, &[]);
+    assert_eq!(warnings.len(), 1, "a default action is meant to leave it be: {warnings:?}");
+    assert!(!warnings[0].1.contains("port 22"), "TCP is passed by a rule: {warnings:?}");
 }
 
 #[test]
 fn every_action_on_a_failsafe_port_is_reported() {
     let limit = "RateLimit, rateLimit: {packetsPerSecond: 1, burst: 6, per: Source}";
-    let found = |action: &str, matches: &str| {
-        said(&format!("\n- {{name: r, action: {action}, match: {{{matches}}}}}"), Reason::ShadowedByFailsafe)
+    let failsafe_warnings = |action: &str, matches: &str| {
+        messages_of(
+            &format!("\n- {{name: r, action: {action}, match: {{{matches}}}}}"),
+            Reason::ShadowedByFailsafe,
+        )
     };
     for (action, verb) in
         [("Drop", "drop"), ("Count", "count"), (limit, "limit"), ("Mark, mark: {value: 1}", "mark")]
@@ -290,12 +312,15 @@ fn every_action_on_a_failsafe_port_is_reported() {
             "destinationPorts: ['22', '2222'], tcpFlags: {set: [SYN]}",
             "sources: {sets: [banned]}, destinationPorts: ['22']",
         ] {
-            let found = found(action, matches);
-            assert!(found[0].1.starts_with(&format!("does not {verb} TCP port 22 to nodes")), "{found:?}");
+            let warnings = failsafe_warnings(action, matches);
+            assert!(
+                warnings[0].1.starts_with(&format!("does not {verb} TCP port 22 to nodes")),
+                "{warnings:?}"
+            );
         }
-        assert_eq!(found(action, "protocols: [UDP], destinationPorts: ['22']"), []);
+        assert_eq!(failsafe_warnings(action, "protocols: [UDP], destinationPorts: ['22']"), []);
     }
-    assert_eq!(found(limit, "protocols: [UDP]"), []);
+    assert_eq!(failsafe_warnings(limit, "protocols: [UDP]"), []);
 }
 
 #[test]
@@ -338,11 +363,11 @@ fn packets_that_are_limited_twice_are_reported() {
         (limit("a", udp, slow) + &limit("b", "protocols: [TCP]", slow), None),
         (limit("a", udp, slow) + drop + &limit("b", dns, slow), None),
     ] {
-        let found = said(&rules, Reason::OverlappingRateLimits);
-        match (expected, found.as_slice()) {
+        let warnings = messages_of(&rules, Reason::OverlappingRateLimits);
+        match (expected, warnings.as_slice()) {
             (None, []) => {}
             (Some(words), [(rule, message)]) if rule == "b" && message.contains(words) => {}
-            _ => panic!("{rules}\n{found:?}"),
+            _ => panic!("{rules}\n{warnings:?}"),
         }
     }
 }
@@ -364,11 +389,11 @@ fn a_small_burst_is_reported_only_where_segments_are_merged() {
         ("Xdp", "protocols: [TCP]", small, false),
     ] {
         let filter = filter("f", &format!("attach: {{hook: {hook}}}"), &rules(matches, limit));
-        let found = warnings_of(&filter, &[], &[]);
-        let told = found.iter().any(|(rule, reason, message)| {
+        let warnings = warnings_of(&filter, &[], &[]);
+        let is_reported = warnings.iter().any(|(rule, reason, message)| {
             rule == "a" && *reason == Reason::BurstTooSmall && message.contains("at least 65549")
         });
-        assert_eq!(told, is_told, "{hook} {matches} {limit}: {found:?}");
+        assert_eq!(is_reported, is_told, "{hook} {matches} {limit}: {warnings:?}");
     }
 }
 

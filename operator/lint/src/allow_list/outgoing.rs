@@ -29,6 +29,7 @@ pub fn gaps(chain: &Chain, filters: &[&Filter]) -> Option<String> {
     if gaps.is_empty() { None } else { Some(gaps.join("; and ")) }
 }
 
+/// Names the answers of the node's servers that no rule of the chain passes.
 fn dropped_answers(chain: &Chain, filters: &[&Filter]) -> Vec<String> {
     let mut answers = Vec::new();
     for filter in filters.iter().filter(|filter| Direction::of(filter) == Direction::Incoming) {
@@ -96,7 +97,9 @@ fn forgotten_queries(chain: &Chain) -> Vec<&'static str> {
     queries.into_iter().filter(|(port, _)| !has_rule_for(chain, *port)).map(|(_, name)| name).collect()
 }
 
-/// A rule that drops the UDP port by its number shows that the author has thought of it, as in the kill switch of a VPN.
+/// Whether a rule passes or explicitly drops queries to this UDP port.
+///
+/// A rule that drops the port by its number shows that the author has thought of it, as in the kill switch of a VPN.
 fn has_rule_for(chain: &Chain, port: u16) -> bool {
     let queries = packets_of(&to_port(UDP, port));
     chain.steps.iter().any(|step| {

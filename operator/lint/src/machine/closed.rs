@@ -23,7 +23,8 @@ impl<'a> VipRules<'a> {
         let chain = self.0.iter().find(|chain| chain.interface.name == interface)?;
         let destination_ports = vec![PortRange { first: port.port, last: *port.range().end() }];
         let probe = at_most(&Match { destination_ports, ..new_connection(port.protocol, &[vip]) });
-        // A Next rule may have taken some of the packets out of this filter.
+        // The position of a filter that some of the packets may have left through a Next rule. Its Drop rules do not close
+        // the port.
         let mut skipped_filter = None;
         for step in chain.steps.iter().take(MAX_STEPS) {
             if step.hook != Hook::Xdp || step.rule.name == CLUSTER || !step.at_most().meets(&probe) {

@@ -48,7 +48,8 @@ pub fn warnings<'a>(machine: &Machine<'a>) -> Vec<(&'a Filter, Warning)> {
     warnings
 }
 
-/// Without a report of the machine, every interface but the bridges may lead outside.
+/// Whether the interface may lead to other machines. Without a report of the machine, every interface but the bridges may
+/// lead outside.
 fn leads_outside(machine: &Machine, interface: &Interface) -> bool {
     let is_bridge =
         machine.container_networks.iter().any(|network| network.bridge.as_ref() == Some(&interface.name));
@@ -75,7 +76,7 @@ fn warning(machine: &Machine, interface: &Interface, rule: &Rule) -> Option<Warn
     Some(Warning { rule: Some(rule.name.clone()), reason: Reason::SourceMasqueraded, message })
 }
 
-/// Traffic between pods keeps its addresses.
+/// Whether all of the addresses belong to containers. Traffic to those is not masqueraded.
 fn are_containers(machine: &Machine, addresses: &PrefixSet) -> bool {
     !addresses.is_open()
         && addresses.sets.is_empty()

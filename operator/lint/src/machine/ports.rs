@@ -145,6 +145,7 @@ impl<'a> Path<'a> {
         exempt
     }
 
+    /// Returns the effects of the steps on requests, followed by those on answers.
     fn gates(
         &self,
         protocol: u8,
@@ -167,7 +168,7 @@ impl<'a> Path<'a> {
     }
 }
 
-/// Returns the first answer to a client with a usual port.
+/// Returns the first answer to a request, for a client with an ephemeral port.
 fn answer_to(request: Match) -> Match {
     let tcp_flags = request.tcp_flags.map(|_| TcpFlags { set: SYN | ACK, unset: !(SYN | ACK) });
     Match { destination_ports: vec![EPHEMERAL], tcp_flags, ..reversed(request) }
@@ -180,7 +181,7 @@ struct Probe<'p> {
     port_field: Field,
 }
 
-/// `restrictFailsafePorts` does not apply to a machine with an offloaded filter.
+/// Returns the peers that reach a failsafe port. `restrictFailsafePorts` does not apply to a machine with an offloaded filter.
 fn failsafe_sources(entry: &FailsafeEntry, machine: &Machine, fleet: &Fleet) -> PrefixSet {
     if fleet.restricts(entry) && machine.filters.iter().all(|filter| filter.attach != AttachMode::Offload) {
         PrefixSet { sets: vec![CLUSTER.to_owned()], ..fleet.admin_prefixes().collect() }
@@ -189,6 +190,7 @@ fn failsafe_sources(entry: &FailsafeEntry, machine: &Machine, fleet: &Fleet) -> 
     }
 }
 
+/// Matches the first packet of a connection to any port of these addresses.
 pub fn new_connection(protocol: u8, addresses: &[IpAddr]) -> Match {
     Match {
         destinations: Some(addresses.iter().copied().collect()),
@@ -289,6 +291,7 @@ fn port_edges(gates: &[Gate], exempt: &[ExemptPort]) -> BTreeSet<u128> {
 fn passing_classes(gates: &[&Gate], all: &Ranges) -> Ranges {
     let mut undecided = all.clone();
     for gates_of_hook in gates.chunk_by(|gate, next| gate.step.hook == next.step.hook) {
+        // A Pass skips the rest of its hook, and a Next the rest of its filter. Their classes are undecided again afterwards.
         let mut passed = Ranges::default();
         for gates_of_filter in gates_of_hook.chunk_by(|gate, next| gate.step.position == next.step.position) {
             let mut skipping = Ranges::default();

@@ -3,7 +3,7 @@
 //! A filter by itself is also a chain. Its findings hold on every node, so they need no machine.
 
 use sluice_policy::match_space::MatchSpace;
-use sluice_policy::{Action, AttachMode, CLUSTER, Filter, Match, TcpFlags};
+use sluice_policy::{Action, AttachMode, CLUSTER, Filter, Hook, Match, TcpFlags};
 
 use super::Interface;
 use super::chain::{Chain, Scope, Step, at_most};
@@ -34,7 +34,7 @@ pub fn within(filter: &Filter) -> Vec<Warning> {
         if bounds.at_most.is_empty() {
             let message = "never matches: no packet can meet all of its conditions: split it into two rules, or remove it";
             warn(Reason::NeverMatches, message.to_owned());
-        } else if let Some(rules) = search.walk(step, before, Scope::AllPackets).decided_by {
+        } else if let Some(rules) = shadowing_rules(step, before) {
             let rules = list_names(&rules);
             warn(
                 Reason::Shadowed,
@@ -80,69 +80,98 @@ struct Conflict {
     cause: String,
 }
 
+/// A search for conflicts. It counts its work towards [`MAX_COMPARISONS`].
 #[derive(Default)]
 struct Search {
     comparisons: usize,
 }
 
-/// The fate of a step's packets before they reach it.
+/// The fate of a step's new connections before they reach it.
 struct Walk<'c, 'a> {
-    /// The steps that give some of them the opposite verdict. Empty in the scope of all packets.
+    /// The steps that give some of them the opposite verdict.
     opponents: Vec<&'c Step<'a>>,
-    /// The rules that together decide all of them.
-    decided_by: Option<Vec<&'c str>>,
+    /// Earlier steps together decide all of them.
+    is_fully_decided: bool,
+}
+
+/// The earlier rules whose packets are certain not to reach a step.
+#[derive(Default)]
+struct DecidingRules<'c> {
+    rules: Vec<TerminalRule<'c>>,
+    /// The position of a filter that some of the packets have left. Its remaining steps are not certain to see them.
+    skipped_filter: Option<usize>,
+    /// The same for a hook.
+    skipped_hook: Option<Hook>,
+}
+
+impl<'c> DecidingRules<'c> {
+    /// Adds a terminal step, unless its packets can still reach `step`. The steps must be added in their order.
+    fn add(&mut self, earlier: &'c Step<'_>, step: &Step, scope: Scope) {
+        if earlier.rule.action == Action::Next && earlier.position != step.position {
+            self.skipped_filter = Some(earlier.position);
+        } else if earlier.rule.action == Action::Pass && earlier.hook != step.hook {
+            self.skipped_hook = Some(earlier.hook);
+        } else if self.skipped_filter != Some(earlier.position) && self.skipped_hook != Some(earlier.hook) {
+            self.rules.push(TerminalRule { rule: &earlier.rule, packets: &earlier.bounds(scope).at_least });
+        }
+    }
+}
+
+/// Returns the names of earlier rules that together decide all packets of `step`, including replies and fragments.
+fn shadowing_rules<'c>(step: &Step, before: &'c [Step<'_>]) -> Option<Vec<&'c str>> {
+    let packets = &step.bounds(Scope::AllPackets).at_most;
+    let mut deciding = DecidingRules::default();
+    for other in before {
+        if !other.rule.continues() && other.bounds(Scope::AllPackets).at_most.meets(packets) {
+            deciding.add(other, step, Scope::AllPackets);
+        }
+    }
+    shadowing(packets, &deciding.rules)
 }
 
 impl Search {
-    /// Follows the packets of `step` through the steps `before` it.
-    fn walk<'c, 'a>(&mut self, step: &Step, before: &'c [Step<'a>], scope: Scope) -> Walk<'c, 'a> {
-        let packets = &step.bounds(scope).at_most;
+    /// Follows the new connections of `step` through the steps `before` it.
+    fn walk<'c, 'a>(&mut self, step: &Step, before: &'c [Step<'a>]) -> Walk<'c, 'a> {
+        let packets = step.at_most();
         let filter_start = before.partition_point(|other| other.position < step.position);
         let same_filter = &before[filter_start..];
         let mut opponents = Vec::new();
-        let mut deciding = Vec::new();
-        // Some of the packets have left this filter or hook, so its remaining steps are not certain to see them.
-        let mut skipped_filter = None;
-        let mut skipped_hook = None;
+        let mut deciding = DecidingRules::default();
 
         for other in before {
-            if other.rule.continues() || !other.bounds(scope).at_most.meets(packets) {
+            if other.rule.continues() || !other.at_most().meets(packets) {
                 continue;
             }
-            let is_in_same_filter = other.position == step.position;
-            if scope == Scope::NewConnections {
-                self.comparisons += deciding.len() + same_filter.len();
-                if self.comparisons > MAX_COMPARISONS || is_repeated_by(other, step) {
-                    break;
-                }
-                let shared = packets.overlap(other.at_most());
-                if shadowing(&shared, &deciding).is_some() {
-                    continue;
-                }
-                // If the step's own filter decides these packets first, an earlier filter takes nothing from the step.
-                if opposes(other, step) && (is_in_same_filter || !decides_all(same_filter, &shared)) {
-                    opponents.push(other);
-                }
-                if other.is_established() {
-                    continue;
-                }
+
+            self.comparisons += deciding.rules.len() + same_filter.len();
+            // If the step repeats an earlier rule, that rule already gives its packets the intended verdict.
+            if self.comparisons > MAX_COMPARISONS || is_repeated_by(other, step) {
+                break;
             }
-            if other.rule.action == Action::Next && !is_in_same_filter {
-                skipped_filter = Some(other.position);
-            } else if other.rule.action == Action::Pass && other.hook != step.hook {
-                skipped_hook = Some(other.hook);
-            } else if skipped_filter != Some(other.position) && skipped_hook != Some(other.hook) {
-                deciding.push(TerminalRule { rule: &other.rule, packets: &other.bounds(scope).at_least });
+
+            let shared = packets.overlap(other.at_most());
+            let is_already_decided = shadowing(&shared, &deciding.rules).is_some();
+            if is_already_decided {
+                continue;
+            }
+
+            // If the step's own filter decides these packets first, an earlier filter takes nothing from the step.
+            let is_in_same_filter = other.position == step.position;
+            if opposes(other, step) && (is_in_same_filter || !decides_all(same_filter, &shared)) {
+                opponents.push(other);
+            }
+            // `allowEstablished` decides no new connection.
+            if !other.is_established() {
+                deciding.add(other, step, Scope::NewConnections);
             }
         }
 
-        // A ban is not the reason why a Pass is idle, if an earlier step passes the other sources.
-        if step.rule.action == Action::Pass
-            && deciding.iter().any(|terminal| terminal.rule.action == Action::Pass)
-        {
+        // If an earlier Pass takes the other sources, a Drop of listed peers is not the reason why this Pass gets no packets.
+        let has_earlier_pass = deciding.rules.iter().any(|terminal| terminal.rule.action == Action::Pass);
+        if step.rule.action == Action::Pass && has_earlier_pass {
             opponents.retain(|other| !other.names_peers());
         }
-        Walk { opponents, decided_by: shadowing(packets, &deciding) }
+        Walk { opponents, is_fully_decided: shadowing(packets, &deciding.rules).is_some() }
     }
 
     /// Returns a conflict if one of the `suspects` defeats the step. They are a prefix of `before`.
@@ -159,8 +188,7 @@ impl Search {
         }
 
         let last_suspect = suspects.last()?;
-        let Walk { mut opponents, decided_by } = self.walk(step, before, Scope::NewConnections);
-        let misses_all_connections = decided_by.is_some();
+        let Walk { mut opponents, is_fully_decided: misses_all_connections } = self.walk(step, before);
         opponents.retain(|other| other.position <= last_suspect.position);
         let culprit = match opponents.iter().find(|other| is_mistake(other, step)) {
             Some(mistake) => mistake,
@@ -170,7 +198,7 @@ impl Search {
 
         let effect = if !misses_all_connections {
             "misses some packets"
-        } else if self.walk(step, before, Scope::AllPackets).decided_by.is_some() {
+        } else if shadowing_rules(step, before).is_some() {
             "has no effect"
         } else {
             "misses every new connection"
@@ -202,6 +230,7 @@ fn opposes(earlier: &Step, step: &Step) -> bool {
     }
 }
 
+/// Whether the earlier step passes packets on which `step` is meant to act.
 fn passes_in_spite_of(earlier: &Step, step: &Step) -> bool {
     // A Pass skips only the filters of its own hook.
     if earlier.rule.action != Action::Pass || earlier.hook != step.hook {
@@ -225,6 +254,8 @@ fn limits_answered_clients(step: &Step) -> bool {
         && [protocol(UDP), segments].iter().any(|flow| at_most(flow).meets(step.at_most()))
 }
 
+/// Whether the overlap of two opposing steps is probably unintended.
+///
 /// A partial overlap is usually an intended exception. It is a mistake if an open port defeats a ban, if replies lift a limit, or
 /// if only the names of two filters have decided their order.
 fn is_mistake(earlier: &Step, step: &Step) -> bool {
@@ -237,6 +268,7 @@ fn is_mistake(earlier: &Step, step: &Step) -> bool {
     earlier.is_established() || (passes_everybody && is_unintended)
 }
 
+/// Returns the advice that ends a message about the two steps.
 fn fix(earlier: &Step, step: &Step) -> String {
     let name = &earlier.filter.object.name;
     let is_order_fixed = earlier.hook != step.hook || earlier.filter.attach == AttachMode::Offload;

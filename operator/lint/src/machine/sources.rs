@@ -83,7 +83,7 @@ impl Sources {
         wanted: &Ranges,
         within: &Ranges,
         used: &[&Group],
-        depth: usize,
+        levels_left: usize,
     ) -> Option<String> {
         let chosen = self.choose_groups(wanted, &within.without(wanted), used)?;
         let names: Vec<String> = chosen.iter().map(|group| group.name()).collect();
@@ -96,8 +96,11 @@ impl Sources {
 
         let names = if names.contains(", ") { format!("({names})") } else { names };
         let used = [used, &chosen, &[&Group::Anywhere]].concat();
-        let exceptions =
-            if depth > 0 { self.describe_within(&surplus, &covered, &used, depth - 1) } else { None };
+        let exceptions = if levels_left > 0 {
+            self.describe_within(&surplus, &covered, &used, levels_left - 1)
+        } else {
+            None
+        };
         Some(match exceptions {
             Some(except) if except.contains(" except ") => format!("{names} except ({except})"),
             Some(except) => format!("{names} except {except}"),
