@@ -28,7 +28,8 @@ impl Backup {
         }
         let (_, loaded) = store::read(&Location::Directory(dir), None)?;
         let backup = Backup { cluster_id: loaded.identity.cluster_id, state: loaded.machine.state };
-        Ok((backup.state.epoch.index > 0).then_some(backup))
+        let has_had_plans = backup.state.epoch.index > 0;
+        Ok(if has_had_plans { Some(backup) } else { None })
     }
 
     pub fn encode(&self) -> Vec<u8> {
@@ -60,12 +61,14 @@ impl Backup {
         self.continue_after(last_known, now)
     }
 
-    /// Like [`Backup::for_successor`], for a copy that was restored apart from the policies. It vouches for no plan on any node.
+    /// Like [`Backup::for_successor`], for a copy that was restored apart from the policies. Every plan on the nodes then
+    /// counts as unknown.
     #[must_use]
     pub fn for_another_cluster(self, now: SystemTime) -> Backup {
         self.continue_after(Epoch::default(), now)
     }
 
+    /// Moves to a new term, and records the epochs since `last_known` as a gap in the lineage.
     fn continue_after(mut self, last_known: Epoch, now: SystemTime) -> Backup {
         let state = Arc::make_mut(&mut self.state);
         let now_ms = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_millis() as u64;

@@ -62,6 +62,7 @@ pub(crate) async fn identity(peers: &Peers) -> Identity {
                     Some(identity) => return identity,
                     None => waits_for.push(format!("{address} (its cluster has no leader now)")),
                 },
+                // The first replica bootstraps the cluster if no other has a store.
                 Ok(Reply::Empty) if peers.is_first() => {}
                 Ok(Reply::Empty) => waits_for.push(format!("{address} (has no store either)")),
                 Ok(reply) => waits_for.push(format!("{address} ({reply:?})")),
@@ -80,8 +81,8 @@ pub(crate) async fn identity(peers: &Peers) -> Identity {
 }
 
 /// Asks to join, following redirects to the leader.
-async fn join(peers: &Peers, first: String) -> Option<Identity> {
-    let mut address = first;
+async fn join(peers: &Peers, first_address: String) -> Option<Identity> {
+    let mut address = first_address;
     for _ in 0..MAX_HOPS {
         match ask(peers, &address, Call::Join { address: peers.own.clone() }).await {
             Ok(Reply::Joined(identity)) => return Some(identity),

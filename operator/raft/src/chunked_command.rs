@@ -21,7 +21,7 @@ impl Raft {
     pub(crate) async fn write_in_parts(&self, command: &Command) -> Result<Applied, ProposeError> {
         let bytes = Bytes::from(encode(command));
         if bytes.len() > MAX_CHUNKED_BYTES {
-            return Err(ProposeError::TooLarge { found: bytes.len(), limit: MAX_CHUNKED_BYTES });
+            return Err(ProposeError::TooLarge { bytes: bytes.len(), limit: MAX_CHUNKED_BYTES });
         }
         // Only one chunked command runs at a time, so any existing chunks belong to an interrupted one and can be removed.
         let _guard = self.inner.in_parts.lock().await;
@@ -41,6 +41,7 @@ impl Raft {
 }
 
 impl State {
+    /// Returns the keys of all stored chunks.
     fn parts(&self) -> Vec<String> {
         let parts = self.blobs.range(PART_PREFIX.to_owned()..).map(|(key, _)| key);
         parts.take_while(|key| key.starts_with(PART_PREFIX)).cloned().collect()
@@ -61,7 +62,8 @@ impl State {
             .unzip();
         let is_complete = chunks.len() == parts as usize;
         let command = if is_complete { decode_whole(&chunks.concat(), hash) } else { None };
-        (command, self.remove(keys, touched))
+        let had_parts = self.remove(keys, touched);
+        (command, had_parts)
     }
 }
 

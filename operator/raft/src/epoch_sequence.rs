@@ -23,7 +23,7 @@ impl Step {
         Step(self.0 + 1)
     }
 
-    /// Advances by an unknown number of epochs.
+    /// Advances by an unknown number of epochs. Two steps are enough to make [`Step::follows`] false.
     pub(crate) fn leap(self) -> Step {
         Step(self.0 + 2)
     }

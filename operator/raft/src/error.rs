@@ -21,9 +21,9 @@ pub enum OpenError {
     )]
     LogLost { dir: PathBuf, cluster_id: String },
     #[error(
-        "{dir}: identity.json is for {found}, but the raft log belongs to {expected}; restore the matching file"
+        "{dir}: identity.json is for {actual}, but the raft log belongs to {expected}; restore the matching file"
     )]
-    ForeignIdentity { dir: PathBuf, found: String, expected: String },
+    ForeignIdentity { dir: PathBuf, actual: String, expected: String },
     #[error("cannot start raft: {0}")]
     Start(String),
 }
@@ -32,10 +32,10 @@ pub enum OpenError {
 #[derive(Debug, thiserror::Error)]
 pub enum ProposeError {
     #[error(
-        "the raft command has {found} bytes, but the limit is {limit}; select fewer nodes per class or split the \
+        "the raft command has {bytes} bytes, but the limit is {limit}; select fewer nodes per class or split the \
          policy"
     )]
-    TooLarge { found: usize, limit: usize },
+    TooLarge { bytes: usize, limit: usize },
     #[error("no leader within {0:?}: check that a majority of replicas is running and can reach each other")]
     NoLeader(std::time::Duration),
     /// Holds the leader's address, if it is known.

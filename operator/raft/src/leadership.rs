@@ -36,7 +36,8 @@ impl Raft {
         loop {
             let term = metrics.wait_until(|metrics| metrics.state == ServerState::Leader).await;
             let term = term.map(|metrics| metrics.current_term).map_err(|_| stopped_error())?;
-            if self.is_confirmed(term).await {
+            let is_confirmed = self.confirm_leadership(term).await;
+            if is_confirmed {
                 return Ok(Leadership { raft: self.clone(), term, lapses: Arc::default() });
             }
             if self.has_failed() {
@@ -46,9 +47,11 @@ impl Raft {
         }
     }
 
-    /// Commits an empty command in `term`. A restarted or partitioned leader still considers itself the leader until it asks a
+    /// Commits an empty command in `term`, and returns whether this replica then holds the lease.
+    ///
+    /// A restarted or partitioned leader still considers itself the leader until it asks a
     /// quorum. The commit also orders any unfinished proposals of an earlier `Leadership` before the new one starts.
-    async fn is_confirmed(&self, term: u64) -> bool {
+    async fn confirm_leadership(&self, term: u64) -> bool {
         let empty_command = Command::PutBlobs { blobs: BTreeMap::new() };
         let committed = tokio::select! {
             biased;
@@ -60,7 +63,7 @@ impl Raft {
             && holds(&self.inner.raft.metrics().borrow_watched(), term)
     }
 
-    /// Checks only the local state, without asking a quorum.
+    /// Whether this replica considers itself the leader in `term`. It does not ask a quorum.
     fn leads_in(&self, term: u64) -> bool {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -103,7 +106,7 @@ impl Leadership {
     pub async fn renewed(&self) -> bool {
         let begun = Instant::now();
         let confirmed = async {
-            while !self.raft.is_confirmed(self.term).await {
+            while !self.raft.confirm_leadership(self.term).await {
                 if !self.raft.leads_in(self.term) {
                     return false;
                 }
@@ -112,8 +115,8 @@ impl Leadership {
             true
         };
         let is_renewed = timeout(MAX_ELECTION_TIME, confirmed).await.unwrap_or(false);
-        let lapsed = u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX);
-        self.lapses.fetch_add(lapsed, Ordering::Relaxed);
+        let lapsed_ms = u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX);
+        self.lapses.fetch_add(lapsed_ms, Ordering::Relaxed);
         is_renewed
     }
 

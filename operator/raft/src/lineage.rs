@@ -10,7 +10,8 @@ use sluice_plan::Epoch;
 
 use crate::Blob;
 
-/// Each new pod adds a gap. Merging the oldest ones affects only a node that has been away for all that time.
+/// Each pod that continues from a backup adds a gap. Above this limit the two oldest gaps are merged, which affects only a node
+/// whose plan is that old.
 const MAX_GAPS: usize = 64;
 
 /// The store and the epoch that a node's plan comes from.

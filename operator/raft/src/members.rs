@@ -41,7 +41,8 @@ pub async fn run(raft: OpenRaft, cluster_id: String, peers: Peers, mut joins: mp
                 let metrics = raft.metrics().borrow_watched().clone();
                 if let Some(change) = next_change(&metrics, &peers.own, &peers.all) {
                     tracing::info!(?change, "changing the raft membership");
-                    try_change(raft.change_membership(change, false)).await;
+                    let keeps_removed_as_learners = false;
+                    try_change(raft.change_membership(change, keeps_removed_as_learners)).await;
                 }
             }
         }
@@ -50,11 +51,13 @@ pub async fn run(raft: OpenRaft, cluster_id: String, peers: Peers, mut joins: mp
 
 /// Adds a replica without a store as a learner. Its id is the index of a new log entry, so no id is ever reused.
 async fn admit(raft: &OpenRaft, cluster_id: &str, address: String) -> Reply {
-    let written = raft.client_write(Command::PutBlobs { blobs: BTreeMap::new() });
-    let Some(position) = try_change(written).await else { return Reply::Elsewhere(leader(raft)) };
+    let empty_write = raft.client_write(Command::PutBlobs { blobs: BTreeMap::new() });
+    let Some(position) = try_change(empty_write).await else { return Reply::Elsewhere(leader(raft)) };
     let node_id = position.log_id.index;
     let learner = BasicNode::new(&address);
-    if try_change(raft.add_learner(node_id, learner, false)).await.is_none() {
+    let waits_for_catch_up = false;
+    let added = try_change(raft.add_learner(node_id, learner, waits_for_catch_up)).await;
+    if added.is_none() {
         return Reply::Elsewhere(leader(raft));
     }
     tracing::info!(node_id, address, "a replica is joining");
@@ -83,7 +86,9 @@ fn next_change(
     }
     let members = metrics.membership_config.membership();
     let voters: BTreeSet<u64> = members.get_joint_config().last()?.clone();
-    if members.get_joint_config().len() > 1 {
+    // An interrupted change has left a joint configuration, which must be completed first.
+    let is_joint = members.get_joint_config().len() > 1;
+    if is_joint {
         return Some(ChangeMembers::ReplaceAllVoters(voters));
     }
     let has_moved = members.get_node(&metrics.id).is_some_and(|node| node.addr != own_address);

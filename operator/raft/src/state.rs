@@ -137,11 +137,9 @@ impl State {
                 self.rings = rings;
 
                 // Unchanged plans keep their epoch, so recompiling after a restart sends no updates.
-                let is_new_epoch = classes_changed
-                    || nodes_changed
-                    || sets_changed
-                    || rings_changed
-                    || self.epoch.index == 0;
+                let is_first_change = self.epoch.index == 0;
+                let is_new_epoch =
+                    classes_changed || nodes_changed || sets_changed || rings_changed || is_first_change;
                 if is_new_epoch {
                     self.epoch = Epoch { term, index, ..self.epoch };
                 }
@@ -162,7 +160,7 @@ impl State {
             }
             Command::TakeToken { number, by, until, now } => {
                 // The scan for expired tokens is linear, so run it less often as the table grows.
-                let is_scan_due = index.is_multiple_of(1 + self.blobs.size() as u64 / 32);
+                let is_scan_due = index.is_multiple_of(1 + self.blobs.size() as u64 / BLOBS_PER_SKIPPED_SCAN);
                 let has_removed = is_scan_due && self.remove_expired_tokens(now, touched);
                 let record = [until.to_be_bytes().as_slice(), &by.0].concat();
                 let has_added = self.put([(token_key(&number), record.into())].into(), touched);
@@ -171,7 +169,7 @@ impl State {
         }
     }
 
-    /// Returns true if there were any. `now` is in Unix seconds.
+    /// Returns true if it removed a token. `now` is in Unix seconds.
     fn remove_expired_tokens(&mut self, now: u64, touched: &mut BTreeSet<String>) -> bool {
         let is_expired =
             |record: &Bytes| record.first_chunk().is_none_or(|until| u64::from_be_bytes(*until) <= now);
@@ -244,6 +242,8 @@ fn token_key(number: &[u8; 16]) -> String {
 }
 
 const TOKEN_PREFIX: &str = "token/";
+/// The interval between two scans for expired tokens grows by one log entry for this many blobs.
+const BLOBS_PER_SKIPPED_SCAN: u64 = 32;
 
 /// The key prefix for manifests of sets that no plan uses, but whose shards must be retained.
 pub const KEPT_SET: &str = "kept-set/";

@@ -82,7 +82,7 @@ pub fn read(location: &Location, expected: Option<&Identity>) -> Result<(Databas
     {
         return Err(OpenError::ForeignIdentity {
             dir: path.with_file_name(""),
-            found: in_identity_file.to_string(),
+            actual: in_identity_file.to_string(),
             expected: identity.to_string(),
         });
     }
@@ -92,7 +92,8 @@ pub fn read(location: &Location, expected: Option<&Identity>) -> Result<(Databas
 /// Loads the file, and completes a snapshot installation that a crash interrupted.
 fn load(db: &Database, expected: Option<&Identity>) -> Result<Loaded, codec::Error> {
     let loaded = tables::load(db, expected)?;
-    if tables::install_received(db, &loaded)? { tables::load(db, expected) } else { Ok(loaded) }
+    let has_installed = tables::install_received(db, &loaded)?;
+    if has_installed { tables::load(db, expected) } else { Ok(loaded) }
 }
 
 impl Location<'_> {
@@ -119,6 +120,7 @@ impl Location<'_> {
         };
         let db = opened.map_err(|error| match error {
             DatabaseError::DatabaseAlreadyOpen => OpenError::InUse { path: path.clone() },
+            // Invalid data means a damaged file, and no failure of the disk.
             DatabaseError::Storage(redb::StorageError::Io(source))
                 if source.kind() != io::ErrorKind::InvalidData =>
             {

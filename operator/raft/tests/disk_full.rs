@@ -63,9 +63,9 @@ async fn fill_and_free(dir: PathBuf) {
         }
     };
     assert!(reason.contains("No space left"), "{reason}");
-    let told =
+    let fatal_error =
         tokio::task::spawn_blocking(move || failed.recv_timeout(Duration::from_secs(20))).await.unwrap();
-    assert!(told.unwrap().contains("No space left"));
+    assert!(fatal_error.unwrap().contains("No space left"));
     let last = raft.state().borrow().clone();
     assert!(last.epoch >= kept);
     raft.shutdown().await;
@@ -123,9 +123,9 @@ fn fill(ballast: &Path) {
 }
 
 async fn open(dir: &Path) -> (Raft, mpsc::Receiver<String>) {
-    let (tell, told) = mpsc::channel();
-    let raft = Raft::open(dir, Options::new(move |reason| drop(tell.send(reason)))).await.unwrap();
-    (raft, told)
+    let (sender, fatal_errors) = mpsc::channel();
+    let raft = Raft::open(dir, Options::new(move |reason| drop(sender.send(reason)))).await.unwrap();
+    (raft, fatal_errors)
 }
 
 fn plan(text: &str) -> Command {

@@ -9,8 +9,8 @@ pub const FORMAT: u32 = 1;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("its format is {found}, but this release reads {FORMAT}")]
-    Later { found: u32 },
+    #[error("its format is {actual}, but this release reads {FORMAT}")]
+    Later { actual: u32 },
     #[error(transparent)]
     Redb(Box<redb::Error>),
     #[error("cannot decode {key}: {source}")]

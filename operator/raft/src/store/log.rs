@@ -136,7 +136,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 }
 
-/// `BTreeMap::range` panics on a range that ends before it starts.
+/// Whether the range has no index. `BTreeMap::range` panics on a range that ends before it starts.
 fn is_empty(bounds: &(std::ops::Bound<u64>, std::ops::Bound<u64>)) -> bool {
     use std::ops::Bound::{Excluded, Included, Unbounded};
     match *bounds {

@@ -11,7 +11,7 @@ use super::codec::{self, Error};
 use crate::state::{Plan, State};
 use crate::{BlobCache, ClassKey, Step};
 
-/// Version 1 has no prefix and begins with an incarnation, which is never 0.
+/// The prefix of a version 2 snapshot. Version 1 has no prefix and begins with an incarnation, which is never 0.
 const VERSION: [u8; 2] = [0, 2];
 
 pub fn encode(state: &State) -> Vec<u8> {
@@ -37,8 +37,8 @@ struct Version1 {
 }
 
 impl From<Version1> for State {
-    fn from(first: Version1) -> State {
-        let Version1 { epoch, classes, node_class, rings, blobs } = first;
+    fn from(snapshot: Version1) -> State {
+        let Version1 { epoch, classes, node_class, rings, blobs } = snapshot;
         let plan = |(hash, bytes)| Plan { hash, bytes, sets: Vec::new() };
         State {
             epoch,

@@ -96,8 +96,8 @@ pub fn append(txn: &WriteTransaction, entries: &[(u64, Vec<u8>)]) -> Result<(), 
     Ok(())
 }
 
-pub fn truncate(txn: &WriteTransaction, since: u64) -> Result<(), Error> {
-    txn.open_table(LOG)?.retain_in(since.., |_, _| false)?;
+pub fn truncate(txn: &WriteTransaction, first_removed: u64) -> Result<(), Error> {
+    txn.open_table(LOG)?.retain_in(first_removed.., |_, _| false)?;
     Ok(())
 }
 
@@ -126,8 +126,8 @@ pub fn put_machine<'k>(
         let plans = |state: &State| -> BTreeMap<String, Bytes> {
             state.classes.iter().map(|(key, plan)| (key.0.clone(), plan.bytes.clone())).collect()
         };
-        put_strings(txn, CLASSES, &plans(before), &plans(state))?;
-        put_strings(txn, CLASS_SETS, &class_sets(before), &class_sets(state))?;
+        put_changed_rows(txn, CLASSES, &plans(before), &plans(state))?;
+        put_changed_rows(txn, CLASS_SETS, &class_sets(before), &class_sets(state))?;
     }
     let mut blobs = blobs.into_iter().peekable();
     if blobs.peek().is_some() {
@@ -143,7 +143,7 @@ pub fn put_machine<'k>(
         let sets = |state: &State| -> BTreeMap<String, Bytes> {
             state.sets.iter().map(|(name, set)| (name.clone(), set.bytes.clone())).collect()
         };
-        put_strings(txn, SETS, &sets(before), &sets(state))?;
+        put_changed_rows(txn, SETS, &sets(before), &sets(state))?;
     }
     if !Arc::ptr_eq(&before.node_class, &state.node_class) {
         put_nodes(txn, &before.node_class, &state.node_class)?;
@@ -178,7 +178,7 @@ pub fn install_received(db: &Database, loaded: &Loaded) -> Result<bool, Error> {
         return Ok(false);
     };
     let txn = db.begin_write()?;
-    // The log conflicts with the snapshot here, so none of its later entries were committed either.
+    // The log conflicts with the snapshot here, so none of its later entries were committed either. Remove all entries.
     if loaded.log.entries.get(&last.index).is_some_and(|entry| entry.log_id != last) {
         truncate(&txn, 0)?;
     }
@@ -191,6 +191,7 @@ pub fn install_received(db: &Database, loaded: &Loaded) -> Result<bool, Error> {
 /// Appends two entries that make this replica the only member and raise the incarnation. Returns the new identity.
 pub fn stand_alone(db: &Database, former: &Identity, own_address: &str) -> Result<Identity, Error> {
     let Loaded { identity, log, machine, .. } = load(db, Some(former))?;
+    // An earlier call has already created the new cluster.
     if identity != *former {
         return Ok(identity);
     }
@@ -252,7 +253,7 @@ fn identify(db: &Database, expected: Option<&Identity>) -> Result<Identity, Erro
             let format = meta.get("format")?.map(|value| value.value().to_vec());
             let format = decode_or(format, "format", FORMAT)?;
             if format > FORMAT {
-                return Err(Error::Later { found: format });
+                return Err(Error::Later { actual: format });
             }
             let stored = meta.get("identity")?.map(|value| value.value().to_vec());
             return decode("identity", &stored.unwrap_or_default());
@@ -264,6 +265,7 @@ fn identify(db: &Database, expected: Option<&Identity>) -> Result<Identity, Erro
     let txn = db.begin_write()?;
     put(&txn, "format", &FORMAT)?;
     put(&txn, "identity", &identity)?;
+    // Opening a table for writing creates it.
     txn.open_table(LOG)?;
     txn.open_table(CLASSES)?;
     txn.open_table(NODES)?;
@@ -281,7 +283,8 @@ fn put<T: Serialize>(txn: &WriteTransaction, key: &str, value: &T) -> Result<(),
     Ok(())
 }
 
-fn put_strings(
+/// Changes a table that holds `before` so that it holds `after`.
+fn put_changed_rows(
     txn: &WriteTransaction,
     definition: TableDefinition<&str, &[u8]>,
     before: &BTreeMap<String, Bytes>,

@@ -96,7 +96,8 @@ pub fn start(db: Database) -> (Writer, Stop) {
             if matches!(first, (Op::Apply { .. }, _)) {
                 thread::sleep(APPLY_DELAY);
             }
-            if !write(&mut store, &mut jobs, first) {
+            let keeps_running = write_group(&mut store, &mut jobs, first);
+            if !keeps_running {
                 return;
             }
         }
@@ -114,7 +115,8 @@ pub fn start_simulated(db: Database, disk: super::disk::Disk) -> (Writer, Stop) 
         let mut store = Some(db);
         while let Some(first) = jobs.recv().await {
             tokio::time::sleep(disk.delay()).await;
-            if !write(&mut store, &mut jobs, first) {
+            let keeps_running = write_group(&mut store, &mut jobs, first);
+            if !keeps_running {
                 return;
             }
         }
@@ -125,24 +127,31 @@ pub fn start_simulated(db: Database, disk: super::disk::Disk) -> (Writer, Stop) 
 }
 
 /// Group commit: all queued operations share one fsync. Returns false when the writer must stop.
-fn write(store: &mut Option<Database>, jobs: &mut UnboundedReceiver<(Op, Done)>, first: (Op, Done)) -> bool {
+fn write_group(
+    store: &mut Option<Database>,
+    jobs: &mut UnboundedReceiver<(Op, Done)>,
+    first: (Op, Done),
+) -> bool {
     let mut group = vec![first];
     group.extend(std::iter::from_fn(|| jobs.try_recv().ok()).take(MAX_GROUP_OPS - 1));
-    let stop = group.iter().position(|(op, _)| matches!(op, Op::Stop));
-    let after_stop = stop.map(|at| group.split_off(at)).unwrap_or_default();
+    let stop_position = group.iter().position(|(op, _)| matches!(op, Op::Stop));
+    let after_stop = match stop_position {
+        Some(position) => group.split_off(position),
+        None => Vec::new(),
+    };
     // After a failure, the file may lack data that later changes depend on, so nothing more is written.
-    let written = match store {
+    let result = match store {
         Some(db) => commit(db, &group).map_err(io::Error::other),
         None => Err(stopped()),
     };
-    if written.is_err() {
+    if result.is_err() {
         *store = None;
     }
     for (_, done) in group {
-        done.notify(written.as_ref().copied());
+        done.notify(result.as_ref().copied());
     }
 
-    if stop.is_none() {
+    if stop_position.is_none() {
         return true;
     }
     *store = None;
@@ -161,7 +170,7 @@ fn commit(db: &Database, group: &[(Op, Done)]) -> Result<(), Error> {
         match op {
             Op::Vote(vote) => tables::put_vote(&txn, vote)?,
             Op::Append(entries) => tables::append(&txn, entries)?,
-            Op::Truncate(since) => tables::truncate(&txn, *since)?,
+            Op::Truncate(first_removed) => tables::truncate(&txn, *first_removed)?,
             Op::Purge(upto) => tables::purge(&txn, *upto)?,
             Op::Apply { before, after, blobs } => tables::put_machine(&txn, before, after, blobs)?,
             Op::Snapshot(snapshot) => tables::put_snapshot(&txn, snapshot)?,

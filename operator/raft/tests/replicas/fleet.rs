@@ -146,12 +146,12 @@ impl Net {
 
 impl Transport for Wire {
     fn call(&self, address: &str, request: Bytes) -> BoxFuture<'static, Result<Bytes, Unreachable>> {
-        let found = self.net.wires(|wires| {
+        let route = self.net.wires(|wires| {
             let is_cut = wires.cut.contains(address) || wires.cut.contains(&self.own);
             (wires.there.get(address).cloned().filter(|_| !is_cut), wires.delay)
         });
         async move {
-            let (Some(there), delay) = found else { return Err(Unreachable("nobody is there".to_owned())) };
+            let (Some(there), delay) = route else { return Err(Unreachable("nobody is there".to_owned())) };
             sleep(delay).await;
             match there {
                 Some(raft) => Ok(raft.answer(&request).await),
