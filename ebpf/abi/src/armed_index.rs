@@ -79,12 +79,14 @@ pub mod step {
 /// Maps each of the 64 single bits to another number below 64, by a de Bruijn sequence.
 #[inline(always)]
 pub const fn position(bit: u64) -> usize {
+    // The highest six bits of the product differ for each bit.
     (bit.wrapping_mul(0x03f7_9d71_b4cb_0a89) >> 58) as usize
 }
 
 /// Returns the number of an IPv4 /16, or a hash of an IPv6 /32. `start` has the first 32 bits of the address.
 #[inline(always)]
 pub const fn network(is_v6: bool, start: u32) -> u16 {
+    // IPv4 uses the first 16 bits. IPv6 uses the XOR of the first 16 bits and the next 16.
     let folded_in = if is_v6 { start } else { 0 };
     (start >> 16 ^ folded_in) as u16
 }

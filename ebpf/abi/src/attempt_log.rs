@@ -22,12 +22,21 @@ impl LogEntry {
     pub const SENDER: u32 = 0xfffc_0000;
     pub const FLOW: u32 = 0x0003_fc00;
     const TIME_AND_PHASE: u32 = 0x3ff;
+    const FLOW_SHIFT: u32 = 10;
+    const TIME_SHIFT: u32 = 2;
+    /// The bits of the time, after the shift.
+    const TIME_MASK: u32 = 0xff;
+    const PHASE: u32 = 3;
 
     #[inline(always)]
     pub const fn of(retry: Retry) -> LogEntry {
-        // This scales the flow from 16 bits to 8. A tag without a flow becomes 0, and hardly any other does.
+        // This scales the flow from 16 bits to 8. The flow 0 stays 0, and hardly any other flow becomes 0.
         let flow = (((retry.tag() & Retry::FLOW) + 256) * 255) >> 16;
-        LogEntry(retry.tag() & LogEntry::SENDER | flow << 10 | retry.0 as u32 & LogEntry::TIME_AND_PHASE)
+        LogEntry(
+            retry.tag() & LogEntry::SENDER
+                | flow << LogEntry::FLOW_SHIFT
+                | retry.0 as u32 & LogEntry::TIME_AND_PHASE,
+        )
     }
 
     /// Expands an entry that has the sender of `tag`.
@@ -35,11 +44,12 @@ impl LogEntry {
     pub const fn to_retry(self, tag: u32, now: u32) -> Retry {
         let is_other_flow = (self.0 ^ LogEntry::of(Retry::first(tag, 0)).0) & LogEntry::FLOW != 0;
         // Multiplying by 257 repeats the byte. That restores the flows 0 and 0xffff, which count denials.
-        let tag_of_other_flow = tag & !Retry::FLOW | (((self.0 & LogEntry::FLOW) >> 10) * 257);
+        let tag_of_other_flow =
+            tag & !Retry::FLOW | (((self.0 & LogEntry::FLOW) >> LogEntry::FLOW_SHIFT) * 257);
         let stored_tag = if is_other_flow { tag_of_other_flow } else { tag };
 
-        let age = now.wrapping_sub(self.0 >> 2) & 0xff;
-        let phase = self.0 & 3;
+        let age = now.wrapping_sub(self.0 >> LogEntry::TIME_SHIFT) & LogEntry::TIME_MASK;
+        let phase = self.0 & LogEntry::PHASE;
         Retry::new(stored_tag, now.wrapping_sub(age), phase)
     }
 }

@@ -42,6 +42,7 @@ pub struct ImageHeader {
 impl ImageHeader {
     /// Returns the number of an address's bit in [`ImageHeader::vip_filter`]. `end` has its last four bytes, the last one highest.
     pub const fn filter_bit(end: u32) -> u32 {
+        // This is a Fibonacci hash of 11 bits, because the filter has 2,048 bits.
         end.wrapping_mul(0x9e37_79b1) >> 21
     }
 
@@ -69,6 +70,7 @@ impl AddressTable {
     pub fn positions(&self, [high, low]: [u64; 2]) -> [u32; 2] {
         let folded = high.wrapping_mul(self.seed).rotate_left(32) ^ low;
         let hash = (folded ^ folded >> 32).wrapping_mul(self.seed);
+        // Each position comes from its own 20 bits of the hash.
         [(hash >> 44) as u32 & self.mask, (hash >> 24) as u32 & self.mask]
     }
 }
@@ -103,7 +105,7 @@ pub mod role {
     pub const OWN: u32 = 16;
     /// A port that hashes only the client's address.
     pub const AFFINITY: u32 = 32;
-    /// A port with a backend that may hold connections and cannot be asked.
+    /// A port at which a search for a flow cannot be complete, because a backend may hold connections and cannot be asked.
     pub const INCOMPLETE: u32 = 64;
 }
 
@@ -133,7 +135,9 @@ pub struct Service {
     pub holders: u32,
 }
 
-/// One slot of a ring.
+/// One slot of a ring. It is **unsettled** while other backends than its first target may still have flows in it.
+///
+/// The low 16 bits hold the first target, the next 15 bits the [position](Slot::position), and the highest bit a flag.
 #[repr(transparent)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "user", derive(bytemuck::Pod, bytemuck::Zeroable))]

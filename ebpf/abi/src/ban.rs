@@ -46,7 +46,7 @@ pub struct BanGroup {
 }
 
 impl Ban {
-    /// A shorter time in the rule also shortens its running bans.
+    /// Returns the time at which the ban ends. A shorter time in the rule also shortens its running bans.
     #[inline(always)]
     pub fn end(&self, rule: BanRule) -> u64 {
         self.until.min(self.since + rule.seconds as u64 * SECOND)
@@ -57,7 +57,9 @@ impl Ban {
     /// A forger moves on to the next address, so its bans have no persistence. The newest of those goes first, which keeps older bans.
     #[inline(always)]
     pub fn retention(&self, now: u64) -> u64 {
+        // The shift divides by 2^20 ns, which is about a millisecond.
         let age_ms = (now.saturating_sub(self.since) >> 20) as u32;
+        // An ended ban ranks lowest. The others rank by their persistence, and then by their age.
         if self.until <= now { 0 } else { (self.persistence as u64 + 1) << 32 | age_ms as u64 }
     }
 }

@@ -36,11 +36,14 @@ pub mod kind {
     pub const LATER: u32 = 3;
     /// Later fragment at offset 1 (8 bytes), which could overwrite the header.
     pub const LATER_TINY: u32 = 4;
-    pub const KINDS: u32 = 3 * 5 * 2;
+    const FAMILIES: u32 = 3;
+    const FRAGMENTS: u32 = 5;
+    /// Each combination is either well-formed or malformed.
+    pub const KINDS: u32 = FAMILIES * FRAGMENTS * 2;
 
     #[inline(always)]
     pub const fn of(family: u32, fragment: u32, malformed: bool) -> u32 {
-        (family * 5 + fragment) * 2 + malformed as u32
+        (family * FRAGMENTS + fragment) * 2 + malformed as u32
     }
 }
 

@@ -72,8 +72,8 @@ impl Budget {
 #[repr(C)]
 #[derive(Clone, Copy, Debug)]
 pub struct TrustedSource {
-    /// A hash of the address in the high half. The low half has the second of the answer, above a bit that is set once the source has
-    /// also repeated its SYN. A handshake sets both.
+    /// The high half has a hash of the address. Bits 1 to 31 have the time of the answer, in seconds. Bit 0 is set once the source has
+    /// also repeated its SYN. A completed handshake sets both the time and bit 0.
     pub identity: u64,
     /// The SYNs that it may still send. Releases up to 0.6.0 keep a time in this field and the next, so any value is valid.
     pub allowance: u32,

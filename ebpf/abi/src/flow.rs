@@ -47,6 +47,8 @@ const TIME_MASK: u64 = (1 << TIME_BITS) - 1;
 const STATE_MASK: u64 = 7;
 /// Another CPU may have written an entry after the reader read its clock.
 const CLOCK_SLACK: u64 = 2;
+/// A time that is at most this many seconds ahead counts as a later time, and not as one that has wrapped around.
+const MAX_SECONDS_AHEAD: u64 = 64;
 
 /// The states of a flow, by the packets that the node has sent on it.
 pub mod flow_state {
@@ -93,6 +95,7 @@ pub const REJECTION_REPLACES: u64 = 2 * RANK;
 
 /// Flags in the last argument of the program's function `is_wanted_flow`. The low eight bits hold the protocol.
 pub mod flow_request {
+    pub const PROTOCOL_MASK: u32 = 0xff;
     /// The TCP flags begin at this bit.
     pub const TCP_FLAGS_SHIFT: u32 = 8;
     pub const SYN: u32 = 0x02 << TCP_FLAGS_SHIFT;
@@ -188,6 +191,7 @@ impl FlowEntry {
     /// Returns the seconds until the entry expires.
     #[inline(always)]
     const fn remaining(self, now: u64) -> u64 {
+        // The shift and the mask take the state's four bits from `LIFETIMES`.
         let lifetime: u64 = 1 << (LIFETIMES >> (4 * self.state()) & 15);
         lifetime.saturating_sub(self.age(now))
     }
@@ -204,7 +208,9 @@ impl FlowEntry {
         if self.remaining(now) == 0 { EMPTY } else { self.state() }
     }
 
-    /// Whether the node wants an incoming packet of this flow. `request` has [`flow_request`] flags. A repeated SYN proves nothing.
+    /// Whether the node wants an incoming packet of this flow. `request` has [`flow_request`] flags.
+    ///
+    /// A packet with the SYN flag needs more than the node's SYN-ACK, because a forged source can repeat its SYN.
     #[inline(always)]
     pub const fn wants(self, request: u32, now: u64) -> bool {
         // The divisions move single flags to the lowest bit, which avoids branches. `FORWARDED` is one below `ACKNOWLEDGED`.
@@ -238,8 +244,8 @@ impl FlowEntry {
         self.state_at(now) >= SENT && (is_old || self.0 & ONE_SIDED != 0)
     }
 
-    /// Returns a renewed entry if this one, which has not expired, would do so soon. A stream that the node has requested with one
-    /// datagram thus stays wanted while it lasts.
+    /// Returns the entry with the current time if it would expire soon. It must not have expired yet. A stream that the node has
+    /// requested with one datagram thus stays wanted while it lasts.
     #[inline(always)]
     pub const fn renewed(self, now: u64) -> Option<FlowEntry> {
         if self.remaining(now) >= RENEW_BELOW_SECONDS {
@@ -262,6 +268,7 @@ impl FlowEntry {
             (CONNECTED, REJECTED) | (CLOSING, CONNECTED) => packet.with_state(CLOSING),
             // Forged packets can provoke rejections, so a rejection does not end a flow.
             (SENT | CONVERSING | CLOSING, REJECTED) => self,
+            // The node's own packets say more about a flow than a forwarded packet does.
             (REJECTED | ACKNOWLEDGED.., FORWARDED) => self,
             (CONVERSING, SENT) => packet.with_state(CONVERSING),
             (SENT, SENT) if self.time() != packet.time() => packet.with_state(CONVERSING),
@@ -350,7 +357,7 @@ impl SampledFlow {
     /// Returns the seconds from this time of the table until the packet's arrival, or 0 if the time is later.
     pub const fn seconds_since(self, time: u64) -> u64 {
         let seconds = (self.0 >> KEY_BITS).wrapping_sub(time) & TIME_MASK;
-        if seconds > TIME_MASK - 64 { 0 } else { seconds }
+        if seconds > TIME_MASK - MAX_SECONDS_AHEAD { 0 } else { seconds }
     }
 
     pub const fn was_wanted(self) -> bool {

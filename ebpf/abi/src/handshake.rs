@@ -22,6 +22,7 @@ const PROTECTED_TICKS: u16 = 8;
 /// A SYN counts for 4.3 s, because TCP repeats a SYN-ACK after 1 and 3 s. By then another backend may have answered the client.
 const SYN_TICKS: u16 = 32;
 
+/// Returns the number of the key's group.
 #[inline(always)]
 pub const fn index(key: u64) -> u32 {
     ((key & INDEX) >> 32) as u32
@@ -59,6 +60,7 @@ pub const fn stamped(entry: u64, now: u16) -> u64 {
 /// Returns the entry of a connection whose client sends no sequence number after `end`.
 #[inline(always)]
 pub const fn closing(key: u64, end: u32) -> u64 {
+    // The high 16 bits of `end` go into the bits of the index. `admits` recovers them by another XOR with the key.
     (key | CLOSING) ^ ((end >> 16) as u64) << 32
 }
 
@@ -75,6 +77,7 @@ pub const fn admits(entry: u64, key: u64, sequence: u32) -> bool {
     last_block == 0 || last_block.wrapping_sub((sequence >> 16) as u16) <= REPEATED_BLOCKS
 }
 
+/// Returns the ticks since the last use of the entry.
 #[inline(always)]
 const fn age(entry: u64, now: u16) -> u16 {
     now.wrapping_sub((entry >> 1) as u16)

@@ -4,11 +4,11 @@
 //! [`Config::wide_words`](crate::Config::wide_words) words hold the **wide** entries, in order. An entry is
 //! wide if it matches on no address, protocol or port (defaults, malformed packets, ICMP …), or if no tree
 //! can separate it from the others. The remaining words hold **columns**. A column is one distinct
-//! combination of the other fields (TCP flags, fragment kind …) among a filter's narrow entries. `BITS` maps
-//! each bit to its entry and filter, so that interface masks still work. Rows are looked up as in a small
+//! combination of the other fields (TCP flags, fragment kind …) among a filter's **narrow** entries, which are all that are not wide.
+//! `BITS` maps each bit to its entry and filter, so that interface masks still work. Rows are looked up as in a small
 //! plan.
 //!
-//! *Records.* A **narrow** entry has one [`Record`] for each combination of its addresses, protocols and
+//! *Records.* A narrow entry has one [`Record`] for each combination of its addresses, protocols and
 //! ports. A record matches if each of its intervals contains the packet's value and its column's bit is set.
 //!
 //! *Trees.* Each family has up to [`TREES`] trees. A record's most selective field chooses its tree, because
@@ -179,7 +179,7 @@ pub struct Bit {
     pub filter: u16,
 }
 
-/// [`Bit::entry`] of a column, and of a bit between the wide entries and the columns.
+/// Stands for no entry. It is the [`Bit::entry`] of a column, and of a bit between the wide entries and the columns.
 pub const NO_ENTRY: u16 = u16::MAX;
 /// [`Bit::filter`] of a bit between the wide entries and the columns.
 pub const NO_FILTER: u16 = u16::MAX;

@@ -60,8 +60,9 @@ impl Usage {
     #[inline(always)]
     #[must_use]
     pub const fn plus(self, cost: u32) -> Usage {
-        // The level of no usage stands for 2^19 ns. That is never 0, and the `| 1` shows it to the compiler.
+        // `amount` is the usage in nanoseconds of the capacity. It is at least 2^19, and the `| 1` shows the compiler that it is not 0.
         let amount = exp2(self.level) >> DOUBLINGS | 1;
+        // `growth` is the factor 1 + cost / amount, with 31 fractional bits. Adding its logarithm multiplies the usage by it.
         let growth = HALF_LIFE + ((cost as u64) << HALF_LIFE_SHIFT) / amount;
         Usage::capped(self.level + log2(growth))
     }
@@ -99,13 +100,13 @@ impl Usage {
     }
 }
 
-/// This function and the next use numbers with 31 fractional bits, and interpolate linearly between the powers of two.
+/// Approximates 2^`exponent`, by a straight line between the powers of two. Both numbers have 31 fractional bits.
 #[inline(always)]
 const fn exp2(exponent: u64) -> u64 {
     (HALF_LIFE + exponent % HALF_LIFE) << (exponent / HALF_LIFE)
 }
 
-/// `number` must be at least 1.
+/// The inverse of [`exp2`]. `number` must stand for at least 1.
 #[inline(always)]
 const fn log2(number: u64) -> u64 {
     let whole = (u64::BITS - 1 - (number >> HALF_LIFE_SHIFT | 1).leading_zeros()) as u64;

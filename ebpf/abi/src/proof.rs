@@ -12,7 +12,8 @@ pub const DNS_HANDSHAKES: u32 = UDP_PORTS + (1 << 16);
 /// Hashes of the sources that got in by a retransmission, without an answer to their challenge.
 pub const WAITED: u32 = DNS_HANDSHAKES + 256;
 pub const WAITED_SLOTS: u32 = 1 << 12;
-/// How many of them have completed a handshake since any source answered a challenge. The next word has the time of the last.
+/// The number of [`WAITED`] sources that have completed a handshake since any source last answered a challenge. The next word has
+/// the time of the last such handshake.
 pub const UNANSWERED: u32 = WAITED + WAITED_SLOTS;
 /// Two token buckets for each service of a rule with `LISTED_SERVICES`.
 pub const SERVICES: u32 = UNANSWERED + 8;
@@ -70,9 +71,11 @@ impl Served {
     /// Returns the index of the first of the address's words. `peer` has the bits of its `FlowKey`.
     #[inline(always)]
     pub const fn index(peer: u64) -> u32 {
+        // The low 23 bits of the key form the tag, so the bits above them select the bucket.
         SERVED + (peer >> 23) as u32 % SERVED_BUCKETS * SERVED_WAYS
     }
 
+    /// Whether this is the entry of `peer`, and has not expired.
     #[inline(always)]
     pub const fn is_of(self, peer: u64, now: u64) -> bool {
         self.has_tag_of(peer) && self.idle(now) < Served::LIFETIME
@@ -87,10 +90,12 @@ impl Served {
     #[inline(always)]
     pub const fn is_older_than(self, time: u64) -> bool {
         let first = self.0 >> Served::FIRST_TIME_SHIFT;
+        // Times wrap around, so a difference in the lower half of their range counts as positive.
         time.wrapping_sub(first + 1) & Served::TIME < Served::TIME / 2
     }
 
-    /// Ranks the words of a bucket. A datagram to `peer` overwrites the highest.
+    /// Ranks the words of a bucket. A datagram to `peer` overwrites the highest: the peer's own word, or else a free one, or else a
+    /// young one, or else the one that has been idle for longest.
     #[inline(always)]
     pub const fn fitness(self, peer: u64, now: u64) -> u64 {
         match self.idle(now) {
@@ -105,6 +110,7 @@ impl Served {
     #[inline(always)]
     #[must_use]
     pub const fn after(self, peer: u64, now: u64) -> Served {
+        // Ages count from `now + 1`, so a new entry has the age 1.
         let age = if self.is_of(peer, now) { self.age(now) } else { 1 };
         let capped_age = if age < 2 * Served::MAX_FLOOD { age } else { 2 * Served::MAX_FLOOD };
         let first = (now + 1).wrapping_sub(capped_age);
@@ -122,6 +128,7 @@ impl Served {
         (now + 1).wrapping_sub(self.0) & Served::TIME
     }
 
+    /// Returns the time since the first datagram.
     #[inline(always)]
     const fn age(self, now: u64) -> u64 {
         (now + 1).wrapping_sub(self.0 >> Served::FIRST_TIME_SHIFT) & Served::TIME

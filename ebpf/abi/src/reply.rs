@@ -44,6 +44,7 @@ pub const fn key(ingress: u32, mac: u64) -> u64 {
     mac << 16 | (ingress as u16 | 0x8000) as u64
 }
 
+/// Returns the row of the hash set that holds this key.
 #[inline(always)]
 pub const fn row(key: u64) -> u32 {
     ((key ^ key >> 32).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (u64::BITS - BUDGET_ROW.ilog2())) as u32

@@ -147,16 +147,19 @@ impl Retry {
         })
     }
 
-    /// Returns the [`flow_rank`] of an attempt, and the value to store. Here the phase counts the retries, up to three.
+    /// Returns the [`flow_rank`] of an attempt, and the value to store, if any. In this function, the phase is the number of retries
+    /// so far, up to three.
     #[inline(always)]
     pub const fn rank(self, tag: u32, now: u32) -> (u32, Option<Retry>) {
         let age = self.age(now);
         let retries = self.phase();
         let (rank, retries) = match retries {
             _ if self.is_unrelated(tag, now) => (flow_rank::FIRST, 0),
+            // A packet that comes too soon is no retry, so it leaves the stored attempt alone.
             0 if age < Retry::SOONEST => return (flow_rank::FIRST, None),
             _ if age < Retry::SOONEST => return (flow_rank::REPEAT, None),
             0 if self.tag() == tag && age <= Retry::PROMPT => (flow_rank::RETRY, 1),
+            // The sum is `REPEAT`, `THIRD` or `FOURTH`.
             0..=2 => (flow_rank::REPEAT + retries, retries + 1),
             _ => (flow_rank::REPEAT, retries),
         };
@@ -174,8 +177,8 @@ impl Retry {
         self.0 as u32 & Retry::PROTECTED != 0 && self.age(now) <= Retry::LATEST
     }
 
-    /// Ranks a slot for a packet, which takes the higher of its two: that of its sender, or else an unprotected one, or else the one
-    /// that has been idle for longer.
+    /// Rates this slot as the place for a packet with this tag. A packet has two slots, and takes the one with the higher result. That
+    /// is the slot of its own sender, or else an unprotected slot, or else the slot that has been idle for longer.
     #[inline(always)]
     pub const fn fitness(self, tag: u32, now: u32) -> u32 {
         (self.has_sender_of(tag) as u32) << 31 | (!self.is_protected(now) as u32) << 30 | self.age(now)
@@ -192,6 +195,7 @@ impl Retry {
         age > lifetime
     }
 
+    /// Returns the ticks since the attempt.
     #[inline(always)]
     const fn age(self, now: u32) -> u32 {
         let difference = (now << 2).wrapping_sub(self.0 as u32 & !3);

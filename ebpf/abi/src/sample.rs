@@ -43,6 +43,7 @@ impl SamplingRate {
         SamplingRate { one_in, drop_thinning: 0 }
     }
 
+    /// Returns the value for [`Sampling::threshold`]. Its lowest bits hold `drop_thinning`.
     pub const fn threshold(self) -> u64 {
         match u64::MAX.checked_div(self.one_in as u64) {
             Some(threshold) => {

@@ -12,6 +12,7 @@ pub const END: u64 = u64::MAX >> 1;
 /// The list's span is at most this power of two.
 pub const MAX_BITS: u32 = 13;
 
+/// The first element of the list. It packs the span (32 bits), the count (16 bits) and this node's target (16 bits), from the highest bit.
 #[derive(Clone, Copy)]
 pub struct Header(pub u64);
 

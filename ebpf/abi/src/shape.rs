@@ -92,6 +92,7 @@ impl Shape {
         self.transport == Transport::Tcp
     }
 
+    /// Whether the shape is a fragment other than the first.
     pub fn is_later(self) -> bool {
         self.fragment == Fragment::Later
     }
@@ -218,6 +219,7 @@ impl Field {
         Field { offset, bytes }
     }
 
+    /// Returns the highest value that the field can hold.
     pub fn max(self) -> u128 {
         u128::MAX >> (128 - 8 * self.bytes)
     }

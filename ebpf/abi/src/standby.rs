@@ -114,10 +114,12 @@ pub mod packet_class {
 
     #[inline(always)]
     pub const fn of_tcp(flags: u32) -> u8 {
-        // The bits are SYN, RST and ACK.
-        match flags & 0x16 {
-            0x02 => SYN,
-            0x12 => SYN_ACK,
+        const FLAG_SYN: u32 = 0x02;
+        const FLAGS_SYN_ACK: u32 = 0x12;
+        const FLAGS_SYN_RST_ACK: u32 = 0x16;
+        match flags & FLAGS_SYN_RST_ACK {
+            FLAG_SYN => SYN,
+            FLAGS_SYN_ACK => SYN_ACK,
             _ => SEGMENT,
         }
     }
@@ -155,6 +157,7 @@ impl Exemption {
     /// Returns the field `rule` of a key that adds its address and this port to a rule's list, instead of exempting the address.
     #[inline(always)]
     pub const fn listed(rule: u32, port: u16) -> u32 {
+        // No rule's number has the bit `MAX_ARMED`, so that bit tells a listed key from an exemption.
         (port as u32) << 16 | MAX_ARMED as u32 | rule
     }
 }

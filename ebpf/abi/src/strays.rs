@@ -5,11 +5,11 @@
 
 /// The number of groups, and of bits in a pong.
 pub const GROUPS: usize = 64;
-/// Deadlines are in units of 2^30 ns on the monotonic clock.
+/// All times and lifetimes in this module are in ticks of 2^30 ns (1.07 s) of the monotonic clock.
 pub const TIME_SHIFT: u32 = 30;
-/// A TCP connection may be idle for this many seconds, which exceeds TCP's default keepalive interval.
+/// A TCP connection may be idle for this many ticks, which exceeds TCP's default keepalive interval.
 pub const TCP_LIFETIME: u32 = 8_192;
-/// Conntrack forgets a UDP session after 120 s.
+/// A UDP session may be idle for this many ticks, which exceeds the 120 s after which conntrack forgets it.
 pub const UDP_LIFETIME: u32 = 128;
 /// The size of a ping's payload, which the pong fills with [`encode`].
 pub const PAYLOAD: usize = 16;
@@ -19,14 +19,16 @@ pub type Deadlines = [u32; GROUPS];
 /// Returns the group of a VIP's TCP or UDP ports. `vip` has the halves of the address in host order.
 #[inline(always)]
 pub const fn group([high, low]: [u64; 2], is_udp: bool) -> usize {
-    // Consecutive addresses get different groups.
+    // The XOR of both halves lets the prefix of an IPv6 address count too.
     let folded = high ^ low;
+    // The shifts combine the last byte with the second last and the fifth last. Addresses that count up in one of these bytes
+    // therefore spread over the groups.
     let pair = (folded ^ folded >> 8 ^ folded >> 32) as usize % (GROUPS / 2);
     // TCP has the even group of the pair, and UDP the odd one.
     pair * 2 + is_udp as usize
 }
 
-/// Returns a group's deadline after a packet of a stray.
+/// Returns a group's deadline after a packet of a stray. Both `now` and the result are in ticks.
 #[inline(always)]
 pub const fn deadline(now: u32, is_udp: bool) -> u32 {
     let lifetime = if is_udp { UDP_LIFETIME } else { TCP_LIFETIME };
@@ -36,6 +38,7 @@ pub const fn deadline(now: u32, is_udp: bool) -> u32 {
 /// Returns 1 if the deadline has not passed. It has no branch for the verifier to walk.
 #[inline(always)]
 pub const fn is_running(deadline: u32, now: u32) -> u64 {
+    // This is the sign bit of the difference.
     (now as u64).wrapping_sub(deadline as u64) >> 63
 }
 

@@ -32,11 +32,13 @@ pub mod signal {
 
     #[inline(always)]
     pub const fn is_signal(value: u32) -> bool {
+        // `ASK`, `RETURNED`, `PING` and `PONG` differ only in their lowest two bits.
         value & !3 == ASK || value == QUIET
     }
 
-    /// Returns the TTL of an outer IPv4 header. It repeats the drain signals, because a host that merges packets and splits them again
-    /// counts the identification up. Release 0.3.0 reads only the identification.
+    /// Returns the TTL of an outer IPv4 header. The TTL carries [`ASK`], [`RETURNED`] and [`QUIET`] a second time, because a host that
+    /// merges packets and splits them again changes the identification. [`STRAY`] lowers the TTL by 32.
+    /// Release 0.3.0 reads only the identification.
     #[inline(always)]
     pub const fn time_to_live(signal: u32) -> u32 {
         let full = match without_flag(signal) {
@@ -59,6 +61,7 @@ pub mod signal {
     /// Returns [`STRAY`] if the outer TTL or hop limit has that flag, after fewer than 31 hops. Otherwise it returns 0.
     #[inline(always)]
     pub const fn flag_of(time_to_live: u32) -> u32 {
+        // With the flag, `ASK` starts at 223 and `QUIET` at 96.
         if matches!(time_to_live, 193..=223 | 65..=96) { STRAY } else { 0 }
     }
 
@@ -67,7 +70,7 @@ pub mod signal {
         signal & !STRAY
     }
 
-    /// Returns the field that holds the signal of an outer IPv4 header, after fewer than 63 hops.
+    /// Returns the signal that the TTL of an outer IPv4 header carries after fewer than 63 hops, or else the identification field.
     #[inline(always)]
     pub const fn of_ipv4(identification: u32, time_to_live: u32) -> u32 {
         match time_to_live {
