@@ -47,7 +47,7 @@ pub extern "C" fn balance(context: *mut xdp_md, packet: *mut Packet) -> u64 {
     choose(context, packet).unwrap_or(Choice::NONE).0
 }
 
-/// Returns `None` for a packet that goes on to this node.
+/// Chooses the backend of a packet, and sends the packet there. Returns `None` for a packet that goes on to this node.
 #[inline(always)]
 fn choose(context: *mut xdp_md, packet: &mut Packet) -> Option<Choice> {
     let image = Image::current()?;
@@ -110,7 +110,7 @@ fn handle_without_flow(context: *mut xdp_md, packet: &Packet, vip: &AddressEntry
     }
 
     // The stack can reassemble a later fragment only if the first fragment was allowed.
-    if is_for_stack && packet.is_later() {
+    if is_for_stack && packet.is_later_fragment() {
         return None;
     }
     Some(count_without_backend(packet, vip.slot, XDP_DROP))
@@ -126,6 +126,7 @@ fn handle_as_backend(context: *mut xdp_md, packet: &Packet, service: &Service) -
 
     let entropy = Flow::of(packet).ring_hash(service) as u32;
     let verdict = encapsulate(context, packet, scratch::tunnel_sender()?, entropy, signal::RETURNED);
+    // The counter `Next` records a packet that was returned to its balancer.
     let (verdict, counted) =
         if verdict == XDP_TX { (XDP_TX, Counted::Next) } else { (XDP_DROP, Counted::Drop) };
     count(packet, service.slot as u32, counted);
@@ -149,6 +150,7 @@ fn forward(
     if target.hop.state != HopState::Resolved as u8 {
         return refuse(packet, Stat::NoNextHop);
     }
+    // A packet that came out of a tunnel has already had its hop counted.
     if packet.hop_limit <= 1 && packet.decapsulated == 0 {
         return refuse(packet, Stat::HopLimitExceeded);
     }
@@ -159,6 +161,7 @@ fn forward(
         && identify::follows_oversize(context, packet, is_oversize as u32) != 0;
     if is_oversize || follows_oversize_fragment {
         let verdict = oversize::handle_oversize(context, packet, target, entropy, signal);
+        // The agent fragments this packet and sends it on.
         if verdict == XDP_PASS {
             return (verdict, Counted::Pass);
         }

@@ -22,11 +22,13 @@ pub fn computed(number: u64) -> u64 {
     number
 }
 
-/// Makes the verifier forget a byte's range, so that it walks the following code once for all ranges. It does not track a value at
-/// an odd address of the stack.
+/// Makes the verifier forget a byte's range, so that it walks the following code once for all ranges. The byte takes a detour
+/// through an odd address of the stack, where the verifier tracks no values.
 #[inline(always)]
 pub fn untracked(byte: u8) -> u8 {
+    // A `u16` lies at an even address, so its second byte lies at an odd one.
     let mut buffer = 0u16;
+    // The barrier hides the address. The compiler could otherwise shrink the buffer to the one byte in use, and place that anywhere.
     let address = computed((&raw mut buffer) as u64) as *mut u8;
     // SAFETY: the second byte of the local.
     unsafe {
@@ -47,8 +49,9 @@ pub unsafe fn prefetch<T>(address: *const T) {
     unsafe { (&raw mut sink).write_volatile(address.cast::<u8>().read_volatile()) };
 }
 
-/// Counts up to a bound that only the verifier knows, so that the compiler does not unroll the loop.
+/// Returns `0..count`, and hides `count` from the compiler, so that it cannot unroll a loop over the range. The verifier still sees
+/// the constant, and can prove that the loop ends.
 #[inline(always)]
-pub fn rolled(count: u32) -> core::ops::Range<u64> {
+pub fn range_without_unrolling(count: u32) -> core::ops::Range<u64> {
     0..opaque(count as u64)
 }

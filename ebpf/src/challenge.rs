@@ -4,7 +4,7 @@
 //! sources that answer. `truncation` does the same for DNS queries. The fast path and the pipeline both run this code.
 
 pub mod answer;
-mod permit;
+pub mod permit;
 pub mod reply;
 pub mod segment;
 pub mod syn;

@@ -20,7 +20,7 @@ use core::mem::MaybeUninit;
 use sluice_abi::{Counted, Entry, EntryAction, Feature, entry_flags};
 
 use crate::branchless::lowest;
-use crate::constants::{enabled, established_entry, mask, words};
+use crate::constants::{NO_ESTABLISHED_ENTRY, enabled, established_entry, mask, words};
 use crate::count::count;
 use crate::established::is_exempt_from;
 use crate::frame::Context;
@@ -35,9 +35,11 @@ pub use tree::classify_among_many;
 
 const PASS: u64 = 1;
 const DROP: u64 = 2;
-/// [`pass_exempt`] replaces this verdict.
+/// An earlier `allowEstablished` exempts the packet from the entry that matched. [`pass_exempt`] replaces this verdict.
 const EXEMPT: u64 = 3;
 const NO_ENTRY: u64 = u16::MAX as u64;
+/// The bits of a decision that hold the verdict.
+const VERDICT_MASK: u64 = 0xffff;
 
 /// Returns a decision: one word with the verdict, the deciding entry and the first audited entry, in 16 bits each. [`drops`],
 /// [`decided_by`] and [`audited`] read them.
@@ -61,7 +63,7 @@ pub extern "C" fn classify(context: *mut Context, packet: *mut Packet) -> u64 {
         checks::begin(packet);
         return non_terminal::decide(context, packet, rows);
     }
-    match first(rows) {
+    match first_match(rows) {
         Some(index) => decide(packet, index),
         None => no_decision(),
     }
@@ -87,6 +89,7 @@ pub extern "C" fn classify_by_words(packet: *mut Packet) -> u64 {
 /// Maximum row length in words for [`classify_by_words`].
 const MAX_REGISTER_WORDS: usize = 4;
 
+/// Returns the first matching entry of a plan whose rows have at most `COUNT` words.
 #[inline(always)]
 fn first_of<const COUNT: usize>(packet: &Packet) -> Option<u32> {
     let words = bitmaps::and::<COUNT>(packet)?;
@@ -102,7 +105,7 @@ pub fn has_few_words() -> bool {
 
 #[inline(always)]
 pub fn drops(decision: u64) -> bool {
-    decision & 0xffff == DROP
+    decision & VERDICT_MASK == DROP
 }
 
 /// Returns the entry that decided, or `u16::MAX`.
@@ -129,7 +132,7 @@ fn decision(verdict: u64, entry: u32, audited: u64) -> u64 {
 
 /// Returns the first entry whose bit is set in all rows.
 #[inline(always)]
-fn first(rows: &Rows) -> Option<u32> {
+fn first_match(rows: &Rows) -> Option<u32> {
     let words = words();
     let mut word = 0;
     while word < words {
@@ -163,7 +166,7 @@ fn conclude(packet: &Packet, slot: u32, decided: u64) -> u64 {
 /// Lets `allowEstablished` pass and count a packet that is exempt from the entry which it has reached.
 #[inline(always)]
 pub fn pass_exempt(packet: &Packet, decided: u64) -> u64 {
-    if established_entry() == u32::MAX || decided & 0xffff != EXEMPT {
+    if established_entry() == NO_ESTABLISHED_ENTRY || decided & VERDICT_MASK != EXEMPT {
         return decided;
     }
     count(packet, ENTRIES.get(established_entry()).slot.into(), Counted::Pass);
@@ -174,7 +177,7 @@ pub fn pass_exempt(packet: &Packet, decided: u64) -> u64 {
 #[inline(always)]
 fn effective_action(packet: &Packet, entry: &Entry) -> EntryAction {
     if entry.action == EntryAction::Drop as u8
-        || (entry.flags & entry_flags::DROP_LATER != 0 && packet.is_later())
+        || (entry.flags & entry_flags::DROP_LATER != 0 && packet.is_later_fragment())
     {
         EntryAction::Drop
     } else if entry.action == EntryAction::Pass as u8 {

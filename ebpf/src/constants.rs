@@ -200,7 +200,9 @@ pub fn sparing_entries() -> u32 {
     (unsafe { read_volatile(&raw const (*config()).sparing_entries) }) as u32
 }
 
-/// Returns the first entry of `allowEstablished`, or `u32::MAX` if there is none.
+pub const NO_ESTABLISHED_ENTRY: u32 = u32::MAX;
+
+/// Returns [`Config::established_entry`], or [`NO_ESTABLISHED_ENTRY`].
 #[inline(always)]
 pub fn established_entry() -> u32 {
     // SAFETY: `CONFIG` holds a `Config`.
@@ -275,6 +277,7 @@ pub fn may_test_connection() -> bool {
     enabled(Feature::Connections) || enabled(Feature::Standby)
 }
 
+/// Whether any rule may apply the retry test.
 #[inline(always)]
 pub fn tests_retries() -> bool {
     may_challenge() || enabled(Feature::Connections)

@@ -10,7 +10,7 @@ use crate::packet::Packet;
 
 #[inline(always)]
 pub fn count(packet: &Packet, slot: u32, counted: Counted) {
-    let base = if packet.staged != 0 { slots() * VERDICTS } else { 0 };
+    let base = if packet.test_run != 0 { slots() * VERDICTS } else { 0 };
     count_live(base + slot, counted, packet.length);
 }
 
@@ -49,7 +49,7 @@ pub fn count_live(slot: u32, counted: Counted, length: u32) {
 #[inline(always)]
 pub fn count_unmarked(packet: &Packet) {
     count_stat(packet, Stat::Unmarked);
-    if let Some(interface) = STATISTICS.get_ptr_mut(packet.staged * STATS + Stat::UnmarkedAt as u32) {
+    if let Some(interface) = STATISTICS.get_ptr_mut(packet.test_run * STATS + Stat::UnmarkedAt as u32) {
         // SAFETY: the element is this CPU's own while the program runs.
         unsafe { *interface = packet.ingress as u64 };
     }
@@ -57,7 +57,7 @@ pub fn count_unmarked(packet: &Packet) {
 
 #[inline(always)]
 pub fn count_stat(packet: &Packet, stat: Stat) {
-    increment(packet.staged * STATS + stat as u32);
+    increment(packet.test_run * STATS + stat as u32);
 }
 
 #[inline(always)]

@@ -17,7 +17,7 @@ use aya_ebpf::bindings::{
 use aya_ebpf::helpers::generated::{bpf_sk_lookup_udp, bpf_sk_release, bpf_skc_lookup_tcp};
 use sluice_abi::{Feature, kind};
 
-use crate::constants::{enabled, established_entry, is_egress};
+use crate::constants::{NO_ESTABLISHED_ENTRY, enabled, established_entry, is_egress};
 use crate::frame::{Context, Frame};
 use crate::packet::connection::ESTABLISHED;
 use crate::packet::{Packet, SPECIAL, protocol};
@@ -27,7 +27,7 @@ const NAMESPACE: u64 = BPF_F_CURRENT_NETNS as u64;
 const SYN: u32 = 0x02;
 const ACK: u32 = 0x10;
 
-/// Stores the result in the packet. This is a global function, so that its branches do not multiply the
+/// Sets [`ESTABLISHED`] if the packet has a connected socket. This is a global function, so that its branches do not multiply the
 /// verifier's paths.
 #[unsafe(no_mangle)]
 #[inline(never)]
@@ -35,7 +35,7 @@ pub extern "C" fn look_up_connection(context: *mut Context, packet: *mut Packet)
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_mut() }) else { return 0 };
     // A test run would see the sockets of its caller instead of the node's.
-    if !enabled(Feature::Established) || packet.staged != 0 || packet.malformed != 0 {
+    if !enabled(Feature::Established) || packet.test_run != 0 || packet.malformed != 0 {
         return 0;
     }
     // The flow table has already answered.
@@ -57,16 +57,18 @@ pub extern "C" fn look_up_connection(context: *mut Context, packet: *mut Packet)
     1
 }
 
-/// Whether the entries of `allowEstablished` match the packet.
+/// Whether the entries of `allowEstablished` match the packet. They never do in a program that uses [`is_exempt_from`] instead.
 #[inline(always)]
 pub fn matches_entry(packet: &Packet) -> bool {
-    established_entry() == u32::MAX && packet.connection & ESTABLISHED != 0
+    established_entry() == NO_ESTABLISHED_ENTRY && packet.connection & ESTABLISHED != 0
 }
 
 /// Whether an earlier `allowEstablished` exempts the packet from this entry.
 #[inline(always)]
 pub fn is_exempt_from(packet: &Packet, entry: u32) -> bool {
-    established_entry() != u32::MAX && packet.connection & ESTABLISHED != 0 && entry > established_entry()
+    established_entry() != NO_ESTABLISHED_ENTRY
+        && packet.connection & ESTABLISHED != 0
+        && entry > established_entry()
 }
 
 /// A connection from this node's point of view. Addresses are encoded as in a [`Packet`].
@@ -80,6 +82,7 @@ pub struct Connection {
 }
 
 impl Connection {
+    /// Returns the connection on which the packet would be a reply, or `None` if it cannot be a reply.
     #[inline(always)]
     fn replied_by(packet: &Packet) -> Option<Connection> {
         let has_ports = (packet.source_port | packet.destination_port) & SPECIAL == 0;
@@ -207,6 +210,7 @@ fn low(half: u64) -> u32 {
     (half as u32).to_be()
 }
 
+/// Whether a TCP socket has a connection.
 /// A handshake in progress does not count: the rules decide about it, as they do for a listening socket.
 #[inline(always)]
 fn is_connected(socket: *mut bpf_sock) -> bool {

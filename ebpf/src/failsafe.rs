@@ -18,6 +18,9 @@ use crate::packet::{Packet, SPECIAL, ether_type, protocol};
 
 const SYN: u32 = 0x02;
 const ACK: u32 = 0x10;
+/// The argument with which `rate::has_token` also takes the token.
+#[cfg(not(feature = "tc"))]
+const TAKES_TOKEN: bool = true;
 
 /// A cheap prefilter that excludes most TCP and UDP packets by their ports and flags.
 #[inline(always)]
@@ -81,7 +84,7 @@ pub extern "C" fn failsafe(context: *mut Context, packet: *mut Packet) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_mut() }) else { return 0 };
     // Older kernels verify this function whether it is called or not.
-    if !enabled(Feature::Failsafe) || packet.malformed != 0 || packet.is_later() {
+    if !enabled(Feature::Failsafe) || packet.malformed != 0 || packet.is_later_fragment() {
         return 0;
     }
 
@@ -101,7 +104,7 @@ pub extern "C" fn failsafe(context: *mut Context, packet: *mut Packet) -> u32 {
 /// Whether a live packet goes to a failsafe port that every source may reach.
 #[inline(always)]
 pub fn is_at_open_port(packet: &Packet) -> bool {
-    packet.staged == 0
+    packet.test_run == 0
         && packet.destination_port & SPECIAL == 0
         && matching_ports(packet) & failsafe_open() as u64 != 0
 }
@@ -139,10 +142,11 @@ fn is_for_node(packet: &Packet) -> bool {
     if enabled(Feature::Egress) && opens_connection(packet) {
         return false;
     }
-    is_open_to_source(packet, port_bits) && is_within_rate(packet)
+    is_open_to_source(packet, port_bits) && passes_rate_limit(packet)
 }
 
-/// An outgoing SYN answers nothing. If it passed, any container could reach any server by choosing the source port 22.
+/// Whether the packet is a SYN.
+/// The failsafe passes no outgoing SYN, or any container could reach any server by choosing the source port 22.
 #[inline(always)]
 fn opens_connection(packet: &Packet) -> bool {
     packet.protocol == protocol::TCP && packet.tcp_flags & (SYN | ACK) == SYN
@@ -157,14 +161,14 @@ pub extern "C" fn charge_at_open_port(packet: *const Packet) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let packet = unsafe { packet.as_ref() };
     let is_charged = packet.is_some_and(|packet| {
-        enabled(Feature::Failsafe) && is_at_open_port(packet) && rate::has_token(packet, true)
+        enabled(Feature::Failsafe) && is_at_open_port(packet) && rate::has_token(packet, TAKES_TOKEN)
     });
     is_charged as u32
 }
 
 /// Checks the rate limit of the packet's source, and charges it unless `charge_at_open_port` will. Egress packets are not limited.
 #[inline(always)]
-fn is_within_rate(packet: &Packet) -> bool {
+fn passes_rate_limit(packet: &Packet) -> bool {
     if enabled(Feature::Egress) {
         return true;
     }
@@ -184,6 +188,7 @@ fn matching_ports(packet: &Packet) -> u64 {
     let mut port_bits = 0;
     for index in 0..MAX_FAILSAFE_PORTS {
         let port = failsafe_port(index);
+        // Unused ports are 0, and come last.
         if port.port == 0 {
             break;
         }

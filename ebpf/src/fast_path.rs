@@ -34,6 +34,8 @@ macro_rules! stage {
     };
 }
 
+// The numbers are those of `Shape::numbered`. In IPv4, 0 is UDP, 1 TCP, 2 a later fragment, 3 a first fragment of UDP, 4 and 5 ICMP,
+// and 6 any other protocol. IPv6 adds 7.
 stage!(passed for [0 1 2 3 4 5 6 7 8 9 10 11 12 13] (Decision) = stages::passed);
 stage!(armed for [0 1 2 3 7 8] (u64) = armed::apply);
 stage!(reply for [0 1 7 8] (Decision) = reply::reply);

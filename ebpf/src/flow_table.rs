@@ -66,7 +66,7 @@ impl Flow {
     #[inline(always)]
     pub fn incoming(packet: &Packet) -> Flow {
         let ports = [packet.source_port as u16, packet.destination_port as u16];
-        let ports = if packet.is_later() { [0; 2] } else { ports };
+        let ports = if packet.is_later_fragment() { [0; 2] } else { ports };
         Flow::of_parsed(packet.family, packet.source, packet.protocol, ports)
     }
 
@@ -74,7 +74,7 @@ impl Flow {
     #[inline(always)]
     fn outgoing(packet: &Packet) -> Flow {
         let ports = [packet.destination_port as u16, packet.source_port as u16];
-        let ports = if packet.is_later() { [0; 2] } else { ports };
+        let ports = if packet.is_later_fragment() { [0; 2] } else { ports };
         Flow::of_parsed(packet.family, packet.destination, packet.protocol, ports)
     }
 

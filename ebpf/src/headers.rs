@@ -44,6 +44,10 @@ pub struct Headers {
     pub shape: Shape,
 }
 
+/// Values for the parameter `ALL_SHAPES` of [`find`].
+pub const EVERY_SHAPE: bool = true;
+pub const ORDINARY_SHAPES: bool = false;
+
 /// Calls `handle` with the packet's headers. Without `ALL_SHAPES`, it accepts only unfragmented TCP and UDP without a VLAN tag.
 #[inline(always)]
 pub fn find<const ALL_SHAPES: bool, T>(
@@ -57,6 +61,7 @@ pub fn find<const ALL_SHAPES: bool, T>(
         if !headers.has_bytes(header_length::IPV4 as i16, end) {
             return None;
         }
+        // The EtherType takes the two bytes before the IP header.
         Some(u16::from_be(headers.read(-2)) as u32)
     };
     let mut network_type = read_ether_type(network)?;
@@ -77,6 +82,7 @@ pub fn find<const ALL_SHAPES: bool, T>(
         }};
     }
 
+    // The first byte has the IP version. The numbers are those of `Shape::numbered`.
     // SAFETY: `read_ether_type` has checked the length.
     match (network_type, unsafe { network.read() }) {
         (ether_type::IPV4, PLAIN_IPV4) => first_of!(0 1 2 3 4 5 6),
@@ -86,7 +92,7 @@ pub fn find<const ALL_SHAPES: bool, T>(
 }
 
 impl Headers {
-    /// Returns `None` if the frame is too short to tell.
+    /// Returns whether the packet has this shape, or `None` if the frame is too short to tell.
     #[inline(always)]
     fn has_shape(self, end: *mut u8) -> Option<bool> {
         let shape = self.shape;
@@ -221,7 +227,7 @@ impl Headers {
     pub fn whole_packet(self, context: *mut Context) -> Packet {
         let length = Frame::new(context).first_length();
         let ingress = interface(context);
-        Packet { length, ingress, staged: (ingress == LOOPBACK) as u32, ..self.packet() }
+        Packet { length, ingress, test_run: (ingress == LOOPBACK) as u32, ..self.packet() }
     }
 
     /// Returns the frame, whose fixed IP and transport headers need no bounds check.

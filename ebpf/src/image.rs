@@ -20,7 +20,7 @@ impl Image {
 
     /// Returns the image if the packet's destination may be a VIP. This is cheaper than a lookup of the address.
     #[inline(always)]
-    pub fn with_vip_like(fields: impl Fields) -> Option<Image> {
+    pub fn if_destination_may_be_vip(fields: impl Fields) -> Option<Image> {
         if !enabled(Feature::Balancer) {
             return None;
         }

@@ -19,7 +19,7 @@ const CONTINUE: i32 = -1;
 #[inline(always)]
 pub fn store(context: *mut xdp_md, packet: &Packet) {
     // A test run reports the mark in its trace. Metadata would become part of the returned frame.
-    if packet.mark_mask == 0 || packet.staged != 0 {
+    if packet.mark_mask == 0 || packet.test_run != 0 {
         return;
     }
     // SAFETY: the kernel provides a valid context, and the packet pointers are reloaded after the call.

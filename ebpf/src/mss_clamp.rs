@@ -148,6 +148,7 @@ fn clamp(context: &TcContext) -> Option<()> {
                 && bytes[IPV4_PROTOCOL] as u32 == protocol::TCP
                 && bytes[IPV4_TRANSPORT + TCP_FLAGS] & SYN_ACK == SYN_ACK =>
         {
+            // The mask removes the reserved flag and Don't Fragment. More Fragments and the offset remain.
             let is_fragment = bytes[IPV4_FRAGMENT] & 0x3f | bytes[IPV4_FRAGMENT + 1] != 0;
             if is_fragment {
                 return None;
@@ -184,6 +185,7 @@ fn option_length(kind: u8, size: u8) -> Option<usize> {
     if kind == NO_OPERATION {
         return Some(1);
     }
+    // The size includes the two bytes of the kind and the size.
     if size < 2 || kind == END_OF_OPTIONS {
         return None;
     }

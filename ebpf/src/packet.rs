@@ -15,6 +15,8 @@ pub const FIELD_ABSENT: u32 = SPECIAL | ABSENT;
 pub const FIELD_LATER: u32 = SPECIAL | LATER;
 /// Protocol of a packet whose upper layer cannot be known.
 pub const UNKNOWN_PROTOCOL: u32 = 256;
+/// Set in [`Packet::malformed`] if a header is truncated or inconsistent.
+pub const MALFORMED: u32 = 1;
 /// Set in [`Packet::malformed`] if the headers hide contents from the rules that Linux would still process.
 pub const EVASIVE: u32 = 2;
 
@@ -55,7 +57,7 @@ pub mod connection {
     /// The source is neither in the cluster nor an administrator.
     #[cfg(not(feature = "tc"))]
     pub const BANNABLE: u32 = 1 << 14;
-    /// [`FORWARDED`] has been determined.
+    /// The program has already determined whether to set [`FORWARDED`].
     #[cfg(not(feature = "tc"))]
     pub const LOCATED: u32 = 1 << 15;
     /// The next step of the packet's search is in the balancer's scratch memory.
@@ -137,7 +139,7 @@ pub struct Packet {
     pub family: u32,
     /// One of `kind::WHOLE` to `kind::LATER_TINY`.
     pub fragment: u32,
-    /// 0, 1, or a value with [`EVASIVE`]. Evasive packets are dropped before the rules run.
+    /// The bits [`MALFORMED`] and [`EVASIVE`], or 0 for a sound packet. Evasive packets are dropped before the rules run.
     pub malformed: u32,
     /// TTL or hop limit.
     pub hop_limit: u32,
@@ -157,7 +159,7 @@ pub struct Packet {
     pub end: u32,
     pub ingress: u32,
     /// 1 for a test run, which uses separate counters and writes a trace.
-    pub staged: u32,
+    pub test_run: u32,
     /// 0, or for a packet that came out of a tunnel the outer header's signal or [`UNSIGNALLED`].
     pub decapsulated: u32,
     /// Bits of [`connection`]. Each is 0 unless a stage needs it.
@@ -199,7 +201,7 @@ impl Packet {
     /// Returns the first entry that the fast path has not applied to the packet.
     #[inline(always)]
     pub fn first_entry(&self) -> u32 {
-        if self.staged == 0 { self.handover } else { 0 }
+        if self.test_run == 0 { self.handover } else { 0 }
     }
 
     /// Whether the fast path has applied the failsafe and all filters, and has counted their decision.
@@ -224,7 +226,7 @@ impl Packet {
         packet.tcp_flags = FIELD_ABSENT;
         packet.icmp = FIELD_ABSENT;
         packet.ingress = frame::interface(context);
-        packet.staged = (packet.ingress == LOOPBACK) as u32;
+        packet.test_run = (packet.ingress == LOOPBACK) as u32;
     }
 
     /// Stores each field with a volatile write. The compiler would otherwise merge them into misaligned stack
@@ -240,21 +242,21 @@ impl Packet {
         }
         set!(source[0], source[1], destination[0], destination[1]);
         set!(length, ether_type, family, fragment, malformed, hop_limit, protocol);
-        set!(source_port, destination_port, tcp_flags, icmp, network, transport, end, ingress, staged);
+        set!(source_port, destination_port, tcp_flags, icmp, network, transport, end, ingress, test_run);
         set!(decapsulated, source_sets, destination_sets, connection, mark, mark_mask);
     }
 
     /// Returns a zero that the verifier treats as unknown. The verifier would track every value of a variable
     /// that starts as a constant.
     #[inline(always)]
-    pub fn zero(&self) -> u64 {
+    pub fn opaque_zero(&self) -> u64 {
         let address = self.destination[0];
         opaque(address) ^ address
     }
 
     /// Whether the packet is a fragment other than the first.
     #[inline(always)]
-    pub fn is_later(&self) -> bool {
+    pub fn is_later_fragment(&self) -> bool {
         self.fragment >= kind::LATER
     }
 

@@ -14,11 +14,12 @@ pub use {ipv4::Ipv4, ipv6::Ipv6};
 use core::ptr::read_volatile;
 
 use crate::frame::{Context, Frame};
-use crate::packet::{Packet, ether_type};
+use crate::packet::{MALFORMED, Packet, ether_type};
 
 /// A layer is truncated or inconsistent, so later layers cannot be parsed.
 struct Broken;
 
+/// Fills the packet from the frame, and returns [`Packet::malformed`].
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn parse(context: *mut Context, packet: *mut Packet) -> u32 {
@@ -27,7 +28,7 @@ pub extern "C" fn parse(context: *mut Context, packet: *mut Packet) -> u32 {
     let frame = Frame::new(context);
     packet.length = frame.length();
     if read_layers(frame, packet).is_err() {
-        packet.malformed |= 1;
+        packet.malformed |= MALFORMED;
     }
     packet.malformed
 }

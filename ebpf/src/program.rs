@@ -7,7 +7,7 @@ use core::mem::MaybeUninit;
 use aya_ebpf::bindings::xdp_action::{XDP_DROP, XDP_PASS};
 #[cfg(not(feature = "tc"))]
 use aya_ebpf::{macros::xdp, programs::XdpContext};
-use sluice_abi::{Feature, NO_SLOT, Stage, Stat, features, sample_origin};
+use sluice_abi::{Feature, NO_ENTRY, NO_SLOT, Stage, Stat, features, sample_origin};
 
 use crate::classify::{self, classify, classify_among_few, classify_among_many, classify_by_words};
 use crate::constants::{enabled, lacks_ethernet, uses_any};
@@ -83,7 +83,7 @@ pub extern "C" fn pipeline(context: *mut Context, handover: u32) -> u32 {
     let outcome = evaluate(context, packet);
     if is_sampled {
         flows::finish_flow_sample(packet, outcome.origin());
-        if packet.staged == 0 {
+        if packet.test_run == 0 {
             flows::limit_sampling();
         }
     }
@@ -93,13 +93,13 @@ pub extern "C" fn pipeline(context: *mut Context, handover: u32) -> u32 {
     if enabled(Feature::Marks) && outcome.verdict == XDP_PASS {
         mark::store(context, packet);
     }
-    if outcome.verdict == XDP_DROP && drops::is_wanted() {
+    if outcome.verdict == XDP_DROP && drops::is_stream_on() {
         drops::sample_drop(context, packet.length, outcome.origin(), drops::sender(packet));
     }
     if outcome.verdict == XDP_DROP && queue::is_due(is_sampled) {
         queue::flush_attempts();
     }
-    if packet.staged != 0 {
+    if packet.test_run != 0 {
         outcome.trace(packet);
     }
 
@@ -117,7 +117,7 @@ pub extern "C" fn pipeline(context: *mut Context, handover: u32) -> u32 {
 #[inline(always)]
 pub fn read(context: *mut Context, storage: &mut MaybeUninit<Packet>) -> &mut Packet {
     let is_common = !lacks_ethernet()
-        && headers::find::<false, _>(
+        && headers::find::<{ headers::ORDINARY_SHAPES }, _>(
             context,
             #[inline(always)]
             |headers| Some(Packet::set(storage, headers.whole_packet(context))),
@@ -167,6 +167,7 @@ pub fn evaluate(context: *mut Context, packet: &mut Packet) -> Outcome {
     if reads_flows() && packet.icmp & SPECIAL == 0 {
         note_quoted_flow(context, packet);
     }
+    // The RST that answers a challenge belongs to no connection, so the program consumes it.
     #[cfg(not(feature = "tc"))]
     if may_challenge() && may_be_answer(packet) && accept_answer(context, packet) != 0 {
         return Outcome::of(XDP_DROP, Stage::None);
@@ -189,7 +190,7 @@ pub fn evaluate(context: *mut Context, packet: &mut Packet) -> Outcome {
         let decision = run_classifier(context, packet);
         let decision = classify::pass_exempt(packet, decision);
         outcome = outcome.by_filters(decision);
-        if enabled(Feature::Continuing) && drops::is_wanted() && outcome.audited() != u16::MAX {
+        if enabled(Feature::Continuing) && drops::is_stream_on() && outcome.audited() != NO_ENTRY {
             let origin = sample_origin(Stage::Filter as u8, XDP_PASS, outcome.audited(), NO_SLOT);
             drops::sample_drop(context, packet.length, origin, drops::sender(packet));
         }
@@ -223,7 +224,7 @@ pub fn evaluate(context: *mut Context, packet: &mut Packet) -> Outcome {
     }
 
     #[cfg(not(feature = "tc"))]
-    if Image::with_vip_like(&*packet).is_some() {
+    if Image::if_destination_may_be_vip(&*packet).is_some() {
         let choice = Choice(balance(context, packet));
         if choice.is_made() {
             outcome = outcome.by_balancer(choice);
@@ -244,7 +245,7 @@ fn prepare_for_filters(context: *mut Context, packet: &mut Packet) {
     }
     #[cfg(not(feature = "tc"))]
     if (sparing_entries() != 0 || enabled(Feature::Connections) || enabled(Feature::Bans))
-        && Image::with_vip_like(&*packet).is_some()
+        && Image::if_destination_may_be_vip(&*packet).is_some()
     {
         note_forwarding(context, packet);
     }
@@ -294,6 +295,7 @@ fn pass_failsafe(context: *mut Context, packet: &mut Packet) -> Outcome {
     Outcome::of(XDP_PASS, Stage::Failsafe)
 }
 
+/// Turns the counter slot that an armed rule has returned into its outcome. `NO_SLOT` means that no rule drops the packet.
 #[cfg(not(feature = "tc"))]
 #[inline(always)]
 fn dropped_by(slot: u32) -> Option<Outcome> {

@@ -5,7 +5,7 @@ use core::ptr::read_volatile;
 use aya_ebpf::bindings::xdp_action::{XDP_DROP, XDP_PASS, XDP_REDIRECT};
 use aya_ebpf::bindings::xdp_md;
 use aya_ebpf::helpers::generated::bpf_redirect;
-use sluice_abi::{ANY_QUEUE, Counted, EntryAction, Feature, Redirect, TargetKey};
+use sluice_abi::{ANY_QUEUE, Counted, EntryAction, Feature, NO_ENTRY, Redirect, TargetKey};
 
 use crate::constants::enabled;
 use crate::count::count;
@@ -18,7 +18,7 @@ use crate::packet::Packet;
 pub extern "C" fn redirect(context: *mut xdp_md, packet: *const Packet, entry: u32) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_ref() }) else { return XDP_PASS };
-    if !enabled(Feature::Steering) || entry == u16::MAX as u32 {
+    if !enabled(Feature::Steering) || entry == NO_ENTRY as u32 {
         return XDP_PASS;
     }
     let entry = ENTRIES.get(entry);
@@ -28,7 +28,7 @@ pub extern "C" fn redirect(context: *mut xdp_md, packet: *const Packet, entry: u
     let Some(settings) = REDIRECTS.get(entry.setting as u32) else { return XDP_PASS };
 
     // Test runs assume that the target exists.
-    let (verdict, counted) = if packet.staged != 0 || send(context, packet, settings) {
+    let (verdict, counted) = if packet.test_run != 0 || send(context, packet, settings) {
         (XDP_REDIRECT, Counted::REDIRECT)
     } else if settings.fallback_drops != 0 {
         (XDP_DROP, Counted::Drop)
@@ -39,7 +39,7 @@ pub extern "C" fn redirect(context: *mut xdp_md, packet: *const Packet, entry: u
     verdict
 }
 
-/// Returns false if the target is missing.
+/// Redirects the packet to the rule's interface or socket. Returns false if that target is missing.
 #[inline(always)]
 fn send(context: *mut xdp_md, packet: &Packet, settings: &Redirect) -> bool {
     let is_socket = settings.is_socket != 0;

@@ -16,6 +16,7 @@ use crate::clock::jiffies_ns;
 use crate::constants::tests_retries;
 use log::Log;
 use queue::FastAttempt;
+use service::{ALWAYS_CHARGE, CHARGE_IF_FLOODED};
 pub use service::{Service, fold};
 use slot::Slot;
 
@@ -30,7 +31,7 @@ pub struct Attempt {
     pub service: Service,
 }
 
-/// Returns 1 if [`FastAttempt::is_dropped`] holds.
+/// Runs [`FastAttempt::try_drop`], and returns 1 if that drops the packet.
 ///
 /// This function and the next three take the fields of an [`Attempt`]. None calls another, because the classifier leaves room for only
 /// one small stack frame. Older kernels verify them whether they are called or not.
@@ -41,7 +42,7 @@ pub extern "C" fn drops_attempt(hash: u64, service: u32) -> u32 {
     if !tests_retries() {
         return 0;
     }
-    FastAttempt::begin(attempt).is_dropped() as u32
+    FastAttempt::begin(attempt).try_drop() as u32
 }
 
 /// Returns the sender's last attempt as a [`Retry`].
@@ -100,9 +101,9 @@ impl Attempt {
         Attempt { hash: self.hash & !0xffff | ANY_FLOW, ..self }
     }
 
-    /// Applies the retry test.
+    /// Applies the retry test, and returns whether the packet passes. It remembers the attempt, and charges a passed one to its budget.
     #[inline(always)]
-    pub fn is_admitted(self) -> bool {
+    pub fn try_admit(self) -> bool {
         let Attempt { hash, service: Service(service) } = self;
         if drops_attempt(hash, service) != 0 {
             return false;
@@ -141,22 +142,22 @@ impl Attempt {
     /// Stores `next` in the retry table, unless it is the first attempt of a new sender at a flooded service.
     #[inline(always)]
     fn store(self, next: Retry) {
-        let is_flooded = computed(self.service.is_flooded(true) as u64) != 0;
+        let is_flooded = computed(self.service.is_flooded(ALWAYS_CHARGE) as u64) != 0;
         if !is_flooded || !next.is_first() || Slot::of_sender(computed(self.hash)).is_some() {
             let stored = if is_flooded { next } else { next.protected() };
             Slot::store(computed(self.hash), Retry(computed(stored.0)), now());
         }
     }
 
-    /// Handles the bulk of a flood: the first attempts at a flooded service, and the packets that come too soon. Returns false, and
-    /// changes nothing, for any other packet.
+    /// Returns true for a first attempt at a flooded service, which it logs, and for a packet that comes too soon. Those are the bulk
+    /// of a flood. Returns false, and changes nothing, for any other packet.
     #[inline(always)]
-    pub fn is_dropped_at_once(self) -> bool {
+    pub fn try_drop_at_once(self) -> bool {
         let Some(log) = Log::of(self) else { return false };
         if let Some(is_early) = self.is_early(log) {
             return is_early;
         }
-        if !self.service.is_flooded(false) {
+        if !self.service.is_flooded(CHARGE_IF_FLOODED) {
             return false;
         }
         log.push(Retry::first(self.hash as u32, now()));
@@ -176,7 +177,7 @@ impl Attempt {
         if is_logged { Some(false) } else { None }
     }
 
-    /// Begins the reads of [`Attempt::is_dropped_at_once`], so that their cache misses overlap.
+    /// Begins the reads of [`Attempt::try_drop_at_once`], so that their cache misses overlap.
     #[inline(always)]
     pub fn prefetch(self) {
         if let Some(log) = Log::of(self) {
@@ -211,6 +212,7 @@ impl Attempt {
         previous.step(self.hash as u32, now(), self.soonest())
     }
 
+    /// Returns the ticks that must pass before a retry counts.
     #[inline(always)]
     fn soonest(self) -> u32 {
         if self.service.is_challenged() { Retry::SOONEST_SYN } else { Retry::SOONEST }

@@ -52,10 +52,10 @@ pub struct Surge {
 }
 
 impl Surge {
-    /// Counts an event. The arguments are those of [`Pace::exceeds`].
+    /// Counts an event. The arguments are those of [`Pace::count_event`].
     #[inline(always)]
     pub fn count<const GROUP: u64, const PER_SECOND: u64>(&mut self) {
-        if self.pace.exceeds::<GROUP, PER_SECOND>() {
+        if self.pace.count_event::<GROUP, PER_SECOND>() {
             self.until_ns = jiffies_ns() + SECOND_NS;
         }
     }
@@ -76,7 +76,7 @@ pub struct Pace {
 impl Pace {
     /// Counts an event. Returns true if it ends a group of `GROUP` that came faster than `PER_SECOND`.
     #[inline(always)]
-    pub fn exceeds<const GROUP: u64, const PER_SECOND: u64>(&mut self) -> bool {
+    pub fn count_event<const GROUP: u64, const PER_SECOND: u64>(&mut self) -> bool {
         let position = self.count % GROUP;
         self.count += 1;
         if position == 0 {

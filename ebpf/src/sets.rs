@@ -38,6 +38,7 @@ fn sets_of<const DIMENSION: usize>(family: u32, [high, low]: [u64; 2]) -> u32 {
     if !used::<DIMENSION>() || family == kind::FAMILY_NONE {
         return 0;
     }
+    // For this dimension, `intervals` has a bit for each set in use.
     let mut remaining_sets = dimension::<DIMENSION>().intervals;
     let mut containing_sets = 0;
     while remaining_sets != 0 {
@@ -106,13 +107,14 @@ fn descend<A: Address>(blocks: Blocks, address: A, tests_cells: bool) -> Option<
         if !address.is_below(node.highest) {
             return Some(node.below + node.bounds);
         }
+        // This node has no buckets, so it uses binary search.
         if node.scale == 0 {
             return search(node.below, node.bounds, |bound| {
-                address.is_at_or_above_searched(blocks, head.bounds, node.first + bound)
+                address.is_at_or_above_bound(blocks, head.bounds, node.first + bound)
             });
         }
 
-        let cell = (address.above(node) * node.scale >> 32) as u32;
+        let cell = (address.scaled_distance(node) * node.scale >> 32) as u32;
         let bucket_number = node.first + cell / SET_CELLS;
         if tests_cells && blocks.cells(head, bucket_number)? >> (cell % SET_CELLS) & 1 == 0 {
             return Some(0);
@@ -121,10 +123,11 @@ fn descend<A: Address>(blocks: Blocks, address: A, tests_cells: bool) -> Option<
         let bucket = blocks.element(head.buckets, bucket_number)?;
         let BucketHead { below, count } = A::head(bucket);
         if count != CUT_BUCKET {
-            let up_to = address.up_to(bucket);
+            let up_to = address.bounds_at_or_below(bucket);
             // Unused bounds hold the highest address, so a lookup of that address would count them too.
             return Some(below + if up_to < count { up_to } else { count });
         }
+        // In a cut bucket, `below` is the index of the child node.
         node = blocks.node(below)?;
         level += 1;
     }

@@ -23,6 +23,7 @@ impl SourceBucket {
         Some(SourceBucket { word, full_at: unsafe { word.read_volatile() } })
     }
 
+    /// Takes one packet from a bucket that gains `PER_SECOND`. Returns false if it is empty.
     #[inline(always)]
     pub fn take<const PER_SECOND: u64>(self) -> bool {
         let now = jiffies_ns();

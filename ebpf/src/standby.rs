@@ -45,7 +45,7 @@ pub fn standby(context: *mut xdp_md, packet: &mut Packet) -> u32 {
 
     let number = if result == UNKNOWN_RULE { table::find_defence(packet) } else { Some(result & !UNDECIDED) };
     let Some(number) = number else { return NO_SLOT };
-    if Image::with_vip_like(&*packet).is_some() {
+    if Image::if_destination_may_be_vip(&*packet).is_some() {
         note_forwarding(context, packet);
     }
     rule::apply_armed_rule(context, packet, number)
@@ -58,7 +58,7 @@ pub extern "C" fn take_shortcut(context: *mut xdp_md, packet: *mut Packet) -> u3
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_mut() }) else { return NO_SLOT };
     // Older kernels verify this function whether it is called or not.
-    if !enabled(Feature::Standby) || packet.staged != 0 || packet.family == kind::FAMILY_NONE {
+    if !enabled(Feature::Standby) || packet.test_run != 0 || packet.family == kind::FAMILY_NONE {
         return NO_SLOT;
     }
 
@@ -80,7 +80,7 @@ pub extern "C" fn take_shortcut(context: *mut xdp_md, packet: *mut Packet) -> u3
     match next & step::MASK {
         step::PASS => return NO_SLOT,
         step::DROP => {}
-        step::REPLY if is_answered_at_once(context, packet) => {}
+        step::REPLY if mark_for_reply(context, packet) => {}
         _ => return undecided(rule),
     }
     let slot = next >> step::SLOT_SHIFT;
@@ -88,19 +88,19 @@ pub extern "C" fn take_shortcut(context: *mut xdp_md, packet: *mut Packet) -> u3
     slot
 }
 
-/// Marks the packet for its challenge or its truncated answer, unless it may pass.
+/// Marks the packet for its challenge or its truncated answer, and returns true. Returns false for a packet that may pass.
 #[inline(always)]
-fn is_answered_at_once(context: *mut xdp_md, packet: &mut Packet) -> bool {
+fn mark_for_reply(context: *mut xdp_md, packet: &mut Packet) -> bool {
     if packet.protocol == protocol::TCP {
         let is_dropped =
-            sequence(context, packet).is_some_and(|number| syn::is_dropped_at_once(&*packet, number));
+            sequence(context, packet).is_some_and(|number| syn::try_drop_at_once(&*packet, number));
         if is_dropped {
             packet.connection |= GETS_CHALLENGE;
         }
         return is_dropped;
     }
 
-    let is_dropped = truncation::is_dropped_at_once(&*packet, any_rule_has(PASSES_STUBS), || {
+    let is_dropped = truncation::try_drop_at_once(&*packet, any_rule_has(PASSES_STUBS), || {
         Some(Frame::new(context).by(Access::Helper))
     });
     if is_dropped {
@@ -111,7 +111,8 @@ fn is_answered_at_once(context: *mut xdp_md, packet: &mut Packet) -> bool {
     is_dropped
 }
 
-/// The shortcut takes neither a sampled packet, which may trickle, nor one that a filter or a load balancer has already tested.
+/// Whether the shortcut must leave the packet to `rule.rs`. That holds for a sampled packet, which may trickle, and for one that a
+/// filter or a load balancer has already tested.
 #[inline(always)]
 fn needs_whole_rule(packet: &Packet) -> bool {
     // One comparison serves all three conditions.

@@ -5,14 +5,19 @@ pub mod drops;
 #[cfg(not(feature = "tc"))]
 pub mod flows;
 
-use sluice_abi::{SAMPLE_BYTES, Sample, Sampling, TapState};
+use sluice_abi::{NO_ENTRY, SAMPLE_BYTES, Sample, Sampling, TapState};
 
 use crate::barrier::opaque;
 use crate::constants::is_egress;
 use crate::frame::{Context, Frame};
 use crate::maps::{ENTRIES, SAMPLES, TAP};
 
-/// Shared by all programs of the node. The loader sees an array of one element, the program an address.
+/// The positions of the fields in a [`sluice_abi::sample_origin`]. The stage is in the lowest byte.
+const VERDICT_SHIFT: u32 = 8;
+const ENTRY_SHIFT: u32 = 16;
+const SLOT_SHIFT: u32 = 32;
+
+/// The settings of the tap, which all programs of the node share. For the loader, this global is an array map of one element.
 #[unsafe(no_mangle)]
 #[unsafe(link_section = ".data.sampling")]
 static mut SAMPLING: Sampling = Sampling { until: 0, threshold: 0, interval: 0, burst: 0 };
@@ -42,13 +47,13 @@ fn publish(sample: &mut Sample, ingress: u32, origin: u64) -> bool {
     sample.ingress = ingress;
     sample.stage = origin as u8;
     sample.is_outgoing = is_egress().into();
-    sample.verdict = (origin >> 8) as u8 as u16;
+    sample.verdict = (origin >> VERDICT_SHIFT) as u8 as u16;
     SAMPLES.output(&*sample, 0).is_ok()
 }
 
 /// Returns the slot that counted the packet, or `NO_SLOT`. `origin` is a [`sluice_abi::sample_origin`].
 #[inline(always)]
 fn slot(origin: u64) -> u32 {
-    let entry = (origin >> 16) as u16;
-    if entry != u16::MAX { ENTRIES.get(entry as u32).slot as u32 } else { (origin >> 32) as u32 }
+    let entry = (origin >> ENTRY_SHIFT) as u16;
+    if entry != NO_ENTRY { ENTRIES.get(entry as u32).slot as u32 } else { (origin >> SLOT_SHIFT) as u32 }
 }

@@ -51,10 +51,10 @@ pub fn sluice_tc(context: TcContext) -> i32 {
     if enabled(Feature::Capture) {
         capture::finish_capture(outcome.origin(), outcome.audited().into());
     }
-    if outcome.verdict == XDP_DROP && drops::is_wanted() {
+    if outcome.verdict == XDP_DROP && drops::is_stream_on() {
         drops::sample_drop(context, packet.length, outcome.origin(), drops::sender(packet));
     }
-    if packet.staged != 0 {
+    if packet.test_run != 0 {
         outcome.trace(packet);
     }
     if outcome.verdict == XDP_DROP {
@@ -64,7 +64,7 @@ pub fn sluice_tc(context: TcContext) -> i32 {
     if records_flows {
         record_incoming(context);
     }
-    if enabled(Feature::Marks) && packet.mark_mask != 0 && packet.staged == 0 {
+    if enabled(Feature::Marks) && packet.mark_mask != 0 && packet.test_run == 0 {
         mark(context, packet);
     }
     if enabled(Feature::Steering) && packet.chosen != 0 {

@@ -6,18 +6,18 @@ use sluice_abi::{FullAt, UNITS_PER_NS};
 
 use crate::atomic;
 
-/// A bucket that needs this much longer than its burst to fill was left by another rate. CPUs that reach a bucket in another order
-/// than they read their clocks differ by far less.
-const LEFT_OVER: u64 = 1_000_000_000 * UNITS_PER_NS;
-/// Keeps 512 CPUs from overdrawing a bucket by [`LEFT_OVER`], which would refill it.
-const MAX_ADDED: u64 = LEFT_OVER / 512;
+/// A debt that exceeds the burst by more than this stems from a rule that used the bucket earlier, with another rate. The excess
+/// that races between CPUs cause is far smaller.
+const MAX_EXCESS_DEBT: u64 = 1_000_000_000 * UNITS_PER_NS;
+/// Keeps 512 CPUs from overdrawing a bucket by [`MAX_EXCESS_DEBT`], which would refill it.
+const MAX_ADDED: u64 = MAX_EXCESS_DEBT / 512;
 
-/// Returns the time until a bucket is full. A bucket that another rate has left counts as full.
+/// Returns the time until a bucket is full. A debt from an earlier rate is forgiven.
 #[inline(always)]
 pub fn debt(full_at: FullAt, burst: u64, now: u64) -> u64 {
     // For a full bucket, the difference wraps around.
     let debt = full_at.wrapping_sub(now);
-    if debt > burst + LEFT_OVER { 0 } else { debt }
+    if debt > burst + MAX_EXCESS_DEBT { 0 } else { debt }
 }
 
 /// Takes one packet from a bucket that gains `PER_SECOND` and holds `BURST`. `now` is in nanoseconds.

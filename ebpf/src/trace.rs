@@ -1,6 +1,6 @@
 //! The outcome of a packet, and its trace for test runs.
 
-use sluice_abi::{Mark, NO_SLOT, NO_TARGET, Stage, Trace, sample_origin};
+use sluice_abi::{Mark, NO_ENTRY, NO_SLOT, NO_TARGET, Stage, Trace, sample_origin};
 
 #[cfg(not(feature = "tc"))]
 use crate::balance::choice::Choice;
@@ -21,13 +21,13 @@ pub struct Outcome {
 impl Outcome {
     #[inline(always)]
     pub fn of(verdict: u32, stage: Stage) -> Outcome {
-        Outcome { verdict, stage, entry: u16::MAX, audited: u16::MAX, target: NO_TARGET, slot: NO_SLOT }
+        Outcome { verdict, stage, entry: NO_ENTRY, audited: NO_ENTRY, target: NO_TARGET, slot: NO_SLOT }
     }
 
     #[inline(always)]
     pub fn by_filters(self, decision: u64) -> Outcome {
         let entry = classify::decided_by(decision);
-        let stage = if entry == u16::MAX { self.stage } else { Stage::Filter };
+        let stage = if entry == NO_ENTRY { self.stage } else { Stage::Filter };
         Outcome { entry, audited: classify::audited(decision), stage, ..self }
     }
 
@@ -56,7 +56,7 @@ impl Outcome {
         Outcome { slot, ..Outcome::of(aya_ebpf::bindings::xdp_action::XDP_DROP, Stage::Filter) }
     }
 
-    /// Returns the first entry in Audit mode that would have dropped the packet, or `u16::MAX`.
+    /// Returns the first entry in Audit mode that would have dropped the packet, or `NO_ENTRY`.
     #[inline(always)]
     pub fn audited(&self) -> u16 {
         self.audited
@@ -66,7 +66,7 @@ impl Outcome {
     #[inline(always)]
     pub fn origin(&self) -> u64 {
         // The balancer decides after a rule has passed the packet.
-        let entry = if matches!(self.stage, Stage::Balancer) { u16::MAX } else { self.entry };
+        let entry = if matches!(self.stage, Stage::Balancer) { NO_ENTRY } else { self.entry };
         sample_origin(self.stage as u8, self.verdict, entry, self.slot)
     }
 

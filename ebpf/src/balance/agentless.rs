@@ -13,7 +13,7 @@ use sluice_abi::{Feature, NO_BACKEND, Service, Target, handshake, target};
 
 use super::hash::Flow;
 use super::segment::{FIN, RST, SYN, Segment, flags, is_syn};
-use crate::barrier::rolled;
+use crate::barrier::range_without_unrolling;
 use crate::constants::{enabled, limit_seed};
 use crate::hash::mix;
 use crate::image::Image;
@@ -54,9 +54,10 @@ pub extern "C" fn has_connection(context: *mut xdp_md, packet: *const Packet, ba
 
     let key = packet_key(packet, backend);
     if is_syn(packet) {
+        // The entry of a SYN is the key itself.
         return if handshakes::store(key, key) { Answer::YES } else { Answer::NO_ROOM };
     }
-    if has_record(context, packet, key) { Answer::YES } else { Answer::NO }
+    if update_record(context, packet, key) { Answer::YES } else { Answer::NO }
 }
 
 /// Returns whether a live connection is recorded for `backend`, or `None` if the packet may change the record.
@@ -69,6 +70,7 @@ pub fn is_recorded(flow: &Flow, flags: u32, backend: u64) -> Option<bool> {
     if CONNECTIONS.get_ptr(&key).is_some() {
         return Some(true);
     }
+    // The connection is opening or closing, so the packet may change its record.
     if handshakes::entry(key).is_some() {
         return None;
     }
@@ -89,12 +91,13 @@ pub extern "C" fn forget_earlier(packet: *const Packet, service: *const Service,
 
     let Some(image) = Image::current() else { return 0 };
 
-    for position in rolled(NAMED as u32) {
+    for position in range_without_unrolling(NAMED as u32) {
         let number = (list >> (16 * position)) as u16;
         if number == NO_BACKEND {
             break;
         }
         let target = image.target(service, number);
+        // Only a backend that cannot return packets has records.
         if target.flags & target::RETURNS == 0 {
             forget(packet_key(packet, id(target)));
         }
@@ -110,6 +113,7 @@ fn forget(key: u64) {
     _ = CONNECTIONS.remove(&key);
 }
 
+/// Returns the key of a flow's record for this backend.
 #[inline(always)]
 fn key(flow: &Flow, backend: u64) -> u64 {
     flow.hash(flow.ports() ^ backend ^ limit_seed()) & !handshake::CLOSING
@@ -121,7 +125,7 @@ fn key(flow: &Flow, backend: u64) -> u64 {
 pub extern "C" fn packet_key(packet: *const Packet, backend: u64) -> u64 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_ref() }) else { return 0 };
-    let test_run_bit = (packet.staged as u64) << 63;
+    let test_run_bit = (packet.test_run as u64) << 63;
     key(&Flow::of(packet), backend ^ test_run_bit)
 }
 
@@ -137,7 +141,7 @@ fn establish(key: u64, entry: &mut u64) -> bool {
 
 /// Updates the connection's record, and returns whether the packet belongs to it.
 #[inline(always)]
-fn has_record(context: *mut xdp_md, packet: &Packet, key: u64) -> bool {
+fn update_record(context: *mut xdp_md, packet: &Packet, key: u64) -> bool {
     let mut closing_entry = None;
     if CONNECTIONS.get_ptr(&key).is_none() {
         let Some(entry) = handshakes::entry(key) else { return false };

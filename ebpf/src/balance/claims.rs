@@ -27,6 +27,11 @@ const TCP_FLAGS: usize = 13;
 
 /// The first byte of an IPv4 header without options.
 const PLAIN_IPV4: u8 = 0x45;
+/// The range of the first byte of an IPv6 header.
+const FIRST_IPV6: u8 = 0x60;
+const LAST_IPV6: u8 = 0x6f;
+/// A claim lasts 134 to 268 ms. Later resets pass, so a client still learns of a lost connection.
+const MAX_AGE_TICKS: u32 = 1;
 const RST: u8 = 0x04;
 const ACK: u8 = 0x10;
 
@@ -76,7 +81,7 @@ pub fn key_of_routed_segment(context: &TcContext) -> Option<u64> {
         |field| context.load::<u8>(NETWORK + field).is_ok_and(|number| number as u32 == protocol::TCP);
     let transport = match context.load::<u8>(NETWORK).ok()? {
         PLAIN_IPV4 if is_tcp(IPV4_PROTOCOL) => IPV4_TRANSPORT,
-        0x60..=0x6f if is_tcp(IPV6_NEXT_HEADER) => IPV6_TRANSPORT,
+        FIRST_IPV6..=LAST_IPV6 if is_tcp(IPV6_NEXT_HEADER) => IPV6_TRANSPORT,
         _ => return None,
     };
     let acknowledgment = u32::from_be(context.load(transport + TCP_ACKNOWLEDGMENT).ok()?);
@@ -87,8 +92,8 @@ pub fn key_of_routed_segment(context: &TcContext) -> Option<u64> {
 fn find(acknowledgment: u32) -> Option<u64> {
     // SAFETY: plain numbers, which other CPUs may overwrite.
     let claim = unsafe { CLAIMS.get_ptr(acknowledgment % MAX_CLAIMS)?.read_volatile() };
-    // A claim lasts 134 to 268 ms. Later resets pass, so a client still learns of a lost connection.
-    (claim.acknowledgment == acknowledgment && now().wrapping_sub(claim.time) <= 1).then_some(claim.key)
+    (claim.acknowledgment == acknowledgment && now().wrapping_sub(claim.time) <= MAX_AGE_TICKS)
+        .then_some(claim.key)
 }
 
 #[inline(always)]

@@ -10,15 +10,19 @@ use crate::constants::enabled;
 use crate::maps::VIP_SYNS;
 use crate::packet::{Packet, address};
 
+/// The hash for a segment that no entry of the flow table has claimed.
+const NO_FLOW: u64 = 0;
+
+/// Takes the notes that the signal asks for, and records a SYN for the MSS clamp.
 #[inline(always)]
 pub fn record(context: *mut xdp_md, packet: &Packet, signal: u32) {
     if signal == signal::QUIET {
-        withhold_reset(context, packet, 0);
+        withhold_reset(context, packet, NO_FLOW);
     }
     if signal & signal::STRAY != 0 {
         note_stray(packet);
     }
-    if enabled(Feature::Deliveries) && packet.staged == 0 && is_syn(packet) {
+    if enabled(Feature::Deliveries) && packet.test_run == 0 && is_syn(packet) {
         record_syn(packet);
     }
 }

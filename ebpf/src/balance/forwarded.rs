@@ -75,6 +75,7 @@ pub fn route_of(packet: &Packet) -> Route {
     }
 
     let slot = image.slot(service, Flow::of(packet).ring_hash(service));
+    // A SYN opens a new flow, so it goes to the first target without a search.
     if slot.is_settled() || is_syn(packet) {
         return Route::forwarded_if(is_remote(image, service, slot.first()));
     }

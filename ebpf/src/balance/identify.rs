@@ -104,7 +104,7 @@ pub extern "C" fn follows_oversize(context: *mut xdp_md, packet: *const Packet, 
     let Some(Location { group, fingerprint }) = locate(frame, packet, OVERSIZE) else {
         return 0;
     };
-    if packet.is_later() {
+    if packet.is_later_fragment() {
         return recall(group, fingerprint).is_some() as u32;
     }
     if is_oversize != 0 {
@@ -113,11 +113,11 @@ pub extern "C" fn follows_oversize(context: *mut xdp_md, packet: *const Packet, 
     0
 }
 
-/// `purpose` is [`PORTS`] or [`OVERSIZE`].
+/// Returns the place of an entry of the packet's datagram. `purpose` is [`PORTS`] or [`OVERSIZE`].
 #[inline(always)]
 fn locate(frame: Frame, packet: &Packet, purpose: u32) -> Option<Location> {
     let identification = identification(frame, packet)? as u64;
-    let datagram = identification << 32 | (purpose | packet.staged << 8 | packet.protocol) as u64;
+    let datagram = identification << 32 | (purpose | packet.test_run << 8 | packet.protocol) as u64;
     let hash = Flow::of(packet).hash(datagram ^ limit_seed());
     Some(Location { group: (hash as u32 % MAX_FRAGMENTED) & !(WAYS - 1), fingerprint: hash >> 32 | 1 })
 }

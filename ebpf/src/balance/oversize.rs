@@ -41,6 +41,8 @@ const FRAGMENTATION_NEEDED: u32 = 3 | 4 << 8;
 /// The offset of the flags in an IPv4 header.
 const IPV4_FLAGS: usize = 6;
 const DONT_FRAGMENT: u8 = 0x40;
+/// The first byte of an IPv4 header without options.
+const PLAIN_IPV4: u32 = 0x45;
 
 /// Returns `XDP_TX` for an ICMP error, `XDP_PASS` for a packet that the agent fragments, or `XDP_DROP`.
 #[unsafe(no_mangle)]
@@ -86,7 +88,7 @@ fn send_error(frame: Frame, packet: &Packet, scratch: &mut Scratch, mtu: u32) ->
     // An ICMP packet gets no error, and neither does a packet that is shorter than the error.
     let is_allowed = !packet.has_icmp_header()
         && packet.end - network >= IPV6_ERROR_BYTES
-        && (packet.staged != 0 || scratch.icmp[bucket].take(ICMP_RATE));
+        && (packet.test_run != 0 || scratch.icmp[bucket].take(ICMP_RATE));
     let words = &mut scratch.words;
     if !is_allowed || !frame.load(network, words[QUOTE_START..].as_mut_ptr().cast(), QUOTE_BYTES) {
         return None;
@@ -104,7 +106,7 @@ fn send_error(frame: Frame, packet: &Packet, scratch: &mut Scratch, mtu: u32) ->
         words[ICMP_START] = PACKET_TOO_BIG | checksum(body_sum + pseudo_header + PACKET_TOO_BIG as u64) << 16;
         frame.store(network, words.as_ptr().cast(), IPV6_ERROR_BYTES).then_some(IPV6_ERROR_BYTES)?
     } else {
-        let version_and_length = 0x45 | swapped(IPV4_ERROR_BYTES) << 16;
+        let version_and_length = PLAIN_IPV4 | swapped(IPV4_ERROR_BYTES) << 16;
         // The header takes the words from `IPV4_START` on.
         [words[5], words[6], words[7], words[8], words[9]] = ipv4_reply(packet, version_and_length, 0);
         words[ICMP_START] = FRAGMENTATION_NEEDED | checksum(body_sum + FRAGMENTATION_NEEDED as u64) << 16;
@@ -132,7 +134,7 @@ fn divert(
     entropy: u32,
     signal: u32,
 ) -> Option<()> {
-    if packet.staged == 0 && !scratch.fragmenting.take(FRAGMENTING_RATE) {
+    if packet.test_run == 0 && !scratch.fragmenting.take(FRAGMENTING_RATE) {
         return None;
     }
 

@@ -43,9 +43,10 @@ pub extern "C" fn has_own_flow(context: *mut xdp_md, packet: *const Packet) -> u
         return 1;
     }
 
-    if packet.protocol != protocol::TCP || packet.staged != 0 {
+    if packet.protocol != protocol::TCP || packet.test_run != 0 {
         return 0;
     }
+    // Until the flow table is complete, the records of release 0.7.0 count too.
     if !is_complete() && agentless::has_connection(context, packet, agentless::THIS_NODE) == Answer::YES {
         return 1;
     }
@@ -71,7 +72,7 @@ pub extern "C" fn is_of_later_connection(context: *mut xdp_md, packet: *const Pa
 pub extern "C" fn withhold_reset(context: *mut xdp_md, packet: *const Packet, hash: u64) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_ref() }) else { return 0 };
-    if !enabled(Feature::Balancer) || packet.staged != 0 || flags(packet) & ACK == 0 {
+    if !enabled(Feature::Balancer) || packet.test_run != 0 || flags(packet) & ACK == 0 {
         return 0;
     }
     let Some(segment) = Segment::of(context, packet) else { return 0 };
@@ -79,6 +80,7 @@ pub extern "C" fn withhold_reset(context: *mut xdp_md, packet: *const Packet, ha
     1
 }
 
+/// Whether a TCP socket of this node has the packet's connection.
 #[inline(always)]
 fn has_socket(context: *mut xdp_md, packet: &Packet) -> bool {
     Connection::of_ports(packet).with_tcp_socket(context, |socket| {

@@ -12,7 +12,7 @@ use super::agentless::{self, Answer};
 use super::own_flows::has_own_flow;
 use super::segment::is_syn;
 use crate::balancer_scratch::{Rate, SearchedImage, Step};
-use crate::barrier::{opaque, rolled};
+use crate::barrier::{opaque, range_without_unrolling};
 use crate::clock::coarse_ns;
 use crate::constants::enabled;
 use crate::image::Image;
@@ -41,17 +41,18 @@ pub fn next_receiver(
     service: &Service,
     slot: Slot,
 ) -> Receiver {
-    let previous = image.previous(service, slot.position());
+    // Four 16-bit target numbers. The lowest takes the packets that no backend claims, and the other three are asked in turn.
+    let fallbacks = image.previous(service, slot.position());
     if is_syn(packet) {
-        agentless::forget_earlier(packet, service, previous);
+        agentless::forget_earlier(packet, service, fallbacks);
     }
 
     // A returned packet skips all targets up to the one that returned it.
     let mut is_skipping = packet.decapsulated == signal::RETURNED;
     let this_node = if service.holders == 0 { NO_BACKEND } else { Header(image.holder(service, 0)).own() };
     let mut number = slot.first();
-    // A queue of 16-bit target numbers, which begins in the lowest bits.
-    let mut waiting = previous >> 16 | (this_node as u64) << 48;
+    // The targets to ask next, 16 bits each from the lowest: the three that the slot names, and then this node.
+    let mut waiting = fallbacks >> 16 | (this_node as u64) << 48;
     let mut stray_flag = if slot.has_substitute() { signal::STRAY } else { 0 };
     for _ in 0..=NAMED {
         let target = image.target(service, number);
@@ -69,16 +70,18 @@ pub fn next_receiver(
             _ => match agentless::has_connection(context, packet, agentless::id(target)) {
                 Answer::NO => {}
                 Answer::YES => return Receiver { number, signal: signal::NONE },
+                // This is `Answer::NO_ROOM`.
                 _ => return Receiver { number: NO_BACKEND, signal: signal::NONE },
             },
         }
         number = waiting as u16;
         waiting >>= 16;
+        // No later target owns the slot.
         stray_flag = signal::STRAY;
     }
 
     let packed =
-        among_all(service, image.header().version, previous, slot.first() as u32, is_skipping as u32);
+        among_all(service, image.header().version, fallbacks, slot.first() as u32, is_skipping as u32);
 
     match packed >> 16 {
         signal::ASK => Receiver { number: packed as u16, signal: signal::ASK | signal::STRAY },
@@ -112,6 +115,7 @@ pub fn remembered(packet: &Packet, image: Image) -> Option<Receiver> {
         .then_some(Receiver { number: step.target as u16, signal: step.signal })
 }
 
+/// Whether the current tunnel packet came from this target.
 #[inline(always)]
 fn is_sender(target: &Target) -> bool {
     scratch::tunnel_sender().is_some_and(|sender| {
@@ -124,17 +128,19 @@ fn is_sender(target: &Target) -> bool {
 /// Continues the search beyond the backends that the slot names. Returns a [`Receiver`] in one word: the signal in the high
 /// half, and the target's number in the low half.
 ///
+/// `is_resumed` is 1 if one of those further backends has returned the packet. The search then continues behind that backend.
+///
 /// The slot's last receiver takes a packet that no backend claims. It may reset the connection only if the search was complete.
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn among_all(
     service: *const Service,
     version: u64,
-    previous: u64,
+    fallbacks: u64,
     first: u32,
-    has_begun: u32,
+    is_resumed: u32,
 ) -> u32 {
-    let last_receiver = previous as u16 as u32;
+    let last_receiver = fallbacks as u16 as u32;
     let last_receiver_without_reset = signal::QUIET << 16 | last_receiver;
     // SAFETY: the caller passes a valid port. The verifier requires the null check.
     let Some(service) = (unsafe { service.as_ref() }).filter(|_| enabled(Feature::Balancer)) else {
@@ -152,12 +158,13 @@ pub extern "C" fn among_all(
 
     if service.holders != 0 {
         let after =
-            if has_begun != 0 { search::entry(words(&scratch.sender.address), NO_BACKEND) } else { 0 };
-        let already_asked = previous & !0xffff | first as u64;
+            if is_resumed != 0 { search::entry(words(&scratch.sender.address), NO_BACKEND) } else { 0 };
+        // The slot's first target replaces the last receiver in the lowest 16 bits.
+        let already_asked = fallbacks & !0xffff | first as u64;
         let next = next_holder(image, service, after, already_asked);
         if next != NO_BACKEND {
             let holder_count = Header(image.holder(service, 0)).count() as u64;
-            let may_ask = has_begun != 0 || scratch.searching.take_many(holder_count, SEARCH_RATE);
+            let may_ask = is_resumed != 0 || scratch.searching.take_many(holder_count, SEARCH_RATE);
             return if may_ask { signal::ASK << 16 | next as u32 } else { last_receiver_without_reset };
         }
 
@@ -180,14 +187,15 @@ fn next_holder(image: Image, service: &Service, after: u64, named: u64) -> u16 {
     let mut position = 0;
     let mut step = Header(image.holder(service, 0)).span();
     // The binary search has no branches for the verifier to walk.
-    for _ in rolled(MAX_BITS) {
+    for _ in range_without_unrolling(MAX_BITS) {
         step >>= 1;
         let entry = image.holder(service, position + step);
         let is_too_far = opaque(after.wrapping_sub(entry) >> 63) as u32;
+        // The mask has all bits set unless the entry is above `after`.
         position += step & is_too_far.wrapping_sub(1);
     }
 
-    for skipped in rolled(NAMED as u32 + 1) {
+    for skipped in range_without_unrolling(NAMED as u32 + 1) {
         let number = image.holder(service, position + 1 + skipped as u32) as u16;
         if number == NO_BACKEND || (0..NAMED).all(|index| (named >> (16 * index)) as u16 != number) {
             return number;

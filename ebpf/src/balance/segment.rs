@@ -9,6 +9,8 @@ pub const FIN: u32 = 0x01;
 pub const SYN: u32 = 0x02;
 pub const RST: u32 = 0x04;
 pub const ACK: u32 = 0x10;
+/// The offset of the sequence number in a TCP header.
+const TCP_SEQUENCE: usize = 4;
 
 /// Returns the TCP flags. Datagrams, ICMP errors and later fragments have no flags.
 #[inline(always)]
@@ -37,7 +39,8 @@ impl Segment {
 
         let frame = Frame::new(context).by(Access::Helper);
         let [sequence, acknowledgment, offset_and_flags] =
-            frame.read::<[u32; 3]>(packet.transport as usize + 4)?.map(u32::from_be);
+            frame.read::<[u32; 3]>(packet.transport as usize + TCP_SEQUENCE)?.map(u32::from_be);
+        // The highest four bits count the 32-bit words of the header.
         let header_length = (offset_and_flags >> 28) * 4;
         let data_length = packet.end.wrapping_sub(packet.transport + header_length);
         Some(Segment { sequence, end: sequence.wrapping_add(data_length), acknowledgment })

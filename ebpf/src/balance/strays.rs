@@ -3,7 +3,7 @@
 use sluice_abi::Feature;
 use sluice_abi::strays::{self, GROUPS, TIME_SHIFT};
 
-use crate::barrier::{computed, opaque, rolled};
+use crate::barrier::{computed, opaque, range_without_unrolling};
 use crate::clock::coarse_ns;
 use crate::constants::enabled;
 use crate::maps::STRAYS;
@@ -16,7 +16,7 @@ pub extern "C" fn note_stray(packet: *const Packet) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_ref() }) else { return 0 };
     // Older kernels verify this function whether it is called or not.
-    if !enabled(Feature::Balancer) || packet.staged != 0 {
+    if !enabled(Feature::Balancer) || packet.test_run != 0 {
         return 0;
     }
 
@@ -43,7 +43,7 @@ pub extern "C" fn stray_groups() -> u64 {
 
     let now = now();
     let mut groups = 0;
-    for group in rolled(GROUPS as u32) {
+    for group in range_without_unrolling(GROUPS as u32) {
         let Some(stored) = deadline_of(group as u64) else { return 0 };
         // SAFETY: an aligned word, which other CPUs may overwrite.
         let deadline = unsafe { stored.read_volatile() };

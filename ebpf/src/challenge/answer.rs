@@ -21,9 +21,10 @@ const REPLIES_PER_RESOLVER: u16 = 2;
 /// The offset of the acknowledgment number in a TCP header.
 const TCP_ACKNOWLEDGMENT: usize = 8;
 
+/// Whether the packet is a RST, as the answer to a challenge is.
 #[inline(always)]
 pub fn may_be_answer(packet: &Packet) -> bool {
-    packet.tcp_flags & (SPECIAL | SYN | RST) == RST && packet.staged == 0
+    packet.tcp_flags & (SPECIAL | SYN | RST) == RST && packet.test_run == 0
 }
 
 /// Returns 1 if the RST answers a challenge.
@@ -63,7 +64,7 @@ pub extern "C" fn accept_answer(context: *mut xdp_md, packet: *const Packet) -> 
 #[inline(always)]
 pub fn may_complete_handshake(context: *mut xdp_md, packet: &Packet) -> bool {
     packet.tcp_flags & (SPECIAL | SYN | RST | ACK) == ACK
-        && packet.staged == 0
+        && packet.test_run == 0
         && acknowledgment(context, packet).is_some_and(is_expected)
 }
 
@@ -90,6 +91,7 @@ pub extern "C" fn accept_handshake(context: *mut xdp_md, packet: *const Packet) 
 
     let Some(trust) = Trust::of(packet) else { return 0 };
     let WaitedWord { index, hash } = Segment::of(packet).waited_word();
+    // The source got in by a retransmission. If it never answered its challenge, the challenge or the answer may have been filtered.
     if proofs::get(index) == hash {
         proofs::set(index, 0);
         if !trust.has_answered() {
@@ -108,6 +110,7 @@ pub extern "C" fn accept_handshake(context: *mut xdp_md, packet: *const Packet) 
     1
 }
 
+/// Records the time at which a client has proved its address at TCP port 53.
 #[inline(always)]
 fn note_dns_client(packet: &Packet) {
     if packet.destination_port == truncation::DNS_PORT {

@@ -39,6 +39,7 @@ impl NetworkBucket {
         let now = ((jiffies_ns() >> 16) * 429 >> 16) as u16;
         // SAFETY: an aligned word of the map.
         let debt = unsafe { self.0.read_volatile() }.wrapping_sub(now) as u64;
+        // The debt counts replies, because each costs one unit. A higher debt than the limit is a time that has wrapped around.
         let has_token = debt != REPLIES_PER_NETWORK;
         if has_token {
             let new_debt = 1 + unless_wrapped(debt, REPLIES_PER_NETWORK) as u16;
@@ -83,6 +84,7 @@ impl Budget {
             let level = &raw mut (*tokens()).services[segment.service().row()];
             let room =
                 SERVICE_WINDOW - unless_wrapped(level.read_volatile().wrapping_sub(now), SERVICE_WINDOW);
+            // The more room a service has, the more of the reserve it may use.
             let depth = (BURST + reply::RESERVE * room / SERVICE_WINDOW) * UNITS_PER_NS;
             let debt = debt(row.add(reply::BUCKET).read_volatile(), depth, now * UNITS_PER_NS);
             (debt <= depth).then_some(Budget { row, level, room })
@@ -95,11 +97,13 @@ impl Budget {
         unsafe { self.row.add(number).read_volatile() }
     }
 
-    /// A secret hash and the time choose the reply that pays for its whole batch.
+    /// Charges a reply to the budget and to its service. Only one reply of each batch pays, for all of them. A secret hash and the time
+    /// choose that reply.
     #[inline(always)]
     fn charge(&self, hash: u64) {
         let now = jiffies_ns();
         let batch_mask = self.word(reply::BATCH_MASK);
+        // The shift turns the time into about milliseconds.
         let pays_for_batch = (hash ^ now >> 20) & batch_mask == 0;
         if !pays_for_batch {
             return;
@@ -109,6 +113,7 @@ impl Budget {
         let max_debt = (BURST + reply::RESERVE + cost) * UNITS_PER_NS;
         take::<1>(self.row.wrapping_add(reply::BUCKET), max_debt, cost * UNITS_PER_NS, now * UNITS_PER_NS);
 
+        // The level rises by a part of the remaining room, so it never leaves the window.
         let used = (cost * reply::QUIET_SHARES).min(SERVICE_WINDOW / 2) * self.room / SERVICE_WINDOW;
         // SAFETY: an aligned word of the map. A race forgives one batch.
         unsafe { self.level.write_volatile(now + SERVICE_WINDOW - self.room + used) };
@@ -125,6 +130,9 @@ fn tokens() -> *mut Tokens {
 pub fn has_budget(segment: &Segment) -> bool {
     Budget::available(segment).is_some()
 }
+
+/// The value of `limits_network` for all replies but those of a traffic check.
+pub const LIMITS_NETWORK: bool = true;
 
 /// Returns whether the node may reply, and charges the node's budget. With `limits_network`, it also charges the bucket of the source's
 /// network.

@@ -29,6 +29,7 @@ pub fn send_challenge(context: *mut xdp_md, packet: &Packet) -> u32 {
     }
 }
 
+/// Sends the challenge of a SYN that lies in one buffer, and returns the verdict.
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn challenge_in_place(context: *mut xdp_md, packet: *const Packet) -> u32 {
@@ -44,7 +45,7 @@ pub extern "C" fn challenge_in_place(context: *mut xdp_md, packet: *const Packet
     challenge(frame, frame, packet.network_offset(), packet, limits_network)
 }
 
-/// Only helpers can reach a frame in several buffers.
+/// Like [`challenge_in_place`], for a frame in several buffers. Only helpers can reach those.
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn challenge_by_helpers(context: *mut xdp_md, packet: *const Packet) -> u32 {
@@ -132,6 +133,8 @@ fn ipv6_header(syn: &Segment) -> [u64; 5] {
     [ipv6_start(0, TCP_HEADER, protocol::TCP), from[0], from[1], to[0], to[1]]
 }
 
+/// Returns the TCP header of the challenge.
+///
 /// In generic mode, the reply inherits a SYN's request for checksum offload. The NIC then expects the sum of the pseudo-header in the
 /// checksum field. The window is chosen so that this sum is also the final checksum, which makes the reply valid with and without offload.
 #[inline(always)]

@@ -62,6 +62,8 @@ impl Segment {
         hash & !1 | period & 1
     }
 
+    /// Returns the SYN as an attempt for the retry test.
+    ///
     /// A NAT may give the retransmission another port and address, so the hash has only the /8 or the IPv6 /32 of the source.
     #[inline(always)]
     pub fn attempt(&self, sequence: u32) -> Attempt {
@@ -85,6 +87,7 @@ impl Segment {
         address_hash(network)
     }
 
+    /// Whether the source is in ff00::/8, or in 224.0.0.0/3, which also has the reserved and the broadcast addresses.
     #[inline(always)]
     pub fn is_from_multicast(&self) -> bool {
         if self.is_v6 { self.source[0] >> 56 == 0xff } else { self.source[1] as u32 >= 0xe000_0000 }
@@ -107,6 +110,7 @@ pub fn sequence(context: *mut xdp_md, packet: &Packet) -> Option<u32> {
     Frame::new(context).read((packet.transport as usize + TCP_SEQUENCE) & OFFSET_MASK).map(u32::from_be)
 }
 
+/// Returns the number of the current period of cookies.
 #[inline(always)]
 pub fn period() -> u32 {
     (jiffies_ns() >> PERIOD_SHIFT) as u32

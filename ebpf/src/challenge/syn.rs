@@ -16,6 +16,8 @@ use crate::proofs;
 use crate::retry::Attempt;
 use crate::retry::queue::FastAttempt;
 
+const LOWEST_PRIORITY: u64 = 0;
+
 /// Counts a packet that a Challenge entry has chosen. Returns 1 if it must be dropped.
 #[unsafe(no_mangle)]
 #[inline(never)]
@@ -28,6 +30,7 @@ pub extern "C" fn challenge(context: *mut xdp_md, packet: *mut Packet) -> u32 {
     }
 
     let is_dropped = challenge_syn(context, packet) != 0;
+    // `chosen` is one more than the entry's position.
     let slot = ENTRIES.get(packet.chosen.wrapping_sub(1)).slot;
     count(packet, slot as u32, if is_dropped { Counted::Drop } else { Counted::Continue });
     is_dropped as u32
@@ -46,7 +49,7 @@ pub extern "C" fn challenge_syn(context: *mut xdp_md, packet: *mut Packet) -> u3
 
     // A load balancer has already challenged the SYNs that come out of its tunnel.
     let is_syn = packet.tcp_flags & (SPECIAL | SYN | RST | ACK) == SYN && packet.decapsulated == 0;
-    if !is_syn || sequence(context, packet).is_some_and(|sequence| is_admitted(packet, sequence)) {
+    if !is_syn || sequence(context, packet).is_some_and(|sequence| try_admit(packet, sequence)) {
         return 0;
     }
     if packet.fragment == kind::WHOLE {
@@ -55,24 +58,25 @@ pub extern "C" fn challenge_syn(context: *mut xdp_md, packet: *mut Packet) -> u3
     1
 }
 
-/// Handles the bulk of a flood. Returns false, and changes nothing, for a SYN that may pass.
+/// Returns true, and remembers the attempt, if the SYN must certainly be dropped. That covers the bulk of a flood.
+/// Returns false, and changes nothing, for a SYN that may pass.
 #[inline(always)]
-pub fn is_dropped_at_once(fields: impl Fields, sequence: u32) -> bool {
+pub fn try_drop_at_once(fields: impl Fields, sequence: u32) -> bool {
     let attempt = FastAttempt::begin(Segment::of(fields).attempt(sequence));
     NetworkBucket::of(&Segment::of(fields)).prefetch();
-    !Trust::may_exist(Segment::of(fields).source_hash()) && attempt.is_dropped()
+    !Trust::may_exist(Segment::of(fields).source_hash()) && attempt.try_drop()
 }
 
-/// Whether a SYN passes without a challenge.
+/// Returns whether a SYN passes without a challenge. It charges the SYN to its budget, and remembers the attempt.
 #[inline(always)]
-fn is_admitted(packet: &Packet, sequence: u32) -> bool {
+fn try_admit(packet: &Packet, sequence: u32) -> bool {
     let attempt = Segment::of(packet).attempt(sequence);
     let may_be_trusted = Trust::may_exist(Segment::of(packet).source_hash());
     let trust = Trust::of(packet).filter(|trust| may_be_trusted && trust.has_answered());
     let is_trusted = trust.is_some_and(|trust| admits_after_answer(trust, attempt));
 
     // A retransmission lets a client in whose challenge or answer was lost or filtered.
-    let has_waited = !is_trusted && attempt.is_admitted();
+    let has_waited = !is_trusted && attempt.try_admit();
     if has_waited {
         let WaitedWord { index, hash } = Segment::of(packet).waited_word();
         proofs::set(index, hash);
@@ -94,5 +98,5 @@ fn admits_after_answer(trust: Trust, attempt: Attempt) -> bool {
         trust.store_confirmed();
     }
     // A firewall may give the retransmission another sequence number.
-    is_repeat || attempt.service.take(Budget::Repeats, 0)
+    is_repeat || attempt.service.take(Budget::Repeats, LOWEST_PRIORITY)
 }

@@ -4,7 +4,7 @@ use aya_ebpf::bindings::xdp_action::{XDP_ABORTED, XDP_DROP, XDP_TX};
 use aya_ebpf::bindings::xdp_md;
 use sluice_abi::{Feature, kind};
 
-use super::permit::{NetworkBucket, has_budget, take_permit};
+use super::permit::{LIMITS_NETWORK, NetworkBucket, has_budget, take_permit};
 use super::reply::{address_sum, finish};
 use super::segment::Segment;
 use super::trust::Trust;
@@ -41,6 +41,8 @@ const COPIED_FLAGS: u16 = 0x0110;
 /// QR and the opcode, which are 0 in a standard query.
 const QR_AND_OPCODE: u16 = 0xf800;
 const RECURSION_DESIRED: u16 = 0x0100;
+/// The flags and the first three counts of a standard query with one question, 16 bits each.
+const ONE_QUESTION: u64 = 1 << 32;
 /// The type and the class behind the question's name.
 const TYPE_AND_CLASS: usize = 4;
 /// The UDP payload size that the answer's OPT record offers, in bytes.
@@ -79,7 +81,7 @@ fn find_question_end(frame: Frame, packet: &Packet) -> Option<u32> {
     // QR and the opcode must be 0. There must be one question, and no answer or authority record.
     let flags_and_counts = u64::from_be(frame.read(udp + FLAGS)?);
     let compared_bits = (QR_AND_OPCODE as u64) << 48 | 0xffff_ffff_ffff;
-    if flags_and_counts & compared_bits != 1 << 32 {
+    if flags_and_counts & compared_bits != ONE_QUESTION {
         return None;
     }
 
@@ -107,20 +109,17 @@ pub fn is_of_stub(frame: Frame, packet: &Packet) -> bool {
         && read(ADDITIONAL_COUNT) == Some(0)
 }
 
-/// Handles the bulk of a flood. Returns false, and changes nothing, for a datagram that may pass. `frame` has the query's header.
+/// Returns true, and remembers the attempt, if the query must certainly be dropped. That covers the bulk of a flood.
+/// Returns false, and changes nothing, for a datagram that may pass. `frame` has the query's header.
 #[inline(always)]
-pub fn is_dropped_at_once(
-    fields: impl Fields,
-    passes_stubs: bool,
-    frame: impl Fn() -> Option<Frame>,
-) -> bool {
+pub fn try_drop_at_once(fields: impl Fields, passes_stubs: bool, frame: impl Fn() -> Option<Frame>) -> bool {
     let attempt = FastAttempt::begin(attempt_of(&fields.packet()).at_any_port());
     NetworkBucket::of(&Segment::of(fields)).prefetch();
     let may_be_stub = || passes_stubs && frame().is_none_or(|frame| is_of_stub(frame, &fields.packet()));
     !Trust::may_exist(Segment::of(fields).source_hash())
         && !may_be_served(&fields.packet())
         && !may_be_stub()
-        && attempt.is_dropped()
+        && attempt.try_drop()
 }
 
 /// Sends the truncated answer to a query in the pipeline, and returns the verdict.
@@ -144,7 +143,7 @@ pub extern "C" fn truncate_in_place(context: *mut xdp_md, packet: *const Packet)
     }
 
     let may_be_offloaded = packet.connection & MAY_BE_OFFLOADED != 0;
-    let verdict = headers::find::<false, _>(
+    let verdict = headers::find::<{ headers::ORDINARY_SHAPES }, _>(
         context,
         #[inline(always)]
         |headers| {
@@ -170,7 +169,7 @@ pub extern "C" fn truncate_by_helpers(context: *mut xdp_md, packet: *const Packe
 
     let frame = Frame::new(context).by(Access::Helper);
     let end = question_end(context, packet);
-    if end == 0 || !take_permit(frame, &Segment::of(packet), true) {
+    if end == 0 || !take_permit(frame, &Segment::of(packet), LIMITS_NETWORK) {
         return XDP_DROP;
     }
     let excess = rewrite(frame, packet, end, |start, length| checksum_of(context, start, length));
@@ -184,7 +183,7 @@ pub fn answer_in_place(context: *mut xdp_md, headers: Headers, may_be_offloaded:
     if has_budget(&Segment::of(headers))
         && let Some(frame) = headers.frame::<QUESTION>(context)
         && let Some(question_end) = find_question_end(frame, &headers.packet())
-        && take_permit(whole, &Segment::of(headers), true)
+        && take_permit(whole, &Segment::of(headers), LIMITS_NETWORK)
     {
         let connection = if may_be_offloaded { MAY_BE_OFFLOADED } else { 0 };
         let packet = Packet { connection, ..headers.packet() };
@@ -239,6 +238,7 @@ fn write_udp_header(
         packet.connection & MAY_BE_OFFLOADED != 0 && query_checksum == pseudo_header(query_length);
     if !is_offloaded {
         let sum = sum(packet.transport, length) as u16;
+        // In UDP, 0 means that there is no checksum, so all ones stand for it (RFC 768).
         frame.write(udp + UDP_CHECKSUM, if sum == 0 { u16::MAX } else { sum })?;
     }
     Some(())
@@ -270,6 +270,7 @@ fn write_message(frame: Frame, packet: &Packet, question_end: usize) -> Option<u
     let has_record =
         frame.read::<u16>(udp + ADDITIONAL_COUNT)? != 0 && question_end + OPT_BYTES <= packet.end as usize;
     let record_start = if has_record { u64::from_be(frame.read(question_end)?) } else { 0 };
+    // The shift leaves the first three of the eight bytes.
     let has_opt = record_start >> 40 == OPT_START;
     frame.write(udp + ADDITIONAL_COUNT, (has_opt as u16).to_be())?;
     if !has_opt {

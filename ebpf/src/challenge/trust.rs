@@ -81,6 +81,7 @@ impl Trust {
     #[inline(always)]
     fn store(self, is_confirmed: bool) {
         let identity = self.hash << 32 | now() as u64 | is_confirmed as u64;
+        // The slot was empty, expired or another source's, so its counts start anew.
         if !self.has_answered() {
             self.update(|_, _| (INITIAL_SYNS, 0));
         }
@@ -89,6 +90,7 @@ impl Trust {
         self.store_tag();
     }
 
+    /// Writes the source's short tag, which [`Trust::may_exist`] reads.
     #[inline(always)]
     pub fn store_tag(self) {
         proofs::set_byte(TRUSTED_TAGS, slot(self.hash), short_tag(self.hash));
@@ -118,6 +120,7 @@ impl Trust {
         self.update(|allowance, answers| (allowance, answers + 1));
     }
 
+    /// Whether the source has answered a challenge and has not repeated that SYN yet.
     #[inline(always)]
     pub fn awaits_repeat(self) -> bool {
         // SAFETY: an aligned field of the map.

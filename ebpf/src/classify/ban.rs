@@ -25,7 +25,7 @@ pub const UNDECIDED: u32 = 0;
 pub const DROP: u32 = 1;
 const PASS: u32 = 2;
 
-/// The results of [`ban_state`].
+/// The results of [`ban_state`]. `LIFTED` means that the agent has ended the ban early, so the source starts with a full bucket.
 const FREE: u32 = 0;
 const LIFTED: u32 = 1;
 const BANNED: u32 = 2;
@@ -47,7 +47,7 @@ pub extern "C" fn note_bannable(packet: *mut Packet) -> u32 {
         return 0;
     }
 
-    if packet.staged == 0 && packet.family != kind::FAMILY_NONE && has_source(never_banned(), packet) == 0 {
+    if packet.test_run == 0 && packet.family != kind::FAMILY_NONE && has_source(never_banned(), packet) == 0 {
         packet.connection |= BANNABLE;
     }
     1
@@ -113,6 +113,8 @@ pub extern "C" fn ban_source(packet: *const Packet, setting: u32) -> u32 {
     if ban_state(packet, setting, tag) >= BANNED { 0 } else { add_ban(packet, setting, tag) }
 }
 
+/// Whether the packet may belong to a flow that the node wants. A SYN never does.
+///
 /// A node cannot know the flows that its load balancer sends to other nodes, or any flow before its table is complete.
 #[inline(always)]
 fn may_be_wanted(packet: &Packet) -> bool {
@@ -120,6 +122,7 @@ fn may_be_wanted(packet: &Packet) -> bool {
         && (packet.connection & FORWARDED != 0 || !is_complete() || is_wanted(packet, OR_FORWARDED))
 }
 
+/// Returns the tag of the source's token bucket at the rate limit with this setting.
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn source_tag(packet: *const Packet, setting: u32) -> u64 {

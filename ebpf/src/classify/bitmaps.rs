@@ -12,11 +12,15 @@ use crate::maps::{
 use crate::packet::{Packet, SPECIAL};
 use crate::scratch;
 
+/// In a field with [`SPECIAL`], this bit holds the offset of the special row: `ABSENT` or `LATER`.
+const SPECIAL_OFFSET: u32 = 1;
+
 /// Calls `add` with the slot in [`Rows`] and the row of each dimension that the plan uses. Returns `None` if a map is missing.
 #[inline(always)]
 pub fn for_each_row(packet: &Packet, mut add: impl FnMut(usize, *const Row)) -> Option<()> {
     let mut add_row = |dimension, index| add(slot(dimension), ROWS.get(index));
     if used::<KIND>() {
+        // This is `kind::of`, for a number instead of a `bool`.
         let kind = (packet.family * 5 + packet.fragment) * 2 + packet.malformed;
         add_row(KIND, *DIRECT.get(DIRECT_KIND + kind));
     }
@@ -42,28 +46,28 @@ pub fn for_each_row(packet: &Packet, mut add: impl FnMut(usize, *const Row)) -> 
     }
     if used::<SOURCE_PORT>() {
         let row = match packet.source_port {
-            field if field & SPECIAL != 0 => special::<SOURCE_PORT>(packet, field & 1),
+            field if field & SPECIAL != 0 => special::<SOURCE_PORT>(packet, field & SPECIAL_OFFSET),
             port => *SPORT.get(port),
         };
         add_row(SOURCE_PORT, row);
     }
     if used::<DESTINATION_PORT>() {
         let row = match packet.destination_port {
-            field if field & SPECIAL != 0 => special::<DESTINATION_PORT>(packet, field & 1),
+            field if field & SPECIAL != 0 => special::<DESTINATION_PORT>(packet, field & SPECIAL_OFFSET),
             port => *DPORT.get(port),
         };
         add_row(DESTINATION_PORT, row);
     }
     if used::<TCP_FLAGS>() {
         let row = match packet.tcp_flags {
-            field if field & SPECIAL != 0 => special::<TCP_FLAGS>(packet, field & 1),
+            field if field & SPECIAL != 0 => special::<TCP_FLAGS>(packet, field & SPECIAL_OFFSET),
             flags => *DIRECT.get(DIRECT_TCP_FLAGS + flags),
         };
         add_row(TCP_FLAGS, row);
     }
     if used::<ICMP>() {
         let row = match packet.icmp {
-            field if field & SPECIAL != 0 => special::<ICMP>(packet, field & 1),
+            field if field & SPECIAL != 0 => special::<ICMP>(packet, field & SPECIAL_OFFSET),
             icmp => search32::<ICMP, _>(&ICMP_BOUNDS, icmp),
         };
         add_row(ICMP, row);
@@ -90,7 +94,7 @@ pub fn and<const WORDS: usize>(packet: &Packet) -> Option<[u64; WORDS]> {
 /// The extended fields share one row, which takes the last slot.
 const DETAILS_SLOT: usize = slot(FIRST_DETAIL);
 
-/// An address has one family, so the IPv6 dimensions use the slots of the IPv4 ones.
+/// Returns the place of a dimension in [`Rows`]. An address has one family, so the IPv6 dimensions use the slots of the IPv4 ones.
 const fn slot(dimension: usize) -> usize {
     if dimension > DESTINATION_V6 { dimension - 2 } else { dimension }
 }
@@ -132,9 +136,9 @@ impl Rows {
     }
 }
 
-/// Returns the row for a packet without a value in this dimension. `offset` is `ABSENT` or `LATER`. [`Packet::zero`] hides the constant
-/// from the verifier.
+/// Returns the row for a packet without a value in this dimension. `offset` is `ABSENT` or `LATER`.
+/// [`Packet::opaque_zero`] hides the constant from the verifier.
 #[inline(always)]
 pub fn special<const DIMENSION: usize>(packet: &Packet, offset: u32) -> u32 {
-    (constants::<DIMENSION>().special + offset) ^ packet.zero() as u32
+    (constants::<DIMENSION>().special + offset) ^ packet.opaque_zero() as u32
 }

@@ -105,7 +105,8 @@ fn matches(packet: &Packet, entry: *const Straight) -> bool {
 /// An address as 32-bit words, with the low word of each half first.
 type Words = [u32; 4];
 
-/// Compares 32 bits at a time, because such constants fit in an instruction. IPv4 needs only one comparison.
+/// Whether the address is in the prefix. It compares 32 bits at a time, because such constants fit in an instruction.
+/// IPv4 needs only one comparison.
 #[inline(always)]
 fn is_in_prefix([high, low]: [u64; 2], prefix: *const Words, mask: *const Words) -> bool {
     let is_same = |word: usize, bits: u32| {
@@ -126,6 +127,8 @@ fn is_between(port: u32, first: u32, last: u32, matches_later_fragments: bool) -
     (port >= first && port <= last) || (matches_later_fragments && port == FIELD_LATER)
 }
 
+/// Returns the entry's counter slot and its decision.
+///
 /// The barriers keep the reads with their entry, where the loader can replace them with constants.
 #[inline(always)]
 fn slot_and_decision(entry: *const Straight) -> (u64, u64) {

@@ -24,6 +24,8 @@ const TRIES: u32 = 2;
 /// The bit of a tag that says that its key has exceeded the rate.
 const EXCEEDED: u64 = 1;
 const WAYS: u64 = LIMIT_WAYS as u64;
+/// The bits of a request that hold the setting. The `limit_request` flags lie above them.
+const SETTING_MASK: u32 = 0xffff;
 
 /// Charges a parsed packet. Returns 1 if it exceeds the rate. Inlined, it would enlarge a frame of the deepest call chain.
 #[unsafe(no_mangle)]
@@ -31,7 +33,7 @@ const WAYS: u64 = LIMIT_WAYS as u64;
 pub extern "C" fn charge_packet(context: *mut Context, packet: *const Packet, setting: u32) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let (Some(packet), Some(limit)) = (unsafe { packet.as_ref() }, LIMITS.get(setting)) else { return 0 };
-    let mut request = setting | packet.staged * limit_request::STAGED;
+    let mut request = setting | packet.test_run * limit_request::STAGED;
     let [high, low] = if limit.key == LimitKey::SourceMac as u32 {
         [0, source_mac(context)]
     } else {
@@ -60,7 +62,7 @@ pub extern "C" fn is_over_limit(request: u32, high: u64, low: u64, length: u32) 
 /// Returns whether the packet is within the rate, or `None` if that cannot be known.
 #[inline(always)]
 pub fn charge(request: u32, high: u64, low: u64, length: u32) -> Option<bool> {
-    let setting = request & 0xffff;
+    let setting = request & SETTING_MASK;
     let limit = LIMITS.get(setting)?;
     let cost = cost(limit, length);
     let now = now(request, limit)?;
@@ -74,6 +76,7 @@ pub fn charge(request: u32, high: u64, low: u64, length: u32) -> Option<bool> {
     }
 
     let tag = tag(request, limit, high, low);
+    // A source that may be banned counts as above the rate, so that the fast path leaves it to the pipeline.
     if enabled(Feature::Bans)
         && request & limit_request::BANS != 0
         && ban_table::Group::of(tag)?.may_have_source()
@@ -160,6 +163,7 @@ fn find(setting: u32, tag: u64) -> Option<*mut TaggedBucket> {
     bucket_with_tag(group(*region, tag)?, tag)
 }
 
+/// Returns the time in which the bucket regains the tokens of this packet, in the units of [`UNITS_PER_NS`].
 #[inline(always)]
 fn cost(limit: &Limit, length: u32) -> u64 {
     let amount = if limit.bytes != 0 { length as u64 } else { 1 };
@@ -171,6 +175,7 @@ fn group(region: u32, tag: u64) -> Option<*mut BucketGroup> {
     LIMIT_TABLES.get(region)?.get_ptr_mut((tag >> (u64::BITS - LIMIT_GROUPS.ilog2())) as u32)
 }
 
+/// Returns the seeded hash of a key, which identifies its bucket.
 #[inline(always)]
 pub fn tag(request: u32, limit: &Limit, high: u64, low: u64) -> u64 {
     let sum = if request & limit_request::IPV4 != 0 {

@@ -66,7 +66,7 @@ struct Search<'p> {
 #[inline(always)]
 pub fn decide(context: *mut Context, packet: *mut Packet, rows: &Rows) -> u64 {
     let eval = EvalState::new(context, packet);
-    let first = eval.packet().first_entry() ^ eval.packet().zero() as u32;
+    let first = eval.packet().first_entry() ^ eval.packet().opaque_zero() as u32;
     let mut walk = Walk { eval, rows, bits: 0, word: 0 };
     if walk.go_to(first / 64, u64::MAX << (first % 64)) == CONTINUE {
         // SAFETY: the callback's argument is the walk.
@@ -79,7 +79,7 @@ pub fn decide(context: *mut Context, packet: *mut Packet, rows: &Rows) -> u64 {
 #[inline(always)]
 pub fn decide_among_many(context: *mut Context, packet: *mut Packet, candidates: &mut Candidates) -> u64 {
     let eval = EvalState::new(context, packet);
-    let from = eval.packet().zero();
+    let from = eval.packet().opaque_zero();
     let mut search = Search { eval, candidates, from };
     // SAFETY: the callback's argument is the search.
     unsafe { bpf_loop(MAX_STEPS, step_among_many as *mut c_void, (&raw mut search).cast(), 0) };
@@ -123,6 +123,7 @@ unsafe extern "C" fn step_among_many(_number: u64, search: *mut Search<'_>) -> i
     CONTINUE
 }
 
+/// Whether the entry passes the packet, without Audit mode and without a match on `connection`.
 #[inline(always)]
 fn simply_passes(packet: &Packet, entry: &Entry) -> bool {
     let conditions = entry_flags::AUDIT_RULE | entry_flags::AUDIT_FILTER | entry_flags::CONNECTION;
@@ -142,7 +143,7 @@ impl EvalState {
         let mut eval =
             EvalState { context, packet, audited: NO_ENTRY, decided: decision(0, NO_ENTRY as u32, 0) };
         // The verifier must not know the initial values, or it would track each value that they take.
-        let zero = eval.packet().zero();
+        let zero = eval.packet().opaque_zero();
         eval.audited ^= zero;
         eval.decided ^= zero;
         eval
@@ -180,7 +181,7 @@ impl EvalState {
         }
 
         let action = match effective_action(self.packet(), entry) {
-            EntryAction::RateLimit if self.is_over_limit(entry) => EntryAction::Drop,
+            EntryAction::RateLimit if self.charge_exceeds_limit(entry) => EntryAction::Drop,
             // A spared packet continues like one that is within a rate.
             #[cfg(not(feature = "tc"))]
             EntryAction::Drop if self.is_spared(index, entry) => EntryAction::RateLimit,
@@ -199,7 +200,9 @@ impl EvalState {
         next_step
     }
 
-    /// A packet for the failsafe meets only the defences of mitigations, and their exemptions.
+    /// Returns the next step if this entry does not apply to a packet for the failsafe, or else `None`.
+    ///
+    /// Such a packet meets only the defences of mitigations and their exemptions. It skips their mined patterns, and all other filters.
     #[cfg(not(feature = "tc"))]
     #[inline(always)]
     fn skip_for_failsafe(&self, index: u32, entry: &Entry) -> Option<NextStep> {
@@ -224,11 +227,13 @@ impl EvalState {
             test_retry(self.packet);
         }
         let required = entry.flags & entry_flags::CONNECTION;
+        // The packet has the same bits as the entry, and must have each that the entry requires.
         required & !self.packet().connection as u8 == 0
     }
 
+    /// Charges the packet to the entry's rate limit. Returns true if it exceeds the rate or its source is banned, and may add a ban.
     #[inline(always)]
-    fn is_over_limit(&self, entry: &Entry) -> bool {
+    fn charge_exceeds_limit(&self, entry: &Entry) -> bool {
         #[cfg(not(feature = "tc"))]
         if enabled(Feature::Bans) {
             match super::ban::apply_ban(self.packet, entry.setting.into()) {
@@ -260,7 +265,7 @@ impl EvalState {
     #[inline(always)]
     fn audit(&mut self, index: u32, entry: &Entry, action: EntryAction) -> (Option<Counted>, NextStep) {
         if action == EntryAction::Drop && self.audited == NO_ENTRY {
-            self.audited = index as u64 ^ self.packet().zero();
+            self.audited = index as u64 ^ self.packet().opaque_zero();
         }
         match action {
             EntryAction::RateLimit => (Some(Counted::Continue), NextStep::NextEntry),
@@ -272,6 +277,7 @@ impl EvalState {
         }
     }
 
+    /// Applies an entry that is not in Audit mode. Returns the outcome to count, if any, and the next step.
     #[inline(always)]
     fn enforce(&mut self, index: u32, entry: &Entry, action: EntryAction) -> (Option<Counted>, NextStep) {
         let (verdict, counted) = match action {
@@ -281,7 +287,7 @@ impl EvalState {
             EntryAction::Redirect => (PASS, None),
             EntryAction::Next => return (Some(Counted::Next), NextStep::NextFilter),
             // The challenge stage counts the packet that an entry chooses.
-            EntryAction::Challenge if self.packet().chosen == 0 && self.packet().staged == 0 => {
+            EntryAction::Challenge if self.packet().chosen == 0 && self.packet().test_run == 0 => {
                 // SAFETY: the caller passes a valid packet.
                 unsafe { &mut *self.packet }.choose(index + 1);
                 return (None, NextStep::NextEntry);
@@ -328,7 +334,7 @@ impl Walk<'_> {
         // copy of a value.
         let word = opaque(word as u64) as u32 & (WORDS as u32 - 1);
         self.word = word as u64;
-        self.bits = self.rows.and(word, mask(word) & remaining & !self.eval.packet().zero());
+        self.bits = self.rows.and(word, mask(word) & remaining & !self.eval.packet().opaque_zero());
         CONTINUE
     }
 }

@@ -36,6 +36,7 @@ pub fn search_v4<const DIMENSION: usize, const TABLE: usize, const TRIE: usize>(
     if trie.is_absent() {
         return search32::<DIMENSION, TABLE>(table, address);
     }
+    // The levels of the trie take 16, 8 and 8 bits of the address.
     let mut element = *trie.get(address >> 16);
     if element & trie::BLOCK != 0 {
         element = *trie.get((element & !trie::BLOCK) + (address >> 8 & 0xff));
@@ -74,6 +75,7 @@ pub fn search128<const DIMENSION: usize, const TABLE: usize>(
     while length > 1 {
         let half = length >> 1;
         let bound = table.get(first + half);
+        // The bound starts at or below the address if subtracting it from the address needs no borrow.
         let borrowed = borrow(low, bound.low, 0);
         first += half * flag(borrow(high, bound.high, borrowed) ^ 1);
         length -= half;

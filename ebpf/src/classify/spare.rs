@@ -25,7 +25,7 @@ const TRICKLE_BURST: u64 = 5;
 pub extern "C" fn is_spared(packet: *mut Packet, filter: u32, flags: u32) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_mut() }) else { return 0 };
-    if packet.staged != 0 {
+    if packet.test_run != 0 {
         return 0;
     }
 
@@ -41,14 +41,14 @@ pub extern "C" fn is_spared(packet: *mut Packet, filter: u32, flags: u32) -> u32
         return 1;
     }
 
-    let is_trickle = was_chosen() && trickles(filter);
+    let is_trickle = was_chosen() && take_trickle_token(filter);
     // The product takes fewer instructions than an `if`.
     packet.connection |= is_trickle as u32 * TRICKLED;
     is_trickle as u32
 }
 
 #[inline(always)]
-fn trickles(filter: u32) -> bool {
+fn take_trickle_token(filter: u32) -> bool {
     TRICKLE.get_ptr_mut(filter % TRICKLE_BUCKETS).is_some_and(|bucket| {
         // SAFETY: a helper without arguments.
         take_packet::<TRICKLE_PER_SECOND, TRICKLE_BURST>(bucket, unsafe { bpf_ktime_get_coarse_ns() })

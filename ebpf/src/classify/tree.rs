@@ -139,7 +139,7 @@ impl Candidates {
         best
     }
 
-    /// Returns the first wide entry at or after `from` that matches, or [`first::NONE`].
+    /// Returns the first matching entry at or after `from` that is in no tree (a wide entry), or [`first::NONE`].
     #[inline(always)]
     fn first_wide(&self, from: u32) -> u64 {
         let rank = match from {

@@ -11,6 +11,7 @@ use crate::packet::{Packet, mapped};
 const ICMP_HEADER: u32 = 8;
 const PORTS_BYTES: u32 = 4;
 const IPV6_HEADER: u32 = 40;
+const FRAGMENT_OFFSET: u16 = 0x1fff;
 
 #[derive(Clone, Copy)]
 #[repr(C, packed)]
@@ -49,6 +50,7 @@ struct Quoted {
     length: u32,
 }
 
+/// Returns the connection of the quoted packet, or `None` unless this is an ICMP error about a packet that its destination sent.
 #[inline(always)]
 pub fn connection(frame: Frame, packet: &Packet) -> Option<Connection> {
     if !is_error(packet.icmp) {
@@ -76,15 +78,21 @@ pub fn connection(frame: Frame, packet: &Packet) -> Option<Connection> {
 /// the last as destination unreachable.
 #[inline(always)]
 fn is_error(icmp: u32) -> bool {
-    matches!(icmp >> 8, 3 | 11 | 12 | 0x101..=0x104)
+    const UNREACHABLE: u32 = 3;
+    const TIME_EXCEEDED: u32 = 11;
+    const PARAMETER_PROBLEM: u32 = 12;
+    const FIRST_V6_ERROR: u32 = 0x101;
+    const LAST_V6_ERROR: u32 = 0x104;
+    // The shift removes the code, and leaves a value of `icmp_type`.
+    matches!(icmp >> 8, UNREACHABLE | TIME_EXCEEDED | PARAMETER_PROBLEM | FIRST_V6_ERROR..=LAST_V6_ERROR)
 }
 
 #[inline(always)]
 fn read_ipv4(frame: Frame, offset: u32) -> Option<Quoted> {
     let header = frame.read::<V4>(offset as usize & OFFSET_MASK)?;
     let length = (header.version & 0x0f) as u32 * 4;
-    let is_later = u16::from_be(header.fragment) & 0x1fff != 0;
-    if header.version >> 4 != 4 || length < size_of::<V4>() as u32 || is_later {
+    let is_later_fragment = u16::from_be(header.fragment) & FRAGMENT_OFFSET != 0;
+    if header.version >> 4 != 4 || length < size_of::<V4>() as u32 || is_later_fragment {
         return None;
     }
     Some(Quoted {

@@ -6,9 +6,11 @@ use sluice_abi::proof::UDP_PORTS;
 
 use crate::{proofs, scratch};
 
-/// A CPU on which this many lookups fail at more than this rate skips the unused ports for a second.
+/// If `FLOOD_MISSES` lookups fail on a CPU faster than `FLOOD_MISSES_PER_SECOND`, that CPU skips the unused ports for a second.
 const FLOOD_MISSES: u64 = 1 << 12;
 const FLOOD_MISSES_PER_SECOND: u64 = 200_000;
+/// Marks a port whose socket has not sent. Read as a time, it is too old for the defences to count it as an answer.
+const HAS_NOT_SENT: u64 = 1;
 
 #[inline(always)]
 pub fn is_flooded() -> bool {
@@ -21,14 +23,14 @@ pub fn needs_lookup(port: u16) -> bool {
     !is_flooded() || proofs::get(UDP_PORTS + port as u32) != 0
 }
 
+/// Records the result of a socket lookup at a port that is not yet known to be in use.
 #[inline(always)]
 pub fn note_lookup(port: u16, has_socket: bool) {
     if proofs::get(UDP_PORTS + port as u32) != 0 {
         return;
     }
     if has_socket {
-        // For the defences, this time is too old to count as an answer.
-        proofs::set(UDP_PORTS + port as u32, 1);
+        proofs::set(UDP_PORTS + port as u32, HAS_NOT_SENT);
     } else {
         note_miss();
     }

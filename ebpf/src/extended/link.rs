@@ -33,13 +33,13 @@ struct Tag {
 #[inline(always)]
 pub fn fill(row: &Details, frame: Frame, packet: &Packet) {
     if used::<SOURCE_MAC>() {
-        row.and(match address(frame, SOURCE) {
+        row.and(match mac_address(frame, SOURCE) {
             Some(address) => search64::<SOURCE_MAC, _>(&SOURCE_BOUNDS, address),
             None => special::<SOURCE_MAC>(packet, ABSENT),
         });
     }
     if used::<DESTINATION_MAC>() {
-        row.and(match address(frame, DESTINATION) {
+        row.and(match mac_address(frame, DESTINATION) {
             Some(address) => search64::<DESTINATION_MAC, _>(&DESTINATION_BOUNDS, address),
             None => special::<DESTINATION_MAC>(packet, ABSENT),
         });
@@ -74,7 +74,7 @@ fn row_of_field<const DIMENSION: usize, const TABLE: usize>(
 
 /// Reads a MAC address as a number. In a complete Ethernet header, eight bytes can be read at either address.
 #[inline(always)]
-fn address(frame: Frame, offset: usize) -> Option<u64> {
+fn mac_address(frame: Frame, offset: usize) -> Option<u64> {
     frame.read::<u64>(offset).map(|bytes| u64::from_be(bytes) >> 16)
 }
 
@@ -92,6 +92,7 @@ impl VlanIds {
 #[inline(always)]
 fn vlans(frame: Frame) -> VlanIds {
     let Some(first_type) = frame.read::<u16>(TYPE_OFFSET) else { return VlanIds::TRUNCATED };
+    // If the outer tag is in the metadata, the frame's first tag is the inner one.
     if let Some(control) = frame.outer_tag() {
         let inner = if is_tag(u16::from_be(first_type)) { inner_id(frame, FIRST_TAG) } else { NO_VLAN };
         return VlanIds { outer: control as u32 & VLAN_ID, inner };

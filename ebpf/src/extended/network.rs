@@ -66,8 +66,8 @@ fn traffic_class(packet: &Packet, start: &Start) -> u32 {
 fn length(frame: Frame, packet: &Packet, start: &Start) -> u32 {
     let is_v6 = packet.family == kind::FAMILY_V6;
     let declared = u16::from_be(if is_v6 { start.third } else { start.second }) as u32;
-    let is_undeclared = declared == 0 && ((is_v6 && start.next_header == HOP_BY_HOP) || frame.is_merged());
-    let length = if is_undeclared {
+    let omits_length = declared == 0 && ((is_v6 && start.next_header == HOP_BY_HOP) || frame.is_merged());
+    let length = if omits_length {
         packet.length - packet.network
     } else if is_v6 {
         IPV6_HEADER + declared

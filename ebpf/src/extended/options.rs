@@ -9,7 +9,7 @@ use super::Details;
 use crate::barrier::opaque;
 use crate::classify::special;
 use crate::constants::{used, uses_any};
-use crate::frame::{Context, Frame};
+use crate::frame::{Context, Frame, NETWORK_MASK};
 use crate::maps::DIRECT;
 use crate::packet::Packet;
 use crate::parse::extensions;
@@ -95,6 +95,7 @@ unsafe extern "C" fn step(_number: u64, walk: *mut Walk) -> i64 {
         _ => walk.option_bits |= bit(kind) as u64,
     }
     let Some([_, length]) = frame.read::<[u8; 2]>(offset as usize) else { return STOP };
+    // The length includes the two bytes of the type and the length.
     if length < 2 || offset + 1 >= walk.end {
         return STOP;
     }
@@ -102,6 +103,7 @@ unsafe extern "C" fn step(_number: u64, walk: *mut Walk) -> i64 {
     CONTINUE
 }
 
+/// Returns the bit of an option. The numbers are the types in IANA's "IP Option Numbers".
 #[inline(always)]
 fn bit(kind: u8) -> u32 {
     match kind {
@@ -116,10 +118,10 @@ fn bit(kind: u8) -> u32 {
     }
 }
 
-/// Walks the extension headers again, because the parser stores only the end of the chain.
+/// Returns the bits of `extension_headers`. It walks the headers again, because the parser stores only the end of the chain.
 #[inline(always)]
 fn headers(frame: Frame, packet: &Packet) -> u32 {
-    let network = packet.network & 0x1f;
+    let network = packet.network & NETWORK_MASK as u32;
     let Some(start) = frame.read::<[u8; NEXT_HEADER + 1]>(network as usize) else { return 0 };
     let first = start[NEXT_HEADER] as u32;
     if !extensions::is_extension(first) {

@@ -18,6 +18,11 @@ use crate::packet::{Packet, SPECIAL, protocol};
 /// byte.
 const TCP_LENGTH: u32 = 12;
 const DCCP_LENGTH: u32 = 4;
+/// The lengths of fixed headers, in bytes.
+const UDP_HEADER: u32 = 8;
+const SCTP_HEADER: u32 = 12;
+const ICMP_HEADER: u32 = 8;
+const MIN_DCCP_WORDS: u32 = 3;
 /// The offset of a layer that the packet lacks.
 const NO_LAYER: u32 = 0;
 
@@ -30,7 +35,7 @@ pub fn fill(row: &Details, frame: Frame, packet: &Packet) {
         return;
     }
     let matching = held(frame.context(), (&raw const *packet).cast_mut());
-    let later_offset = if packet.is_later() { PAYLOAD_LATER } else { 0 };
+    let later_offset = if packet.is_later_fragment() { PAYLOAD_LATER } else { 0 };
     macro_rules! group {
         ($($group:literal)*) => { $(
             if used::<{ PAYLOADS + $group }>() {
@@ -132,7 +137,7 @@ fn matches_pattern(frame: Frame, pattern: &Pattern, offset: u32) -> bool {
 /// Returns the offset of the upper-layer header.
 #[inline(always)]
 fn transport(packet: &Packet) -> u32 {
-    if packet.is_later() { NO_LAYER } else { packet.transport }
+    if packet.is_later_fragment() { NO_LAYER } else { packet.transport }
 }
 
 /// Returns the offset of the upper-layer payload, or `NO_LAYER` if the header is incomplete.
@@ -146,11 +151,11 @@ fn payload(frame: Frame, packet: &Packet) -> u32 {
     // The parsed field has the bit `SPECIAL` if the parser could not read the header.
     let (parsed_field, header_length) = match packet.protocol {
         protocol::TCP => (packet.tcp_flags, (read_byte(frame, start + TCP_LENGTH) >> 4) * 4),
-        protocol::UDP | protocol::UDP_LITE => (packet.source_port, 8),
-        protocol::SCTP => (packet.source_port, 12),
+        protocol::UDP | protocol::UDP_LITE => (packet.source_port, UDP_HEADER),
+        protocol::SCTP => (packet.source_port, SCTP_HEADER),
         protocol::DCCP => (packet.source_port, dccp_header_length(read_byte(frame, start + DCCP_LENGTH))),
-        protocol::ICMP if !is_v6 => (packet.icmp, 8),
-        protocol::ICMPV6 if is_v6 => (packet.icmp, 8),
+        protocol::ICMP if !is_v6 => (packet.icmp, ICMP_HEADER),
+        protocol::ICMPV6 if is_v6 => (packet.icmp, ICMP_HEADER),
         _ => (0, 0),
     };
     if parsed_field & SPECIAL != 0 || header_length == INVALID_LENGTH {
@@ -165,7 +170,7 @@ const INVALID_LENGTH: u32 = u32::MAX;
 
 #[inline(always)]
 fn dccp_header_length(words: u32) -> u32 {
-    if words < 3 { INVALID_LENGTH } else { words * 4 }
+    if words < MIN_DCCP_WORDS { INVALID_LENGTH } else { words * 4 }
 }
 
 /// Returns 0 beyond the frame's end. Reads two bytes, because the verifier does not accept a bounds check for a single byte.

@@ -32,6 +32,7 @@ fn fill_for_address<const DIMENSION: usize>(row: &Details, sets: u32, first_dire
     // SAFETY: the word is within the row.
     union.update_words(|word, _| unsafe { *without_sets.cast::<u64>().add(word) });
 
+    // For this dimension, `intervals` has a bit for each set in use.
     let mut remaining_sets = constants.intervals;
     while remaining_sets != 0 {
         let set = lowest(remaining_sets as u64);

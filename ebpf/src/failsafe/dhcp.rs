@@ -46,6 +46,7 @@ pub fn is_dhcp(frame: Frame, packet: &Packet) -> bool {
 #[inline(always)]
 fn is_message(frame: Frame, packet: &Packet, expected_start: u64) -> bool {
     let message = packet.transport + UDP_HEADER_BYTES;
+    // The shift leaves the first three of the six bytes.
     if message + MIN_MESSAGE_BYTES > packet.end || six_bytes(frame, message) >> 24 != expected_start {
         return false;
     }

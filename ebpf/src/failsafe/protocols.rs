@@ -5,12 +5,14 @@
 
 use sluice_abi::{exempt, kind};
 
-use super::{is_to_node, is_within_rate};
+use super::{is_to_node, passes_rate_limit};
 use crate::constants::exempts;
 use crate::frame::Frame;
 use crate::packet::{Packet, ether_type};
 
 const BFD_PORT: u32 = 3784;
+/// Only a packet that no router has forwarded can arrive with this TTL.
+const ON_LINK_TTL: u32 = 255;
 /// ICMPv6 types. Those of neighbour discovery go from the router solicitation to the redirect.
 const MLD_QUERY: u32 = 130;
 const MLD_DONE: u32 = 132;
@@ -52,9 +54,10 @@ pub fn is_neighbour_or_listener_discovery(packet: &Packet) -> bool {
     if !packet.has_icmp_header() {
         return false;
     }
+    // This is the type, without the code and the bit that marks ICMPv6.
     match packet.icmp >> 8 & 0xff {
         NDP_FIRST_TYPE..=NDP_LAST_TYPE if exempts(exempt::NDP) => {
-            packet.hop_limit == 255 && packet.fragment == kind::WHOLE
+            packet.hop_limit == ON_LINK_TTL && packet.fragment == kind::WHOLE
         }
         MLD_QUERY..=MLD_DONE | MLD_V2_REPORT if exempts(exempt::MLD) => {
             let is_unspecified = packet.source[0] | packet.source[1] == 0;
@@ -74,13 +77,13 @@ pub fn is_igmp(packet: &Packet) -> bool {
 /// Single-hop BFD (RFC 5881). The source port is not checked, because some daemons use any ephemeral port.
 #[inline(always)]
 pub fn is_bfd(packet: &Packet) -> bool {
-    packet.destination_port == BFD_PORT && packet.hop_limit == 255 && is_to_node(packet)
+    packet.destination_port == BFD_PORT && packet.hop_limit == ON_LINK_TTL && is_to_node(packet)
 }
 
 /// keepalived can use another multicast group than the standard one, or the node's own address.
 #[inline(always)]
 pub fn is_vrrp(packet: &Packet) -> bool {
-    packet.hop_limit == 255 && (is_to_multicast(packet) || is_to_node(packet))
+    packet.hop_limit == ON_LINK_TTL && (is_to_multicast(packet) || is_to_node(packet))
 }
 
 /// Neighbours also exchange unicast packets (RFC 2328, 8.1). OSPFv3 sends them from a link-local address (RFC 5340, A.1).
@@ -92,13 +95,14 @@ pub fn is_ospf(packet: &Packet) -> bool {
     }
     let is_neighbour =
         if packet.family == kind::FAMILY_V4 { packet.hop_limit == 1 } else { is_link_local(packet.source) };
-    is_neighbour && is_to_node(packet) && is_within_rate(packet)
+    is_neighbour && is_to_node(packet) && passes_rate_limit(packet)
 }
 
-/// 224.0.0.5, 224.0.0.6, ff02::5, ff02::6.
+/// Whether the destination is 224.0.0.5, 224.0.0.6, ff02::5 or ff02::6.
 #[inline(always)]
 fn is_to_ospf_routers(packet: &Packet) -> bool {
     let [high, low] = packet.destination;
+    // This is the distance from 224.0.0.0 (in its mapped form) or from ff02::.
     let group = match high {
         0 if packet.family == kind::FAMILY_V4 => low.wrapping_sub(0xffff_e000_0000),
         0xff02_0000_0000_0000 => low,
@@ -107,14 +111,14 @@ fn is_to_ospf_routers(packet: &Packet) -> bool {
     group == 5 || group == 6
 }
 
-/// 224.0.0.0/4 or ff00::/8.
+/// Whether the destination is in 224.0.0.0/4 or ff00::/8.
 #[inline(always)]
 fn is_to_multicast(packet: &Packet) -> bool {
     let [high, low] = packet.destination;
     if packet.family == kind::FAMILY_V4 { low as u32 >> 28 == 0xe } else { high >> 56 == 0xff }
 }
 
-/// fe80::/10.
+/// Whether the address is in fe80::/10.
 #[inline(always)]
 pub fn is_link_local([high, _]: [u64; 2]) -> bool {
     high >> 54 == 0xfe80 >> 6

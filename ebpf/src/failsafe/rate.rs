@@ -23,7 +23,7 @@ pub fn has_token(packet: &Packet, is_charged: bool) -> bool {
 
     let source_hash = mix(mix(limit_seed(), packet.source[0]), packet.source[1]) as u32;
     let index = source_hash.wrapping_add(bucket_number(packet)) % FAILSAFE_BUCKETS;
-    let Some(bucket) = BUCKETS.get_ptr_mut(packet.staged * FAILSAFE_BUCKETS + index) else { return false };
+    let Some(bucket) = BUCKETS.get_ptr_mut(packet.test_run * FAILSAFE_BUCKETS + index) else { return false };
 
     // The coarse clock suffices, because a bucket holds more than a few milliseconds of tokens.
     let now = coarse_ns();

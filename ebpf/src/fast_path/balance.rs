@@ -72,6 +72,8 @@ fn forward(frame: Frame, image: Image, packet: Headers) -> Option<u32> {
 
     let mut target = image.target(service, slot.first());
     let mut signal = signal::NONE;
+    // The fast path takes only the simple cases of a search: it asks a first target that returns packets, or reads the records of
+    // one that does not.
     if !slot.is_settled() {
         if target.hop.state == HopState::Local as u8 || slot.has_substitute() {
             return None;
@@ -84,6 +86,7 @@ fn forward(frame: Frame, image: Image, packet: Headers) -> Option<u32> {
             let previous = image.previous(service, slot.position());
             // The pipeline asks any further backends.
             let has_unnamed_backends = service.holders | service.roles & role::INCOMPLETE != 0;
+            // Bits 16 to 31 of `previous` hold the next backend to ask, and the lowest 16 bits the last receiver.
             if has_unnamed_backends || (previous >> 16) as u16 != NO_BACKEND {
                 return None;
             }
@@ -142,6 +145,7 @@ fn count_hop(packet: Headers) -> Option<u32> {
     let hops_left = packet.read::<u8>(offset).checked_sub(1).filter(|hops_left| *hops_left > 0)?;
     if packet.shape.is_v6 {
         packet.write(offset, [hops_left]);
+        // The traffic class lies between the version and the 20 bits of the flow label.
         return Some(u32::from_be(packet.read(0)) >> 20 & 0xff);
     }
     packet.write(offset, [decrement_ttl(packet.read(offset))]);

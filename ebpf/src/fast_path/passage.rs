@@ -3,7 +3,7 @@
 use aya_ebpf::bindings::xdp_action::{XDP_DROP, XDP_PASS};
 use sluice_abi::fast_path::{Decision, Stage};
 use sluice_abi::shape::Shape;
-use sluice_abi::{Counted, sample_origin};
+use sluice_abi::{Counted, NO_ENTRY, sample_origin};
 
 use crate::constants::may_challenge;
 use crate::count::count_live;
@@ -59,7 +59,7 @@ impl Passage {
         {
             return self.resume();
         }
-        match Image::with_vip_like(self.headers) {
+        match Image::if_destination_may_be_vip(self.headers) {
             Some(image) if shape.is_ordinary() => self.jump(Stage::Balance, image.address()),
             Some(_) => self.resume(),
             None => self.finish(self.length(), XDP_PASS),
@@ -90,8 +90,8 @@ impl Passage {
     /// Offers the drop stream a packet that this slot has counted as dropped. Call it after [`Passage::count_packet`].
     #[inline(always)]
     pub fn show_drop(self, slot: u32) {
-        if drops::is_wanted() && drops::may_choose(slot, sender(self.context, self.headers)) {
-            let origin = sample_origin(sluice_abi::Stage::Filter as u8, XDP_DROP, u16::MAX, slot);
+        if drops::is_stream_on() && drops::may_choose(slot, sender(self.context, self.headers)) {
+            let origin = sample_origin(sluice_abi::Stage::Filter as u8, XDP_DROP, NO_ENTRY, slot);
             drops::sample_drop(self.context, self.length(), origin, sender(self.context, self.headers));
         }
     }

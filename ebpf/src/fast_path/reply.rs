@@ -5,6 +5,7 @@ use sluice_abi::fast_path::Decision;
 use sluice_abi::{Counted, handover};
 
 use super::passage::{Passage, defer};
+use crate::challenge::permit::LIMITS_NETWORK;
 use crate::challenge::{reply, syn, truncation};
 use crate::count::count_live;
 use crate::frame::{Access, Frame};
@@ -14,15 +15,17 @@ use crate::standby::index::any_rule_has;
 /// The offset of the sequence number in a TCP header.
 const TCP_SEQUENCE: i16 = 4;
 
+/// Drops a SYN or a query of a flood, and sends its challenge or its truncated answer.
+///
 /// `rule` has the slot that counts the packet, and the entry of a Challenge rule. An armed rule has [`handover::END`] instead.
 #[inline(always)]
 pub fn reply(passage: Passage, rule: Decision) -> u32 {
     let Passage { context, headers, .. } = passage;
     let is_dropped = if headers.shape.is_tcp() {
         let sequence = u32::from_be(headers.read(headers.shape.transport() + TCP_SEQUENCE));
-        syn::is_dropped_at_once(headers, sequence)
+        syn::try_drop_at_once(headers, sequence)
     } else {
-        truncation::is_dropped_at_once(headers, any_rule_has(PASSES_STUBS), || {
+        truncation::try_drop_at_once(headers, any_rule_has(PASSES_STUBS), || {
             headers.frame::<{ truncation::QUESTION }>(context)
         })
     };
@@ -38,7 +41,7 @@ pub fn reply(passage: Passage, rule: Decision) -> u32 {
 
     if headers.shape.is_tcp() {
         let whole = Frame::new(context).by(Access::FirstBuffer);
-        reply::challenge(whole, headers.checked_frame(context), NETWORK, headers, true)
+        reply::challenge(whole, headers.checked_frame(context), NETWORK, headers, LIMITS_NETWORK)
     } else {
         truncation::answer_in_place(context, headers, any_rule_has(GENERIC))
     }

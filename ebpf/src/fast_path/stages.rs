@@ -16,13 +16,17 @@ use crate::maps::{PEER_PORTS, STATISTICS};
 use crate::standby::index::{excluded_rules, is_armed, may_answer_challenge};
 use crate::tap::{capture, flows};
 
+/// The handover with which the pipeline runs all of its stages, and the classifier starts at the first entry.
+const FIRST_ENTRY: u32 = 0;
+
 /// The first stage. It defers the packets that a capture or the flow sampler takes, before any rule has counted them.
 #[unsafe(no_mangle)]
 #[unsafe(link_section = "xdp.frags")]
 extern "C" fn fast_enter(context: *mut Context) -> u32 {
-    enter(context).unwrap_or_else(|| defer(context, 0))
+    enter(context).unwrap_or_else(|| defer(context, FIRST_ENTRY))
 }
 
+/// Returns the verdict, or `None` if the pipeline must take the packet.
 #[inline(always)]
 fn enter(context: *mut Context) -> Option<u32> {
     if enabled(Feature::Capture) && capture::is_captured(context) != 0 {
@@ -36,7 +40,7 @@ fn enter(context: *mut Context) -> Option<u32> {
         return None;
     }
 
-    headers::find::<true, _>(
+    headers::find::<{ headers::EVERY_SHAPE }, _>(
         context,
         #[inline(always)]
         |headers| {
@@ -132,10 +136,11 @@ pub fn drop(passage: Passage, _: u64) -> u32 {
     XDP_DROP
 }
 
+/// Leaves the packet to the pipeline. The filters do not run again for a packet that they have passed.
 #[inline(always)]
 pub fn resume(passage: Passage, _: u64) -> u32 {
     if passage.decision == Decision::AT_FAILSAFE {
-        return defer(passage.context, 0);
+        return defer(passage.context, FIRST_ENTRY);
     }
     passage.count_decision(passage.length());
     defer(passage.context, handover::END)

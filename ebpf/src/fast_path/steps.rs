@@ -3,7 +3,7 @@
 
 use aya_ebpf::bindings::xdp_action::XDP_PASS;
 use sluice_abi::defence_result::{KNOWN as NO_MATCH, UNDECIDED, UNKNOWN as MATCH};
-use sluice_abi::{Counted, NO_FRONT, Stage, limit_request, sample_origin};
+use sluice_abi::{Counted, NO_ENTRY, NO_FRONT, Stage, limit_request, sample_origin};
 
 use super::passage::{is_test_run, sender};
 use super::programs::programs;
@@ -24,6 +24,7 @@ use crate::retry::{Service, fold};
 use crate::sets::{front, is_in_v4, is_in_v6};
 use crate::tap::drops;
 
+// The numbers are those of `Shape::numbered`, which `fast_path.rs` lists.
 programs!(count for [0] (counter: u32));
 programs!(show_audited for [0] (slot: u32));
 programs!(in_set for [0 7] (high: u64, low: u64, element: u32));
@@ -46,14 +47,14 @@ fn count(context: *mut Context, _: Headers, counter: u32) -> u32 {
 /// Offers the drop stream a packet that the rule with this counter slot would drop, if it were not in Audit mode.
 #[inline(always)]
 fn show_audited(context: *mut Context, headers: Headers, slot: u32) -> u32 {
-    if drops::is_wanted() {
-        let origin = sample_origin(Stage::Filter as u8, XDP_PASS, u16::MAX, slot);
+    if drops::is_stream_on() {
+        let origin = sample_origin(Stage::Filter as u8, XDP_PASS, NO_ENTRY, slot);
         drops::sample_drop(context, Frame::new(context).first_length(), origin, sender(context, headers));
     }
     NO_MATCH
 }
 
-/// `element` is the set's index in the maps. An IPv4 address is in `high`.
+/// Matches an address that is in a set. `element` is the set's index in the maps. An IPv4 address is in `high`.
 #[inline(always)]
 fn in_set(_: *mut Context, headers: Headers, high: u64, low: u64, element: u32) -> u32 {
     if headers.shape.is_v6 {
@@ -127,7 +128,7 @@ fn unwanted(context: *mut Context, headers: Headers, request: u32, counter: u32)
         return MATCH;
     }
     // Only the pipeline finds out beforehand whether a packet goes on to a backend.
-    if request != 0 && Image::with_vip_like(headers).is_some() {
+    if request != 0 && Image::if_destination_may_be_vip(headers).is_some() {
         return UNDECIDED;
     }
     if is_wanted(&headers.packet(), request) { count(context, headers, counter) } else { MATCH }
@@ -139,7 +140,7 @@ fn connection(context: *mut Context, headers: Headers, request: u32) -> u32 {
     if is_test_run(context) {
         return MATCH;
     }
-    if Image::with_vip_like(headers).is_some() {
+    if Image::if_destination_may_be_vip(headers).is_some() {
         return UNDECIDED;
     }
     let packet = headers.packet();

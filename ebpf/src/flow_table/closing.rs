@@ -11,6 +11,7 @@ use crate::proofs;
 #[cfg(not(feature = "tc"))]
 const WINDOW: u32 = 1 << 24;
 
+/// Returns the word of `PROOFS` for the flow's FIN. FINs share the table of the SYN-ACKs.
 #[inline(always)]
 fn index(key: FlowKey) -> u32 {
     syn_ack_index(key.bits() as u32)
@@ -32,6 +33,7 @@ pub(super) fn note_fin(key: FlowKey, sequence: u32) {
 #[inline(always)]
 pub fn is_ruled_out_by_fin(key: FlowKey, acknowledgment: u32) -> bool {
     let note = proofs::get(index(key));
+    // Adding `WINDOW` moves the numbers on both sides of the FIN into `0..2 * WINDOW`.
     let distance = acknowledgment.wrapping_sub(note as u32).wrapping_add(WINDOW);
     note >> 32 == tag(key) && distance >= 2 * WINDOW
 }

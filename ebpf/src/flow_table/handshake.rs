@@ -12,7 +12,7 @@ fn entry(end: FlowKey, ack: u32) -> u64 {
     end.bits() << 32 | expected_ack(ack) as u64
 }
 
-/// `sequence` is in network byte order.
+/// Records the acknowledgment number that will complete this handshake. `sequence` is in network byte order.
 #[cfg(feature = "tc")]
 #[inline(always)]
 pub(super) fn note_syn_ack(flow: Flow, sequence: u32) {
@@ -27,7 +27,8 @@ pub fn is_expected(ack: u32) -> bool {
     proofs::get(syn_ack_index(ack)) as u32 == expected_ack(ack)
 }
 
-/// Whether the packet completes a handshake. Its flow is then connected. `ack` is in network byte order.
+/// Returns whether the packet completes a handshake. If so, it removes the SYN-ACK's record and marks the flow as connected.
+/// `ack` is in network byte order.
 #[cfg(not(feature = "tc"))]
 #[inline(always)]
 pub fn completes(packet: &crate::packet::Packet, ack: u32) -> bool {

@@ -25,7 +25,7 @@ pub extern "C" fn record_incoming(context: *mut Context) -> u32 {
     }
     let mut storage = MaybeUninit::uninit();
     let Some(packet) = read(context, &mut storage) else { return 0 };
-    if packet.family == kind::FAMILY_NONE || packet.is_later() {
+    if packet.family == kind::FAMILY_NONE || packet.is_later_fragment() {
         return 0;
     }
     if packet.has_icmp_header() && !packet.is_echo_request() {

@@ -1,6 +1,6 @@
 //! Looks up the entries of a flow, of its remote end and of its remote address.
 
-use sluice_abi::flow_request::{ACK, SYN};
+use sluice_abi::flow_request::{ACK, PROTOCOL_MASK, SYN};
 use sluice_abi::{Feature, FlowEntry, FlowKey, SummaryPlace};
 
 use super::{Bucket, now, remote_end};
@@ -26,7 +26,7 @@ pub(super) fn has_flow(flow: FlowKey, request: u32) -> bool {
         return false;
     }
     if let Some(renewed) = entry.renewed(now)
-        && request & 0xff != protocol::TCP
+        && request & PROTOCOL_MASK != protocol::TCP
     {
         // SAFETY: an aligned word of the map.
         unsafe { word.write_volatile(renewed.0) };
@@ -37,7 +37,7 @@ pub(super) fn has_flow(flow: FlowKey, request: u32) -> bool {
 /// Returns the entry of a UDP packet's source, if the node has recently sent UDP to it.
 #[inline(always)]
 pub(super) fn live_peer(peer: FlowKey, request: u32) -> Option<FlowEntry> {
-    if request & 0xff != protocol::UDP {
+    if request & PROTOCOL_MASK != protocol::UDP {
         return None;
     }
     let (_, entry) = find(peer.peer_bucket(), peer)?;

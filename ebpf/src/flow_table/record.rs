@@ -50,6 +50,7 @@ pub fn sluice_record(context: TcContext) -> i32 {
     let context = context.skb.skb;
     // SAFETY: the kernel provides a valid context.
     let ingress = unsafe { (*context).ingress_ifindex };
+    // The node's own packets have no ingress interface.
     if ingress != 0 && has_recorder(ingress) {
         record_forwarded(context);
     }
@@ -86,7 +87,7 @@ pub extern "C" fn record_forwarded(context: *mut Context) -> u32 {
     1
 }
 
-/// Returns `None` if the packet is malformed.
+/// Parses the frame into `storage`. Returns `None` if the packet is malformed.
 #[inline(always)]
 pub(super) fn read(context: *mut Context, storage: &mut MaybeUninit<Packet>) -> Option<&Packet> {
     Packet::hand_over(storage, 0);
@@ -121,6 +122,7 @@ fn plain_flow(frame: Frame) -> Option<(Flow, u64)> {
 fn read_transport<Network>(frame: Frame, remote: [u64; 2], protocol: u8) -> Option<(Flow, u64)> {
     let offset = NETWORK + size_of::<Network>();
     let protocol = protocol as u32;
+    // The rotation puts the destination port, which is the remote one, into the high half.
     let ports = u32::from_be(frame.read(offset)?).rotate_left(16);
     let state = match protocol {
         protocol::TCP => state_of_segment(frame.read::<u8>(offset + TCP_FLAGS)? as u32),
@@ -177,9 +179,10 @@ pub extern "C" fn record_parsed(context: *mut Context) -> u32 {
     1
 }
 
+/// Returns the flow and the state that an outgoing packet stands for, or `None` if it says nothing about a flow.
 #[inline(always)]
 fn parsed_flow(frame: Frame, packet: &Packet) -> Option<(Flow, u64)> {
-    if packet.family == kind::FAMILY_NONE || packet.is_later() {
+    if packet.family == kind::FAMILY_NONE || packet.is_later_fragment() {
         return None;
     }
     let flow = |protocol, ports| Flow::of_parsed(packet.family, packet.destination, protocol, ports);
@@ -200,12 +203,30 @@ fn parsed_flow(frame: Frame, packet: &Packet) -> Option<(Flow, u64)> {
 }
 
 /// Whether a value of [`Packet::icmp`] says that the protocol or the port is unreachable, or that a firewall has rejected a packet.
-/// The values above 0x1_0000 are those of ICMPv6.
 #[inline(always)]
 fn is_rejection(icmp: u32) -> bool {
-    matches!(icmp, 0x302 | 0x303 | 0x309 | 0x30a | 0x30d | 0x1_0101 | 0x1_0104 | 0x1_0401)
+    const PROTOCOL_UNREACHABLE: u32 = 0x302;
+    const PORT_UNREACHABLE: u32 = 0x303;
+    const NETWORK_PROHIBITED: u32 = 0x309;
+    const HOST_PROHIBITED: u32 = 0x30a;
+    const FILTERED: u32 = 0x30d;
+    const V6_PROHIBITED: u32 = 0x1_0101;
+    const V6_PORT_UNREACHABLE: u32 = 0x1_0104;
+    const V6_UNKNOWN_NEXT_HEADER: u32 = 0x1_0401;
+    matches!(
+        icmp,
+        PROTOCOL_UNREACHABLE
+            | PORT_UNREACHABLE
+            | NETWORK_PROHIBITED
+            | HOST_PROHIBITED
+            | FILTERED
+            | V6_PROHIBITED
+            | V6_PORT_UNREACHABLE
+            | V6_UNKNOWN_NEXT_HEADER
+    )
 }
 
+/// Records an outgoing packet in its flow's entry. A datagram also records its destination as a peer and as served.
 #[inline(always)]
 fn record(flow: Flow, state: u64) {
     let keys = flow.keys();
@@ -233,7 +254,8 @@ fn refresh_flow(flow: Flow, Keys { flow: key, peer }: Keys, now: u64, state: u64
     was_stale
 }
 
-/// Returns whether the entry needed an update. Most packets belong to a flow that has already been recorded in this second.
+/// Updates the entry unless it is current, and returns whether it was stale.
+/// Most packets belong to a flow that has already been recorded in this second.
 #[inline(always)]
 fn refresh(index: u32, packet: FlowEntry) -> bool {
     // A datagram changes neither of these two states, which differ in one bit.

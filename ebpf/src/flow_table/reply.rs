@@ -3,7 +3,7 @@
 //!
 //! A packet needs an entry to pass, so an empty or full table cannot open the filter.
 
-use sluice_abi::flow_request::{ACK, LATER_FRAGMENT, SYN, TCP_FLAGS_SHIFT};
+use sluice_abi::flow_request::{ACK, LATER_FRAGMENT, PROTOCOL_MASK, SYN, TCP_FLAGS_SHIFT};
 use sluice_abi::{FIRST_TRANSLATED_PORT, Feature, kind};
 
 use super::Flow;
@@ -21,7 +21,7 @@ pub extern "C" fn note_reply(context: *mut Context, packet: *mut Packet) -> u32 
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_mut() }) else { return 0 };
     // A test run must not depend on the node's flows.
-    if !enabled(Feature::Established) || packet.staged != 0 || packet.malformed != 0 {
+    if !enabled(Feature::Established) || packet.test_run != 0 || packet.malformed != 0 {
         return 0;
     }
     let Some(Flow { remote: [high, low], ports, protocol }) = answered_flow(context, packet) else {
@@ -35,8 +35,8 @@ pub extern "C" fn note_reply(context: *mut Context, packet: *mut Packet) -> u32 
         return 1;
     }
 
-    let fragment_flag = if packet.is_later() { LATER_FRAGMENT } else { 0 };
-    if has_sent_on(ports, high, low, protocol & 0xff | fragment_flag) != 0 {
+    let fragment_flag = if packet.is_later_fragment() { LATER_FRAGMENT } else { 0 };
+    if has_sent_on(ports, high, low, protocol & PROTOCOL_MASK | fragment_flag) != 0 {
         packet.connection |= ESTABLISHED;
     }
     1
@@ -62,7 +62,7 @@ fn answered_flow(context: *mut Context, packet: &Packet) -> Option<Flow> {
         return Some(Flow::of_parsed(packet.family, quoted.remote, quoted.protocol, ports));
     }
 
-    if matches!(packet.protocol, protocol::TCP | protocol::UDP) && !packet.is_later() {
+    if matches!(packet.protocol, protocol::TCP | protocol::UDP) && !packet.is_later_fragment() {
         let has_ports = (packet.source_port | packet.destination_port) & SPECIAL == 0;
         let flags = packet.tcp_flags << TCP_FLAGS_SHIFT & (SYN | ACK);
         if !has_ports || (packet.protocol == protocol::TCP && flags == SYN) {
@@ -77,9 +77,10 @@ fn answered_flow(context: *mut Context, packet: &Packet) -> Option<Flow> {
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn has_sent_on(ports: u32, high: u64, low: u64, request: u32) -> u32 {
-    is_reply(Flow { remote: [high, low], ports, protocol: request & 0xff }, request) as u32
+    is_reply(Flow { remote: [high, low], ports, protocol: request & PROTOCOL_MASK }, request) as u32
 }
 
+/// Whether an incoming packet of this flow answers one that the node has sent.
 #[inline(always)]
 pub fn is_reply(flow: Flow, request: u32) -> bool {
     let keys = flow.keys();
@@ -92,6 +93,6 @@ pub fn is_reply(flow: Flow, request: u32) -> bool {
     if request & LATER_FRAGMENT != 0 {
         return live_peer(keys.peer, request).is_some();
     }
-    let may_be_translated = request & 0xff != protocol::UDP || ports as u16 >= FIRST_TRANSLATED_PORT;
+    let may_be_translated = request & PROTOCOL_MASK != protocol::UDP || ports as u16 >= FIRST_TRANSLATED_PORT;
     may_be_translated && has_remote_end(keys.peer, ports, request)
 }

@@ -51,6 +51,7 @@ pub(super) fn has_tag(peer: u64) -> bool {
     differences.wrapping_sub(EACH_BYTE) & !differences & (EACH_BYTE << 7) != 0
 }
 
+/// Returns false if the node has certainly not sent UDP to the packet's source.
 #[cfg(not(feature = "tc"))]
 #[inline(always)]
 pub fn may_be_served(packet: &Packet) -> bool {

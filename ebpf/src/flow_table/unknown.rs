@@ -1,7 +1,9 @@
 //! Evaluates the match `connection`.
 
 use sluice_abi::defence_result::{KNOWN, UNDECIDED};
-use sluice_abi::flow_request::{ADMITS_RETRIES, LATER_FRAGMENT, OR_FORWARDED, TCP_FLAGS_SHIFT};
+use sluice_abi::flow_request::{
+    ADMITS_RETRIES, LATER_FRAGMENT, OR_FORWARDED, PROTOCOL_MASK, TCP_FLAGS_SHIFT,
+};
 use sluice_abi::{NEW_FLOWS_PER_PEER, defence_result, defence_word, kind};
 
 use super::lookup::{has_flow, has_remote_end, live_peer};
@@ -29,10 +31,10 @@ pub extern "C" fn note_unknown_flow(packet: *mut Packet) -> u32 {
         return 0;
     }
 
-    if packet.staged != 0 {
+    if packet.test_run != 0 {
         packet.connection |= UNREQUESTED | UNKNOWN | RETRY_TESTED;
     } else if packet.connection & FORWARDED == 0 && is_complete() && !is_wanted(packet, OR_FORWARDED) {
-        // The node wants a later fragment from any of its peers.
+        // The node wants a later fragment from any of its peers, so a lookup as such a fragment tells whether the source is a peer.
         let is_of_peer = packet.protocol == protocol::UDP && is_wanted(packet, LATER_FRAGMENT);
         let peer_flag = if is_of_peer { OF_PEER } else { 0 };
         packet.connection |= UNREQUESTED | UNKNOWN | peer_flag;
@@ -56,7 +58,7 @@ pub extern "C" fn test_retry(packet: *mut Packet) -> u32 {
     let attempt = attempt_of(packet);
     let is_new_flow = packet.connection & OF_PEER != 0
         && SourceBucket::of_client(attempt.hash).is_some_and(SourceBucket::take::<NEW_FLOWS_PER_PEER>);
-    if is_new_flow || attempt.is_admitted() {
+    if is_new_flow || attempt.try_admit() {
         packet.connection &= !UNKNOWN;
     }
     1
@@ -87,6 +89,7 @@ pub fn test_connection(
     match live_peer(keys.peer, request) {
         Some(peer) if covers(peer, ports, request) => return KNOWN,
         _ if request & ADMITS_RETRIES == 0 => return defence_result::UNKNOWN,
+        // A peer may open new flows within a budget, which only the pipeline charges.
         Some(_) => return UNDECIDED,
         None => {}
     }
@@ -94,24 +97,26 @@ pub fn test_connection(
     let Some(service) = service() else { return UNDECIDED };
     let attempt = FastAttempt::begin(Attempt { hash: sender_hash(keys, ports, flow.protocol), service });
     let is_spared = service.is_udp() && spares_served() && served::has_tag(keys.peer.bits());
-    if !is_spared && attempt.is_dropped() { defence_result::UNKNOWN } else { UNDECIDED }
+    if !is_spared && attempt.try_drop() { defence_result::UNKNOWN } else { UNDECIDED }
 }
 
 /// Returns the packet as an attempt for the retry test.
 #[inline(always)]
 pub fn attempt_of(packet: &Packet) -> Attempt {
-    let port = if matches!(packet.protocol, protocol::TCP | protocol::UDP) && !packet.is_later() {
+    let port = if matches!(packet.protocol, protocol::TCP | protocol::UDP) && !packet.is_later_fragment() {
         packet.destination_port
     } else {
         0
     };
-    let request = packet.protocol & 0xff | packet.tcp_flags << TCP_FLAGS_SHIFT;
+    let request = packet.protocol & PROTOCOL_MASK | packet.tcp_flags << TCP_FLAGS_SHIFT;
     let service = Service::of_flow(fold(packet.is_v6(), packet.destination), port as u16, request);
     let service = Service(computed(service.0 as u64) as u32);
     let flow = Flow::incoming(packet);
     Attempt { hash: computed(sender_hash(flow.keys(), flow.ports, flow.protocol)), service }
 }
 
+/// Returns the hash of an [`Attempt`].
+///
 /// A UDP client may retry from another port, so the sender is its address at the local port. Any other flow is a sender itself.
 #[inline(always)]
 fn sender_hash(Keys { flow, peer }: Keys, ports: u32, protocol: u32) -> u64 {

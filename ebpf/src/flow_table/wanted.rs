@@ -1,6 +1,6 @@
 //! Looks up whether the node wants an incoming packet.
 
-use sluice_abi::flow_request::{ACK, LATER_FRAGMENT, SYN, TCP_FLAGS_SHIFT};
+use sluice_abi::flow_request::{ACK, LATER_FRAGMENT, PROTOCOL_MASK, SYN, TCP_FLAGS_SHIFT};
 use sluice_abi::flow_state::CONVERSING;
 use sluice_abi::{Feature, FlowEntry, FlowKey, SampledFlow, kind};
 
@@ -18,7 +18,7 @@ use crate::packet::{Packet, protocol};
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn is_wanted_flow(ports: u32, high: u64, low: u64, request: u32) -> u32 {
-    let Keys { flow, peer } = Flow { remote: [high, low], ports, protocol: request & 0xff }.keys();
+    let Keys { flow, peer } = Flow { remote: [high, low], ports, protocol: request & PROTOCOL_MASK }.keys();
     // One register instead of two keeps this function, which ends the deepest chain of calls, within 32 bytes of stack.
     let packed = opaque((ports as u64) << 32 | request as u64);
     let request = packed as u32;
@@ -54,7 +54,7 @@ pub extern "C" fn note_quoted_flow(context: *mut Context, packet: *mut Packet) -
     let quoted_ports = [quoted.remote_port, quoted.local_port];
     let Flow { remote: [high, low], ports, protocol } =
         Flow::of_parsed(packet.family, quoted.remote, quoted.protocol, quoted_ports);
-    if is_wanted_flow(ports, high, low, protocol & 0xff) != 0 {
+    if is_wanted_flow(ports, high, low, protocol & PROTOCOL_MASK) != 0 {
         packet.connection |= QUOTES_WANTED;
     }
     1
@@ -100,6 +100,7 @@ pub extern "C" fn is_ignored_flow(packet: *const Packet) -> u32 {
     find(key.flow_bucket(), key).is_some_and(|(_, entry)| entry.is_ignored(now())) as u32
 }
 
+/// Returns the key of the flow, or that of its remote end if another program may translate the local port.
 #[inline(always)]
 fn recorded_key(flow: Flow) -> FlowKey {
     let keys = flow.keys();
@@ -110,9 +111,9 @@ fn recorded_key(flow: Flow) -> FlowKey {
 #[inline(always)]
 pub fn request_of(packet: &Packet) -> u32 {
     let protocol = packet.protocol;
-    let fragment_flag = if packet.is_later() { LATER_FRAGMENT } else { 0 };
+    let fragment_flag = if packet.is_later_fragment() { LATER_FRAGMENT } else { 0 };
     let flags = if protocol == protocol::TCP { packet.tcp_flags << TCP_FLAGS_SHIFT & (SYN | ACK) } else { 0 };
-    protocol & 0xff | flags | fragment_flag
+    protocol & PROTOCOL_MASK | flags | fragment_flag
 }
 
 /// Returns the [`SampledFlow`] by which the agent later looks up the packet's flow, or 0 for a packet without an IP header.

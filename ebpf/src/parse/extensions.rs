@@ -9,17 +9,29 @@ use crate::frame::{Access, Context, Frame, OFFSET_MASK};
 use crate::packet::UNKNOWN_PROTOCOL;
 
 const MAX_HEADERS: usize = 8;
+/// The protocol numbers of the extension headers.
+const HOP_BY_HOP: u32 = 0;
+const ROUTING: u32 = 43;
 const FRAGMENT: u32 = 44;
 const AUTHENTICATION: u32 = 51;
+const DESTINATION_OPTIONS: u32 = 60;
+const MOBILITY: u32 = 135;
+const HIP: u32 = 139;
+const SHIM6: u32 = 140;
+/// Covers the offset of the first extension header, and shows the verifier that it is small.
+const FIRST_OFFSET_MASK: u32 = 0x7f;
+/// Set in the result of [`walk`] if the parser cannot reach the end of the chain.
 const BROKEN: u64 = 1 << 63;
 /// The chain has more headers than the parser reads. `BROKEN` is also set.
 const ENDLESS: u64 = 1 << 62;
 const HEADERS_SHIFT: u32 = 40;
 
-/// Hop-by-Hop, Routing, Fragment, AH, Destination Options, Mobility, HIP, Shim6.
 #[inline(always)]
 pub fn is_extension(number: u32) -> bool {
-    matches!(number, 0 | 43 | 44 | 51 | 60 | 135 | 139 | 140)
+    matches!(
+        number,
+        HOP_BY_HOP | ROUTING | FRAGMENT | AUTHENTICATION | DESTINATION_OPTIONS | MOBILITY | HIP | SHIM6
+    )
 }
 
 /// The first four bytes of any extension header.
@@ -39,7 +51,7 @@ struct Extension {
 #[inline(never)]
 pub extern "C" fn walk(context: *mut Context, offset: u32, end: u32, number: u32) -> u64 {
     let frame = Frame::new(context).by(Access::Helper);
-    let mut offset = offset & 0x7f;
+    let mut offset = offset & FIRST_OFFSET_MASK;
     let mut number = number;
     let mut fragment = kind::WHOLE;
     // The verifier must not know any bit of the accumulator, or it walks the loop once for each combination of headers. That
@@ -54,6 +66,7 @@ pub extern "C" fn walk(context: *mut Context, offset: u32, end: u32, number: u32
         let Some(header) = frame.read::<Extension>(offset as usize) else {
             return broken(fragment) | packed_headers(headers);
         };
+        // The length field counts units of eight bytes behind the first one. In AH, it counts units of four bytes behind the first two.
         let length = match number {
             FRAGMENT => 8,
             AUTHENTICATION => (header.length as u32 + 2) * 4,
@@ -115,13 +128,13 @@ fn packed_headers(headers: u32) -> u64 {
 #[inline(always)]
 fn bit(number: u32) -> u32 {
     match number {
-        0 => extension_headers::HOP_BY_HOP,
-        43 => extension_headers::ROUTING,
+        HOP_BY_HOP => extension_headers::HOP_BY_HOP,
+        ROUTING => extension_headers::ROUTING,
         FRAGMENT => extension_headers::FRAGMENT,
         AUTHENTICATION => extension_headers::AUTHENTICATION,
-        60 => extension_headers::DESTINATION_OPTIONS,
-        135 => extension_headers::MOBILITY,
-        139 => extension_headers::HIP,
+        DESTINATION_OPTIONS => extension_headers::DESTINATION_OPTIONS,
+        MOBILITY => extension_headers::MOBILITY,
+        HIP => extension_headers::HIP,
         _ => extension_headers::SHIM6,
     }
 }
@@ -149,6 +162,7 @@ fn broken(fragment: u32) -> u64 {
     packed(UNKNOWN_PROTOCOL, 0, fragment) | BROKEN
 }
 
+/// Packs the protocol into the low 16 bits, the offset into the next 16, and the kind of fragment above them.
 #[inline(always)]
 fn packed(number: u32, offset: u32, fragment: u32) -> u64 {
     number as u64 | (offset as u64) << 16 | (fragment as u64) << 32

@@ -4,7 +4,7 @@ use sluice_abi::kind;
 
 use super::{Broken, reload};
 use crate::frame::{Frame, NETWORK_MASK};
-use crate::packet::{Packet, mapped};
+use crate::packet::{MALFORMED, Packet, mapped};
 
 const MORE_FRAGMENTS: u16 = 0x2000;
 const FRAGMENT_OFFSET: u16 = 0x1fff;
@@ -46,12 +46,13 @@ pub fn read(frame: Frame, packet: &mut Packet) -> Result<(), Broken> {
     packet.transport = offset + header_length;
 
     let total = match u16::from_be(header.total_length) as u32 {
+        // A merged packet (BIG TCP) may be too long for the field, which is then 0.
         0 if frame.is_merged() => bytes_in_frame,
         total => total,
     };
     packet.end = offset + if total > bytes_in_frame { bytes_in_frame } else { total };
     if total < header_length || total > bytes_in_frame {
-        packet.malformed = 1;
+        packet.malformed = MALFORMED;
     }
     Ok(())
 }
@@ -61,6 +62,7 @@ fn fragment(field: u16) -> u32 {
     match field & FRAGMENT_OFFSET {
         0 if field & MORE_FRAGMENTS == 0 => kind::WHOLE,
         0 => kind::FIRST,
+        // The offset counts units of eight bytes. A fragment at offset 1 could overwrite the transport header.
         1 => kind::LATER_TINY,
         _ => kind::LATER,
     }

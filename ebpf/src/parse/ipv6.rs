@@ -5,10 +5,12 @@ use sluice_abi::kind;
 use super::extensions::{self, is_extension};
 use super::{Broken, reload};
 use crate::frame::{Context, Frame, NETWORK_MASK};
-use crate::packet::{EVASIVE, Packet, UNKNOWN_PROTOCOL};
+use crate::packet::{EVASIVE, MALFORMED, Packet, UNKNOWN_PROTOCOL};
 
 const HEADER: u32 = size_of::<Ipv6>() as u32;
 const HOP_BY_HOP: u8 = 0;
+/// The version is in the highest four bits of the first word.
+const VERSION_SHIFT: u32 = 28;
 
 #[derive(Clone, Copy)]
 #[repr(C, packed)]
@@ -26,7 +28,7 @@ pub struct Ipv6 {
 pub fn read(frame: Frame, packet: &mut Packet) -> Result<(), Broken> {
     let offset = reload(&packet.network) & NETWORK_MASK as u32;
     let header = frame.read::<Ipv6>(offset as usize).ok_or(Broken)?;
-    if u32::from_be(header.version_class_flow) >> 28 != 6 {
+    if u32::from_be(header.version_class_flow) >> VERSION_SHIFT != 6 {
         return Err(Broken);
     }
 
@@ -38,11 +40,12 @@ pub fn read(frame: Frame, packet: &mut Packet) -> Result<(), Broken> {
     let bytes_behind_header = packet.length - offset - HEADER;
     let payload_length = u16::from_be(header.payload_length) as u32;
     if payload_length > bytes_behind_header {
-        packet.malformed = 1;
+        packet.malformed = MALFORMED;
     }
-    // A jumbogram (RFC 2675) has its length in the hop-by-hop header. Assume that it ends with the frame.
-    let is_undeclared = header.next_header == HOP_BY_HOP || frame.is_merged();
-    let ends_with_frame = payload_length > bytes_behind_header || (payload_length == 0 && is_undeclared);
+    // A jumbogram (RFC 2675) and a merged packet (BIG TCP) are too long for the length field, which is then 0. The parser assumes
+    // that such a packet ends with the frame. A jumbogram always begins with a hop-by-hop header.
+    let may_omit_length = header.next_header == HOP_BY_HOP || frame.is_merged();
+    let ends_with_frame = payload_length > bytes_behind_header || (payload_length == 0 && may_omit_length);
     packet.transport = offset + HEADER;
     packet.end = packet.transport + if ends_with_frame { bytes_behind_header } else { payload_length };
 

@@ -6,9 +6,12 @@ use sluice_abi::kind;
 
 use super::{Broken, reload};
 use crate::frame::{Frame, OFFSET_MASK};
-use crate::packet::{EVASIVE, FIELD_LATER, Packet, UNKNOWN_PROTOCOL, protocol};
+use crate::packet::{EVASIVE, FIELD_LATER, MALFORMED, Packet, UNKNOWN_PROTOCOL, protocol};
 
 const UDP_HEADER: u32 = 8;
+const UDP_LITE_HEADER: usize = 8;
+/// The common header of SCTP and the shortest header of DCCP have the same length.
+const SCTP_OR_DCCP_HEADER: usize = 12;
 const ICMP_HEADER: u32 = 8;
 const ICMPV6_HEADER: u32 = 4;
 /// The bit of [`Packet::icmp`] that marks ICMPv6.
@@ -49,7 +52,7 @@ struct Truncated;
 
 #[inline(always)]
 pub fn read(frame: Frame, packet: &mut Packet) -> Result<(), Broken> {
-    if packet.is_later() {
+    if packet.is_later_fragment() {
         mark_fields_as_later(packet);
         return Ok(());
     }
@@ -71,8 +74,8 @@ fn read_fields(frame: Frame, packet: &mut Packet, offset: usize, available: u32)
     match packet.protocol {
         protocol::TCP => tcp(frame, packet, offset, available),
         protocol::UDP => udp(frame, packet, offset, available),
-        protocol::UDP_LITE => ports::<8>(frame, packet, offset, available),
-        protocol::SCTP | protocol::DCCP => ports::<12>(frame, packet, offset, available),
+        protocol::UDP_LITE => ports::<UDP_LITE_HEADER>(frame, packet, offset, available),
+        protocol::SCTP | protocol::DCCP => ports::<SCTP_OR_DCCP_HEADER>(frame, packet, offset, available),
         number if number == icmp_of(packet.family) => icmp(frame, packet, offset, available),
         _ => Ok(()),
     }
@@ -98,8 +101,9 @@ fn udp(frame: Frame, packet: &mut Packet, offset: usize, available: u32) -> Resu
     }
     set_ports(packet, &header.ports);
     let length = u16::from_be(header.length) as u32;
+    // In a first fragment, the length is that of the whole datagram, so only an unfragmented packet can be checked.
     if packet.fragment == kind::WHOLE && (length < UDP_HEADER || length > available) {
-        packet.malformed = 1;
+        packet.malformed = MALFORMED;
     }
     Ok(())
 }

@@ -25,6 +25,7 @@ impl Log {
         let index = if service.is_segment() {
             LOG_BUCKETS + (hash >> 32) as u32 % SEGMENT_BUCKETS
         } else {
+            // The product scales 32 bits of the hash to the number of buckets, which is no power of two.
             ((hash >> 32) * LOG_BUCKETS as u64 >> 32) as u32
         };
         let mask = if service.is_udp() { LogEntry::SENDER } else { LogEntry::SENDER | LogEntry::FLOW };

@@ -6,6 +6,7 @@
 use sluice_abi::Retry;
 
 use super::log::Log;
+use super::service::CHARGE_IF_FLOODED;
 use super::{Attempt, Service, now, recent};
 use crate::barrier::{computed, opaque};
 use crate::constants::tests_retries;
@@ -27,7 +28,7 @@ pub struct FastAttempt {
 }
 
 impl FastAttempt {
-    /// Begins the reads that [`FastAttempt::is_dropped`] needs.
+    /// Begins the reads that [`FastAttempt::try_drop`] needs.
     #[inline(always)]
     pub fn begin(attempt: Attempt) -> FastAttempt {
         let queue = if attempt.service.is_segment() { None } else { queue() };
@@ -39,12 +40,14 @@ impl FastAttempt {
         FastAttempt { attempt, queue, is_queued }
     }
 
+    /// Returns true if the packet must certainly be dropped, and logs or queues a first attempt.
+    ///
     /// Returns false if the packet needs the pipeline. That includes a packet that finds the queue full, which the pipeline then empties.
     #[inline(always)]
-    pub fn is_dropped(self) -> bool {
+    pub fn try_drop(self) -> bool {
         let FastAttempt { attempt, queue, is_queued } = self;
         if attempt.service.is_segment() {
-            return attempt.is_dropped_at_once();
+            return attempt.try_drop_at_once();
         }
 
         let Some(queue) = queue else { return false };
@@ -56,7 +59,7 @@ impl FastAttempt {
         {
             return is_early;
         }
-        if !attempt.service.is_flooded(false) {
+        if !attempt.service.is_flooded(CHARGE_IF_FLOODED) {
             return false;
         }
 

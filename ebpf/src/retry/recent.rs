@@ -18,6 +18,7 @@ pub fn mark_retry(hash: u64) {
     }
 }
 
+/// Whether the sender may have retried recently.
 #[inline(always)]
 pub fn has(hash: u64) -> bool {
     // SAFETY: a byte of the map, which other CPUs may overwrite.
@@ -36,6 +37,7 @@ pub fn prefetch(hash: u64) {
 #[inline(always)]
 fn byte_of_sender(hash: u64) -> Option<*mut u8> {
     let word = PROOFS.get_ptr_mut(RETRIED + (hash >> 32) as u32 % RETRIED_WORDS)?;
+    // The highest three bits of the hash select one of the word's eight bytes.
     Some(word.cast::<u8>().wrapping_add((hash >> 61) as usize))
 }
 

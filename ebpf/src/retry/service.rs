@@ -1,6 +1,6 @@
 //! Identifies the service of a packet, and charges its budgets.
 
-use sluice_abi::flow_request::SYN;
+use sluice_abi::flow_request::{PROTOCOL_MASK, SYN};
 use sluice_abi::{Budget, UNITS_PER_NS};
 
 use crate::clock::jiffies_ns;
@@ -13,6 +13,9 @@ const IS_CHALLENGED: u32 = 1;
 const IS_UDP: u32 = 2;
 const IS_SEGMENT: u32 = 4;
 const ROW_SHIFT: u32 = u32::BITS - Budget::SERVICE_ROWS.ilog2();
+/// Values for the argument of [`Service::is_flooded`].
+pub const ALWAYS_CHARGE: bool = true;
+pub const CHARGE_IF_FLOODED: bool = false;
 
 /// The service's row of budgets in the highest bits, and the kind of packet in the lowest.
 #[derive(Clone, Copy)]
@@ -22,7 +25,7 @@ impl Service {
     /// `destination` is the [folded](fold) address, and `request` the protocol with its `flow_request` flags.
     #[inline(always)]
     pub fn of_flow(destination: u64, port: u16, request: u32) -> Service {
-        let kind = match request & 0xff {
+        let kind = match request & PROTOCOL_MASK {
             protocol::UDP => IS_UDP,
             protocol::TCP if request & SYN == 0 => IS_SEGMENT,
             _ => 0,
@@ -79,15 +82,15 @@ impl Service {
     }
 
     /// Whether the service or the node gets more attempts than its budget. A flood keeps the bucket empty, so a bucket that is at
-    /// least half empty counts as flooded. The packet is always charged to such a bucket, and to others only if `is_stored`.
+    /// least half empty counts as flooded. The packet is always charged to such a bucket, and to others only if `always_charges`.
     #[inline(always)]
-    pub fn is_flooded(self, is_stored: bool) -> bool {
+    pub fn is_flooded(self, always_charges: bool) -> bool {
         let depth = depth(Budget::Attempts);
         !self.all_buckets(Budget::Attempts, |bucket, cost| {
             let now = now();
             // SAFETY: an aligned word of the map. Two CPUs that race count one attempt less.
             let debt = debt(unsafe { bucket.read_volatile() }, depth, now);
-            if debt < depth && (is_stored || debt >= depth / 2) {
+            if debt < depth && (always_charges || debt >= depth / 2) {
                 // SAFETY: as above.
                 unsafe { bucket.write_volatile(now + debt + cost) };
             }
@@ -102,6 +105,7 @@ impl Service {
             BUDGETS.get_ptr_mut(row * Budget::COUNT + budget as u32).is_some_and(|bucket| test(bucket, cost))
         };
         let service_row = self.0 >> ROW_SHIFT;
+        // The node has one row for challenged SYNs, and one for all other packets.
         let node_row = Budget::SERVICE_ROWS + (self.0 & IS_CHALLENGED);
         passes_test(service_row, cost(budget))
             && passes_test(node_row, cost(budget) / Budget::SERVICES_PER_NODE)

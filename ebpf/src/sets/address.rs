@@ -21,7 +21,7 @@ pub trait Address: Copy {
     fn is_below(self, bound: [u64; 2]) -> bool;
 
     /// Returns `(self - node.lowest) >> node.shift`. The address must not be below `node.lowest`.
-    fn above(self, node: &SetNode) -> u64;
+    fn scaled_distance(self, node: &SetNode) -> u64;
 
     /// Returns 1 if the address is at or above the bound, else 0, without a branch.
     fn is_not_below(self, bound: Self::Bound) -> u32;
@@ -30,11 +30,11 @@ pub trait Address: Copy {
 
     /// Counts the bucket's bounds that are at or below the address. There is no branch to mispredict, so the CPU can work on the
     /// next packets while it waits for the bucket.
-    fn up_to(self, bucket: *const Self::Bucket) -> u32;
+    fn bounds_at_or_below(self, bucket: *const Self::Bucket) -> u32;
 
     /// Applies [`Address::is_not_below`] to a bound of the array that starts at block `first`.
     #[inline(always)]
-    fn is_at_or_above_searched(self, blocks: Blocks, first: u32, bound: u32) -> Option<u32> {
+    fn is_at_or_above_bound(self, blocks: Blocks, first: u32, bound: u32) -> Option<u32> {
         // SAFETY: the element is within a block.
         blocks.element(first, bound).map(|bound| self.is_not_below(unsafe { *bound }))
     }
@@ -53,7 +53,7 @@ impl Address for V4 {
     }
 
     #[inline(always)]
-    fn above(self, node: &SetNode) -> u64 {
+    fn scaled_distance(self, node: &SetNode) -> u64 {
         self.0 as u64 - node.lowest[1]
     }
 
@@ -62,9 +62,10 @@ impl Address for V4 {
         starts_at_or_below(bound as u64, self.0 as u64)
     }
 
-    /// Every third bound selects a pair, so six comparisons stand for fourteen.
+    /// Bounds 2, 5, 8 and 11 separate five pairs of bounds. Four comparisons find the pair, and two more the place within it.
     #[inline(always)]
-    fn up_to(self, bucket: *const BucketV4) -> u32 {
+    fn bounds_at_or_below(self, bucket: *const BucketV4) -> u32 {
+        // This returns 1 if the bound at the index is above the address.
         // SAFETY: the bucket is in a block, and no index below exceeds 13.
         let above = |index: u64| unsafe {
             let bound = *(&raw const (*bucket).bounds).cast::<u32>().add(index as usize);
@@ -96,7 +97,7 @@ impl Address for V6 {
     }
 
     #[inline(always)]
-    fn above(self, node: &SetNode) -> u64 {
+    fn scaled_distance(self, node: &SetNode) -> u64 {
         let [high, low] = self.0;
         let borrowed = borrow(low, node.lowest[1], 0);
         let distance_high = high.wrapping_sub(node.lowest[0]).wrapping_sub(borrowed);
@@ -117,7 +118,7 @@ impl Address for V6 {
     }
 
     #[inline(always)]
-    fn up_to(self, bucket: *const BucketV6) -> u32 {
+    fn bounds_at_or_below(self, bucket: *const BucketV6) -> u32 {
         // SAFETY: the bucket is in a block.
         let bounds = unsafe { &(*bucket).bounds };
         let above = |[high, low]: &[u64; 2]| borrow(self.0[0], *high, borrow(self.0[1], *low, 0));

@@ -9,6 +9,9 @@ use super::address::{Address, BucketHead, V4, V6};
 use crate::barrier::opaque;
 use crate::maps::{LARGE_FRONTS, SET_FRONTS, SETS};
 
+/// The answer for an address that is not in the set.
+const NOT_IN_SET: u32 = 0;
+
 /// Returns 1 if the address is in the set at this index of the maps, 0 if not, or else [`NO_FRONT`] or [`NOT_IN_FRONT`].
 #[inline(always)]
 pub fn look_up(element: u32, address: u32) -> u32 {
@@ -18,7 +21,7 @@ pub fn look_up(element: u32, address: u32) -> u32 {
     match LARGE_FRONTS.get(element).and_then(|front| front.get_ptr(0)) {
         Some(front) => search::<SET_LARGE_FRONT>(front.cast(), V4(address)),
         None if SETS.get(element).is_some() => NO_FRONT,
-        None => 0,
+        None => NOT_IN_SET,
     }
 }
 
@@ -26,7 +29,7 @@ pub fn look_up(element: u32, address: u32) -> u32 {
 #[inline(always)]
 pub fn may_contain(element: u32, address: [u64; 2]) -> bool {
     match SET_FRONTS.get(element).and_then(|front| front.get_ptr(0)) {
-        Some(front) => find_bucket::<SET_FRONT>(front.cast(), V6(address)) != Err(0),
+        Some(front) => find_bucket::<SET_FRONT>(front.cast(), V6(address)) != Err(NOT_IN_SET),
         None => SETS.get(element).is_some(),
     }
 }
@@ -39,24 +42,25 @@ fn find_bucket<const SIZE: usize>(front: *const u8, address: impl Address) -> Re
     // SAFETY: as above.
     let node = unsafe { &*front.add(size_of::<SetHead>()).cast::<SetNode>() };
     if address.is_below(node.lowest) {
-        return Err(0);
+        return Err(NOT_IN_SET);
     }
     if !address.is_below(node.highest) {
+        // All bounds are at or below the address, so it is in the set if their number is odd.
         return Err(node.bounds & 1);
     }
 
-    let cell = address.above(node) * node.scale >> 32;
+    let cell = address.scaled_distance(node) * node.scale >> 32;
     let number = cell / SET_CELLS as u64;
     // SAFETY: `element` stays within the front.
     let cells = unsafe { *element::<u32, SIZE>(front, offset::<u32>(head.cells, number)) };
     if cells >> (cell % SET_CELLS as u64) & 1 == 0 {
-        Err(0)
+        Err(NOT_IN_SET)
     } else {
         Ok(offset::<BucketV4>(head.buckets, number))
     }
 }
 
-/// Takes the first step of `descend`.
+/// Returns the result of [`look_up`] from this front. It searches only the root node.
 #[inline(always)]
 fn search<const SIZE: usize>(front: *const u8, address: V4) -> u32 {
     let offset = match find_bucket::<SIZE>(front, address) {
@@ -72,7 +76,7 @@ fn search<const SIZE: usize>(front: *const u8, address: V4) -> u32 {
     if count == CUT_BUCKET {
         return NOT_IN_FRONT;
     }
-    let bounds_up_to_address = below + address.up_to(bucket).min(count);
+    let bounds_up_to_address = below + address.bounds_at_or_below(bucket).min(count);
     bounds_up_to_address & 1
 }
 

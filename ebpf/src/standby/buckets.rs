@@ -10,8 +10,9 @@ use crate::token_bucket::take;
 /// The bucket of a limit or a trickle holds the packets of this many nanoseconds.
 const BURST_NS: u64 = 100_000_000;
 
+/// Returns false if the rule's trickle has no room for another packet.
 #[inline(always)]
-pub fn trickles(rule: &ArmedRule, number: u32) -> bool {
+pub fn take_trickle_token(rule: &ArmedRule, number: u32) -> bool {
     let cost = if rule.flags & armed_flags::SLOW_TRICKLE != 0 {
         BURST_NS
     } else {
@@ -21,8 +22,9 @@ pub fn trickles(rule: &ArmedRule, number: u32) -> bool {
     take_armed_token(trickle_bucket, BURST_NS, cost) != 0
 }
 
+/// Returns false if the packet exceeds the rule's limit.
 #[inline(always)]
-pub fn is_within_limit(rule: &ArmedRule, number: u32) -> bool {
+pub fn take_limit_token(rule: &ArmedRule, number: u32) -> bool {
     let limit_bucket = 2 * number + 1;
     take_armed_token(limit_bucket, BURST_NS + rule.interval as u64, rule.interval as u64) != 0
 }

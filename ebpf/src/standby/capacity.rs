@@ -10,7 +10,7 @@ use sluice_abi::{
 
 use super::exemption::is_exempt;
 use super::index::is_valid;
-use super::table::{end_expired_lease, find_capacity, rule, table};
+use super::table::{OWN_CLASS, end_expired_lease, find_capacity, rule, table};
 use super::usage::{charge_usage, usage_level};
 use crate::balance::forwarded::note_forwarding;
 use crate::barrier::computed;
@@ -30,6 +30,7 @@ use crate::token_bucket::{debt, take};
 
 /// Retries outrank known sources in a share of one in this many flows.
 const RESERVED_FOR_RETRIES: u64 = 4;
+/// The rank of a retry within that share.
 const RESERVED_RETRY: u32 = flow_rank::KNOWN + 1;
 /// No packet may leave a bucket with more debt than this. The most expensive packet costs a second.
 const MAX_DEBT_NS: u64 = Usage::NONE.depth() + advantage_of(RESERVED_RETRY) + SECOND;
@@ -43,7 +44,7 @@ pub fn apply_capacities(context: *mut xdp_md, packet: &mut Packet) -> u32 {
     if table().capacities == 0 {
         return NO_SLOT;
     }
-    if Image::with_vip_like(&*packet).is_some() {
+    if Image::if_destination_may_be_vip(&*packet).is_some() {
         note_forwarding(context, packet);
     }
     limit_service(packet)
@@ -60,7 +61,7 @@ pub extern "C" fn limit_service(packet: *mut Packet) -> u32 {
         return NO_SLOT;
     }
 
-    if packet.staged != 0 || packet.family == kind::FAMILY_NONE || packet.connection & TRICKLED != 0 {
+    if packet.test_run != 0 || packet.family == kind::FAMILY_NONE || packet.connection & TRICKLED != 0 {
         return NO_SLOT;
     }
     if !is_valid() {
@@ -88,7 +89,7 @@ fn find_for_new_flow(packet: &Packet) -> Option<u32> {
     if packet.protocol == protocol::TCP && packet.tcp_flags & TCP_SYN == 0 {
         return None;
     }
-    let number = find_capacity(packet, 0)?;
+    let number = find_capacity(packet, OWN_CLASS)?;
     is_new_flow(packet).then_some(number)
 }
 
@@ -102,7 +103,7 @@ fn find_for_request(packet: &Packet) -> Option<u32> {
     let looks_like_request = if is_tcp {
         packet.tcp_flags & (SPECIAL | TCP_SYN_OR_RST | TCP_PSH) == TCP_PSH && length < FULL_SEGMENT_BYTES
     } else {
-        !packet.is_later() && length < FULL_DATAGRAM_BYTES
+        !packet.is_later_fragment() && length < FULL_DATAGRAM_BYTES
     };
     if !looks_like_request {
         return None;
@@ -146,7 +147,8 @@ pub extern "C" fn admits(packet: *const Packet, number: u32, rank: u32) -> u32 {
     let service = service_hash(packet, rule);
     let network = computed(network_hash(packet, service));
     let source = computed(source_hash(packet, service));
-    let buckets = if rule.flags & armed_flags::LISTED_SERVICES == 0 {
+    // This is the index of the first of two buckets, which belong to the rule or to one of its listed services.
+    let first_bucket = if rule.flags & armed_flags::LISTED_SERVICES == 0 {
         2 * number
     } else {
         proof::SERVICES + 2 * (service as u32 % proof::SERVICE_SLOTS)
@@ -156,7 +158,7 @@ pub extern "C" fn admits(packet: *const Packet, number: u32, rank: u32) -> u32 {
     if rule.ceiling_interval != 0 && source_bucket.debt() + rule.ceiling_interval as u64 > SECOND {
         return 0;
     }
-    if take_service_token(buckets, rule.interval, rank, usage_level(network, source)) == 0 {
+    if take_service_token(first_bucket, rule.interval, rank, usage_level(network, source)) == 0 {
         return 0;
     }
     if rule.ceiling_interval != 0 {
@@ -168,13 +170,13 @@ pub extern "C" fn admits(packet: *const Packet, number: u32, rank: u32) -> u32 {
 /// Returns 1 if the service has a token for a packet of this rank and [`Usage`]. The first of its two buckets is for retries.
 #[unsafe(no_mangle)]
 #[inline(never)]
-pub extern "C" fn take_service_token(buckets: u32, cost: u32, rank: u32, level: u64) -> u32 {
+pub extern "C" fn take_service_token(first_bucket: u32, cost: u32, rank: u32, level: u64) -> u32 {
     if !enabled(Feature::Standby) {
         return 0;
     }
     let now = coarse_ns() * UNITS_PER_NS;
     let cost = cost as u64 * UNITS_PER_NS;
-    let (Some(retries), Some(service)) = (bucket(buckets), bucket(buckets + 1)) else { return 0 };
+    let (Some(retries), Some(service)) = (bucket(first_bucket), bucket(first_bucket + 1)) else { return 0 };
 
     let retry_cost = RESERVED_FOR_RETRIES * cost;
     let is_reserved =

@@ -25,6 +25,7 @@ pub extern "C" fn note_check_drop(packet: *mut Packet, number: u32, action: u32)
     } else if action == armed_action::CHECK_DROP {
         packet.connection |= GETS_CHALLENGE | IS_OF_CHECK;
     }
+    // A check's rule counts its drops in its first bucket, because it has no trickle.
     let Some(count) = ARMED_TOKENS.get_ptr_mut(2 * number) else { return 0 };
     // SAFETY: an aligned word of the map.
     unsafe { atomic::add(count, 1) };

@@ -5,7 +5,7 @@ use aya_ebpf::helpers::generated::bpf_get_prandom_u32;
 use sluice_abi::armed_flags::{GENERIC, PASSES_STUBS, PROBES, SILENT};
 use sluice_abi::{Feature, NEW_FLOWS_PER_PEER};
 
-use super::buckets::{is_within_limit, trickles};
+use super::buckets::{take_limit_token, take_trickle_token};
 use super::table::rule;
 use crate::challenge::truncation::{is_of_stub, question_end};
 use crate::challenge::trust::is_trusted;
@@ -33,7 +33,7 @@ pub extern "C" fn spares_datagram(packet: *const Packet, number: u32) -> u32 {
         return 0;
     }
 
-    // A ban does not spare the flows that the node has stopped answering.
+    // A known flow gets here only if its source is listed and the node has stopped answering it. The rule does not spare such a flow.
     if packet.connection & UNREQUESTED == 0 {
         return 0;
     }
@@ -43,7 +43,7 @@ pub extern "C" fn spares_datagram(packet: *const Packet, number: u32) -> u32 {
     if usual_lengths.contains(&(packet.end - packet.network)) {
         return 1;
     }
-    (is_regular(packet, rule.flags) && source_has_room(packet) != 0 && is_within_limit(rule, number)) as u32
+    (is_regular(packet, rule.flags) && source_has_room(packet) != 0 && take_limit_token(rule, number)) as u32
 }
 
 /// Returns 1 if a truncation passes the packet untested. An answer alone proves nothing, because the node answers forged queries too.
@@ -78,9 +78,9 @@ pub extern "C" fn spares_query(context: *mut xdp_md, packet: *const Packet, numb
         is_unlimited || source_has_room(packet) != 0
     } else {
         is_regular(packet, rule.flags)
-            && (is_unlimited || (source_has_room(packet) != 0 && is_within_limit(rule, number)))
+            && (is_unlimited || (source_has_room(packet) != 0 && take_limit_token(rule, number)))
     };
-    (is_known || (is_trial && !trickles(rule, number))) as u32
+    (is_known || (is_trial && !take_trickle_token(rule, number))) as u32
 }
 
 /// Applies the retry test to a packet that a truncation does not spare. A query that fails gets a truncated answer, unless the rule is
@@ -98,7 +98,7 @@ pub extern "C" fn test_query(packet: *mut Packet, flags: u32) -> u32 {
     // The arithmetic moves the flag without a branch, which would double the verifier's work on the retry test.
     let offload_flag = (flags & GENERIC) / GENERIC * MAY_BE_OFFLOADED;
     packet.connection |= RETRY_TESTED | UNKNOWN | offload_flag;
-    if attempt_of(packet).at_any_port().is_admitted() {
+    if attempt_of(packet).at_any_port().try_admit() {
         packet.connection &= !UNKNOWN;
     } else if flags & SILENT == 0 {
         packet.connection |= GETS_TRUNCATED;

@@ -12,6 +12,7 @@ use crate::sets::has_source;
 /// Whether the rule exempts the packet's source. The index rules out most sources, except for a traffic check, which exempts nearly all.
 #[inline(always)]
 pub fn is_exempt(packet: &Packet, number: u32) -> bool {
+    // The actions from `CHECK_DROP` on are those of a traffic check.
     if rule(number).action < armed_action::CHECK_DROP && is_valid() && !may_be_exempt(packet) {
         return false;
     }

@@ -75,7 +75,7 @@ pub fn excluded_rules(fields: impl Fields) -> Option<u64> {
     let family = packet.is_v6() as usize;
     let low_byte = |value: u32| value as u8 as usize;
 
-    let excluded = if packet.is_later() {
+    let excluded = if packet.is_later_fragment() {
         exclude(0, index.by_fragment_protocol[low_byte(packet.protocol)])?
     } else if packet.protocol == protocol::TCP {
         let by_port = exclude(0, index.by_tcp_port[family][low_byte(packet.destination_port)])?;
@@ -114,7 +114,8 @@ pub fn first_match(context: *mut Context, fields: impl Fields, mut candidates: u
     Lookup::Unknown
 }
 
-/// Whether the index has not expired. It reads the clock only once in each jiffy, because that takes a call.
+/// Whether the index has not expired. It reads the clock only once in each jiffy, because that takes a call. It then also refreshes
+/// `has_all_flows`.
 #[inline(always)]
 pub fn is_valid() -> bool {
     // SAFETY: aligned words of the map, and a helper without arguments.
@@ -151,7 +152,7 @@ fn matches(rule: &IndexedRule, fields: impl Fields) -> bool {
         return false;
     }
     // Only rules for datagrams have these flags.
-    if packet.is_later() || packet.protocol != protocol::UDP {
+    if packet.is_later_fragment() || packet.protocol != protocol::UDP {
         return true;
     }
     let is_at_open_port = flags & CLOSED_PORTS != 0 && has_bit(&index().open_ports, ports as u16);

@@ -3,7 +3,7 @@
 use aya_ebpf::bindings::xdp_md;
 use sluice_abi::{ArmedRule, Counted, Feature, NO_SLOT, armed_action, armed_flags};
 
-use super::buckets::{is_within_limit, trickles};
+use super::buckets::{take_limit_token, take_trickle_token};
 use super::exemption::is_exempt;
 use super::table::rule;
 use super::{check, datagrams};
@@ -34,7 +34,7 @@ pub extern "C" fn apply_armed_rule(context: *mut xdp_md, packet: *mut Packet, nu
     }
 
     let rule = rule(number);
-    if !needs_test(packet, rule) || is_exempt(packet, number) {
+    if !prepare_test(packet, rule) || is_exempt(packet, number) {
         return NO_SLOT;
     }
 
@@ -52,8 +52,9 @@ pub extern "C" fn apply_armed_rule(context: *mut xdp_md, packet: *mut Packet, nu
         return NO_SLOT;
     }
 
+    // The actions from `CHECK_DROP` on are those of a traffic check.
     let has_trickle = rule.action < armed_action::CHECK_DROP && rule.flags & armed_flags::NO_TRICKLE == 0;
-    if has_trickle && was_chosen() && trickles(rule, number) {
+    if has_trickle && was_chosen() && take_trickle_token(rule, number) {
         packet.connection |= TRICKLED;
         return NO_SLOT;
     }
@@ -69,9 +70,9 @@ pub extern "C" fn apply_armed_rule(context: *mut xdp_md, packet: *mut Packet, nu
     rule.slot
 }
 
-/// Whether the rule must test the packet.
+/// Looks the packet's flow up if the rule needs it, and sets [`UNREQUESTED`] accordingly. Returns whether the rule must test the packet.
 #[inline(always)]
-fn needs_test(packet: &mut Packet, rule: &ArmedRule) -> bool {
+fn prepare_test(packet: &mut Packet, rule: &ArmedRule) -> bool {
     match rule.action {
         armed_action::LIMIT | armed_action::CHECK_DROP.. => true,
         // A Challenge rule or a load balancer has already admitted any other SYN.
@@ -108,10 +109,11 @@ pub extern "C" fn is_of_monitor(packet: *const Packet) -> u32 {
     (is_trusted(packet) && bucket().is_some_and(SourceBucket::take::<PINGS_PER_TRUSTED_SOURCE>)) as u32
 }
 
+/// Applies the rule's test, which may charge a budget. Returns true if the packet must be dropped.
 #[inline(always)]
 fn fails_test(context: *mut xdp_md, packet: &mut Packet, rule: &ArmedRule, number: u32) -> bool {
     match rule.action {
-        armed_action::LIMIT => is_of_monitor(packet) == 0 && !is_within_limit(rule, number),
+        armed_action::LIMIT => is_of_monitor(packet) == 0 && !take_limit_token(rule, number),
         armed_action::CHALLENGE | armed_action::CHECK_CHALLENGE => challenge_syn(context, packet) != 0,
         armed_action::DROP_UNKNOWN => {
             if packet.connection & RETRY_TESTED == 0 {

@@ -25,6 +25,7 @@ pub fn next_step(rule: &IndexedRule, fields: impl Fields) -> u32 {
         return step::DEFER;
     }
     let is_fragment = fields.packet().fragment != kind::WHOLE;
+    // These are the `flow_request` flags for the lookup of the flow. Some packets are decided or deferred without one.
     let request = match fields.packet().protocol {
         _ if is_fragment && rule.request != OR_FORWARDED => return step::DEFER,
         _ if is_fragment => OR_FORWARDED,
@@ -38,7 +39,7 @@ pub fn next_step(rule: &IndexedRule, fields: impl Fields) -> u32 {
 
     // Truncation needs neither a local flow nor a complete table, because every real resolver passes it.
     let needs_flow = request & OR_FORWARDED != 0;
-    if needs_flow && Image::with_vip_like(fields).is_some() {
+    if needs_flow && Image::if_destination_may_be_vip(fields).is_some() {
         match route_of(&fields.packet()) {
             Route::Stays => {}
             Route::Forwarded => return rule.wanted.into(),
@@ -60,7 +61,7 @@ pub fn next_step(rule: &IndexedRule, fields: impl Fields) -> u32 {
     }
 }
 
-/// No armed rule gives SYNs the retry test, so the shortcut has no code for that.
+/// Returns the packet's service for the retry test, or `None` for a SYN, to which no armed rule gives that test.
 #[inline(always)]
 fn service(fields: impl Fields) -> Option<Service> {
     let packet = fields.packet();
@@ -70,6 +71,7 @@ fn service(fields: impl Fields) -> Option<Service> {
     Some(Service::of_flow(fold(packet.is_v6(), packet.destination), fields.ports() as u16, packet.protocol))
 }
 
+/// Whether the packet's length is in the range that the rule passes.
 #[inline(always)]
 fn has_passed_length(rule: &IndexedRule, fields: impl Fields) -> bool {
     let [shortest, end] = rule.passed_lengths.map(u32::from);

@@ -14,6 +14,8 @@ use crate::packet::{Packet, SPECIAL, address, protocol};
 
 /// The length of a whole key of `EXEMPTIONS`: the rule and an address.
 const FULL_KEY_BITS: u32 = 32 + 128;
+/// The class with which a search compares the packet's own class.
+pub const OWN_CLASS: u8 = 0;
 
 #[inline(always)]
 pub fn table() -> &'static ArmedRules {
@@ -33,12 +35,13 @@ pub fn find_defence(packet: &Packet) -> Option<u32> {
     number_of(search_armed(packet, !table().capacities, 0))
 }
 
-/// `class` is 0 for the packet's own class, or else [`packet_class::REQUEST`].
+/// Returns the number of the capacity that matches. `class` is [`OWN_CLASS`] or [`packet_class::REQUEST`].
 #[inline(always)]
 pub fn find_capacity(packet: &Packet, class: u8) -> Option<u32> {
     number_of(search_armed(packet, table().capacities, class.into()))
 }
 
+/// Disarms all rules if the agent has not renewed them in time.
 #[inline(always)]
 pub fn end_expired_lease() {
     // SAFETY: an aligned word of the map, and a helper without arguments. An agent that races with this write arms its rules again
@@ -130,6 +133,7 @@ fn is_listed(packet: &Packet, rule: &ArmedRule, number: u32) -> bool {
     is_in_trie(Exemption::listed(number, port), halves)
 }
 
+/// Whether the map `EXEMPTIONS` has a prefix with this address for the rule.
 #[inline(always)]
 pub fn is_in_trie(rule: u32, halves: [u64; 2]) -> bool {
     let key = Exemption { prefix_length: FULL_KEY_BITS, rule, source: address(halves) };
@@ -139,7 +143,7 @@ pub fn is_in_trie(rule: u32, halves: [u64; 2]) -> bool {
 
 #[inline(always)]
 fn signature(packet: &Packet) -> u64 {
-    let class = if packet.is_later() {
+    let class = if packet.is_later_fragment() {
         packet_class::LATER_FRAGMENT
     } else if packet.protocol == protocol::TCP && packet.tcp_flags & SPECIAL == 0 {
         packet_class::of_tcp(packet.tcp_flags)

@@ -41,6 +41,8 @@ pub extern "C" fn charge_usage(network: u64, source: u64, cost: u32) -> u32 {
     1
 }
 
+/// Returns a key's usage level.
+///
 /// Other keys can only raise a word, so the lower of a key's two words is the better estimate.
 #[unsafe(no_mangle)]
 #[inline(never)]
@@ -52,7 +54,7 @@ pub extern "C" fn sketched_level(part: u32, hash: u64, now: u64) -> u64 {
     Usage::read(lower, now).level
 }
 
-/// Returns the level before the charge.
+/// Adds a packet to both of a key's words, and returns the level before that.
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn charge_sketch(part: u32, hash: u64, cost: u32, now: u64) -> u64 {

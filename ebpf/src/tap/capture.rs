@@ -14,7 +14,7 @@ use sluice_abi::{
     NO_SLOT, capture_count, capture_hook, sample_origin,
 };
 
-use super::slot;
+use super::{VERDICT_SHIFT, slot};
 use crate::barrier::opaque;
 use crate::constants::enabled;
 use crate::frame::{Context, Frame, LOOPBACK, interface};
@@ -124,7 +124,7 @@ pub extern "C" fn begin_capture(context: *mut Context) -> u64 {
 pub extern "C" fn finish_capture(origin: u64, audited: u32) -> u64 {
     let Some(pending) = pending().filter(|pending| pending.step != IDLE) else { return 0 };
     let step = core::mem::replace(&mut pending.step, IDLE);
-    let verdict = (origin >> 8) as u8;
+    let verdict = (origin >> VERDICT_SHIFT) as u8;
     let captures_verdict = setting!(verdicts) as u32 >> (verdict & 15) & 1 != 0;
     if !captures_verdict {
         return 0;
@@ -188,6 +188,7 @@ pub extern "C" fn capture_split_expression(
     opaque(interface(context) as u64 & network & transport & end & length)
 }
 
+/// Whether the capture takes the packets of this counter slot.
 #[inline(always)]
 fn is_selected(slot: u32) -> bool {
     let word = opaque(slot as u64 / 64) as usize;
@@ -197,7 +198,7 @@ fn is_selected(slot: u32) -> bool {
     word < CAPTURE_SLOT_WORDS && setting!(slots[word]) >> (slot % 64) & 1 == 1
 }
 
-/// The mask shows the verifier that a length is between 1 and the buffer's size.
+/// Returns a valid length unchanged. The mask shows the verifier that it is between 1 and the buffer's size.
 #[inline(always)]
 fn within_buffer(length: u32) -> u32 {
     const { assert!(MAX_SNAP_LENGTH.is_power_of_two()) };

@@ -24,10 +24,11 @@ const MAX_BORROWED: u64 = 31;
 
 /// Whether the agent has turned the stream on. It may have timed out since.
 #[inline(always)]
-pub fn is_wanted() -> bool {
+pub fn is_stream_on() -> bool {
     enabled(Feature::DropStream) && until() != 0
 }
 
+/// Returns the time at which the stream ends, or 0 if it is off.
 #[inline(always)]
 fn until() -> u64 {
     // SAFETY: an aligned word, which user space writes.
@@ -85,6 +86,7 @@ fn take_tokens(slot: u32, sender: u64) -> u32 {
     else {
         return 0;
     };
+    // `Bucket::weight` decides by the highest bits of the number.
     // SAFETY: a helper without arguments.
     let random = u64::from(unsafe { bpf_get_prandom_u32() }) << 32;
     let Some(slot_weight) = Bucket::of_slot(slot).and_then(|bucket| bucket.take(random)) else { return 0 };

@@ -5,7 +5,7 @@ use core::ptr::read_volatile;
 use aya_ebpf::bindings::xdp_action::XDP_DROP;
 use sluice_abi::{Feature, SamplingRate, Stat, sampling_hash};
 
-use super::{SAMPLING, copy_header, publish, slot, state};
+use super::{SAMPLING, VERDICT_SHIFT, copy_header, publish, slot, state};
 use crate::constants::enabled;
 use crate::flow_table::wanted::sampled_flow;
 use crate::frame::{Context, Frame};
@@ -13,7 +13,7 @@ use crate::maps::STATISTICS;
 use crate::packet::Packet;
 use crate::scratch;
 
-/// A CPU that chooses this many packets at more than this rate samples four times less, until the agent sets the rate again.
+/// If a CPU chooses `BURST` packets faster than `BURST_PER_SECOND`, the node samples four times less, until the agent sets the rate again.
 const BURST: u64 = 128;
 const BURST_PER_SECOND: u64 = 64_000;
 /// At one in this many packets, the samples cost little beside the other packets.
@@ -49,6 +49,7 @@ pub fn is_sampled_if_dropped() -> bool {
     was_below(threshold() >> (threshold() & SamplingRate::THINNING))
 }
 
+/// Whether the sampling hash of the packet that was counted last is below the threshold.
 #[inline(always)]
 fn was_below(threshold: u64) -> bool {
     STATISTICS
@@ -73,11 +74,11 @@ pub extern "C" fn begin_flow_sample(context: *mut Context) -> u64 {
 pub extern "C" fn finish_flow_sample(packet: *mut Packet, origin: u64) -> u64 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_ref() }) else { return 0 };
-    if packet.staged != 0 {
+    if packet.test_run != 0 {
         return 0;
     }
 
-    let is_dropped = (origin >> 8) as u8 == XDP_DROP as u8;
+    let is_dropped = (origin >> VERDICT_SHIFT) as u8 == XDP_DROP as u8;
     let thinning = if is_dropped { threshold() & SamplingRate::THINNING } else { 0 };
     if thinning != 0 {
         let Some(state) = state() else { return 0 };
@@ -93,6 +94,7 @@ pub extern "C" fn finish_flow_sample(packet: *mut Packet, origin: u64) -> u64 {
     state.sample.time = flow;
     state.sample.slot = slot(origin);
     if !publish(&mut state.sample, packet.ingress, origin) {
+        // The ring is full, so the node halves its sampling rate.
         state.lost += 1;
         // SAFETY: an aligned word. A lost update costs one more lost sample at most.
         unsafe { (&raw mut SAMPLING.threshold).write_volatile(threshold() / 2 & !SamplingRate::THINNING) };
@@ -110,7 +112,7 @@ pub extern "C" fn limit_sampling() -> u64 {
     let is_costly = threshold > u64::MAX / CHEAP_RATE && threshold & SamplingRate::THINNING == 0;
     // SAFETY: the element is this CPU's own while the program runs, and the threshold is an aligned word.
     unsafe {
-        if is_costly && (*pace).exceeds::<BURST, BURST_PER_SECOND>() {
+        if is_costly && (*pace).count_event::<BURST, BURST_PER_SECOND>() {
             (&raw mut SAMPLING.threshold).write_volatile(threshold / 4 & !SamplingRate::THINNING);
         }
     }

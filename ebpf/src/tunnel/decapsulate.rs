@@ -44,6 +44,7 @@ pub extern "C" fn decapsulate(context: *mut xdp_md, packet: *const Packet) -> u3
     open(Frame::new(context), packet).unwrap_or(0)
 }
 
+/// Checks the tunnel packet, and removes its outer headers. Returns the value for [`Packet::decapsulated`].
 #[inline(always)]
 fn open(frame: Frame, packet: &Packet) -> Option<u32> {
     let network = packet.network_offset();
@@ -59,6 +60,7 @@ fn open(frame: Frame, packet: &Packet) -> Option<u32> {
     let start = u64::from_be(frame.read(network)?);
     let (class, signal_field) = if packet.is_v6() {
         let flow_label = (start >> 32) as u32 & 0xf_ffff;
+        // The XOR removes `LABEL` from a label with a signal. It sets that bit in any other label, which then matches no signal.
         ((start >> 52) as u32, flow_label ^ signal::LABEL)
     } else {
         let identification = (start >> 16) as u32 & 0xffff;
@@ -88,6 +90,7 @@ fn open(frame: Frame, packet: &Packet) -> Option<u32> {
 /// Returns whether the inner packet is IPv6, and its destination.
 #[inline(always)]
 fn destination(frame: Frame, inner: usize) -> Option<(bool, [u64; 2])> {
+    // The first word has the version, and the fifth the destination of IPv4.
     let [first, .., last] = frame.read::<[u32; 5]>(inner)?;
     match u32::from_be(first) >> 28 {
         4 => Some((false, mapped(u32::from_be(last)))),
@@ -141,6 +144,7 @@ fn remember_sender(frame: Frame, packet: &Packet) -> Option<()> {
 #[inline(always)]
 fn mark_congestion(frame: Frame, inner: usize, is_v6: bool) -> Option<()> {
     let first_word = u32::from_be(frame.read(inner)?);
+    // The traffic class ends at bit 20 of the first word in IPv6, and at bit 16 in IPv4.
     let ecn_bits = ECN << if is_v6 { 20 } else { 16 };
     if first_word & ecn_bits == 0 {
         return Some(());
@@ -174,6 +178,7 @@ fn strip(frame: Frame, network: usize, outer: u32, ether_type: u16) -> Option<()
         return None;
     }
     frame.write(0, macs)?;
+    // The frame keeps its VLAN tags: none, one or two.
     if network <= headers::ETHERNET {
         frame.write(MACS, ether_type)
     } else if network <= headers::ETHERNET + TAG {

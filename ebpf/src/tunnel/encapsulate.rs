@@ -48,12 +48,13 @@ pub extern "C" fn encapsulate(
     match written {
         None => XDP_ABORTED,
         // A test run has no other interfaces.
-        Some(()) if packet.staged != 0 || target.hop.ifindex == packet.ingress => XDP_TX,
+        Some(()) if packet.test_run != 0 || target.hop.ifindex == packet.ingress => XDP_TX,
         // SAFETY: the helper takes no pointers.
         Some(()) => unsafe { bpf_redirect(target.hop.ifindex, 0) as u32 },
     }
 }
 
+/// Counts the hop, makes room in front of the packet, and writes the outer headers there.
 #[inline(always)]
 fn write(frame: Frame, packet: &Packet, inner: Inner, target: &Target) -> Option<()> {
     let network = packet.network_offset();

@@ -7,6 +7,8 @@ use crate::packet::{ether_type, header_length, protocol};
 pub const ETHERNET: usize = 14;
 const UDP_HEADER: u32 = 8;
 const HOP_LIMIT: u32 = 64;
+/// The first byte of an IPv4 header without options.
+const PLAIN_IPV4: u32 = 0x45;
 /// The flags field of IPv4 with "don't fragment", as the high half of a little-endian word.
 const DONT_FRAGMENT: u32 = 0x40 << 16;
 
@@ -35,11 +37,11 @@ impl Inner {
         }
     }
 
-    /// The header is never fragmented, so its identification field is free for the signal (RFC 6864).
+    /// Returns the outer IPv4 header. The packet is never fragmented, so its identification field is free for the signal (RFC 6864).
     #[inline(always)]
     pub fn ipv4(&self, target: &Target) -> [u32; 5] {
         ipv4_with_ttl(
-            0x45 | self.class << 8 | swapped(self.size + target.overhead()) << 16,
+            PLAIN_IPV4 | self.class << 8 | swapped(self.size + target.overhead()) << 16,
             swapped(self.signal) | DONT_FRAGMENT,
             signal::time_to_live(self.signal) | self.protocol(target) << 8,
             [words(&target.hop.source)[1], words(&target.address)[1]].map(|low| (low >> 32) as u32),
@@ -63,6 +65,8 @@ impl Inner {
         [first, source[0], source[1], destination[0], destination[1]]
     }
 
+    /// Returns the UDP header of GUE.
+    ///
     /// The checksum follows from the inner packet's own, so it is right only if that one is. A NIC that confirms it therefore confirms
     /// the inner packet too. Without an inner checksum it is zero, which tunnels may use over IPv6 as well (RFC 6935).
     #[inline(always)]
@@ -84,6 +88,7 @@ impl Inner {
             + swapped(protocol::UDP) as u64
             + length;
         match checksum(pseudo_header + ports + length + self.sum as u64) {
+            // In UDP, 0 means that there is no checksum, so all ones stand for it (RFC 768).
             0 => header | 0xffff << 48,
             checksum => header | (checksum as u64) << 48,
         }
@@ -96,7 +101,7 @@ pub fn ipv4(first: u32, second: u32, protocol: u32, addresses: [u32; 2]) -> [u32
     ipv4_with_ttl(first, second, HOP_LIMIT | protocol << 8, addresses)
 }
 
-/// `third` has the TTL and the protocol.
+/// Completes an IPv4 header with its checksum. `third` has the TTL and the protocol.
 #[inline(always)]
 fn ipv4_with_ttl(first: u32, second: u32, third: u32, [source, destination]: [u32; 2]) -> [u32; 5] {
     let sum = first as u64 + second as u64 + third as u64 + source as u64 + destination as u64;

@@ -8,6 +8,11 @@ use super::headers::{checksum, swapped};
 use crate::frame::Frame;
 use crate::packet::{header_length, protocol};
 
+/// The first byte of an IPv4 header without options.
+const PLAIN_IPV4: u32 = 0x45;
+/// The flag More Fragments and the fragment offset, in the second word of an IPv4 header as a little-endian CPU reads it.
+const FRAGMENT_BITS: u32 = 0xff3f_0000;
+
 /// Returns the sum of the packet at offset `network`, in network byte order. Returns 0 if the tunnel needs no sum, or if the packet is
 /// not plain TCP or UDP with a checksum. Call it after the last change to the packet.
 #[inline(always)]
@@ -26,7 +31,7 @@ fn ipv4(frame: Frame, network: usize) -> Option<u64> {
     // SAFETY: the header and two more words lie within the frame.
     let word = |number| unsafe { words.add(number).read_unaligned() };
     // The words are in network byte order. A plain header has no options, and is not that of a fragment.
-    let is_plain = word(0) & 0xff == 0x45 && word(1) & 0xff3f_0000 == 0;
+    let is_plain = word(0) & 0xff == PLAIN_IPV4 && word(1) & FRAGMENT_BITS == 0;
     let protocol = word(2) >> 8 & 0xff;
     let payload_length = swapped(word(0) >> 16).wrapping_sub(header_length::IPV4);
     // An early return for other headers would compile to more instructions.

@@ -26,6 +26,7 @@ const TCP_HEADER: usize = 20;
 
 #[inline(always)]
 pub fn may_be_probe(packet: &Packet) -> bool {
+    // The ports of health checks are the last 2^12. The shift also rules out the values that stand for a missing port.
     matches!(packet.decapsulated, signal::PING | signal::PONG)
         || packet.destination_port >> 12 == FIRST_PROBE_PORT as u32 >> 12
 }

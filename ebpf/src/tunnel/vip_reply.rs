@@ -43,7 +43,7 @@ pub extern "C" fn reply_from_vip(context: *mut xdp_md, packet: *const Packet) ->
     if wants_reply { turn_around(frame, packet).map_or(XDP_DROP, |()| XDP_TX) } else { XDP_PASS }
 }
 
-/// The sequence number 0 tells the sender that no connection was opened.
+/// Turns the SYN into a SYN-ACK. The sequence number 0 tells the sender that no connection was opened.
 #[inline(always)]
 fn turn_around(frame: Frame, packet: &Packet) -> Option<()> {
     let network = packet.network_offset();

@@ -3,7 +3,7 @@
 use sluice_abi::Feature;
 use sluice_abi::handshake::{self, Group, TICK_SHIFT, WAYS};
 
-use crate::barrier::{opaque, rolled};
+use crate::barrier::{opaque, range_without_unrolling};
 use crate::clock::coarse_ns;
 use crate::constants::enabled;
 use crate::maps::HANDSHAKES;
@@ -45,7 +45,7 @@ pub extern "C" fn store_handshake(key: u64, entry: u64) -> u32 {
 
 #[inline(always)]
 fn entries(group: &Group) -> impl Iterator<Item = u64> {
-    rolled(WAYS as u32).map(|position| group[position as usize % WAYS])
+    range_without_unrolling(WAYS as u32).map(|position| group[position as usize % WAYS])
 }
 
 /// The barrier keeps the remainder, which shows the verifier that the position is within the group.
