@@ -35,10 +35,10 @@ impl AddressSet {
             }
             Ok(AddressSet::split(nets))
         };
-        let (gone_v4, gone_v6) = read_all(&before - &after)?;
+        let (removed_v4, removed_v6) = read_all(&before - &after)?;
         let (new_v4, new_v6) = read_all(&after - &before)?;
-        let v4 = replace(self.v4(), gone_v4, new_v4).ok_or(CorruptShard::NotCanonical)?;
-        let v6 = replace(self.v6(), gone_v6, new_v6).ok_or(CorruptShard::NotCanonical)?;
+        let v4 = replace(self.v4(), removed_v4, new_v4).ok_or(CorruptShard::NotCanonical)?;
+        let v6 = replace(self.v6(), removed_v6, new_v6).ok_or(CorruptShard::NotCanonical)?;
         if v4.len() != to.v4 as usize || v6.len() != to.v6 as usize {
             return Err(CorruptShard::NotCanonical);
         }
@@ -63,20 +63,20 @@ fn hashes(manifest: &Manifest) -> BTreeSet<Hash> {
     manifest.shards.iter().copied().collect()
 }
 
-/// Removes `gone` from `nets` and adds `new`. Returns `None` if a prefix to remove is missing, or if the
-/// result is not collapsed. Runs between two changes are copied unchecked.
-fn replace<N: Net>(nets: &[N], mut gone: Vec<N>, mut new: Vec<N>) -> Option<Vec<N>> {
-    gone.sort_unstable();
+/// Returns `nets` without `removed` and with `new`. Returns `None` if a prefix to remove is missing, or if the
+/// result is not collapsed. The prefixes between two changes are already collapsed, so they are copied without a check.
+fn replace<N: Net>(nets: &[N], mut removed: Vec<N>, mut new: Vec<N>) -> Option<Vec<N>> {
+    removed.sort_unstable();
     new.sort_unstable();
     let mut updated = Vec::with_capacity(nets.len() + new.len());
-    let mut gone = gone.into_iter().peekable();
+    let mut removed = removed.into_iter().peekable();
     let mut new = new.into_iter().peekable();
     let mut rest = nets;
-    while let Some(next) = gone.peek().into_iter().chain(new.peek()).min().copied() {
+    while let Some(next) = removed.peek().into_iter().chain(new.peek()).min().copied() {
         let unchanged = rest.partition_point(|net| *net < next);
         append(&mut updated, &rest[..unchanged])?;
         rest = &rest[unchanged..];
-        if gone.next_if_eq(&next).is_some() {
+        if removed.next_if_eq(&next).is_some() {
             rest = rest.strip_prefix(&[next])?;
         }
         if new.next_if_eq(&next).is_some() {

@@ -5,8 +5,8 @@ use sluice_plan::Hash;
 pub enum CorruptShard {
     #[error("cannot decode the manifest: {0}")]
     Manifest(String),
-    #[error("the manifest declares {found} prefixes, but the limit is {limit}")]
-    TooLarge { found: u64, limit: usize },
+    #[error("the manifest declares {actual} prefixes, but the limit is {limit}")]
+    TooLarge { actual: u64, limit: usize },
     #[error("shard {0} is missing")]
     Missing(Hash),
     #[error("shard {0} does not match its hash, or is not a list of prefixes")]

@@ -68,6 +68,7 @@ impl<Cause: Clone + Ord> History<Cause> {
         let mut changes = Changes { begun: Vec::new(), ended: Vec::new() };
         for (key, mut ban) in current {
             match known.remove(&key) {
+                // The earlier ban had not expired when this one began, so both are the same ban.
                 Some(earlier) if earlier.expires.is_none_or(|expires| expires > ban.began) => {
                     ban.began = earlier.began
                 }

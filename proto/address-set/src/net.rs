@@ -49,12 +49,14 @@ pub fn collapse<N: Net>(mut nets: Vec<N>) -> Vec<N> {
     }
     // Lists are usually sorted except for recent additions, and the stable sort is fast on sorted runs.
     nets.sort_by_key(|net| net.key());
+    // The first `kept` prefixes are the result so far.
     let mut kept = 0;
     for next in 0..nets.len() {
         let mut net = nets[next];
         if kept > 0 && nets[kept - 1].covers(net) {
             continue;
         }
+        // Two siblings merge into their parent, which may have a sibling in turn.
         while let Some(parent) = net.parent()
             && kept > 0
             && nets[kept - 1].parent() == Some(parent)

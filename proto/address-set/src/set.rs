@@ -101,9 +101,11 @@ impl AddressSet {
     }
 }
 
+/// Returns the weight of this many prefixes of each family.
 /// During an update, an IPv6 prefix takes about as much memory as six IPv4 prefixes.
 pub fn weight(v4: u64, v6: u64) -> u64 {
-    v4 + 6 * v6
+    const IPV6_WEIGHT: u64 = 6;
+    v4 + IPV6_WEIGHT * v6
 }
 
 impl FromIterator<IpNet> for AddressSet {

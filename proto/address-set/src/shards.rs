@@ -31,6 +31,21 @@ pub struct Shard {
     pub bytes: Bytes,
 }
 
+/// A prefix with its [`place`] in the hash space. These values sort by their place.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Placed {
+    pub place: u64,
+    pub net: IpNet,
+}
+
+impl Placed {
+    pub fn of(net: IpNet) -> Placed {
+        Placed { place: place(net), net }
+    }
+}
+
+/// The encoded size of the longest IPv4 prefix.
+const MAX_IPV4_BYTES: usize = 5;
 /// The offset that is added to the length of an IPv6 prefix.
 const IPV6_LENGTH_OFFSET: u8 = 64;
 
@@ -58,7 +73,7 @@ impl Manifest {
         }
         let prefixes = u64::from(manifest.v4) + u64::from(manifest.v6);
         if prefixes > MAX_PREFIXES as u64 {
-            return Err(CorruptShard::TooLarge { found: prefixes, limit: MAX_PREFIXES });
+            return Err(CorruptShard::TooLarge { actual: prefixes, limit: MAX_PREFIXES });
         }
         Ok(manifest)
     }
@@ -67,7 +82,7 @@ impl Manifest {
 impl AddressSet {
     /// Splits the set into shards. Equal sets give byte-identical shards.
     pub fn shards(&self) -> (Manifest, Vec<Shard>) {
-        let mut placed: Vec<(u64, IpNet)> = self.iter().map(|net| (place(net), net)).collect();
+        let mut placed: Vec<Placed> = self.iter().map(Placed::of).collect();
         placed.sort_unstable();
         let mut shards = Vec::new();
         if !placed.is_empty() {
@@ -99,13 +114,15 @@ impl AddressSet {
         }
         let set = AddressSet::collect(nets);
         // Shards are content-addressed, so an equal manifest proves that this is the same set.
-        if set.shards().0 == *manifest { Ok(set) } else { Err(CorruptShard::NotCanonical) }
+        let (rebuilt_manifest, _) = set.shards();
+        if rebuilt_manifest == *manifest { Ok(set) } else { Err(CorruptShard::NotCanonical) }
     }
 }
 
 /// Returns a truncated SHA-256 hash of the prefix, so that a list's author cannot force many prefixes into
 /// one shard.
 pub fn place(net: IpNet) -> u64 {
+    // The input is the address, followed by one byte for the length.
     let mut bytes = [0; 17];
     let length = match net.network() {
         IpAddr::V4(address) => {
@@ -122,18 +139,18 @@ pub fn place(net: IpNet) -> u64 {
     u64::from_be_bytes(*hash.0.first_chunk().expect("a hash has 32 bytes"))
 }
 
-/// The hashes in `placed` must be sorted and share their first `depth` bits.
-pub fn split(placed: &mut [(u64, IpNet)], depth: u32, shards: &mut Vec<Shard>) {
+/// Appends the shards of these prefixes to `shards`. The places must be sorted and share their first `depth` bits.
+pub fn split(placed: &mut [Placed], depth: u32, shards: &mut Vec<Shard>) {
     if placed.len() <= SHARD_PREFIXES || depth == u64::BITS {
-        placed.sort_unstable_by_key(|(_, net)| *net);
-        let mut bytes = Vec::with_capacity(placed.len() * 5);
-        for (_, net) in placed {
-            write(*net, &mut bytes);
+        placed.sort_unstable_by_key(|prefix| prefix.net);
+        let mut bytes = Vec::with_capacity(placed.len() * MAX_IPV4_BYTES);
+        for prefix in placed {
+            write(prefix.net, &mut bytes);
         }
         shards.push(Shard { hash: Hash::of(&bytes), bytes: bytes.into() });
         return;
     }
-    let (zeros, ones) = placed.split_at_mut(placed.partition_point(|(place, _)| !is_one(*place, depth)));
+    let (zeros, ones) = placed.split_at_mut(placed.partition_point(|prefix| !is_one(prefix.place, depth)));
     split(zeros, depth + 1, shards);
     split(ones, depth + 1, shards);
 }
@@ -144,15 +161,15 @@ pub fn is_one(place: u64, depth: u32) -> bool {
 }
 
 pub fn write(net: IpNet, bytes: &mut Vec<u8>) {
-    let used = usize::from(net.prefix_len().div_ceil(8));
+    let address_bytes = usize::from(net.prefix_len().div_ceil(8));
     match net {
         IpNet::V4(net) => {
             bytes.push(net.prefix_len());
-            bytes.extend(&net.network().octets()[..used]);
+            bytes.extend(&net.network().octets()[..address_bytes]);
         }
         IpNet::V6(net) => {
             bytes.push(IPV6_LENGTH_OFFSET + net.prefix_len());
-            bytes.extend(&net.network().octets()[..used]);
+            bytes.extend(&net.network().octets()[..address_bytes]);
         }
     }
 }
@@ -177,11 +194,12 @@ pub fn count(bytes: &[u8]) -> usize {
     prefixes
 }
 
+/// Decodes the first prefix, and advances `bytes` past it.
 pub fn read_next(bytes: &mut &[u8]) -> Option<IpNet> {
     let (&length, rest) = bytes.split_first()?;
     let length_v6 = length.checked_sub(IPV6_LENGTH_OFFSET);
-    let used = usize::from(length_v6.unwrap_or(length).div_ceil(8));
-    let (network, rest) = rest.split_at_checked(used)?;
+    let address_bytes = usize::from(length_v6.unwrap_or(length).div_ceil(8));
+    let (network, rest) = rest.split_at_checked(address_bytes)?;
     *bytes = rest;
     match length_v6 {
         None => IpNet::new(IpAddr::from(padded::<4>(network)?), length).ok(),

@@ -13,21 +13,23 @@ use crate::{AddressSet, CorruptShard, Manifest, SHARD_PREFIXES, Shard};
 
 /// A shard ends after one record in 2^9, on average.
 const BOUNDARY_BITS: u32 = 9;
+/// A time and the longest IPv4 prefix.
+const MAX_IPV4_RECORD_BYTES: usize = 13;
 
 /// An address leaves the set when all records that contain it have expired.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Timetable(Vec<(i64, IpNet)>);
+pub struct Timetable(Vec<Record>);
 
 impl Timetable {
     /// `lasting` has the addresses that stay in the set regardless of the `timed` entries.
     pub fn new(timed: &[(i64, IpNet)], lasting: &AddressSet) -> Timetable {
         let mut records = Vec::with_capacity(timed.len());
-        for &(at, prefix) in timed {
+        for &(expiry, prefix) in timed {
             if lasting.overlap(prefix).is_none() {
-                records.push((at, prefix));
+                records.push((expiry, prefix));
             } else {
                 let expiring = AddressSet::collect([prefix]).without(lasting);
-                records.extend(expiring.iter().map(|piece| (at, piece)));
+                records.extend(expiring.iter().map(|piece| (expiry, piece)));
             }
         }
         records.sort_unstable();
@@ -61,13 +63,12 @@ impl Timetable {
     /// Returns the first expiry time that is later than `after`.
     pub fn next_expiry(&self, after: i64) -> Option<i64> {
         let (_, pending) = self.split(after);
-        pending.first().map(|(at, _)| *at)
+        pending.first().map(|(expiry, _)| *expiry)
     }
 
     /// Returns the addresses that have left the set at `now`.
     pub fn expired(&self, now: i64) -> AddressSet {
-        let addresses =
-            |records: &[(i64, IpNet)]| AddressSet::collect(records.iter().map(|(_, prefix)| *prefix));
+        let addresses = |records: &[Record]| AddressSet::collect(records.iter().map(|(_, prefix)| *prefix));
         let (expired, pending) = self.split(now);
         addresses(expired).without(&addresses(pending))
     }
@@ -83,13 +84,15 @@ impl Timetable {
 
     /// Returns the records that have expired at `now`, and the others.
     fn split(&self, now: i64) -> (&[Record], &[Record]) {
-        self.0.split_at(self.0.partition_point(|(at, _)| *at <= now))
+        self.0.split_at(self.0.partition_point(|(expiry, _)| *expiry <= now))
     }
 }
 
+/// An expiry time in Unix milliseconds, and its prefix.
 type Record = (i64, IpNet);
 
-/// Uses Fibonacci hashing. Chosen addresses can only change the size of shards.
+/// Whether a shard ends after the record of this prefix. A simple Fibonacci hash suffices, because a list's author who chooses
+/// the addresses can only change the size of the shards.
 fn ends_shard(prefix: IpNet) -> bool {
     let word = match prefix.network() {
         IpAddr::V4(address) => u64::from(address.to_bits()),
@@ -99,9 +102,9 @@ fn ends_shard(prefix: IpNet) -> bool {
 }
 
 fn encode(records: &[Record]) -> Shard {
-    let mut bytes = Vec::with_capacity(records.len() * 13);
-    for (at, prefix) in records {
-        bytes.extend(at.to_be_bytes());
+    let mut bytes = Vec::with_capacity(records.len() * MAX_IPV4_RECORD_BYTES);
+    for (expiry, prefix) in records {
+        bytes.extend(expiry.to_be_bytes());
         write(*prefix, &mut bytes);
     }
     Shard { hash: Hash::of(&bytes), bytes: bytes.into() }
@@ -109,9 +112,9 @@ fn encode(records: &[Record]) -> Shard {
 
 fn read(mut bytes: &[u8], records: &mut Vec<Record>) -> Option<()> {
     while !bytes.is_empty() {
-        let (at, rest) = bytes.split_first_chunk()?;
+        let (expiry, rest) = bytes.split_first_chunk()?;
         bytes = rest;
-        records.push((i64::from_be_bytes(*at), read_next(&mut bytes)?));
+        records.push((i64::from_be_bytes(*expiry), read_next(&mut bytes)?));
     }
     Some(())
 }

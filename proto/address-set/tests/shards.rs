@@ -176,7 +176,7 @@ fn corrupt_delta_is_rejected() {
 fn oversized_or_padded_manifest_is_rejected() {
     let manifest = Manifest { shards: Vec::new(), v4: MAX_PREFIXES as u32, v6: 1 };
     let error = Manifest::decode(&manifest.encode()).unwrap_err();
-    assert_eq!(error, CorruptShard::TooLarge { found: MAX_PREFIXES as u64 + 1, limit: MAX_PREFIXES });
+    assert_eq!(error, CorruptShard::TooLarge { actual: MAX_PREFIXES as u64 + 1, limit: MAX_PREFIXES });
     let mut padded = Manifest::default().encode();
     padded.push(0);
     assert!(Manifest::decode(&padded).is_err());
