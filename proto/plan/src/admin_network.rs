@@ -8,6 +8,10 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::{Failsafe, Fleet};
 
+/// The limits of DNS names (RFC 1035).
+const MAX_LABEL_BYTES: usize = 63;
+const MAX_NAME_BYTES: usize = 253;
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
 pub enum AdminNetwork {
@@ -31,12 +35,13 @@ impl<'de> Deserialize<'de> for AdminNetwork {
 pub fn host_name(text: &str) -> Option<String> {
     let name = text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase();
     let is_label = |label: &str| {
-        (1..=63).contains(&label.len())
+        (1..=MAX_LABEL_BYTES).contains(&label.len())
             && !label.starts_with('-')
             && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
     };
-    let has_domain = matches!(name.rsplit_once('.')?.1.as_bytes(), [b'a'..=b'z', b'a'..=b'z', ..]);
-    (has_domain && text.len() <= 253 && name.split('.').all(is_label)).then_some(name)
+    let (_, last_label) = name.rsplit_once('.')?;
+    let has_domain = matches!(last_label.as_bytes(), [b'a'..=b'z', b'a'..=b'z', ..]);
+    (has_domain && text.len() <= MAX_NAME_BYTES && name.split('.').all(is_label)).then_some(name)
 }
 
 impl Fleet {

@@ -85,10 +85,9 @@ pub struct BalancerTables {
 impl BalancerPart {
     /// Whether the backend has slots, or is a spare node of a Service with the policy Cluster that the leader has not excluded.
     pub fn is_admitted(&self, target: &TargetRef) -> bool {
-        target.healthy
-            || (self.settings.is_service
-                && self.service.health_port == 0
-                && !self.fallback.excludes(target.backend))
+        // Only a Service with the policy Local has a health port.
+        let is_cluster_service = self.settings.is_service && self.service.health_port == 0;
+        target.healthy || (is_cluster_service && !self.fallback.excludes(target.backend))
     }
 
     /// Returns the distinct addresses of its VIPs.

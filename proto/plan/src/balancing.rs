@@ -65,7 +65,8 @@ pub enum Probe {
 }
 
 impl BalancerSettings {
-    /// Whether an agent that cannot read the section would mishandle the balancer. Without draining it only resets connections.
+    /// Whether an agent that cannot read the section would mishandle the balancer. Drains do not count, because an agent
+    /// that lacks them only resets some connections.
     pub fn is_required(&self) -> bool {
         let BalancerSettings {
             is_service,

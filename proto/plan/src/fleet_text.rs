@@ -27,8 +27,8 @@ impl Visitor<'_> for Protocol {
 
     fn visit_str<E: Error>(self, text: &str) -> Result<u8, E> {
         match text.to_ascii_uppercase().as_str() {
-            "TCP" => Ok(6),
-            "UDP" => Ok(17),
+            "TCP" => Ok(crate::protocol::TCP),
+            "UDP" => Ok(crate::protocol::UDP),
             number => number.parse().map_err(|_| E::invalid_value(Unexpected::Str(text), &self)),
         }
     }

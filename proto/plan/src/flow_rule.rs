@@ -47,10 +47,10 @@ pub enum FlowFragment {
 impl fmt::Display for FlowRule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ranges = |ranges: &FlowRanges| -> Vec<String> {
-            let text = |(first, last): &(u16, u16)| {
+            let describe = |(first, last): &(u16, u16)| {
                 if first == last { first.to_string() } else { format!("{first}-{last}") }
             };
-            ranges.iter().map(text).collect()
+            ranges.iter().map(describe).collect()
         };
         let flags = |mask: u8, sign: &'static str| {
             (0..8).filter(move |bit| mask >> bit & 1 == 1).map(move |bit| format!("{sign}{}", TCP_FLAGS[bit]))

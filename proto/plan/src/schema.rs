@@ -32,8 +32,8 @@ impl Format {
     /// still read their stored plans after a rollback to release 0.2.0.
     #[must_use]
     pub fn for_plan(self, plan: &NodePlan) -> Format {
-        let has_sections = self.omits(plan) != plan.sections();
-        Format { schema: if has_sections { self.schema } else { self.schema.min(Schema::V3) }, ..self }
+        let omits_every_section = self.omits(plan) == plan.sections();
+        Format { schema: if omits_every_section { self.schema.min(Schema::V3) } else { self.schema }, ..self }
     }
 
     /// Returns the sections of the plan that this format leaves out.

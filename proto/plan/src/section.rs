@@ -133,7 +133,7 @@ impl Section {
                 (!disabled.is_empty()).then(|| encode(&Exception::to_bits(disabled)))
             }
             Section::Sampling => (plan.sampling != NodeSampling::default()).then(|| encode(&plan.sampling)),
-            Section::Balancing => encode_used(plan.balancers.parts.iter().map(|part| &part.settings)),
+            Section::Balancing => encode_non_default(plan.balancers.parts.iter().map(|part| &part.settings)),
             Section::Steering => {
                 let steering = &plan.filters.tables.steering;
                 (!steering.is_empty()).then(|| encode(steering))
@@ -143,13 +143,15 @@ impl Section {
                 (!plan.filters.tables.bans.is_empty()).then(|| encode(&plan.filters.tables.bans))
             }
             Section::Standby => (!plan.standby.is_empty()).then(|| encode(&plan.standby)),
-            Section::StandbyGuard => encode_used(plan.standby.iter().map(|standby| &standby.guard)),
-            Section::StandbyLimits => encode_used(plan.standby.iter().map(|standby| &standby.limits)),
+            Section::StandbyGuard => encode_non_default(plan.standby.iter().map(|standby| &standby.guard)),
+            Section::StandbyLimits => encode_non_default(plan.standby.iter().map(|standby| &standby.limits)),
             Section::Bgp => (!plan.bgp_peers.is_empty()).then(|| encode(&plan.bgp_peers)),
-            Section::BgpOptions => encode_used(plan.bgp_peers.iter().map(|peer| &peer.options)),
-            Section::Services => encode_used(plan.balancers.parts.iter().map(|part| &part.service)),
-            Section::Advertising => encode_used(plan.balancers.parts.iter().map(|part| &part.advertising)),
-            Section::Fallback => encode_used(plan.balancers.parts.iter().map(|part| &part.fallback)),
+            Section::BgpOptions => encode_non_default(plan.bgp_peers.iter().map(|peer| &peer.options)),
+            Section::Services => encode_non_default(plan.balancers.parts.iter().map(|part| &part.service)),
+            Section::Advertising => {
+                encode_non_default(plan.balancers.parts.iter().map(|part| &part.advertising))
+            }
+            Section::Fallback => encode_non_default(plan.balancers.parts.iter().map(|part| &part.fallback)),
             Section::Patterns => {
                 let programs = &plan.filters.tables.programs;
                 (!programs.entries.is_empty()).then(|| encode(programs))
@@ -164,33 +166,43 @@ impl Section {
             Section::Defences | Section::Strays | Section::IncomingFlows => {}
             Section::Bans => plan.filters.tables.bans = decode(bytes)?,
             Section::Standby => plan.standby = decode(bytes)?,
-            Section::StandbyGuard => decode_used(bytes, &mut plan.standby, |standby| &mut standby.guard)?,
-            Section::StandbyLimits => decode_used(bytes, &mut plan.standby, |standby| &mut standby.limits)?,
-            Section::Bgp => plan.bgp_peers = decode(bytes)?,
-            Section::BgpOptions => decode_used(bytes, &mut plan.bgp_peers, |peer| &mut peer.options)?,
-            Section::Services => decode_used(bytes, &mut plan.balancers.parts, |part| &mut part.service)?,
-            Section::Advertising => {
-                decode_used(bytes, &mut plan.balancers.parts, |part| &mut part.advertising)?
+            Section::StandbyGuard => {
+                decode_non_default(bytes, &mut plan.standby, |standby| &mut standby.guard)?
             }
-            Section::Fallback => decode_used(bytes, &mut plan.balancers.parts, |part| &mut part.fallback)?,
+            Section::StandbyLimits => {
+                decode_non_default(bytes, &mut plan.standby, |standby| &mut standby.limits)?
+            }
+            Section::Bgp => plan.bgp_peers = decode(bytes)?,
+            Section::BgpOptions => decode_non_default(bytes, &mut plan.bgp_peers, |peer| &mut peer.options)?,
+            Section::Services => {
+                decode_non_default(bytes, &mut plan.balancers.parts, |part| &mut part.service)?
+            }
+            Section::Advertising => {
+                decode_non_default(bytes, &mut plan.balancers.parts, |part| &mut part.advertising)?
+            }
+            Section::Fallback => {
+                decode_non_default(bytes, &mut plan.balancers.parts, |part| &mut part.fallback)?
+            }
             Section::Patterns => plan.filters.tables.programs = decode(bytes)?,
             Section::Steering => plan.filters.tables.steering = decode(bytes)?,
-            Section::Balancing => decode_used(bytes, &mut plan.balancers.parts, |part| &mut part.settings)?,
+            Section::Balancing => {
+                decode_non_default(bytes, &mut plan.balancers.parts, |part| &mut part.settings)?
+            }
         }
         Ok(())
     }
 }
 
 /// Encodes each entry that is not the default, with its position. Returns `None` if there is none.
-fn encode_used<'a, T: Default + PartialEq + Serialize + 'a>(
+fn encode_non_default<'a, T: Default + PartialEq + Serialize + 'a>(
     entries: impl Iterator<Item = &'a T>,
 ) -> Option<Vec<u8>> {
     let used: Vec<_> = (0u32..).zip(entries).filter(|(_, entry)| **entry != T::default()).collect();
     (!used.is_empty()).then(|| encode(&used))
 }
 
-/// The inverse of [`encode_used`]. It stores each entry in the `field` of the item at its position.
-fn decode_used<I, T: DeserializeOwned>(
+/// The inverse of [`encode_non_default`]. It stores each entry in the `field` of the item at its position.
+fn decode_non_default<I, T: DeserializeOwned>(
     bytes: &[u8],
     items: &mut [I],
     field: fn(&mut I) -> &mut T,

@@ -95,17 +95,30 @@ impl Standby {
 
     /// Whether the node may arm or propose the defence.
     pub fn uses(&self, defence: StandbyDefence) -> bool {
-        let is_unlisted = StandbyDefence::LISTED.contains(&defence) && !self.defences.contains(&defence);
-        !(self.guard.disabled.contains(&defence) || (self.is_automatic() && is_unlisted))
+        if self.guard.disabled.contains(&defence) {
+            return false;
+        }
+        // An automatic protection turns a defence off by leaving it out of `defences`, if that list can contain it.
+        let is_left_out = StandbyDefence::LISTED.contains(&defence) && !self.defences.contains(&defence);
+        !(self.is_automatic() && is_left_out)
     }
 
     /// Yields the defences that the node may arm for some target. Each has a counter.
     pub fn armable(&self) -> impl Iterator<Item = StandbyDefence> {
-        StandbyDefence::ALL.into_iter().filter(|defence| {
-            let is_approved = self.guard.approvals.iter().any(|approval| approval.defence == *defence)
-                || (*defence == StandbyDefence::DnsTruncation && !self.approved.is_empty());
-            self.defences.contains(defence) || ((self.is_automatic() || is_approved) && self.uses(*defence))
-        })
+        StandbyDefence::ALL.into_iter().filter(|defence| self.may_arm(*defence))
+    }
+
+    fn may_arm(&self, defence: StandbyDefence) -> bool {
+        if self.defences.contains(&defence) {
+            return true;
+        }
+        (self.is_automatic() || self.is_approved(defence)) && self.uses(defence)
+    }
+
+    /// Whether a user has approved the defence for some target. An approved limit for new flows also approves DNS truncation.
+    fn is_approved(&self, defence: StandbyDefence) -> bool {
+        self.guard.approvals.iter().any(|approval| approval.defence == defence)
+            || (defence == StandbyDefence::DnsTruncation && !self.approved.is_empty())
     }
 
     /// Gives each capacity the share of the backend that has this node's address.

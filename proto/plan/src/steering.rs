@@ -43,11 +43,12 @@ pub enum RedirectTarget {
 impl RedirectTarget {
     /// Identifies the target in pinned maps, so it must stay the same in every release.
     pub fn id(&self) -> u64 {
-        let text = match self {
+        let kind_and_name = match self {
             RedirectTarget::Interface(name) => format!("interface/{name}"),
             RedirectTarget::Socket(name) => format!("socket/{name}"),
         };
-        Hash::of(text.as_bytes()).0[..8].iter().fold(0, |id, byte| id << 8 | u64::from(*byte))
+        // The id is the first eight bytes of the hash, as a big-endian number.
+        Hash::of(kind_and_name.as_bytes()).0[..8].iter().fold(0, |id, byte| id << 8 | u64::from(*byte))
     }
 }
 

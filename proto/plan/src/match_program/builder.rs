@@ -85,6 +85,7 @@ impl Builder {
     pub fn finish(self) -> Program {
         let Builder { instructions, labels } = self;
         let position = |label: usize| labels[label].expect("every label is bound");
+        // An instruction is kept if an earlier one reaches it, unless it only jumps to the next instruction.
         let mut is_kept = vec![false; instructions.len()];
         is_kept[0] = true;
         for (at, instruction) in instructions.iter().enumerate() {
@@ -99,9 +100,11 @@ impl Builder {
             if instruction.falls_through() {
                 is_kept[at + 1] = true;
             }
-            is_kept[at] = target != Some(at + 1);
+            let jumps_to_next = target == Some(at + 1);
+            is_kept[at] = !jumps_to_next;
         }
 
+        // The new position of a removed instruction is that of the next one that is kept.
         let mut kept = Vec::new();
         let mut new_positions = Vec::with_capacity(instructions.len());
         for (instruction, is_kept) in instructions.into_iter().zip(is_kept) {

@@ -6,6 +6,8 @@ use crate::match_program::{Instruction, Operand, Operation, Program, VARIABLES, 
 pub const MAX_SIZE: usize = 32_000;
 /// Variables that every translation keeps in registers.
 const IN_REGISTERS: u8 = 3;
+/// The most eBPF instructions that a load and its bounds check take.
+const LOAD_INSTRUCTIONS: usize = 11;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("instruction {position}: {problem}")]
@@ -52,6 +54,7 @@ impl Program {
     }
 }
 
+/// Returns the problem with the instruction's operands, if it has one.
 fn bad_operand(instruction: Instruction) -> Option<&'static str> {
     if instruction.variables().any(|variable| usize::from(variable.0) >= VARIABLES) {
         return Some("the variable does not exist");
@@ -90,7 +93,7 @@ fn size(instruction: Instruction) -> usize {
         }
     };
     match instruction {
-        Instruction::Load { to, base, .. } => 11 + spill(to) + base.map_or(0, spill),
+        Instruction::Load { to, base, .. } => LOAD_INSTRUCTIONS + spill(to) + base.map_or(0, spill),
         Instruction::Compute { to, operand, .. } => 1 + 2 * spill(to) + fetch(operand),
         Instruction::JumpIf { left, right, .. } => 1 + spill(left) + fetch(right),
         Instruction::Jump { .. } => 1,
