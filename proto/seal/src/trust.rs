@@ -103,7 +103,7 @@ impl TrustAnchors {
     }
 
     /// Parses a certificate and checks that one of the fleet's CAs issued it.
-    fn issued(&self, certificate: &[u8]) -> Result<Facts, SignatureError> {
+    fn verify_issuer(&self, certificate: &[u8]) -> Result<Facts, SignatureError> {
         // No code that can panic runs under the lock.
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(Issued { facts, .. }) = last.as_ref().filter(|issued| issued.certificate == certificate) {
@@ -119,7 +119,7 @@ impl TrustAnchors {
 
     /// Checks that the certificate authorises its key to sign plans for this store.
     pub(crate) fn certified(&self, certificate: &[u8], cluster_id: &str) -> Result<Facts, SignatureError> {
-        let facts = self.issued(certificate)?;
+        let facts = self.verify_issuer(certificate)?;
         // The keys of nodes, administrators and other stores must not sign plans.
         if facts.role != ROLE || !facts.is_for_signing {
             return Err(SignatureError::Foreign("a certificate for another purpose"));
@@ -131,6 +131,7 @@ impl TrustAnchors {
     }
 }
 
+/// Whether the authority's key has signed the certificate. Both are in DER.
 fn is_issued(certificate: &[u8], authority: &[u8]) -> bool {
     let parsed = |der| X509Certificate::from_der(der).ok().map(|(_, certificate)| certificate);
     let Some(certificate) = parsed(certificate) else { return false };
@@ -165,17 +166,18 @@ impl Facts {
         if names.next().is_some() || roles.next().is_some() {
             return None;
         }
-        let at = |seconds: i64| UNIX_EPOCH + Duration::from_secs(seconds.try_into().unwrap_or(0));
+        let to_time = |seconds: i64| UNIX_EPOCH + Duration::from_secs(seconds.try_into().unwrap_or(0));
         Some(Facts {
             key: key.subject_public_key.data.to_vec(),
             cluster_id: name.to_owned(),
             role: role.to_owned(),
             is_for_signing: is_for_signing(&parsed),
-            begin: at(parsed.validity().not_before.timestamp()),
-            end: at(parsed.validity().not_after.timestamp()),
+            begin: to_time(parsed.validity().not_before.timestamp()),
+            end: to_time(parsed.validity().not_after.timestamp()),
         })
     }
 
+    /// Returns the middle of the validity period.
     pub fn half_life(&self) -> SystemTime {
         self.begin + self.end.duration_since(self.begin).unwrap_or_default() / 2
     }
