@@ -46,17 +46,27 @@ pub fn decode(datagram: &[u8]) -> Result<Datagram<'_>, DecodeError> {
     Ok(decoded)
 }
 
+/// Reads one flow sample. Returns `None` if it has no raw header of a known layer.
 fn flow(mut body: Reader<'_>, is_expanded: bool) -> Result<Option<FlowSample<'_>>, DecodeError> {
     let (sequence, rate, pool, drops, interface, output) = if is_expanded {
-        let [sequence, _, _, rate, pool, drops, _, input, kind, value] = body.words()?;
+        let [sequence, _source_type, _source_index, rate, pool, drops, _input_format, input, kind, value] =
+            body.words()?;
         (sequence, rate, pool, drops, input, Output::from_wire(kind, value))
     } else {
-        let [sequence, _, rate, pool, drops, input, output] = body.words()?;
-        (sequence, rate, pool, drops, input, Output::from_wire(output >> 30, output & 0x3fff_ffff))
+        let [sequence, _source, rate, pool, drops, input, output] = body.words()?;
+        (
+            sequence,
+            rate,
+            pool,
+            drops,
+            input,
+            Output::from_wire(output >> Output::FORMAT_SHIFT, output & Output::VALUE_MASK),
+        )
     };
     let mut header = None;
     let mut acl = None;
-    for _ in 0..body.word()? {
+    let record_count = body.word()?;
+    for _ in 0..record_count {
         match body.tagged()? {
             (format::RAW_HEADER, record) => header = raw_header(record)?.or(header),
             (format::ACL, mut record) => {

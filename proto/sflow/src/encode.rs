@@ -2,7 +2,9 @@
 
 use std::net::IpAddr;
 
-use crate::sample::{CounterSample, DiscardSample, FCS, FlowSample, Header, VERSION, address_type, format};
+use crate::sample::{
+    CounterSample, DiscardSample, FCS, FlowSample, Header, Output, VERSION, address_type, format,
+};
 use crate::xdr::Writer;
 
 /// Maximum size of a datagram, so that it needs no fragments.
@@ -15,6 +17,15 @@ const INDEX_MASK: u32 = 0xff_ffff;
 const UNKNOWN: u32 = u32::MAX;
 const ETHERNET_CSMACD: u32 = 6;
 const INGRESS: u32 = 1;
+/// The values of the fields that are the same in all of Sluice's samples.
+const SOURCE_IS_INTERFACE: u32 = 0;
+const NO_OUTPUT: u32 = 0;
+const SUB_AGENT: u32 = 0;
+const ACL_NUMBER: u32 = 0;
+const UNKNOWN_DUPLEX: u32 = 0;
+const NOT_PROMISCUOUS: u32 = 0;
+/// The two status bits of an interface: "administratively up" and "operational".
+const STATUS_UP: u32 = 3;
 
 /// Collects samples until [`Encoder::finish`]. Each datagram holds one kind of sample, because some collectors discard a datagram
 /// that has a kind that they do not know.
@@ -26,20 +37,27 @@ pub struct Encoder {
     counters: Bodies,
 }
 
-/// The samples of each datagram: their number and their bytes.
+/// The samples of one datagram.
+struct Body {
+    count: u32,
+    bytes: Vec<u8>,
+}
+
+/// The datagrams of one kind of sample.
 #[derive(Default)]
-struct Bodies(Vec<(u32, Vec<u8>)>);
+struct Bodies(Vec<Body>);
 
 impl Bodies {
+    /// Appends a sample to the last datagram, or begins a new datagram if it does not fit.
     fn add(&mut self, format: u32, body: impl FnOnce(&mut Writer)) {
         let mut sample = Writer::default();
         sample.tagged(format, body);
         match self.0.last_mut() {
-            Some((count, bytes)) if MAX_PREAMBLE + bytes.len() + sample.0.len() <= MAX_DATAGRAM => {
+            Some(Body { count, bytes }) if MAX_PREAMBLE + bytes.len() + sample.0.len() <= MAX_DATAGRAM => {
                 *count += 1;
                 bytes.extend(sample.0);
             }
-            _ => self.0.push((1, sample.0)),
+            _ => self.0.push(Body { count: 1, bytes: sample.0 }),
         }
     }
 }
@@ -49,7 +67,15 @@ impl Encoder {
         let FlowSample { sequence, interface, rate, pool, drops, output, header } = *sample;
         let (kind, value) = output.to_wire();
         self.flows.add(format::FLOW, |out| {
-            out.words(&[sequence, interface & INDEX_MASK, rate, pool, drops, interface, kind << 30 | value]);
+            out.words(&[
+                sequence,
+                interface & INDEX_MASK,
+                rate,
+                pool,
+                drops,
+                interface,
+                kind << Output::FORMAT_SHIFT | value,
+            ]);
             records(out, &header);
         });
     }
@@ -57,14 +83,15 @@ impl Encoder {
     pub fn discard(&mut self, sample: &DiscardSample) {
         let DiscardSample { sequence, interface, drops, reason, header } = *sample;
         self.discards.add(format::DISCARD, |out| {
-            out.words(&[sequence, 0, interface, drops, interface, 0, reason]);
+            out.words(&[sequence, SOURCE_IS_INTERFACE, interface, drops, interface, NO_OUTPUT, reason]);
             records(out, &header);
         });
     }
 
     pub fn counters(&mut self, sample: &CounterSample) {
         self.counters.add(format::COUNTERS, |out| {
-            out.words(&[sample.sequence, sample.interface & INDEX_MASK, 2]);
+            let record_count = 2;
+            out.words(&[sample.sequence, sample.interface & INDEX_MASK, record_count]);
             out.tagged(format::INTERFACE_COUNTERS, |out| interface_counters(out, sample));
             out.tagged(format::PORT_NAME, |out| out.opaque(sample.name.as_bytes()));
         });
@@ -78,7 +105,7 @@ impl Encoder {
     pub fn finish(&mut self, agent: IpAddr, uptime_ms: u32) -> Vec<Vec<u8>> {
         let bodies =
             [&mut self.flows, &mut self.discards, &mut self.counters].map(|kind| std::mem::take(&mut kind.0));
-        let datagram = |(count, samples): (u32, Vec<u8>)| {
+        let datagram = |Body { count, bytes: samples }: Body| {
             self.sequence = self.sequence.wrapping_add(1);
             let mut out = Writer::default();
             out.words(&[VERSION, if agent.is_ipv4() { address_type::IPV4 } else { address_type::IPV6 }]);
@@ -86,7 +113,7 @@ impl Encoder {
                 IpAddr::V4(address) => out.0.extend(address.octets()),
                 IpAddr::V6(address) => out.0.extend(address.octets()),
             }
-            out.words(&[0, self.sequence, uptime_ms, count]);
+            out.words(&[SUB_AGENT, self.sequence, uptime_ms, count]);
             out.0.extend(samples);
             out.0
         };
@@ -103,7 +130,7 @@ fn records(out: &mut Writer, header: &Header) {
     });
     if let Some(name) = header.acl {
         out.tagged(format::ACL, |out| {
-            out.words(&[0]);
+            out.words(&[ACL_NUMBER]);
             out.opaque(name.as_bytes());
             out.words(&[INGRESS]);
         });
@@ -113,8 +140,7 @@ fn records(out: &mut Writer, header: &Header) {
 fn interface_counters(out: &mut Writer, sample: &CounterSample) {
     out.words(&[sample.interface, ETHERNET_CSMACD]);
     out.hyper(sample.speed);
-    // The duplex mode is unknown. The two status bits are "administratively up" and "operational".
-    out.words(&[0, if sample.is_up { 3 } else { 0 }]);
+    out.words(&[UNKNOWN_DUPLEX, if sample.is_up { STATUS_UP } else { 0 }]);
     out.hyper(sample.in_octets);
     out.words(&[
         sample.in_unicast,
@@ -125,5 +151,12 @@ fn interface_counters(out: &mut Writer, sample: &CounterSample) {
         UNKNOWN,
     ]);
     out.hyper(sample.out_octets);
-    out.words(&[sample.out_packets, UNKNOWN, UNKNOWN, sample.out_discards, sample.out_errors, 0]);
+    out.words(&[
+        sample.out_packets,
+        UNKNOWN,
+        UNKNOWN,
+        sample.out_discards,
+        sample.out_errors,
+        NOT_PROMISCUOUS,
+    ]);
 }

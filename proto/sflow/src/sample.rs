@@ -25,6 +25,14 @@ pub(crate) mod format {
     pub const PORT_NAME: u32 = 1005;
 }
 
+/// Values of sFlow's `header_protocol`.
+mod header_protocol {
+    pub const ETHERNET: u32 = 1;
+    pub const IPV4: u32 = 11;
+    pub const IPV6: u32 = 12;
+    pub const MPLS: u32 = 13;
+}
+
 /// Why a packet was discarded.
 pub mod discard_reason {
     pub const UNKNOWN: u32 = 256;
@@ -44,9 +52,9 @@ impl Layer {
     /// Takes a value of sFlow's `header_protocol`.
     pub(crate) fn from_wire(protocol: u32) -> Option<Layer> {
         match protocol {
-            1 => Some(Layer::Ethernet),
-            11 | 12 => Some(Layer::Ip),
-            13 => Some(Layer::Mpls),
+            header_protocol::ETHERNET => Some(Layer::Ethernet),
+            header_protocol::IPV4 | header_protocol::IPV6 => Some(Layer::Ip),
+            header_protocol::MPLS => Some(Layer::Mpls),
             _ => None,
         }
     }
@@ -71,10 +79,10 @@ impl<'a> Header<'a> {
     /// Returns its value of sFlow's `header_protocol`.
     pub(crate) fn protocol(&self) -> u32 {
         match self.first_layer {
-            Layer::Ethernet => 1,
-            Layer::Ip if self.bytes.first().is_some_and(|byte| byte >> 4 == 6) => 12,
-            Layer::Ip => 11,
-            Layer::Mpls => 13,
+            Layer::Ethernet => header_protocol::ETHERNET,
+            Layer::Ip if self.bytes.first().is_some_and(|byte| byte >> 4 == 6) => header_protocol::IPV6,
+            Layer::Ip => header_protocol::IPV4,
+            Layer::Mpls => header_protocol::MPLS,
         }
     }
 }
@@ -92,21 +100,27 @@ pub enum Output {
 
 impl Output {
     const LOCAL: u32 = 0x3fff_ffff;
+    /// The formats of an output.
+    const INTERFACE: u32 = 0;
+    const DISCARDED: u32 = 1;
+    /// A compact sample has the format in the highest two bits of one word, and the value in the others.
+    pub(crate) const FORMAT_SHIFT: u32 = 30;
+    pub(crate) const VALUE_MASK: u32 = (1 << Output::FORMAT_SHIFT) - 1;
 
     /// Returns the format and the value.
     pub(crate) fn to_wire(self) -> (u32, u32) {
         match self {
-            Output::Local => (0, Output::LOCAL),
-            Output::Interface(index) => (0, index),
-            Output::Discarded(reason) => (1, reason),
+            Output::Local => (Output::INTERFACE, Output::LOCAL),
+            Output::Interface(index) => (Output::INTERFACE, index),
+            Output::Discarded(reason) => (Output::DISCARDED, reason),
         }
     }
 
     pub(crate) fn from_wire(format: u32, value: u32) -> Output {
         match (format, value) {
-            (0, Output::LOCAL) => Output::Local,
-            (0, index) => Output::Interface(index),
-            (1, reason) => Output::Discarded(reason),
+            (Output::INTERFACE, Output::LOCAL) => Output::Local,
+            (Output::INTERFACE, index) => Output::Interface(index),
+            (Output::DISCARDED, reason) => Output::Discarded(reason),
             _ => Output::Interface(0),
         }
     }

@@ -30,6 +30,7 @@ impl Writer {
 
     /// Writes a format number, then the length of what `body` writes, then the body.
     pub fn tagged(&mut self, format: u32, body: impl FnOnce(&mut Writer)) {
+        // The 0 is a placeholder for the length.
         self.words(&[format, 0]);
         let start = self.0.len();
         body(self);
@@ -55,7 +56,7 @@ impl<'a> Reader<'a> {
         Ok(words)
     }
 
-    /// Tolerates missing padding at the very end, which some senders omit.
+    /// Reads a byte string. It tolerates missing padding at the very end, which some senders omit.
     pub fn opaque(&mut self) -> Result<&'a [u8], DecodeError> {
         let length = self.word()? as usize;
         let bytes = self.0.get(..length).ok_or(DecodeError::Truncated)?;
