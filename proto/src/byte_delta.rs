@@ -8,11 +8,13 @@ use crate::v1::Splice;
 /// Two differences become one splice if at most this many bytes lie between them, because a second splice costs as much.
 const MAX_GAP: usize = 8;
 
+/// Returns the splices that turn `from` into `to`.
 pub fn splices(from: &[u8], to: &[u8]) -> Vec<Splice> {
     let start = common_length(from.iter(), to.iter());
-    let end = common_length(from[start..].iter().rev(), to[start..].iter().rev());
-    let old = &from[start..from.len() - end];
-    let new = &to[start..to.len() - end];
+    let common_suffix = common_length(from[start..].iter().rev(), to[start..].iter().rev());
+    let old = &from[start..from.len() - common_suffix];
+    let new = &to[start..to.len() - common_suffix];
+    // If the lengths differ, the bytes have moved, so one splice replaces the whole middle.
     if old.len() != new.len() {
         return vec![Splice { at: start as u32, gone: old.len() as u32, new: new.to_vec() }];
     }

@@ -40,6 +40,8 @@ pub fn timetable_of(set: &str) -> String {
 /// Ends the `policy_uid` under which a node reports its tunnel exchanges. Their results move no slots.
 pub const EXCHANGE: &str = "#exchange";
 
+/// Returns the `policy_uid` of a load balancer's tunnel exchanges.
+///
 /// An edit may change the tunnel or the VIPs, so each generation needs its own exchanges.
 pub fn exchange_of(uid: &str, generation: i64) -> String {
     format!("{uid}/{generation}{EXCHANGE}")

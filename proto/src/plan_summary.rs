@@ -7,7 +7,7 @@ use sluice_plan::NodePlan;
 use crate::v1::PlanSummary;
 
 impl PlanSummary {
-    /// Leaves out the block list, because a plan has only the names of its address sets.
+    /// Summarizes the plan. The summary lacks the block list, because a plan has only the names of its address sets.
     pub fn of(plan: &NodePlan) -> PlanSummary {
         let mut summary = PlanSummary::default();
         for part in &plan.filters.parts {
@@ -32,6 +32,7 @@ impl PlanSummary {
     }
 }
 
+/// Whether the policy with this uid is a protection that lists no defence.
 fn is_disarmed(plan: &NodePlan, uid: &str) -> bool {
     plan.standby.iter().any(|standby| standby.protection == uid && standby.defences.is_empty())
 }
