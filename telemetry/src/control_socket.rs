@@ -52,6 +52,7 @@ async fn listen(socket: &Path) -> io::Result<UnixListener> {
     if UnixStream::connect(socket).await.is_ok() {
         return Err(io::Error::new(io::ErrorKind::AddrInUse, "another process is listening on it"));
     }
+    // No process listens, so a file at this path is left from an earlier run.
     match std::fs::remove_file(socket) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => UnixListener::bind(socket),
@@ -97,13 +98,15 @@ async fn ask(socket: &Path, request: &LevelRequest) -> Result<LevelResponse, Con
     let mut text = serde_json::to_string(request).expect("a request has only string keys");
     text.push('\n');
     let mut answer = String::new();
-    let asked = async {
+    let exchange = async {
         stream.write_all(text.as_bytes()).await?;
         stream.read_to_string(&mut answer).await
     };
     let silent =
         |_| ControlSocketError::Silent { socket: socket.to_owned(), seconds: ANSWER_TIMEOUT.as_secs() };
-    if timeout(ANSWER_TIMEOUT, asked).await.map_err(silent)?.is_err() || answer.is_empty() {
+    let exchanged = timeout(ANSWER_TIMEOUT, exchange).await.map_err(silent)?;
+    // The process closes the connection without an answer if it does not allow the caller.
+    if exchanged.is_err() || answer.is_empty() {
         return Err(ControlSocketError::Refused { socket: socket.to_owned() });
     }
     let response = serde_json::from_str::<Result<LevelResponse, String>>(&answer);

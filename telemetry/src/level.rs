@@ -28,12 +28,19 @@ pub struct LevelResponse {
     pub until: Option<i64>,
 }
 
+/// A level that replaces the configured one.
+#[derive(Clone)]
+struct Override {
+    directives: String,
+    /// `None` if it lasts until the process exits.
+    ends: Option<Instant>,
+}
+
 /// The level of this process.
 pub struct Level {
     filter: Handle<EnvFilter, Registry>,
     usual: String,
-    /// The override, with its expiry if it has one.
-    overridden: Option<(String, Option<Instant>)>,
+    overridden: Option<Override>,
 }
 
 /// # Errors
@@ -51,7 +58,7 @@ impl Level {
 
     /// Returns the time at which the caller must call [`Level::end`].
     pub fn ends(&self) -> Option<Instant> {
-        self.overridden.as_ref().and_then(|(_, ends)| *ends)
+        self.overridden.as_ref().and_then(|overridden| overridden.ends)
     }
 
     /// Restores the configured level.
@@ -70,7 +77,7 @@ impl Level {
                 parse(&directives)?;
                 self.apply(&directives);
                 let ends = for_ms.and_then(|ms| Instant::now().checked_add(Duration::from_millis(ms)));
-                self.overridden = Some((directives, ends));
+                self.overridden = Some(Override { directives, ends });
             }
             LevelRequest::Reset => self.end(),
         }
@@ -79,12 +86,14 @@ impl Level {
 
     fn response(&self) -> LevelResponse {
         let usual = self.usual.clone();
-        let Some((directives, ends)) = self.overridden.clone() else {
+        let Some(Override { directives, ends }) = self.overridden.clone() else {
             return LevelResponse { directives: usual.clone(), usual, until: None };
         };
-        let left = ends.map(|ends| ends.saturating_duration_since(Instant::now()).as_millis());
-        let until = left.map(|left| {
-            jiff::Timestamp::now().as_millisecond().saturating_add(i64::try_from(left).unwrap_or(i64::MAX))
+        let remaining_ms = ends.map(|ends| ends.saturating_duration_since(Instant::now()).as_millis());
+        let until = remaining_ms.map(|remaining_ms| {
+            jiff::Timestamp::now()
+                .as_millisecond()
+                .saturating_add(i64::try_from(remaining_ms).unwrap_or(i64::MAX))
         });
         LevelResponse { directives, usual, until }
     }

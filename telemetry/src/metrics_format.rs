@@ -42,11 +42,16 @@ impl MetricsFormat {
     }
 }
 
-/// A quality of 0 means that the client rejects the media type.
+/// Whether one entry of an `Accept` header asks for OpenMetrics.
 fn accepts_open_metrics(media_range: &str) -> bool {
     let mut parts = media_range.split(';').map(str::trim);
-    parts.next().is_some_and(|media_type| media_type.eq_ignore_ascii_case("application/openmetrics-text"))
-        && !parts.filter_map(|part| part.strip_prefix("q=")).any(|quality| quality.parse() == Ok(0.0_f32))
+    let is_open_metrics = parts
+        .next()
+        .is_some_and(|media_type| media_type.eq_ignore_ascii_case("application/openmetrics-text"));
+    // A quality of 0 means that the client rejects the media type.
+    let is_rejected =
+        parts.filter_map(|part| part.strip_prefix("q=")).any(|quality| quality.parse() == Ok(0.0_f32));
+    is_open_metrics && !is_rejected
 }
 
 #[cfg(test)]

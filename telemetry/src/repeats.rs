@@ -37,7 +37,8 @@ impl<F> WithoutRepeats<F> {
         WithoutRepeats { format, logged: Mutex::default() }
     }
 
-    fn is_due(&self, event: &Event<'_>, now: Instant) -> bool {
+    /// Returns whether the event must be logged. If it is a retried error, this starts the interval in which its repeats are not.
+    fn admit(&self, event: &Event<'_>, now: Instant) -> bool {
         let Some(error) = retried_error(event) else { return true };
         let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
         logged.retain(|_, at| now < *at + INTERVAL);
@@ -48,6 +49,7 @@ impl<F> WithoutRepeats<F> {
     }
 }
 
+/// Returns the text of the error if the event is a warning or an error of one of the [`CALLERS`].
 fn retried_error(event: &Event<'_>) -> Option<String> {
     let metadata = event.metadata();
     if !matches!(*metadata.level(), Level::ERROR | Level::WARN) {
@@ -75,7 +77,7 @@ where
         writer: Writer<'_>,
         event: &Event<'_>,
     ) -> std::fmt::Result {
-        if self.is_due(event, Instant::now()) {
+        if self.admit(event, Instant::now()) {
             self.format.format_event(context, writer, event)
         } else {
             Ok(())

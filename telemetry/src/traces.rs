@@ -28,24 +28,24 @@ const TARGET_PREFIX: &str = "sluice";
 const LIBRARY: &str = "sluice";
 const ROOT: &str = "edit";
 /// The interval between exports of span batches.
-const DELAY: Duration = Duration::from_secs(1);
+const EXPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// The name of the W3C trace context header, whose value has a fixed length.
 const TRACEPARENT: &str = "traceparent";
 const TRACEPARENT_LENGTH: usize = 55;
 
 pub fn provider(endpoint: &str, service: &Service) -> Result<SdkTracerProvider, TelemetryError> {
-    let wrong = |source: Box<dyn std::error::Error + Send + Sync>| TelemetryError::Endpoint {
+    let invalid_endpoint = |source: Box<dyn std::error::Error + Send + Sync>| TelemetryError::Endpoint {
         endpoint: endpoint.to_owned(),
         source,
     };
     let exporter = SpanExporter::builder().with_tonic().with_endpoint(endpoint).build();
-    let exporter = exporter.map_err(|error| wrong(error.into()))?;
+    let exporter = exporter.map_err(|error| invalid_endpoint(error.into()))?;
     let attributes = [
         KeyValue::new("service.instance.id", service.instance.to_owned()),
         KeyValue::new("service.version", env!("CARGO_PKG_VERSION")),
     ];
     let resource = Resource::builder().with_service_name(service.name).with_attributes(attributes).build();
-    let batches = BatchConfigBuilder::default().with_scheduled_delay(DELAY).build();
+    let batches = BatchConfigBuilder::default().with_scheduled_delay(EXPORT_INTERVAL).build();
     let sender = BatchSpanProcessor::builder(exporter).with_batch_config(batches).build();
     let provider = SdkTracerProvider::builder().with_sampler(Edits).with_resource(resource);
     Ok(provider.with_span_processor(sender).build())

@@ -27,8 +27,8 @@ impl Default for Watchdog {
 
 impl Watchdog {
     pub fn beat(&self) {
-        let since = u64::try_from(self.begun.elapsed().as_millis()).unwrap_or(DISARMED - 1);
-        self.last.store(since, Ordering::Relaxed);
+        let elapsed_ms = u64::try_from(self.begun.elapsed().as_millis()).unwrap_or(DISARMED - 1);
+        self.last.store(elapsed_ms, Ordering::Relaxed);
     }
 
     /// Disarms the watchdog after the loop has ended normally.
