@@ -32,18 +32,21 @@ impl Duration {
     /// Returns `None` if the text is not a duration or is negative. A duration that is too long for Go becomes Go's maximum,
     /// 292 years, so that the caller reports its own limit.
     pub fn to_std(&self) -> Option<std::time::Duration> {
-        // The parser of the kube crate panics on overflow.
+        // This function does not use the parser of the kube crate, because that panics on overflow.
         let mut rest = self.0.strip_prefix('+').unwrap_or(&self.0);
+        // Go accepts 0 without a unit.
         if rest == "0" {
             return Some(std::time::Duration::ZERO);
         }
         let mut nanoseconds = 0.0;
         loop {
-            let (number, tail) = rest.split_at(rest.find(|char| !matches!(char, '0'..='9' | '.'))?);
+            let unit_start = rest.find(|char| !matches!(char, '0'..='9' | '.'))?;
+            let (number, tail) = rest.split_at(unit_start);
             let (tail, unit) =
                 UNITS.iter().find_map(|(name, unit)| Some((tail.strip_prefix(name)?, unit)))?;
             nanoseconds += (number.parse::<f64>().ok()? * unit).round();
             if tail.is_empty() {
+                // The cast saturates at Go's maximum.
                 return Some(std::time::Duration::from_nanos((nanoseconds as i64).unsigned_abs()));
             }
             rest = tail;

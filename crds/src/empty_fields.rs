@@ -18,9 +18,11 @@ pub(crate) fn deserialize_rules<'de, D: Deserializer<'de>>(input: D) -> Result<V
     Vec::<Value>::deserialize(input)?.into_iter().map(rule).collect()
 }
 
+/// Returns the path of each field of a match that is written but restricts nothing.
 fn empty_fields(matches: &Value) -> Vec<String> {
     let mut paths = Vec::new();
     for (name, value) in matches.as_object().into_iter().flatten() {
+        // These are the inner lists that are reported on their own if they are empty.
         let parts: &[&str] = match name.as_str() {
             // Either list restricts the addresses, so one of them may be empty.
             "sources" | "destinations" if is_empty(&value["cidrs"]) && is_empty(&value["sets"]) => {
@@ -30,7 +32,8 @@ fn empty_fields(matches: &Value) -> Vec<String> {
             "dns" if !has_no_question(value) => &["names", "types"],
             _ => &[],
         };
-        if is_empty(value) || (name == "dns" && has_no_question(value) && value["malformed"] != true) {
+        let is_empty_dns = name == "dns" && has_no_question(value) && value["malformed"] != true;
+        if is_empty(value) || is_empty_dns {
             paths.push(name.clone());
         }
         let empty_parts = parts.iter().filter(|part| value.get(part).is_some_and(is_empty));

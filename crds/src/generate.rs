@@ -25,7 +25,7 @@ pub fn definition(kind: Kind) -> Value {
     };
     let mut value = serde_json::to_value(crd).expect("a definition is plain JSON");
     tidy(&mut value);
-    unobserved_by_default(
+    add_default_status(
         &mut value["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["status"],
     );
     sort_keys(value)
@@ -48,8 +48,10 @@ pub fn generated_files() -> Vec<(PathBuf, String)> {
         .collect()
 }
 
+/// Gives a new object a status that says that the operator has not observed it.
+///
 /// kstatus considers an object without a status healthy, so a GitOps tool would continue before the operator has seen it.
-fn unobserved_by_default(status: &mut Value) {
+fn add_default_status(status: &mut Value) {
     if status.pointer("/properties/observedGeneration").is_some() {
         status["default"] = json!({"observedGeneration": -1});
     }
@@ -82,7 +84,7 @@ fn tidy(value: &mut Value) {
     }
 }
 
-/// Another crate of a build may switch serde_json's maps from sorted to insertion order.
+/// Sorts the keys of every object. Another crate of a build may switch serde_json's maps from sorted to insertion order.
 fn sort_keys(value: Value) -> Value {
     match value {
         Value::Object(map) => {

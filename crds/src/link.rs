@@ -9,6 +9,8 @@ use crate::text::text_type;
 
 /// The number that stands for `none` in a [`VlanRange`]. It follows the last VLAN id.
 pub const NO_VLAN: u16 = 4096;
+/// Lower values are the frame lengths of IEEE 802.3.
+const FIRST_ETHER_TYPE: u16 = 0x0600;
 
 /// VLAN IDs of the two outermost tags (IEEE 802.1Q; TPIDs 0x8100, 0x88a8 and 0x9100).
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
@@ -66,13 +68,14 @@ impl EtherType {
         if let Some((number, _)) = NAMES.iter().find(|(_, name)| *name == text) {
             return Ok(*number);
         }
+        // `from_str_radix` would accept a leading plus sign.
         let digits = text.strip_prefix("0x").filter(|digits| digits.len() == 4 && !digits.starts_with('+'));
         match digits.and_then(|digits| u16::from_str_radix(digits, 16).ok()) {
             None => Err(format!(
                 "\"{text}\" is not an EtherType: write \"0x0806\", four hexadecimal digits, or a name (IPv4, IPv6, ARP, \
                  LLDP, MPLS, PPPoESession)"
             )),
-            Some(..0x0600) => Err(format!(
+            Some(..FIRST_ETHER_TYPE) => Err(format!(
                 "\"{text}\" is an 802.3 frame length, not an EtherType: write at least \"0x0600\""
             )),
             Some(number) => Ok(number),
@@ -80,6 +83,7 @@ impl EtherType {
     }
 }
 
+/// Returns the CEL rule that accepts a known name or four hexadecimal digits. The names are the keys of a map, whose values are unused.
 fn known_rule() -> String {
     let names: Vec<String> = NAMES.iter().map(|(_, name)| format!("'{name}': 0")).collect();
     format!("self in {{{}}} || self.matches('^0x[0-9a-fA-F]{{4}}$')", names.join(", "))

@@ -28,6 +28,7 @@ fn octets(text: &str) -> Option<[u8; 6]> {
     let mut octets = [0; 6];
     let mut parts = text.split(':');
     for octet in &mut octets {
+        // `from_str_radix` would accept a leading plus sign.
         let digits = parts.next().filter(|digits| digits.len() == 2 && !digits.starts_with('+'))?;
         *octet = u8::from_str_radix(digits, 16).ok()?;
     }

@@ -53,6 +53,7 @@ impl Numbers {
             return Err(format!("\"{text}\" is not {noun} or a range: write {examples}"));
         };
         let is_open = text.ends_with('-');
+        // An open range that starts too high is not reversed. It gets the next message.
         if first > last && !is_open {
             return Err(format!("\"{text}\" is a reversed range: write {last}-{first}"));
         }
@@ -77,12 +78,13 @@ impl Numbers {
         self.last.to_string().len()
     }
 
+    /// Returns the length of the longest valid text, which is a name or a range of two numbers.
     pub(crate) fn longest(&self) -> usize {
         let names = self.names.iter().map(|(name, _)| name.len());
         names.chain([2 * self.digits() + 1]).max().unwrap_or_default()
     }
 
-    /// The checks of a schema's string.
+    /// Returns the three CEL rules of the text: it is a number or a range, its ends are in order, and they are within the limit.
     pub(crate) fn rules(&self) -> Value {
         let Numbers { noun, last, open, examples, .. } = self;
         let digits = self.digits();
@@ -90,7 +92,8 @@ impl Numbers {
         let is_number = format!("self.matches('^[0-9]{{1,{digits}}}(-{end})?$')");
         let first = "int(self.substring(0, self.indexOf('-')))";
         let second = "int(self.substring(self.indexOf('-') + 1))";
-        let closed = if *open { "self.contains('-') && !self.endsWith('-')" } else { "self.contains('-')" };
+        let has_both_ends =
+            if *open { "self.contains('-') && !self.endsWith('-')" } else { "self.contains('-')" };
         let is_in_range = if *open {
             format!(
                 "self.endsWith('-') ? {first} <= {last} : self.contains('-') ? {second} <= {last} && {first} <= {last} \
@@ -103,7 +106,7 @@ impl Numbers {
             "rule": format!("{}{is_number}", self.name_rule()),
             "messageExpression": format!("'\"' + self + '\" is not {noun} or a range: write {examples}'"),
         }, {
-            "rule": format!("!{is_number} || ({closed} ? {first} <= {second} : true)"),
+            "rule": format!("!{is_number} || ({has_both_ends} ? {first} <= {second} : true)"),
             "messageExpression": "'\"%s\" is a reversed range: write %s-%s'.format([self, \
                  self.substring(self.indexOf('-') + 1), self.substring(0, self.indexOf('-'))])",
         }, {
@@ -113,6 +116,7 @@ impl Numbers {
         }])
     }
 
+    /// Returns the start of a CEL rule that accepts the names, up to its `||`. It is empty if there are no names.
     fn name_rule(&self) -> String {
         if self.names.is_empty() {
             return String::new();

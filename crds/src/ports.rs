@@ -40,6 +40,7 @@ impl NumberText for PortRange {
 fn rules() -> Value {
     let Numbers { noun, last, examples, .. } = PortRange::NUMBERS;
     let is_number = "type(self) in [int]";
+    // `:` follows `9` in ASCII, so comparing text with `0` and `:` tests whether it begins with a digit.
     json!([{
         "rule": format!("{is_number} ? self >= 0 && self <= {last} : self >= '0' && self < ':'"),
         "messageExpression": format!(
@@ -47,15 +48,17 @@ fn rules() -> Value {
              '\"%s\" is not {noun} or a range: write {examples}'.format([self])"
         ),
     }, {
-        "rule": format!("{is_number} || {}", ascends()),
+        "rule": format!("{is_number} || {}", ascending_rule()),
         "messageExpression": "'\"%s\" is a reversed range: write %s-%s'.format([self, \
              self.substring(self.indexOf('-') + 1), self.substring(0, self.indexOf('-'))])",
     }])
 }
 
-/// Compares the ends of a range by their lengths, and by their digits if the lengths are equal. A range with leading zeros
+/// Returns the CEL expression that rejects a reversed range. It has one case for each position of the dash.
+///
+/// It compares the ends of a range by their lengths, and by their digits if the lengths are equal. A range with leading zeros
 /// is left to the operator.
-fn ascends() -> String {
+fn ascending_rule() -> String {
     let with_dash_at = |dash: usize| {
         let first = number(0..dash);
         let last = number(dash + 1..=2 * dash);

@@ -27,7 +27,9 @@ impl Protocol {
     }
 }
 
-/// Uses a map, because CEL charges one unit for a look-up in a map and one per entry for a list.
+/// Returns the CEL rule that accepts a protocol's number or name.
+///
+/// It uses a map, because CEL charges one unit for a look-up in a map and one per entry for a list.
 fn known_protocol_rule() -> String {
     let texts: Vec<String> = (0..=u8::MAX).flat_map(spellings).map(|text| format!("'{text}': 0")).collect();
     format!("type(self) in [int] ? self >= 0 && self <= 255 : self in {{{}}}", texts.join(", "))

@@ -25,6 +25,7 @@ impl UnknownField {
         let valid = self.valid.join(", ");
         match (&self.nearest, self.belongs_under.as_deref()) {
             (Some(near), _) => format!("did you mean {near}? The valid fields are {valid}"),
+            // The empty path is the whole object.
             (None, Some("")) => {
                 format!("it belongs at the top level: check its indentation, or write one of {valid}")
             }
@@ -66,6 +67,8 @@ pub fn nearest<'a>(name: &str, candidates: impl IntoIterator<Item = &'a str>) ->
     (errors <= allowed_errors).then_some(candidate)
 }
 
+/// Appends the unknown fields of `value` and of its children to `unknown`.
+///
 /// `scopes` holds the path and schema of each enclosing value, and last those of `value` itself.
 fn walk(value: &Value, scopes: &mut Vec<(String, &Value)>, unknown: &mut Vec<UnknownField>) {
     let Some((path, schema)) = scopes.last().cloned() else { return };
@@ -105,7 +108,17 @@ fn child_path(parent: &str, name: &str) -> String {
     if parent.is_empty() { name.to_owned() } else { format!("{parent}.{name}") }
 }
 
-/// Finds the objects with a field `name` that accepts this value, and that are the fewest levels away, up or down, from the last scope.
+/// An object of the schema in which a misplaced field would be valid.
+struct Home {
+    /// The levels up and then down from the object that has the field.
+    distance: usize,
+    path: String,
+}
+
+/// A home in another branch of the schema counts only up to this distance.
+const MAX_BRANCH_DISTANCE: usize = 2;
+
+/// Returns the paths of the nearest objects that accept this value in a field `name`, joined by "or".
 fn home_of(name: &str, value: &Value, scopes: &[(String, &Value)]) -> Option<String> {
     let mut homes = Vec::new();
     let objects = scopes.iter().rev().filter(|(_, schema)| schema["properties"].is_object());
@@ -113,25 +126,28 @@ fn home_of(name: &str, value: &Value, scopes: &[(String, &Value)]) -> Option<Str
         let mut below = Vec::new();
         collect_homes(name, value, path, schema, levels_up, &mut below);
         // A field of a distant branch, such as the `port` of a steering rule, merely has the same name.
-        homes.extend(
-            below
-                .into_iter()
-                .filter(|(distance, _)| levels_up == 0 || *distance == levels_up || *distance <= 2),
-        );
+        for home in below {
+            let is_descendant = levels_up == 0;
+            let is_ancestor = home.distance == levels_up;
+            if is_descendant || is_ancestor || home.distance <= MAX_BRANCH_DISTANCE {
+                homes.push(home);
+            }
+        }
     }
-    let least = homes.iter().map(|(distance, _)| *distance).min()?;
+    let least = homes.iter().map(|home| home.distance).min()?;
     let nearest: Vec<String> =
-        homes.into_iter().filter(|(distance, _)| *distance == least).map(|(_, path)| path).collect();
+        homes.into_iter().filter(|home| home.distance == least).map(|home| home.path).collect();
     Some(nearest.join(" or "))
 }
 
+/// Appends each object at or below `schema` that accepts this value in a field `name`.
 fn collect_homes(
     name: &str,
     value: &Value,
     path: &str,
     schema: &Value,
     distance: usize,
-    homes: &mut Vec<(usize, String)>,
+    homes: &mut Vec<Home>,
 ) {
     if schema["items"].is_object() {
         return collect_homes(name, value, &format!("{path}[]"), &schema["items"], distance, homes);
@@ -139,7 +155,7 @@ fn collect_homes(
     for (field, inner) in schema["properties"].as_object().into_iter().flatten() {
         let allows_value = inner["enum"].as_array().is_none_or(|choices| choices.contains(value));
         if field == name && allows_value {
-            homes.push((distance, path.to_owned()));
+            homes.push(Home { distance, path: path.to_owned() });
         } else if field != "status" {
             collect_homes(name, value, &child_path(path, field), inner, distance + 1, homes);
         }
@@ -160,8 +176,9 @@ fn with_metadata(kind: Kind) -> Value {
     for name in ["apiVersion", "kind"] {
         schema["properties"][name] = text.clone();
     }
-    schema["properties"]["metadata"] = serde_json::json!({"type": "object", "properties": METADATA_FIELDS
-        .iter().map(|name| ((*name).to_owned(), serde_json::json!({}))).collect::<serde_json::Map<_, _>>()});
+    let metadata_fields: serde_json::Map<String, Value> =
+        METADATA_FIELDS.iter().map(|name| ((*name).to_owned(), serde_json::json!({}))).collect();
+    schema["properties"]["metadata"] = serde_json::json!({"type": "object", "properties": metadata_fields});
     for name in ["annotations", "labels"] {
         schema["properties"]["metadata"]["properties"][name] =
             serde_json::json!({"type": "object", "additionalProperties": text, "nullable": true});

@@ -26,13 +26,13 @@ fn root(kind: Kind) -> Value {
 }
 
 fn violations(kind: Kind, wrong: impl Fn(&Value) -> bool) -> Vec<String> {
-    let mut found = Vec::new();
+    let mut paths = Vec::new();
     each_schema(kind, &mut |path, schema| {
         if wrong(schema) {
-            found.push(path.to_owned());
+            paths.push(path.to_owned());
         }
     });
-    found
+    paths
 }
 
 #[test]
@@ -108,20 +108,20 @@ fn fields_are_documented() {
 fn items_of_the_rules_have_no_default() {
     let mut rule = root(Kind::XdpFilter)["properties"]["spec"]["properties"]["rules"]["items"].take();
     assert!(rule["properties"]["match"].is_object());
-    let mut found = Vec::new();
-    fn walk(path: &str, schema: &mut Value, found: &mut Vec<String>) {
+    let mut paths = Vec::new();
+    fn walk(path: &str, schema: &mut Value, paths: &mut Vec<String>) {
         if schema.get("default").is_some() {
-            found.push(path.to_owned());
+            paths.push(path.to_owned());
         }
         for (name, property) in schema["properties"].as_object_mut().into_iter().flatten() {
-            walk(&format!("{path}.{name}"), property, found);
+            walk(&format!("{path}.{name}"), property, paths);
         }
         if schema.get("items").is_some() {
-            walk(path, &mut schema["items"], found);
+            walk(path, &mut schema["items"], paths);
         }
     }
-    walk("rules[]", &mut rule, &mut found);
-    assert_eq!(found, Vec::<String>::new());
+    walk("rules[]", &mut rule, &mut paths);
+    assert_eq!(paths, Vec::<String>::new());
 }
 
 #[test]
