@@ -54,7 +54,7 @@ use classes::Planner;
 use earlier_sets::EarlierSets;
 use rings::rings_of;
 pub use rings::{AllDrains, AllRings, BackendStates, held_backends, placement};
-pub use unsearchable::DrainsEndByStrays;
+pub use unsearchable::DrainRulesMarker;
 
 /// The plans to commit, and the objects that were left out of them.
 #[derive(Debug, Default)]

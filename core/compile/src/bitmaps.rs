@@ -88,7 +88,7 @@ impl Rows {
     }
 
     fn push(&mut self, set: &EntrySet) -> u32 {
-        const { assert!(WORDS * 64 <= u16::MAX as usize) };
+        const { assert!(WORDS * 64 <= u16::MAX as usize, "the number of an entry must fit a u16") };
         let index = self.rows.len() as u32;
         self.rows.push(set.row);
         self.by_fingerprint.entry(set.fingerprint).or_default().push(index);

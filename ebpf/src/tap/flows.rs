@@ -1,4 +1,7 @@
 //! The flow sampler, which takes one in N packets. It chooses by the CPU's packet counter, so it needs no state of its own.
+//!
+//! A packet is chosen if the hash of that counter is below a threshold. The threshold's lowest bits, `SamplingRate::THINNING`, say how
+//! many times it is halved for a dropped packet. Whenever the program lowers the threshold itself, it clears those bits.
 
 use core::ptr::read_volatile;
 
@@ -18,6 +21,8 @@ const BURST: u64 = 128;
 const BURST_PER_SECOND: u64 = 64_000;
 /// At one in this many packets, the samples cost little beside the other packets.
 const CHEAP_RATE: u64 = 200;
+const CHEAP_THRESHOLD: u64 = u64::MAX / CHEAP_RATE;
+const BURST_SLOWDOWN: u64 = 4;
 
 #[inline(always)]
 fn threshold() -> u64 {
@@ -85,6 +90,7 @@ pub extern "C" fn finish_flow_sample(packet: *mut Packet, origin: u64) -> u64 {
         if !was_below(threshold() >> thinning) {
             return 0;
         }
+        // The sample stands for correspondingly more packets.
         state.sample.rate = ((state.sample.rate as u64) << thinning).min(u32::MAX as u64) as u32;
     }
 
@@ -106,14 +112,15 @@ pub extern "C" fn finish_flow_sample(packet: *mut Packet, origin: u64) -> u64 {
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn limit_sampling() -> u64 {
-    let Some(pace) = scratch::sampled() else { return 0 };
+    let Some(burst_meter) = scratch::sampled() else { return 0 };
     let threshold = threshold();
     // The agent thins dropped packets only once it knows their rate.
-    let is_costly = threshold > u64::MAX / CHEAP_RATE && threshold & SamplingRate::THINNING == 0;
+    let is_costly = threshold > CHEAP_THRESHOLD && threshold & SamplingRate::THINNING == 0;
     // SAFETY: the element is this CPU's own while the program runs, and the threshold is an aligned word.
     unsafe {
-        if is_costly && (*pace).count_event::<BURST, BURST_PER_SECOND>() {
-            (&raw mut SAMPLING.threshold).write_volatile(threshold / 4 & !SamplingRate::THINNING);
+        if is_costly && (*burst_meter).count_event::<BURST, BURST_PER_SECOND>() {
+            (&raw mut SAMPLING.threshold)
+                .write_volatile(threshold / BURST_SLOWDOWN & !SamplingRate::THINNING);
         }
     }
     0

@@ -21,10 +21,11 @@ const TCP_FOURTH_WORD: usize = 12;
 const ACK: u32 = 0x10;
 /// The fourth word of a TCP header: no options, the flag SYN, and the window.
 const REQUEST: u32 = 0x5002_0000 | signal::WANTS_REPLY as u32;
-/// The window loses what the flags and the acknowledgment number gain, so the checksum stays valid.
+/// The same word with the flag ACK. That flag adds `ACK` to the checksum, and acknowledging the SYN adds 1. The window loses both,
+/// so the checksum stays valid.
 const REPLY: u32 = REQUEST + (ACK << 16) - ACK - 1;
 
-/// Returns the verdict, or `XDP_PASS` if the ping gets a pong. Only a balancer's own address gets a reply.
+/// Answers a ping that asks for a reply from the VIP. `XDP_PASS` leaves any other ping to the usual pong. Only a balancer's own address gets a reply.
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn reply_from_vip(context: *mut xdp_md, packet: *const Packet) -> u32 {
@@ -50,7 +51,8 @@ fn turn_around(frame: Frame, packet: &Packet) -> Option<()> {
     let transport = packet.transport as usize & OFFSET_MASK;
     let [ports, sequence] = frame.read::<[u32; 2]>(transport)?;
     let acknowledged = u32::from_be(sequence).wrapping_add(1);
-    frame.write(transport, [ports.rotate_left(16), 0, acknowledged.to_be(), REPLY.to_be()])?;
+    let swapped_ports = ports.rotate_left(16);
+    frame.write(transport, [swapped_ports, 0, acknowledged.to_be(), REPLY.to_be()])?;
 
     if packet.is_v6() {
         frame.write(network + IPV6_SOURCE, packet.destination.map(u64::to_be))?;

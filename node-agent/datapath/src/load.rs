@@ -125,9 +125,9 @@ fn load_once(
     patches: &[Patch],
     inlines_standby: bool,
 ) -> Result<Loaded, LoadError> {
-    let addressed = addressed(plan, spec)?;
-    let config = constants::config(plan, spec, &addressed)?;
-    let tables = tables::tables(plan, spec, addressed)?;
+    let direct_tables = addressed(plan, spec)?;
+    let config = constants::config(plan, spec, &direct_tables)?;
+    let tables = tables::tables(plan, spec, direct_tables)?;
     if let Some(directory) = &spec.pins {
         pins::check(directory)?;
     }
@@ -140,7 +140,7 @@ fn load_once(
     let fast_path = FastPath::new(plan, spec, &config);
     let function_key =
         link::link(plan, spec, &mut object, &maps, fast_path.as_ref(), &snippets, inlines_standby)?;
-    // Every test that loads a program checks these, whatever its plan and its kernel.
+    // The following limits are checked in debug builds, and so by every test that loads a program, whatever its plan and its kernel.
     let stack = CallChain::deepest(&object.functions[&function_key], &object);
     debug_assert!(stack.bytes() <= STACK_BUDGET, "a call chain exceeds the BPF stack budget: {stack}");
     debug_assert_eq!(

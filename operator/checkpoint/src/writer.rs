@@ -22,6 +22,8 @@ const BYTES_PER_SECOND: f64 = 512.0 * 1024.0;
 const BURST: Duration = Duration::from_secs(120);
 /// The share of the size limit from which the status advises a volume.
 const WARNING_PERCENT: usize = 50;
+/// A checkpoint of this size is not saved.
+const LIMIT_PERCENT: usize = 100;
 
 /// The reason why a new pod might not be able to continue.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,7 +37,7 @@ pub struct Writer {
     pub secrets: Secrets,
     has_volume: bool,
     /// Whether `secrets` knows what the API server holds.
-    is_loaded: bool,
+    knows_secrets: bool,
     /// The latest commit, or `None` before this process has made one.
     committed: watch::Sender<Option<Arc<State>>>,
     /// The latest saved state, or `None` while commits do not wait.
@@ -50,7 +52,7 @@ impl Writer {
         Writer {
             secrets,
             has_volume,
-            is_loaded: false,
+            knows_secrets: false,
             committed: watch::Sender::default(),
             saved: watch::Sender::new(saved),
             risk: watch::Sender::default(),
@@ -66,15 +68,18 @@ impl Writer {
             let mut progress = saved.subscribe();
             let saved = saved.clone();
             Box::pin(async move {
-                let is_done =
-                    |saved: &Option<_>| saved.as_ref().is_none_or(|saved| Arc::ptr_eq(saved, &state));
-                let _ = timeout(COMMIT_DELAY, progress.wait_for(is_done)).await;
+                let may_publish = |last_saved: &Option<_>| match last_saved {
+                    Some(last_saved) => Arc::ptr_eq(last_saved, &state),
+                    // Commits do not wait for the checkpoint.
+                    None => true,
+                };
+                let _ = timeout(COMMIT_DELAY, progress.wait_for(may_publish)).await;
                 // After a timeout, later commits do not wait until the checkpoint has caught up.
-                saved.send_if_modified(|saved| {
-                    if is_done(saved) {
+                saved.send_if_modified(|last_saved| {
+                    if may_publish(last_saved) {
                         return false;
                     }
-                    *saved = None;
+                    *last_saved = None;
                     true
                 });
             })
@@ -95,10 +100,11 @@ impl Writer {
             let cost = Duration::from_secs_f64(sent_bytes as f64 / BYTES_PER_SECOND);
             budget_until = budget_until.max(Instant::now() - BURST) + cost;
 
+            let is_saved = matches!(result, Ok(..LIMIT_PERCENT));
             let (risk, pause) = match result {
                 Err(error) if error.is::<Superseded>() => return Superseded,
                 Err(error) => (Some(Risk::Unsaved(format!("{error:#}"))), RETRY_INTERVAL),
-                Ok(percent @ 100..) => (Some(Risk::Large(percent)), SLOW_INTERVAL),
+                Ok(percent @ LIMIT_PERCENT..) => (Some(Risk::Large(percent)), SLOW_INTERVAL),
                 Ok(percent @ WARNING_PERCENT..) => (Some(Risk::Large(percent)), Duration::ZERO),
                 Ok(_) => (None, Duration::ZERO),
             };
@@ -106,7 +112,6 @@ impl Writer {
                 tracing::warn!(error, "cannot save the checkpoint");
             }
             if !self.has_volume {
-                let is_saved = pause.is_zero();
                 self.saved.send_replace(if is_saved { Some(state) } else { None });
                 self.risk.send_if_modified(|published| {
                     let has_changed = *published != risk;
@@ -117,9 +122,9 @@ impl Writer {
 
             sleep(if self.has_volume { SLOW_INTERVAL } else { pause }).await;
             sleep_until(budget_until).await;
-            // Wait for the next commit. Save earlier if the last write failed, or if someone else has changed the Secrets.
-            while self.is_loaded && timeout(SLOW_INTERVAL, committed.changed()).await.is_err() {
-                self.is_loaded = self.secrets.are_unchanged().await;
+            // Wait for the next commit. Save earlier once the Secrets' contents are unknown, after a failed write or another program's change.
+            while self.knows_secrets && timeout(SLOW_INTERVAL, committed.changed()).await.is_err() {
+                self.knows_secrets = self.secrets.are_unchanged().await;
             }
         }
     }
@@ -127,7 +132,7 @@ impl Writer {
     /// Saves the latest commit before the operator exits.
     pub async fn flush(&mut self, raft: &Raft) -> anyhow::Result<()> {
         let state = self.committed.borrow().clone().unwrap_or_else(|| raft.state().borrow().clone());
-        self.is_loaded &= self.secrets.are_unchanged().await;
+        self.knows_secrets &= self.secrets.are_unchanged().await;
         self.save(raft, state).await.map(drop)
     }
 
@@ -136,13 +141,13 @@ impl Writer {
     /// A failed or cancelled write may have taken effect, so the next call reads the Secrets again.
     async fn save(&mut self, raft: &Raft, state: Arc<State>) -> anyhow::Result<usize> {
         let backup = Backup { cluster_id: raft.identity().cluster_id.clone(), state };
-        let was_loaded = self.is_loaded;
-        self.is_loaded = false;
-        if !was_loaded && let Some(Ok(stored)) = self.secrets.load().await? {
+        let knew_secrets = self.knows_secrets;
+        self.knows_secrets = false;
+        if !knew_secrets && let Some(Ok(stored)) = self.secrets.load().await? {
             anyhow::ensure!(!stored.supersedes(&backup), Superseded);
         }
         let percent = self.secrets.save(backup).await?;
-        self.is_loaded = true;
+        self.knows_secrets = true;
         Ok(percent)
     }
 }

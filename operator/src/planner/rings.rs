@@ -13,7 +13,7 @@ use sluice_policy::Balancer;
 use sluice_raft::{Blob, State};
 
 use super::FleetPlan;
-use super::unsearchable::DrainsEndByStrays;
+use super::unsearchable::DrainRulesMarker;
 
 /// The rings of every balancer, by uid.
 pub type AllRings = BTreeMap<String, Rings>;
@@ -137,7 +137,7 @@ pub(super) fn advance_all(
             }
         }
         // A store without this marker has drains that follow the rules before release 0.8.0.
-        if balancer.options.service.is_some() && !committed.blobs.contains_key(DrainsEndByStrays::KEY) {
+        if balancer.options.service.is_some() && !committed.blobs.contains_key(DrainRulesMarker::KEY) {
             restart_drains(drains);
         }
 

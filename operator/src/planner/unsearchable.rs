@@ -12,9 +12,9 @@ use super::AllDrains;
 
 /// Marks a store whose drains end by the rules of release 0.8.0. The drains of any other store start again.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-pub struct DrainsEndByStrays;
+pub struct DrainRulesMarker;
 
-impl Blob for DrainsEndByStrays {
+impl Blob for DrainRulesMarker {
     const KEY: &'static str = "drains-end-by-strays";
 }
 

@@ -13,7 +13,7 @@ use super::rejected_edits::RejectedEdits;
 use crate::clock::monotonic_ms;
 use crate::fleet_status::backend_health::HealthVotes;
 use crate::fleet_status::service_reports::{ServiceReports, local_services};
-use crate::planner::{self, AllDrains, BackendStates, DrainsEndByStrays, FleetPlan};
+use crate::planner::{self, AllDrains, BackendStates, DrainRulesMarker, FleetPlan};
 
 pub struct Plans {
     current: FleetPlan,
@@ -94,11 +94,12 @@ impl Plans {
     pub fn to_command(&self, committed: &State, mut blobs: BTreeMap<String, Bytes>) -> Command {
         let plan = &self.current;
         blobs.extend([plan.schemas.entry()]);
+        // An empty value is written only to replace a stored one.
         if !plan.successors.is_empty() || committed.blobs.contains_key(Successors::KEY) {
             blobs.extend([plan.successors.entry()]);
         }
         if !plan.drains.is_empty() || committed.blobs.contains_key(AllDrains::KEY) {
-            blobs.extend([plan.drains.entry(), DrainsEndByStrays.entry()]);
+            blobs.extend([plan.drains.entry(), DrainRulesMarker.entry()]);
         }
 
         let (classes, sets) = plan.fleet(committed);

@@ -31,11 +31,15 @@ pub fn substitute(slot: u32, backends: impl IntoIterator<Item = IpAddr>) -> Opti
         let value = (value ^ value >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
         value ^ value >> 31
     };
+    // Rendezvous hashing: the backend with the highest score for this slot wins.
     backends.into_iter().max_by_key(|backend| {
         let bits = match backend {
             IpAddr::V4(v4) => v4.to_ipv6_mapped().to_bits(),
             IpAddr::V6(v6) => v6.to_bits(),
         };
-        mix(mix(mix((bits >> 64) as u64) ^ bits as u64) ^ u64::from(slot))
+        let high = (bits >> 64) as u64;
+        let low = bits as u64;
+        let address_hash = mix(mix(high) ^ low);
+        mix(address_hash ^ u64::from(slot))
     })
 }

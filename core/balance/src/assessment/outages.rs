@@ -17,7 +17,7 @@ pub struct Outages(BTreeMap<CheckId, Outage>);
 
 struct Outage {
     /// `None` once the outage has ended.
-    since: Option<Instant>,
+    cut_off_since: Option<Instant>,
     caught_up_at: Instant,
 }
 
@@ -25,14 +25,17 @@ impl Outages {
     /// Starts, extends or ends the outage of the node behind this ping, and updates the time at which it will have caught up.
     pub fn note(&mut self, ping: &CheckId, is_cut_off: bool, now: Instant) {
         if is_cut_off {
-            let outage = self.0.entry(ping.clone()).or_insert(Outage { since: None, caught_up_at: now });
-            outage.since.get_or_insert(now);
+            let outage =
+                self.0.entry(ping.clone()).or_insert(Outage { cut_off_since: None, caught_up_at: now });
+            outage.cut_off_since.get_or_insert(now);
         }
         let Some(outage) = self.0.get_mut(ping) else { return };
-        let Some(since) = outage.since else { return };
-        outage.caught_up_at = outage.caught_up_at.max(now + MAX_WAIT.min(now - since));
+        let Some(cut_off_since) = outage.cut_off_since else { return };
+        let outage_length = now - cut_off_since;
+        let watch_backoff = outage_length.min(MAX_WAIT);
+        outage.caught_up_at = outage.caught_up_at.max(now + watch_backoff);
         if !is_cut_off {
-            outage.since = None;
+            outage.cut_off_since = None;
         }
     }
 

@@ -115,10 +115,11 @@ fn check_unreadable_fields(matches: &Match, findings: &mut Findings) {
 /// Rejects the values that flower cannot match in fields that it otherwise supports.
 fn check_values(matches: &Match, findings: &mut Findings) {
     let lists_any = |protocols: &[u8]| matches.protocols.iter().any(|protocol| protocols.contains(protocol));
-    // TCP flags restrict the rule to TCP, whose ports flower reads.
-    let may_need_unread_ports = matches.has_ports()
-        && matches.tcp_flags.is_none()
-        && (!lists_any(&PORT_PROTOCOLS) || lists_any(&UNREAD_PORT_PROTOCOLS));
+    let is_tcp_only = matches.tcp_flags.is_some();
+    // Ports without a listed protocol apply to every protocol that has ports.
+    let covers_all_port_protocols = !lists_any(&PORT_PROTOCOLS);
+    let covers_dccp_or_udp_lite = covers_all_port_protocols || lists_any(&UNREAD_PORT_PROTOCOLS);
+    let may_need_unread_ports = matches.has_ports() && !is_tcp_only && covers_dccp_or_udp_lite;
     findings.reject_if(
         may_need_unread_ports,
         "protocols",

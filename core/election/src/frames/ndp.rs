@@ -73,8 +73,9 @@ pub fn parse(packet: &[u8], sender: Mac, is_heartbeat: bool) -> Option<Message> 
     let (&from, rest) = rest.split_first_chunk::<16>()?;
     let (&to, rest) = rest.split_first_chunk::<16>()?;
     let message = rest.get(..u16::from_be_bytes([length_high, length_low]).into())?;
-    let (&[kind, code, ..], rest) = message.split_first_chunk::<8>()?;
-    let target = (*rest.first_chunk::<16>()?).into();
+    let (&[kind, code, ..], body) = message.split_first_chunk::<8>()?;
+    let (&target, options) = body.split_first_chunk::<16>()?;
+    let target = target.into();
     if code != 0 || checksum(from, to, message) != [0, 0] {
         return None;
     }
@@ -83,7 +84,7 @@ pub fn parse(packet: &[u8], sender: Mac, is_heartbeat: bool) -> Option<Message> 
         ADVERTISEMENT if is_heartbeat => Some(Message::LegacyHeartbeat { vip: target, sender }),
         ADVERTISEMENT => {
             // A switch that answers for a host names that host in the option.
-            let target_mac = rest.get(16..)?.strip_prefix(&TARGET_MAC_OPTION).and_then(<[u8]>::first_chunk);
+            let target_mac = options.strip_prefix(&TARGET_MAC_OPTION).and_then(<[u8]>::first_chunk);
             Some(Message::Advertisement { address: target, sender: target_mac.copied().unwrap_or(sender) })
         }
         _ => None,

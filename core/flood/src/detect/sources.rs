@@ -19,7 +19,7 @@ const MIN_SAMPLES: usize = 50;
 const IMPOSSIBLE_SHARE: f64 = 0.02;
 /// Sources count as scattered if this share of the samples has an address of its own.
 const DISTINCT_SHARE: f64 = 0.8;
-/// Hosts in fewer networks may well be at one distance.
+/// Below this many networks, a shared TTL is no sign of forgery.
 const SCATTERED_NETWORKS: usize = 32;
 /// Scattered sources look forged if this share of their packets has the same TTL.
 const ONE_TTL_SHARE: f64 = 0.9;

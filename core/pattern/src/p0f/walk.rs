@@ -13,6 +13,11 @@ use super::options::{self, Size, TCP_HEADER};
 use super::signatures::Signatures;
 use super::{headers, values};
 
+const KIND_OFFSET: u32 = 0;
+const LENGTH_OFFSET: u32 = 1;
+const KIND_AND_LENGTH_BYTES: u64 = 2;
+const END_OF_LIST_BYTES: u64 = 1;
+
 type Group<'s> = (&'s P0fLayout, &'s Signatures);
 
 /// Emits code that exits with the result if the packet has one of the layouts, and otherwise jumps to `miss`.
@@ -22,17 +27,23 @@ pub fn emit(code: &mut Builder, groups: &[Group], miss: Label) {
     code.jump_if(LEFT, Below, fixed_part, miss);
     code.set(CURSOR, TCP);
     advance(code, fixed_part.into());
-    node(code, groups, 0, None, miss);
+    emit_options_from(code, groups, 0, None, miss);
 }
 
 /// Continues after the `depth` options that the groups share. `aborted` is the target for a last option that is unreadable.
-fn node(code: &mut Builder, groups: &[Group], depth: usize, aborted: Option<Label>, miss: Label) {
+fn emit_options_from(
+    code: &mut Builder,
+    groups: &[Group],
+    depth: usize,
+    aborted: Option<Label>,
+    miss: Label,
+) {
     // The group whose layout ends here, if there is one.
-    let complete = groups.iter().find(|(layout, _)| next_kind(layout, depth).is_none());
-    let end = code.label();
-    code.jump_if(LEFT, Equal, 0, end);
+    let ending_here = groups.iter().find(|(layout, _)| next_kind(layout, depth).is_none());
+    let no_bytes_left = code.label();
+    code.jump_if(LEFT, Equal, 0, no_bytes_left);
     if depth < P0fLayout::MAX_OPTIONS {
-        code.load(SCRATCH, 1, Some(CURSOR), 0);
+        load_option_byte(code, KIND_OFFSET);
         let by_kind = groups.iter().filter_map(|group| Some((next_kind(group.0, depth)?.into(), *group)));
         dispatch(code, SCRATCH, by_kind, miss, |code, kind, groups| match kind as u8 {
             options::END_OF_LIST => end_of_list(code, groups, miss),
@@ -43,18 +54,23 @@ fn node(code: &mut Builder, groups: &[Group], depth: usize, aborted: Option<Labe
     if let Some(aborted) = aborted {
         code.bind(aborted);
     }
-    if let Some((_, signatures)) = complete {
+    if let Some((_, signatures)) = ending_here {
+        // Bytes remain that are no readable option. A clean end jumps past this mark.
         mark(code, P0fQuirk::BadOptions);
-        code.bind(end);
+        code.bind(no_bytes_left);
         signatures.emit(code);
     } else {
-        code.bind(end);
+        code.bind(no_bytes_left);
         code.jump(miss);
     }
 }
 
 fn next_kind(layout: &P0fLayout, depth: usize) -> Option<u8> {
-    layout.kinds.get(depth).copied().or(layout.padding.map(|_| options::END_OF_LIST))
+    match layout.kinds.get(depth) {
+        Some(kind) => Some(*kind),
+        None if layout.padding.is_some() => Some(options::END_OF_LIST),
+        None => None,
+    }
 }
 
 fn option(code: &mut Builder, kind: u8, groups: &[Group], depth: usize, miss: Label) {
@@ -64,7 +80,7 @@ fn option(code: &mut Builder, kind: u8, groups: &[Group], depth: usize, miss: La
         Size::Fixed(size) => {
             let size = u64::from(size);
             code.jump_if(LEFT, Below, size, aborted);
-            code.load(SCRATCH, 1, Some(CURSOR), 1);
+            load_option_byte(code, LENGTH_OFFSET);
             mark_unless(code, P0fQuirk::BadOptions, SCRATCH, Equal, size);
             // All groups share the options before this one.
             let (layout, _) = groups[0];
@@ -73,24 +89,31 @@ fn option(code: &mut Builder, kind: u8, groups: &[Group], depth: usize, miss: La
             advance(code, size.into());
         }
         Size::Declared(sizes) => {
-            code.jump_if(LEFT, Below, 2, aborted);
-            code.load(SCRATCH, 1, Some(CURSOR), 1);
+            code.jump_if(LEFT, Below, KIND_AND_LENGTH_BYTES, aborted);
+            load_option_byte(code, LENGTH_OFFSET);
             code.jump_if(SCRATCH, Below, u64::from(*sizes.start()), aborted);
             code.jump_if(SCRATCH, Above, u64::from(*sizes.end()), aborted);
             code.jump_if(SCRATCH, Above, LEFT, aborted);
             advance(code, SCRATCH.into());
         }
     }
-    node(code, groups, depth + 1, Some(aborted), miss);
+    emit_options_from(code, groups, depth + 1, Some(aborted), miss);
 }
 
 fn end_of_list(code: &mut Builder, groups: &[Group], miss: Label) {
-    let by_length =
-        groups.iter().filter_map(|(layout, signatures)| Some((1 + u64::from(layout.padding?), *signatures)));
+    let by_length = groups.iter().filter_map(|(layout, signatures)| {
+        Some((END_OF_LIST_BYTES + u64::from(layout.padding?), *signatures))
+    });
     dispatch(code, LEFT, by_length, miss, |code, length, signatures| {
-        values::read_padding(code, (length - 1) as u8, CURSOR, 0);
+        let padding_bytes = length - END_OF_LIST_BYTES;
+        values::read_padding(code, padding_bytes as u8, CURSOR, 0);
         signatures[0].emit(code);
     });
+}
+
+/// Loads a byte of the current option into `SCRATCH`.
+fn load_option_byte(code: &mut Builder, offset: u32) {
+    code.load(SCRATCH, 1, Some(CURSOR), offset);
 }
 
 fn advance(code: &mut Builder, bytes: Operand) {

@@ -26,6 +26,7 @@ pub(super) const RX_CLS_LOC_SPECIAL: u32 = 0x8000_0000;
 pub(super) const DRVINFO_BYTES: usize = 196;
 /// The offset of `rule_locs`, which begins in the padding at the end of [`Command`].
 pub(super) const LOCATIONS_OFFSET: usize = 188;
+const FEATURES_PER_BLOCK: usize = 32;
 /// How often to count and list the filters. Accelerated RFS adds and removes filters between the two calls.
 const LIST_ATTEMPTS: usize = 4;
 
@@ -45,6 +46,27 @@ impl Command {
     pub fn new(number: u32, filter: Filter) -> Command {
         Command { number, filter, ..Command::zeroed() }
     }
+}
+
+/// `struct ethtool_sset_info`, with room for the size of one set.
+#[derive(Clone, Copy, Pod, Zeroable)]
+#[repr(C)]
+struct StringSetInfo {
+    command: u32,
+    reserved: u32,
+    requested_sets: u64,
+    count: u32,
+    padding: u32,
+}
+
+/// `struct ethtool_get_features_block`. Each word has a bit for each of the block's features.
+#[derive(Clone, Copy, Pod, Zeroable)]
+#[repr(C)]
+struct FeatureBlock {
+    changeable: u32,
+    requested: u32,
+    active: u32,
+    never_changed: u32,
 }
 
 /// An interface in the network namespace of the thread that opened it.
@@ -67,30 +89,12 @@ impl Nic {
 
     /// Looks a feature up by its name, because the kernel's feature numbers change between versions.
     pub fn feature(&self, name: &str) -> io::Result<Feature> {
-        let mut set = [ETHTOOL_GSSET_INFO, 0, 0, 0, 0];
-        set[2..4].copy_from_slice(cast_slice(&[1u64 << ETH_SS_FEATURES]));
-        // SAFETY: the kernel writes a header of four words, and one word for the one requested set.
-        unsafe { self.call(cast_slice_mut(&mut set)) }?;
-        let count = set[4];
-
-        let mut names = vec![ETHTOOL_GSTRINGS, ETH_SS_FEATURES, count];
-        names.resize(3 + count as usize * ETH_GSTRING_LEN / 4, 0);
-        // SAFETY: the kernel writes the header and `count` names. The number of features is a constant of the kernel.
-        unsafe { self.call(cast_slice_mut(&mut names)) }?;
-        let mut names = cast_slice::<u32, u8>(&names[3..]).chunks(ETH_GSTRING_LEN);
-        let Some(index) = names.position(|feature_name| text(feature_name) == name) else {
-            return Ok(Feature::Unavailable);
-        };
-
-        let mut features = vec![ETHTOOL_GFEATURES, count.div_ceil(32)];
-        features.resize(2 + 4 * count.div_ceil(32) as usize, 0);
-        // SAFETY: the kernel writes the header and at most the stated number of blocks, of four words each.
-        unsafe { self.call(cast_slice_mut(&mut features)) }?;
-        // A block's words are: changeable, requested, active and never changed.
-        let block = &features[2 + index / 32 * 4..];
-        let bit = 1 << (index % 32);
-        let is_changeable = block[0] & bit != 0;
-        let is_active = block[2] & bit != 0;
+        let count = self.feature_count()?;
+        let Some(index) = self.feature_index(name, count)? else { return Ok(Feature::Unavailable) };
+        let block = self.feature_blocks(count)?[index / FEATURES_PER_BLOCK];
+        let bit = 1 << (index % FEATURES_PER_BLOCK);
+        let is_changeable = block.changeable & bit != 0;
+        let is_active = block.active & bit != 0;
         Ok(if is_active {
             Feature::On
         } else if is_changeable {
@@ -100,8 +104,39 @@ impl Nic {
         })
     }
 
+    fn feature_count(&self) -> io::Result<u32> {
+        let mut info = StringSetInfo {
+            command: ETHTOOL_GSSET_INFO,
+            requested_sets: 1 << ETH_SS_FEATURES,
+            ..StringSetInfo::zeroed()
+        };
+        // SAFETY: the kernel writes the header, and one count for the one requested set.
+        unsafe { self.call(bytes_of_mut(&mut info)) }?;
+        Ok(info.count)
+    }
+
+    fn feature_index(&self, name: &str, count: u32) -> io::Result<Option<usize>> {
+        let header = [ETHTOOL_GSTRINGS, ETH_SS_FEATURES, count];
+        let mut words = header.to_vec();
+        words.resize(header.len() + count as usize * ETH_GSTRING_LEN / size_of::<u32>(), 0);
+        // SAFETY: the kernel writes the header and `count` names. The number of features is a constant of the kernel.
+        unsafe { self.call(cast_slice_mut(&mut words)) }?;
+        let mut names = cast_slice::<u32, u8>(&words[header.len()..]).chunks(ETH_GSTRING_LEN);
+        Ok(names.position(|feature_name| text(feature_name) == name))
+    }
+
+    fn feature_blocks(&self, feature_count: u32) -> io::Result<Vec<FeatureBlock>> {
+        let block_count = (feature_count as usize).div_ceil(FEATURES_PER_BLOCK);
+        let header = [ETHTOOL_GFEATURES, block_count as u32];
+        let mut words = header.to_vec();
+        words.resize(header.len() + block_count * size_of::<FeatureBlock>() / size_of::<u32>(), 0);
+        // SAFETY: the kernel writes the header and at most the stated number of blocks.
+        unsafe { self.call(cast_slice_mut(&mut words)) }?;
+        Ok(cast_slice(&words[header.len()..]).to_vec())
+    }
+
     /// Runs an ethtool command on the filters or queues, and returns the answer.
-    fn classify(&self, number: u32, filter: Filter) -> io::Result<Command> {
+    fn run_rxnfc(&self, number: u32, filter: Filter) -> io::Result<Command> {
         let mut command = Command::new(number, filter);
         // SAFETY: every caller passes a command on `struct ethtool_rxnfc`. Its count is 0, so no locations follow it.
         unsafe { self.call(bytes_of_mut(&mut command)) }?;
@@ -146,23 +181,23 @@ impl Driver for Nic {
     }
 
     fn queues(&self) -> io::Result<u64> {
-        Ok(self.classify(ETHTOOL_GRXRINGS, Filter::zeroed())?.data)
+        Ok(self.run_rxnfc(ETHTOOL_GRXRINGS, Filter::zeroed())?.data)
     }
 
     fn table(&self) -> io::Result<Table> {
-        read_table(|| self.classify(ETHTOOL_GRXCLSRLCNT, Filter::zeroed()), |count| self.list(count))
+        read_table(|| self.run_rxnfc(ETHTOOL_GRXCLSRLCNT, Filter::zeroed()), |count| self.list(count))
     }
 
     fn read(&self, location: u32) -> io::Result<Filter> {
-        Ok(self.classify(ETHTOOL_GRXCLSRULE, Filter::zeroed().at(location))?.filter)
+        Ok(self.run_rxnfc(ETHTOOL_GRXCLSRULE, Filter::zeroed().at(location))?.filter)
     }
 
     fn insert(&mut self, filter: Filter) -> io::Result<u32> {
-        Ok(self.classify(ETHTOOL_SRXCLSRLINS, filter)?.filter.location)
+        Ok(self.run_rxnfc(ETHTOOL_SRXCLSRLINS, filter)?.filter.location)
     }
 
     fn remove(&mut self, location: u32) -> io::Result<()> {
-        self.classify(ETHTOOL_SRXCLSRLDEL, Filter::zeroed().at(location)).map(drop)
+        self.run_rxnfc(ETHTOOL_SRXCLSRLDEL, Filter::zeroed().at(location)).map(drop)
     }
 }
 

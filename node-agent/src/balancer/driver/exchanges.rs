@@ -56,17 +56,25 @@ fn destinations(part: &BalancerPart) -> BTreeMap<IpAddr, BTreeMap<IpAddr, Destin
 /// Returns the route of the exchange with one backend's VIPs.
 ///
 /// An exchange that is needless or impossible passes, so that the operator does not wait for it.
-fn route(vips: &[Destination], path: Option<&Path>, interfaces: &BTreeSet<u32>) -> Route {
-    let Some(first) = vips.first() else { return Route::Pass };
+fn route(destinations: &[Destination], path: Option<&Path>, interfaces: &BTreeSet<u32>) -> Route {
+    let Some(first) = destinations.first() else { return Route::Pass };
+    let tunnels: Vec<_> = match path {
+        Some(path) => {
+            destinations.iter().filter_map(|destination| destination.tunnel(path, interfaces)).collect()
+        }
+        None => Vec::new(),
+    };
+
     let has_tcp = first.tcp_port().is_some();
-    let checks_tcp = !matches!(first.part.settings.probe, Probe::Udp { .. });
-    let ways = Vec::from_iter(vips.iter().filter_map(|destination| destination.tunnel(path?, interfaces)));
-    let is_covered_by_health_check = first.part.check.is_some() && checks_tcp == has_tcp && vips.len() == 1;
+    let has_udp_probe = matches!(first.part.settings.probe, Probe::Udp { .. });
+    let checks_same_protocol = if has_tcp { !has_udp_probe } else { has_udp_probe };
+    let has_one_vip = destinations.len() == 1;
+    let is_covered_by_health_check = first.part.check.is_some() && has_one_vip && checks_same_protocol;
     match first.route(path, interfaces) {
         route @ (Route::Unknown | Route::Pass | Route::Fail(_)) => route,
         Route::Tunnel(_) if is_covered_by_health_check => Route::Pass,
-        _ if ways.is_empty() => Route::Pass,
-        _ => Route::Exchange { ways, has_tcp },
+        _ if tunnels.is_empty() => Route::Pass,
+        _ => Route::Exchange { ways: tunnels, has_tcp },
     }
 }
 

@@ -51,6 +51,7 @@ pub(super) fn set(
         let message = message(ifindex, class_id(class.minor), TcHandle::UNSPEC, leaf.attributes(kind));
         socket.request(RouteNetlinkMessage::NewQueueDiscipline(message), flags)
     };
+    // `send` fails if the socket does. Its inner result is the kernel's answer.
     let answer = match current {
         Some(qdisc) if !qdisc.is_default() => match (qdisc.kind.as_str(), Value(&qdisc.options)) {
             ("fq_codel", options) if !leaf.equals_fq_codel(options) => send(Kind::FqCodel, NO_FLAGS)?,
@@ -59,6 +60,7 @@ pub(super) fn set(
         },
         // The class has no queue yet, or only the kernel's default one.
         _ => match send(Kind::FqCodel, NLM_F_CREATE)? {
+            // The kernel lacks fq_codel.
             Err(refusal) if refusal.errno == libc::ENOENT => send(Kind::Bfifo, NLM_F_CREATE)?,
             answer => answer,
         },

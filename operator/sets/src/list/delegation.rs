@@ -31,16 +31,27 @@ pub fn read(text: &[u8]) -> Result<AddressList, ListError> {
             ListError::at(number, &text, problem)
         };
         match fields[..] {
-            [_, registry, _, records, ..] if REGISTRIES.contains(&registry) => {
+            [_version, registry, _serial, records, ..] if REGISTRIES.contains(&registry) => {
                 announced = Some((number, records.parse::<u64>().map_err(|_| invalid())?));
             }
-            [_, _, _, _, _, "summary", ..] => {}
+            [_registry, _, _family, _, _count, "summary", ..] => {}
             // AS numbers and unassigned addresses only count towards the announced number of records.
-            [_, _, "asn", _, _, _, _, ..]
-            | [_, _, _, _, _, _, "available" | "reserved" | "ianapool" | "ietf", ..] => {
+            [_registry, _country, "asn", _start, _value, _date, _, ..]
+            | [
+                _registry,
+                _country,
+                _,
+                _start,
+                _value,
+                _date,
+                "available" | "reserved" | "ianapool" | "ietf",
+                ..,
+            ] => {
                 record_count += 1;
             }
-            [_, country, family, start, value, _, "allocated" | "assigned", ..] if is_country(country) => {
+            [_registry, country, family, start, value, _date, "allocated" | "assigned", ..]
+                if is_country(country) =>
+            {
                 record_count += 1;
                 let entry = entry(family, start, value).ok_or_else(invalid)?;
                 let country = if country.is_empty() { None } else { Some(country.to_owned()) };
@@ -50,10 +61,10 @@ pub fn read(text: &[u8]) -> Result<AddressList, ListError> {
             _ => return Err(invalid()),
         }
     }
-    if let Some((line, named)) = announced
-        && record_count < named
+    if let Some((line, announced_count)) = announced
+        && record_count < announced_count
     {
-        return Err(ListError::NotWhole { line, named, actual: record_count });
+        return Err(ListError::NotWhole { line, named: announced_count, actual: record_count });
     }
     Ok(database.finish().into())
 }

@@ -46,9 +46,12 @@ impl Events {
     ) -> Option<CaptureEvent> {
         let CaptureBatch { id: _, run, sent_before, lost, suppressed, coverage, mut origins, mut packets } =
             batch;
-        let before = self.totals.get(&node).copied().filter(|totals| totals.run == run).unwrap_or_default();
+        let previous = self.totals.get(&node).copied().filter(|totals| totals.run == run).unwrap_or_default();
         // A batch that a later one has overtaken is already counted as lost.
-        let missed = sent_before.checked_sub(before.sent)?;
+        if sent_before < previous.sent {
+            return None;
+        }
+        let lost_in_transit = sent_before - previous.sent;
         let sent = sent_before.saturating_add(packets.len() as u64);
         self.totals.insert(node.clone(), Totals { run, sent, lost, suppressed });
 
@@ -58,11 +61,18 @@ impl Events {
             self.set_policy_names(fleet, origin);
         }
 
-        let lost = lost.saturating_sub(before.lost).saturating_add(missed);
-        let suppressed = suppressed.saturating_sub(before.suppressed);
+        let newly_lost = lost.saturating_sub(previous.lost).saturating_add(lost_in_transit);
+        let newly_suppressed = suppressed.saturating_sub(previous.suppressed);
         let coverage = coverage.and_then(|coverage| self.record_coverage(&node, coverage));
-        let has_news = !packets.is_empty() || lost > 0 || suppressed > 0 || coverage.is_some();
-        has_news.then_some(CaptureEvent { node, origins, packets, lost, suppressed, coverage })
+        let has_news = !packets.is_empty() || newly_lost > 0 || newly_suppressed > 0 || coverage.is_some();
+        has_news.then_some(CaptureEvent {
+            node,
+            origins,
+            packets,
+            lost: newly_lost,
+            suppressed: newly_suppressed,
+            coverage,
+        })
     }
 
     /// Returns an event for each selected node with a new reason why it cannot capture. No `nodes` selects all.

@@ -107,8 +107,12 @@ fn check_rule(request: &CaptureRequest, policy_uid: &str, fleet: &FleetStatus) -
     if rule.is_empty() || rule == MALFORMED || fleet.objects.iter().any(has_rule) {
         return Ok(());
     }
-    let owner = if policy.is_empty() { "no policy has a".to_owned() } else { format!("{policy} has no") };
-    Err(Status::not_found(format!("{owner} rule named {rule:?}: see `kubectl sluice get counters`")))
+    let problem = if policy.is_empty() {
+        format!("no policy has a rule named {rule:?}")
+    } else {
+        format!("{policy} has no rule named {rule:?}")
+    };
+    Err(Status::not_found(format!("{problem}: see `kubectl sluice get counters`")))
 }
 
 #[cfg(test)]
