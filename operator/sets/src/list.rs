@@ -32,9 +32,9 @@ use crate::text::{to_utf8, with_line_feeds};
 use crate::unpack::unpack;
 use collector::Collector;
 use lines::Line;
+pub(crate) use parsed::EVERY_ROW;
 use parsed::{ParsedList, TooWide, Warning};
 pub use unmerged::{UnmergedList, read_unmerged};
-pub(crate) use unselected::EVERY_ROW;
 
 /// The signatures of gzip inside gzip, zip, xz, zstd, bzip2 and 7z.
 const PACKED: [&[u8]; 6] =

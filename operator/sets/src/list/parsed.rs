@@ -1,7 +1,9 @@
 //! A list as its reader returns it, with warnings that still have their types.
 
-use super::unselected::EVERY_ROW;
 use crate::address_list::AddressList;
+
+pub const EVERY_ROW: &str = "has networks of several countries or autonomous systems, and the set takes every row: choose \
+    some with spec.countries or spec.asns, or set spec.allRows if you mean all";
 
 #[derive(Default)]
 pub struct ParsedList {

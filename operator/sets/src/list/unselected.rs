@@ -6,9 +6,6 @@ use sluice_address_set::AddressSet;
 
 use super::origin_table;
 
-pub const EVERY_ROW: &str = "has networks of several countries or autonomous systems, and the set takes every row: choose \
-    some with spec.countries or spec.asns, or set spec.allRows if you mean all";
-
 /// A long text is judged by this many pieces, because it may be sorted by country.
 const PIECES: usize = 16;
 const PIECE_BYTES: usize = 4096;
