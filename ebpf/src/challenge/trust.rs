@@ -81,7 +81,7 @@ impl Trust {
     #[inline(always)]
     fn store(self, is_confirmed: bool) {
         let identity = self.hash << 32 | now() as u64 | is_confirmed as u64;
-        // The slot was empty, expired or another source's, so its counts start anew.
+        // The slot was empty, expired or another source's, so its counts are reset.
         if !self.has_answered() {
             self.update(|_, _| (INITIAL_SYNS, 0));
         }

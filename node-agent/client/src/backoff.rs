@@ -43,7 +43,8 @@ mod tests {
 
     #[test]
     fn delays_grow_to_the_limit_and_stay_within_it() {
-        let (min_delay, max_delay) = (Duration::from_millis(200), Duration::from_secs(30));
+        let min_delay = Duration::from_millis(200);
+        let max_delay = Duration::from_secs(30);
         let mut random = StdRng::seed_from_u64(1);
         let mut longest = [Duration::ZERO; 40];
         for _ in 0..200 {

@@ -40,7 +40,8 @@ mod tests {
     fn fewer_slow_events_are_handled_before_the_next_update() {
         let turns = |milliseconds_each| {
             let start = Instant::now();
-            let (mut owed, mut taken) = (UpdateHold::starting_at(start), 0);
+            let mut owed = UpdateHold::starting_at(start);
+            let mut taken = 0;
             while let Some(next) = owed.next(start + Duration::from_millis(milliseconds_each) * taken) {
                 (owed, taken) = (next, taken + 1);
             }

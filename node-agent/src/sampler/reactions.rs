@@ -158,7 +158,8 @@ mod tests {
     fn the_packets_of_new_flows_wait_whatever_their_verdict() {
         use SampleVerdict::{Drop, Pass};
         let samples = [(Pass, Some(false)), (Pass, Some(true)), (Drop, Some(false)), (Pass, None)];
-        let (mut waiting, now) = (PendingSamples::default(), Instant::now());
+        let mut waiting = PendingSamples::default();
+        let now = Instant::now();
         waiting.add(samples.map(|(verdict, was_wanted)| sample(verdict, was_wanted)).into(), ON_TIME, now);
         let times = [now, now + CHECKS[0] / 2, now + CHECKS[0]];
         assert_eq!(times.map(|at| waiting.observe(at, |_, _| None).len()), [2, 0, 2]);
@@ -166,7 +167,8 @@ mod tests {
 
     #[test]
     fn the_samples_of_a_stall_are_spread_over_it() {
-        let (mut waiting, now) = (PendingSamples::default(), Instant::now());
+        let mut waiting = PendingSamples::default();
+        let now = Instant::now();
         waiting.add(vec![sample(SampleVerdict::Pass, None); 4], Duration::from_secs(4), now);
         let late: Vec<_> = waiting.observe(now, |_, _| None).iter().map(|(_, note)| note.late_ms).collect();
         assert_eq!(late, [2_925, 1_925, 925, 0]);

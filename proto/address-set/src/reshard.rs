@@ -32,7 +32,7 @@ impl AddressSet {
         let mut changes = Vec::new();
         differences(before.v4(), self.v4(), &mut changes);
         differences(before.v6(), self.v6(), &mut changes);
-        // An empty shard hides which range of hashes it covers, so the set is sharded anew.
+        // An empty shard hides which range of hashes it covers, so the whole set is sharded again.
         let Some(old) = old else { return self.shards() };
         // When half of the set has changed, there is little to reuse.
         if self.is_empty() || changes.len() >= self.len() / 2 {

@@ -131,7 +131,7 @@ fn read_flags(code: &mut Builder) {
 
 fn read_length(code: &mut Builder, miss: Label) {
     let done = code.label();
-    // The length is loaded anew, so that the verifier forgets what it has learned about the flags in the same word.
+    // The length is loaded again, so that the verifier forgets what it has learned about the flags in the same word.
     load_tcp_length(code, WORD);
     code.set(SCRATCH, TCP);
     code.compute(SCRATCH, Add, WORD);

@@ -84,7 +84,7 @@ impl Signatures {
         self.all_bits |= bit;
     }
 
-    /// Emits the comparisons, and the exit with their result. Each step loads the window anew, so the verifier's paths merge.
+    /// Emits the comparisons, and the exit with their result. Each step loads the window again, so the verifier's paths merge.
     pub fn emit(&self, code: &mut Builder) {
         if let Some(conditions) = self.by_window.get(&P0fWindow::Any) {
             self.compare(code, conditions);

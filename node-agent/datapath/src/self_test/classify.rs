@@ -13,7 +13,7 @@ use super::{inline, payload};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Expected {
     pub drops: bool,
-    /// The entry that decides, if any does.
+    /// The entry that gives the verdict, if there is one.
     pub entry: Option<usize>,
     /// The first entry in Audit mode that would have dropped the packet.
     pub audited: Option<usize>,

@@ -249,7 +249,7 @@ mod tests {
             assert!(!pods.apply(Event::Apply(other)));
         }
         assert!(!pods.apply(Event::Delete(running("db", "10.0.0.7"))));
-        assert!(pods.apply(Event::Apply(running("shop", "203.0.113.9"))), "made anew under its name");
+        assert!(pods.apply(Event::Apply(running("shop", "203.0.113.9"))), "recreated with its name");
         assert_eq!(names(&pods), ["203.0.113.9 Pod web/shop"]);
         assert!(pods.apply(Event::Delete(running("shop", "203.0.113.9"))));
         assert!(names(&pods).is_empty());
