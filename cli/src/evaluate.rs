@@ -76,9 +76,9 @@ pub fn note_connections(policies: &Policies) {
     if policies.filters.iter().any(|filter| filter.allow_established) {
         eprintln!("note: the node's connections are not simulated: allowEstablished passes no packets");
     }
-    if policies.filters.iter().any(Filter::allows_cluster) {
+    if let Some(field) = policies.filters.iter().find_map(Filter::cluster_field) {
         eprintln!(
-            "note: nodes and pods are not known here: allowCluster passes only the clusterNetworks of --fleet"
+            "note: nodes and pods are not known here: {field} passes only the clusterNetworks of --fleet"
         );
     }
 }

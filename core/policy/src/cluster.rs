@@ -24,11 +24,24 @@ impl Rule {
             sparing: Sparing::Nothing,
         }
     }
+
+    /// Returns the field of the filter that has added this rule for the cluster's addresses.
+    pub fn cluster_field(&self) -> Option<&'static str> {
+        if self.name != CLUSTER {
+            return None;
+        }
+        if self.action == Action::Next { Some("skipCluster") } else { Some("allowCluster") }
+    }
 }
 
 impl Filter {
     pub fn allows_cluster(&self) -> bool {
         self.rules.first().is_some_and(|rule| rule.name == CLUSTER)
+    }
+
+    /// Returns `allowCluster` or `skipCluster`, whichever the filter has, for messages.
+    pub fn cluster_field(&self) -> Option<&'static str> {
+        self.rules.first()?.cluster_field()
     }
 
     /// Returns the rules of `spec.rules`, without the one that `allowCluster` adds.

@@ -31,7 +31,8 @@ pub(crate) fn admit(upstream: &ApiUpstream, filter: &Filter, validator: &mut Val
 fn check_settings(filter: &Filter, validator: &mut Validator) {
     for (is_set, path) in [
         (filter.allow_established, "spec.allowEstablished"),
-        (filter.allows_cluster(), "spec.allowCluster"),
+        (filter.cluster_field() == Some("allowCluster"), "spec.allowCluster"),
+        (filter.cluster_field() == Some("skipCluster"), "spec.skipCluster"),
         (filter.rollout.is_some(), "spec.rollout"),
         (filter.hook == Hook::TcEgress, "spec.attach.hook"),
     ] {

@@ -166,8 +166,8 @@ fn rule_warning(filter: &Filter, before: &[&Filter], cluster: &Cluster) -> Optio
     if filter.mode == Mode::Audit {
         return None;
     }
-    if filter.allows_cluster() {
-        return allow_cluster_gap(cluster).map(traffic_warning);
+    if let Some(field) = filter.cluster_field() {
+        return cluster_gap(field, cluster).map(traffic_warning);
     }
 
     let peer_field = if filter.hook == Hook::TcEgress { Field::Destination } else { Field::Source };
@@ -190,18 +190,19 @@ fn rule_warning(filter: &Filter, before: &[&Filter], cluster: &Cluster) -> Optio
     Some(traffic_warning(message))
 }
 
-/// Describes the pods that `allowCluster` does not pass, and the fix.
-fn allow_cluster_gap(cluster: &Cluster) -> Option<String> {
+/// Describes the pods that `field` does not cover, and the fix. The field is `allowCluster` or `skipCluster`.
+fn cluster_gap(field: &str, cluster: &Cluster) -> Option<String> {
     if let Some(pool) = cluster.omitted_pool {
         return Some(format!(
-            "allowCluster leaves out the CNI's pool {pool}, because it overlaps the nodes' network: list the part that \
+            "{field} leaves out the CNI's pool {pool}, because it overlaps the nodes' network: list the part that \
              pods use in the Helm value fleet.clusterNetworks"
         ));
     }
     if cluster.lacks_pod_ranges {
-        let message = "allowCluster passes only the nodes, because no Node has spec.podCIDRs: list the pod network in the \
-                       Helm value fleet.clusterNetworks";
-        return Some(message.to_owned());
+        return Some(format!(
+            "{field} passes only the nodes, because no Node has spec.podCIDRs: list the pod network in the Helm value \
+             fleet.clusterNetworks"
+        ));
     }
     None
 }

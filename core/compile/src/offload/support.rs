@@ -35,7 +35,8 @@ pub(crate) fn check(filter: &Filter) -> Vec<Unsupported> {
         (filter.default_action != Action::Next, "defaultAction", "Next"),
         (filter.malformed != Malformed::Pass, "malformed", "Pass"),
         (filter.allow_established, "allowEstablished", "false"),
-        (filter.allows_cluster(), "allowCluster", "false"),
+        (filter.cluster_field() == Some("allowCluster"), "allowCluster", "false"),
+        (filter.cluster_field() == Some("skipCluster"), "skipCluster", "false"),
     ] {
         let problem = format!("this value of {field} cannot be offloaded");
         findings.reject_if(

@@ -4,9 +4,7 @@ use std::borrow::Cow;
 use std::cell::OnceCell;
 
 use sluice_policy::match_space::{MatchSpace, PacketKind};
-use sluice_policy::{
-    Action, AttachMode, CLUSTER, Filter, Hook, LaterFragments, Match, Mode, PrefixSet, Rule,
-};
+use sluice_policy::{Action, AttachMode, Filter, Hook, LaterFragments, Match, Mode, PrefixSet, Rule};
 
 use super::{Interface, Machine};
 use crate::bounds::Bounds;
@@ -186,10 +184,12 @@ impl<'a> Step<'a> {
 
     pub fn describe(&self) -> String {
         let filter = &self.filter.object.name;
+        if let Some(field) = self.rule.cluster_field() {
+            return format!("{field} of {filter}");
+        }
         match self.rule.name.as_str() {
             DEFAULT => format!("the default action of {filter}"),
             ESTABLISHED => format!("allowEstablished of {filter}"),
-            CLUSTER => format!("allowCluster of {filter}"),
             rule => format!("rule {rule} of {filter}"),
         }
     }
