@@ -203,8 +203,12 @@ fn config_map(list: &ConfigMapList, path: &str, validator: &mut Validator) -> Li
 
 fn file(file: &ListFile, path: &str, validator: &mut Validator) -> Option<ListRef> {
     let text = file.as_str();
+    if text.is_empty() || text.len() > MAX_PATH_BYTES {
+        validator.reject(path, format!("has {} bytes: write a path of 1 to {MAX_PATH_BYTES}", text.len()));
+        return None;
+    }
     let is_outside = text.starts_with('/') || text.split('/').any(|part| part == "..");
-    if text.is_empty() || text.len() > MAX_PATH_BYTES || is_outside {
+    if is_outside {
         let message = format!(
             "\"{text}\" is outside the directory of this file: write a relative path, such as lists/scanners.txt"
         );
@@ -260,13 +264,17 @@ fn feed(api_feed: &ApiFeed, path: &str, validator: &mut Validator) -> Feed {
 
 fn check_url(feed_url: &FeedUrl, path: &str, validator: &mut Validator) {
     let text = feed_url.as_str();
+    if text.len() > MAX_URL_BYTES {
+        return validator
+            .reject(path, format!("has {} bytes: write a URL of at most {MAX_URL_BYTES}", text.len()));
+    }
     let message = || {
         let text = redact_url(text);
         format!("\"{text}\" is not an HTTP or HTTPS URL: write one such as https://feeds.example/drop.txt")
     };
     let Ok(url) = url::Url::parse(text) else { return validator.reject(path, message()) };
     let is_http = matches!(url.scheme(), "http" | "https") && url.has_host();
-    validator.require(is_http && text.len() <= MAX_URL_BYTES, path, &message());
+    validator.require(is_http, path, &message());
     let lacks_credentials = url.username().is_empty() && url.password().is_none();
     let message = "the URL contains credentials, which any reader of the object could see: remove the part before the @";
     validator.require(lacks_credentials, path, message);

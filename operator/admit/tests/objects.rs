@@ -87,6 +87,41 @@ fn an_error_names_the_object_the_path_and_the_fix() {
 }
 
 #[test]
+fn a_list_with_a_long_path_or_url_is_told_its_length() {
+    use serde_json::json;
+
+    let name = "a".repeat(1100);
+    for (spec, expected) in [
+        (json!({"files": [name]}), "spec.files[0]: has 1100 bytes: write a path of 1 to 255"),
+        (
+            json!({"feeds": [{"url": format!("http://a/{name}")}]}),
+            "url: has 1109 bytes: write a URL of at most",
+        ),
+    ] {
+        let set = serde_json::from_value(json!({"metadata": {"name": "a"}, "spec": spec})).expect("a set");
+        let errors = admit_address_set(&set).expect_err("an error");
+        assert_eq!(errors.len(), 1);
+        assert!(errors[0].to_string().contains(expected), "{}", errors[0]);
+    }
+}
+
+#[test]
+fn an_error_about_skip_cluster_does_not_name_allow_cluster() {
+    use serde_json::json;
+
+    let matches = json!({"destinations": {"cidrs": ["192.0.2.0/24"]}});
+    for (field, value) in [("upstream", json!({})), ("attach", json!({"mode": "Offload"}))] {
+        let rules = json!([{"name": "a", "action": "Drop", "match": matches}]);
+        let spec =
+            json!({"interfaces": {"names": ["eth0"]}, "skipCluster": true, "rules": rules, field: value});
+        let filter =
+            serde_json::from_value(json!({"metadata": {"name": "a"}, "spec": spec})).expect("a filter");
+        let errors = format!("{:?}", admit_filter(&filter).expect_err("an error"));
+        assert!(errors.contains("spec.skipCluster") && !errors.contains("allowCluster"), "{errors}");
+    }
+}
+
+#[test]
 fn steering_that_the_hook_or_mode_cannot_do_names_the_field() {
     use serde_json::json;
 
