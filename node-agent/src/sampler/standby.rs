@@ -78,10 +78,10 @@ impl Defences {
         }
 
         self.vips.clear();
-        for vip in plan.balancers.parts.iter().flat_map(|part| &part.vips) {
-            let has_dns_port = self.vips.entry(vip.address).or_default();
-            if vip.protocol == protocol::TCP && [0, DNS_PORT].contains(&vip.port) {
-                *has_dns_port = true;
+        for part in &plan.balancers.parts {
+            for vip in &part.vips {
+                let has_dns_port = self.vips.entry(vip.address).or_default();
+                *has_dns_port |= part.serves(vip.address, protocol::TCP, DNS_PORT);
             }
         }
 

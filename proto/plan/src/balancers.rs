@@ -83,6 +83,14 @@ pub struct BalancerTables {
 }
 
 impl BalancerPart {
+    /// Returns whether the VIP at `address` has this port, alone or in a range.
+    pub fn serves(&self, address: IpAddr, protocol: u8, port: u16) -> bool {
+        (0..).zip(&self.vips).any(|(position, vip)| {
+            let last_port = self.settings.end_port(position).unwrap_or(vip.port);
+            vip.address == address && vip.protocol == protocol && (vip.port..=last_port).contains(&port)
+        })
+    }
+
     /// Whether the backend has slots, or is a spare node of a Service with the policy Cluster that the leader has not excluded.
     pub fn is_admitted(&self, target: &TargetRef) -> bool {
         // Only a Service with the policy Local has a health port.
@@ -93,5 +101,25 @@ impl BalancerPart {
     /// Returns the distinct addresses of its VIPs.
     pub fn addresses(&self) -> BTreeSet<IpAddr> {
         self.vips.iter().map(|vip| vip.address).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::{TCP, UDP};
+
+    #[test]
+    fn a_vip_serves_each_port_of_its_range() {
+        let address = IpAddr::from([192, 0, 2, 1]);
+        let vip = |port, protocol| VipRef { address, port, protocol, name: String::new() };
+        let mut part = BalancerPart { vips: vec![vip(40, UDP), vip(50, TCP)], ..BalancerPart::default() };
+        part.settings.end_ports = vec![(1, 53)];
+
+        let tcp_ports: Vec<u16> = (0..100).filter(|port| part.serves(address, TCP, *port)).collect();
+        assert_eq!(tcp_ports, [50, 51, 52, 53]);
+        assert!(part.serves(address, UDP, 40));
+        assert!(!part.serves(address, UDP, 53));
+        assert!(!part.serves(IpAddr::from([192, 0, 2, 2]), TCP, 53));
     }
 }
