@@ -192,10 +192,8 @@ mod tests {
 
     #[test]
     fn the_operator_must_read_the_latest_generation_first() {
-        let (done, saved) = (filter(4, "Done", "Programmed"), |uid: &str, generation| SavedGeneration {
-            uid: uid.to_owned(),
-            generation,
-        });
+        let done = filter(4, "Done", "Programmed");
+        let saved = |uid: &str, generation| SavedGeneration { uid: uid.to_owned(), generation };
         for (saved, expected) in [
             (saved("u", 4), Progress::Ended),
             (saved("u", 3), Progress::Ended),

@@ -8,7 +8,8 @@
 //! ```
 //!
 //! `docs/design/standby.md` explains the method. To add a defence, give it a variant in `traffic.rs`, and a module in `defences` that
-//! implements the trait in `defence.rs`.
+//! implements the trait in `defence.rs`. Register that module in `defences.rs`. A switch for users also needs a variant of
+//! `StandbyDefence` and a field in the CRD.
 
 mod armed;
 mod defence;

@@ -12,8 +12,8 @@
 //! The data is stored in blocks. Block 0 starts with the [`SetHead`], followed by the nodes, which have the
 //! same size. Then come the cell bits, the buckets, and the bounds of the nodes that use binary search.
 //!
-//! The kernel does not inline lookups in maps whose sizes differ, so each block costs a helper call. An IPv4
-//! set therefore also has a *front*: a copy of its first blocks in a map of one of two fixed sizes. The fast path
+//! The kernel does not inline lookups in maps whose sizes differ, so each block costs a helper call. A
+//! set can therefore also have a *front*: a copy of its first blocks in a map of one of two fixed sizes. The fast path
 //! answers most lookups from it without a call.
 
 /// Maximum number of sets that a node's filters use. Each is one bit of a word.

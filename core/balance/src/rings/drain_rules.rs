@@ -313,6 +313,7 @@ impl<'a> DrainRules<'a> {
 /// Returns the duration of a drain.
 ///
 /// A backend notices a stray only by its next packet, so a Service's drain lasts at least as long as a flow may be idle.
+/// The lifetimes count as seconds here. The kernel's ticks are 7 % longer, so its records outlast that time.
 fn timeout(balancer: &Balancer, vip: Vip) -> Duration {
     let Draining { tcp, udp } = balancer.options.draining;
     let (timeout, lifetime) = if vip.is_udp() { (udp, UDP_LIFETIME) } else { (tcp, TCP_LIFETIME) };
