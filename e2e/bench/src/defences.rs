@@ -10,6 +10,7 @@ mod timing;
 pub mod worst_case;
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
@@ -63,25 +64,33 @@ pub struct Results {
     pub rows: Vec<Row>,
 }
 
-/// `passes` overrides the number of passes.
-pub fn measure(passes: Option<usize>) -> anyhow::Result<Results> {
-    let (mut samples, mut done) = (Samples::default(), 0);
+/// `passes` overrides the number of passes. The node's copy runs the programs in `other_build`, if that is given.
+pub fn measure(passes: Option<usize>, other_build: Option<&Path>) -> anyhow::Result<Results> {
+    let mut samples = Samples::default();
+    let mut done = 0;
     loop {
         done += 1;
         eprintln!("defences: pass {done}");
-        samples.add_pass()?;
+        samples.add_pass(other_build)?;
         let rows = Vec::from(Kind::ALL.map(|kind| samples.row(kind)));
         let agrees = rows.iter().all(|row| (row.to_copy - 1.0).abs() <= AGREEMENT);
-        if passes.map_or((agrees && PASSES.contains(&done)) || done == *PASSES.end(), |wanted| done >= wanted)
-        {
+        let is_finished = match passes {
+            Some(wanted) => done >= wanted,
+            None => (agrees && PASSES.contains(&done)) || done == *PASSES.end(),
+        };
+        if is_finished {
             return Ok(Results { rounds: samples.0.values().next().map_or(0, Vec::len), rows });
         }
     }
 }
 
 impl Samples {
-    fn add_pass(&mut self) -> anyhow::Result<()> {
-        let mut nodes = Setup::ALL.into_iter().map(Node::start).collect::<anyhow::Result<Vec<_>>>()?;
+    fn add_pass(&mut self, other_build: Option<&Path>) -> anyhow::Result<()> {
+        let mut nodes = vec![
+            Node::start(Setup::Alone, None)?,
+            Node::start(Setup::Firewall, None)?,
+            Node::start(Setup::Copy, other_build)?,
+        ];
         let peer = Peer::load()?;
         node::arm(&mut nodes)?;
         let began = Instant::now();

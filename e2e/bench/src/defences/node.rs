@@ -2,6 +2,7 @@
 
 use std::fmt::Write;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpListener, TcpStream};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{anyhow, ensure};
@@ -47,9 +48,11 @@ pub struct Node {
 }
 
 impl Node {
-    pub fn start(setup: Setup) -> anyhow::Result<Node> {
+    /// `other_build` is a directory with programs to run instead of this build's.
+    pub fn start(setup: Setup, other_build: Option<&Path>) -> anyhow::Result<Node> {
         let directory = tempfile::tempdir()?;
         let mut fleet = Fleet::build(Options::unique(&format!("bd{}", setup as u8), 1, directory.path()))?;
+        fleet.programs = other_build.map(Path::to_owned);
         fleet.write_policy("protection.yaml", &protection_above("{}", &[]))?;
         let mut policies = vec![PROTECTION];
         if setup != Setup::Alone {

@@ -5,6 +5,7 @@
 mod cases;
 mod site;
 
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
@@ -31,6 +32,12 @@ pub struct Row {
     pub target: Option<f64>,
     /// The cost while `top` runs, as a multiple of the cost without it.
     pub watched: Option<Ratio>,
+    /// The cost as a multiple of that in the other build.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub to_other_build: Option<Ratio>,
+    /// The same while `top` runs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub watched_to_other_build: Option<Ratio>,
 }
 
 /// A case, the sites that get its packets, and the cost at each site in each round.
@@ -39,9 +46,15 @@ struct Measurement<'a> {
     sites: Vec<(&'a Site, Vec<f64>)>,
 }
 
-/// Measures the first case, and those whose name has this word.
-pub fn measure(rounds: usize, word: &str) -> anyhow::Result<Vec<Row>> {
-    let sites = Variant::ALL.into_iter().map(Site::start).collect::<anyhow::Result<Vec<_>>>()?;
+/// Measures the first case, and those whose name has this word. `other_build` is a directory with programs to compare with.
+pub fn measure(rounds: usize, word: &str, other_build: Option<&Path>) -> anyhow::Result<Vec<Row>> {
+    let mut sites = Vec::new();
+    for variant in Variant::ALL {
+        sites.push(Site::start(variant, None)?);
+        if other_build.is_some() {
+            sites.push(Site::start(variant, other_build)?);
+        }
+    }
     let mut cases = cases::all();
     let reference = cases[0].name;
     cases.retain(|case| case.name == reference || case.name.contains(word));
@@ -91,14 +104,28 @@ impl<'a> Measurement<'a> {
         &self.sites[0].1
     }
 
+    /// Returns the costs at the first site that `is_wanted` accepts.
+    fn costs_at(&self, is_wanted: impl Fn(&Site) -> bool) -> Option<&[f64]> {
+        let (_, costs) = self.sites.iter().find(|(site, _)| is_wanted(site))?;
+        Some(costs)
+    }
+
+    fn to_other_build(&self, is_watched: bool) -> Option<Ratio> {
+        let own = self.costs_at(|site| site.variant.is_watched == is_watched && !site.is_other_build)?;
+        let other = self.costs_at(|site| site.variant.is_watched == is_watched && site.is_other_build)?;
+        Some(Ratio::of(own, other))
+    }
+
     fn row(&self, plain_syn: &[f64]) -> Row {
-        let watched = self.sites.iter().find(|(site, _)| site.variant.is_watched);
+        let watched = self.costs_at(|site| site.variant.is_watched && !site.is_other_build);
         Row {
             packet: self.case.name,
             nanoseconds: median(self.costs().iter().copied()),
             cost: Ratio::of(self.costs(), plain_syn),
             target: self.case.is_tcp.then_some(MAX_COST),
-            watched: watched.map(|(_, costs)| Ratio::of(costs, self.costs())),
+            watched: watched.map(|costs| Ratio::of(costs, self.costs())),
+            to_other_build: self.to_other_build(false),
+            watched_to_other_build: self.to_other_build(true),
         }
     }
 }
@@ -114,6 +141,16 @@ pub fn table(rows: &[Row]) -> Table {
     };
     Table {
         heads: vec!["packet, with the operator connected", "ns", "× plain SYN", "with `top` / without"],
+        rows: rows.iter().map(cells).collect(),
+    }
+}
+
+pub fn comparison_table(rows: &[Row]) -> Table {
+    let cell = |ratio: Option<Ratio>| ratio.map_or(String::new(), |ratio| ratio.against(None));
+    let cells =
+        |row: &Row| vec![row.packet.to_owned(), cell(row.to_other_build), cell(row.watched_to_other_build)];
+    Table {
+        heads: vec!["packet", "this build / the other", "the same with `top`"],
         rows: rows.iter().map(cells).collect(),
     }
 }

@@ -2,6 +2,8 @@
 //!
 //! Needs root.
 
+use std::path::PathBuf;
+
 use clap::Args;
 use serde_json::json;
 use sluice_bench::defences::{self, worst_case};
@@ -20,21 +22,29 @@ pub struct Arguments {
     /// Measure only the rows of the worst case whose name has this word.
     #[arg(long, conflicts_with = "write", default_value = "")]
     rows: String,
+    /// Also run the programs in this directory, and compare each row with them in the same rounds. They take the place of the
+    /// node's copy. `e2e/scripts/former.sh COMMIT` builds such a directory.
+    #[arg(long, value_name = "DIRECTORY", conflicts_with = "write", requires = "passes")]
+    compare: Option<PathBuf>,
     #[command(flatten)]
     page: page::Arguments,
 }
 
 pub fn run(arguments: &Arguments) -> anyhow::Result<()> {
+    let other_build = arguments.compare.as_deref();
     let mut tables = Vec::new();
     let mut report = json!({});
     if arguments.passes != Some(0) {
-        let results = defences::measure(arguments.passes)?;
+        let results = defences::measure(arguments.passes, other_build)?;
         tables.extend(results.tables());
         report = serde_json::to_value(&results)?;
     }
     if arguments.rounds != 0 {
-        let rows = worst_case::measure(arguments.rounds, &arguments.rows)?;
+        let rows = worst_case::measure(arguments.rounds, &arguments.rows, other_build)?;
         tables.push(worst_case::table(&rows));
+        if other_build.is_some() {
+            tables.push(worst_case::comparison_table(&rows));
+        }
         report["worst_case"] = serde_json::to_value(&rows)?;
     }
     arguments.page.publish("bench-defences", &tables, report)

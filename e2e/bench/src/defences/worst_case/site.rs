@@ -2,6 +2,7 @@
 
 use std::fmt::Write;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::path::Path;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -60,6 +61,7 @@ impl Variant {
 
 pub struct Site {
     pub variant: Variant,
+    pub is_other_build: bool,
     top: Option<Process>,
     /// The UDP client stops when this is dropped.
     _is_running: Arc<()>,
@@ -70,10 +72,14 @@ pub struct Site {
 }
 
 impl Site {
-    pub fn start(variant: Variant) -> anyhow::Result<Site> {
+    /// `other_build` is a directory with programs to run instead of this build's.
+    pub fn start(variant: Variant, other_build: Option<&Path>) -> anyhow::Result<Site> {
         let directory = tempfile::tempdir()?;
-        let prefix = format!("bw{}{}-", variant.rules, u8::from(variant.is_watched));
+        let is_other_build = other_build.is_some();
+        let letter = if is_other_build { 'o' } else { 'w' };
+        let prefix = format!("b{letter}{}{}-", variant.rules, u8::from(variant.is_watched));
         let mut fleet = Fleet::build(Options::unique(&prefix, 2, directory.path()))?;
+        fleet.programs = other_build.map(Path::to_owned);
         // The node challenges only the frames for its own MAC address.
         let mac = MAC.map(|byte| format!("{byte:02x}")).join(":");
         fleet.edges[0].netns.ip(&["link", "set", "eth0", "address", &mac])?;
@@ -95,6 +101,7 @@ impl Site {
         }
         Ok(Site {
             variant,
+            is_other_build,
             top,
             _is_running: is_running,
             _connections: connections,
