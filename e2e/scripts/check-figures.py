@@ -5,9 +5,10 @@ A figure is a number with a decimal point, or a number of SYNs. A comment in tha
 
     <!-- figures:
     PAGE.md: FIRST CELL OF THE ROW
+    PAGE.md: FIRST CELL OF THE ROW | HEADING OF THE COLUMN
     -->
 
-The figure must be the first number in the row's second cell.
+The page's path is relative to docs/performance. The figure must be the first number in that column, which is the second one by default.
 """
 
 import re
@@ -19,15 +20,29 @@ ROOT = Path(__file__).resolve().parents[2]
 SECTION = re.compile(r"^## Performance\n(.*?)(?=^## |\Z)", re.MULTILINE | re.DOTALL)
 SOURCES = re.compile(r"<!-- figures:\n(.*?)-->", re.DOTALL)
 FIGURE = re.compile(r"\d+\.\d+|\d+,000(?=\sSYNs)")
-RESULT = r"\d+\.\d+|\d+,000"
+RESULT = re.compile(r"\d+\.\d+|\d+,000")
+TABLE = re.compile(r"(?:^\|.*\n)+", re.MULTILINE)
+
+
+def tables(page: Path) -> Iterator[list[list[str]]]:
+    """Yields the cells of each table's rows. The first row has the headings."""
+    if not page.is_file():
+        return
+    for table in TABLE.findall(page.read_text(encoding="utf-8")):
+        yield [[cell.strip() for cell in line.strip("|").split("|")] for line in table.splitlines()]
 
 
 def measured(source: str) -> str | None:
-    name, _, row = source.partition(": ")
-    page = ROOT / "docs/performance" / name
-    text = page.read_text(encoding="utf-8") if page.is_file() else ""
-    found = re.search(rf"^\| {re.escape(row)} \|[^|\d]*({RESULT})", text, re.MULTILINE)
-    return found[1] if found else None
+    page, _, place = source.partition(": ")
+    row_name, _, heading = place.partition(" | ")
+    for headings, *rows in tables(ROOT / "docs/performance" / page):
+        if heading and heading not in headings:
+            continue
+        column = headings.index(heading) if heading else 1
+        for row in rows:
+            if row[0] == row_name and (result := RESULT.search(row[column])):
+                return result[0]
+    return None
 
 
 def problems(readme: str) -> Iterator[str]:
@@ -44,7 +59,7 @@ def problems(readme: str) -> Iterator[str]:
     for figure, source in zip(figures, sources, strict=True):
         result = measured(source)
         if result is None:
-            yield f"docs/performance has no result `{source}`: correct the comment"
+            yield f"the manual has no result `{source}`: correct the comment"
         elif result != figure:
             yield f"change {figure} to {result}, which is the result of `{source}`"
 
