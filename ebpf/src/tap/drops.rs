@@ -3,6 +3,9 @@
 //! A packet needs a token of its sender, and then one of its counter slot. A plain token bucket would give each new token to a
 //! steady flood, and none to a burst. A bucket may therefore be overdrawn, and each borrowed token halves the chance of its next
 //! packet. A sample's weight is the inverse of its chance, so the sum of the weights is an unbiased estimate of the packets.
+//!
+//! Forged sources have tokens in all the senders' buckets. A slot that is deeply overdrawn therefore applies most of its halvings first,
+//! so that few packets of such a flood touch those buckets.
 
 use core::ptr::read_volatile;
 
@@ -21,6 +24,9 @@ use crate::token_bucket;
 
 /// Keeps a weight within 32 bits.
 const MAX_BORROWED: u64 = 31;
+/// A slot applies this many halvings after the sender's bucket. It takes over 300 busy senders to exceed them, so a few noisy ones
+/// cannot cause early halvings, which would hide the quiet ones.
+const LATE_HALVINGS: u64 = 6;
 
 /// Whether the agent has turned the stream on. It may have timed out since.
 #[inline(always)]
@@ -50,11 +56,10 @@ pub extern "C" fn sample_drop(context: *mut Context, length: u32, origin: u64, s
         return 0;
     }
     let slot = slot(origin);
-    let weight = take_tokens(slot, sender);
-    if weight == 0 {
+    let Some(weight) = take_tokens(slot, sender) else {
         count_live_stat(Stat::SamplesSuppressed);
         return 0;
-    }
+    };
 
     let Some(state) = state() else { return 0 };
     // SAFETY: a helper without arguments.
@@ -68,29 +73,43 @@ pub extern "C" fn sample_drop(context: *mut Context, length: u32, origin: u64, s
     0
 }
 
-/// Whether [`sample_drop`] may choose the packet. If not, the packet counts as suppressed. Most packets of one sender's flood then
-/// need no call.
+/// Whether [`sample_drop`] may choose the packet. If not, the packet counts as suppressed. Most packets of a flood then need no call.
 #[inline(always)]
 pub fn may_choose(slot: u32, sender: u64) -> bool {
-    let weight = Bucket::of_sender(slot, sender).and_then(|bucket| bucket.weight(packet_hash()));
-    if weight.is_none() {
+    let is_candidate = passes_sender(slot, sender).is_some();
+    if !is_candidate {
         count_live_stat(Stat::SamplesSuppressed);
     }
-    weight.is_some()
+    is_candidate
 }
 
-/// Returns the packet's weight, or 0 if it is not chosen.
+/// Returns the sender's weight if the packet passes the slot's early halvings and the sender's bucket. It takes no token.
 #[inline(always)]
-fn take_tokens(slot: u32, sender: u64) -> u32 {
-    let Some(sender_weight) = Bucket::of_sender(slot, sender).and_then(|bucket| bucket.take(packet_hash()))
-    else {
-        return 0;
-    };
-    // `Bucket::weight` decides by the highest bits of the number.
+fn passes_sender(slot: u32, sender: u64) -> Option<u64> {
+    let early_halvings = Bucket::of_slot(slot)?.early_halvings();
+    let random = halve(packet_hash(), early_halvings)?;
+    Bucket::of_sender(slot, sender)?.weight(random)
+}
+
+/// Returns the packet's weight, or `None` if it is not chosen.
+#[inline(always)]
+fn take_tokens(slot: u32, sender: u64) -> Option<u32> {
+    let slot_bucket = Bucket::of_slot(slot)?;
+    let early_halvings = slot_bucket.early_halvings();
+    let random = halve(packet_hash(), early_halvings)?;
+    let sender_weight = Bucket::of_sender(slot, sender)?.take(random)?;
+
     // SAFETY: a helper without arguments.
     let random = u64::from(unsafe { bpf_get_prandom_u32() }) << 32;
-    let Some(slot_weight) = Bucket::of_slot(slot).and_then(|bucket| bucket.take(random)) else { return 0 };
-    (sender_weight * slot_weight).min(u32::MAX.into()) as u32
+    // The packet has already passed the early halvings, and leading zeros pass them again. The slot's weight includes them.
+    let slot_weight = slot_bucket.take(random >> early_halvings)?;
+    Some((sender_weight * slot_weight).min(u32::MAX.into()) as u32)
+}
+
+/// Halves a packet's chance this many times, by the highest bits of its random number. Returns the unused bits if the packet passes.
+#[inline(always)]
+fn halve(random: u64, halvings: u64) -> Option<u64> {
+    if random > u64::MAX >> halvings { None } else { Some(random << halvings) }
 }
 
 /// Returns a random number that follows from the CPU's packet counter, so a second call for the same packet repeats it.
@@ -135,19 +154,32 @@ impl Bucket {
         self.burst + MAX_BORROWED * self.interval
     }
 
-    /// Returns the weight of the packet with this random number, or `None` if it is not chosen.
+    /// Returns the number of tokens by which the next packet would overdraw the bucket.
     #[inline(always)]
-    fn weight(self, random: u64) -> Option<u64> {
+    fn borrowed(self) -> u64 {
         // SAFETY: an aligned word of the map, which other CPUs write.
         let full_at = unsafe { self.full_at.read_volatile() };
         let debt = token_bucket::debt(full_at, self.overdraft_limit(), now()) + self.interval;
         if debt <= self.burst {
-            return Some(1);
+            return 0;
         }
         // The overdraft is rounded up to whole tokens.
         let overdraft = debt - self.burst;
-        let borrowed = ((overdraft - 1).checked_div(self.interval)? + 1) & MAX_BORROWED;
-        if random > u64::MAX >> borrowed { None } else { Some(1 << borrowed) }
+        ((overdraft - 1).checked_div(self.interval).unwrap_or(0) + 1) & MAX_BORROWED
+    }
+
+    /// Returns the number of halvings that a slot applies before the sender's bucket.
+    #[inline(always)]
+    fn early_halvings(self) -> u64 {
+        self.borrowed().saturating_sub(LATE_HALVINGS)
+    }
+
+    /// Returns the weight of the packet with this random number, or `None` if it is not chosen.
+    #[inline(always)]
+    fn weight(self, random: u64) -> Option<u64> {
+        let borrowed = self.borrowed();
+        halve(random, borrowed)?;
+        Some(1 << borrowed)
     }
 
     /// Like [`Bucket::weight`], and takes a token for a chosen packet.

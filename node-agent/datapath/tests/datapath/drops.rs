@@ -2,7 +2,8 @@
 
 use std::time::{Duration, SystemTime};
 
-use sluice_abi::SAMPLE_BYTES;
+use aya::maps::{Array, Map, MapData};
+use sluice_abi::{FullAt, SAMPLE_BYTES, SharedMap};
 use sluice_datapath::{Datapath, Dropped, DroppedPacket, SAMPLES_PER_SECOND};
 use sluice_policy::{Action, Filter, Hook, Mode, Rule};
 
@@ -148,6 +149,36 @@ fn weights_estimate_a_burst_that_finds_its_bucket_empty() {
         }
         // The standard deviation of the second sum is about 1,000.
         assert!(steady.abs_diff(4_000) <= 40 && burst.abs_diff(20_000) < 5_000, "{steady} and {burst}");
+    });
+}
+
+#[test]
+fn a_forged_flood_uses_few_buckets_of_senders_and_its_weights_estimate_it() {
+    const SOURCES: u16 = 8_000;
+    world::run(|world| {
+        let eth = [world.veth("eth0")];
+        let mut datapath = world.open();
+        // Each rule is one independent trial.
+        let ports: Vec<u16> = (1000..1040).collect();
+        datapath.apply(&drop_ports(&["eth0"], &ports), &eth).unwrap();
+        datapath.sample_drops(A_MINUTE).unwrap();
+        let mut estimate = 0;
+        for port in ports {
+            let sources = (0..SOURCES).map(u16::to_be_bytes);
+            send(sources.map(|[high, low]| udp_from([100, 64, high, low], [198, 51, 100, 1], port, b"x")));
+            for packet in dropped(&mut datapath).packets {
+                estimate += packet.weight;
+            }
+            if port == 1000 {
+                let pin = MapData::from_pin(world.root().join(SharedMap::SenderTokens.pin())).unwrap();
+                let buckets = Array::<_, FullAt>::try_from(Map::from_map_data(pin).unwrap()).unwrap();
+                let used = buckets.iter().filter(|full_at| *full_at.as_ref().unwrap() != 0).count();
+                // If each packet took a token, the flood would use about 6,300 buckets.
+                assert!(used < 4_000, "{used} buckets");
+            }
+        }
+        // The standard deviation is at most 36,000.
+        assert!(estimate.abs_diff(320_000) < 180_000, "{estimate}");
     });
 }
 
