@@ -110,7 +110,8 @@ fn an_error_about_skip_cluster_does_not_name_allow_cluster() {
     use serde_json::json;
 
     let matches = json!({"destinations": {"cidrs": ["192.0.2.0/24"]}});
-    for (field, value) in [("upstream", json!({})), ("attach", json!({"mode": "Offload"}))] {
+    for (field, value) in [("upstream", json!({"peers": ["router"]})), ("attach", json!({"mode": "Offload"}))]
+    {
         let rules = json!([{"name": "a", "action": "Drop", "match": matches}]);
         let spec =
             json!({"interfaces": {"names": ["eth0"]}, "skipCluster": true, "rules": rules, field: value});
