@@ -87,7 +87,7 @@ spec:
                   rule: self.hook == 'Xdp' || self.mode == 'Auto'
               defaultAction:
                 default: Next
-                description: "The action for a packet that no rule decided. Next: continue with the next filter, then the load balancer and the network stack. Pass: skip the remaining filters. Drop: drop everything except failsafe traffic, such as ARP, neighbour discovery and the node's control connections. Default: Next."
+                description: "The action for a packet that no rule decided. Next: continue with the next filter, then the load balancer and the network stack. Pass: skip the remaining filters. Drop: drop everything except failsafe traffic, such as ARP, neighbour discovery and the node's control connections. The field `malformed` decides malformed packets. Default: Next."
                 enum:
                 - Next
                 - Pass

@@ -67,7 +67,7 @@ pub struct XdpFilterSpec {
     pub mode: Mode,
     /// The action for a packet that no rule decided. Next: continue with the next filter, then the load balancer and the
     /// network stack. Pass: skip the remaining filters. Drop: drop everything except failsafe traffic, such as ARP, neighbour
-    /// discovery and the node's control connections. Default: Next.
+    /// discovery and the node's control connections. The field `malformed` decides malformed packets. Default: Next.
     #[serde(default)]
     pub default_action: DefaultAction,
     /// The action for a packet with an invalid or truncated header that no rule decided. Rules first match its intact layers.
