@@ -23,7 +23,7 @@ pub struct Arguments {
     #[arg(long, conflicts_with = "write", default_value = "")]
     rows: String,
     /// Also run the programs in this directory, and compare each row with them in the same rounds. They take the place of the
-    /// node's copy. `e2e/scripts/former.sh COMMIT` builds such a directory.
+    /// node's copy. `e2e/scripts/former.sh COMMIT` builds such a directory. Its debug programs are slow, so choose some `--rows`.
     #[arg(long, value_name = "DIRECTORY", conflicts_with = "write", requires = "passes")]
     compare: Option<PathBuf>,
     #[command(flatten)]
