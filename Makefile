@@ -192,13 +192,8 @@ fuzz-decoders: ## fuzz every decoder of network input with libFuzzer (SECONDS=60
 	./setup.sh build fuzz
 	fuzz/run.sh $(or $(SECONDS),60)
 
-soak: build-tests ## run the longest tests (docs/development/test-suites.md)
-	SLUICE_REPLACEMENTS=200 cargo test --workspace --test datapath -- replace:: --nocapture
-	SLUICE_SEEDS=$(or $(SEEDS),1000) cargo test --workspace --lib simulation:: -- --nocapture
-	SLUICE_MUTATIONS=$(or $(MUTATIONS),100000) cargo test --workspace --test e2e -- decoders:: $(ALONE)
-	SLUICE_STEADY=600 SLUICE_API_AWAY=300 cargo test --workspace --test e2e -- apiserver:: $(ALONE)
-	SLUICE_AUTHORITY=1 $(MAKE) test-upgrade
-	$(MAKE) fuzz PACKETS=1000000
+soak: build-tests ## run the longest tests, within an hour (SOAK='replicas decoders' SEEDS=1000; see docs/development/test-suites.md)
+	e2e/scripts/soak.sh $(SOAK)
 
 bench-agent: ## measure an idle agent and its time to arm a rule, and update the docs (AGENT=--json)
 	./setup.sh bench

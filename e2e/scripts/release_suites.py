@@ -33,6 +33,8 @@ UNTESTED = (
     "docs/design/**",
     "docs/development/**",
     "e2e/**/README.md",
+    "e2e/scripts/check-figures.py",
+    "e2e/scripts/soak.sh",
     "fuzz/**",
 )
 # The users' pages. `full` runs their commands and compares their tables.
