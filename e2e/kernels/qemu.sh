@@ -8,6 +8,11 @@ root=$(realpath -m "${SLUICE_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/sluice}/qemu
 
 has_igb() { [[ $("$1" -device igb,help 2>/dev/null) == 'igb options'* ]]; }
 
+# The release suites start two guests at the same time.
+mkdir -p "$(dirname "$root")"
+exec 9>"$root.lock"
+flock 9
+
 for qemu in qemu-system-x86_64 "$root/qemu"; do
     if has_igb "$qemu"; then command -v "$qemu"; exit; fi
 done
@@ -32,7 +37,6 @@ exec "$usr/bin/qemu-system-x86_64" -L "$usr/share/qemu" -L "$usr/share/seabios" 
 WRAPPER
 chmod +x unpacked/qemu
 rm -rf "$root"
-mkdir -p "$(dirname "$root")"
 mv unpacked "$root"
 has_igb "$root/qemu" || { echo "$root/qemu does not start: install qemu-system-x86 for its libraries, or set QEMU" >&2; exit 125; }
 echo "$root/qemu"

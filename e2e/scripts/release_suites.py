@@ -15,6 +15,8 @@ class Suite:
     inputs: tuple[str, ...]
     # Pages that `inputs` excludes, but whose commands or policies the suite runs.
     pages: tuple[str, ...] = ()
+    # The suite has no deadline, so it takes only the CPU time that the others of its round leave idle.
+    has_low_priority: bool = False
 
 
 def all_except(*patterns: str) -> tuple[str, ...]:
@@ -59,9 +61,10 @@ CNI_TESTS = ("e2e/tests/cluster/service_failures/cni.rs", "e2e/tests/cluster/ser
 KERNEL_TESTS = "e2e/tests/kernels/**"
 PACKAGE_TESTS = "packaging/tests/**"
 QEMU_SCRIPTS = "e2e/kernels/**"
+RELEASE_SCRIPTS = ("e2e/scripts/release_suites.py", "e2e/scripts/test-release.py")
 SIMULATOR = "e2e/simulation/**"
 
-ONLY_FOR_FULL = (*UNTESTED, *CRATE_TESTS, BENCHMARKS, SIMULATOR)
+ONLY_FOR_FULL = (*UNTESTED, *CRATE_TESTS, *RELEASE_SCRIPTS, BENCHMARKS, SIMULATOR)
 WITHOUT_QEMU = (KERNEL_TESTS, QEMU_SCRIPTS, PACKAGE_TESTS)
 
 APPS = all_except(*ONLY_FOR_FULL, *MANUAL, *WITHOUT_QEMU, CLUSTER_TESTS)
@@ -70,25 +73,26 @@ CNI = all_except(*ONLY_FOR_FULL, *MANUAL, *WITHOUT_QEMU, APP_TESTS)
 DIST = all_except(*ONLY_FOR_FULL, *MANUAL, "e2e/tests/**")
 FULL = all_except(*UNTESTED, *WITHOUT_QEMU, APP_TESTS, *CNI_TESTS)
 KERNELS = all_except(*ONLY_FOR_FULL, *MANUAL, PACKAGE_TESTS, APP_TESTS, CLUSTER_TESTS)
-SIMULATION = all_except(*UNTESTED, *CRATE_TESTS, *MANUAL, *WITHOUT_QEMU, BENCHMARKS, "e2e/tests/**", "charts/**")
+SIMULATION = all_except(
+    *UNTESTED, *CRATE_TESTS, *RELEASE_SCRIPTS, *MANUAL, *WITHOUT_QEMU, BENCHMARKS, "e2e/tests/**", "charts/**"
+)
 UPGRADE_PAGES = ("docs/operations/high-availability.md", "docs/operations/security.md")
 
-# These suites mostly wait, and some of their tests assert a rate. They run one after another.
-FOREGROUND = (
-    Suite("manual", "check-release docs", all_except()),
-    Suite("chaos", "test-chaos SEEDS={seed} SHRINK=0", CHAOS),
-    Suite("upgrade", "test-upgrade", CHAOS, UPGRADE_PAGES),
-    Suite("apps", "test-apps", APPS),
-    Suite("cni", "test-cni", CNI, ("docs/guides/writing-filters.md",)),
+# The rounds run one after another, and the suites of a round side by side.
+# Nothing runs beside a cluster. Its pods have their own cgroups, so a low priority would not keep another suite from slowing them.
+ROUNDS = (
+    (Suite("manual", "check-release docs", all_except()),),
+    (Suite("chaos", "test-chaos SEEDS={seed} SHRINK=0", CHAOS),),
+    (Suite("upgrade", "test-upgrade", CHAOS, UPGRADE_PAGES),),
+    (Suite("apps", "test-apps", APPS), Suite("simulation", "test-simulation", SIMULATION, has_low_priority=True)),
+    (Suite("cni", "test-cni", CNI, ("docs/guides/writing-filters.md",)),),
     # `dist` tests the Dockerfile.
-    Suite("full", "test-full TEST_DOCKERFILE=", FULL),
+    (Suite("full", "test-full TEST_DOCKERFILE=", FULL),),
+    (
+        Suite("kernel-6.1", "test-kernels KERNELS=6.1", KERNELS),
+        Suite("kernel-6.12", "test-kernels KERNELS=6.12", KERNELS),
+    ),
+    # `cargo install` removes a program that the other suites run, so this one comes last.
+    (Suite("dist", "test-dist", DIST),),
 )
-# These suites mostly compute. They run one after another too, with the CPU time that the foreground leaves idle.
-BACKGROUND = (
-    Suite("kernel-6.1", "test-kernels KERNELS=6.1", KERNELS),
-    Suite("kernel-6.12", "test-kernels KERNELS=6.12", KERNELS),
-    Suite("simulation", "test-simulation", SIMULATION),
-)
-# `cargo install` removes a program that the other suites run, so this one waits for them.
-LAST = (Suite("dist", "test-dist", DIST),)
-SUITES = {suite.name: suite for suite in (*FOREGROUND, *BACKGROUND, *LAST)}
+SUITES = {suite.name: suite for suites in ROUNDS for suite in suites}

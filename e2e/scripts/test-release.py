@@ -24,7 +24,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from release_suites import BACKGROUND, FOREGROUND, LAST, SUITES, Suite
+from release_suites import ROUNDS, SUITES, Suite
 
 # With one of these variables, a suite could pass without testing everything.
 NARROWING = re.compile(
@@ -106,7 +106,7 @@ def run_suite(suite: Suite) -> None:
     # A second attempt with the same inputs meets the same random history.
     seed = int(input_hash(suite)[:7], 16)
     command = ["make", *suite.arguments.format(seed=seed).split()]
-    if suite in BACKGROUND:
+    if suite.has_low_priority:
         command = ["nice", "-n", "19", *command]
     nextest = shlex.join([os.path.abspath(__file__), "--nextest", suite.name])
     log_file = record_file(suite, "log")
@@ -148,10 +148,12 @@ def print_status() -> None:
         print(f"{suite.name:12} {describe_status(suite)}")
 
 
-def run_in_turn(suites: tuple[Suite, ...], wanted: list[Suite]) -> None:
-    for suite in suites:
-        if suite in wanted and not has_passed(suite) and not interrupted.is_set():
-            run_suite(suite)
+def run_round(suites: tuple[Suite, ...], wanted: list[Suite]) -> None:
+    pending = [suite for suite in suites if suite in wanted and not has_passed(suite)]
+    with ThreadPoolExecutor() as threads:
+        runs = [threads.submit(run_suite, suite) for suite in pending]
+    for run in runs:
+        run.result()
 
 
 def run_suites(names: list[str]) -> bool:
@@ -164,11 +166,9 @@ def run_suites(names: list[str]) -> bool:
         del os.environ[variable]
     wanted = [SUITES[name] for name in names or SUITES]
     start = time.monotonic()
-    with ThreadPoolExecutor() as threads:
-        background = threads.submit(run_in_turn, BACKGROUND, wanted)
-        run_in_turn(FOREGROUND, wanted)
-        background.result()
-    run_in_turn(LAST, wanted)
+    for suites in ROUNDS:
+        if not interrupted.is_set():
+            run_round(suites, wanted)
     print_status()
     print(f"This run took {(time.monotonic() - start) / 60:.1f} min.")
     return all(map(has_passed, wanted))
