@@ -46,6 +46,9 @@ int main(void) {
   struct sockaddr_in address = {.sin_family = AF_INET, .sin_port = htons(8080)};
   int listener = socket(AF_INET, SOCK_STREAM, 0);
   long datagrams = socket(AF_INET, SOCK_DGRAM, 0);
+  // The default buffer holds only an eighth of a second of the tests' crowds, and a busy machine can pause a pod for longer.
+  int buffer_bytes = 4 << 20;
+  setsockopt(datagrams, SOL_SOCKET, SO_RCVBUF, &buffer_bytes, sizeof buffer_bytes);
   pthread_t thread;
   if (bind(listener, (struct sockaddr *)&address, sizeof address) || listen(listener, 1024) ||
       bind(datagrams, (struct sockaddr *)&address, sizeof address) || pthread_create(&thread, NULL, answer_datagrams, (void *)datagrams)) {

@@ -21,7 +21,10 @@ impl Lan {
             self.while_sending(Packets::Datagrams, server, || {
                 for _ in 0..10 {
                     use_service("a crowd");
-                    self.client.open_sessions(server, 10).unwrap();
+                    if let Err(error) = self.client.open_sessions(server, 10) {
+                        let mitigations = self.kubectl("get xdpmitigations -o=yaml");
+                        panic!("a new session to {server} got no answer: {error}\n{mitigations}");
+                    }
                 }
             });
         }
