@@ -139,19 +139,13 @@ impl Kernel {
         let vip = packet.ip?.destination;
         let with_vip = || self.plan.balancers.parts.iter().filter(|part| part.addresses().contains(&vip));
         if let Some(connection) = Connection::named_by(&packet)
-            && let Some(balancer) = with_vip().find(|part| has_port(part, &connection))
+            && let Some(balancer) =
+                with_vip().find(|part| part.serves(vip, connection.protocol, connection.local.port()))
         {
             return Some(balancer);
         }
         with_vip().next()
     }
-}
-
-fn has_port(balancer: &BalancerPart, connection: &Connection) -> bool {
-    (0..).zip(&balancer.vips).any(|(position, vip)| {
-        let end_port = balancer.settings.end_port(position).unwrap_or(vip.port);
-        vip.protocol == connection.protocol && (vip.port..=end_port).contains(&connection.local.port())
-    })
 }
 
 /// Rewrites the policies, so that a test run gives the verdicts of a packet that a NIC has received on `queue`.
