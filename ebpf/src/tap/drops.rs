@@ -76,33 +76,35 @@ pub extern "C" fn sample_drop(context: *mut Context, length: u32, origin: u64, s
 /// Whether [`sample_drop`] may choose the packet. If not, the packet counts as suppressed. Most packets of a flood then need no call.
 #[inline(always)]
 pub fn may_choose(slot: u32, sender: u64) -> bool {
-    let is_candidate = passes_sender(slot, sender).is_some();
+    let rate = Rate::of_sender();
+    let is_candidate = Bucket::of_slot(rate, slot)
+        .is_some_and(|slot_bucket| passes_sender(rate, slot_bucket, slot, sender).is_some());
     if !is_candidate {
         count_live_stat(Stat::SamplesSuppressed);
     }
     is_candidate
 }
 
-/// Returns the sender's weight if the packet passes the slot's early halvings and the sender's bucket. It takes no token.
+/// Returns the sender's bucket if the packet passes the slot's early halvings and the sender's own. It takes no token.
 #[inline(always)]
-fn passes_sender(slot: u32, sender: u64) -> Option<u64> {
-    let early_halvings = Bucket::of_slot(slot)?.early_halvings();
-    let random = halve(packet_hash(), early_halvings)?;
-    Bucket::of_sender(slot, sender)?.weight(random)
+fn passes_sender(rate: Rate, slot_bucket: Bucket, slot: u32, sender: u64) -> Option<Bucket> {
+    let random = halve(packet_hash(), slot_bucket.early_halvings())?;
+    let sender_bucket = Bucket::of_sender(rate, slot, sender)?;
+    halve(random, sender_bucket.borrowed)?;
+    Some(sender_bucket)
 }
 
 /// Returns the packet's weight, or `None` if it is not chosen.
 #[inline(always)]
 fn take_tokens(slot: u32, sender: u64) -> Option<u32> {
-    let slot_bucket = Bucket::of_slot(slot)?;
-    let early_halvings = slot_bucket.early_halvings();
-    let random = halve(packet_hash(), early_halvings)?;
-    let sender_weight = Bucket::of_sender(slot, sender)?.take(random)?;
+    let rate = Rate::of_sender();
+    let slot_bucket = Bucket::of_slot(rate, slot)?;
+    let sender_weight = passes_sender(rate, slot_bucket, slot, sender)?.take()?;
 
     // SAFETY: a helper without arguments.
     let random = u64::from(unsafe { bpf_get_prandom_u32() }) << 32;
-    // The packet has already passed the early halvings, and leading zeros pass them again. The slot's weight includes them.
-    let slot_weight = slot_bucket.take(random >> early_halvings)?;
+    halve(random, slot_bucket.late_halvings())?;
+    let slot_weight = slot_bucket.take()?;
     Some((sender_weight * slot_weight).min(u32::MAX.into()) as u32)
 }
 
@@ -119,34 +121,23 @@ fn packet_hash() -> u64 {
     sampling_hash(STATISTICS.get(packets as u32).map_or(0, |count| *count))
 }
 
-/// A token bucket with its settings, in the units of `token_bucket`.
+/// A bucket's settings and the current time, in the units of `token_bucket`. They are read once for a packet, to keep the code short.
 #[derive(Clone, Copy)]
-struct Bucket {
-    full_at: *mut FullAt,
+struct Rate {
     interval: u64,
     burst: u64,
+    now: u64,
 }
 
-impl Bucket {
+impl Rate {
     #[inline(always)]
-    fn of_sender(slot: u32, sender: u64) -> Option<Bucket> {
-        let index = (mix(mix(0, sender), slot.into()) >> 32) as u32 % SENDER_BUCKETS;
-        SENDER_TOKENS.get_ptr_mut(index).map(Bucket::with_rate_of_sender)
-    }
-
-    #[inline(always)]
-    fn of_slot(slot: u32) -> Option<Bucket> {
-        let bucket = Bucket::with_rate_of_sender(SAMPLE_TOKENS.get_ptr_mut(slot)?);
-        Some(Bucket { interval: bucket.interval / SENDERS_PER_SLOT, ..bucket })
-    }
-
-    #[inline(always)]
-    fn with_rate_of_sender(full_at: *mut FullAt) -> Bucket {
+    fn of_sender() -> Rate {
+        let now = jiffies_ns() * UNITS_PER_NS;
         // SAFETY: an aligned word, which user space writes.
         let interval_ns = unsafe { read_volatile(&raw const SAMPLING.interval) };
         // SAFETY: as above.
         let burst_ns = unsafe { read_volatile(&raw const SAMPLING.burst) };
-        Bucket { full_at, interval: interval_ns as u64 * UNITS_PER_NS, burst: burst_ns as u64 * UNITS_PER_NS }
+        Rate { interval: interval_ns as u64 * UNITS_PER_NS, burst: burst_ns as u64 * UNITS_PER_NS, now }
     }
 
     #[inline(always)]
@@ -154,12 +145,10 @@ impl Bucket {
         self.burst + MAX_BORROWED * self.interval
     }
 
-    /// Returns the number of tokens by which the next packet would overdraw the bucket.
+    /// Returns the number of tokens by which the next packet would overdraw a bucket.
     #[inline(always)]
-    fn borrowed(self) -> u64 {
-        // SAFETY: an aligned word of the map, which other CPUs write.
-        let full_at = unsafe { self.full_at.read_volatile() };
-        let debt = token_bucket::debt(full_at, self.overdraft_limit(), now()) + self.interval;
+    fn borrowed(self, full_at: FullAt) -> u64 {
+        let debt = token_bucket::debt(full_at, self.overdraft_limit(), self.now) + self.interval;
         if debt <= self.burst {
             return 0;
         }
@@ -167,31 +156,53 @@ impl Bucket {
         let overdraft = debt - self.burst;
         ((overdraft - 1).checked_div(self.interval).unwrap_or(0) + 1) & MAX_BORROWED
     }
+}
+
+/// A token bucket, as the packet found it.
+#[derive(Clone, Copy)]
+struct Bucket {
+    full_at: *mut FullAt,
+    rate: Rate,
+    /// The number of tokens by which the packet would overdraw the bucket. Each one halves its chance.
+    borrowed: u64,
+}
+
+impl Bucket {
+    #[inline(always)]
+    fn of_sender(rate: Rate, slot: u32, sender: u64) -> Option<Bucket> {
+        let index = (mix(mix(0, sender), slot.into()) >> 32) as u32 % SENDER_BUCKETS;
+        Some(Bucket::read(SENDER_TOKENS.get_ptr_mut(index)?, rate))
+    }
+
+    #[inline(always)]
+    fn of_slot(sender_rate: Rate, slot: u32) -> Option<Bucket> {
+        let rate = Rate { interval: sender_rate.interval / SENDERS_PER_SLOT, ..sender_rate };
+        Some(Bucket::read(SAMPLE_TOKENS.get_ptr_mut(slot)?, rate))
+    }
+
+    #[inline(always)]
+    fn read(full_at: *mut FullAt, rate: Rate) -> Bucket {
+        // SAFETY: an aligned word of a map, which other CPUs write.
+        let borrowed = rate.borrowed(unsafe { full_at.read_volatile() });
+        Bucket { full_at, rate, borrowed }
+    }
 
     /// Returns the number of halvings that a slot applies before the sender's bucket.
     #[inline(always)]
     fn early_halvings(self) -> u64 {
-        self.borrowed().saturating_sub(LATE_HALVINGS)
+        self.borrowed - self.late_halvings()
     }
 
-    /// Returns the weight of the packet with this random number, or `None` if it is not chosen.
     #[inline(always)]
-    fn weight(self, random: u64) -> Option<u64> {
-        let borrowed = self.borrowed();
-        halve(random, borrowed)?;
-        Some(1 << borrowed)
+    fn late_halvings(self) -> u64 {
+        self.borrowed.min(LATE_HALVINGS)
     }
 
-    /// Like [`Bucket::weight`], and takes a token for a chosen packet.
+    /// Takes a token for a packet that has passed all the bucket's halvings, and returns the packet's weight.
     #[inline(always)]
-    fn take(self, random: u64) -> Option<u64> {
-        let weight = self.weight(random)?;
-        let has_token = token_bucket::take::<1>(self.full_at, self.overdraft_limit(), self.interval, now());
-        has_token.then_some(weight)
+    fn take(self) -> Option<u64> {
+        let Bucket { full_at, rate, borrowed } = self;
+        let has_token = token_bucket::take::<1>(full_at, rate.overdraft_limit(), rate.interval, rate.now);
+        has_token.then_some(1 << borrowed)
     }
-}
-
-#[inline(always)]
-fn now() -> u64 {
-    jiffies_ns() * UNITS_PER_NS
 }
