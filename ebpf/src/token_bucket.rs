@@ -5,6 +5,7 @@ use core::intrinsics::{AtomicOrdering, atomic_cxchg};
 use sluice_abi::{FullAt, UNITS_PER_NS};
 
 use crate::atomic;
+use crate::barrier::opaque;
 
 /// A debt that exceeds the burst by more than this stems from a rule that used the bucket earlier, with another rate. The excess
 /// that races between CPUs cause is far smaller.
@@ -48,14 +49,15 @@ pub fn take<const TRIES: u32>(bucket: *mut FullAt, burst: u64, cost: u64, now: u
             return true;
         }
         // SAFETY: as above.
-        let (_, is_swapped) = unsafe {
+        let (previous, _) = unsafe {
             atomic_cxchg::<_, { AtomicOrdering::SeqCst }, { AtomicOrdering::SeqCst }>(
                 bucket,
                 full_at,
                 now + new_debt,
             )
         };
-        if is_swapped {
+        // The intrinsic's own flag takes four more instructions than this comparison.
+        if opaque(previous) == full_at {
             return true;
         }
         tries += 1;

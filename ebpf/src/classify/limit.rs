@@ -19,8 +19,8 @@ use crate::token_bucket::{debt, take};
 const SOURCE_MAC: usize = 6;
 /// A bucket that fills faster than this needs the exact clock. The coarse clock is cheaper, but advances by up to 10 ms at once.
 const EXACT_CLOCK_BELOW: u64 = 50_000_000 * UNITS_PER_NS;
-/// The attempts to charge a bucket exactly while other CPUs compete for it.
-const TRIES: u32 = 2;
+/// The attempts to charge a bucket exactly while other CPUs compete for it. Each one adds code to every inlined limit.
+const TRIES: u32 = 1;
 /// The bit of a tag that says that its key has exceeded the rate.
 const EXCEEDED: u64 = 1;
 const WAYS: u64 = LIMIT_WAYS as u64;
