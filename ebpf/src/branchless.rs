@@ -8,6 +8,14 @@ pub fn starts_at_or_below(start: u64, value: u64) -> u32 {
     flag(opaque(value.wrapping_sub(start)) >> 63 ^ 1)
 }
 
+/// Returns 1 if the number is 0, else 0. Only for 0 do both the number and its negation lack the sign bit.
+#[inline(always)]
+pub fn is_zero(number: u64) -> u64 {
+    // Without this barrier, the compiler recognises the idiom and emits a branch.
+    let negation = opaque(number.wrapping_neg());
+    opaque(!(number | negation) >> 63)
+}
+
 /// Returns the bit for use as a factor. Newer verifiers would fork on a mask that is either all ones or zero.
 #[inline(always)]
 pub fn flag(bit: u64) -> u32 {

@@ -9,6 +9,7 @@ use sluice_abi::{
 };
 
 use crate::barrier::opaque;
+use crate::branchless::is_zero;
 use crate::constants::{self, enabled, exempts, failsafe_open, failsafe_port, failsafe_source};
 use crate::count::count_stat;
 use crate::flow_table::reply::note_reply;
@@ -217,13 +218,6 @@ fn is_open_to_source(packet: &Packet, ports: u64) -> bool {
         open_ports |= ones_if_in_prefix & allowed.ports as u64;
     }
     ports & open_ports != 0
-}
-
-/// Returns 1 if the number is 0, else 0, without a branch.
-#[inline(always)]
-fn is_zero(number: u64) -> u64 {
-    let number = opaque(number);
-    opaque(!(number | number.wrapping_neg()) >> 63)
 }
 
 #[inline(always)]

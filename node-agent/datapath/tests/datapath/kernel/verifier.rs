@@ -1,15 +1,16 @@
 //! Tests that the verifier accepts the program for all kinds of plans, within an instruction budget.
 
 use sluice_abi::{
-    Bit, EntryAction, Feature, MAX_BITS, MAX_PATTERNS, MAX_STRAIGHT, Node, PATTERN_BYTES, Pattern, Straight,
-    TREES, WORDS, dimension::*, family, features, kind, leaf, tests,
+    Bit, EntryAction, Feature, MAX_BITS, MAX_FAILSAFE_PORTS, MAX_PATTERNS, MAX_STRAIGHT, Node, PATTERN_BYTES,
+    Pattern, Straight, TREES, WORDS, dimension::*, family, features, kind, leaf, tests,
 };
 use sluice_datapath::ProgramLimits;
 use sluice_datapath::load::{LoadSpec, Loaded, load};
-use sluice_plan::{LargeTables, NodePlan};
+use sluice_plan::{FailsafeEntry, LargeTables, NodePlan, Standby, StandbyDefence};
 
 use super::balancer_node;
 use super::tables::Tables;
+use crate::plans;
 
 /// The budget of verified instructions, which determine the load time.
 const MAX_VERIFIED: u32 = 40_000;
@@ -153,6 +154,34 @@ fn plans_with_every_tree_are_verified() {
             check(&plan, MAX_VERIFIED_WITH_TREES);
         }
     }
+}
+
+/// If the compiler turns the failsafe's comparisons into branches, the verifier walks the code behind them once for each combination.
+#[test]
+fn failsafe_ports_and_sources_add_little_to_the_verifiers_work() {
+    let mut protection = plans::protection(&["eth0"]);
+    protection.standby = Some(Box::new(Standby {
+        protection: protection.object.uid.clone(),
+        defences: StandbyDefence::LISTED.into(),
+        ..Standby::default()
+    }));
+    let mut plan = plans::compile(&[protection]);
+    let mut verified_with_ports = |count: usize| {
+        let entry = |index| FailsafeEntry {
+            port: 1000 + index as u16,
+            protocol: 6,
+            sources: Vec::from_iter((index % 2 == 1).then(|| format!("10.{index}.0.0/16").parse().unwrap())),
+        };
+        plan.failsafe.ports = (0..count).map(entry).collect();
+        loaded(&plan).facts().unwrap().verified_instructions
+    };
+
+    let with_one = verified_with_ports(1);
+    let with_all = verified_with_ports(MAX_FAILSAFE_PORTS);
+    assert!(
+        with_all < with_one + with_one / 10,
+        "{with_one} instructions with one port, {with_all} with all"
+    );
 }
 
 /// Parsing the kernel's BTF, which has megabytes, would take longer than all other steps of a load together.
