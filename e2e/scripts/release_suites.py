@@ -89,9 +89,11 @@ ROUNDS = (
     # `dist` tests the Dockerfile.
     (Suite("full", "test-full TEST_DOCKERFILE=", FULL),),
     (
-        Suite("kernel-6.1", "test-kernels KERNELS=6.1", KERNELS),
-        Suite("kernel-6.12", "test-kernels KERNELS=6.12", KERNELS),
+        Suite("kernel-6.1", "test-kernels KERNELS=6.1 TESTS=--skip=traffic_check", KERNELS),
+        Suite("kernel-6.12", "test-kernels KERNELS=6.12 TESTS=--skip=traffic_check", KERNELS),
     ),
+    # Three emulated agents need both CPUs to answer the check in time, so this suite boots one kernel after the other.
+    (Suite("traffic-check", "test-kernels TESTS=traffic_check", KERNELS),),
     # `cargo install` removes a program that the other suites run, so this one comes last.
     (Suite("dist", "test-dist", DIST),),
 )

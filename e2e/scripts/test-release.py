@@ -145,7 +145,7 @@ def describe_status(suite: Suite) -> str:
 
 def print_status() -> None:
     for suite in SUITES.values():
-        print(f"{suite.name:12} {describe_status(suite)}")
+        print(f"{suite.name:13} {describe_status(suite)}")
 
 
 def run_round(suites: tuple[Suite, ...], wanted: list[Suite]) -> None:

@@ -88,8 +88,8 @@ fn sh(script: &str) { assert!(std::process::Command::new("sh").args(["-c", scrip
 #[test] fn c_last() { sh("echo c >>../ran; . ../last") }
 "#;
 
-const ALL_SUITES: &str =
-    "a b c docs test-apps test-chaos test-cni test-dist test-kernels6.1 test-kernels6.12 test-simulation";
+const ALL_SUITES: &str = "a b c docs test-apps test-chaos test-cni test-dist \
+                          test-kernels test-kernels6.1 test-kernels6.12 test-simulation";
 
 impl Project {
     fn with_suites() -> Project {
@@ -113,8 +113,8 @@ fn a_release_run_resumes_and_repeats_nothing_that_has_passed() {
     let project = Project::with_suites();
     let interrupt = "echo 'kill -s INT -- -$(cat ../group); sleep 60' >../last";
     // The background suites come first, because the interruption could otherwise meet any of them.
-    let background = project.test_release("true", "kernel-6.1 kernel-6.12 simulation");
-    assert_eq!(background, (true, "test-kernels6.1 test-kernels6.12 test-simulation".into()));
+    let background = project.test_release("true", "kernel-6.1 kernel-6.12 traffic-check simulation");
+    assert_eq!(background, (true, "test-kernels test-kernels6.1 test-kernels6.12 test-simulation".into()));
     let preparation = format!("{interrupt}; touch ../test-apps-fails");
     let until_interrupted = "a b c docs test-apps test-chaos test-cni";
     assert_eq!(project.test_release(&preparation, ""), (false, until_interrupted.into()));
@@ -127,7 +127,7 @@ fn a_release_run_resumes_and_repeats_nothing_that_has_passed() {
     assert_eq!(project.test_release(COMMIT, "cni"), (true, "test-cni".into()));
     let status = project.sh(r#""$ROOT/e2e/scripts/test-release.py" --status"#).unwrap();
     assert_eq!(status.matches(" passed (").count(), 1, "{status}");
-    assert_eq!(status.matches("its inputs changed").count(), 9, "{status}");
+    assert_eq!(status.matches("its inputs changed").count(), 10, "{status}");
     // Only the suite `upgrade` has the previous release's programs, so a pass in `full` does not count for it.
     assert_eq!(project.test_release("true", "full"), (true, "a b c".into()));
     assert_eq!(project.test_release("true", "upgrade"), (true, "a".into()));
@@ -142,7 +142,7 @@ fn an_edit_repeats_only_the_release_suites_that_read_the_file() {
         ("docs/design/balancer.md", "docs"),
         ("charts/sluice/README.md", "b c docs"),
         ("docs/guides/writing-filters.md", "b c docs test-cni"),
-        ("e2e/tests/kernels/bond.rs", "docs test-kernels6.1 test-kernels6.12"),
+        ("e2e/tests/kernels/bond.rs", "docs test-kernels test-kernels6.1 test-kernels6.12"),
         ("packaging/tests/deb.sh", "docs test-dist"),
         ("ebpf/src/program.rs", ALL_SUITES),
     ] {
