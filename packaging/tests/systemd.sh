@@ -23,7 +23,8 @@ install_package() {
   # An empty database saves dpkg from reading the file lists of all the machine's packages.
   mount -t tmpfs tmpfs /var/lib/dpkg
   dpkg --install "$package"
-  [ -z "$(find /etc/systemd/system -name 'sluice-*')" ] || fail "the package enabled a service"
+  # An enabled service is a link. The directories with the same names hold the metrics port.
+  [ -z "$(find /etc/systemd/system -type l -name 'sluice-*')" ] || fail "the package enabled a service"
   write_policy /etc/sluice/policies
   systemctl enable sluice-standalone
 }
@@ -38,6 +39,7 @@ connect_client() {
 test_boot_and_crash() {
   expect_state sluice-standalone active
   expect_drops
+  curl --silent --fail --output /dev/null http://127.0.0.1:9465/metrics || fail "a first install does not serve metrics on port 9465"
   systemctl kill --signal KILL sluice-standalone
   expect_replies $BLOCKED 0
   await_output '^1$' property sluice-standalone NRestarts
