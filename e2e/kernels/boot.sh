@@ -85,6 +85,7 @@ done
 # The guest's first process. There is no udev: it loads the cards' drivers and names the cards by their addresses.
 cat > "$job/run" <<RUN
 export PATH=/usr/sbin:/usr/bin:/sbin:/bin HOME=/root
+touch /run/job/booted
 ln -s /proc/self/fd /dev/fd
 hostname guest; ip link set lo up
 mkdir -p /lib/modules && mount --bind $(printf %q "$kernel")/lib/modules /lib/modules
@@ -106,14 +107,33 @@ else
     echo 'mount -t bpf bpf /sys/fs/bpf; mount -t securityfs security /sys/kernel/security; . /run/job/command'
 fi >> "$job/run"
 
-# On a busy host, the guest would distrust its TSC and switch to a clock that is very slow to emulate.
-ip netns exec "$net" timeout "$TIMEOUT" "$QEMU" -nodefaults -display none -no-reboot -M q35 -accel "$ACCEL" -cpu Westmere \
-    -smp "$CPUS" -m "$MEMORY" -kernel "$kernel"/boot/vmlinuz-* -initrd "$kernel/initramfs" \
-    -append "console=ttyS0 loglevel=5 panic=-1 mitigations=off cryptomgr.notests tsc=reliable" -serial "file:$kernel/console.log" \
-    -device virtio-serial-pci -chardev stdio,id=out,signal=off -device virtserialport,chardev=out \
-    -virtfs local,path=/,mount_tag=host,security_model=none,readonly=on,multidevs=remap \
-    -virtfs "local,path=$job,mount_tag=job,security_model=none" "${cards[@]}" < <(exec tail -f --pid=$$ /dev/null) &
-qemu=$!
+start_qemu() {
+    # On a busy host, the guest would distrust its TSC and switch to a clock that is very slow to emulate.
+    ip netns exec "$net" timeout "$TIMEOUT" "$QEMU" -nodefaults -display none -no-reboot -M q35 -accel "$ACCEL" -cpu Westmere \
+        -smp "$CPUS" -m "$MEMORY" -kernel "$kernel"/boot/vmlinuz-* -initrd "$kernel/initramfs" \
+        -append "console=ttyS0 loglevel=5 panic=-1 mitigations=off cryptomgr.notests tsc=reliable" -serial "file:$kernel/console.log" \
+        -device virtio-serial-pci -chardev stdio,id=out,signal=off -device virtserialport,chardev=out \
+        -virtfs local,path=/,mount_tag=host,security_model=none,readonly=on,multidevs=remap \
+        -virtfs "local,path=$job,mount_tag=job,security_model=none" "${cards[@]}" < <(exec tail -f --pid=$$ /dev/null) &
+    qemu=$!
+}
+
+# Whether qemu still runs after two minutes, and the guest has not reached its first process. A boot takes about ten seconds.
+is_boot_stuck() {
+    for _ in $(seq 120); do
+        if [ -e "$job/booted" ] || [ ! -d "/proc/$qemu" ]; then return 1; fi
+        sleep 1
+    done
+}
+
+start_qemu
+# On a busy host, the kernel can fail to calibrate its timers and hang. The command has not started then, so a second boot hides no failure.
+if is_boot_stuck; then
+    echo "the guest hangs before its first process, so it boots again" >&2
+    kill "$qemu"
+    wait "$qemu" || true
+    start_qemu
+fi
 wait "$qemu" || true
 qemu=
 [ -s "$job/code" ] || { echo "the guest did not finish: see $kernel/console.log" >&2; exit 125; }
