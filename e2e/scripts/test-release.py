@@ -101,6 +101,11 @@ def run_pending_tests(suite: Suite, arguments: list[str]) -> bool:
         return stream(["cargo", "nextest", "run", "--color=never", "--status-level=pass", *arguments, *filters], record)
 
 
+def announce(message: str) -> None:
+    """Prints a line with one write, so that the lines of suites that run side by side stay apart."""
+    print(f"==> {message}\n", end="", flush=True)
+
+
 def run_suite(suite: Suite) -> None:
     """Runs a suite, and records a pass."""
     # A second attempt with the same inputs meets the same random history.
@@ -111,7 +116,7 @@ def run_suite(suite: Suite) -> None:
     nextest = shlex.join([os.path.abspath(__file__), "--nextest", suite.name])
     log_file = record_file(suite, "log")
     log_file.parent.mkdir(parents=True, exist_ok=True)
-    print(f"==> {shlex.join(command)}", flush=True)
+    announce(shlex.join(command))
     start = time.monotonic()
     with log_file.open("a", buffering=1) as log:
 
@@ -121,7 +126,7 @@ def run_suite(suite: Suite) -> None:
 
         has_passed = stream([*command, f"NEXTEST={nextest}"], show)
     minutes = (time.monotonic() - start) / 60
-    print(f"==> {suite.name} has {'passed' if has_passed else 'failed'} after {minutes:.1f} min", flush=True)
+    announce(f"{suite.name} has {'passed' if has_passed else 'failed'} after {minutes:.1f} min")
     if has_passed:
         commit = output("git", "rev-parse", "--short=8", "HEAD")
         record_file(suite, "passed").write_text(f"{commit}, {time.strftime('%F %R')}, {minutes:.1f} min")
