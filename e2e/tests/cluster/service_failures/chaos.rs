@@ -25,7 +25,7 @@ use crate::cluster::NODE_NAMES;
 
 /// The runs that one failure may spend on shortening its history, unless `SHRINK` says otherwise.
 const SHRINK_RUNS: usize = 8;
-const MAX_DEFAULT_NODES: usize = 5;
+const DEFAULT_NODES: usize = 5;
 const DEFAULT_DELAY_MS: usize = 80;
 /// A lost SYN and three round trips (ARP, the handshake and the request) must fit into [`traffic::CONNECT_TIMEOUT`].
 const MAX_DELAY_MS: usize = 200;
@@ -39,7 +39,7 @@ fn a_short_fixed_history_keeps_the_guarantees() {
 #[test]
 #[ignore = "`make test-chaos` runs it"]
 fn random_histories_keep_the_guarantees() {
-    let nodes = number_in("NODES", 2..=NODE_NAMES.len(), "nodes").unwrap_or_else(default_nodes);
+    let nodes = number_in("NODES", 2..=NODE_NAMES.len(), "nodes").unwrap_or(DEFAULT_NODES);
     let delay = number_in("DELAY", 0..=MAX_DELAY_MS, "milliseconds").unwrap_or(DEFAULT_DELAY_MS);
     let setup = Setup {
         nodes: &NODE_NAMES[..nodes],
@@ -63,13 +63,6 @@ fn random_histories_keep_the_guarantees() {
         }
     }
     assert!(failed.is_empty(), "histories with faults:\n{}", failed.join("\n"));
-}
-
-/// After a filter edit, all agents load a program at once, and each load takes most of a CPU second.
-/// With many more nodes than CPUs, the time of a change would measure the queue for this machine's CPUs.
-fn default_nodes() -> usize {
-    let cpus = std::thread::available_parallelism().unwrap().get();
-    (cpus + 1).min(MAX_DEFAULT_NODES)
 }
 
 /// Runs a history on a new cluster, and prints its timeline if it has faults.
