@@ -31,6 +31,29 @@ pub struct Attempt {
     pub service: Service,
 }
 
+/// The first step of the retry test, which drops the bulk of a flood.
+///
+/// The fast path inlines it as [`FastAttempt`]. The pipeline calls it through [`Attempt`], because each copy makes a load slower.
+pub trait EarlyDrop {
+    /// Begins the reads that [`EarlyDrop::try_drop`] needs.
+    fn begin(attempt: Attempt) -> Self;
+
+    /// Returns true if the packet must certainly be dropped, and logs or queues a first attempt. Returns false if it needs the whole test.
+    fn try_drop(self) -> bool;
+}
+
+impl EarlyDrop for Attempt {
+    #[inline(always)]
+    fn begin(attempt: Attempt) -> Attempt {
+        attempt
+    }
+
+    #[inline(always)]
+    fn try_drop(self) -> bool {
+        drops_attempt(self.hash, self.service.0) != 0
+    }
+}
+
 /// Runs [`FastAttempt::try_drop`], and returns 1 if that drops the packet.
 ///
 /// This function and the next three take the fields of an [`Attempt`]. None calls another, because the classifier leaves room for only
@@ -104,10 +127,10 @@ impl Attempt {
     /// Applies the retry test, and returns whether the packet passes. It remembers the attempt, and charges a passed one to its budget.
     #[inline(always)]
     pub fn try_admit(self) -> bool {
-        let Attempt { hash, service: Service(service) } = self;
-        if drops_attempt(hash, service) != 0 {
+        if self.try_drop() {
             return false;
         }
+        let Attempt { hash, service: Service(service) } = self;
         let previous = previous_attempt(hash, service);
         judge_attempt(hash, service, previous, MAY_PASS) != 0
     }

@@ -27,6 +27,7 @@ use crate::frame::{Access, Frame};
 use crate::image::Image;
 use crate::packet::connection::{GETS_CHALLENGE, GETS_TRUNCATED, MAY_BE_OFFLOADED, RETRY_TESTED, TRICKLED};
 use crate::packet::{Packet, protocol};
+use crate::retry::Attempt;
 use crate::tap::flows::was_chosen;
 use index::{Lookup, any_rule_has};
 
@@ -76,7 +77,7 @@ pub extern "C" fn take_shortcut(context: *mut xdp_md, packet: *mut Packet) -> u3
         return undecided(rule);
     }
 
-    let next = shortcut::next_step(rule, &*packet);
+    let next = shortcut::next_step::<Attempt>(rule, &*packet);
     match next & step::MASK {
         step::PASS => return NO_SLOT,
         step::DROP => {}
@@ -92,15 +93,15 @@ pub extern "C" fn take_shortcut(context: *mut xdp_md, packet: *mut Packet) -> u3
 #[inline(always)]
 fn mark_for_reply(context: *mut xdp_md, packet: &mut Packet) -> bool {
     if packet.protocol == protocol::TCP {
-        let is_dropped =
-            sequence(context, packet).is_some_and(|number| syn::try_drop_at_once(&*packet, number));
+        let is_dropped = sequence(context, packet)
+            .is_some_and(|number| syn::try_drop_at_once::<Attempt>(&*packet, number));
         if is_dropped {
             packet.connection |= GETS_CHALLENGE;
         }
         return is_dropped;
     }
 
-    let is_dropped = truncation::try_drop_at_once(&*packet, any_rule_has(PASSES_STUBS), || {
+    let is_dropped = truncation::try_drop_at_once::<Attempt>(&*packet, any_rule_has(PASSES_STUBS), || {
         Some(Frame::new(context).by(Access::Helper))
     });
     if is_dropped {

@@ -13,8 +13,7 @@ use crate::maps::ENTRIES;
 use crate::packet::connection::GETS_CHALLENGE;
 use crate::packet::{Packet, SPECIAL};
 use crate::proofs;
-use crate::retry::Attempt;
-use crate::retry::queue::FastAttempt;
+use crate::retry::{Attempt, EarlyDrop};
 
 const LOWEST_PRIORITY: u64 = 0;
 
@@ -61,8 +60,8 @@ pub extern "C" fn challenge_syn(context: *mut xdp_md, packet: *mut Packet) -> u3
 /// Returns true, and remembers the attempt, if the SYN must certainly be dropped. That covers the bulk of a flood.
 /// Returns false, and changes nothing, for a SYN that may pass.
 #[inline(always)]
-pub fn try_drop_at_once(fields: impl Fields, sequence: u32) -> bool {
-    let attempt = FastAttempt::begin(Segment::of(fields).attempt(sequence));
+pub fn try_drop_at_once<Step: EarlyDrop>(fields: impl Fields, sequence: u32) -> bool {
+    let attempt = Step::begin(Segment::of(fields).attempt(sequence));
     NetworkBucket::of(&Segment::of(fields)).prefetch();
     !Trust::may_exist(Segment::of(fields).source_hash()) && attempt.try_drop()
 }

@@ -17,7 +17,7 @@ use crate::frame::{Access, Frame};
 use crate::headers::{self, Headers};
 use crate::packet::connection::MAY_BE_OFFLOADED;
 use crate::packet::{Packet, header_length, protocol};
-use crate::retry::queue::FastAttempt;
+use crate::retry::EarlyDrop;
 use crate::tunnel::headers::{checksum, ipv4, ipv6_start};
 
 pub const DNS_PORT: u32 = 53;
@@ -112,8 +112,12 @@ pub fn is_of_stub(frame: Frame, packet: &Packet) -> bool {
 /// Returns true, and remembers the attempt, if the query must certainly be dropped. That covers the bulk of a flood.
 /// Returns false, and changes nothing, for a datagram that may pass. `frame` has the query's header.
 #[inline(always)]
-pub fn try_drop_at_once(fields: impl Fields, passes_stubs: bool, frame: impl Fn() -> Option<Frame>) -> bool {
-    let attempt = FastAttempt::begin(attempt_of(&fields.packet()).at_any_port());
+pub fn try_drop_at_once<Step: EarlyDrop>(
+    fields: impl Fields,
+    passes_stubs: bool,
+    frame: impl Fn() -> Option<Frame>,
+) -> bool {
+    let attempt = Step::begin(attempt_of(&fields.packet()).at_any_port());
     NetworkBucket::of(&Segment::of(fields)).prefetch();
     let may_be_stub = || passes_stubs && frame().is_none_or(|frame| is_of_stub(frame, &fields.packet()));
     !Trust::may_exist(Segment::of(fields).source_hash())

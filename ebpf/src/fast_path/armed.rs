@@ -5,6 +5,7 @@ use sluice_abi::fast_path::{Decision, Stage};
 use sluice_abi::handover;
 
 use super::passage::Passage;
+use crate::retry::queue::FastAttempt;
 use crate::standby::index::{Lookup, first_match};
 use crate::standby::shortcut::next_step;
 
@@ -13,7 +14,7 @@ use crate::standby::shortcut::next_step;
 pub fn apply(passage: Passage, excluded: u64) -> u32 {
     let next = match first_match(passage.context, passage.headers, !excluded) {
         Lookup::NoRule => step::PASS,
-        Lookup::Rule(rule) => next_step(rule, passage.headers),
+        Lookup::Rule(rule) => next_step::<FastAttempt>(rule, passage.headers),
         Lookup::Unknown => step::DEFER,
     };
     let decision = Decision::new(handover::END, next >> step::SLOT_SHIFT);

@@ -10,6 +10,7 @@ use crate::challenge::{reply, syn, truncation};
 use crate::count::count_live;
 use crate::frame::{Access, Frame};
 use crate::headers::NETWORK;
+use crate::retry::queue::FastAttempt;
 use crate::standby::index::any_rule_has;
 
 /// The offset of the sequence number in a TCP header.
@@ -23,9 +24,9 @@ pub fn reply(passage: Passage, rule: Decision) -> u32 {
     let Passage { context, headers, .. } = passage;
     let is_dropped = if headers.shape.is_tcp() {
         let sequence = u32::from_be(headers.read(headers.shape.transport() + TCP_SEQUENCE));
-        syn::try_drop_at_once(headers, sequence)
+        syn::try_drop_at_once::<FastAttempt>(headers, sequence)
     } else {
-        truncation::try_drop_at_once(headers, any_rule_has(PASSES_STUBS), || {
+        truncation::try_drop_at_once::<FastAttempt>(headers, any_rule_has(PASSES_STUBS), || {
             headers.frame::<{ truncation::QUESTION }>(context)
         })
     };

@@ -20,6 +20,7 @@ use crate::flow_table::wanted::{is_wanted, request_of};
 use crate::frame::{Context, Frame};
 use crate::headers::Headers;
 use crate::image::Image;
+use crate::retry::queue::FastAttempt;
 use crate::retry::{Service, fold};
 use crate::sets::{front, is_in_v4, is_in_v6};
 use crate::tap::drops;
@@ -153,7 +154,7 @@ fn connection(context: *mut Context, headers: Headers, request: u32) -> u32 {
         )
     };
     // A mitigation spares the sources that the node has served.
-    test_connection(
+    test_connection::<FastAttempt>(
         Flow::incoming(&packet),
         request,
         || Some(service()),

@@ -15,8 +15,7 @@ use crate::hash::mix;
 use crate::maps::DEFENCE;
 use crate::packet::connection::{FORWARDED, OF_PEER, RETRY_TESTED, UNKNOWN, UNREQUESTED};
 use crate::packet::{Packet, protocol};
-use crate::retry::queue::FastAttempt;
-use crate::retry::{Attempt, Service, fold};
+use crate::retry::{Attempt, EarlyDrop, Service, fold};
 use crate::source_bucket::SourceBucket;
 
 /// Sets [`UNREQUESTED`], [`UNKNOWN`] and [`OF_PEER`] before the rules run. A test run has no flows, so every IP packet is unknown.
@@ -67,7 +66,7 @@ pub extern "C" fn test_retry(packet: *mut Packet) -> u32 {
 /// Returns a `defence_result` for the fast path. The closures give the service for the retry test, whether the table has every flow, and whether
 /// the rule spares the sources that the node has served.
 #[inline(always)]
-pub fn test_connection(
+pub fn test_connection<Step: EarlyDrop>(
     flow: Flow,
     request: u32,
     service: impl Fn() -> Option<Service>,
@@ -95,7 +94,7 @@ pub fn test_connection(
     }
 
     let Some(service) = service() else { return UNDECIDED };
-    let attempt = FastAttempt::begin(Attempt { hash: sender_hash(keys, ports, flow.protocol), service });
+    let attempt = Step::begin(Attempt { hash: sender_hash(keys, ports, flow.protocol), service });
     let is_spared = service.is_udp() && spares_served() && served::has_tag(keys.peer.bits());
     if !is_spared && attempt.try_drop() { defence_result::UNKNOWN } else { UNDECIDED }
 }

@@ -7,7 +7,7 @@ use sluice_abi::Retry;
 
 use super::log::Log;
 use super::service::CHARGE_IF_FLOODED;
-use super::{Attempt, Service, now, recent};
+use super::{Attempt, EarlyDrop, Service, now, recent};
 use crate::barrier::{computed, opaque};
 use crate::constants::tests_retries;
 use crate::scratch::{self, QUEUED_ATTEMPTS, Queue, QueuedAttempt};
@@ -27,10 +27,9 @@ pub struct FastAttempt {
     is_queued: bool,
 }
 
-impl FastAttempt {
-    /// Begins the reads that [`FastAttempt::try_drop`] needs.
+impl EarlyDrop for FastAttempt {
     #[inline(always)]
-    pub fn begin(attempt: Attempt) -> FastAttempt {
+    fn begin(attempt: Attempt) -> FastAttempt {
         let queue = if attempt.service.is_segment() { None } else { queue() };
         let is_queued =
             queue.as_ref().is_some_and(|queue| queue.dropped.is_ongoing()) && !recent::has(attempt.hash);
@@ -40,11 +39,9 @@ impl FastAttempt {
         FastAttempt { attempt, queue, is_queued }
     }
 
-    /// Returns true if the packet must certainly be dropped, and logs or queues a first attempt.
-    ///
-    /// Returns false if the packet needs the pipeline. That includes a packet that finds the queue full, which the pipeline then empties.
+    /// Also returns false for a packet that finds the queue full, which the pipeline then empties.
     #[inline(always)]
-    pub fn try_drop(self) -> bool {
+    fn try_drop(self) -> bool {
         let FastAttempt { attempt, queue, is_queued } = self;
         if attempt.service.is_segment() {
             return attempt.try_drop_at_once();

@@ -16,11 +16,11 @@ use crate::flow_table::unknown::test_connection;
 use crate::flow_table::wanted::request_of;
 use crate::image::Image;
 use crate::packet::protocol;
-use crate::retry::{Service, fold};
+use crate::retry::{EarlyDrop, Service, fold};
 
 /// Returns the [`step`] for a packet that matches the rule.
 #[inline(always)]
-pub fn next_step(rule: &IndexedRule, fields: impl Fields) -> u32 {
+pub fn next_step<Step: EarlyDrop>(rule: &IndexedRule, fields: impl Fields) -> u32 {
     if rule.unwanted == step::DEFER || may_be_exempt(fields) {
         return step::DEFER;
     }
@@ -48,7 +48,7 @@ pub fn next_step(rule: &IndexedRule, fields: impl Fields) -> u32 {
     }
     let packet = fields.packet();
 
-    match test_connection(
+    match test_connection::<Step>(
         Flow::incoming(&packet),
         request_of(&packet) | request,
         || service(fields),
