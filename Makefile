@@ -19,7 +19,7 @@ STATIC_PROFILE := $(or $(filter dev demo,$(PROFILE)),release)
 STATIC := $(TARGET_DIR)/$(ARCH)/$(STATIC_PROFILE:dev=debug)
 PINNED_RUST := PATH="$$(packaging/toolchain.sh directory)/rust:$$PATH"
 DIST := $(TARGET_DIR)/dist
-# PREBUILT=DIRECTORY makes `release`, `push` and `test-dist` take the three programs from there, and compile nothing.
+# PREBUILT=DIRECTORY makes `release`, `push`, `test-chaos` and `test-dist` take the three programs from there, and compile nothing.
 PROGRAMS := $(or $(PREBUILT),$(STATIC))
 # CLIENTS has no default, because it also holds the arguments of `bench-clients`.
 PLATFORMS := $(or $(CLIENTS),darwin-arm64 darwin-amd64 windows-amd64)
@@ -138,10 +138,10 @@ test-cni: build-tests ## filters, Services and protection on real Cilium and on 
 	./setup.sh cni
 	$(NEXTEST) --workspace --profile cni $(TESTS)
 
-test-chaos: build-tests ## random histories of overlapping events under traffic (SEEDS=1-30 EVENTS=15 NODES=5 DELAY=80 CNI=cilium ONLY=2,5 SHRINK=0)
+test-chaos: build-tests $(if $(PREBUILT),,static) ## random histories of overlapping events under traffic (SEEDS=1-30 EVENTS=15 NODES=5 DELAY=80 CNI=cilium ONLY=2,5 SHRINK=0)
 	$(if $(filter cilium,$(CNI)),./setup.sh cni)
 	$(if $(filter cilium,$(CNI)),,$(WITH_FORMER)) $(foreach name,SEEDS EVENTS NODES DELAY CNI ONLY SHRINK,SLUICE_CHAOS_$(name)='$($(name))') \
-	  cargo test --workspace --test e2e -- chaos::random_histories --ignored $(ALONE)
+	  SLUICE_CHAOS_PROGRAMS=$(abspath $(PROGRAMS)) cargo test --workspace --test e2e -- chaos::random_histories --ignored $(ALONE)
 
 test-simulation: ## check the load balancer's ceilings on 10,000 histories, without a kernel (SIMULATION='--count 1000' draws others)
 	./setup.sh build
