@@ -39,8 +39,26 @@ pub struct SurgeFigures {
     pub surge: &'static str,
     pub packets: u64,
     pub packets_lost: u64,
-    /// Mitigations of any phase, each of which would raise an alert.
+    /// Mitigations of any phase.
     pub reports: usize,
+    /// Those that call the surge an attack, and so raise an alert.
+    pub attacks: usize,
+}
+
+/// Counts the mitigations that a surge has added to the `earlier` ones, and logs them.
+fn surge_figures(
+    site: &Site,
+    surge: &'static str,
+    earlier: usize,
+    packets: u64,
+    packets_lost: u64,
+) -> anyhow::Result<SurgeFigures> {
+    let reports = site.mitigations()?.split_off(earlier);
+    for (name, status) in &reports {
+        eprintln!("  {name}: {}", status.message.as_deref().unwrap_or(&status.vector));
+    }
+    let attacks = reports.iter().filter(|(_, status)| status.attack.is_some()).count();
+    Ok(SurgeFigures { surge, packets, packets_lost, reports: reports.len(), attacks })
 }
 
 pub fn measure_surges() -> anyhow::Result<Vec<SurgeFigures>> {
@@ -49,11 +67,12 @@ pub fn measure_surges() -> anyhow::Result<Vec<SurgeFigures>> {
     let site = Site::start(Options::unique("bs", 1, directory.path()), &files)?;
     let measure = |surge: Surge| {
         eprintln!("surge: {}", surge.name);
-        let (before, surging) = (site.mitigations()?.len(), surge.start(&site.fleet)?);
+        let earlier = site.mitigations()?.len();
+        let surging = surge.start(&site.fleet)?;
         std::thread::sleep(PHASE);
-        let ((packets, packets_lost), reports) = (surging.finish(), site.mitigations()?.len() - before);
+        let (packets, packets_lost) = surging.finish();
         site.wait_until_all_ended()?;
-        Ok(SurgeFigures { surge: surge.name, packets, packets_lost, reports })
+        surge_figures(&site, surge.name, earlier, packets, packets_lost)
     };
     let generated = SURGES.into_iter().map(measure);
     generated.chain(WORKLOADS.into_iter().map(|workload| measure_workload(&site, workload))).collect()
@@ -76,25 +95,28 @@ fn measure_workload(site: &Site, workload: Workload) -> anyhow::Result<SurgeFigu
     let after = totals()?;
     let packets = after.0 - before.0;
     ensure!(packets > SURGE_RATE / 2 * PHASE.as_secs(), "{}: only {packets} packets", workload.name);
-    Ok(SurgeFigures {
-        surge: workload.name,
-        packets,
-        packets_lost: after.1 - before.1,
-        reports: after.2 - before.2,
-    })
+    surge_figures(site, workload.name, before.2, packets, after.1 - before.1)
 }
 
 pub fn surge_table(surges: &[SurgeFigures]) -> Table {
-    let row = |SurgeFigures { surge, packets, packets_lost, reports }: &SurgeFigures| {
-        vec![(*surge).to_owned(), format!("{packets_lost} of {packets}"), reports.to_string()]
+    let row = |SurgeFigures { surge, packets, packets_lost, reports, attacks }: &SurgeFigures| {
+        vec![
+            (*surge).to_owned(),
+            format!("{packets_lost} of {packets}"),
+            reports.to_string(),
+            attacks.to_string(),
+        ]
     };
-    Table { heads: vec!["surge", "packets lost", "floods reported"], rows: surges.iter().map(row).collect() }
+    let heads = vec!["surge", "packets lost", "mitigations", "of those, reported as attacks"];
+    Table { heads, rows: surges.iter().map(row).collect() }
 }
 
 pub fn measure() -> anyhow::Result<Vec<FloodFigures>> {
     let directory = tempfile::tempdir()?;
     let files = [("protection.yaml", &*protection(&["holdDown: 1s"]))];
     let site = Site::start(Options::unique("bf", 3, directory.path()), &files)?;
+    // Otherwise the hub's veths discard the challenges, and each TCP client waits a second for its retry.
+    site.fleet.route_between_edges()?;
     let mut figures = Vec::new();
     for (name, flood, target) in FLOODS {
         figures.push(one(&site, name, flood, target, |_| OBSERVED)?);
