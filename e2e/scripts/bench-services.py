@@ -204,7 +204,11 @@ def idle_cpu(processes: dict[str, int]) -> dict[str, float]:
     """Returns the percentage of a core that each process uses while nothing changes."""
 
     def nanoseconds(pid: int) -> int:
-        return sum(int(path.read_text().split()[0]) for path in Path(f"/proc/{pid}/task").glob("*/schedstat"))
+        """Reads the process's CPU clock, which includes threads that have ended."""
+        clock = ctypes.c_int()
+        if error := ctypes.CDLL(None).clock_getcpuclockid(pid, ctypes.byref(clock)):
+            raise OSError(error, f"cannot read the CPU clock of process {pid}")
+        return time.clock_gettime_ns(clock.value)
 
     time.sleep(SETTLE_SECONDS)
     before = {name: nanoseconds(pid) for name, pid in processes.items()}
