@@ -5,7 +5,7 @@
 #
 #   The default is test and verify.
 #
-#     build    the pinned compiler, bpf-linker and libpcap's source (packaging/toolchain.sh); needs no root
+#     build    the eBPF compiler, bpf-linker and libpcap's source (packaging/toolchain.sh); needs no root
 #     demo     build, network tools and the BPF file system
 #     cluster  demo, and a real Kubernetes with runc and CNI plugins, curl, BIRD
 #     former   build, and the static libpcap that releases up to 0.6.0 link
@@ -41,9 +41,9 @@ export LC_ALL=C
 ROOT=$(dirname "$(readlink -f "$0")")
 CACHE=${SLUICE_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/sluice}
 PATH=$("$ROOT/packaging/toolchain.sh" path)
-GO_MIN=1.26.6 CARGO_DENY=0.19.0 NEXTEST=0.9.132 MDBOOK=0.5.2 LYCHEE=0.23.0
+GO_MIN=1.27.5 CARGO_DENY=0.19.0 NEXTEST=0.9.132 MDBOOK=0.5.2 LYCHEE=0.23.0
 TRAEFIK=3.7.1 GATEWAY_API=1.5.1
-PYTHON_TOOLS=(ruff==0.16.9 mypy==2.3.0 PyYAML==6.0.3 types-PyYAML==6.0.12.20261223)
+PYTHON_TOOLS=(ruff==0.17.8 mypy==2.5.0 PyYAML==6.0.5 types-PyYAML==6.0.12.20261230)
 DEVELOPER_PACKAGES=(gcc libc6-dev bpftool tcpdump)
 TEST_PACKAGES=(xdp-tools tshark p0f iperf3 xz-utils libfaketime)
 KERNELS_PACKAGES=(qemu-system-x86 busybox-static kmod apparmor p0f ipset)

@@ -1,6 +1,6 @@
 module sluice.dev/e2e/cluster
 
-go 1.26.6
+go 1.27
 
 require github.com/coredns/coredns v1.15.0
 

@@ -17,7 +17,7 @@ scripts() {
 
 failed=0
 scripts sh '(ba)?sh' | xargs -r -d '\n' shellcheck || failed=1
-scripts py 'python3?' | xargs -r -d '\n' "$linters/ruff" check --no-cache --quiet --line-length 120 || failed=1
+scripts py 'python3?' | xargs -r -d '\n' "$linters/ruff" check --no-cache --quiet --line-length 120 --target-version py315 || failed=1
 scripts py 'python3?' | sed -E '\,(^|/)(tests/|test_[^/]*$),d' |
-  xargs -r -d '\n' "$linters/mypy" --strict --scripts-are-modules --no-error-summary --cache-dir "$cache/mypy" || failed=1
+  xargs -r -d '\n' "$linters/mypy" --strict --python-version 3.15 --scripts-are-modules --no-error-summary --cache-dir "$cache/mypy" || failed=1
 exit "$failed"

@@ -1,6 +1,6 @@
 module sluice.dev/e2e/cluster/cilium
 
-go 1.26.6
+go 1.27
 
 require (
 	cel.dev/expr v0.25.2 // indirect

@@ -1,6 +1,6 @@
 module sluice.dev/e2e/cluster/gitops
 
-go 1.26.6
+go 1.27
 
 require (
 	github.com/fluxcd/cli-utils v1.3.0
