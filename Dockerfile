@@ -5,10 +5,12 @@
 # docs/install/building.md describes the build arguments.
 
 ARG BASE=docker.io/library/debian:13-slim
+ARG RUST=docker.io/library/rust:1.100-slim
 ARG MICROMAMBA=docker.io/mambaorg/micromamba:2.9.0
 # A directory with the output of `make static`. If it is set, nothing is pulled or compiled.
 ARG BIN=
 
+FROM --platform=$BUILDPLATFORM ${RUST} AS rust
 FROM --platform=$BUILDPLATFORM ${MICROMAMBA} AS micromamba
 
 # The build tools without the sources. The dev container uses this stage too.
@@ -17,11 +19,12 @@ RUN apt-get update \
  && apt-get install --yes --no-install-recommends ca-certificates gcc git libc6-dev make rsync \
  && rm -rf /var/lib/apt/lists/*
 COPY --from=micromamba /bin/micromamba /usr/local/bin/
-ENV SLUICE_CACHE=/var/cache/sluice
+COPY --from=rust /usr/local/rustup /usr/local/rustup
+COPY --from=rust /usr/local/cargo/bin /usr/local/bin
+ENV RUSTUP_HOME=/usr/local/rustup SLUICE_CACHE=/var/cache/sluice
 COPY packaging/toolchain.sh /tmp/
 ARG LIBPCAP_URL=
 RUN /tmp/toolchain.sh install \
- && ln -s "$(/tmp/toolchain.sh directory)"/rust/* /usr/local/bin/ \
  && micromamba clean --force-pkgs-dirs --yes \
  && rm -rf /tmp/toolchain.sh /root/.cargo
 

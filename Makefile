@@ -17,7 +17,6 @@ BUILD := cargo build --workspace --examples
 ARCH := $(or $(SLUICE_TARGET),$(shell uname -m)-unknown-linux-gnu)
 STATIC_PROFILE := $(or $(filter dev demo,$(PROFILE)),release)
 STATIC := $(TARGET_DIR)/$(ARCH)/$(STATIC_PROFILE:dev=debug)
-PINNED_RUST := PATH="$$(packaging/toolchain.sh directory)/rust:$$PATH"
 DIST := $(TARGET_DIR)/dist
 # PREBUILT=DIRECTORY makes `release`, `push`, `test-chaos` and `test-dist` take the three programs from there, and compile nothing.
 PROGRAMS := $(or $(PREBUILT),$(STATIC))
@@ -260,9 +259,9 @@ static: ## build the operator, agent and CLI as static release programs, with th
 	$(if $(filter command,$(origin PROFILE)),$(if $(filter-out release dev demo,$(PROFILE)),$(error PROFILE=$(PROFILE): use release, demo or dev)))
 	./setup.sh build
 	e2e/scripts/system-tools.sh static-libc
-	$(PINNED_RUST) RUSTFLAGS="-C target-feature=+crt-static" CARGO_PROFILE_RELEASE_DEBUG=false \
+	RUSTFLAGS="-C target-feature=+crt-static" CARGO_PROFILE_RELEASE_DEBUG=false \
 		cargo build --locked --profile $(STATIC_PROFILE) --target $(ARCH) --bin sluice-operator --bin sluice-agent --bin kubectl-sluice
-	$(PINNED_RUST) packaging/notices.py $(STATIC)/NOTICES.txt
+	packaging/notices.py $(STATIC)/NOTICES.txt
 ifdef STRIP_TO
 	install -D --strip -t $(STRIP_TO) $(addprefix $(STATIC)/,sluice-operator sluice-agent kubectl-sluice)
 	cp $(STATIC)/NOTICES.txt $(STRIP_TO)

@@ -5,21 +5,22 @@
 #   toolchain.sh directory    prints their directory, or fails if they are not installed
 #   toolchain.sh path         prints a PATH in which they supply the tools that this machine lacks
 #
-# The directory has bin/ with all programs, rust/ with only Rust's, and libpcap/ with that library's source.
+# The directory has bin/ with the programs, and libpcap/ with that library's source.
+# Its Rust compiles only the eBPF program. The machine's own Rust compiles everything else.
 set -euo pipefail
-# The linker reads the compiler's LLVM bitcode, so these three change together.
-RUST=1.96.0 LLVM=22 BPF_LINKER=0.13.0
+# The verifier judges this compiler's exact output, so it is pinned. The linker reads its LLVM bitcode, so these three change together.
+BPF_RUST=1.96.0 LLVM=22 BPF_LINKER=0.13.0
 # Another version may compile an expression differently, which would change the plans' hashes.
 LIBPCAP=1.10.3 LIBPCAP_SHA256=2a8885c403516cf7b0933ed4b14d6caa30e02052489ebd414dc75ac52e7559e6
-# The machine's own Rust compiles the debug programs if it has this version or a later one.
-RUST_MIN=1.95
+# The same as rust-version in Cargo.toml.
+RUST_MIN=1.100
 machine=$(uname -m)
 # From glibc 2.34 on, a static program resolves names without shared libraries.
-PACKAGES=("rust=$RUST" "rust-src=$RUST" gcc=14 binutils "sysroot_linux-${machine#x86_}=2.34" flex bison m4 curl python=3.13 pip)
+PACKAGES=("rust=$BPF_RUST" "rust-src=$BPF_RUST" gcc=16 binutils "sysroot_linux-${machine#x86_}=2.34" flex bison m4 curl python=3.15 pip)
 
 cache=${SLUICE_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/sluice}
 [[ $cache = /* ]] || cache=$PWD/$cache
-prefix=$cache/toolchain/$RUST-$(cksum <<<"${PACKAGES[*]} $BPF_LINKER $LIBPCAP" | cut -d' ' -f1)
+prefix=$cache/toolchain/$BPF_RUST-$(cksum <<<"${PACKAGES[*]} $BPF_LINKER $LIBPCAP" | cut -d' ' -f1)
 # micromamba's installer defines a shell function and MAMBA_EXE for new shells, and may leave the PATH unchanged.
 micromamba=$(type -P micromamba || echo "${MAMBA_EXE:-${HOME:-}/.local/bin/micromamba}")
 
@@ -73,36 +74,38 @@ install() {
     fail "micromamba is not on the PATH. It fetches the pinned compiler, is a single program, and needs no root.
 Install it as described at https://mamba.readthedocs.io/en/latest/installation/micromamba-installation.html"
   rm -rf "$prefix"
-  step "Rust $RUST and the C tools from conda-forge (2 GB, once)" \
+  step "the eBPF compiler and the C tools from conda-forge (2 GB, once)" \
     "$micromamba" create --yes --prefix "$prefix" --override-channels --channel conda-forge "${PACKAGES[@]}"
   step "the source of libpcap $LIBPCAP" fetch_libpcap
   step "bpf-linker $BPF_LINKER (about a minute)" build_linker
-  mkdir "$prefix/rust"
-  ln -s "$prefix"/bin/{cargo,cargo-clippy,cargo-fmt,clippy-driver,rustc,rustdoc,rustfmt} "$prefix/rust"
   touch "$prefix/complete"
 }
 
-has_recent_rust() {
+require_rust() {
   local version
-  version=$(RUSTUP_AUTO_INSTALL=0 rustc --version 2>/dev/null | cut -d' ' -f2) && printf '%s\n' $RUST_MIN "$version" | sort -C -V
+  version=$(PATH=$(print_path) rustc --version 2>/dev/null | cut -d' ' -f2) || true
+  printf '%s\n' $RUST_MIN "$version" | sort -C -V ||
+    fail "Sluice needs Rust $RUST_MIN or later. Install it from https://rustup.rs, or run: rustup update stable && rustup default stable"
 }
 
 print_path() {
   local path=$PATH directory
-  has_recent_rust || path=$prefix/rust:$path
   # Debian leaves the sbin directories out of an ordinary user's PATH. setup.sh puts tools in Cargo's directory, which only rustup adds.
-  for directory in /usr/sbin /sbin "$prefix/bin" "${micromamba%/*}" "${CARGO_HOME:-${HOME:-}/.cargo}/bin"; do
+  for directory in /usr/sbin /sbin "${CARGO_HOME:-${HOME:-}/.cargo}/bin" "$prefix/bin" "${micromamba%/*}"; do
     [[ :$path: = *":$directory:"* ]] || path+=:$directory
   done
   echo "$path"
 }
 
 case ${1:-} in
-  install) [ -e "$prefix/complete" ] || install ;;
+  install)
+    require_rust
+    [ -e "$prefix/complete" ] || install
+    ;;
   directory)
     [ -e "$prefix/complete" ] || fail "the build tools are not installed. Run: $(readlink -f "$0") install"
     echo "$prefix"
     ;;
   path) print_path ;;
-  *) sed -n '2,8s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
+  *) sed -n '2,9s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
 esac

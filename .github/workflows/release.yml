@@ -16,7 +16,7 @@ jobs:
     timeout-minutes: 300
     # The tests use Debian 12's packages, create namespaces and load BPF programs.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged
     strategy:
       fail-fast: false

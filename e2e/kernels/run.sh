@@ -7,7 +7,7 @@ here=$(dirname "$(readlink -f "$0")")
 cd "$here/../.."
 
 binary=$(cargo build --workspace --bins --test e2e --message-format json-render-diagnostics |
-  sed -n 's|.*"executable":"\([^"]*/deps/e2e-[^"]*\)".*|\1|p')
+  sed -n 's|.*"executable":"\([^"]*/out/e2e-[^"]*\)".*|\1|p')
 binary=$(realpath "$binary")
 mapfile -t tests < <("$binary" --ignored --list "$@" | sed -n 's/^\(kernels::.*\): test$/\1/p')
 [ "${#tests[@]}" -gt 0 ] || { echo "no test in e2e/tests/kernels matches: $*" >&2; exit 2; }

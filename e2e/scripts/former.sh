@@ -22,13 +22,13 @@ build() {
   rm -rf "$work"
   mkdir -p "$work/target/debug" "$work/programs"
   # Most dependencies are the same as this checkout's. The sources get newer times, so cargo builds all of the commit's own crates.
-  [ ! -d "$own/bpf" ] || cp --archive --reflink=auto "$own"/{.fingerprint,bpf,build,deps} "$work/target/debug/"
+  [ ! -d "$own/build" ] || cp --archive --reflink=auto "$own/build" "$work/target/debug/"
   git archive "$commit" | tar --extract --touch --directory "$work"
-  # Releases up to 0.6.0 do not know the pinned toolchain.
+  # Earlier releases pin another toolchain, or none.
   ./setup.sh former
-  tools=$(packaging/toolchain.sh directory)/bin
-  ln -s "$tools/bpf-linker" "$work/target/"
-  export BPF_RUSTC=$tools/rustc BPF_CARGO=$tools/cargo PATH=$work/target:$PATH
+  tools=$(packaging/toolchain.sh directory)
+  ln -s "$tools/bin/bpf-linker" "$work/target/"
+  export BPF_RUSTC=$tools/bin/rustc BPF_CARGO=$tools/bin/cargo LIBPCAP_SOURCE=$tools/libpcap PATH=$work/target:$PATH
   # The Makefile explains --examples.
   env --chdir="$work" CARGO_TARGET_DIR="$work/target" CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false \
     cargo build --locked --workspace --examples "${programs[@]/#/--bin=}"

@@ -44,8 +44,8 @@ fn the_runner_isolates_everything_except_the_programs_of_cargo_run() {
     for (folder, is_isolated) in [
         ("debug", false),
         ("release", false),
-        ("debug/deps", true),
-        ("release/deps", true),
+        ("debug/build/sluice-e2e/0123456789abcdef/out", true),
+        ("release/build/sluice-e2e/0123456789abcdef/out", true),
         ("doctest", true),
     ] {
         let program = target.path().join(folder).join("readlink");

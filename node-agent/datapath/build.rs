@@ -31,8 +31,8 @@ fn main() {
     }
     let toolchain = Toolchain::find(&manifest.join("../../packaging/toolchain.sh"))
         .unwrap_or_else(|reason| fail(&reason));
-    // OUT_DIR is PROFILE/build/PACKAGE-HASH/out, and differs between build, clippy and doc. They share one inner build.
-    let shared = out.ancestors().nth(3).unwrap_or(&out).join("bpf");
+    // OUT_DIR is PROFILE/build/PACKAGE/HASH/out, and differs between build, clippy and doc. They share one inner build.
+    let shared = out.ancestors().nth(4).unwrap_or(&out).join("bpf");
     for (features, name) in [("", "sluice.o"), ("tc", "sluice_tc.o")] {
         let object = build(&toolchain, &ebpf, &shared, features);
         if let Err(error) = copy_stripped(&object, &out.join(name)) {

@@ -12,13 +12,12 @@ cd "$CHECKOUT"
 tools=${SLUICE_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/sluice}/client
 work=$(readlink -m "${CARGO_TARGET_DIR:-target}/client")
 
-# The pinned compiler builds the standard library for each target from its sources, as it does for the eBPF program.
-toolchain=$(packaging/toolchain.sh directory)
-export RUSTC=$toolchain/bin/rustc CARGO=$toolchain/bin/cargo RUSTC_BOOTSTRAP=1 CARGO_PROFILE_RELEASE_DEBUG=false
+export CARGO_PROFILE_RELEASE_DEBUG=false
 
 # compile CARGO RUSTC-FLAG…: the flags apply only to the program itself.
 compile() {
-  "$1" rustc -Zbuild-std=std,panic_unwind --locked --package kubectl-sluice --no-default-features \
+  packaging/rust-target.sh "$SLUICE_TARGET"
+  "$1" rustc --locked --package kubectl-sluice --no-default-features \
     --profile "$profile" --target "$SLUICE_TARGET" --target-dir "$work" --bin kubectl-sluice -- "${@:2}"
 }
 
@@ -32,7 +31,7 @@ for_macos() {
 for_windows() {
   program=kubectl-sluice.exe
   # The main thread gets the 8 MiB of stack that it has on Linux and macOS.
-  RUSTFLAGS="-Cstrip=symbols -Clink-arg=-Wl,--stack,$((8 << 20))" compile "$CARGO"
+  RUSTFLAGS="-Cstrip=symbols -Clink-arg=-Wl,--stack,$((8 << 20))" compile cargo
 }
 
 case $1 in

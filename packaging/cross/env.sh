@@ -15,9 +15,7 @@ export SLUICE_TARGET=$machine-unknown-linux-gnu
 [ $machine != "$(uname -m)" ] || exec "${@:2}"
 
 SLUICE_SYSROOT=$("$here/sysroot.sh" "$1" $machine)
-toolchain=$("$here/../toolchain.sh" directory)
-export SLUICE_SYSROOT PATH=$SLUICE_SYSROOT/bin:$toolchain/rust:$PATH
-# The pinned compiler builds the standard library from its sources, as it does for the eBPF program.
-export RUSTC_BOOTSTRAP=1 CARGO_UNSTABLE_BUILD_STD=std,panic_unwind
+export SLUICE_SYSROOT PATH=$SLUICE_SYSROOT/bin:$PATH
+"$here/../rust-target.sh" "$SLUICE_TARGET"
 target=${SLUICE_TARGET//-/_}
 exec env "CARGO_TARGET_${target^^}_LINKER=cross-gcc" "CC_$target=cross-gcc" "AR_$target=$machine-linux-gnu-ar" "${@:2}"

@@ -34,7 +34,7 @@ test_image() {
   local image=localhost/$3:$version archive=$out/$1/$2.tar program=$out/$1/$3
   buildah build --layers --pull-never --platform "linux/$1" --target "$2" --tag "$image" ${PROFILE:+--build-arg "PROFILE=$PROFILE"} \
     --build-arg "BUILDPLATFORM=linux/$(native_architecture)" \
-    --build-arg BASE=localhost/debian --build-arg MICROMAMBA=localhost/micromamba "$scratch/clone"
+    --build-arg BASE=localhost/debian --build-arg RUST=localhost/rust --build-arg MICROMAMBA=localhost/micromamba "$scratch/clone"
   [ "$(buildah inspect --type image --format '{{.OCIv1.Architecture}}' "$image")" = "$1" ] || fail "$2 is not marked as $1"
   buildah push --quiet "$image" "docker-archive:$archive:$image"
   tar --extract --to-stdout --wildcards --exclude '*/layer.tar' --file "$archive" '*.tar' |
@@ -48,6 +48,8 @@ test_image() {
 
 if ! buildah inspect --type image localhost/debian >/dev/null 2>&1; then
   import_image localhost/micromamba "$(readlink -f "$(command -v micromamba)")" /bin/micromamba
+  "$here/copy-rust.sh" "$scratch/rust/rustup" "$scratch/rust/cargo"
+  import_image localhost/rust "$scratch/rust" /usr/local
   "$here/debian-root.sh" "$scratch/root"
   import_image localhost/debian "$scratch/root" /
 fi

@@ -41,6 +41,7 @@ as_user() {
 
 [ -d "$root" ] || "$here/debian-root.sh" "$root"
 install "$(command -v micromamba)" "$root/usr/local/bin/"
+[ -d "$root/etc/skel/.rustup" ] || "$here/copy-rust.sh" "$root/etc/skel/.rustup" "$root/etc/skel/.cargo"
 git -C "$CHECKOUT" bundle create --quiet "$root/opt/sluice.bundle" HEAD
 enter_system
 if ! id user >/dev/null 2>&1; then

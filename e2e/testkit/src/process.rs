@@ -141,12 +141,14 @@ pub fn tail(text: &str, lines: usize) -> String {
 /// Finds a workspace binary in the build directory of the running test or demo.
 pub fn program(name: &str) -> anyhow::Result<PathBuf> {
     let own = std::env::current_exe()?;
-    let directory = own.parent().context("the binary has no parent directory")?;
-    let directory =
-        if directory.ends_with("deps") { directory.parent().unwrap_or(directory) } else { directory };
-    let found = directory.join(name);
-    if !found.exists() {
-        bail!("{} is not built: run `make build`", found.display());
+    let mut directory = own.parent().context("the binary has no parent directory")?;
+    // Cargo puts a test in PROFILE/build/PACKAGE/HASH/out.
+    if directory.ends_with("out") {
+        directory = directory.ancestors().nth(4).unwrap_or(directory);
     }
-    Ok(found)
+    let path = directory.join(name);
+    if !path.exists() {
+        bail!("{} is not built: run `make build`", path.display());
+    }
+    Ok(path)
 }

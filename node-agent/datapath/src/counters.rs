@@ -165,6 +165,7 @@ pub fn read_stat(map: BorrowedFd<'_>, stat: Stat) -> Result<Vec<u64>> {
 /// Returns the number of possible CPUs. The kernel keeps a per-CPU value for each.
 pub fn cpus() -> Result<usize> {
     aya::util::nr_cpus()
+        .map(|count| count.get() as usize)
         .map_err(|(path, error)| io::Error::other(format!("{path}: {error}")))
         .context(|| "counting CPUs".into())
 }

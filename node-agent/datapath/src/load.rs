@@ -76,7 +76,7 @@ pub use spec::LoadSpec;
 pub use stack::{CallChain, STACK_BUDGET};
 #[cfg(feature = "bench")]
 pub(crate) use {
-    elf_cache::btf as prepared_btf,
+    elf_cache::{btf as prepared_btf, parse_elf},
     link::load_one,
     new_map::new as new_map,
     prog_load::{ProgramKind, ProgramRequest, load as load_program, load_btf},

@@ -1,8 +1,8 @@
 //! Reads offloads, channels, rings and link modes over ethtool netlink.
 
 use ethtool::{
-    EthtoolAttr, EthtoolChannelAttr, EthtoolError, EthtoolFeatureAttr, EthtoolFeatureBit, EthtoolHandle,
-    EthtoolLinkModeAttr, EthtoolLinkModeDuplex, EthtoolMessage, EthtoolRingAttr,
+    EthtoolAttr, EthtoolBitset, EthtoolBitsetValue, EthtoolChannelAttr, EthtoolError, EthtoolFeatureAttr,
+    EthtoolHandle, EthtoolLinkModeAttr, EthtoolLinkModeDuplex, EthtoolMessage, EthtoolRingAttr,
 };
 use futures::{Stream, StreamExt};
 use netlink_packet_generic::GenlMessage;
@@ -87,33 +87,42 @@ fn apply_link_mode(nic: &mut Nic, attribute: &EthtoolLinkModeAttr) {
         EthtoolLinkModeAttr::Duplex(EthtoolLinkModeDuplex::Full) => details.full_duplex = Some(true),
         EthtoolLinkModeAttr::Duplex(EthtoolLinkModeDuplex::Half) => details.full_duplex = Some(false),
         EthtoolLinkModeAttr::Autoneg(is_on) => details.autonegotiation = Some(*is_on),
-        EthtoolLinkModeAttr::Ours(modes) => details.advertised_speed_mbps = fastest(modes),
+        EthtoolLinkModeAttr::Ours(modes) => details.advertised_speed_mbps = fastest(&enabled_names(modes)),
         _ => {}
     }
 }
 
+fn enabled_names(bitset: &EthtoolBitset) -> Vec<&str> {
+    match &bitset.value {
+        EthtoolBitsetValue::Bits(bits) => {
+            bits.iter().filter(|bit| bit.value).map(|bit| bit.name.as_str()).collect()
+        }
+        // The kernel sends this form, which has no names, only on request.
+        EthtoolBitsetValue::Compact { .. } => Vec::new(),
+    }
+}
+
 /// Returns the highest speed among names such as `1000baseT/Full`. The list also holds flags such as `Autoneg`.
-fn fastest(modes: &[String]) -> Option<u32> {
+fn fastest(modes: &[&str]) -> Option<u32> {
     modes.iter().filter_map(|mode| mode.split_once("base")?.0.parse().ok()).max()
 }
 
 /// Reads the offloads from an answer about features, and ignores any other answer.
 fn apply_offloads(nic: &mut Nic, attributes: &[EthtoolAttr]) {
     let mut active = None;
-    let mut changeable: &[EthtoolFeatureBit] = &[];
+    let mut changeable = Vec::new();
     for attribute in attributes {
         match attribute {
-            EthtoolAttr::Feature(EthtoolFeatureAttr::Active(bits)) => active = Some(bits.as_slice()),
-            EthtoolAttr::Feature(EthtoolFeatureAttr::Hw(bits)) => changeable = bits.as_slice(),
+            EthtoolAttr::Feature(EthtoolFeatureAttr::Active(bits)) => active = Some(enabled_names(bits)),
+            EthtoolAttr::Feature(EthtoolFeatureAttr::Hw(bits)) => changeable = enabled_names(bits),
             _ => {}
         }
     }
 
     let Some(active) = active else { return };
-    let has = |bits: &[EthtoolFeatureBit], name: &str| bits.iter().any(|bit| bit.name == name && bit.value);
-    nic.vlan_stripping = Some(has(active, "rx-vlan-hw-parse"));
-    nic.lro = Some(has(active, "rx-lro"));
-    let offload = |name| Offload { name, active: has(active, name), fixed: !has(changeable, name) };
+    nic.vlan_stripping = Some(active.contains(&"rx-vlan-hw-parse"));
+    nic.lro = Some(active.contains(&"rx-lro"));
+    let offload = |name| Offload { name, active: active.contains(&name), fixed: !changeable.contains(&name) };
     nic.details.offloads = OFFLOADS.map(offload).into();
 }
 
@@ -124,7 +133,7 @@ mod tests {
     #[test]
     fn the_fastest_mode_is_found_by_number_and_flags_are_ignored() {
         let modes = ["Autoneg", "2500baseT/Full", "10000baseKX4/Full", "100baseT/Half", "BASER"];
-        assert_eq!(fastest(&modes.map(String::from)), Some(10_000));
-        assert_eq!(fastest(&["TP".into()]), None);
+        assert_eq!(fastest(&modes), Some(10_000));
+        assert_eq!(fastest(&["TP"]), None);
     }
 }

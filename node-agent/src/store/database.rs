@@ -124,7 +124,7 @@ pub struct Update<'a> {
 
 impl Update<'_> {
     pub fn put<T: Serialize>(&mut self, key: &Key<T>, value: &T) -> Result<()> {
-        let bytes = postcard::to_stdvec(value).expect("plain data into a growing buffer always encodes");
+        let bytes = postcard::to_vec(value).expect("plain data into a growing buffer always encodes");
         let mut table = self.transaction.open_table(RECORDS).map_err(|error| Error::of(self.path, error))?;
         table.insert(key.name, bytes.as_slice()).map_err(|error| Error::of(self.path, error))?;
         Ok(())

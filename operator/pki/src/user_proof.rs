@@ -82,10 +82,9 @@ pub fn sign(identity: &CertifiedKey, operator_ca: &str, now: SystemTime) -> Resu
     let signer = identity.key.choose_scheme(&SCHEMES).ok_or_else(|| signing_error("unsupported key type"))?;
     let chain = identity.cert.iter().map(|certificate| certificate.to_vec()).collect();
     let statement = Statement { chain, audience: fingerprints(operator_ca), issued_at: seconds(now) };
-    let statement = postcard::to_stdvec(&statement).map_err(signing_error)?;
+    let statement = postcard::to_vec(&statement).map_err(signing_error)?;
     let signature = signer.sign(&[DOMAIN, &statement].concat()).map_err(signing_error)?;
-    postcard::to_stdvec(&Proof { statement, scheme: signer.scheme().into(), signature })
-        .map_err(signing_error)
+    postcard::to_vec(&Proof { statement, scheme: signer.scheme().into(), signature }).map_err(signing_error)
 }
 
 /// Verifies a proof for the operator with `operator_ca`, and the certificate in it against `client_ca`. Both are PEM.

@@ -102,8 +102,9 @@ impl Appended {
 const LAYOUT: u8 = 1;
 
 pub fn encode(message: &impl Serialize) -> Bytes {
-    let bytes = postcard::to_extend(message, vec![LAYOUT]);
-    bytes.expect("plain data always encodes").into()
+    let mut bytes = vec![LAYOUT];
+    postcard::to_extend(message, &mut bytes).expect("plain data always encodes");
+    bytes.into()
 }
 
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {

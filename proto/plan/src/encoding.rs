@@ -1,8 +1,10 @@
 //! The canonical bytes of a plan and their hash.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::fmt;
 
+use postcard::{DeserializerError, UnexpectedEnd};
 use ring::digest::{SHA256, digest};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -52,7 +54,7 @@ pub fn fleet_hash<'a>(resources: impl IntoIterator<Item = (&'a str, Hash)>) -> H
 #[derive(Debug, thiserror::Error)]
 pub enum DecodeError {
     #[error("not a plan of this version: {0}")]
-    Postcard(#[from] postcard::Error),
+    Postcard(#[from] DeserializerError<UnexpectedEnd, Infallible>),
     #[error("not a plan of this version: {0} bytes follow it")]
     Rest(usize),
     #[error("the plan has section {name:?} in version {version}, which this release cannot read")]
@@ -63,7 +65,7 @@ pub enum DecodeError {
 
 /// Returns the canonical encoding, which is version 1 of postcard's wire format.
 pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    postcard::to_stdvec(value).expect("plain data into a growing buffer always encodes")
+    postcard::to_vec(value).expect("plain data into a growing buffer always encodes")
 }
 
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {

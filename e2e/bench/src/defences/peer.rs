@@ -22,7 +22,7 @@ impl Peer {
         let directory = pins.path().to_string_lossy();
         run("bpftool", &["prog", "loadall", &object.to_string_lossy(), &directory, "pinmaps", &directory])?;
         let ports = Map::from_map_data(MapData::from_pin(pins.path().join("allowed_ports"))?)?;
-        Array::<_, u16>::try_from(ports)?.set(0, FLOODED_PORT, 0)?;
+        Array::<_, u16>::try_from(ports)?.set(0, &FLOODED_PORT, 0)?;
         Ok(Peer { program: Foreign::pinned(&pins.path().join("syncookie_xdp"))? })
     }
 }

@@ -11,7 +11,9 @@ use sluice_abi::MapShape;
 
 use super::{assembly, kernel};
 use crate::bpf;
-use crate::load::{LoadError, ProgramFacts, ProgramKind, load_btf, load_one, new_map, program_facts};
+use crate::load::{
+    LoadError, ProgramFacts, ProgramKind, load_btf, load_one, new_map, parse_elf, program_facts,
+};
 use crate::test_run::{RunError, XdpAction};
 
 /// A loaded third-party XDP program with its private maps.
@@ -25,10 +27,7 @@ impl Foreign {
     /// Loads the object's first program. Does not pin maps, and ignores dispatcher metadata such as libxdp's
     /// priorities.
     pub fn load(bytes: &[u8]) -> Result<Foreign, LoadError> {
-        let mut object = Object::parse(bytes).map_err(broken)?;
-        if let Some(features) = aya::features().btf() {
-            object.fixup_and_sanitize_btf(features).map_err(broken)?;
-        }
+        let mut object = parse_elf(bytes).map_err(LoadError::Object)?;
         let types = object.btf.as_ref().ok_or_else(|| LoadError::Object("it has no BTF".into()))?;
         let btf = load_btf(&types.to_bytes()).map_err(|source| failed("BTF", "load", source))?;
         let mut maps = BTreeMap::new();
@@ -88,7 +87,7 @@ impl Foreign {
         let data =
             self.maps.get(map).ok_or_else(|| failed(map, "look up", io::ErrorKind::NotFound.into()))?;
         let cpus = aya::util::nr_cpus().map_err(|(_, error)| failed(map, "fill", error))?;
-        bpf::update_per_cpu(data.fd().as_fd(), keys, &value.to_ne_bytes(), cpus)
+        bpf::update_per_cpu(data.fd().as_fd(), keys, &value.to_ne_bytes(), cpus.get() as usize)
             .map_err(|source| failed(map, "fill", source))
     }
 }

@@ -7,6 +7,7 @@ use std::collections::HashMap;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::{LazyLock, OnceLock};
 
+use aya::sys::{is_btf_feature_supported, is_btf_supported};
 use aya_obj::Object;
 use sluice_abi::Config;
 use sluice_plan::Hook;
@@ -28,11 +29,17 @@ fn source(hook: Hook) -> &'static Source {
     if hook == Hook::Xdp { &XDP_SOURCE } else { &TC_SOURCE }
 }
 
+/// Parses an ELF object, and replaces the kinds of BTF that this kernel lacks.
+pub fn parse_elf(bytes: &[u8]) -> Result<Object, String> {
+    let mut object = Object::parse(bytes).map_err(|error| error.to_string())?;
+    let has_feature = |feature| is_btf_feature_supported(feature).unwrap_or(false);
+    let features = || is_btf_supported().unwrap_or(false).then_some(has_feature);
+    object.fixup_and_sanitize_btf(features).map_err(|error| error.to_string())?;
+    Ok(object)
+}
+
 fn parse(hook: Hook) -> Result<(Object, Snippets), String> {
-    let mut object = Object::parse(crate::object::object(hook)).map_err(|error| error.to_string())?;
-    if let Some(features) = aya::features().btf() {
-        object.fixup_and_sanitize_btf(features).map_err(|error| error.to_string())?;
-    }
+    let mut object = parse_elf(crate::object::object(hook))?;
     // Each function has a copy of its part.
     object.btf_ext = None;
     Snippets::take(&mut object).map(|snippets| (object, snippets))

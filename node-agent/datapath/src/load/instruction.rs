@@ -120,7 +120,6 @@ impl From<Instruction> for bpf_insn {
     fn from(instruction: Instruction) -> Self {
         bpf_insn {
             code: instruction.code,
-            _bitfield_align_1: [],
             _bitfield_1: bpf_insn::new_bitfield_1(instruction.dst, instruction.src),
             off: instruction.off,
             imm: instruction.imm,

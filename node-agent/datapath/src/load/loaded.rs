@@ -189,7 +189,7 @@ impl Loaded {
         let name = map.name();
         const { assert!(size_of::<T>().is_multiple_of(8)) };
         let failed = |source| LoadError::Map { name: name.into(), action: "read", source };
-        let cpus = aya::util::nr_cpus().map_err(|(_, error)| failed(error))?;
+        let cpus = aya::util::nr_cpus().map_err(|(_, error)| failed(error))?.get() as usize;
         let elements = bpf::per_cpu_elements(self.map_fd(name)?, index, 1, cpus).map_err(failed)?;
         let values = elements.iter().flat_map(|element| element.chunks_exact(size_of::<T>()));
         Ok(values.map(bytemuck::pod_read_unaligned).collect())

@@ -140,7 +140,7 @@ fn counts_pinned_by_release_0_2_0_are_kept() {
         let mut datapath = world.open_with(state);
         datapath.adopt(&drop_ports(&["eth0"], &[7]), &eth).unwrap();
         assert!(!passes("eth0", &udp(7, b"x")));
-        let cpus = aya::util::nr_cpus().unwrap() as u64;
+        let cpus = u64::from(aya::util::nr_cpus().unwrap().get());
         assert_eq!(counts(&datapath, "edge", "port-7").unwrap().drop.packets, cpus + 1);
     });
 }

@@ -250,7 +250,7 @@ fn a_handshake_that_release_0_5_0_recorded_completes() {
         };
         let (key, pin) = (flow.fingerprint(datapath.state().limit_seed), world.root().join("handshakes"));
         let mut former = aya::maps::Array::<_, u64>::create(1 << 16, 0).unwrap();
-        former.set(sluice_abi::handshake::index(key), key, 0).unwrap();
+        former.set(sluice_abi::handshake::index(key), &key, 0).unwrap();
         former.pin(&pin).unwrap();
         datapath.set_node_addresses([BACKEND.into()].into()).unwrap();
         datapath.apply(&plan_after(Some([10, 9, 0, 2].into())), &eth).unwrap();

@@ -150,7 +150,7 @@ fn a_set_in_the_kernel_cannot_be_altered() {
     world::run(|world| {
         let (_datapath, _) = applied(world, &["203.0.113.0/24"]);
         let mut blocks = places(world).get(&0, 0).unwrap();
-        blocks.set(0, [0xff; 4096], 0).expect_err("it is frozen");
+        blocks.set(0, &[0xff; 4096], 0).expect_err("it is frozen");
     });
 }
 

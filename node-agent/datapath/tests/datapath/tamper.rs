@@ -78,7 +78,7 @@ fn committed_tables_are_frozen() {
             assert!(is_frozen(&map), "{table} is not frozen");
             // If the value is a `u32`, also check that a write fails.
             if let Ok(mut map) = Array::<_, u32>::try_from(Map::Array(map)) {
-                map.set(0, 1, 0).expect_err(table);
+                map.set(0, &1, 0).expect_err(table);
             }
         }
     });

@@ -1,5 +1,8 @@
 //! The store's format version, value encoding and errors.
 
+use std::convert::Infallible;
+
+use postcard::{DeserializerError, UnexpectedEnd};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -14,7 +17,7 @@ pub enum Error {
     #[error(transparent)]
     Redb(Box<redb::Error>),
     #[error("cannot decode {key}: {source}")]
-    Decode { key: String, source: postcard::Error },
+    Decode { key: String, source: DeserializerError<UnexpectedEnd, Infallible> },
 }
 
 impl<E: Into<redb::Error>> From<E> for Error {
@@ -24,7 +27,7 @@ impl<E: Into<redb::Error>> From<E> for Error {
 }
 
 pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    postcard::to_stdvec(value).expect("plain data into a growing buffer always encodes")
+    postcard::to_vec(value).expect("plain data into a growing buffer always encodes")
 }
 
 pub fn decode<T: DeserializeOwned>(key: &str, bytes: &[u8]) -> Result<T, Error> {

@@ -97,7 +97,7 @@ fn redirect(map: BorrowedFd<'_>, key: u32) -> [bpf_insn; 5] {
 
 fn instruction(code: u8, destination: u8, source: u8, off: i16, imm: i32) -> bpf_insn {
     let registers = bpf_insn::new_bitfield_1(destination, source);
-    bpf_insn { code, _bitfield_align_1: [], _bitfield_1: registers, off, imm }
+    bpf_insn { code, _bitfield_1: registers, off, imm }
 }
 
 /// Loads an XDP program. The agent's loader has no attach type for CPU maps.

@@ -32,7 +32,7 @@ fn flows_that_the_previous_release_has_recorded_stay_wanted() {
             let state = datapath.state().clone();
             drop(datapath);
             let mut outdated = summary(&world.root());
-            (0..SUMMARY_WORDS).for_each(|word| outdated.set(word, u64::MAX, 0).unwrap());
+            (0..SUMMARY_WORDS).for_each(|word| outdated.set(word, &u64::MAX, 0).unwrap());
             assert!(!passes("eth0", &incoming(1)), "the program reads the summary");
             if !was_rolled_back {
                 std::fs::remove_file(world.root().join(SharedMap::FlowSummary.pin())).unwrap();

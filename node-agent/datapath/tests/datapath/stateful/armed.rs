@@ -221,7 +221,7 @@ fn edit<const SIZE: usize>(node: &Node, map: SharedMap, change: impl FnOnce(&mut
     let mut array = Array::<_, [u8; SIZE]>::try_from(Map::Array(data)).unwrap();
     let mut value = array.get(&0, 0).unwrap();
     change(&mut value);
-    array.set(0, value, 0).unwrap();
+    array.set(0, &value, 0).unwrap();
 }
 
 /// An agent of release 0.5.0 leaves rules without an index.
