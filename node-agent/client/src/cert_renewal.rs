@@ -109,7 +109,7 @@ impl CertManager {
         let token = token(config).await?;
         let request = match self.request.take() {
             Some(request) => request,
-            None => Request::new(config)?,
+            None => Request::new(&config.node)?,
         };
         let request = self.request.insert(request);
         let (_, channel) = connect_any(endpoints, config, None).await?;
@@ -133,7 +133,7 @@ async fn renew(
     config: &Config,
     identity: Option<&Identity>,
 ) -> Result<Identity, ClientError> {
-    let request = Request::new(config)?;
+    let request = Request::new(&config.node)?;
     let (_, channel) = connect_any(endpoints, config, identity).await?;
     // The channel's client certificate authenticates the request.
     let no_token = String::new();

@@ -9,6 +9,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
+use rustls::NamedGroup;
 use sluice_proto::OPERATOR_NAME;
 use sluice_seal::TrustAnchors;
 use socket2::SockRef;
@@ -122,6 +123,7 @@ async fn connect(
     config: &Config,
     identity: Option<&Identity>,
 ) -> Result<Channel, ClientError> {
+    prefer_x25519();
     let ca = read(&config.ca).await?;
     let mut tls = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(ca)).domain_name(OPERATOR_NAME);
     if let Some(identity) = identity {
@@ -180,9 +182,25 @@ pub(crate) async fn read(path: &Path) -> Result<String, ClientError> {
     read.map_err(|source| ClientError::File { path: path.to_owned(), source })
 }
 
+/// rustls offers P-384 first, which costs the operator many times as much CPU time as X25519 in each handshake.
+fn prefer_x25519() {
+    #[expect(deprecated, reason = "deny.toml says why the provider is ring")]
+    let mut provider = rustls::crypto::ring::default_provider();
+    provider.kx_groups.sort_by_key(|group| group.name() != NamedGroup::X25519);
+    // tonic uses the process's default provider. Installing it fails if it is already installed.
+    let _ = provider.install_default();
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn x25519_is_the_first_key_exchange() {
+        prefer_x25519();
+        let provider = rustls::crypto::CryptoProvider::get_default().expect("a provider");
+        assert_eq!(provider.kx_groups[0].name(), NamedGroup::X25519);
+    }
 
     #[tokio::test]
     async fn address_without_a_port_is_rejected() {

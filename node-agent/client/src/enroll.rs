@@ -1,7 +1,7 @@
 //! Requests a client certificate, authenticating with a token or with a certificate that is due for renewal.
 
 use pem::Pem;
-use rcgen::{CertificateParams, KeyPair};
+use rcgen::{CertificateParams, KeyPair, PKCS_ECDSA_P256_SHA256};
 use sluice_proto::v1::EnrollRequest;
 use sluice_proto::v1::enrollment_client::EnrollmentClient;
 use tonic::transport::Channel;
@@ -15,10 +15,11 @@ pub(crate) struct Request {
 }
 
 impl Request {
-    pub fn new(config: &Config) -> Result<Request, ClientError> {
-        let key = KeyPair::generate().map_err(certificate_error)?;
+    pub fn new(node: &str) -> Result<Request, ClientError> {
+        // rcgen's default curve is P-384, which makes each TLS handshake several times as expensive.
+        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(certificate_error)?;
         let request =
-            CertificateParams::new([config.node.clone()]).and_then(|params| params.serialize_request(&key));
+            CertificateParams::new([node.to_owned()]).and_then(|params| params.serialize_request(&key));
         Ok(Request { csr: request.map_err(certificate_error)?.der().to_vec(), key })
     }
 }
@@ -78,4 +79,15 @@ pub(crate) async fn enroll(
 
 fn certificate_error(error: rcgen::Error) -> ClientError {
     ClientError::Certificate(error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_key_of_a_node_uses_p256() {
+        let request = Request::new("edge-1").expect("a request");
+        assert_eq!(request.key.algorithm(), &PKCS_ECDSA_P256_SHA256);
+    }
 }

@@ -4,8 +4,8 @@ use std::time::{Duration, SystemTime};
 
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName, DnType,
-    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PKCS_ED25519, PublicKeyData,
-    SerialNumber,
+    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PKCS_ED25519,
+    PublicKeyData, SerialNumber,
 };
 use sluice_seal::{Signer, TrustAnchors};
 use x509_parser::certificate::X509Certificate;
@@ -43,7 +43,7 @@ impl CertificateAuthority {
 
     /// Generates a CA. The caller must store the returned key.
     pub fn generate(now: SystemTime) -> Result<(CertificateAuthority, KeyAndCertificate), PkiError> {
-        let key = KeyPair::generate().map_err(request_error)?.serialize_pem();
+        let key = generate_key()?.serialize_pem();
         let authority = Self::of_key(&key, now)?;
         let certificate = authority.pem.clone();
         Ok((authority, KeyAndCertificate { certificate, key }))
@@ -161,7 +161,7 @@ impl CertificateAuthority {
     }
 
     fn issue(&self, params: CertificateParams) -> Result<KeyAndCertificate, PkiError> {
-        let key = KeyPair::generate().map_err(request_error)?;
+        let key = generate_key()?;
         let certificate = params.signed_by(&key, &self.issuer).map_err(request_error)?.pem();
         Ok(KeyAndCertificate { certificate, key: key.serialize_pem() })
     }
@@ -209,3 +209,8 @@ fn seconds(timestamp: i64) -> Duration {
 }
 
 pub(crate) const YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+
+/// rcgen's default curve is P-384, which makes each TLS handshake several times as expensive.
+fn generate_key() -> Result<KeyPair, PkiError> {
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(request_error)
+}

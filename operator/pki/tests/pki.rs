@@ -5,7 +5,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, SystemTime};
 
-use rcgen::{CertificateParams, DnType, KeyPair};
+use rcgen::{CertificateParams, DnType, KeyPair, PKCS_ECDSA_P256_SHA256};
 use sluice_pki::{CertificateAuthority, Credentials, Directory, NodeIdentity, NodeName, Peer, PkiError};
 use sluice_seal::SignedPayload;
 
@@ -36,6 +36,16 @@ fn two_certificates_of_one_key_have_two_serials() {
     let first = authority.sign_node(&request, &node("edge-1"), 0, now(), DAY).unwrap();
     let second = authority.sign_node(&request, &node("edge-1"), 0, now(), DAY).unwrap();
     assert_ne!(serial(&first.chain[0]), serial(&second.chain[0]));
+}
+
+#[test]
+fn generated_keys_use_p256() {
+    let (authority, own) = CertificateAuthority::generate(now()).unwrap();
+    let operator = authority.issue_operator(&["localhost".into()], now(), Credentials::VALIDITY).unwrap();
+    let admin = authority.issue_admin("admin", now()).unwrap();
+    for pair in [own, operator, admin] {
+        assert_eq!(KeyPair::from_pem(&pair.key).unwrap().algorithm(), &PKCS_ECDSA_P256_SHA256);
+    }
 }
 
 /// A node may start before its clock is synchronized.

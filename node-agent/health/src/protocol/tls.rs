@@ -7,7 +7,7 @@ use http::uri::Authority;
 use rustls::client::Resumption;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
+use rustls::{ClientConfig, DigitallySignedStruct, Error, NamedGroup, SignatureScheme};
 use tokio_rustls::TlsConnector;
 
 use super::client::Stream;
@@ -37,7 +37,9 @@ pub(super) async fn connect(
 
 fn config(protocol: &[u8]) -> Result<ClientConfig, Error> {
     #[expect(deprecated, reason = "deny.toml says why the provider is ring")]
-    let provider = rustls::crypto::ring::default_provider();
+    let mut provider = rustls::crypto::ring::default_provider();
+    // rustls offers P-384 first, which costs many times as much CPU time in each probe.
+    provider.kx_groups.sort_by_key(|group| group.name() != NamedGroup::X25519);
     let verifier = AcceptAny(provider.signature_verification_algorithms.supported_schemes());
     let mut config = ClientConfig::builder_with_provider(Arc::new(provider))
         .with_safe_default_protocol_versions()?
@@ -84,5 +86,16 @@ impl ServerCertVerifier for AcceptAny {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.0.clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn x25519_is_the_first_key_exchange() {
+        let config = config(b"h2").expect("a configuration");
+        assert_eq!(config.crypto_provider().kx_groups[0].name(), NamedGroup::X25519);
     }
 }
