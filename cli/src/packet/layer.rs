@@ -112,7 +112,7 @@ pub fn hex(text: &str) -> Result<Vec<u8>, String> {
     if digits.len() != text.chars().count() || !digits.len().is_multiple_of(2) {
         return Err("is not a byte string: write two hexadecimal digits per byte, such as 0d0a".to_owned());
     }
-    Ok(digits.chunks_exact(2).map(|pair| (pair[0] << 4 | pair[1]) as u8).collect())
+    Ok(digits.as_chunks().0.iter().map(|[high, low]| (high << 4 | low) as u8).collect())
 }
 
 pub fn mac(text: &str) -> Result<[u8; 6], String> {

@@ -65,8 +65,8 @@ fn vips(balancers: &Balancers) -> BTreeMap<(IpAddr, u16, u8), VipEntry> {
 /// Counts each backend's slots of a VIP in the encoded tables.
 fn shares(balancers: &Balancers, vip: &VipEntry) -> BTreeMap<Option<IpAddr>, usize> {
     let targets: Vec<Address> =
-        balancers.tables.targets.chunks_exact(size_of::<Address>()).map(pod_read_unaligned).collect();
-    let ring: Vec<u32> = balancers.tables.ring.chunks_exact(4).map(pod_read_unaligned).collect();
+        balancers.tables.targets.chunks(size_of::<Address>()).map(pod_read_unaligned).collect();
+    let ring: Vec<u32> = balancers.tables.ring.chunks(4).map(pod_read_unaligned).collect();
     let mut shares = BTreeMap::new();
     for target in &ring[vip.ring as usize..=(vip.ring + vip.mask) as usize] {
         let backend = (*target != NO_TARGET).then(|| IpAddr::from(targets[*target as usize]).to_canonical());

@@ -61,7 +61,7 @@ mod slow {
         let server =
             stage.fleet.edges[0].netns.spawn(|| UdpSocket::bind((SERVER, 5060))).join().unwrap().unwrap();
         std::thread::spawn(move || {
-            for number in 0u64.. {
+            for number in 0..u64::MAX {
                 let (_, phone) = server.recv_from(&mut [0; 128]).unwrap();
                 if number % 3 == 0 {
                     server.send_to(b"SIP/2.0 200 OK\r\n", phone).unwrap();

@@ -66,7 +66,7 @@ fn question(message: &[u8]) -> Option<(Vec<u8>, u16)> {
     let query = Query::read(&mut decoder).ok().filter(|_| header[4..6] != [0, 0])?;
     let mut name = Vec::new();
     for label in query.name().iter() {
-        name.extend(label.iter().map(|byte| if *byte == b'.' { b',' } else { *byte }).chain([b'.']));
+        name.extend(label.iter().map(|byte| if *byte == b'.' { b',' } else { *byte }).chain(*b"."));
     }
     // hickory follows a compression pointer into the header. Sluice calls that malformed.
     let labels: Vec<Vec<u8>> = query.name().iter().map(Vec::from).collect();
@@ -113,7 +113,7 @@ fn labels_for(pattern: &str, rng: &mut StdRng) -> Vec<Vec<u8>> {
         0 => labels = [63, 63, 63, rng.random_range(60..=63)].map(|length| vec![b'x'; length]).into(),
         1 => labels = vec![vec![b'a']; rng.random_range(126..=128)],
         // One label that contains the wire format of the others.
-        2 => labels = vec![wire(&labels).into_iter().take(62).chain([b'x']).collect()],
+        2 => labels = vec![wire(&labels).into_iter().take(62).chain(*b"x").collect()],
         3 => labels.insert(0, b"more".to_vec()),
         4 => _ = labels.pop(),
         // The case bit of any byte: it changes a letter's case, and makes other bytes different.

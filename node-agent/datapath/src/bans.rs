@@ -11,6 +11,7 @@ use sluice_plan::NodePlan;
 
 use crate::bpf;
 use crate::load::ban_rules::{self, BanningRule};
+use crate::records::records;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BannedSource {
@@ -69,12 +70,12 @@ impl<'a> BanTable<'a> {
 
     /// Calls `change` with each ban and its fingerprint, and writes back the groups that it has altered.
     fn edit(&self, mut change: impl FnMut(&mut Ban, &mut u16)) -> io::Result<()> {
-        for (index, bytes) in (0u32..).zip(bpf::array_values(self.map)?.chunks_exact(size_of::<BanGroup>())) {
-            let mut group: BanGroup = bytemuck::pod_read_unaligned(bytes);
+        for (index, before) in (0u32..).zip(records::<BanGroup>(&bpf::array_values(self.map)?)) {
+            let mut group = before;
             for (ban, fingerprint) in group.bans.iter_mut().zip(&mut group.fingerprints) {
                 change(ban, fingerprint);
             }
-            if bytemuck::bytes_of(&group) != bytes {
+            if bytemuck::bytes_of(&group) != bytemuck::bytes_of(&before) {
                 bpf::update(self.map, &index.to_ne_bytes(), bytemuck::bytes_of(&group))?;
             }
         }

@@ -17,6 +17,7 @@ use sluice_plan::match_program::{Instruction, Program};
 use crate::error::{Context, Result};
 use crate::load::CaptureParts;
 use crate::object::{CAPTURE_COUNTS, CAPTURE_RING, CAPTURE_SETTINGS};
+use crate::records::records;
 use crate::slots::SlotTable;
 use crate::tap::drops::since_boot;
 use crate::{bpf, counters};
@@ -96,7 +97,7 @@ impl Capture {
                 .context(|| "reading the capture's counters".into())?;
         let total = |counter: u32| -> u64 {
             let per_cpu = counts.get(counter as usize).map_or(&[][..], Vec::as_slice);
-            per_cpu.chunks_exact(size_of::<u64>()).map(bytemuck::pod_read_unaligned::<u64>).sum()
+            records::<u64>(per_cpu).sum()
         };
         let lost = total(capture_count::LOST) + self.state().reader.discarded();
         Ok(CaptureLosses { lost, suppressed: total(capture_count::SUPPRESSED) })

@@ -13,6 +13,7 @@ use crate::bpf::{self, Kind};
 use crate::error::{Context, Result};
 use crate::load::pins::SHARDED_PIN;
 use crate::load::{COUNTER_CAPACITIES, counters_pin};
+use crate::records::records;
 use crate::slots::{SlotKey, SlotTable};
 
 /// Above this number of possible CPUs, the largest per-CPU array would take more than 144 MiB.
@@ -111,7 +112,7 @@ impl CounterArrays {
             let elements = bpf::per_cpu_elements(map.as_fd(), verdict * capacity, end.min(capacity), cpus()?);
             let elements = elements.context(|| "reading the counters".into())?;
             for (sum, per_cpu) in sums.iter_mut().zip(elements) {
-                let counters = per_cpu.chunks_exact(size_of::<Counter>()).map(bytemuck::pod_read_unaligned);
+                let counters = records::<Counter>(&per_cpu);
                 *sum = counters.fold(*sum, add);
             }
         }
@@ -150,7 +151,7 @@ pub fn read_stats(map: BorrowedFd<'_>) -> Result<Stats> {
         bpf::per_cpu_elements(map, 0, STATS, cpus()?).context(|| "reading the statistics".into())?;
     let mut stats = Stats::default();
     for (sum, per_cpu) in stats.0.iter_mut().zip(&elements) {
-        *sum = per_cpu.chunks_exact(8).map(bytemuck::pod_read_unaligned::<u64>).sum();
+        *sum = records::<u64>(per_cpu).sum();
     }
     Ok(stats)
 }
@@ -159,7 +160,7 @@ pub fn read_stats(map: BorrowedFd<'_>) -> Result<Stats> {
 pub fn read_stat(map: BorrowedFd<'_>, stat: Stat) -> Result<Vec<u64>> {
     let element = bpf::per_cpu_elements(map, stat as u32, 1, cpus()?);
     let element = element.context(|| "reading a statistic".into())?;
-    Ok(element.concat().chunks_exact(8).map(bytemuck::pod_read_unaligned).collect())
+    Ok(records(&element.concat()).collect())
 }
 
 /// Returns the number of possible CPUs. The kernel keeps a per-CPU value for each.

@@ -14,6 +14,7 @@ use sluice_abi::{
 
 use crate::error::{Context, Error, Result};
 use crate::load::{TracePrograms, load_trace_programs};
+use crate::records::records;
 use crate::{bpf, counters};
 
 /// Counts exceptions until it is dropped.
@@ -40,7 +41,7 @@ impl Exceptions {
             .context(|| "reading the exceptions".into())?;
         let mut counts: BTreeMap<String, u64> = COMMON_REASONS.map(|reason| (reason.to_owned(), 0)).into();
         for (index, element) in (0..).zip(&elements) {
-            let count: u64 = element.chunks_exact(8).map(bytemuck::pod_read_unaligned::<u64>).sum();
+            let count: u64 = records::<u64>(element).sum();
             if count > 0 {
                 *counts.entry(reason(index)).or_default() += count;
             }

@@ -18,6 +18,7 @@ use crate::load::{
 };
 use crate::object::RODATA;
 use crate::program::{LOOKED_UP, Program};
+use crate::records::records;
 use crate::validate::BOUNDS;
 
 #[derive(Clone, Debug, PartialEq)]
@@ -155,7 +156,9 @@ impl MapSnapshot {
     /// The constants lack the comparisons of other interfaces, so those are taken from the plan.
     fn straight(&self, planned: &[u8]) -> Vec<u8> {
         let mut bytes = Vec::new();
-        for (planned, loaded) in planned.chunks_exact(size_of::<Straight>()).zip(&self.config.straight) {
+        for (planned, loaded) in
+            planned.as_chunks::<{ size_of::<Straight>() }>().0.iter().zip(&self.config.straight)
+        {
             let is_left_out = loaded.tests == 0;
             if is_left_out {
                 bytes.extend_from_slice(planned);
@@ -179,11 +182,8 @@ impl MapSnapshot {
     /// Rebuilds the port intervals from the kernel's table, which has one row number per port.
     fn ports(&self, name: &str, planned: &[u8]) -> Vec<u8> {
         let rows = &self.tables[name].bytes;
-        let row = |port: u32| {
-            rows.chunks_exact(size_of::<u32>()).nth(port as usize).map(bytemuck::pod_read_unaligned)
-        };
-        let intervals = planned.chunks_exact(size_of::<Bound32>()).map(|bound| {
-            let Bound32 { start, row: planned_row } = bytemuck::pod_read_unaligned(bound);
+        let row = |port: u32| rows.as_chunks::<4>().0.get(port as usize).copied().map(u32::from_ne_bytes);
+        let intervals = records(planned).map(|Bound32 { start, row: planned_row }| {
             // The kernel's table does not cover the interval after the last port.
             Bound32 { start, row: row(start).unwrap_or(planned_row) }
         });

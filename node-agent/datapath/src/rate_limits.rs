@@ -7,6 +7,7 @@ use sluice_abi::{FullAt, LIMIT_BUCKETS, LIMIT_TABLE, Limit};
 use sluice_plan::NodePlan;
 
 use crate::bpf;
+use crate::records::records;
 
 /// The shared maps of all rate limits.
 pub struct Buckets<'a> {
@@ -33,10 +34,10 @@ impl Buckets<'_> {
 
     /// Creates the missing tables of the plan's limits. `regions` has the region of each limit.
     pub fn add_tables(&self, plan: &NodePlan, regions: &[u32]) -> io::Result<()> {
-        let limits = plan.filters.tables.limits.chunks_exact(size_of::<Limit>());
+        let limits = records::<Limit>(&plan.filters.tables.limits);
         let mut keys: Vec<u32> = Vec::new();
         let mut tables: Vec<OwnedFd> = Vec::new();
-        for (limit, region) in limits.map(bytemuck::pod_read_unaligned::<Limit>).zip(regions) {
+        for (limit, region) in limits.zip(regions) {
             if limit.has_keys() && bpf::inner_id(self.tables, *region)?.is_none() {
                 keys.push(*region);
                 tables.push(bpf::create_map("limit", &LIMIT_TABLE)?);

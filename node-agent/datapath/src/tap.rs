@@ -19,6 +19,7 @@ use sluice_abi::{SAMPLE_RING, Sample, Sampling, SamplingRate, SharedMap, Stat, T
 use crate::bpf::{self, Kind};
 use crate::counters::{self, Stats};
 use crate::error::{Context, Result};
+use crate::records::records;
 use crate::slots::{SlotKey, SlotTable};
 use drops::DropStream;
 
@@ -154,8 +155,7 @@ impl Tap {
         let states = bpf::per_cpu_elements(self.state_map.as_fd(), 0, 1, counters::cpus()?)
             .context(|| "reading the packet tap's state".into())?
             .concat();
-        let states = states.chunks_exact(size_of::<TapState>()).map(bytemuck::pod_read_unaligned::<TapState>);
-        Ok(states.map(|state| state.lost).sum())
+        Ok(records::<TapState>(&states).map(|state| state.lost).sum())
     }
 
     fn write_settings(&self) -> Result<()> {

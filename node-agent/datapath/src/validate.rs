@@ -18,6 +18,7 @@ use sluice_abi::{
 use sluice_plan::{FilterTables, NodePlan};
 
 use crate::error::{Error, Result};
+use crate::records::records;
 use table::ensure;
 
 pub use table::elements;
@@ -216,9 +217,9 @@ pub fn mask(plan: &NodePlan, selected: impl Fn(usize) -> bool) -> [u64; WORDS] {
     let mut mask = [0; WORDS];
     let tables = &plan.filters.tables;
     if tables.features & Feature::Large.bits() != 0 {
-        let bits = tables.large.bits.chunks_exact(size_of::<Bit>()).take(MAX_BITS);
-        for (position, bytes) in bits.enumerate() {
-            let filter = usize::from(bytemuck::pod_read_unaligned::<Bit>(bytes).filter);
+        let bits = records::<Bit>(&tables.large.bits).take(MAX_BITS);
+        for (position, bit) in bits.enumerate() {
+            let filter = usize::from(bit.filter);
             if filter < plan.filters.parts.len() && selected(filter) {
                 set_bit(&mut mask, position);
             }

@@ -306,7 +306,7 @@ async fn goes_back(gate: &str, counted: impl Fn(u64, bool) -> Telemetry, expecte
     operator.ready("xdpfilter-edge", &format!("{gate} is not evaluated")).await;
     let canary = having(&agents, "edge", 2)[0];
     let counting = async {
-        for sent in 1_u64.. {
+        for sent in 1..u64::MAX {
             for (node, agent) in NODES.iter().zip(&agents) {
                 agent.telemetry.send_replace(counted(sent * 1_000, *node == canary));
             }

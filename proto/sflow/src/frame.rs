@@ -52,7 +52,8 @@ fn inner_ether_type(frame: &[u8]) -> Option<(u16, usize)> {
 
 /// Returns the offset behind the label stack that starts at `start`.
 fn behind_labels(bytes: &[u8], start: usize) -> Option<usize> {
-    let is_bottom_of_stack = |label: &[u8]| label[2] & 1 == 1;
-    let bottom = bytes.get(start..)?.chunks_exact(LABEL).position(is_bottom_of_stack)?;
+    let is_bottom_of_stack = |label: &[u8; LABEL]| label[2] & 1 == 1;
+    let (labels, _) = bytes.get(start..)?.as_chunks::<LABEL>();
+    let bottom = labels.iter().position(is_bottom_of_stack)?;
     Some(start + (bottom + 1) * LABEL)
 }

@@ -67,8 +67,8 @@ pub fn ports(part: &BalancerPart, first_vip: usize, first_target: usize) -> Vec<
 
 /// Returns the location of each ring that the plan contains.
 pub fn planned_rings(plan: &Balancers) -> impl Iterator<Item = Vip> {
-    let entries = plan.tables.vips.chunks_exact(size_of::<VipKey>() + size_of::<Vip>());
-    entries.map(|entry| bytemuck::pod_read_unaligned(&entry[size_of::<VipKey>()..]))
+    let (entries, _) = plan.tables.vips.as_chunks::<{ size_of::<VipKey>() + size_of::<Vip>() }>();
+    entries.iter().map(|entry| bytemuck::pod_read_unaligned(&entry[size_of::<VipKey>()..]))
 }
 
 /// The ring of a TCP port whose slots can be unsettled.

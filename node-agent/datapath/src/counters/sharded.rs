@@ -6,6 +6,7 @@ use std::os::fd::BorrowedFd;
 use sluice_abi::{COUNTER_SHARDS, Counter, MAX_SLOTS, VERDICTS};
 
 use crate::bpf;
+use crate::records::records;
 
 fn index(shard: u32, verdict: u32, slot: u32) -> u32 {
     (shard * VERDICTS + verdict) * MAX_SLOTS + slot
@@ -14,7 +15,7 @@ fn index(shard: u32, verdict: u32, slot: u32) -> u32 {
 /// Returns one verdict of the slots below `end` in one shard.
 pub fn read(map: BorrowedFd<'_>, shard: u32, verdict: u32, end: u32) -> io::Result<Vec<Counter>> {
     let values = bpf::array_range(map, index(shard, verdict, 0), end)?;
-    Ok(values.chunks_exact(size_of::<Counter>()).map(bytemuck::pod_read_unaligned).collect())
+    Ok(records(&values).collect())
 }
 
 pub fn zero(map: BorrowedFd<'_>, slots: &[u32]) -> io::Result<()> {

@@ -7,6 +7,7 @@ use sluice_abi::{Bit, Entry, Feature, Limit, Record, RecordV4, RecordV6};
 use sluice_plan::NodePlan;
 
 use crate::error::LoadError;
+use crate::records::records;
 
 /// The number of elements in the plan's tables.
 pub struct Counts {
@@ -32,7 +33,7 @@ impl Counts {
 }
 
 pub fn entries(plan: &NodePlan) -> impl Iterator<Item = Entry> {
-    plan.filters.tables.entries.chunks_exact(size_of::<Entry>()).map(bytemuck::pod_read_unaligned)
+    records(&plan.filters.tables.entries)
 }
 
 pub fn element<T: Pod>(bytes: &[u8], index: usize) -> Option<T> {
@@ -55,7 +56,7 @@ pub fn with_slots(records: &[u8], size: usize, slots: &[u32]) -> Vec<u8> {
 /// Like [`with_slots`], for the entries themselves.
 pub fn entries_with_slots(entries: &[u8], slots: &[u32]) -> Vec<u8> {
     let mut entries = entries.to_vec();
-    for (number, bytes) in entries.chunks_exact_mut(size_of::<Entry>()).enumerate() {
+    for (number, bytes) in entries.as_chunks_mut::<{ size_of::<Entry>() }>().0.iter_mut().enumerate() {
         let slot = slots.get(number).copied().unwrap_or(0);
         let entry = Entry { slot: slot as u16, ..bytemuck::pod_read_unaligned(bytes) };
         bytes.copy_from_slice(bytemuck::bytes_of(&entry));
@@ -69,5 +70,5 @@ pub fn array<T: Pod>(table: &'static str, bytes: &[u8]) -> Result<Vec<T>, LoadEr
         let problem = format!("{} bytes, not a multiple of {}", bytes.len(), size_of::<T>());
         return Err(LoadError::Plan { table, problem });
     }
-    Ok(bytes.chunks_exact(size_of::<T>()).map(bytemuck::pod_read_unaligned).collect())
+    Ok(records(bytes).collect())
 }

@@ -9,6 +9,8 @@ use bytemuck::{Pod, Zeroable, bytes_of, bytes_of_mut, cast_slice, cast_slice_mut
 use super::driver::{Driver, Feature, Table};
 use super::filter::Filter;
 
+use crate::records::records;
+
 // The names and numbers of <linux/ethtool.h>.
 pub(super) const ETHTOOL_GDRVINFO: u32 = 0x03;
 pub(super) const ETHTOOL_GSTRINGS: u32 = 0x1b;
@@ -151,8 +153,8 @@ impl Nic {
         // SAFETY: the buffer holds the command and the `count` locations that the command allows the kernel to write.
         unsafe { self.call(&mut buffer) }?;
         let listed: Command = pod_read_unaligned(&buffer[..size_of::<Command>()]);
-        let locations = buffer[LOCATIONS_OFFSET..].chunks_exact(4).take(listed.count.min(count) as usize);
-        Ok((listed, locations.map(pod_read_unaligned::<u32>).collect()))
+        let locations = records::<u32>(&buffer[LOCATIONS_OFFSET..]).take(listed.count.min(count) as usize);
+        Ok((listed, locations.collect()))
     }
 
     /// # Safety

@@ -77,7 +77,7 @@ mod tests {
 
     #[test]
     fn version_1_snapshot_is_readable() {
-        let State { epoch, classes, node_class, rings, blobs, sets: _, .. } = state();
+        let State { epoch, classes, node_class, rings, blobs, .. } = state();
         let first = Version1 {
             epoch,
             classes: classes

@@ -2,7 +2,6 @@
 //!
 //! The plan needs no second form of its rules, so this works with the plans of every operator release.
 
-use bytemuck::Pod;
 use sluice_abi::dimension::{self, payload_group};
 use sluice_abi::shape::{Field, Shape, Transport, protocol_has_ports};
 use sluice_abi::{
@@ -15,6 +14,7 @@ use sluice_plan::{FilterTables, ProgramKind};
 use super::from_entry;
 use super::rule::{Action, Established, Rule, Test, ranges};
 use crate::load::elements::element;
+use crate::records::records;
 
 /// Entries that are examined before giving up, which bounds the time that a load takes.
 const MAX_EXAMINED: usize = 96;
@@ -106,16 +106,17 @@ impl Reader<'_> {
             self.intervals(dimension::ETHER_TYPE).take_while(|(start, _)| *start <= ether_type).last();
         let accepts_ether_type = ether_type_interval.is_some_and(|(_, is_accepted)| is_accepted);
 
-        let accepts_options;
-        let accepts_extensions;
-        if self.shape.is_v6 {
-            let extensions = if self.shape.has_fragment_header() { extension_headers::FRAGMENT } else { 0 };
-            accepts_options = self.ignores(dimension::IP_OPTIONS);
-            accepts_extensions = self.accepts_direct(dimension::DIRECT_EXTENSION_HEADERS + extensions);
+        let accepts_options = if self.shape.is_v6 {
+            self.ignores(dimension::IP_OPTIONS)
         } else {
-            accepts_options = self.accepts_direct(dimension::DIRECT_IP_OPTIONS + ip_options::NONE);
-            accepts_extensions = self.ignores(dimension::EXTENSION_HEADERS);
-        }
+            self.accepts_direct(dimension::DIRECT_IP_OPTIONS + ip_options::NONE)
+        };
+        let accepts_extensions = if self.shape.is_v6 {
+            let extensions = if self.shape.has_fragment_header() { extension_headers::FRAGMENT } else { 0 };
+            self.accepts_direct(dimension::DIRECT_EXTENSION_HEADERS + extensions)
+        } else {
+            self.ignores(dimension::EXTENSION_HEADERS)
+        };
 
         accepts(dimension::KIND, accepts_kind)
             && accepts(dimension::ETHER_TYPE, accepts_ether_type)
@@ -270,10 +271,10 @@ impl Reader<'_> {
         if [dimension::SOURCE_V6, dimension::DESTINATION_V6].contains(&dimension) {
             let start = |bound: &Bound128| u128::from(bound.high) << 64 | u128::from(bound.low);
             Box::new(
-                decoded(bytes).map(move |bound: Bound128| (start(&bound), self.row_has_entry(bound.row))),
+                records(bytes).map(move |bound: Bound128| (start(&bound), self.row_has_entry(bound.row))),
             )
         } else {
-            Box::new(decoded(bytes).map(|bound: Bound32| (bound.start.into(), self.row_has_entry(bound.row))))
+            Box::new(records(bytes).map(|bound: Bound32| (bound.start.into(), self.row_has_entry(bound.row))))
         }
     }
 
@@ -298,10 +299,6 @@ impl Reader<'_> {
         let word = element::<u64>(&self.tables.rows, row as usize * WORDS + self.entry / 64);
         word.is_some_and(|word| word >> (self.entry % 64) & 1 == 1)
     }
-}
-
-fn decoded<T: Pod>(bytes: &[u8]) -> impl Iterator<Item = T> {
-    bytes.chunks_exact(size_of::<T>()).map(bytemuck::pod_read_unaligned)
 }
 
 /// Returns the mask and value that describe exactly these bytes, if there are such.

@@ -103,7 +103,7 @@ impl Scene {
     }
 
     fn exchange(&self, (kind, family, is_pod, half_port): Exchange) -> Vec<Verdict> {
-        let inside = Inside { pod: Some(&self.pod).filter(|_| is_pod), family };
+        let inside = Inside { pod: is_pod.then_some(&self.pod), family };
         // Servers have even ports, and strangers odd ones.
         let server = end(ENDS[family].1, half_port * 2);
         match kind {
