@@ -53,6 +53,18 @@ def libraries(program: str) -> list[str]:
     return re.findall(r"(/\S+) \(0x", listed.stdout) if listed.returncode == 0 else []
 
 
+def library_paths(program: str) -> dict[str, str]:
+    """Maps paths in the image to the program's libraries. An image has no ld.so.cache, so they all go beside libc."""
+    sources = libraries(program)
+    libc = next((source for source in sources if os.path.basename(source).startswith("libc.so")), "")
+    paths = {}
+    for source in sources:
+        name = os.path.basename(source)
+        is_loader = name.startswith("ld-")
+        paths[source if is_loader else os.path.join(os.path.dirname(libc), name)] = source
+    return paths
+
+
 def machine(program: str) -> str:
     """Returns the architecture in the program's ELF header, as uname names it."""
     with open(program, "rb") as file:
@@ -74,7 +86,7 @@ def build(stage: dict, out: str, reference: str) -> None:
                 sys.exit(f"images.py: {source} is not built")
             files[target] = os.path.join(scratch, os.path.basename(target))
             subprocess.run(["strip", "-o", files[target], source], check=True)
-            files.update((library, library) for library in libraries(source))
+            files.update(library_paths(source))
         mkimage.write(out, reference, stage["config"], files, machine(files[program]))
     print(f"{out}  {reference}  {os.path.getsize(out) / 1e6:.1f} MB")
 
