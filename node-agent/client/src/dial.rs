@@ -182,7 +182,7 @@ pub(crate) async fn read(path: &Path) -> Result<String, ClientError> {
     read.map_err(|source| ClientError::File { path: path.to_owned(), source })
 }
 
-/// rustls offers P-384 first, which costs the operator many times as much CPU time as X25519 in each handshake.
+/// rustls offers P-384 first. The operator would ask for X25519 instead, which costs a round trip and a wasted key.
 fn prefer_x25519() {
     #[expect(deprecated, reason = "deny.toml says why the provider is ring")]
     let mut provider = rustls::crypto::ring::default_provider();

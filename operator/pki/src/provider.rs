@@ -1,8 +1,12 @@
 //! The cryptography behind TLS and the signatures of certificates.
 
+use rustls::NamedGroup;
 use rustls::crypto::CryptoProvider;
 
-#[expect(deprecated, reason = "deny.toml says why the provider is ring")]
 pub fn crypto_provider() -> CryptoProvider {
-    rustls::crypto::ring::default_provider()
+    #[expect(deprecated, reason = "deny.toml says why the provider is ring")]
+    let mut provider = rustls::crypto::ring::default_provider();
+    // A rustls server chooses P-384 whenever both sides support it, which doubles the CPU time of a handshake.
+    provider.kx_groups.retain(|group| group.name() != NamedGroup::secp384r1);
+    provider
 }

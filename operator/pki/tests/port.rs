@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::{ClientConfig, NamedGroup, RootCertStore};
 use sluice_pki::{CertificateAuthority, Credentials, KeyAndCertificate, Peer, accept, server_tls};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy, split};
 use tokio::net::{TcpListener, TcpStream};
@@ -95,6 +95,15 @@ async fn a_rejected_client_receives_the_alert_while_it_sends() {
     }
 }
 
+#[tokio::test]
+async fn the_key_exchange_is_x25519_even_if_the_client_offers_p384() {
+    let authority = Arc::new(CertificateAuthority::generate(SystemTime::now()).unwrap().0);
+    let own = Credentials::new(authority.clone(), &[NAME.to_owned()], LIFE, SystemTime::now).unwrap();
+    let stream = connect(&authority, echo(own).await).await;
+    let group = stream.get_ref().1.negotiated_key_exchange_group().unwrap();
+    assert_eq!(group.name(), NamedGroup::X25519);
+}
+
 async fn echo(own: Arc<Credentials>) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -121,7 +130,8 @@ async fn connect_as(
 ) -> TlsStream<TcpStream> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(authority.pem().as_bytes()).unwrap()).unwrap();
-    let provider = Arc::new(sluice_pki::crypto_provider());
+    #[expect(deprecated, reason = "the clients of tonic use this provider")]
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
     let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
     let config = config.with_root_certificates(roots);
     let mut config = match own {
