@@ -68,7 +68,8 @@ fn a_confined_agent_enforces_the_examples_with_exact_counters() {
     for (_, name) in EXAMPLES {
         wait_for_status(&fleet, name, |status| status.ready == "True");
     }
-    let (cpus, used) = (aya::util::nr_cpus().unwrap().get(), per_cpu_mib().saturating_sub(before));
+    let cpus = aya::util::nr_cpus().unwrap().get();
+    let used = per_cpu_mib().saturating_sub(before);
     println!("the agent added {used} MiB to {before} MiB of per-CPU memory on {cpus} possible CPUs");
     assert!(used < 64);
     // Linux 6.12 does not count qemu's hot-pluggable CPUs as possible CPUs, so only the 6.1 guest has 240.

@@ -3,6 +3,7 @@
 use bytemuck::Pod;
 
 use crate::error::{Error, Result};
+use crate::records::records;
 
 /// Decodes a table from bytes of any alignment.
 pub fn elements<T: Pod>(table: &'static str, bytes: &[u8]) -> Result<Vec<T>> {
@@ -10,7 +11,7 @@ pub fn elements<T: Pod>(table: &'static str, bytes: &[u8]) -> Result<Vec<T>> {
         let detail = format!("{} bytes, not a multiple of the element size {}", bytes.len(), size_of::<T>());
         return Err(Error::InvalidPlan { table, detail });
     }
-    Ok(bytes.chunks_exact(size_of::<T>()).map(bytemuck::pod_read_unaligned).collect())
+    Ok(records(bytes).collect())
 }
 
 pub fn ensure(is_valid: bool, table: &'static str, detail: impl FnOnce() -> String) -> Result<()> {
