@@ -1,4 +1,5 @@
 //! Rewrites ranges and exceptions as masks and prefixes, which are all that a NIC's match table holds.
+#![cfg_attr(test, expect(clippy::single_range_in_vec_init, reason = "a rule matches a list of ranges"))]
 
 use std::ops::RangeInclusive;
 

@@ -1,4 +1,5 @@
 //! Tests the shape of the generated filters. The `kernels` tests compare their verdicts with the interpreter's.
+#![expect(clippy::single_range_in_vec_init, reason = "a rule matches a list of ranges")]
 
 use std::net::IpAddr;
 

@@ -1,4 +1,5 @@
 //! Fixed sample filters, and random ones that use few values so that prefixes nest and ranges touch.
+#![expect(clippy::single_range_in_vec_init, reason = "a rule matches a list of ranges")]
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use proptest::collection::vec;

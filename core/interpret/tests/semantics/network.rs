@@ -1,3 +1,5 @@
+#![expect(clippy::single_range_in_vec_init, reason = "a rule matches a list of ranges")]
+
 use std::ops::RangeInclusive;
 
 use sluice_policy::{ExtensionHeader, IpOption, Match};

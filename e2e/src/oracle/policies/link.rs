@@ -1,4 +1,5 @@
 //! Test policies that match on link-layer fields.
+#![expect(clippy::single_range_in_vec_init, reason = "a rule matches a list of ranges")]
 
 use std::ops::RangeInclusive;
 

@@ -1,4 +1,5 @@
 //! Test policies for the match conditions of rules.
+#![expect(clippy::single_range_in_vec_init, reason = "a rule matches a list of ranges")]
 
 use sluice_policy::{
     Action, ExtensionHeader, Filter, FragmentKind, IcmpFamily, IpOption, LaterFragments, Layer, Malformed,

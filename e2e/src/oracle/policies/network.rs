@@ -1,4 +1,5 @@
 //! Test policies that match on IP header fields.
+#![expect(clippy::single_range_in_vec_init, reason = "a rule matches a list of ranges")]
 
 use sluice_policy::{Action, ExtensionHeader, Filter, FragmentKind, IpOption, Match};
 

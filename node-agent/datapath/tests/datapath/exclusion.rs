@@ -1,4 +1,5 @@
 //! A filter that cannot run on an interface does not block the other policies.
+#![expect(clippy::single_range_in_vec_init, reason = "a rule matches a list of ranges")]
 
 use sluice_datapath::{Applied, Datapath, LocalInterface, Problem, ProgramLimits, reason};
 use sluice_plan::{AttachMode, NodePlan};

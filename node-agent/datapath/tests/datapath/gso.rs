@@ -1,4 +1,5 @@
 //! Tests the tc hooks with TCP segments that the network stack merges into one packet (GSO, GRO).
+#![expect(clippy::single_range_in_vec_init, reason = "a rule matches a list of ranges")]
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};

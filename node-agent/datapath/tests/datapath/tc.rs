@@ -1,4 +1,5 @@
 //! Tests the tc ingress and egress hooks.
+#![expect(clippy::single_range_in_vec_init, reason = "a rule matches a list of ranges")]
 
 use std::io::ErrorKind;
 use std::net::UdpSocket;

@@ -1,4 +1,5 @@
 //! Derives the fast path's rules from a plan's inlined comparisons.
+#![expect(clippy::single_range_in_vec_init, reason = "a rule matches a list of ranges")]
 
 use sluice_abi::shape::{Field, Shape, protocol_has_ports};
 use sluice_abi::{Config, EntryAction, Straight, dimension, tests};

@@ -1,6 +1,7 @@
 //! Derives the fast path's rules from a plan's lookup tables: an entry accepts the values whose rows have its bit.
 //!
 //! The plan needs no second form of its rules, so this works with the plans of every operator release.
+#![expect(clippy::single_range_in_vec_init, reason = "a rule matches a list of ranges")]
 
 use sluice_abi::dimension::{self, payload_group};
 use sluice_abi::shape::{Field, Shape, Transport, protocol_has_ports};
