@@ -34,6 +34,7 @@ UNTESTED = (
     "CONTRIBUTING.md",
     "docs/design/**",
     "docs/development/**",
+    "docs/performance/**",
     "e2e/**/README.md",
     "e2e/scripts/check-figures.py",
     "e2e/scripts/soak.sh",
@@ -47,7 +48,6 @@ MANUAL = (
     "docs/guides/**",
     "docs/install/**",
     "docs/operations/**",
-    "docs/performance/**",
     "docs/reference/**",
 )
 # The integration tests of the crates other than e2e. Only `full` runs them.

@@ -140,6 +140,7 @@ fn an_edit_repeats_only_the_release_suites_that_read_the_file() {
     for (file, repeated) in [
         ("CHANGELOG.md", "docs"),
         ("docs/design/balancer.md", "docs"),
+        ("docs/performance/scaling.md", "docs"),
         ("charts/sluice/README.md", "b c docs"),
         ("docs/guides/writing-filters.md", "b c docs test-cni"),
         ("e2e/tests/kernels/bond.rs", "docs test-kernels test-kernels6.1 test-kernels6.12"),
