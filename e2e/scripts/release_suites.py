@@ -82,10 +82,9 @@ UPGRADE_PAGES = ("docs/operations/high-availability.md", "docs/operations/securi
 # Nothing runs beside a cluster. Its pods have their own cgroups, so a low priority would not keep another suite from slowing them.
 ROUNDS = (
     (Suite("manual", "check-release docs", all_except()),),
-    (Suite("chaos", "test-chaos SEEDS={seed} SHRINK=0", CHAOS),),
-    (Suite("upgrade", "test-upgrade", CHAOS, UPGRADE_PAGES),),
     (Suite("apps", "test-apps", APPS), Suite("simulation", "test-simulation", SIMULATION, has_low_priority=True)),
     (Suite("cni", "test-cni", CNI, ("docs/guides/writing-filters.md",)),),
+    (Suite("upgrade", "test-upgrade", CHAOS, UPGRADE_PAGES),),
     # `dist` tests the Dockerfile.
     (Suite("full", "test-full TEST_DOCKERFILE=", FULL),),
     (
@@ -94,6 +93,8 @@ ROUNDS = (
     ),
     # Three emulated agents need both CPUs to answer the check in time, so this suite boots one kernel after the other.
     (Suite("traffic-check", "test-kernels TESTS=traffic_check", KERNELS),),
+    # Only the last two suites need the release build, so a failure of another suite shows before that build starts.
+    (Suite("chaos", "test-chaos SEEDS={seed} SHRINK=0", CHAOS),),
     # `cargo install` removes a program that the other suites run, so this one comes last.
     (Suite("dist", "test-dist", DIST),),
 )

@@ -116,10 +116,10 @@ fn a_release_run_resumes_and_repeats_nothing_that_has_passed() {
     let background = project.test_release("true", "kernel-6.1 kernel-6.12 traffic-check simulation");
     assert_eq!(background, (true, "test-kernels test-kernels6.1 test-kernels6.12 test-simulation".into()));
     let preparation = format!("{interrupt}; touch ../test-apps-fails");
-    let until_interrupted = "a b c docs test-apps test-chaos test-cni";
+    let until_interrupted = "a b c docs test-apps test-cni";
     assert_eq!(project.test_release(&preparation, ""), (false, until_interrupted.into()));
     let narrowed = "rm ../test-apps-fails; echo false >../last; export TESTS=b_other";
-    assert_eq!(project.test_release(narrowed, ""), (false, "c test-apps test-dist".into()));
+    assert_eq!(project.test_release(narrowed, ""), (false, "c test-apps test-chaos test-dist".into()));
     assert_eq!(project.test_release("echo true >../last", ""), (true, "c".into()));
     assert_eq!(project.test_release("true", ""), (true, "".into()));
 
