@@ -76,8 +76,6 @@ impl Stage {
         for (network, next_hop) in [("100.96.0.0/11", "10.81.0.2"), ("2001:db8:c::/47", "fd81::2")] {
             clients.ip(&["route", "add", "local", network, "dev", "lo"])?;
             hub.ip(&["route", "add", network, "via", next_hop])?;
-            // The first handshakes would otherwise wait another round trip for ARP or NDP, and the node could take them for forged.
-            hub.run("ping", &["-c", "1", "-W", "5", next_hop])?;
         }
         clients.sysctl("net.ipv6.ip_nonlocal_bind", "1")?;
         NETWORKS.iter().try_for_each(|network| hub.ip(&["route", "add", "blackhole", network]).map(drop))?;
