@@ -180,14 +180,19 @@ impl Assessor {
         Some(trouble)
     }
 
-    /// Whether the backend's Service proxy may be outdated, and that of a usable backend is current or catches up sooner.
+    /// Whether the backend's Service proxy may be outdated, and a usable backend is current or has returned earlier.
+    ///
+    /// New connections thus never leave a backend for one that has had less time to catch up.
     fn has_fresher_peer(&self, planned: &Planned, backend: &Observed, round: &Round) -> bool {
         let part = planned.part;
-        let outdated_until = self.outages.outdated_until(&backend.check, round.now);
-        let is_fresher = |&other: &IpAddr| {
-            !round.avoids(&part.policy.uid, other)
-                && self.outages.outdated_until(&check_id(part, other), round.now) < outdated_until
+        let Some(returned_at) = self.outages.catching_up_since(&backend.check, round.now) else {
+            return false;
         };
-        outdated_until.is_some() && part.settings.is_service && planned.with_slots.iter().any(is_fresher)
+        let is_fresher = |&other: &IpAddr| {
+            let catching_up_since = self.outages.catching_up_since(&check_id(part, other), round.now);
+            !round.avoids(&part.policy.uid, other)
+                && catching_up_since.is_none_or(|since| since < returned_at)
+        };
+        part.settings.is_service && planned.with_slots.iter().any(is_fresher)
     }
 }

@@ -18,6 +18,8 @@ pub struct Outages(BTreeMap<CheckId, Outage>);
 struct Outage {
     /// `None` once the outage has ended.
     cut_off_since: Option<Instant>,
+    /// The last time at which the node was cut off.
+    returned_at: Instant,
     caught_up_at: Instant,
 }
 
@@ -25,23 +27,25 @@ impl Outages {
     /// Starts, extends or ends the outage of the node behind this ping, and updates the time at which it will have caught up.
     pub fn note(&mut self, ping: &CheckId, is_cut_off: bool, now: Instant) {
         if is_cut_off {
-            let outage =
-                self.0.entry(ping.clone()).or_insert(Outage { cut_off_since: None, caught_up_at: now });
+            let new_outage = Outage { cut_off_since: None, returned_at: now, caught_up_at: now };
+            let outage = self.0.entry(ping.clone()).or_insert(new_outage);
             outage.cut_off_since.get_or_insert(now);
         }
         let Some(outage) = self.0.get_mut(ping) else { return };
         let Some(cut_off_since) = outage.cut_off_since else { return };
         let outage_length = now - cut_off_since;
         let watch_backoff = outage_length.min(MAX_WAIT);
+        outage.returned_at = now;
         outage.caught_up_at = outage.caught_up_at.max(now + watch_backoff);
         if !is_cut_off {
             outage.cut_off_since = None;
         }
     }
 
-    /// Returns the time at which the node's Service proxy will have caught up, or `None` if it already has.
-    pub fn outdated_until(&self, ping: &CheckId, now: Instant) -> Option<Instant> {
-        self.0.get(ping).map(|outage| outage.caught_up_at).filter(|until| now < *until)
+    /// Returns the time since which the node's Service proxy has been able to catch up, or `None` if it has caught up.
+    pub fn catching_up_since(&self, ping: &CheckId, now: Instant) -> Option<Instant> {
+        let outage = self.0.get(ping)?;
+        (now < outage.caught_up_at).then_some(outage.returned_at)
     }
 
     pub fn retain(&mut self, is_needed: impl Fn(&CheckId) -> bool) {

@@ -156,9 +156,20 @@ fn a_backend_that_was_cut_off_is_avoided_for_the_length_of_its_outage() {
 
 #[test]
 fn a_backend_that_was_cut_off_serves_early_only_while_no_other_can() {
-    let steps = [(0, "++"), (1, "-+"), (21, "++"), (22, "+-"), (23, "+-"), (24, "++"), (30, "++")];
-    assert_eq!(avoidance(Node::new(0), &steps), ".AAA..A");
-    assert_eq!(avoidance(Node::new(30_000), &steps), ".AAA..A", "the policy Local");
+    let steps =
+        [(0, "++"), (1, "-+"), (21, "++"), (22, "+-"), (23, "+-"), (24, "++"), (30, "++"), (31, "++")];
+    assert_eq!(avoidance(Node::new(0), &steps), ".AAA...A");
+    assert_eq!(avoidance(Node::new(30_000), &steps), ".AAA...A", "the policy Local");
+}
+
+#[test]
+fn new_connections_do_not_leave_a_backend_for_one_that_has_just_returned() {
+    // The first backend may be outdated until second 70, and the other until second 60.
+    let outages = [(0, "++"), (1, "-+"), (40, "++"), (50, "+-"), (51, "+-")];
+    let afterwards = [(55, "++"), (56, "++"), (57, "++"), (59, "++"), (60, "++"), (61, "++"), (62, "++")];
+    let steps = [&outages[..], &afterwards].concat();
+    assert_eq!(avoidance(Node::new(0), &steps), ".AAA......AA");
+    assert_eq!(avoidance(Node::new(30_000), &steps), ".AAA......AA", "the policy Local");
 }
 
 #[test]
