@@ -49,6 +49,11 @@ pub(super) trait Defence {
         None
     }
 
+    /// Returns the excess that ordinary bursts may reach, in seconds at the rule's threshold.
+    fn burst_seconds(&self, _wide: &Rule, _knowledge: &Knowledge) -> f64 {
+        TUNING.excess_seconds
+    }
+
     /// Restricts the traffic of an excess to the port that its samples have, and removes the other samples if it must.
     fn narrow(&self, wide: Traffic, _samples: &mut Vec<NodeSample>) -> Traffic {
         wide

@@ -10,7 +10,6 @@ use super::proposal::Proposal;
 use super::rule::Rule;
 use super::waiting::Wait;
 use crate::detect::Rate;
-use crate::tuning::TUNING;
 
 /// The excess must also amount to this many samples.
 const MIN_SAMPLES: f64 = 12.0;
@@ -133,8 +132,8 @@ impl Excess {
         self.seconds -= load;
     }
 
-    /// Subtracts the traffic that the threshold allows in an interval. Returns true if there is a flood.
-    pub fn end_interval(&mut self, allowed_seconds: f64, interval_ms: i64) -> bool {
+    /// Subtracts the traffic that the threshold allows in an interval.
+    pub fn end_interval(&mut self, allowed_seconds: f64, interval_ms: i64) {
         if self.first_interval_ms == 0 {
             self.first_interval_ms = interval_ms;
         }
@@ -144,7 +143,11 @@ impl Excess {
         {
             self.exceeded_at = Some(last.arrived);
         }
-        self.seconds > TUNING.excess_seconds.max(MIN_SAMPLES * self.last_load)
+    }
+
+    /// Whether there is a flood. Ordinary traffic may reach an excess of `burst_seconds`.
+    pub fn has_tripped(&self, burst_seconds: f64) -> bool {
+        self.seconds > burst_seconds.max(MIN_SAMPLES * self.last_load)
     }
 
     /// Returns the rule with the samples that it matches.

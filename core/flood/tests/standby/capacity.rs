@@ -1,5 +1,6 @@
 //! Tests the limits on new flows, and the doubts about services that have none.
 
+use sluice_flood::mine::Reaction;
 use sluice_flood::standby::{Traffic, Treatment};
 use sluice_plan::{Capacity, FlowLimit, Standby};
 
@@ -17,6 +18,14 @@ fn with_capacity(per_second: u32, per_source: Option<u32>) -> World {
         smaller_shares: Vec::new(),
     };
     World::with(&Standby { capacities: vec![capacity], ..settings() })
+}
+
+/// Returns a node whose port 443 has this capacity for new connections.
+fn with_tcp_capacity(per_second: u32) -> World {
+    let mut settings = with_capacity(per_second, None).guard.settings().clone();
+    settings.capacities[0].protocol = 6;
+    settings.capacities[0].ports = 443..=443;
+    World::with(&settings)
 }
 
 #[test]
@@ -96,9 +105,7 @@ fn a_lasting_doubt_does_not_soon_become_usual() {
 
 #[test]
 fn forged_syns_above_a_capacity_get_the_challenge_below_the_threshold() {
-    let mut settings = with_capacity(200, None).guard.settings().clone();
-    (settings.capacities[0].protocol, settings.capacities[0].ports) = (6, 443..=443);
-    let mut world = World::with(&settings);
+    let mut world = with_tcp_capacity(200);
     let forged = Stream { per_second: THRESHOLD / 10, ..SYNS };
     world.run(&[forged, Stream { to: POD, ..forged }], 2_000);
     assert!(world.guard.rules().all(|armed| armed.rule.target == std::net::IpAddr::from(NODE).into()));
@@ -106,16 +113,44 @@ fn forged_syns_above_a_capacity_get_the_challenge_below_the_threshold() {
 }
 
 #[test]
+fn bursts_of_distant_clients_within_a_capacity_get_no_challenge() {
+    for round_trip_ms in [160, 300, 700] {
+        let mut world = with_tcp_capacity(1_050);
+        let burst = Stream { per_second: 10_000, reaction: (Reaction::Accepted, round_trip_ms), ..SYNS };
+        for _ in 0..10 {
+            world.run(&[burst], 100);
+            for _ in 0..18 {
+                world.run(&[], INTERVAL);
+                assert!(!world.armed().contains(&Traffic::Syns { port: Some(443) }), "{round_trip_ms} ms");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_capacity_never_delays_the_challenge_of_a_flood_above_the_threshold() {
+    let time_to_challenge = |mut world: World| {
+        while !world.armed().contains(&Traffic::Syns { port: Some(443) }) {
+            assert!(world.now < 2_000);
+            world.run(&[SYNS], INTERVAL);
+        }
+        world.now
+    };
+    let without_capacity = time_to_challenge(World::new());
+    for capacity in [60, THRESHOLD / 10, THRESHOLD - 1] {
+        assert!(time_to_challenge(with_tcp_capacity(capacity)) <= without_capacity, "{capacity}");
+    }
+}
+
+#[test]
 fn syns_from_reused_ports_arm_a_limit_and_established_connections_do_not() {
-    let mut settings = with_capacity(200, None).guard.settings().clone();
-    (settings.capacities[0].protocol, settings.capacities[0].ports) = (6, 443..=443);
     let known = Stream { per_second: 1_000, treatment: Treatment::Wanted, ..SYNS };
     for (stream, expected) in [
         (known, vec![Traffic::NewFlows { protocol: 6, port: 443 }]),
         (Stream { per_second: 150, ..known }, vec![]),
         (Stream { header: ACKS.header, ..known }, vec![]),
     ] {
-        let mut world = World::with(&settings);
+        let mut world = with_tcp_capacity(200);
         world.run(&[stream], 2_000);
         assert_eq!(world.armed(), expected);
     }

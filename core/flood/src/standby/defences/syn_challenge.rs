@@ -31,6 +31,8 @@ const COOKIES_PER_SECOND: f64 = 70_000.0;
 /// Each real connection sends a load balancer at least two segments of at most this length.
 const SMALL_SEGMENT_BYTES: u32 = 200;
 const HANDSHAKES_PER_SMALL_SEGMENT: f64 = 0.5;
+/// A limit passes a burst of this many seconds of its capacity.
+const CAPACITY_BURST_SECONDS: f64 = 1.0;
 
 #[derive(Default)]
 pub struct SynChallenge {
@@ -91,6 +93,13 @@ impl Defence for SynChallenge {
         };
         let chance_of_failure = record_outcome(sample, excess, now);
         load * chance_of_failure
+    }
+
+    /// A capacity lowers the threshold, but allows longer bursts. Those of distant clients look like failed handshakes at first.
+    fn burst_seconds(&self, wide: &Rule, knowledge: &Knowledge) -> f64 {
+        let usual_burst = TUNING.excess_seconds * knowledge.threshold(wide.target).packets_per_second;
+        let threshold = knowledge.threshold_of(wide).packets_per_second;
+        (usual_burst / threshold).min(CAPACITY_BURST_SECONDS)
     }
 
     fn narrow(&self, _: Traffic, samples: &mut Vec<NodeSample>) -> Traffic {

@@ -42,8 +42,10 @@ impl Guard {
         for (wide, excess) in excesses.with_wait(wait) {
             let share = self.threshold_share(&wide, &fragments);
             let allowed_seconds = share * covered_ms as f64 / 1e3;
-            let has_tripped = excess.end_interval(allowed_seconds, covered_ms.max(elapsed_ms));
-            if !has_tripped || now < excess.not_before {
+            excess.end_interval(allowed_seconds, covered_ms.max(elapsed_ms));
+            let Some(defence) = self.defences.against(wide.traffic) else { continue };
+            let burst_seconds = defence.burst_seconds(&wide, &self.knowledge);
+            if !excess.has_tripped(burst_seconds) || now < excess.not_before {
                 continue;
             }
             // The samples that wait for an application may be older than a mitigation that drops their flood.
