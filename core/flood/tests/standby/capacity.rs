@@ -114,21 +114,22 @@ fn forged_syns_above_a_capacity_get_the_challenge_below_the_threshold() {
 
 #[test]
 fn bursts_of_distant_clients_within_a_capacity_get_no_challenge() {
-    for round_trip_ms in [160, 300, 700] {
-        let mut world = with_tcp_capacity(1_050);
-        let burst = Stream { per_second: 10_000, reaction: (Reaction::Accepted, round_trip_ms), ..SYNS };
+    for (per_burst, round_trip_ms) in [(1_000, 160), (1_000, 700), (THRESHOLD / 4, 160)] {
+        let mut world = with_tcp_capacity(per_burst + per_burst / 20);
+        let burst =
+            Stream { per_second: 10 * per_burst, reaction: (Reaction::Accepted, round_trip_ms), ..SYNS };
         for _ in 0..10 {
             world.run(&[burst], 100);
             for _ in 0..18 {
                 world.run(&[], INTERVAL);
-                assert!(!world.armed().contains(&Traffic::Syns { port: Some(443) }), "{round_trip_ms} ms");
+                assert!(!world.armed().contains(&Traffic::Syns { port: Some(443) }), "{per_burst}");
             }
         }
     }
 }
 
 #[test]
-fn a_capacity_never_delays_the_challenge_of_a_flood_above_the_threshold() {
+fn a_capacity_delays_the_challenge_only_until_a_flood_has_exceeded_its_burst() {
     let time_to_challenge = |mut world: World| {
         while !world.armed().contains(&Traffic::Syns { port: Some(443) }) {
             assert!(world.now < 2_000);
@@ -138,7 +139,8 @@ fn a_capacity_never_delays_the_challenge_of_a_flood_above_the_threshold() {
     };
     let without_capacity = time_to_challenge(World::new());
     for capacity in [60, THRESHOLD / 10, THRESHOLD - 1] {
-        assert!(time_to_challenge(with_tcp_capacity(capacity)) <= without_capacity, "{capacity}");
+        let burst_ms = i64::from(1_000 * capacity / (SYNS.per_second - capacity));
+        assert!(time_to_challenge(with_tcp_capacity(capacity)) <= without_capacity + burst_ms, "{capacity}");
     }
 }
 

@@ -97,9 +97,7 @@ impl Defence for SynChallenge {
 
     /// A capacity lowers the threshold, but allows longer bursts. Those of distant clients look like failed handshakes at first.
     fn burst_seconds(&self, wide: &Rule, knowledge: &Knowledge) -> f64 {
-        let usual_burst = TUNING.excess_seconds * knowledge.threshold(wide.target).packets_per_second;
-        let threshold = knowledge.threshold_of(wide).packets_per_second;
-        (usual_burst / threshold).min(CAPACITY_BURST_SECONDS)
+        if has_low_capacity(wide, knowledge) { CAPACITY_BURST_SECONDS } else { TUNING.excess_seconds }
     }
 
     fn narrow(&self, _: Traffic, samples: &mut Vec<NodeSample>) -> Traffic {
@@ -173,12 +171,16 @@ fn rule_for_service(packet: &Packet) -> Rule {
 /// A service with a low capacity has an excess of its own, so that it does not get other services challenged.
 fn wide_rule(packet: &Packet, knowledge: &Knowledge) -> Option<Rule> {
     let service = rule_for_service(packet);
-    let has_usual_threshold = knowledge.threshold_of(&service) == knowledge.threshold(service.target);
-    if has_usual_threshold {
-        knowledge.rule_for_network(packet, Traffic::Syns { port: None })
-    } else {
+    if has_low_capacity(&service, knowledge) {
         Some(service)
+    } else {
+        knowledge.rule_for_network(packet, Traffic::Syns { port: None })
     }
+}
+
+/// Whether a capacity below the threshold applies to the rule's port.
+fn has_low_capacity(rule: &Rule, knowledge: &Knowledge) -> bool {
+    knowledge.threshold_of(rule) != knowledge.threshold(rule.target)
 }
 
 /// Notes the outcome of a SYN's handshake if the node has seen it. Returns the chance that the SYN counts as failed.
