@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use sluice_abi::packet_class;
+use sluice_abi::{limiter, packet_class};
 
 use super::out_of_state_tcp::sees_answers;
 use crate::mine::{MAX_SPARED, Packet, Reaction, has_recurring_senders};
@@ -32,7 +32,7 @@ const COOKIES_PER_SECOND: f64 = 70_000.0;
 const SMALL_SEGMENT_BYTES: u32 = 200;
 const HANDSHAKES_PER_SMALL_SEGMENT: f64 = 0.5;
 /// A limit passes a burst of this many seconds of its capacity.
-const CAPACITY_BURST_SECONDS: f64 = 1.0;
+const CAPACITY_BURST_SECONDS: f64 = limiter::BURST_NS as f64 / 1e9;
 
 #[derive(Default)]
 pub struct SynChallenge {
