@@ -10,7 +10,7 @@ spec:
   sources:
   - repoURL: registry.example.com/sluice
     chart: sluice
-    targetRevision: 0.8.0
+    targetRevision: 0.9.0
     helm:
       valueFiles: [$network/sluice/values.yaml]
   - {repoURL: https://git.example.com/network.git, targetRevision: main, ref: network}

@@ -4,7 +4,7 @@ metadata: {name: sluice, namespace: sluice-system}
 spec:
   interval: 1h
   url: oci://registry.example.com/sluice/sluice
-  ref: {tag: 0.8.0}
+  ref: {tag: 0.9.0}
 ---
 apiVersion: helm.toolkit.fluxcd.io/v2
 kind: HelmRelease
