@@ -114,14 +114,6 @@ impl Kind {
             | Kind::XdpNode => false,
         }
     }
-
-    /// Whether release 0.2.0 has this kind. An upgraded installation may lack the CRDs of the others.
-    pub const fn is_in_first_release(self) -> bool {
-        match self {
-            Kind::XdpFilter | Kind::XdpLoadBalancer | Kind::XdpAddressSet | Kind::XdpNode => true,
-            Kind::XdpProtection | Kind::XdpBgpPeer | Kind::XdpAddressPool | Kind::XdpMitigation => false,
-        }
-    }
 }
 
 impl Ord for Kind {

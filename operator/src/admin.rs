@@ -100,13 +100,10 @@ impl AdminService {
         Ok((fleet_status, principal, visibility))
     }
 
-    /// Requires permission to delete every policy, because a command may affect any of them. Roles that were written for release
-    /// 0.2.0 suffice until an object of a newer kind exists.
+    /// Requires permission to delete every policy, because a command may affect any of them.
     async fn authorize_write<T>(&self, request: &Request<T>) -> Result<(), Status> {
         let principal = self.authenticate(request).await?;
-        let fleet_status = self.fleet_status.borrow().clone();
-        let exists = |kind: Kind| fleet_status.objects.keys().any(|key| key.kind == kind);
-        for kind in Kind::declared().filter(|kind| kind.is_in_first_release() || exists(*kind)) {
+        for kind in Kind::declared() {
             principal.require("delete", kind).await?;
         }
         Ok(())

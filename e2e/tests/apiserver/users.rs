@@ -59,8 +59,7 @@ pub fn users_see_only_drops_of_policies_they_may_list(
     assert_refused(
         &refused("eve"),
         Code::PermissionDenied,
-        "system:serviceaccount:sluice-system:eve may list neither xdpfilters.sluice.dev nor xdpaddresssets.sluice.dev \
-         nor, in any namespace that has some, xdploadbalancers.sluice.dev",
+        "system:serviceaccount:sluice-system:eve may list no kind of policy, such as xdpfilters.sluice.dev",
     );
     let stranger = Watcher::with_token(operator, "no token at all").map(drop).expect_err("an invalid token");
     assert_refused(&stranger, Code::Unauthenticated, "the API server rejected this token");

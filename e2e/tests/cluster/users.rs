@@ -161,7 +161,7 @@ impl User {
 
     pub fn is_refused_drops(&self) {
         let refused = self.sluice(&["drops"]).unwrap_err().to_string();
-        let words = "system:serviceaccount:default:stranger may list neither xdpfilters.sluice.dev nor";
+        let words = "system:serviceaccount:default:stranger may list no kind of policy";
         assert!(refused.contains(words), "{refused}");
     }
 }

@@ -27,8 +27,6 @@ pub struct Desired {
     pub objects: BTreeMap<ObjectKey, Arc<Object>>,
     /// Objects that exist but have not been readable since this process started.
     pub unread: BTreeSet<ObjectKey>,
-    /// Kinds that the source has no permission to list. Their known objects are retained.
-    pub unread_kinds: BTreeSet<Kind>,
     /// Part of the source has not been readable since this process started, so any object may exist there.
     pub partial: bool,
     /// The objects that are known to be deleted although the snapshot is partial.
@@ -78,7 +76,6 @@ impl Desired {
         (self.partial && !self.removed.contains(key))
             || self.objects.contains_key(key)
             || self.unread.contains(key)
-            || self.unread_kinds.contains(&key.kind)
     }
 
     /// Returns a copy without objects and addresses, for a source that may be stale. The copy is marked as partial, so the index

@@ -82,16 +82,8 @@ async fn namespaces(
 }
 
 fn denied(principal: &Principal) -> Status {
-    let resources = |namespaced: bool| {
-        let kinds =
-            Kind::declared().filter(|kind| kind.is_in_first_release() && kind.is_namespaced() == namespaced);
-        kinds.map(|kind| format!("{}.{GROUP}", kind.plural())).collect::<Vec<_>>().join(" nor ")
-    };
-    Status::permission_denied(format!(
-        "{principal} may list neither {} nor, in any namespace that has some, {}",
-        resources(false),
-        resources(true)
-    ))
+    let example = Kind::XdpFilter.plural();
+    Status::permission_denied(format!("{principal} may list no kind of policy, such as {example}.{GROUP}"))
 }
 
 #[cfg(test)]

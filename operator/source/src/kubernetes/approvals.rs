@@ -7,14 +7,14 @@ use sluice_crds::{APPROVAL_ANNOTATION, Kind, XdpMitigation};
 use sluice_index::{Desired, Problem};
 use tokio::sync::mpsc;
 
-use super::reflector::{never, reflect_if_defined};
+use super::reflector::reflect;
+use super::short_watches;
 
 pub struct Approvals(Store<DeserializeGuard<XdpMitigation>>);
 
 impl Approvals {
     pub fn watch(client: Client, changed: mpsc::Sender<()>) -> Approvals {
-        let (store, _, _) = reflect_if_defined(Api::all(client), changed, never());
-        Approvals(store)
+        Approvals(reflect(Api::all(client), short_watches(), changed))
     }
 
     pub fn read(&self, desired: &mut Desired) {

@@ -10,7 +10,8 @@ use sluice_admit::admit_address_pool;
 use sluice_index::Desired;
 use tokio::sync::{mpsc, watch};
 
-use super::reflector::{ListProgress, reflect_if_defined};
+use super::reflector::{ListProgress, reflect_with_relist};
+use super::short_watches;
 
 pub struct NamespaceWatch {
     store: Store<Namespace>,
@@ -19,7 +20,7 @@ pub struct NamespaceWatch {
 
 impl NamespaceWatch {
     pub fn start(client: Client, changed: mpsc::Sender<()>, relist: watch::Receiver<u64>) -> NamespaceWatch {
-        let (store, listed, _) = reflect_if_defined(Api::all(client), changed, relist);
+        let (store, listed) = reflect_with_relist(Api::all(client), short_watches(), changed, relist);
         NamespaceWatch { store, listed }
     }
 

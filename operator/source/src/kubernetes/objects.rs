@@ -16,7 +16,7 @@ use sluice_index::{Desired, Object, ObjectKey, Problem};
 use tokio::sync::{mpsc, watch};
 
 use super::client::short_watches;
-use super::reflector::{Access, ListProgress, reflect_if_defined, reflect_with_relist};
+use super::reflector::{ListProgress, reflect_with_relist};
 
 /// Converted objects with their resource versions, so that an unchanged object keeps its `Arc`.
 #[derive(Default)]
@@ -63,20 +63,14 @@ fn start<K>(
 where
     K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + Sync + 'static,
 {
-    let (store, listed, access) = if kind.is_in_first_release() {
-        let (store, listed) = reflect_with_relist(Api::all(client), short_watches(), changed, relist);
-        (store, listed, Arc::default())
-    } else {
-        reflect_if_defined(Api::all(client), changed, relist)
-    };
-    (Box::new(TypedStore { kind, wrap, store, access }), listed)
+    let (store, listed) = reflect_with_relist(Api::all(client), short_watches(), changed, relist);
+    (Box::new(TypedStore { kind, wrap, store }), listed)
 }
 
 struct TypedStore<K: Resource<DynamicType = ()> + 'static> {
     kind: Kind,
     wrap: fn(K) -> Object,
     store: Store<DeserializeGuard<K>>,
-    access: Arc<Access>,
 }
 
 impl<K: Resource<DynamicType = ()> + Clone + Send + Sync + 'static> ObjectStore for TypedStore<K> {
@@ -84,11 +78,8 @@ impl<K: Resource<DynamicType = ()> + Clone + Send + Sync + 'static> ObjectStore 
         self.store.wait_until_ready().boxed()
     }
 
-    /// An object that cannot be deserialized keeps its last readable version. So do the objects of a kind that RBAC hides.
+    /// An object that cannot be deserialized keeps its last readable version.
     fn read(&self, cache: &ObjectCache, next: &mut ObjectCache, desired: &mut Desired) {
-        if self.access.is_denied() {
-            desired.unread_kinds.insert(self.kind);
-        }
         for stored in self.store.state() {
             let meta = stored.meta();
             let namespace = meta.namespace.as_deref().unwrap_or_default();

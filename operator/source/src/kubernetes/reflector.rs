@@ -3,7 +3,7 @@
 use std::fmt::Debug;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::{Stream, StreamExt, TryStreamExt, stream};
@@ -15,8 +15,6 @@ use kube::{Resource, ResourceExt};
 use serde::de::DeserializeOwned;
 use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
-
-use super::short_watches;
 
 /// The delay before a retry doubles between these bounds. They are short, because an API server restarts in seconds and a single
 /// operator cannot overload it.
@@ -56,87 +54,7 @@ pub fn reflect_with_relist<K: Watchable + 'static>(
     changed: mpsc::Sender<()>,
     relist: watch::Receiver<u64>,
 ) -> (Store<K>, Arc<ListProgress>) {
-    reflect_from(move || watcher(api.clone(), config.clone()), changed, relist)
-}
-
-/// Like [`reflect_with_relist`], for a kind that the previous release lacks. Its CRD and RBAC rules may be upgraded after the operator.
-pub fn reflect_if_defined<K: Watchable + 'static>(
-    api: Api<K>,
-    changed: mpsc::Sender<()>,
-    relist: watch::Receiver<u64>,
-) -> (Store<K>, Arc<ListProgress>, Arc<Access>) {
-    let access = Arc::<Access>::default();
-    let shared = access.clone();
-    let watch = move || {
-        let access = shared.clone();
-        watcher(api.clone(), short_watches()).flat_map(move |event| empty_if_unavailable(event, &access))
-    };
-    let (store, listed) = reflect_from(watch, changed, relist);
-    (store, listed, access)
-}
-
-/// Records whether a kind has been listed since the operator started.
-#[derive(Default)]
-pub struct Access {
-    was_listed: AtomicBool,
-    was_forbidden: AtomicBool,
-}
-
-impl Access {
-    /// Whether the store is empty only because RBAC denies the list. The kind's objects may then still exist.
-    pub fn is_denied(&self) -> bool {
-        self.was_forbidden.load(Ordering::Acquire) && !self.was_listed.load(Ordering::Acquire)
-    }
-}
-
-/// Turns "not found" into the end of an empty list, followed by a pause before the watcher lists again. Does the same with
-/// "forbidden" until the first list succeeds, so that the other kinds keep working.
-fn empty_if_unavailable<K>(
-    event: Result<Event<K>, watcher::Error>,
-    access: &Arc<Access>,
-) -> impl Stream<Item = Result<Event<K>, watcher::Error>> + use<K> {
-    let is_listed = matches!(event, Ok(Event::InitDone));
-    let (event, pause) = match event {
-        Err(watcher::Error::InitialListFailed(kube::Error::Api(status))) if status.code == 404 => {
-            access.was_forbidden.store(false, Ordering::Release);
-            (Ok(Event::InitDone), Some(MAX_RETRY_DELAY))
-        }
-        Err(watcher::Error::InitialListFailed(kube::Error::Api(status)))
-            if status.code == 403 && !access.was_listed.load(Ordering::Acquire) =>
-        {
-            let was_forbidden = access.was_forbidden.swap(true, Ordering::AcqRel);
-            if !was_forbidden {
-                tracing::warn!(
-                    "{}: apply the RBAC rules of this release's chart to use this kind",
-                    status.message
-                );
-            }
-            (Ok(Event::InitDone), Some(MAX_RETRY_DELAY))
-        }
-        other => (other, None),
-    };
-
-    // The store takes the list only after this event, so the flag is set when the next one is requested.
-    let access = access.clone();
-    let after = stream::once(async move {
-        if is_listed {
-            access.was_listed.store(true, Ordering::Release);
-        }
-        if let Some(pause) = pause {
-            sleep(pause).await;
-        }
-    });
-    stream::iter([event]).chain(after.filter_map(|()| std::future::ready(None)))
-}
-
-fn reflect_from<
-    K: Watchable + 'static,
-    S: Stream<Item = Result<Event<K>, watcher::Error>> + Send + 'static,
->(
-    watch: impl Fn() -> S + Send + 'static,
-    changed: mpsc::Sender<()>,
-    relist: watch::Receiver<u64>,
-) -> (Store<K>, Arc<ListProgress>) {
+    let watch = move || watcher(api.clone(), config.clone());
     let (store, writer) = reflector::store();
     let listed = Arc::<ListProgress>::default();
     let errors = Arc::new(AtomicU64::new(0));
@@ -307,19 +225,6 @@ mod tests {
             ask.send_replace(request);
         }
         assert_eq!(begun.elapsed(), Duration::ZERO);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_forbidden_kind_counts_as_unread_only_until_its_first_list() {
-        let forbidden = || {
-            let status = kube::core::Status { code: 403, ..Default::default() };
-            Err(watcher::Error::InitialListFailed(kube::Error::Api(status.into())))
-        };
-        let access = Arc::<Access>::default();
-        let pass = async |event| empty_if_unavailable::<u8>(event, &access).collect::<Vec<_>>().await;
-        assert!(matches!(pass(forbidden()).await[..], [Ok(Event::InitDone)]) && access.is_denied());
-        assert!(matches!(pass(Ok(Event::InitDone)).await[..], [Ok(Event::InitDone)]) && !access.is_denied());
-        assert!(matches!(pass(forbidden()).await[..], [Err(_)]), "the store keeps its objects");
     }
 
     #[tokio::test(start_paused = true)]

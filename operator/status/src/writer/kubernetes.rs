@@ -17,8 +17,6 @@ use tokio::time::timeout;
 use super::ExistingStatus;
 use crate::events::Event;
 
-/// Part of the API server's error for a field that the CRD lacks.
-const UNDECLARED: &str = ": field not declared in schema";
 const FIELD_MANAGER: &str = "sluice-operator";
 /// The timeout of each call. The client has none for calls other than watches.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -58,15 +56,7 @@ impl KubernetesWriter {
             let api = self.api(&ObjectKey::new(kind, "", ""));
             let mut page = ListParams::default().limit(PAGE_SIZE);
             loop {
-                let list = match timeout(CALL_TIMEOUT, api.list(&page)).await? {
-                    // The CRDs and RBAC rules may be upgraded after the operator.
-                    Err(kube::Error::Api(status))
-                        if matches!(status.code, 403 | 404) && !kind.is_in_first_release() =>
-                    {
-                        break;
-                    }
-                    list => list?,
-                };
+                let list = timeout(CALL_TIMEOUT, api.list(&page)).await??;
                 for object in list.items {
                     let key =
                         ObjectKey::new(kind, &object.namespace().unwrap_or_default(), &object.name_any());
@@ -114,28 +104,14 @@ impl KubernetesWriter {
         recorder.clone()
     }
 
-    /// Writes a status, and returns false if the object no longer exists. Fields that the installed CRD lacks are omitted,
-    /// because CRDs may be upgraded after the operator. An empty `uid` matches any object with the name.
+    /// Writes a status, and returns false if the object no longer exists. An empty `uid` matches any object with the name.
     pub async fn write(&self, key: &ObjectKey, uid: &str, status: &Value) -> Result<bool, WriteError> {
         let mut metadata = json!({"name": key.name});
         if !uid.is_empty() {
             let Some(version) = self.version_of(key, uid).await? else { return Ok(false) };
             metadata["resourceVersion"] = version.into();
         }
-        let mut status = status.clone();
-        loop {
-            let applied = self.apply(key, &metadata, &status).await;
-            let Err(WriteError::Api(kube::Error::Api(error))) = &applied else { return applied };
-            let Some(unknown) = undeclared(&error.message) else { return applied };
-            // The installed CRD lacks this field, so remove it and try again.
-            let (parent, field) = unknown.rsplit_once('/').unwrap_or(("", unknown.as_str()));
-            let parent = status.pointer_mut(parent).and_then(Value::as_object_mut);
-            let removed = parent.and_then(|parent| parent.remove(field));
-            if removed.is_none() {
-                return applied;
-            }
-            tracing::debug!(object = %key, field = unknown, "omitting a status field that the installed CRD lacks");
-        }
+        self.apply(key, &metadata, status).await
     }
 
     /// Returns the object's `resourceVersion` if it still has this uid. This keeps a status from reaching a recreated object: the
@@ -201,34 +177,5 @@ fn object_exists(result: Result<(), kube::Error>) -> Result<bool, WriteError> {
     }
 }
 
-/// Returns the JSON pointer, relative to the status, of the undeclared field that an error message names.
-fn undeclared(message: &str) -> Option<String> {
-    let (before, _) = message.split_once(UNDECLARED)?;
-    let (_, path) = before.rsplit_once(".status.")?;
-    // Paths into lists use item keys, which a JSON pointer cannot express.
-    if path.contains('[') {
-        return None;
-    }
-    Some(format!("/{}", path.replace('.', "/")))
-}
-
 #[cfg(test)]
 mod event_tests;
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn undeclared_field_is_parsed_from_the_error() {
-        let said = |path: &str| {
-            format!(
-                "failed to create typed patch object (/plain; sluice.dev/v1alpha1, Kind=XdpFilter): {path}: field not declared in schema"
-            )
-        };
-        assert_eq!(undeclared(&said(".status.interfaces")).as_deref(), Some("/interfaces"));
-        assert_eq!(undeclared(&said(".status.nodes.new")).as_deref(), Some("/nodes/new"));
-        assert_eq!(undeclared(&said(r#".status.conditions[type="Ready"].new"#)), None);
-        assert_eq!(undeclared("the object has been modified"), None);
-    }
-}
