@@ -90,10 +90,6 @@ async fn decide(
     let response = answer(connect(connection).await?.decide_mitigation(request.clone()).await)?;
     let name = request.name;
     let phase = response.phase;
-    anyhow::ensure!(
-        response.limit == request.limit,
-        "the operator is too old for --limit, so it has approved {name} at the proposed rate: upgrade it, or state the service's capacity"
-    );
     match output {
         Output::Json | Output::Yaml => print_structured(&json!({"name": name, "phase": phase}), output),
         Output::Table | Output::Wide => Ok(print_line(format_args!("{name}: {phase}"))?),

@@ -8,7 +8,6 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 use sluice_crds::printable;
 use sluice_proto::v1::{RateBan, RateBansRequest, RateBansResponse};
-use tonic::Code;
 
 use crate::connect::{ADDRESSES_PER_REQUEST, Operator, answer};
 
@@ -83,11 +82,7 @@ async fn query_bans(
             lift: query == Query::Lift,
             history: query == Query::RunningAndEnded,
         };
-        let response = match operator.rate_bans(request).await {
-            // An older operator has no rules with `banFor`.
-            Err(status) if status.code() == Code::Unimplemented => break,
-            result => answer(result)?,
-        };
+        let response = answer(operator.rate_bans(request).await)?;
         merged.bans.extend(response.bans);
         merged.ended.extend(response.ended);
         merged.omitted += response.omitted;

@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::apps::v1::DaemonSet;
 use kube::ResourceExt;
-use sluice_proto::v1::{ListPoliciesResponse, ListRequest, NodeStatus, PolicyStatus};
+use sluice_proto::v1::{ListPoliciesResponse, ListRequest, NodeStatus};
 
 use super::facts::{Facts, PodCounts};
 use super::first_attach;
@@ -40,11 +40,6 @@ pub async fn check(connection: &Connection, facts: &Facts) -> Vec<Outcome> {
 
 fn problems(response: &ListPoliciesResponse) -> CheckResult {
     let Some((worst, others)) = response.health.split_first() else {
-        if has_unlisted_problem(response) {
-            return Err(
-                "the operator is too old to list its problems: see `kubectl sluice status`".to_owned()
-            );
-        }
         return passed("the operator reports no problem");
     };
     let named = std::iter::once(worst).chain(health::causes(others));
@@ -53,14 +48,6 @@ fn problems(response: &ListPoliciesResponse) -> CheckResult {
     let has_failed = matches!(worst.state.as_str(), "failed" | "rejected" | "invalid");
     let fix = format!("{}; `kubectl sluice status` shows all problems", health::line(worst));
     problem(if has_failed { Verdict::Failed } else { Verdict::Warning }, abbreviated_list(&names), fix)
-}
-
-/// Whether the response shows a problem outside its list `health`, which an older operator leaves empty.
-fn has_unlisted_problem(response: &ListPoliciesResponse) -> bool {
-    let has_problem = |policy: &PolicyStatus| {
-        (policy.ready == "False" && policy.rollout.is_none()) || !policy.warnings.is_empty()
-    };
-    !response.problems.is_empty() || response.policies.iter().any(has_problem)
 }
 
 pub fn agent_pods(sets: &[DaemonSet], namespace: &str) -> Option<PodCounts> {

@@ -52,7 +52,7 @@ struct Totals {
 
 impl Summary {
     pub fn add(&mut self, drop: &Drop, sample: &DropSample) {
-        let packets = u64::from(sample.weight.max(1));
+        let packets = u64::from(sample.weight);
         let Some(flow) = Flow::of(&sample.packet) else {
             self.other_packets += packets;
             return;

@@ -47,7 +47,7 @@ impl<'a> Feed<'a> {
             bail!("{}", failure.message);
         }
         feed.model.update(now_ms(), answers);
-        // An older operator, or a caller without permission, starts with empty charts.
+        // A caller without permission starts with empty charts.
         if let Some(operator) = &mut feed.operator
             && let Ok(Ok(history)) =
                 timeout(ROUND_TIMEOUT, operator.list_traffic_history(ListRequest::default())).await
@@ -141,7 +141,6 @@ fn classify<T>(result: Result<Response<T>, Status>) -> Result<T, Failure> {
     result.map(Response::into_inner).map_err(|status| {
         let (cause, message) = match status.code() {
             Code::PermissionDenied => (Cause::Denied, status.message().to_owned()),
-            Code::Unimplemented => (Cause::Unsupported, "the operator is older than this CLI".to_owned()),
             _ => (Cause::Failed, refusal(&status).to_string()),
         };
         Failure { cause, message }
@@ -160,7 +159,6 @@ mod tests {
     fn denials_and_old_operators_are_not_outages() {
         let cause = |status| classify::<()>(Err(status)).unwrap_err().cause;
         assert_eq!(cause(Status::permission_denied("tom may not list")), Cause::Denied);
-        assert_eq!(cause(Status::unimplemented("")), Cause::Unsupported);
         assert_eq!(cause(Status::unauthenticated("the token has expired")), Cause::Failed);
         assert_eq!(cause(Status::unavailable("no leader")), Cause::Failed);
     }

@@ -172,9 +172,8 @@ impl Model {
             return None;
         }
         let nodes = abbreviated_list(&self.rates.unsampled_nodes())?;
-        let message = format!(
-            "all traffic and received bits omit {nodes}; sampling is starting, or needs an XDP hook and release 0.4.0"
-        );
+        let message =
+            format!("all traffic and received bits omit {nodes}; sampling is starting, or needs an XDP hook");
         Some(Notice { part: Part::Sources, cause: Cause::Late, message })
     }
 

@@ -60,8 +60,6 @@ pub enum Part {
 pub enum Cause {
     /// RBAC forbids the query.
     Denied,
-    /// The operator is too old for the query.
-    Unsupported,
     /// The user turned the query off.
     Disabled,
     /// The last query failed. Earlier data stays in the view.

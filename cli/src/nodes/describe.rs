@@ -10,10 +10,7 @@ use crate::output::{Tone, style};
 /// Returns the lines to print. Control characters in the node's text are escaped.
 pub fn lines(node: &NodeStatus, findings: &[Finding]) -> Vec<String> {
     let nics = node.facts.as_ref().map_or(&[][..], |facts| &facts.nics);
-    // An older agent sends no details at all, so every interface is shown then.
-    let has_details = nics.iter().any(|nic| nic.details.is_some());
-    let (shown, omitted): (Vec<&Nic>, Vec<&Nic>) =
-        nics.iter().partition(|nic| nic.details.is_some() || !has_details);
+    let (shown, omitted): (Vec<&Nic>, Vec<&Nic>) = nics.iter().partition(|nic| nic.details.is_some());
     let mut lines = vec![heading(node)];
     for nic in shown {
         lines.push(String::new());
@@ -208,7 +205,12 @@ mod tests {
     #[test]
     fn text_from_a_node_cannot_add_lines_or_colours() {
         let name = "a\n\u{1b}[8m".to_owned();
-        let nic = Nic { name: name.clone(), driver: name.clone(), ..Nic::default() };
+        let nic = Nic {
+            name: name.clone(),
+            driver: name.clone(),
+            details: Some(NicDetails::default()),
+            ..Nic::default()
+        };
         let message = name.clone();
         let fix = name.clone();
         let finding =
@@ -219,12 +221,10 @@ mod tests {
     }
 
     #[test]
-    fn interfaces_without_details_are_shown_only_for_an_old_agent() {
+    fn interfaces_without_details_are_only_counted() {
         let plain = Nic { name: "eth1".into(), rx_fcs_errors: 3, ..Nic::default() };
-        let old = lines(&node(vec![plain.clone()]), &[]).join("\n");
-        assert!(old.contains("eth1") && old.contains("rxCrc 3"), "{old}");
         let detailed = Nic { details: Some(NicDetails::default()), ..Nic::default() };
-        let new = lines(&node(vec![detailed, plain]), &[]).join("\n");
-        assert!(!new.contains("eth1") && new.contains("Interfaces without details: 1."), "{new}");
+        let text = lines(&node(vec![detailed, plain]), &[]).join("\n");
+        assert!(!text.contains("eth1") && text.contains("Interfaces without details: 1."), "{text}");
     }
 }

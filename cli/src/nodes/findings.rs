@@ -29,7 +29,6 @@ pub fn diagnose(node: &NodeStatus, now_ms: i64) -> Vec<Finding> {
 }
 
 fn agent(node: &NodeStatus) -> Option<Finding> {
-    let nics = node.facts.as_ref().map_or(&[][..], |facts| &facts.nics);
     let check_agent = "check that the agent runs on the node, and read its log";
     let has_never_connected = !node.connected && node.last_seen == 0;
     if has_never_connected {
@@ -38,10 +37,6 @@ fn agent(node: &NodeStatus) -> Option<Finding> {
     } else if !node.connected {
         let message = "the agent is not connected, so these facts may be out of date";
         Some(Finding::new(Severity::Warning, "AgentSilent", message, check_agent))
-    } else if !nics.is_empty() && nics.iter().all(|nic| nic.details.is_none()) {
-        let message =
-            "the agent or the operator is too old to report NIC details, so most checks did not run";
-        Some(Finding::new(Severity::Warning, "NoDetails", message, "upgrade the operator and the agent"))
     } else {
         None
     }

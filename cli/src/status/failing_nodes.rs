@@ -71,7 +71,7 @@ mod tests {
     #[test]
     fn a_rollout_that_rejections_have_halted_names_three_of_them() {
         assert_eq!(listed(reason::HALTED, true), "ae");
-        assert_eq!(listed(reason::HALTED, false), "abcde", "another gate, or an older operator");
+        assert_eq!(listed(reason::HALTED, false), "abcde", "another gate");
         assert_eq!(listed(reason::INVALID, true), "abcde", "the message is about a later generation");
     }
 }

@@ -1,7 +1,7 @@
 //! Finds the time between two totals of a node, which is the divisor of its rates.
 //!
-//! Agents report on their own schedule, and reports can be delayed. The node's own clock is therefore the best source. With an
-//! older agent or operator, the arrival of the reports stands in, and then the time between the queries.
+//! Agents report on their own schedule, and reports can be delayed. The node's own clock is therefore the best source. After idle
+//! time or a step of that clock, the arrival of the reports stands in, and then the time between the queries.
 
 /// A node whose totals have not changed keeps its rates for this long, because its next report may still be due.
 pub const REPORT_WAIT_MS: i64 = 6_000;

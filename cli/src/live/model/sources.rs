@@ -58,7 +58,7 @@ impl Samples {
                 source,
                 packet: sample.packet,
                 length: sample.length,
-                weight: sample.weight.max(1).into(),
+                weight: sample.weight.into(),
             });
         }
     }

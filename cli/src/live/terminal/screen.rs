@@ -208,7 +208,7 @@ fn notice(Notice { part, cause, message }: &Notice) -> Line {
     let state = match cause {
         Cause::Failed => "are out of date",
         Cause::Late => "are incomplete",
-        Cause::Denied | Cause::Unsupported | Cause::Disabled => "are not shown",
+        Cause::Denied | Cause::Disabled => "are not shown",
     };
     Span::toned(format!("{part:?} {state}: {message}"), Tone::Doubtful).into()
 }

@@ -142,9 +142,6 @@ fn missing_or_stale_facts_and_backlog_drops_are_findings_of_the_node() {
         "AgentSilent",
         "out of date",
     );
-    let old_agent =
-        NodeFacts { nics: vec![Nic { default_route: true, ..Nic::default() }], ..NodeFacts::default() };
-    assert_one_finding(&with(old_agent), Warning, "NoDetails", "upgrade");
     let backlog = NodeFacts { softnet_dropped: 4, ..NodeFacts::default() };
     assert_one_finding(&with(backlog), Note, "BacklogDrops", "netdev_max_backlog");
 }
