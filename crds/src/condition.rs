@@ -101,12 +101,8 @@ pub mod reason {
     pub const NOT_ANNOUNCED: &str = "NotAnnounced";
     /// Routers are asked to drop all traffic to a VIP.
     pub const BLACKHOLED: &str = "Blackholed";
-    /// A node rejects: its agent reads no plan schema that can express the filter.
-    pub const UNKNOWN_SCHEMA: &str = "UnknownSchema";
-    /// A warning: a node enforces the policy without a plan section that its agent cannot read.
-    pub const UNKNOWN_SECTION: &str = "UnknownSection";
-    /// A node rejects: its agent is too old to sample packets for a protection.
-    pub const SAMPLING_UNSUPPORTED: &str = "SamplingUnsupported";
+    /// A node rejects: its agent is older than the previous release, so it gets no updates.
+    pub const AGENT_OUTDATED: &str = "AgentOutdated";
     /// For one node: the object's selector does not select it.
     pub const NOT_SELECTED: &str = "NotSelected";
     /// For one node: no agent has ever connected from it.

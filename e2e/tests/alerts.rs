@@ -87,3 +87,20 @@ fn a_backend_without_its_egress_program_fires_an_alert() {
     let firing = evaluate(&[series], tempfile::tempdir().unwrap().path());
     assert!(firing.contains(&format!("SluiceServiceDegraded web {reason}")), "{firing:?}");
 }
+
+#[test]
+fn an_upgrade_that_does_not_finish_fires_an_alert() {
+    let program = |instance: &str, version: &str, values: &str| json!({"series": format!(r#"sluice_build_info{{instance="{instance}",version="{version}"}}"#), "values": values});
+    let is_stalled = |series: &[Value]| {
+        evaluate(series, tempfile::tempdir().unwrap().path()).contains(&"SluiceUpgradeStalled".to_owned())
+    };
+    let operator = program("operator", "0.9.0", "1x20");
+    assert!(is_stalled(&[operator.clone(), program("edge-1", "0.8.0", "1x20")]));
+
+    let finished =
+        [operator, program("edge-1", "0.8.0", "1x9 stale"), program("edge-1", "0.9.0", "_x10 1x10")];
+    assert!(!is_stalled(&finished));
+
+    let outdated = r#"sluice_problem{kind="XdpNode",name="edge-1",reason="AgentOutdated",state="failed"}"#;
+    assert!(is_stalled(&[json!({"series": outdated, "values": "1x20"})]));
+}

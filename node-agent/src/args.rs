@@ -157,7 +157,7 @@ pub struct DetachArgs {
     pub turn: DetachTurn,
 }
 
-/// The uninstall sets these as variables, which the agent of an older release ignores.
+/// The chart's uninstall job sets these.
 #[derive(Clone, Debug, Default, Args)]
 pub struct DetachTurn {
     /// Spread the link resets of all nodes over this time

@@ -3,9 +3,9 @@
 pub mod commit_confirm;
 pub mod lost_interfaces;
 pub mod manifests;
-pub mod persisted;
 pub mod schedule;
 pub mod sets;
+pub mod stored;
 pub mod timetables;
 pub mod unverified;
 

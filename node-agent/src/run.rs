@@ -203,7 +203,7 @@ fn create_channels(
         network: outputs.network.clone(),
         sampling: watch::Sender::new(v1::SampleRequest::default()),
         last_heartbeat: watch::Sender::new(Instant::now()),
-        granted_turn: watch::Sender::new(None),
+        granted_turn: watch::Sender::new(0),
         samples: samples_rx,
         flows: flows_rx,
         capture: watch::Sender::new(v1::CaptureLease::default()),

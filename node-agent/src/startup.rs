@@ -19,9 +19,9 @@ use crate::engine::{RestoredPlan, Started, endpoints};
 use crate::host::interfaces;
 use crate::plan::commit_confirm::{self, Confirmation};
 use crate::plan::manifests::Manifests;
-use crate::plan::persisted::{self, PersistedPlan};
 use crate::plan::schedule::now;
 use crate::plan::sets;
+use crate::plan::stored::{self, PersistedPlan};
 use crate::plan::unverified::UnverifiedPlan;
 use crate::storage::keys::{DATAPATH, DETOURS, OPERATORS};
 use crate::store::{SUCCESSORS, Store, open_or_replace};
@@ -39,7 +39,7 @@ impl Records {
         Ok(Records {
             state: store.get(DATAPATH)?.unwrap_or_default(),
             operators: store.get(OPERATORS)?.unwrap_or_default(),
-            plan: persisted::read(config, store)?,
+            plan: stored::read(config, store)?,
             confirmation: commit_confirm::read(store, config)?,
         })
     }

@@ -196,14 +196,14 @@ pub fn build(
         addresses: Arc::default(),
         source: Arc::default(),
         checkpoint_risk: None,
-        holds_deletion: index.state().mass_deletion.is_some() || !index.stand_ins().is_empty(),
+        holds_deletion: index.state().mass_deletion().is_some() || !index.stand_ins().is_empty(),
         hosts: index.state().hosts.clone(),
     }
 }
 
 /// Lists the source's problems. Held deletions are included, because a deleted object has no status that users can read.
 fn problems(index: &Index) -> impl Iterator<Item = Problem> {
-    let blocked = index.state().mass_deletion.map(|gone| Problem {
+    let blocked = index.state().mass_deletion().map(|gone| Problem {
         place: format!("the deletion of {gone} objects that disappeared at once"),
         message: "waits for `kubectl sluice confirm-deletion`".to_owned(),
     });

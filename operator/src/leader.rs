@@ -29,6 +29,7 @@ use crate::fleet_status::FleetStatus;
 use crate::fleet_status::diagnose::DiagnoseRequest;
 use crate::publish::taint;
 use crate::services::ServiceController;
+use crate::stored;
 use crate::takeover::Exclusivity;
 
 /// The number of agent events that can wait for the reconciler.
@@ -135,6 +136,7 @@ impl LeaderLoop {
         leadership: &Leadership,
         known_nodes: mpsc::Receiver<BTreeSet<String>>,
     ) -> anyhow::Result<()> {
+        let index = stored::index::open(leadership).await?;
         let (event_sender, agent_events) = mpsc::channel(EVENT_QUEUE);
         let (local_sender, mut local_events) = mpsc::channel(1);
         let leaderless_for = self.router.leaderless_for();
@@ -150,6 +152,7 @@ impl LeaderLoop {
         let changes = ChangeTracker::new(self.traced_nodes);
         let reconciler = Reconciler::new(
             leadership.clone(),
+            index,
             leaderless_for,
             self.fleet_status.clone(),
             self.watchdog.clone(),

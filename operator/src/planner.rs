@@ -32,9 +32,6 @@ mod set_tests;
 mod standby;
 #[cfg(test)]
 mod tests;
-mod unsearchable;
-#[cfg(test)]
-mod version_skew_tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -43,7 +40,7 @@ use sluice_abi::MAX_SETS;
 use sluice_address_set::{Manifest, Shard};
 use sluice_crds::{Kind, reason};
 use sluice_index::{Class, Rejection, Snapshot};
-use sluice_plan::{Hash, NodeSampling, Sections};
+use sluice_plan::{Hash, NodeSampling};
 use sluice_policy::{Balancer, Filter, ObjectRef};
 use sluice_proto::timetable_of;
 use sluice_raft::{Bytes, ClassKey, ClassPlan, Command, Schemas, State, Successors, set_name, shard_key};
@@ -54,7 +51,6 @@ use classes::Planner;
 use earlier_sets::EarlierSets;
 use rings::rings_of;
 pub use rings::{AllDrains, AllRings, BackendStates, held_backends, placement};
-pub use unsearchable::DrainRulesMarker;
 
 /// The plans to commit, and the objects that were left out of them.
 #[derive(Debug, Default)]
@@ -76,8 +72,6 @@ pub struct FleetPlan {
     pub drains: AllDrains,
     /// By policy uid: (reason, message).
     pub rejections: BTreeMap<String, (String, String)>,
-    /// Sections that were left out of each plan, because its nodes cannot read them.
-    pub omitted: BTreeMap<ClassKey, Sections>,
     /// By node, why its plan is not its class's.
     pub degraded: BTreeMap<String, DegradedPlan>,
     /// The earlier versions of filters that some plans contain, by uid and generation.
@@ -113,11 +107,6 @@ impl FleetPlan {
     /// Returns `None` if the node has no plan yet, or if it keeps a plan that the operator no longer stores.
     pub fn hash_of(&self, node: &str) -> Option<Hash> {
         self.hashes.get(self.node_class.get(node)?).copied()
-    }
-
-    /// Returns the sections that the node's plan lacks because its agent cannot read them.
-    pub fn omitted_for(&self, node: &str) -> Sections {
-        self.node_class.get(node).and_then(|class| self.omitted.get(class)).copied().unwrap_or_default()
     }
 
     /// Whether the node's plan uses the set. For a node without a stored plan, its assigned filters count instead.
@@ -163,8 +152,6 @@ impl FleetPlan {
     }
 
     /// Returns the timetables of the sets in use, by set name.
-    ///
-    /// No plan names a timetable, so replicas and agents of older releases never handle one.
     fn timetables(&self) -> impl Iterator<Item = (&String, &(Manifest, Vec<Shard>))> {
         self.used_sets().filter_map(|name| Some((name, self.snapshot.timetables.get(name)?.as_ref())))
     }
@@ -229,8 +216,8 @@ impl FleetPlan {
 
 /// Advances the rings, and compiles the plans of all classes.
 pub fn plan(snapshot: Snapshot, committed: &State, backends: &BackendStates) -> FleetPlan {
-    let unsearchable = unsearchable::unsearchable(&snapshot, &AllDrains::of(committed));
-    let (rings, drains) = rings::advance_all(&snapshot, committed, backends, &unsearchable);
+    let committed_drains = AllDrains::of(committed);
+    let (rings, drains) = rings::advance_all(&snapshot, committed, backends, &committed_drains);
 
     let fleet_plan = FleetPlan { rejections: rejections(&snapshot), ..FleetPlan::default() };
     let sampling = sampling(&snapshot);
@@ -240,7 +227,7 @@ pub fn plan(snapshot: Snapshot, committed: &State, backends: &BackendStates) -> 
         backends,
         rings: &rings,
         drains: &drains,
-        unsearchable: &unsearchable,
+        committed_drains: &committed_drains,
         sampling,
         fleet_plan,
     };

@@ -11,7 +11,6 @@ pub mod node_warnings;
 pub mod pause;
 mod sample_limit;
 mod sender_clock;
-pub mod store;
 pub mod switches;
 pub mod upstream;
 pub mod usual_rates;

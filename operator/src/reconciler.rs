@@ -11,10 +11,9 @@ mod agent_events;
 mod agent_sessions;
 mod agents;
 mod deletions;
-mod feeds;
+pub mod feeds;
 mod handovers;
-pub(crate) mod index_store;
-mod known_nodes;
+pub(crate) mod known_nodes;
 pub mod lint_cache;
 pub mod mitigations;
 mod plan_facts;
@@ -37,7 +36,7 @@ use sluice_distribute::Flows;
 use sluice_distribute::replicas::RelayedEvent;
 use sluice_feed::FeedStates;
 use sluice_index::rollout::NodeObservation;
-use sluice_index::{Desired, Index};
+use sluice_index::{Desired, Index, IndexState};
 use sluice_plan::Epoch;
 use sluice_raft::{Bytes, Command, Leadership, ProposeError, State};
 use sluice_status::JOINING_MS;
@@ -50,6 +49,7 @@ use crate::clock::{Timestamps, monotonic_ms, now};
 use crate::fleet_status::diagnose::DiagnoseRequest;
 use crate::fleet_status::{self, FleetStatus, StatusSources};
 use crate::hosts::HostResolver;
+use crate::stored;
 use crate::takeover::Exclusivity;
 use crate::{planner, revisions};
 use agents::Agents;
@@ -98,9 +98,10 @@ pub struct Inputs<'a> {
 }
 
 impl Reconciler {
-    /// Starts from the committed state. `leaderless_for` is the time for which the cluster had no leader.
+    /// Starts from the committed state, whose index is `state`. `leaderless_for` is the time for which the cluster had no leader.
     pub fn new(
         leadership: Leadership,
+        state: IndexState,
         leaderless_for: Option<Duration>,
         fleet_status: watch::Sender<Arc<FleetStatus>>,
         watchdog: Watchdog,
@@ -108,7 +109,6 @@ impl Reconciler {
         exclusivity: Option<Exclusivity>,
     ) -> Reconciler {
         let committed = leadership.raft().state().borrow().clone();
-        let state = index_store::read(&committed);
         let registry = agents::restore_registry(&state, &committed, leaderless_for);
         let mut index = Index::restore(state).with_contents(feeds::contents(&committed));
         index.set_held_backends(planner::held_backends(&committed));
@@ -321,7 +321,7 @@ impl Reconciler {
 
         let mut blobs = revisions::new(&self.index, committed, now());
         // The index is committed with the plans, so that a restart finds both at the same version.
-        blobs.extend([index_store::entry(self.index.state())]);
+        blobs.extend([stored::index::entry(self.index.state())]);
         blobs.extend(self.agents.turns_entry(committed));
         blobs.extend(mitigation_blobs);
         blobs.extend(self.changes.blob(fleet_plan, committed));
@@ -354,10 +354,7 @@ impl Reconciler {
 
     /// Prepares for `recover`, after which every node gets the committed plan, whatever it loses.
     async fn accept_losses(&mut self) -> Result<(), ProposeError> {
-        if !self.takeover.is_automatic() {
-            return Ok(());
-        }
-        if self.takeover.must_recovery_skip_waves(&self.agents) {
+        if self.takeover.is_automatic() && self.takeover.must_recovery_skip_waves(&self.agents) {
             takeover::skip_waves(&mut self.index, &self.agents);
             self.plan().await?;
         }

@@ -2,8 +2,10 @@
 
 mod byte_delta;
 mod plan_summary;
+mod version_skew;
 
 pub use byte_delta::{spliced, splices};
+pub use version_skew::Support;
 
 /// Messages, clients and servers of `sluice.v1`.
 #[allow(clippy::all, clippy::unwrap_used, reason = "generated code")]

@@ -1,6 +1,6 @@
 {{/*
 Rejects fleet values that would stop the operator at startup. values.schema.json has already checked types and ranges.
-The rules follow operator/admit/src/fleet.rs and must never be stricter. With --reuse-values, any optional key can be missing.
+The rules follow operator/admit/src/fleet.rs and must never be stricter. Helm removes a key that is null, so any key can be missing.
 */}}
 {{- define "sluice.fleet.validate" }}
   {{- include "sluice.fleet.failsafe" . }}

@@ -13,17 +13,15 @@ mod hash;
 mod placement;
 mod rebalance;
 mod ring;
-mod unsearchable;
 mod vip;
 mod weights;
 
 pub use balancer::{Rings, advance, advance_with, held_backends, repair_all, vips};
 pub use drains::{
-    Drain, Drains, LiveBackends, MAX_PREVIOUS, Previous, Unsearchable, draining_backends, next_deadline,
+    Drain, Drains, LiveBackends, MAX_PREVIOUS, Previous, draining_backends, next_deadline, restart_drains,
 };
 pub use flow::Flow;
 pub use placement::Placement;
 pub use rebalance::{Weighted, repair};
 pub use ring::Ring;
-pub use unsearchable::restart_drains;
 pub use vip::Vip;

@@ -183,24 +183,25 @@ fn a_service_drains_until_an_idle_flow_must_have_shown_itself_and_no_strays_are_
 }
 
 #[test]
-fn beside_an_agent_of_release_0_7_0_a_services_drain_does_not_start_its_time() {
+fn a_restarted_drain_lasts_its_whole_time_again() {
     let mut service = Service::of_kubernetes(TCP, "AB");
-    service.live.unsearchable.has_old_agent = true;
     service.report_no_strays("AB").set("A", 0).set("aB", 0);
-    assert_eq!(service.advance(2 * TCP_DRAIN_MS).unsettled_slots(), 256);
-    service.live.unsearchable.has_old_agent = false;
+    sluice_balance::rings::restart_drains(&mut service.drains);
     assert_eq!(service.advance(2 * TCP_DRAIN_MS).advance(3 * TCP_DRAIN_MS - 1).unsettled_slots(), 256);
     assert!(service.advance(3 * TCP_DRAIN_MS).drains.is_empty());
 }
 
 #[test]
 fn only_without_pongs_does_the_leader_unsettle_the_slots_after_a_services_empty_ring() {
-    for (has_old_agent, serving, slots) in [(true, "BC", 256), (true, "C", 0), (false, "BC", 0)] {
+    // A Service with a health check has no pongs.
+    for (has_pongs, serving, slots) in [(false, "BC", 256), (false, "C", 0), (true, "BC", 0)] {
         let mut service = Service::of_kubernetes(TCP, serving);
-        service.live.unsearchable.has_old_agent = has_old_agent;
+        if !has_pongs {
+            service = service.checked();
+        }
         service.set("Abc", 0).unhealthy = [address('A')].into();
         assert!(service.advance(10).ring().is_empty());
-        assert_eq!(service.set("abC", 20).unsettled_slots(), slots, "{has_old_agent} {serving}");
+        assert_eq!(service.set("abC", 20).unsettled_slots(), slots, "{has_pongs} {serving}");
     }
 }
 
@@ -266,7 +267,7 @@ fn udp_slots_drain_like_tcp_slots() {
 fn beside_a_backend_without_an_agent_a_udp_slot_stays_with_its_first_backend_until_the_first_deadline() {
     let held = |owners| {
         let mut service = Service::new(UDP).checked();
-        service.live.unsearchable.has_agentless_backend = true;
+        service.live.has_agentless_backend = true;
         service.moved_through(owners)
     };
     assert_eq!(held("AB").list(), "A110");

@@ -173,7 +173,12 @@ fn a_new_port_and_a_larger_ring_keep_each_client_on_its_node() {
 #[test]
 fn without_pongs_a_detour_stays_unsettled_while_a_node_without_slots_may_hold_its_connections() {
     let mut service = Service::new(Placement::KeptTogether);
-    service.live.unsearchable.has_old_agent = true;
+    // A Service with a health check has no pongs.
+    let second = std::time::Duration::from_secs(1);
+    let probe = sluice_policy::Probe::Tcp;
+    let check =
+        sluice_policy::HealthCheck { port: 80, interval: second, timeout: second, rise: 1, fall: 1, probe };
+    service.balancer.health_check = Some(check);
     service.live.serving = ['A', 'B'].map(address).into();
     service.with_pods("A");
     service.live.bypassed.insert(address('A'));

@@ -32,7 +32,7 @@ pub struct BalancerInput<'a> {
     pub unhealthy: BTreeSet<IpAddr>,
     /// Backends whose agent returns the packets of connections that they do not have.
     pub agents: BTreeSet<IpAddr>,
-    /// See [`Unsearchable::holds_udp_slots`](sluice_balance::rings::Unsearchable::holds_udp_slots).
+    /// See [`LiveBackends::has_agentless_backend`](sluice_balance::rings::LiveBackends::has_agentless_backend).
     pub holds_udp_slots: bool,
     /// See [`ServiceSettings::health_port`](sluice_plan::ServiceSettings::health_port).
     pub health_port: u16,

@@ -1,4 +1,4 @@
-use sluice_plan::{Balancers, FilterPart, Format, NodePlan, NodeSampling, Schema};
+use sluice_plan::{Balancers, FilterPart, NodePlan, NodeSampling, Schema};
 use sluice_policy::Filter;
 
 use crate::error::CompileError;
@@ -17,7 +17,7 @@ pub fn compile(input: &ClassInput) -> Result<NodePlan, CompileError> {
     let is_sampled = filters.parts.iter().any(FilterPart::is_sampled);
     let sampling = if is_sampled { input.sampling.clone() } else { NodeSampling::default() };
     let bgp_peers = bgp::parts(&input.bgp_peers);
-    let plan = NodePlan {
+    Ok(NodePlan {
         schema: Schema::NEWEST,
         filters,
         balancers: Balancers { parts, tables, balancer_nodes },
@@ -27,8 +27,7 @@ pub fn compile(input: &ClassInput) -> Result<NodePlan, CompileError> {
         sampling,
         bgp_peers,
         standby: standby::settings(input),
-    };
-    Ok(NodePlan { schema: Format::NEWEST.for_plan(&plan).schema, ..plan })
+    })
 }
 
 /// Returns the shortest confirm timeout of any filter, or 0. It applies to every change on the node.

@@ -9,7 +9,7 @@ use bytemuck::pod_read_unaligned;
 use sluice_abi::{Address, NO_TARGET, Vip as VipEntry, VipKey};
 use sluice_balance::rings::{Drains, LiveBackends, Rings, advance, repair_all};
 use sluice_compile::{BalancerInput, ClassInput, CompileError, balancer_hash, compile};
-use sluice_plan::{Balancers, Drain, FlowLimit, NodePlan, Probe, Schema, Sections};
+use sluice_plan::{Balancers, Drain, FlowLimit, NodePlan, Probe};
 use sluice_policy::{Backend, Balancer, Filter, Interfaces, NodeSelector, ObjectRef, Tunnel, VipPort};
 
 fn ip(text: &str) -> IpAddr {
@@ -115,10 +115,8 @@ fn targets_and_counters_are_numbered_over_all_parts() {
 fn a_steady_balancer_without_new_features_needs_no_section() {
     let web = balancer("web", &["203.0.113.10", "2001:db8::10"], &[("192.0.2.1", 1), ("2001:db8:1::1", 1)]);
     let plan = plan_of(&[(&web, true, &[])]).unwrap();
-    assert_eq!(
-        (plan.schema, plan.sections(), &plan.balancers.parts[0].check),
-        (Schema::V3, Sections::NONE, &None)
-    );
+    assert_eq!(plan.sections(), []);
+    assert_eq!(plan.balancers.parts[0].check, None);
     assert_eq!(plan.balancers.tables.targets.len(), 4 * 16);
 }
 
@@ -147,8 +145,7 @@ fn the_options_of_a_service_reach_its_settings() {
 fn draining(backends: &[(&str, u16)], balances: bool, holds_udp_slots: bool) -> Balancers {
     let (before, none) = (balancer("web", &["203.0.113.10"], &[("192.0.2.1", 1)]), BTreeSet::new());
     let after = balancer("web", &["203.0.113.10"], backends);
-    let mut live = LiveBackends::default();
-    live.unsearchable.has_agentless_backend = holds_udp_slots;
+    let live = LiveBackends { has_agentless_backend: holds_udp_slots, ..LiveBackends::default() };
     let first_rings = repair_all(&Rings::new(), &before, &none);
     let (rings, drains) = advance(&first_rings, &Drains::new(), &after, &none, &live, 0);
     let agents = [ip("192.0.2.1"), ip("198.51.100.1")].into();

@@ -34,7 +34,7 @@ mod waiting;
 pub use armed::{Armed, Truncated};
 pub use guard::Guard;
 pub use leader_rules::LeaderRules;
-pub use limit::{Breakdown, HeavySource, Limit, Origin, source_of};
+pub use limit::{Breakdown, HeavySource, Limit, Origin};
 pub use node::{Node, NodeSample, Treatment};
 pub use report::Report;
 pub use rule::{Rule, echo_limit};

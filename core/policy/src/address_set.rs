@@ -33,7 +33,7 @@ pub struct SetDefinition {
     /// The lists are databases, and add no addresses.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lookup_only: bool,
-    /// Affects only warnings, and is not stored, so that earlier releases can read the set.
+    /// Affects only warnings, and is not stored.
     #[serde(skip)]
     pub unselected: Unselected,
 }
@@ -139,7 +139,6 @@ pub struct Feed {
     pub min_entries: u64,
     /// A download is rejected if it lost more than this percentage of the last good download's entries.
     pub max_shrink: u8,
-    /// Absent from indexes that release 0.2.0 stored.
     #[serde(default)]
     pub max_growth: MaxGrowth,
     /// A copy of [`SetDefinition::countries`].

@@ -25,7 +25,7 @@ pub struct Balancer {
     pub options: BalancerOptions,
 }
 
-/// Settings that release 0.2.0 lacks. The defaults are not stored, so that it can read a balancer that uses none.
+/// The optional settings. The defaults are neither stored nor hashed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BalancerOptions {

@@ -225,7 +225,7 @@ pub struct Match {
     pub extension_headers: Vec<ExtensionHeader>,
     /// Unlike in the other lists, every item must match.
     pub payload: Vec<PayloadMatch>,
-    /// Omitted if empty, which keeps the stored form and the hash of other rules as release 0.2.0 has them.
+    /// Omitted if empty, so that it is no part of the hash of other rules.
     #[serde(skip_serializing_if = "Patterns::is_empty")]
     pub patterns: Patterns,
 }

@@ -140,11 +140,8 @@ impl Protection {
         };
         let approved = decisions.approved(Load::NewFlows);
 
-        let mut approvals = decisions.approvals;
-        if is_automatic {
-            // In the mode Auto, only the fair share of release 0.7.0 needs an approval.
-            approvals.retain(|approval| approval.defence == StandbyDefence::HeavySources);
-        }
+        // In the mode Auto, no defence needs an approval.
+        let mut approvals = if is_automatic { Vec::new() } else { decisions.approvals };
         if is_automatic && self.has_automatic_share {
             limits.automatic = decisions.automatic_limits;
             limits.rejected = decisions.rejected_limits;
@@ -213,7 +210,7 @@ impl StandbyDecisions {
     }
 }
 
-/// Approves the fair share on all ports of the target. Agents of release 0.7.0 also understand this form.
+/// Approves the fair share on all ports of the target. The plan expresses `fairShare: Auto` in this form.
 fn fair_share_approval(target: IpNet) -> Approval {
     let defence = StandbyDefence::HeavySources;
     Approval { target, defence, vector: defence.counter().to_owned(), destination_port: None }

@@ -12,7 +12,7 @@ use sluice_balance::leader::{
     needing_first_report, unhealthy,
 };
 use sluice_balance::rings::{
-    Drains, LiveBackends, Rings, Unsearchable, advance_with, draining_backends, held_backends, next_deadline,
+    Drains, LiveBackends, Rings, advance_with, draining_backends, held_backends, next_deadline,
 };
 use sluice_compile::{BalancerInput, ClassInput, compile};
 use sluice_plan::NodePlan;
@@ -138,7 +138,7 @@ impl Leader {
             drains: &self.drains,
             unhealthy: &unhealthy | &backends.closed,
             agents: (0..setup.nodes).map(address).collect(),
-            holds_udp_slots: backends.unsearchable.holds_udp_slots(),
+            holds_udp_slots: backends.has_agentless_backend,
             health_port: if setup.backends == Backends::Local { HEALTH_PORT } else { 0 },
             is_empty: setup.is_service() && faults.ready_pods().next().is_none(),
             cluster_ip: Some(CLUSTER_IP),
@@ -242,7 +242,7 @@ impl Leader {
         });
         let has_agentless_backend = faults.setup.backends == Backends::External;
         LiveBackends {
-            unsearchable: Unsearchable { has_agentless_backend, has_old_agent: false },
+            has_agentless_backend,
             ..LiveBackends::of(evidence.collect(), unhealthy, disputed, &sightings, without_strays)
         }
     }

@@ -48,7 +48,8 @@ fn target(name: &'static str, examples: impl IntoIterator<Item = Vec<u8>>, read:
 
 fn plan() -> Target {
     let node = |seed| random_node(&mut StdRng::seed_from_u64(seed)).unwrap();
-    let encoded = |seed| Schema::ALL.map(|schema| node(seed).plan.encode_as(schema));
+    let encoded =
+        |seed| Schema::ALL.map(|schema| sluice_plan::NodePlan { schema, ..node(seed).plan }.encode());
     target("plan", (0..8).flat_map(encoded), readers::plan)
 }
 
@@ -241,8 +242,8 @@ fn messages() -> [Target; 6] {
     let to_agent = v1::ServerMessage { kind: Some(v1::server_message::Kind::Update(update)) };
     let nic = v1::Nic { name: "eth0".into(), xdp_features: vec!["basic".into(); 3], ..v1::Nic::default() };
     let facts = v1::NodeFacts { nics: vec![nic; 4], ..v1::NodeFacts::default() };
-    let have = HashMap::from([("plan".to_owned(), vec![7; 32])]);
-    let hello = v1::Hello { node: "edge-1".into(), facts: Some(facts), have, ..v1::Hello::default() };
+    let labels = HashMap::from([("role".to_owned(), "edge".to_owned())]);
+    let hello = v1::Hello { node: "edge-1".into(), facts: Some(facts), labels, ..v1::Hello::default() };
     let to_operator = v1::AgentMessage { kind: Some(v1::agent_message::Kind::Hello(hello.clone())) };
     let enroll = v1::EnrollRequest { token: "edge-1.00".into(), csr: vec![3; 200] };
     let enrolled = v1::EnrollResponse { node: "edge-1".into(), chain: vec![vec![3; 300]; 2], not_after: 9 };

@@ -40,7 +40,7 @@ pub struct ClientChannels {
     /// still sends other messages.
     pub last_heartbeat: watch::Sender<Instant>,
     /// The last heartbeat's `granted_turn`. It is set before `last_heartbeat` changes.
-    pub granted_turn: watch::Sender<Option<u64>>,
+    pub granted_turn: watch::Sender<u64>,
     /// Drop samples. Batches that were queued for a previous stream are discarded.
     pub samples: mpsc::Receiver<v1::SampleBatch>,
     /// Batches that wait while there is no stream are discarded, because the operator would count them as current.

@@ -50,7 +50,6 @@ pub async fn run(
         candidates: Vec::new(),
         redirects: Vec::new(),
         last_endpoint: None,
-        sends_versions: false,
     };
 
     loop {
@@ -69,7 +68,6 @@ pub async fn run(
 
         match outcome {
             Ok(CloseReason::DiskSpaceFreed) => {}
-            Ok(CloseReason::VersionsUnknown) => client.sends_versions = true,
             Ok(CloseReason::GoAway(go_away)) => sleep(client.on_go_away(go_away)).await,
             Err(ClientError::Ended) => return Err(ClientError::Ended),
             Err(error) => {
@@ -102,8 +100,6 @@ struct Client {
     redirects: Vec<String>,
     /// The address of the last connection. It is tried after all others.
     last_endpoint: Option<SocketAddr>,
-    /// The next `Hello` lists the node's resource versions.
-    sends_versions: bool,
 }
 
 impl Client {
@@ -155,9 +151,8 @@ impl Client {
         self.known_failed = false;
         self.channels.link.send_replace(LinkState::Connected(endpoint));
         let trust = dial::trust(&self.config).await?;
-        let lists_versions = std::mem::take(&mut self.sends_versions);
         tokio::select! {
-            outcome = Session::run(channel, trust, &self.config, &mut self.channels, has_heard_operator, lists_versions) => outcome,
+            outcome = Session::run(channel, trust, &self.config, &mut self.channels, has_heard_operator) => outcome,
             never = self.certificates.renew_in_background(&self.config, &endpoints) => match never {},
         }
     }

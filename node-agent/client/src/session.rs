@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use nix::time::{ClockId, clock_gettime};
 use prost::Message;
-use sluice_plan::{Hash, Schema, Sections};
+use sluice_plan::Hash;
 use sluice_proto::v1::agent_message::Kind as Out;
 use sluice_proto::v1::distribution_client::DistributionClient;
 use sluice_proto::v1::server_message::Kind as In;
@@ -22,7 +22,7 @@ use crate::heartbeat::until_next;
 use crate::report_deltas::Deltas;
 use crate::shard_fetch::{self, PendingUpdate, ShardFetch, Shards};
 use crate::verify::{UpdateError, UpdateVerifier};
-use crate::{ClientChannels, ClientError, Config};
+use crate::{ClientChannels, ClientError, Config, previous_release};
 
 /// The reason why a stream closed without an error.
 #[derive(Debug)]
@@ -30,8 +30,6 @@ pub(crate) enum CloseReason {
     GoAway(v1::GoAway),
     /// Shards that did not fit on the disk fit now. A new stream delivers the update again.
     DiskSpaceFreed,
-    /// The operator does not know the node's versions, and did not ask for them. Older releases never ask.
-    VersionsUnknown,
 }
 
 /// The size limit of a received message. A plan is far smaller, but can exceed tonic's default of 4 MiB.
@@ -55,8 +53,6 @@ pub(crate) struct Session<'a> {
     has_unreported_telemetry: bool,
     /// The drop samples that were discarded since the last batch was sent.
     lost_samples: u64,
-    /// The operator knows the node's resource versions.
-    versions_sent: bool,
     /// The update whose shards are being fetched.
     fetching: Option<(PendingUpdate, v1::Update)>,
     /// The shards of the last update that could not be stored, if storing failed.
@@ -64,22 +60,16 @@ pub(crate) struct Session<'a> {
 }
 
 impl<'a> Session<'a> {
-    /// Runs until the stream closes. If `lists_versions` is true, the `Hello` lists the node's resource versions. Otherwise the operator
-    /// asks for them if necessary.
+    /// Runs until the stream closes.
     pub async fn run(
         channel: Channel,
         trust: TrustAnchors,
         config: &'a Config,
         channels: &'a mut ClientChannels,
         has_heard_operator: &'a mut bool,
-        lists_versions: bool,
     ) -> Result<CloseReason, ClientError> {
         let (outgoing, queue) = mpsc::channel(OUTGOING_CAPACITY);
-        let hello = v1::Hello {
-            have: if lists_versions { have(channels) } else { HashMap::new() },
-            ..hello(config, channels)
-        };
-        let versions_sent = lists_versions || channels.applied.borrow().resources.is_empty();
+        let hello = previous_release::add_fields(hello(config, channels));
         let signer = channels.applied.borrow().signer.clone();
         let deltas = Deltas::after_hello(hello.facts.clone().unwrap_or_default());
         let mut session = Session {
@@ -93,7 +83,6 @@ impl<'a> Session<'a> {
             nonce: 0,
             has_unreported_telemetry: false,
             lost_samples: 0,
-            versions_sent,
             fetching: None,
             unsaved_shards: None,
         };
@@ -176,10 +165,9 @@ impl<'a> Session<'a> {
         *self.has_heard_operator = true;
         self.channels.received.fetch_add(message.encoded_len() as u64, Ordering::Relaxed);
         match message.kind {
-            Some(In::Update(update)) => return self.on_update(update).await,
+            Some(In::Update(update)) => self.on_update(update).await?,
             Some(In::GoAway(go_away)) => return Ok(Some(CloseReason::GoAway(go_away))),
             Some(In::AskHave(_)) => {
-                self.versions_sent = true;
                 self.send(Out::Have(v1::Have { resources: have(self.channels) })).await?;
             }
             Some(In::Sample(request)) => {
@@ -195,7 +183,7 @@ impl<'a> Session<'a> {
             Some(In::Shards(shards)) => self.on_shards(shards).await?,
             Some(In::SayAgain(_)) => self.resync(),
             Some(In::Heartbeat(heartbeat)) => {
-                self.channels.granted_turn.send_replace(heartbeat.granted_turn);
+                self.channels.granted_turn.send_replace(heartbeat.granted_turn());
                 self.channels.last_heartbeat.send_replace(Instant::now());
             }
             None => {}
@@ -215,7 +203,7 @@ impl<'a> Session<'a> {
         self.channels.telemetry.mark_changed();
     }
 
-    async fn on_update(&mut self, update: v1::Update) -> Result<Option<CloseReason>, ClientError> {
+    async fn on_update(&mut self, update: v1::Update) -> Result<(), ClientError> {
         let applied = self.channels.applied.borrow().clone();
         if !update.signer.is_empty() {
             self.signer.clone_from(&update.signer);
@@ -230,15 +218,9 @@ impl<'a> Session<'a> {
 
         let fetch = match verified {
             Ok(verified) => match ShardFetch::begin(verified, &update, &self.channels.shards).await {
-                Err(UpdateError::Unfollowed { key }) => {
-                    self.ask_for_all_of(&key).await?;
-                    return Ok(None);
-                }
+                Err(UpdateError::Unfollowed { key }) => return self.ask_for_all_of(&key).await,
                 begun => begun,
             },
-            Err(UpdateError::FleetHash) if !self.versions_sent => {
-                return Ok(Some(CloseReason::VersionsUnknown));
-            }
             Err(rejection) => Err(rejection),
         };
 
@@ -247,8 +229,7 @@ impl<'a> Session<'a> {
             Err(UpdateError::NotPersisted(_)) => Some(Shards::new()),
             _ => None,
         };
-        self.advance(fetch, update).await?;
-        Ok(None)
+        self.advance(fetch, update).await
     }
 
     /// Requests a full copy of a resource whose stored version is missing, so that no delta can be applied to it.
@@ -377,8 +358,6 @@ fn hello(config: &Config, channels: &ClientChannels) -> v1::Hello {
         node: config.node.clone(),
         boot_id: config.boot_id.clone(),
         version: config.version.clone(),
-        plan_schemas: Schema::numbers(),
-        plan_sections: Sections::ALL.ids(),
         capabilities: Some(config.capabilities.clone()),
         last_epoch: applied.epoch.map(Into::into),
         fleet_hash: if applied.resources.is_empty() { Vec::new() } else { applied.fleet_hash().0.to_vec() },
@@ -386,10 +365,9 @@ fn hello(config: &Config, channels: &ClientChannels) -> v1::Hello {
         facts: Some(channels.telemetry.borrow().facts.clone()),
         cluster_id: applied.cluster_id.clone(),
         signer: if applied.signer.is_empty() { Vec::new() } else { Hash::of(&applied.signer).0.to_vec() },
-        have: HashMap::new(),
         dialled: since_boot(),
-        set_changes: true,
         enforced: applied.summary.clone(),
+        ..v1::Hello::default()
     }
 }
 

@@ -175,8 +175,6 @@ fn report(
         is_established: status.is_established,
         announced: status.announced as u32,
         unannounced: status.unannounced as u32,
-        announces_ipv4: status.announced > status.announced_ipv6,
-        announces_ipv6: status.announced_ipv6 > 0,
         failure: failure.unwrap_or_default(),
         drops: status.drops,
         node: String::new(),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use sluice_client::Update;
 use sluice_datapath::{Applied, Datapath, LocalInterface, Problem, reason};
-use sluice_plan::{Epoch, Hash, NodePlan};
+use sluice_plan::{DecodeError, Epoch, Hash, NodePlan};
 use sluice_proto::{PLAN as PLAN_KEY, SET, moment_of};
 use sluice_telemetry::step;
 use tokio::time::Instant;
@@ -20,12 +20,14 @@ use crate::plan::Provenance;
 use crate::plan::commit_confirm::{self, Confirmation, policies_of};
 use crate::plan::lost_interfaces;
 use crate::plan::manifests::{self, Manifests};
-use crate::plan::persisted;
 use crate::plan::schedule::{HashedPlan, PlanSchedule, now};
 use crate::plan::sets;
+use crate::plan::stored;
 use crate::steering::Node;
 use crate::storage::keys::{CLUSTER, DATAPATH, OFFERED};
 use crate::store::{PLAN, SEAL, SETS, SUCCESSORS, Store, StoredPlan};
+
+const UPGRADE_ADVICE: &str = "upgrade the agent; the node keeps its previous plan";
 
 const STATE_NOT_KEPT: &str = "StateNotKept";
 
@@ -72,8 +74,7 @@ impl Engine {
         self.span = Span::none();
 
         self.publish().await;
-        // Answer every update, even if the result is unchanged. Older operators restart their nonces at 1 on each stream,
-        // so this answer may be identical to the previous one.
+        // Answer every update, even if the result is unchanged.
         self.outputs.verdicts.send_modify(|_| ());
         // Delete unused shards last, so that the answer is not delayed.
         if self.applied.manifests != previous_manifests {
@@ -87,7 +88,7 @@ impl Engine {
         let epoch = update.epoch;
         let mut keys = update.set.iter().map(|(key, ..)| key);
         if let Some(unknown) = keys.find(|key| !is_known_resource(key)) {
-            let detail = format!("resource `{unknown}` needs a newer release of Sluice: upgrade the agent");
+            let detail = format!("resource `{unknown}` needs a newer release of Sluice: {UPGRADE_ADVICE}");
             self.reject(epoch, Hash::default(), &manifests, Problem::new("UnknownResource", detail));
             return Ok(());
         }
@@ -97,7 +98,7 @@ impl Engine {
             Ok(schedule) => schedule,
             Err(error) => {
                 let hash = offered_hash.unwrap_or_default();
-                self.reject(epoch, hash, &manifests, Problem::new("InvalidPlan", error.to_string()));
+                self.reject(epoch, hash, &manifests, undecodable(&error));
                 return Ok(());
             }
         };
@@ -287,7 +288,7 @@ impl Engine {
                 return Ok(());
             }
         }
-        let digest = persisted::digest(&provenance, &schedule, &manifests);
+        let digest = stored::digest(&provenance, &schedule, &manifests);
         self.datapath.call(move |datapath| datapath.note_verified_plan(digest)).await?;
         self.applied.confirm(provenance, schedule, manifests, applied);
         Ok(())
@@ -335,7 +336,7 @@ impl ApplyJob {
 
         let persist_result = tracing::info_span!("persist").in_scope(|| self.persist(datapath));
         let Err(error) = persist_result else {
-            let digest = persisted::digest(&self.provenance, &self.schedule, &self.manifests);
+            let digest = stored::digest(&self.provenance, &self.schedule, &self.manifests);
             datapath.note_verified_plan(digest);
             return Ok(JobOutcome { applied, is_persisted: true });
         };
@@ -365,5 +366,15 @@ impl ApplyJob {
             update.put(&SEAL, &self.provenance.signature)?;
             update.put(&CLUSTER, &self.provenance.cluster)
         })
+    }
+}
+
+/// Describes a plan that this agent cannot read whole.
+fn undecodable(error: &DecodeError) -> Problem {
+    match error {
+        DecodeError::UnknownSection { .. } => {
+            Problem::new("UnknownSection", format!("{error}: {UPGRADE_ADVICE}"))
+        }
+        _ => Problem::new("InvalidPlan", error.to_string()),
     }
 }

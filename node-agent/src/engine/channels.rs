@@ -23,8 +23,8 @@ pub struct Inputs {
     pub health: watch::Receiver<Vec<Health>>,
     /// The time of the operator's last heartbeat.
     pub last_heartbeat: watch::Receiver<Instant>,
-    /// The request that the last heartbeat granted. `None` if the operator is too old to give turns.
-    pub granted_turn: watch::Receiver<Option<u64>>,
+    /// The request that the last heartbeat granted. 0 means none.
+    pub granted_turn: watch::Receiver<u64>,
     /// True while the plan's mitigations drop a flood that the node does not want.
     pub are_mitigations_needed: watch::Receiver<bool>,
     pub report_interval: Duration,

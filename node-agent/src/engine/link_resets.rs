@@ -33,12 +33,10 @@ impl Engine {
         self.turn_request.as_ref().is_some_and(|request| request.changed.is_none())
     }
 
-    /// Handles a heartbeat that arrived at `at`. An operator that gives no turns lets every node go ahead.
-    pub(super) async fn advance_turn(&mut self, granted: Option<u64>, at: Instant) -> anyhow::Result<()> {
+    /// Handles a heartbeat that arrived at `at`. `granted` is the id of the request that it grants, or 0.
+    pub(super) async fn advance_turn(&mut self, granted: u64, at: Instant) -> anyhow::Result<()> {
         match &self.turn_request {
-            Some(TurnRequest { id, changed: None }) if granted.is_none_or(|granted| granted == *id) => {
-                self.use_turn(*id).await?
-            }
+            Some(TurnRequest { id, changed: None }) if granted == *id => self.use_turn(*id).await?,
             Some(TurnRequest { changed: Some(changed), .. }) if at >= self.settled_at => {
                 let is_any_link_down =
                     changed.iter().filter_map(|index| self.facts.nic(*index)).any(|nic| !nic.up);

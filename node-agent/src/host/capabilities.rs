@@ -30,13 +30,9 @@ pub fn capabilities(set_prefixes: u64) -> Capabilities {
         entries: MAX_ENTRIES as u32,
         set_prefixes,
         successors: MAX_SUCCESSORS as u32,
-        sampling: true,
-        capture: true,
-        timetables: true,
-        exchanges: true,
-        traffic_check: true,
         without_ethernet: sluice_datapath::tcx(),
         without_kubernetes: !may_have_kubernetes(),
+        ..Capabilities::default()
     }
 }
 

@@ -12,8 +12,8 @@ use sluice_seal::PlanSignature;
 use crate::Config;
 use crate::plan::Provenance;
 use crate::plan::manifests::Manifests;
-use crate::plan::persisted;
 use crate::plan::schedule::PlanSchedule;
+use crate::plan::stored;
 use crate::store::{Key, Store, StoredPlan, StoredSuccessors, Update};
 
 /// Written in the same transaction as the active plan.
@@ -158,7 +158,7 @@ impl PlanBundle {
 
     fn verify_signature(&mut self, config: &Config, successors: &StoredSuccessors) -> Result<(), String> {
         self.schedule =
-            persisted::verify_signature(config, &self.provenance(), &self.plan, successors, &self.sets)?;
+            stored::verify_signature(config, &self.provenance(), &self.plan, successors, &self.sets)?;
         Ok(())
     }
 }

@@ -21,12 +21,16 @@ fn archived_store(file: &str) -> (TempDir, Store) {
     (directory, store)
 }
 
+fn section_names(plan: &NodePlan) -> Vec<String> {
+    plan.sections().iter().map(ToString::to_string).collect()
+}
+
 #[test]
 fn the_store_of_release_0_3_0_decodes_completely() {
     let (_directory, store) = archived_store("0.3.0/stores.tar.xz");
     let stored = store.get(PLAN).unwrap().unwrap();
     let plan = stored.plan(Schema::V4).unwrap();
-    assert_eq!((plan.hash(), plan.sections().ids().len()), (stored.hash, 5));
+    assert_eq!((plan.hash(), plan.sections().len()), (stored.hash, 5));
     let successors = store.get(SUCCESSORS).unwrap().unwrap().next;
     let last = NodePlan::decode(Schema::V4, &successors.last().unwrap().1).unwrap();
     assert_eq!(plan.filters.parts.len() - last.filters.parts.len(), 1, "the mitigation expires");
@@ -39,7 +43,7 @@ fn the_store_of_release_0_4_0_decodes_completely() {
     let (_directory, store) = archived_store("0.4.0/stores.tar.xz");
     let stored = store.get(PLAN).unwrap().unwrap();
     let plan = stored.plan(Schema::V4).unwrap();
-    assert_eq!((plan.hash(), plan.sections().ids().len(), plan.bgp_peers.len()), (stored.hash, 6, 2));
+    assert_eq!((plan.hash(), plan.sections().len(), plan.bgp_peers.len()), (stored.hash, 6, 2));
     let successors = store.get(SUCCESSORS).unwrap().unwrap().next;
     let last = NodePlan::decode(Schema::V4, &successors.last().unwrap().1).unwrap();
     assert!(last.filters.parts.len() < plan.filters.parts.len(), "the mitigations expire");
@@ -57,7 +61,7 @@ fn the_cluster_store_of_release_0_4_0_opens_whole() {
     let stored = store.get(PLAN).unwrap().unwrap();
     let plan = stored.plan(Schema::V4).unwrap();
     assert_eq!(plan.hash(), stored.hash);
-    assert_eq!(plan.sections().ids(), ["balancing/1", "services/1", "bgp/1"]);
+    assert_eq!(section_names(&plan), ["balancing/1", "services/1", "bgp/1"]);
     assert!(!store.get(DETOURS).unwrap().unwrap().is_empty());
     assert_other_records_decode(&store, "growing");
 }
@@ -77,7 +81,7 @@ fn the_stores_of_releases_from_0_5_0_on_decode_completely() {
         let stored = store.get(PLAN).unwrap().unwrap();
         let plan = stored.plan(Schema::V4).unwrap();
         assert_eq!(plan.hash(), stored.hash, "{file}");
-        let sections = plan.sections().ids();
+        let sections = section_names(&plan);
         assert_eq!(sections[sections.len() - new_sections.len()..], *new_sections, "{file}");
         for (_, successor) in store.get(SUCCESSORS).unwrap().unwrap_or_default().next {
             assert!(!NodePlan::decode(Schema::V4, &successor).unwrap().standby.is_empty(), "{file}");

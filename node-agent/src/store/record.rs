@@ -10,12 +10,11 @@ use crate::store::Key;
 
 /// The last confirmed plan, which the agent enforces at startup.
 pub const PLAN: Key<StoredPlan> = Key::new("plan");
-/// The operator's signature of the plan and its sets. It is a separate record, because early releases did not
-/// sign plans.
+/// The operator's signature of the plan and its sets.
 pub const SEAL: Key<PlanSignature> = Key::new("seal");
 /// The encoded manifest of each active address set, by name.
 pub const SETS: Key<BTreeMap<String, Vec<u8>>> = Key::new("sets");
-/// The plan's expiry schedule. It is a separate record, because early releases had none.
+/// The plan's expiry schedule.
 pub const SUCCESSORS: Key<StoredSuccessors> = Key::new("successors");
 pub const IDENTITY: Key<Identity> = Key::new("identity");
 

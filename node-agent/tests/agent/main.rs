@@ -195,6 +195,32 @@ fn invalid_plan_is_rejected_and_the_previous_plan_stays_active() {
 }
 
 #[test]
+fn a_plan_with_an_unknown_section_is_rejected_whole() {
+    let Some(network) = Network::new("later") else { return };
+    let node = Node::new(&network);
+    network.in_hub(async {
+        let mut operator = Operator::start(node.dir.path()).await;
+        let _agent = node.start();
+        let enforced = operator.plan(1, &drops_ping(1, "eth0"));
+        assert_eq!(operator.verdict(1).await.stage(), VerdictStage::Programmed);
+
+        // Without its section, this plan would remove the filter.
+        let body = sluice_plan::NodePlan { schema: sluice_plan::Schema::V3, ..Default::default() }.encode();
+        let sections = sluice_plan::encode(&vec![("future", 1_u32, vec![1_u8])]);
+        operator.raw_plan(2, [body, sections].concat().into());
+        let verdict = operator.verdict(2).await;
+        assert_eq!((verdict.stage(), verdict.reason.as_str()), (VerdictStage::Rejected, "UnknownSection"));
+        assert!(verdict.detail.contains("upgrade the agent"), "{}", verdict.detail);
+        assert!(!network.control_answers_ping());
+
+        operator.plan(3, &drops_ping(1, "eth0"));
+        let verdict = operator.verdict(3).await;
+        assert_eq!((verdict.stage(), &verdict.hash[..]), (VerdictStage::Programmed, &enforced.0[..]));
+        operator.stop().await;
+    });
+}
+
+#[test]
 fn backend_health_is_reported_and_controls_the_route() {
     let Some(network) = Network::new("health") else { return };
     let node = Node::new(&network);

@@ -49,9 +49,7 @@ fn unsigned_stored_plan_is_logged_and_its_filter_stays_attached() {
     store.remove(SEAL).expect("update the store");
     drop(store);
     let _agent = node.start();
-    eventually("the agent to log the signature error", || {
-        node.log().contains("it is not signed: upgrade the operator before its agents")
-    });
+    eventually("the agent to log the signature error", || node.log().contains("it is not signed"));
     assert!(
         attached(&network) && !network.control_answers_ping(),
         "the filter stays attached during an agent upgrade"

@@ -179,7 +179,7 @@ fn admit_static(listed: &[StaticBackend], vips: &[IpAddr], validator: &mut Valid
     let path = "spec.backends.static";
     validator.require(!listed.is_empty(), path, "is empty: write at least one backend");
     validator.at_most(listed.len(), MAX_BACKENDS, path);
-    // The API server does not check this, because objects of release 0.2.0 must stay writable.
+    // The API server does not check this, because stored objects with such weights must stay writable.
     validator.require(
         listed.is_empty() || listed.iter().any(|backend| backend.weight() > 0),
         path,

@@ -57,7 +57,7 @@ fn is_object_path(text: &str) -> bool {
     })
 }
 
-/// Turns bare addresses into prefixes. The users of these fields, including release 0.2.0 after a rollback, expect a length.
+/// Turns bare addresses into prefixes. The users of these fields expect a length.
 fn add_prefix_lengths(fleet: &mut Fleet) {
     let of_pools = fleet.address_pools.iter_mut().flat_map(|pool| &mut pool.prefixes);
     let of_feed_targets = fleet.feed_targets.iter_mut().map(|target| &mut target.prefix);

@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures::{Stream, TryStreamExt};
 use sluice_pki::NodeIdentity;
+use sluice_proto::Support;
 use sluice_proto::v1::agent_message::Kind as AgentKind;
 use sluice_proto::v1::server_message::Kind;
 use sluice_proto::v1::{AgentMessage, GoAway, Heartbeat, Hello, SayAgain, ServerMessage, Update};
@@ -84,10 +85,7 @@ pub async fn run(
 ) {
     let node = &holder.node;
     let mut incoming = incoming.map_ok(Box::new);
-    let end = match serve(&shared, &holder, &mut incoming, &outgoing).await {
-        Ok(never) => match never {},
-        Err(end) => end,
-    };
+    let Err(end) = serve(&shared, &holder, &mut incoming, &outgoing).await;
     let last = match end {
         End::Closed => return,
         End::Redirect(reason) => {
@@ -106,14 +104,12 @@ pub async fn run(
     let _ = timeout(shared.limits.drain, outgoing.send(last)).await;
 }
 
-enum Never {}
-
 async fn serve(
     shared: &Shared,
     holder: &NodeIdentity,
     incoming: &mut impl Incoming,
     outgoing: &Outgoing,
-) -> Result<Never, End> {
+) -> Result<!, End> {
     let node = holder.node.as_str();
     let (session, mut sync, permit) = Box::pin(greet(shared, node, incoming)).await?;
     let ended = exchange_messages(shared, holder, &session, &mut sync, permit, incoming, outgoing).await;
@@ -135,25 +131,34 @@ async fn greet(
         arrived = arrive(shared, node, incoming) => arrived?,
     };
     let session = shared.sessions.enter(node);
-    // A takeover also considers a plan that the node runs and its agent cannot verify.
-    let origin = match shared.limits.takeover {
-        Some(_) => fence::running_origin(&hello),
-        None => fence::verified_origin(&hello),
-    };
-    if let Some(origin) = origin {
+    let origin = fenced_origin(shared, &hello);
+    if let Some(origin) = &origin {
         let is_served = tokio::select! {
             biased;
             () = session.superseded.cancelled() => return Err(End::Redirect(SUPERSEDED)),
-            is_served = is_served(shared, node, &origin) => is_served,
+            is_served = is_served(shared, node, origin) => is_served,
         };
         if !is_served {
             drop(permit);
-            return Err(report_ahead(shared, &session, &origin, hello).await);
+            return Err(report_ahead(shared, &session, origin, hello).await);
         }
     }
-    let sync = SyncState::new(node.to_owned(), shared.cluster_id.clone(), &hello);
+    let sync = SyncState::new(node.to_owned(), shared.cluster_id.clone(), &hello).with_origin(origin);
     send_event(shared, node, session.id, AgentEventKind::Connected(Box::new(hello))).await?;
     Ok((session, sync, permit))
+}
+
+/// Returns the origin of the plan that an update would replace, if there is one.
+fn fenced_origin(shared: &Shared, hello: &Hello) -> Option<PlanOrigin> {
+    // An outdated agent gets no update. Its plan is judged after its upgrade.
+    if Support::of_agent(&hello.version) == Support::Outdated {
+        return None;
+    }
+    // A takeover also considers a plan that the node runs and its agent cannot verify.
+    match shared.limits.takeover {
+        Some(_) => fence::running_origin(hello),
+        None => fence::verified_origin(hello),
+    }
 }
 
 /// Tells the leader of a node whose plan this store did not issue, and gives the leader a moment to admit it.
@@ -237,7 +242,7 @@ async fn exchange_messages(
     joining: OwnedSemaphorePermit,
     incoming: &mut impl Incoming,
     outgoing: &Outgoing,
-) -> Result<Never, End> {
+) -> Result<!, End> {
     let node = holder.node.as_str();
     let mut joining = Some(joining);
     let mut state = shared.state.clone();
@@ -257,6 +262,9 @@ async fn exchange_messages(
     loop {
         let signer = shared.signers.of(&state.borrow_and_update());
         admits(&state.borrow(), holder).map_err(End::Refused)?;
+        if !sync.may_serve(&state.borrow()) {
+            return Err(End::Redirect("the store no longer knows the node's plan"));
+        }
         sync.set_time(unix_millis(shared.clock));
         // A new store briefly has no signing key.
         let due = signer.as_ref().is_some_and(|signer| sync.poll_due(&state.borrow(), signer));

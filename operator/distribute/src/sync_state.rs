@@ -8,11 +8,11 @@ use sluice_proto::v1::server_message::Kind;
 use sluice_proto::v1::{
     AskHave, Have, Hello, Resource, ResourceVerdict, Shards, Update, VerdictStage, Verdicts, Want,
 };
-use sluice_proto::{PLAN, SET, TIMETABLE, moment_of, set_key, successor_key, timetable_of};
-use sluice_raft::{Bytes, Plan, SetManifest, State, Step};
+use sluice_proto::{PLAN, SET, Support, TIMETABLE, moment_of, set_key, successor_key, timetable_of};
+use sluice_raft::{Bytes, Plan, PlanOrigin, SetManifest, State, Step};
 use sluice_seal::{SignedPayload, Signer};
 
-use crate::fence::to_wire;
+use crate::fence::{may_serve, to_wire};
 use crate::set_deltas::SetDeltaCache;
 use crate::shard_transfer::ShardTransfer;
 
@@ -25,14 +25,13 @@ pub struct SyncState {
     awaits_have: bool,
     /// The resource versions that the node has reported.
     held: BTreeMap<String, Hash>,
-    /// The numbers of the plan schemas that the agent reads.
-    schemas: Vec<u32>,
+    support: Support,
+    /// The origin of the plan that the node had at first, and then of the last one that was sent.
+    origin: Option<PlanOrigin>,
     /// The number of successors that the agent stores.
     max_successors: usize,
-    /// Whether the agent accepts address set deltas.
+    /// False once the agent has failed to apply the delta of an address set.
     accepts_deltas: bool,
-    /// Whether the agent accepts the timetables of address sets.
-    accepts_timetables: bool,
     /// The time that selects the active successor, in Unix milliseconds.
     now: i64,
     /// The hash of the signer's certificate that the agent has.
@@ -74,23 +73,19 @@ struct InFlight {
 
 impl SyncState {
     pub fn new(node: String, cluster_id: String, hello: &Hello) -> SyncState {
-        let lists_versions = !hello.have.is_empty();
         SyncState {
             node,
             cluster_id,
-            unconfirmed_fleet_hash: if lists_versions { None } else { Hash::from_slice(&hello.fleet_hash) },
+            unconfirmed_fleet_hash: Hash::from_slice(&hello.fleet_hash),
             awaits_have: false,
-            held: resources(&hello.have),
-            schemas: hello.plan_schemas.clone(),
+            held: BTreeMap::new(),
+            support: Support::of_agent(&hello.version),
+            origin: None,
             max_successors: hello
                 .capabilities
                 .as_ref()
                 .map_or(0, |capabilities| capabilities.successors as usize),
-            accepts_deltas: hello.set_changes,
-            accepts_timetables: hello
-                .capabilities
-                .as_ref()
-                .is_some_and(|capabilities| capabilities.timetables),
+            accepts_deltas: true,
             now: 0,
             signer_hash: Hash::from_slice(&hello.signer),
             last_sent: None,
@@ -99,6 +94,15 @@ impl SyncState {
             resent_epoch: None,
             nonce: hello.dialled,
         }
+    }
+
+    pub fn with_origin(self, origin: Option<PlanOrigin>) -> SyncState {
+        SyncState { origin, ..self }
+    }
+
+    /// Whether the store may still replace the node's plan. It may not once it has lost the index behind that plan.
+    pub fn may_serve(&self, state: &State) -> bool {
+        self.origin.as_ref().is_none_or(|origin| may_serve(&self.node, origin, state, &self.cluster_id))
     }
 
     /// Sets the time that selects the active successor, in Unix milliseconds.
@@ -117,6 +121,9 @@ impl SyncState {
     /// node also gets the next epoch even if it already has that plan. Otherwise it could still apply the rejected update once it
     /// has disk space.
     pub fn poll_due(&mut self, state: &State, signer: &Signer) -> bool {
+        if self.support == Support::Outdated {
+            return false;
+        }
         let current = SentUpdate::of(state, signer);
         let is_same_epoch = self.last_sent.is_some_and(|sent| sent.epoch == current.epoch);
         let is_same_signer = self.last_sent.is_some_and(|sent| sent.signer == current.signer);
@@ -138,25 +145,12 @@ impl SyncState {
     fn enforces(&self, state: &State, plan: &Plan) -> bool {
         let has = |key: &str, hash| self.held.get(key) == Some(hash);
         let (plan, next) = self.succession(state, plan);
-        let sets = self.sets(state, plan);
+        let sets = sets(state, plan);
         let plan_count = 1 + next.len();
         self.held.len() == plan_count + sets.len()
             && has(PLAN, &plan.hash)
             && next.iter().all(|(at, next)| has(&successor_key(*at), &next.hash))
             && sets.iter().all(|(key, set)| has(key, &set.hash))
-    }
-
-    /// Returns the resource keys and manifests of the plan's sets, and of their timetables if the agent accepts those.
-    fn sets<'a>(&self, state: &'a State, plan: &'a Plan) -> Vec<(String, &'a SetManifest)> {
-        let mut sets: Vec<_> = state.sets_of(plan).map(|(name, set)| (set_key(name), set)).collect();
-        if self.accepts_timetables {
-            for set in plan.sets.iter() {
-                if let Some((name, manifest)) = state.sets.get_key_value(&timetable_of(set)) {
-                    sets.push((set_key(name), manifest));
-                }
-            }
-        }
-        sets
     }
 
     /// Returns the plan that the node must enforce now, and the successors that it can store.
@@ -177,11 +171,6 @@ impl SyncState {
             return None;
         }
         let schema = state.plan_of(&self.node).map_or(0, |(_, plan)| state.schema_of(plan));
-        if !self.schemas.contains(&schema) {
-            // Wait for a later state, which may have a plan that the agent can read.
-            self.last_sent = Some(SentUpdate::of(state, signer));
-            return None;
-        }
         let wanted = self.wanted(state, schema);
         let hashes = || wanted.iter().map(|resource| (resource.key.as_str(), resource.hash));
         let fleet = fleet_hash(hashes());
@@ -243,6 +232,7 @@ impl SyncState {
         // The initial value comes from the agent and can be anything.
         self.nonce = self.nonce.wrapping_add(1);
         self.last_sent = Some(SentUpdate::of(state, signer));
+        self.origin = Some(PlanOrigin { cluster_id: self.cluster_id.clone(), epoch: state.epoch });
         let unanswered =
             resources.iter().map(|resource| resource.key.clone()).chain([PLAN.to_owned()]).collect();
         self.in_flight = Some(InFlight {
@@ -285,7 +275,7 @@ impl SyncState {
             bytes: set.bytes.clone(),
             schema: 0,
         };
-        let sets = self.sets(state, plan).into_iter().map(set_resource);
+        let sets = sets(state, plan).into_iter().map(set_resource);
         [plan_resource(PLAN.to_owned(), plan)].into_iter().chain(next).chain(sets).collect()
     }
 
@@ -379,6 +369,17 @@ impl SyncState {
             self.unconfirmed_fleet_hash = Some(Hash::default());
         }
     }
+}
+
+/// Returns the resource keys and manifests of the plan's sets and of their timetables.
+fn sets<'a>(state: &'a State, plan: &'a Plan) -> Vec<(String, &'a SetManifest)> {
+    let mut sets: Vec<_> = state.sets_of(plan).map(|(name, set)| (set_key(name), set)).collect();
+    for set in plan.sets.iter() {
+        if let Some((name, manifest)) = state.sets.get_key_value(&timetable_of(set)) {
+            sets.push((set_key(name), manifest));
+        }
+    }
+    sets
 }
 
 fn resources(versions: &HashMap<String, Vec<u8>>) -> BTreeMap<String, Hash> {

@@ -6,7 +6,6 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use sluice_admit::{BackendError, Claim};
-use sluice_plan::Section;
 use sluice_policy::{Backend, Balancer, Tunnel};
 
 use crate::capacity::fits_within;
@@ -138,10 +137,8 @@ impl Resolver<'_> {
             Some(previous) if has_no_endpoints => &previous.backends,
             _ => &service.backends,
         };
-        // Weights follow the pods only with a tunnel, because otherwise they decide nothing. All agents must also read the section
-        // Fallback: an older agent would give up the VIP with its slots if the tunnel fails.
-        let follows_pods = balancer.options.tunnel != Tunnel::None
-            && selected().all(|node| node.node.capabilities.sections.contains(Section::Fallback));
+        // Weights follow the pods only with a tunnel, because otherwise they decide nothing.
+        let follows_pods = balancer.options.tunnel != Tunnel::None;
         let with_pods = if follows_pods {
             backends.iter().filter(|backend| backend.weight > 0).map(|backend| backend.address).collect()
         } else {

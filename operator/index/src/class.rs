@@ -12,7 +12,6 @@ use sluice_policy::{AddressPool, Balancer, BgpPeer, Filter, ObjectRef};
 use sluice_sets::Contents;
 
 use crate::cni::CniSettings;
-use crate::desired::ObjectKey;
 use crate::missing_agents::MissingAgent;
 use crate::node::{Capabilities, KnownNode};
 use crate::selector_index::SelectorIndex;
@@ -71,8 +70,6 @@ pub struct Snapshot {
     pub rejected: BTreeMap<String, Rejection>,
     /// By uid, the order in which the operator first saw the objects that users wrote.
     pub arrivals: BTreeMap<String, i64>,
-    /// Objects whose stored version this release cannot read, by uid. Nodes that enforce one must keep it.
-    pub unreadable: BTreeMap<String, ObjectKey>,
     /// Addresses of the nodes that each balancer (by uid) selects.
     pub balancer_nodes: BTreeMap<String, BTreeSet<IpAddr>>,
     /// By balancer uid, the backends that the committed rings and drains hold.

@@ -2,7 +2,6 @@
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use sluice_admit::Claim;
 use sluice_plan::Hash;
 use sluice_policy::{AddressPool, Balancer, BgpPeer, Filter, ObjectRef, Protection, SetDefinition};
@@ -59,8 +58,7 @@ pub struct IndexEntry {
     /// For a filter with a staged rollout, the state of the current or last rollout.
     #[serde(default, rename = "rolling")]
     pub rollout: Option<RolloutState>,
-    /// The unparsed rollout annotations, one per line. They share one field, because earlier releases cannot read an
-    /// entry with a new field.
+    /// The unparsed rollout annotations, one per line.
     #[serde(default, rename = "order")]
     pub rollout_command: Option<String>,
     /// The object was deleted from the source. A set remains while a filter uses it, and a filter remains until its rollout has
@@ -73,9 +71,6 @@ pub struct IndexEntry {
     /// The validation errors of the newest generation.
     #[serde(rename = "refusals")]
     pub errors: Vec<String>,
-    /// The stored entry, if this release cannot read it. It stays until the object has a valid new generation or is deleted.
-    #[serde(skip)]
-    pub(crate) unreadable: Option<Value>,
 }
 
 /// The version of a filter in the last committed plans. It is usually the newest one, which is not stored twice.
@@ -108,12 +103,6 @@ impl IndexEntry {
         let spec = Hash::of(&spec_bytes(object));
         let (uid, generation) = identity(previous.as_ref(), deleted_generation, key, object, spec);
         let previous = match previous {
-            // This release may misread the source's copy too, and would not know that its rollout was aborted.
-            Some(previous)
-                if previous.is_unreadable() && previous.uid == uid && previous.generation == generation =>
-            {
-                return previous;
-            }
             Some(previous) if previous.uid == uid => previous,
             // A recreated object has no valid version to fall back on.
             other => {
@@ -139,10 +128,6 @@ impl IndexEntry {
         entry
     }
 
-    pub fn is_unreadable(&self) -> bool {
-        self.unreadable.is_some()
-    }
-
     fn set_valid(&mut self, policy: Policy) {
         // `Newest` refers to `last_valid`, so the active version needs its own copy before that is replaced.
         if let Some(Policy::Filter(replaced)) = self.last_valid.take()
@@ -150,11 +135,6 @@ impl IndexEntry {
             && !matches!(&policy, Policy::Filter(new) if *new == replaced)
         {
             self.active_filter = ActiveVersion::Earlier(Box::new(replaced));
-        }
-        // Nodes enforce the unreadable version. Waves would take it off those that they have not reached yet.
-        let was_unreadable = self.unreadable.take().is_some();
-        if was_unreadable && matches!(policy, Policy::Filter(_)) {
-            self.active_filter = ActiveVersion::Newest;
         }
         self.last_valid = Some(policy);
         self.errors.clear();

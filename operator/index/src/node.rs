@@ -6,7 +6,8 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use sluice_admit::Owner;
-use sluice_plan::{Format, Schema, Sections};
+
+use crate::previous_release;
 
 /// A node whose agent has connected at least once. The record remains after a disconnect, because policies still select the node
 /// and must report it as not programmed.
@@ -18,10 +19,9 @@ pub struct Node {
     /// The prefixes on the node's links. Empty if they are unknown.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub subnets: BTreeSet<IpNet>,
-    /// Stored as `takes`, because older stores have an unrelated string under `capabilities`.
-    #[serde(default, rename = "takes")]
+    #[serde(default, rename = "takes", serialize_with = "previous_release::write_capabilities")]
     pub capabilities: Capabilities,
-    /// The agent has found no Kubernetes on the node. False if it is too old to look.
+    /// The agent has found no Kubernetes on the node.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub without_kubernetes: bool,
     /// Only the node's name is known, because the store with its record was lost.
@@ -63,57 +63,11 @@ pub struct Capabilities {
     pub entries: u64,
     /// The limit on the total weight of a plan's address sets.
     pub set_prefixes: u64,
-    /// The newest plan schema that the agent reads.
-    #[serde(default, with = "stored_schema")]
-    pub schema: Schema,
-    /// The plan sections that its agent reads.
-    #[serde(default, with = "stored_sections")]
-    pub sections: Sections,
-}
-
-impl Capabilities {
-    pub fn format(&self) -> Format {
-        Format { schema: self.schema, sections: self.sections }
-    }
 }
 
 /// An agent that reports no capabilities is assumed to have them all. It rejects any plan that it cannot load.
 impl Default for Capabilities {
     fn default() -> Self {
-        Capabilities {
-            tcx: true,
-            entries: u64::MAX,
-            set_prefixes: u64::MAX,
-            schema: Schema::NEWEST,
-            sections: Sections::ALL,
-        }
-    }
-}
-
-/// Stores a schema as its number. An unknown number from a later release decodes as the newest schema.
-mod stored_schema {
-    use serde::{Deserialize, Deserializer, Serialize, Serializer};
-    use sluice_plan::Schema;
-
-    pub fn serialize<S: Serializer>(schema: &Schema, to: S) -> Result<S::Ok, S::Error> {
-        schema.number().serialize(to)
-    }
-
-    pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Schema, D::Error> {
-        Ok(Schema::numbered(u32::deserialize(from)?).unwrap_or_default())
-    }
-}
-
-/// Stores sections as `NAME/VERSION`.
-mod stored_sections {
-    use serde::{Deserialize, Deserializer, Serialize, Serializer};
-    use sluice_plan::Sections;
-
-    pub fn serialize<S: Serializer>(sections: &Sections, to: S) -> Result<S::Ok, S::Error> {
-        sections.ids().serialize(to)
-    }
-
-    pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Sections, D::Error> {
-        Ok(Sections::from_ids(&Vec::deserialize(from)?))
+        Capabilities { tcx: true, entries: u64::MAX, set_prefixes: u64::MAX }
     }
 }

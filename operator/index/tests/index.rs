@@ -49,7 +49,7 @@ fn recreated_file_does_not_reuse_a_generation() {
         assert_eq!(held(&index, "edge").generation, generation);
         index.update(desired([]));
         assert!(index.state().entries.is_empty());
-        index = Index::restore(IndexState::decode(&index.state().encode()).0);
+        index = Index::restore(serde_json::from_slice::<IndexState>(&index.state().encode()).unwrap());
     }
 }
 
@@ -166,12 +166,12 @@ fn mass_deletion_waits_for_confirmation() {
     index.update(desired(["a", "b", "c", "d"].map(|name| filter(name, "192.0.2.0/24"))));
     index.update(desired([filter("a", "192.0.2.0/24")]));
     assert_eq!(names(&index), ["a", "b", "c", "d"]);
-    assert_eq!(index.state().mass_deletion, Some(3));
+    assert_eq!(index.state().mass_deletion(), Some(3));
 
     // New objects do not reduce the deleted share.
     let others = ["a", "e", "f", "g", "h", "i"].map(|name| filter(name, "192.0.2.0/24"));
     index.update(desired(others));
-    assert_eq!(index.state().mass_deletion, Some(3));
+    assert_eq!(index.state().mass_deletion(), Some(3));
     assert!(index.confirm_mass_deletion());
     assert_eq!(names(&index), ["a", "e", "f", "g", "h", "i"]);
     assert!(!index.confirm_mass_deletion(), "nothing waits any more");
@@ -295,7 +295,7 @@ fn the_guard_releases_the_rest_once_most_objects_are_restored() {
         assert!(names(&index).contains(&"f"));
         assert_eq!(index.next_expiry(), held.is_none().then_some(10_000));
         index.set_time(10_000);
-        assert_eq!((index.state().mass_deletion, names(&index).contains(&"f")), (held, held.is_some()));
+        assert_eq!((index.state().mass_deletion(), names(&index).contains(&"f")), (held, held.is_some()));
     }
 }
 
@@ -303,19 +303,24 @@ fn the_guard_releases_the_rest_once_most_objects_are_restored() {
 fn a_later_deletion_is_not_held_even_after_a_restart() {
     let mut later = after_a_prune();
     later.set_time(2_000);
-    for mut index in [later, Index::restore(IndexState::decode(&after_a_prune().state().encode()).0)] {
+    for mut index in [
+        later,
+        Index::restore(serde_json::from_slice::<IndexState>(&after_a_prune().state().encode()).unwrap()),
+    ] {
         index.update(desired(["a", "g"].map(|name| filter(name, "192.0.2.0/24"))));
         assert_eq!(names(&index), ["a", "b", "c", "d", "e", "f", "g"]);
     }
 }
 
+/// The conversion of the oldest stored form lists every object.
 #[test]
-fn a_mass_deletion_that_an_earlier_release_stored_stays_held() {
+fn a_mass_deletion_that_lists_existing_objects_holds_only_the_absent_ones() {
     let mut stored = after_a_prune().state().clone();
-    stored.held_deletions.clear();
+    stored.held_deletions = stored.entries.keys().cloned().collect();
     let mut index = Index::restore(stored);
     index.update(desired(["a", "g", "h", "i", "j", "k", "l"].map(|name| filter(name, "192.0.2.0/24"))));
-    assert_eq!(index.state().mass_deletion, Some(5));
+    index.set_time(3_600_000);
+    assert_eq!(index.state().mass_deletion(), Some(5));
 }
 
 #[test]
@@ -326,7 +331,7 @@ fn the_fleet_configuration_confirms_deletions() {
             (after_a_prune(), desired(["a", "g", "h"].map(|name| filter(name, "192.0.2.0/24"))));
         let fleet = serde_json::from_value(json!({"deletionGuard": guard})).ok();
         index.update(Arc::new(Desired { fleet, ..Desired::clone(&left) }));
-        assert_eq!(index.state().mass_deletion, held);
+        assert_eq!(index.state().mass_deletion(), held);
         assert!(!names(&index).contains(&"b"));
     }
 }
@@ -340,7 +345,7 @@ fn mass_deletion_cannot_be_confirmed_before_the_source_is_fully_read() {
     assert!(!restarted.confirm_mass_deletion());
     restarted.update(Arc::new(Desired { partial: true, ..Desired::clone(&desired([])) }));
     assert!(!restarted.confirm_mass_deletion());
-    assert_eq!((names(&restarted).len(), restarted.state().mass_deletion), (4, Some(3)));
+    assert_eq!((names(&restarted).len(), restarted.state().mass_deletion()), (4, Some(3)));
 }
 
 #[test]
@@ -362,7 +367,7 @@ fn remaining_sets_do_not_dilute_the_mass_deletion_guard() {
     let mut index = Index::default();
     index.update(with_sets(desired(["a", "b", "c", "d", "e"].map(|name| filter(name, "192.0.2.0/24")))));
     index.update(with_sets(desired([])));
-    assert_eq!((index.state().entries.len(), index.state().mass_deletion), (11, Some(5)));
+    assert_eq!((index.state().entries.len(), index.state().mass_deletion()), (11, Some(5)));
 }
 
 #[test]
@@ -371,9 +376,9 @@ fn restored_objects_cancel_a_pending_mass_deletion() {
     let all = ["a", "b", "c", "d"].map(|name| filter(name, "192.0.2.0/24"));
     index.update(desired(all.clone()));
     index.update(desired([]));
-    assert_eq!(index.state().mass_deletion, Some(4));
+    assert_eq!(index.state().mass_deletion(), Some(4));
     index.update(desired(all));
-    assert_eq!(index.state().mass_deletion, None);
+    assert_eq!(index.state().mass_deletion(), None);
 }
 
 #[test]

@@ -124,11 +124,6 @@ fn with_the_policy_cluster_only_the_nodes_with_a_pod_have_a_weight() {
             "{endpoints:?}"
         );
     }
-    let mut old = sluice_index::Node::default();
-    old.capabilities.sections =
-        old.capabilities.sections.filter(|section| section != sluice_plan::Section::Fallback);
-    index.set_node("node-2", old);
-    assert_eq!(plan(&mut index, cluster(&[generated.clone()], Some(shop()), &[(1, 1, 0)])).0, all);
     let mut local = shop();
     local["spec"]["externalTrafficPolicy"] = json!("Local");
     assert_eq!(plan(&mut index, cluster(&[generated], Some(local), &[(2, 3, 0)])).0, "192.0.2.2*3");
@@ -167,7 +162,7 @@ fn the_last_backends_stay_while_the_service_is_unread_or_missing() {
     let mut index = Index::default();
     let read = || cluster(&[front()], Some(shop()), &[(1, 2, 0)]);
     let good = plan(&mut index, read());
-    let mut index = Index::restore(IndexState::decode(&index.state().encode()).0);
+    let mut index = Index::restore(serde_json::from_slice::<IndexState>(&index.state().encode()).unwrap());
     assert_eq!(plan(&mut index, read().without_objects()), good);
     assert_eq!(plan(&mut index, Desired { services: None, service_objects: None, ..read() }), good);
     assert_eq!(plan(&mut index, Desired { endpoints: Default::default(), ..read() }), good);
@@ -246,7 +241,7 @@ fn generated_balancers_neither_trip_nor_dilute_the_mass_deletion_guard() {
         let mut index = Index::default();
         plan(&mut index, with_sets(&all, 4));
         plan(&mut index, with_sets(remaining, sets));
-        assert_eq!((index.state().entries.len(), index.state().mass_deletion), (entries, held));
+        assert_eq!((index.state().entries.len(), index.state().mass_deletion()), (entries, held));
     }
 }
 

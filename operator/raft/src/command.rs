@@ -63,9 +63,8 @@ pub enum Command {
         until: u64,
         now: u64,
     },
-    /// Applies the command whose encoding has the hash `of` and was committed in `parts` chunks, and removes the chunks. A
-    /// replica that predates this variant cannot replicate past it, so it is used only for commands that such a replica could not
-    /// commit either.
+    /// Applies the command whose encoding has the hash `of` and was committed in `parts` chunks, and removes the chunks. Only
+    /// a command above [`Command::MAX_BYTES`] needs it.
     Whole {
         of: Hash,
         parts: u32,

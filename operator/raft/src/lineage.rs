@@ -62,6 +62,12 @@ impl Lineage {
         }
     }
 
+    /// Makes every plan up to the epoch `last` unknown.
+    pub fn forget_through(&mut self, last: Epoch) {
+        self.skip(Epoch::default(), Epoch { index: last.index + 1, ..last });
+        self.admitted.clear();
+    }
+
     /// Records that the store jumps from the epoch `after` to the epoch `before`.
     pub fn skip(&mut self, after: Epoch, before: Epoch) {
         self.gaps.push(Gap { after, before });

@@ -11,7 +11,7 @@ use crate::{Command, State};
 pub struct Revocation {
     /// The first valid series, which is higher than that of any certificate issued so far.
     pub series: u64,
-    /// The time in Unix seconds after which older releases discard the revocation.
+    /// Unused, because a revocation never ends. Stored records have a value at this position.
     pub until: u64,
 }
 

@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use sluice_plan::{Hash, Schema};
+use sluice_plan::{Hash, NodePlan, Schema};
 
 use crate::{Blob, Plan, State};
 
-/// Schema numbers by plan hash. Keying by hash means that stale entries cannot mislabel the plans of an older leader, which does
-/// not write this blob.
+/// Schema numbers by plan hash. A store can hold plans in several schemas, because a node may keep its previous plan.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Schemas(BTreeMap<Hash, u32>);
 
@@ -27,6 +26,12 @@ impl State {
     pub fn schema_of(&self, plan: &Plan) -> u32 {
         let number = self.blob::<Schemas>().and_then(|schemas| schemas.0.get(&plan.hash).copied());
         number.unwrap_or(Schema::IMPLICIT.number())
+    }
+
+    /// Returns `None` if this release cannot read the plan.
+    pub fn decode_plan(&self, plan: &Plan) -> Option<NodePlan> {
+        let schema = Schema::numbered(self.schema_of(plan))?;
+        NodePlan::decode(schema, &plan.bytes).ok()
     }
 }
 

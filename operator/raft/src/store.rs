@@ -191,7 +191,7 @@ fn make_empty(dir: &Path) -> io::Result<()> {
     }
 }
 
-/// Restricts the file to its owner, because it holds the plan signing key. Older releases created it world-readable.
+/// Restricts the file to its owner, because it holds the plan signing key. An existing file may have a wider mode.
 fn make_private(path: &Path) -> io::Result<()> {
     let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(path)?;
     file.set_permissions(Permissions::from_mode(0o600))

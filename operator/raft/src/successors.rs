@@ -30,7 +30,6 @@ impl State {
     pub fn succession<'a>(&'a self, plan: &'a Plan, now: i64) -> (&'a Plan, Vec<(i64, &'a Plan)>) {
         let Some(successors) = self.blob::<Successors>() else { return (plan, Vec::new()) };
         let classes = successors.0.get(&plan.hash).map_or(&[][..], Vec::as_slice);
-        // A class can be missing: an older leader that does not know successors removes their classes but leaves this blob.
         let known = classes.iter().map_while(|(at, class)| Some((*at, self.classes.get(class)?)));
         let (begun, upcoming): (Vec<_>, Vec<_>) = known.partition(|(at, _)| *at <= now);
         (begun.last().map_or(plan, |(_, successor)| successor), upcoming)

@@ -53,15 +53,14 @@ pub async fn ask(
     Ok(merge(answers))
 }
 
-/// Returns each node that may have bans, and whether it is connected. An agent that takes no steps is too old to ban.
+/// Returns each node that may have bans, and whether it is connected.
 fn banning_nodes(fleet: &FleetStatus, for_history: bool) -> Vec<(String, bool)> {
     let asks_all = for_history && fleet.nodes.len() <= MAX_NODES_FOR_HISTORY;
     let mut nodes = Vec::new();
     for (name, node) in &fleet.nodes {
         let filters = fleet.addresses.node_filters.get(name);
         let has_banning_rule = filters.is_some_and(|filters| filters.iter().any(|filter| filter.bans()));
-        let takes_steps = node.capabilities.as_ref().is_none_or(|capabilities| capabilities.traffic_check);
-        if takes_steps && (has_banning_rule || (asks_all && node.connected)) {
+        if has_banning_rule || (asks_all && node.connected) {
             nodes.push((name.clone(), node.connected));
         }
     }

@@ -60,18 +60,6 @@ pub fn effects(status: &FleetStatus) -> Vec<String> {
     }
 
     let mut effects = removals(status);
-    if lost_plans(status).count() < status.ahead.len() {
-        let unusable = status
-            .objects
-            .iter()
-            .filter(|(_, (input, _))| input.rejection.is_some() && input.nodes.is_empty());
-        effects.extend(unusable.map(|(key, (input, _))| format!("may remove {key}: {}", cause(Some(input)))));
-        effects.push(
-            "removes every policy that the operator has not read; some agents are too old to list theirs"
-                .to_owned(),
-        );
-    }
-
     let staged = status.objects.iter().filter(|(_, (input, _))| input.rollout().is_some());
     effects.extend(staged.map(|(key, _)| {
         format!("applies the current version of {key} to all its nodes, even if its rollout was stopped")
@@ -116,7 +104,7 @@ fn removals(status: &FleetStatus) -> Vec<String> {
                 removals.push(format!("removes {loss} from {nodes}"));
             }
             // Other lines describe these.
-            Loss::UntilWave(_) | Loss::Pause | Loss::UnlistedPolicies | Loss::ImplausibleEpoch => {}
+            Loss::UntilWave(_) | Loss::Pause | Loss::ImplausibleEpoch => {}
             Loss::Unlisted(what) => {
                 removals.push(format!("may remove {what} from {nodes}, whose agents cannot list them"))
             }

@@ -140,12 +140,6 @@ impl Run {
                 fix: "see `kubectl sluice nodes`",
             });
         }
-        if !state.capabilities.as_ref().is_some_and(|capabilities| capabilities.traffic_check) {
-            return Err(StepError {
-                message: format!("the agent (version {}) is too old for this check", state.version),
-                fix: "upgrade the agent",
-            });
-        }
         self.agents.ask(name, Action::Describe, CheckStep::default()).await
     }
 

@@ -89,7 +89,7 @@ impl TokenCheck for SingleUseTokens {
         // After a revocation, the same request must not count as a retry, because its key was revoked.
         let series_before = series();
         let request_hash = match series_before {
-            // The node was never revoked. Replicas of the previous release compute this hash.
+            // The node was never revoked. The store has this hash for the tokens that such a node has used.
             0 => Hash::of(request),
             series => Hash::of(&[request, &series.to_be_bytes()].concat()),
         };

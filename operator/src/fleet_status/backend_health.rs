@@ -11,7 +11,7 @@ use std::net::IpAddr;
 use sluice_balance::leader::{BackendVotes, Ballot, Voter, disputed, unhealthy};
 use sluice_balance::rings::Rings;
 use sluice_index::{Class, Snapshot};
-use sluice_plan::{NodePlan, Schema};
+use sluice_plan::NodePlan;
 use sluice_policy::Balancer;
 use sluice_proto::exchange_of;
 use sluice_proto::v1::BackendHealth;
@@ -31,10 +31,7 @@ const OWN_VOTES: usize = 1;
 pub fn restore(registry: &mut NodeRegistry, committed: &State) {
     let drains = AllDrains::of(committed);
     for (key, plan) in &*committed.classes {
-        let schema = Schema::numbered(committed.schema_of(plan));
-        let Some(plan) = schema.and_then(|schema| NodePlan::decode(schema, &plan.bytes).ok()) else {
-            continue;
-        };
+        let Some(plan) = committed.decode_plan(plan) else { continue };
         let votes = implied_votes(&plan, &drains);
         for (node, _) in committed.node_class.iter().filter(|(_, class)| *class == key) {
             registry.restore_backend_health(node, &votes);

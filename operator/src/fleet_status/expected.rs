@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use sluice_crds::Kind;
 use sluice_lint::{Warning, failsafe_notes};
-use sluice_plan::{Hash, Part, Sections};
+use sluice_plan::Hash;
 use sluice_status::Expected;
 
 use crate::fleet_status::rollout_progress::RolloutTargets;
@@ -56,7 +56,6 @@ struct Member<'a> {
     node: Arc<str>,
     plan: Hash,
     degraded: Option<&'a DegradedPlan>,
-    omitted: Sections,
 }
 
 impl<'a> Member<'a> {
@@ -66,7 +65,6 @@ impl<'a> Member<'a> {
             // A node without any plan yet has nothing that it could confirm.
             plan: fleet_plan.hash_of(node).unwrap_or_default(),
             degraded: fleet_plan.degraded.get(node),
-            omitted: fleet_plan.omitted_for(node),
         }
     }
 }
@@ -76,18 +74,18 @@ fn policies(fleet_plan: &FleetPlan) -> BTreeMap<String, Arc<[Expected]>> {
     let mut policies: BTreeMap<&str, Vec<Expected>> = BTreeMap::new();
     for (key, class) in &fleet_plan.snapshot.classes {
         let members: Vec<_> = class.nodes.iter().map(|node| Member::of(node, fleet_plan)).collect();
-        let filters = class.filters.iter().map(|filter| {
-            let is_protection = filter.object.kind == Kind::XdpProtection.name();
-            (&filter.object, if is_protection { Part::Protection } else { Part::Filter })
-        });
+        let filters = class.filters.iter().map(|filter| &filter.object);
         let balancers = class.balancers.iter().filter(|chosen| chosen.balances);
-        let balancers = balancers.map(|chosen| (&chosen.balancer.object, Part::Balancer));
-        let peers = class.bgp_peers.iter().map(|peer| (&peer.object, Part::BgpPeer));
+        let balancers = balancers.map(|chosen| &chosen.balancer.object);
+        let peers = class.bgp_peers.iter().map(|peer| &peer.object);
 
-        for (object, part) in filters.chain(balancers).chain(peers) {
-            let withheld = |degraded: &DegradedPlan| match part {
-                Part::Filter | Part::Protection | Part::BgpPeer => degraded.of_filter(&object.uid),
-                Part::Balancer => degraded.of_balancer(&object.uid),
+        for object in filters.chain(balancers).chain(peers) {
+            let withheld = |degraded: &DegradedPlan| {
+                if object.kind == Kind::XdpLoadBalancer.name() {
+                    degraded.of_balancer(&object.uid)
+                } else {
+                    degraded.of_filter(&object.uid)
+                }
             };
             let unfit = fleet_plan.unfit.get(&(key.clone(), object.uid.clone()));
             let nodes = members.iter().map(|member| Expected {
@@ -95,7 +93,6 @@ fn policies(fleet_plan: &FleetPlan) -> BTreeMap<String, Arc<[Expected]>> {
                 plan: member.plan,
                 generation: Some(object.generation),
                 withheld: unfit.cloned().or_else(|| member.degraded.and_then(withheld)).map(Box::new),
-                omitted: member.omitted.filter(|section| section.affects(part)),
             });
             policies.entry(&object.uid).or_default().extend(nodes);
         }

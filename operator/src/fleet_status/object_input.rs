@@ -129,7 +129,7 @@ impl<'a> InputBuilder<'a> {
             }
             Kind::XdpMitigation | Kind::XdpNode => return None,
         };
-        if let Some(gone) = self.index.state().mass_deletion
+        if let Some(gone) = self.index.state().mass_deletion()
             && self.index.has_vanished(key)
         {
             let message = format!(
@@ -372,8 +372,7 @@ fn rejection(
     active_generation: Option<i64>,
 ) -> Option<(String, String)> {
     let unplanned = fleet_plan.rejections.get(&entry.uid).cloned();
-    let reason = if entry.is_unreadable() { reason::UNKNOWN_SCHEMA } else { reason::INVALID };
-    let invalid = (!entry.errors.is_empty()).then(|| (reason.to_owned(), entry.errors.join("; ")));
+    let invalid = (!entry.errors.is_empty()).then(|| (reason::INVALID.to_owned(), entry.errors.join("; ")));
     if active_generation.is_some() {
         invalid.or(unplanned)
     } else {

@@ -92,10 +92,9 @@ fn without_nodes(pool: &AddressPool, index: &Index) -> Option<(&'static str, Str
 /// Describes the first range that is on no node's LAN and has no BGP peer. A pool that sets `layer2` has stated its intent.
 fn unannounced(pool: &AddressPool, peers: &[Arc<BgpPeer>], registry: &NodeRegistry) -> Option<String> {
     let nodes = || registry.nodes().values().filter(|node| node.greeted);
-    // The subnets of an older agent are unknown.
     let may_announce = |node: &NodeState, range: &AddressRange| {
         let mut subnets = node.facts.subnets.iter().filter_map(|text| text.parse::<IpNet>().ok());
-        node.facts.subnets.is_empty() || subnets.any(|subnet| range.overlaps(&subnet.into()))
+        subnets.any(|subnet| range.overlaps(&subnet.into()))
     };
     if pool.layer2.is_some() || nodes().next().is_none() {
         return None;
@@ -136,7 +135,7 @@ mod tests {
             (&["192.168.0.0/24"][..], None, true),
             (&["192.168.0.0/24"], Some(false), false),
             (&["192.168.0.0/24", "192.168.1.0/24"], None, false),
-            (&["192.168.0.0/24", ""], None, false),
+            (&["192.168.0.0/24", ""], None, true),
             (&[], None, false),
         ] {
             let mut registry = NodeRegistry::default();

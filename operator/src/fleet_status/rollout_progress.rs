@@ -27,7 +27,6 @@ impl RolloutTargets {
                 .get(node)
                 .and_then(|degraded: &DegradedPlan| degraded.of_filter(uid))
                 .map(Box::new),
-            ..Expected::default()
         };
         let mut targets = BTreeMap::new();
         for (uid, nodes) in &fleet_plan.snapshot.rolling {

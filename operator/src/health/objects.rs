@@ -84,10 +84,12 @@ fn cause(condition: Condition, input: &StatusInput, counts: &NodeCounts) -> Opti
 /// Replaces the condition's reason with that of the first node that has rejected the object.
 fn rejection(condition: Condition, counts: &NodeCounts) -> (State, Condition) {
     let mut reasons = counts.failing.iter().map(|(_, why, _)| why.as_str());
-    let node_problems = [reason::UNREACHABLE, reason::NO_AGENT, reason::EPOCH_AHEAD];
-    match reasons.clone().find(|why| !node_problems.contains(why)) {
+    let is_unserved = |why: &str| why == reason::EPOCH_AHEAD || why == reason::AGENT_OUTDATED;
+    let is_node_problem =
+        |why: &str| is_unserved(why) || why == reason::UNREACHABLE || why == reason::NO_AGENT;
+    match reasons.clone().find(|why| !is_node_problem(why)) {
         Some(why) => (State::Rejected, Condition { reason: why.to_owned(), ..condition }),
-        None if reasons.any(|why| why == reason::EPOCH_AHEAD) => (State::Secondary, condition),
+        None if reasons.any(is_unserved) => (State::Secondary, condition),
         None => (State::Rejected, condition),
     }
 }

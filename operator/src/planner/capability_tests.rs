@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 use sluice_crds::Kind;
 use sluice_index::{Capabilities, Desired, Index, Node, Object, ObjectKey};
-use sluice_plan::{NodePlan, Schema, Sections};
+use sluice_plan::NodePlan;
 use sluice_raft::{Blob, Plan, SetManifest};
 
 use super::tests::{balancer, fleet};
@@ -69,8 +69,7 @@ impl Operator {
 
     pub(super) fn plan_of(&self, node: &str) -> Option<NodePlan> {
         let (_, plan) = self.agreed.plan_of(node)?;
-        let schema = Schema::numbered(self.agreed.schema_of(plan)).expect("a supported schema");
-        Some(NodePlan::decode(schema, &plan.bytes).expect("a plan"))
+        Some(self.agreed.decode_plan(plan).expect("a plan"))
     }
 
     /// Name and generation of the filters in a node's plan.
@@ -136,13 +135,7 @@ pub(super) fn set(name: &str, v4: u8, v6: u8) -> Value {
     })
 }
 
-pub(super) const ALL: Capabilities = Capabilities {
-    tcx: true,
-    entries: 10_240,
-    set_prefixes: 1 << 22,
-    schema: Schema::NEWEST,
-    sections: Sections::ALL,
-};
+pub(super) const ALL: Capabilities = Capabilities { tcx: true, entries: 10_240, set_prefixes: 1 << 22 };
 pub(super) const OLD_KERNEL: Capabilities = Capabilities { tcx: false, ..ALL };
 
 pub(super) fn names(names: &[&str]) -> Option<Vec<String>> {
@@ -190,8 +183,7 @@ fn a_node_keeps_the_earlier_version_of_only_the_filter_that_it_cannot_load() {
 
 #[test]
 fn a_dead_backend_is_removed_on_nodes_that_keep_an_earlier_filter() {
-    let before = Capabilities { tcx: false, ..PREVIOUS };
-    let mut operator = Operator::with(&[("new", ALL), ("old", OLD_KERNEL), ("older", before)]);
+    let mut operator = Operator::with(&[("new", ALL), ("old", OLD_KERNEL), ("older", OLD_KERNEL)]);
     let fleet = Some(fleet());
     operator.index.update(Arc::new(Desired { synced: true, partial: true, fleet, ..Desired::default() }));
     let web = balancer("web", "shop", "203.0.113.10");
@@ -203,14 +195,11 @@ fn a_dead_backend_is_removed_on_nodes_that_keep_an_earlier_filter() {
     let dead: IpAddr = "192.0.2.11".parse().expect("an address");
     operator.unhealthy = [(uid.clone(), [dead].into())].into();
     operator.plan();
-    let mut present = operator.plan_of("new").expect("a plan").balancers;
+    let present = operator.plan_of("new").expect("a plan").balancers;
     assert!(!present.parts[0].targets[0].healthy);
-    // An agent of the previous release gets no sections.
-    let fallback = std::mem::take(&mut present.parts[0].fallback);
-    assert_eq!(fallback.excluded, [dead]);
+    assert_eq!(present.parts[0].fallback.excluded, [dead]);
     for node in ["old", "older"] {
         assert_eq!(operator.has(node), names(&["edge 1"]), "the node must not be unfiltered");
-        present.parts[0].fallback = if node == "old" { fallback.clone() } else { Default::default() };
         assert_eq!(operator.plan_of(node).expect("a plan").balancers, present);
     }
     let meant = ExpectedState::of(&operator.planned, BTreeMap::new()).policy(&uid);
@@ -365,50 +354,4 @@ fn an_agent_that_advertises_no_capabilities_gets_the_full_plan() {
     let mut operator = Operator::with(&[("silent", Capabilities::default())]);
     operator.save(&[filter("out", "TcEgress", 1), uses_set("edge", "bad"), set("bad", 20, 20)]);
     assert_eq!(operator.has("silent"), names(&["edge 1", "out 1"]));
-}
-
-pub(super) const PREVIOUS: Capabilities = Capabilities { schema: Schema::V2, ..ALL };
-
-fn tried(name: &str, rules: u16) -> Value {
-    let mut filter = filter(name, "Xdp", rules);
-    filter["spec"]["rollout"] = json!({"confirmTimeout": "30s"});
-    filter
-}
-
-#[test]
-fn older_agents_get_the_same_plan_in_their_encoding() {
-    let mut operator = Operator::with(&[("new", ALL)]);
-    operator.save(&[filter("edge", "Xdp", 1)]);
-    assert_eq!(operator.planned.classes.len(), 1, "no agent needs another encoding");
-    ["old", "older"].iter().for_each(|node| operator.greet(node, PREVIOUS));
-    operator.save(&[filter("edge", "Xdp", 2)]);
-    assert_eq!(operator.planned.classes.len(), 2);
-    let [new, old] = ["new", "old"].map(|node| operator.agreed.plan_of(node).expect("a plan").1);
-    assert_eq!((operator.agreed.schema_of(new), operator.agreed.schema_of(old)), (3, 2));
-    let [mut read, written] = [(Schema::V3, new), (Schema::V2, old)]
-        .map(|(schema, plan)| NodePlan::decode(schema, &plan.bytes).expect("a plan"));
-    read.schema = Schema::V2;
-    assert_eq!(read, written);
-    assert_eq!(operator.agreed.plan_of("older").expect("a plan").1.bytes.as_ptr(), old.bytes.as_ptr());
-    assert_eq!(operator.planned.hash_of("old"), Some(old.hash), "the status uses this hash");
-    // An upgraded agent shares the plan of the other nodes.
-    ["old", "older"].iter().for_each(|node| operator.greet(node, ALL));
-    operator.plan();
-    assert_eq!(operator.planned.classes.len(), 1);
-}
-
-#[test]
-fn a_filter_that_needs_a_newer_encoding_is_withheld_from_older_agents() {
-    let mut operator = Operator::with(&[("new", ALL), ("old", PREVIOUS)]);
-    operator.save(&[filter("edge", "Xdp", 1), tried("tried", 1)]);
-    assert_eq!(operator.has("new"), names(&["edge 1", "tried 1"]));
-    assert_eq!(operator.has("old"), names(&["edge 1"]));
-    let (reason, message) = operator.withheld("old", "tried").expect("refused");
-    assert_eq!(reason, "UnknownSchema");
-    assert!(message.contains("needs plan encoding 3, and this node's agent reads 2: upgrade"), "{message}");
-    // A node that has an earlier version keeps it.
-    operator.save(&[tried("edge", 1), filter("other", "Xdp", 1)]);
-    assert_eq!(operator.has("old"), names(&["edge 1", "other 1"]));
-    let keeps = operator.agreed.plan_of("old").expect("a plan").1;
-    assert_eq!(operator.agreed.schema_of(keeps), 2);
 }

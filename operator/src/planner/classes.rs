@@ -7,16 +7,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use sluice_balance::rings::Unsearchable;
 use sluice_compile::{BalancerInput, ClassInput, CompileError, compile, inline_sets, restrict_ports};
 use sluice_index::{Capabilities, Class, ClassBalancer, Snapshot};
-use sluice_plan::{Format, NodePlan, NodeSampling, Schema, Section, Sections};
+use sluice_plan::{NodePlan, NodeSampling};
 use sluice_policy::Balancer;
 use sluice_raft::{ClassKey, State};
 
-use super::capabilities::{MissingCapability, missing_capability, reads_balancing};
+use super::capabilities::{MissingCapability, missing_capability};
 use super::encoded_plan::EncodedPlan;
 use super::expiry::expiries;
+use super::rings::has_agentless_backend;
 use super::{AllDrains, AllRings, BackendStates, FleetPlan};
 
 pub struct Planner<'a> {
@@ -25,8 +25,8 @@ pub struct Planner<'a> {
     pub backends: &'a BackendStates,
     pub rings: &'a AllRings,
     pub drains: &'a AllDrains,
-    /// By balancer uid.
-    pub unsearchable: &'a BTreeMap<String, Unsearchable>,
+    /// The drains before this plan.
+    pub committed_drains: &'a AllDrains,
     pub sampling: NodeSampling,
     pub fleet_plan: FleetPlan,
 }
@@ -55,26 +55,25 @@ impl Planner<'_> {
         }
     }
 
-    /// Compiles the class once, and once more for each kind of node that cannot load all of it. Encodes once for each format.
+    /// Compiles the class once, and once more for each kind of node that cannot load all of it.
     pub(super) fn plan_by_capabilities(&mut self, key: &str, class: &Class) {
         let compiled = self.compile(class);
         let mut nodes_by_kind = BTreeMap::<Capabilities, Vec<&String>>::new();
-        for node in self.keep_unreadable(class, compiled.as_ref().ok()) {
+        for node in &class.nodes {
             nodes_by_kind.entry(self.capabilities(node)).or_default().push(node);
         }
 
-        let mut encodings = BTreeMap::new();
+        let class_key = ClassKey(key.to_owned());
+        let mut whole_plan = None;
         for (capabilities, nodes) in nodes_by_kind {
             // These nodes get the whole plan only if it has compiled and they lack nothing for it.
             let (Some(plan), None) = self.first_missing(class, &compiled, &capabilities) else {
                 self.plan_degraded(key, class, &capabilities, &nodes);
                 continue;
             };
-            let format = capabilities.format();
-            let encoded = encodings.entry(format).or_insert_with(|| self.encode(class, plan, format));
-            let key = class_key(key, format.schema, encoded.omitted);
+            let encoded = whole_plan.get_or_insert_with(|| self.encode(class, plan));
             for node in nodes {
-                self.assign(node, &key, encoded);
+                self.assign(node, &class_key, encoded);
             }
         }
     }
@@ -132,12 +131,12 @@ impl Planner<'_> {
         }
     }
 
-    fn encode(&self, class: &Class, plan: &NodePlan, format: Format) -> EncodedPlan {
+    fn encode(&self, class: &Class, plan: &NodePlan) -> EncodedPlan {
         // The successors must inline the same sets, because a node gets only those of the first plan.
         let class = &*self.with_inlined_sets(class);
         let successors =
             expiries(class, self.snapshot.now).map_while(|(at, rest)| Some((at, self.compile(&rest).ok()?)));
-        EncodedPlan::new(format, plan, successors)
+        EncodedPlan::new(plan, successors)
     }
 
     pub(super) fn capabilities(&self, node: &str) -> Capabilities {
@@ -201,7 +200,7 @@ impl Planner<'_> {
             rings: self.rings.get(uid).expect("rings were made for every balancer of the snapshot"),
             drains,
             unhealthy: self.backends.unusable(uid),
-            holds_udp_slots: self.unsearchable.get(uid).is_some_and(|nodes| nodes.holds_udp_slots()),
+            holds_udp_slots: has_agentless_backend(self.snapshot, &chosen.balancer, self.committed_drains),
             health_port: facts.health_port,
             is_empty: facts.is_empty,
             cluster_ip: facts.cluster_ip,
@@ -212,30 +211,8 @@ impl Planner<'_> {
 
     /// Returns the backends whose agent can return the packets of connections that they do not have.
     fn agents(&self, balancer: &Balancer) -> BTreeSet<IpAddr> {
-        let is_service_or_draining =
-            balancer.options.service.is_some() || !self.drains.get(&balancer.object.uid).is_empty();
-        // Detours ask static backends from release 0.6.0 on, which added this section. Older fleets keep their plans.
-        let is_capable = |node: &String| {
-            let capabilities = self.capabilities(node);
-            reads_balancing(capabilities.format())
-                && (is_service_or_draining || capabilities.sections.contains(Section::Bans))
-        };
-        let has_agent = |backend: &IpAddr| {
-            self.snapshot.backend_nodes.get(backend).is_some_and(|nodes| nodes.iter().all(is_capable))
-        };
+        let has_agent = |backend: &IpAddr| self.snapshot.backend_nodes.contains_key(backend);
         let backends = balancer.backends.iter().map(|backend| backend.address);
         backends.chain(self.drains.backends(&balancer.object.uid)).filter(has_agent).collect()
     }
-}
-
-/// Returns the class's key for one encoding. Nodes whose plan is encoded differently form a class of their own.
-fn class_key(key: &str, schema: Schema, omitted: Sections) -> ClassKey {
-    let mut key = key.to_owned();
-    if schema < Schema::V3 {
-        key += &format!("-in-{schema}");
-    }
-    for section in omitted.iter() {
-        key += &format!("-no-{section}");
-    }
-    ClassKey(key)
 }

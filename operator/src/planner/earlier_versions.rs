@@ -79,7 +79,7 @@ impl Planner<'_> {
 
     /// Compares the wanted filters with those of the committed plan. Returns `None` if a committed version is unknown.
     fn filter_versions(&self, wanted: &Class, committed: &Plan) -> Option<FilterVersions> {
-        let parts = self.decode_committed(committed)?.filters.parts;
+        let parts = self.committed.decode_plan(committed)?.filters.parts;
         let generations: BTreeMap<_, _> =
             parts.iter().map(|part| (&part.policy.uid, part.policy.generation)).collect();
 

@@ -5,7 +5,7 @@ use sluice_index::Capabilities;
 use sluice_plan::Hash;
 use sluice_proto::MAX_SUCCESSORS;
 
-use super::capability_tests::{ALL, OLD_KERNEL, Operator, PREVIOUS, filter, names};
+use super::capability_tests::{ALL, OLD_KERNEL, Operator, filter, names};
 
 /// Makes the filter expire at this Unix time in seconds.
 fn until(second: i64, mut filter: Value) -> Value {
@@ -31,7 +31,7 @@ impl Operator {
 
 #[test]
 fn precompiled_plans_equal_those_compiled_after_each_expiry() {
-    let nodes: [(&str, Capabilities); 2] = [("new", ALL), ("older", PREVIOUS)];
+    let nodes: [(&str, Capabilities); 2] = [("new", ALL), ("older", OLD_KERNEL)];
     let mut operator = Operator::with(&nodes);
     let [brief, longer] = [until(1, filter("brief", "Xdp", 1)), until(2, filter("longer", "Xdp", 2))];
     operator.save(&[brief, filter("edge", "Xdp", 3), longer]);

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 use sluice_crds::{Kind, reason};
-use sluice_index::{Capabilities, IndexEntry, IndexState, Node, Policy};
-use sluice_plan::{Fleet, Schema, Sections};
+use sluice_index::{Capabilities, IndexEntry, Node, Policy};
+use sluice_plan::Fleet;
 use sluice_policy::{Action, CLUSTER, Filter, PortRange, PrefixSet, Rule};
 
 use super::capability_tests::{ALL, Operator, filter, names, object, set};
@@ -69,34 +69,32 @@ fn reasons(operator: &Operator, mitigation: &Filter) -> Vec<String> {
     expected.iter().filter_map(|node| Some(node.withheld.as_ref()?.1.clone())).collect()
 }
 
-const RELEASE_0_2: Capabilities = Capabilities { schema: Schema::V3, sections: Sections::NONE, ..ALL };
+const FEW_RULES: Capabilities = Capabilities { entries: 12, ..ALL };
 
 #[test]
-fn only_a_node_that_cannot_run_patterns_lacks_a_mitigation_with_them() {
-    let mut operator = Operator::with(&[("new", ALL), ("old", RELEASE_0_2)]);
+fn only_a_node_without_room_lacks_a_large_mitigation() {
+    let mut operator = Operator::with(&[("large", ALL), ("small", FEW_RULES)]);
     operator.save(&[filter("users", "Xdp", 1), protection(json!({}))]);
-    let [dns, plain] = [with_names("dns", 1), filter("plain", "Xdp", 1)].map(|object| mitigation(&object));
-    operator.index.set_mitigations(vec![dns.clone(), plain]);
+    let many = mitigation(&filter("many", "Xdp", 20));
+    operator.index.set_mitigations(vec![mitigation(&filter("plain", "Xdp", 1)), many.clone()]);
     operator.plan();
-    operator.save(&[filter("users", "Xdp", 2), protection(json!({}))]);
-    assert_eq!(operator.has("new"), names(&["dns 1", "plain 1", "guard 1", "users 2"]));
-    assert_eq!(operator.has("old"), names(&["plain 1", "guard 1", "users 2"]));
-    let reasons = reasons(&operator, &dns);
-    assert!(matches!(&reasons[..], [only] if only.contains("upgrade the agent")), "{reasons:?}");
+    assert!(operator.has("large").unwrap().contains(&"many 1".to_owned()));
+    assert_eq!(operator.has("small"), names(&["plain 1", "guard 1", "users 1"]));
+    assert_eq!(reasons(&operator, &many).len(), 1);
     assert!(operator.planned.rejections.is_empty());
 }
 
 #[test]
-fn an_agent_that_is_rolled_back_during_a_mitigation_with_patterns_still_gets_other_policies() {
+fn a_node_that_loses_the_room_for_a_mitigation_still_gets_other_policies() {
     let mut operator = Operator::with(&[("a", ALL), ("b", ALL)]);
     operator.save(&[filter("users", "Xdp", 1), protection(json!({}))]);
-    operator.index.set_mitigations(vec![mitigation(&with_names("dns", 1))]);
+    operator.index.set_mitigations(vec![mitigation(&filter("many", "Xdp", 20))]);
     operator.plan();
-    operator.index.set_node("b", Node { capabilities: RELEASE_0_2, ..Node::default() });
+    operator.index.set_node("b", Node { capabilities: FEW_RULES, ..Node::default() });
     operator.save(&[filter("users", "Xdp", 2), protection(json!({}))]);
     assert_eq!(operator.has("b"), names(&["guard 1", "users 2"]));
     operator.plan();
-    assert_eq!(operator.has("a"), names(&["dns 1", "guard 1", "users 2"]));
+    assert_eq!(operator.has("a"), names(&["many 1", "guard 1", "users 2"]));
 }
 
 #[test]
@@ -125,24 +123,6 @@ fn a_protection_keeps_its_never_drop_set_and_reports_a_missing_one() {
     assert!(
         operator.planned.rejections.is_empty() && operator.planned.snapshot.sets.contains_key("partners")
     );
-}
-
-#[test]
-fn a_protection_leaves_plans_and_the_index_readable_by_the_first_release() {
-    let mut operator = Operator::with(&[("new", ALL), ("old", RELEASE_0_2)]);
-    let mut guard = protection(json!({}));
-    // Only agents that can read the standby settings get them.
-    for mode in ["Approve", "Auto"] {
-        guard["spec"]["mode"] = json!(mode);
-        operator.save(&[filter("users", "Xdp", 1), guard.clone()]);
-        let plans =
-            ["new", "old"].map(|node| operator.plan_of(node).map(|plan| (plan.schema, plan.standby.len())));
-        assert_eq!(plans, [Some((Schema::V4, 1)), Some((Schema::V3, 0))], "{mode}");
-    }
-    let bytes = operator.index.state().encode();
-    let stored: Value = serde_json::from_slice(&bytes).expect("JSON");
-    assert!(!stored["held"].to_string().contains("Protection"), "{stored}");
-    assert_eq!(IndexState::decode(&bytes), (operator.index.state().clone(), Vec::new()));
 }
 
 #[test]

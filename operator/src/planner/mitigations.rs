@@ -87,7 +87,7 @@ impl Planner<'_> {
     fn any_may_enforce<'n>(&self, nodes: impl Iterator<Item = &'n String>, uid: &str) -> bool {
         let keys: BTreeSet<_> = nodes.filter_map(|node| self.committed.node_class.get(node)).collect();
         keys.into_iter().any(|key| {
-            let plan = self.committed.classes.get(key).and_then(|plan| self.decode_committed(plan));
+            let plan = self.committed.classes.get(key).and_then(|plan| self.committed.decode_plan(plan));
             plan.is_none_or(|plan| plan.filters.parts.iter().any(|part| part.policy.uid == uid))
         })
     }

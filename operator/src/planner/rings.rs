@@ -5,15 +5,14 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 use sluice_balance::rings::{
-    Drains, LiveBackends, Placement, Rings, Unsearchable, advance_with, draining_backends, next_deadline,
-    restart_drains, vips,
+    Drains, LiveBackends, Placement, Rings, advance_with, draining_backends, next_deadline, vips,
 };
 use sluice_index::Snapshot;
 use sluice_policy::Balancer;
 use sluice_raft::{Blob, State};
 
 use super::FleetPlan;
-use super::unsearchable::DrainRulesMarker;
+use crate::stored;
 
 /// The rings of every balancer, by uid.
 pub type AllRings = BTreeMap<String, Rings>;
@@ -92,11 +91,19 @@ pub fn held_backends(committed: &State) -> BTreeMap<String, BTreeSet<IpAddr>> {
 
 /// Returns the rule that assigns the balancer's slots.
 pub fn placement(snapshot: &Snapshot, balancer: &Balancer) -> Placement {
-    let facts = snapshot.facts_of(balancer);
-    // Facts that release 0.7.0 has stored have only the health port.
-    let is_local = facts.is_local || facts.health_port != 0;
+    let is_local = snapshot.facts_of(balancer).is_local;
     let has_bgp_peers = !snapshot.bgp_peers.is_empty();
     Placement::of(balancer, !is_local, has_bgp_peers)
+}
+
+/// Whether a listed or draining backend has no agent. No node can ask such a backend for its UDP sessions.
+pub(super) fn has_agentless_backend(snapshot: &Snapshot, balancer: &Balancer, drains: &AllDrains) -> bool {
+    if balancer.options.service.is_some() {
+        return false;
+    }
+    let listed = balancer.backends.iter().map(|backend| backend.address);
+    let mut backends = listed.chain(drains.backends(&balancer.object.uid));
+    backends.any(|backend| !snapshot.backend_nodes.contains_key(&backend))
 }
 
 /// Returns the next rings and drains of the balancers that some class has.
@@ -104,10 +111,10 @@ pub(super) fn advance_all(
     snapshot: &Snapshot,
     committed: &State,
     states: &BackendStates,
-    unsearchable: &BTreeMap<String, Unsearchable>,
+    committed_drains: &AllDrains,
 ) -> (AllRings, AllDrains) {
     let mut rings = rings_of(committed);
-    let AllDrains(mut drains) = AllDrains::of(committed);
+    let AllDrains(mut drains) = committed_drains.clone();
     let balancers: BTreeMap<&String, &Balancer> = snapshot
         .classes
         .values()
@@ -115,9 +122,7 @@ pub(super) fn advance_all(
         .map(|chosen| (&chosen.balancer.object.uid, chosen.balancer.as_ref()))
         .collect();
 
-    // Nodes still use the rings of a balancer whose stored version is unreadable.
-    let gone =
-        rings.extract_if(.., |uid, _| !balancers.contains_key(uid) && !snapshot.unreadable.contains_key(uid));
+    let gone = rings.extract_if(.., |uid, _| !balancers.contains_key(uid));
     let mut orphaned_rings = Rings::new();
     let mut orphaned_drains = Drains::new();
     for (uid, of_balancer) in gone {
@@ -136,13 +141,12 @@ pub(super) fn advance_all(
                 drains.extend(orphaned_drains.remove_entry(&vip));
             }
         }
-        // A store without this marker has drains that follow the rules before release 0.8.0.
-        if balancer.options.service.is_some() && !committed.blobs.contains_key(DrainRulesMarker::KEY) {
-            restart_drains(drains);
+        if balancer.options.service.is_some() {
+            stored::drains::upgrade(committed, drains);
         }
 
         let live = LiveBackends {
-            unsearchable: unsearchable[uid],
+            has_agentless_backend: has_agentless_backend(snapshot, balancer, committed_drains),
             ..states.services.get(uid).cloned().unwrap_or_default()
         };
         let unhealthy = states.unhealthy.get(uid).unwrap_or(&no_backends);

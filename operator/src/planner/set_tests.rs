@@ -54,7 +54,7 @@ fn agree(index: &mut Index) -> FleetPlan {
 /// Names of the sets in the one node's plan, and the prefixes of the named set.
 fn in_plan(fleet_plan: &FleetPlan, name: &str) -> (Vec<String>, Vec<String>) {
     let [bytes] = &fleet_plan.classes.values().collect::<Vec<_>>()[..] else { panic!("one class") };
-    let plan = NodePlan::decode(Schema::V3, bytes).expect("a plan");
+    let plan = NodePlan::decode(Schema::NEWEST, bytes).expect("a plan");
     let contents = fleet_plan.snapshot.sets.get(name).map(|contents| &*contents.addresses);
     (plan.sets, contents.into_iter().flat_map(|set| set.iter()).map(|net| net.to_string()).collect())
 }
@@ -131,7 +131,7 @@ fn a_new_allow_list_runs_before_its_set_has_loaded() {
     assert_eq!((generation(&waiting), refused(&waiting).len()), (2, 1), "an edit waits for a new set");
 
     // A restart must not take the committed empty set for real contents, or `abroad` would hold every address.
-    let (stored, _) = sluice_index::IndexState::decode(&index.state().encode());
+    let stored = crate::stored::index::decode(&index.state().encode()).expect("an index");
     let mut index = Index::restore(stored).with_contents([("geo".to_owned(), Default::default())].into());
     let abroad = set("abroad", json!({"entries": [{"cidr": "0.0.0.0/0"}], "except": ["geo"]}));
     let restarted = save(&mut index, [allow_list(&["geo"], 995), unread("geo"), abroad]);

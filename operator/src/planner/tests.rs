@@ -64,7 +64,7 @@ fn planned(index: &Index) -> FleetPlan {
 /// Names of the balancers that the one node balances for.
 fn in_plan(fleet_plan: &FleetPlan) -> Vec<String> {
     let [bytes] = &fleet_plan.classes.values().collect::<Vec<_>>()[..] else { panic!("one class") };
-    let plan = NodePlan::decode(Schema::V3, bytes).expect("a plan");
+    let plan = NodePlan::decode(Schema::NEWEST, bytes).expect("a plan");
     plan.balancers.parts.into_iter().map(|part| part.policy.name).collect()
 }
 

@@ -7,8 +7,8 @@ use ipnet::IpNet;
 use sluice_distribute::replicas::RelayedEvent;
 use sluice_distribute::{AgentEvent, AgentEventKind};
 use sluice_index::{Capabilities, Node};
-use sluice_plan::{Epoch, Schema, Sections};
-use sluice_proto::v1::{self, Hello, NodeFacts, Report, Verdicts};
+use sluice_plan::Epoch;
+use sluice_proto::v1::{Hello, NodeFacts, Report, Verdicts};
 
 use super::Reconciler;
 use super::agent_sessions::SessionId;
@@ -72,13 +72,7 @@ impl Reconciler {
             return false;
         }
         let is_news = self.takeover.note_ahead(name, epoch, hello, &mut self.agents, monotonic_ms());
-
-        // A replica of the previous release does not relay the node's details.
-        let is_placeholder = hello.node.is_empty();
-        if is_placeholder && self.index.state().nodes.contains_key(name) {
-            return is_news;
-        }
-        let has_node_changed = self.index.set_node(name, Node { is_placeholder, ..node(hello) });
+        let has_node_changed = self.index.set_node(name, node(hello));
         has_node_changed || is_news
     }
 
@@ -168,29 +162,14 @@ fn node(hello: &Hello) -> Node {
 }
 
 fn capabilities(hello: &Hello) -> Capabilities {
+    let Some(reported) = &hello.capabilities else { return Capabilities::default() };
     // An agent reports 0 if it has no limit.
     let bound = |number: u64| if number == 0 { u64::MAX } else { number };
-    // An agent that supports none of this release's schemas gets no plan.
-    let schema = Schema::newest_of(&hello.plan_schemas).unwrap_or_default();
-    let sections = Sections::from_ids(&hello.plan_sections);
-    let Some(v1::Capabilities {
-        kernel: _,
-        tcx,
-        entries,
-        set_prefixes,
-        successors: _,
-        sampling: _,
-        capture: _,
-        without_kubernetes: _,
-        timetables: _,
-        exchanges: _,
-        traffic_check: _,
-        without_ethernet: _,
-    }) = hello.capabilities
-    else {
-        return Capabilities { schema, sections, ..Capabilities::default() };
-    };
-    Capabilities { tcx, entries: bound(entries.into()), set_prefixes: bound(set_prefixes), schema, sections }
+    Capabilities {
+        tcx: reported.tcx,
+        entries: bound(reported.entries.into()),
+        set_prefixes: bound(reported.set_prefixes),
+    }
 }
 
 fn addresses(facts: &NodeFacts) -> BTreeSet<IpAddr> {

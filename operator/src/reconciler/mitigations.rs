@@ -27,7 +27,8 @@ use crate::protection::pause::Pause;
 use crate::protection::upstream::IndexedNetwork;
 use crate::protection::usual_rates::KeptRates;
 use crate::protection::webhooks::Webhooks;
-use crate::protection::{node_warnings, store, switches};
+use crate::protection::{node_warnings, switches};
+use crate::stored;
 
 /// The number of events that can wait for the reconciler.
 const EVENT_QUEUE: usize = 64;
@@ -64,7 +65,7 @@ impl Mitigations {
     pub fn restore(committed: &State, index: &mut Index, now: i64) -> Mitigations {
         let counters = Arc::<ProtectionCounters>::default();
         let mitigations = Mitigations {
-            ledger: Ledger::restore(store::read(committed), now),
+            ledger: Ledger::restore(stored::mitigations::read(committed), now),
             watched: watch::Sender::default(),
             sflow: watch::Sender::default(),
             webhooks: Webhooks::new(counters.clone()),
@@ -236,7 +237,7 @@ impl Mitigations {
         let changed =
             self.ledger.records().iter().filter(|record| self.committing.names.contains(&record.name));
         changed
-            .map(|record| store::entry(record))
+            .map(|record| stored::mitigations::entry(record))
             .chain(self.usual_rates.take_entry())
             .chain(self.pause.take_entry())
             .collect()
@@ -302,7 +303,7 @@ impl Mitigations {
             names.remove(&record.name);
         }
         for name in names {
-            leadership.propose(Command::RemoveBlob { key: store::key(&name) }).await?;
+            leadership.propose(Command::RemoveBlob { key: stored::mitigations::key(&name) }).await?;
         }
         Ok(())
     }

@@ -13,7 +13,8 @@ use super::rejected_edits::RejectedEdits;
 use crate::clock::monotonic_ms;
 use crate::fleet_status::backend_health::HealthVotes;
 use crate::fleet_status::service_reports::{ServiceReports, local_services};
-use crate::planner::{self, AllDrains, BackendStates, DrainRulesMarker, FleetPlan};
+use crate::planner::{self, AllDrains, BackendStates, FleetPlan};
+use crate::stored::drains::DrainRulesMarker;
 
 pub struct Plans {
     current: FleetPlan,

@@ -43,12 +43,7 @@ impl RejectedEdits {
             node.rejected.as_ref().filter(|(hash, ..)| Some(*hash) == plans.hash_of(name))?;
         let reason = REASONS.into_iter().find(|known| known == reason)?;
         let class = plans.snapshot.class_of(name)?;
-        let is_cause = |object: &&ObjectRef| match node.rejected_policy.as_str() {
-            // An agent before release 0.7.0 reports no uid, and names the policy only in its message.
-            "" => detail.starts_with(&old_prefix(object)),
-            uid => object.uid == uid,
-        };
-        let rejected = class.objects().find(is_cause)?.clone();
+        let rejected = class.objects().find(|object| object.uid == node.rejected_policy)?.clone();
 
         let verdict = node.policies.get(&rejected.uid)?;
         let generation = verdict.generation;
@@ -113,9 +108,4 @@ impl RejectedEdits {
 
 fn user_filters(filters: &[Arc<Filter>]) -> impl Iterator<Item = &Arc<Filter>> {
     filters.iter().filter(|filter| filter.object.kind == Kind::XdpFilter.name())
-}
-
-/// Returns the start of the message by which an agent before release 0.7.0 names the policy. Those texts no longer change.
-fn old_prefix(ObjectRef { kind, namespace, name, .. }: &ObjectRef) -> String {
-    if namespace.is_empty() { format!("{kind}/{name}: ") } else { format!("{kind}/{namespace}/{name}: ") }
 }

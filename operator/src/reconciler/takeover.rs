@@ -13,8 +13,8 @@ use sluice_raft::{Blob, Command, Leadership, Lineage, PlanOrigin, ProposeError, 
 use sluice_status::{NodeState, RECONNECT_MS};
 
 use super::agents::Agents;
-use super::index_store::INDEX;
 use crate::clock::monotonic_ms;
+use crate::stored::index::INDEX;
 use crate::takeover::{AheadNode, Comparison, Exclusivity, Loss};
 
 /// Only `recover` goes above this incarnation. A faulty agent could otherwise use up the numbers that `recover` accepts.
@@ -251,11 +251,7 @@ fn awaits_wave(node: &AheadNode) -> bool {
     node.losses.iter().flatten().any(|loss| matches!(loss, Loss::UntilWave(_)))
 }
 
-/// Whether the plan has this version of the filter. Agents before release 0.8.0 report only names.
+/// Whether the plan has this version of the filter.
 fn enforces(plan: &PlanSummary, filter: &Filter) -> bool {
-    let name = &filter.object.name;
-    match plan.filter_hashes.get(name) {
-        Some(hash) => *hash == filter_hash(filter).0,
-        None => plan.objects.contains(&format!("XdpFilter/{name}")),
-    }
+    plan.filter_hashes.get(&filter.object.name).is_some_and(|hash| *hash == filter_hash(filter).0)
 }

@@ -7,7 +7,6 @@ use sluice_crds::Kind;
 use sluice_distribute::{AgentEvent, AgentEventKind};
 use sluice_index::rollout::{Phase, Progress};
 use sluice_index::{Node, NodeObject, Object, ObjectKey};
-use sluice_plan::Schema;
 use sluice_proto::v1::{Hello, Nic, NodeFacts};
 use sluice_raft::{Blob, Options, Raft};
 use tempfile::TempDir;
@@ -45,8 +44,10 @@ async fn open(dir: &TempDir) -> Raft {
 
 async fn new_leader(raft: &Raft) -> Reconciler {
     let leadership = raft.lead().await.unwrap();
+    let index = stored::index::open(&leadership).await.unwrap();
     Reconciler::new(
         leadership,
+        index,
         None,
         watch::Sender::new(Arc::default()),
         Watchdog::default(),
@@ -86,7 +87,7 @@ async fn begin(raft: &Raft) {
     index.begin_rollouts(monotonic_ms());
     let filters = index.snapshot().filters;
     index.set_active([], filters.iter().map(AsRef::as_ref));
-    let blobs = [index_store::entry(index.state())].into();
+    let blobs = [stored::index::entry(index.state())].into();
     raft.propose(Command::PutBlobs { blobs }).await.unwrap();
 }
 
@@ -120,7 +121,7 @@ async fn waves_take_no_filter_off_nodes_that_have_it_from_a_lost_store() {
     read_source(&mut operator);
     operator.plan().await.unwrap();
     assert_eq!(progress(&operator).phase, Phase::Advancing, "as in a new cluster");
-    let hello = Hello { plan_schemas: Schema::numbers(), ..Hello::default() };
+    let hello = Hello::default();
     hear(&mut operator, "a", AgentEventKind::Connected(Box::new(hello)));
     for (node, phase) in [("b", Phase::Advancing), ("c", Phase::Done)] {
         assert!(hear(&mut operator, node, ahead()), "{node}");
@@ -167,7 +168,7 @@ async fn a_node_from_a_lost_store_gets_no_plan_until_its_labels_are_known() {
     }
     read(&mut operator, directory);
     let labels = [("role".to_owned(), "edge".to_owned())].into();
-    let hello = Hello { labels, plan_schemas: Schema::numbers(), ..Hello::default() };
+    let hello = Hello { labels, ..Hello::default() };
     assert!(hear(&mut operator, "a", AgentEventKind::Connected(Box::new(hello))));
     operator.plan().await.unwrap();
     assert!(raft.state().borrow().plan_of("a").is_some());
@@ -288,7 +289,7 @@ async fn a_renamed_balancer_takes_over_only_if_its_interfaces_exist() {
         let mut operator = new_leader(&raft).await;
         let nics = ["eth0", "bond0"].map(|name| Nic { name: name.into(), ..Nic::default() }).into();
         let facts = Some(NodeFacts { nics, ..NodeFacts::default() });
-        let hello = Hello { facts, plan_schemas: Schema::numbers(), ..Hello::default() };
+        let hello = Hello { facts, ..Hello::default() };
         hear(&mut operator, "a", AgentEventKind::Connected(Box::new(hello)));
         for desired in [named("old", &json!({"names": ["eth0"]})), named("new", &interfaces)] {
             read(&mut operator, desired);

@@ -21,9 +21,7 @@ use super::ledger::{Ledger, Moves};
 use super::preferred;
 use super::request::{Request, check_family, generate, is_managed};
 use super::status::{Problem, Status, StatusUpdate, has_condition, invalid, is_ready, readiness};
-
-/// The size of the rings that release 0.3.0 generated.
-const SLOTS_OF_0_3: u32 = 4096;
+use crate::stored::LARGE_GENERATED_RING;
 
 pub struct Decisions<'a> {
     pub services: Vec<Decision<'a>>,
@@ -241,9 +239,9 @@ impl<'a> Managed<'a> {
         cluster.place(&mut wanted);
         wanted.spec.capacity =
             capacity::stated(service).unwrap_or_else(|_| self.generated.and_then(|old| old.spec.capacity));
-        // Release 0.3.0 wrote larger rings, and shrinking one would move connections.
-        if self.generated.is_some_and(|existing| existing.spec.hashing.slots == SLOTS_OF_0_3) {
-            wanted.spec.hashing.slots = SLOTS_OF_0_3;
+        // Shrinking an existing ring would move connections.
+        if self.generated.is_some_and(|existing| existing.spec.hashing.slots == LARGE_GENERATED_RING) {
+            wanted.spec.hashing.slots = LARGE_GENERATED_RING;
         }
 
         let balancer = admit(&wanted)?;

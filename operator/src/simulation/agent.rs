@@ -46,11 +46,7 @@ async fn session(world: &World, index: usize, replica_index: usize) -> Option<()
         outgoing.recv().await.map(|message| (message, outgoing))
     });
     let mut incoming = talk::<_, ServerMessage>(wire, outgoing.boxed());
-    let mut hello = hello(world, index);
-    if is_previous_release(index) {
-        hello.have = resource_versions(world, index);
-    }
-    sender.send(message(AgentKind::Hello(hello))).await.ok()?;
+    sender.send(message(AgentKind::Hello(hello(world, index)))).await.ok()?;
     let mut nonce = 0;
     sender.send(message(AgentKind::Verdicts(verdicts(world, index, nonce)))).await.ok()?;
     while let Some(Ok(received)) = incoming.next().await {
@@ -75,19 +71,6 @@ async fn session(world: &World, index: usize, replica_index: usize) -> Option<()
     None
 }
 
-/// Every third agent acts as the previous release, which sends its resource versions without a request.
-fn is_previous_release(index: usize) -> bool {
-    index % 3 == 2
-}
-
-fn readable_schemas(index: usize) -> Vec<u32> {
-    if is_previous_release(index) {
-        vec![Schema::V3.number(), Schema::V2.number()]
-    } else {
-        Schema::numbers()
-    }
-}
-
 fn hello(world: &World, index: usize) -> Hello {
     let disk = world.agent_disks[index].lock().expect("no panic under the lock");
     let applied = &disk.node.applied;
@@ -95,7 +78,6 @@ fn hello(world: &World, index: usize) -> Hello {
     Hello {
         node: agent(index),
         boot_id: "boot".to_owned(),
-        plan_schemas: readable_schemas(index),
         last_epoch: epoch.map(Into::into),
         cluster_id: cluster_id.clone(),
         fleet_hash: if resources.is_empty() { Vec::new() } else { applied.fleet_hash().0.to_vec() },
@@ -114,9 +96,6 @@ fn apply_update(world: &World, index: usize, update: &Update) {
     let report = |violation: &str| world.invariants.add_violation(format!("{} {violation}", agent(index)));
     let node = &mut world.agent_disks[index].lock().expect("no panic under the lock").node;
     let plan = update.set.iter().find(|resource| resource.key == PLAN);
-    if plan.is_some_and(|plan| !readable_schemas(index).contains(&plan.schema)) {
-        report("got an encoding that it does not read");
-    }
     if update.set.iter().any(|resource| Hash::of(&resource.bytes).0 != *resource.hash) {
         report("got bytes that do not match their hash");
     }

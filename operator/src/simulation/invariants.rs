@@ -10,7 +10,7 @@ use sluice_raft::State;
 
 use super::AGENTS;
 use super::names::{agent, replica};
-use crate::reconciler::index_store;
+use crate::stored;
 
 #[derive(Default)]
 pub struct Invariants(Mutex<Observed>);
@@ -89,7 +89,7 @@ impl Invariants {
 impl Observed {
     /// Checks that a new leader continues from its predecessor's state: no generation decreases, and no wave starts twice.
     fn check_continuity(&mut self, state: &State) {
-        let entries = index_store::read(state).entries;
+        let entries = stored::index::read(state).expect("a readable index").entries;
         for entry in entries.values() {
             let newest = self.newest.entry(entry.uid.clone()).or_default();
             // A replica may publish an epoch after another has published the next.

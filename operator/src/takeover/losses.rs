@@ -7,13 +7,10 @@ use ipnet::IpNet;
 use sluice_address_set::AddressSet;
 use sluice_index::rollout::Phase;
 use sluice_index::{Index, IndexEntry, ObjectKey, Snapshot};
-use sluice_plan::{Hash, NodePlan, Schema, decode};
+use sluice_plan::{Hash, decode};
 use sluice_policy::BLOCK_LIST;
 use sluice_proto::v1::{BlockList, PlanSummary};
 use sluice_raft::State;
-
-/// The number of VIPs at which agents before release 0.8.0 cut their list.
-const OLD_VIP_LIMIT: usize = 256;
 
 /// Something that a node enforces, and that the committed plan would take away. Policies are named as `KIND/NAME`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,8 +29,6 @@ pub enum Loss {
         count: usize,
     },
     Pause,
-    /// The agent is too old to describe its plan.
-    UnlistedPolicies,
     /// The node cannot list this part of its plan.
     Unlisted(&'static str),
     /// The node's incarnation is so high that only a user may go above it.
@@ -51,7 +46,6 @@ impl fmt::Display for Loss {
             Loss::Blocks { first, count: 1 } => write!(f, "the block of {first}"),
             Loss::Blocks { first, count } => write!(f, "the blocks of {first} and {} more", count - 1),
             Loss::Pause => write!(f, "the pause of automatic dropping"),
-            Loss::UnlistedPolicies => write!(f, "policies that its agent is too old to list"),
             Loss::Unlisted(what) => write!(f, "{what} that its agent cannot list"),
             Loss::ImplausibleEpoch => write!(f, "a plan with an implausibly high epoch"),
         }
@@ -77,19 +71,16 @@ impl<'a> Comparison<'a> {
         let objects = existing.map(|(key, entry)| (key.to_string(), (key, entry))).collect();
         let mut summaries = BTreeMap::new();
         for plan in committed.node_class.values().filter_map(|class| committed.classes.get(class)) {
-            summaries.entry(plan.hash).or_insert_with(|| {
-                let schema = Schema::numbered(committed.schema_of(plan));
-                let decoded = schema.and_then(|schema| NodePlan::decode(schema, &plan.bytes).ok());
-                decoded.as_ref().map(PlanSummary::of).unwrap_or_default()
-            });
+            let summarize = || committed.decode_plan(plan).as_ref().map_or_default(PlanSummary::of);
+            summaries.entry(plan.hash).or_insert_with(summarize);
         }
         let vips = summaries.values().flat_map(|summary| summary.vips.iter().cloned()).collect();
         Comparison { index, snapshot, committed, objects, vips, summaries }
     }
 
-    /// Returns what the node would lose under its committed plan. `enforced` is `None` for an agent before release 0.6.0.
+    /// Returns what the node would lose under its committed plan. `enforced` is `None` if its agent has not described its plan.
     pub fn losses(&self, node: &str, enforced: Option<&PlanSummary>) -> Vec<Loss> {
-        let Some(enforced) = enforced else { return vec![Loss::UnlistedPolicies] };
+        let Some(enforced) = enforced else { return vec![Loss::Unlisted("policies")] };
         let nothing = PlanSummary::default();
         let plan = self.committed.plan_of(node).and_then(|(_, plan)| self.summaries.get(&plan.hash));
         let planned = plan.unwrap_or(&nothing);
@@ -128,9 +119,7 @@ impl<'a> Comparison<'a> {
         }
         let is_rejected = !entry.errors.is_empty() || self.snapshot.rejected.contains_key(&entry.uid);
         let is_filter = *path == filter_path(&key.name);
-        let enforced_hash = enforced.filter_hashes.get(&key.name);
-        let has_other_version =
-            enforced_hash.is_some() && enforced_hash != planned.filter_hashes.get(&key.name);
+        let has_other_version = enforced.filter_hashes.get(&key.name) != planned.filter_hashes.get(&key.name);
         if is_rejected && is_filter && has_other_version {
             return Some(Loss::LastValidVersion(path.clone()));
         }
@@ -161,12 +150,7 @@ impl<'a> Comparison<'a> {
 
     fn lost_vips(&self, enforced: &PlanSummary) -> Vec<Loss> {
         let missing = enforced.vips.iter().filter(|vip| !self.vips.contains(*vip));
-        let mut losses: Vec<Loss> = missing.cloned().map(Loss::Vip).collect();
-        let is_old_agent = enforced.blocks.is_none();
-        if is_old_agent && enforced.vips.len() == OLD_VIP_LIMIT {
-            losses.push(Loss::Unlisted("VIPs"));
-        }
-        losses
+        missing.cloned().map(Loss::Vip).collect()
     }
 
     /// Returns the blocked addresses that the node has and the committed block list lacks.

@@ -11,7 +11,7 @@ use sluice_crds::PoolUsage;
 use sluice_flood::mitigation::{Mitigation, MitigationPhase};
 use sluice_index::MissingAgent;
 use sluice_lint::Warning;
-use sluice_plan::{Hash, Sections};
+use sluice_plan::Hash;
 use sluice_policy::ProtectionMode;
 use sluice_proto::v1::BgpSession;
 
@@ -117,8 +117,6 @@ pub struct Expected {
     pub generation: Option<i64>,
     /// The reason and message if the newer version is withheld from the node.
     pub withheld: Option<Box<(String, String)>>,
-    /// Plan sections that concern the object and that the node's agent cannot read.
-    pub omitted: Sections,
 }
 
 impl StatusInput {

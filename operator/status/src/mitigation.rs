@@ -40,7 +40,7 @@ pub fn record_status(record: &Mitigation) -> XdpMitigationStatus {
             requests_per_second: None,
         }),
         request_limit: limit_for(Load::Requests).map(|limit| limit.per_second),
-        fair_share: record.share.or(record.breakdown.equal_share),
+        fair_share: record.breakdown.equal_share,
         heaviest_sources: heaviest.collect(),
         lifted: record.is_lifted,
         started_at: rfc3339(record.started),

@@ -19,7 +19,7 @@ use crate::input::{Detail, Expected, StatusInput};
 use crate::nodes::counters::counters_of;
 use crate::nodes::node::{JOINING_MS, NodeState};
 use crate::nodes::registry::NodeRegistry;
-use crate::progress::on_node::{NodeProgress, node_progress, omission_note};
+use crate::progress::on_node::{NodeProgress, node_progress};
 
 /// The message for a node that should run an agent.
 pub const NO_AGENT_MESSAGE: &str = "no agent has ever connected from this node, so nothing is enforced on it; if it \
@@ -112,7 +112,7 @@ pub fn count_nodes(input: &StatusInput, registry: &NodeRegistry, now: i64) -> No
             joining += 1;
         }
         match progress {
-            NodeProgress::Programmed => counts.add_notes(expected, node.policies.get(&input.uid)),
+            NodeProgress::Programmed => counts.add_notes(&expected.node, node.policies.get(&input.uid)),
             NodeProgress::Unreachable(_) => counts.note_if_down(input, &expected.node),
             NodeProgress::Pending | NodeProgress::Rejected(..) => {}
         }
@@ -137,7 +137,7 @@ pub fn count_node(input: &StatusInput, expected: &Expected, node: &NodeState, no
     counts.note_cni_conflict(input);
     let progress = node_progress(input, expected, node, now);
     if matches!(progress, NodeProgress::Programmed) {
-        counts.add_notes(expected, node.policies.get(&input.uid));
+        counts.add_notes(&expected.node, node.policies.get(&input.uid));
     }
     counts.add(&expected.node, progress);
     counts
@@ -151,19 +151,14 @@ impl NodeCounts {
         }
     }
 
-    /// Adds the node's own warnings about the policy, and one for each plan section that it lacks.
-    fn add_notes(&mut self, expected: &Expected, verdict: Option<&PolicyVerdict>) {
-        let omitted: Vec<Note> = expected.omitted.iter().map(omission_note).collect();
-        let notes = verdict.into_iter().flat_map(|verdict| &verdict.notes).chain(&omitted);
+    /// Adds the node's warnings about the policy.
+    fn add_notes(&mut self, node: &str, verdict: Option<&PolicyVerdict>) {
+        let notes = verdict.into_iter().flat_map(|verdict| &verdict.notes);
         for (reason, details) in details_by_reason(notes) {
             match self.notes.entry(reason) {
                 Entry::Occupied(known) => known.into_mut().others += 1,
                 Entry::Vacant(new) => {
-                    new.insert(NodeNote {
-                        node: expected.node.to_string(),
-                        detail: details.join("; "),
-                        others: 0,
-                    });
+                    new.insert(NodeNote { node: node.to_owned(), detail: details.join("; "), others: 0 });
                 }
             }
         }
@@ -230,8 +225,7 @@ impl NodeCounts {
         if ready > 0 || verdict.stage() == VerdictStage::Programmed {
             self.running += 1;
         }
-        // Older agents do not report the number of selected interfaces.
-        self.interfaces_desired += verdict.selected_interfaces.max(ready);
+        self.interfaces_desired += verdict.selected_interfaces;
         if verdict.generation == input.generation && !node.is_unreachable(now) {
             self.interfaces_ready += ready;
             if ready > 0 && verdict.stage() == VerdictStage::Rejected {

@@ -105,7 +105,7 @@ impl Port<'_> {
     /// The same of a node that enforces something.
     pub async fn greet(&self, identity: &Identity, node: &str, hello: Hello) -> Result<Stream, Status> {
         let (say, outgoing) = mpsc::channel(1);
-        let hello = Hello { node: node.to_owned(), plan_schemas: sluice_plan::Schema::numbers(), ..hello };
+        let hello = Hello { node: node.to_owned(), ..hello };
         say.send(AgentMessage { kind: Some(Kind::Hello(hello)) }).await.expect("room");
         let mut client = DistributionClient::new(self.channel(Some(identity)).await);
         let mut heard = client.sync(ReceiverStream::new(outgoing)).await?.into_inner();

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 pub use sluice_client::fake::CAPABILITIES as NEW;
 use sluice_client::fake::{self, FakeAgent, FakeNode};
-use sluice_client::{LinkState, ShardStore, Telemetry, Update};
+use sluice_client::{Config, LinkState, ShardStore, Telemetry, Update};
 use sluice_plan::{Hash, PolicyRef};
 use sluice_proto::v1::{self, Capabilities, VerdictStage};
 use tokio::sync::watch;
@@ -49,11 +49,15 @@ impl ShardStore for Nothing {
 impl Agent {
     /// Of a node that has nothing.
     pub fn start(node: &str, operator: String, data: &Path, capabilities: Capabilities) -> Agent {
+        Agent::with_config(node, operator, data, |config| config.capabilities = capabilities)
+    }
+
+    pub fn with_config(node: &str, operator: String, data: &Path, change: impl FnOnce(&mut Config)) -> Agent {
         let token = data.join(format!("{node}.token"));
         let made = sluice_operator::token(node, data).expect("a token");
         std::fs::write(&token, made).expect("written");
         let mut config = fake::config(node.to_owned(), operator, data.join("pki/ca.crt"), token);
-        config.capabilities = capabilities;
+        change(&mut config);
         config.intervals.backoff.1 = config.intervals.backoff.0;
         let (applied, filters) = watch::channel(Vec::new());
         let (refuses, rejected) = watch::channel(None);
@@ -62,8 +66,9 @@ impl Agent {
                 fake::plan_of(update).map(|(hash, bytes)| (hash, fake::policies_of(update.schema, bytes)));
             let version = |policy: &PolicyRef| (policy.name.clone(), policy.generation);
             let is_rejected = |policy: &PolicyRef| *rejected.borrow() == Some(version(policy));
-            let bad =
-                plan.as_ref().filter(|(_, policies)| policies.iter().any(is_rejected)).map(|(hash, _)| *hash);
+            let bad = plan.as_ref().and_then(|(hash, policies)| {
+                Some(refusal(*hash, policies.iter().find(|policy| is_rejected(policy))?))
+            });
             if bad.is_none() {
                 let policies = plan.map(|(_, policies)| policies);
                 if let Some(policies) = &policies {
@@ -73,9 +78,7 @@ impl Agent {
             }
             let mut verdicts =
                 v1::Verdicts { epoch: Some(update.epoch.into()), ..node.verdicts(update.nonce) };
-            verdicts
-                .resources
-                .extend(bad.zip(rejected.borrow().clone()).map(|(plan, (name, _))| refusal(plan, &name)));
+            verdicts.resources.extend(bad);
             verdicts
         };
         let agent =
@@ -90,13 +93,14 @@ impl Agent {
     }
 }
 
-fn refusal(plan: Hash, filter: &str) -> v1::ResourceVerdict {
+fn refusal(plan: Hash, filter: &PolicyRef) -> v1::ResourceVerdict {
     v1::ResourceVerdict {
         key: sluice_proto::PLAN.to_owned(),
         hash: plan.0.to_vec(),
         stage: VerdictStage::Rejected.into(),
         reason: "ProgramTooLarge".to_owned(),
-        detail: format!("XdpFilter/{filter}: as the test wants it"),
+        detail: format!("XdpFilter/{}: as the test wants it", filter.name),
+        rejected_policy: filter.uid.clone(),
         ..v1::ResourceVerdict::default()
     }
 }

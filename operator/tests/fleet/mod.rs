@@ -13,3 +13,4 @@ mod operator;
 mod revocations;
 mod rollouts;
 mod three_replicas;
+mod versions;

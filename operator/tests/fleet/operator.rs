@@ -70,6 +70,13 @@ impl Operator {
         Agent::start(node, self.address.to_string(), &self.place.path().join("data"), capabilities)
     }
 
+    pub fn agent_of_release(&self, node: &str, version: &str) -> Agent {
+        let data = self.place.path().join("data");
+        Agent::with_config(node, self.address.to_string(), &data, |config| {
+            config.version = version.to_owned()
+        })
+    }
+
     pub fn port(&self) -> Port<'_> {
         Port { address: self.address.to_string(), pki: &self.pki }
     }
@@ -142,6 +149,13 @@ impl Operator {
         let (place, address) = self.ended().await;
         let data = place.path().join("data");
         lost.iter().for_each(|name| std::fs::remove_dir_all(data.join(name)).expect("removed"));
+        Operator::over(place, address)
+    }
+
+    /// Restarts the operator, and calls `change` with its directory in between.
+    pub async fn restart_after(self, change: impl AsyncFnOnce(&Path)) -> Operator {
+        let (place, address) = self.ended().await;
+        change(place.path()).await;
         Operator::over(place, address)
     }
 

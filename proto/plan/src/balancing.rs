@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-/// The default describes a balancer as release 0.2.0 runs it, and needs no section.
+/// The entry of a load balancer in the `balancing` section. The default needs no section.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BalancerSettings {
     /// The backends are nodes on which kube-proxy handles the VIP, so they do not hold it.
@@ -18,7 +18,7 @@ pub struct BalancerSettings {
     pub probe: Probe,
     /// The port ranges: a position in the part's VIPs, and the last port.
     pub end_ports: Vec<(u32, u16)>,
-    /// Ring slots whose earlier backends may still have flows. Agents before release 0.8.0 use only those of TCP ports.
+    /// Ring slots whose earlier backends may still have flows.
     pub drains: Vec<Drain>,
     /// The backends whose agent returns packets of unknown connections, sorted. Empty without `drains`.
     pub agents: Vec<IpAddr>,
@@ -31,12 +31,12 @@ pub struct ServiceSettings {
     pub without_tunnel: bool,
     /// `spec.healthCheckNodePort`, which only a Service with the policy Local has. Otherwise 0.
     pub health_port: u16,
-    /// Only operators before release 0.8.0 set this, and only their agents read it.
-    pub slots: u32,
+    /// Unused. Stored plans have a value at this position.
+    pub unused_number: u32,
     /// No endpoint takes new connections, so kube-proxy refuses them.
     pub is_empty: bool,
-    /// Only operators before release 0.8.0 set this, and only their agents read it.
-    pub drains_udp: bool,
+    /// Unused. Stored plans have a value at this position.
+    pub unused_flag: bool,
 }
 
 /// The slots of one ring that have the same earlier backends.
@@ -65,27 +65,6 @@ pub enum Probe {
 }
 
 impl BalancerSettings {
-    /// Whether an agent that cannot read the section would mishandle the balancer. Drains do not count, because an agent
-    /// that lacks them only resets some connections.
-    pub fn is_required(&self) -> bool {
-        let BalancerSettings {
-            is_service,
-            is_gue,
-            has_client_affinity,
-            mixes_families,
-            probe,
-            end_ports,
-            drains: _,
-            agents: _,
-        } = self;
-        *is_service
-            || *is_gue
-            || *has_client_affinity
-            || *mixes_families
-            || *probe != Probe::Tcp
-            || !end_ports.is_empty()
-    }
-
     /// Returns the last port of the VIP at this position, if it has a range.
     pub fn end_port(&self, vip: u32) -> Option<u16> {
         self.end_ports.iter().find(|(position, _)| *position == vip).map(|(_, port)| *port)

@@ -20,7 +20,7 @@ pub struct BgpPart {
     pub options: BgpOptions,
 }
 
-/// The settings that release 0.4.0 lacks. The default needs no section.
+/// The entry of a peer in the `bgp-options` section. The default needs no section.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BgpOptions {

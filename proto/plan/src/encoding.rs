@@ -57,7 +57,9 @@ pub enum DecodeError {
     Postcard(#[from] DeserializerError<UnexpectedEnd, Infallible>),
     #[error("not a plan of this version: {0} bytes follow it")]
     Rest(usize),
-    #[error("the plan has section {name:?} in version {version}, which this release cannot read")]
+    #[error(
+        "the plan has section {name:?} in version {version}, which only a newer release of Sluice can read"
+    )]
     UnknownSection { name: String, version: u32 },
     #[error("the sections of the plan are empty, repeated or out of order")]
     NotCanonical,

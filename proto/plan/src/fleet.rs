@@ -19,8 +19,7 @@ pub struct Fleet {
     pub feed_targets: Vec<FeedTarget>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub feed_credentials: Vec<FeedCredential>,
-    /// Prefixes that `allowCluster` passes in addition to those that the operator finds. An empty list is not stored, because
-    /// release 0.2.0 rejects unknown fields.
+    /// Prefixes that `allowCluster` passes in addition to those that the operator finds.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "fleet_text::prefixes")]
     pub cluster_networks: Vec<IpNet>,
     /// The administrators' own addresses. If set, the failsafe keeps SSH open only for them, so that rules apply to SSH from
@@ -55,7 +54,6 @@ impl Default for DeletionGuard {
     }
 }
 
-/// Default settings are not stored, because release 0.2.0 rejects unknown fields.
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
@@ -94,8 +92,7 @@ pub struct FeedTarget {
     pub prefix: String,
     /// An empty list means every port.
     pub ports: Vec<u16>,
-    /// A name that is allowed whatever it resolves to, and that a proxy may resolve itself. It is not stored if unset,
-    /// because release 0.2.0 rejects unknown fields.
+    /// A name that is allowed whatever it resolves to, and that a proxy may resolve itself.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub host: Option<String>,
 }
@@ -119,7 +116,7 @@ pub struct Failsafe {
     pub burst: u32,
     /// Remote endpoints whose replies (this address, this source port, ACK set) are always let in.
     pub control_endpoints: Vec<ControlEndpoint>,
-    /// Built-in exceptions that are turned off. An empty set is not stored, because release 0.2.0 rejects unknown fields.
+    /// Built-in exceptions that are turned off.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub disabled: BTreeSet<Exception>,
 }

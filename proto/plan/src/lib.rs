@@ -50,8 +50,8 @@ pub use flow_rule::{FlowFragment, FlowRanges, FlowRule, flow_allows};
 pub use programs::{Check, EntryChecks, MatchProgram, MatchPrograms, ProgramKind};
 pub use queue_rule::QueueRule;
 pub use sampling::{NodeSampling, Notifications, SamplingBudget, Sflow, Webhook, WebhookFormat};
-pub use schema::{Format, Schema};
-pub use section::{Part, Section, Sections};
+pub use schema::Schema;
+pub use section::Section;
 pub use slots::{SlotSet, substitute};
 pub use standby::{
     Approval, Capacity, FlowLimit, GuardSettings, LimitSettings, Load, Rejection, Standby, StandbyDefence,

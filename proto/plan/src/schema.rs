@@ -1,9 +1,11 @@
-//! The encodings of a plan. Older ones stay, so that operators and agents can be upgraded in any order.
+//! The encodings of a plan. The operator writes only the newest.
+//!
+//! The others occur in stored plans. A signature covers a plan's bytes, so an agent cannot convert its plan to the newest encoding.
 
 use std::fmt;
 
 use crate::encoding::{DecodeError, Hash, decode, encode};
-use crate::section::{EncodedSections, Sections};
+use crate::section::EncodedSections;
 use crate::{Balancers, ControlEndpoint, Failsafe, FailsafeEntry, Filters, MITIGATION_KIND, NodePlan};
 
 /// The number of an encoding. Fields are encoded by position, so the bytes do not tell which one it is.
@@ -11,35 +13,11 @@ use crate::{Balancers, ControlEndpoint, Failsafe, FailsafeEntry, Filters, MITIGA
 pub enum Schema {
     /// The body alone.
     V2 = 2,
-    /// Adds [`NodePlan::confirm_ms`]. Release 0.2.0 writes this.
+    /// Adds [`NodePlan::confirm_ms`].
     V3 = 3,
     /// Adds a list of [sections](crate::Section).
     #[default]
     V4 = 4,
-}
-
-/// What an agent can read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Format {
-    pub schema: Schema,
-    pub sections: Sections,
-}
-
-impl Format {
-    pub const NEWEST: Format = Format { schema: Schema::NEWEST, sections: Sections::ALL };
-
-    /// Returns the format to encode this plan in. Without sections that is schema 3, so that agents and operators can
-    /// still read their stored plans after a rollback to release 0.2.0.
-    #[must_use]
-    pub fn for_plan(self, plan: &NodePlan) -> Format {
-        let omits_every_section = self.omits(plan) == plan.sections();
-        Format { schema: if omits_every_section { self.schema.min(Schema::V3) } else { self.schema }, ..self }
-    }
-
-    /// Returns the sections of the plan that this format leaves out.
-    pub fn omits(self, plan: &NodePlan) -> Sections {
-        plan.sections().filter(|section| self.schema < Schema::V4 || !self.sections.contains(section))
-    }
 }
 
 impl Schema {
@@ -58,16 +36,6 @@ impl Schema {
     pub fn numbered(number: u32) -> Option<Schema> {
         Schema::ALL.into_iter().find(|schema| schema.number() == number)
     }
-
-    /// Returns the numbers of [`Schema::ALL`], for an agent's Hello.
-    pub fn numbers() -> Vec<u32> {
-        Schema::ALL.map(Schema::number).to_vec()
-    }
-
-    /// Returns the newest of these schemas that this release knows.
-    pub fn newest_of(numbers: &[u32]) -> Option<Schema> {
-        Schema::ALL.into_iter().find(|schema| numbers.contains(&schema.number()))
-    }
 }
 
 impl fmt::Display for Schema {
@@ -85,18 +53,8 @@ type EncodedFailsafe = (Vec<FailsafeEntry>, u32, u32, Vec<ControlEndpoint>);
 impl NodePlan {
     /// Returns the canonical bytes in the plan's own schema.
     pub fn encode(&self) -> Vec<u8> {
-        self.encode_as(self.schema)
-    }
-
-    /// Returns the canonical bytes in `schema`, without the fields that it lacks.
-    pub fn encode_as(&self, schema: Schema) -> Vec<u8> {
-        self.encode_for(Format { schema, sections: Sections::ALL })
-    }
-
-    /// Returns the canonical bytes without the fields and sections that `format` lacks.
-    pub fn encode_for(&self, format: Format) -> Vec<u8> {
         let NodePlan {
-            schema: _,
+            schema,
             filters,
             balancers,
             failsafe,
@@ -108,10 +66,10 @@ impl NodePlan {
         } = self;
         let Failsafe { ports, packets_per_second, burst, control_endpoints, disabled: _ } = failsafe;
         let body = (filters, balancers, (ports, packets_per_second, burst, control_endpoints), sets);
-        match format.schema {
+        match schema {
             Schema::V2 => encode(&body),
             Schema::V3 => encode(&(body, confirm_ms)),
-            Schema::V4 => encode(&(body, confirm_ms, self.encode_sections(format.sections))),
+            Schema::V4 => encode(&(body, confirm_ms, self.encode_sections())),
         }
     }
 

@@ -1,8 +1,7 @@
 //! The named, versioned sections that follow the body of a plan from schema 4 on.
 //!
-//! A feature adds a section instead of a schema. Agents advertise the sections that they read, and the operator omits the others.
-//! Data without which a policy would do harm, such as a condition of a Drop rule, must not merely be omitted: the planner has to
-//! withhold the whole policy from such a node (`operator/src/planner/capabilities.rs`).
+//! A feature adds a section instead of a schema. An agent rejects a plan with a section that it does not know, and keeps its own.
+//! Every new behaviour of an agent must therefore show in the plan's bytes.
 
 use std::fmt;
 
@@ -22,14 +21,11 @@ pub enum Section {
     Sampling,
     /// Each [`BalancerPart::settings`](crate::BalancerPart::settings) that is not the default, with the part's position.
     Balancing,
-    /// [`FilterTables::programs`](crate::FilterTables::programs). The planner withholds the filters that need it instead of omitting it.
+    /// [`FilterTables::programs`](crate::FilterTables::programs).
     Patterns,
-    /// [`FilterTables::steering`](crate::FilterTables::steering). The planner withholds the filters that need it, too.
+    /// [`FilterTables::steering`](crate::FilterTables::steering).
     Steering,
-    /// It never has contents. An agent that lists it runs entries with the action Challenge or the match `connection`.
-    Defences,
-    /// Each [`BalancerPart::service`](crate::BalancerPart::service) that is not the default, with the part's position. An agent that
-    /// lists it also runs more than 256 balancers.
+    /// Each [`BalancerPart::service`](crate::BalancerPart::service) that is not the default, with the part's position.
     Services,
     /// [`NodePlan::bgp_peers`], unless there are none.
     Bgp,
@@ -43,15 +39,10 @@ pub enum Section {
     StandbyGuard,
     /// [`FilterTables::bans`](crate::FilterTables::bans), unless there are none.
     Bans,
-    /// Each [`BalancerPart::fallback`](crate::BalancerPart::fallback) that is not the default, with the part's position. An agent that
-    /// lists it also announces a Service in which it has no slots.
+    /// Each [`BalancerPart::fallback`](crate::BalancerPart::fallback) that is not the default, with the part's position.
     Fallback,
     /// Each [`Standby::limits`](crate::Standby::limits) that is not the default, with the protection's position.
     StandbyLimits,
-    /// It never has contents. An agent that lists it finds UDP sessions in its flow table, and announces its strays in its pongs.
-    Strays,
-    /// It never has contents. An agent that lists it runs `allowEstablished` at tc egress.
-    IncomingFlows,
 }
 
 impl Section {
@@ -63,7 +54,6 @@ impl Section {
             Section::Balancing => ("balancing", 1),
             Section::Patterns => ("patterns", 1),
             Section::Steering => ("steering", 1),
-            Section::Defences => ("defences", 1),
             Section::Services => ("services", 1),
             Section::Bgp => ("bgp", 1),
             Section::Advertising => ("advertising", 1),
@@ -74,54 +64,6 @@ impl Section {
             Section::Bans => ("bans", 1),
             Section::Fallback => ("fallback", 1),
             Section::StandbyLimits => ("standby-limits", 1),
-            Section::Strays => ("strays", 1),
-            Section::IncomingFlows => ("incoming-flows", 1),
-        }
-    }
-
-    /// Describes what a node does differently without this section.
-    pub const fn effect_of_omission(self) -> &'static str {
-        match self {
-            Section::FailsafeExceptions => {
-                "the failsafe exceptions that failsafe.disabled turns off still pass before any rule"
-            }
-            Section::Sampling => "the fleet's sampling and sflow settings do not apply",
-            Section::Balancing => "a backend change resets the connections whose ring slots move",
-            Section::Patterns => "rules cannot use dns, p0f, pcap or queues",
-            Section::Steering => "filters cannot use Redirect, Shape, steering or Offload",
-            Section::Defences => "rules cannot use Challenge or connection",
-            Section::Services => "Services always use the tunnel, and kube-proxy is not checked",
-            Section::Bgp => "the node opens no BGP session",
-            Section::Advertising => "the layer2 and withoutEndpoints settings of pools do not apply",
-            Section::BgpOptions => "sourceAddress and flowSpec.communities of its peers do not apply",
-            Section::Standby => "the node stops only floods that have a pattern, and only with the operator",
-            Section::StandbyGuard => "approved defences and lowered thresholds do not apply",
-            Section::StandbyLimits => "the node limits no requests, and ignores the limits of other nodes",
-            Section::Bans => "rules with banFor limit the rate, but ban no source",
-            Section::Fallback => "a backend that recovers gets no traffic without the operator",
-            Section::Strays => "new UDP sessions stay with a draining backend",
-            Section::IncomingFlows => "outgoing filters cannot use allowEstablished",
-        }
-    }
-
-    /// Whether its omission concerns the policies of this kind.
-    pub fn affects(self, part: Part) -> bool {
-        match self {
-            Section::FailsafeExceptions
-            | Section::Patterns
-            | Section::Steering
-            | Section::Defences
-            | Section::IncomingFlows
-            | Section::Bans => part == Part::Filter,
-            Section::Sampling | Section::Standby | Section::StandbyGuard | Section::StandbyLimits => {
-                part == Part::Protection
-            }
-            Section::Balancing
-            | Section::Services
-            | Section::Advertising
-            | Section::Fallback
-            | Section::Strays => part == Part::Balancer,
-            Section::Bgp | Section::BgpOptions => part == Part::BgpPeer,
         }
     }
 
@@ -138,7 +80,6 @@ impl Section {
                 let steering = &plan.filters.tables.steering;
                 (!steering.is_empty()).then(|| encode(steering))
             }
-            Section::Defences | Section::Strays | Section::IncomingFlows => None,
             Section::Bans => {
                 (!plan.filters.tables.bans.is_empty()).then(|| encode(&plan.filters.tables.bans))
             }
@@ -163,7 +104,6 @@ impl Section {
         match self {
             Section::FailsafeExceptions => plan.failsafe.disabled = Exception::from_bits(decode(bytes)?),
             Section::Sampling => plan.sampling = decode(bytes)?,
-            Section::Defences | Section::Strays | Section::IncomingFlows => {}
             Section::Bans => plan.filters.tables.bans = decode(bytes)?,
             Section::Standby => plan.standby = decode(bytes)?,
             Section::StandbyGuard => {
@@ -214,51 +154,11 @@ fn decode_non_default<I, T: DeserializeOwned>(
     Ok(())
 }
 
-/// The kinds of policy that a plan contains.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Part {
-    Filter,
-    Balancer,
-    Protection,
-    BgpPeer,
-}
-
-/// `NAME/VERSION`, as agents advertise it.
+/// `NAME/VERSION`.
 impl fmt::Display for Section {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (name, version) = self.id();
         write!(f, "{name}/{version}")
-    }
-}
-
-/// A set of sections. The bits are not stored or sent.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Sections(u32);
-
-impl Sections {
-    pub const NONE: Sections = Sections(0);
-    pub const ALL: Sections = Sections(u32::MAX >> (32 - Section::VARIANTS.len()));
-
-    /// Ignores sections that this release does not know.
-    pub fn from_ids(ids: &[String]) -> Sections {
-        Sections::ALL.filter(|section| ids.contains(&section.to_string()))
-    }
-
-    pub fn ids(self) -> Vec<String> {
-        self.iter().map(|section| section.to_string()).collect()
-    }
-
-    pub fn contains(self, section: Section) -> bool {
-        self.0 & 1 << section as u32 != 0
-    }
-
-    pub fn iter(self) -> impl Iterator<Item = Section> {
-        Section::VARIANTS.iter().copied().filter(move |section| self.contains(*section))
-    }
-
-    #[must_use]
-    pub fn filter(self, keep: impl Fn(Section) -> bool) -> Sections {
-        Sections(self.iter().filter(|section| keep(*section)).map(|section| 1 << section as u32).sum())
     }
 }
 
@@ -267,13 +167,13 @@ pub(crate) type EncodedSections = Vec<(String, u32, Vec<u8>)>;
 
 impl NodePlan {
     /// Returns the sections that this plan has contents for.
-    pub fn sections(&self) -> Sections {
-        Sections::ALL.filter(|section| section.encode(self).is_some())
+    pub fn sections(&self) -> Vec<Section> {
+        Section::VARIANTS.iter().copied().filter(|section| section.encode(self).is_some()).collect()
     }
 
-    pub(crate) fn encode_sections(&self, sections: Sections) -> EncodedSections {
+    pub(crate) fn encode_sections(&self) -> EncodedSections {
         let mut encoded = Vec::new();
-        for section in sections.iter() {
+        for section in Section::VARIANTS {
             if let Some(contents) = section.encode(self) {
                 let (name, version) = section.id();
                 encoded.push((name.to_owned(), version, contents));
@@ -286,11 +186,11 @@ impl NodePlan {
     /// Rejects unknown sections, because a plan that is read in part could drop or pass the wrong packets.
     pub(crate) fn decode_sections(&mut self, sections: &EncodedSections) -> Result<(), DecodeError> {
         for (name, version, bytes) in sections {
-            let known = Sections::ALL.iter().find(|section| section.id() == (name.as_str(), *version));
+            let known = Section::VARIANTS.iter().find(|section| section.id() == (name.as_str(), *version));
             let unknown = || DecodeError::UnknownSection { name: name.clone(), version: *version };
             known.ok_or_else(unknown)?.decode_into(self, bytes)?;
         }
         // Read-back encodes the plan again, and must arrive at the same hash.
-        if self.encode_sections(Sections::ALL) == *sections { Ok(()) } else { Err(DecodeError::NotCanonical) }
+        if self.encode_sections() == *sections { Ok(()) } else { Err(DecodeError::NotCanonical) }
     }
 }

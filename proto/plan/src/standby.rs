@@ -38,7 +38,7 @@ pub struct Standby {
     pub limits: LimitSettings,
 }
 
-/// The limits that release 0.7.0 lacks. A default protection has none, unless a user has approved a limit for requests.
+/// The entry of a protection in the `standby-limits` section. A default protection has none, unless a user has approved a limit for requests.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LimitSettings {
     /// The capacities for requests that users have stated, and those that they have approved.
@@ -67,7 +67,7 @@ impl std::fmt::Display for Load {
     }
 }
 
-/// The settings that release 0.5.0 lacks. A default protection without a flood has none, so its stored plan survives a rollback.
+/// The entry of a protection in the `standby-guard` section. A default protection without a flood has none.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GuardSettings {
     /// The defences that are turned off, as far as [`Standby::defences`] does not show that.
@@ -190,7 +190,7 @@ impl StandbyDefence {
         [a, b, c, d, e, f, StandbyDefence::HeavySources, StandbyDefence::DnsTruncation]
     };
 
-    /// The defences that [`Standby::defences`] can contain. Release 0.5.0 cannot decode the others.
+    /// The defences that [`Standby::defences`] can contain. [`GuardSettings::disabled`] switches the others.
     pub const LISTED: [StandbyDefence; 6] = [
         StandbyDefence::SynChallenge,
         StandbyDefence::OutOfStateTcp,

@@ -1,4 +1,4 @@
-//! The encodings byte by byte, the older one as the version before wrote it: see `proto/previous`.
+//! The encodings byte by byte. Commit ff7b6a0 wrote `schema-2.hex`, which never changes.
 #![allow(clippy::unwrap_used, reason = "a helper's panic is the test's failure")]
 
 use std::collections::BTreeSet;
@@ -6,12 +6,12 @@ use std::net::IpAddr;
 
 use sluice_plan::{
     AttachMode, BalancerPart, BalancerSettings, BalancerTables, Balancers, ControlEndpoint, Drain, Exception,
-    Failsafe, FailsafeEntry, FilterPart, FilterTables, Filters, Format, Hash, HealthCheck, Hook, Interfaces,
-    LargeTables, NodePlan, PolicyRef, Probe, Schema, Sections, TargetRef, VipRef,
+    Failsafe, FailsafeEntry, FilterPart, FilterTables, Filters, Hash, HealthCheck, Hook, Interfaces,
+    LargeTables, NodePlan, PolicyRef, Probe, Schema, TargetRef, VipRef,
 };
 
 #[test]
-fn a_plan_in_the_encoding_before_is_what_the_version_before_wrote() {
+fn schema_2_has_the_recorded_bytes() {
     assert_eq!(hex::encode(plan().encode()), recorded());
     assert_eq!(NodePlan::decode(Schema::V2, &plan().encode()).unwrap(), plan());
 }
@@ -21,7 +21,7 @@ fn schema_3_appends_the_confirm_timeout() {
     let newest = NodePlan { schema: Schema::V3, confirm_ms: 300, ..plan() };
     assert_eq!(hex::encode(newest.encode()), format!("{}ac02", recorded()));
     assert_eq!(NodePlan::decode(Schema::V3, &newest.encode()).unwrap(), newest);
-    assert_eq!(newest.encode_as(Schema::V2), plan().encode());
+    assert_eq!(encoded_as(&newest, Schema::V2), plan().encode());
 }
 
 fn with_disabled_exceptions() -> NodePlan {
@@ -51,7 +51,7 @@ fn the_sampling_section_has_fixed_bytes() {
         ..plan()
     };
     let section = [&[1, 8][..], b"sampling", &[1, 9, 16, 1, 0, 192, 0, 2, 1, 199, 49]].concat();
-    assert_eq!(with.encode(), [plan().encode_as(Schema::V3), section].concat());
+    assert_eq!(with.encode(), [encoded_as(&plan(), Schema::V3), section].concat());
     assert_eq!(NodePlan::decode(Schema::V4, &with.encode()).unwrap(), with);
 }
 
@@ -81,9 +81,9 @@ fn the_balancing_section_has_fixed_bytes() {
         let drains = [1, 0, 1, 0, 192, 0, 2, 7, 2, 5, 172, 2];
         let contents = [&[1, 0][..], &flags, probe_bytes, &end_ports, &drains, &agents].concat();
         let section = [&[1, 9][..], b"balancing", &[1, contents.len() as u8], &contents].concat();
-        assert_eq!(with.encode(), [plan().encode_as(Schema::V3), section].concat());
+        assert_eq!(with.encode(), [encoded_as(&plan(), Schema::V3), section].concat());
         assert_eq!(NodePlan::decode(Schema::V4, &with.encode()).unwrap(), with);
-        assert_eq!(with.encode_as(Schema::V2), plan().encode());
+        assert_eq!(encoded_as(&with, Schema::V2), plan().encode());
     }
 }
 
@@ -93,37 +93,19 @@ fn the_services_section_has_fixed_bytes() {
     with.balancers.parts[0].service = sluice_plan::ServiceSettings {
         without_tunnel: true,
         health_port: 300,
-        slots: 256,
+        unused_number: 256,
         is_empty: true,
-        drains_udp: false,
+        unused_flag: false,
     };
     let section = [&[1, 8][..], b"services", &[1, 9, 1, 0, 1, 172, 2, 128, 2, 1, 0]].concat();
-    assert_eq!(with.encode(), [plan().encode_as(Schema::V3), section].concat());
+    assert_eq!(with.encode(), [encoded_as(&plan(), Schema::V3), section].concat());
     assert_eq!(NodePlan::decode(Schema::V4, &with.encode()).unwrap(), with);
-}
-
-#[test]
-fn a_reader_without_a_section_gets_the_rest() {
-    let full = with_disabled_exceptions();
-    assert_eq!(Format::NEWEST.omits(&full), Sections::NONE);
-    for (schema, sections) in [(Schema::V4, Sections::NONE), (Schema::V3, Sections::ALL)] {
-        let format = Format { schema, sections };
-        assert_eq!(format.omits(&full).ids(), ["failsafe-exceptions/1"]);
-        assert_eq!(format.omits(&plan()), Sections::NONE);
-        assert_eq!(
-            NodePlan::decode(schema, &full.encode_for(format)).unwrap(),
-            NodePlan { schema, ..plan() }
-        );
-    }
-    let advertised = ["failsafe-exceptions/2", "future/1"].map(str::to_owned);
-    assert_eq!(Sections::from_ids(&advertised), Sections::NONE);
-    assert_eq!(Sections::from_ids(&Sections::ALL.ids()), Sections::ALL);
 }
 
 #[test]
 fn unknown_repeated_and_empty_sections_are_rejected() {
     let error = |sections: &[(&str, u32, &[u8])]| {
-        let bytes = [plan().encode_as(Schema::V3), sluice_plan::encode(&sections)].concat();
+        let bytes = [encoded_as(&plan(), Schema::V3), sluice_plan::encode(&sections)].concat();
         NodePlan::decode(Schema::V4, &bytes).unwrap_err().to_string()
     };
     let known = "failsafe-exceptions";
@@ -137,28 +119,17 @@ fn unknown_repeated_and_empty_sections_are_rejected() {
 fn no_schema_is_read_as_another() {
     for written in Schema::ALL {
         for read in Schema::ALL {
-            assert_eq!(NodePlan::decode(read, &plan().encode_as(written)).is_ok(), read == written);
+            assert_eq!(NodePlan::decode(read, &encoded_as(&plan(), written)).is_ok(), read == written);
         }
     }
 }
 
-#[test]
-fn the_newest_that_both_know_is_spoken() {
-    assert_eq!(Schema::numbers(), [4, 3, 2]);
-    for (reads, spoken) in [
-        (&[3, 2][..], Some(Schema::V3)),
-        (&[2, 1], Some(Schema::V2)),
-        (&[5, 4, 3], Some(Schema::V4)),
-        (&[5, 1], None),
-        (&[], None),
-    ] {
-        assert_eq!(Schema::newest_of(reads), spoken, "{reads:?}");
-    }
+fn recorded() -> &'static str {
+    include_str!("schema-2.hex").trim_end()
 }
 
-fn recorded() -> &'static str {
-    let words = include_str!("../../previous/words.txt");
-    words.lines().find_map(|line| line.strip_prefix("plan ")).unwrap()
+fn encoded_as(plan: &NodePlan, schema: Schema) -> Vec<u8> {
+    NodePlan { schema, ..plan.clone() }.encode()
 }
 
 /// With every field set.
@@ -275,7 +246,7 @@ fn the_patterns_section_has_fixed_bytes() {
     let code = [0, 4, 2, 1, 1, 9, 1, 10, 1, 4, 1, 3, 2, 4, 6, 0, 2, 4, 3, 4, 4, 1, 1];
     let contents = [&[1, 2, 5][..], &code, &[1, 7, 1, 0, 8]].concat();
     let section = [&[1, 8][..], b"patterns", &[1, contents.len() as u8], &contents].concat();
-    assert_eq!(with.encode(), [plan().encode_as(Schema::V3), section].concat());
+    assert_eq!(with.encode(), [encoded_as(&plan(), Schema::V3), section].concat());
     assert_eq!(NodePlan::decode(Schema::V4, &with.encode()).unwrap(), with);
 }
 
@@ -308,7 +279,7 @@ fn the_steering_section_has_fixed_bytes() {
     let queue_rules = [1, 5, 1, 1, b'q', 4, 0, 17, 1, 0, 192, 0, 2, 0, 24, 0, 1, 53, 0];
     let contents = [&[1, 2, 1, 1, b's', 1][..], &[1, 3, 100, 9], &queue_rules, &[1, 6, 0]].concat();
     let section = [&[1, 8][..], b"steering", &[1, contents.len() as u8], &contents].concat();
-    assert_eq!(with.encode(), [plan().encode_as(Schema::V3), section].concat());
+    assert_eq!(with.encode(), [encoded_as(&plan(), Schema::V3), section].concat());
     assert_eq!(NodePlan::decode(Schema::V4, &with.encode()).unwrap(), with);
 }
 
@@ -373,7 +344,7 @@ fn the_bgp_section_has_fixed_bytes() {
     let blackhole = [1, b'a', 4, 1, 6, 1, 0, 203, 0, 113, 2, 1, 7, 0];
     let section =
         [&[1, 3][..], b"bgp", &[1, 108], &session, &routes, &flows, &components, &blackhole].concat();
-    assert_eq!(with.encode(), [plan().encode_as(Schema::V3), section.clone()].concat());
+    assert_eq!(with.encode(), [encoded_as(&plan(), Schema::V3), section.clone()].concat());
     assert_eq!(NodePlan::decode(Schema::V4, &with.encode()).unwrap(), with);
 
     let mut with = with;
@@ -383,7 +354,7 @@ fn the_bgp_section_has_fixed_bytes() {
     };
     let options = [1, 0, 1, 0, 192, 0, 2, 0, 24, 1, 1, 7, 1, 1, 2, 3];
     let sections = [&[2][..], &section[1..], &[11], b"bgp-options", &[1, 16], &options].concat();
-    assert_eq!(with.encode(), [plan().encode_as(Schema::V3), sections].concat());
+    assert_eq!(with.encode(), [encoded_as(&plan(), Schema::V3), sections].concat());
     assert_eq!(NodePlan::decode(Schema::V4, &with.encode()).unwrap(), with);
 }
 
@@ -397,7 +368,7 @@ fn the_advertising_section_has_these_bytes() {
         sluice_plan::Advertising { layer2: vec![(vip, true)], withdrawn: vec![vip] };
     let entry = [1, 1, 1, 0, 203, 0, 113, 1, 1, 1, 0, 203, 0, 113, 1];
     let section = [&[1, 11][..], b"advertising", &[1, 15], &entry].concat();
-    assert_eq!(with.encode(), [without.encode_as(Schema::V3), section].concat());
+    assert_eq!(with.encode(), [encoded_as(&without, Schema::V3), section].concat());
     assert_eq!(NodePlan::decode(Schema::V4, &with.encode()).unwrap(), with);
 }
 
@@ -411,7 +382,7 @@ fn the_fallback_section_has_these_bytes() {
         sluice_plan::Fallback { excluded: vec![backend], cluster_ip: Some(cluster_ip) };
     let entry = [1, 1, 1, 0, 192, 0, 2, 7, 1, 0, 10, 96, 0, 5];
     let section = [&[1, 8][..], b"fallback", &[1, 14], &entry].concat();
-    assert_eq!(with.encode(), [without.encode_as(Schema::V3), section].concat());
+    assert_eq!(with.encode(), [encoded_as(&without, Schema::V3), section].concat());
     assert_eq!(NodePlan::decode(Schema::V4, &with.encode()).unwrap(), with);
 }
 
@@ -449,12 +420,12 @@ fn the_standby_section_has_these_bytes() {
     let capacity = [1, 0, 203, 0, 113, 10, 32, 17, 53, 54, 0xf4, 3, 1, 20, 1, 0, 192, 0, 2, 1, 5];
     let section =
         [&[1, 7][..], b"standby", &[1, 59], &settings, &rejection, &[10], &capacity, &[1, 0]].concat();
-    assert_eq!(with.encode(), [plan().encode_as(Schema::V3), section].concat());
+    assert_eq!(with.encode(), [encoded_as(&plan(), Schema::V3), section].concat());
     assert_eq!(NodePlan::decode(Schema::V4, &with.encode()).unwrap(), with);
 }
 
 #[test]
-fn guard_settings_have_a_fixed_encoding_that_release_0_5_0_does_not_get() {
+fn guard_settings_have_a_fixed_encoding() {
     use sluice_plan::{Approval, GuardSettings, Standby, StandbyDefence};
     let target = "203.0.113.0/24".parse().unwrap();
     let approval = Approval {
@@ -468,22 +439,15 @@ fn guard_settings_have_a_fixed_encoding_that_release_0_5_0_does_not_get() {
         lowered: vec![(target, 8)],
         approvals: vec![approval],
     };
-    let [with, without] = [guard, GuardSettings::default()].map(|guard| NodePlan {
-        schema: Schema::V4,
-        standby: vec![Standby { guard, ..Standby::default() }],
-        ..plan()
-    });
+    let with =
+        NodePlan { schema: Schema::V4, standby: vec![Standby { guard, ..Standby::default() }], ..plan() };
     let contents = [1, 0, 1, 7, 1, 0, 203, 0, 113, 0, 24, 8, 1, 0, 203, 0, 113, 0, 24, 6, 1, b'v', 1, 9];
     assert!(with.encode().ends_with(&[&b"standby-guard"[..], &[1, 24], &contents].concat()));
     assert_eq!(NodePlan::decode(Schema::V4, &with.encode()).unwrap(), with);
-    assert_eq!(
-        with.encode_for(sluice_plan::Format { schema: Schema::V4, sections: without.sections() }),
-        without.encode()
-    );
 }
 
 #[test]
-fn limit_settings_have_a_fixed_encoding_that_release_0_7_0_does_not_get() {
+fn limit_settings_have_a_fixed_encoding() {
     use sluice_plan::{Capacity, FlowLimit, LimitSettings, Load, Rejection, Standby};
     let target = "203.0.113.0/24".parse().unwrap();
     let capacity = |per_second| Capacity {
@@ -499,30 +463,19 @@ fn limit_settings_have_a_fixed_encoding_that_release_0_7_0_does_not_get() {
         automatic: vec![(Load::Requests, capacity(3))],
         rejected: vec![Rejection { target, protocol: Some(6), destination_port: Some(80) }],
     };
-    let [with, without] = [limits, LimitSettings::default()].map(|limits| NodePlan {
-        schema: Schema::V4,
-        standby: vec![Standby { limits, ..Standby::default() }],
-        ..plan()
-    });
+    let with =
+        NodePlan { schema: Schema::V4, standby: vec![Standby { limits, ..Standby::default() }], ..plan() };
     let encoded = |per_second| [0, 203, 0, 113, 0, 24, 6, 80, 80, per_second, 0, 0];
     let rejected = [1, 0, 203, 0, 113, 0, 24, 1, 6, 1, 80];
     let contents = [&[1, 0, 1][..], &encoded(1), &[1], &encoded(2), &[1, 1], &encoded(3), &rejected].concat();
     assert!(with.encode().ends_with(&[&b"standby-limits"[..], &[1, 53], &contents].concat()));
     assert_eq!(NodePlan::decode(Schema::V4, &with.encode()).unwrap(), with);
-    assert_eq!(
-        with.encode_for(sluice_plan::Format { schema: Schema::V4, sections: without.sections() }),
-        without.encode()
-    );
 }
 
 #[test]
-fn bans_have_a_fixed_encoding_that_release_0_5_0_does_not_get() {
-    let [mut with, without] = [(); 2].map(|()| NodePlan { schema: Schema::V4, ..plan() });
+fn bans_have_a_fixed_encoding() {
+    let mut with = NodePlan { schema: Schema::V4, ..plan() };
     with.filters.tables.bans = vec![(2, 600)];
     assert!(with.encode().ends_with(&[&b"bans"[..], &[1, 4], &[1, 2, 0xd8, 4]].concat()));
     assert_eq!(NodePlan::decode(Schema::V4, &with.encode()).unwrap(), with);
-    assert_eq!(
-        with.encode_for(sluice_plan::Format { schema: Schema::V4, sections: without.sections() }),
-        without.encode()
-    );
 }

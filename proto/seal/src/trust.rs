@@ -38,7 +38,7 @@ pub struct Unreadable(String);
 /// The reason why a signature was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SignatureError {
-    #[error("it is not signed: upgrade the operator before its agents")]
+    #[error("it is not signed")]
     Unsigned,
     #[error(
         "its signer has {0}: copy ca.crt from this operator, or check which server answers at its address"

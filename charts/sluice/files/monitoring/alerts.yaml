@@ -56,6 +56,16 @@ groups:
       runbook_url: docs/operations/alerts.md#sluicecheckpointatrisk
       description: >-
         The operator has no volume, and its checkpoint is large or not saved. "kubectl sluice status" shows the cause.
+  - alert: SluiceUpgradeStalled
+    expr: count(count by (version) (sluice_build_info)) > 1 or count(sluice_problem{kind="XdpNode", reason="AgentOutdated"})
+    for: 15m
+    labels: {severity: warning}
+    annotations:
+      summary: Sluice's operator and agents have run different versions for 15 minutes
+      runbook_url: docs/operations/alerts.md#sluiceupgradestalled
+      description: >-
+        All nodes keep filtering, but an agent that is not upgraded may get no updates. "kubectl sluice nodes -o wide" shows each
+        agent's version. Finish the upgrade, or roll it back.
   - alert: SluiceNodesNotReached
     expr: label_replace(max by (name) (sluice_problem{kind="XdpNode", reason="Unreachable"}), "node", "$1", "name", "(.*)")
     for: 5m

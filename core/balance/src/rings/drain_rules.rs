@@ -16,7 +16,6 @@ use sluice_policy::{Balancer, Draining, Tunnel};
 
 use super::drains::{Drain, LiveBackends, MAX_PREVIOUS, OPEN_ENDED, Previous, draining_backends};
 use super::ring::Ring;
-use super::unsearchable::held_by;
 use super::vip::Vip;
 
 /// Two consecutive versions of a ring.
@@ -86,7 +85,7 @@ impl<'a> DrainRules<'a> {
             holders,
             spares,
             waits_for_strays: is_service && !timeout.is_zero(),
-            has_pongs: live.unsearchable.has_pongs(balancer),
+            has_pongs: is_service && balancer.health_check.is_none(),
             timeout,
             now,
         }
@@ -168,7 +167,7 @@ impl<'a> DrainRules<'a> {
 
     /// Whether a draining slot stays with its previous backend as a whole, because no search would find its UDP sessions.
     fn is_held(&self) -> bool {
-        self.vip.is_udp() && self.live.unsearchable.holds_udp_slots()
+        self.vip.is_udp() && self.live.has_agentless_backend
     }
 
     /// Whether some node routes around the backend, and the other nodes learn that only from the plan.
@@ -289,9 +288,6 @@ impl<'a> DrainRules<'a> {
 
     /// Applies a shortened timeout, and starts the time of an open-ended entry.
     fn with_current_deadline(&self, entry: Previous) -> Previous {
-        if self.waits_for_strays && self.live.unsearchable.has_old_agent {
-            return Previous { deadline: OPEN_ENDED, ..entry };
-        }
         Previous { deadline: entry.deadline.min(self.after_now(self.timeout)), ..entry }
     }
 
@@ -321,4 +317,11 @@ fn timeout(balancer: &Balancer, vip: Vip) -> Duration {
         return timeout;
     }
     timeout.max(Duration::from_secs(lifetime.into()))
+}
+
+/// Returns the one backend that holds a UDP slot, or `None` if that is its owner.
+///
+/// A `running` drain takes precedence over the `starting` one, because the owners since then have received no flows.
+fn held_by(owner: IpAddr, running: Option<Previous>, starting: Previous) -> Option<Previous> {
+    Some(running.unwrap_or(starting)).filter(|entry| entry.backend != owner)
 }

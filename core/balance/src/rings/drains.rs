@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use super::vip::Vip;
 
-/// Maximum number of previous backends of one slot. Agents of release 0.5.0 read no more.
+/// Maximum number of previous backends of one slot. The table of draining slots has room for no more.
 pub const MAX_PREVIOUS: usize = 3;
-/// The deadline of an entry whose time has not started: for a detour that some node still reports, or beside agents of release 0.7.0.
+/// The deadline of an entry whose time has not started, as for a detour that some node still reports.
 pub(super) const OPEN_ENDED: i64 = i64::MAX;
 
 /// The drains of a balancer. A VIP whose slots are all settled has no entry.
@@ -28,15 +28,9 @@ pub struct LiveBackends {
     pub serving: BTreeSet<IpAddr>,
     /// The backends of a Service that report no flows outside their own slots, each with a protocol.
     pub without_strays: BTreeSet<(IpAddr, u8)>,
-    pub unsearchable: Unsearchable,
-}
-
-/// The nodes of one load balancer that cannot take part in a search.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Unsearchable {
+    /// A backend has no agent, so no node can ask it about a UDP session. A draining UDP slot then stays with its previous
+    /// backend as a whole, also for new sessions.
     pub has_agentless_backend: bool,
-    /// Some node runs an agent of release 0.7.0 or older.
-    pub has_old_agent: bool,
 }
 
 /// The slots of one ring that share a list of previous backends. Raft stores this type by field position.
@@ -83,4 +77,11 @@ pub fn next_deadline(drains: &Drains, now: i64) -> Option<i64> {
         .map(|previous| previous.deadline)
         .filter(|deadline| now < *deadline && *deadline < OPEN_ENDED)
         .min()
+}
+
+/// Starts the time of each drain again with the next plan.
+pub fn restart_drains(drains: &mut Drains) {
+    for entry in drains.values_mut().flatten().flat_map(|drain| &mut drain.previous) {
+        entry.deadline = OPEN_ENDED;
+    }
 }

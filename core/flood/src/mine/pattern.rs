@@ -39,7 +39,7 @@ pub struct Pattern {
     evidence: Evidence,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     needs_flow: bool,
-    /// False in the records of releases before 0.6.0, which keep the rules that they had.
+    /// A stored pattern without this field keeps the rules that it had.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     may_refine: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -75,7 +75,6 @@ pub struct Mitigation {
     /// Why the flood has no escalation although it has exceeded a threshold.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub not_announced: Option<String>,
-    /// Empty in the records of releases before 0.5.0.
     #[serde(default, skip_serializing_if = "Sources::is_empty")]
     pub sources: Sources,
     /// Some of the nodes that have armed or proposed the rule. If there are any, the leader sends no filter to the nodes.
@@ -99,13 +98,10 @@ pub struct Mitigation {
     /// The heaviest sources that a node with the limit has last reported.
     #[serde(default, skip_serializing_if = "Breakdown::is_empty")]
     pub breakdown: Breakdown,
-    /// The requests per second to which agents of release 0.7.0 hold each heavy source, or propose to.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub share: Option<u32>,
     /// All sources that the nodes have listed. The pattern has only the first of them. The next reports tell a new leader.
     #[serde(skip)]
     pub listed: BTreeSet<IpAddr>,
-    /// `None` in the records of releases before 0.6.0.
+    /// A stored record may have none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub attack: Option<Attack>,
     /// Set while it is enforced, and a user has paused some of its nodes.
@@ -233,7 +229,6 @@ impl Mitigation {
             proposed_limit: None,
             is_automatic: false,
             breakdown: Breakdown::default(),
-            share: None,
             listed: BTreeSet::new(),
             node_pause: None,
         }
@@ -308,7 +303,7 @@ impl Mitigation {
 
     /// Whether it limits traffic that the nodes serve.
     pub fn is_limit(&self) -> bool {
-        self.limit.is_some() || self.share.is_some()
+        self.limit.is_some()
     }
 
     /// Whether it records a defence that nodes would arm if they were allowed to.
@@ -377,12 +372,6 @@ impl Mitigation {
 
     pub fn encode(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("a record has string keys only")
-    }
-
-    /// # Errors
-    /// The bytes are not a record of this release.
-    pub fn decode(bytes: &[u8]) -> serde_json::Result<Mitigation> {
-        serde_json::from_slice(bytes)
     }
 }
 

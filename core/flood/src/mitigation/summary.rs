@@ -63,18 +63,10 @@ impl Mitigation {
         }
     }
 
-    /// Describes its limit or its fair share.
+    /// Describes its limit.
     pub fn limit_text(&self) -> String {
-        match self.share {
-            Some(share) => format!(
-                "{share} request{} per second from each heavy source",
-                if share == 1 { "" } else { "s" }
-            ),
-            None => {
-                let per_second = self.limit.map_or(0, |limit| limit.per_second);
-                format!("{per_second} {} per second on each node", self.load())
-            }
-        }
+        let per_second = self.limit.map_or(0, |limit| limit.per_second);
+        format!("{per_second} {} per second on each node", self.load())
     }
 
     fn flood_text(&self) -> String {

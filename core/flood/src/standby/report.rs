@@ -25,8 +25,6 @@ pub struct Report {
     pub ended_ms_ago: Option<u32>,
     /// The node has ended the rule because it was wrong.
     pub is_lifted: bool,
-    /// Release 0.6.0 reports only the peak.
-    #[serde(default)]
     pub rate: Rate,
     pub peak: Rate,
     /// Estimated from samples.
@@ -35,24 +33,18 @@ pub struct Report {
     /// Set in a rule for new flows or requests.
     pub limit: Option<FlowLimit>,
     /// The node has chosen the limit, and enforces it under `fairShare: Auto`.
-    #[serde(default)]
     pub is_automatic: bool,
     #[serde(default, skip_serializing_if = "Breakdown::is_empty")]
     pub breakdown: Breakdown,
-    /// Only release 0.7.0 sets it, in a fair share: the requests per second of each source in `banned`.
-    pub share: Option<u32>,
     /// The usual rate. It is set if no user has stated or approved the limit, so that the traffic may be clients.
     pub usual: Option<Rate>,
     #[serde(with = "hex_packets")]
     pub evidence: Arc<[CapturedPacket]>,
-    /// When the flood began, and when it was last seen. Release 0.5.0 does not report that.
-    pub flood_ms_ago: Option<[u32; 2]>,
+    /// When the flood began, and when it was last seen.
+    pub flood_ms_ago: [u32; 2],
     /// The node would arm the rule in the mode Auto.
-    #[serde(default)]
     pub is_proposed: bool,
-    #[serde(default)]
     pub banned: Vec<IpAddr>,
-    #[serde(default)]
     pub spared: Vec<IpAddr>,
 }
 

@@ -61,11 +61,6 @@ pub enum Traffic {
         protocol: u8,
         port: u16,
     },
-    /// Only the agents of release 0.7.0 report it: the requests of listed sources, beyond a usual client's rate.
-    FairShare {
-        protocol: u8,
-        port: u16,
-    },
 }
 
 /// The packets that a rule matches, and its treatment of them.
@@ -132,9 +127,6 @@ impl Traffic {
             }
             Traffic::Requests { protocol, port } => {
                 Description::new(REQUESTS_VECTOR, Capacity, protocol, REQUEST, CAPACITY).at_port(port)
-            }
-            Traffic::FairShare { protocol, port } => {
-                Description::new("heavy-sources", HeavySources, protocol, OTHER, LIMIT).at_port(port)
             }
         }
     }

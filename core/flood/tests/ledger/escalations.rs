@@ -94,7 +94,11 @@ impl Attack {
     }
 
     fn change_leader(&mut self) {
-        let stored = self.ledger.records().iter().map(|record| Mitigation::decode(&record.encode()).unwrap());
+        let stored = self
+            .ledger
+            .records()
+            .iter()
+            .map(|record| serde_json::from_slice::<Mitigation>(&record.encode()).unwrap());
         self.ledger = Ledger::restore(stored, self.now);
     }
 

@@ -207,7 +207,7 @@ fn a_rule_ends_the_report_of_its_own_target_as_unmitigated() {
 fn a_new_leader_continues_a_mitigation_unless_the_nodes_have_ended_it() {
     let protection = protection(json!({}));
     let record = started(&protection).0.records()[0].clone();
-    let stored = || [Mitigation::decode(&record.encode()).unwrap()];
+    let stored = || [serde_json::from_slice::<Mitigation>(&record.encode()).unwrap()];
     let mut ledger = Ledger::restore(stored(), 100_000);
     ledger.advance(&[&protection], 100_000);
     assert_eq!((phases(&ledger), ledger.take_changes().transitions.len()), (vec![Enforced], 0));

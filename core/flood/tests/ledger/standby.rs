@@ -4,7 +4,7 @@ use serde_json::json;
 use sluice_flood::detect::Finding;
 use sluice_flood::mitigation::Ledger;
 use sluice_flood::mitigation::MitigationPhase::*;
-use sluice_flood::standby::{Report, Rule, Traffic};
+use sluice_flood::standby::Report;
 use sluice_frames::floods::Flood;
 
 use super::{decisions, finding, phases, protection, started};
@@ -158,22 +158,6 @@ fn a_record_is_observed_while_all_of_its_nodes_are_paused() {
         assert_eq!([mined, armed].map(|record| record.summary().contains("paused on node a")), [a; 2]);
         assert!(mined.is_on_nodes());
     }
-}
-
-#[test]
-fn the_fair_share_of_agents_of_release_0_7_0_has_one_record_that_an_approval_enforces() {
-    let syns = report(SYNS, 0, None);
-    let rule = Rule { traffic: Traffic::FairShare { protocol: 6, port: 443 }, ..syns.rule };
-    let proposal = Report { rule, share: Some(1), usual: Some(syns.rate), is_proposed: true, ..syns };
-    let (protection, mut ledger) = (protection(json!({})), Ledger::default());
-    for (node, host) in [("a", 1), ("b", 2)] {
-        let banned = vec![[192, 0, 2, host].into()];
-        ledger.adopt(&protection, node, &Report { banned, ..proposal.clone() }, 0);
-    }
-    assert_eq!((phases(&ledger), ledger.records()[0].listed.len()), (vec![Doubtful], 2));
-    assert_eq!(ledger.decide(&ledger.records()[0].name.clone(), true), Ok(Enforced));
-    let approval = ledger.records()[0].approval().unwrap();
-    assert_eq!((approval.vector.as_str(), approval.destination_port), ("heavy-sources", Some(443)));
 }
 
 #[test]

@@ -211,8 +211,6 @@ fn fleet_hash_is_verified() {
     assert_eq!(verify(&partial, &held(at(1, 5))), Err(UpdateError::FleetHash));
 }
 
-mod previous;
-
 #[test]
 fn update_may_build_on_any_step_of_the_signed_schedule() {
     let hash = |text: &str| Hash::of(text.as_bytes());

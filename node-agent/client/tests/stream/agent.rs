@@ -173,7 +173,7 @@ impl Agent {
             sent: Arc::default(),
             network: Arc::default(),
             sampling: sampling_port,
-            granted_turn: watch::Sender::new(None),
+            granted_turn: watch::Sender::new(0),
             last_heartbeat: heard_port,
             samples: samples_port,
         };

@@ -32,7 +32,6 @@ async fn client_enrolls_with_a_token_and_describes_the_node_in_hello() {
     assert_eq!((hello.node.as_str(), hello.labels["role"].as_str()), ("edge-1", "edge"));
     assert_eq!(hello.last_epoch.map(Epoch::from), Some(epoch(5)));
     assert_eq!(hello.fleet_hash, fleet_hash([("plan", Hash::of(PLAN))]).0);
-    assert!(hello.have.is_empty(), "the fleet hash says as much until somebody asks");
     assert_eq!(hello.plan_schemas, [4, 3, 2]);
     assert_eq!(
         hello.plan_sections,
@@ -131,24 +130,6 @@ async fn resource_versions_are_sent_on_request() {
     conversation.update(v1::Update { fleet_hash: vec![7; 32], ..update(epoch(6), 1) }).await;
     let refused = conversation.next(verdicts).await;
     assert_eq!((refused.nonce, refused.resources[0].reason.as_str()), (1, "HashMismatch"));
-}
-
-/// An older operator cannot request the resource versions, so it does not know which resources to remove.
-#[tokio::test]
-async fn next_hello_lists_resources_if_the_operator_did_not_request_them() {
-    let dir = TempDir::new().expect("a directory");
-    let mut operator = Operator::start(dir.path()).await;
-    let mut before = held(epoch(5));
-    before.resources.insert("set/gone".into(), Hash::of(b"gone"));
-    let mut agent = Agent::start(dir.path(), &operator, before, Arc::default());
-    let mut conversation = operator.conversation().await;
-    assert!(conversation.next(hello).await.have.is_empty());
-    conversation.update(update(epoch(6), 1)).await;
-    let mut conversation = operator.conversation().await;
-    let hello = conversation.next(hello).await;
-    assert_eq!(hello.have.len(), 2);
-    conversation.update(v1::Update { removed: vec!["set/gone".into()], ..update(epoch(6), 1) }).await;
-    assert_eq!(agent.update().await.removed, ["set/gone"]);
 }
 
 #[tokio::test]

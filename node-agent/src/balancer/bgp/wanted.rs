@@ -34,7 +34,7 @@ pub fn of(
     let mut problems = BTreeMap::new();
     let mut owners = BTreeMap::new();
     for part @ BgpPart { name, settings, options, .. } in &view.plan.bgp_peers {
-        // An operator of release 0.4.0 leaves this conflict to the node.
+        // A stored plan may have this conflict.
         let owner: &String = owners.entry(settings.address).or_insert(name);
         if owner != name {
             let problem = format!(

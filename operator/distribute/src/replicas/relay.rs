@@ -128,11 +128,9 @@ fn to_wire(event: AgentEvent) -> Relayed {
     let kind = match kind {
         AgentEventKind::Connected(hello) => Kind::Connected(*hello),
         AgentEventKind::Disconnected => Kind::Disconnected(Gone {}),
-        AgentEventKind::Ahead { epoch, hello } => Kind::Ahead(Ahead {
-            epoch: Some(epoch.into()),
-            cluster_id: hello.cluster_id.clone(),
-            hello: Some(*hello),
-        }),
+        AgentEventKind::Ahead { epoch, hello } => {
+            Kind::Ahead(Ahead { epoch: Some(epoch.into()), hello: Some(*hello) })
+        }
         AgentEventKind::Verdicts(verdicts) => Kind::Verdicts(verdicts),
         AgentEventKind::Report(report) => Kind::Report(*report),
     };

@@ -7,7 +7,7 @@ use futures::{Stream, StreamExt};
 use sluice_pki::Peer;
 use sluice_proto::v1::relayed::Kind;
 use sluice_proto::v1::replication_server::Replication;
-use sluice_proto::v1::{Addressee, Hello, Part, RelayOrder, Relayed};
+use sluice_proto::v1::{Addressee, Part, RelayOrder, Relayed};
 use sluice_raft::{Bytes, Identity, Raft, answer_without_store};
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
@@ -172,10 +172,7 @@ async fn pass_on(replica: u64, leader: &LeaderInbox, message: Relayed) -> bool {
         Some(Kind::Disconnected(_)) => AgentEventKind::Disconnected,
         Some(Kind::Ahead(ahead)) => AgentEventKind::Ahead {
             epoch: ahead.epoch.map(Into::into).unwrap_or_default(),
-            // Older replicas send only the cluster id, without the `Hello`.
-            hello: Box::new(
-                ahead.hello.unwrap_or(Hello { cluster_id: ahead.cluster_id, ..Hello::default() }),
-            ),
+            hello: Box::new(ahead.hello.unwrap_or_default()),
         },
         Some(Kind::Verdicts(verdicts)) => AgentEventKind::Verdicts(verdicts),
         Some(Kind::Report(report)) => AgentEventKind::Report(Box::new(report)),

@@ -7,12 +7,11 @@ use sluice_pki::CertificateAuthority;
 use sluice_plan::{Epoch, Hash, Schema, fleet_hash};
 use sluice_proto::PLAN;
 use sluice_proto::v1::{AskHave, Have, Hello, ResourceVerdict, Update, VerdictStage, Verdicts, Want};
-use sluice_raft::{Blob, Bytes, Plan, Schemas, SetManifest, State, Step, shard_key};
+use sluice_raft::{Blob, Bytes, Lineage, Plan, SetManifest, State, Step, shard_key};
 use sluice_seal::{PlanSignature, SignedPayload, Signer};
 
 use super::{Kind, SetDeltaCache, SyncState};
 
-mod previous;
 mod successors;
 
 #[test]
@@ -72,7 +71,7 @@ fn one_update_is_in_flight_and_the_newest_follows() {
 #[test]
 fn result_for_a_previous_stream_is_ignored() {
     let dialled = |dialled| {
-        let hello = Hello { dialled, plan_schemas: Schema::numbers(), ..Hello::default() };
+        let hello = Hello { dialled, ..Hello::default() };
         SyncState::new("edge-1".into(), "cluster".into(), &hello)
     };
     let [mut former, mut sync] = [5, 9_000].map(dialled);
@@ -277,17 +276,25 @@ fn shard_messages_respect_the_size_limit() {
 }
 
 #[test]
-fn plan_in_an_unsupported_schema_is_not_sent() {
-    let hello = Hello { plan_schemas: vec![7], ..Hello::default() };
+fn an_outdated_agent_gets_no_update() {
+    let hello = Hello { version: "0.7.0".into(), ..Hello::default() };
     let mut sync = SyncState::new("edge-1".into(), "cluster".into(), &hello);
-    assert_eq!(sync.next(&state(1, "one"), signer()), None);
-    assert!(!sync.poll_due(&state(1, "one"), signer()), "as long as nothing changes");
-    let mut readable = State::clone(&state(2, "two"));
-    let mut schemas = Schemas::default();
-    schemas.set(Hash::of(b"two"), 7);
-    readable.blobs = [schemas.entry()].into_iter().collect();
-    let update = update(sync.next(&Arc::new(readable), signer()));
-    assert_eq!((update.set[0].schema, sent(Some(Kind::Update(update)))), (7, "2 two".to_owned()));
+    assert!(!sync.poll_due(&state(1, "one"), signer()));
+    assert_eq!(sync.next(&state(2, "two"), signer()), None);
+}
+
+#[test]
+fn a_connected_node_is_not_served_once_the_store_has_forgotten_its_plan() {
+    let mut sync = offer(&[]);
+    let known = state(1, "one");
+    assert_eq!(sent(sync.next(&known, signer())), "1 one");
+    assert!(sync.may_serve(&state(2, "two")));
+
+    let mut lineage = Lineage::default();
+    lineage.forget_through(known.epoch);
+    let mut later = State::clone(&state(2, "two"));
+    later.blobs = [lineage.entry()].into_iter().collect();
+    assert!(!sync.may_serve(&later));
 }
 
 #[test]
@@ -320,7 +327,7 @@ fn updates_are_signed_per_node_and_the_certificate_is_sent_once() {
 #[test]
 fn known_signer_certificate_is_not_sent() {
     let signer_id = signer().id().0.to_vec();
-    let hello = Hello { plan_schemas: Schema::numbers(), signer: signer_id, ..Hello::default() };
+    let hello = Hello { signer: signer_id, ..Hello::default() };
     let mut sync = SyncState::new("edge-1".into(), "cluster".into(), &hello);
     assert!(update(sync.next(&state(1, "one"), signer())).signer.is_empty());
 }
@@ -347,9 +354,7 @@ fn node_that_cannot_apply_a_delta_gets_the_full_set() {
     });
     let mut have = hashes(&[("plan", "p")]);
     have.insert("set/a".into(), before.sets["a"].hash.0.to_vec());
-    let hello =
-        Hello { have: have.clone(), plan_schemas: Schema::numbers(), set_changes: true, ..Hello::default() };
-    let mut sync = SyncState::new("edge-1".into(), "cluster".into(), &hello);
+    let mut sync = SyncState { held: super::resources(&have), ..offer(&[]) };
     let changes = SetDeltaCache::default().next(&before, &after);
     let sent = |sync: &mut SyncState| {
         let mut update = update(sync.next(&after, signer()));
@@ -365,7 +370,7 @@ fn node_that_cannot_apply_a_delta_gets_the_full_set() {
 }
 
 fn offer(fleet_hash: &[u8]) -> SyncState {
-    let hello = Hello { fleet_hash: fleet_hash.into(), plan_schemas: Schema::numbers(), ..Hello::default() };
+    let hello = Hello { fleet_hash: fleet_hash.into(), ..Hello::default() };
     SyncState::new("edge-1".into(), "cluster".into(), &hello)
 }
 
@@ -374,10 +379,8 @@ fn hashes(resources: &[(&str, &str)]) -> HashMap<String, Vec<u8>> {
     resources.iter().map(hash).collect()
 }
 
-/// Returns the stream state of a node whose `Hello` lists its resources.
 fn have(resources: &[(&str, &str)]) -> SyncState {
-    let hello = Hello { have: hashes(resources), plan_schemas: Schema::numbers(), ..Hello::default() };
-    SyncState::new("edge-1".into(), "cluster".into(), &hello)
+    SyncState { held: super::resources(&hashes(resources)), ..offer(&[]) }
 }
 
 fn update(next: Option<Kind>) -> Update {

@@ -110,10 +110,9 @@ impl Index {
     /// Completes the deletions that the guard holds. Returns true if there were any.
     fn release_held(&mut self) -> bool {
         // Until the source has been read completely, it is unknown which objects were deleted, so the guard stays.
-        if !self.desired.shows_deletions() || self.state.mass_deletion.is_none() {
+        if !self.desired.shows_deletions() || self.state.held_deletions.is_empty() {
             return false;
         }
-        self.state.mass_deletion = None;
         self.state.held_deletions.clear();
         self.burst = Burst::default();
         self.restoration = Restoration::default();
@@ -138,7 +137,7 @@ impl Index {
             }
         }
 
-        let mut held = self.take_held(&absent);
+        let mut held = std::mem::take(&mut self.state.held_deletions);
         let restored = held.iter().filter(|key| desired.objects.contains_key(key)).count();
         held.retain(|key| {
             self.state.entries.contains_key(key)
@@ -162,19 +161,8 @@ impl Index {
             self.restoration = Restoration::default();
         }
 
-        self.state.mass_deletion = if held.is_empty() { None } else { Some(held.len()) };
         self.state.held_deletions = held;
         self.remove_unheld(desired);
-    }
-
-    /// Takes the held objects out of the state.
-    fn take_held(&mut self, absent: &BTreeSet<ObjectKey>) -> BTreeSet<ObjectKey> {
-        let held = std::mem::take(&mut self.state.held_deletions);
-        if self.state.mass_deletion.is_none() {
-            return BTreeSet::new();
-        }
-        // Release 0.4.0 and earlier store only the number of held objects, and hold every absent one.
-        if held.is_empty() { absent.clone() } else { held }
     }
 
     /// Counts the objects that a user has restored. Once most are back, the rest of `held` is due for deletion.

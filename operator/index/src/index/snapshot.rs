@@ -55,7 +55,6 @@ impl Index {
         let sets = self.sets.contents().map(|(name, contents)| (name.clone(), contents.clone()));
         let unloaded = self.state.unloaded_sets.iter().map(|name| (name.clone(), Arc::default()));
         let user_written = self.state.entries.values().filter(|entry| !entry.generated);
-        let unreadable = self.state.entries.iter().filter(|(_, entry)| entry.is_unreadable());
         Snapshot {
             fleet: self.resolved_fleet(),
             cni: self.desired.cni.clone(),
@@ -69,7 +68,6 @@ impl Index {
             taken: taken.into_keys().chain(self.listed_addresses().copied()).collect(),
             service_facts: self.state.service_facts.clone(),
             earlier_filters: self.earlier_filters(),
-            unreadable: unreadable.map(|(key, entry)| (entry.uid.clone(), key.clone())).collect(),
             missing_agents: missing_agents(
                 self.missing_agents(),
                 &snapshot.filters,

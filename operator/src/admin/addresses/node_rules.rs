@@ -5,7 +5,6 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use sluice_crds::Kind;
 use sluice_flood::mitigation::{Mitigation, MitigationPhase};
-use sluice_flood::standby::source_of;
 use sluice_plan::protocol::{TCP, UDP};
 use sluice_policy::Defence;
 use sluice_proto::v1::AddressRule;
@@ -57,9 +56,8 @@ pub fn of(facts: &AddressFacts, record: &Mitigation, address: IpAddr) -> Option<
 
 /// Returns the prefix under which the record names the address: as a banned source, or as one of a limit's heaviest.
 fn listing(record: &Mitigation, address: IpAddr) -> Option<IpNet> {
-    let source = if record.share.is_some() { source_of(address) } else { address.into() };
-    if record.listed.range(source.network()..=source.broadcast()).next().is_some() {
-        return Some(source);
+    if record.listed.contains(&address) {
+        return Some(address.into());
     }
     record.breakdown.heaviest.iter().map(|heavy| heavy.prefix).find(|prefix| prefix.contains(&address))
 }

@@ -130,11 +130,8 @@ impl Events {
 
 /// Returns the reason why the node cannot capture, if there is one.
 fn obstacle(fleet: &FleetStatus, node: &str, is_busy: impl Fn(&str) -> bool) -> Option<String> {
-    let Some(state) = fleet.nodes.get(node).filter(|state| state.connected) else {
+    if !fleet.nodes.get(node).is_some_and(|state| state.connected) {
         return Some("no agent is connected: see `kubectl sluice nodes`".into());
-    };
-    if !state.capabilities.as_ref().is_some_and(|capabilities| capabilities.capture) {
-        return Some(format!("the agent (version {}) is too old to capture: upgrade it", state.version));
     }
     is_busy(node).then(|| "another capture is running: this one starts when that one ends".into())
 }
@@ -143,7 +140,7 @@ fn obstacle(fleet: &FleetStatus, node: &str, is_busy: impl Fn(&str) -> bool) -> 
 mod tests {
     use std::sync::Arc;
 
-    use sluice_proto::v1::{Capabilities, CapturedPacket};
+    use sluice_proto::v1::CapturedPacket;
     use sluice_status::NodeState;
 
     use super::*;
@@ -176,12 +173,8 @@ mod tests {
     #[test]
     fn each_node_that_cannot_capture_is_named_once() {
         let mut fleet = FleetStatus::default();
-        for (node, connected, capture) in
-            [("busy", true, true), ("gone", false, true), ("old", true, false), ("well", true, true)]
-        {
-            let capabilities = Some(Capabilities { capture, ..Capabilities::default() });
-            let mut state = NodeState::default();
-            (state.connected, state.capabilities, state.version) = (connected, capabilities, "0.2.0".into());
+        for (node, connected) in [("busy", true), ("gone", false), ("well", true)] {
+            let state = NodeState { connected, ..NodeState::default() };
             fleet.nodes.insert(node.into(), Arc::new(state));
         }
         let problems = |events: &mut Events, nodes: &[String]| -> Vec<String> {
@@ -189,12 +182,9 @@ mod tests {
             found.map(|event| format!("{}: {}", event.node, event.coverage.unwrap().problem)).collect()
         };
         let mut events = Events::new(0);
-        let old = "old: the agent (version 0.2.0) is too old to capture: upgrade it";
-        assert_eq!(problems(&mut events, &["old".into(), "well".into()]), [old]);
-        let others = [
-            "busy: another capture is running: this one starts when that one ends",
-            "gone: no agent is connected: see `kubectl sluice nodes`",
-        ];
-        assert_eq!(problems(&mut events, &[]), others);
+        let gone = "gone: no agent is connected: see `kubectl sluice nodes`";
+        assert_eq!(problems(&mut events, &["gone".into(), "well".into()]), [gone]);
+        let busy = "busy: another capture is running: this one starts when that one ends";
+        assert_eq!(problems(&mut events, &[]), [busy]);
     }
 }

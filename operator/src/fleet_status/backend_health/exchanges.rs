@@ -55,7 +55,7 @@ pub fn collect(snapshot: &Snapshot, registry: &NodeRegistry, now: i64) -> Exchan
 
 /// A node's results stay valid while its agent restarts.
 fn reports_exchanges(node: &NodeState, now: i64) -> bool {
-    !node.is_unreachable(now) && node.capabilities.as_ref().is_some_and(|capabilities| capabilities.exchanges)
+    node.greeted && !node.is_unreachable(now)
 }
 
 /// Interprets one node's vote on a backend. A healthy vote with a detail means that the backend has not answered the exchange.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde_json::json;
 use sluice_crds::Kind;
 use sluice_index::{Desired, Index, Node, Object, ObjectKey, Snapshot};
-use sluice_plan::{Hash, Schema};
+use sluice_plan::Hash;
 use sluice_proto::PLAN;
 use sluice_proto::v1::{Hello, PolicyVerdict, ResourceVerdict, VerdictStage, Verdicts};
 
@@ -82,7 +82,7 @@ fn a_rejection_of_all_policies_on_an_interface_is_attributed_to_the_newest() {
         ..ResourceVerdict::default()
     };
     let mut registry = NodeRegistry::default();
-    registry.connected("edge-1", &Hello { plan_schemas: Schema::numbers(), ..Hello::default() }, 0);
+    registry.connected("edge-1", &Hello::default(), 0);
     registry.verdicts("edge-1", &Verdicts { resources: vec![verdict], ..Verdicts::default() }, 0);
     let words = |plan: Hash, versions: [Newest; 2]| {
         let due = |newest| {

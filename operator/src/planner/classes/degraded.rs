@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use sluice_crds::Kind;
 use sluice_index::{Capabilities, Class};
-use sluice_plan::{Balancers, Format, Hash, NodePlan, Schema, Sections};
+use sluice_plan::{Balancers, Hash};
 use sluice_raft::{ClassKey, Plan, set_name};
 
-use super::{Planner, Reduced, class_key};
+use super::{Planner, Reduced};
 use crate::planner::capabilities::{DegradedPlan, MissingCapability, weight};
 use crate::planner::earlier_versions::Mixed;
 use crate::planner::encoded_plan::EncodedPlan;
@@ -22,37 +21,10 @@ struct KeptPlan {
     has_current_balancers: bool,
 }
 
-/// By the hash of the previous plan and the node's format.
-type KeptPlans = BTreeMap<(Hash, Format), KeptPlan>;
+/// By the hash of the previous plan.
+type KeptPlans = BTreeMap<Hash, KeptPlan>;
 
 impl Planner<'_> {
-    /// Keeps the previous plan of nodes that enforce an object whose stored version is unreadable. Returns the other nodes.
-    pub(super) fn keep_unreadable<'c>(
-        &mut self,
-        class: &'c Class,
-        plan: Option<&NodePlan>,
-    ) -> Vec<&'c String> {
-        let unreadable = &self.snapshot.unreadable;
-        if unreadable.is_empty() {
-            return class.nodes.iter().collect();
-        }
-        let missing: Arc<[_]> =
-            unreadable.iter().map(|(uid, key)| MissingCapability::unreadable(uid, key)).collect();
-        let has_all_balancers = unreadable.values().all(|key| key.kind != Kind::XdpLoadBalancer);
-        let balancers = if has_all_balancers { plan.map(|plan| &plan.balancers) } else { None };
-
-        let mut checked_plans = BTreeMap::new();
-        let (affected, others): (Vec<_>, _) =
-            class.nodes.iter().partition(|node| self.may_have(node, &missing, &mut checked_plans));
-        let mut kept_plans = KeptPlans::new();
-        for node in affected {
-            let updates_balancers = self.keep_previous(node, balancers, &mut kept_plans);
-            let degraded = DegradedPlan { missing: missing.clone(), keeps_previous: true, updates_balancers };
-            self.fleet_plan.degraded.insert(node.clone(), degraded);
-        }
-        others
-    }
-
     /// Leaves out the policies that these nodes cannot load. A node that already enforces one of them keeps that version.
     pub(super) fn plan_degraded(
         &mut self,
@@ -68,11 +40,9 @@ impl Planner<'_> {
         }
         self.fleet_plan.rejections.extend(invalid);
 
-        let encoded = reduced.as_ref().map(|(class, plan)| self.encode(class, plan, capabilities.format()));
-        let omitted = encoded.as_ref().map_or(Sections::NONE, |encoded| encoded.omitted);
+        let encoded = reduced.as_ref().map(|(class, plan)| self.encode(class, plan));
         let left_out: Vec<&str> = missing.iter().map(|object| object.uid.as_str()).collect();
-        let key = format!("{key}-without-{}", Hash::of(left_out.join(" ").as_bytes()).short());
-        let key = class_key(&key, capabilities.schema, omitted);
+        let key = ClassKey(format!("{key}-without-{}", Hash::of(left_out.join(" ").as_bytes()).short()));
 
         // If a balancer was left out, a node that keeps its previous plan also keeps its previous balancers.
         let balancers = match &reduced {
@@ -124,15 +94,15 @@ impl Planner<'_> {
 
         for (committed, nodes) in nodes_by_plan.into_values() {
             match self.mix_versions(class, capabilities, committed) {
-                Some(mixed) => self.assign_mixed(key, mixed, capabilities.format(), &nodes),
+                Some(mixed) => self.assign_mixed(key, mixed, &nodes),
                 None => others.extend(nodes),
             }
         }
         others
     }
 
-    fn assign_mixed(&mut self, key: &str, mixed: Mixed, format: Format, nodes: &[&String]) {
-        let encoded = self.encode(&mixed.class, &mixed.plan, format);
+    fn assign_mixed(&mut self, key: &str, mixed: Mixed, nodes: &[&String]) {
+        let encoded = self.encode(&mixed.class, &mixed.plan);
         let key = ClassKey(format!("{key}-as-{}", encoded.plan.hash.short()));
         for refusal in mixed.refused.iter().filter(|refusal| refusal.is_invalid) {
             self.fleet_plan.rejections.insert(refusal.missing.uid.clone(), refusal.missing.to_pair());
@@ -161,17 +131,11 @@ impl Planner<'_> {
         let Some(key) = self.committed.node_class.get(node) else { return false };
         let Some(plan) = self.committed.classes.get(key) else { return true };
         *checked_plans.entry(plan.hash).or_insert_with(|| {
-            let Some(plan) = self.decode_committed(plan) else { return true };
+            let Some(plan) = self.committed.decode_plan(plan) else { return true };
             let filters = plan.filters.parts.iter().map(|part| &part.policy.uid);
             let balancers = plan.balancers.parts.iter().map(|part| &part.policy.uid);
             filters.chain(balancers).any(|uid| missing.iter().any(|object| object.uid == *uid))
         })
-    }
-
-    /// Returns `None` if this release cannot read the plan.
-    pub(in crate::planner) fn decode_committed(&self, plan: &Plan) -> Option<NodePlan> {
-        let schema = Schema::numbered(self.committed.schema_of(plan))?;
-        NodePlan::decode(schema, &plan.bytes).ok()
     }
 
     /// Keeps the node on the filters of its last good plan, and gives it the current balancers, so that a faulty filter does not
@@ -196,15 +160,13 @@ impl Planner<'_> {
             return false;
         };
 
-        let format = capabilities.format();
-        let kept = kept_plans.entry((plan.hash, format)).or_insert_with(|| {
+        let kept = kept_plans.entry(plan.hash).or_insert_with(|| {
             let previous = EncodedPlan {
                 schema: self.committed.schema_of(plan),
-                omitted: Sections::NONE,
                 plan: with_newest_sets(plan),
                 successors: successors.into_iter().map(|(at, plan)| (at, with_newest_sets(plan))).collect(),
             };
-            match balancers.and_then(|balancers| previous.with_balancers(balancers, format)) {
+            match balancers.and_then(|balancers| previous.with_balancers(balancers)) {
                 Some(encoded) => KeptPlan { encoded, has_current_balancers: true },
                 None => KeptPlan { encoded: previous, has_current_balancers: false },
             }

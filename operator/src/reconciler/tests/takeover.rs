@@ -3,7 +3,7 @@
 use ipnet::IpNet;
 use serde_json::Value;
 use sluice_distribute::may_serve;
-use sluice_plan::{NodePlan, encode};
+use sluice_plan::encode;
 use sluice_proto::v1::{BlockList, PlanSummary};
 use sluice_raft::PlanOrigin;
 
@@ -46,12 +46,7 @@ fn source(objects: &[(ObjectKey, Arc<Object>)]) -> Arc<Desired> {
 }
 
 fn hello(node: &str) -> Hello {
-    Hello {
-        node: node.to_owned(),
-        plan_schemas: Schema::numbers(),
-        plan_sections: sluice_plan::Sections::ALL.ids(),
-        ..Hello::default()
-    }
+    Hello { node: node.to_owned(), ..Hello::default() }
 }
 
 /// A leader in a cluster, with a new store.
@@ -107,10 +102,9 @@ impl Leader {
     fn planned(&self, node: &str) -> PlanSummary {
         let state = self.raft.state().borrow().clone();
         let (_, plan) = state.plan_of(node).unwrap();
-        let schema = Schema::numbered(state.schema_of(plan)).unwrap();
         PlanSummary {
             blocks: Some(BlockList::default()),
-            ..PlanSummary::of(&NodePlan::decode(schema, &plan.bytes).unwrap())
+            ..PlanSummary::of(&state.decode_plan(plan).unwrap())
         }
     }
 
@@ -303,4 +297,45 @@ async fn an_outdated_store_brings_no_deleted_filter_back() {
     leader.apply(&all[..1]).await;
     assert_eq!(leader.planned("a").objects, ["XdpFilter/kept"]);
     assert!(leader.serves("a"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_unreadable_index_counts_as_a_lost_store() {
+    let both = [filter("first"), filter("second")];
+    let mut leader = Leader::start().await;
+    for node in NODES {
+        hear(&mut leader.reconciler, node, AgentEventKind::Connected(Box::new(hello(node))));
+    }
+    leader.apply(&both).await;
+    let cluster_id = leader.raft.identity().cluster_id.clone();
+    let origin = PlanOrigin { cluster_id: cluster_id.clone(), epoch: leader.raft.state().borrow().epoch };
+    let enforced = leader.planned("a");
+
+    let later = Bytes::from_static(br#"{"laterField": 1}"#);
+    let key = stored::index::INDEX.to_owned();
+    leader.raft.propose(Command::PutBlob { key, bytes: later.clone() }).await.unwrap();
+    leader.reconciler = new_leader(&leader.raft).await;
+    leader.reconciler.takeover.set_exclusivity(Exclusivity::AllReplicas(1));
+    assert_eq!(leader.raft.state().borrow().blobs[stored::index::SET_ASIDE], later);
+
+    for node in NODES {
+        let last_epoch = Some(origin.epoch.into());
+        let hello = Hello {
+            last_epoch,
+            cluster_id: cluster_id.clone(),
+            enforced: Some(enforced.clone()),
+            ..hello(node)
+        };
+        hear(
+            &mut leader.reconciler,
+            node,
+            AgentEventKind::Ahead { epoch: origin.epoch, hello: Box::new(hello) },
+        );
+    }
+    let is_served = |leader: &Leader| may_serve("a", &origin, &leader.raft.state().borrow(), &cluster_id);
+    leader.apply(&both[..1]).await;
+    assert_eq!(leader.losses("a"), [Loss::Policy("XdpFilter/second".to_owned())]);
+    assert!(!is_served(&leader));
+    leader.apply(&both).await;
+    assert!(is_served(&leader));
 }

@@ -85,13 +85,12 @@ impl<'a> BgpSessions<'a> {
     }
 }
 
-/// Whether the session announces the VIP. An agent before release 0.5.0 reports only the IP families of its routes.
+/// Whether the session announces the VIP.
 pub(super) fn carries(session: &BgpSession, vip: IpAddr) -> bool {
-    match (&session.routes, vip) {
-        (Some(routes), IpAddr::V4(vip)) => routes.ipv4.as_chunks().0.binary_search(&vip.octets()).is_ok(),
-        (Some(routes), IpAddr::V6(vip)) => routes.ipv6.as_chunks().0.binary_search(&vip.octets()).is_ok(),
-        (None, IpAddr::V4(_)) => session.announces_ipv4,
-        (None, IpAddr::V6(_)) => session.announces_ipv6,
+    let Some(routes) = &session.routes else { return false };
+    match vip {
+        IpAddr::V4(vip) => routes.ipv4.as_chunks().0.binary_search(&vip.octets()).is_ok(),
+        IpAddr::V6(vip) => routes.ipv6.as_chunks().0.binary_search(&vip.octets()).is_ok(),
     }
 }
 
@@ -106,8 +105,7 @@ mod tests {
     fn unannounced(routes: Option<BgpRoutes>, vip: &str) -> Option<String> {
         let spec = json!({"address": "192.0.2.1", "asn": 64512, "localAsn": 64513});
         let peer = XdpBgpPeer::new("border", serde_json::from_value(spec).unwrap());
-        let session =
-            BgpSession { is_established: true, announces_ipv4: true, routes, ..BgpSession::default() };
+        let session = BgpSession { is_established: true, routes, ..BgpSession::default() };
         let sessions = BgpSessions { by_peer: [("", vec![("edge-1", &session)])].into() };
         sessions.unannounced(vip.parse().unwrap(), &[Arc::new(sluice_admit::admit_bgp_peer(&peer).unwrap())])
     }
@@ -121,11 +119,5 @@ mod tests {
         }
         let misdirected = BgpRoutes { unbalanced_interface: "wg0".into(), ..routes() };
         assert!(unannounced(Some(misdirected), "203.0.113.10").unwrap().contains("to wg0 on node edge-1"));
-    }
-
-    #[test]
-    fn an_older_agent_is_judged_by_the_ip_family() {
-        assert_eq!(unannounced(None, "203.0.113.10"), None);
-        assert!(unannounced(None, "2001:db8::10").is_some());
     }
 }

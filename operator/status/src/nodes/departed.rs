@@ -90,7 +90,10 @@ mod tests {
             standby.policies.next([PolicyVerdict { generation: 1, ..Default::default() }].into(), 0);
         let layer2 = crate::Layer2State { announced: [(vip, 0)].into(), ..Default::default() };
         let owner = NodeState { layer2: layer2.into(), ..standby.clone() };
-        let session = BgpSession { is_established: true, announces_ipv4: true, ..BgpSession::default() };
+        let IpAddr::V4(announced) = vip else { panic!("an IPv4 VIP") };
+        let routes =
+            Some(sluice_proto::v1::BgpRoutes { ipv4: announced.octets().into(), ..Default::default() });
+        let session = BgpSession { is_established: true, routes, ..BgpSession::default() };
         let speaker = NodeState { bgp: [session].into(), ..standby.clone() };
         for (case, node, away_ms, has_owner, generation, expected) in [
             ("an owner", &owner, 6_000, false, 2, Some("a")),

@@ -91,7 +91,7 @@ impl<'a> Announcers<'a> {
             return None;
         }
         let message = format!(
-            "no node answers ARP or NDP for {vip} yet: if this lasts, upgrade the agents, and check the Helm value agent.layer2 \
+            "no node answers ARP or NDP for {vip} yet: if this lasts, check the Helm value agent.layer2 \
              and the agents' logs"
         );
         // Each election takes a moment, which must not cause a warning.

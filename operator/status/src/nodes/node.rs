@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use sluice_plan::{Epoch, Hash};
+use sluice_proto::Support;
 use sluice_proto::v1::{self, CounterSample, NodeFacts, Report, VerdictStage};
 
 use crate::nodes::counters::{Counters, Sums, Total, increase};
@@ -43,7 +44,7 @@ pub struct NodeState {
     pub cut_off_by: Option<BTreeSet<String>>,
     /// The reason why the node is not served, if its epoch is ahead of this store.
     pub ahead: Option<String>,
-    /// The plan that the node had when it was last ahead. `None` if its agent is too old to report that.
+    /// The plan that the node had when it was last ahead.
     pub lost_plan: Option<Arc<v1::PlanSummary>>,
     /// The boot id in the agent's last `Hello`.
     pub boot_id: String,
@@ -58,8 +59,7 @@ pub struct NodeState {
     /// The time of the last report's measurements, by the agent's clock. 0 if the agent does not report it.
     pub measured_at: i64,
     pub version: String,
-    /// The plan schemas that the agent reads.
-    pub plan_schemas: Vec<u32>,
+    pub support: Support,
     /// `None` if the agent reports no capabilities.
     pub capabilities: Option<v1::Capabilities>,
     pub facts: NodeFacts,
@@ -74,7 +74,7 @@ pub struct NodeState {
     pub program: Option<v1::ProgramSize>,
     /// The hash, reason and detail of the last rejected plan.
     pub rejected: Option<(Hash, String, String)>,
-    /// The uid of the policy that has caused `rejected`. Agents before release 0.7.0 leave it empty.
+    /// The uid of the policy that has caused `rejected`. Empty if no policy has.
     pub rejected_policy: String,
     /// Address sets, by name.
     pub sets: BTreeMap<String, SetOnNode>,
@@ -150,6 +150,19 @@ pub struct SetOnNode {
 }
 
 impl NodeState {
+    /// Returns the problem and its fix if the agent is too old to get updates.
+    pub fn outdated_agent(&self) -> Option<String> {
+        match self.support {
+            Support::Supported => None,
+            Support::Outdated => Some(format!(
+                "its agent (version {}) is more than one release older than the operator, so the node keeps its last plan and gets \
+                 no updates: upgrade the agent to {}",
+                self.version,
+                env!("CARGO_PKG_VERSION")
+            )),
+        }
+    }
+
     /// Whether the node has been disconnected for longer than its reconnect deadline.
     pub fn is_unreachable(&self, now: i64) -> bool {
         !self.connected && now > self.reconnect_deadline

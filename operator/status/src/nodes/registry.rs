@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use sluice_plan::{Epoch, Hash};
 use sluice_proto::PLAN;
+use sluice_proto::Support;
 use sluice_proto::v1::{self, Hello, Report, VerdictStage, Verdicts};
 
 use crate::nodes::counters::{Counters, Sums};
@@ -142,11 +143,6 @@ impl NodeRegistry {
         node.services = Arc::default();
         node.has_kube_proxy = None;
         node.has_cilium = false;
-        if node.version != hello.version {
-            // An agent of an older release would never replace the report.
-            node.layer2 = Arc::default();
-            node.bgp = Arc::default();
-        }
 
         if has_returned {
             node.returned = Some(now);
@@ -160,7 +156,7 @@ impl NodeRegistry {
         node.last_seen = now;
         node.epoch = hello.last_epoch.map(Epoch::from).or(node.epoch);
         node.version = hello.version.clone();
-        node.plan_schemas = hello.plan_schemas.clone();
+        node.support = Support::of_agent(&hello.version);
         node.capabilities = hello.capabilities.clone();
         node.facts = hello.facts.clone().unwrap_or_default();
     }

@@ -2,8 +2,8 @@
 
 use sluice_crds::reason;
 use sluice_index::CNI_CONFLICT;
-use sluice_plan::{Hash, Schema, Section};
-use sluice_proto::v1::{Note, VerdictStage};
+use sluice_plan::Hash;
+use sluice_proto::v1::VerdictStage;
 
 use crate::input::{Detail, Expected, StatusInput};
 use crate::nodes::node::{NodeState, SetOnNode};
@@ -46,13 +46,6 @@ pub(crate) fn node_progress(
     match &input.detail {
         Detail::Set(set) => set_on_node(node.sets.get(&set.name), expected, node, now),
         Detail::BgpPeer(_) => unserved(node, now).unwrap_or_else(|| session_on_node(input, expected, node)),
-        Detail::Protection(_) if is_known_to_lack_sampling(node) => {
-            let message = format!(
-                "its agent (version {}) cannot sample, so floods to this node go undetected: upgrade the agent",
-                node.version
-            );
-            NodeProgress::Rejected(reason::SAMPLING_UNSUPPORTED.to_owned(), message)
-        }
         Detail::Filter(_)
         | Detail::Balancer(_)
         | Detail::Protection(_)
@@ -61,17 +54,14 @@ pub(crate) fn node_progress(
     }
 }
 
-fn is_known_to_lack_sampling(node: &NodeState) -> bool {
-    node.greeted && !node.capabilities.as_ref().is_some_and(|capabilities| capabilities.sampling)
-}
-
-/// Returns the progress of a node that gets no plans, because it is ahead of the store or unreachable.
+/// Returns the progress of a node that gets no plans, because it is ahead of the store, outdated or unreachable.
 fn unserved(node: &NodeState, now: i64) -> Option<NodeProgress> {
     if let Some(why) = &node.ahead {
         return Some(NodeProgress::Rejected(reason::EPOCH_AHEAD.to_owned(), why.clone()));
     }
     if !node.is_unreachable(now) {
-        return None;
+        let message = node.outdated_agent()?;
+        return Some(NodeProgress::Rejected(reason::AGENT_OUTDATED.to_owned(), message));
     }
     // The message has no duration, because that would cause a status write every second. The XdpNode has the time.
     let message =
@@ -97,9 +87,6 @@ fn set_on_node(set: Option<&SetOnNode>, expected: &Expected, node: &NodeState, n
 }
 
 fn session_on_node(input: &StatusInput, expected: &Expected, node: &NodeState) -> NodeProgress {
-    if let Some(Note { reason, detail }) = expected.omitted.iter().next().map(omission_note) {
-        return NodeProgress::Rejected(reason, detail);
-    }
     let session = node
         .bgp
         .iter()
@@ -112,7 +99,7 @@ fn session_on_node(input: &StatusInput, expected: &Expected, node: &NodeState) -
         Some(_) => NodeProgress::Pending,
         None => match &node.rejected {
             Some(rejection) => rejected(rejection),
-            None => expected.withheld().unwrap_or_else(|| pending(node)),
+            None => expected.withheld().unwrap_or(NodeProgress::Pending),
         },
     }
 }
@@ -159,30 +146,6 @@ fn policy_on_node(input: &StatusInput, expected: &Expected, node: &NodeState, no
             NodeProgress::Rejected(verdict.reason.clone(), verdict.detail.clone())
         }
         // The node's plan does not report this generation, so it is not known to be enforced.
-        _ => expected.withheld().unwrap_or_else(|| pending(node)),
+        _ => expected.withheld().unwrap_or(NodeProgress::Pending),
     }
-}
-
-/// Returns `Pending`, or `Rejected` if the agent reads none of this operator's plan schemas.
-pub(crate) fn pending(node: &NodeState) -> NodeProgress {
-    if !node.greeted || Schema::newest_of(&node.plan_schemas).is_some() {
-        return NodeProgress::Pending;
-    }
-    let agent_schemas: Vec<String> = node.plan_schemas.iter().map(u32::to_string).collect();
-    let operator_schemas = Schema::ALL.map(|schema| schema.to_string()).join(", ");
-    NodeProgress::Rejected(
-        reason::UNKNOWN_SCHEMA.to_owned(),
-        format!(
-            "its agent (version {}) reads plans in encoding {}, this operator writes {operator_schemas}: upgrade the older of \
-             the two; the node keeps enforcing its last plan",
-            node.version,
-            agent_schemas.join(", ")
-        ),
-    )
-}
-
-pub(super) fn omission_note(section: Section) -> Note {
-    let effect = section.effect_of_omission();
-    let detail = format!("its agent cannot read the plan section {section}, so {effect}; upgrade the agent");
-    Note { reason: reason::UNKNOWN_SECTION.to_owned(), detail }
 }

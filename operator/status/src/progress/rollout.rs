@@ -2,12 +2,13 @@
 
 use sluice_index::Assigned;
 use sluice_index::rollout::{NodeObservation, NodePhase, PacketRates};
+use sluice_proto::Support;
 use sluice_proto::v1::VerdictStage;
 
 use crate::input::Expected;
 use crate::nodes::counters::counters_of;
 use crate::nodes::node::NodeState;
-use crate::progress::on_node::{NodeProgress, pending};
+use crate::progress::on_node::NodeProgress;
 
 /// Returns a node's state for its assigned version of a policy. The caller decides which rollout is to blame for a rejection.
 pub fn observe<'a>(
@@ -45,7 +46,7 @@ fn is_unconfirmed(uid: &str, node: &NodeState) -> bool {
 
 fn node_phase(uid: &str, expected: &Expected, node: &NodeState, now: i64) -> NodePhase {
     // The node has not been sent the version, so its reports do not apply.
-    if node.ahead.is_some() {
+    if node.ahead.is_some() || node.support == Support::Outdated {
         return NodePhase::Pending;
     }
     if node.is_unreachable(now) {
@@ -91,7 +92,7 @@ fn without_verdict(expected: &Expected, node: &NodeState) -> NodePhase {
     {
         return NodePhase::Rejected(format!("{reason}: {detail}"));
     }
-    match expected.withheld().unwrap_or_else(|| pending(node)) {
+    match expected.withheld().unwrap_or(NodeProgress::Pending) {
         NodeProgress::Rejected(reason, detail) => NodePhase::Rejected(format!("{reason}: {detail}")),
         NodeProgress::Programmed | NodeProgress::Pending | NodeProgress::Unreachable(_) => NodePhase::Pending,
     }

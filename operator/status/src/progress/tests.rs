@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use sluice_plan::{Epoch, Hash, Schema};
+use sluice_plan::{Epoch, Hash};
 use sluice_proto::v1::{CounterSample, Hello, InterfaceState, Report, ResourceVerdict, Verdicts};
 
 use super::*;
@@ -23,7 +23,7 @@ fn placed(nodes: &[&str]) -> StatusInput {
 }
 
 fn hello() -> Hello {
-    Hello { plan_schemas: Schema::numbers(), ..Hello::default() }
+    Hello::default()
 }
 
 fn book(nodes: &[&str]) -> NodeRegistry {
@@ -140,16 +140,15 @@ fn plan_without_the_policy_does_not_count() {
 }
 
 #[test]
-fn agent_without_a_common_schema_counts_as_rejected() {
+fn an_outdated_agent_counts_as_rejected_even_with_the_current_generation() {
     let mut book = book(&["a"]);
     say(&mut book, "a", VerdictStage::Programmed, 2, VerdictStage::Programmed);
-    let older = Hello { plan_schemas: vec![1], version: "0.0.9".to_owned(), ..Hello::default() };
-    ["a", "b"].iter().for_each(|node| book.connected(node, &older, 0));
-    let state = count_nodes(&placed(&["a", "b"]), &book, JOINING_MS);
-    assert_eq!((state.programmed, state.rejected), (1, 1), "what a has of before is in force");
-    let (node, reason, message) = &state.failing[0];
-    assert_eq!((node.as_str(), reason.as_str()), ("b", "UnknownSchema"));
-    assert!(message.contains("version 0.0.9) reads plans in encoding 1,"), "{message}");
+    book.connected("a", &Hello { version: "0.7.0".to_owned(), ..Hello::default() }, 0);
+    let state = count_nodes(&placed(&["a"]), &book, JOINING_MS);
+    assert_eq!((state.programmed, state.rejected), (0, 1));
+    let (_, reason, message) = &state.failing[0];
+    assert_eq!(reason, "AgentOutdated");
+    assert!(message.ends_with(concat!("upgrade the agent to ", env!("CARGO_PKG_VERSION"))), "{message}");
 }
 
 #[test]
@@ -495,25 +494,6 @@ fn every_interface_of_every_selected_node_is_counted() {
     book.disconnected("d", JOINING_MS);
     let later = state(&book, 2 * JOINING_MS);
     assert_eq!((later.interfaces_desired, later.interfaces_ready), (10, 3), "nobody can say so of d");
-}
-
-#[test]
-fn a_node_that_lacks_a_plan_section_is_programmed_with_a_warning() {
-    let mut book = book(&["a", "b"]);
-    ["a", "b"]
-        .iter()
-        .for_each(|node| say(&mut book, node, VerdictStage::Programmed, 2, VerdictStage::Programmed));
-    let mut input = placed(&["a", "b"]);
-    Arc::make_mut(&mut input.nodes)[1].omitted = sluice_plan::Sections::ALL;
-    let state = count_nodes(&input, &book, JOINING_MS);
-    assert_eq!(state.programmed, 2);
-    let warning = &crate::object_status(&input, &state, &[], jiff::Timestamp::UNIX_EPOCH)["warnings"][0];
-    assert_eq!(warning["reason"], "UnknownSection");
-    let message = warning["message"].as_str().unwrap();
-    assert!(
-        message.starts_with("b: its agent cannot read the plan section failsafe-exceptions/1"),
-        "{message}"
-    );
 }
 
 #[test]

@@ -145,10 +145,7 @@ fn claim_refused(why: &str) -> bool {
 /// Whether no node has any version of a rejected object without an active generation. An object that exceeds a limit on some
 /// nodes may be active on others. A recreated object with a rollout leaves its predecessor on the nodes.
 fn is_nowhere(input: &StatusInput, why: &str) -> bool {
-    // Nodes keep an object whose stored version is unreadable.
-    why != reason::UNKNOWN_SCHEMA
-        && input.rollout().is_none()
-        && (input.hash.is_none() || why == reason::UNKNOWN_SET)
+    input.rollout().is_none() && (input.hash.is_none() || why == reason::UNKNOWN_SET)
 }
 
 #[cfg(test)]

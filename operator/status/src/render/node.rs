@@ -19,17 +19,18 @@ pub fn node_status(
     monotonic_now: i64,
 ) -> XdpNodeStatus {
     let mut conditions = Conditions::new(previous, FIXED_GENERATION, now);
-    match (&node.ahead, &node.rejected) {
-        (Some(why), _) => conditions.set(condition_type::READY, false, reason::EPOCH_AHEAD, why.clone()),
-        _ if node.is_unreachable(monotonic_now) => {
-            let message =
-                "its agent is not responding; the node keeps enforcing its last plan unless it was detached";
-            conditions.set_unknown(condition_type::READY, reason::UNREACHABLE, message.to_owned());
-        }
-        (_, Some((_, reason, detail))) => {
-            conditions.set(condition_type::READY, false, reason, detail.clone())
-        }
-        _ => conditions.set(condition_type::READY, true, "Connected", "its agent is connected".to_owned()),
+    if let Some(why) = &node.ahead {
+        conditions.set(condition_type::READY, false, reason::EPOCH_AHEAD, why.clone());
+    } else if node.is_unreachable(monotonic_now) {
+        let message =
+            "its agent is not responding; the node keeps enforcing its last plan unless it was detached";
+        conditions.set_unknown(condition_type::READY, reason::UNREACHABLE, message.to_owned());
+    } else if let Some(message) = node.outdated_agent() {
+        conditions.set(condition_type::READY, false, reason::AGENT_OUTDATED, message);
+    } else if let Some((_, reason, detail)) = &node.rejected {
+        conditions.set(condition_type::READY, false, reason, detail.clone());
+    } else {
+        conditions.set(condition_type::READY, true, "Connected", "its agent is connected".to_owned());
     }
     XdpNodeStatus {
         conditions: conditions.finish(),

@@ -131,7 +131,7 @@ impl Ledger {
         }
         self.adopt_limit(position, protection, report);
         self.add_arming_node(position, node);
-        let [began_ms_ago, seen_ms_ago] = flood_ms_ago(report);
+        let [began_ms_ago, seen_ms_ago] = report.flood_ms_ago;
         self.note_flood_seen(position, now - i64::from(began_ms_ago));
         self.note_flood_seen(position, now - i64::from(seen_ms_ago));
         self.adopt_peak(position, report, previous.as_ref());
@@ -246,14 +246,9 @@ impl Ledger {
     }
 }
 
-/// Returns how long ago the flood began and was last seen. For release 0.5.0, the times of the rule stand in for those.
-fn flood_ms_ago(report: &Report) -> [u32; 2] {
-    report.flood_ms_ago.unwrap_or([report.armed_ms_ago, report.ended_ms_ago.unwrap_or(0)])
-}
-
 /// Takes the first report on a rule. Returns its peak if the flood was already over, and otherwise zero.
 fn unseen_peak_of(report: &Report) -> Rate {
-    let [_, seen_ms_ago] = flood_ms_ago(report);
+    let [_, seen_ms_ago] = report.flood_ms_ago;
     if i64::from(seen_ms_ago) > REPORT_GAP_MS { report.peak } else { Rate::default() }
 }
 

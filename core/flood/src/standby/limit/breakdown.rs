@@ -74,7 +74,7 @@ impl Breakdown {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.heaviest.is_empty()
+        *self == Breakdown::default()
     }
 
     /// Removes what a faulty node may have reported beyond the usual length.

@@ -25,8 +25,7 @@ fn keeps(successors: u32, resources: &[(&str, &str)]) -> SyncState {
     let capabilities = Some(Capabilities { successors, ..Capabilities::default() });
     let fleet = fleet_hash(resources.iter().map(|(key, text)| (*key, Hash::of(text.as_bytes()))));
     let fleet_hash = if resources.is_empty() { Vec::new() } else { fleet.0.to_vec() };
-    let plan_schemas = Schema::numbers();
-    let hello = Hello { capabilities, plan_schemas, fleet_hash, ..Hello::default() };
+    let hello = Hello { capabilities, fleet_hash, ..Hello::default() };
     SyncState::new("edge-1".into(), "cluster".into(), &hello)
 }
 
@@ -98,13 +97,11 @@ fn no_result_is_awaited_for_sets_of_an_expired_plan() {
 }
 
 #[test]
-fn only_an_agent_that_takes_timetables_gets_them() {
+fn a_set_is_sent_with_its_timetable() {
     let mut state = State::clone(&with_sets(1, "p", &[("a", "a1")], &[]));
     Arc::make_mut(&mut state.sets).insert("a#timetable".into(), SetManifest::new(Bytes::from_static(b"t1")));
     let state = Arc::new(state);
-    assert_eq!(all(keeps(4, &[]).next(&state, signer())), "1 plan=p set/a=a1");
-
-    let mut sync = SyncState { accepts_timetables: true, ..keeps(4, &[]) };
+    let mut sync = keeps(4, &[]);
     assert_eq!(all(sync.next(&state, signer())), "1 plan=p set/a=a1 set/a#timetable=t1");
     let mut verdicts = holds(1, &[(PLAN, "p"), ("set/a", "a1"), ("set/a#timetable", "t1")]);
     verdicts.resources[2].stage = VerdictStage::Accepted.into();

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use sluice_index::rollout::{Phase, RolloutSummary};
-use sluice_plan::{Hash, Schema};
+use sluice_plan::Hash;
 use sluice_policy::Share;
 use sluice_proto::v1::{Hello, PolicyVerdict, ResourceVerdict, Verdicts};
 
@@ -32,7 +32,7 @@ fn placed(generation: Option<i64>) -> StatusInput {
 /// Returns a registry with node `a`, which connected at time 0.
 fn book() -> NodeRegistry {
     let mut registry = NodeRegistry::default();
-    registry.connected("a", &Hello { plan_schemas: Schema::numbers(), ..Hello::default() }, 0);
+    registry.connected("a", &Hello::default(), 0);
     registry
 }
 

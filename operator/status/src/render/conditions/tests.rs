@@ -159,7 +159,6 @@ fn rejection_without_an_earlier_version_reports_none_active() {
     let compiled = Some(sluice_plan::Hash::default());
     assert_eq!(said(reason::UNKNOWN_SET, compiled), "no generation is active");
     assert_eq!(said(reason::INVALID, None), "no generation is active");
-    assert!(said(reason::UNKNOWN_SCHEMA, None).ends_with("nodes keep their current configuration"));
     assert!(
         said(reason::INVALID, compiled).ends_with("nodes keep their current configuration"),
         "too much for some"

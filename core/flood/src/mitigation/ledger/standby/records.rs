@@ -58,7 +58,7 @@ impl Ledger {
     }
 
     fn has_room_for(&self, reported: &ReportedRule) -> bool {
-        let is_limit = reported.report.rule.is_capacity() || reported.report.share.is_some();
+        let is_limit = reported.report.rule.is_capacity();
         let alike = self.active_positions(|record| {
             record.is_standby()
                 && record.protection_uid == reported.protection.object.uid
@@ -110,17 +110,9 @@ impl<'a> ReportedRule<'a> {
         let match_of = |pattern: &Pattern| Match { sources: None, ..pattern.to_match() };
         record.is_standby()
             && record.limit.is_some() == self.report.rule.is_capacity()
-            && (record.is_doubtful == self.is_doubtful() || record.is_approved)
+            && (record.is_doubtful == self.report.is_doubtful() || record.is_approved)
             && record.target == self.report.rule.target.trunc()
             && record.patterns.iter().map(match_of).eq([match_of(&self.pattern)])
-    }
-
-    /// Whether the traffic may be clients.
-    ///
-    /// Outside the mode Auto, an agent of release 0.7.0 only proposes a share that it would otherwise arm.
-    fn is_doubtful(&self) -> bool {
-        let is_automatic_share = self.report.share.is_some() && self.protection.has_automatic_share;
-        self.report.is_doubtful() && !is_automatic_share
     }
 
     /// Whether the node has armed a truncation in the mode Approve. An approved limit for DNS queries brings the truncation with it.
@@ -138,7 +130,7 @@ impl<'a> ReportedRule<'a> {
 
     fn into_record(self, node: &str) -> Mitigation {
         let report = self.report;
-        let is_doubtful = self.is_doubtful();
+        let is_doubtful = self.report.is_doubtful();
         let is_approved = self.is_approved();
         let is_proposed_truncation = report.rule.traffic == Traffic::Queries && report.is_proposed;
         let patterns = vec![self.pattern];
@@ -158,7 +150,6 @@ impl<'a> ReportedRule<'a> {
             limit: report.limit,
             is_automatic: report.is_automatic && self.protection.limits_automatically(),
             breakdown: report.breakdown.bounded(),
-            share: report.share,
             is_approved,
             ..Mitigation::new(self.protection, finding, self.started)
         }

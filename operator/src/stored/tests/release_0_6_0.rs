@@ -7,8 +7,7 @@ use sluice_plan::{AdminNetwork, Approval, GuardSettings, NEVER_BANNED, StandbyDe
 use sluice_raft::{Blob, Turns};
 
 use super::{
-    archived_store, as_json, assert_contains, assert_records_compile_to_stored_plans, released_store,
-    whole_index, whole_mitigations, whole_plan,
+    archived_store, as_json, assert_contains, released_store, whole_index, whole_mitigations, whole_plan,
 };
 use crate::planner::AllDrains;
 use crate::protection::pause::Pause;
@@ -86,7 +85,7 @@ async fn the_guard_and_bans_sections_open_whole() {
 async fn the_cluster_store_opens_whole() {
     let store = archived_store("0.6.0/cluster-stores.tar.xz").await;
     let index = whole_index(&store);
-    assert_eq!((index.mass_deletion, index.held_deletions.len()), (Some(14), 14));
+    assert_eq!((index.mass_deletion(), index.held_deletions.len()), (Some(14), 14));
     assert!(Pause::read(&store).is_on());
     assert!(whole_mitigations(&store).iter().any(|one| one.vector() == "syn-challenge"));
     let expected = GuardSettings {
@@ -95,9 +94,4 @@ async fn the_cluster_store_opens_whole() {
         approvals: Vec::new(),
     };
     assert_eq!(whole_plan(&store, "edge-1").standby[0].guard, expected);
-}
-
-#[tokio::test]
-async fn the_records_compile_to_the_stored_plans() {
-    assert_records_compile_to_stored_plans("0.6.0").await;
 }

@@ -13,8 +13,7 @@ use sluice_plan::{
 use sluice_raft::Blob;
 
 use super::{
-    archived_store, as_json, assert_contains, assert_records_compile_to_stored_plans, released_store,
-    whole_index, whole_mitigations, whole_plan,
+    archived_store, as_json, assert_contains, released_store, whole_index, whole_mitigations, whole_plan,
 };
 use crate::planner::AllDrains;
 use crate::protection::pause::Pause;
@@ -153,7 +152,7 @@ async fn the_advertising_and_bgp_options_sections_open_whole() {
 async fn the_cluster_store_opens_whole() {
     let store = archived_store("0.5.0/cluster-stores.tar.xz").await;
     let index = whole_index(&store);
-    assert_eq!((index.mass_deletion, index.held_deletions.len()), (Some(14), 14));
+    assert_eq!((index.mass_deletion(), index.held_deletions.len()), (Some(14), 14));
     assert!(Pause::read(&store).is_on());
     assert!(whole_mitigations(&store).iter().any(|one| one.annotation == Some(false)));
 
@@ -165,9 +164,4 @@ async fn the_cluster_store_opens_whole() {
     assert!(plan.standby[0].defences.is_empty(), "the pause allows no defence");
     let Capacity { protocol, ports, limit, .. } = plan.standby[0].capacities[0].clone();
     assert_eq!((protocol, ports, limit), (TCP, 80..=80, FlowLimit { per_second: 200, per_source: Some(20) }));
-}
-
-#[tokio::test]
-async fn the_records_compile_to_the_stored_plans() {
-    assert_records_compile_to_stored_plans("0.5.0").await;
 }

@@ -1,4 +1,7 @@
-//! Loads the persisted plan and verifies that it still matches the operator's signature.
+//! Turns the plan that an agent of any release has stored into today's types, and verifies the operator's signature again.
+//!
+//! Release 0.2.0 stores schema 3, and releases up to 0.8.0 do so for a plan without sections. No record says which schema a plan has,
+//! so the signature decides. The agent's other records have had one format.
 
 use std::sync::Arc;
 
@@ -55,8 +58,7 @@ fn digest_of(provenance: &Provenance, fleet_hash: Hash, schema: Schema) -> Hash 
     Hash::of(&encode(&(cluster, epoch, signature, fleet_hash, schema.number())))
 }
 
-/// Returns the plan and its successors, decoded with the signed schema. Also tries without the successors, because a
-/// release that does not support them may have left those of an earlier plan.
+/// Returns the plan and its successors, decoded with the signed schema.
 ///
 /// # Errors
 /// The CA file is unusable, the plan does not decode, or it neither matches the operator's signature nor has been verified since the boot.
@@ -73,25 +75,23 @@ pub fn verify_signature(
         TrustAnchors::from_pem(&ca).map_err(|error| format!("--ca {}: {error}", config.ca.display()))?;
 
     let mut reason = "another release wrote it".to_owned();
-    for successors in [successors, &StoredSuccessors::default()] {
-        let fleet_hash = signed_hash(stored.hash, successors, manifests);
-        for plan in stored.plans() {
-            let payload = SignedPayload {
-                cluster_id: &provenance.cluster,
-                node: &config.node,
-                epoch: provenance.epoch,
-                fleet_hash,
-                schema: plan.schema.number(),
-            };
-            if let Err(error) = trust.verify_persisted(&payload, &provenance.signature)
-                && !is_verified_plan(&config.bpffs, digest_of(provenance, fleet_hash, plan.schema))
-            {
-                reason = error.to_string();
-                continue;
-            }
-            let first = HashedPlan { hash: stored.hash, plan: Arc::new(plan) };
-            return PlanSchedule::read(first, successors).map_err(|error| error.to_string());
+    let fleet_hash = signed_hash(stored.hash, successors, manifests);
+    for plan in stored.plans() {
+        let payload = SignedPayload {
+            cluster_id: &provenance.cluster,
+            node: &config.node,
+            epoch: provenance.epoch,
+            fleet_hash,
+            schema: plan.schema.number(),
+        };
+        if let Err(error) = trust.verify_persisted(&payload, &provenance.signature)
+            && !is_verified_plan(&config.bpffs, digest_of(provenance, fleet_hash, plan.schema))
+        {
+            reason = error.to_string();
+            continue;
         }
+        let first = HashedPlan { hash: stored.hash, plan: Arc::new(plan) };
+        return PlanSchedule::read(first, successors).map_err(|error| error.to_string());
     }
     Err(reason)
 }

@@ -5,8 +5,7 @@ use sluice_index::ObjectKey;
 use sluice_raft::Blob;
 
 use super::{
-    archived_store, assert_records_compile_to_stored_plans, released_store, whole_index, whole_mitigations,
-    whole_plan,
+    archived_store, as_json, mitigations, released_store, whole_index, whole_mitigations, whole_plan,
 };
 use crate::planner::AllDrains;
 
@@ -34,6 +33,21 @@ async fn the_cluster_store_and_its_fallback_section_open_whole() {
 }
 
 #[tokio::test]
-async fn the_records_compile_to_the_stored_plans() {
-    assert_records_compile_to_stored_plans("0.7.0").await;
+async fn a_service_with_a_health_port_has_the_policy_local() {
+    let store = archived_store("0.7.0/cluster-stores.tar.xz").await;
+    let index = as_json(&whole_index(&store).encode());
+    assert_eq!(index["service_facts"]["shop/local"]["is_local"], true);
+}
+
+#[tokio::test]
+async fn the_share_of_each_heavy_source_stays_in_the_status() {
+    let mut store = released_store("0.7.0").await;
+    let (key, bytes) = mitigations::entry(&whole_mitigations(&store)[0]);
+    let mut record = as_json(&bytes);
+    record["share"] = 7.into();
+    store.blobs = [(key, record.to_string().into())].into_iter().collect();
+
+    let converted = &mitigations::read(&store)[0];
+    store.blobs = [mitigations::entry(converted)].into_iter().collect();
+    assert_eq!(sluice_status::record_status(&mitigations::read(&store)[0]).fair_share, Some(7));
 }

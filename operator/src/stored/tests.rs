@@ -1,8 +1,11 @@
-//! Tests that the stored index and the records beside it stay compatible across releases, using the raft stores in `e2e/fixtures`.
+//! Tests that the stored index and the records beside it of every release open whole, using the raft stores in `e2e/fixtures`.
 
+mod later_releases;
 mod release_0_5_0;
 mod release_0_6_0;
 mod release_0_7_0;
+mod release_0_8_0;
+mod replanning;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
@@ -12,16 +15,16 @@ use sluice_admit::export_mined_match;
 use sluice_crds::Kind;
 use sluice_flood::mitigation::{Mitigation, MitigationPhase};
 use sluice_index::rollout::Phase;
-use sluice_index::{Index, IndexState, ObjectKey};
-use sluice_plan::{Discard, Hash, NodePlan, Schema, ServiceSettings};
+use sluice_index::{IndexState, ObjectKey};
+use sluice_plan::{Discard, NodePlan, Schema, ServiceSettings};
 use sluice_raft::{Blob, Options, Raft, State, Successors};
 
-use super::INDEX;
-use crate::planner::{self, AllDrains, AllRings, BackendStates};
+use super::index::{self, INDEX};
+use super::mitigations;
+use crate::planner::{AllDrains, AllRings};
 use crate::protection::usual_rates::KeptRates;
 use crate::reconciler::feeds;
-use crate::reconciler::mitigations::Mitigations;
-use crate::{protection, revisions};
+use crate::revisions;
 
 async fn released_store(release: &str) -> State {
     archived_store(&format!("{release}/stores.tar.xz")).await
@@ -65,9 +68,7 @@ fn assert_contains(written: &Value, stored: &Value, path: &str) {
 #[tokio::test]
 async fn the_store_of_release_0_2_0_opens_whole() {
     let store = released_store("0.2.0").await;
-    let (index, problems) = IndexState::decode(&store.blobs[INDEX]);
-    assert_eq!(problems, [""; 0]);
-    assert_contains(&as_json(&index.encode()), &as_json(&store.blobs[INDEX]), "index");
+    let index = whole_index(&store);
     assert_eq!((index.entries.len(), index.nodes.len()), (6, 2));
 
     let filter = |name| &index.entries[&ObjectKey::new(Kind::XdpFilter, "", name)];
@@ -98,11 +99,8 @@ async fn the_store_of_release_0_2_0_opens_whole() {
 #[tokio::test]
 async fn the_index_and_sets_of_release_0_3_0_open_whole() {
     let store = released_store("0.3.0").await;
-    let (index, problems) = IndexState::decode(&store.blobs[INDEX]);
-    assert_eq!(problems, [""; 0]);
-    assert_contains(&as_json(&index.encode()), &as_json(&store.blobs[INDEX]), "index");
+    let index = whole_index(&store);
     assert_eq!((index.entries.len(), index.nodes.len()), (10, 2));
-    assert!(index.entries.values().all(|entry| entry.last_valid.is_some()));
 
     let staged = &index.entries[&ObjectKey::new(Kind::XdpFilter, "", "staged")];
     assert_eq!(staged.rollout.as_ref().unwrap().progress.phase, Phase::Paused);
@@ -118,11 +116,7 @@ async fn the_index_and_sets_of_release_0_3_0_open_whole() {
 #[tokio::test]
 async fn the_mitigations_of_release_0_3_0_open_whole() {
     let store = released_store("0.3.0").await;
-    let mut mitigations = protection::store::read(&store);
-    for mitigation in &mitigations {
-        let (key, written) = protection::store::entry(mitigation);
-        assert_contains(&as_json(&written), &as_json(&store.blobs[&key]), &key);
-    }
+    let mut mitigations = whole_mitigations(&store);
     mitigations.sort_by_key(|mitigation| mitigation.started);
     let phases: Vec<_> = mitigations.iter().map(|mitigation| mitigation.phase).collect();
     assert_eq!(phases, [MitigationPhase::Expired, MitigationPhase::Enforced]);
@@ -156,7 +150,7 @@ async fn the_drains_and_plans_of_release_0_3_0_open_whole() {
         let plan = NodePlan::decode(Schema::V4, &stored.bytes).unwrap();
         assert_eq!(plan.hash(), stored.hash);
         let sections = ["failsafe-exceptions/1", "sampling/1", "balancing/1", "patterns/1", "steering/1"];
-        assert_eq!(plan.sections().ids(), sections);
+        assert_eq!(Vec::from_iter(plan.sections().iter().map(ToString::to_string)), sections);
         let steering = &plan.filters.tables.steering;
         let lengths = [
             steering.redirects.len(),
@@ -173,19 +167,34 @@ async fn the_drains_and_plans_of_release_0_3_0_open_whole() {
 
 /// Decodes the index, and checks that writing it back loses nothing.
 fn whole_index(store: &State) -> IndexState {
-    let (index, problems) = IndexState::decode(&store.blobs[INDEX]);
-    assert_eq!(problems, [""; 0]);
-    assert_contains(&as_json(&index.encode()), &as_json(&store.blobs[INDEX]), "index");
+    let index = index::read(store).unwrap();
+    let written = index.encode();
+    assert_contains(&comparable(&written), &comparable(&store.blobs[INDEX]), "index");
+    assert_eq!(index::decode(&written).unwrap(), index);
     assert!(index.entries.values().all(|entry| entry.last_valid.is_some()));
+    index
+}
+
+/// Returns a stored index with its entries by key, and without the plan formats of its nodes.
+fn comparable(bytes: &[u8]) -> Value {
+    let mut index = as_json(bytes);
+    let fields = index.as_object_mut().unwrap();
+    let lists = ["held", "newer"].into_iter().filter_map(|name| fields.remove(name));
+    let pairs = lists.flat_map(|list| serde_json::from_value::<Vec<(Value, Value)>>(list).unwrap());
+    let entries = pairs.map(|(key, entry)| (key.to_string(), entry)).collect();
+    index["entries"] = Value::Object(entries);
+    for node in index["nodes"].as_object_mut().unwrap().values_mut() {
+        node["takes"].as_object_mut().unwrap().retain(|name, _| name != "schema" && name != "sections");
+    }
     index
 }
 
 /// Decodes all mitigation records, and checks that writing them back loses nothing.
 fn whole_mitigations(store: &State) -> Vec<Mitigation> {
-    let mitigations = protection::store::read(store);
+    let mitigations = mitigations::read(store);
     assert_eq!(mitigations.len(), store.blobs.keys().filter(|key| key.starts_with("mitigation/")).count());
     for mitigation in &mitigations {
-        let (key, written) = protection::store::entry(mitigation);
+        let (key, written) = mitigations::entry(mitigation);
         assert_contains(&as_json(&written), &as_json(&store.blobs[&key]), &key);
     }
     mitigations
@@ -194,7 +203,7 @@ fn whole_mitigations(store: &State) -> Vec<Mitigation> {
 /// Decodes a node's plan, and checks that it encodes to the stored bytes.
 fn whole_plan(store: &State, node: &str) -> NodePlan {
     let (_, stored) = store.plan_of(node).unwrap();
-    let plan = NodePlan::decode(Schema::V4, &stored.bytes).unwrap();
+    let plan = store.decode_plan(stored).unwrap();
     assert_eq!(plan.hash(), stored.hash);
     plan
 }
@@ -243,6 +252,15 @@ async fn the_mitigations_of_release_0_4_0_open_whole() {
 }
 
 #[tokio::test]
+async fn a_mass_deletion_of_release_0_4_0_holds_every_object() {
+    let mut stored = as_json(&released_store("0.4.0").await.blobs[INDEX]);
+    assert_eq!(index::decode(stored.to_string().as_bytes()).unwrap().mass_deletion(), None);
+    stored["mass_deletion"] = json!(12);
+    let index = index::decode(stored.to_string().as_bytes()).unwrap();
+    assert!(index.held_deletions.iter().eq(index.entries.keys()));
+}
+
+#[tokio::test]
 async fn the_bgp_section_of_release_0_4_0_opens_whole() {
     let plan = whole_plan(&released_store("0.4.0").await, "edge-1");
     let peer = |name| &plan.bgp_peers.iter().find(|peer| peer.name == name).unwrap().settings;
@@ -285,80 +303,4 @@ async fn the_cluster_store_of_release_0_4_0_opens_whole() {
     let growing =
         |node| store.sets_of(store.plan_of(node).unwrap().1).collect::<BTreeMap<_, _>>()["growing"].hash;
     assert_ne!(growing("edge-1"), growing("edge-2"), "edge-2 keeps the earlier addresses");
-}
-
-/// Plans as a new leader would have when the last mitigation started, and compares the bytes with the stored plans.
-async fn assert_records_compile_to_stored_plans(release: &str) {
-    let store = released_store(release).await;
-    let now = protection::store::read(&store).iter().map(|mitigation| mitigation.started).max().unwrap();
-    let mut index = Index::restore(whole_index(&store)).with_contents(feeds::contents(&store));
-    index.set_time(now);
-    index.set_held_backends(planner::held_backends(&store));
-    Mitigations::restore(&store, &mut index, now);
-    let planned = planner::plan(index.snapshot(), &store, &BackendStates::default());
-
-    for node in ["edge-1", "edge-2"] {
-        // A node that merely keeps its previous plan would prove nothing.
-        assert!(planned.degraded.get(node).is_none_or(|degraded| !degraded.keeps_previous), "{node}");
-        let compiled = NodePlan::decode(Schema::V4, &planned.classes[&planned.node_class[node]]).unwrap();
-        let stored = whole_plan(&store, node);
-        assert!(stored.filters.parts.iter().any(|part| part.policy.kind == "XdpMitigation"));
-        assert!(
-            planned.hash_of(node) == Some(stored.hash()),
-            "{node}: {}",
-            first_difference(&compiled, &stored)
-        );
-    }
-    let mut snapshot = index.snapshot();
-    // Classes for newer agents also have the standby defences, which these releases lack.
-    if ["0.3.0", "0.4.0"].contains(&release) {
-        let filters = snapshot.classes.values_mut().flat_map(|class| &mut class.filters);
-        filters.for_each(|filter| std::sync::Arc::make_mut(filter).standby = None);
-    }
-    let planned = planner::plan(snapshot, &store, &BackendStates::default());
-    let stored: BTreeSet<_> = store.classes.values().map(|plan| plan.hash).collect();
-    let compiled: BTreeSet<_> = planned.classes.values().map(|bytes| Hash::of(bytes)).collect();
-    assert_eq!(compiled, stored, "the plans after each expiry");
-}
-
-/// A whole plan is too long for a failure message.
-fn first_difference(compiled: &NodePlan, stored: &NodePlan) -> String {
-    let (compiled, stored) = (format!("{compiled:#?}"), format!("{stored:#?}"));
-    let equal = compiled.lines().zip(stored.lines()).take_while(|(one, other)| one == other).count();
-    let excerpt =
-        |text: &str| text.lines().skip(equal.saturating_sub(20)).take(30).collect::<Vec<_>>().join("\n");
-    format!("compiled:\n{}\nstored:\n{}", excerpt(&compiled), excerpt(&stored))
-}
-
-#[tokio::test]
-async fn the_records_of_release_0_3_0_compile_to_the_stored_plans() {
-    assert_records_compile_to_stored_plans("0.3.0").await;
-}
-
-#[tokio::test]
-async fn the_records_of_release_0_4_0_compile_to_the_stored_plans() {
-    assert_records_compile_to_stored_plans("0.4.0").await;
-}
-
-#[tokio::test]
-async fn data_of_a_later_release_is_written_back_and_all_other_entries_survive() {
-    let mut stored = as_json(&released_store("0.2.0").await.blobs[INDEX]);
-    let key = json!({"kind": "XdpLater", "namespace": "", "name": "x"});
-    stored["held"][2][1]["good"]["Filter"]["rules"][0]["action"] = json!("LaterAction");
-    stored["held"].as_array_mut().unwrap().push(json!([key, {"good": {"Later": 1}}]));
-    stored["deleted"] = json!([[key, 7]]);
-    stored["fleet"]["laterSetting"] = json!(1);
-    stored["laterField"] = json!({"a": 1});
-
-    let (index, problems) = IndexState::decode(stored.to_string().as_bytes());
-    assert_eq!(problems.len(), 4, "{problems:#?}");
-    assert_eq!(index.entries.values().filter(|entry| entry.last_valid.is_some()).count(), 5);
-    assert_contains(&as_json(&index.encode()), &stored, "index");
-}
-
-#[test]
-fn an_index_with_invalid_json_is_preserved() {
-    let (index, problems) = IndexState::decode(b"\x01\xff");
-    assert_eq!(problems.len(), 1);
-    assert_eq!(as_json(&index.encode())["unreadable"], "01ff");
 }

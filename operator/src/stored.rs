@@ -1,0 +1,12 @@
+//! Turns the operator's stored records of every release into today's types. `docs/design/formats.md` lists the formats.
+//!
+//! Only this module names releases. It converts a record when it reads it, and the operator writes only today's format.
+
+pub mod drains;
+pub mod index;
+pub mod mitigations;
+#[cfg(test)]
+mod tests;
+
+/// The ring size of the load balancers that release 0.3.0 generated for Services.
+pub const LARGE_GENERATED_RING: u32 = 4096;
