@@ -1,13 +1,11 @@
 //! Builds the balancer image from a plan and the node's next hops, and puts it into the kernel.
 
 mod address_table;
-mod handshakes;
 mod image;
 mod kernel_image;
 mod mask;
 mod strays;
 
-pub use handshakes::{FORMER_HANDSHAKES, migrate_handshakes};
 pub use image::{BalancerSlots, Image, Site};
 pub use kernel_image::{IMAGE, KernelImage, capacity_for, new_outer_map};
 pub use mask::BalancerMask;

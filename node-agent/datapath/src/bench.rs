@@ -18,7 +18,7 @@ use crate::bpf;
 use crate::load::{LoadError, Loaded, load_private_mss_clamp, test_run};
 use crate::root::Root;
 use crate::test_run::{RunError, XdpAction};
-use kernel::{PROG_ARRAY, load, new_array, new_map, repeat_run};
+use kernel::{load, new_array, new_map, repeat_run};
 
 pub use armed::Arming;
 pub use flows::{Flow, Flows, RESTORED, SHORTEST};
@@ -108,7 +108,7 @@ fn wrap(program: BorrowedFd<'_>, frame: &[u8], flows: &Flows) -> Result<Repeatab
         let problem = format!("{} bytes, at least {SHORTEST} are needed", frame.len());
         return Err(LoadError::Object(format!("frame to restore: {problem}")));
     }
-    let chain = new_map("chain", PROG_ARRAY, 4, 1)?;
+    let chain = new_map("chain", bpf::MAP_TYPE_PROG_ARRAY, 4, 1)?;
     let failed = |source| LoadError::Map { name: "chain".into(), action: "write", source };
     bpf::update(chain.as_fd(), &0u32.to_ne_bytes(), &program.as_raw_fd().to_ne_bytes()).map_err(failed)?;
     let table = match flows {

@@ -9,7 +9,10 @@ mod map;
 mod syscall;
 mod tcx;
 
-pub use info::{LINK_TYPE_TCX, PROG_TYPE_XDP, ProgramInfo, link_info, map_info, program_by_id, program_info};
+pub use info::{
+    LINK_TYPE_TCX, MAP_TYPE_PROG_ARRAY, PROG_TYPE_XDP, ProgramInfo, link_info, map_info, program_by_id,
+    program_info,
+};
 pub use link::{LinkMode, is_below_program, link_create, link_detach, link_update, raw_tracepoint_open};
 #[cfg(feature = "bench")]
 pub use map::update_per_cpu;

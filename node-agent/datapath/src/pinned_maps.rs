@@ -1,15 +1,17 @@
 //! Manages the maps that outlive every program: counters, statistics and node-local data.
 //!
-//! They are pinned below the root pin directory.
+//! They are pinned below the root pin directory. The pins are a cache: a map with another shape is recreated, and one with an
+//! unknown name is unpinned. An attached program holds its maps itself, so it runs unchanged until it is replaced.
 
 use std::collections::BTreeSet;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use sluice_abi::SharedMap;
 use sluice_plan::NodePlan;
 
-use crate::balancer::{FORMER_HANDSHAKES, migrate_handshakes};
 use crate::bpf::{self, Kind};
 use crate::counters::CounterArrays;
 use crate::error::{Context, Error, Result};
@@ -20,9 +22,6 @@ use crate::probes::ProbeRegistry;
 use crate::rate_limits::Buckets;
 use crate::redirect_maps::RedirectMaps;
 use crate::sets::SetSlots;
-
-/// Releases up to 0.7.0 noted the ring slots in use here. The flow table has replaced that.
-const FORMER_ACTIVE_SLOTS: &str = "active_slots";
 
 pub struct PinnedMaps {
     pub counters: CounterArrays,
@@ -77,6 +76,10 @@ impl PinnedMaps {
 
     /// Opens the pins. Loading a program for an empty plan first creates those that are missing or have another layout.
     pub fn open(root: &Path) -> Result<PinnedMaps> {
+        if let Err(error) = unpin_unknown_maps(root) {
+            tracing::warn!(%error, "cannot remove the pins of unknown maps; they take memory until the node reboots");
+        }
+
         let empty = NodePlan::default();
         let spec = LoadSpec { pins: Some(root.to_owned()), ..LoadSpec::default() };
         load_replacing_pins(&empty, &spec)?;
@@ -114,18 +117,6 @@ impl PinnedMaps {
         open(&self.root, map).ok()
     }
 
-    /// Takes over the records of an older release's program, once that program has been replaced.
-    pub fn migrate(&self) -> Result<()> {
-        pin::remove(&self.root.join(FORMER_ACTIVE_SLOTS))?;
-        let path = self.root.join(FORMER_HANDSHAKES);
-        let Ok(former) = bpf::get(&path, Kind::Map) else { return Ok(()) };
-        if let Some(groups) = self.on_demand(SharedMap::Handshakes) {
-            migrate_handshakes(former.as_fd(), groups.as_fd())
-                .context(|| "migrating the records of handshakes".into())?;
-        }
-        pin::remove(&path)
-    }
-
     /// Opens the maps that the loader has pinned since the last call.
     pub fn open_new(&mut self) -> Result<()> {
         for map in SharedMap::ALL.iter().filter(|map| **map != SharedMap::Counters) {
@@ -151,7 +142,7 @@ pub fn map_id(map: BorrowedFd<'_>, name: &str) -> Result<u32> {
     Ok(info.id)
 }
 
-/// Loads a program. Recreates each shared map whose pin has the layout of another release.
+/// Loads a program. Recreates each shared map whose pin has another shape.
 pub fn load_replacing_pins(plan: &NodePlan, spec: &LoadSpec) -> Result<Loaded> {
     // Each attempt replaces at most one pin.
     for _ in pins::all() {
@@ -164,4 +155,33 @@ pub fn load_replacing_pins(plan: &NodePlan, spec: &LoadSpec) -> Result<Loaded> {
         }
     }
     load(plan, spec).map_err(Error::from)
+}
+
+/// Unpins the maps in `root` that no shared map is named after, so that the kernel frees them with their last program.
+fn unpin_unknown_maps(root: &Path) -> io::Result<()> {
+    // Other tools also pin their maps at the top of a BPF file system.
+    if is_mount_point(root)? {
+        return Ok(());
+    }
+
+    let known: BTreeSet<PathBuf> = pins::all().map(|(name, _)| root.join(name)).collect();
+    for entry in fs::read_dir(root)? {
+        let path = entry?.path();
+        if known.contains(&path) {
+            continue;
+        }
+        let Ok(map) = bpf::get(&path, Kind::Map) else { continue };
+        // The kernel empties a program array when its last pin goes, even if an attached program uses it.
+        if bpf::map_info(map.as_fd())?.kind == bpf::MAP_TYPE_PROG_ARRAY {
+            continue;
+        }
+        tracing::info!(pin = %path.display(), "removing the pin of an unknown map");
+        fs::remove_file(&path)?;
+    }
+    Ok(())
+}
+
+fn is_mount_point(directory: &Path) -> io::Result<bool> {
+    let parent = fs::metadata(directory.join(".."))?;
+    Ok(fs::metadata(directory)?.dev() != parent.dev())
 }

@@ -10,9 +10,8 @@ use crate::load::assembler::Assembler;
 use crate::load::{LoadError, ProgramKind, ProgramRequest, load_program, prepared_btf, test_run};
 use crate::test_run::{RunError, XdpAction};
 
-/// Values of `enum bpf_map_type`.
+/// `BPF_MAP_TYPE_ARRAY`.
 const ARRAY: u32 = 2;
-pub const PROG_ARRAY: u32 = 3;
 
 pub fn new_map(name: &str, kind: u32, value: usize, entries: u32) -> Result<OwnedFd, LoadError> {
     let shape = MapShape { kind, key: 4, value: value as u32, entries, flags: 0, inner: None };

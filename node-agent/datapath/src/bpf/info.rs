@@ -19,6 +19,7 @@ struct InfoAttr {
     info: u64,
 }
 
+pub const MAP_TYPE_PROG_ARRAY: u32 = 3;
 pub const PROG_TYPE_XDP: u32 = 6;
 pub const LINK_TYPE_TCX: u32 = 11;
 

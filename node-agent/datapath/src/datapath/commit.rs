@@ -104,7 +104,6 @@ impl Datapath {
         mut outcomes: Vec<InterfaceOutcome>,
     ) -> Result<Applied> {
         let took = staged.begun.elapsed();
-        self.pinned.migrate()?;
         self.attachments.renew_mark_headroom(self.pinned.stats.as_fd())?;
 
         let site = self.node.site();

@@ -13,8 +13,8 @@ use super::prog_load::{self, ProgramKind, ProgramRequest};
 use crate::error::LoadError;
 use crate::{bpf, object};
 
-/// A `BPF_MAP_TYPE_PROG_ARRAY` with one element.
-const SLOT: MapShape = MapShape { kind: 3, key: 4, value: 4, entries: 1, flags: 0, inner: None };
+const SLOT: MapShape =
+    MapShape { kind: bpf::MAP_TYPE_PROG_ARRAY, key: 4, value: 4, entries: 1, flags: 0, inner: None };
 const TAIL_CALL: i32 = 12;
 const XDP_PASS: u32 = 2;
 

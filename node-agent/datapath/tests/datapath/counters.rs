@@ -1,7 +1,7 @@
 //! Tests the ownership and lifetime of counters.
 
 use aya::maps::{MapInfo, MapType};
-use sluice_abi::{MAX_SLOTS, Stat, VERDICTS};
+use sluice_abi::Stat;
 use sluice_datapath::{Counts, Datapath, SlotKey};
 
 use crate::plans::{compile, drop_port, drop_ports, filter};
@@ -114,33 +114,5 @@ fn the_fast_path_counts_in_the_shared_array() {
         assert!(!passes("eth0", &frame));
         let dropped = counts(&datapath, "edge", "port-999").unwrap().drop;
         assert_eq!((dropped.packets, dropped.bytes), (2, 2 * frame.len() as u64));
-    });
-}
-
-/// Release 0.2.0 pins one array of `MAX_SLOTS` slots as `counters`.
-#[test]
-fn counts_pinned_by_release_0_2_0_are_kept() {
-    world::run(|world| {
-        let eth = [world.veth("eth0")];
-        let mut datapath = world.open();
-        datapath.apply(&drop_ports(&["eth0"], &[7]), &eth).unwrap();
-        let state = datapath.state().clone();
-        drop(datapath);
-        let slot = state.slots.get(&SlotKey { policy: "uid-of-edge".into(), name: "port-7".into() }).unwrap();
-        let pin = world.root().join("counters").display().to_string();
-        let bpftool = |line: String| world::command("bpftool", &line.split(' ').collect::<Vec<_>>());
-        let entries = MAX_SLOTS * VERDICTS;
-        bpftool(format!("map create {pin} type percpu_array key 4 value 16 entries {entries} name COUNTERS"));
-        let [low, high, ..] = (MAX_SLOTS + slot).to_le_bytes();
-        // One dropped packet of 60 bytes on each CPU.
-        bpftool(format!(
-            "map update pinned {pin} key {low} {high} 0 0 value 1 0 0 0 0 0 0 0 60 0 0 0 0 0 0 0"
-        ));
-
-        let mut datapath = world.open_with(state);
-        datapath.adopt(&drop_ports(&["eth0"], &[7]), &eth).unwrap();
-        assert!(!passes("eth0", &udp(7, b"x")));
-        let cpus = u64::from(aya::util::nr_cpus().unwrap().get());
-        assert_eq!(counts(&datapath, "edge", "port-7").unwrap().drop.packets, cpus + 1);
     });
 }

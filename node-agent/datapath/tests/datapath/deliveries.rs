@@ -4,7 +4,6 @@ use std::net::IpAddr;
 
 use etherparse::{PacketBuilder, TcpOptionElement};
 use sluice_balance::forwarding::{Detour, Detours};
-use sluice_balance::rings::Flow;
 use sluice_datapath::{Datapath, LocalInterface};
 use sluice_plan::{Drain, HealthCheck, NodePlan};
 use sluice_policy::{Backend, VipPort};
@@ -234,27 +233,5 @@ fn no_reset_leaves_while_a_backend_cannot_be_asked() {
                 reset_leaves(1, false) != has_connections
             });
         }
-    });
-}
-
-#[test]
-fn a_handshake_that_release_0_5_0_recorded_completes() {
-    world::run(|world| {
-        let (eth, mut datapath) = (interface(world), world.open());
-        let flow = Flow {
-            source: CLIENT.into(),
-            source_port: 5000,
-            destination: VIP.into(),
-            destination_port: 80,
-            protocol: 6,
-        };
-        let (key, pin) = (flow.fingerprint(datapath.state().limit_seed), world.root().join("handshakes"));
-        let mut former = aya::maps::Array::<_, u64>::create(1 << 16, 0).unwrap();
-        former.set(sluice_abi::handshake::index(key), &key, 0).unwrap();
-        former.pin(&pin).unwrap();
-        datapath.set_node_addresses([BACKEND.into()].into()).unwrap();
-        datapath.apply(&plan_after(Some([10, 9, 0, 2].into())), &eth).unwrap();
-        assert_eq!([5000, 5001].map(keeps_ack_from), [true, false]);
-        assert!(!pin.exists());
     });
 }
