@@ -58,9 +58,8 @@ struct Recorder {
 }
 
 impl FlowRecorders {
-    /// Finds the recorders that an earlier process has attached. Call it before loading any program.
+    /// Finds the recorders that an earlier process has attached.
     pub fn open(root: &Path) -> Result<FlowRecorders> {
-        reset_summary(root)?;
         Ok(FlowRecorders {
             root: root.to_owned(),
             recorder: None,
@@ -95,7 +94,6 @@ impl FlowRecorders {
         self.failures.clear();
         let without_ethernet = interfaces.iter().filter(|interface| interface.without_ethernet);
         self.without_ethernet = without_ethernet.map(|interface| interface.ifindex).collect();
-        let is_first_load = self.recorder.is_none();
         let records_remote_ends = !audited.is_empty();
         for LocalInterface { name, ifindex, .. } in interfaces {
             if let Err(error) = self.attach(*ifindex, seed, records_remote_ends, filter_of(*ifindex)) {
@@ -106,10 +104,6 @@ impl FlowRecorders {
                 );
                 self.failures.push(Problem::new(reason::NO_FLOW_EVIDENCE, detail));
             }
-        }
-        if is_first_load && self.recorder.is_some() {
-            // An old and a new recorder may just have run side by side, on different interfaces.
-            reset_summary(&self.root)?;
         }
 
         self.is_complete = !interfaces.is_empty() && self.failures.is_empty();
@@ -257,15 +251,4 @@ fn load_program(root: &Path, name: &str, seed: u64, node_features: u64) -> Resul
     }
     let maps: Vec<_> = opened.iter().map(|(name, fd)| (*name, fd.as_fd())).collect();
     Ok(load_flow_program(name, &maps, &Config { node_features, ..node_config(seed) })?)
-}
-
-/// Resets the summary of the flow table, if it is pinned.
-///
-/// The recorder of release 0.4.0 does not update the summary. After a rollback, an old summary would hide that recorder's flows.
-fn reset_summary(root: &Path) -> Result<()> {
-    if !root.join(SharedMap::FlowSummary.pin()).exists() {
-        return Ok(());
-    }
-    let summary = open_shared(root, SharedMap::FlowSummary)?;
-    flow_summary::reset(summary.as_fd()).context(|| "resetting the summary of the flow table".into())
 }

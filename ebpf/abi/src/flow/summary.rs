@@ -1,7 +1,7 @@
 //! The summary of the flow table, which rules out most unknown flows without a read of the table. It stays in the CPU's cache.
 //!
 //! Each bucket has eight bits, and each entry maps to two of them. A set bit says that no entry with this bit can be wanted. A summary of
-//! zeros therefore hides nothing, and suits any table, such as one that release 0.4.0 has filled.
+//! zeros therefore hides nothing, and suits any table.
 
 use super::{FLOW_BUCKETS, FlowEntry, PEER_BUCKETS, TAG_SHIFT, flow_state};
 

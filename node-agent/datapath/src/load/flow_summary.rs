@@ -1,19 +1,11 @@
-//! Resets and rebuilds the summary of the flow table. The recorder keeps it up to date in between.
+//! Rebuilds the summary of the flow table. The recorder keeps it up to date in between.
 
 use std::io;
 use std::os::fd::BorrowedFd;
 
-use sluice_abi::{FLOW_BUCKETS, PEER_BUCKETS, SUMMARY_BATCH, SUMMARY_WORDS};
+use sluice_abi::{FLOW_BUCKETS, PEER_BUCKETS, SUMMARY_BATCH};
 
 use super::run::test_run;
-use crate::bpf;
-
-/// Zeroes the summary. It then excludes no flow, so it is correct whatever the table holds.
-pub fn reset(summary: BorrowedFd<'_>) -> io::Result<()> {
-    let keys = Vec::from_iter(0..SUMMARY_WORDS);
-    let zeros = vec![0; SUMMARY_WORDS as usize * size_of::<u64>()];
-    bpf::update_batch(summary, bytemuck::cast_slice(&keys), &zeros, SUMMARY_WORDS)
-}
 
 /// Summarises every bucket. The kernel does it, because only its atomic operations are safe beside the recorder's.
 pub fn rebuild(summariser: BorrowedFd<'_>) -> io::Result<()> {

@@ -21,34 +21,29 @@ fn summary(root: &Path) -> Array<MapData, u64> {
     .unwrap()
 }
 
-/// Release 0.4.0 leaves a table without a summary, or after a rollback one whose summary lacks its flows.
 #[test]
-fn flows_that_the_previous_release_has_recorded_stay_wanted() {
-    for was_rolled_back in [false, true] {
-        world::run(move |world| {
-            let (eth, mut datapath) = ([world.veth("eth0")], world.open());
-            datapath.apply(&plan(&[]), &eth).unwrap();
-            assert!(records(1, "eth0"));
-            let state = datapath.state().clone();
-            drop(datapath);
-            let mut outdated = summary(&world.root());
-            (0..SUMMARY_WORDS).for_each(|word| outdated.set(word, &u64::MAX, 0).unwrap());
-            assert!(!passes("eth0", &incoming(1)), "the program reads the summary");
-            if !was_rolled_back {
-                std::fs::remove_file(world.root().join(SharedMap::FlowSummary.pin())).unwrap();
-            }
+fn a_restarted_agent_rebuilds_a_summary_that_hides_a_flow() {
+    world::run(|world| {
+        let eth = [world.veth("eth0")];
+        let mut datapath = world.open();
+        datapath.apply(&plan(&[]), &eth).unwrap();
+        assert!(records(1, "eth0"));
+        let state = datapath.state().clone();
+        drop(datapath);
+        let mut outdated = summary(&world.root());
+        for word in 0..SUMMARY_WORDS {
+            outdated.set(word, &u64::MAX, 0).unwrap();
+        }
+        assert!(!passes("eth0", &incoming(1)), "the program reads the summary");
 
-            let mut datapath = world.open_with(state);
-            assert!(!was_rolled_back || passes("eth0", &incoming(1)));
-            datapath.adopt(&plan(&[]), &eth).unwrap();
-            assert!(passes("eth0", &incoming(1)));
-            datapath.seed_flow_table(Instant::now()).unwrap().join().unwrap();
-            assert!(passes("eth0", &incoming(1)) && records(2, "eth0"));
-            let in_use =
-                summary(&world.root()).iter().filter(|word| *word.as_ref().unwrap() != u64::MAX).count();
-            assert!((4..10).contains(&in_use), "{in_use}");
-        });
-    }
+        let mut datapath = world.open_with(state);
+        datapath.adopt(&plan(&[]), &eth).unwrap();
+        datapath.seed_flow_table(Instant::now()).unwrap().join().unwrap();
+        assert!(passes("eth0", &incoming(1)));
+        assert!(records(2, "eth0"));
+        let in_use = summary(&world.root()).iter().filter(|word| *word.as_ref().unwrap() != u64::MAX).count();
+        assert!((4..10).contains(&in_use), "{in_use}");
+    });
 }
 
 #[test]
