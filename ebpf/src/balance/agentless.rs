@@ -2,8 +2,6 @@
 //!
 //! The balancer records the connections that begin in an unsettled slot, in tables of fixed size. It does not see the backend's
 //! answers, so a record can be stale. A new SYN removes such a record, and a closed one matches only its own sequence numbers.
-//!
-//! Release 0.7.0 kept such records for its own node too. After an upgrade, they count until the flow table is complete.
 
 mod handshakes;
 
@@ -30,9 +28,6 @@ impl Answer {
     /// The SYN cannot be recorded, so another backend would reset its handshake. The client repeats a dropped SYN instead.
     pub const NO_ROOM: u32 = 2;
 }
-
-/// The `backend` under which release 0.7.0 recorded the connections of its own node.
-pub const THIS_NODE: u64 = 0;
 
 /// Returns the `backend` argument of this module's functions.
 #[inline(always)]

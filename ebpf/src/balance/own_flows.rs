@@ -9,14 +9,12 @@ use aya_ebpf::helpers::generated::bpf_tcp_check_syncookie;
 use sluice_abi::flow_state::CLOSING;
 use sluice_abi::{Feature, FlowKey};
 
-use super::agentless::{self, Answer};
 use super::claims;
 use super::segment::{ACK, Segment, flags, is_syn};
 use crate::constants::enabled;
 use crate::established::Connection;
 use crate::flow_table::answered::claiming_entry;
 use crate::flow_table::closing::is_ruled_out_by_fin;
-use crate::flow_table::unknown::is_complete;
 use crate::frame::Frame;
 use crate::packet::{Packet, protocol};
 use crate::scratch;
@@ -45,10 +43,6 @@ pub extern "C" fn has_own_flow(context: *mut xdp_md, packet: *const Packet) -> u
 
     if packet.protocol != protocol::TCP || packet.test_run != 0 {
         return 0;
-    }
-    // Until the flow table is complete, the records of release 0.7.0 count too.
-    if !is_complete() && agentless::has_connection(context, packet, agentless::THIS_NODE) == Answer::YES {
-        return 1;
     }
     has_socket(context, packet) as u32
 }
