@@ -70,11 +70,11 @@ pub const fn is_opening(entry: u64, now: u16) -> bool {
     entry & CLOSING == 0 && age(entry, now) <= SYN_TICKS
 }
 
-/// Whether a segment may belong to the closing connection. An entry of release 0.4.0 has no sequence number, and admits any segment.
+/// Whether a segment may belong to the closing connection.
 #[inline(always)]
 pub const fn admits(entry: u64, key: u64, sequence: u32) -> bool {
     let last_block = ((entry ^ key) >> 32) as u16;
-    last_block == 0 || last_block.wrapping_sub((sequence >> 16) as u16) <= REPEATED_BLOCKS
+    last_block.wrapping_sub((sequence >> 16) as u16) <= REPEATED_BLOCKS
 }
 
 /// Returns the ticks since the last use of the entry.
@@ -106,7 +106,12 @@ mod tests {
     }
 
     #[test]
-    fn a_closing_entry_of_release_0_4_0_admits_any_segment() {
-        assert!([0, 1 << 20, 1 << 31].into_iter().all(|sequence| admits(stamped(KEY | 1, 9), KEY, sequence)));
+    fn a_closing_entry_admits_only_the_sequence_numbers_before_its_end() {
+        for end in [5_000, 0x4321_0000] {
+            let entry = stamped(closing(KEY, end), 9);
+            assert!(admits(entry, KEY, end));
+            assert!(admits(entry, KEY, end.wrapping_sub(1 << 20)));
+            assert!(!admits(entry, KEY, end + (1 << 20)));
+        }
     }
 }
