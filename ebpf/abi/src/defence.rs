@@ -75,7 +75,7 @@ pub struct TrustedSource {
     /// The high half has a hash of the address. Bits 1 to 31 have the time of the answer, in seconds. Bit 0 is set once the source has
     /// also repeated its SYN. A completed handshake sets both the time and bit 0.
     pub identity: u64,
-    /// The SYNs that it may still send. Releases up to 0.6.0 keep a time in this field and the next, so any value is valid.
+    /// The SYNs that it may still send. The program caps this field and the next when it reads them, so any value is valid.
     pub allowance: u32,
     /// Its answers to challenges that no repeated SYN has followed yet.
     pub answers: u32,

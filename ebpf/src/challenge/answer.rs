@@ -48,11 +48,9 @@ pub extern "C" fn accept_answer(context: *mut xdp_md, packet: *const Packet) -> 
     }
 
     if let Some(trust) = Trust::of(packet) {
-        // Forged SYNs provoke answers too, so an answer does not extend the trust. An entry of release 0.5.0 lacks its tag.
-        if trust.is_confirmed() {
-            trust.store_tag()
-        } else {
-            trust.store_unconfirmed()
+        // Forged SYNs provoke answers too, so an answer does not extend the trust.
+        if !trust.is_confirmed() {
+            trust.store_unconfirmed();
         }
         trust.note_answer();
     }

@@ -92,7 +92,7 @@ impl Trust {
 
     /// Writes the source's short tag, which [`Trust::may_exist`] reads.
     #[inline(always)]
-    pub fn store_tag(self) {
+    fn store_tag(self) {
         proofs::set_byte(TRUSTED_TAGS, slot(self.hash), short_tag(self.hash));
     }
 
@@ -148,7 +148,7 @@ impl Trust {
         unsafe {
             let allowance_field = &raw mut (*self.source).allowance;
             let answers_field = &raw mut (*self.source).answers;
-            // Older releases keep a time in both fields, so any value can occur.
+            // The callers add without a limit, so the read applies it.
             let read = |field: *mut u32| field.read_volatile().min(SYNS_PER_TRUSTED_SOURCE as u32);
 
             let allowance_before = read(allowance_field);
