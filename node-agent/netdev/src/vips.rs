@@ -28,12 +28,9 @@ impl Netlink {
         let mut missing = wanted.clone();
         let mut result = Ok(());
         for (address, message) in self.on_loopback().await? {
-            let is_wanted = wanted.contains(&address);
-            let can_stay = !is_ours(&message) || (is_wanted && is_never_a_source(address, &message));
-            if can_stay {
+            if wanted.contains(&address) {
                 missing.remove(&address);
-            } else if !is_wanted || address.is_ipv4() {
-                // Release 0.2.0 left VIPs with global scope, and the scope of an IPv4 address cannot be changed in place.
+            } else if is_ours(&message) {
                 let removed = self.route.address().del(message).execute().await;
                 result = result.and(NetdevError::unless_gone(removed));
             }
@@ -89,15 +86,4 @@ pub(crate) fn host_prefix_length(address: IpAddr) -> u8 {
 
 pub(crate) fn is_ours(message: &AddressMessage) -> bool {
     message.attributes.contains(&AddressAttribute::Protocol(OURS))
-}
-
-fn is_never_a_source(address: IpAddr, message: &AddressMessage) -> bool {
-    let is_deprecated = |attribute: &AddressAttribute| match attribute {
-        AddressAttribute::CacheInfo(lifetimes) => lifetimes.ifa_preferred == 0,
-        _ => false,
-    };
-    match address {
-        IpAddr::V4(_) => message.header.scope == AddressScope::Host,
-        IpAddr::V6(_) => message.attributes.iter().any(is_deprecated),
-    }
 }

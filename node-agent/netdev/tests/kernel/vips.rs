@@ -5,7 +5,6 @@ use std::net::{IpAddr, UdpSocket};
 use std::process::Command;
 use std::time::Duration;
 
-use netlink_packet_route::address::{AddressAttribute, AddressFlags, AddressProtocol};
 use sluice_netdev::{Netlink, Sysctl, VipRoute, VipRoutes, watch};
 use tokio::time::timeout;
 
@@ -41,38 +40,25 @@ fn setting_vips_keeps_foreign_addresses() {
 }
 
 #[test]
-fn vips_of_the_previous_release_stop_being_source_addresses() {
+fn vips_are_not_chosen_as_source_addresses() {
     let Some(sandbox) = Sandbox::new() else { return };
     sandbox.enter(async {
-        let (connection, handle, _) = rtnetlink::new_connection().expect("netlink");
-        tokio::spawn(connection);
-        let vips = addresses(&["203.0.113.10", "2001:db8:5::10"]);
-        for vip in &vips {
-            let mut request = handle.address().add(1, *vip, if vip.is_ipv4() { 32 } else { 128 });
-            let marks = [
-                AddressAttribute::Protocol(AddressProtocol::Other(83)),
-                AddressAttribute::Flags(AddressFlags::Nodad),
-            ];
-            request.message_mut().attributes.extend(marks);
-            request.execute().await.expect("added");
-        }
         // For an interface without an address, the kernel borrows one.
         ip("link add d0 up type veth peer name d1");
         ip("link set d1 up");
         ip("route add 203.0.113.0/24 dev d0");
         ip("route add 2001:db8:5::/64 dev d0");
-        let sources = || {
-            let peers = [("0.0.0.0:0", "203.0.113.11:9"), ("[::]:0", "[2001:db8:5::11]:9")];
-            BTreeSet::from(peers.map(|(any, peer)| {
-                let socket = UdpSocket::bind(any).expect("a socket");
-                socket.connect(peer).expect("a route");
-                socket.local_addr().expect("an address").ip()
-            }))
-        };
-        assert_eq!(sources(), vips);
+        let vips = addresses(&["203.0.113.10", "2001:db8:5::10"]);
         let netlink = Netlink::open().expect("netlink");
-        netlink.set_vips(&vips).await.expect("converted");
-        assert_eq!(sources(), addresses(&["192.0.2.1", "2001:db8::1"]));
+        netlink.set_vips(&vips).await.expect("added");
+
+        let peers = [("0.0.0.0:0", "203.0.113.11:9"), ("[::]:0", "[2001:db8:5::11]:9")];
+        let sources = peers.map(|(any, peer)| {
+            let socket = UdpSocket::bind(any).expect("a socket");
+            socket.connect(peer).expect("a route");
+            socket.local_addr().expect("an address").ip()
+        });
+        assert_eq!(BTreeSet::from(sources), addresses(&["192.0.2.1", "2001:db8::1"]));
         assert_eq!(netlink.vips().await.expect("read"), vips);
     });
 }
