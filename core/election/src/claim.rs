@@ -1,6 +1,6 @@
 //! A node's claim to a VIP, and the precedence between two claims.
 //!
-//! Nodes of different releases must agree on the order and on the hashes.
+//! All nodes on a link must agree on the order and on the hashes, so both are part of the protocol.
 
 use std::cmp::Reverse;
 use std::net::IpAddr;

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use crate::claim::{Claim, Contender, Stage, priority};
-use crate::peers::{Peers, SILENCE};
+use crate::peers::Peers;
 use crate::preference::{PINNED_DATE, Preference};
 use crate::tenure::Tenure;
 use crate::{Epoch, Mac};
@@ -20,7 +20,7 @@ const MAX_SKEW: Duration = Duration::from_millis(250);
 /// A fit candidate waits this long for a last-resort owner to become fit too.
 const UNFIT_AFTER: Duration = Duration::from_millis(500);
 /// An owner that was alone waits this long before it broadcasts again. A fit candidate has replaced a dead successor by then: it needs
-/// [`SILENCE`], [`UNFIT_AFTER`] and [`MAX_SKEW`].
+/// [`SILENCE`](crate::peers::SILENCE), [`UNFIT_AFTER`] and [`MAX_SKEW`].
 const REJOIN_WAIT: Duration = Duration::from_millis(2500);
 /// An owner is stale once it has lacked a candidate's plan for this long.
 const STALE_AFTER: Duration = Duration::from_secs(5);
@@ -61,14 +61,6 @@ pub struct Election {
     candidate_since: Instant,
     role: Role,
     asked_at: Option<Instant>,
-    legacy_owner: Option<LegacyOwner>,
-}
-
-/// The last agent of release 0.3.0 that owned the VIP.
-#[derive(Clone, Copy, Debug)]
-struct LegacyOwner {
-    mac: Mac,
-    heartbeat_at: Instant,
 }
 
 #[derive(Debug)]
@@ -107,15 +99,7 @@ impl Election {
     pub fn new(vip: IpAddr, candidacy: Candidacy, now: Instant) -> Election {
         let role = Role::Candidate(Candidate::default());
         let preference = Preference::None;
-        Election {
-            vip,
-            candidacy,
-            preference,
-            candidate_since: now,
-            role,
-            asked_at: None,
-            legacy_owner: None,
-        }
+        Election { vip, candidacy, preference, candidate_since: now, role, asked_at: None }
     }
 
     pub fn set_candidacy(&mut self, candidacy: Candidacy, now: Instant) {
@@ -152,18 +136,10 @@ impl Election {
         }
     }
 
-    /// An agent of release 0.3.0 cannot hear this node's claims, so it always wins. Returns true if this node was the owner.
-    pub fn on_legacy_heartbeat(&mut self, sender: Mac, now: Instant) -> bool {
-        let was_owner = self.tenure().is_some();
-        self.legacy_owner = Some(LegacyOwner { mac: sender, heartbeat_at: now });
-        self.role = Role::Candidate(Candidate::default());
-        was_owner
-    }
-
     /// Handles a frame in which `sender` uses the VIP as its own address. Returns true if this node is the owner.
     pub fn on_use(&mut self, sender: Mac, peers: &Peers, now: Instant) -> bool {
         let Role::Owner { tenure, .. } = &mut self.role else { return false };
-        if peers.is_sluice_node(sender) || self.legacy_owner.is_some_and(|legacy| legacy.mac == sender) {
+        if peers.is_sluice_node(sender) {
             // After a partition, the winner's broadcast can arrive before its claim.
             if !self.candidacy.holds_back {
                 tenure.defend(now);
@@ -181,9 +157,7 @@ impl Election {
             Role::Candidate(candidate) => {
                 let is_waiting = candidate.vacant_since.is_some() || candidate.unfit_since.is_some();
                 let is_owner_stale = candidate.behind.is_some_and(|lag| lag.since + STALE_AFTER <= time);
-                let is_legacy_owner_silent = candidate.owner.is_none()
-                    && self.legacy_owner.is_some_and(|legacy| legacy.heartbeat_at + SILENCE <= time);
-                is_waiting || is_owner_stale || is_legacy_owner_silent
+                is_waiting || is_owner_stale
             }
         }
     }
@@ -255,9 +229,6 @@ impl Election {
     fn poll_candidate(&mut self, this_node: &Contender, context: &Context) {
         let Role::Candidate(candidate) = &mut self.role else { return };
         let now = context.now;
-        if self.legacy_owner.is_some_and(|legacy| now < legacy.heartbeat_at + SILENCE) {
-            return;
-        }
         let claims = context.peers.contenders(self.vip).filter(|other| other.claim.stage != Stage::Yielded);
         let owner = claims.reduce(|best, other| if other.outranks(&best, self.vip) { other } else { best });
         let Some(due) = candidate.observe(owner, this_node, context) else { return };
@@ -275,10 +246,7 @@ impl Election {
         if previous_claim.is_some_and(|claim| claim.is_in_demand) {
             self.inherit_demand(now);
         }
-        let is_inherited = match previous_claim {
-            Some(claim) => claim.stage == Stage::Active,
-            None => self.legacy_owner.is_some(),
-        };
+        let is_inherited = previous_claim.is_some_and(|claim| claim.stage == Stage::Active);
         let tenure = Tenure::new(is_inherited, now);
         self.role = Role::Owner { tenure, since: context.unix_time, rival: None, rejoined_at: None };
     }

@@ -36,11 +36,6 @@ pub enum Message {
         heartbeat: Heartbeat,
         sender: Mac,
     },
-    /// The heartbeat that an agent of release 0.3.0 sends for each VIP that it owns.
-    LegacyHeartbeat {
-        vip: IpAddr,
-        sender: Mac,
-    },
     Request(Request),
     /// An ARP reply, a gratuitous ARP request or a neighbour advertisement.
     Advertisement {
@@ -61,7 +56,6 @@ pub struct Request {
 impl Message {
     pub fn sender(&self) -> Mac {
         let (Message::Heartbeat { sender, .. }
-        | Message::LegacyHeartbeat { sender, .. }
         | Message::Request(Request { sender, .. })
         | Message::Advertisement { sender, .. }) = self;
         *sender
@@ -72,11 +66,10 @@ pub fn parse(frame: &[u8]) -> Option<Message> {
     let (destination, rest) = frame.split_first_chunk::<6>()?;
     let (source, rest) = rest.split_first_chunk::<6>()?;
     let (ether_type, payload) = rest.split_first_chunk::<2>()?;
-    let is_heartbeat = *destination == HEARTBEAT_MAC;
     let message = match u16::from_be_bytes(*ether_type) {
-        ETHER_TYPE_ARP => arp::parse(payload, is_heartbeat)?,
-        ETHER_TYPE_IPV6 => ndp::parse(payload, *source, is_heartbeat)?,
-        ETHER_TYPE_HEARTBEAT if is_heartbeat => {
+        ETHER_TYPE_ARP => arp::parse(payload)?,
+        ETHER_TYPE_IPV6 => ndp::parse(payload, *source)?,
+        ETHER_TYPE_HEARTBEAT if *destination == HEARTBEAT_MAC => {
             Message::Heartbeat { heartbeat: Heartbeat::parse(payload)?, sender: *source }
         }
         _ => return None,

@@ -122,9 +122,6 @@ impl Link {
     pub fn receive(&mut self, message: &Message, now: Instant) -> Option<Vec<u8>> {
         match *message {
             Message::Heartbeat { ref heartbeat, sender } => self.on_heartbeat(heartbeat, sender, now),
-            Message::LegacyHeartbeat { vip, sender } => {
-                self.has_work |= self.elections.get_mut(&vip)?.on_legacy_heartbeat(sender, now);
-            }
             Message::Advertisement { address, sender } => {
                 let answers_check = self.peers.on_advertisement(sender, address, now);
                 if answers_check && self.alive.len() < MAX_NAMED_NODES {

@@ -1,6 +1,6 @@
 //! Lets the node that has all of a VIP's traffic take the VIP from a healthy owner.
 //!
-//! The node makes an active claim that is dated one second before the owner's. Agents of every release rank that claim higher, so
+//! The node makes an active claim that is dated one second before the owner's. Every node ranks that claim higher, so
 //! heartbeats need no field for the preference.
 
 use std::time::{Duration, Instant};

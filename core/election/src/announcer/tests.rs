@@ -2,7 +2,6 @@ mod preference;
 
 use super::simulation::{Lan, ipv4_vips, mac, own_address};
 use super::*;
-use crate::frames::tests::legacy_heartbeat;
 
 const HOST: Mac = [2, 0, 0, 0, 2, 0];
 
@@ -248,21 +247,6 @@ fn an_unaffected_or_slightly_late_owner_is_not_stale() {
         lan.run(500);
     }
     assert_owner(&lan, 0);
-}
-
-#[test]
-fn an_agent_of_the_previous_release_owns_its_vips_until_it_is_silent() {
-    let mut lan = with_candidates(1);
-    for _ in 0..10 {
-        for vip in lan.vips.clone() {
-            lan.deliver(0, &frames::broadcast(vip, HOST));
-            lan.deliver(0, &legacy_heartbeat(vip, HOST));
-        }
-        lan.run(500);
-        assert_eq!([lan.outcome(0), lan.outcome(1)], [Outcome::default(), Outcome::default()]);
-    }
-    lan.run(1550);
-    lan.owners();
 }
 
 #[test]

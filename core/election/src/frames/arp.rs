@@ -24,16 +24,13 @@ pub fn frame(destination: Mac, operation: u8, sender: (Mac, Ipv4Addr), target: (
     frame
 }
 
-pub fn parse(packet: &[u8], is_heartbeat: bool) -> Option<Message> {
+pub fn parse(packet: &[u8]) -> Option<Message> {
     let (&operation, rest) = packet.strip_prefix(&PREFIX)?.split_first()?;
     let (&sender, rest) = rest.split_first_chunk::<6>()?;
     let (&sender_address, rest) = rest.split_first_chunk::<4>()?;
     let (_target_mac, rest) = rest.split_first_chunk::<6>()?;
     let &target = rest.first_chunk::<4>()?;
     let is_gratuitous = sender_address == target;
-    if is_heartbeat {
-        return is_gratuitous.then(|| Message::LegacyHeartbeat { vip: target.into(), sender });
-    }
     match operation {
         REQUEST if !is_gratuitous => Some(Message::Request(Request {
             target: target.into(),

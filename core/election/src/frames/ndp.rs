@@ -63,7 +63,7 @@ fn frame((mac, from): (Mac, Ipv6Addr), (destination, to): (Mac, Ipv6Addr), mut m
     [&destination[..], &mac, &ETHER_TYPE_IPV6.to_be_bytes(), &header, &from, &to, &message].concat()
 }
 
-pub fn parse(packet: &[u8], sender: Mac, is_heartbeat: bool) -> Option<Message> {
+pub fn parse(packet: &[u8], sender: Mac) -> Option<Message> {
     // The first byte has the version 6 in its upper half.
     let (&[0x60..=0x6f, _, _, _, length_high, length_low, ICMPV6, HOP_LIMIT], rest) =
         packet.split_first_chunk::<8>()?
@@ -81,7 +81,6 @@ pub fn parse(packet: &[u8], sender: Mac, is_heartbeat: bool) -> Option<Message> 
     }
     match kind {
         SOLICITATION => Some(Message::Request(Request { target, sender_address: from.into(), sender })),
-        ADVERTISEMENT if is_heartbeat => Some(Message::LegacyHeartbeat { vip: target, sender }),
         ADVERTISEMENT => {
             // A switch that answers for a host names that host in the option.
             let target_mac = options.strip_prefix(&TARGET_MAC_OPTION).and_then(<[u8]>::first_chunk);

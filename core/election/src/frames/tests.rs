@@ -11,14 +11,6 @@ use crate::{Announcements, Binding};
 
 const MAC: Mac = [2, 0, 0, 0, 0, 1];
 
-/// Builds the heartbeat of release 0.3.0.
-pub fn legacy_heartbeat(vip: IpAddr, mac: Mac) -> Vec<u8> {
-    match vip {
-        IpAddr::V4(vip) => arp::frame(HEARTBEAT_MAC, arp::REPLY, (mac, vip), (mac, vip)),
-        IpAddr::V6(vip) => ndp::advertisement(HEARTBEAT_MAC, None, mac, vip),
-    }
-}
-
 /// Builds a neighbour's request for the VIP.
 pub fn request(vip: IpAddr, mac: Mac) -> Vec<u8> {
     match vip {
@@ -34,9 +26,8 @@ fn vips() -> [IpAddr; 2] {
 #[test]
 fn each_kind_of_frame_is_recognized() {
     for vip in vips() {
-        assert_eq!(parse(&legacy_heartbeat(vip, MAC)), Some(Message::LegacyHeartbeat { vip, sender: MAC }));
         assert_eq!(parse(&broadcast(vip, MAC)), Some(Message::Advertisement { address: vip, sender: MAC }));
-        assert_eq!(parse(&legacy_heartbeat(vip, [0xff; 6])), None, "the sender is not unicast");
+        assert_eq!(parse(&broadcast(vip, [0xff; 6])), None, "the sender is not unicast");
         let Some(Message::Request(probe)) = parse(&probe(vip, MAC)) else { panic!("a probe is a request") };
         assert!(probe.target == vip && probe.sender_address.is_unspecified());
     }
@@ -46,7 +37,7 @@ fn each_kind_of_frame_is_recognized() {
 fn a_routed_or_corrupt_advertisement_is_ignored() {
     let (hop_limit, target) = (21, 70);
     for position in [hop_limit, target] {
-        let mut frame = legacy_heartbeat(vips()[1], MAC);
+        let mut frame = broadcast(vips()[1], MAC);
         frame[position] ^= 1;
         assert_eq!(parse(&frame), None, "byte {position}");
     }
@@ -107,7 +98,7 @@ fn any_heartbeat() -> impl Strategy<Value = Heartbeat> {
 }
 
 fn any_frame() -> impl Strategy<Value = Vec<u8>> {
-    let builders = [legacy_heartbeat as fn(IpAddr, Mac) -> Vec<u8>, request, probe, broadcast];
+    let builders = [request as fn(IpAddr, Mac) -> Vec<u8>, probe, broadcast];
     prop_oneof![
         any_heartbeat().prop_map(|heartbeat| heartbeat.frame(MAC)),
         (0..builders.len(), 0..2usize).prop_map(move |(kind, family)| builders[kind](vips()[family], MAC)),

@@ -1,4 +1,4 @@
-//! Tests of the node that has all of a VIP's traffic. The other nodes prefer nothing, as agents of release 0.7.0 do.
+//! Tests of the node that has all of a VIP's traffic. The other nodes prefer nothing.
 
 use super::*;
 
