@@ -54,7 +54,7 @@ pub const fn encode(groups: u64) -> [u64; 2] {
     [groups.to_be(), !groups.to_be()]
 }
 
-/// Returns `None` for a pong of release 0.7.0 or older, which leaves the payload empty.
+/// Returns `None` if the payload is too short, or if its second word is not the complement of the first.
 pub fn decode(payload: &[u8]) -> Option<u64> {
     let (groups, rest) = payload.split_first_chunk()?;
     let groups = u64::from_be_bytes(*groups);

@@ -102,7 +102,7 @@ pub mod proxy {
         (flags as u32) << 16 | !flags as u32
     }
 
-    /// Returns `None` for a pong of release 0.4.0, which has no flags.
+    /// Returns `None` if the low half is not the complement of the high half.
     pub const fn decode(acknowledgment: u32) -> Option<u16> {
         let flags = (acknowledgment >> 16) as u16;
         if encode(flags) == acknowledgment { Some(flags) } else { None }

@@ -25,8 +25,7 @@ pub fn of_backend(part: &BalancerPart, backend: &Observed, may_return: bool, rou
         None => UNKNOWN,
         // It may be only this node that cannot reach the backend, which then takes this node's new flows.
         Some(_) if backend.is_silent => UNKNOWN,
-        // An agent of release 0.7.0 announces nothing, and finds only TCP connections.
-        Some(health) => health.strays.unwrap_or(bits_of(part, TCP)),
+        Some(health) => health.strays.unwrap_or(UNKNOWN),
     };
     strays & (bits_of(part, TCP) | bits_of(part, UDP))
 }

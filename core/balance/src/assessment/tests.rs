@@ -267,7 +267,7 @@ fn a_backend_may_have_strays_until_its_pong_denies_it() {
         ("no strays", answer(Some(0)), None),
         ("strays", answer(Some(u64::MAX)), Some(tcp)),
         ("strays of other load balancers", answer(Some(!tcp)), None),
-        ("release 0.7.0", answer(None), Some(tcp)),
+        ("a malformed pong", answer(None), Some(tcp)),
         ("silent", vec![ping(BACKEND, false)], Some(tcp)),
     ] {
         let findings = node.assess(0, &found);

@@ -69,7 +69,7 @@ pub struct Health {
     pub strays: Option<u64>,
 }
 
-/// The contents of a backend's pong. A field is `None` if the backend's release does not send it.
+/// The contents of a backend's pong. A field is `None` if the pong lacks it or it is malformed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Pong {
     pub proxies: Option<u16>,
