@@ -22,7 +22,7 @@ const HEARTBEATS_PER_POLL: usize = 8;
 const IDLE_INTERVAL: Duration = Duration::from_millis(500);
 /// An unused link sends heartbeats for this long, so that the peers learn that its claims have ended.
 const LINGER: Duration = Duration::from_secs(2);
-/// The shortest startup. Peers keep the claims of this node's previous agent until the startup ends.
+/// The shortest startup. Peers keep the claims that this node made before a restart until the startup ends.
 const MIN_STARTUP: Duration = Duration::from_secs(1);
 /// Leaves at least half of the ARP rate to probes and broadcasts.
 const MIN_CHECK_GAP: Duration = Duration::from_millis(200);

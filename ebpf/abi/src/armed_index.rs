@@ -58,7 +58,7 @@ pub struct IndexedRule {
     pub unwanted: u32,
     /// The step for any other packet that matches.
     pub wanted: u8,
-    /// One more than the rule's position in the table. It is 0 if the rule may not match after all, and from agents before release 0.8.0.
+    /// One more than the rule's position in the table. It is 0 if the rule may not match after all.
     pub number: u8,
     pub flags: u16,
     /// The rule passes the IP packets whose length is at least the first and below the second.

@@ -255,7 +255,7 @@ impl Config {
         Feature::ALL.iter().copied().filter(|feature| self.has(*feature))
     }
 
-    /// Whether the plan has a bit that is neither a dimension nor a feature of this release.
+    /// Whether the plan has a bit that is neither a dimension nor a known feature.
     pub fn has_unknown_features(&self) -> bool {
         let plan_features = Feature::ALL.iter().filter(|feature| feature.origin() == Origin::Plan);
         let known_bits = plan_features.fold(features::DIMENSIONS, |bits, feature| bits | feature.bits());

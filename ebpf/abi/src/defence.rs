@@ -26,7 +26,7 @@ pub mod defence_word {
     pub const FLOWS_COMPLETE: u32 = 0;
     /// The interfaces that have the flow recorder, as bit `index % 64`. A packet that came in by one and leaves is forwarded.
     pub const RECORDED_INTERFACES: u32 = 1;
-    /// Release 0.4.0 has four more words, which are unused now.
+    /// The pin fixes the size of the map. Its last four words are unused.
     pub const COUNT: u32 = 6;
 }
 

@@ -98,8 +98,7 @@ features! {
 /// The word of [`Config`](crate::Config) that holds a feature.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin {
-    /// The compiler sets the bit in the plan body. Released plans fix these values. Agents of release 0.3.0 read bits 34 to 36 and
-    /// 41 to 43 as their own, and the plan encoding reserves bits 48 and up.
+    /// The compiler sets the bit in the plan body. Stored plans fix these values, and the plan encoding reserves bits 48 and up.
     Plan,
     /// The loader derives the bit from plan sections and node settings. New stages belong here.
     Node,

@@ -38,7 +38,7 @@ pub const TRICKLE_BUCKETS: u32 = 64;
 const KEY_BITS: u32 = 40;
 const TAG_BITS: u32 = KEY_BITS - FLOW_BUCKETS.ilog2();
 const TAG_SHIFT: u32 = u64::BITS - TAG_BITS;
-/// Set while only incoming packets keep the entry alive. Release 0.4.0 ignores it.
+/// Set while only incoming packets keep the entry alive.
 const ONE_SIDED: u64 = 1 << 40;
 const PORT_SHIFT: u32 = 24;
 const TIME_SHIFT: u32 = 4;
@@ -67,7 +67,7 @@ pub mod flow_state {
     pub const CONNECTED: u64 = 6;
     /// A FIN or a RST after the handshake.
     pub const CLOSING: u64 = 7;
-    /// A flag beside the state: the last datagram was a DNS answer with the code NXDOMAIN. Release 0.4.0 ignores it.
+    /// A flag beside the state: the last datagram was a DNS answer with the code NXDOMAIN.
     pub const NO_SUCH_NAME: u64 = 8;
     /// The same flag beside [`FORWARDED`]: the last packet was a SYN, so the client has not completed its handshake.
     pub const HALF_OPEN: u64 = 8;

@@ -4,7 +4,7 @@
 //! fixed size, in which each bucket is tagged with its key's hash. A key is only ever charged in its own bucket, so other keys cannot
 //! make it lose packets. A key that finds no free bucket passes.
 
-/// Words of the map `TOKENS` for each rule. A rule uses one of them. Earlier releases pinned the map at this size, so it cannot change.
+/// Words of the map `TOKENS` for each rule. A rule uses one of them. The pin fixes the size of the map.
 pub const LIMIT_BUCKETS: u32 = 4096;
 /// Groups in the table of a rule with keys. The table takes 1 MiB.
 pub const LIMIT_GROUPS: u32 = 1 << 14;

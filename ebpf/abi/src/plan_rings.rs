@@ -1,4 +1,4 @@
-//! The balancer tables as plans encode them. Released plans contain these layouts, and the agent builds the image from them.
+//! The balancer tables as plans encode them. Stored plans contain these layouts, and the agent builds the image from them.
 
 use crate::Address;
 

@@ -60,10 +60,10 @@ impl Retry {
     const FIRST: u32 = 0;
     const ADMITTED: u32 = 1;
     const REPEATED: u32 = 2;
-    /// A retry has found its budget empty. Release 0.4.0 reads this as `REPEATED`.
+    /// A retry has found its budget empty.
     const DENIED: u32 = 3;
 
-    /// The flag of an attempt at a service that was not flooded. In release 0.4.0 it is the highest bit of the time.
+    /// The flag of an attempt at a service that was not flooded.
     const PROTECTED: u32 = 1 << 31;
 
     /// The bits of a tag that identify the flow.

@@ -11,7 +11,7 @@ pub const SENDERS_PER_SLOT: u64 = 5;
 
 /// Settings of the tap, shared by all programs of a node. Times are in nanoseconds of CLOCK_MONOTONIC.
 ///
-/// Its size is that of release 0.2.0's pin, and all zeros turns the tap off in both releases.
+/// The pin fixes its size. All zeros turns the tap off.
 #[repr(C)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "user", derive(bytemuck::Pod, bytemuck::Zeroable))]
@@ -89,13 +89,13 @@ pub struct Sample {
     pub ingress: u32,
     /// Frame length.
     pub length: u32,
-    /// The number of packets that the sample stands for. Programs before release 0.4.0 write 0 in the drop stream.
+    /// The number of packets that the sample stands for.
     pub rate: u32,
     /// Valid bytes in `bytes`.
     pub captured: u32,
     /// A [`Stage`](crate::Stage) as a number.
     pub stage: u8,
-    /// 1 for a packet at tc egress. Programs before release 0.8.0 write 0.
+    /// 1 for a packet at tc egress.
     pub is_outgoing: u8,
     /// An XDP action. In the drop stream, `XDP_PASS` means that the slot's rule is in Audit mode.
     pub verdict: u16,

@@ -38,7 +38,7 @@ macro_rules! shared_maps {
                 match self { $(SharedMap::$map => $name,)* }
             }
 
-            /// Returns the file name of the pin. Released names and shapes must not change.
+            /// Returns the file name of the pin. A change of the name or the shape loses the map's contents in an upgrade.
             pub const fn pin(self) -> &'static str {
                 match self { $(SharedMap::$map => $pin,)* }
             }

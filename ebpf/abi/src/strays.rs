@@ -1,7 +1,7 @@
 //! A node's record of its **strays**: the flows that it has in ring slots which it does not own.
 //!
 //! The program keeps one deadline for each group of VIPs and each protocol. Its pongs carry a bit for each deadline that has not passed.
-//! Nodes of different releases exchange those bits, so the groups never change.
+//! Other nodes read those bits, so the groups are part of the protocol.
 
 /// The number of groups, and of bits in a pong.
 pub const GROUPS: usize = 64;

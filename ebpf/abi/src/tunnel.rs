@@ -8,7 +8,7 @@ pub const GUE_PORT: u16 = 6080;
 pub const FIRST_GUE_SOURCE_PORT: u16 = 0xc000;
 
 /// A signal in the outer header: the identification field of IPv4, or the low 16 bits of the IPv6 flow label. Signals add no
-/// bytes, and a backend without an agent ignores them. Nodes of different releases exchange them, so the values never change.
+/// bytes, and a backend without an agent ignores them. Nodes exchange them, so the values are part of the protocol.
 pub mod signal {
     pub const NONE: u32 = 0;
     /// To a backend: return the packet unless it belongs to one of your flows or opens a TCP connection.
@@ -19,13 +19,12 @@ pub mod signal {
     pub const PING: u32 = 0x5c12;
     /// The answer to [`PING`].
     pub const PONG: u32 = 0x5c13;
-    /// To a backend: keep the packet, but send no reset, because a backend that was not asked may have the connection. Releases
-    /// before 0.6.0 see no signal.
+    /// To a backend: keep the packet, but send no reset, because a backend that was not asked may have the connection.
     pub const QUIET: u32 = 0x5c20;
     /// A flag beside [`ASK`] or [`QUIET`]: the slot is not yours, so a flow that you keep is a [stray](crate::strays). Only the outer
-    /// TTL or hop limit carries it, where releases before 0.8.0 do not see it.
+    /// TTL or hop limit carries it.
     pub const STRAY: u32 = 1 << 16;
-    /// The TCP window of a [`PING`] that asks for a SYN-ACK from the VIP, outside the tunnel. Releases before 0.6.0 send a pong.
+    /// The TCP window of a [`PING`] that asks for a SYN-ACK from the VIP, outside the tunnel.
     pub const WANTS_REPLY: u16 = 0x5c14;
     /// The high bits of a flow label that holds a signal. Other flow labels have this bit clear.
     pub const LABEL: u32 = 0x8_0000;
@@ -38,7 +37,6 @@ pub mod signal {
 
     /// Returns the TTL of an outer IPv4 header. The TTL carries [`ASK`], [`RETURNED`] and [`QUIET`] a second time, because a host that
     /// merges packets and splits them again changes the identification. [`STRAY`] lowers the TTL by 32.
-    /// Release 0.3.0 reads only the identification.
     #[inline(always)]
     pub const fn time_to_live(signal: u32) -> u32 {
         let full = match without_flag(signal) {
@@ -88,8 +86,8 @@ pub mod signal {
     }
 }
 
-/// The Service proxies that work on a backend. A pong carries these flags in the acknowledgment number of the returned SYN. Nodes of
-/// different releases exchange them, so the values never change.
+/// The Service proxies that work on a backend. A pong carries these flags in the acknowledgment number of the returned SYN. Nodes
+/// exchange them, so the values are part of the protocol.
 pub mod proxy {
     pub const KUBE_PROXY: u16 = 1;
     pub const CILIUM: u16 = 2;

@@ -1,4 +1,4 @@
-//! The hash of a flow. It is the same on every node and in every release, so a flow that moves to another node keeps its backend.
+//! The hash of a flow. It must be the same on every node, also during an upgrade, so that a flow that moves to another node keeps its backend.
 //! `core/balance/src/rings/flow.rs` has a copy.
 
 use sluice_abi::{Service, role};

@@ -69,7 +69,7 @@ pub fn charge(request: u32, high: u64, low: u64, length: u32) -> Option<bool> {
     let region = *REGIONS.get(setting)?;
 
     if !limit.has_keys() {
-        // Released programs use the same word, so the bucket survives an upgrade.
+        // The pinned bucket is at this word, so another formula would lose it in an upgrade.
         let word = (mix(mix(limit_seed(), 0), 0) >> 32) as u32 % LIMIT_BUCKETS;
         let bucket = TOKENS.get_ptr_mut(region * LIMIT_BUCKETS + word)?;
         return Some(take::<TRIES>(bucket, limit.burst, cost, now));
@@ -243,7 +243,7 @@ fn now(request: u32, limit: &Limit) -> Option<u64> {
     } else if limit.burst < EXACT_CLOCK_BELOW {
         exact_ns()
     } else if limit.has_keys() && tick_ns() != 0 {
-        // This clock needs no call. A rule without keys cannot use it, because released programs share that rule's bucket.
+        // This clock needs no call. A rule without keys cannot use it, because its pinned bucket holds a time of the other clocks.
         jiffies_ns()
     } else {
         coarse_ns()

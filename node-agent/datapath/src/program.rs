@@ -74,7 +74,7 @@ impl Program {
         Program::new(open(PROGRAM_PIN, Kind::Program)?, maps, dir)
     }
 
-    /// Whether it has all maps of this release. A program that another release pinned may lack some.
+    /// Whether it has all of a program's maps. One that was opened from its pins may lack some.
     pub fn is_complete(&self) -> bool {
         all_maps().all(|name| self.maps.contains_key(name))
     }

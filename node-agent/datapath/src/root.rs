@@ -2,7 +2,7 @@
 //!
 //! Some drivers reset the NIC for every program that they get. They do not notice a change of the slot.
 //!
-//! A root is pinned among the other programs. After a rollback, release 0.5.0 therefore keeps it while it runs, and removes it afterwards.
+//! A root is pinned among the other programs, in a directory that is named after its link.
 
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};

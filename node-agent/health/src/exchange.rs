@@ -112,7 +112,7 @@ impl Asker<'_> {
         }
     }
 
-    /// Whether the backend replies from the VIP. A pong counts too, because older agents cannot reply from the VIP.
+    /// Whether the backend replies from the VIP. A pong counts too, because a backend sends one if it does not know the source as a balancer.
     async fn gets_reply(&mut self, way: Tunnel) -> Outcome<bool> {
         Ok(self.ask(way, Question::VipReply).await?.is_some())
     }

@@ -1,4 +1,4 @@
-//! Adopts the programs and links that an earlier agent process left attached.
+//! Adopts the programs and links that an earlier process left attached.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,6 @@
 //! The names under which an egress helper program is attached and pinned.
 
-/// Identifies a helper program's attachments across releases.
+/// Identifies a helper program's attachments, so that the next process finds them.
 #[derive(Clone, Copy)]
 pub struct Role {
     pub program: &'static str,

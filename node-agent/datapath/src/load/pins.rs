@@ -20,7 +20,7 @@ pub const SHARDED_PIN: &str = "counters_sharded";
 pub const SHARDED: MapShape =
     MapShape { kind: ARRAY, entries: COUNTER_SHARDS * MAX_SLOTS * VERDICTS, ..SharedMap::Counters.shape() };
 
-/// Returns the pin name of a counter array. The largest has the name and layout of the only array of release 0.2.0.
+/// Returns the pin name of a counter array. Only the largest has no capacity in its name.
 pub fn counters_pin(capacity: u32) -> String {
     let pin = SharedMap::Counters.pin();
     if capacity == MAX_SLOTS { pin.into() } else { format!("{pin}_{capacity}") }

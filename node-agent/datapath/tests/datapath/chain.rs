@@ -127,7 +127,6 @@ fn program_attached_in_front_is_drift_and_is_repaired() {
     }
 }
 
-/// Release 0.2.0 attached last, so an upgraded agent finds its links in this state.
 #[test]
 fn adopted_link_behind_another_program_is_moved_to_the_front() {
     world::run(|world| {

@@ -1,6 +1,6 @@
 //! Derives the fast path's rules from a plan's lookup tables: an entry accepts the values whose rows have its bit.
 //!
-//! The plan needs no second form of its rules, so this works with the plans of every operator release.
+//! The plan therefore needs no second form of its rules.
 #![expect(clippy::single_range_in_vec_init, reason = "a rule matches a list of ranges")]
 
 use sluice_abi::dimension::{self, payload_group};

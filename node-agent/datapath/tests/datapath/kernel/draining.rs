@@ -312,9 +312,9 @@ fn a_backend_replies_from_the_vip_only_to_a_balancer_and_keeps_the_checksum() {
     assert_eq!(ask("198.51.100.9", 1).1[4..6], (signal::PONG as u16).to_be_bytes());
 }
 
-/// Segmentation counts the identification up. Release 0.3.0 sends a TTL of 64 and reads only the identification.
+/// Segmentation counts the identification up. If the network rewrites the TTL instead, the identification carries the signal.
 #[test]
-fn drain_signals_survive_segmentation_and_reach_older_agents() {
+fn drain_signals_survive_segmentation_or_a_rewritten_ttl() {
     let mut fleet = Fleet::new(V4_BACKENDS, Tunnel::Ipip, true, None);
     fleet.set(&[1, 0]);
     let identification = |frame: &[u8]| u32::from(u16::from_be_bytes([frame[18], frame[19]]));

@@ -224,7 +224,7 @@ fn edit<const SIZE: usize>(node: &Node, map: SharedMap, change: impl FnOnce(&mut
     array.set(0, &value, 0).unwrap();
 }
 
-/// An agent of release 0.5.0 leaves rules without an index.
+/// The agent clears the index while it changes the rules.
 #[test]
 fn either_the_table_or_its_index_stops_a_flood_until_the_lease_ends() {
     world::run(|world| {
