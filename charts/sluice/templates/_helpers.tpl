@@ -86,7 +86,7 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- (.Values.fleet.sflow).listen | default "" | regexFind "[0-9]+$" }}
 {{- end }}
 
-{{- /* The operator's port for agents, replicas and the CLI. Reused values of an earlier release lack it. */}}
+{{- /* The operator's port for agents, replicas and the CLI. */}}
 {{- define "sluice.port" -}}
-{{ .Values.operator.port | default 9443 | int }}
+{{ .Values.operator.port | int }}
 {{- end }}

@@ -1,10 +1,9 @@
-{{- /* Parts of pod specs. `helm upgrade --reuse-values` does not add the keys that a newer chart introduces, so a template must
-       render without them. For that reason the default security contexts are in the templates and not in values.yaml. */}}
+{{- /* Parts of pod specs. Helm removes a value that is null, so the templates accept a missing map or list of settings. */}}
 
 {{- /* The image and imagePullPolicy of a container. Takes root, program and values (the component's values). */}}
 {{- define "sluice.image" -}}
 {{- $shared := .root.Values.image }}
-{{- $own := .values.image | default dict }}
+{{- $own := .values.image }}
 {{- $repository := $own.repository | default (printf "%s/%s" $shared.registry .program) }}
 {{- $tag := $own.tag | default $shared.tag | default .root.Chart.AppVersion -}}
 image: {{ $repository }}:{{ $tag }}{{ with $own.digest }}@{{ . }}{{ end }}
@@ -102,7 +101,7 @@ tolerations: {{- toYaml . | nindent 0 }}
 
 {{- /* The labels and annotations of a pod that runs kubectl-sluice. Takes root, component and optional annotations. */}}
 {{- define "sluice.cliMetadata" -}}
-{{- $cli := .root.Values.cli | default dict -}}
+{{- $cli := .root.Values.cli -}}
 labels: {{- include "sluice.podLabels" (dict "root" .root "component" .component "values" $cli) | nindent 2 }}
 {{- with merge dict (.annotations | default dict) ($cli.podAnnotations | default dict) }}
 annotations: {{- toYaml . | nindent 2 }}
@@ -112,7 +111,7 @@ annotations: {{- toYaml . | nindent 2 }}
 {{- /* The spec of a pod that runs kubectl-sluice once. Takes root, component, args and optional env. */}}
 {{- define "sluice.cliPod" -}}
 {{- $operator := .root.Values.operator }}
-{{- $cli := .root.Values.cli | default dict -}}
+{{- $cli := .root.Values.cli -}}
 serviceAccountName: {{ include "sluice.fullname" .root }}-{{ .component }}
 restartPolicy: Never
 {{- if $operator.hostNetwork }}

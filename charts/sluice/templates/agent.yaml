@@ -75,8 +75,8 @@ spec:
           valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
         - {name: SLUICE_OPERATOR_ADDRESSES, value: /etc/sluice/addresses}
         - {name: RUST_LOG, value: {{ .Values.agent.logLevel | quote }}}
-        {{- /* Variables rather than flags, which an older agent would reject. Reused values of release 0.2.0 lack both. */}}
-        {{- if not (dig "layer2" true .Values.agent) }}
+        {{- /* Variables rather than flags, which an older agent would reject. */}}
+        {{- if not .Values.agent.layer2 }}
         - {name: SLUICE_NO_LAYER2, value: "true"}
         {{- end }}
         {{- if .Values.agent.arpBursts }}
@@ -85,7 +85,7 @@ spec:
         {{- if .Values.agent.logDrops }}
         - {name: SLUICE_LOG_DROPS, value: "true"}
         {{- end }}
-        - {name: SLUICE_ROUTE_TABLE, value: {{ dig "routeTable" 5353 .Values.agent | int64 | quote }}}
+        - {name: SLUICE_ROUTE_TABLE, value: {{ .Values.agent.routeTable | int64 | quote }}}
         {{- if .Values.tracing.endpoint }}
         - {name: SLUICE_OTLP_ENDPOINT, value: {{ .Values.tracing.endpoint | quote }}}
         {{- end }}

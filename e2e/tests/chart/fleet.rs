@@ -22,7 +22,7 @@ fn full_failsafe(admin_network: &str) -> Value {
     json!({"adminNetworks": [admin_network], "failsafe": {"ports": [ssh]}})
 }
 
-/// A null removes the chart's default, so the key is missing as it can be with `--reuse-values`.
+/// A null removes the chart's default, so the key is missing.
 #[test]
 fn missing_keys_render() {
     for key in ["failsafe", "failsafe.ports", "addressPools", "feedTargets"] {

@@ -1,4 +1,4 @@
-//! Tests `helm test`, the release notes, the README and upgrades that reuse old values.
+//! Tests `helm test`, the release notes, the README and missing values.
 
 use std::process::Command;
 
@@ -6,7 +6,6 @@ use serde_json::{Value, json};
 use sluice_e2e::harness::cluster::output;
 
 use super::{KUBERNETES, chart, find, helm, parse, render};
-use crate::releases::{RELEASES, fixture};
 
 /// Renders a copy of the chart in which `file` has the given content.
 fn render_with_file(file: &str, content: &str) -> Vec<Value> {
@@ -21,35 +20,12 @@ fn render_with_file(file: &str, content: &str) -> Vec<Value> {
     parse(&helm(&arguments).unwrap()).unwrap()
 }
 
-/// `helm upgrade --reuse-values` replaces the new chart's defaults with those of the installed chart.
+/// A missing value would otherwise count as false or 0, and turn off the announcements.
 #[test]
-fn values_of_the_previous_release_render_the_same_pods() {
-    let with_values_of = |chart: &str| {
-        // Releases 0.5.0 and 0.6.0 raised the defaults of the agent's requests.
-        let values = helm(&["show", "values", chart])
-            .unwrap()
-            .replace("cpu: 50m, memory: 64Mi", "cpu: 250m, memory: 128Mi")
-            .replace("cpu: 250m, memory: 128Mi", "cpu: 250m, memory: 192Mi");
-        render_with_file("values.yaml", &values)
-    };
-    let new = with_values_of(&chart());
-    for release in RELEASES {
-        assert_same_pods(&with_values_of(&fixture(release, "chart.tgz")), &new, release);
-    }
-}
-
-fn assert_same_pods(old: &[Value], new: &[Value], release: &str) {
-    for (kind, name, pointer) in [
-        ("StatefulSet", "sluice-operator", "/spec/template/spec"),
-        ("DaemonSet", "sluice-agent", "/spec"),
-        ("Job", "sluice-uninstall", "/spec"),
-        ("Pod", "sluice-test", "/spec"),
-    ] {
-        assert_eq!(
-            find(old, kind, name).pointer(pointer),
-            find(new, kind, name).pointer(pointer),
-            "{name} with the values of {release}"
-        );
+fn a_missing_value_is_rejected_by_its_name() {
+    for (section, key) in [("agent", "layer2"), ("agent", "routeTable"), ("operator", "port")] {
+        let error = render(&[&format!("{section}.{key}=null")]).unwrap_err();
+        assert!(format!("{error:#}").contains(&format!("missing property '{key}'")), "{error:#}");
     }
 }
 
