@@ -67,6 +67,15 @@ spec:
         - --state=/var/lib/sluice-agent
         - --bpffs=/host/bpffs/sluice
         - "--metrics={{ .Values.listenAddress }}:{{ .Values.agent.metricsPort }}"
+        {{- if not .Values.agent.layer2 }}
+        - --no-layer2
+        {{- end }}
+        {{- if .Values.agent.arpBursts }}
+        - --arp-bursts
+        {{- end }}
+        {{- if .Values.agent.logDrops }}
+        - --log-drops
+        {{- end }}
         {{- with .Values.agent.extraArgs }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -75,16 +84,7 @@ spec:
           valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
         - {name: SLUICE_OPERATOR_ADDRESSES, value: /etc/sluice/addresses}
         - {name: RUST_LOG, value: {{ .Values.agent.logLevel | quote }}}
-        {{- /* Variables rather than flags, which an older agent would reject. */}}
-        {{- if not .Values.agent.layer2 }}
-        - {name: SLUICE_NO_LAYER2, value: "true"}
-        {{- end }}
-        {{- if .Values.agent.arpBursts }}
-        - {name: SLUICE_ARP_BURSTS, value: "true"}
-        {{- end }}
-        {{- if .Values.agent.logDrops }}
-        - {name: SLUICE_LOG_DROPS, value: "true"}
-        {{- end }}
+        {{- /* A variable, so that extraArgs can override it. The agent rejects a repeated flag. */}}
         - {name: SLUICE_ROUTE_TABLE, value: {{ .Values.agent.routeTable | int64 | quote }}}
         {{- if .Values.tracing.endpoint }}
         - {name: SLUICE_OTLP_ENDPOINT, value: {{ .Values.tracing.endpoint | quote }}}

@@ -114,7 +114,7 @@ spec:
         - {name: SLUICE_CA_SECRET, value: {{ include "sluice.caSecret" . | quote }}}
         - {name: SLUICE_CREATE_CA, value: {{ not .Values.ca.existingSecret | quote }}}
         {{- end }}
-        {{- /* Only if nodeSelector alone determines the agents' nodes. A variable, because an older operator would reject the flag. */}}
+        {{- /* Only if nodeSelector alone determines the agents' nodes. A variable, so that extraArgs can override it. */}}
         {{- $hasNodeAffinity := ((.Values.agent.affinity).nodeAffinity).requiredDuringSchedulingIgnoredDuringExecution }}
         {{- if and (has (dict "operator" "Exists") .Values.agent.tolerations) (not $hasNodeAffinity) }}
         - {name: SLUICE_AGENTS_ON, value: {{ include "sluice.agentsOn" . | quote }}}

@@ -104,8 +104,6 @@ spec:
       {{- include "sluice.cliMetadata" (dict "root" . "component" "uninstall") | nindent 6 }}
     spec:
       {{- $namespace := printf "--sluice-namespace=%s" .Release.Namespace }}
-      {{- $args := list "detach" "--all" "--ignore-unreached" $namespace (printf "--timeout=%ds" (int .Values.uninstall.timeoutSeconds)) }}
-      {{- /* A variable rather than a flag, which the image of an older release would reject. */}}
-      {{- $env := list (dict "name" "SLUICE_UNINSTALL" "value" "true") }}
-      {{- include "sluice.cliPod" (dict "root" . "component" "uninstall" "args" $args "env" $env) | nindent 6 }}
+      {{- $args := list "detach" "--all" "--uninstall" "--ignore-unreached" $namespace (printf "--timeout=%ds" (int .Values.uninstall.timeoutSeconds)) }}
+      {{- include "sluice.cliPod" (dict "root" . "component" "uninstall" "args" $args) | nindent 6 }}
 {{- end }}

@@ -30,10 +30,25 @@ mod slow {
     }
 
     #[test]
-    fn announcement_values_reach_the_agent_as_variables() {
+    fn switches_reach_the_agent_as_flags() {
+        let has_flag = |settings: &[&str], flag: &str| {
+            let objects = render(settings).unwrap();
+            let pod = &find(&objects, "DaemonSet", "sluice-agent")["spec"]["template"]["spec"];
+            pod["containers"][0]["args"].as_array().unwrap().contains(&json!(flag))
+        };
+        for (setting, flag) in [
+            ("agent.layer2=false", "--no-layer2"),
+            ("agent.arpBursts=true", "--arp-bursts"),
+            ("agent.logDrops=true", "--log-drops"),
+        ] {
+            assert!(!has_flag(&[], flag), "{flag}");
+            assert!(has_flag(&[setting], flag), "{flag}");
+        }
+    }
+
+    #[test]
+    fn the_route_table_reaches_the_agent_as_a_variable() {
         let agent = |settings: &[&str], name| variable(settings, "DaemonSet", "sluice-agent", name);
-        assert_eq!(agent(&[], "SLUICE_NO_LAYER2"), None);
-        assert_eq!(agent(&["agent.layer2=false"], "SLUICE_NO_LAYER2").unwrap(), "true");
         assert_eq!(agent(&[], "SLUICE_ROUTE_TABLE").unwrap(), "5353");
         for table in ["0", "4000000000"] {
             assert_eq!(agent(&[&format!("agent.routeTable={table}")], "SLUICE_ROUTE_TABLE").unwrap(), table);
