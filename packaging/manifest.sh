@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # manifest.sh CHART ARCH [volume]: prints the chart as one file for `kubectl apply`, for nodes of the architecture ARCH.
 #
-# With `volume`, the operator is a StatefulSet, as in the manifests up to release 0.6.0. kubectl would leave that running beside a Deployment.
+# With `volume`, the operator is a StatefulSet. An installation that has one needs this form: kubectl would leave the StatefulSet
+# running, beside a Deployment without its stored state.
 # REGISTRY is the registry of the images. The default is localhost, as in the chart.
 set -euo pipefail
 # shellcheck source=packaging/lib.sh

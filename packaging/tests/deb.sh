@@ -66,7 +66,7 @@ await_output '^standalone$' kubectl_complete-sluice stan
 
 drop_in=/etc/systemd/system/sluice-standalone.service.d/metrics-port.conf
 grep -qx 'Environment=SLUICE_METRICS=127.0.0.1:9465' $drop_in || fail "a first install does not leave port 9090 to Prometheus"
-# An installation of an earlier release has no such file.
+# An upgrade must not add the file to an installation that lacks it.
 rm $drop_in
 dpkg --log /run/logs/dpkg --install /run/sluice.deb
 [ ! -e $drop_in ] || fail "an upgrade has moved the metrics port"

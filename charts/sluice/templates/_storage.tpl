@@ -14,7 +14,7 @@
 {{- end }}
 {{- end }}
 {{- if and $classes (not $hasDefault) }}
-{{- /* Claims of an earlier release, and free volumes without a class, need no default class. */}}
+{{- /* Claims that an uninstall has left, and free volumes without a class, need no default class. */}}
 {{- $missing := int .Values.operator.replicas }}
 {{- range $number := until $missing }}
 {{- $claim := lookup "v1" "PersistentVolumeClaim" $.Release.Namespace (printf "data-sluice-operator-%d" $number) }}

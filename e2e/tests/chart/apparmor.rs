@@ -53,7 +53,7 @@ fn pins_on_host(settings: &[&str]) -> PathBuf {
     Path::new(volume["hostPath"]["path"].as_str().unwrap()).join(relative)
 }
 
-/// An upgraded agent must find the pins of release 0.2.0.
+/// An upgraded agent must find the pins of the agent that it replaces.
 #[test]
 fn pins_keep_their_path_on_the_host() {
     assert_eq!(pins_on_host(&[]), Path::new("/sys/fs/bpf/sluice"));
