@@ -112,7 +112,7 @@ The rules follow operator/admit/src/fleet.rs and must never be stricter. Helm re
 
 {{/*
 Checks a prefix or a bare address, and returns a key that is equal for all spellings of it.
-lenient: the operator reads this field with the ipnet crate, which allows leading zeros and a "::" that replaces no group.
+lenient: the operator reads this field with `lenient_prefix`, which allows leading zeros and a "::" that replaces no group.
 syntaxOnly: the operator allows host bits and IPv4-mapped addresses in this field.
 */}}
 {{- define "sluice.fleet.prefix" }}

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Service;
+use sluice_plan::lenient_prefix;
 use sluice_policy::Backend;
 
 use crate::desired::{Desired, NodeObject};
@@ -90,7 +91,7 @@ fn terminating_nodes(endpoints: &Endpoints, nodes: &BTreeMap<String, NodeObject>
 
 fn excludes_nodes(service: &Service, nodes: &BTreeMap<String, NodeObject>) -> bool {
     let ranges = service.spec.iter().flat_map(|spec| &spec.load_balancer_source_ranges).flatten();
-    let ranges: Vec<IpNet> = ranges.filter_map(|text| text.trim().parse().ok()).collect();
+    let ranges: Vec<IpNet> = ranges.filter_map(|text| lenient_prefix(text.trim())).collect();
     let mut addresses = nodes.values().filter_map(|node| node.internal_address);
     !ranges.is_empty() && addresses.any(|address| !ranges.iter().any(|range| range.contains(&address)))
 }

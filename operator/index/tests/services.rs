@@ -247,9 +247,12 @@ fn generated_balancers_neither_trip_nor_dilute_the_mass_deletion_guard() {
 
 #[test]
 fn the_tunnel_check_replaces_a_check_that_source_ranges_would_drop() {
-    for (range, port, is_kept) in
-        [("192.0.2.0/29", 80, false), ("192.0.2.0/24", 80, true), ("10.0.0.0/8", 81, true)]
-    {
+    for (range, port, is_kept) in [
+        ("192.0.2.0/29", 80, false),
+        ("192.000.002.000/29", 80, false),
+        ("192.0.2.0/24", 80, true),
+        ("10.0.0.0/8", 81, true),
+    ] {
         let (mut checked, mut service, mut index) = (front(), shop(), Index::default());
         checked["spec"]["healthCheck"] = json!({"tcp": {"port": port}});
         service["spec"]["loadBalancerSourceRanges"] = json!([range]);

@@ -249,9 +249,16 @@ fn a_fleet_may_quote_numbers_and_pad_prefixes_with_zeros() {
 sampling: {maxSamplesPerSecond: '4000'}
 restrictFailsafePorts: 'true'
 adminNetworks: [010.0.0.0/08]
+clusterNetworks: [010.0.0.0/08]
+failsafe: {ports: [{port: 22, protocol: TCP, sources: [010.0.0.0/08]}]}
+sflow: {listen: '0.0.0.0:6343', senders: [010.0.0.0/08]}
 ";
     let fleet = parse_fleet(Path::new("fleet.yaml"), text).unwrap();
     assert_eq!(fleet.sampling.max_samples_per_second, 4000);
     assert!(fleet.restrict_failsafe_ports);
-    assert_eq!(fleet.admin_prefixes().next().unwrap().to_string(), "10.0.0.0/8");
+    let expected: Vec<ipnet::IpNet> = vec!["10.0.0.0/8".parse().unwrap()];
+    assert_eq!(fleet.admin_prefixes().collect::<Vec<_>>(), expected);
+    assert_eq!(fleet.cluster_networks, expected);
+    assert_eq!(fleet.failsafe.ports[0].sources, expected);
+    assert_eq!(fleet.sflow.senders, expected);
 }

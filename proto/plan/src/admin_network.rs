@@ -6,7 +6,7 @@ use ipnet::IpNet;
 use serde::de::{Error, Unexpected};
 use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::{Failsafe, Fleet};
+use crate::{Failsafe, Fleet, fleet_text};
 
 /// The limits of DNS names (RFC 1035).
 const MAX_LABEL_BYTES: usize = 63;
@@ -22,9 +22,8 @@ pub enum AdminNetwork {
 impl<'de> Deserialize<'de> for AdminNetwork {
     fn deserialize<D: Deserializer<'de>>(input: D) -> Result<AdminNetwork, D::Error> {
         let text = String::deserialize(input)?;
-        let prefix = text.parse::<IpNet>().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
-        let entry =
-            prefix.ok().map(AdminNetwork::Prefix).or_else(|| host_name(&text).map(AdminNetwork::Host));
+        let prefix = fleet_text::prefix_or_address(&text);
+        let entry = prefix.map(AdminNetwork::Prefix).or_else(|| host_name(&text).map(AdminNetwork::Host));
         let expected = "a prefix, an address or a full host name, as 192.0.2.0/24 or home.example.org";
         entry.ok_or_else(|| D::Error::invalid_value(Unexpected::Str(&text), &expected))
     }

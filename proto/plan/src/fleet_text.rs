@@ -7,6 +7,8 @@ use ipnet::IpNet;
 use serde::de::{Error, Unexpected, Visitor};
 use serde::{Deserialize, Deserializer};
 
+use crate::lenient_prefix;
+
 /// Accepts a protocol number, or TCP or UDP in any case.
 pub(crate) fn protocol<'de, D: Deserializer<'de>>(input: D) -> Result<u8, D::Error> {
     if input.is_human_readable() { input.deserialize_any(Protocol) } else { u8::deserialize(input) }
@@ -75,8 +77,13 @@ struct Prefix(IpNet);
 impl<'de> Deserialize<'de> for Prefix {
     fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Prefix, D::Error> {
         let text = String::deserialize(input)?;
-        let net = text.parse::<IpNet>().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
         let expected = "a prefix or an address, as 192.0.2.0/24";
-        net.map(Prefix).map_err(|_| D::Error::invalid_value(Unexpected::Str(&text), &expected))
+        prefix_or_address(&text)
+            .map(Prefix)
+            .ok_or_else(|| D::Error::invalid_value(Unexpected::Str(&text), &expected))
     }
+}
+
+pub(crate) fn prefix_or_address(text: &str) -> Option<IpNet> {
+    lenient_prefix(text).or_else(|| text.parse::<IpAddr>().ok().map(IpNet::from))
 }

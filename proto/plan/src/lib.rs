@@ -19,6 +19,7 @@ mod fleet_text;
 mod flow_parts;
 mod flow_rule;
 pub mod flower;
+mod lenient_prefix;
 pub mod match_program;
 mod programs;
 pub mod protocol;
@@ -47,6 +48,7 @@ pub use filters::{
 pub use fleet::{AddressPool, ControlEndpoint, DeletionGuard, Failsafe, FailsafeEntry, FeedTarget, Fleet};
 pub use flow_parts::MAX_FLOW_PARTS;
 pub use flow_rule::{FlowFragment, FlowRanges, FlowRule, flow_allows};
+pub use lenient_prefix::lenient_prefix;
 pub use programs::{Check, EntryChecks, MatchProgram, MatchPrograms, ProgramKind};
 pub use queue_rule::QueueRule;
 pub use sampling::{NodeSampling, Notifications, SamplingBudget, Sflow, Webhook, WebhookFormat};

@@ -57,6 +57,7 @@ pub struct Sflow {
     /// Where the operator receives datagrams from switches.
     pub listen: Option<SocketAddr>,
     /// The source addresses that the listener accepts.
+    #[serde(deserialize_with = "crate::fleet_text::prefixes")]
     pub senders: Vec<IpNet>,
 }
 

@@ -3,6 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use ipnet::{IpNet, IpSubnets, Ipv4Subnets, Ipv6Subnets};
+use sluice_plan::lenient_prefix;
 
 use crate::error::ListError;
 
@@ -55,7 +56,7 @@ impl Entry {
         if let Ok(address) = text.parse() {
             return Some(Entry::Address(address));
         }
-        if let Ok(net) = text.parse() {
+        if let Some(net) = lenient_prefix(text) {
             return Some(Entry::Prefix(net));
         }
         if let Some((first, last)) = range_ends(text) {

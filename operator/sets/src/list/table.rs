@@ -249,8 +249,8 @@ pub fn check_last_line(text: &[u8]) -> Result<(), ListError> {
     let cell = last.rsplit([' ', '\t', ',', ';', '|']).next().unwrap_or_default();
     let is_comment = last.contains('#') || last.contains("; ") || last.starts_with(';');
     let has_room_for_digit = |net: ipnet::IpNet| (1..=net.max_prefix_len() / 10).contains(&net.prefix_len());
-    match cell.parse::<ipnet::IpNet>() {
-        Ok(net) if !is_comment && has_room_for_digit(net) => {
+    match sluice_plan::lenient_prefix(cell) {
+        Some(net) if !is_comment && has_room_for_digit(net) => {
             Err(ListError::CutShort { text: cell.to_owned() })
         }
         _ => Ok(()),

@@ -89,6 +89,11 @@ fn ranges_and_netmasks_become_prefixes() {
 }
 
 #[test]
+fn leading_zeros_in_a_prefix_are_decimal() {
+    assert_eq!(read("010.000.002.000/24\n"), read("10.0.2.0/24\n"));
+}
+
+#[test]
 fn error_names_the_line_and_the_cause() {
     assert_rejected(&[
         ("192.0.2.0/24\nevil.example\n", "line 2: \"evil.example\" is not a prefix"),
@@ -114,6 +119,7 @@ fn last_line_that_may_continue_is_rejected() {
         ("198.51.100.7\n203.0.113.0/2", false),
         ("name,network\nx,192.0.0.0/2", false),
         ("2001:db8::/12", false),
+        ("203.000.113.000/2", false),
         ("192.0.0.0/2\n", true),
         ("192.0.0.0/2 # and no more", true),
         ("192.0.2.7 ; near 192.0.0.0/2", true),

@@ -74,7 +74,7 @@ impl Node {
     }
 
     pub fn pod_ranges(&self) -> Vec<IpNet> {
-        self.spec.pod_cidrs.iter().filter_map(|cidr| cidr.parse().ok()).collect()
+        self.spec.pod_cidrs.iter().filter_map(|cidr| sluice_plan::lenient_prefix(cidr)).collect()
     }
 
     /// Returns the ports of RKE2's supervisor, of k0s' konnectivity server and join API, or of MicroK8s' dqlite and cluster agent.

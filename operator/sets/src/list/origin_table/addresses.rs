@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use ipnet::IpNet;
+use sluice_plan::lenient_prefix;
 
 use super::row::TableRow;
 use crate::error::ListError;
@@ -74,8 +74,7 @@ impl Addresses {
                     _ => None,
                 };
                 let text = format!("{}/{}", cell(at), cell(length).trim_start_matches('/'));
-                let net =
-                    masked.or_else(|| text.parse::<IpNet>().ok()).ok_or_else(|| rejection(line, &text))?;
+                let net = masked.or_else(|| lenient_prefix(&text)).ok_or_else(|| rejection(line, &text))?;
                 if net.trunc() != net {
                     return Err(row.error(
                         "has a length that does not fit its address: write the first address of the network",
