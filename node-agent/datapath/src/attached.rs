@@ -6,9 +6,9 @@ use std::os::fd::AsFd;
 
 use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::link::{LinkAttribute, LinkMessage, LinkXdp, XdpAttached};
+use sluice_netlink::NETLINK_ROUTE;
 
 use crate::bpf;
-use crate::rtnetlink::{self, Reply};
 
 /// An XDP program on an interface.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,9 +74,8 @@ fn parse(nested: &[LinkXdp]) -> Option<(AttachedMode, u32)> {
 fn get_link(ifindex: u32) -> io::Result<LinkMessage> {
     let mut request = LinkMessage::default();
     request.header.index = ifindex;
-    match rtnetlink::request(RouteNetlinkMessage::GetLink(request))? {
-        Reply::Message(RouteNetlinkMessage::NewLink(link)) => Ok(link),
-        Reply::Error { source, .. } => Err(source),
-        Reply::Message(_) | Reply::Ack => Err(io::Error::other("unexpected reply to RTM_GETLINK")),
+    match sluice_netlink::get(NETLINK_ROUTE, RouteNetlinkMessage::GetLink(request))? {
+        RouteNetlinkMessage::NewLink(link) => Ok(link),
+        _ => Err(io::Error::other("unexpected reply to RTM_GETLINK")),
     }
 }

@@ -5,9 +5,9 @@ use std::os::fd::{AsRawFd, BorrowedFd};
 
 use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::link::{LinkAttribute, LinkMessage, LinkXdp};
+use sluice_netlink::{Answer, NETLINK_ROUTE, NO_FLAGS, Socket};
 
 use crate::bpf::LinkMode;
-use crate::rtnetlink::{self, Reply};
 
 pub const NO_NATIVE_XDP: &str = "the driver has no native XDP, so only generic mode works";
 
@@ -47,20 +47,20 @@ impl DriverError {
         let fd = program.as_raw_fd();
         let flags = mode.flags();
         let text = match set_xdp(ifindex, vec![LinkXdp::Fd(fd), LinkXdp::Flags(flags | IF_NONE_ATTACHED)]) {
-            Ok(Reply::Error { text, .. }) => text,
-            Ok(Reply::Ack) => {
+            Ok(Err(refusal)) => refusal.reason,
+            Ok(Ok(())) => {
                 // The driver accepted the second attempt. Only a link may hold the program, so detach it for the next retry.
                 let expected = LinkXdp::ExpectedFd(fd.cast_unsigned());
                 let detached = set_xdp(
                     ifindex,
                     vec![LinkXdp::Fd(NO_PROGRAM), expected, LinkXdp::Flags(flags | IF_EXPECTED)],
                 );
-                if !matches!(detached, Ok(Reply::Ack)) {
+                if !matches!(detached, Ok(Ok(()))) {
                     tracing::error!(ifindex, "an XDP program attached over netlink could not be detached");
                 }
                 None
             }
-            Ok(Reply::Message(_)) | Err(_) => None,
+            Err(_) => None,
         };
         DriverError { source, text }
     }
@@ -108,11 +108,12 @@ impl DriverError {
     }
 }
 
-fn set_xdp(ifindex: u32, attributes: Vec<LinkXdp>) -> io::Result<Reply> {
+fn set_xdp(ifindex: u32, attributes: Vec<LinkXdp>) -> io::Result<Answer<()>> {
     let mut link = LinkMessage::default();
     link.header.index = ifindex;
     link.attributes.push(LinkAttribute::Xdp(attributes));
-    rtnetlink::request(RouteNetlinkMessage::SetLink(link))
+    let answer = Socket::open(NETLINK_ROUTE)?.request(RouteNetlinkMessage::SetLink(link), NO_FLAGS)?;
+    Ok(answer.map(drop))
 }
 
 #[cfg(test)]

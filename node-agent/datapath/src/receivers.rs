@@ -8,11 +8,10 @@ use netlink_packet_netfilter::conntrack::{ConntrackAttribute, ConntrackMessage, 
 use netlink_packet_netfilter::{
     NetfilterHeader, NetfilterMessage, NetfilterMessageInner, NetfilterProtoFamily,
 };
-use netlink_sys::protocols::NETLINK_NETFILTER;
+use sluice_netlink::NETLINK_NETFILTER;
 use sluice_plan::protocol::UDP;
 
 use crate::flow_recorders::open_connections::ends;
-use crate::netlink;
 
 /// Returns the ports of the UDP sockets, including those of the kernel's tunnel devices.
 pub fn udp_ports() -> io::Result<BTreeSet<u16>> {
@@ -41,7 +40,7 @@ pub fn is_translated(source: SocketAddr, destination: SocketAddr) -> io::Result<
     ];
     let request = ConntrackMessage::Get(vec![ConntrackAttribute::CtaTupleOrig(tuple)]);
     let request = NetfilterMessage::new(NetfilterHeader::new(family, 0, 0), request);
-    let response = match netlink::get(NETLINK_NETFILTER, request) {
+    let response = match sluice_netlink::get(NETLINK_NETFILTER, request) {
         Ok(response) => response,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
         Err(error) => return Err(error),

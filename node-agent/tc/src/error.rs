@@ -1,6 +1,8 @@
 //! Errors with the kernel's own reason and the fix.
 
-use std::{fmt, io};
+use std::io;
+
+use sluice_netlink::Refusal;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -26,32 +28,10 @@ pub enum Error {
     Socket(#[from] io::Error),
 }
 
-/// The kernel's answer to a request that failed.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refusal {
-    pub errno: i32,
-    /// The text of the extended acknowledgement. Many drivers give none.
-    pub reason: Option<String>,
-}
-
-impl Refusal {
+impl Error {
     /// Returns the error of an action that needs no further kernel module.
-    pub(crate) fn during(self, action: &'static str) -> Error {
-        Error::Kernel { action, modules: "", refusal: self }
-    }
-
-    /// Returns the error of an action that fails if one of these kernel modules is missing.
-    pub(crate) fn during_with_modules(self, action: &'static str, modules: &'static str) -> Error {
-        Error::Kernel { action, modules, refusal: self }
-    }
-}
-
-impl fmt::Display for Refusal {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.reason {
-            Some(reason) => write!(formatter, "{} (os error {})", reason.trim_end_matches('.'), self.errno),
-            None => write!(formatter, "{}", io::Error::from_raw_os_error(self.errno)),
-        }
+    pub(crate) fn refused(action: &'static str, refusal: Refusal) -> Error {
+        Error::Kernel { action, modules: "", refusal }
     }
 }
 

@@ -12,10 +12,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL};
 use netlink_packet_route::RouteNetlinkMessage as Request;
 use netlink_packet_route::tc::{TcAttribute, TcHandle, TcMessage};
+use sluice_netlink::{NO_FLAGS, Refusal, Socket};
 use sluice_plan::flower::{FlowerFilter, Fragment, Verdict};
 
-use crate::socket::{NO_FLAGS, Socket, message};
-use crate::{Counters, Error, Placement, Refusal, qdisc};
+use crate::request::{interface_name, message};
+use crate::{Counters, Error, Placement, qdisc};
 use cookie::Cookie;
 use installed::Installed;
 use priorities::Priorities;
@@ -104,9 +105,9 @@ fn add_all(
 fn explain(socket: &mut Socket, ifindex: u32, placement: Placement, refusal: Refusal) -> Error {
     let is_unrelated_to_driver = [libc::ENOENT, libc::EPERM, libc::ENODEV].contains(&refusal.errno);
     if placement == Placement::Software || is_unrelated_to_driver {
-        return refusal.during_with_modules("add a flower filter", MODULES);
+        return Error::Kernel { action: "add a flower filter", modules: MODULES, refusal };
     }
-    Error::Offload { interface: socket.interface_name(ifindex), refusal }
+    Error::Offload { interface: interface_name(socket, ifindex), refusal }
 }
 
 fn ensure_qdisc(socket: &mut Socket, ifindex: u32) -> Result<(), Error> {
@@ -117,7 +118,7 @@ fn ensure_qdisc(socket: &mut Socket, ifindex: u32) -> Result<(), Error> {
     let clsact = message(ifindex, TcHandle::CLSACT, handle, vec![TcAttribute::Kind("clsact".to_owned())]);
     match socket.request(Request::NewQueueDiscipline(clsact), NLM_F_CREATE | NLM_F_EXCL)? {
         Err(refusal) if refusal.errno != libc::EEXIST => {
-            Err(refusal.during_with_modules("add the clsact qdisc", MODULES))
+            Err(Error::Kernel { action: "add the clsact qdisc", modules: MODULES, refusal })
         }
         _ => Ok(()),
     }
@@ -136,7 +137,7 @@ fn remove_all_but(
         let request = filter_message(ifindex, filter.priority, filter.protocol, filter.handle, Vec::new());
         match socket.request(Request::DelTrafficFilter(request), NO_FLAGS)? {
             Err(refusal) if refusal.errno != libc::ENOENT => {
-                return Err(refusal.during("remove a flower filter"));
+                return Err(Error::refused("remove a flower filter", refusal));
             }
             _ => {}
         }

@@ -8,17 +8,17 @@ mod error;
 mod flower;
 mod qdisc;
 mod reply;
+mod request;
 mod shaping;
-mod socket;
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use sluice_netlink::{NETLINK_ROUTE, Socket};
 use sluice_plan::flower::FlowerFilter;
 
 pub use api::{Counters, HANDLE, MIN_QUEUE_BYTES, Placement, ShapeClass};
-pub use error::{Error, Refusal};
-use socket::Socket;
+pub use error::Error;
 
 /// A connection to the traffic control of the network namespace in which it was opened.
 #[derive(Clone)]
@@ -30,7 +30,7 @@ impl Tc {
     /// # Errors
     /// The netlink socket cannot be opened.
     pub fn open() -> Result<Tc, Error> {
-        Ok(Tc { socket: Arc::new(Mutex::new(Socket::open()?)) })
+        Ok(Tc { socket: Arc::new(Mutex::new(Socket::open(NETLINK_ROUTE)?)) })
     }
 
     /// Makes `filters` Sluice's ingress filters on the interface. An empty list removes them.

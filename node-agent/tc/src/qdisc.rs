@@ -2,9 +2,10 @@
 
 use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::tc::{TcHandle, TcMessage};
+use sluice_netlink::Socket;
 
 use crate::reply::Object;
-use crate::socket::Socket;
+use crate::request::dump;
 use crate::{Error, HANDLE};
 
 pub(crate) struct Qdisc {
@@ -33,7 +34,7 @@ impl Qdisc {
 }
 
 pub(crate) fn all(socket: &mut Socket) -> Result<Vec<Qdisc>, Error> {
-    let replies = socket.dump(RouteNetlinkMessage::GetQueueDiscipline(TcMessage::default()))?;
+    let replies = dump(socket, RouteNetlinkMessage::GetQueueDiscipline(TcMessage::default()))?;
     let qdisc = |Object { header, kind, options }: Object<'_>| Qdisc {
         ifindex: header.index.cast_unsigned(),
         parent: header.parent,
@@ -41,7 +42,7 @@ pub(crate) fn all(socket: &mut Socket) -> Result<Vec<Qdisc>, Error> {
         kind,
         options: options.0.to_vec(),
     };
-    Ok(replies.iter().filter_map(|reply| Object::parse(reply)).map(qdisc).collect())
+    Ok(replies.iter().filter_map(|reply| Object::parse(reply.payload())).map(qdisc).collect())
 }
 
 pub(crate) fn of_interface(socket: &mut Socket, ifindex: u32) -> Result<Vec<Qdisc>, Error> {

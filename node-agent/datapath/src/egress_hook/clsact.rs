@@ -8,9 +8,9 @@ use std::os::fd::{AsRawFd, BorrowedFd};
 use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE};
 use netlink_packet_route::RouteNetlinkMessage as Message;
 use netlink_packet_route::tc::{TcAttribute, TcBpfFlags, TcFilterBpfOption, TcHandle, TcMessage, TcOption};
+use sluice_netlink::{NETLINK_ROUTE, NO_FLAGS, Refusal, Socket};
 
 use super::role::Role;
-use crate::rtnetlink::{self, Reply};
 
 const QDISC: TcHandle = TcHandle { major: 0xffff, minor: 0 };
 const EGRESS: TcHandle = TcHandle { major: 0xffff, minor: 0xfff3 };
@@ -51,11 +51,10 @@ fn new_filter(role: Role, ifindex: u32, program: BorrowedFd<'_>) -> Message {
 
 /// Succeeds if the filter, its qdisc or its interface is already gone.
 pub fn remove(role: Role, ifindex: u32) -> io::Result<()> {
-    match rtnetlink::request(Message::DelTrafficFilter(own_filter(role, ifindex)))? {
-        Reply::Error { source, .. }
-            if !matches!(source.raw_os_error(), Some(libc::ENOENT | libc::ENODEV | libc::EINVAL)) =>
-        {
-            Err(source)
+    let request = Message::DelTrafficFilter(own_filter(role, ifindex));
+    match Socket::open(NETLINK_ROUTE)?.request(request, NO_FLAGS)? {
+        Err(refusal) if !matches!(refusal.errno, libc::ENOENT | libc::ENODEV | libc::EINVAL) => {
+            Err(refusal.into())
         }
         _ => Ok(()),
     }
@@ -80,7 +79,7 @@ pub fn has_other_program(ifindex: u32, roles: &[Role]) -> io::Result<bool> {
 fn egress_filters(ifindex: u32) -> io::Result<impl Iterator<Item = TcMessage>> {
     let mut request = TcMessage::with_index(ifindex.cast_signed());
     request.header.parent = EGRESS;
-    Ok(rtnetlink::dump(Message::GetTrafficFilter(request))?.into_iter().filter_map(|reply| match reply {
+    Ok(dump(Message::GetTrafficFilter(request))?.into_iter().filter_map(|reply| match reply {
         // A message without a handle describes a priority.
         Message::NewTrafficFilter(filter) if filter.header.handle != TcHandle::UNSPEC => Some(filter),
         _ => None,
@@ -101,7 +100,7 @@ fn program_of(filter: &TcMessage) -> Option<u32> {
 
 /// Returns the kind of the qdisc that holds the interface's filters.
 fn qdisc_kind(ifindex: u32) -> io::Result<Option<String>> {
-    let qdiscs = rtnetlink::dump(Message::GetQueueDiscipline(TcMessage::default()))?;
+    let qdiscs = dump(Message::GetQueueDiscipline(TcMessage::default()))?;
     let mut attributes = qdiscs.into_iter().flat_map(|reply| match reply {
         Message::NewQueueDiscipline(qdisc)
             if (qdisc.header.index, qdisc.header.parent) == (ifindex.cast_signed(), TcHandle::CLSACT) =>
@@ -136,8 +135,15 @@ fn create(request: Message) -> io::Result<()> {
 
 /// The error has the kernel's own text, if there is one.
 fn change(request: Message, flags: u16) -> io::Result<()> {
-    match rtnetlink::request_with(request, flags)? {
-        Reply::Error { source, text } => Err(text.map_or(source, io::Error::other)),
-        Reply::Ack | Reply::Message(_) => Ok(()),
+    match Socket::open(NETLINK_ROUTE)?.request(request, flags)? {
+        Ok(_) => Ok(()),
+        Err(Refusal { reason: Some(reason), .. }) => Err(io::Error::other(reason)),
+        Err(refusal) => Err(refusal.into()),
     }
+}
+
+fn dump(request: Message) -> io::Result<Vec<Message>> {
+    let mut objects = Vec::new();
+    sluice_netlink::dump(NETLINK_ROUTE, request, |object| objects.push(object))?;
+    Ok(objects)
 }

@@ -12,9 +12,7 @@ use netlink_packet_netfilter::{
 use netlink_packet_sock_diag::SockDiagMessage;
 use netlink_packet_sock_diag::constants::{AF_INET, AF_INET6, IPPROTO_TCP, IPPROTO_UDP};
 use netlink_packet_sock_diag::inet::{ExtensionFlags, InetRequest, SocketId, StateFlags};
-use netlink_sys::protocols::{NETLINK_NETFILTER, NETLINK_SOCK_DIAG};
-
-use crate::netlink;
+use sluice_netlink::{NETLINK_NETFILTER, NETLINK_SOCK_DIAG};
 
 /// `TCP_CONNTRACK_ESTABLISHED`.
 const ESTABLISHED: u8 = 3;
@@ -36,7 +34,7 @@ pub fn of_sockets(mut visit: impl FnMut(Connection)) -> io::Result<()> {
             states: StateFlags::ESTABLISHED,
             socket_id,
         };
-        netlink::dump(NETLINK_SOCK_DIAG, SockDiagMessage::InetRequest(request), |reply| {
+        sluice_netlink::dump(NETLINK_SOCK_DIAG, SockDiagMessage::InetRequest(request), |reply| {
             if let SockDiagMessage::InetResponse(socket) = reply {
                 let id = socket.header.socket_id;
                 // An IPv6 socket shows an IPv4 peer as a mapped address.
@@ -83,7 +81,7 @@ pub fn of_conntrack(mut visit: impl FnMut(Connection)) -> io::Result<()> {
 /// Visits the established and assured entries. An entry that is not assured may come from a single forged packet.
 fn established_entries(mut visit: impl FnMut(&[ConntrackAttribute])) -> io::Result<()> {
     let header = NetfilterHeader::new(NetfilterProtoFamily::Unspec, 0, 0);
-    netlink::dump(
+    sluice_netlink::dump(
         NETLINK_NETFILTER,
         NetfilterMessage::new(header, ConntrackMessage::Get(Vec::new())),
         |reply| {

@@ -2,11 +2,12 @@
 
 use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::tc::TcHandle;
+use sluice_netlink::Socket;
 
 use super::PARENT;
 use super::cookie::Cookie;
 use crate::reply::{Object, Value};
-use crate::socket::{Socket, message};
+use crate::request::{dump, message};
 use crate::{Counters, Error};
 
 const TCA_FLOWER_ACT: u16 = 3;
@@ -32,8 +33,12 @@ pub(super) struct Installed {
 /// Returns the ingress filters. The list is empty if the interface has no ingress qdisc or no longer exists.
 pub(super) fn read(socket: &mut Socket, ifindex: u32) -> Result<Vec<Installed>, Error> {
     let request = message(ifindex, PARENT, TcHandle::UNSPEC, Vec::new());
-    let replies = socket.dump(RouteNetlinkMessage::GetTrafficFilter(request))?;
-    Ok(replies.iter().filter_map(|reply| Object::parse(reply)).map(|object| parse(&object)).collect())
+    let replies = dump(socket, RouteNetlinkMessage::GetTrafficFilter(request))?;
+    Ok(replies
+        .iter()
+        .filter_map(|reply| Object::parse(reply.payload()))
+        .map(|object| parse(&object))
+        .collect())
 }
 
 fn parse(object: &Object<'_>) -> Installed {

@@ -3,11 +3,12 @@
 use netlink_packet_core::{DefaultNla, NLM_F_CREATE};
 use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::tc::{TcAttribute, TcHandle, TcOption, TcQdiscFqCodelOption};
+use sluice_netlink::{NO_FLAGS, Socket};
 
 use super::class_id;
 use crate::qdisc::Qdisc;
 use crate::reply::{TCA_OPTIONS, Value};
-use crate::socket::{NO_FLAGS, Socket, message};
+use crate::request::message;
 use crate::{Error, MIN_QUEUE_BYTES, ShapeClass};
 
 const TCA_FQ_CODEL_TARGET: u16 = 1;
@@ -65,7 +66,7 @@ pub(super) fn set(
             answer => answer,
         },
     };
-    answer.map(drop).map_err(|refusal| refusal.during("set the queue of a shaping class"))
+    answer.map(drop).map_err(|refusal| Error::refused("set the queue of a shaping class", refusal))
 }
 
 impl Leaf {
