@@ -107,8 +107,11 @@ pub fn policy_file(bytes: &[u8]) -> bool {
 }
 
 pub fn metallb(bytes: &[u8]) -> bool {
+    let file =
+        sluice_source::yaml::YamlFile::new(std::path::Path::new("a.yaml"), &String::from_utf8_lossy(bytes));
+    let Ok(documents) = file.documents() else { return false };
     let mut input = sluice_metallb::Input::default();
-    input.read("a.yaml", &String::from_utf8_lossy(bytes)).is_ok()
+    documents.into_iter().all(|(origin, document)| input.add(&origin.document_place(), document).is_ok())
         && sluice_metallb::convert(input, "sluice-system").and_then(|import| import.to_yaml()).is_ok()
 }
 

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
-use serde_saphyr::Spanned;
 
 use crate::exclusion::Exclusion;
 use crate::object::Object;
@@ -26,9 +25,6 @@ const LEGACY: &str = "the format of MetalLB 0.12 and older is not imported";
 const CONVERT_CONFIG_MAP: &str = "save the ConfigMap as config.yaml, convert it with MetalLB's image \
     quay.io/metallb/configmaptocrs, and pass the resulting resources.yaml with -f";
 const CONVERT_POOL: &str = "rewrite it as an IPAddressPool with an L2Advertisement or a BGPAdvertisement";
-/// The parser's budget is one node for each byte of the file, and this many more.
-const SPARE_YAML_NODES: usize = 10_000;
-const YAML_EVENTS_PER_NODE: usize = 4;
 
 #[derive(Default)]
 pub struct Input {
@@ -37,30 +33,6 @@ pub struct Input {
 }
 
 impl Input {
-    /// Adds the documents of a YAML or JSON file.
-    ///
-    /// # Errors
-    /// A syntax error, or an error of [`Input::add`].
-    pub fn read(&mut self, file: &str, text: &str) -> Result<()> {
-        // Files that were concatenated can each begin with a byte order mark.
-        let text = text.trim_start_matches('\u{feff}').replace("\n\u{feff}", "\n");
-        // The limits admit any file without aliases, and stop aliases from expanding to gigabytes.
-        let limit = text.len() + SPARE_YAML_NODES;
-        let options = serde_saphyr::options! {
-            budget: serde_saphyr::budget! { max_nodes: limit, max_events: YAML_EVENTS_PER_NODE * limit, max_documents: limit },
-            leading_zero_numbers_as_strings: true,
-            emit_comments: false,
-            with_snippet: false,
-        };
-        let documents: Vec<Spanned<Value>> = serde_saphyr::from_str_multiple_with_options(&text, options)
-            .map_err(|error| syntax_error(file, &text, &error))?;
-        for document in documents {
-            let place = format!("{file}:{}", document.referenced.line());
-            self.add(&place, document.value)?;
-        }
-        Ok(())
-    }
-
     /// Adds an object or a list, and ignores unrelated kinds. Errors begin with `place`.
     ///
     /// # Errors
@@ -205,23 +177,4 @@ fn is_legacy(object: &Object) -> bool {
 /// Returns the steps that turn a legacy object into current ones.
 fn conversion(object: &Object) -> &'static str {
     if object.kind == "ConfigMap" { CONVERT_CONFIG_MAP } else { CONVERT_POOL }
-}
-
-/// Describes a YAML error by its position and a fix. It omits the library's message, which can quote a password.
-fn syntax_error(file: &str, text: &str, error: &serde_saphyr::Error) -> Error {
-    use serde_saphyr::Error::{Budget, DuplicateMappingKey, NonFiniteFloat, UnknownAnchor};
-
-    let (line, column) = error.location().map_or((1, 1), |location| (location.line(), location.column()));
-    // The parser often notices a mistake one line late, so this takes the reported line and the one before it.
-    let nearby_text: String = text.lines().skip(line.saturating_sub(2) as usize).take(2).collect();
-    let advice = match error {
-        DuplicateMappingKey { .. } => "a field is given twice: remove one, or begin a new object with ---",
-        Budget { .. } => "the nesting or the aliases exceed a limit: write the values out",
-        NonFiniteFloat { .. } | UnknownAnchor { .. } => "the value has a special meaning: put it in quotes",
-        _ if nearby_text.contains("```") => "found a Markdown fence: remove it",
-        _ if nearby_text.contains("{{") => "found a template: render it first, as with helm template",
-        _ if nearby_text.contains(['\t', '\u{a0}']) => "found a tab or a no-break space: write spaces",
-        _ => "check the indentation, colons, quotes and brackets up to here",
-    };
-    Error::new(&format!("{file}:{line}:{column}: invalid YAML: {advice}"))
 }

@@ -41,9 +41,9 @@ fn errors_name_the_place_the_value_and_the_fix() {
         ("name: public", "name: lan", "another object in a.yaml:1 has this name"),
         ("name: tor", "name: a b", "BGPPeer: metadata.name: found \"a b\""),
         ("metallb.io/v1beta2", "v1beta2", "write the group"),
-        ("---\n", "", "a.yaml:9:1: invalid YAML: a field is given twice"),
+        ("---\n", "", "a.yaml:9:1: apiVersion is given twice"),
         ("kind: BGPPeer", "", "kind: found nothing"),
-        ("  addresses:\n", "\taddresses:\n", "found a tab"),
+        ("  addresses:\n", "\taddresses:\n", "a tab is used for indentation"),
         (SAMPLE, "", "found no IPAddressPool"),
     ] {
         let error = try_import(&SAMPLE.replace(old, new)).unwrap_err().to_string();
@@ -91,10 +91,17 @@ fn mistyped_passwords_are_not_shown() {
         "password: \"%",
         "password: [%]",
         "password: {%}",
+        "password: !!int %",
         "passwordSecret: %",
         "holdTime: 9s password %",
     ] {
         let result = format!("{:?}", try_import(&peer("a", &form.replace('%', PASSWORD))));
         assert!(!result.contains(PASSWORD), "{result}");
     }
+}
+
+#[test]
+fn a_password_that_resembles_a_huge_number_is_not_shown() {
+    let result = format!("{:?}", try_import(&peer("a", "password: 123e4567")));
+    assert!(!result.contains("123e4567"), "{result}");
 }

@@ -9,15 +9,27 @@ mod pools;
 mod scale;
 mod services;
 
-use sluice_metallb::{Error, Import, Input, convert};
+use std::error::Error;
+use std::path::Path;
+
+use sluice_metallb::{Import, Input, convert};
+use sluice_source::yaml::YamlFile;
 
 const SAMPLE: &str = include_str!("metallb.yaml");
 const PASSWORD: &str = "swordfish";
 
-fn try_import(text: &str) -> Result<Import, Error> {
+fn read(text: &str) -> Result<Input, Box<dyn Error>> {
+    let documents =
+        YamlFile::new(Path::new("a.yaml"), text).documents().map_err(|problem| problem.to_string())?;
     let mut input = Input::default();
-    input.read("a.yaml", text)?;
-    convert(input, "sluice-system")
+    for (origin, document) in documents {
+        input.add(&origin.document_place(), document)?;
+    }
+    Ok(input)
+}
+
+fn try_import(text: &str) -> Result<Import, Box<dyn Error>> {
+    Ok(convert(read(text)?, "sluice-system")?)
 }
 
 fn import(documents: &[String]) -> Import {

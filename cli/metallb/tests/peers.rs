@@ -1,9 +1,9 @@
 //! Sessions, route attributes and passwords.
 
 use serde_json::json;
-use sluice_metallb::{Input, convert};
+use sluice_metallb::convert;
 
-use crate::{SAMPLE, assert_note, import, object, peer, pool, try_import};
+use crate::{SAMPLE, assert_note, import, object, peer, pool, read, try_import};
 
 #[test]
 fn sample_peer_is_converted() {
@@ -98,8 +98,7 @@ fn ebgp_has_no_local_preference() {
 
 #[test]
 fn one_quoted_command_copies_all_passwords() {
-    let mut input = Input::default();
-    input.read("a.yaml", &(peer("a", "password: x") + &peer("b", "passwordSecret: {name: md5}"))).unwrap();
+    let input = read(&(peer("a", "password: x") + &peer("b", "passwordSecret: {name: md5}"))).unwrap();
     assert_eq!(
         convert(input, "it's").unwrap().notes[0].command.as_deref().unwrap(),
         "kubectl -n 'it'\\''s' create secret generic sluice-bgp \

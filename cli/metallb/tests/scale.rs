@@ -14,8 +14,7 @@ fn object(kind: &str, name: &str, spec: &Value) -> Value {
 
 /// Each tenant has a pool, an advertisement with its own community, and a Service.
 fn input(tenants: u32) -> Input {
-    let mut input = Input::default();
-    input.read("a.yaml", &peer("router", "")).unwrap();
+    let mut input = crate::read(&peer("router", "")).unwrap();
     for number in 1..=tenants {
         let (name, address) = (format!("t{number}"), Ipv4Addr::from(0x0a00_0000 + number).to_string());
         for (kind, spec) in [

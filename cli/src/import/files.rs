@@ -3,8 +3,9 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use anyhow::Context;
+use anyhow::{Context, anyhow};
 use sluice_metallb::Input;
+use sluice_source::yaml::YamlFile;
 
 use crate::policies::read_text;
 
@@ -13,7 +14,11 @@ pub fn read(paths: &[PathBuf]) -> anyhow::Result<Input> {
     for path in paths {
         for file in manifests(path).with_context(|| path.display().to_string())? {
             let (name, text) = read_text(&file)?;
-            input.read(&name.display().to_string(), &text)?;
+            let documents =
+                YamlFile::new(&name, &text).documents().map_err(|problem| anyhow!("{problem}"))?;
+            for (origin, document) in documents {
+                input.add(&origin.document_place(), document)?;
+            }
         }
     }
     Ok(input)

@@ -11,6 +11,7 @@ use serde_json::Value;
 use serde_saphyr::{Options, Spanned};
 use sluice_index::Problem;
 
+use errors::Values;
 use positions::Positions;
 
 /// The nodes that aliases may add to a file. The limit stops a small file from expanding to gigabytes.
@@ -43,10 +44,10 @@ impl YamlFile {
     /// Returns the documents of the stream, without the empty ones.
     ///
     /// # Errors
-    /// The first syntax error.
+    /// The first syntax error. It quotes no value, because the manifests of other programs may have passwords.
     pub fn documents(self: &Arc<Self>) -> Result<Vec<(Origin, Value)>, Problem> {
         let parsed = serde_saphyr::from_str_multiple_with_options(self.positions.text(), self.options());
-        let documents: Vec<Spanned<Value>> = parsed.map_err(|error| self.problem(&error))?;
+        let documents: Vec<Spanned<Value>> = parsed.map_err(|error| self.problem(&error, Values::Hidden))?;
         let located = |document: Spanned<Value>| (self.origin(document.referenced.line()), document.value);
         Ok(documents.into_iter().filter(|document| !document.value.is_null()).map(located).collect())
     }
@@ -57,7 +58,7 @@ impl YamlFile {
     /// The first syntax error, unknown field or value of the wrong type.
     pub fn parse<T: DeserializeOwned>(&self) -> Result<T, Problem> {
         let parsed = serde_saphyr::from_str_with_options(self.positions.text(), self.options());
-        parsed.map_err(|error| self.problem(&error))
+        parsed.map_err(|error| self.problem(&error, Values::Quoted))
     }
 
     /// Returns `file:line` for a field of the first document.
@@ -92,12 +93,12 @@ impl YamlFile {
         }
     }
 
-    fn problem(&self, error: &serde_saphyr::Error) -> Problem {
+    fn problem(&self, error: &serde_saphyr::Error, values: Values) -> Problem {
         let place = match error.location() {
             Some(at) => format!("{}:{}:{}", self.name, at.line(), at.column()),
             None => self.name.clone(),
         };
-        Problem { place, message: self.with_hint(errors::describe(error, &self.positions)) }
+        Problem { place, message: self.with_hint(errors::describe(error, &self.positions, values)) }
     }
 
     /// Adds the first no-break space to a message. Text copied from a web page has them, and the error that they cause may be elsewhere.
@@ -117,6 +118,11 @@ impl Origin {
     #[must_use]
     pub fn item(&self, path: &str) -> Origin {
         Origin { prefix: format!("{}{path}.", self.prefix), ..self.clone() }
+    }
+
+    /// Returns `file:line` for the start of the document. Unlike [`Origin::place`], it does not parse the file again.
+    pub fn document_place(&self) -> String {
+        format!("{}:{}", self.file.name, self.first_line)
     }
 
     /// Returns `file:line` for a field such as `spec.rules[0].name`. A missing field has the line of its parent.

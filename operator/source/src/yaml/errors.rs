@@ -6,7 +6,14 @@ use sluice_crds::nearest;
 
 use super::positions::{Position, Positions};
 
-pub fn describe(error: &Error, positions: &Positions) -> String {
+/// Whether a message shows the wrong value.
+#[derive(Clone, Copy)]
+pub enum Values {
+    Quoted,
+    Hidden,
+}
+
+pub fn describe(error: &Error, positions: &Positions, values: Values) -> String {
     let at = error.location().map(|at| Position { line: at.line(), column: at.column() }).unwrap_or_default();
     let key_path =
         |fallback: &str| positions.key_at(at).map_or_else(|| fallback.to_owned(), |(path, _)| path);
@@ -15,15 +22,17 @@ pub fn describe(error: &Error, positions: &Positions) -> String {
         Error::InvalidScalar { .. } | Error::Unexpected { .. } => positions.value_at(at),
         _ => positions.key_at(at).or_else(|| positions.value_at(at)),
     };
-    let wrong_value = |wanted: &str| match field() {
-        Some((path, description)) if !path.is_empty() => {
-            format!("{path}: found {description}: write {wanted}")
-        }
-        Some((_, description)) => format!("found {description}: write {wanted}"),
-        None => format!("wrong value: write {wanted}"),
+    let wrong_value = |wanted: &str| {
+        let (path, problem) = match (field(), values) {
+            (Some((path, description)), Values::Quoted) => (path, format!("found {description}")),
+            (Some((path, _)), Values::Hidden) => (path, "wrong value".to_owned()),
+            (None, _) => (String::new(), "wrong value".to_owned()),
+        };
+        let separator = if path.is_empty() { "" } else { ": " };
+        format!("{path}{separator}{problem}: write {wanted}")
     };
     match error.without_snippet() {
-        Error::AliasError { error, .. } => describe(error, positions),
+        Error::AliasError { error, .. } => describe(error, positions, values),
         Error::DuplicateMappingKey { key: name, .. } => format!(
             "{} is given twice: remove one, or begin a new list item with - or a new object with ---",
             key_path(name.as_deref().unwrap_or("a key"))
@@ -60,19 +69,23 @@ pub fn describe(error: &Error, positions: &Positions) -> String {
             "is nested more than 64 levels deep: check the brackets and the indentation".to_owned()
         }
         Error::Budget { .. } | Error::AliasReplayLimitExceeded { .. } => {
-            "aliases expand to too many values: use fewer aliases, or an XdpAddressSet".to_owned()
+            "aliases expand to too many values: use fewer aliases, or an XdpAddressSet for addresses"
+                .to_owned()
         }
         Error::Eof { .. } => "the file ends too early: complete it".to_owned(),
-        Error::ExternalMessage { msg, .. } => syntax_error(msg, positions.line_text(at.line)),
-        _ => syntax_error("", positions.line_text(at.line)),
+        Error::ExternalMessage { msg, .. } => syntax_error(msg, positions, at.line),
+        _ => syntax_error("", positions, at.line),
     }
 }
 
+const TAB: &str = "a tab is used for indentation: write spaces";
 const UNKNOWN_ANCHOR: &str =
     "* begins an alias, but this document has no such anchor: define it with &, or put the text in quotes";
 
 /// Chooses advice from the offending line and from keywords in the parser's message.
-fn syntax_error(message: &str, line: &str) -> String {
+fn syntax_error(message: &str, positions: &Positions, line_number: u64) -> String {
+    let line = positions.line_text(line_number);
+    let previous_line = positions.line_text(line_number.saturating_sub(1));
     let mentions = |words: &[&str]| words.iter().any(|word| message.contains(word));
     let advice = if line.contains("{{") {
         "the line has a template: render it first, as with helm template"
@@ -80,8 +93,8 @@ fn syntax_error(message: &str, line: &str) -> String {
         "the line is a Markdown fence: remove it"
     } else if line.contains('\u{a0}') {
         "the line has a no-break space: write an ordinary space"
-    } else if line.trim_start_matches(' ').starts_with('\t') || mentions(&["tab"]) {
-        "a tab is used for indentation: write spaces"
+    } else if is_indented_with_tab(line) || mentions(&["tab"]) {
+        TAB
     } else if mentions(&["anchor", "alias"]) {
         UNKNOWN_ANCHOR
     } else if mentions(&["escape"]) {
@@ -92,10 +105,19 @@ fn syntax_error(message: &str, line: &str) -> String {
         "brackets or commas do not match: check each [ ] and { } up to here"
     } else if line.contains(|char: char| char.is_control() && char != '\t') {
         "the line has a control character: remove it"
+    } else if is_indented_with_tab(previous_line) {
+        // The parser often notices a mistake one line late.
+        TAB
+    } else if previous_line.contains("{{") {
+        "the line before has a template: render it first, as with helm template"
     } else {
         "check the indentation and the colons of this line and the one before it"
     };
     format!("invalid YAML: {advice}")
+}
+
+fn is_indented_with_tab(line: &str) -> bool {
+    line.trim_start_matches(' ').starts_with('\t')
 }
 
 fn plain_type(expected: &str) -> &str {
