@@ -96,8 +96,8 @@ pub fn capture(bytes: &[u8]) -> bool {
 pub fn policy_file(bytes: &[u8]) -> bool {
     use sluice_source::directory::{parse_documents, parse_fleet};
 
-    let (file, bytes) = (std::path::Path::new("a.yaml"), sluice_sets::to_utf8(bytes));
-    let text = String::from_utf8_lossy(&bytes);
+    let file = std::path::Path::new("a.yaml");
+    let Ok(text) = sluice_text::decode(bytes) else { return false };
     let documents = parse_documents(file, &text);
     _ = (sluice_policy::redact_url(&text), sluice_plan::host_name(&text));
     for found in documents.iter().flatten() {
@@ -107,8 +107,8 @@ pub fn policy_file(bytes: &[u8]) -> bool {
 }
 
 pub fn metallb(bytes: &[u8]) -> bool {
-    let file =
-        sluice_source::yaml::YamlFile::new(std::path::Path::new("a.yaml"), &String::from_utf8_lossy(bytes));
+    let Ok(text) = sluice_text::decode(bytes) else { return false };
+    let file = sluice_source::yaml::YamlFile::new(std::path::Path::new("a.yaml"), &text);
     let Ok(documents) = file.documents() else { return false };
     let mut input = sluice_metallb::Input::default();
     documents.into_iter().all(|(origin, document)| input.add(&origin.document_place(), document).is_ok())

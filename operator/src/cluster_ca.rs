@@ -92,7 +92,8 @@ async fn repair(secrets: &Api<Secret>, keeper: &mut Keeper, secret: &Secret) {
 fn read_directory(directory: &Path) -> anyhow::Result<CertificateAuthority> {
     let read = |name: &str| {
         let file = directory.join(name);
-        std::fs::read_to_string(&file).with_context(|| format!("--ca-dir: {}", file.display()))
+        let text = std::fs::read(&file).and_then(|bytes| sluice_text::decode(&bytes));
+        text.with_context(|| format!("--ca-dir: {}", file.display()))
     };
     Ok(CertificateAuthority::from_pem(&read("ca.crt")?, &read("ca.key")?)?)
 }

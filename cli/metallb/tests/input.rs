@@ -15,7 +15,7 @@ fn all_file_formats_give_the_same_result() {
         list.to_string(),
         serde_saphyr::to_string(&list).unwrap(),
         json!(items).to_string(),
-        format!("\u{feff}{}", SAMPLE.replace('\n', "\r\n")),
+        SAMPLE.replace('\n', "\r\n"),
         format!("{SAMPLE}---\n---\napiVersion: projectcalico.org/v3\nkind: BGPPeer\n---\nkind: Secret\n"),
     ] {
         assert_eq!(try_import(&text).unwrap(), try_import(SAMPLE).unwrap(), "{text}");

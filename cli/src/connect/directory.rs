@@ -64,7 +64,8 @@ fn root_cause(error: &Error) -> String {
 
 fn read(pki: &Path, name: &str) -> anyhow::Result<String> {
     let file = pki.join(name);
-    std::fs::read_to_string(&file).map_err(|error| {
+    let text = std::fs::read(&file).and_then(|bytes| sluice_text::decode(&bytes));
+    text.map_err(|error| {
         let fix = match error.kind() {
             ErrorKind::PermissionDenied => {
                 "run this as root, or copy ca.crt, admin.crt and admin.key to your own directory and pass it as --pki"

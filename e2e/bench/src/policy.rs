@@ -11,7 +11,7 @@ use sluice_index::{IndexEntry, Policy, Problem, check_sets};
 use sluice_interpret::Sets;
 use sluice_policy::{CLUSTER, Filter, Hook, ListRef, SetDefinition};
 use sluice_sets::{ListState, resolve};
-use sluice_source::directory::{Document, Lists, parse_documents};
+use sluice_source::directory::{Document, Lists, parse_documents, read_limited};
 
 const DEFAULT_NAME: &str = "docs/examples/xdpfilter.yaml";
 const DEFAULT_TEXT: &str = include_str!("../../../docs/examples/xdpfilter.yaml");
@@ -27,7 +27,9 @@ pub fn read(file: Option<&Path>) -> anyhow::Result<Compiled> {
     let Some(file) = file else {
         return compile(Path::new(DEFAULT_NAME), DEFAULT_TEXT);
     };
-    compile(file, &std::fs::read_to_string(file).with_context(|| format!("read {}", file.display()))?)
+    let input = std::fs::File::open(file).with_context(|| format!("read {}", file.display()))?;
+    let text = read_limited(input).map_err(|problem| anyhow!("{}: {problem}", file.display()))?;
+    compile(file, &text)
 }
 
 /// Returns the filters of the example policy.

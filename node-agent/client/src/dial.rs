@@ -178,8 +178,8 @@ pub(crate) async fn trust(config: &Config) -> Result<TrustAnchors, ClientError> 
 }
 
 pub(crate) async fn read(path: &Path) -> Result<String, ClientError> {
-    let read = tokio::fs::read_to_string(path).await;
-    read.map_err(|source| ClientError::File { path: path.to_owned(), source })
+    let text = tokio::fs::read(path).await.and_then(|bytes| sluice_text::decode(&bytes));
+    text.map_err(|source| ClientError::File { path: path.to_owned(), source })
 }
 
 /// rustls offers P-384 first. The operator would ask for X25519 instead, which costs a round trip and a wasted key.

@@ -69,7 +69,7 @@ pub fn verify_signature(
     successors: &StoredSuccessors,
     manifests: &Manifests,
 ) -> Result<PlanSchedule, String> {
-    let ca = std::fs::read_to_string(&config.ca);
+    let ca = std::fs::read(&config.ca).and_then(|bytes| sluice_text::decode(&bytes));
     let ca = ca.map_err(|error| format!("--ca {}: {error}", config.ca.display()))?;
     let trust =
         TrustAnchors::from_pem(&ca).map_err(|error| format!("--ca {}: {error}", config.ca.display()))?;

@@ -111,22 +111,25 @@ fn encoded(secret: &str) -> String {
 
 async fn read_secret(entry: &FeedCredential) -> Result<String, String> {
     let (source, text) = match (&entry.secret_from_env, &entry.secret_from_file) {
-        (Some(name), _) => (
-            format!("the environment variable {name}"),
-            std::env::var(name).map_err(|_| "is not set".to_owned()),
-        ),
+        (Some(name), _) => (format!("the environment variable {name}"), secret_from_env(name)),
         (None, path) => {
             let path = path.as_deref().unwrap_or_default();
-            let text = tokio::fs::read_to_string(path).await;
+            let text = tokio::fs::read(path).await.and_then(|bytes| sluice_text::decode(&bytes));
             (format!("the file {path}"), text.map_err(|error| format!("cannot be read ({error})")))
         }
     };
     let text = text.map_err(|problem| format!("{source} {problem}"))?;
-    let secret = text.trim_start_matches('\u{feff}').trim();
+    let secret = text.trim();
     if secret.is_empty() || secret.contains(char::is_control) {
         return Err(format!("{source} does not hold exactly one line"));
     }
     Ok(secret.to_owned())
+}
+
+/// A variable often comes from a Secret that was made from a file, so it may begin with a byte order mark.
+fn secret_from_env(name: &str) -> Result<String, String> {
+    let value = std::env::var(name).map_err(|_| "is not set".to_owned())?;
+    sluice_text::decode(value.as_bytes()).map_err(|error| format!("cannot be read ({error})"))
 }
 
 fn header(entry: &FeedCredential, secret: &str) -> Result<(HeaderName, HeaderValue), FetchError> {

@@ -26,5 +26,5 @@ pub use list::{
 };
 pub use resolve::{Resolution, Unresolved, resolve};
 pub use selection::Selection;
-pub use text::{is_blank, to_utf8};
+pub use text::is_blank;
 pub use unpack::unpack;

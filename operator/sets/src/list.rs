@@ -24,11 +24,12 @@ mod unselected;
 
 use sluice_crds::MAX_FEED_BYTES;
 use sluice_policy::{Feed, ListFormat};
+use sluice_text::to_utf8;
 
 use crate::address_list::AddressList;
 use crate::error::ListError;
 use crate::selection::Selection;
-use crate::text::{to_utf8, with_line_feeds};
+use crate::text::with_line_feeds;
 use crate::unpack::unpack;
 use collector::Collector;
 use lines::Line;

@@ -36,9 +36,7 @@ pub struct Origin {
 
 impl YamlFile {
     pub fn new(name: &Path, text: &str) -> Arc<YamlFile> {
-        // Concatenating files from Windows leaves byte order marks at the start of lines.
-        let text = text.trim_start_matches('\u{feff}').replace("\n\u{feff}", "\n");
-        Arc::new(YamlFile { name: name.display().to_string(), positions: Positions::new(text) })
+        Arc::new(YamlFile { name: name.display().to_string(), positions: Positions::new(text.to_owned()) })
     }
 
     /// Returns the documents of the stream, without the empty ones.

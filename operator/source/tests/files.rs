@@ -22,7 +22,8 @@ spec:
 
 #[track_caller]
 fn policies(text: &str) -> Vec<Policy> {
-    let documents = parse_documents(Path::new("a.yaml"), text).expect(text);
+    let decoded = read_limited(text.as_bytes()).expect(text);
+    let documents = parse_documents(Path::new("a.yaml"), &decoded).expect(text);
     let admit = |document: &sluice_source::directory::Document| {
         let entry = IndexEntry::admit(None, 0, &document.key, &document.object);
         entry.last_valid.unwrap_or_else(|| panic!("{:?}", entry.errors))

@@ -129,7 +129,8 @@ pub async fn cluster_parts(args: &RunArgs, stop: &CancellationToken) -> anyhow::
 
 fn fleet(args: &RunArgs) -> anyhow::Result<Fleet> {
     let Some(file) = &args.fleet else { return Ok(Fleet::default()) };
-    let text = std::fs::read_to_string(file).with_context(|| format!("--fleet {}", file.display()))?;
+    let text = std::fs::read(file).and_then(|bytes| sluice_text::decode(&bytes));
+    let text = text.with_context(|| format!("--fleet {}", file.display()))?;
     directory::parse_fleet(file, &text).map_err(|problems| {
         let lines: Vec<String> = problems.iter().map(|problem| format!("--fleet {problem}")).collect();
         anyhow::anyhow!("{}", lines.join("\n"))

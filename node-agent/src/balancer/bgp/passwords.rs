@@ -9,7 +9,6 @@ use std::path::{Path, PathBuf};
 const MAX_BYTES: usize = 80;
 /// The agent reads no more of a password file than this.
 const MAX_FILE_BYTES: u64 = 4096;
-const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 pub struct Passwords {
     directory: PathBuf,
@@ -42,7 +41,9 @@ impl Passwords {
 fn read_file(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     File::open(path)?.take(MAX_FILE_BYTES).read_to_end(&mut bytes)?;
-    let password = bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&bytes).trim_ascii();
+    // A router's password need not be valid UTF-8.
+    let line = sluice_text::to_utf8(&bytes);
+    let password = line.trim_ascii();
     if !(1..=MAX_BYTES).contains(&password.len()) || password.iter().any(u8::is_ascii_control) {
         return Err(io::Error::other(format!("it must have one line of 1 to {MAX_BYTES} bytes in UTF-8")));
     }
@@ -57,12 +58,13 @@ mod tests {
     fn editors_additions_are_ignored_and_a_broken_file_keeps_the_last_password() {
         let directory = tempfile::tempdir().unwrap();
         let mut passwords = Passwords::new(directory.path().to_owned());
-        assert!(matches!(passwords.read("border"), (None, Some(_))));
+        std::assert_matches!(passwords.read("border"), (None, Some(_)));
         for (text, is_valid) in [
             ("a b", true),
             ("\u{feff}a b\r\n", true),
             ("\n", false),
-            ("a\0b\0", false),
+            ("a\0 \0b\0", true),
+            ("ab\0c", false),
             (&"x".repeat(81), false),
         ] {
             std::fs::write(directory.path().join("border"), text).unwrap();

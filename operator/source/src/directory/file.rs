@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use sluice_index::Problem;
-use sluice_sets::to_utf8;
+use sluice_text::decode;
 
 /// The size limit of a YAML file. An API server accepts 1.5 MB for each object.
 pub const MAX_FILE_BYTES: u64 = 4 * MIB;
@@ -61,9 +61,8 @@ pub fn read_bytes(file: &Path, limit: u64) -> Result<Vec<u8>, Problem> {
 }
 
 pub fn read_text(file: &Path, limit: u64) -> Result<String, Problem> {
-    let problem = |message: String| Problem { place: file.display().to_string(), message };
     let bytes = read_bytes(file, limit)?;
-    decode(&bytes).map_err(problem)
+    decode(&bytes).map_err(|error| Problem { place: file.display().to_string(), message: error.to_string() })
 }
 
 /// Reads YAML text from a stream, and stops as soon as it exceeds [`MAX_FILE_BYTES`].
@@ -79,24 +78,7 @@ pub fn read_limited(input: impl Read) -> Result<String, String> {
     if bytes.len() as u64 > MAX_FILE_BYTES {
         return Err(format!("the input has more than the {} MiB allowed: split it", MAX_FILE_BYTES / MIB));
     }
-    decode(&bytes)
-}
-
-/// Accepts the encodings of YAML, and bytes of other encodings in comments.
-fn decode(bytes: &[u8]) -> Result<String, String> {
-    let bytes = to_utf8(bytes);
-    for (index, line) in bytes.split(|byte| *byte == b'\n').enumerate() {
-        let Some(first_chunk) = line.utf8_chunks().next() else { continue };
-        if first_chunk.invalid().is_empty() {
-            continue;
-        }
-        let valid_start = first_chunk.valid();
-        let is_in_comment = valid_start.trim_start().starts_with('#') || valid_start.contains(" #");
-        if !is_in_comment {
-            return Err(format!("line {} is not UTF-8 text: save the file as UTF-8", index + 1));
-        }
-    }
-    Ok(String::from_utf8_lossy(&bytes).into_owned())
+    decode(&bytes).map_err(|error| error.to_string())
 }
 
 fn read_failure(file: &Path, error: &io::Error) -> String {
