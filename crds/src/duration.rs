@@ -1,3 +1,7 @@
+use std::time;
+
+use kube::core::duration::ParseError;
+
 use crate::text::text_type;
 
 text_type! {
@@ -16,40 +20,21 @@ text_type! {
     }
 }
 
-/// Go's units with their nanoseconds. `ms` comes before `m`, which is its prefix.
-const UNITS: [(&str, f64); 8] = [
-    ("ns", 1.0),
-    ("us", 1e3),
-    ("\u{b5}s", 1e3),
-    ("\u{3bc}s", 1e3),
-    ("ms", 1e6),
-    ("s", 1e9),
-    ("m", 6e10),
-    ("h", 3.6e12),
-];
+/// The longest duration that Go can represent, which is 292 years.
+const GO_MAX: time::Duration = time::Duration::from_nanos(i64::MAX.unsigned_abs());
 
 impl Duration {
     /// Returns `None` if the text is not a duration or is negative. A duration that is too long for Go becomes Go's maximum,
-    /// 292 years, so that the caller reports its own limit.
-    pub fn to_std(&self) -> Option<std::time::Duration> {
-        // This function does not use the parser of the kube crate, because that panics on overflow.
-        let mut rest = self.0.strip_prefix('+').unwrap_or(&self.0);
-        // Go accepts 0 without a unit.
-        if rest == "0" {
-            return Some(std::time::Duration::ZERO);
+    /// so that the caller reports its own limit.
+    pub fn to_std(&self) -> Option<time::Duration> {
+        // Go requires a unit after every number except a lone 0. kube would also accept "" and "1m0".
+        if self.0 != "0" && !self.0.ends_with(char::is_alphabetic) {
+            return None;
         }
-        let mut nanoseconds = 0.0;
-        loop {
-            let unit_start = rest.find(|char| !matches!(char, '0'..='9' | '.'))?;
-            let (number, tail) = rest.split_at(unit_start);
-            let (tail, unit) =
-                UNITS.iter().find_map(|(name, unit)| Some((tail.strip_prefix(name)?, unit)))?;
-            nanoseconds += (number.parse::<f64>().ok()? * unit).round();
-            if tail.is_empty() {
-                // The cast saturates at Go's maximum.
-                return Some(std::time::Duration::from_nanos((nanoseconds as i64).unsigned_abs()));
-            }
-            rest = tail;
+        match self.0.parse::<kube::core::Duration>() {
+            Ok(parsed) if !parsed.is_negative() => Some(GO_MAX.min(parsed.into())),
+            Err(ParseError::Overflow) => Some(GO_MAX),
+            _ => None,
         }
     }
 }

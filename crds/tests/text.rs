@@ -47,11 +47,23 @@ fn lengths_of_time_are_read_as_go_writes_them() {
     assert_eq!(read("1m30s"), Some(time::Duration::from_secs(90)));
     assert_eq!(read("1.5h"), Some(time::Duration::from_secs(5400)));
     assert_eq!(read("0"), Some(time::Duration::ZERO));
-    for text in ["-1s", "soon", "", "60", "s", "1d", "1..5s", "1s ", "1e3s"] {
+    for text in ["-1s", "soon", "", "60", "s", "1d", "1..5s", "1s ", "1e3s", "1m0", "+", "1m-1s"] {
         assert_eq!(read(text), None, "{text}");
     }
     for text in ["9999999999999999h".to_owned(), "9".repeat(400) + "s", "999999999999999h".repeat(9)] {
         assert_eq!(read(&text), Some(time::Duration::from_nanos(i64::MAX.unsigned_abs())), "{text}");
+    }
+}
+
+/// `status.hash` covers durations, so a rounding error would change it.
+#[test]
+fn every_number_that_the_schema_allows_is_exact() {
+    for (unit, milliseconds) in [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000)] {
+        for number in 0..=99_999 {
+            let text = format!("{number}{unit}");
+            let expected = time::Duration::from_millis(number * milliseconds);
+            assert_eq!(Duration::from(text.as_str()).to_std(), Some(expected), "{text}");
+        }
     }
 }
 

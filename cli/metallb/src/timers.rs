@@ -16,9 +16,6 @@ const KEEPALIVES_PER_HOLD_TIME: u32 = 3;
 const DEFAULT_BFD_MULTIPLIER: u32 = 3;
 const DEFAULT_BFD_MILLISECONDS: u32 = 300;
 const MIN_BFD_MILLISECONDS: u32 = 50;
-/// The units of a Go duration, in seconds. The first match counts, so `ms` must come before `m`.
-const UNITS: [(&str, f64); 6] =
-    [("h", 3600.0), ("ms", 1e-3), ("m", 60.0), ("s", 1.0), ("us", 1e-6), ("ns", 1e-9)];
 
 /// The `bfd` field of an XdpBgpPeer, by profile name.
 pub type Profiles<'a> = BTreeMap<&'a str, Value>;
@@ -53,17 +50,8 @@ fn duration(field: &Field) -> Result<Option<f64>> {
 }
 
 /// Parses a Go duration.
-fn seconds(mut text: &str) -> Option<f64> {
-    let mut total = 0.0;
-    // Go accepts a zero without a unit.
-    while !["", "0"].contains(&text) {
-        let unit_start = text.find(|char| !matches!(char, '0'..='9' | '.'))?;
-        let (number, rest) = text.split_at(unit_start);
-        let (unit, factor) = UNITS.iter().find(|(unit, _)| rest.starts_with(unit))?;
-        total += number.parse::<f64>().ok()? * factor;
-        text = &rest[unit.len()..];
-    }
-    Some(total)
+fn seconds(text: &str) -> Option<f64> {
+    Some(sluice_crds::Duration::from(text).to_std()?.as_secs_f64())
 }
 
 pub fn bfd_profiles(input: &Input) -> Result<Profiles<'_>> {
