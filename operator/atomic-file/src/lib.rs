@@ -33,8 +33,7 @@ pub fn sync_parent(path: &Path) -> io::Result<()> {
     if cfg!(windows) {
         return Ok(());
     }
-    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    File::open(parent)?.sync_all()
+    File::open(directory_of(path))?.sync_all()
 }
 
 /// Returns options for writing that give a new file this mode. On Windows, the file inherits its directory's permissions instead.
@@ -47,18 +46,19 @@ pub fn options_with_mode(mode: u32) -> OpenOptions {
     options
 }
 
+/// The temporary file has a hidden and random name without an extension. A reader of the directory therefore skips it, also if a
+/// crash has left it behind.
 fn replace(path: &Path, bytes: &[u8], mode: u32, sync: fn(&File) -> io::Result<()>) -> io::Result<()> {
-    let temporary = path.with_extension("tmp");
-    // A file left by a crash may have another mode.
-    if let Err(error) = fs::remove_file(&temporary)
-        && error.kind() != io::ErrorKind::NotFound
-    {
-        return Err(error);
-    }
-    let mut file = options_with_mode(mode).create_new(true).open(&temporary)?;
-    file.write_all(bytes)?;
-    sync(&file)?;
-    fs::rename(temporary, path)
+    let create = |name: &Path| options_with_mode(mode).create_new(true).open(name);
+    let mut temporary = tempfile::Builder::new().prefix(".tmp").make_in(directory_of(path), create)?;
+    temporary.as_file_mut().write_all(bytes)?;
+    sync(temporary.as_file())?;
+    temporary.persist(path)?;
+    Ok(())
+}
+
+fn directory_of(path: &Path) -> &Path {
+    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 #[cfg(test)]
@@ -81,14 +81,37 @@ mod tests {
     }
 
     #[test]
-    fn a_leftover_temporary_file_does_not_widen_the_mode() {
+    fn the_mode_of_the_old_file_does_not_widen_the_new_one() {
         let directory = tempfile::tempdir().unwrap();
         let key = directory.path().join("ca.key");
-        let leftover = directory.path().join("ca.tmp");
-        fs::write(&leftover, "left by a crash").unwrap();
+        write_durably(&key, b"public", 0o644).unwrap();
         write_durably(&key, b"secret", 0o600).unwrap();
         assert_eq!(fs::read(&key).unwrap(), b"secret");
         assert_eq!(fs::metadata(&key).unwrap().permissions().mode() & 0o777, 0o600);
-        assert!(!leftover.exists());
+    }
+
+    #[test]
+    fn files_with_the_same_stem_can_be_replaced_at_the_same_time() {
+        let directory = tempfile::tempdir().unwrap();
+        std::thread::scope(|scope| {
+            for name in ["ca.key", "ca.crt"] {
+                let path = directory.path().join(name);
+                scope.spawn(move || {
+                    for _ in 0..200 {
+                        write(&path, name.as_bytes()).unwrap();
+                        assert_eq!(fs::read_to_string(&path).unwrap(), name);
+                    }
+                });
+            }
+        });
+    }
+
+    #[test]
+    fn a_failed_replacement_leaves_no_temporary_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let occupied = directory.path().join("status.yaml");
+        fs::create_dir(&occupied).unwrap();
+        write(&occupied, b"text").unwrap_err();
+        assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
     }
 }

@@ -2,7 +2,7 @@
 //! In a new cluster, the DNS pods may be waiting for the operator to remove the readiness taint.
 
 use std::collections::BTreeMap;
-use std::fs::{read_to_string, rename, write};
+use std::fs::read_to_string;
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -112,8 +112,7 @@ impl Addresses {
             return;
         }
         let text: String = last.iter().map(|(name, address)| format!("{name} {address}\n")).collect();
-        let new = self.file.with_extension("new");
-        if let Err(error) = write(&new, text).and_then(|()| rename(new, &*self.file)) {
+        if let Err(error) = sluice_atomic_file::write(&self.file, text.as_bytes()) {
             tracing::warn!(file = %self.file.display(), %error, "cannot store the replicas' addresses");
         }
     }
@@ -168,7 +167,7 @@ mod tests {
         Addresses::open(file.clone()).connect(named.clone()).await?;
         let kept = read_to_string(&file)?;
         assert!(kept.starts_with(&format!("{named} ")), "{kept}");
-        write(&file, format!("{kept}a line of another time\n{nowhere} {address}\n"))?;
+        std::fs::write(&file, format!("{kept}a line of another time\n{nowhere} {address}\n"))?;
         let addresses = Addresses::open(file).connect(nowhere).await?;
         assert_eq!(addresses.peer_addr()?, address);
         Ok(())
@@ -185,7 +184,7 @@ mod tests {
         let listeners = [TcpListener::bind("127.0.0.1:0").await?, TcpListener::bind("127.0.0.1:0").await?];
         // The replica moves, and its old address still accepts connections.
         for listener in &listeners {
-            write(directory.path().join(host), listener.local_addr()?.to_string())?;
+            std::fs::write(directory.path().join(host), listener.local_addr()?.to_string())?;
             let stream = addresses.clone().connect(name.to_owned()).await?;
             assert_eq!(stream.peer_addr()?, listener.local_addr()?);
         }
