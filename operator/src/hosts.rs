@@ -5,6 +5,7 @@ mod dns;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use backon::{BackoffBuilder, ExponentialBuilder};
 use sluice_index::HostLookup;
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
@@ -68,12 +69,9 @@ async fn follow(name: String, sender: mpsc::Sender<(String, HostLookup)>) {
 ///
 /// If only one family fails, the TTL of the other still applies.
 fn pause(ttl: Option<Duration>, failures: u32) -> Duration {
-    let mut pause = ttl.unwrap_or(MAX_TTL);
-    if failures > 0 {
-        let retry = MIN_TTL * 2u32.saturating_pow(failures - 1);
-        pause = pause.min(retry).min(MAX_RETRY);
-    }
-    pause.clamp(MIN_TTL, MAX_TTL)
+    let retries = ExponentialBuilder::new().with_min_delay(MIN_TTL).with_max_delay(MAX_RETRY);
+    let retry = retries.with_max_times(failures as usize).build().last().unwrap_or(MAX_TTL);
+    ttl.unwrap_or(MAX_TTL).min(retry).clamp(MIN_TTL, MAX_TTL)
 }
 
 #[cfg(test)]

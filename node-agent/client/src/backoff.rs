@@ -4,33 +4,31 @@
 
 use std::time::Duration;
 
+use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
 use rand::RngExt;
-
-/// The count stops here, so that the factor of the next delay fits into a `u32`.
-const MAX_ATTEMPTS: u32 = 30;
 
 pub(crate) struct Backoff {
     min_delay: Duration,
     max_delay: Duration,
-    attempts: u32,
+    /// The upper limit of each coming delay.
+    limits: ExponentialBackoff,
 }
 
 impl Backoff {
     pub fn new((min_delay, max_delay): (Duration, Duration)) -> Backoff {
-        Backoff { min_delay, max_delay, attempts: 0 }
+        let limits = ExponentialBuilder::new().with_min_delay(2 * min_delay).with_max_delay(max_delay);
+        Backoff { min_delay, max_delay, limits: limits.without_max_times().build() }
     }
 
     /// Returns a uniformly random delay between `min_delay` and a limit that doubles with each attempt, up to `max_delay`.
     pub fn next(&mut self, random: &mut impl RngExt) -> Duration {
-        let doubled = self.min_delay.saturating_mul(2u32.saturating_pow(self.attempts + 1));
-        self.attempts = self.attempts.saturating_add(1).min(MAX_ATTEMPTS);
-        let limit = doubled.min(self.max_delay).max(self.min_delay);
-        random.random_range(self.min_delay..=limit)
+        let limit = self.limits.next().unwrap_or(self.max_delay);
+        random.random_range(self.min_delay..=limit.max(self.min_delay))
     }
 
     /// Restarts the backoff after a successful connection.
     pub fn reset(&mut self) {
-        self.attempts = 0;
+        *self = Backoff::new((self.min_delay, self.max_delay));
     }
 }
 

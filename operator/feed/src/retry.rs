@@ -2,11 +2,11 @@
 
 use std::time::{Duration, SystemTime};
 
+use backon::{BackoffBuilder, ExponentialBuilder};
 use hyper::header::{DATE, HeaderMap, RETRY_AFTER};
 
 /// Delay after the first failure. It doubles with each further failure, up to the feed's interval.
 const FIRST_RETRY: Duration = Duration::from_secs(5);
-const MAX_DOUBLINGS: u32 = 16;
 /// Longest `Retry-After` that is honoured, so that one wrong header cannot freeze a blocklist.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(24 * 3600);
 
@@ -27,10 +27,8 @@ pub fn retry_after(headers: &HeaderMap, now: SystemTime) -> Option<Duration> {
 
 /// Returns the delay before the next download, with 10% jitter so that operators do not all ask at once.
 pub fn pause(interval: Duration, failures: u32) -> Duration {
-    let base = match failures {
-        0 => interval,
-        _ => interval.min(FIRST_RETRY * 2u32.saturating_pow((failures - 1).min(MAX_DOUBLINGS))),
-    };
+    let retries = ExponentialBuilder::new().with_min_delay(FIRST_RETRY).with_max_delay(interval);
+    let base = retries.with_max_times(failures as usize).build().last().unwrap_or(interval);
     base.mul_f64(rand::random_range(0.9..1.1))
 }
 
@@ -39,6 +37,16 @@ mod tests {
     use hyper::header::HeaderValue;
 
     use super::*;
+
+    #[test]
+    fn the_pause_doubles_up_to_the_interval() {
+        for (failures, seconds) in
+            [(0, 3600.0), (1, 5.0), (2, 10.0), (10, 2560.0), (11, 3600.0), (99, 3600.0)]
+        {
+            let ratio = pause(Duration::from_hours(1), failures).as_secs_f64() / seconds;
+            assert!((0.9..=1.1).contains(&ratio), "{failures} failures: {ratio}");
+        }
+    }
 
     #[test]
     fn retry_after_is_seconds_or_a_date() {

@@ -3,16 +3,20 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
 use tokio::time::Instant;
 
 const FIRST_DELAY: Duration = Duration::from_secs(1);
 const MAX_DELAY: Duration = Duration::from_secs(30);
+const DELAYS: ExponentialBuilder =
+    ExponentialBuilder::new().with_min_delay(FIRST_DELAY).with_max_delay(MAX_DELAY).without_max_times();
 
 struct Attempt {
     /// The resource version on which the write was based.
     version: String,
     failed: bool,
-    delay: Duration,
+    /// The delays after further attempts.
+    delays: ExponentialBackoff,
     retry_at: Instant,
 }
 
@@ -35,9 +39,10 @@ impl Backoff {
     }
 
     pub fn record(&mut self, object: String, version: String, failed: bool) {
-        let repeated = self.this_pass.get(&object).filter(|last| last.failed || last.version == version);
-        let delay = repeated.map_or(FIRST_DELAY, |last| (last.delay * 2).min(MAX_DELAY));
-        self.this_pass.insert(object, Attempt { version, failed, delay, retry_at: Instant::now() + delay });
+        let repeated = self.this_pass.remove(&object).filter(|last| last.failed || last.version == version);
+        let mut delays = repeated.map_or_else(|| DELAYS.build(), |last| last.delays);
+        let retry_at = Instant::now() + delays.next().unwrap_or(MAX_DELAY);
+        self.this_pass.insert(object, Attempt { version, failed, delays, retry_at });
     }
 
     /// Forgets the objects that needed no write in this pass. Returns the time of the next retry.
