@@ -5,6 +5,7 @@
 mod losses;
 
 use sluice_checkpoint::Lease;
+use sluice_policy::short_list;
 use sluice_raft::{PlanOrigin, Raft};
 
 pub use losses::{Comparison, Loss};
@@ -56,17 +57,9 @@ impl AheadNode {
             None | Some([]) => "the operator takes over once the other nodes and replicas have reported".to_owned(),
             Some(losses) => format!(
                 "the node keeps its plan, because it would lose {}; restore that, or confirm the loss with `kubectl sluice recover`",
-                name_some(losses)
+                short_list(losses, MAX_NAMED_LOSSES, ", ")
             ),
         };
         format!("enforces epoch {}, which this operator never committed: {fix}", self.origin.epoch)
     }
-}
-
-fn name_some(losses: &[Loss]) -> String {
-    let mut names: Vec<String> = losses.iter().take(MAX_NAMED_LOSSES).map(Loss::to_string).collect();
-    if losses.len() > MAX_NAMED_LOSSES {
-        names.push(format!("and {} more", losses.len() - MAX_NAMED_LOSSES));
-    }
-    names.join(", ")
 }

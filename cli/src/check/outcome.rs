@@ -1,6 +1,7 @@
 //! The result of one check.
 
 use serde::Serialize;
+use sluice_policy::short_list;
 
 /// The name of the check that shows the operator's list of problems.
 pub const HEALTH: &str = "health";
@@ -59,6 +60,5 @@ pub fn problem(verdict: Verdict, message: impl Into<String>, fix: impl Into<Stri
 /// Joins the first few names, and counts the others.
 pub fn abbreviated_list(names: &[String]) -> String {
     const MAX_NAMED: usize = 3;
-    let named = names[..names.len().min(MAX_NAMED)].join(", ");
-    if names.len() > MAX_NAMED { format!("{named} and {} more", names.len() - MAX_NAMED) } else { named }
+    short_list(names, MAX_NAMED, ", ")
 }

@@ -17,6 +17,7 @@ mod tests;
 
 use std::collections::VecDeque;
 
+use sluice_policy::short_list;
 use sluice_proto::v1::{
     DropBatch, ListCountersResponse, ListMitigationsResponse, ListNodesResponse, ListPoliciesResponse,
     TrafficPoint,
@@ -206,9 +207,5 @@ impl Model {
 }
 
 fn abbreviated_list(nodes: &[&str]) -> Option<String> {
-    match nodes {
-        [] => None,
-        [node] => Some((*node).to_owned()),
-        [node, others @ ..] => Some(format!("{node} and {} more", others.len())),
-    }
+    (!nodes.is_empty()).then(|| short_list(nodes, 1, ", "))
 }

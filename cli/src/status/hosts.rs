@@ -3,6 +3,7 @@
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use sluice_crds::printable;
+use sluice_policy::short_list;
 use sluice_proto::v1::HostAddresses;
 
 use crate::output::{Head, print_line, print_table, time_span, wide_table};
@@ -29,12 +30,10 @@ pub fn print(hosts: &[HostAddresses]) -> std::io::Result<()> {
 
 /// Names the first addresses. `-o json` has them all.
 fn summary(addresses: &[String]) -> String {
-    match addresses {
-        [first, second, others @ ..] if addresses.len() > MAX_LISTED_ADDRESSES => {
-            format!("{first},{second} and {} more", others.len())
-        }
-        all => all.join(","),
-    }
+    let fits = addresses.len() <= MAX_LISTED_ADDRESSES;
+    // The count takes the place of the last address.
+    let max_named = if fits { MAX_LISTED_ADDRESSES } else { MAX_LISTED_ADDRESSES - 1 };
+    short_list(addresses, max_named, ",")
 }
 
 pub fn structured(hosts: &[HostAddresses]) -> Value {

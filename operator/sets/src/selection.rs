@@ -1,6 +1,6 @@
 //! The countries and AS numbers that a set selects from its databases.
 
-use sluice_policy::{Feed, Origin, SetDefinition};
+use sluice_policy::{Feed, Origin, SetDefinition, short_list};
 
 /// A warning names at most this many codes.
 const MAX_NAMED: usize = 12;
@@ -61,9 +61,5 @@ pub(crate) fn describe_absent(codes: &[String]) -> String {
         "EL" => "EL (Greece is GR)".to_owned(),
         _ => code.clone(),
     };
-    let mut names: Vec<String> = codes.iter().take(MAX_NAMED).map(with_hint).collect();
-    if codes.len() > MAX_NAMED {
-        names.push(format!("{} more", codes.len() - MAX_NAMED));
-    }
-    format!("no address belongs to {}", names.join(", "))
+    format!("no address belongs to {}", short_list(codes.iter().map(with_hint), MAX_NAMED, ", "))
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use ipnet::IpNet;
 use sluice_crds::{PoolUsage, reason};
 use sluice_index::{Index, Problem, Snapshot};
-use sluice_policy::{AddressPool, AddressRange, BgpPeer};
+use sluice_policy::{AddressPool, AddressRange, BgpPeer, short_list};
 use sluice_status::{NodeRegistry, NodeState, PoolInfo};
 
 /// The count of available addresses stops here, so that an IPv6 pool fits into 32 bits.
@@ -112,13 +112,12 @@ fn unannounced(pool: &AddressPool, peers: &[Arc<BgpPeer>], registry: &NodeRegist
 
 /// Names the addresses that their pool no longer grants and that are still in use.
 pub fn retired(snapshot: &Snapshot) -> impl Iterator<Item = Problem> {
-    snapshot.pools.iter().filter(|pool| pool.is_retired).filter_map(|pool| {
-        let (first, others) = pool.ranges.split_first()?;
-        let others = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
-        Some(Problem {
-            place: format!("the revocation of {}{others} by XdpAddressPool {}", first.first, pool.object.name),
+    snapshot.pools.iter().filter(|pool| pool.is_retired && !pool.ranges.is_empty()).map(|pool| {
+        let addresses = short_list(pool.ranges.iter().map(|range| range.first), 1, ", ");
+        Problem {
+            place: format!("the revocation of {addresses} by XdpAddressPool {}", pool.object.name),
             message: "waits while load balancers use them: delete those, or move their Services with the annotation sluice.dev/pool".to_owned(),
-        })
+        }
     })
 }
 

@@ -242,9 +242,5 @@ fn percent(millionths: u32) -> String {
 }
 
 pub(crate) fn short_list(nodes: &[String]) -> String {
-    let shown = nodes[..nodes.len().min(MAX_LISTED_NODES)].join("; ");
-    match nodes.len().saturating_sub(MAX_LISTED_NODES) {
-        0 => shown,
-        more => format!("{shown} and {more} more"),
-    }
+    sluice_policy::short_list(nodes, MAX_LISTED_NODES, "; ")
 }

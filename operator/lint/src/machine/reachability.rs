@@ -3,7 +3,7 @@
 //! A filter by itself is also a chain. Its findings hold on every node, so they need no machine.
 
 use sluice_policy::match_space::MatchSpace;
-use sluice_policy::{Action, AttachMode, CLUSTER, Filter, Hook, Match, TcpFlags};
+use sluice_policy::{Action, AttachMode, CLUSTER, Filter, Hook, Match, TcpFlags, short_list};
 
 use super::Interface;
 use super::chain::{Chain, Scope, Step, at_most};
@@ -35,14 +35,14 @@ pub fn within(filter: &Filter) -> Vec<Warning> {
             let message = "never matches: no packet can meet all of its conditions: split it into two rules, or remove it";
             warn(Reason::NeverMatches, message.to_owned());
         } else if let Some(rules) = shadowing_rules(step, before) {
-            let rules = list_names(&rules);
+            let rules = short_list(&rules, MAX_NAMED_RULES, ", ");
             warn(
                 Reason::Shadowed,
                 format!("never matches: it is shadowed by {rules}: move it up, or remove it"),
             );
         } else if !step.rule.continues() && !after.is_empty() && bounds.at_least == MatchSpace::everything() {
             let unreachable: Vec<&str> = after.iter().map(|step| step.rule.name.as_str()).collect();
-            let unreachable = list_names(&unreachable);
+            let unreachable = short_list(&unreachable, MAX_NAMED_RULES, ", ");
             let fix = "move it to the end, or remove them";
             warn(
                 Reason::MatchesEverything,
@@ -285,12 +285,4 @@ fn fix(earlier: &Step, step: &Step) -> String {
     } else {
         format!("give this filter a higher priority than {name}")
     }
-}
-
-fn list_names(names: &[&str]) -> String {
-    if names.len() <= MAX_NAMED_RULES {
-        return names.join(", ");
-    }
-    let (named, others) = names.split_at(MAX_NAMED_RULES);
-    format!("{} and {} more", named.join(", "), others.len())
 }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use sluice_address_set::AddressSet;
-use sluice_policy::{CLUSTER, PrefixSet, Ranges};
+use sluice_policy::{CLUSTER, PrefixSet, Ranges, short_list};
 
 use super::{Family, PortContext};
 
@@ -140,13 +140,7 @@ impl Group {
             Group::Anywhere => "anywhere".to_owned(),
             Group::Set(name) if name == CLUSTER => "the cluster".to_owned(),
             Group::Set(name) => format!("set {name}"),
-            Group::Prefixes(prefixes) => {
-                let mut names: Vec<String> = prefixes.iter().take(MAX_NAMED).map(IpNet::to_string).collect();
-                if prefixes.len() > MAX_NAMED {
-                    names.push(format!("{} more", prefixes.len() - MAX_NAMED));
-                }
-                names.join(", ")
-            }
+            Group::Prefixes(prefixes) => short_list(prefixes, MAX_NAMED, ", "),
         }
     }
 }

@@ -2,8 +2,9 @@
 
 use sluice_crds::{Condition, condition_type, reason};
 use sluice_lint::Reason;
+use sluice_policy::short_list;
 
-use super::readiness::{Readiness, and_more, enforcing, readiness};
+use super::readiness::{Readiness, enforcing, readiness};
 use super::stall;
 use crate::api_time::to_api_time;
 use crate::input::StatusInput;
@@ -132,9 +133,8 @@ fn acceptance(input: &StatusInput) -> (&'static str, String) {
     if rules.is_empty() {
         return (reason::ACCEPTED, valid);
     }
-    let named = rules[..rules.len().min(MAX_NAMED_RULES)].join(", ");
-    let more = and_more(rules.len().saturating_sub(MAX_NAMED_RULES));
-    let message = format!("{valid}; failsafe traffic passes before {named}{more}: see status.warnings");
+    let named = short_list(rules, MAX_NAMED_RULES, ", ");
+    let message = format!("{valid}; failsafe traffic passes before {named}: see status.warnings");
     (reason::SHADOWED_BY_FAILSAFE, message)
 }
 

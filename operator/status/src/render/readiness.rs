@@ -2,7 +2,7 @@
 
 use sluice_crds::reason;
 use sluice_lint::Reason;
-use sluice_policy::Share;
+use sluice_policy::{Share, short_list};
 
 use crate::input::{BalancerInfo, Detail, StatusInput};
 use crate::progress::NodeCounts;
@@ -30,8 +30,8 @@ impl Readiness {
 /// The first check that applies decides the result.
 pub(super) fn readiness(input: &StatusInput, counts: &NodeCounts) -> Readiness {
     let mut progress = enforcing(input, counts) + &counts.turns;
-    if let Some((first, others)) = counts.down.split_first() {
-        progress.push_str(&format!("; Kubernetes reports {first}{} as down", and_more(others.len())));
+    if !counts.down.is_empty() {
+        progress.push_str(&format!("; Kubernetes reports {} as down", short_list(&counts.down, 1, ", ")));
     }
 
     check_rollout_and_expiry(input, counts, &progress)
@@ -154,9 +154,9 @@ fn check_balancer(balancer: &BalancerInfo, progress: &str) -> Option<Readiness> 
         );
         return Some(Readiness::not_ready(reason::NO_HEALTHY_BACKENDS, message));
     }
-    if let Some((first, others)) = balancer.unserved.split_first() {
-        let others = and_more(others.len());
-        let message = format!("no healthy backend serves {first}{others}: see status.backends");
+    if !balancer.unserved.is_empty() {
+        let unserved = short_list(&balancer.unserved, 1, ", ");
+        let message = format!("no healthy backend serves {unserved}: see status.backends");
         return Some(Readiness::not_ready(reason::NO_HEALTHY_BACKENDS, message));
     }
     if let Some(message) = failing_check(balancer) {
@@ -249,9 +249,4 @@ pub(super) fn enforcing(input: &StatusInput, counts: &NodeCounts) -> String {
             format!("{programmed} of {desired} nodes enforce generation {}", input.generation)
         }
     }
-}
-
-/// Formats the number of items that a list omits.
-pub(super) fn and_more(others: usize) -> String {
-    if others == 0 { String::new() } else { format!(" and {others} more") }
 }

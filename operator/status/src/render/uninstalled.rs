@@ -6,6 +6,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use sluice_crds::{Condition, Kind, MitigationPhase, condition_type, reason};
 use sluice_index::ObjectKey;
+use sluice_policy::short_list;
 
 use crate::render::conditions::{Conditions, FIXED_GENERATION};
 use crate::writer::ExistingStatus;
@@ -47,14 +48,9 @@ fn policy_message(attached: &BTreeSet<String>) -> String {
     if attached.is_empty() {
         return "Sluice was uninstalled and every node was detached; no node enforces this object".to_owned();
     }
-    let named: Vec<&str> = attached.iter().take(MAX_NAMED_NODES).map(String::as_str).collect();
-    let more = match attached.len() - named.len() {
-        0 => String::new(),
-        others => format!(" and {others} more"),
-    };
+    let nodes = short_list(attached, MAX_NAMED_NODES, ", ");
     format!(
-        "Sluice was uninstalled; only nodes that could not be detached may still enforce this object: {}{more}",
-        named.join(", ")
+        "Sluice was uninstalled; only nodes that could not be detached may still enforce this object: {nodes}"
     )
 }
 

@@ -1,5 +1,7 @@
 //! Marks the enforced records whose nodes a user has paused with `sluice-agent pause`.
 
+use sluice_policy::short_list;
+
 use super::Ledger;
 use super::standby::MAX_NAMED;
 use crate::mitigation::record::{Mitigation, MitigationPhase, NodePause};
@@ -39,14 +41,14 @@ fn pause_of(record: &Mitigation, nodes: &[(&str, bool)]) -> Option<NodePause> {
     let may_be_on_all = named.is_empty() || named.len() >= MAX_NAMED;
     let mut with_rules =
         nodes.iter().filter(|(node, _)| may_be_on_all || named.iter().any(|name| name == node));
-    let mut paused = with_rules.clone().filter(|(_, is_paused)| *is_paused);
-    let (first_node, _) = paused.next()?;
-    let other_nodes = paused.count();
-    let others = if other_nodes == 0 { String::new() } else { format!(" and {other_nodes} more") };
+    let paused: Vec<&str> =
+        with_rules.clone().filter(|(_, is_paused)| *is_paused).map(|(node, _)| *node).collect();
+    if paused.is_empty() {
+        return None;
+    }
+    let paused = short_list(paused, 1, ", ");
     Some(NodePause {
-        message: format!(
-            "automatic dropping is paused on node {first_node}{others}: run `sluice-agent resume` there"
-        ),
+        message: format!("automatic dropping is paused on node {paused}: run `sluice-agent resume` there"),
         is_total: with_rules.all(|(_, is_paused)| *is_paused),
     })
 }
