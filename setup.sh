@@ -10,7 +10,7 @@
 #     cluster  demo, and a real Kubernetes with runc and CNI plugins, curl, BIRD
 #     former   build, and the static libpcap that releases up to 0.6.0 link
 #     test     cluster, cargo-nextest, promtool, tshark, sFlow collectors, GoBGP, FRR
-#     verify   generate, cargo-deny and shellcheck
+#     verify   generate, cargo-deny, lychee and shellcheck
 #     generate Python tools: PyYAML, ruff, mypy
 #     kernels  build, and qemu and AppArmor's tools for guests with Debian's kernels
 #     bench    build, and what Sluice is measured beside (xdp-filter, nft, iptables, BIRD) and with (unbound, nginx, wrk, ngtcp2)
@@ -266,6 +266,7 @@ setup_generate() {
 setup_verify() {
   setup_build
   cargo_tool cargo-deny $CARGO_DENY
+  cargo_tool lychee $LYCHEE
   if on_debian; then packages "checking scripts" shellcheck; else commands shellcheck; fi
   setup_generate
 }
