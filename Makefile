@@ -156,6 +156,7 @@ verify: ## check formatting, lints, layers, licences, advisories, generated file
 	e2e/scripts/lint-scripts.sh
 	e2e/scripts/check-layers.py
 	e2e/scripts/check-statements.py
+	e2e/scripts/check-releases.py
 	cargo clippy --workspace --all-targets -- -D warnings
 	cargo deny --log-level error check licenses bans sources
 	cargo update --quiet --manifest-path fuzz/Cargo.toml --workspace --locked
