@@ -3,7 +3,7 @@
 {{- /* The image and imagePullPolicy of a container. Takes root, program and values (the component's values). */}}
 {{- define "sluice.image" -}}
 {{- $shared := .root.Values.image }}
-{{- $own := .values.image }}
+{{- $own := .values.image | default dict }}
 {{- $repository := $own.repository | default (printf "%s/%s" $shared.registry .program) }}
 {{- $tag := $own.tag | default $shared.tag | default .root.Chart.AppVersion -}}
 image: {{ $repository }}:{{ $tag }}{{ with $own.digest }}@{{ . }}{{ end }}
@@ -101,7 +101,7 @@ tolerations: {{- toYaml . | nindent 0 }}
 
 {{- /* The labels and annotations of a pod that runs kubectl-sluice. Takes root, component and optional annotations. */}}
 {{- define "sluice.cliMetadata" -}}
-{{- $cli := .root.Values.cli -}}
+{{- $cli := .root.Values.cli | default dict -}}
 labels: {{- include "sluice.podLabels" (dict "root" .root "component" .component "values" $cli) | nindent 2 }}
 {{- with merge dict (.annotations | default dict) ($cli.podAnnotations | default dict) }}
 annotations: {{- toYaml . | nindent 2 }}
@@ -111,7 +111,7 @@ annotations: {{- toYaml . | nindent 2 }}
 {{- /* The spec of a pod that runs kubectl-sluice once. Takes root, component and args. */}}
 {{- define "sluice.cliPod" -}}
 {{- $operator := .root.Values.operator }}
-{{- $cli := .root.Values.cli -}}
+{{- $cli := .root.Values.cli | default dict -}}
 serviceAccountName: {{ include "sluice.fullname" .root }}-{{ .component }}
 restartPolicy: Never
 {{- if $operator.hostNetwork }}

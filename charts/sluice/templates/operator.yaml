@@ -128,16 +128,16 @@ spec:
           valueFrom: {fieldRef: {fieldPath: status.podIP}}
         - {name: SLUICE_OPERATOR_ADDRESSES, value: /etc/sluice/addresses}
         - {name: RUST_LOG, value: {{ .Values.operator.logLevel | quote }}}
-        {{- if .Values.services.default }}
+        {{- if (.Values.services).default }}
         - {name: SLUICE_DEFAULT_LOAD_BALANCER, value: "true"}
         {{- end }}
-        {{- with .Values.services.nodeSelector }}
+        {{- with (.Values.services).nodeSelector }}
         - {name: SLUICE_SERVICE_NODE_SELECTOR, value: {{ toJson . | quote }}}
         {{- end }}
-        {{- with .Values.services.forwarding }}
+        {{- with (.Values.services).forwarding }}
         - {name: SLUICE_SERVICE_FORWARDING, value: {{ . | quote }}}
         {{- end }}
-        {{- with .Values.services.interfaces }}
+        {{- with (.Values.services).interfaces }}
         - {name: SLUICE_SERVICE_INTERFACES, value: {{ toJson . | quote }}}
         {{- end }}
         {{- if .Values.tracing.endpoint }}

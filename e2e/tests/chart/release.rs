@@ -20,6 +20,14 @@ fn render_with_file(file: &str, content: &str) -> Vec<Value> {
     parse(&helm(&arguments).unwrap()).unwrap()
 }
 
+/// A section whose keys are all commented out is null, and Helm then removes its defaults.
+#[test]
+fn an_empty_optional_section_renders() {
+    for section in ["services", "cli", "agent.image", "operator.image"] {
+        render(&[&format!("{section}=null")]).unwrap();
+    }
+}
+
 /// A missing value would otherwise count as false or 0, and turn off the announcements.
 #[test]
 fn a_missing_value_is_rejected_by_its_name() {
