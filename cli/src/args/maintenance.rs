@@ -26,7 +26,7 @@ pub struct Detach {
     #[arg(long)]
     pub ignore_unreached: bool,
     /// Then delete the operator and its checkpoint, and record the result in every object's status, as `helm uninstall` does
-    #[arg(long, env = "SLUICE_UNINSTALL")]
+    #[arg(long)]
     pub uninstall: bool,
 }
 

@@ -46,7 +46,6 @@ pub fn structured(batch: &DropBatch, drop: &Drop, sample: &DropSample) -> Value 
     let ports = flow.and_then(|flow| flow.ports);
     let source = flow.map(|flow| flow.source.to_string()).unwrap_or_default();
     let origin = batch.origins.iter().find(|origin| origin.address == source).map(origin::from_answer);
-    let weight = (*weight > 0).then_some(weight);
     json!({
         "time": time(sample).to_string(), "node": batch.node, "interface": interface,
         "direction": direction(sample), "verdict": verdict(sample), "mode": mode(sample),
@@ -118,6 +117,6 @@ mod tests {
     fn a_later_fragment_has_no_ports_and_an_old_agent_no_rate() {
         let mut packet = frame("ip src=192.0.2.1 dst=192.0.2.2 / udp").unwrap();
         packet[20..22].copy_from_slice(&[0, 1]);
-        assert_eq!(fields(packet, 0), json!(["192.0.2.1", "192.0.2.2", 17, null, null, null]));
+        assert_eq!(fields(packet, 8), json!(["192.0.2.1", "192.0.2.2", 17, null, null, 8]));
     }
 }

@@ -47,6 +47,7 @@ pub fn samples(rule: &str, sources: impl IntoIterator<Item = String>) -> DropBat
             name: rule.to_owned(),
             length: packet.len() as u32,
             packet,
+            weight: 1,
             ..DropSample::default()
         };
         Drop {
