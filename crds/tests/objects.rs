@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
+use std::assert_matches;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -105,7 +106,7 @@ fn bad_objects_say_what_is_expected() {
             path.display()
         );
         let kind = yaml(&text)["kind"].as_str().unwrap().parse::<Kind>();
-        assert!(matches!(kind, Ok(kind) if kind != Kind::XdpNode), "{}", path.display());
+        assert_matches!(kind, Ok(kind) if kind != Kind::XdpNode, "{}", path.display());
     }
 }
 

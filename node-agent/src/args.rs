@@ -251,6 +251,8 @@ fn route_table(text: &str) -> Result<u32, String> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn parse(arguments: &[&str]) -> Result<Cli, clap::Error> {
@@ -288,8 +290,6 @@ mod tests {
     #[test]
     fn detach_needs_no_operator() {
         let cli = parse(&["detach", "--bpffs", "/sys/fs/bpf/x"]).expect("valid arguments");
-        assert!(
-            matches!(cli.command, Some(Command::Detach(args)) if args.dirs.bpffs.as_os_str() == "/sys/fs/bpf/x")
-        );
+        assert_matches!(cli.command, Some(Command::Detach(args)) if args.dirs.bpffs.as_os_str() == "/sys/fs/bpf/x");
     }
 }

@@ -15,6 +15,7 @@ pub(crate) struct Packet {
 }
 
 /// An Ethernet frame.
+#[derive(Debug)]
 pub struct Frame {
     /// Has the frame's original length. Bytes that were not captured are zero.
     pub bytes: Vec<u8>,

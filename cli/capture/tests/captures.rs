@@ -1,5 +1,6 @@
 //! Tests the reader on captures that are built here from the format specifications.
 
+use std::assert_matches;
 use std::io::Write;
 use std::time::Duration;
 
@@ -78,7 +79,7 @@ fn gzip_is_unpacked_and_its_truncation_is_reported() {
     packer.write_all(&pcap(1, &ethernet(MAC))).expect("written");
     let packed = packer.finish().expect("packed");
     assert_eq!(only_frame(&packed).bytes, ethernet(MAC));
-    assert!(matches!(read(&packed[..packed.len() - 12]), Err(CaptureError::Truncated { .. })));
+    assert_matches!(read(&packed[..packed.len() - 12]), Err(CaptureError::Truncated { .. }));
 }
 
 #[test]
@@ -99,7 +100,7 @@ fn other_link_types_are_skipped_and_keep_their_numbers() {
     assert!(reader.next_frame().expect("a frame").is_some());
     assert_eq!(reader.packets(), 2);
     assert_eq!(reader.notes(), ["skipped 1 packet of link type 105 (neither Ethernet nor IP)"]);
-    assert!(matches!(read(&pcap(105, b"radio")), Err(CaptureError::AllSkipped { .. })));
+    assert_matches!(read(&pcap(105, b"radio")), Err(CaptureError::AllSkipped { .. }));
 }
 
 #[test]
@@ -118,10 +119,7 @@ fn every_truncation_inside_a_record_is_an_error() {
     for (capture, begin) in [(whole, head.len()), (pcap(1, &ethernet(MAC)), 24)] {
         for end in begin + 1..capture.len() {
             let result = read(&capture[..end]);
-            assert!(
-                matches!(result, Err(CaptureError::Truncated { offset }) if offset == begin as u64),
-                "{end}"
-            );
+            assert_matches!(result, Err(CaptureError::Truncated { offset }) if offset == begin as u64, "{end}");
         }
     }
 }

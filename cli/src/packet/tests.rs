@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use etherparse::{NetSlice, SlicedPacket, TransportSlice};
 use sluice_interpret::packet::{Fragment, Packet, Ports, Transport};
 
@@ -103,7 +105,7 @@ fn tcp_flags_may_be_joined_letters() {
     }
     for (flags, mask) in [("ECE", 0x40), ("CWR", 0x80), ("", 0)] {
         let transport = parsed(&format!("ip / tcp flags={flags}")).transport;
-        assert!(matches!(transport, Transport::Tcp { flags, .. } if flags == mask), "{flags}: {transport:?}");
+        assert_matches!(transport, Transport::Tcp { flags, .. } if flags == mask, "{flags}: {transport:?}");
     }
     for invalid in ["SX", "SS", "sa", "SYNACK"] {
         let error = frame(&format!("ip / tcp flags={invalid}")).expect_err(invalid);

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
@@ -361,7 +362,7 @@ fn the_ports_of_a_kubernetes_service_have_equal_rings() {
     for names in ["AB", "ABC", "BCD"] {
         balancer.backends = names.chars().map(|name| Backend { address: address(name), weight: 1 }).collect();
         rings = repair_all(&rings, &balancer, &unhealthy);
-        assert!(matches!(Vec::from_iter(rings.values())[..], [http, https] if http == https), "{names}");
+        assert_matches!(Vec::from_iter(rings.values())[..], [http, https] if http == https, "{names}");
     }
 }
 

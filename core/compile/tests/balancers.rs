@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
@@ -220,7 +221,7 @@ fn limit_error_names_the_offending_balancer() {
     let addresses: Vec<&str> = addresses.iter().map(String::as_str).collect();
     let wide = balancer("b-wide", &addresses, &backends);
     let error = plan_of(&[(&small, true, &[]), (&wide, true, &[])]).unwrap_err();
-    assert!(matches!(&error, CompileError::TooManyCounters { .. }), "{error}");
+    assert_matches!(&error, CompileError::TooManyCounters { .. }, "{error}");
     assert!(error.to_string().starts_with("XdpLoadBalancer/default/b-wide: "), "{error}");
 
     let many: Vec<Balancer> = (0..=sluice_abi::MAX_BALANCERS)
@@ -229,17 +230,14 @@ fn limit_error_names_the_offending_balancer() {
     let inputs: Vec<(&Balancer, bool, &[&str])> =
         many.iter().map(|balancer| (balancer, false, &[] as &[&str])).collect();
     let error = plan_of(&inputs).unwrap_err();
-    assert!(
-        matches!(&error, CompileError::TooManyBalancers { object, .. } if object.name == "4096"),
-        "{error}"
-    );
+    assert_matches!(&error, CompileError::TooManyBalancers { object, .. } if object.name == "4096", "{error}");
 
     let mut large = balancer("large", &addresses, &backends[..1]);
     large.slots = 1 << 19;
     let rings = Rings::new();
     let large = BalancerInput::steady(&large, true, &rings);
     let error = compile(&ClassInput { balancers: vec![large], ..ClassInput::default() }).unwrap_err();
-    assert!(matches!(&error, CompileError::TooManyRingSlots { .. }), "{error}");
+    assert_matches!(&error, CompileError::TooManyRingSlots { .. }, "{error}");
 }
 
 #[test]

@@ -142,6 +142,8 @@ async fn renew(
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use rcgen::{CertificateParams, DnType, KeyPair};
 
     use super::*;
@@ -185,7 +187,7 @@ mod tests {
         manager.mark_rejected();
         for attempt in 1..=2 {
             let result = manager.ensure_certificate(&config, &[closed]).await;
-            assert!(matches!(result, Err(ClientError::Connect { .. })), "attempt {attempt}: {result:?}");
+            assert_matches!(result, Err(ClientError::Connect { .. }), "attempt {attempt}: {result:?}");
         }
     }
 

@@ -1,5 +1,6 @@
 //! Test fixture of two network namespaces joined by veth pairs. Dropping it deletes them.
 
+use std::assert_matches;
 use std::net::TcpListener;
 use std::time::Duration;
 
@@ -92,7 +93,7 @@ impl Network {
         let address = format!("{prefix}.2");
         let ping = self.hub.command("ping").args(["-c1", "-W1", &address]).output().expect("ping runs");
         // ping exits with 0 after a reply and with 1 without one. Any other status means that ping itself failed.
-        assert!(matches!(ping.status.code(), Some(0 | 1)), "ping: {}", String::from_utf8_lossy(&ping.stderr));
+        assert_matches!(ping.status.code(), Some(0 | 1), "ping: {}", String::from_utf8_lossy(&ping.stderr));
         ping.status.success()
     }
 

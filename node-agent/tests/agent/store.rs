@@ -1,6 +1,7 @@
 //! Tests the store with real files: restarts, corruption and a full disk.
 #![allow(clippy::unwrap_used, reason = "test helpers also fail by panicking")]
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::{FileExt, PermissionsExt};
@@ -75,7 +76,7 @@ fn second_agent_cannot_open_a_locked_store() {
     let dir = tempfile::tempdir().unwrap();
     let _first = Store::open(dir.path()).unwrap();
     let error = Store::open(dir.path()).err().expect("the file is locked");
-    assert!(matches!(error, Error::InUse { .. }), "{error}");
+    assert_matches!(error, Error::InUse { .. }, "{error}");
 }
 
 #[test]
@@ -86,7 +87,7 @@ fn corrupt_file_is_rejected_and_then_set_aside() {
         Store::open(dir.path()).unwrap().put(PLAN, &plan(7)).unwrap();
         corruption.apply(&path);
         let error = Store::open(dir.path()).err().expect("corruption is detected");
-        assert!(matches!(error, Error::Corrupt { .. }), "{corruption:?}: {error:?}");
+        assert_matches!(error, Error::Corrupt { .. }, "{corruption:?}: {error:?}");
         let corrupt_bytes = std::fs::read(&path).unwrap();
         let (_store, stored) =
             sluice_agent::store::open_or_replace(dir.path(), |store| store.get(PLAN)).unwrap();
@@ -100,7 +101,7 @@ fn record_of_the_wrong_type_is_reported_as_corrupt() {
     let dir = tempfile::tempdir().unwrap();
     let store = Store::open(dir.path()).unwrap();
     store.put(Key::<u8>::new("plan"), &9).unwrap();
-    assert!(matches!(store.get(PLAN), Err(Error::Corrupt { .. })));
+    assert_matches!(store.get(PLAN), Err(Error::Corrupt { .. }));
 }
 
 #[test]
@@ -139,7 +140,7 @@ fn full_disk_is_reported_and_the_store_recovers() {
     fs::write(&filler, vec![0; 8 << 20]).expect_err("the file fills the disk");
     let big = Key::<Vec<u8>>::new("big");
     let error = store.put(big, &vec![1; 4 << 20]).expect_err("the record does not fit");
-    assert!(matches!(error, Error::DiskFull { .. }), "{error:?}");
+    assert_matches!(error, Error::DiskFull { .. });
     fs::remove_file(&filler).unwrap();
     store.put(PLAN, &plan(2)).expect("there is space again");
     drop(store);

@@ -1,6 +1,8 @@
 //! Bad patterns are rejected with their field, their position and the fix.
 #![allow(clippy::unwrap_used, reason = "a test says what failed by failing")]
 
+use std::assert_matches;
+
 use serde_json::{Value, json};
 use sluice_admit::admit_filter;
 use sluice_crds::XdpFilter;
@@ -45,5 +47,5 @@ fn too_many_expressions_are_rejected_before_any_is_compiled() {
     let rule = |number| json!({"name": format!("r{number}"), "action": "Drop", "match": {"pcap": "bogus"}});
     let spec = json!({"interfaces": {"names": ["eth0"]}, "rules": Vec::from_iter((0..129).map(rule))});
     let errors = admit_filter(&XdpFilter::new("edge", serde_json::from_value(spec).unwrap())).unwrap_err();
-    assert!(matches!(&errors[..], [only] if only.message.starts_with("has 129 rules")), "{errors:?}");
+    assert_matches!(&errors[..], [only] if only.message.starts_with("has 129 rules"));
 }

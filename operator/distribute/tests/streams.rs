@@ -12,6 +12,7 @@ mod sets;
 #[path = "streams/strangers.rs"]
 mod strangers;
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -83,12 +84,9 @@ async fn drop_samples_go_to_watchers_and_not_to_the_event_queue() {
     while kinds.len() < 3 {
         kinds.push(operator.event().await.kind);
     }
-    assert!(
-        matches!(
-            &kinds[..],
-            [AgentEventKind::Connected(_), AgentEventKind::Verdicts(_), AgentEventKind::Disconnected]
-        ),
-        "{kinds:?}"
+    assert_matches!(
+        &kinds[..],
+        [AgentEventKind::Connected(_), AgentEventKind::Verdicts(_), AgentEventKind::Disconnected]
     );
     operator.stop().await;
 }

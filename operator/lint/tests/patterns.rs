@@ -1,5 +1,7 @@
 //! Tests the warnings about rules with `dns`, `p0f` and `pcap`.
 
+use std::assert_matches;
+
 use sluice_lint::{LintContext, Reason, Warning, lint};
 
 const LINUX: &str = "'*:64:0:*:mss*20,10:mss,sok,ts,nop,ws:df,id+:0'";
@@ -98,8 +100,6 @@ fn a_passing_expression_does_not_hide_that_the_node_is_cut_off() {
     let filter = sluice_admit::filter_from_yaml(text);
     let found =
         lint(&filter, &LintContext { failsafe: &Default::default(), node_addresses: &[], before: &[] });
-    assert!(
-        matches!(&found[..], [one] if one.reason == Reason::AllowListIncomplete && one.message.contains("DNS replies"))
-    );
+    assert_matches!(&found[..], [one] if one.reason == Reason::AllowListIncomplete && one.message.contains("DNS replies"));
     assert!(sluice_lint::cluster_warning(&filter, &[], &Default::default()).is_some());
 }

@@ -40,6 +40,8 @@ fn is_label(label: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -64,7 +66,7 @@ mod tests {
             "a..b",
             &long,
         ] {
-            assert!(matches!(NodeName::parse(odd), Err(PkiError::NodeName { .. })), "{odd:?}");
+            assert_matches!(NodeName::parse(odd), Err(PkiError::NodeName { .. }), "{odd:?}");
         }
     }
 }

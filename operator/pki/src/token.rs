@@ -84,6 +84,8 @@ fn signed(head: &[u8], node: &NodeName) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn at(seconds: u64) -> SystemTime {
@@ -107,7 +109,7 @@ mod tests {
         let every_digit: Vec<String> = (0..rest.len()).map(flipped).collect();
         let others = ["", "edge.eu-1", "edge.eu-1.", &format!("edge.eu-2.{rest}"), &token[..token.len() - 2]];
         for forged in every_digit.iter().map(String::as_str).chain(others) {
-            assert!(matches!(tokens.check(forged, at(0)), Err(PkiError::Token)), "{forged}");
+            assert_matches!(tokens.check(forged, at(0)), Err(PkiError::Token), "{forged}");
         }
         assert!(Tokens::new(&[8; 32]).check(&token, at(0)).is_err(), "another operator's key");
     }
@@ -117,7 +119,7 @@ mod tests {
         let tokens = Tokens::new(&[7; 32]);
         let node = NodeName::parse("edge-1").unwrap();
         let token = tokens.token(&node, at(1000));
-        assert!(matches!(tokens.check(&token, at(1000)), Err(PkiError::TokenExpired { .. })));
+        assert_matches!(tokens.check(&token, at(1000)), Err(PkiError::TokenExpired { .. }));
         let other = tokens.token(&node, at(1000));
         let number = |token: &str| tokens.check(token, at(0)).unwrap().number;
         assert_ne!(number(&token), number(&other));

@@ -1,6 +1,7 @@
 //! Tests the CA and its files.
 #![allow(clippy::unwrap_used, reason = "a helper's panic is the test's failure")]
 
+use std::assert_matches;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, SystemTime};
@@ -71,7 +72,7 @@ fn a_request_that_is_altered_is_refused() {
     let middle = altered.len() / 2;
     altered[middle] ^= 1;
     let refused = authority.sign_node(&altered, &node("edge-1"), 0, now(), DAY).unwrap_err();
-    assert!(matches!(refused, PkiError::Request(_)), "{refused}");
+    assert_matches!(refused, PkiError::Request(_), "{refused}");
     assert!(authority.sign_node(b"", &node("edge-1"), 0, now(), DAY).is_err());
 }
 
@@ -113,7 +114,7 @@ fn a_ca_needs_a_ca_certificate_and_its_matching_key() {
     let (authority, other) = CertificateAuthority::generate(now()).unwrap();
     assert!(CertificateAuthority::from_pem(&one.certificate, &one.key).is_ok());
     let mixed = CertificateAuthority::from_pem(&one.certificate, &other.key).map(|_| ()).unwrap_err();
-    assert!(matches!(mixed, PkiError::KeyMismatch), "{mixed}");
+    assert_matches!(mixed, PkiError::KeyMismatch, "{mixed}");
     let leaf = authority.issue_admin("admin", now()).unwrap();
     let refused = CertificateAuthority::from_pem(&leaf.certificate, &leaf.key).map(|_| ()).unwrap_err();
     assert!(refused.to_string().contains("CA:FALSE"), "{refused}");
@@ -166,7 +167,7 @@ fn server_names_are_dns_names_and_addresses() {
     let peer = Peer::from_der(&pem.contents).unwrap();
     assert_eq!(peer, Peer::Operator("sluice-operator".into()), "a replica has the operator role");
     let refused = authority.issue_operator(&["exämple".into()], now(), DAY).map(|_| ()).unwrap_err();
-    assert!(matches!(refused, PkiError::ServerName { .. }), "{refused}");
+    assert_matches!(refused, PkiError::ServerName { .. }, "{refused}");
 }
 
 fn request(name: &str) -> Vec<u8> {

@@ -1,6 +1,7 @@
 //! Tests the TLS listener and the renewal of its certificate.
 #![allow(clippy::unwrap_used, reason = "a helper's panic is the test's failure")]
 
+use std::assert_matches;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -44,7 +45,7 @@ async fn certificate_renewal_affects_only_new_connections() {
     assert!(!Arc::ptr_eq(&first_pair, &own.pair()), "the client certificate is renewed too");
     assert_eq!(round_trip(&mut first, b"after").await, b"after");
     assert_eq!(round_trip(&mut second, b"anew").await, b"anew");
-    assert!(matches!(Peer::from_der(&certificate(&second)), Ok(Peer::Operator(_))));
+    assert_matches!(Peer::from_der(&certificate(&second)), Ok(Peer::Operator(_)));
 }
 
 /// A machine may start before its clock is synchronized.

@@ -119,6 +119,7 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::collections::BTreeMap;
 
     use openraft::{BasicNode, EntryPayload, Membership};
@@ -138,7 +139,7 @@ mod tests {
         assert_eq!(encoded, expected, "LAYOUT changes with them, in two steps");
 
         let snapshot: Request = decode(&hex::decode(released[4]).unwrap()).unwrap();
-        assert!(matches!(snapshot.call, Call::Snapshot { .. }));
+        assert_matches!(snapshot.call, Call::Snapshot { .. });
         assert_eq!(hex::encode(encode(&snapshot)), expected[4]);
     }
 

@@ -1,6 +1,7 @@
 //! Tests commands that exceed the size limit of a log entry.
 #![allow(clippy::unwrap_used, reason = "a helper's panic is the test's failure")]
 
+use std::assert_matches;
 use std::path::Path;
 
 use sluice_raft::{Bytes, ClassPlan, Command, Options, ProposeError, Raft};
@@ -42,6 +43,6 @@ async fn command_larger_than_a_log_entry_is_committed() {
     let raft = open(dir.path()).await;
     assert_eq!(*raft.state().borrow().clone(), *agreed, "read from the disk");
     let overtaken = leadership.propose(fleet(17, 3)).await.expect_err("another lead may have begun");
-    assert!(matches!(overtaken, ProposeError::NotLeader | ProposeError::Stopped(_)), "{overtaken}");
+    assert_matches!(overtaken, ProposeError::NotLeader | ProposeError::Stopped(_), "{overtaken}");
     raft.shutdown().await;
 }

@@ -1,6 +1,7 @@
 //! Tests a single replica on a real directory.
 #![allow(clippy::unwrap_used, reason = "a helper's panic is the test's failure")]
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
@@ -99,10 +100,7 @@ async fn lost_log_is_detected_and_recovered_with_a_higher_incarnation() {
     std::fs::remove_file(dir.path().join("raft.redb")).unwrap();
 
     let refused = Raft::open(dir.path(), options()).await.map(|_| ()).unwrap_err();
-    assert!(
-        matches!(&refused, OpenError::LogLost { cluster_id, .. } if *cluster_id == old.cluster_id),
-        "{refused}"
-    );
+    assert_matches!(&refused, OpenError::LogLost { cluster_id, .. } if *cluster_id == old.cluster_id, "{refused}");
     let raft = Raft::recover(dir.path(), lost.incarnation, options()).await.unwrap();
     assert_ne!(raft.identity().cluster_id, old.cluster_id);
     let epoch = raft.propose(plans(&[("a", "one")])).await.unwrap().epoch;
@@ -116,7 +114,7 @@ async fn damaged_store_error_suggests_rejoining_first() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("raft.redb"), "of another program").unwrap();
     let refused = Raft::open(dir.path(), options()).await.map(|_| ()).unwrap_err();
-    assert!(matches!(refused, OpenError::Damaged { .. }), "{refused}");
+    assert_matches!(refused, OpenError::Damaged { .. }, "{refused}");
     let words = refused.to_string();
     let [join, restore, recover] = ["to rejoin them", "restore", "recover"].map(|way| words.find(way));
     assert!(join.is_some() && join < restore && restore < recover, "{words}");
@@ -144,7 +142,7 @@ async fn data_directory_is_locked_and_bound_to_one_identity() {
     let dir = tempfile::tempdir().unwrap();
     let raft = open(dir.path()).await;
     let refused = Raft::open(dir.path(), options()).await.map(|_| ()).unwrap_err();
-    assert!(matches!(refused, OpenError::InUse { .. }), "{refused}");
+    assert_matches!(refused, OpenError::InUse { .. }, "{refused}");
     let identity = raft.identity().clone();
     raft.shutdown().await;
 
@@ -152,7 +150,7 @@ async fn data_directory_is_locked_and_bound_to_one_identity() {
     let text = std::fs::read_to_string(&file).unwrap();
     std::fs::write(&file, text.replace(&identity.cluster_id, "0123")).unwrap();
     let refused = Raft::open(dir.path(), options()).await.map(|_| ()).unwrap_err();
-    assert!(matches!(refused, OpenError::ForeignIdentity { .. }), "{refused}");
+    assert_matches!(refused, OpenError::ForeignIdentity { .. }, "{refused}");
 
     std::fs::remove_file(&file).unwrap();
     let raft = open(dir.path()).await;

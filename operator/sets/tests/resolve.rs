@@ -1,5 +1,6 @@
 //! What becomes of sets when what they are made of changes, fails or refers to itself.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -152,7 +153,7 @@ fn excepted_set_is_left_out_and_followed() {
     }
     let cyclic =
         resolved(&[("all", &outer), ("office", &set(&[], &["all"], &[]))], &BTreeMap::new(), &all, 0);
-    assert!(matches!(cyclic["all"].unresolved, Some(Unresolved::Cycle(_))));
+    assert_matches!(cyclic["all"].unresolved, Some(Unresolved::Cycle(_)));
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Tests that an object which exceeds the limits of some nodes stays active on the others.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use serde_json::{Value, json};
@@ -80,8 +81,5 @@ fn an_edit_that_exceeds_a_limit_affects_only_its_own_balancer() {
         parts.iter().map(|part| (part.policy.name.as_str(), part.policy.generation)).collect();
     assert_eq!(versions, [("greedy", 1), ("shop", 1)]);
     let rejections: Vec<_> = operator.planned.rejections.values().collect();
-    assert!(
-        matches!(rejections[..], [(_, why)] if why.contains("web/greedy: brings the node to")),
-        "{rejections:?}"
-    );
+    assert_matches!(rejections[..], [(_, why)] if why.contains("web/greedy: brings the node to"));
 }

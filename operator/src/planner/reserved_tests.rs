@@ -1,5 +1,7 @@
 //! Tests that Sluice's own filters and sets fit beside the most that users may have.
 
+use std::assert_matches;
+
 use serde_json::{Value, json};
 use sluice_index::Capabilities;
 use sluice_policy::BLOCK_LIST;
@@ -55,10 +57,7 @@ fn a_set_too_many_is_rejected_and_displaces_nothing() {
     operator.save(&objects);
     assert!(operator.plan_of("edge") == before);
     let rejections = Vec::from_iter(operator.planned.rejections.values());
-    assert!(
-        matches!(rejections[..], [(_, why)] if why.contains("list-32: brings the node to 33")),
-        "{rejections:?}"
-    );
+    assert_matches!(rejections[..], [(_, why)] if why.contains("list-32: brings the node to 33"));
 }
 
 #[test]

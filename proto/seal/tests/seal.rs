@@ -1,6 +1,7 @@
 //! Tests plan signatures with a real CA.
 #![allow(clippy::unwrap_used, reason = "a helper's panic is the test's failure")]
 
+use std::assert_matches;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use sluice_pki::CertificateAuthority;
@@ -44,7 +45,7 @@ fn signature_is_valid_only_for_its_payload() {
         assert_eq!(trust.verify(&other, &seal, now()), Err(SignatureError::Altered), "{other:?}");
     }
     let elsewhere = SignedPayload { cluster_id: "other", ..STATEMENT };
-    assert!(matches!(trust.verify(&elsewhere, &seal, now()), Err(SignatureError::Foreign(_))));
+    assert_matches!(trust.verify(&elsewhere, &seal, now()), Err(SignatureError::Foreign(_)));
 }
 
 #[test]
@@ -77,7 +78,7 @@ fn persisted_signature_stays_valid_after_certificate_expiry() {
     assert_eq!(trust.verify(&STATEMENT, &seal, late), Err(SignatureError::Expired));
     assert_eq!(trust.verify_persisted(&STATEMENT, &seal), Ok(()));
     let other_ca = CertificateAuthority::generate(now()).unwrap().0.trust().unwrap();
-    assert!(matches!(other_ca.verify_persisted(&STATEMENT, &seal), Err(SignatureError::Foreign(_))));
+    assert_matches!(other_ca.verify_persisted(&STATEMENT, &seal), Err(SignatureError::Foreign(_)));
     assert_eq!(trust.verify_persisted(&STATEMENT, &PlanSignature::default()), Err(SignatureError::Unsigned));
 }
 

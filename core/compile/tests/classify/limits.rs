@@ -1,5 +1,7 @@
 //! Tests that a plan over a limit is rejected, and that the error names the responsible filter.
 
+use std::assert_matches;
+
 use sluice_abi::{Entry, Limit};
 use sluice_compile::{ClassInput, CompileError, MAX_CONTINUING_RULES, MAX_FILTERS, MAX_MAC_RANGES, compile};
 use sluice_policy::pattern::DnsMatch;
@@ -55,7 +57,7 @@ fn a_node_holds_10240_entries() {
 fn large_plans_limit_the_number_of_wide_entries() {
     let filters = [filter("first", 1, 1000, Mode::Enforce), filter("over", 0, 25, Mode::Enforce)];
     let error = refusal(&filters);
-    assert!(matches!(&error, CompileError::TooManyWide { object, .. } if object.name == "over"), "{error}");
+    assert_matches!(&error, CompileError::TooManyWide { object, .. } if object.name == "over", "{error}");
 }
 
 #[test]
@@ -69,10 +71,7 @@ fn combinations_of_long_lists_are_bounded() {
             Match { source_ports: ports(number), destination_ports: ports(number), ..Match::default() };
     }
     let error = refusal(&[filter]);
-    assert!(
-        matches!(&error, CompileError::TooManyCombinations { object, limit: 65_536, .. } if object.name == "lists"),
-        "{error}"
-    );
+    assert_matches!(&error, CompileError::TooManyCombinations { object, limit: 65_536, .. } if object.name == "lists", "{error}");
 }
 
 #[test]
@@ -115,10 +114,7 @@ fn a_node_holds_64_non_terminal_rules() {
         vec![counting("a", 2, half), filter("b", 1, half, Mode::Audit), counting("over", 0, 1)],
     ] {
         let error = refusal(&filters);
-        assert!(
-            matches!(&error, CompileError::TooManyContinuingRules { object, total: 65, .. } if object.name == "over"),
-            "{error}"
-        );
+        assert_matches!(&error, CompileError::TooManyContinuingRules { object, total: 65, .. } if object.name == "over", "{error}");
     }
 }
 

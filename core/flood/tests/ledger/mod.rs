@@ -5,6 +5,8 @@ mod escalations;
 mod sources;
 mod standby;
 
+use std::assert_matches;
+
 use serde_json::{Value, json};
 use sluice_flood::detect::{CapturedPacket, Finding, FloodReport, Mistake, Rate, Witness};
 use sluice_flood::mine::{Options, Packet, mine};
@@ -96,10 +98,7 @@ fn a_mitigation_that_nodes_reject_says_so_and_is_announced_once() {
     }
     let announced: Vec<String> =
         ledger.take_changes().transitions.iter().map(|record| record.summary()).collect();
-    assert!(
-        matches!(&announced[..], [one] if one.starts_with("Cannot drop") && one.ends_with("1 of 3 nodes")),
-        "{announced:?}"
-    );
+    assert_matches!(&announced[..], [one] if one.starts_with("Cannot drop") && one.ends_with("1 of 3 nodes"));
     assert_eq!(ledger.records()[0].status_message(), Some("2 of 3 nodes"));
     assert_eq!(ledger.records()[0].revision, 1, "the nodes' filter stays the same");
     ledger.set_load_failure(&name, None);
@@ -113,7 +112,7 @@ fn modes_and_decisions_set_the_phase() {
     let [approve, observe] = ["Approve", "Observe"].map(|mode| protection(json!({"mode": mode})));
     let (mut ledger, name) = started(&observe);
     assert!(!ledger.records()[0].is_on_nodes());
-    assert!(matches!(ledger.decide(&name, true), Err(DecisionError::NotAwaiting { phase: Observed, .. })));
+    assert_matches!(ledger.decide(&name, true), Err(DecisionError::NotAwaiting { phase: Observed, .. }));
     ledger.advance(&[&approve], 1);
     let audit = ledger.records()[0].to_filter(&approve).unwrap();
     assert_eq!((phases(&ledger), audit.mode), (vec![AwaitingApproval], Mode::Audit));

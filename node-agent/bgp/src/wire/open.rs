@@ -89,6 +89,8 @@ pub fn negotiate(
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::fuzzing::example_config;
 
@@ -109,12 +111,12 @@ mod tests {
     fn shorter_valid_hold_time_wins() {
         assert_eq!(negotiate_with(|open| open.hold_time = 240).unwrap().hold_time.as_secs(), 9);
         assert_eq!(negotiate_with(|open| open.hold_time = 0).unwrap().hold_time.as_secs(), 0);
-        assert!(matches!(negotiate_with(|open| open.hold_time = 2), Err(Failure::BadHoldTime)));
+        assert_matches!(negotiate_with(|open| open.hold_time = 2), Err(Failure::BadHoldTime));
     }
 
     #[test]
     fn internal_peer_needs_its_own_identifier() {
         let outcome = negotiate_with(|open| open.bgp_identifier = example_config().router_id);
-        assert!(matches!(outcome, Err(Failure::BadIdentifier)));
+        assert_matches!(outcome, Err(Failure::BadIdentifier));
     }
 }

@@ -1,5 +1,6 @@
 //! Tests of update verification: signatures, key rotation, epochs, hashes and plan encodings.
 
+use std::assert_matches;
 use std::sync::LazyLock;
 use std::time::Duration;
 
@@ -250,5 +251,5 @@ fn update_may_build_on_any_step_of_the_signed_schedule() {
         "what nobody signed together"
     );
     let newer = verify(&to(&[], &steps[2]), &AppliedVersion { epoch: Some(at(1, 7)), ..now.clone() });
-    assert!(matches!(newer, Err(UpdateError::StaleEpoch { .. })), "a moment makes nothing of an old word");
+    assert_matches!(newer, Err(UpdateError::StaleEpoch { .. }), "a moment makes nothing of an old word");
 }

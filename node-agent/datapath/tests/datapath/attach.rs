@@ -1,5 +1,6 @@
 //! Tests attaching to real interfaces, and the errors when that fails.
 
+use std::assert_matches;
 use std::os::unix::fs::MetadataExt;
 
 use sluice_abi::MAX_STRAIGHT;
@@ -279,7 +280,7 @@ fn a_corrupt_plan_is_rejected_and_the_previous_stays_active() {
         let mut damaged = drop_ports(&["eth0"], &Vec::from_iter(100..=100 + MAX_STRAIGHT as u16));
         damaged.filters.tables.direct.fill(0xff);
         let error = datapath.apply(&damaged, &eth).expect_err("a row that is not there");
-        assert!(matches!(error, Error::InvalidPlan { .. }), "{error}");
+        assert_matches!(error, Error::InvalidPlan { .. }, "{error}");
         assert_eq!(datapath.plan_hash(), Some(plan.hash()));
         assert!(!passes("eth0", &udp(7, b"x")));
     });

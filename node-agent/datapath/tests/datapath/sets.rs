@@ -1,5 +1,6 @@
 //! Tests matching, replacing, adopting and repairing address sets.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use aya::maps::{Array, ArrayOfMaps, Map, MapData};
@@ -73,7 +74,7 @@ fn a_plan_without_its_set_is_rejected() {
     world::run(|world| {
         let eth = [world.veth("eth0")];
         let error = world.open().apply(&plan(), &eth).expect_err("the set was not offered");
-        assert!(matches!(&error, Error::SetMissing { name } if name == "bad"), "{error}");
+        assert_matches!(&error, Error::SetMissing { name } if name == "bad", "{error}");
         assert_eq!(error.reason(), "SetMissing");
     });
 }

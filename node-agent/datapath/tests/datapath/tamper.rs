@@ -1,6 +1,7 @@
 //! Tests that a table altered between load and read-back fails the plan, and that the previous plan stays
 //! active.
 
+use std::assert_matches;
 use std::os::fd::{AsFd, AsRawFd};
 use std::path::Path;
 
@@ -46,10 +47,7 @@ fn an_altered_element_is_found_in_every_table() {
             assert_eq!(error.reason(), "ReadBackMismatch");
             let Error::ReadBackMismatch { interface, mismatch } = error else { panic!("{error}") };
             assert_eq!(interface, "eth0");
-            assert!(
-                matches!(mismatch, Mismatch::Element { table: found, index: 0, .. } if found == table),
-                "{table}: {mismatch}"
-            );
+            assert_matches!(mismatch, Mismatch::Element { table: found, index: 0, .. } if found == table, "{table}: {mismatch}");
             assert_eq!(datapath.plan_hash(), Some(plan.hash()));
             assert!(
                 !passes("eth0", &udp(7, b"x")) && passes("eth0", &udp(9, b"x")),

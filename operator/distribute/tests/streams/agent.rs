@@ -1,5 +1,6 @@
 //! A scripted agent.
 
+use std::assert_matches;
 use std::time::SystemTime;
 
 use rcgen::{CertificateParams, KeyPair};
@@ -135,7 +136,7 @@ impl Stream {
     /// Expects a request for the node's resource versions, and answers with the hash of `plan`.
     pub async fn is_asked(&mut self, plan: &str) {
         let asked = self.hear().await.unwrap();
-        assert!(matches!(asked, Some(Kind::AskHave(_))), "{asked:?}");
+        assert_matches!(asked, Some(Kind::AskHave(_)));
         let resources = [("plan".to_owned(), Hash::of(plan.as_bytes()).0.to_vec())].into();
         self.say.send(AgentMessage { kind: Some(Said::Have(Have { resources })) }).await.unwrap();
     }

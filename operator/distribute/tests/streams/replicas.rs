@@ -1,5 +1,6 @@
 //! Tests the server as one of several replicas.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
@@ -56,8 +57,9 @@ async fn lagging_replica_waits_and_then_redirects_the_agent() {
     push.send_replace(state(9, "old"));
     let mut agent = Stream::open(&operator, Some(&identity), back()).await.unwrap();
     assert_eq!(brief(&agent.update().await), "9 -");
-    assert!(
-        matches!(operator.event().await.kind, AgentEventKind::Connected(_)),
+    assert_matches!(
+        operator.event().await.kind,
+        AgentEventKind::Connected(_),
         "it was called ahead of nobody"
     );
     operator.stop().await;
@@ -78,10 +80,10 @@ async fn replica_without_a_leader_does_not_answer_heartbeats() {
     // Once the report has arrived, the server has also read the heartbeat.
     while !matches!(operator.event().await.kind, AgentEventKind::Report(_)) {}
     operator.again.send_modify(|times| *times += 1);
-    assert!(matches!(agent.next().await, Kind::SayAgain(_)), "and was not answered");
+    assert_matches!(agent.next().await, Kind::SayAgain(_), "and was not answered");
     follower.led.store(true, Ordering::Relaxed);
     agent.say.send(heartbeat()).await.unwrap();
-    assert!(matches!(agent.next().await, Kind::Heartbeat(_)));
+    assert_matches!(agent.next().await, Kind::Heartbeat(_));
     operator.stop().await;
 }
 
@@ -93,7 +95,7 @@ async fn server_asks_agents_to_resync_on_request() {
     let update = agent.update().await;
     // The request is sent even while an update is unacknowledged.
     operator.again.send_modify(|times| *times += 1);
-    assert!(matches!(agent.hear().await.unwrap(), Some(Kind::SayAgain(_))));
+    assert_matches!(agent.hear().await.unwrap(), Some(Kind::SayAgain(_)));
     agent.confirm(&update, "one").await;
     operator.stop().await;
 }

@@ -1,5 +1,7 @@
 //! Tests the gates that detect harm from a version that nodes accept.
 
+use std::assert_matches;
+
 use sluice_index::rollout::{PacketRates, Phase};
 use sluice_policy::{Gates, Rollout};
 
@@ -20,7 +22,7 @@ fn higher_drop_ratio_rolls_the_version_back() {
     let holds = Phase::Holding { since: 1_000 };
     assert_eq!(judged(packets(100.0, 24.0), packets(100.0, 20.0)).0, holds, "4 % more");
     let (phase, words) = judged(packets(100.0, 26.0), packets(100.0, 20.0));
-    assert!(matches!(phase, Phase::RolledBack(_)), "{phase:?}");
+    assert_matches!(phase, Phase::RolledBack(_));
     assert!(
         words.contains("it drops 26.0 % of all packets, the previous generation 20.0 %, and the allowed increase is 5.0 %"),
         "{words}"
@@ -57,7 +59,7 @@ fn higher_balancer_error_ratio_rolls_the_version_back() {
     for is_new in [false, true] {
         assert_eq!(judged(is_new, packets(1_000.0, 25.0), packets(1_000.0, 20.0)).0, holds, "0.5 % more");
         let (phase, words) = judged(is_new, packets(1_000.0, 40.0), packets(1_000.0, 20.0));
-        assert!(matches!(phase, Phase::RolledBack(_)), "{phase:?}");
+        assert_matches!(phase, Phase::RolledBack(_));
         let found = "maxBalancerErrorRatio failed: 4.0 % of the packets to virtual IPs reach no backend, with \
              the previous generation 2.0 %, and the allowed increase is 1.0 %";
         assert!(words.starts_with(found), "{words}");
@@ -91,7 +93,7 @@ fn excessive_time_per_packet_rolls_the_version_back() {
     );
     fleet.takes(&first, 501);
     fleet.step(2_000);
-    assert!(matches!(fleet.phase(), Phase::RolledBack(_)), "{:?}", fleet.phase());
+    assert_matches!(fleet.phase(), Phase::RolledBack(_), "{:?}", fleet.phase());
     let words = fleet.standing().message;
     let found = format!("maxNsPerPacket failed: a packet takes more than 500 ns on 1 nodes: {first}: 501 ns");
     assert!(words.starts_with(&found), "{words}");
@@ -109,7 +111,7 @@ fn last_wave_is_compared_with_the_stored_baseline() {
     fleet.all_have_it();
     fleet.count(Some(PacketRates { met: 100.0, dropped: 9.0, ..PacketRates::default() }), None);
     fleet.step(2_000);
-    assert!(matches!(fleet.phase(), Phase::RolledBack(_)), "{:?}", fleet.phase());
+    assert_matches!(fleet.phase(), Phase::RolledBack(_), "{:?}", fleet.phase());
 }
 
 #[test]
@@ -120,5 +122,5 @@ fn new_filter_has_a_baseline_drop_ratio_of_zero() {
     fleet.all_have_it();
     fleet.count(Some(PacketRates { met: 100.0, dropped: 9.0, ..PacketRates::default() }), None);
     fleet.step(1_000);
-    assert!(matches!(fleet.phase(), Phase::RolledBack(_)), "{:?}", fleet.phase());
+    assert_matches!(fleet.phase(), Phase::RolledBack(_), "{:?}", fleet.phase());
 }

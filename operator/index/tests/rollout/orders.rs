@@ -1,5 +1,7 @@
 //! Tests the commands pause, resume, promote and abort.
 
+use std::assert_matches;
+
 use sluice_index::rollout::{NodePhase, Phase, RolloutCommand, TargetedCommand};
 
 use super::fleet::{Fleet, rollout};
@@ -21,7 +23,7 @@ fn pause_lasts_until_resumed_and_gates_still_apply() {
     let first = fleet.reached()[0].clone();
     fleet.says(&first, NodePhase::Rejected("no".to_owned()));
     fleet.step(103_000);
-    assert!(matches!(fleet.phase(), Phase::RolledBack(Some(_))));
+    assert_matches!(fleet.phase(), Phase::RolledBack(Some(_)));
 }
 
 #[test]

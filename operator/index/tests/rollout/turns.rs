@@ -1,5 +1,7 @@
 //! Tests versions that nodes reject together with other changes.
 
+use std::assert_matches;
+
 use sluice_index::rollout::{Gate, NodePhase, Phase};
 
 use super::fleet::{Fleet, rollout};
@@ -38,7 +40,7 @@ fn jointly_rejected_version_is_retried_alone_once() {
     fleet.step(3_200);
     assert_eq!(fleet.updated(), 5);
     refuses(&mut fleet, 4_000);
-    assert!(matches!(fleet.phase(), Phase::RolledBack(Some(_))), "{:?}", fleet.phase());
+    assert_matches!(fleet.phase(), Phase::RolledBack(Some(_)), "{:?}", fleet.phase());
 }
 
 #[test]
@@ -71,5 +73,5 @@ fn editing_the_steps_does_not_grant_another_retry() {
     fleet.resume(rollout(&[("5", 0)]), 4_000);
     assert_eq!(fleet.updated(), 5);
     refused(&mut fleet, 5_000);
-    assert!(matches!(fleet.phase(), Phase::RolledBack(Some(_))), "{:?}", fleet.phase());
+    assert_matches!(fleet.phase(), Phase::RolledBack(Some(_)), "{:?}", fleet.phase());
 }

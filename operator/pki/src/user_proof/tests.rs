@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     date_time_ymd,
@@ -53,7 +55,7 @@ fn certificates_that_the_api_server_rejects_are_rejected() {
         cluster.issue(|params| params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth]),
         cluster.issue(|params| _ = params.distinguished_name.remove(DnType::CommonName)),
     ] {
-        assert!(matches!(check(&identity, &cluster), Err(ProofError::Untrusted(_))));
+        assert_matches!(check(&identity, &cluster), Err(ProofError::Untrusted(_)));
     }
 }
 

@@ -1,5 +1,6 @@
 //! Tests recovery from quorum loss, in which one of three replicas forces a new cluster.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use sluice_raft::{ForceNewClusterError, force_new_cluster, has_store};
@@ -54,9 +55,9 @@ async fn forcing_a_new_cluster_fails_while_another_replica_is_reachable() {
     let (a, b) = ((leads + 1) % 3, (leads + 2) % 3);
     let lost = [address(leads), address(b)];
     let led = rafts[a].check_others_are_lost(&lost).await;
-    assert!(matches!(&led, Err(ForceNewClusterError::Led(by)) if *by == address(leads)), "{led:?}");
+    assert_matches!(&led, Err(ForceNewClusterError::Led(by)) if *by == address(leads));
     let unnamed = rafts[a].check_others_are_lost(&lost[..1]).await;
-    assert!(matches!(unnamed, Err(ForceNewClusterError::OtherNames { .. })), "{unnamed:?}");
+    assert_matches!(unnamed, Err(ForceNewClusterError::OtherNames { .. }));
     drop(leadership);
 
     fleet.stop(leads, &rafts[leads]).await;
@@ -72,10 +73,7 @@ async fn forcing_a_new_cluster_fails_while_another_replica_is_reachable() {
     assert!(alone.is_ok(), "{alone:?}");
     let back = timeout(PATIENCE, fleet.start(b)).await.unwrap().unwrap();
     let there = rafts[a].check_others_are_lost(&lost).await;
-    assert!(
-        matches!(there, Err(ForceNewClusterError::There { .. } | ForceNewClusterError::Led(_))),
-        "{there:?}"
-    );
+    assert_matches!(there, Err(ForceNewClusterError::There { .. } | ForceNewClusterError::Led(_)));
     back.shutdown().await;
     rafts[a].shutdown().await;
 }
@@ -93,7 +91,7 @@ async fn surviving_leader_can_force_a_new_cluster() {
     let lost = others.map(Fleet::address);
     let alone = async {
         while let Err(refused) = rafts[leads].check_others_are_lost(&lost).await {
-            assert!(matches!(refused, ForceNewClusterError::Led(_)), "{refused}");
+            assert_matches!(refused, ForceNewClusterError::Led(_), "{refused}");
             sleep(Duration::from_millis(50)).await;
         }
     };

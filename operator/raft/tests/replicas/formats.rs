@@ -1,5 +1,6 @@
 //! Tests the stores of earlier releases in `tests/formats`.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
@@ -100,6 +101,6 @@ async fn store_with_a_newer_format_is_rejected() {
     txn.commit().unwrap();
     drop(database);
     let Err(error) = open().await else { panic!("opened") };
-    assert!(matches!(error, OpenError::Later { .. }), "{error}");
+    assert_matches!(error, OpenError::Later { .. }, "{error}");
     assert!(error.to_string().contains("its format is 2, but this release reads 1"), "{error}");
 }

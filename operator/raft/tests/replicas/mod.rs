@@ -6,6 +6,7 @@ mod backup;
 mod fleet;
 mod formats;
 
+use std::assert_matches;
 use std::time::Duration;
 
 use fleet::{Fleet, PATIENCE, all_vote, has, ids, leader, plan, text};
@@ -99,7 +100,7 @@ async fn partitioned_leader_cannot_commit() {
     sleep(Duration::from_millis(300)).await;
     fleet.heal();
     let late = timeout(PATIENCE, late).await.unwrap().unwrap();
-    assert!(matches!(late, Err(ProposeError::NotLeader)), "{late:?}");
+    assert_matches!(late, Err(ProposeError::NotLeader));
     has(&rafts[alone], decided).await;
     assert_eq!(text(&rafts[alone]), "by the others");
     shut(rafts).await;
@@ -169,7 +170,7 @@ async fn leader_of_another_cluster_rejects_a_forwarded_proposal() {
     stranger.lead().await.unwrap();
     fleet.take_over(leads, &stranger);
     let asked = timeout(PATIENCE, rafts[(leads + 1) % 3].propose(plan("ours"))).await.unwrap();
-    assert!(matches!(asked, Err(ProposeError::NoLeader(_))), "{asked:?}");
+    assert_matches!(asked, Err(ProposeError::NoLeader(_)));
     assert_eq!(text(&stranger), "");
     stranger.shutdown().await;
     shut(rafts).await;
@@ -255,7 +256,7 @@ async fn proposal_fails_when_a_snapshot_replaces_its_entry() {
     let (proposal, ..) =
         depose_by_snapshot(&fleet, &rafts, |raft| async move { raft.propose(plan("lost")).await }).await;
     let outcome = timeout(PATIENCE, proposal).await.expect("it ends").unwrap();
-    assert!(matches!(outcome, Err(ProposeError::NotLeader)), "{outcome:?}");
+    assert_matches!(outcome, Err(ProposeError::NotLeader));
     shut(rafts).await;
 }
 

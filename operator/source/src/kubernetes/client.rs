@@ -46,6 +46,8 @@ pub fn short_watches() -> watcher::Config {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use futures::StreamExt;
     use futures::stream::BoxStream;
     use k8s_openapi::api::core::v1::Node;
@@ -88,7 +90,7 @@ mod tests {
         };
         let mut events = watcher(Api::<Node>::all(client), short_watches()).skip(2).boxed();
         let (first, open) = tokio::join!(events.next(), served);
-        assert!(matches!(first, Some(Ok(watcher::Event::Apply(_)))), "{first:?}");
+        assert_matches!(first, Some(Ok(watcher::Event::Apply(_))));
         (events, open)
     }
 
@@ -97,7 +99,7 @@ mod tests {
         let (mut events, open) = begun_watch().await;
         drop(open);
         let next = events.next().await;
-        assert!(matches!(next, Some(Err(watcher::Error::WatchFailed(_)))), "{next:?}");
+        assert_matches!(next, Some(Err(watcher::Error::WatchFailed(_))));
     }
 
     #[tokio::test]
@@ -114,7 +116,7 @@ mod tests {
         let (mut events, _open) = begun_watch().await;
         tokio::time::pause();
         let next = events.next().await;
-        assert!(matches!(next, Some(Err(watcher::Error::WatchFailed(_)))), "{next:?}");
+        assert_matches!(next, Some(Err(watcher::Error::WatchFailed(_))));
     }
 
     #[tokio::test]

@@ -174,6 +174,7 @@ where
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::sync::atomic::AtomicUsize;
 
     use tokio::time::Instant;
@@ -220,8 +221,8 @@ mod tests {
         let mut events = Box::pin(events(watch, relist));
         let begun = Instant::now();
         for request in 1..4 {
-            assert!(matches!(events.next().await, Some(Ok(Event::Init))));
-            assert!(matches!(events.next().await, Some(Ok(Event::InitDone))));
+            assert_matches!(events.next().await, Some(Ok(Event::Init)));
+            assert_matches!(events.next().await, Some(Ok(Event::InitDone)));
             ask.send_replace(request);
         }
         assert_eq!(begun.elapsed(), Duration::ZERO);

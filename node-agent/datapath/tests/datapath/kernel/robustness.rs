@@ -1,5 +1,7 @@
 //! Tests that arbitrary bytes get a verdict other than `XDP_ABORTED`.
 
+use std::assert_matches;
+
 use sluice_abi::{Stage, Stat};
 use sluice_datapath::test_run::{MIN_FRAME, RunError, XdpAction};
 
@@ -73,5 +75,5 @@ fn a_frame_of_several_buffers_is_read() {
 #[test]
 fn a_frame_that_the_kernel_cannot_run_is_an_error() {
     let loaded = loaded(&filters::plan());
-    assert!(matches!(loaded.run(&[0; MIN_FRAME - 1]), Err(RunError::TooShort(13))));
+    assert_matches!(loaded.run(&[0; MIN_FRAME - 1]), Err(RunError::TooShort(13)));
 }

@@ -1,5 +1,6 @@
 //! Tests the search in unsettled slots, and compares it with the simulation's model of the program.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -262,9 +263,6 @@ fn a_syn_flood_displaces_no_young_handshake_of_a_backend_without_an_agent() {
         });
         assert!(dropped.count() > 1_000, "the flood must fill some groups");
         (1_000..1_199).for_each(|port| assert_eq!(send(port, ACK, 2_000), OWNER));
-        assert!(
-            matches!(send(1_199, ACK, 6_000), Action::Send(2, _)),
-            "a SYN without a second packet expires"
-        );
+        assert_matches!(send(1_199, ACK, 6_000), Action::Send(2, _), "a SYN without a second packet expires");
     });
 }
