@@ -122,7 +122,7 @@ fn expiry(time: Option<Duration>) -> anyhow::Result<Option<Timestamp>> {
 
 fn print_each_block(blocked: &[&Ban], on_nodes: &str) -> std::io::Result<()> {
     for ban in blocked {
-        let reason = ban.reason.as_ref().map(|reason| format!(": {}", printable(reason))).unwrap_or_default();
+        let reason = ban.reason.as_ref().map_or_default(|reason| format!(": {}", printable(reason)));
         print_line(format_args!("{} is blocked{}{on_nodes}{reason}", ban.prefix, until_suffix(ban.expires)))?;
     }
     Ok(())
@@ -171,7 +171,7 @@ fn is_dropped_by_address(report: &AddressReport) -> bool {
 }
 
 fn until_suffix(expires: Option<Timestamp>) -> String {
-    expires.map(|expires| format!(" until {expires}")).unwrap_or_default()
+    expires.map_or_default(|expires| format!(" until {expires}"))
 }
 
 /// Looks the addresses up, and connects again after a failure. When hundreds of callers start at once, the operator closes the
@@ -305,7 +305,7 @@ fn ssh_note(reports: &[AddressReport]) -> Option<&'static str> {
 }
 
 fn reason_suffix(ban: &Ban) -> String {
-    ban.reason.as_ref().map(|reason| format!(" ({})", printable(reason))).unwrap_or_default()
+    ban.reason.as_ref().map_or_default(|reason| format!(" ({})", printable(reason)))
 }
 
 /// Whether the text gives a count instead of a line for each address.

@@ -109,7 +109,7 @@ pub fn answer<T>(result: Result<Response<T>, Status>) -> anyhow::Result<T> {
 /// Converts an operator or transport error to a message for the user.
 pub fn refusal(status: &Status) -> anyhow::Error {
     let causes = || anyhow::Chain::new(status);
-    let cause = causes().last().map(ToString::to_string).unwrap_or_default();
+    let cause = causes().last().map_or_default(ToString::to_string);
     if causes().any(|cause| cause.is::<tonic::TimeoutExpired>()) {
         return anyhow!("the operator did not answer in time: check the load of its machine, and try again");
     }

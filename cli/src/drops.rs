@@ -99,7 +99,7 @@ pub async fn run(connection: &Connection, args: &Drops) -> anyhow::Result<ExitCo
 }
 
 fn request(args: &Drops) -> WatchDropsRequest {
-    let policy = args.policy.as_ref().map(|wanted| wanted.name.clone()).unwrap_or_default();
+    let policy = args.policy.as_ref().map_or_default(|wanted| wanted.name.clone());
     // The operator selects one node or all. `Watch::show_batch` selects several.
     let node = if let [only] = &args.nodes[..] { only.clone() } else { String::new() };
     WatchDropsRequest {

@@ -134,7 +134,7 @@ impl Loader {
             self.problems.extend(field_paths::locate(&entry.errors, object, origin));
         }
 
-        let mut warnings = object.filter_spec().map(empty_field_warnings).unwrap_or_default();
+        let mut warnings = object.filter_spec().map_or_default(empty_field_warnings);
         if let Some(policy) = &entry.last_valid {
             warnings.extend(name_warnings(policy));
         }

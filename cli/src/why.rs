@@ -68,7 +68,7 @@ fn name(why: &WhyResponse) -> String {
 }
 
 fn generation(why: &WhyResponse) -> String {
-    let since = enforced_since(why).map(|since| format!(", since {since}")).unwrap_or_default();
+    let since = enforced_since(why).map_or_default(|since| format!(", since {since}"));
     match why.enforced {
         // The node enforces no generation.
         0 => why.generation.to_string(),

@@ -114,7 +114,7 @@ fn copy_stripped(from: &Path, to: &Path) -> Result<(), Box<dyn Error>> {
     let bytes = std::fs::read(from)?;
     let mut elf = Builder::read(&*bytes)?;
     for section in &mut elf.sections {
-        let name = section.name.strip_prefix(b".rel").unwrap_or(&section.name);
+        let name = section.name.trim_prefix(b".rel");
         section.delete = name.starts_with(b".debug_") || &*section.name == b".rel.BTF.ext";
         if let (b".BTF.ext", SectionData::Data(data)) = (&*section.name, &mut section.data) {
             data.to_mut()[LINE_INFO_LENGTH].fill(0);

@@ -315,7 +315,7 @@ impl Engine {
     }
 
     fn view(&self) -> NodeView {
-        let outcomes = self.applied.applied().map(|applied| applied.policies.clone()).unwrap_or_default();
+        let outcomes = self.applied.applied().map_or_default(|applied| applied.policies.clone());
         let epoch = self.applied.epoch().unwrap_or_default();
         NodeView { plan: self.applied.plan.clone(), epoch, facts: self.facts.clone(), outcomes }
     }

@@ -6,7 +6,6 @@ mod relist;
 mod signing_key;
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
 
@@ -75,7 +74,7 @@ impl LeaderLoop {
     ///
     /// # Errors
     /// The store failed, or the CA cannot certify a plan signing key.
-    pub async fn run(mut self) -> anyhow::Result<Infallible> {
+    pub async fn run(mut self) -> anyhow::Result<!> {
         loop {
             let leadership = tokio::select! {
                 biased;

@@ -27,7 +27,6 @@ mod tests;
 mod turns;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -137,7 +136,7 @@ impl Reconciler {
     ///
     /// # Errors
     /// The store failed, or this replica is no longer the leader.
-    pub async fn run(mut self, mut inputs: Inputs<'_>) -> Result<Infallible, ProposeError> {
+    pub async fn run(mut self, mut inputs: Inputs<'_>) -> Result<!, ProposeError> {
         self.index.set_time(now());
         let mut feed_states = self.feeds.open(&self.leadership.raft().state().borrow());
         let mut monitor = self.mitigations.start(&inputs.flows);

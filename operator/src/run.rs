@@ -141,7 +141,7 @@ async fn run_store(
         fleet_status,
         watchdog,
         traced_nodes: args.traced_nodes,
-        checkpoint_risk: writer.map(|writer| writer.risk.clone()).unwrap_or_default().subscribe(),
+        checkpoint_risk: writer.map_or_default(|writer| writer.risk.clone()).subscribe(),
         is_restored: succession.as_ref().is_some_and(|succession| succession.is_restored),
     };
     let raft = Raft::open(&dir, options).await?;

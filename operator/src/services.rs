@@ -20,7 +20,6 @@ mod status;
 mod tests;
 mod writer;
 
-use std::convert::Infallible;
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,7 +54,7 @@ impl ServiceController {
         self,
         mut desired: watch::Receiver<Arc<Desired>>,
         mut fleet_status: watch::Receiver<Arc<FleetStatus>>,
-    ) -> Infallible {
+    ) -> ! {
         let writer = Writer::new(self.client);
         let mut assigned = Assigned::new();
         let mut proxy_delay = ProxyDelay::default();

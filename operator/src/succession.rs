@@ -1,6 +1,5 @@
 //! Hands a single replica's state from one pod to the next, through the Lease and the checkpoint in the API server.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
@@ -185,7 +184,7 @@ impl Succession {
     }
 }
 
-async fn record_lease_uid(lease: &Lease, raft: &Raft) -> Infallible {
+async fn record_lease_uid(lease: &Lease, raft: &Raft) -> ! {
     let mut uids = lease.uid();
     loop {
         let uid = uids.borrow_and_update().clone();

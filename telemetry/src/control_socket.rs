@@ -1,7 +1,6 @@
 //! A Unix socket in the process's directory that changes its log level. It works without a network and opens no port.
 //! Root and the process's own user may use it.
 
-use std::convert::Infallible;
 use std::fs::DirBuilder;
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
@@ -29,7 +28,7 @@ const MAX_REQUEST_BYTES: u64 = 1 << 16;
 ///
 /// # Errors
 /// The socket cannot be created, or another process is listening on it.
-pub async fn serve(mut level: Level, directory: &Path) -> io::Result<Infallible> {
+pub async fn serve(mut level: Level, directory: &Path) -> io::Result<!> {
     let listener = listen(&directory.join(SOCKET)).await?;
     loop {
         tokio::select! {

@@ -78,9 +78,7 @@ fn check_overlaps(pools: &[Pool]) -> Result<()> {
     let mut entries: Vec<_> =
         pools.iter().flat_map(|pool| pool.addresses.iter().map(|entry| (entry, pool.object))).collect();
     entries.sort_by_key(|(entry, _)| entry.first);
-    for neighbours in entries.windows(2) {
-        let (lower, lower_pool) = neighbours[0];
-        let (upper, upper_pool) = neighbours[1];
+    for &[(lower, lower_pool), (upper, upper_pool)] in entries.array_windows() {
         if upper.first <= lower.last {
             let message = format!(
                 "{} overlaps {} of {}: list each address once",

@@ -6,7 +6,7 @@ use std::time::Duration;
 use jiff::{SignedDuration, Span, SpanRelativeTo};
 
 /// Ten years. A longer time could overflow a clock.
-pub const MAX: Duration = Duration::from_secs(3650 * 24 * 3600);
+pub const MAX: Duration = Duration::from_hours(3650 * 24);
 const TOKEN_LIFETIME_SECONDS: RangeInclusive<u32> = 60..=24 * 3600;
 
 /// Accepts Go's syntax, as in `1h30m`, and days and weeks.

@@ -38,7 +38,7 @@ impl Why {
     /// Returns the first argument as an IP address, if it is one. The suffix `/32` or `/128` is allowed.
     pub fn address(&self) -> Option<IpAddr> {
         let host_length = if self.node.contains(':') { "/128" } else { "/32" };
-        let text = self.node.strip_suffix(host_length).unwrap_or(&self.node);
+        let text = self.node.trim_suffix(host_length);
         text.parse::<IpAddr>().ok().map(|address| address.to_canonical())
     }
 }

@@ -147,13 +147,13 @@ impl ClusterStore {
     /// Returns an empty list if the user may not list them.
     pub async fn nodes(&self) -> Vec<Node> {
         let listed = Api::all(self.client.clone()).list(&ListParams::default()).await;
-        listed.map(|list| list.items).unwrap_or_default()
+        listed.map_or_default(|list| list.items)
     }
 
     /// Returns an empty list if the user may not list them.
     pub async fn balancers(&self) -> Vec<XdpLoadBalancer> {
         let listed = Api::all(self.client.clone()).list(&ListParams::default()).await;
-        listed.map(|list| list.items).unwrap_or_default()
+        listed.map_or_default(|list| list.items)
     }
 
     pub async fn has_filter(&self) -> anyhow::Result<bool> {

@@ -45,7 +45,7 @@ pub async fn reports(
         let overlap = own_prefixes
             .iter()
             .find(|OwnPrefix { prefix, .. }| prefix.contains(address) || address.contains(prefix));
-        let description = overlap.map(|overlap| overlap.description.clone()).unwrap_or_default();
+        let description = overlap.map_or_default(|overlap| overlap.description.clone());
         reports.push(AddressReport { own: description, ..AddressReport::default() });
     }
     Ok(reports)

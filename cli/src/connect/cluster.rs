@@ -162,9 +162,8 @@ async fn operator_ca(client: Client, namespace: &str) -> anyhow::Result<String> 
 
 impl Dialer {
     async fn dial(&self, pod: &Pod) -> anyhow::Result<Operator> {
-        let exit_note = last_error(pod)
-            .map(|error| format!(", which has exited with: {}", printable(error)))
-            .unwrap_or_default();
+        let exit_note =
+            last_error(pod).map_or_default(|error| format!(", which has exited with: {}", printable(error)));
         let port = port(pod).unwrap_or(DEFAULT_PORT);
         let pods = self.pods.clone();
         let pod_name = pod.name_any();

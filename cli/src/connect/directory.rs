@@ -59,7 +59,7 @@ fn connect_error(error: &Error, address: &str, pki: &Path, is_local: bool) -> an
 }
 
 fn root_cause(error: &Error) -> String {
-    anyhow::Chain::new(error).last().map(ToString::to_string).unwrap_or_default()
+    anyhow::Chain::new(error).last().map_or_default(ToString::to_string)
 }
 
 fn read(pki: &Path, name: &str) -> anyhow::Result<String> {

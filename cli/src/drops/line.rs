@@ -44,7 +44,7 @@ pub fn structured(batch: &DropBatch, drop: &Drop, sample: &DropSample) -> Value 
     let DropSample { name, stage, interface, length, packet, weight, .. } = sample;
     let flow = Flow::of(packet);
     let ports = flow.and_then(|flow| flow.ports);
-    let source = flow.map(|flow| flow.source.to_string()).unwrap_or_default();
+    let source = flow.map_or_default(|flow| flow.source.to_string());
     let origin = batch.origins.iter().find(|origin| origin.address == source).map(origin::from_answer);
     json!({
         "time": time(sample).to_string(), "node": batch.node, "interface": interface,

@@ -1,6 +1,5 @@
 //! Queries the operator at an interval, follows its drop samples, and reconnects after an outage.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use anyhow::{anyhow, bail};
@@ -78,7 +77,7 @@ impl<'a> Feed<'a> {
         self.refresh().await
     }
 
-    pub async fn publish(mut self, views: watch::Sender<View>) -> Infallible {
+    pub async fn publish(mut self, views: watch::Sender<View>) -> ! {
         loop {
             views.send_replace(self.next().await);
         }

@@ -82,7 +82,7 @@ impl Server {
 }
 
 async fn view(State(shared): State<Arc<Shared>>, headers: HeaderMap) -> Response {
-    let authorization = headers.get(header::AUTHORIZATION).map(HeaderValue::as_bytes).unwrap_or_default();
+    let authorization = headers.get(header::AUTHORIZATION).map_or_default(HeaderValue::as_bytes);
     if !bool::from(authorization.ct_eq(shared.authorization.as_bytes())) {
         let message = "The token is missing or wrong. Open the address that `kubectl sluice ui` printed.\n";
         return (StatusCode::UNAUTHORIZED, [(header::WWW_AUTHENTICATE, "Bearer")], message).into_response();

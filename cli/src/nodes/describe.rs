@@ -48,7 +48,7 @@ fn finding(finding: &Finding) -> [String; 2] {
         Severity::Note => ("note", Tone::Doubtful),
     };
     let style = style(Some(tone));
-    let place = finding.interface.as_ref().map(|name| format!(" on {name}")).unwrap_or_default();
+    let place = finding.interface.as_ref().map_or_default(|name| format!(" on {name}"));
     let text = format!("{}{place}: {}", finding.reason, finding.message);
     [format!("{style}{label}{style:#}: {}", printable(&text)), format!("  fix: {}", printable(&finding.fix))]
 }

@@ -56,7 +56,7 @@ fn node_cells(node: &NodeStatus, wide: bool) -> Vec<Cell> {
     let capabilities = node.capabilities.clone().unwrap_or_default();
     let mut cells = vec![Cell::new(&node.name), agent, Cell::new(&capabilities.kernel)];
     if wide {
-        let epoch = node.epoch.map(|epoch| sluice_plan::Epoch::from(epoch).to_string()).unwrap_or_default();
+        let epoch = node.epoch.map_or_default(|epoch| sluice_plan::Epoch::from(epoch).to_string());
         let tcx = node
             .capabilities
             .as_ref()

@@ -75,7 +75,7 @@ fn no_value_causes_a_panic() {
         pointers(&example["spec"], "/spec".to_owned(), &mut paths);
         paths.retain(|path| fields.insert((example["kind"].to_string(), path.replace(char::is_numeric, ""))));
         for path in paths {
-            for value in example.pointer(&path).map(extremes).unwrap_or_default() {
+            for value in example.pointer(&path).map_or_default(extremes) {
                 let mut object = example.clone();
                 *object.pointer_mut(&path).unwrap() = value.clone();
                 std::fs::write(&args.files[0], object.to_string()).unwrap();

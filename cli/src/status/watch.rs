@@ -1,6 +1,5 @@
 //! `kubectl sluice status --watch`.
 
-use std::convert::Infallible;
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
@@ -22,7 +21,7 @@ const ANY_NAME: &str = "";
 ///
 /// # Errors
 /// The first connection fails, or a write to standard output fails.
-pub async fn watch(connection: &Connection, output: Output) -> anyhow::Result<Infallible> {
+pub async fn watch(connection: &Connection, output: Output) -> anyhow::Result<!> {
     let mut operator = Some(connect(connection).await?);
     let mut last = LastOutput::default();
     loop {

@@ -224,7 +224,7 @@ fn describe_rule(rule: &AddressRule, now: Timestamp) -> String {
         conditions => format!("packets {direction} {peer} by {}", conditions.join(", ")),
     };
     let renewal = if *kind == Kind::XdpMitigation.name() { ", or longer if the flood lasts" } else { "" };
-    let until = until(rule.expires, now).map(|until| format!(", {until}{renewal}")).unwrap_or_default();
+    let until = until(rule.expires, now).map_or_default(|until| format!(", {until}{renewal}"));
     format!(
         "{kind}/{policy}, rule {}: {action}{mode} for {packets}, on {programmed} of {desired} nodes{until}",
         rule.rule

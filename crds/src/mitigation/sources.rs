@@ -61,7 +61,7 @@ pub struct SourceShare {
 impl FloodSources {
     /// Describes the sources for people, as labels with their text. It names at most `limit` entries of each list.
     pub fn lines(&self, limit: usize) -> Vec<(&'static str, String)> {
-        let forged = self.forged.as_ref().map(|why| format!("; they look forged: {why}")).unwrap_or_default();
+        let forged = self.forged.as_ref().map_or_default(|why| format!("; they look forged: {why}"));
         let noun = if self.addresses == 1 { "address" } else { "addresses" };
         let mut lines =
             vec![("Sources", format!("{} {noun} in {} samples{forged}", self.addresses, self.samples))];

@@ -1,7 +1,6 @@
 //! One BGP session, from the handshake to its last message.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -74,11 +73,7 @@ impl Session {
     /// Announces the assigned routes and keeps the session alive until it fails. Cancel safe.
     ///
     /// Messages are queued only when the queue is empty, so a peer that does not read costs one copy of the routes.
-    pub async fn announce(
-        &mut self,
-        assignment: &Assignment,
-        reporter: &Reporter,
-    ) -> Result<Infallible, Failure> {
+    pub async fn announce(&mut self, assignment: &Assignment, reporter: &Reporter) -> Result<!, Failure> {
         let hold_time = self.hold_time;
         let keepalive_interval = hold_time / 3;
         let has_timers = !hold_time.is_zero();

@@ -2,7 +2,6 @@
 //!
 //! Renewal runs concurrently with the stream to the operator.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -92,7 +91,7 @@ impl CertManager {
     }
 
     /// Renews the certificate while a stream is open. The next stream uses the new certificate.
-    pub async fn renew_in_background(&mut self, config: &Config, endpoints: &[SocketAddr]) -> Infallible {
+    pub async fn renew_in_background(&mut self, config: &Config, endpoints: &[SocketAddr]) -> ! {
         loop {
             let left = self.renewal_time().duration_since(SystemTime::now()).unwrap_or_default();
             let lifetime = self.identity.as_ref().and_then(Identity::lifetime).unwrap_or_default();

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use crate::{ErrorTotals, Nic};
 
-const FIRST_QUIET_PERIOD: Duration = Duration::from_secs(5 * 60);
-const MAX_QUIET_PERIOD: Duration = Duration::from_secs(24 * 3600);
+const FIRST_QUIET_PERIOD: Duration = Duration::from_mins(5);
+const MAX_QUIET_PERIOD: Duration = Duration::from_hours(24);
 const RELAPSE_FACTOR: u32 = 4;
 const MAX_CARRIER_LOSSES: usize = 3;
 

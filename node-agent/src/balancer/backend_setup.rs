@@ -79,7 +79,7 @@ pub async fn undo(netlink: &Netlink, store: Option<&Store>) -> anyhow::Result<()
 }
 
 fn load(store: &Store) -> anyhow::Result<Overrides> {
-    Ok(store.get(SYSCTLS)?.map(|stored| stored.of_boot(&boot_id())).unwrap_or_default())
+    Ok(store.get(SYSCTLS)?.map_or_default(|stored| stored.of_boot(&boot_id())))
 }
 
 struct Setup {

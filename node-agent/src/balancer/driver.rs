@@ -5,7 +5,6 @@ mod report;
 mod tunnels;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -217,7 +216,7 @@ async fn open_socket(kernel: &DatapathHandle) -> anyhow::Result<Option<ProbeSock
     Ok(socket.ok())
 }
 
-async fn receive(socket: Option<ProbeSocket>) -> Infallible {
+async fn receive(socket: Option<ProbeSocket>) -> ! {
     match socket {
         Some(socket) => socket.run().await,
         None => std::future::pending().await,

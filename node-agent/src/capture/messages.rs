@@ -49,7 +49,7 @@ pub fn coverage(CaptureCoverage { captured, missed, problem }: CaptureCoverage) 
 pub fn origin(
     PacketOrigin { interface, hook, verdict, stage, owner, audited }: PacketOrigin,
 ) -> v1::PacketOrigin {
-    let (policy_uid, name) = owner.map(|owner| (owner.policy, owner.name)).unwrap_or_default();
+    let (policy_uid, name) = owner.map_or_default(|owner| (owner.policy, owner.name));
     let stage = match (stage, name.as_str()) {
         (Stage::Failsafe, _) => "Failsafe",
         (Stage::Balancer, _) => "LoadBalancer",

@@ -60,7 +60,7 @@ pub fn boot_id() -> String {
 }
 
 fn read(path: &str) -> String {
-    fs::read_to_string(path).map(|text| text.trim().to_owned()).unwrap_or_default()
+    fs::read_to_string(path).map_or_default(|text| text.trim().to_owned())
 }
 
 #[cfg(test)]

@@ -83,7 +83,7 @@ fn nic_message(nic: &Nic, own_program: Option<&OwnProgram>) -> v1::Nic {
         channels: nic.channels.unwrap_or(0),
         up: nic.up,
         default_route: nic.default_route,
-        xdp_mode: own_program.map(|program| program.mode.to_owned()).unwrap_or_default(),
+        xdp_mode: own_program.map_or_default(|program| program.mode.to_owned()),
         xdp_features: nic
             .xdp_features
             .iter()

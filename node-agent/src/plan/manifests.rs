@@ -27,7 +27,7 @@ pub fn after(update: &Update, before: &Manifests) -> Manifests {
 /// Keeps the sets that the plan names, and their timetables. An update to a node that reported no resources lists no removals.
 pub fn of_plan(mut manifests: Manifests, plan: &NodePlan) -> Manifests {
     manifests.retain(|name, _| {
-        let set_name = name.strip_suffix(TIMETABLE).unwrap_or(name);
+        let set_name = name.trim_suffix(TIMETABLE);
         plan.sets.iter().any(|set| set == set_name)
     });
     manifests

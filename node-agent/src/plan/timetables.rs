@@ -21,7 +21,7 @@ pub fn expired(store: &Store, manifests: &Manifests, set: &str, now: i64) -> Add
     }
 
     let Ok(manifest) = Manifest::decode(manifest) else { return AddressSet::default() };
-    read(store, &manifest.shards).map(|timetable| timetable.expired(now)).unwrap_or_default()
+    read(store, &manifest.shards).map_or_default(|timetable| timetable.expired(now))
 }
 
 /// Returns the first time later than `after` at which [`expired`] may change for any set.
@@ -35,7 +35,7 @@ pub fn next_expiry(store: &Store, manifests: &Manifests, after: i64) -> Option<i
 
 /// Yields each shard as a timetable of its own.
 fn timetables(store: &Store, manifest: &[u8]) -> impl Iterator<Item = Timetable> {
-    let hashes = Manifest::decode(manifest).map(|manifest| manifest.shards).unwrap_or_default();
+    let hashes = Manifest::decode(manifest).map_or_default(|manifest| manifest.shards);
     hashes.into_iter().map_while(move |hash| read(store, &[hash]))
 }
 

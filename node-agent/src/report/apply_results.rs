@@ -92,7 +92,7 @@ fn policy(outcome: &PolicyOutcome) -> v1::PolicyVerdict {
         uid: outcome.policy.uid.clone(),
         generation: outcome.policy.generation,
         stage: stage.into(),
-        reason: main_problem.map(|problem| problem.reason.clone()).unwrap_or_default(),
+        reason: main_problem.map_or_default(|problem| problem.reason.clone()),
         detail: details.join("; "),
         interfaces: outcome.interfaces.iter().map(interface).collect(),
         notes: outcome.notes.iter().map(note).collect(),
@@ -105,8 +105,7 @@ fn interface(outcome: &InterfaceOutcome) -> v1::InterfaceState {
     v1::InterfaceState {
         name: outcome.name.clone(),
         mode: attachment
-            .map(|attachment| crate::host::node_facts::mode(attachment.mode).to_owned())
-            .unwrap_or_default(),
+            .map_or_default(|attachment| crate::host::node_facts::mode(attachment.mode).to_owned()),
         reason: attachment.and_then(|attachment| attachment.fallback.clone()).unwrap_or_default(),
     }
 }

@@ -51,7 +51,7 @@ impl TrafficBatcher {
 }
 
 fn message(FlowSample { rate, verdict, owner, length, bytes, .. }: FlowSample) -> TrafficSample {
-    let (policy_uid, name) = owner.map(|owner| (owner.policy, owner.name)).unwrap_or_default();
+    let (policy_uid, name) = owner.map_or_default(|owner| (owner.policy, owner.name));
     let dropped = verdict == SampleVerdict::Drop;
     TrafficSample {
         weight: rate,

@@ -69,7 +69,7 @@ fn endpoint(facts: &Facts, nic: &Nic, local: &NodeAddr) -> CheckEndpoint {
         address: format!("{}/{}", local.address, local.prefix_length),
         interface: nic.name.clone(),
         driver: drivers.join("+"),
-        xdp_mode: nic.xdp.map(|xdp| xdp.mode.to_string()).unwrap_or_default(),
+        xdp_mode: nic.xdp.map_or_default(|xdp| xdp.mode.to_string()),
         mtu: facts.nic(local.index).unwrap_or(nic).mtu,
         resets_link: !is_native && resets_link(nic, &facts.nics),
         vlan_stripping_fix: stripping_fix.unwrap_or_default(),

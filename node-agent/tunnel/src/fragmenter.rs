@@ -1,6 +1,5 @@
 //! Fragments the IPv4 packets that the program found too large for the tunnel, and sends them to their backend.
 
-use std::convert::Infallible;
 use std::io;
 
 use etherparse::Ipv4HeaderSlice;
@@ -26,7 +25,7 @@ impl Fragmenter {
     }
 
     /// Runs forever. An invalid frame or a send error loses only that packet.
-    pub async fn run(self) -> Infallible {
+    pub async fn run(self) -> ! {
         let mut buffer = vec![0; FRAME_BUFFER];
         loop {
             let frame = self.socket.receive(&mut buffer).await;

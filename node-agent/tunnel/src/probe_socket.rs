@@ -1,6 +1,5 @@
 //! Connects the health check sessions to the kernel.
 
-use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 
@@ -33,7 +32,7 @@ impl ProbeSocket {
     }
 
     /// Delivers replies to their sessions forever.
-    pub async fn run(self) -> Infallible {
+    pub async fn run(self) -> ! {
         let mut buffer = vec![0; FRAME_BUFFER];
         loop {
             self.sessions.deliver(self.kernel.socket.receive(&mut buffer).await);

@@ -51,9 +51,8 @@ pub fn admit_balancer(api_balancer: &XdpLoadBalancer) -> Result<Balancer, Vec<Va
     } = &api_balancer.spec;
     let vips = admit_vips(addresses, &mut validator);
     check_slots(hashing.slots, &mut validator);
-    let rates = capacity
-        .map(|capacity| crate::capacity::rates(capacity, "spec.capacity", &mut validator))
-        .unwrap_or_default();
+    let rates =
+        capacity.map_or_default(|capacity| crate::capacity::rates(capacity, "spec.capacity", &mut validator));
     let options = BalancerOptions {
         service: backends.service.as_ref().map(|service| service.name.clone()),
         tunnel: match forwarding.mode {
@@ -62,10 +61,7 @@ pub fn admit_balancer(api_balancer: &XdpLoadBalancer) -> Result<Balancer, Vec<Va
             ForwardingMode::None => Tunnel::None,
         },
         client_affinity: hashing.affinity == Some(Affinity::ClientIp),
-        draining: draining
-            .as_ref()
-            .map(|draining| admit_draining(draining, &mut validator))
-            .unwrap_or_default(),
+        draining: draining.as_ref().map_or_default(|draining| admit_draining(draining, &mut validator)),
         capacity: rates.new_flows,
         request_capacity: rates.requests,
     };
@@ -76,7 +72,7 @@ pub fn admit_balancer(api_balancer: &XdpLoadBalancer) -> Result<Balancer, Vec<Va
     );
     let backends = admit_backends(backends, &vips, &mut validator);
     let balancer = Balancer {
-        created: metadata.creation_timestamp.as_ref().map(|time| time.0.as_second()).unwrap_or_default(),
+        created: metadata.creation_timestamp.as_ref().map_or_default(|time| time.0.as_second()),
         nodes: selection::nodes(node_selector.as_ref(), "spec.nodeSelector", &mut validator),
         interfaces: selection::interfaces(interfaces, &mut validator),
         addresses: vips,

@@ -104,7 +104,7 @@ fn payload(text: Option<&str>, digits: Option<&str>, field: &str, validator: &mu
         return text.into();
     };
     let field = format!("{field}Hex");
-    let bytes = hex::decode(digits.strip_prefix("0x").unwrap_or(digits)).unwrap_or_else(|_| {
+    let bytes = hex::decode(digits.trim_prefix("0x")).unwrap_or_else(|_| {
         let message = format!("{digits:?} is not hexadecimal: write two digits per byte, such as \"0x00ff\"");
         validator.reject(format!("{PATH}.{field}"), message);
         Vec::new()

@@ -13,7 +13,7 @@ use crate::duration::duration;
 use crate::error::Validator;
 use crate::selection;
 
-const MAX_HOLD: Duration = Duration::from_secs(168 * 3600);
+const MAX_HOLD: Duration = Duration::from_hours(7 * 24);
 const MIN_CONFIRM_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_REJECTS: u32 = 100_000;
 const MAX_NS_PER_PACKET: u32 = 100_000;
@@ -28,10 +28,10 @@ pub(crate) fn admit(rollout: &ApiRollout, path: &str, validator: &mut Validator)
         .enumerate()
         .map(|(index, api_step)| step(api_step, &step_path(index), validator))
         .collect();
-    for (index, pair) in steps.windows(2).enumerate() {
+    for (index, [step, next]) in steps.array_windows().enumerate() {
         let message =
             "each step needs more nodes than the previous one, because nodes is cumulative: increase it";
-        validator.require(grows(pair[0].nodes, pair[1].nodes), &step_path(index + 1), message);
+        validator.require(grows(step.nodes, next.nodes), &step_path(index + 1), message);
     }
     let max_unreachable =
         max_unreachable.clone().unwrap_or_else(|| ApiRollout::DEFAULT_MAX_UNREACHABLE.into());

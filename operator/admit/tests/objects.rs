@@ -18,29 +18,27 @@ fn refusals(file: &Path) -> Vec<String> {
         |refusals: Vec<sluice_admit::ValidationError>| refusals.iter().map(ToString::to_string).collect();
     match kind {
         Kind::XdpFilter => match serde_json::from_value::<XdpFilter>(value) {
-            Ok(filter) => admit_filter(&filter).err().map(lines).unwrap_or_default(),
+            Ok(filter) => admit_filter(&filter).err().map_or_default(lines),
             Err(error) => vec![error.to_string()],
         },
         Kind::XdpLoadBalancer => match serde_json::from_value::<XdpLoadBalancer>(value) {
-            Ok(balancer) => admit_balancer(&balancer).err().map(lines).unwrap_or_default(),
+            Ok(balancer) => admit_balancer(&balancer).err().map_or_default(lines),
             Err(error) => vec![error.to_string()],
         },
         Kind::XdpAddressSet => match serde_json::from_value::<XdpAddressSet>(value) {
-            Ok(set) => admit_address_set(&set).err().map(lines).unwrap_or_default(),
+            Ok(set) => admit_address_set(&set).err().map_or_default(lines),
             Err(error) => vec![error.to_string()],
         },
         Kind::XdpProtection => match serde_json::from_value::<sluice_crds::XdpProtection>(value) {
-            Ok(protection) => {
-                sluice_admit::admit_protection(&protection).err().map(lines).unwrap_or_default()
-            }
+            Ok(protection) => sluice_admit::admit_protection(&protection).err().map_or_default(lines),
             Err(error) => vec![error.to_string()],
         },
         Kind::XdpAddressPool => match serde_json::from_value(value) {
-            Ok(pool) => sluice_admit::admit_address_pool(&pool).err().map(lines).unwrap_or_default(),
+            Ok(pool) => sluice_admit::admit_address_pool(&pool).err().map_or_default(lines),
             Err(error) => vec![error.to_string()],
         },
         Kind::XdpBgpPeer => match serde_json::from_value(value) {
-            Ok(peer) => sluice_admit::admit_bgp_peer(&peer).err().map(lines).unwrap_or_default(),
+            Ok(peer) => sluice_admit::admit_bgp_peer(&peer).err().map_or_default(lines),
             Err(error) => vec![error.to_string()],
         },
         Kind::XdpMitigation | Kind::XdpNode => Vec::new(),

@@ -43,7 +43,7 @@ impl Default for Limits {
             catch_up: Duration::from_secs(2),
             takeover: None,
             verdict: Duration::from_secs(120),
-            age: Duration::from_secs(30 * 60),
+            age: Duration::from_mins(30),
             spread: Duration::from_secs(2),
             certificate: CertificateAuthority::NODE_VALIDITY,
             drain: Duration::from_secs(5),

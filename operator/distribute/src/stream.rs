@@ -330,7 +330,7 @@ async fn exchange_messages(
 fn start_trace(node: &str, update: &mut Update) -> Span {
     let span = step("send", &update.traces);
     span.record("node", node);
-    span.record("epoch", display(update.epoch.map(fence::from_wire).unwrap_or_default()));
+    span.record("epoch", display(update.epoch.map_or_default(fence::from_wire)));
     // If this replica does not trace, the agent's spans stay children of the edit's span.
     if let Some(parent) = traceparent(&span) {
         update.traces = vec![parent];

@@ -8,7 +8,7 @@ use hyper::header::{DATE, HeaderMap, RETRY_AFTER};
 /// Delay after the first failure. It doubles with each further failure, up to the feed's interval.
 const FIRST_RETRY: Duration = Duration::from_secs(5);
 /// Longest `Retry-After` that is honoured, so that one wrong header cannot freeze a blocklist.
-const MAX_RETRY_AFTER: Duration = Duration::from_secs(24 * 3600);
+const MAX_RETRY_AFTER: Duration = Duration::from_hours(24);
 
 /// Returns the delay that the server asks for (RFC 9110, 10.2.3). A date is compared with the server's own `Date`, if
 /// it sends one, so that clock skew does not matter.

@@ -122,7 +122,7 @@ fn over_limit_in(class: &Class, active: &BTreeMap<&str, &Balancer>) -> Vec<(Stri
     for chosen in &class.balancers {
         let balancer = &*chosen.balancer;
         let active_version = active.get(balancer.object.uid.as_str());
-        let before = active_version.map(|old| usage(old, chosen.balances)).unwrap_or_default();
+        let before = active_version.map_or_default(|old| usage(old, chosen.balances));
         let after = usage(balancer, chosen.balances);
         used = used.plus(before);
         // A new load balancer with static backends is not checked here. The planner omits it only on the nodes that are full.

@@ -204,8 +204,7 @@ pub(crate) fn snapshot(
     for balancer in &balancers {
         let mut backends: BTreeSet<IpAddr> =
             balancer.backends.iter().map(|backend| backend.address).collect();
-        let leaving =
-            held_backends.get(&balancer.object.uid).map(|held| held - &backends).unwrap_or_default();
+        let leaving = held_backends.get(&balancer.object.uid).map_or_default(|held| held - &backends);
         if !leaving.is_empty() {
             backends.extend(&leaving);
             snapshot.leaving_backends.insert(balancer.object.uid.clone(), leaving);

@@ -37,9 +37,9 @@ pub struct KeyAndCertificate {
 
 impl CertificateAuthority {
     /// Limits how long a stolen node key is useful. A node renews after half of this time.
-    pub const NODE_VALIDITY: Duration = Duration::from_secs(24 * 60 * 60);
+    pub const NODE_VALIDITY: Duration = Duration::from_hours(24);
     /// Limits how long a stolen plan signing key is useful. The operator rotates it after half of this time.
-    pub const SIGNER_VALIDITY: Duration = Duration::from_secs(30 * 24 * 60 * 60);
+    pub const SIGNER_VALIDITY: Duration = Duration::from_hours(30 * 24);
 
     /// Generates a CA. The caller must store the returned key.
     pub fn generate(now: SystemTime) -> Result<(CertificateAuthority, KeyAndCertificate), PkiError> {
@@ -176,7 +176,7 @@ fn client_params(now: SystemTime, lifetime: Duration, name: &str, role: &str) ->
 }
 
 /// The tolerated lag of a node's clock. A machine may start before its clock is synchronized.
-const NODE_CLOCK_LAG: Duration = Duration::from_secs(24 * 60 * 60);
+const NODE_CLOCK_LAG: Duration = Duration::from_hours(24);
 /// The tolerated lag of a replica's clock. It must be small, because agents renew halfway through their certificate's validity,
 /// which includes the backdated part.
 const OPERATOR_CLOCK_LAG: Duration = Duration::from_secs(300);
@@ -208,7 +208,7 @@ fn seconds(timestamp: i64) -> Duration {
     Duration::from_secs(timestamp.try_into().unwrap_or_default())
 }
 
-pub(crate) const YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+pub(crate) const YEAR: Duration = Duration::from_hours(365 * 24);
 
 /// rcgen's default curve is P-384, which makes each TLS handshake several times as expensive.
 fn generate_key() -> Result<KeyPair, PkiError> {

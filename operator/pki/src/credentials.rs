@@ -32,7 +32,7 @@ struct Current {
 
 impl Credentials {
     /// The certificate's lifetime. Processes often run for longer.
-    pub const VALIDITY: Duration = Duration::from_secs(30 * 24 * 60 * 60);
+    pub const VALIDITY: Duration = Duration::from_hours(30 * 24);
 
     /// `names` are the DNS names and IP addresses that the replica is reached by.
     pub fn new(

@@ -29,7 +29,7 @@ pub struct JoinTokenClaims {
 
 impl Tokens {
     /// The default lifetime, which is enough to copy a token to a node.
-    pub const VALIDITY: Duration = Duration::from_secs(15 * 60);
+    pub const VALIDITY: Duration = Duration::from_mins(15);
 
     pub fn new(key: &[u8; 32]) -> Tokens {
         Tokens(hmac::Key::new(hmac::HMAC_SHA256, key))

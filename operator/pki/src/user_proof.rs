@@ -25,7 +25,7 @@ pub const HEADER: &str = "sluice-certificate-proof-bin";
 /// Prefix of the signed bytes, which keeps the signature from being valid in any other protocol.
 const DOMAIN: &[u8] = b"sluice user proof v1\0";
 /// Largest accepted difference between a proof's timestamp and the operator's clock.
-const MAX_SKEW: Duration = Duration::from_secs(15 * 60);
+const MAX_SKEW: Duration = Duration::from_mins(15);
 const SCHEMES: [SignatureScheme; 4] = [
     SignatureScheme::ED25519,
     SignatureScheme::ECDSA_NISTP256_SHA256,

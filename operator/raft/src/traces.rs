@@ -44,7 +44,7 @@ impl State {
     /// Returns the trace contexts for an update to this node.
     pub fn traces(&self, node: &str) -> Vec<String> {
         let Some(traces) = self.blob::<Traces>() else { return Vec::new() };
-        self.node_class.get(node).map(|class| traces.of(class, node)).unwrap_or_default()
+        self.node_class.get(node).map_or_default(|class| traces.of(class, node))
     }
 }
 

@@ -42,7 +42,7 @@ impl Contents {
         Contents {
             addresses: Arc::new(addresses),
             entries,
-            shards: shards_after.map(OnceLock::from).unwrap_or_default(),
+            shards: shards_after.map_or_default(OnceLock::from),
         }
     }
 

@@ -172,7 +172,7 @@ enum Form {
 impl Form {
     /// The first line with contents decides.
     fn of(text: &[u8]) -> Form {
-        let first = lines::with_content(text).next().map(|Line { text, .. }| text).unwrap_or_default();
+        let first = lines::with_content(text).next().map_or_default(|Line { text, .. }| text);
         if first.starts_with(['{', '[']) {
             Form::Json
         } else if ipset::is_command(&first) {

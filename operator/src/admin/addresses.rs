@@ -107,7 +107,7 @@ fn with_nodes(status: &FleetStatus, visibility: &Visibility, rule: AddressRule) 
             && warning.rule.as_deref().unwrap_or("_default") == rule.rule
     });
     Some(AddressRule {
-        shadowed: shadowed.map(|warning| warning.message.clone()).unwrap_or_default(),
+        shadowed: shadowed.map_or_default(|warning| warning.message.clone()),
         programmed: nodes.programmed + nodes.partly_programmed,
         desired: nodes.desired,
         ..rule

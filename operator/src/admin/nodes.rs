@@ -49,7 +49,7 @@ fn describe(fleet_status: &FleetStatus, name: &str, node: &NodeState) -> NodeSta
         capabilities: node.capabilities.clone(),
         facts: Some(node.facts.clone()),
         epoch: node.epoch.map(Into::into),
-        plan_hash: node.plan.map(|(hash, _)| hash.short()).unwrap_or_default(),
+        plan_hash: node.plan.map_or_default(|(hash, _)| hash.short()),
         class: fleet_status.node_class.get(name).cloned().unwrap_or_default(),
         last_seen: node.last_seen,
         program: node.program,

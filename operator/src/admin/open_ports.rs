@@ -30,7 +30,7 @@ pub async fn of_node(
     let status = status.clone();
     let name = name.to_owned();
     let evaluate =
-        move || status.machine(&name).map(|machine| of_machine(&status, &machine, None)).unwrap_or_default();
+        move || status.machine(&name).map_or_default(|machine| of_machine(&status, &machine, None));
     tokio::task::spawn_blocking(evaluate).await.map_err(|error| Status::internal(error.to_string()))
 }
 

@@ -79,7 +79,7 @@ pub fn why(key: ObjectKey, name: String, answer: Diagnosis) -> WhyResponse {
     let Diagnosis { why, generation, uid, node } = answer;
     let node = node.as_deref();
     let verdict = node.and_then(|node| node.policies.get(&uid)).cloned();
-    let (interfaces, notes) = verdict.map(|verdict| (verdict.interfaces, verdict.notes)).unwrap_or_default();
+    let (interfaces, notes) = verdict.map_or_default(|verdict| (verdict.interfaces, verdict.notes));
     let (enforced, since) = why.enforced.unwrap_or_default();
     WhyResponse {
         node: name,
@@ -94,7 +94,7 @@ pub fn why(key: ObjectKey, name: String, answer: Diagnosis) -> WhyResponse {
         enforced,
         since,
         epoch: node.and_then(|node| node.epoch).map(Into::into),
-        plan_hash: node.and_then(|node| node.plan).map(|(hash, _)| hash.short()).unwrap_or_default(),
+        plan_hash: node.and_then(|node| node.plan).map_or_default(|(hash, _)| hash.short()),
         interfaces,
         notes,
     }
@@ -132,8 +132,7 @@ fn warnings(input: &StatusInput, counts: &NodeCounts) -> Vec<String> {
 fn common_status(key: &ObjectKey, input: &StatusInput, counts: &NodeCounts) -> PolicyStatus {
     let conditions = object_conditions(input, counts, jiff::Timestamp::now());
     let ready = conditions.into_iter().find(|condition| condition.type_ == "Ready");
-    let (ready, reason, message) =
-        ready.map(|ready| (ready.status, ready.reason, ready.message)).unwrap_or_default();
+    let (ready, reason, message) = ready.map_or_default(|ready| (ready.status, ready.reason, ready.message));
     let failing = counts.failing.iter().map(|(node, reason, message)| FailingNode {
         node: node.clone(),
         reason: reason.clone(),
@@ -145,7 +144,7 @@ fn common_status(key: &ObjectKey, input: &StatusInput, counts: &NodeCounts) -> P
         name: key.name.clone(),
         uid: input.uid.clone(),
         generation: input.generation,
-        hash: input.hash.map(|hash| hash.short()).unwrap_or_default(),
+        hash: input.hash.map_or_default(|hash| hash.short()),
         desired: counts.desired,
         programmed: counts.programmed,
         rejected: counts.rejected,
@@ -166,7 +165,7 @@ fn policy(key: &ObjectKey, input: &StatusInput, counts: &NodeCounts) -> PolicySt
     let common = common_status(key, input, counts);
     match &input.detail {
         Detail::Filter(filter) => PolicyStatus {
-            mode: filter.mode.map(mode_name).unwrap_or_default().to_owned(),
+            mode: filter.mode.map_or_default(mode_name).to_owned(),
             rules: filter.rules,
             rollout: filter.rollout.as_ref().map(rollout),
             ..common
@@ -190,7 +189,7 @@ fn policy(key: &ObjectKey, input: &StatusInput, counts: &NodeCounts) -> PolicySt
         Detail::Protection(info) => {
             let paused = info.warning().map(|warning| format!("{}: {}", warning.reason, warning.message));
             PolicyStatus {
-                mode: info.mode.map(|mode| format!("{mode:?}")).unwrap_or_default(),
+                mode: info.mode.map_or_default(|mode| format!("{mode:?}")),
                 active_mitigations: info.active_mitigations,
                 warnings: paused.into_iter().chain(common.warnings.iter().cloned()).collect(),
                 ..common

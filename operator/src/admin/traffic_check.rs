@@ -153,7 +153,7 @@ impl Run {
         }
         for ((address, endpoint), peer) in node.endpoints.iter().zip(peers) {
             let report = |finding| {
-                let peer = peer.as_ref().map(|peer| peer.name.to_owned()).unwrap_or_default();
+                let peer = peer.as_ref().map_or_default(|peer| peer.name.to_owned());
                 self.report(&node.name, TrafficFinding { endpoint: Some(endpoint.clone()), peer, ..finding });
             };
             match peer {
@@ -183,8 +183,8 @@ impl Run {
 
     fn report(&self, node: &str, finding: TrafficFinding) {
         let state = self.fleet.nodes.get(node);
-        let kernel = state.map(|state| pairs::kernel(state)).unwrap_or_default();
-        let agent_version = state.map(|state| state.version.clone()).unwrap_or_default();
+        let kernel = state.map_or_default(|state| pairs::kernel(state));
+        let agent_version = state.map_or_default(|state| state.version.clone());
         _ = self.findings.send(TrafficFinding { node: node.to_owned(), kernel, agent_version, ..finding });
     }
 }

@@ -42,13 +42,13 @@ impl EnrollmentMode {
 
 /// The certificate lifetime in directory mode. No API server can authenticate a node again, so a node that was offline for
 /// longer needs a new token.
-const CERTIFICATE_LIFETIME: Duration = Duration::from_secs(30 * 24 * 60 * 60);
+const CERTIFICATE_LIFETIME: Duration = Duration::from_hours(30 * 24);
 /// Longer than the leader needs to plan for a node and to admit it.
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longer than an election takes.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum lifetime of a join token.
-const MAX_TOKEN_LIFETIME: Duration = Duration::from_secs(24 * 60 * 60);
+const MAX_TOKEN_LIFETIME: Duration = Duration::from_hours(24);
 
 /// Issues a join token for the node, and returns it with its expiry time.
 pub fn token(tokens: &Tokens, request: &JoinRequest, now: SystemTime) -> Result<JoinResponse, Status> {

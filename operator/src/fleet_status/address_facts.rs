@@ -59,10 +59,7 @@ impl AddressFacts {
             lists,
             desired: index.desired().clone(),
             cluster: index.cluster_addresses(),
-            pod_ranges: index
-                .kubernetes_addresses()
-                .map(|(_, pods)| IpNet::aggregate(&pods))
-                .unwrap_or_default(),
+            pod_ranges: index.kubernetes_addresses().map_or_default(|(_, pods)| IpNet::aggregate(&pods)),
         }
     }
 

@@ -69,7 +69,7 @@ pub fn forget_removed_checks(registry: &mut NodeRegistry, fleet_plan: &FleetPlan
 
     let snapshot = &fleet_plan.snapshot;
     let class = snapshot.node_class.get(name).and_then(|class| snapshot.classes.get(class));
-    let expected = class.map(|class| expected_votes(snapshot, class)).unwrap_or_default();
+    let expected = class.map_or_default(|class| expected_votes(snapshot, class));
     registry.retain_backends(name, |key| expected.contains(key));
 }
 

@@ -73,7 +73,7 @@ pub fn balancer_info(
         removed,
         is_service,
         checked: balancer.is_checked(),
-        unserved: rings.map(unserved).unwrap_or_default(),
+        unserved: rings.map_or_default(unserved),
         empty_service: if facts.is_empty { balancer.options.service.clone() } else { None },
         failing,
         awaits_tunnel_check: (!needs_tunnel && votes.awaits_first_check(uid))

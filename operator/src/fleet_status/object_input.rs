@@ -187,7 +187,7 @@ impl<'a> InputBuilder<'a> {
             detail: Detail::Mitigation(record.clone()),
             ..self.common(&record.uid, generation, epoch, wall)
         };
-        (input, filter.map(counter_names::of_filter).unwrap_or_default())
+        (input, filter.map_or_default(counter_names::of_filter))
     }
 
     fn common(&self, uid: &str, generation: i64, epoch: Epoch, wall: i64) -> StatusInput {

@@ -3,7 +3,6 @@
 //! A follower does not act on its watch, which can go stale undetected. Planning from that state would undo changes that other
 //! replicas committed in the meantime.
 
-use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,7 +35,7 @@ impl RelistBarrier {
     }
 
     /// Forwards the states that were listed after the request.
-    pub async fn follow(mut self) -> Infallible {
+    pub async fn follow(mut self) -> ! {
         let mut timeout = pin!(sleep(RELIST_TIMEOUT));
         let mut has_timed_out = false;
         loop {

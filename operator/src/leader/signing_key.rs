@@ -3,7 +3,6 @@
 //! The leader replaces the key at half of its lifetime, and all replicas sign with it. Nodes trust only the CA, so plans signed
 //! with the previous key remain valid in transit and on disk.
 
-use std::convert::Infallible;
 use std::time::{Duration, SystemTime};
 
 use anyhow::Context;
@@ -19,7 +18,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 ///
 /// # Errors
 /// The store failed, this replica is no longer the leader, or the CA cannot issue the certificate.
-pub async fn rotate(leadership: &Leadership, authority: &CertificateAuthority) -> anyhow::Result<Infallible> {
+pub async fn rotate(leadership: &Leadership, authority: &CertificateAuthority) -> anyhow::Result<!> {
     let trust = authority.trust()?;
     let raft = leadership.raft();
     let cluster_id = &raft.identity().cluster_id;

@@ -1,6 +1,5 @@
 //! Receives sFlow over UDP from the switches that the fleet configuration lists. Only the leader listens.
 
-use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -41,7 +40,7 @@ async fn receive(
     senders: &[IpNet],
     flows: &Flows,
     counters: &ProtectionCounters,
-) -> io::Result<Infallible> {
+) -> io::Result<!> {
     let socket = UdpSocket::bind(address).await?;
     tracing::info!(%address, "listening for sFlow");
     let mut buffer = vec![0; MAX_DATAGRAM_BYTES];

@@ -5,7 +5,6 @@
 //! disconnected agent on a live node does not cause a taint, because its programs stay attached.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -71,7 +70,7 @@ pub struct Settings {
 }
 
 /// Maintains the taint of every node that has an agent.
-pub async fn reconcile(settings: Settings, fleet_status: watch::Receiver<Arc<FleetStatus>>) -> Infallible {
+pub async fn reconcile(settings: Settings, fleet_status: watch::Receiver<Arc<FleetStatus>>) -> ! {
     let Settings { key, watching, writing } = settings;
     let api: Api<Node> = Api::all(writing);
     let (store, writer) = reflector::store();

@@ -150,8 +150,8 @@ pub fn is_join(event: &RelayedEvent) -> bool {
 fn node(hello: &Hello) -> Node {
     Node {
         labels: hello.labels.clone().into_iter().collect(),
-        addresses: hello.facts.as_ref().map(addresses).unwrap_or_default(),
-        subnets: hello.facts.as_ref().map(subnets).unwrap_or_default(),
+        addresses: hello.facts.as_ref().map_or_default(addresses),
+        subnets: hello.facts.as_ref().map_or_default(subnets),
         capabilities: capabilities(hello),
         without_kubernetes: hello
             .capabilities

@@ -345,7 +345,7 @@ impl Mitigations {
 /// Counters stand in for samples that do not arrive, such as those of an agent that cannot sample.
 fn observation(sampled: Rate, counts: Option<&NodeCounts>) -> Observation {
     let (dropped, packets_per_second) =
-        counts.map(|counts| (counts.dropped_packets, counts.dropped_per_second)).unwrap_or_default();
+        counts.map_or_default(|counts| (counts.dropped_packets, counts.dropped_per_second));
     let lacks_samples = packets_per_second > MAX_COUNTED_PER_SAMPLED * sampled.packets_per_second;
     Observation {
         rate: if lacks_samples { Rate { packets_per_second, ..sampled } } else { sampled },
@@ -364,7 +364,7 @@ fn is_conclusive(counts: &NodeCounts) -> bool {
 fn load_failure(counts: &NodeCounts) -> Option<String> {
     let NodeCounts { rejected, desired, failing, .. } = counts;
     let example = failing.iter().find(|(_, why, _)| why != reason::UNREACHABLE);
-    let example = example.map(|(node, _, detail)| format!(" ({node}: {detail})")).unwrap_or_default();
+    let example = example.map_or_default(|(node, _, detail)| format!(" ({node}: {detail})"));
     (*rejected > 0).then(|| format!("{rejected} of {desired} nodes could not load the rules{example}"))
 }
 

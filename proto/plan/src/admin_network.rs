@@ -32,7 +32,7 @@ impl<'de> Deserialize<'de> for AdminNetwork {
 /// Returns a fully qualified name in lower case and without a final dot. Its last label must begin with two letters, so that a
 /// mistyped address is no name.
 pub fn host_name(text: &str) -> Option<String> {
-    let name = text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase();
+    let name = text.trim_suffix('.').to_ascii_lowercase();
     let is_label = |label: &str| {
         (1..=MAX_LABEL_BYTES).contains(&label.len())
             && !label.starts_with('-')

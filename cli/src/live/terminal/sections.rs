@@ -38,7 +38,7 @@ fn rate(value: impl Into<Option<f64>>) -> Span {
 
 /// Returns an empty cell for an unknown origin.
 fn origin_cell(origin: Option<&Origin>) -> Span {
-    Span::new(origin.map(ToString::to_string).unwrap_or_default())
+    Span::new(origin.map_or_default(ToString::to_string))
 }
 
 /// Each attack is followed by its patterns, its sources, its message and the command that approves it.
@@ -250,7 +250,7 @@ pub fn nodes(view: &View, detail: Detail) -> Vec<Line> {
 }
 
 fn nic_cells(nic: &Nic) -> Vec<Span> {
-    let speed = nic.speed_mbps.map(|speed| format!(", {speed} Mbit/s")).unwrap_or_default();
+    let speed = nic.speed_mbps.map_or_default(|speed| format!(", {speed} Mbit/s"));
     let link = if nic.findings.is_empty() {
         Span::new(format!("{}, {}{speed}", if nic.up { "up" } else { "down" }, nic.driver))
     } else {

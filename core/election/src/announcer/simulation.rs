@@ -181,7 +181,7 @@ impl Lan {
     }
 
     pub fn outcome(&self, node: usize) -> Outcome {
-        self.nodes[node].agent.as_ref().map(Announcer::outcome).unwrap_or_default()
+        self.nodes[node].agent.as_ref().map_or_default(Announcer::outcome)
     }
 
     /// Returns the owner of each VIP, and asserts that there is exactly one.

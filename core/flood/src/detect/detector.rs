@@ -87,7 +87,7 @@ impl Detector {
                 self.baseline.discard_recent(&flood.target);
             }
 
-            let mut watch = old_position.map(|position| self.watches[position].clone()).unwrap_or_default();
+            let mut watch = old_position.map_or_default(|position| self.watches[position].clone());
             if old_patterns != Some(&flood.patterns) {
                 watch.flow_spec = flow_spec::judge(flood.target, &flood.patterns, &self.baseline);
             }

@@ -85,7 +85,7 @@ impl Sources {
         for (prefix, group) in &mut self.prefixes {
             let busiest =
                 counts.range(prefix.network()..=prefix.broadcast()).max_by_key(|(_, samples)| **samples);
-            group.origin = busiest.map(|(address, _)| origin_of(*address)).unwrap_or_default();
+            group.origin = busiest.map_or_default(|(address, _)| origin_of(*address));
         }
         let origins = sum_by_key(counts.into_iter().map(|(address, samples)| (origin_of(address), samples)));
         self.countries =

@@ -81,7 +81,7 @@ impl Mitigation {
 
     fn upstream_summary(&self, route: &Route, flood: &str) -> String {
         let route = if *route == Route::Blackhole { "a blackhole route" } else { "FlowSpec rules" };
-        let message = self.message.as_ref().map(|message| format!("; {message}")).unwrap_or_default();
+        let message = self.message.as_ref().map_or_default(|message| format!("; {message}"));
         match self.phase {
             MitigationPhase::Announced => format!("Announcing {route} against the {flood}"),
             MitigationPhase::AwaitingApproval => format!(

@@ -19,7 +19,7 @@ const NAMES: [(&str, u16); 50] = [
 pub fn parse_type(text: &str) -> Result<u16, String> {
     let upper = text.to_ascii_uppercase();
     let named = NAMES.iter().find(|(name, _)| *name == upper).map(|(_, number)| *number);
-    named.or_else(|| upper.strip_prefix("TYPE").unwrap_or(&upper).parse().ok()).ok_or_else(|| {
+    named.or_else(|| upper.trim_prefix("TYPE").parse().ok()).ok_or_else(|| {
         format!("\"{text}\" is not a DNS type: write a name such as A, AAAA, TXT or ANY, or a number from 0 to 65535")
     })
 }

@@ -47,7 +47,7 @@ impl Datapath {
             selections: Vec::new(),
             conflicts: Vec::new(),
             evidence: self.egress.evidence(plan, interfaces, &self.attachments),
-            rejected: self.active.as_ref().map(|active| active.rejections_for(plan)).unwrap_or_default(),
+            rejected: self.active.as_ref().map_or_default(|active| active.rejections_for(plan)),
             allocations: Allocations { slots, regions, set_places },
             slot_owners,
             region_owners: names.limiting(),

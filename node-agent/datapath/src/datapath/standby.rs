@@ -74,12 +74,12 @@ impl Datapath {
 
     /// Returns the indexes of the interfaces that an XdpProtection selects.
     pub fn sampled_interfaces(&self) -> BTreeSet<u32> {
-        self.active.as_ref().map(ActivePlan::sampled_interfaces).unwrap_or_default()
+        self.active.as_ref().map_or_default(ActivePlan::sampled_interfaces)
     }
 
     /// Returns every index that a packet may have as its interface if the protection with this uid samples it.
     pub fn interfaces_of(&self, protection: &str) -> BTreeSet<u32> {
-        self.active.as_ref().map(|active| active.ingress_indexes_of(protection)).unwrap_or_default()
+        self.active.as_ref().map_or_default(|active| active.ingress_indexes_of(protection))
     }
 
     /// Returns the interfaces on which armed rules apply.

@@ -26,7 +26,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// A round fails if the table lacks at least one packet in this many. A flood can evict a few entries.
 const TOLERANCE: u32 = 8;
 /// Two failed rounds within this time are a failure, which lasts for the same time.
-const FAILURE_WINDOW: Duration = Duration::from_secs(10 * 60);
+const FAILURE_WINDOW: Duration = Duration::from_mins(10);
 const ETHERNET_LENGTH: usize = 14;
 const ETHER_TYPE_IPV4: u16 = 0x0800;
 const ETHER_TYPE_IPV6: u16 = 0x86dd;

@@ -11,7 +11,7 @@ use super::open_connections::{self, Connection};
 use crate::load::test_run;
 
 /// The time between two seedings, which is well within the lifetime of a connection's entry.
-pub const INTERVAL: Duration = Duration::from_secs(30 * 60);
+pub const INTERVAL: Duration = Duration::from_mins(30);
 
 const ETHERNET_LENGTH: usize = 14;
 const ACK: u8 = 0x10;

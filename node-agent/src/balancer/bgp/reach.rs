@@ -14,7 +14,7 @@ use crate::host::stacking::with_upper_devices;
 /// Returns the sent VIPs, except those whose traffic arrives on an interface that does not balance them.
 pub fn routes(view: &NodeView, status: &SessionStatus) -> BgpRoutes {
     let entry_nic = status.local_address.and_then(|address| entry_interface(view, address));
-    let unbalanced_vips = entry_nic.map(|nic| unbalanced(view, nic.index)).unwrap_or_default();
+    let unbalanced_vips = entry_nic.map_or_default(|nic| unbalanced(view, nic.index));
     let mut routes = BgpRoutes::default();
     for vip in status.routes.difference(&unbalanced_vips) {
         match vip {

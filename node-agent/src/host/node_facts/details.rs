@@ -36,7 +36,7 @@ fn rank(nic: &Nic) -> [bool; 4] {
 }
 
 pub fn mac_text(mac: Option<[u8; 6]>) -> String {
-    mac.map(|mac| mac.map(|byte| format!("{byte:02x}")).join(":")).unwrap_or_default()
+    mac.map_or_default(|mac| mac.map(|byte| format!("{byte:02x}")).join(":"))
 }
 
 /// Converts everything but the SR-IOV functions.
@@ -65,8 +65,8 @@ fn details(nic: &Nic, facts: &Facts) -> v1::NicDetails {
         duplex: duplex.into(),
         autonegotiation: details.autonegotiation,
         advertised_speed_mbps: details.advertised_speed_mbps.unwrap_or(0),
-        bus_address: details.device.as_ref().map(|device| device.address.clone()).unwrap_or_default(),
-        controller: controller.map(|controller| controller.name.clone()).unwrap_or_default(),
+        bus_address: details.device.as_ref().map_or_default(|device| device.address.clone()),
+        controller: controller.map_or_default(|controller| controller.name.clone()),
         resets_link: resets_link(nic, &facts.nics),
         has_vlan_devices: nic.vlan_devices,
         max_channels: details.max_channels,
@@ -78,7 +78,7 @@ fn details(nic: &Nic, facts: &Facts) -> v1::NicDetails {
         sriov: None,
         outward: is_outward(nic, facts),
         container_networks: container_networks(nic, facts).iter().map(ToString::to_string).collect(),
-        vlan_parent: vlan_parent.map(|parent| parent.name.clone()).unwrap_or_default(),
+        vlan_parent: vlan_parent.map_or_default(|parent| parent.name.clone()),
         physical_function: details.physical_function.clone().unwrap_or_default(),
     }
 }

@@ -141,7 +141,7 @@ impl Service<Uri> for Addresses {
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        let name = uri.authority().map(ToString::to_string).unwrap_or_default();
+        let name = uri.authority().map_or_default(ToString::to_string);
         let connecting = self.clone().connect(name);
         Box::pin(async { connecting.await.map(TokioIo::new) })
     }

@@ -30,7 +30,7 @@ pub async fn relay(
     flows: &Flows,
     captures: &Captures,
     check_steps: &CheckSteps,
-) -> std::convert::Infallible {
+) -> ! {
     loop {
         let ended = tokio::select! {
             biased;

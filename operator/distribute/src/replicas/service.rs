@@ -171,7 +171,7 @@ async fn pass_on(replica: u64, leader: &LeaderInbox, message: Relayed) -> bool {
         Some(Kind::Connected(hello)) => AgentEventKind::Connected(Box::new(hello)),
         Some(Kind::Disconnected(_)) => AgentEventKind::Disconnected,
         Some(Kind::Ahead(ahead)) => AgentEventKind::Ahead {
-            epoch: ahead.epoch.map(Into::into).unwrap_or_default(),
+            epoch: ahead.epoch.map_or_default(Into::into),
             hello: Box::new(ahead.hello.unwrap_or_default()),
         },
         Some(Kind::Verdicts(verdicts)) => AgentEventKind::Verdicts(verdicts),

@@ -64,7 +64,7 @@ impl Regions {
             definitions.iter().filter(|(_, set)| is_region(set)).map(|(name, _)| name).collect();
         let mut regions = BTreeMap::new();
         while let Some(name) = pending.pop() {
-            let extents = contents(name).map(extents_of).unwrap_or_default();
+            let extents = contents(name).map_or_default(extents_of);
             let is_new = regions.insert(name.clone(), extents).is_none();
             if is_new {
                 // A set that includes a region is a region too.

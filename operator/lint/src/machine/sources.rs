@@ -44,9 +44,7 @@ impl Sources {
         let contents = |group: &Group| match group {
             Group::Anywhere => Cow::Owned(AddressSet::collect([family.everything()])),
             Group::Prefixes(prefixes) => Cow::Owned(AddressSet::collect(prefixes.iter().copied())),
-            Group::Set(name) => {
-                context.sets.get(name.as_str()).map(|set| Cow::Borrowed(*set)).unwrap_or_default()
-            }
+            Group::Set(name) => context.sets.get(name.as_str()).map_or_default(|set| Cow::Borrowed(*set)),
         };
         let contents: Vec<Cow<AddressSet>> = groups.iter().map(contents).collect();
         let classes = match context.source {

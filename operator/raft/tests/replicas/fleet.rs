@@ -205,7 +205,7 @@ pub fn plan(plan: &str) -> Command {
 
 pub fn text(raft: &Raft) -> String {
     let state = raft.state().borrow().clone();
-    let plan = state.plan_of("node-a").map(|(_, plan)| plan.bytes.to_vec()).unwrap_or_default();
+    let plan = state.plan_of("node-a").map_or_default(|(_, plan)| plan.bytes.to_vec());
     String::from_utf8(plan).expect("text")
 }
 

@@ -154,6 +154,6 @@ pub fn closing_quote(text: &str) -> Option<usize> {
 
 fn unquoted(cell: &str) -> &str {
     let cell = cell.trim_matches(is_space);
-    let inside = |quote| cell.strip_prefix(quote)?.strip_suffix(quote);
+    let inside = |quote| cell.strip_circumfix(quote, quote);
     inside('"').or_else(|| inside('\'')).unwrap_or(cell).trim_matches(is_space)
 }

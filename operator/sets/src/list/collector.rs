@@ -165,7 +165,7 @@ impl Collector {
         let list = AddressList {
             addresses: AddressSet::of_families(self.v4, self.v6),
             entries: self.entries,
-            unmerged: self.unmerged.map(Unmerged::finish).unwrap_or_default(),
+            unmerged: self.unmerged.map_or_default(Unmerged::finish),
             normalised: self.normalised,
             skipped: self.skipped.count,
             ..AddressList::default()

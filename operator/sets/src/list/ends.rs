@@ -234,5 +234,5 @@ fn are_adjacent(left: IpAddr, right: IpAddr) -> bool {
 }
 
 fn line_prefix(line: Option<usize>) -> String {
-    line.map(|number| format!("line {number}: ")).unwrap_or_default()
+    line.map_or_default(|number| format!("line {number}: "))
 }

@@ -92,7 +92,7 @@ impl Header {
 
 /// Whether a column or JSON key of this name describes an entry, and never holds one.
 pub fn is_remark(name: &str) -> bool {
-    let name = name.strip_suffix(['s', 'S']).unwrap_or(name);
+    let name = name.trim_suffix(['s', 'S']);
     ["note", "comment", "description", "reason", "reporter"]
         .iter()
         .any(|word| word.eq_ignore_ascii_case(name))

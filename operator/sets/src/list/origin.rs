@@ -23,7 +23,7 @@ pub fn country(text: &str) -> Option<String> {
 pub fn systems(text: &str, has_sets: bool) -> Option<(Vec<u32>, Option<&str>)> {
     let (numbers, name) = match text.split_once(' ') {
         Some((number, name)) if number.starts_with("AS") => (number, Some(name)),
-        _ => (text.strip_suffix(".0").unwrap_or(text), None),
+        _ => (text.trim_suffix(".0"), None),
     };
     let numbers = numbers.split(|char| char == '_' || (has_sets && char == ',')).map(parse_asn);
     Some((numbers.collect::<Option<_>>()?, name))

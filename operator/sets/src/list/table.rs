@@ -153,7 +153,7 @@ impl<'a> Table<'a> {
             Some(Field {
                 value: Value::parse(&row.cells[index])?,
                 column: header.map_or(Column::Other, |header| header.column(index)),
-                role: header.map(|header| header.role(index)).unwrap_or_default(),
+                role: header.map_or_default(|header| header.role(index)),
                 is_read: self.column == Some(index) || self.chosen.contains(&index),
             })
         };

@@ -64,8 +64,8 @@ fn json_has_origins(text: &[u8]) -> bool {
         // The last word may be cut short.
         words.pop();
         words.retain(|word| !word.is_empty());
-        let origins = words.windows(2).filter(|pair| pair[0].starts_with("country") || pair[0] == "asn");
-        pairs.extend(origins.map(|pair| (pair[0].to_owned(), pair[1].to_owned())));
+        let origins = words.array_windows().filter(|[key, _]| key.starts_with("country") || *key == "asn");
+        pairs.extend(origins.map(|&[key, value]| (key.to_owned(), value.to_owned())));
     }
     let keys: BTreeSet<&String> = pairs.iter().map(|(key, _)| key).collect();
     // More pairs than keys means that a key has several values.

@@ -145,7 +145,7 @@ async fn read(client: &Client, settings: &mut CniSettings, pools: &mut Pools) ->
     match config {
         Ok(config) => {
             settings.cilium = config.as_ref().and_then(CiliumXdp::of);
-            pools.cilium_config = config.as_ref().map(cluster_pools).unwrap_or_default();
+            pools.cilium_config = config.as_ref().map_or_default(cluster_pools);
         }
         Err(error) => errors.push(error),
     }

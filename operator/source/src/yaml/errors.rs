@@ -14,7 +14,7 @@ pub enum Values {
 }
 
 pub fn describe(error: &Error, positions: &Positions, values: Values) -> String {
-    let at = error.location().map(|at| Position { line: at.line(), column: at.column() }).unwrap_or_default();
+    let at = error.location().map_or_default(|at| Position { line: at.line(), column: at.column() });
     let key_path =
         |fallback: &str| positions.key_at(at).map_or_else(|| fallback.to_owned(), |(path, _)| path);
     // The library places its own errors at the value, and those of a type's deserializer at the key.

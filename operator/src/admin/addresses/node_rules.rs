@@ -47,7 +47,7 @@ pub fn of(facts: &AddressFacts, record: &Mitigation, address: IpAddr) -> Option<
         audited: record.shown_phase() != MitigationPhase::Enforced,
         conditions: vec![format!("this defence of {}{service}", record.target)],
         by_address: listing.is_some(),
-        prefix: listing.map(|prefix| prefix.to_string()).unwrap_or_default(),
+        prefix: listing.map_or_default(|prefix| prefix.to_string()),
         programmed: node_count,
         desired: node_count,
         ..AddressRule::default()

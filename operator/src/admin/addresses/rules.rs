@@ -102,7 +102,7 @@ fn matching(facts: &AddressFacts, filter: &Filter, rule: &Rule, address: IpAddr)
         if !is_included || containing_prefix(except_v4, except_v6, address).is_some() {
             return None;
         }
-        hit.prefix = prefix.map(|prefix| prefix.to_string()).unwrap_or_default();
+        hit.prefix = prefix.map_or_default(|prefix| prefix.to_string());
     }
     hit.conditions = fields(&rule.matches).filter(|name| name != field).collect();
     Some(hit)

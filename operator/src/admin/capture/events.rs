@@ -108,12 +108,11 @@ impl Events {
     /// Overwrites the policies' kinds and names, so that an agent cannot choose them.
     fn set_policy_names(&mut self, fleet: &FleetStatus, origin: &mut PacketOrigin) {
         let key = self.key_of(fleet, &origin.policy_uid);
-        origin.kind = key.map(|key| key.kind.to_string()).unwrap_or_default();
-        origin.namespace = key.map(|key| key.namespace.clone()).unwrap_or_default();
-        origin.policy = key.map(|key| key.name.clone()).unwrap_or_default();
+        origin.kind = key.map_or_default(|key| key.kind.to_string());
+        origin.namespace = key.map_or_default(|key| key.namespace.clone());
+        origin.policy = key.map_or_default(|key| key.name.clone());
         if let Some(rule) = &mut origin.would_drop {
-            rule.policy =
-                self.key_of(fleet, &rule.policy_uid).map(|key| key.name.clone()).unwrap_or_default();
+            rule.policy = self.key_of(fleet, &rule.policy_uid).map_or_default(|key| key.name.clone());
         }
     }
 

@@ -54,7 +54,7 @@ impl Node {
 }
 
 pub fn kernel(state: &NodeState) -> String {
-    state.capabilities.as_ref().map(|capabilities| capabilities.kernel.clone()).unwrap_or_default()
+    state.capabilities.as_ref().map_or_default(|capabilities| capabilities.kernel.clone())
 }
 
 /// Returns the positions of the nodes to check, and one name for each kind that `MAX_NODES` leaves out.

@@ -55,7 +55,7 @@ impl UpstreamInfo {
 
     /// Returns the text that follows the rest of a true Ready condition's message.
     pub fn remark(&self) -> String {
-        self.confinement.as_ref().map(|remark| format!("; {remark}")).unwrap_or_default()
+        self.confinement.as_ref().map_or_default(|remark| format!("; {remark}"))
     }
 }
 

@@ -19,7 +19,7 @@ pub fn pool_status(
         conditions.set(condition_type::ACCEPTED, false, why, message.clone());
         conditions.conclude(input, false, why, message)
     } else {
-        let warning = info.unannounced.as_ref().map(|warning| format!("; {warning}")).unwrap_or_default();
+        let warning = info.unannounced.as_ref().map_or_default(|warning| format!("; {warning}"));
         let usable = || (reason::ACCEPTED, format!("load balancers can use its addresses{warning}"));
         let (why, message) = info.problem.clone().unwrap_or_else(usable);
         conditions.set(condition_type::ACCEPTED, true, reason::ACCEPTED, "the object is valid".to_owned());

@@ -219,8 +219,7 @@ fn ready_message(input: &StatusInput, counts: &NodeCounts, progress: String) -> 
 
 /// Returns the readiness of an expired filter. It is Ready once no node can still be enforcing it.
 fn expired(expiry: i64, counts: &NodeCounts) -> Readiness {
-    let time =
-        jiff::Timestamp::from_millisecond(expiry).map(|time| format!(" at {time}")).unwrap_or_default();
+    let time = jiff::Timestamp::from_millisecond(expiry).map_or_default(|time| format!(" at {time}"));
     let expired = format!("it expired{time} (spec.expiresAt)");
     let nodes = |count| if count == 1 { "1 node".to_owned() } else { format!("{count} nodes") };
     if counts.expired_but_active > 0 {

@@ -26,7 +26,7 @@ const CONTROLLER: &str = "sluice.dev/operator";
 /// The page size of list calls.
 const PAGE_SIZE: u32 = 500;
 /// A `Recorder` ends a series after this long without an Event.
-const SERIES_TTL: Duration = Duration::from_secs(6 * 60);
+const SERIES_TTL: Duration = Duration::from_mins(6);
 
 #[derive(Clone)]
 pub struct KubernetesWriter {

@@ -16,7 +16,7 @@ impl Display for Instruction {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match *self {
             Instruction::Load { to, bytes, base, offset } => {
-                let base = base.map(|base| format!("{base} + ")).unwrap_or_default();
+                let base = base.map_or_default(|base| format!("{base} + "));
                 write!(f, "{to} = be{} frame[{base}{offset}]", u32::from(bytes) * 8)
             }
             Instruction::Compute { operation, is_32, to, operand } => {

@@ -63,8 +63,7 @@ impl Pattern {
         let ranges = |field| {
             self.conditions
                 .get(field)
-                .map(|condition| to_flow_ranges(condition.clone().merged().ranges))
-                .unwrap_or_default()
+                .map_or_default(|condition| to_flow_ranges(condition.clone().merged().ranges))
         };
         let (mask, set) = self.conditions.tcp_flags().unwrap_or_default();
         // The high byte of each value is the ICMP type.

@@ -164,7 +164,7 @@ impl Writer<'_> {
         // Ethernet pads short frames with zeros, which are not payload.
         let ends_with_zero = value & 0xff == 0;
         if ends_with_zero && self.chain.is_none() {
-            let header = variable.map(|length| format!(" + {length}")).unwrap_or_default();
+            let header = variable.map_or_default(|length| format!(" + {length}"));
             terms.push(format!("ip[2:2] >= {IPV4_HEADER}{header} + {}", moved.offset + moved.width));
         }
         terms
@@ -172,7 +172,7 @@ impl Writer<'_> {
 
     /// Loads bytes of the transport layer. `skip` is an expression that is added to the offset.
     fn load(&self, bytes: Bytes, skip: Option<&str>) -> String {
-        let skip = skip.map(|skip| format!("{skip} + ")).unwrap_or_default();
+        let skip = skip.map_or_default(|skip| format!("{skip} + "));
         let offset = u16::from(bytes.offset);
         let place = match (self.chain, self.keyword()) {
             (Some(chain), _) => format!("ip6[{skip}{}", chain.transport_at + offset),

@@ -79,7 +79,7 @@ impl Ledger {
     /// Starts FlowSpec escalations if the flood needs them. Returns the reasons why patterns get none.
     fn try_flow_spec(&mut self, position: usize, limits: &FlowSpecLimits, context: &Context) -> Vec<String> {
         let reading = self.readings.get(&self.records[position].name);
-        let verdicts = reading.map(|reading| reading.flow_spec.clone()).unwrap_or_default();
+        let verdicts = reading.map_or_default(|reading| reading.flow_spec.clone());
         self.note_unsafe_patterns(position, &verdicts);
         let flood = self.records[position].clone();
         if flood.phase != MitigationPhase::Enforced || !self.needs_flow_spec(&flood, limits, context.now) {

@@ -127,7 +127,7 @@ impl Ledger {
 
     pub(super) fn rate(&self, flood: &Mitigation, now: i64) -> Rate {
         let reading = self.readings.get(&flood.name).filter(|reading| now - reading.taken_at < FRESH_MS);
-        reading.map(|reading| reading.rate).unwrap_or_default()
+        reading.map_or_default(|reading| reading.rate)
     }
 
     /// Sums the floods within the record's target that satisfy `is_counted` and were not rejected.

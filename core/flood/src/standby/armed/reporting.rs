@@ -51,7 +51,7 @@ impl Armed {
             reactions: self.reactions,
             limit: limit.map(|limit| limit.rate),
             is_automatic: limit.is_some_and(|limit| limit.origin == Origin::Automatic),
-            breakdown: limit.map(|limit| limit.breakdown.clone()).unwrap_or_default(),
+            breakdown: limit.map_or_default(|limit| limit.breakdown.clone()),
             usual: limit.filter(|limit| limit.origin != Origin::User).map(|limit| limit.estimate.usual),
             evidence: self.evidence.clone(),
             is_proposed: self.is_proposed,

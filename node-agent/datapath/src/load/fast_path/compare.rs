@@ -29,7 +29,8 @@ pub fn ranges(code: &mut Assembler, field: Field, ranges: &[RangeInclusive<u128>
     let reaches_both_ends = *ranges[0].start() == 0 && *last.end() == field.max();
     if !others.is_empty() && reaches_both_ends {
         // Few packets fall into the gaps, so the CPU predicts these branches.
-        let gaps: Vec<_> = ranges.windows(2).map(|pair| pair[0].end() + 1..=pair[1].start() - 1).collect();
+        let gaps: Vec<_> =
+            ranges.array_windows().map(|[lower, upper]| lower.end() + 1..=upper.start() - 1).collect();
         return jump_if_any(code, field, &gaps, fail);
     }
     let matched = code.label();

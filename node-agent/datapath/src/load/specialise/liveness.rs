@@ -70,8 +70,8 @@ impl Spills {
         );
         function_starts.sort_unstable();
         let mut address_depths = vec![0; code.0.len()];
-        for function in function_starts.windows(2) {
-            let positions = function[0]..function[1];
+        for &[start, end] in function_starts.array_windows() {
+            let positions = start..end;
             let addresses = positions
                 .clone()
                 .filter(|position| reached[*position])
