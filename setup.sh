@@ -1,14 +1,13 @@
 #!/usr/bin/env bash
 # Installs what building and testing Sluice needs. build, demo, cluster and push work on any Linux; the rest needs Debian.
 #
-#   ./setup.sh [build|demo|cluster|former|test|verify|generate|kernels|bench|synproxy|apps|fuzz|dist|images|push|browser|packages|docs|release|arm64|clients|wine|workflows|conformance|cni|ingress|gitops]…
+#   ./setup.sh [build|demo|cluster|test|verify|generate|kernels|bench|synproxy|apps|fuzz|dist|images|push|browser|packages|docs|release|arm64|clients|wine|workflows|conformance|cni|ingress|gitops]…
 #
 #   The default is test and verify.
 #
 #     build    the eBPF compiler, bpf-linker and libpcap's source (packaging/toolchain.sh); needs no root
 #     demo     build, network tools and the BPF file system
 #     cluster  demo, and a real Kubernetes with runc and CNI plugins, curl, BIRD
-#     former   build, and the static libpcap that releases up to 0.6.0 link
 #     test     cluster, cargo-nextest, promtool, tshark, sFlow collectors, GoBGP, FRR
 #     verify   generate, cargo-deny, lychee and shellcheck
 #     generate Python tools: PyYAML, ruff, mypy
@@ -127,11 +126,6 @@ setup_demo() {
 developer_tools() {
   setup_demo
   if on_debian; then packages "development" "${DEVELOPER_PACKAGES[@]}"; else commands bpftool tcpdump; fi
-}
-
-setup_former() {
-  setup_build
-  ! on_debian || packages "earlier releases" gcc libpcap0.8-dev
 }
 
 go_toolchain() {
@@ -432,7 +426,7 @@ main() {
   [ $# -gt 0 ] || parts=(test verify)
   for part in "${parts[@]}"; do
     case $part in
-      build | demo | former | test | verify | generate | kernels | bench | synproxy | fuzz | dist | images | browser | packages | docs) ;;
+      build | demo | test | verify | generate | kernels | bench | synproxy | fuzz | dist | images | browser | packages | docs) ;;
       apps | cluster | push | release | arm64 | clients | wine | workflows | conformance | cni | ingress | gitops) ;;
       *) sed -n '2,36s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
     esac
