@@ -12,6 +12,8 @@
 # The user's locale would change decimal marks, sort orders, character ranges and the messages of tools.
 export LC_ALL=C
 SRC=$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")
+# A script that a user starts must find the same tools as one that make starts.
+PATH=$("$SRC/../../packaging/toolchain.sh" path)
 CLUSTER=${CLUSTER:-sluice}
 CACHE=${SLUICE_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/sluice}/cluster
 KUBERNETES=${SLUICE_KUBERNETES:-$(command -v micromamba >/dev/null && echo conda || echo go)}
