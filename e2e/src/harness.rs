@@ -4,3 +4,4 @@ pub mod client_certificate;
 pub mod cluster;
 pub mod fleet;
 pub mod gitops;
+pub mod scenarios;

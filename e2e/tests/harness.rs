@@ -1,5 +1,7 @@
 //! Tests the harness with many nodes, a distant client and an evenly paced flood.
 
+mod scenarios;
+
 use std::net::{TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use sluice_e2e::harness::fleet::{Fleet, Options};
+use sluice_e2e::harness::scenarios::Scenarios;
 use sluice_testkit::process::assert_eventually;
 use socket2::{Domain, Socket, Type};
 use tempfile::TempDir;
@@ -116,8 +117,9 @@ mod slow {
         join(&server, &mut fleet, 1, NODE);
         allow(&server, &[80]);
         server.wait_for_condition("xdpfilter/allow", "Programmed");
-        the_api_port_opens_only_on_a_node(&server, &fleet);
-        join_ports_are_named(&server, &fleet);
-        the_pools_of_the_cni_pass(&server, &fleet);
+        let mut scenarios = Scenarios::from_env();
+        scenarios.run("api-port", || the_api_port_opens_only_on_a_node(&server, &fleet));
+        scenarios.run("join-ports", || join_ports_are_named(&server, &fleet));
+        scenarios.run("cni-pools", || the_pools_of_the_cni_pass(&server, &fleet));
     }
 }

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 use sluice_client::fake::{self, FakeAgent, FakeNode, MemoryIdentity};
 use sluice_client::{ShardStore, Update};
+use sluice_e2e::harness::scenarios::Scenarios;
 use sluice_plan::Hash;
 use sluice_testkit::process::eventually;
 use tokio::runtime::Runtime;
@@ -169,9 +170,10 @@ mod slow {
         server.kubectl(&["label", "node", "node-a", "role=edge"]);
         let operator = server.start_operator();
         let node = Node::start(&server, &operator);
-        the_annotation_approves_a_mitigation(&server, &operator, &node);
-        a_mitigation_needs_no_api_server(&server, &operator, &node);
+        let mut scenarios = Scenarios::from_env();
+        scenarios.run("approval", || the_annotation_approves_a_mitigation(&server, &operator, &node));
+        scenarios.run("no-api-server", || a_mitigation_needs_no_api_server(&server, &operator, &node));
         drop(operator);
-        kubectl_get_shows_a_pause(&server);
+        scenarios.run("pause", || kubectl_get_shows_a_pause(&server));
     }
 }

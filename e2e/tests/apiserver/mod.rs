@@ -40,6 +40,7 @@ mod watcher;
 use std::time::Duration;
 
 use serde_json::json;
+use sluice_e2e::harness::scenarios::Scenarios;
 use sluice_testkit::process::eventually;
 use tonic::Code;
 
@@ -211,15 +212,17 @@ mod slow {
     #[test]
     fn authentication_rbac_and_gitops_work_with_the_charts_roles() {
         let server = Server::start("slid");
-        gitops::unreconciled_objects_are_not_healthy(&server);
-        gitops::a_recreated_object_does_not_get_the_old_status(&server);
+        let mut scenarios = Scenarios::from_env();
+        scenarios.run("unreconciled", || gitops::unreconciled_objects_are_not_healthy(&server));
+        scenarios.run("recreated", || gitops::a_recreated_object_does_not_get_the_old_status(&server));
         let operator = server.start_operator();
-        the_operator_reads_and_writes_with_its_own_permissions(&server);
-        service_accounts_have_no_extra_permissions(&server);
-        users::an_agents_account_reads_nothing(&server);
-        a_set_follows_its_config_map(&server);
-        a_pod_keeps_its_address(&server);
-        services::a_service_is_served_edited_and_released(&server);
+        scenarios
+            .run("operator-permissions", || the_operator_reads_and_writes_with_its_own_permissions(&server));
+        scenarios.run("service-accounts", || service_accounts_have_no_extra_permissions(&server));
+        scenarios.run("agent-account", || users::an_agents_account_reads_nothing(&server));
+        scenarios.run("config-map", || a_set_follows_its_config_map(&server));
+        scenarios.run("pod-address", || a_pod_keeps_its_address(&server));
+        scenarios.run("service", || services::a_service_is_served_edited_and_released(&server));
 
         let agent = Agent::at(&operator);
         operator.wait_for_metric("sluice_nodes_without_agent 3");
@@ -228,8 +231,12 @@ mod slow {
         let mut stream = agent.sync(&identity, "node-a").unwrap();
         server.wait_for_condition("xdpnode/node-a", "Connected");
         operator.wait_for_metric("sluice_nodes_without_agent 2");
-        users_see_only_drops_of_policies_they_may_list(&server, &operator, &agent, &mut stream);
-        certificates::certificate_users_have_exactly_their_own_permissions(&server, &operator);
+        scenarios.run("drops", || {
+            users_see_only_drops_of_policies_they_may_list(&server, &operator, &agent, &mut stream)
+        });
+        scenarios.run("certificate-users", || {
+            certificates::certificate_users_have_exactly_their_own_permissions(&server, &operator)
+        });
         // The operator's permissions also cover the cleanup after a node is deleted.
         server.kubectl(&["delete", "node", "node-a"]);
         drop(stream);
@@ -238,8 +245,8 @@ mod slow {
             .unwrap_or_else(|error| panic!("the XdpNode was not deleted: {error:#}\n{}", operator.log()));
 
         let identity = invalid_credentials_are_rejected(&server, &agent);
-        status_writes::policies_without_nodes_become_stalled(&server);
-        status_writes::changes_emit_events(&server, &agent, &identity);
+        scenarios.run("stalled", || status_writes::policies_without_nodes_become_stalled(&server));
+        scenarios.run("events", || status_writes::changes_emit_events(&server, &agent, &identity));
         let stream = status_writes::connect(&server, &agent, &identity);
         status_writes::wait_for(&server, "node-b", "Connected", 2);
         drop((stream, agent));
@@ -247,11 +254,11 @@ mod slow {
         let operator = server.start_operator();
         let agent = Agent::at(&operator);
         let stream = status_writes::connect(&server, &agent, &identity);
-        status_writes::unchanged_objects_cause_no_writes(&server);
+        scenarios.run("no-writes", || status_writes::unchanged_objects_cause_no_writes(&server));
         drop(stream);
-        a_lost_node_waits_for_its_agent(&server, &operator, &agent);
-        status_writes::a_node_that_never_had_its_agent_is_not_ready(&server);
-        mitigations::a_mitigation_outlives_its_protection(&server, &operator);
+        scenarios.run("lost-node", || a_lost_node_waits_for_its_agent(&server, &operator, &agent));
+        scenarios.run("no-agent", || status_writes::a_node_that_never_had_its_agent_is_not_ready(&server));
+        scenarios.run("mitigation", || mitigations::a_mitigation_outlives_its_protection(&server, &operator));
         drop(agent);
         drop(operator);
         mitigations::leave_stray(&server);
@@ -259,10 +266,10 @@ mod slow {
         // A restarted operator writes no policy's status while it waits for the agents that it knows.
         let agent = Agent::at(&operator);
         let stream = status_writes::connect(&server, &agent, &identity);
-        status_causes_no_diff(&server);
+        scenarios.run("no-diff", || status_causes_no_diff(&server));
         drop((stream, agent));
-        the_chart_is_admitted(&server);
-        each_permission_is_used(&server);
-        each_permission_is_required(&server, operator);
+        scenarios.run("admission", || the_chart_is_admitted(&server));
+        scenarios.run("used-permissions", || each_permission_is_used(&server));
+        scenarios.run("required-permissions", || each_permission_is_required(&server, operator));
     }
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use sluice_e2e::harness::fleet::{Fleet, Options};
+use sluice_e2e::harness::scenarios::Scenarios;
 use sluice_testkit::process::eventually;
 use tempfile::TempDir;
 
@@ -185,21 +186,24 @@ mod slow {
         let mut fleet = Fleet::build(Options::unique("slmo", 2, directory.path())).unwrap();
         let proxy = FaultProxy::start(&fleet.hub, server.cluster.state().join("api.sock"));
         start(&server, &mut fleet);
-        dead_services(&server, &fleet);
-        a_restore_from_a_backup(&server, &fleet);
-        mistyped_selectors(&server, &fleet);
-        a_filtered_service(&server, &fleet);
-        a_healthy_rollout(&server, &fleet);
-        a_lost_api_server(&server, &mut fleet, &proxy);
-
-        fleet.edges[1].agent = None;
-        fleet.edges[1].netns.ip(&["link", "set", "eth0", "down"]).unwrap();
-        alerts::expect(&fleet, &["SluiceNodesNotReached edge-2"]);
-
-        server.cluster.script("control-plane.sh", &["stop", "etcd"]).unwrap();
-        let is_noticed =
-            || Ok(Cli(&fleet).run("status").succeeds().contains("ApiServer: Unreachable").then_some(()));
-        eventually(Duration::from_secs(120), is_noticed).unwrap();
-        alerts::expect(&fleet, &["SluiceApiServerLost", "SluiceNodesNotReached edge-2"]);
+        let mut scenarios = Scenarios::from_env();
+        scenarios.run("dead-services", || dead_services(&server, &fleet));
+        scenarios.run("restore", || a_restore_from_a_backup(&server, &fleet));
+        scenarios.run("selectors", || mistyped_selectors(&server, &fleet));
+        scenarios.run("filtered-service", || a_filtered_service(&server, &fleet));
+        scenarios.run("rollout", || a_healthy_rollout(&server, &fleet));
+        scenarios.run("lost-api-server", || a_lost_api_server(&server, &mut fleet, &proxy));
+        scenarios.run("lost-node", || {
+            fleet.edges[1].agent = None;
+            fleet.edges[1].netns.ip(&["link", "set", "eth0", "down"]).unwrap();
+            alerts::expect(&fleet, &["SluiceNodesNotReached edge-2"]);
+        });
+        scenarios.run("lost-etcd", || {
+            server.cluster.script("control-plane.sh", &["stop", "etcd"]).unwrap();
+            let is_noticed =
+                || Ok(Cli(&fleet).run("status").succeeds().contains("ApiServer: Unreachable").then_some(()));
+            eventually(Duration::from_secs(120), is_noticed).unwrap();
+            alerts::expect(&fleet, &["SluiceApiServerLost", "SluiceNodesNotReached edge-2"]);
+        });
     }
 }

@@ -13,6 +13,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
 use sluice_e2e::harness::fleet::{Fleet, Options};
+use sluice_e2e::harness::scenarios::Scenarios;
 use sluice_e2e::traffic::{Route, Traffic};
 use sluice_testkit::process::{Process, eventually, program};
 use tempfile::TempDir;
@@ -62,7 +63,7 @@ fn resource_version_expires(site: &Site) {
 }
 
 /// The outage lasts `SLUICE_API_AWAY` seconds (default 20). The operator and the agent restart during it.
-fn api_server_is_down(mut site: Site) -> Site {
+fn api_server_is_down(site: &mut Site) {
     let away = std::env::var("SLUICE_API_AWAY").ok();
     let away = Duration::from_secs(away.map_or(20, |seconds| seconds.parse().expect("a number of seconds")));
     let begun = Instant::now();
@@ -78,7 +79,6 @@ fn api_server_is_down(mut site: Site) -> Site {
     site.control_plane("start", &["etcd", "kube-apiserver"]);
     site.edit(3);
     site.wait_for(3);
-    site
 }
 
 /// The restore discards all later writes, and the API server reuses their resource versions.
@@ -327,14 +327,15 @@ mod slow {
 
     #[test]
     fn api_server_failures_lose_no_packets_or_edits() {
-        let site = Site::start();
-        watches_are_cut_off(&site);
-        resource_version_expires(&site);
-        let mut site = api_server_is_down(site);
-        etcd_is_restored_with_older_objects(&mut site);
-        etcd_is_restored_with_stale_statuses(&mut site);
-        etcd_is_slow(&site);
-        api_server_host_is_lost(&site);
+        let mut site = Site::start();
+        let mut scenarios = Scenarios::from_env();
+        scenarios.run("cut-watches", || watches_are_cut_off(&site));
+        scenarios.run("expired-version", || resource_version_expires(&site));
+        scenarios.run("api-server-down", || api_server_is_down(&mut site));
+        scenarios.run("older-objects", || etcd_is_restored_with_older_objects(&mut site));
+        scenarios.run("stale-statuses", || etcd_is_restored_with_stale_statuses(&mut site));
+        scenarios.run("slow-etcd", || etcd_is_slow(&site));
+        scenarios.run("lost-host", || api_server_host_is_lost(&site));
         site.finish();
     }
 }

@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use sluice_e2e::harness::scenarios::Scenarios;
 use sluice_testkit::process::eventually;
 
 use super::PATIENCE;
@@ -161,10 +162,11 @@ mod slow {
         expect_generated(&server, "shop", ".status.backends[*].address", "192.0.2.12 203.0.113.1");
         set_endpoints(&server, "shop", &["node-b"]);
         expect_generated(&server, "shop", ".status.backends[*].address", "192.0.2.12");
-        a_service_is_served_edited_and_released(&server);
-        an_address_is_shared_and_bad_requests_are_reported(&server);
-        a_users_balancer_is_published(&server);
-        many_services_come_and_go(&server);
+        let mut scenarios = Scenarios::from_env();
+        scenarios.run("life-cycle", || a_service_is_served_edited_and_released(&server));
+        scenarios.run("shared-address", || an_address_is_shared_and_bad_requests_are_reported(&server));
+        scenarios.run("users-balancer", || a_users_balancer_is_published(&server));
+        scenarios.run("many-services", || many_services_come_and_go(&server));
 
         std::thread::sleep(Duration::from_secs(2));
         let before = writes(&server).len();

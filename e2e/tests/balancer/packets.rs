@@ -4,6 +4,7 @@ use std::net::{SocketAddr, UdpSocket};
 use std::time::{Duration, Instant};
 
 use serde_json::json;
+use sluice_e2e::harness::scenarios::Scenarios;
 
 use super::lan::{Lan, VIPS, backends, check, sh, v4, v6};
 
@@ -120,9 +121,10 @@ mod alone {
                 assert_eq!(lan.ask(vip, 80, 50_000).unwrap(), BACKEND, "an upload to {vip} through {mode}");
             }
         }
-        ping_is_answered_and_unlisted_ports_do_not_loop(&lan);
-        a_flushed_neighbour_entry_loses_nothing(&lan);
-        a_second_balancer_shares_the_vip(&lan);
-        a_backend_that_moves_is_followed(&lan);
+        let mut scenarios = Scenarios::from_env();
+        scenarios.run("ping", || ping_is_answered_and_unlisted_ports_do_not_loop(&lan));
+        scenarios.run("flushed-neighbour", || a_flushed_neighbour_entry_loses_nothing(&lan));
+        scenarios.run("second-balancer", || a_second_balancer_shares_the_vip(&lan));
+        scenarios.run("moved-backend", || a_backend_that_moves_is_followed(&lan));
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use sluice_e2e::harness::fleet::{Fleet, Options};
+use sluice_e2e::harness::scenarios::Scenarios;
 use sluice_e2e::packets::simple;
 use sluice_testkit::frame_sender::Sender;
 use sluice_testkit::netns::{Netns, mac};
@@ -101,16 +102,18 @@ fn commands_report_the_state_of_a_running_fleet() {
     fleet.start().unwrap();
     fleet.wait_ready("edge", 2, "", PATIENCE).unwrap();
 
-    counters_agree_with_what_was_sent(&fleet);
-    metrics_agree_with_counters(&fleet);
-    promtool::accepts_the_metrics(&fleet);
-    status_and_nodes(&fleet);
-    drops::are_seen_one_by_one(&fleet, directory.path());
-    lint_warnings_are_in_the_status(&fleet);
-    a_deletion_waits_for_its_confirmation(&fleet);
-    a_broken_file_is_named(&fleet);
-    certificates_and_addresses(&fleet, directory.path());
-    drops::resume_after_an_operator_restart(&mut fleet, directory.path());
+    let mut scenarios = Scenarios::from_env();
+    scenarios.run("counters", || counters_agree_with_what_was_sent(&fleet));
+    scenarios.run("metrics", || metrics_agree_with_counters(&fleet));
+    scenarios.run("promtool", || promtool::accepts_the_metrics(&fleet));
+    scenarios.run("status", || status_and_nodes(&fleet));
+    scenarios.run("drops", || drops::are_seen_one_by_one(&fleet, directory.path()));
+    scenarios.run("lint", || lint_warnings_are_in_the_status(&fleet));
+    scenarios.run("deletion", || a_deletion_waits_for_its_confirmation(&fleet));
+    scenarios.run("broken-file", || a_broken_file_is_named(&fleet));
+    scenarios.run("certificates", || certificates_and_addresses(&fleet, directory.path()));
+    scenarios
+        .run("operator-restart", || drops::resume_after_an_operator_restart(&mut fleet, directory.path()));
 
     fleet.operator.as_mut().unwrap().stop(PATIENCE).unwrap();
     let cli = Cli(&fleet);

@@ -8,6 +8,7 @@ use std::path::Path;
 
 use serde_json::Value;
 use sluice_e2e::harness::fleet::{Fleet, Options, labelled};
+use sluice_e2e::harness::scenarios::Scenarios;
 use sluice_e2e::packets::simple;
 use sluice_testkit::frame_sender::Sender;
 use sluice_testkit::netns::mac;
@@ -67,10 +68,11 @@ fn packets_of_several_nodes_are_captured_with_their_verdicts() {
             .is_some_and(|nodes| nodes.iter().filter(|node| connected(node)).count() == 3)
     });
 
-    a_file_has_node_verdict_rule_and_backend(&fleet, directory.path());
-    the_runbooks_command_sees_packets_for_a_vip(&fleet, directory.path());
-    standard_output_feeds_tcpdump(&fleet, directory.path());
-    the_rate_holds_and_the_capture_ends_with_its_client(&fleet);
+    let mut scenarios = Scenarios::from_env();
+    scenarios.run("file", || a_file_has_node_verdict_rule_and_backend(&fleet, directory.path()));
+    scenarios.run("runbook", || the_runbooks_command_sees_packets_for_a_vip(&fleet, directory.path()));
+    scenarios.run("standard-output", || standard_output_feeds_tcpdump(&fleet, directory.path()));
+    scenarios.run("rate", || the_rate_holds_and_the_capture_ends_with_its_client(&fleet));
 
     let cli = Cli(&fleet);
     cli.run("capture --node edge-9").fails(1, &["there is no node edge-9"]);

@@ -3,6 +3,7 @@
 mod controller;
 
 use sluice_e2e::harness::cluster::{Cluster, Release};
+use sluice_e2e::harness::scenarios::Scenarios;
 
 use super::NODES;
 use super::doc_commands::Terminal;
@@ -167,11 +168,12 @@ mod slow {
         let cluster = Cluster::with_nodes("slgit", &NODES, &[Release::this().unwrap()]).unwrap();
         let (mut git, terminal) = (Controller::new(&cluster), Terminal::open(&cluster));
         install(&git);
-        typo_and_fix(&git);
-        pause_and_revert(&git, &terminal);
-        node_down(&mut git);
-        move_to_another_application(&git);
-        prune(&git, &terminal);
-        delete(&git);
+        let mut scenarios = Scenarios::from_env();
+        scenarios.run("typo", || typo_and_fix(&git));
+        scenarios.run("pause", || pause_and_revert(&git, &terminal));
+        scenarios.run("node-down", || node_down(&mut git));
+        scenarios.run("move", || move_to_another_application(&git));
+        scenarios.run("prune", || prune(&git, &terminal));
+        scenarios.run("delete", || delete(&git));
     }
 }

@@ -8,6 +8,7 @@ use std::sync::LazyLock;
 
 use regex::{Captures, Regex};
 use sluice_e2e::harness::cluster::Cluster;
+use sluice_e2e::harness::scenarios::Scenarios;
 use sluice_testkit::process::eventually;
 
 use super::PATIENCE;
@@ -139,9 +140,9 @@ mod slow {
                 run(&cluster, repository(), &format!("{kubectl} config view -o jsonpath={{..server}}"));
             assert!(loopback.is_match(&servers), "{servers}");
         }
-        let only = std::env::var("SLUICE_SCENARIO").ok();
-        for page in only.as_deref().map_or(PAGES.to_vec(), |pages| pages.split(' ').collect()) {
-            assert_ne!(follow(&cluster, page), 0, "{page} has no commands");
+        let mut scenarios = Scenarios::from_env();
+        for page in PAGES {
+            scenarios.run(page, || assert_ne!(follow(&cluster, page), 0, "{page} has no commands"));
         }
 
         let (state, client) = (cluster.state(), Path::new("/run/netns").join(cluster.netns("client").name()));

@@ -30,9 +30,10 @@ mod upgrades;
 mod users;
 
 use std::net::Ipv4Addr;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use sluice_e2e::harness::cluster::{Cluster, Release};
+use sluice_e2e::harness::scenarios::Scenarios;
 
 /// The nodes of the largest cluster, in the order of their addresses. A smaller cluster has the first ones.
 const NODE_NAMES: &[&str] = &["node-a", "node-b", "node-c", "node-d", "node-e", "node-f", "node-g", "node-h"];
@@ -55,83 +56,65 @@ mod slow {
 
         #[test]
         fn install_upgrade_disruptions_and_uninstall_on_three_nodes() {
-            let begun = Instant::now();
-            let step = |name: &str| println!("[{:>5.1} s] {name}", begun.elapsed().as_secs_f64());
             let directory = tempfile::tempdir().unwrap();
             let releases = [upgrades::previous_release().unwrap(), Release::this().unwrap()];
             let cluster = Cluster::with_nodes("slk", &NODES, &releases).unwrap();
-            step("three nodes are up");
             install::install(&cluster, directory.path());
-            step("helm install of the previous chart");
             let _backends = install::serve_backends(&cluster);
             checks::apply_examples(&cluster);
-            step("both examples are Ready");
+            // Every scenario needs this release.
             let floods = disruptions::Floods::start(&cluster);
             upgrades::from_the_previous_chart(&cluster, &floods);
-            floods.stop();
-            step("helm upgrade to this chart, amid edits");
-            install::agents_run_unprivileged(&cluster);
-            edits::of_one_policy(&cluster);
-            step("edits of one policy reach every node");
+
+            let mut scenarios = Scenarios::from_env();
+            scenarios.run("verdicts-during-the-upgrade", || floods.stop());
+            scenarios.run("unprivileged", || install::agents_run_unprivileged(&cluster));
+            scenarios.run("edits-of-one-policy", || edits::of_one_policy(&cluster));
             let [viewer, stranger, debugger] = users::User::create(&cluster, directory.path());
-            checks::frames_are_filtered(&cluster, &viewer);
-            step("frames are dropped and passed, and counted exactly");
-            viewer.sees_only_what_it_may_list();
-            viewer.can_run_why();
-            step("a user sees what it may list");
-            edits::of_the_example(&cluster);
-            step("edits of the example reach every node");
-            checks::the_failsafe_prevents_a_lockout(&cluster);
-            step("a filter that drops everything causes no lockout");
+            scenarios.run("frames", || checks::frames_are_filtered(&cluster, &viewer));
+            scenarios.run("viewer", || {
+                viewer.sees_only_what_it_may_list();
+                viewer.can_run_why();
+            });
+            scenarios.run("edits-of-the-example", || edits::of_the_example(&cluster));
+            scenarios.run("failsafe", || checks::the_failsafe_prevents_a_lockout(&cluster));
 
             let mut floods = disruptions::Floods::start(&cluster);
-            viewer.sees_drops();
-            stranger.is_refused_drops();
-            step("users see only drops of policies that they may list");
-            disruptions::agent_pod_deleted(&cluster, "node-b");
-            step("agent pod deleted and back");
-            debugger.changes_levels();
-            viewer.may_change_no_level();
-            step("changing log levels needs the exec permission");
-            upgrades::rolled_back(&cluster, &floods);
-            step("an upgrade that does not start, and helm rollback");
-            nodes::drained(&cluster, "node-b", &floods, || {
-                confirm_timeout::rolls_back_automatically(&cluster, "node-b")
+            scenarios.run("drops", || {
+                viewer.sees_drops();
+                stranger.is_refused_drops();
             });
-            step("node drained, cut off by a policy that it rolls back, and uncordoned");
-            nodes::partitioned(&cluster, &viewer, &mut floods);
-            step("the leader's node partitioned and back");
-            disruptions::leader_killed(&cluster, &viewer, &floods);
-            step("leader killed, and an edit");
-            disruptions::node_off_and_on(&cluster, "node-c", &mut floods);
-            step("node stopped, reported as unreachable, and started");
-            nodes::lost_and_replaced(&cluster, "node-c", &mut floods);
-            step("node lost, deleted, and replaced");
-            disruptions::api_server_killed(&cluster, &floods);
-            step("API server and all replicas killed, the replicas back without it, and the API server back");
+            scenarios.run("deleted-agent", || disruptions::agent_pod_deleted(&cluster, "node-b"));
+            scenarios.run("log-levels", || {
+                debugger.changes_levels();
+                viewer.may_change_no_level();
+            });
+            scenarios.run("failed-upgrade", || upgrades::rolled_back(&cluster, &floods));
+            scenarios.run("drained-node", || {
+                nodes::drained(&cluster, "node-b", &floods, || {
+                    confirm_timeout::rolls_back_automatically(&cluster, "node-b")
+                })
+            });
+            scenarios.run("partition", || nodes::partitioned(&cluster, &viewer, &mut floods));
+            scenarios.run("killed-leader", || disruptions::leader_killed(&cluster, &viewer, &floods));
+            scenarios.run("reboot", || disruptions::node_off_and_on(&cluster, "node-c", &mut floods));
+            scenarios.run("replaced-node", || nodes::lost_and_replaced(&cluster, "node-c", &mut floods));
+            scenarios.run("killed-api-server", || disruptions::api_server_killed(&cluster, &floods));
+
             let mut terminal = doc_commands::Terminal::open(&cluster);
-            rollout::by_command(&cluster, &terminal);
-            step("rollouts promoted, paused and rolled back by command");
-            recovery::of_one_replica(&cluster, &terminal, &floods);
-            step("the volume of one replica lost, and another joined");
-            recovery::of_most_replicas(&cluster, &terminal, &floods);
-            step("the volumes of two replicas lost, and quorum recovered from the third");
-            recovery::of_all_replicas(&cluster, &terminal, &floods);
-            step("all volumes lost, and recovered");
+            scenarios.run("rollouts", || rollout::by_command(&cluster, &terminal));
+            scenarios.run("one-volume-lost", || recovery::of_one_replica(&cluster, &terminal, &floods));
+            scenarios.run("two-volumes-lost", || recovery::of_most_replicas(&cluster, &terminal, &floods));
+            scenarios.run("all-volumes-lost", || recovery::of_all_replicas(&cluster, &terminal, &floods));
             // CA rotation needs three Helm upgrades in a row, so only `make soak` runs it.
             if std::env::var_os("SLUICE_AUTHORITY").is_some() {
-                restore::rotate_ca(&cluster, &terminal, &floods);
-                step("CA rotated");
+                scenarios.run("ca-rotation", || restore::rotate_ca(&cluster, &terminal, &floods));
             }
-            restore::all_objects(&cluster, &mut terminal, &floods);
-            step("all objects of the cluster lost, and restored");
-            disruptions::namespace_deleted(&cluster);
-            step("namespace deleted with a balancer in it");
-            floods.stop();
-            checks::deleted_policies_are_detached(&cluster);
-            step("deleted policies are detached");
-            install::uninstall_with_a_node_lost(&cluster);
-            step("helm uninstall names the lost node and leaves the CRDs and the volume");
+            scenarios.run("all-objects-lost", || restore::all_objects(&cluster, &mut terminal, &floods));
+            scenarios.run("deleted-namespace", || disruptions::namespace_deleted(&cluster));
+            scenarios.run("verdicts-during-the-disruptions", || floods.stop());
+            scenarios.run("deletion", || checks::deleted_policies_are_detached(&cluster));
+            scenarios.run("uninstall", || install::uninstall_with_a_node_lost(&cluster));
         }
     }
 }

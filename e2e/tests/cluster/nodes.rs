@@ -4,6 +4,7 @@ use std::time::Instant;
 
 use serde_json::Value;
 use sluice_e2e::harness::cluster::{Cluster, Release};
+use sluice_e2e::harness::scenarios::Scenarios;
 use sluice_testkit::process::eventually;
 
 use super::disruptions::{Floods, UNREACHABLE_TIMEOUT, condition, ready_everywhere, reports_lost_node};
@@ -121,7 +122,9 @@ mod slow {
         cluster.helm(&[&command[..], &install::values(), &values].concat()).unwrap();
         eventually(PATIENCE, || Ok(NODES.iter().all(|node| !tainted(&cluster, node)).then_some(())))
             .unwrap_or_else(|_| panic!("nodes stay tainted\n{}", cluster.log_tails()));
-        users::certificate_kubeconfigs_work(&cluster, directory.path());
-        install::uninstall_reports_every_node_as_detached(&cluster);
+        let mut scenarios = Scenarios::from_env();
+        scenarios
+            .run("certificate-users", || users::certificate_kubeconfigs_work(&cluster, directory.path()));
+        scenarios.run("uninstall", || install::uninstall_reports_every_node_as_detached(&cluster));
     }
 }

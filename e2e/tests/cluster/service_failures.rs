@@ -21,6 +21,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use sluice_e2e::harness::cluster::{Cluster, Release, output};
+use sluice_e2e::harness::scenarios::Scenarios;
 use sluice_testkit::process::eventually;
 
 use super::lan_client::{Client, Connection};
@@ -56,24 +57,17 @@ impl Lan {
         Lan { client, image: cluster.load_web_image().unwrap(), cluster }
     }
 
-    /// Runs the scenarios in turn, or only the one that `SLUICE_SCENARIO` names. Only the last one may leave a node damaged.
-    fn run(&self, scenarios: &[Scenario]) {
-        let only = std::env::var("SLUICE_SCENARIO").ok();
-        let wanted = Vec::from_iter(
-            scenarios.iter().filter(|(name, _)| only.as_ref().is_none_or(|only| only == name)),
-        );
-        assert!(
-            !wanted.is_empty(),
-            "set SLUICE_SCENARIO to one of {:?}",
-            Vec::from_iter(scenarios.iter().map(|one| one.0))
-        );
-        for (name, scenario) in wanted {
-            self.kubectl("delete deployments,services,pods --all --now");
-            self.wait("the namespace is empty", || {
-                self.kubectl("get pods,xlb,endpointslices -o=name").is_empty()
+    /// Runs each scenario in an empty namespace. Only the last one may leave a node damaged.
+    fn run(&self, chain: &[Scenario]) {
+        let mut scenarios = Scenarios::from_env();
+        for (name, scenario) in chain {
+            scenarios.run(name, || {
+                self.kubectl("delete deployments,services,pods --all --now");
+                self.wait("the namespace is empty", || {
+                    self.kubectl("get pods,xlb,endpointslices -o=name").is_empty()
+                });
+                scenario(self);
             });
-            println!("SLUICE_SCENARIO={name}");
-            scenario(self);
         }
     }
 

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use nix::sched::{CpuSet, sched_setaffinity};
 use nix::unistd::Pid;
 use sluice_e2e::harness::fleet::{Fleet, Options};
+use sluice_e2e::harness::scenarios::Scenarios;
 use sluice_e2e::packets::simple;
 use sluice_testkit::frame_sender::Sender;
 use sluice_testkit::netns::{End, connect, mac};
@@ -189,9 +190,10 @@ mod alone {
         fleet.start().unwrap();
         fleet.wait_ready("actions", 1, "", PATIENCE).unwrap();
 
-        all_cpus_share_one_rate(&fleet);
-        each_source_has_its_own_rate(&fleet);
-        audit_drops_nothing(&fleet);
-        nftables_sees_the_mark(&fleet);
+        let mut scenarios = Scenarios::from_env();
+        scenarios.run("one-rate", || all_cpus_share_one_rate(&fleet));
+        scenarios.run("rate-per-source", || each_source_has_its_own_rate(&fleet));
+        scenarios.run("audit", || audit_drops_nothing(&fleet));
+        scenarios.run("mark", || nftables_sees_the_mark(&fleet));
     }
 }

@@ -4,6 +4,7 @@ use std::net::UdpSocket;
 
 use sluice_e2e::harness::cluster::output;
 use sluice_e2e::harness::fleet::{Fleet, Options};
+use sluice_e2e::harness::scenarios::Scenarios;
 use sluice_e2e::packets::simple;
 use sluice_e2e::packets::{Ipv4, udp};
 use sluice_testkit::netns::mac;
@@ -116,8 +117,9 @@ fn every_driver_filters_real_frames_or_reports_why_not() {
     let warnings = ports.warnings.join("\n");
     assert!(warnings.contains("GRO_HW"), "virtio's own reason for generic mode is missing: {warnings}");
 
-    vlan_rules_wait_for_the_offload_to_be_turned_off(&fleet);
-    a_balancer_warns_if_the_hypervisor_merges_segments(&fleet);
+    let mut scenarios = Scenarios::from_env();
+    scenarios.run("vlan", || vlan_rules_wait_for_the_offload_to_be_turned_off(&fleet));
+    scenarios.run("merged-segments", || a_balancer_warns_if_the_hypervisor_merges_segments(&fleet));
 }
 
 fn a_balancer_warns_if_the_hypervisor_merges_segments(fleet: &Fleet) {

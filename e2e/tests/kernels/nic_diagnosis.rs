@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use serde_json::{Value, json};
 use sluice_e2e::harness::cluster::output;
 use sluice_e2e::harness::fleet::Fleet;
+use sluice_e2e::harness::scenarios::Scenarios;
 use sluice_e2e::packets::simple;
 use sluice_testkit::process::{program, run};
 
@@ -87,9 +88,10 @@ fn a_virtual_function_is_filtered_and_diagnosed() {
     });
     println!("{}", nodes(&fleet, "table"));
 
-    only_selected_functions_are_filtered(&fleet);
-    the_diagnosis_describes_the_functions(&node);
-    a_suggested_fix_clears_its_finding(&fleet, &node);
+    let mut scenarios = Scenarios::from_env();
+    scenarios.run("filter", || only_selected_functions_are_filtered(&fleet));
+    scenarios.run("diagnosis", || the_diagnosis_describes_the_functions(&node));
+    scenarios.run("fix", || a_suggested_fix_clears_its_finding(&fleet, &node));
 }
 
 fn only_selected_functions_are_filtered(fleet: &Fleet) {

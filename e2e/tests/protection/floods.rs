@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use sluice_crds::MitigationPhase;
+use sluice_e2e::harness::scenarios::Scenarios;
 use sluice_e2e::protection::clients::{self, Clients};
 use sluice_e2e::protection::flood::Flooding;
 use sluice_e2e::protection::{FLOODS, REQUEST_RATE, SERVER, Site, protection, protection_above};
@@ -60,9 +61,12 @@ mod slow {
         fn every_flood_is_dropped_while_clients_get_answers() {
             let files = [("protection.yaml", &*protection(&["holdDown: 1s"])), ("allow.yaml", ALLOW_LIST)];
             let Some((site, _directory)) = site("pf", 3, &files) else { return };
+            let mut scenarios = Scenarios::from_env();
             for (name, flood, target) in FLOODS {
-                assert_mitigated(&site, &mut Flooding::of(&site.fleet, flood, target).unwrap(), name);
-                site.wait_until_all_ended().unwrap();
+                scenarios.run(name, || {
+                    assert_mitigated(&site, &mut Flooding::of(&site.fleet, flood, target).unwrap(), name);
+                    site.wait_until_all_ended().unwrap();
+                });
             }
             let rules = site.mitigations().unwrap().into_iter().flat_map(|(_, status)| status.rules);
             let matches: Vec<_> = rules.map(|rule| rule.matches).collect();

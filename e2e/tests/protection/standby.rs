@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use sluice_crds::MitigationPhase;
 use sluice_e2e::harness::cluster::output;
+use sluice_e2e::harness::scenarios::Scenarios;
 use sluice_e2e::protection::flood::Flooding;
 use sluice_e2e::protection::surge::SURGES;
 use sluice_e2e::protection::{PATIENCE, SERVER, SERVER6, Site, protection};
@@ -151,16 +152,19 @@ mod slow {
         #[test]
         fn every_surge_arrives_without_the_operator() {
             let Some((site, _directory)) = without_operator("pm", "1s") else { return };
+            let mut scenarios = Scenarios::from_env();
             for surge in SURGES {
-                let surging = surge.start(&site.fleet).unwrap();
-                std::thread::sleep(3 * SECOND);
-                let (sent, lost) = surging.finish();
-                assert!(
-                    sent > 9_000 && lost == 0,
-                    "{}: {lost} of {sent} lost{}",
-                    surge.name,
-                    site.fleet.log_tails()
-                );
+                scenarios.run(surge.name, || {
+                    let surging = surge.start(&site.fleet).unwrap();
+                    std::thread::sleep(3 * SECOND);
+                    let (sent, lost) = surging.finish();
+                    assert!(
+                        sent > 9_000 && lost == 0,
+                        "{}: {lost} of {sent} lost{}",
+                        surge.name,
+                        site.fleet.log_tails()
+                    );
+                });
             }
         }
     }

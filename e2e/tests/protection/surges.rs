@@ -3,6 +3,7 @@
 use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::time::Instant;
 
+use sluice_e2e::harness::scenarios::Scenarios;
 use sluice_e2e::protection::flood::Flooding;
 use sluice_e2e::protection::surge::{CACHE_READS, SURGES};
 use sluice_e2e::protection::workload::WORKLOADS;
@@ -63,20 +64,23 @@ mod slow {
             let Some((site, _directory)) = site("ps", 1, &[("protection.yaml", &protection(&[]))]) else {
                 return;
             };
+            let mut scenarios = Scenarios::from_env();
             for surge in SURGES {
-                let surging = surge.start(&site.fleet).unwrap();
-                std::thread::sleep(4 * SECOND);
-                let ((sent, lost), mitigations) = (surging.finish(), site.mitigations().unwrap());
-                assert!(
-                    sent > 12_000 && lost == 0,
-                    "{}: {lost} of {sent} lost: {mitigations:#?}",
-                    surge.name
-                );
-                if surge.name.contains("players") {
-                    assert_only_doubts(&site, surge.name);
-                } else if !surge.name.contains("one-way") {
-                    assert!(mitigations.is_empty(), "{}: {mitigations:#?}", surge.name);
-                }
+                scenarios.run(surge.name, || {
+                    let surging = surge.start(&site.fleet).unwrap();
+                    std::thread::sleep(4 * SECOND);
+                    let ((sent, lost), mitigations) = (surging.finish(), site.mitigations().unwrap());
+                    assert!(
+                        sent > 12_000 && lost == 0,
+                        "{}: {lost} of {sent} lost: {mitigations:#?}",
+                        surge.name
+                    );
+                    if surge.name.contains("players") {
+                        assert_only_doubts(&site, surge.name);
+                    } else if !surge.name.contains("one-way") {
+                        assert!(mitigations.is_empty(), "{}: {mitigations:#?}", surge.name);
+                    }
+                });
             }
         }
 
@@ -85,9 +89,12 @@ mod slow {
             let Some((site, _directory)) = site("pr", 1, &[("protection.yaml", &protection(&[]))]) else {
                 return;
             };
+            let mut scenarios = Scenarios::from_env();
             for workload in WORKLOADS {
-                workload.run(&site.fleet, 4 * SECOND).unwrap();
-                assert_only_doubts(&site, workload.name);
+                scenarios.run(workload.name, || {
+                    workload.run(&site.fleet, 4 * SECOND).unwrap();
+                    assert_only_doubts(&site, workload.name);
+                });
             }
         }
     }

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use serde_json::json;
 use sluice_e2e::harness::cluster::output;
+use sluice_e2e::harness::scenarios::Scenarios;
 use sluice_testkit::process::program;
 
 use super::Lan;
@@ -22,7 +23,8 @@ const DRAIN_SECONDS: u32 = 45;
 
 fn everything_works(name: &str, options: &[&str]) {
     let lan = Lan::start_with(name, true, options);
-    lan.the_installation_passes_the_check();
+    let mut scenarios = Scenarios::from_env();
+    scenarios.run("check", || lan.the_installation_passes_the_check());
     lan.add_pod("first", NODES[0]);
     let vip = lan.expose("web", "Local", json!({}));
     let port = |protocol: &str| json!({"name": protocol.to_lowercase(), "protocol": protocol, "port": 80, "targetPort": 8080, "nodePort": NODE_PORT});
@@ -35,11 +37,11 @@ fn everything_works(name: &str, options: &[&str]) {
         let answers = || lan.client.open(server, 1).is_ok() && lan.client.open_sessions(server, 1).is_ok();
         lan.wait("both protocols answer", answers);
     }
-    lan.a_filter_closes_a_node_port(node_port);
-    lan.sessions_survive_a_second_pod(vip);
-    lan.uploads_need_no_icmp(vip);
-    lan.protection_spares_crowds_and_stops_floods(vip, node_port);
-    lan.an_annotation_limits_a_crowd_at_its_service(vip);
+    scenarios.run("node-port", || lan.a_filter_closes_a_node_port(node_port));
+    scenarios.run("second-pod", || lan.sessions_survive_a_second_pod(vip));
+    scenarios.run("uploads", || lan.uploads_need_no_icmp(vip));
+    scenarios.run("protection", || lan.protection_spares_crowds_and_stops_floods(vip, node_port));
+    scenarios.run("capacity", || lan.an_annotation_limits_a_crowd_at_its_service(vip));
 }
 
 impl Lan {
