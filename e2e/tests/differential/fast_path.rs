@@ -6,7 +6,7 @@ use ipnet::IpNet;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use sluice_datapath::load::{LoadSpec, load};
-use sluice_datapath::test_run::XdpAction;
+use sluice_datapath::test_run::{MIN_FRAME, XdpAction};
 use sluice_e2e::oracle::{
     Node, Tally, as_mitigation, balancer_alone, compare, live_interface, ports_alone, random_small_node,
 };
@@ -75,7 +75,10 @@ fn the_fast_path_balances_as_the_compiled_program_does() {
         assert!(loaded.has_fast_path());
         let mut forwarded = 0;
         for Named { name, frame } in corpus() {
-            let Ok(staged) = loaded.run(&frame) else { continue };
+            if frame.len() < MIN_FRAME {
+                continue;
+            }
+            let staged = loaded.run(&frame).unwrap_or_else(|error| panic!("{name}: {error:?}"));
             let (live, sent) = loaded.run_live(&frame, ingress).expect("the frame runs");
             let live = if live == XdpAction::Redirect { XdpAction::Tx } else { live };
             assert_eq!((live, sent), (staged.verdict, staged.frame_out), "{name}");

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use nix::sched::{CpuSet, sched_setaffinity};
 use nix::unistd::Pid;
+use sluice_e2e::harness::cluster::output;
 use sluice_e2e::harness::fleet::{Fleet, Options};
 use sluice_e2e::harness::scenarios::Scenarios;
 use sluice_e2e::packets::simple;
@@ -138,7 +139,7 @@ const COUNT_MARKED: &str = "table inet probe {
 
 fn nftables_sees_the_mark(fleet: &Fleet) {
     let edge = &fleet.edges[0].netns;
-    edge.command("nft").arg(COUNT_MARKED).status().unwrap();
+    output(edge.command("nft").arg(COUNT_MARKED)).unwrap();
     let to = mac(edge, "eth0").unwrap();
     let send = |port: u16, count: u64| {
         let frame = simple::udp([2, 0, 0, 0, 0, 9], to, [10, 80, 1, 1], [10, 80, 1, 2], 4000, port);
@@ -151,16 +152,8 @@ fn nftables_sees_the_mark(fleet: &Fleet) {
     send(UNMARKED, 300);
     send(MARKED, 500);
     wait_for(fleet, 500, || counted(fleet, "marked", "continue"));
-    let nft = edge.command("nft").args(["list", "table", "inet", "probe"]).output().unwrap();
-    let nft = String::from_utf8(nft.stdout).unwrap();
-    if nft.contains("counter packets 0 ") {
-        // This kernel gives XDP no metadata space in front of the frame, so the filter must have a warning.
-        let is_told = |warning: &String| warning.starts_with("MarkNotPossible");
-        let told = || Ok(fleet.statuses()?.iter().flat_map(|one| &one.warnings).any(is_told).then_some(()));
-        eventually(PATIENCE, told).unwrap();
-    } else {
-        assert!(nft.contains("counter packets 500 "), "{nft}");
-    }
+    let table = output(edge.command("nft").args(["list", "table", "inet", "probe"])).unwrap();
+    assert!(table.contains("counter packets 500 "), "{table}");
     // Removing the Mark rule also removes the tc programs that set the mark.
     let marks = fleet.bpffs(0).join("marks");
     assert_eq!(std::fs::read_dir(&marks).unwrap().count(), 2, "one for each interface");

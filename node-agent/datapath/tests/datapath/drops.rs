@@ -83,30 +83,30 @@ fn a_flood_that_one_rule_drops_does_not_hide_another_rules_packet() {
 
 #[test]
 fn a_noisy_source_does_not_hide_the_other_sources_of_its_rule() {
-    for hook in [Hook::Xdp, Hook::TcIngress] {
-        world::run(move |world| {
-            if hook != Hook::Xdp && !sluice_datapath::tcx() {
-                return;
-            }
-            let eth = [world.veth("eth0")];
-            let mut datapath = world.open();
-            datapath
-                .apply(&compile(&[Filter { hook, ..filter("edge", &["eth0"], vec![drop_port(7)]) }]), &eth)
-                .unwrap();
-            datapath.sample_drops(A_MINUTE).unwrap();
-            let clients = Vec::from_iter(
-                (0..20).map(|host| udp_from([203, 0, 113, host], [198, 51, 100, 1], 7, b"client")),
-            );
-            let noise = std::iter::repeat_n(udp(7, b"noise"), 2000);
-            send(noise.chain(clients.clone()));
-            let samples = dropped(&mut datapath).packets.into_iter().map(|packet| packet.bytes);
-            assert_eq!(
-                Vec::from_iter(samples.filter(|bytes| bytes.ends_with(b"client"))),
-                clients,
-                "{hook:?}"
-            );
-        });
-    }
+    assert_other_sources_are_sampled(Hook::Xdp);
+}
+
+#[test]
+fn a_noisy_source_hides_no_other_source_at_tc_ingress() {
+    assert_other_sources_are_sampled(Hook::TcIngress);
+}
+
+fn assert_other_sources_are_sampled(hook: Hook) {
+    world::run(move |world| {
+        let eth = [world.veth("eth0")];
+        let mut datapath = world.open();
+        datapath
+            .apply(&compile(&[Filter { hook, ..filter("edge", &["eth0"], vec![drop_port(7)]) }]), &eth)
+            .unwrap();
+        datapath.sample_drops(A_MINUTE).unwrap();
+        let clients = Vec::from_iter(
+            (0..20).map(|host| udp_from([203, 0, 113, host], [198, 51, 100, 1], 7, b"client")),
+        );
+        let noise = std::iter::repeat_n(udp(7, b"noise"), 2000);
+        send(noise.chain(clients.clone()));
+        let samples = dropped(&mut datapath).packets.into_iter().map(|packet| packet.bytes);
+        assert_eq!(Vec::from_iter(samples.filter(|bytes| bytes.ends_with(b"client"))), clients);
+    });
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use sluice_abi::Stage;
 use sluice_datapath::test_run::XdpAction;
-use sluice_datapath::{Capture, CaptureLosses, CaptureOptions, Datapath, LocalInterface, ProgramLimits, tcx};
+use sluice_datapath::{Capture, CaptureLosses, CaptureOptions, Datapath, LocalInterface, ProgramLimits};
 use sluice_plan::Hook;
 use sluice_plan::match_program::{Instruction, Program, Relation, Var};
 
@@ -210,9 +210,6 @@ fn the_expression_and_the_copy_reach_every_buffer_of_a_jumbo_frame() {
 #[test]
 fn packets_are_captured_at_both_tc_hooks() {
     world::run(|world| {
-        if !tcx() {
-            return;
-        }
         let (eth, mut datapath) = (tc::host(world), world.open());
         let at = |name, hook| sluice_policy::Filter { hook, ..filter(name, &["eth0"], vec![drop_port(7)]) };
         let filters = [at("in", sluice_policy::Hook::TcIngress), at("out", sluice_policy::Hook::TcEgress)];
