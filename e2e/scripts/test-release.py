@@ -24,7 +24,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from release_suites import ROUNDS, SUITES, Suite
+from release_suites import ROUNDS, SUITES, Suite, pathspecs
 
 # With one of these variables, a suite could pass without testing everything.
 NARROWING = re.compile(
@@ -41,17 +41,17 @@ def output(*command: str) -> str:
     return subprocess.run(command, check=True, text=True, stdout=subprocess.PIPE).stdout.rstrip()
 
 
-def list_files(commit: str, pathspecs: tuple[str, ...]) -> str:
+def list_files(commit: str, paths: tuple[str, ...]) -> str:
     """Returns a line with the mode, the hash and the name of each file of the commit that the pathspecs select."""
-    if not pathspecs:
+    if not paths:
         return ""
     empty_tree = output("git", "hash-object", "-t", "tree", os.devnull)
-    return output("git", "diff-tree", "-r", empty_tree, commit, "--", *pathspecs)
+    return output("git", "diff-tree", "-r", empty_tree, commit, "--", *paths)
 
 
 @functools.cache
 def input_hash(suite: Suite) -> str:
-    inputs = [suite.arguments, list_files("HEAD", suite.inputs), list_files("HEAD", suite.pages)]
+    inputs = [suite.arguments, list_files("HEAD", pathspecs(suite)), list_files("HEAD", suite.pages)]
     return hashlib.sha256("\n".join(inputs).encode()).hexdigest()[:16]
 
 

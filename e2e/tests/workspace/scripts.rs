@@ -19,9 +19,10 @@ impl Project {
     fn with(files: &[(&str, &str)]) -> Project {
         let project = Project(tempfile::tempdir().unwrap());
         let root = project.0.path().join("project");
-        fs::create_dir_all(root.join("src")).unwrap();
         for (name, text) in [("Cargo.toml", MANIFEST), (".gitignore", "/target\n")].iter().chain(files) {
-            fs::write(root.join(name), text).unwrap();
+            let file = root.join(name);
+            fs::create_dir_all(file.parent().unwrap()).unwrap();
+            fs::write(file, text).unwrap();
         }
         project
             .sh(&format!(r#"git init -q; cp -r "$ROOT/.ci" .; cargo generate-lockfile; {COMMIT}"#))
@@ -91,9 +92,38 @@ fn sh(script: &str) { assert!(std::process::Command::new("sh").args(["-c", scrip
 const ALL_SUITES: &str = "a b c docs test-apps test-chaos test-cni test-dist \
                           test-kernels test-kernels6.1 test-kernels6.12 test-simulation";
 
+/// The directory, the name and the dependencies of some of Sluice's crates.
+const CRATES: [(&str, &str, &str); 11] = [
+    ("cli", "kubectl-sluice", "dependencies.sluice-metallb.path = 'metallb'"),
+    ("cli/metallb", "sluice-metallb", ""),
+    ("core/balance", "sluice-balance", "dev-dependencies.sluice-frames.path = '../../e2e/frames'"),
+    (
+        "e2e",
+        "sluice-e2e",
+        "dev-dependencies = {sluice-metallb.path = '../cli/metallb', sluice-frames.path = 'frames'}",
+    ),
+    ("e2e/bench", "sluice-bench", "dependencies.sluice-e2e.path = '..'"),
+    ("e2e/frames", "sluice-frames", ""),
+    ("e2e/simulation", "sluice-simulation", "dependencies.sluice-balance.path = '../../core/balance'"),
+    ("ebpf", "sluice-ebpf", ""),
+    ("node-agent", "sluice-agent", "dependencies.sluice-datapath.path = 'datapath'"),
+    ("node-agent/datapath", "sluice-datapath", ""),
+    ("operator", "sluice-operator", "dependencies.sluice-balance.path = '../core/balance'"),
+];
+
 impl Project {
     fn with_suites() -> Project {
-        let project = Project::with(&[("Makefile", MAKEFILE), ("src/lib.rs", TESTS)]);
+        let members = CRATES.map(|(directory, ..)| directory);
+        let mut generated =
+            vec![("Cargo.toml".to_owned(), format!("{MANIFEST}[workspace]\nmembers = {members:?}\n"))];
+        for (directory, name, dependencies) in CRATES {
+            let manifest = format!("{dependencies}\n{}", MANIFEST.replace("tiny", name));
+            generated.push((format!("{directory}/Cargo.toml"), manifest));
+            generated.push((format!("{directory}/src/lib.rs"), String::new()));
+        }
+        let mut files = vec![("Makefile", MAKEFILE), ("src/lib.rs", TESTS)];
+        files.extend(generated.iter().map(|(name, text)| (name.as_str(), text.as_str())));
+        let project = Project::with(&files);
         project.sh("echo true >../last").unwrap();
         project
     }
@@ -133,21 +163,51 @@ fn a_release_run_resumes_and_repeats_nothing_that_has_passed() {
     assert_eq!(project.test_release("true", "upgrade"), (true, "a".into()));
 }
 
-#[test]
-fn an_edit_repeats_only_the_release_suites_that_read_the_file() {
+/// Edits each file in turn, and compares the suites that run again.
+fn assert_repeated(edits: &[(&str, &str)]) {
     let project = Project::with_suites();
     assert_eq!(project.test_release("true", ""), (true, ALL_SUITES.into()));
-    for (file, repeated) in [
+    for &(file, repeated) in edits {
+        let edit = format!("mkdir -p $(dirname {file}); echo >>{file}; {COMMIT}");
+        assert_eq!(project.test_release(&edit, ""), (true, repeated.into()), "{file}");
+    }
+}
+
+#[test]
+fn an_edit_repeats_only_the_release_suites_that_read_the_file() {
+    assert_repeated(&[
         ("CHANGELOG.md", "docs"),
         ("docs/design/balancer.md", "docs"),
         ("docs/performance/scaling.md", "docs"),
         ("charts/sluice/README.md", "b c docs"),
         ("docs/guides/writing-filters.md", "b c docs test-cni"),
         ("e2e/tests/kernels/bond.rs", "docs test-kernels test-kernels6.1 test-kernels6.12"),
+        ("fuzz/src/lib.rs", "b c docs"),
         ("packaging/tests/deb.sh", "docs test-dist"),
-        ("ebpf/src/program.rs", ALL_SUITES),
-    ] {
-        let edit = format!("mkdir -p $(dirname {file}); echo edit >{file}; {COMMIT}");
-        assert_eq!(project.test_release(&edit, ""), (true, repeated.into()), "{file}");
-    }
+        ("e2e/scripts/test-runner.sh", ALL_SUITES),
+    ]);
+}
+
+#[test]
+fn an_edit_of_a_crate_repeats_only_the_release_suites_that_run_it() {
+    let all_but_the_simulation = ALL_SUITES.replace(" test-simulation", "");
+    let end_to_end = all_but_the_simulation.replace(" test-dist", "");
+    assert_repeated(&[
+        ("cli/metallb/src/lib.rs", "b c docs test-dist"),
+        ("cli/metallb/Cargo.toml", ALL_SUITES),
+        ("core/balance/src/lib.rs", ALL_SUITES),
+        ("ebpf/src/lib.rs", &all_but_the_simulation),
+        ("e2e/frames/src/lib.rs", &end_to_end),
+        ("e2e/bench/src/lib.rs", "b c docs"),
+        ("e2e/simulation/src/lib.rs", "b c docs test-simulation"),
+    ]);
+}
+
+/// The other tests would not notice that Sluice has renamed a crate.
+#[test]
+fn the_release_suites_name_crates_of_this_workspace() {
+    let cache = tempfile::tempdir().unwrap();
+    let mut script = Command::new(format!("{ROOT}/e2e/scripts/test-release.py"));
+    let status = output(script.arg("--status").env("SLUICE_CACHE", cache.path()).current_dir(ROOT)).unwrap();
+    assert!(status.contains("simulation    not run"), "{status}");
 }
