@@ -1,4 +1,4 @@
-//! Tests the scripts behind `.ci/run` and `make test-release` on a tiny project, with the real git, cargo and nextest.
+//! Tests the scripts behind `.ci/run`, `make test-upgrade` and `make test-release` on a tiny project, with the real git, cargo and nextest.
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 use std::fs;
@@ -72,6 +72,21 @@ fn the_copy_stays_locked_while_the_command_of_a_killed_script_runs() {
         .ci/in-copy sh -c ': >../started; sleep 2; touch ../ended' &
         cat ../cache/started; kill -s KILL $!; .ci/in-copy test -e ../ended";
     project.sh(script).unwrap();
+}
+
+#[test]
+fn another_commit_is_built_outside_make_with_the_tools_of_its_toolchain() {
+    let project = Project::with(&[
+        ("build.rs", r#"fn main() { std::process::Command::new("pinned-tool").status().unwrap(); }"#),
+        ("packaging/pinned-tool", "#!/bin/sh\n"),
+        ("packaging/toolchain.sh", "#!/bin/sh\n[ $1 = install ] || echo \"$PATH:${0%/*}\"\n"),
+        ("src/bin/kubectl-sluice.rs", "fn main() {}"),
+        ("src/bin/sluice-agent.rs", "fn main() {}"),
+        ("src/bin/sluice-operator.rs", "fn main() {}"),
+    ]);
+    let prepare = r#"chmod +x packaging/*; install -D -t e2e/scripts "$ROOT/e2e/scripts/former.sh""#;
+    project.sh(&format!("{prepare}; {COMMIT}")).unwrap();
+    project.sh(r#""$(e2e/scripts/former.sh HEAD)/sluice-agent""#).unwrap();
 }
 
 const MAKEFILE: &str = "
