@@ -133,7 +133,7 @@ DIST = all_except(*ONLY_FOR_FULL, *MANUAL)
 FULL = all_except(*UNTESTED, *WITHOUT_QEMU, APP_TESTS, *CNI_TESTS)
 KERNELS = all_except(*ONLY_FOR_FULL, *MANUAL, PACKAGE_TESTS, APP_TESTS, CLUSTER_TESTS)
 SIMULATION = all_except(*ONLY_FOR_FULL, *MANUAL, *WITHOUT_QEMU, "charts/**")
-UPGRADE_PAGES = ("docs/operations/high-availability.md", "docs/operations/security.md")
+UPGRADE_PAGES = ("docs/operations/restoring.md", "docs/operations/security.md")
 
 PROGRAMS = Crates(("sluice-operator", "sluice-agent", "kubectl-sluice"))
 # The CLI links the import, but calls it only for `import metallb`. Of the end-to-end tests, only those of `full` run that.

@@ -1,4 +1,4 @@
-//! Runs the commands of `docs/operations/high-availability.md` and `docs/operations/security.md` verbatim.
+//! Runs the commands of `docs/operations/restoring.md` and `docs/operations/security.md` verbatim.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -8,7 +8,7 @@ use sluice_e2e::harness::cluster::{Cluster, output};
 use sluice_testkit::process::program;
 use tempfile::TempDir;
 
-pub const OPERATE: &str = include_str!("../../../docs/operations/high-availability.md");
+pub const RESTORING: &str = include_str!("../../../docs/operations/restoring.md");
 pub const SECURITY: &str = include_str!("../../../docs/operations/security.md");
 
 /// A shell for documented commands. It has kubectl with the plugin, Helm, the charts and a shared working directory.

@@ -1,4 +1,4 @@
-//! Tests the recovery from lost operator volumes, as `docs/operations/high-availability.md` describes it.
+//! Tests the recovery from lost operator volumes, as `docs/operations/restoring.md` describes it.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use sluice_testkit::process::eventually;
 
 use super::NAMESPACE;
 use super::disruptions::{Floods, ready_everywhere, ready_within};
-use super::doc_commands::{OPERATE, Terminal, commands};
+use super::doc_commands::{RESTORING, Terminal, commands};
 use super::install::volume;
 use super::ready_checker::{an_edit_reaches_every_node, assert_edit_is_pending, close_another_port};
 
@@ -67,7 +67,7 @@ fn id(replicas: &str, replica: usize) -> String {
 pub fn of_one_replica(cluster: &Cluster, terminal: &Terminal<'_>, floods: &Floods) {
     let before = wait_for_all_replicas(cluster, terminal);
     let node = lose_disk(cluster, 1);
-    terminal.follow(OPERATE, "### One volume of three");
+    terminal.follow(RESTORING, "### One volume of three");
     provide(cluster, &[node]);
     // Wait for a new id, because the other replicas may still list the old member.
     let joined = || Ok((id(&wait_for_all_replicas(cluster, terminal), 1) != id(&before, 1)).then_some(()));
@@ -79,7 +79,7 @@ pub fn of_one_replica(cluster: &Cluster, terminal: &Terminal<'_>, floods: &Flood
 pub fn of_most_replicas(cluster: &Cluster, terminal: &Terminal<'_>, floods: &Floods) {
     let nodes = [0, 1].map(|replica| lose_disk(cluster, replica));
     let port = close_another_port(cluster);
-    let [recover, rest @ ..] = &commands(OPERATE, "### Two volumes of three")[..] else { panic!() };
+    let [recover, rest @ ..] = &commands(RESTORING, "### Two volumes of three")[..] else { panic!() };
     // The error lists the names of the other replicas.
     let refused = format!("{:#}", terminal.run(recover).unwrap_err());
     let named =
@@ -109,7 +109,7 @@ pub fn of_most_replicas(cluster: &Cluster, terminal: &Terminal<'_>, floods: &Flo
 pub fn of_all_replicas(cluster: &Cluster, terminal: &Terminal<'_>, floods: &Floods) {
     let nodes = [0, 1, 2].map(|replica| lose_disk(cluster, replica));
     close_another_port(cluster);
-    terminal.follow(OPERATE, "### All volumes");
+    terminal.follow(RESTORING, "### All volumes");
     provide(cluster, &nodes);
     wait_for_all_replicas(cluster, terminal);
     nodes_are_taken_over(cluster, floods);

@@ -4,7 +4,7 @@ use sluice_e2e::harness::cluster::Cluster;
 use sluice_testkit::process::eventually;
 
 use super::disruptions::Floods;
-use super::doc_commands::{OPERATE, SECURITY, Terminal, commands};
+use super::doc_commands::{RESTORING, SECURITY, Terminal, commands};
 use super::install::volume;
 use super::ready_checker::an_edit_reaches_every_node;
 use super::recovery::{DISK, nodes_are_taken_over};
@@ -26,11 +26,11 @@ fn with_own_ca(commands: Vec<String>) -> Vec<String> {
 
 /// Backs up, wipes and restores the cluster's objects while the nodes keep enforcing.
 pub fn all_objects(cluster: &Cluster, terminal: &mut Terminal<'_>, floods: &Floods) {
-    terminal.follow(OPERATE, "## Back up");
+    terminal.follow(RESTORING, "## Back up");
     wipe_cluster(cluster);
     terminal.log_in();
     floods.flow();
-    terminal.follow(OPERATE, "## Restore");
+    terminal.follow(RESTORING, "## Restore");
     let namespace = cluster.kubectl(&["get", "namespace", NAMESPACE, "--show-labels"]).unwrap();
     assert!(namespace.contains("enforce=privileged"), "agents need this Pod Security label: {namespace}");
     nodes_are_taken_over(cluster, floods);
