@@ -1,4 +1,4 @@
-//! The flow table, which records the flows on which the node has sent. `docs/design/defences.md` explains its use.
+//! The flow table, which records the flows on which the node has sent. `docs/design/flow-table.md` explains its use.
 //!
 //! Only outgoing packets add to the table. A flow is the remote address, the protocol, and the two ports of TCP or UDP. The local
 //! address is left out, because a CNI may translate it after the packet has been recorded.

@@ -1,4 +1,4 @@
-//! The state of a sender that must retry to get in. Real clients do, and forged sources do not. `docs/design/defences.md` has the rules.
+//! The state of a sender that must retry to get in. Real clients do, and forged sources do not. `docs/design/retry-test.md` has the rules.
 
 /// The slots of the retry table. Each holds one [`Retry`], and they take 4 MiB.
 pub const RETRY_SLOTS: u32 = 1 << 19;

@@ -1,4 +1,4 @@
-//! A model of the flow table, written from `docs/design/defences.md`. Times are in the table's seconds.
+//! A model of the flow table, written from `docs/design/flow-table.md`. Times are in the table's seconds.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
