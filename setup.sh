@@ -269,6 +269,7 @@ setup_kernels() {
   on_debian || by_hand "this is not Debian 12"
   developer_tools
   packages "virtual machines" "${KERNELS_PACKAGES[@]}"
+  system_tools nft
   open_vswitch
   go_toolchain
 }

@@ -11,6 +11,7 @@ pub mod capture;
 pub mod clients;
 pub mod http;
 mod losses;
+pub mod marks;
 mod numbers;
 mod receiver;
 mod sender;

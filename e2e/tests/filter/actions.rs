@@ -4,15 +4,17 @@
 
 use std::time::{Duration, Instant};
 
+use aya::programs::ProgramType;
+use aya::sys::{BpfHelper, is_helper_supported};
 use nix::sched::{CpuSet, sched_setaffinity};
 use nix::unistd::Pid;
-use sluice_e2e::harness::cluster::output;
 use sluice_e2e::harness::fleet::{Fleet, Options};
 use sluice_e2e::harness::scenarios::Scenarios;
 use sluice_e2e::packets::simple;
+use sluice_e2e::traffic::marks::MarkCounter;
 use sluice_testkit::frame_sender::Sender;
 use sluice_testkit::netns::{End, connect, mac};
-use sluice_testkit::process::eventually;
+use sluice_testkit::process::{assert_eventually, eventually};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
@@ -132,29 +134,55 @@ fn audit_drops_nothing(fleet: &Fleet) {
     assert_eq!((went_on, counted(fleet, "audited", "drop")), (all, 0));
 }
 
-/// An nftables rule that counts packets with the mark 0x10/0xff.
-const COUNT_MARKED: &str = "table inet probe {
-    chain first { type filter hook prerouting priority -300; meta mark and 0xff == 0x10 counter; }
-}";
+const MARKED_PACKETS: u64 = 500;
+const INGRESS_POLICY: &str = "apiVersion: sluice.dev/v1alpha1
+kind: XdpFilter
+metadata: {name: ingress}
+spec:
+  interfaces: {names: [eth0]}
+  attach: {hook: TcIngress}
+  rules:
+  - {name: marked-at-tc, action: Mark, mark: {value: 16, mask: 255}, match: {destinationPorts: [\"5004\"]}}
+";
 
-fn nftables_sees_the_mark(fleet: &Fleet) {
-    let edge = &fleet.edges[0].netns;
-    output(edge.command("nft").arg(COUNT_MARKED)).unwrap();
-    let to = mac(edge, "eth0").unwrap();
-    let send = |port: u16, count: u64| {
+/// Sends packets to a port without a mark and to the marked port. Returns how many of them nftables has seen marked.
+fn send_and_count_marked(fleet: &Fleet, counter: &MarkCounter<'_>, rule: &str) -> u64 {
+    let before = counter.packets().unwrap();
+    let to = mac(&fleet.edges[0].netns, "eth0").unwrap();
+    for (port, count) in [(UNMARKED, 300), (MARKED, MARKED_PACKETS)] {
         let frame = simple::udp([2, 0, 0, 0, 0, 9], to, [10, 80, 1, 1], [10, 80, 1, 2], 4000, port);
         let sender = Sender::start(&fleet.hub, "to-edge-1", 20_000, count, move |_, buffer| {
             buffer[..frame.len()].copy_from_slice(&frame);
             frame.len()
         });
         assert_eq!(sender.finish().unwrap(), count);
-    };
-    send(UNMARKED, 300);
-    send(MARKED, 500);
-    wait_for(fleet, 500, || counted(fleet, "marked", "continue"));
-    let table = output(edge.command("nft").args(["list", "table", "inet", "probe"])).unwrap();
-    assert!(table.contains("counter packets 500 "), "{table}");
-    // Removing the Mark rule also removes the tc programs that set the mark.
+    }
+    wait_for(fleet, MARKED_PACKETS, || counted(fleet, rule, "continue"));
+    counter.packets().unwrap() - before
+}
+
+/// The kernel's verifier decides which result is right. `kernels::marks` requires the mark on a kernel that is known to support it.
+fn nftables_sees_the_mark(fleet: &Fleet, counter: &MarkCounter<'_>) {
+    let marked = send_and_count_marked(fleet, counter, "marked");
+    if is_helper_supported(ProgramType::Xdp, BpfHelper::BPF_FUNC_xdp_adjust_meta).unwrap() {
+        assert_eq!(marked, MARKED_PACKETS);
+    } else {
+        assert_eq!(marked, 0);
+        assert_eventually("the warning", PATIENCE, || {
+            let mut warnings = fleet.statuses().unwrap().into_iter().flat_map(|status| status.warnings);
+            warnings.any(|warning| warning.starts_with("MarkNotPossible"))
+        });
+    }
+}
+
+/// This hook needs no XDP metadata.
+fn nftables_sees_the_mark_of_tc_ingress(fleet: &Fleet, counter: &MarkCounter<'_>) {
+    fleet.write_policy("ingress.yaml", INGRESS_POLICY).unwrap();
+    fleet.wait_ready("ingress", 1, "", PATIENCE).unwrap();
+    assert_eq!(send_and_count_marked(fleet, counter, "marked-at-tc"), MARKED_PACKETS);
+}
+
+fn removing_the_mark_rule_removes_its_tc_programs(fleet: &Fleet) {
     let marks = fleet.bpffs(0).join("marks");
     assert_eq!(std::fs::read_dir(&marks).unwrap().count(), 2, "one for each interface");
     let before = fleet.wait_ready("actions", 1, "", PATIENCE).unwrap();
@@ -187,6 +215,9 @@ mod alone {
         scenarios.run("one-rate", || all_cpus_share_one_rate(&fleet));
         scenarios.run("rate-per-source", || each_source_has_its_own_rate(&fleet));
         scenarios.run("audit", || audit_drops_nothing(&fleet));
-        scenarios.run("mark", || nftables_sees_the_mark(&fleet));
+        let counter = MarkCounter::install(&fleet.edges[0].netns).unwrap();
+        scenarios.run("mark", || nftables_sees_the_mark(&fleet, &counter));
+        scenarios.run("removed-mark", || removing_the_mark_rule_removes_its_tc_programs(&fleet));
+        scenarios.run("tc-mark", || nftables_sees_the_mark_of_tc_ingress(&fleet, &counter));
     }
 }

@@ -7,6 +7,7 @@ mod bond;
 mod drivers;
 mod examples;
 mod guest;
+mod marks;
 mod nic_diagnosis;
 mod offload;
 mod open_vswitch;

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use aya::programs::ProgramType;
+use aya::sys::{BpfHelper, is_helper_supported};
 use sluice_abi::Stat;
 use sluice_datapath::load::{LoadSpec, load};
 use sluice_datapath::test_run::XdpAction;
@@ -56,6 +58,8 @@ fn are_marked(datapath: &mut Datapath, eth: &[LocalInterface], ports: &[u16], ma
     match found_marked(datapath, ports) {
         Some(actual) => assert_eq!(actual, marked.iter().copied().collect()),
         None => {
+            let has_metadata = is_helper_supported(ProgramType::Xdp, BpfHelper::BPF_FUNC_xdp_adjust_meta);
+            assert!(!has_metadata.unwrap(), "the kernel has XDP metadata, but a mark is lost");
             assert!(datapath.detect_unmarked().unwrap());
             let applied = datapath.interfaces_changed(eth).unwrap().expect("a plan is active");
             let reasons = notes(&applied).into_iter().flatten().map(|note| note.reason.as_str());
