@@ -30,8 +30,8 @@ NEXTEST := e2e/scripts/run-tests.sh
 TEST_DOCKERFILE := packaging/tests/dockerfile.sh $(DEBUG)
 # For suites whose tests own the machine in turn.
 ALONE := --test-threads=1 --nocapture
-# The previous release, 0.7.0. Its chart and stores are in e2e/fixtures. FORMER=d2c127c8 upgrades from 0.6.0.
-FORMER ?= bb1c4277
+# The previous release, 0.8.0. Its chart and stores are in e2e/fixtures.
+FORMER ?= d62c15f4
 WITH_FORMER = former=$$(e2e/scripts/former.sh $(FORMER) $(1)) && SLUICE_FORMER=$$former
 
 help: ## this list

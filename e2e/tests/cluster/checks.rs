@@ -33,7 +33,7 @@ pub fn apply_examples(cluster: &Cluster) {
         // The nodes also host the balancer's backends, which must not answer ARP for the VIP.
         let arp = ["/bin/cat", "/proc/sys/net/ipv4/conf/eth0/arp_ignore"];
         let ignores = cluster.on_node(node, &arp).unwrap();
-        // The upgrade test can begin with release 0.2.0, which sets 1.
+        // The agent sets 1 instead of 3 once kube-proxy routes the loopback.
         assert!(["1", "3"].contains(&ignores.trim()), "{node}: {ignores}");
         let found = cluster.object("xdpnode", node).unwrap();
         assert_eq!(found["status"]["nics"][0]["xdpMode"], "Native", "{found}");

@@ -9,9 +9,8 @@ use sluice_e2e::traffic::http;
 use sluice_testkit::netns::Netns;
 use sluice_testkit::process::eventually;
 
-use super::upgrades::{is_real, previous_chart};
+use super::upgrades::previous_chart;
 use super::{NAMESPACE, NODES, PATIENCE};
-use crate::releases::former_release_is_at_least;
 
 /// Returns a local PersistentVolume for a node, because this cluster has no provisioner.
 pub fn volume(node: &str) -> String {
@@ -73,33 +72,11 @@ pub fn install(cluster: &Cluster, directory: &Path) {
     let (chart, values) = (previous_chart(), values());
     let install = [&["install", "sluice", &chart][..], &values].concat();
     cluster.kubectl(&["create", "namespace", NAMESPACE]).unwrap();
-    // Later charts accept a missing Secret, and their pods wait for it.
-    if !former_release_is_at_least("0.7.0") {
-        let early = format!("{:#}", cluster.helm(&install).unwrap_err());
-        // The charts of the earlier releases word this error differently.
-        assert!(early.contains("ca.crt") && early.contains("Secret sluice-system/own"), "{early}");
-    }
     create_ca(cluster, directory);
     cluster.helm(&install).unwrap();
     cluster.helm(&[&["upgrade", "sluice", &chart][..], &values].concat()).unwrap();
     let secrets = cluster.kubectl(&["get", "secret", "-n", NAMESPACE, "-o", "name", CHART_SELECTOR]).unwrap();
     assert_eq!(secrets, "", "the chart uses the existing CA");
-    if !is_real() {
-        // The current binaries need RBAC permissions that the previous chart does not grant. The field manager is `helm`, because
-        // Helm 4 does not overwrite fields that another manager owns.
-        let file = directory.join("rights.yaml");
-        std::fs::write(&file, operator_rbac(cluster)).unwrap();
-        let apply = ["apply", "--server-side", "--force-conflicts", "--field-manager=helm", "-f"];
-        cluster.kubectl(&[&apply[..], &[&file.display().to_string()]].concat()).unwrap();
-    }
-}
-
-fn operator_rbac(cluster: &Cluster) -> String {
-    let only =
-        ["--kube-version=1.37.0", "--show-only=templates/operator-rbac.yaml", "--set=ca.certificate=none"];
-    let rendered = cluster.helm(&[&["template", "sluice", &chart()][..], &values(), &only].concat()).unwrap();
-    // Helm would refuse to adopt an object that the previous chart lacks.
-    rendered.split("\n---\n").find(|document| document.contains("kind: ClusterRole\n")).unwrap().to_owned()
 }
 
 const CHART_SELECTOR: &str = "--selector=app.kubernetes.io/name=sluice";

@@ -67,7 +67,8 @@ mod slow {
             upgrades::from_the_previous_chart(&cluster, &floods);
 
             let mut scenarios = Scenarios::from_env();
-            scenarios.run("verdicts-during-the-upgrade", || floods.stop());
+            scenarios.run("rollback", || upgrades::back_and_forth(&cluster, &floods));
+            scenarios.run("verdicts-during-upgrade-and-rollback", || floods.stop());
             scenarios.run("unprivileged", || install::agents_run_unprivileged(&cluster));
             scenarios.run("edits-of-one-policy", || edits::of_one_policy(&cluster));
             let [viewer, stranger, debugger] = users::User::create(&cluster, directory.path());

@@ -13,7 +13,6 @@ use sluice_testkit::process::eventually;
 use super::doc_commands::Terminal;
 use super::lan_client::Client;
 use super::{NAMESPACE, PATIENCE, address, install, upgrades};
-use crate::releases::former_release_is_at_least;
 
 const NODES: [&str; 2] = ["node-a", "node-b"];
 const HELM: &str = "--namespace sluice-system --wait --timeout 180s";
@@ -269,11 +268,9 @@ mod slow {
             );
             change(&format!("{} --take-ownership", with_volume(false)), true);
             // Without a volume, each release continues from the other's checkpoint.
-            if former_release_is_at_least("0.7.0") {
-                let previous = upgrades::previous_chart();
-                change(&format!("helm upgrade sluice {previous} {HELM} --reset-then-reuse-values"), true);
-                change(&upgrade, true);
-            }
+            let previous = upgrades::previous_chart();
+            change(&format!("helm upgrade sluice {previous} {HELM} --reset-then-reuse-values"), true);
+            change(&upgrade, true);
             // The volume still has the pause.
             site.run("kubectl sluice mitigations resume");
             change(&with_volume(true), false);

@@ -1,6 +1,6 @@
-//! Tests a Helm upgrade from the previous chart and a rollback from a release that does not start.
+//! Tests a Helm upgrade from the previous release, a rollback to it, and a rollback from a release that does not start.
 //!
-//! Neither may disturb the active policies.
+//! None may disturb the active policies.
 
 use std::time::Duration;
 
@@ -12,27 +12,23 @@ use super::disruptions::{Floods, ready_everywhere};
 use super::install::{PATIENT_HELM, chart, values};
 use super::ready_checker::{an_edit_reaches_every_node, close_another_port, open_on};
 use super::{NAMESPACE, PATIENCE};
-use crate::releases::{fixture, former_programs, former_release};
+use crate::releases::{PREVIOUS_RELEASE, fixture, former_programs};
 
 pub fn previous_chart() -> String {
-    fixture(former_release(), "chart.tgz")
+    fixture(PREVIOUS_RELEASE, "chart.tgz")
 }
 
 /// Without the programs of the previous release, the current ones run under its version.
 pub fn previous_release() -> anyhow::Result<Release> {
     Ok(Release {
-        version: former_release(),
+        version: PREVIOUS_RELEASE,
         programs: former_programs().map_or_else(|| Release::this().map(|this| this.programs), Ok)?,
         // Only the uninstall job and `helm test` need the CLI image, and neither runs with this release.
         images: &["operator", "agent"],
     })
 }
 
-/// Whether the programs of the previous release run before the upgrade.
-pub fn is_real() -> bool {
-    former_programs().is_some()
-}
-
+const WORKLOADS: [&str; 2] = ["sts/sluice-operator", "ds/sluice-agent"];
 const TAINTED: [&str; 2] = ["--set", "agent.readinessTaint=true"];
 
 fn schema(cluster: &Cluster) -> Value {
@@ -54,13 +50,8 @@ fn has_new_schema() -> bool {
 pub fn from_the_previous_chart(cluster: &Cluster, floods: &Floods) {
     let before = cluster.object("xdploadbalancer", "web").unwrap();
     let previous_schema = schema(cluster);
-    let chart = chart();
-    let upgrade = [&["upgrade", "sluice", &chart][..], &values(), &TAINTED].concat();
     let closed = std::thread::scope(|scope| {
-        let upgraded = scope.spawn(|| {
-            cluster.helm(&upgrade).unwrap();
-            rolled_out(cluster);
-        });
+        let upgraded = scope.spawn(|| upgrade(cluster));
         let mut closed = Vec::new();
         while !upgraded.is_finished() {
             closed.push(close_another_port(cluster));
@@ -89,6 +80,24 @@ pub fn from_the_previous_chart(cluster: &Cluster, floods: &Floods) {
 
 const BETWEEN_EDITS: Duration = Duration::from_secs(3);
 
+/// Rolls back to the previous release, which then runs on the stores and pins of this one, and upgrades again.
+pub fn back_and_forth(cluster: &Cluster, floods: &Floods) {
+    let assert_enforced_by = |version: &str| {
+        for workload in WORKLOADS {
+            let path = "jsonpath={.spec.template.spec.containers[0].image}";
+            let image = cluster.kubectl(&["get", workload, "-n", NAMESPACE, "-o", path]).unwrap();
+            assert!(image.ends_with(version), "{workload} runs {image} instead of {version}");
+        }
+        ready_everywhere(cluster);
+        an_edit_reaches_every_node(cluster);
+        floods.flow();
+    };
+    roll_back(cluster);
+    assert_enforced_by(PREVIOUS_RELEASE);
+    upgrade(cluster);
+    assert_enforced_by(env!("CARGO_PKG_VERSION"));
+}
+
 /// Upgrades to missing images. One replica and one agent are down until the rollback, and their nodes keep enforcing.
 pub fn rolled_back(cluster: &Cluster, floods: &Floods) {
     let upgrade = ["upgrade", "sluice", &chart(), "--set", "image.tag=missing"];
@@ -105,10 +114,7 @@ pub fn rolled_back(cluster: &Cluster, floods: &Floods) {
     await_two_ready("sts/sluice-operator", "readyReplicas");
     await_two_ready("ds/sluice-agent", "numberReady");
     floods.flow();
-    cluster
-        .helm(&["rollback", "sluice", "--namespace", NAMESPACE, "--wait", "--timeout", PATIENT_HELM])
-        .unwrap();
-    rolled_out(cluster);
+    roll_back(cluster);
     ready_everywhere(cluster);
     floods.flow();
 }
@@ -118,8 +124,21 @@ pub fn is_ready(object: &Value) -> bool {
     conditions.into_iter().flatten().any(|one| one["type"] == "Ready" && one["status"] == "True")
 }
 
-fn rolled_out(cluster: &Cluster) {
-    for workload in ["sts/sluice-operator", "ds/sluice-agent"] {
+fn upgrade(cluster: &Cluster) {
+    cluster.helm(&[&["upgrade", "sluice", &chart()][..], &values(), &TAINTED].concat()).unwrap();
+    wait_until_rolled_out(cluster);
+}
+
+/// Returns to Helm's previous revision.
+pub fn roll_back(cluster: &Cluster) {
+    cluster
+        .helm(&["rollback", "sluice", "--namespace", NAMESPACE, "--wait", "--timeout", PATIENT_HELM])
+        .unwrap();
+    wait_until_rolled_out(cluster);
+}
+
+pub fn wait_until_rolled_out(cluster: &Cluster) {
+    for workload in WORKLOADS {
         cluster.kubectl(&["rollout", "status", "-n", NAMESPACE, workload, "--timeout=180s"]).unwrap();
     }
 }

@@ -1,4 +1,4 @@
-//! Tests upgrading to another release and rolling back.
+//! Tests upgrading from the previous release and rolling back.
 
 mod pins;
 
@@ -6,17 +6,16 @@ use std::fs;
 use std::net::UdpSocket;
 use std::time::Duration;
 
-use serde::Serialize;
-use sluice_agent::store::{Key, PLAN, Store};
 use sluice_e2e::harness::fleet::Fleet;
-use sluice_plan::{Epoch, Hash};
 use sluice_testkit::netns::Netns;
-use sluice_testkit::process::{Process, eventually, program, run};
+use sluice_testkit::process::{Process, assert_eventually, eventually, program, run};
 
 use super::probes::{self, Probes};
 use super::{PATIENCE, enforcing, finish, fleet, flow, start};
-use crate::releases::{former_programs, former_programs_since, former_release};
+use crate::releases::former_programs;
 
+/// Both nodes get traffic throughout. Each of its datagrams must arrive or be dropped as the filter says.
+///
 /// The operator of each release serves agents of both releases.
 #[test]
 fn upgrade_and_rollback_under_traffic_cause_no_wrong_verdict() {
@@ -54,8 +53,8 @@ fn capture_in_a_mixed_fleet(fleet: &Fleet) -> Process {
     let mut command = fleet.hub.command(program("kubectl-sluice").unwrap());
     command.args(["capture", "--rate", "10", "--data"]).arg(fleet.data());
     let capture = Process::start("capture", &fleet.options.directory, command).unwrap();
-    let second = if former_release() == "0.2.0" { "is too old to capture" } else { "edge-2: capturing on" };
-    let has_started = || ["edge-1 eth0 ", second].iter().all(|text| capture.log().contains(text));
+    let has_started =
+        || ["edge-1 eth0 ", "edge-2: capturing on"].iter().all(|text| capture.log().contains(text));
     eventually(PATIENCE, || Ok(has_started().then_some(()))).unwrap_or_else(|_| panic!("{}", capture.log()));
     capture
 }
@@ -73,8 +72,7 @@ spec:
 /// An agent cannot rebuild UDP flows from sockets, so it must reuse the pinned table with the same hash key and entry layout.
 #[test]
 fn recorded_flows_survive_upgrade_and_rollback() {
-    // Releases before 0.4.0 have no flow table, so the test then only restarts the current programs.
-    let former = former_programs_since("0.4.0");
+    let former = former_programs();
     let (mut fleet, _directory) = fleet("slfy", 1);
     fleet.programs = former.clone();
     fleet.write_policy("edge.yaml", &UNREQUESTED.replace("NAME", "installed")).unwrap();
@@ -124,34 +122,20 @@ fn replace(fleet: &mut Fleet, program: &str) {
     }
 }
 
-/// This release's plan record, for a plan in an unknown encoding.
-#[derive(Serialize)]
-struct LaterPlan {
-    epoch: Epoch,
-    hash: Hash,
-    bytes: Vec<u8>,
-}
-
 #[test]
-fn agent_recovers_from_the_store_and_pins_of_a_later_release() {
+fn pins_with_another_layout_are_recreated() {
     let (mut fleet, _directory, first, probes, traffic) = enforcing("slfv");
     fleet.edges[0].agent.as_mut().unwrap().kill().unwrap();
 
-    let bytes = vec![0xff; 64];
-    let store = Store::open(&fleet.state(0)).unwrap();
-    let epoch = store.get(PLAN).unwrap().expect("the agent has stored a plan").epoch;
-    store.put(Key::new("plan"), &LaterPlan { epoch, hash: Hash::of(&bytes), bytes }).unwrap();
-    store.put(Key::new("of a later version"), &1u8).unwrap();
-    drop(store);
     // Pin a counter map with another layout, and a program directory with an unknown pin name.
     let counters = fleet.bpffs(0).join("counters_256");
     fs::remove_file(&counters).unwrap();
     let counters = counters.display().to_string();
     let map = ["map", "create", &counters, "type", "percpu_array", "key", "4", "value", "64", "entries", "8"];
     run("bpftool", &[&map[..], &["name", "COUNTERS"]].concat()).unwrap();
-    let later = fleet.bpffs(0).join("programs/9999");
-    fs::create_dir(&later).unwrap();
-    let pin = later.join("later").display().to_string();
+    let unknown_program = fleet.bpffs(0).join("programs/9999");
+    fs::create_dir(&unknown_program).unwrap();
+    let pin = unknown_program.join("unknown").display().to_string();
     run("bpftool", &["map", "pin", "pinned", &counters, &pin]).unwrap();
     flow(&traffic);
 
@@ -160,13 +144,8 @@ fn agent_recovers_from_the_store_and_pins_of_a_later_release() {
     fleet.wait_ready("edge", 1, &first, PATIENCE).unwrap();
     probes.assert_newest(1);
     let log = fleet.edges[0].agent.as_ref().unwrap().log();
-    for message in [
-        "requesting it from the operator: another release wrote it",
-        "a shared map that has another version's layout",
-    ] {
-        assert!(log.contains(message), "{message}: {log}");
-    }
-    eventually(PATIENCE, || Ok((!later.exists()).then_some(()))).unwrap();
+    assert!(log.contains("a shared map that has another version's layout"), "{log}");
+    assert_eventually("the unknown program's pins to go", PATIENCE, || !unknown_program.exists());
     flow(&traffic);
     finish(traffic);
 }

@@ -14,7 +14,7 @@ use sluice_testkit::process::{eventually, program, run};
 use tempfile::TempDir;
 
 use crate::fixed_date::at_date;
-use crate::releases::fixture;
+use crate::releases::{PREVIOUS_RELEASE, fixture};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -23,7 +23,7 @@ fn agents_without_operator(prefix: &str, release: &str) -> (Fleet, TempDir, Traf
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().to_str().unwrap();
     run("tar", &["xf", &fixture(release, "stores.tar.xz"), "-C", path]).unwrap();
-    // From release 0.7.0 on, the archive has all policies.
+    // From release 0.5.0 on, the archive has all policies.
     let policies = fixture(release, "policies");
     if Path::new(&policies).exists() {
         run("cp", &["-r", &policies, path]).unwrap();
@@ -52,6 +52,13 @@ fn agents_without_operator(prefix: &str, release: &str) -> (Fleet, TempDir, Traf
 fn cli(fleet: &Fleet, arguments: &[&str]) -> String {
     let mut command = fleet.hub.command(program("kubectl-sluice").unwrap());
     output(command.args(arguments).arg("--data").arg(fleet.data())).unwrap()
+}
+
+/// Ignores the exit code, which is 1 while no node can enforce the filter `offload`.
+fn why(fleet: &Fleet, address: &str) -> String {
+    let mut command = fleet.hub.command(program("kubectl-sluice").unwrap());
+    let output = command.args(["why", address, "--data"]).arg(fleet.data()).output().unwrap();
+    String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
 }
 
 fn mitigations(fleet: &Fleet) -> Vec<XdpMitigation> {
@@ -133,8 +140,8 @@ fn agents_and_operator_resume_from_the_stores_of_release_0_4_0() {
 }
 
 /// No mitigation has reached its deadline. The operator cannot reach a name server, and the set `unloaded` still has no contents.
-fn resume_with_attacks_and_pins(prefix: &str, release: &str, ntp_attack: &str) {
-    let (mut fleet, _directory, traffic) = agents_without_operator(prefix, release);
+fn resume_with_attacks(prefix: &str, release: &str, ntp_attack: &str) -> (Fleet, TempDir) {
+    let (mut fleet, directory, traffic) = agents_without_operator(prefix, release);
     fleet.start_operator().unwrap();
     for policy in ["edge", "bans", "home", "manual", "sluice-blocked"] {
         fleet.wait_ready(policy, 2, "", PATIENCE).unwrap();
@@ -143,23 +150,23 @@ fn resume_with_attacks_and_pins(prefix: &str, release: &str, ntp_attack: &str) {
     let statuses = fleet.statuses().unwrap();
     let allow_list = statuses.iter().find(|status| status.name == "allow-list").unwrap();
     assert!(allow_list.message.starts_with("2 of 2 nodes enforce generation 1"), "{allow_list:?}");
-    // `why` exits with 1 here, because no node can enforce the filter `offload`.
-    let mut why = fleet.hub.command(program("kubectl-sluice").unwrap());
-    let why = why.args(["why", "100.64.32.1", "--data"]).arg(fleet.data()).output().unwrap();
-    assert!(String::from_utf8_lossy(&why.stdout).contains("in host home.example"), "{why:?}");
+    let explanation = why(&fleet, "100.64.32.1");
+    assert!(explanation.contains("in host home.example"), "{explanation}");
 
     // The NTP flood has records of a defence, a pattern, a FlowSpec rule and a blackhole route.
     let attacks = mitigations(&fleet).into_iter().filter_map(|mitigation| mitigation.status?.attack);
     assert_eq!(attacks.filter(|attack| attack.id == ntp_attack).count(), 4);
+    assert_no_wrong_verdict(traffic);
+    (fleet, directory)
+}
 
-    // An upgrade loses the contents of a pin whose name or shape has changed, unless the agent migrates them.
-    let pins = run(&fixture("0.6.0", "list-pins.py"), &[fleet.bpffs(1).to_str().unwrap()]).unwrap();
-    // The tokens for challenges have another map since release 0.7.0. They last for a second, so there is nothing to migrate.
-    let released = std::fs::read_to_string(fixture(release, "pins.txt")).unwrap();
-    for pin in released.lines().filter(|pin| !pin.starts_with("source_tokens ")) {
+/// An upgrade loses the contents of a pin whose name or shape has changed.
+fn assert_pins_of_the_previous_release_are_valid(fleet: &Fleet) {
+    let pins = run(&fixture("recorder", "list-pins.py"), &[fleet.bpffs(1).to_str().unwrap()]).unwrap();
+    let released = std::fs::read_to_string(fixture(PREVIOUS_RELEASE, "pins.txt")).unwrap();
+    for pin in released.lines() {
         assert!(pins.lines().any(|line| line == pin), "{pin} is not among:\n{pins}");
     }
-    assert_no_wrong_verdict(traffic);
 }
 
 mod timed {
@@ -205,14 +212,32 @@ mod timed {
     #[test]
     fn agents_and_operator_resume_from_the_stores_of_release_0_6_0() {
         at_date("2027-01-02T20:30:00Z", || {
-            resume_with_attacks_and_pins("slr6", "0.6.0", "ddos-unrequested-udp-4dc767")
+            resume_with_attacks("slr6", "0.6.0", "ddos-unrequested-udp-4dc767");
         });
     }
 
     #[test]
     fn agents_and_operator_resume_from_the_stores_of_release_0_7_0() {
         at_date("2027-01-04T17:25:00Z", || {
-            resume_with_attacks_and_pins("slr7", "0.7.0", "ddos-unrequested-udp-52fd83")
+            resume_with_attacks("slr7", "0.7.0", "ddos-unrequested-udp-52fd83");
+        });
+    }
+
+    #[test]
+    fn agents_and_operator_resume_from_the_stores_of_release_0_8_0() {
+        at_date("2027-01-08T19:30:00Z", || {
+            let (fleet, _directory) = resume_with_attacks("slr8", "0.8.0", "ddos-unrequested-udp-9da170");
+            assert_pins_of_the_previous_release_are_valid(&fleet);
+
+            // These lines come from the operator's history of blocks, and from the agents' histories of bans.
+            let former_block = why(&fleet, "172.16.19.250");
+            assert!(former_block.contains("(lifted): filler"), "{former_block}");
+            let former_ban = why(&fleet, "100.64.41.1");
+            assert_eq!(
+                former_ban.matches("100.64.41.0/24 would have been banned from").count(),
+                2,
+                "{former_ban}"
+            );
         });
     }
 }

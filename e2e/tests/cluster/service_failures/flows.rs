@@ -9,8 +9,8 @@ use sluice_e2e::harness::cluster::{Cluster, Release, output};
 
 use super::Lan;
 use super::floods::Packets;
-use crate::cluster::lan_client::{Client, Session};
-use crate::cluster::{NAMESPACE, NODES, install, smoke, upgrades};
+use crate::cluster::lan_client::{Client, Connection, Session};
+use crate::cluster::{NODES, install, smoke, upgrades};
 
 /// Selects the forged sources of a flood.
 const FORGED: &str = "-s 100.64.0.0/10";
@@ -109,7 +109,7 @@ mod slow {
         }
 
         #[test]
-        fn connections_and_sessions_survive_an_upgrade_during_a_drain() {
+        fn connections_and_sessions_survive_an_upgrade_and_a_rollback_during_a_drain() {
             let lan = lan_of_the_previous_release();
             lan.add_pod("first", NODES[0]);
             let vips = [lan.expose_with_udp("local", "Local"), lan.expose_with_udp("cluster", "Cluster")];
@@ -124,23 +124,38 @@ mod slow {
             let mut busy = lan.open(&vips, 10);
             sessions.extend(open_sessions());
 
-            std::thread::scope(|scope| {
-                let upgrade = scope.spawn(|| {
-                    smoke::helm_with_defaults(&lan.cluster, "upgrade", &install::chart(), true);
-                    lan.kubectl(&format!(
-                        "--namespace={NAMESPACE} rollout status daemonset/sluice-agent --timeout=120s"
-                    ));
-                });
-                while !upgrade.is_finished() {
-                    assert_stay(&sessions, Duration::from_secs(1), "the upgrade");
-                    lan.check(&mut busy, "a part of the upgrade");
-                }
+            use_during(&lan, &sessions, &mut busy, "the upgrade", |cluster| {
+                smoke::helm_with_defaults(cluster, "upgrade", &install::chart(), true);
+                upgrades::wait_until_rolled_out(cluster);
             });
-            assert_stay(&sessions, Duration::from_secs(10), "the time after the upgrade");
             lan.add_pod("third", NODES[2]);
             assert_stay(&sessions, Duration::from_secs(8), "a scale-up after the upgrade");
             lan.check(&mut busy, "the upgrade");
             lan.check(&mut idle, "the upgrade");
+
+            idle.extend(lan.open(&vips, 30));
+            sessions.extend(open_sessions());
+            use_during(&lan, &sessions, &mut busy, "the rollback", upgrades::roll_back);
+            lan.check(&mut busy, "the rollback");
+            lan.check(&mut idle, "the rollback");
+        }
+
+        /// Requires an answer to every request while `replace` replaces the release, and for a while afterwards.
+        fn use_during(
+            lan: &Lan,
+            sessions: &[Session],
+            busy: &mut Vec<Connection>,
+            what: &str,
+            replace: fn(&Cluster),
+        ) {
+            std::thread::scope(|scope| {
+                let replacing = scope.spawn(|| replace(&lan.cluster));
+                while !replacing.is_finished() {
+                    assert_stay(sessions, Duration::from_secs(1), what);
+                    lan.check(busy, &format!("a part of {what}"));
+                }
+            });
+            assert_stay(sessions, Duration::from_secs(10), &format!("the time after {what}"));
         }
     }
 }

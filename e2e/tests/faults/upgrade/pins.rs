@@ -11,7 +11,7 @@ use sluice_testkit::process::{program, run};
 
 use super::replace;
 use crate::faults::{PATIENCE, fleet};
-use crate::releases::former_programs_since;
+use crate::releases::former_programs;
 
 const NODE: &str = "10.80.1.2:7300";
 const FILTER: &str = r#"
@@ -30,8 +30,7 @@ spec:
 
 #[test]
 fn the_root_program_and_active_bans_survive_upgrade_and_rollback() {
-    // Earlier releases have neither, so the test then only restarts the current programs.
-    let former = former_programs_since("0.6.0");
+    let former = former_programs();
     let (mut fleet, _directory) = fleet("slu6", 1);
     fleet.programs = former.clone();
     fleet.write_policy("edge.yaml", &FILTER.replace("NAME", "installed")).unwrap();
