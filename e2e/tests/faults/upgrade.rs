@@ -6,7 +6,9 @@ use std::fs;
 use std::net::UdpSocket;
 use std::time::Duration;
 
+use sluice_agent::store::{Key, PLAN, Store};
 use sluice_e2e::harness::fleet::Fleet;
+use sluice_plan::Hash;
 use sluice_testkit::netns::Netns;
 use sluice_testkit::process::{Process, assert_eventually, eventually, program, run};
 
@@ -120,6 +122,29 @@ fn replace(fleet: &mut Fleet, program: &str) {
         fleet.operator.as_mut().unwrap().stop(PATIENCE).unwrap();
         fleet.start_operator().unwrap();
     }
+}
+
+#[test]
+fn an_agent_that_cannot_read_its_stored_plan_keeps_filtering() {
+    let (mut fleet, _directory, first, probes, traffic) = enforcing("slf9");
+    fleet.edges[0].agent.as_mut().unwrap().kill().unwrap();
+
+    // The record is encoded by position, so this is a plan in an unknown schema.
+    let bytes = vec![0xff_u8; 64];
+    let store = Store::open(&fleet.state(0)).unwrap();
+    let epoch = store.get(PLAN).unwrap().expect("the agent has stored a plan").epoch;
+    store.put(Key::new("plan"), &(epoch, Hash::of(&bytes), bytes)).unwrap();
+    store.put(Key::new("of a later version"), &1u8).unwrap();
+    drop(store);
+
+    fleet.write_policy("edge.yaml", &probes::policy(1)).unwrap();
+    fleet.start_agent(0).unwrap();
+    fleet.wait_ready("edge", 1, &first, PATIENCE).unwrap();
+    probes.assert_newest(1);
+    let has_logged = || fleet.edges[0].agent.as_ref().unwrap().log().contains("another release wrote it");
+    assert_eventually("the agent to report its stored plan", PATIENCE, has_logged);
+    flow(&traffic);
+    finish(traffic);
 }
 
 #[test]

@@ -76,6 +76,8 @@ fn the_stores_of_releases_from_0_5_0_on_decode_completely() {
         ("0.6.0/cluster-stores.tar.xz", "growing", &["advertising/1"]),
         ("0.7.0/stores.tar.xz", sluice_plan::NEVER_BANNED, &["standby-guard/1", "bans/1"]),
         ("0.7.0/cluster-stores.tar.xz", "growing", &["standby-guard/1", "fallback/1"]),
+        ("0.8.0/stores.tar.xz", sluice_plan::NEVER_BANNED, &["bans/1", "standby-limits/1"]),
+        ("0.8.0/cluster-stores.tar.xz", "growing", &["fallback/1", "standby-limits/1"]),
     ] {
         let (_directory, store) = archived_store(file);
         let stored = store.get(PLAN).unwrap().unwrap();

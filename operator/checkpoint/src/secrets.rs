@@ -220,11 +220,17 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_checkpoint_of_release_0_7_0_has_the_whole_store() {
+    async fn the_checkpoint_of_each_release_has_the_whole_store() {
+        assert_checkpoint_has_the_whole_store("0.7.0").await;
+        assert_checkpoint_has_the_whole_store("0.8.0").await;
+    }
+
+    async fn assert_checkpoint_has_the_whole_store(release: &str) {
         let directory = tempfile::tempdir().unwrap();
-        let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/../../e2e/fixtures/0.7.0/cluster-stores.tar.xz");
+        let archive =
+            format!("{}/../../e2e/fixtures/{release}/cluster-stores.tar.xz", env!("CARGO_MANIFEST_DIR"));
         assert!(
-            Command::new("tar").args(["xf", archive]).current_dir(&directory).status().unwrap().success()
+            Command::new("tar").args(["xf", &archive]).current_dir(&directory).status().unwrap().success()
         );
         let list = std::fs::read(directory.path().join("checkpoint.json")).unwrap();
         let client = client_with(serde_json::from_slice(&list).unwrap());

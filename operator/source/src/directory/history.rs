@@ -75,6 +75,11 @@ mod tests {
         assert_opens_whole("0.7.0", &["networks.csv", "reported.csv"]);
     }
 
+    #[test]
+    fn the_history_of_release_0_8_0_opens_whole() {
+        assert_opens_whole("0.8.0", &["networks.csv", "reported.csv"]);
+    }
+
     fn assert_opens_whole(release: &str, expected_lists: &[&str]) {
         let (directory, file) = (tempfile::tempdir().unwrap(), "operator/policy-history.json");
         let archive = format!("{}/../../e2e/fixtures/{release}/stores.tar.xz", env!("CARGO_MANIFEST_DIR"));
