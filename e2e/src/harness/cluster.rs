@@ -163,7 +163,7 @@ impl Cluster {
             Ok(last.clone().filter(|object| is(object)))
         });
         found.with_context(|| {
-            let status = last.map(|last| last["status"].to_string()).unwrap_or_default();
+            let status = last.map_or_default(|last| last["status"].to_string());
             format!("{kind} {name} stays {status}\n{}", self.log_tails())
         })
     }

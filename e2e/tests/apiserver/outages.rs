@@ -2,6 +2,7 @@
 //!
 //! The operator reaches the API server through its own fault proxy, and manages one node with a real agent under traffic.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpStream};
@@ -210,8 +211,9 @@ impl Site {
         let is_dropped = |port: &u16| {
             let to = SocketAddr::from(([10, 80, 1, 2], *port));
             let error = TcpStream::connect_timeout(&to, CONNECT_TIMEOUT).expect_err("the port is closed");
-            assert!(
-                matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::TimedOut),
+            assert_matches!(
+                error.kind(),
+                ErrorKind::ConnectionRefused | ErrorKind::TimedOut,
                 "{to}: {error}"
             );
             error.kind() == ErrorKind::TimedOut

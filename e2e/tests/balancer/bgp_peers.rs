@@ -79,7 +79,7 @@ impl Site {
 
     fn readiness_of(&self, name: &str) -> String {
         let found = self.lan.fleet.statuses().unwrap_or_default().into_iter().find(|one| one.name == name);
-        found.map(|found| format!("{}: {}", found.reason, found.message)).unwrap_or_default()
+        found.map_or_default(|found| format!("{}: {}", found.reason, found.message))
     }
 
     #[track_caller]

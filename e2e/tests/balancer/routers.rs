@@ -93,7 +93,7 @@ impl Site {
     /// Returns an object's Ready condition as `REASON: MESSAGE`.
     fn readiness(&self, name: &str) -> String {
         let found = self.lan.fleet.statuses().unwrap_or_default().into_iter().find(|one| one.name == name);
-        found.map(|found| format!("{}: {}", found.reason, found.message)).unwrap_or_default()
+        found.map_or_default(|found| format!("{}: {}", found.reason, found.message))
     }
 
     #[track_caller]

@@ -8,7 +8,7 @@ use super::lan::{Lan, VIPS, backends, check, v4, v6};
 /// Returns the status and the message of the condition Ready.
 fn ready(lan: &Lan, name: &str) -> String {
     let status = lan.fleet.statuses().unwrap().into_iter().find(|status| status.name == name);
-    status.map(|status| format!("{} {}", status.ready, status.message)).unwrap_or_default()
+    status.map_or_default(|status| format!("{} {}", status.ready, status.message))
 }
 
 /// Like [`ready`] for `web`, and asserts that it is not Ready.

@@ -120,7 +120,7 @@ impl Machine {
     }
 
     fn log(&self) -> String {
-        self.process.as_ref().map(Process::log).unwrap_or_default()
+        self.process.as_ref().map_or_default(Process::log)
     }
 
     fn until(&self, what: &str, found: impl Fn(&Machine) -> bool) {

@@ -1,5 +1,6 @@
 //! Tests rapid edits of one object and changes to many objects at once.
 
+use std::assert_matches;
 use std::fmt::Write;
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpStream};
@@ -81,7 +82,7 @@ fn dropped(fleet: &Fleet) -> Vec<usize> {
         let port = PORT + u16::try_from(*number).unwrap();
         let to = SocketAddr::from(([10, 80, 1, 2], port));
         let error = TcpStream::connect_timeout(&to, CONNECT_TIMEOUT).expect_err("the port is closed");
-        assert!(matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::TimedOut), "{to}: {error}");
+        assert_matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::TimedOut, "{to}: {error}");
         error.kind() == ErrorKind::TimedOut
     };
     fleet.hub.spawn(move || (0..OBJECTS).filter(is_dropped).collect()).join().unwrap()

@@ -1,5 +1,6 @@
 //! Follows one mitigation through the CLI and a webhook, and through an operator that restarts or stays away.
 
+use std::assert_matches;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
 use std::process::Command;
@@ -141,10 +142,7 @@ mod slow {
         std::thread::sleep(22 * SECOND);
         assert!(flooding.share_dropped(dropped_since) >= 0.95);
         let mitigations = site.mitigations().unwrap();
-        assert!(
-            matches!(&mitigations[..], [(same, status)] if *same == name && status.phase == MitigationPhase::Enforced),
-            "{mitigations:#?}"
-        );
+        assert_matches!(&mitigations[..], [(same, status)] if *same == name && status.phase == MitigationPhase::Enforced);
 
         site.fleet.operator = None;
         assert!(flooding.share_dropped_during(23 * SECOND) >= 0.95, "the rule has lapsed at its deadline");

@@ -45,7 +45,7 @@ fn text(attributes: &[KeyValue], name: &str) -> String {
     let value = found.and_then(|attribute| attribute.value.as_ref()?.value.as_ref());
     match value {
         Some(Value::StringValue(text)) => text.clone(),
-        other => other.map(|other| format!("{other:?}")).unwrap_or_default(),
+        other => other.map_or_default(|other| format!("{other:?}")),
     }
 }
 

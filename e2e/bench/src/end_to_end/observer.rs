@@ -18,7 +18,7 @@ use super::receiver::Receiver;
 use crate::cases;
 
 /// Longer than any benchmark.
-const LEASE: Duration = Duration::from_secs(24 * 3600);
+const LEASE: Duration = Duration::from_hours(24);
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 pub struct Observer {

@@ -119,7 +119,7 @@ impl Traffic {
             FloodKind::Syn => "TCP SYN",
             FloodKind::Ack => "TCP ACK",
         };
-        let port = self.flood_source_port.map(|port| format!(" port {port}")).unwrap_or_default();
+        let port = self.flood_source_port.map_or_default(|port| format!(" port {port}"));
         let Traffic { flood_size, flood_sources, target, flood_port, .. } = self;
         format!("{flood_size}-byte {kind} frames from {flood_sources}{port} to {target} port {flood_port}")
     }

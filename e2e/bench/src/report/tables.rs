@@ -94,7 +94,7 @@ impl Report {
             [packet.to_owned()]
                 .into_iter()
                 .chain(variants)
-                .chain([row.target.map(|target| target.describe()).unwrap_or_default()])
+                .chain([row.target.map_or_default(|target| target.describe())])
                 .collect()
         });
         Table {
@@ -142,7 +142,7 @@ impl Report {
                 row.label.name.clone(),
                 format!("{:.2}", row.total.median),
                 format!("±{:.2}", row.total.error()),
-                row.target.as_ref().map(Target::describe).unwrap_or_default(),
+                row.target.as_ref().map_or_default(Target::describe),
                 format!("{:.2}", row.net.median),
             ]
         };
@@ -204,7 +204,7 @@ fn end_to_end(cables: &Cables) -> Table {
             format!("{:.2}", row.drops.median),
             row.passes.map_or(String::new(), |passes| format!("{:.2}", passes.median)),
             format!("±{:.2}", shown.error()),
-            row.target.as_ref().map(Target::describe).unwrap_or_default(),
+            row.target.as_ref().map_or_default(Target::describe),
         ]
     };
     Table {

@@ -18,7 +18,7 @@ use super::curve::Curve;
 use super::operator::authority;
 
 const TIMEOUT: Duration = Duration::from_secs(180);
-const TOKEN_VALIDITY: Duration = Duration::from_secs(24 * 60 * 60);
+const TOKEN_VALIDITY: Duration = Duration::from_hours(24);
 
 pub struct Fleet {
     pki: Directory,

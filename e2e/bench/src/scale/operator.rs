@@ -119,7 +119,7 @@ impl Operator {
     }
 
     fn log(&self) -> String {
-        self.process.as_ref().map(Process::log).unwrap_or_default()
+        self.process.as_ref().map_or_default(Process::log)
     }
 
     /// Returns how often the operator has encoded and committed plans since its first start.

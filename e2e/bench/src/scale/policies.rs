@@ -96,9 +96,8 @@ impl Written {
 }
 
 fn filter(name: &str, class: Option<usize>, sources: &str) -> String {
-    let nodes = class
-        .map(|class| format!("  nodeSelector: {{matchLabels: {{role: \"{class}\"}}}}\n"))
-        .unwrap_or_default();
+    let nodes =
+        class.map_or_default(|class| format!("  nodeSelector: {{matchLabels: {{role: \"{class}\"}}}}\n"));
     format!(
         "apiVersion: sluice.dev/v1alpha1\nkind: XdpFilter\nmetadata: {{name: {name}}}\nspec:\n{nodes}  interfaces: \
          {{names: [eth0]}}\n  rules:\n  - name: bad\n    action: Drop\n    match: {{sources: {{{sources}}}}}\n"

@@ -100,7 +100,7 @@ impl Report {
     }
 
     fn rows(&self) -> Vec<Row> {
-        let mut rows = self.stages.last().map(Stage::rows).unwrap_or_default();
+        let mut rows = self.stages.last().map_or_default(Stage::rows);
         rows.extend(self.full.iter().flat_map(Full::rows));
         rows.extend(self.handshakes.map(|seconds| {
             let figure = "of a cold start, the agents' TLS handshakes alone";

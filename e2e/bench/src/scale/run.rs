@@ -96,7 +96,7 @@ impl Testbed {
             replanned,
             cpu_percent: cpu * 100.0,
             steady_writes,
-            edit: edit.map(|(curve, _)| curve.clone()).unwrap_or_default(),
+            edit: edit.map_or_default(|(curve, _)| curve.clone()),
             edit_bytes,
             edit_writes: edits.iter().map(|(_, writes)| *writes).max().unwrap_or_default(),
             rss_mib,

@@ -82,7 +82,7 @@ fn watch(fleet: &Fleet, readers: &[HttpClient], seconds: u32, stop: &Stop) -> an
             {
                 *rules.entry(&counter.rule).or_default() += counter.packets;
             }
-            let pages = readers.get(index).map(HttpClient::answered).unwrap_or_default();
+            let pages = readers.get(index).map_or_default(HttpClient::answered);
             if rules.is_empty() {
                 writeln!(out, "    {:<8} {:<16} {:>10} {:>9}", node.node, "-", "-", pages)?;
             }

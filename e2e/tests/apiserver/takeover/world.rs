@@ -184,9 +184,9 @@ impl World {
 
     fn describe(&self) -> String {
         let mut text = format!("applied: {:?}\n{}", self.applied, self.sluice("status").unwrap_or_default());
-        text += &self.operator.as_ref().map(|operator| tail(&operator.log(), 30)).unwrap_or_default();
+        text += &self.operator.as_ref().map_or_default(|operator| tail(&operator.log(), 30));
         for node in &self.nodes {
-            let log = node.agent.as_ref().map(|agent| tail(&agent.log(), 15)).unwrap_or_default();
+            let log = node.agent.as_ref().map_or_default(|agent| tail(&agent.log(), 15));
             text += &format!("\n--- {} closes {:?}\n{log}", node.name, node.seen().closed);
         }
         text

@@ -38,7 +38,7 @@ fn start_fleet(prefix: &str, nodes: usize, directory: &TempDir) -> (Fleet, [Proc
     let leader = eventually(PATIENCE, || {
         let answer =
             fleet.ask(async |mut operator| Ok(operator.list_replicas(ListRequest::default()).await?));
-        let replicas = answer.map(|answer| answer.into_inner().replicas).unwrap_or_default();
+        let replicas = answer.map_or_default(|answer| answer.into_inner().replicas);
         let all_vote = replicas.iter().filter(|replica| replica.votes).count() == 3;
         Ok(replicas.into_iter().find(|replica| replica.leads && all_vote).map(|replica| replica.address))
     });

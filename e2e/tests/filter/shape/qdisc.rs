@@ -1,5 +1,6 @@
 //! Tests the HTB qdisc in a private namespace, without an agent.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::net::UdpSocket;
 
@@ -66,8 +67,8 @@ async fn classes_are_added_changed_repaired_and_removed() {
     set(nic, &[(1, 125_000), (2, 12_500_000_000)]).await.unwrap();
     assert_eq!(classes(), wanted);
 
-    assert!(matches!(set(nic, &[(1, 5), (1, 6)]).await, Err(Error::InvalidClass { minor: 1 })));
-    assert!(matches!(set(nic, &[(3, 0)]).await, Err(Error::InvalidClass { minor: 3 })));
+    assert_matches!(set(nic, &[(1, 5), (1, 6)]).await, Err(Error::InvalidClass { minor: 1 }));
+    assert_matches!(set(nic, &[(3, 0)]).await, Err(Error::InvalidClass { minor: 3 }));
     assert_eq!(classes(), wanted);
 
     set(nic, &[]).await.unwrap();
@@ -97,7 +98,7 @@ async fn another_owners_qdisc_is_neither_replaced_nor_removed() {
         sh(&format!("tc qdisc add dev nic root handle {qdisc}"));
         let before = sh("tc qdisc show dev nic");
         let error = set(nic, &[(1, 125_000)]).await.unwrap_err();
-        assert!(matches!(error, Error::ForeignQdisc { .. }), "{error}");
+        assert_matches!(error, Error::ForeignQdisc { .. }, "{error}");
         assert!(error.to_string().contains(named) && error.to_string().contains("dev nic root"), "{error}");
         set(nic, &[]).await.unwrap();
         assert_eq!(sh("tc qdisc show dev nic"), before);

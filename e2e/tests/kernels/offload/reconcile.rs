@@ -1,5 +1,6 @@
 //! Tests how flower filters and fq_codel queues are added, changed and removed.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 
 use nix::net::if_::if_nametoindex;
@@ -71,14 +72,14 @@ fn a_failed_flower_update_keeps_the_previous_filters() {
         let before = shown();
 
         let error = bench.set(&to_ports(&[7]), Placement::Hardware).unwrap_err();
-        assert!(matches!(error, Error::Offload { .. }), "{error}");
+        assert_matches!(error, Error::Offload { .. }, "{error}");
         assert!(error.to_string().contains("`ethtool -K nic hw-tc-offload on`"), "{error}");
         assert_eq!(shown(), before);
 
         // Each EtherType takes a priority, so this update fails after 100 pass filters were added.
         let of_type = |ether_type| FlowerFilter { ether_type: Some(ether_type), ..FlowerFilter::default() };
         let error = bench.set(&(0x7000..0x7100).map(of_type).collect::<Vec<_>>(), Placement::Software);
-        assert!(matches!(error, Err(Error::NoFreePriority)), "{error:?}");
+        assert_matches!(error, Err(Error::NoFreePriority));
         assert_eq!(shown(), before);
     });
 }
@@ -111,6 +112,6 @@ fn shaping_replaces_only_a_default_mq_and_uses_fq_codel() {
 
         tc("qdisc replace dev tap0 root handle 1: mq");
         let error = set(&class(125_000)).unwrap_err();
-        assert!(matches!(&error, Error::ForeignQdisc { kind, handle: 1, .. } if kind == "mq"), "{error}");
+        assert_matches!(&error, Error::ForeignQdisc { kind, handle: 1, .. } if kind == "mq", "{error}");
     });
 }
