@@ -169,8 +169,8 @@ impl PolicyOutcome {
             policy: None,
             reason: reason::MARK_NOT_POSSIBLE.into(),
             detail: format!(
-                "interface {name}: packets pass unmarked because the driver has no metadata headroom: set \
-                 attach.mode: Generic, or attach.hook: TcIngress"
+                "interface {name}: packets pass unmarked because the driver or the kernel has no XDP metadata: set \
+                 attach.hook: TcIngress"
             ),
         });
         self.notes.extend(notes);
