@@ -100,7 +100,12 @@ fn an_upgrade_that_does_not_finish_fires_an_alert() {
     let finished =
         [operator, program("edge-1", "0.8.0", "1x9 stale"), program("edge-1", "0.9.0", "_x10 1x10")];
     assert!(!is_stalled(&finished));
+}
 
-    let outdated = r#"sluice_problem{kind="XdpNode",name="edge-1",reason="AgentOutdated",state="failed"}"#;
-    assert!(is_stalled(&[json!({"series": outdated, "values": "1x20"})]));
+#[test]
+fn an_outdated_agent_fires_an_alert() {
+    let problem = r#"sluice_problem{kind="XdpNode",name="edge-1",reason="AgentOutdated",state="failed"}"#;
+    let firing =
+        evaluate(&[json!({"series": problem, "values": "1x20"})], tempfile::tempdir().unwrap().path());
+    assert!(firing.contains(&"SluiceAgentOutdated edge-1".to_owned()), "{firing:?}");
 }

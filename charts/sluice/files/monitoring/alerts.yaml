@@ -57,7 +57,7 @@ groups:
       description: >-
         The operator has no volume, and its checkpoint is large or not saved. "kubectl sluice status" shows the cause.
   - alert: SluiceUpgradeStalled
-    expr: count(count by (version) (sluice_build_info)) > 1 or count(sluice_problem{kind="XdpNode", reason="AgentOutdated"})
+    expr: count(count by (version) (sluice_build_info)) > 1
     for: 15m
     labels: {severity: warning}
     annotations:
@@ -66,6 +66,14 @@ groups:
       description: >-
         All nodes keep filtering, but an agent that is not upgraded may get no updates. "kubectl sluice nodes -o wide" shows each
         agent's version. Finish the upgrade, or roll it back.
+  - alert: SluiceAgentOutdated
+    expr: label_replace(max by (name) (sluice_problem{kind="XdpNode", reason="AgentOutdated"}), "node", "$1", "name", "(.*)")
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: 'The agent on node {{ $labels.node }} is more than one release older than the operator'
+      runbook_url: docs/operations/alerts.md#sluiceagentoutdated
+      description: The node keeps enforcing its last policies, but gets no edits, blocks or backend changes. Upgrade its agent.
   - alert: SluiceNodesNotReached
     expr: label_replace(max by (name) (sluice_problem{kind="XdpNode", reason="Unreachable"}), "node", "$1", "name", "(.*)")
     for: 5m
