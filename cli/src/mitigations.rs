@@ -3,6 +3,7 @@
 pub mod attacks;
 mod describe;
 mod export;
+mod order;
 pub mod state;
 
 use std::process::ExitCode;
@@ -68,7 +69,7 @@ async fn list(connection: &Connection, args: &Mitigations) -> anyhow::Result<()>
     if matches!(args.output, Output::Json | Output::Yaml) {
         return print_structured(&json!({"apiVersion": "v1", "kind": "List", "items": objects}), args.output);
     }
-    print_list(&objects, args.output == Output::Wide)?;
+    print_list(&order::by_attack(objects), args.output == Output::Wide)?;
     attacks::print(&all_statuses, args.active)
 }
 

@@ -38,7 +38,7 @@ pub struct Mitigations {
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum MitigationCommand {
-    /// Lists mitigations, the oldest first (the default)
+    /// Lists mitigations by attack, the oldest first (the default)
     #[command(after_help = "Example:\n  kubectl sluice mitigations list -o wide")]
     List,
     /// Shows a mitigation's rules, with the share of each field in the attack and in the baseline
