@@ -136,7 +136,8 @@ impl<'a> InputBuilder<'a> {
                 "{gone} objects disappeared from the source at once; all stay enforced until you run `kubectl \
                      sluice confirm-deletion` or list them in the fleet's deletionGuard.confirmed"
             );
-            input.rejection.get_or_insert((reason::MASS_DELETION.to_owned(), message));
+            // This hides other reasons, such as a set's list that the source no longer reads.
+            input.rejection = Some((reason::MASS_DELETION.to_owned(), message));
         }
         if self.index.desired().nodes.is_some() && !entry.generated {
             input.blocked_deletion = self.outdated_list(key).or_else(|| self.blocked_deletion(&entry.uid));
