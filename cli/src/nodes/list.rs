@@ -45,7 +45,9 @@ fn heads(wide: bool) -> Vec<Head> {
 
 fn node_cells(node: &NodeStatus, wide: bool) -> Vec<Cell> {
     let has_never_connected = node.last_seen == 0;
-    let agent = if node.connected {
+    let agent = if node.connected && node.is_outdated {
+        toned("outdated", Tone::Bad)
+    } else if node.connected {
         toned("connected", Tone::Good)
     } else if has_never_connected {
         toned("none", Tone::Bad)

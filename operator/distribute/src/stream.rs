@@ -131,6 +131,9 @@ async fn greet(
         arrived = arrive(shared, node, incoming) => arrived?,
     };
     let session = shared.sessions.enter(node);
+    if Support::of_agent(&hello.version) == Support::Outdated {
+        tracing::warn!(node, version = hello.version, "this agent is too old to get updates: upgrade it");
+    }
     let origin = fenced_origin(shared, &hello);
     if let Some(origin) = &origin {
         let is_served = tokio::select! {

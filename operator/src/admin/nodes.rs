@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use sluice_proto::Support;
 use sluice_proto::v1::NodeStatus;
 use sluice_status::NodeState;
 use tonic::{Code, Status};
@@ -52,6 +53,7 @@ fn describe(fleet_status: &FleetStatus, name: &str, node: &NodeState) -> NodeSta
         plan_hash: node.plan.map_or_default(|(hash, _)| hash.short()),
         class: fleet_status.node_class.get(name).cloned().unwrap_or_default(),
         last_seen: node.last_seen,
+        is_outdated: node.support == Support::Outdated,
         program: node.program,
         ..NodeStatus::default()
     }

@@ -1,6 +1,6 @@
 //! Tests of agents and stores from other releases.
 
-use sluice_proto::v1::RecoverRequest;
+use sluice_proto::v1::{ListRequest, RecoverRequest};
 use sluice_raft::{Bytes, Command, Options, Raft};
 
 use super::agent::{NEW, has};
@@ -17,6 +17,9 @@ async fn an_outdated_agent_gets_no_plan_until_it_is_upgraded() {
     let node = operator.ready("xdpnode-outdated", "False AgentOutdated").await;
     assert!(node.contains("version 0.7.0") && node.contains("upgrade the agent"), "{node}");
     assert_eq!(*outdated.filters.borrow(), []);
+    let listed = operator.port().admin().await.list_nodes(ListRequest::default()).await.expect("the nodes");
+    let marks: Vec<_> = listed.into_inner().nodes.iter().map(|node| node.is_outdated).collect();
+    assert_eq!(marks, [true, false]);
 
     drop(outdated);
     let mut upgraded = operator.agent("outdated", NEW);

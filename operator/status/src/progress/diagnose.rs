@@ -187,7 +187,9 @@ fn from_report(query: &DiagnoseInput, expected: &Expected, node: &NodeState) -> 
             }
             Finding::programmed(message)
         }
-        NodeProgress::Rejected(why, message) if expected.withheld.is_some() => {
+        NodeProgress::Rejected(why, message)
+            if expected.withheld.is_some() || why == reason::AGENT_OUTDATED =>
+        {
             Finding::by_operator(&why, format!("not sent: {message}"))
         }
         NodeProgress::Rejected(why, message) => {

@@ -54,19 +54,26 @@ pub(crate) fn node_progress(
     }
 }
 
-/// Returns the progress of a node that gets no plans, because it is ahead of the store, outdated or unreachable.
+/// Returns the progress of a node that gets no plans, because it is ahead of the store or unreachable.
 fn unserved(node: &NodeState, now: i64) -> Option<NodeProgress> {
     if let Some(why) = &node.ahead {
         return Some(NodeProgress::Rejected(reason::EPOCH_AHEAD.to_owned(), why.clone()));
     }
     if !node.is_unreachable(now) {
-        let message = node.outdated_agent()?;
-        return Some(NodeProgress::Rejected(reason::AGENT_OUTDATED.to_owned(), message));
+        return None;
     }
     // The message has no duration, because that would cause a status write every second. The XdpNode has the time.
     let message =
         "its agent is not responding; the node keeps enforcing its last plan unless it was detached";
     Some(NodeProgress::Unreachable(message.to_owned()))
+}
+
+/// Returns the reason why the operator does not send the newest version to a connected node, if there is one.
+fn obstacle(expected: &Expected, node: &NodeState) -> Option<NodeProgress> {
+    match node.outdated_agent() {
+        Some(message) => Some(NodeProgress::Rejected(reason::AGENT_OUTDATED.to_owned(), message)),
+        None => expected.withheld(),
+    }
 }
 
 fn set_on_node(set: Option<&SetOnNode>, expected: &Expected, node: &NodeState, now: i64) -> NodeProgress {
@@ -83,7 +90,7 @@ fn set_on_node(set: Option<&SetOnNode>, expected: &Expected, node: &NodeState, n
             return NodeProgress::Programmed;
         }
     }
-    expected.withheld().unwrap_or(NodeProgress::Pending)
+    obstacle(expected, node).unwrap_or(NodeProgress::Pending)
 }
 
 fn session_on_node(input: &StatusInput, expected: &Expected, node: &NodeState) -> NodeProgress {
@@ -99,7 +106,7 @@ fn session_on_node(input: &StatusInput, expected: &Expected, node: &NodeState) -
         Some(_) => NodeProgress::Pending,
         None => match &node.rejected {
             Some(rejection) => rejected(rejection),
-            None => expected.withheld().unwrap_or(NodeProgress::Pending),
+            None => obstacle(expected, node).unwrap_or(NodeProgress::Pending),
         },
     }
 }
@@ -128,12 +135,12 @@ fn policy_on_node(input: &StatusInput, expected: &Expected, node: &NodeState, no
             return NodeProgress::Programmed;
         }
         // Health checks change the backends through new plans, so the node must also be able to load those.
-        let obstacle = match &node.rejected {
+        let failure = match &node.rejected {
             // Any rejected plan counts here, because each failed backend produces a new plan.
             Some(rejection) if !has_plan => Some(rejected(rejection)),
-            _ => expected.withheld(),
+            _ => obstacle(expected, node),
         };
-        return obstacle.map_or(NodeProgress::Programmed, NodeProgress::with_former_backends);
+        return failure.map_or(NodeProgress::Programmed, NodeProgress::with_former_backends);
     }
 
     if let Some(rejection @ (hash, ..)) = &node.rejected
@@ -146,6 +153,6 @@ fn policy_on_node(input: &StatusInput, expected: &Expected, node: &NodeState, no
             NodeProgress::Rejected(verdict.reason.clone(), verdict.detail.clone())
         }
         // The node's plan does not report this generation, so it is not known to be enforced.
-        _ => expected.withheld().unwrap_or(NodeProgress::Pending),
+        _ => obstacle(expected, node).unwrap_or(NodeProgress::Pending),
     }
 }

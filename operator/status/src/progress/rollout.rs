@@ -2,7 +2,6 @@
 
 use sluice_index::Assigned;
 use sluice_index::rollout::{NodeObservation, NodePhase, PacketRates};
-use sluice_proto::Support;
 use sluice_proto::v1::VerdictStage;
 
 use crate::input::Expected;
@@ -46,7 +45,7 @@ fn is_unconfirmed(uid: &str, node: &NodeState) -> bool {
 
 fn node_phase(uid: &str, expected: &Expected, node: &NodeState, now: i64) -> NodePhase {
     // The node has not been sent the version, so its reports do not apply.
-    if node.ahead.is_some() || node.support == Support::Outdated {
+    if node.ahead.is_some() {
         return NodePhase::Pending;
     }
     if node.is_unreachable(now) {

@@ -140,14 +140,17 @@ fn plan_without_the_policy_does_not_count() {
 }
 
 #[test]
-fn an_outdated_agent_counts_as_rejected_even_with_the_current_generation() {
-    let mut book = book(&["a"]);
+fn an_outdated_agent_counts_only_for_the_generation_that_it_has() {
+    let mut book = book(&["a", "b"]);
     say(&mut book, "a", VerdictStage::Programmed, 2, VerdictStage::Programmed);
-    book.connected("a", &Hello { version: "0.7.0".to_owned(), ..Hello::default() }, 0);
-    let state = count_nodes(&placed(&["a"]), &book, JOINING_MS);
-    assert_eq!((state.programmed, state.rejected), (0, 1));
-    let (_, reason, message) = &state.failing[0];
-    assert_eq!(reason, "AgentOutdated");
+    say(&mut book, "b", VerdictStage::Programmed, 1, VerdictStage::Programmed);
+    for node in ["a", "b"] {
+        book.connected(node, &Hello { version: "0.7.0".to_owned(), ..Hello::default() }, 0);
+    }
+    let state = count_nodes(&placed(&["a", "b"]), &book, JOINING_MS);
+    assert_eq!((state.programmed, state.rejected), (1, 1));
+    let (node, reason, message) = &state.failing[0];
+    assert_eq!((node.as_str(), reason.as_str()), ("b", "AgentOutdated"));
     assert!(message.ends_with(concat!("upgrade the agent to ", env!("CARGO_PKG_VERSION"))), "{message}");
 }
 
