@@ -114,6 +114,6 @@ mod tests {
             generation(&filter, &rollout)
         };
         assert_eq!((target(3), target(4)), (3, 4));
-        assert_eq!(target(0), 4, "an older operator reports no generation");
+        assert_eq!(target(0), 4, "a deletion has no generation");
     }
 }

@@ -17,8 +17,8 @@ use crate::output::print_line;
 
 pub async fn write(connection: &Connection, name: &str, command: RolloutCommand) -> anyhow::Result<ExitCode> {
     let (filter, rollout) = until_read(connection, name).await?;
-    // Name the version that is rolling out. A command for a rejected later one would take effect unexpectedly. An older operator
-    // reports no hash.
+    // Name the version that is rolling out. A command for a rejected later one would take effect unexpectedly. A deletion
+    // has no hash.
     let version =
         if rollout.hash.is_empty() { generation(&filter, &rollout).to_string() } else { rollout.hash };
     let stops = matches!(command, RolloutCommand::Pause | RolloutCommand::Abort);

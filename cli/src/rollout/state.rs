@@ -49,7 +49,7 @@ pub fn is_complete(filter: &PolicyStatus) -> bool {
     is_done && !is_rejected(filter) && (filter.ready == "True" || filter.programmed == filter.desired)
 }
 
-/// Returns the generation that is rolling out. An older operator does not report it, so the latest is assumed.
+/// Returns the generation that is rolling out. A deletion has none, so the latest stands in.
 pub fn generation(filter: &PolicyStatus, rollout: &RolloutStatus) -> i64 {
     if rollout.generation == 0 { filter.generation } else { rollout.generation }
 }

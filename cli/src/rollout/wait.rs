@@ -175,7 +175,7 @@ mod tests {
             (filter(4, "Holding", "RollingOut"), Progress::Advancing),
             (filter(4, "Done", "Programmed"), Progress::Ended),
             (filter(4, "RolledBack", "RolledBack"), Progress::Stalled),
-            // An older operator does not report the rollout's generation.
+            // The rollout of a deletion has no generation.
             (filter(0, "Advancing", "RollingOut"), Progress::Advancing),
             (filter(0, "Done", "UnknownSet"), Progress::Stalled),
             // The rollout belongs to the previous generation.
