@@ -69,6 +69,17 @@ fn igb_challenges_in_a_vlan_once_it_keeps_the_tags(fleet: &Fleet) {
         })
     };
     wait_for_warning(true);
+    // The check pairs only addresses that their nodes have reported, and the warning needs the report of only one node.
+    let have_both_reported = || {
+        let request = sluice_proto::v1::ListRequest::default();
+        let nodes =
+            fleet.ask(async |mut operator| Ok(operator.list_nodes(request).await?.into_inner().nodes));
+        let addresses =
+            nodes.unwrap().into_iter().filter_map(|node| node.facts).flat_map(|facts| facts.addresses);
+        addresses.filter(|address| address.starts_with("10.9.7.")).count() == 2
+    };
+    let patience = std::time::Duration::from_secs(60);
+    sluice_testkit::process::assert_eventually("the addresses in the VLAN", patience, have_both_reported);
     let report = fleet.check_traffic(&["--node", "edge-2"]).unwrap();
     assert!(report.only_says(&["Failed transmit", "ethtool -K nic rxvlan off"]), "{report:#?}");
     fleet.edges[1].netns.run("ethtool", &["-K", "nic", "rxvlan", "off"]).unwrap();
