@@ -27,3 +27,9 @@ pub fn sum_of_words([high, low]: [u64; 2]) -> u64 {
 pub fn last_word(low: u64) -> u64 {
     (low as u32 as u64).wrapping_mul(multiplier::<3>())
 }
+
+#[inline(always)]
+pub fn address_hash(address: [u64; 2]) -> u64 {
+    let sum = sum_of_words(address);
+    mix(sum >> 32, sum)
+}

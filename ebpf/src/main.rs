@@ -39,7 +39,7 @@ mod clock;
 mod constants;
 #[cfg(target_arch = "bpf")]
 mod count;
-#[cfg(all(target_arch = "bpf", not(feature = "tc")))]
+#[cfg(target_arch = "bpf")]
 mod direct_value;
 #[cfg(target_arch = "bpf")]
 mod established;
@@ -64,6 +64,8 @@ mod headers;
 #[cfg(all(target_arch = "bpf", not(feature = "tc")))]
 mod image;
 #[cfg(target_arch = "bpf")]
+mod ip_header;
+#[cfg(target_arch = "bpf")]
 mod link_header;
 #[cfg(target_arch = "bpf")]
 mod maps;
@@ -81,6 +83,8 @@ mod program;
 mod proofs;
 #[cfg(all(target_arch = "bpf", not(feature = "tc")))]
 mod redirect;
+#[cfg(target_arch = "bpf")]
+mod reply;
 #[cfg(all(target_arch = "bpf", not(feature = "tc")))]
 mod retry;
 #[cfg(target_arch = "bpf")]

@@ -15,9 +15,10 @@ use crate::constants::{enabled, limit_seed};
 use crate::frame::{Access, Frame};
 use crate::hash::mix;
 use crate::image::Image;
+use crate::ip_header::{checksum, swapped};
 use crate::packet::{Packet, header_length, protocol};
 use crate::scratch;
-use crate::tunnel::headers::{ETHERNET, checksum, swapped};
+use crate::tunnel::headers::ETHERNET;
 
 /// The limit on ICMP errors, for each CPU and each bucket of clients.
 const ICMP_RATE: Rate = Rate { per_second: 200, burst: 50 };

@@ -6,8 +6,8 @@ use sluice_abi::{Feature, kind};
 
 use crate::constants::enabled;
 use crate::frame::{Access, Frame};
+use crate::ip_header::{checksum, ipv4, ipv6_start};
 use crate::packet::{Packet, header_length, protocol};
-use crate::tunnel::headers::{checksum, ipv4, ipv6_start};
 
 /// Values of [`Packet::icmp`].
 const REQUEST_V4: u32 = 8 << 8;

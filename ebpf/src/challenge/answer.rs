@@ -3,7 +3,6 @@
 use aya_ebpf::bindings::xdp_md;
 use sluice_abi::proof;
 
-use super::permit::NetworkBucket;
 use super::segment::{ACK, RST, SYN, Segment, WaitedWord, period, sequence};
 use super::truncation;
 use super::trust::Trust;
@@ -103,7 +102,7 @@ pub extern "C" fn accept_handshake(context: *mut xdp_md, packet: *const Packet) 
     note_dns_client(packet);
     // The handshake proves that the replies were wanted. The refund keeps many resolvers in one network from using up its budget.
     if packet.destination_port == truncation::DNS_PORT {
-        NetworkBucket::of(&Segment::of(packet)).refund(REPLIES_PER_RESOLVER);
+        Segment::of(packet).network_bucket().refund(REPLIES_PER_RESOLVER);
     }
     1
 }

@@ -1,67 +1,14 @@
-//! Decides whether the node may send a reply. `ebpf/abi/src/reply.rs` describes the budgets.
+//! Decides whether the node may send a challenge or a truncated answer. `ebpf/abi/src/reply.rs` describes the budgets.
 
-use sluice_abi::reply::{self, BURST, SERVICE_WINDOW, Tokens};
-use sluice_abi::{NETWORK_BUCKETS, REPLIES_PER_NETWORK, UNITS_PER_NS};
+use sluice_abi::UNITS_PER_NS;
+use sluice_abi::reply::{self, BURST, SERVICE_WINDOW};
 
 use super::segment::Segment;
-use crate::barrier::{opaque, prefetch};
 use crate::clock::jiffies_ns;
-use crate::direct_value::direct_value;
-use crate::frame::{Frame, interface};
-use crate::maps::{REPLIES, REPLY_TOKENS};
+use crate::frame::Frame;
+use crate::maps::REPLIES;
+use crate::reply::limits::{may_reply_from_mac, tokens, unless_wrapped};
 use crate::token_bucket::{debt, take};
-
-/// The bucket that limits the replies to a /24 or a /48, so that forged packets cannot flood a third party.
-///
-/// It has no lock, so a race lets one more reply pass.
-pub struct NetworkBucket(*mut u16);
-
-impl NetworkBucket {
-    #[inline(always)]
-    pub fn of(segment: &Segment) -> NetworkBucket {
-        let index = opaque(segment.network_hash() >> 32) as usize % NETWORK_BUCKETS as usize;
-        // SAFETY: an element of the map's value.
-        NetworkBucket(unsafe { &raw mut (*tokens()).networks[index] })
-    }
-
-    #[inline(always)]
-    pub fn prefetch(self) {
-        // SAFETY: the word is in the map.
-        unsafe { prefetch(self.0) }
-    }
-
-    /// Takes the token for a reply. Returns false if the bucket is empty.
-    ///
-    /// A bucket that has been idle for so long that its time wraps seems to be in debt for a second.
-    #[inline(always)]
-    pub fn take(self) -> bool {
-        // The time is in units of 10 ms: 429 / 2^32 is about 1 / 10^7.
-        let now = ((jiffies_ns() >> 16) * 429 >> 16) as u16;
-        // SAFETY: an aligned word of the map.
-        let debt = unsafe { self.0.read_volatile() }.wrapping_sub(now) as u64;
-        // The debt counts replies, because each costs one unit. A higher debt than the limit is a time that has wrapped around.
-        let has_token = debt != REPLIES_PER_NETWORK;
-        if has_token {
-            let new_debt = 1 + unless_wrapped(debt, REPLIES_PER_NETWORK) as u16;
-            // SAFETY: as above.
-            unsafe { self.0.write_volatile(now.wrapping_add(new_debt)) };
-        }
-        has_token
-    }
-
-    #[inline(always)]
-    pub fn refund(self, replies: u16) {
-        // SAFETY: an aligned word of the map.
-        unsafe { self.0.write_volatile(self.0.read_volatile().wrapping_sub(replies)) };
-    }
-}
-
-/// Returns the debt, or 0 if it exceeds `max_debt` because it has wrapped around. A branch would double the verifier's work.
-#[inline(always)]
-fn unless_wrapped(debt: u64, max_debt: u64) -> u64 {
-    let ones_if_wrapped = (opaque(max_debt.wrapping_sub(debt) | debt) as i64 >> 63) as u64;
-    debt & !ones_if_wrapped
-}
 
 /// The state of the node's budget for a service.
 struct Budget {
@@ -121,12 +68,6 @@ impl Budget {
 }
 
 #[inline(always)]
-fn tokens() -> *mut Tokens {
-    // SAFETY: the map's only element.
-    unsafe { direct_value!(REPLY_TOKENS => Tokens) }
-}
-
-#[inline(always)]
 pub fn has_budget(segment: &Segment) -> bool {
     Budget::available(segment).is_some()
 }
@@ -144,7 +85,7 @@ pub fn take_permit(frame: Frame, segment: &Segment, limits_network: bool) -> boo
     if segment.is_from_multicast() {
         return false;
     }
-    if limits_network && !NetworkBucket::of(segment).take() {
+    if limits_network && !segment.network_bucket().take() {
         return false;
     }
     // A program without an agent ignores the map `REPLIES`.
@@ -153,18 +94,4 @@ pub fn take_permit(frame: Frame, segment: &Segment, limits_network: bool) -> boo
     }
     budget.charge(segment.source_hash());
     may_reply_from_mac(frame)
-}
-
-/// Whether the interface may send replies from the frame's destination MAC address.
-#[inline(always)]
-fn may_reply_from_mac(frame: Frame) -> bool {
-    let ingress = interface(frame.context());
-    let Some(mac) = frame.read::<u64>(0) else { return false };
-    let key = reply::key(ingress, u64::from_le(mac));
-
-    let Some(row) = REPLIES.get_ptr(reply::row(key)) else { return false };
-    let words = row.cast::<u64>();
-    // SAFETY: aligned words of the row.
-    (0..size_of::<reply::Row>() / size_of::<u64>())
-        .any(|word| unsafe { words.add(word).read_volatile() } == key)
 }

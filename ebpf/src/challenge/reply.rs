@@ -9,11 +9,11 @@ use super::segment::{ACK, Segment, period};
 use crate::constants::may_challenge;
 use crate::fields::Fields;
 use crate::frame::{Access, Frame};
+use crate::ip_header::{ipv4, ipv6_start};
 use crate::packet::connection::IS_OF_CHECK;
 use crate::packet::{Packet, header_length, protocol};
-use crate::tunnel::headers::{checksum, ipv4, ipv6_start};
+use crate::reply::headers::{EmptySegment, TCP_HEADER, address_sum};
 
-const TCP_HEADER: u32 = 20;
 /// The length of the options in a SYN of macOS, which has the longest.
 const MAX_PADDING: u32 = 24;
 /// The first two words of the IPv4 header: no options, 40 bytes in all, and the flag Don't Fragment.
@@ -133,25 +133,9 @@ fn ipv6_header(syn: &Segment) -> [u64; 5] {
     [ipv6_start(0, TCP_HEADER, protocol::TCP), from[0], from[1], to[0], to[1]]
 }
 
-/// Returns the TCP header of the challenge.
-///
-/// In generic mode, the reply inherits a SYN's request for checksum offload. The NIC then expects the sum of the pseudo-header in the
-/// checksum field. The window is chosen so that this sum is also the final checksum, which makes the reply valid with and without offload.
 #[inline(always)]
 fn tcp_header(syn: &Segment) -> [u32; 5] {
     let acknowledgment = syn.cookie(period());
-    let ports = syn.ports.rotate_left(16);
-    let offset_and_flags = (TCP_HEADER / 4) << 28 | ACK << 16;
-
-    let pseudo_header = checksum(address_sum(syn) + (protocol::TCP + TCP_HEADER) as u64) ^ 0xffff;
-    let window =
-        checksum(2 * pseudo_header as u64 + ports as u64 + acknowledgment as u64 + offset_and_flags as u64);
-    [ports, 0, acknowledgment, offset_and_flags | window, pseudo_header << 16].map(u32::to_be)
-}
-
-/// Adds both addresses for a checksum. The 0xffff of an IPv4-mapped address is zero in ones' complement, so one sum serves both families.
-#[inline(always)]
-pub(super) fn address_sum(Segment { source, destination, .. }: &Segment) -> u64 {
-    let halves = |word: u64| (word >> 32) + (word as u32 as u64);
-    halves(source[0]) + halves(source[1]) + halves(destination[0]) + halves(destination[1])
+    let segment = EmptySegment { ports: syn.ports.rotate_left(16), sequence: 0, acknowledgment, flags: ACK };
+    segment.header(address_sum(syn.source, syn.destination))
 }

@@ -7,8 +7,9 @@ use crate::clock::jiffies_ns;
 use crate::constants::{limit_seed, multiplier};
 use crate::fields::Fields;
 use crate::frame::{Frame, OFFSET_MASK};
-use crate::hash::{mix, sum_of_words};
+use crate::hash::{address_hash, mix, sum_of_words};
 use crate::packet::Packet;
+use crate::reply::limits::NetworkBucket;
 use crate::retry::{Attempt, Service, fold};
 
 pub const SYN: u32 = 0x02;
@@ -79,12 +80,9 @@ impl Segment {
         Service::of_challenge(fold(self.is_v6, self.destination), self.ports as u16)
     }
 
-    /// Returns the hash of the source's /24 or /48.
     #[inline(always)]
-    pub fn network_hash(&self) -> u64 {
-        let [high, low] = self.source;
-        let network = if self.is_v6 { [high >> 16, 0] } else { [0, low as u32 as u64 >> 8] };
-        address_hash(network)
+    pub fn network_bucket(&self) -> NetworkBucket {
+        NetworkBucket::of_source(self.is_v6, self.source)
     }
 
     /// Whether the source is in ff00::/8, or in 224.0.0.0/3, which also has the reserved and the broadcast addresses.
@@ -114,10 +112,4 @@ pub fn sequence(context: *mut xdp_md, packet: &Packet) -> Option<u32> {
 #[inline(always)]
 pub fn period() -> u32 {
     (jiffies_ns() >> PERIOD_SHIFT) as u32
-}
-
-#[inline(always)]
-fn address_hash(address: [u64; 2]) -> u64 {
-    let sum = sum_of_words(address);
-    mix(sum >> 32, sum)
 }

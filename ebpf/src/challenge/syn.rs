@@ -3,7 +3,6 @@
 use aya_ebpf::bindings::xdp_md;
 use sluice_abi::{Budget, Counted, Feature, kind};
 
-use super::permit::NetworkBucket;
 use super::segment::{ACK, RST, SYN, Segment, WaitedWord, sequence};
 use super::trust::Trust;
 use crate::constants::{enabled, may_challenge};
@@ -62,7 +61,7 @@ pub extern "C" fn challenge_syn(context: *mut xdp_md, packet: *mut Packet) -> u3
 #[inline(always)]
 pub fn try_drop_at_once<Step: EarlyDrop>(fields: impl Fields, sequence: u32) -> bool {
     let attempt = Step::begin(Segment::of(fields).attempt(sequence));
-    NetworkBucket::of(&Segment::of(fields)).prefetch();
+    Segment::of(fields).network_bucket().prefetch();
     !Trust::may_exist(Segment::of(fields).source_hash()) && attempt.try_drop()
 }
 

@@ -4,8 +4,8 @@ use aya_ebpf::bindings::xdp_action::{XDP_ABORTED, XDP_DROP, XDP_TX};
 use aya_ebpf::bindings::xdp_md;
 use sluice_abi::{Feature, kind};
 
-use super::permit::{LIMITS_NETWORK, NetworkBucket, has_budget, take_permit};
-use super::reply::{address_sum, finish};
+use super::permit::{LIMITS_NETWORK, has_budget, take_permit};
+use super::reply::finish;
 use super::segment::Segment;
 use super::trust::Trust;
 use crate::barrier::{computed, opaque, untracked};
@@ -15,10 +15,11 @@ use crate::flow_table::served::may_be_served;
 use crate::flow_table::unknown::attempt_of;
 use crate::frame::{Access, Frame};
 use crate::headers::{self, Headers};
+use crate::ip_header::{checksum, ipv4, ipv6_start};
 use crate::packet::connection::MAY_BE_OFFLOADED;
 use crate::packet::{Packet, header_length, protocol};
+use crate::reply::headers::address_sum;
 use crate::retry::EarlyDrop;
-use crate::tunnel::headers::{checksum, ipv4, ipv6_start};
 
 pub const DNS_PORT: u32 = 53;
 /// Offsets from the UDP header.
@@ -118,7 +119,7 @@ pub fn try_drop_at_once<Step: EarlyDrop>(
     frame: impl Fn() -> Option<Frame>,
 ) -> bool {
     let attempt = Step::begin(attempt_of(&fields.packet()).at_any_port());
-    NetworkBucket::of(&Segment::of(fields)).prefetch();
+    Segment::of(fields).network_bucket().prefetch();
     let may_be_stub = || passes_stubs && frame().is_none_or(|frame| is_of_stub(frame, &fields.packet()));
     !Trust::may_exist(Segment::of(fields).source_hash())
         && !may_be_served(&fields.packet())
@@ -226,7 +227,7 @@ fn write_udp_header(
     sum: impl FnOnce(u32, u32) -> u32,
 ) -> Option<()> {
     let udp = packet.transport as usize;
-    let addresses = computed(address_sum(&Segment::of(packet)) + protocol::UDP as u64);
+    let addresses = computed(address_sum(packet.source, packet.destination) + protocol::UDP as u64);
     let pseudo_header = |length: u32| checksum(addresses + length as u64) ^ 0xffff;
 
     let query_word = u32::from_be(frame.read(udp + UDP_LENGTH)?);

@@ -2,11 +2,11 @@
 
 use sluice_abi::{Address, FIRST_GUE_SOURCE_PORT, GUE_PORT, Target, signal, target};
 
+use crate::ip_header::{checksum, ipv4_with_ttl, ipv6_start_with_hop_limit, swapped};
 use crate::packet::{ether_type, header_length, protocol};
 
 pub const ETHERNET: usize = 14;
 const UDP_HEADER: u32 = 8;
-const HOP_LIMIT: u32 = 64;
 /// The first byte of an IPv4 header without options.
 const PLAIN_IPV4: u32 = 0x45;
 /// The flags field of IPv4 with "don't fragment", as the high half of a little-endian word.
@@ -95,40 +95,6 @@ impl Inner {
     }
 }
 
-/// Completes an IPv4 header from its first two words.
-#[inline(always)]
-pub fn ipv4(first: u32, second: u32, protocol: u32, addresses: [u32; 2]) -> [u32; 5] {
-    ipv4_with_ttl(first, second, HOP_LIMIT | protocol << 8, addresses)
-}
-
-/// Completes an IPv4 header with its checksum. `third` has the TTL and the protocol.
-#[inline(always)]
-fn ipv4_with_ttl(first: u32, second: u32, third: u32, [source, destination]: [u32; 2]) -> [u32; 5] {
-    let sum = first as u64 + second as u64 + third as u64 + source as u64 + destination as u64;
-    [first, second, third | checksum(sum) << 16, source, destination]
-}
-
-/// Returns the first eight bytes of an IPv6 header.
-#[inline(always)]
-pub fn ipv6_start(class_and_label: u32, payload: u32, next_header: u32) -> u64 {
-    ipv6_start_with_hop_limit(class_and_label, payload, next_header << 8 | HOP_LIMIT)
-}
-
-/// `last` has the next header and the hop limit.
-#[inline(always)]
-fn ipv6_start_with_hop_limit(class_and_label: u32, payload: u32, last: u32) -> u64 {
-    let high = (6 << 28 | class_and_label) as u64;
-    (high << 32 | (payload << 16 | last) as u64).to_be()
-}
-
-/// Folds a sum of words into an Internet checksum (RFC 1071), in the byte order of the words.
-#[inline(always)]
-pub fn checksum(sum: u64) -> u32 {
-    let sum = (sum & 0xffff) + (sum >> 16);
-    let sum = (sum & 0xffff) + (sum >> 16);
-    !(sum + (sum >> 16)) as u32 & 0xffff
-}
-
 /// Returns the MAC addresses of the outer frame as two numbers, because the compiler would copy an array byte by byte.
 #[inline(always)]
 pub fn macs(target: &Target) -> (u64, u32) {
@@ -152,13 +118,6 @@ pub fn decrement_ttl(word: u32) -> u32 {
     let ttl_and_protocol = (word & !0xffff).wrapping_sub(1 << 24);
     let carry = (sum >= 0xffff) as u32;
     (ttl_and_protocol | (sum + carry) & 0xffff).to_be()
-}
-
-/// Swaps the bytes of a 16-bit number.
-#[inline(always)]
-pub fn swapped(number: u32) -> u32 {
-    const { assert!(cfg!(target_endian = "little")) };
-    (number as u16).to_be() as u32
 }
 
 /// Returns the bytes of an address as two words.

@@ -4,8 +4,8 @@
 
 use sluice_abi::{Target, target};
 
-use super::headers::{checksum, swapped};
 use crate::frame::Frame;
+use crate::ip_header::{checksum, swapped};
 use crate::packet::{header_length, protocol};
 
 /// The first byte of an IPv4 header without options.
