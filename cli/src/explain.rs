@@ -89,7 +89,7 @@ fn print(number: u64, packet: &Packet, explanation: &Explanation) -> std::io::Re
         }
     }
 
-    let tone = if explanation.decision.verdict == "Drop" { Tone::Bad } else { Tone::Good };
+    let tone = if matches!(explanation.decision.verdict, "Drop" | "Reject") { Tone::Bad } else { Tone::Good };
     let style = style(Some(tone));
     let failsafe = match explanation.failsafe_reason {
         Some(reason) => format!(": the failsafe passes {}", format::failsafe_reason(reason)),

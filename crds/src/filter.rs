@@ -68,6 +68,7 @@ pub struct XdpFilterSpec {
     /// The action for a packet that no rule decided. Next: continue with the next filter, then the load balancer and the
     /// network stack. Pass: skip the remaining filters. Drop: drop everything except failsafe traffic, such as ARP, neighbour
     /// discovery and the node's control connections. The field `malformed` decides malformed packets. Default: Next.
+    /// Reject is like Drop, and answers TCP with a reset and other protocols with an ICMP error.
     #[serde(default)]
     pub default_action: DefaultAction,
     /// The action for a packet with an invalid or truncated header that no rule decided. Rules first match its intact layers.
@@ -174,6 +175,7 @@ pub enum DefaultAction {
     Next,
     Pass,
     Drop,
+    Reject,
 }
 
 /// What happens to a malformed packet that no rule decided.

@@ -37,7 +37,8 @@ pub struct FilterRule {
     /// The rule's name, unique in its filter. Its counters persist as long as the name does. Lower-case letters, digits and -.
     #[schemars(length(min = 1, max = 63), regex(pattern = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"))]
     pub name: String,
-    /// Drop: drop the packet. Pass: skip the remaining filters; the load balancer still sees the packet. Next: skip the rest of
+    /// Drop: drop the packet. Reject: drop it, and answer TCP with a reset and other protocols with an ICMP error.
+    /// Pass: skip the remaining filters; the load balancer still sees the packet. Next: skip the rest of
     /// this filter, including its defaultAction. Count: count the packet and continue with the next rule. RateLimit: drop
     /// packets above rateLimit; the rest continue. Mark: set the mark for nftables, tc and routing rules, and continue.
     /// Redirect: send the packet to an interface or an AF_XDP socket; needs hook Xdp. Shape: queue the packet so that the rule
@@ -96,6 +97,7 @@ pub enum RuleAction {
     Redirect,
     Shape,
     Challenge,
+    Reject,
 }
 
 /// How a rule with transport-layer fields treats later fragments.

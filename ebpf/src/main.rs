@@ -84,6 +84,8 @@ mod proofs;
 #[cfg(all(target_arch = "bpf", not(feature = "tc")))]
 mod redirect;
 #[cfg(target_arch = "bpf")]
+mod reject;
+#[cfg(target_arch = "bpf")]
 mod reply;
 #[cfg(all(target_arch = "bpf", not(feature = "tc")))]
 mod retry;

@@ -6,7 +6,7 @@ use core::mem::MaybeUninit;
 
 use aya_ebpf::bindings::xdp_action::{XDP_DROP, XDP_PASS};
 #[cfg(not(feature = "tc"))]
-use aya_ebpf::{macros::xdp, programs::XdpContext};
+use aya_ebpf::{bindings::xdp_action::XDP_TX, macros::xdp, programs::XdpContext};
 use sluice_abi::{Feature, NO_ENTRY, NO_SLOT, Stage, Stat, features, sample_origin};
 
 use crate::classify::{self, classify, classify_among_few, classify_among_many, classify_by_words};
@@ -43,6 +43,7 @@ use crate::{
         connection::{DEFENDED_FAILSAFE, GETS_CHALLENGE, GETS_TRUNCATED},
     },
     redirect::redirect,
+    reject::has_answered,
     retry::queue,
     standby::{capacity::apply_capacities, index::is_armed, standby},
     tap::{capture, flows},
@@ -103,7 +104,10 @@ pub extern "C" fn pipeline(context: *mut Context, handover: u32) -> u32 {
         outcome.trace(packet);
     }
 
-    // Samples and captures show a challenged SYN or a truncated query as dropped.
+    // Samples and captures show a packet that gets a reply as dropped.
+    if outcome.verdict == XDP_DROP && has_answered(context, packet, outcome.entry()) {
+        return XDP_TX;
+    }
     if may_challenge() && packet.connection & GETS_CHALLENGE != 0 {
         return send_challenge(context, packet);
     }

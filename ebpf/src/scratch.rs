@@ -6,6 +6,7 @@ use sluice_abi::Row;
 
 use crate::balancer_scratch;
 use crate::clock::jiffies_ns;
+use crate::reject::message::Rejection;
 use crate::tree_scratch::Candidates;
 
 pub const QUEUED_ATTEMPTS: usize = 128;
@@ -25,6 +26,7 @@ pub struct Scratch {
     /// The UDP socket lookups that fail.
     pub socket_misses: Surge,
     pub queue: Queue,
+    pub rejection: Rejection,
 }
 
 /// The attempts that wait for the attempt log.
@@ -111,6 +113,7 @@ parts! {
     sampled: Pace = sampled;
     socket_misses: Surge = socket_misses;
     queue: Queue = queue;
+    rejection: Rejection = rejection;
 }
 
 /// Returns the way back to the sender of the current tunnel packet.

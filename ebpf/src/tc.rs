@@ -3,7 +3,7 @@
 use core::mem::MaybeUninit;
 use core::ptr::read_volatile;
 
-use aya_ebpf::bindings::{TC_ACT_SHOT, xdp_action::XDP_DROP};
+use aya_ebpf::bindings::{TC_ACT_REDIRECT, TC_ACT_SHOT, xdp_action::XDP_DROP};
 use aya_ebpf::macros::classifier;
 use aya_ebpf::programs::TcContext;
 use sluice_abi::{Diverted, FRAGMENT_ETHER_TYPE, Feature, PROBE_ETHER_TYPE, SHAPER_HANDLE};
@@ -14,6 +14,7 @@ use crate::frame::{Access, Context, Frame, pull};
 use crate::link_header;
 use crate::packet::Packet;
 use crate::program::{evaluate, read};
+use crate::reject::{has_answered, is_own_rejection};
 use crate::tap::{capture, drops};
 
 /// `TCX_NEXT`: the next program runs.
@@ -26,6 +27,9 @@ pub fn sluice_tc(context: TcContext) -> i32 {
     let context = context.skb.skb;
     if !enabled(Feature::Egress) && !lacks_ethernet() {
         link_header::restore(context);
+    }
+    if enabled(Feature::Reject) && is_own_rejection(context) {
+        return CONTINUE;
     }
     let records_flows = enabled(Feature::IncomingFlows) && !enabled(Feature::Egress);
     if records_flows && !enabled(Feature::Entries) {
@@ -58,7 +62,7 @@ pub fn sluice_tc(context: TcContext) -> i32 {
         outcome.trace(packet);
     }
     if outcome.verdict == XDP_DROP {
-        return TC_ACT_SHOT;
+        return if has_answered(context, packet, outcome.entry()) { TC_ACT_REDIRECT } else { TC_ACT_SHOT };
     }
 
     if records_flows {

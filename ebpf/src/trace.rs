@@ -56,6 +56,12 @@ impl Outcome {
         Outcome { slot, ..Outcome::of(aya_ebpf::bindings::xdp_action::XDP_DROP, Stage::Filter) }
     }
 
+    /// Returns the entry that decided, or `NO_ENTRY`.
+    #[inline(always)]
+    pub fn entry(&self) -> u16 {
+        self.entry
+    }
+
     /// Returns the first entry in Audit mode that would have dropped the packet, or `NO_ENTRY`.
     #[inline(always)]
     pub fn audited(&self) -> u16 {
@@ -80,7 +86,7 @@ impl Outcome {
                 malformed: packet.malformed as u8,
                 entry: self.entry,
                 audited: self.audited,
-                reserved: 0,
+                rejection: 0,
                 handover: packet.handover,
                 target: self.target,
                 now: 0,

@@ -4,7 +4,7 @@ use serde::Serialize;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Decision {
-    /// Pass, Drop, Tx, Redirect or Aborted.
+    /// Pass, Drop, Reject, Tx, Redirect or Aborted.
     pub verdict: &'static str,
     /// Failsafe, Filter, LoadBalancer, Default, Malformed or Established.
     pub stage: &'static str,

@@ -163,6 +163,7 @@ impl Interpreter {
     fn decision(&self, outcome: Outcome) -> Decision {
         let verdict = match outcome.verdict {
             Verdict::Pass => "Pass",
+            Verdict::Drop if outcome.rejection.is_some() => "Reject",
             Verdict::Drop => "Drop",
             Verdict::Tx => "Tx",
             Verdict::Redirect => "Redirect",

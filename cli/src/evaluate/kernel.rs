@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use sluice_abi::{
-    DEFAULT_ENTRY, ESTABLISHED_ENTRY, Entry, HopState, MALFORMED_ENTRY, NO_TARGET, NextHop, Stage,
+    DEFAULT_ENTRY, ESTABLISHED_ENTRY, Entry, HopState, MALFORMED_ENTRY, NO_TARGET, NextHop, Stage, reject,
 };
 use sluice_datapath::Site;
 use sluice_datapath::load::{Layout, LoadError, LoadSpec, Loaded, load};
@@ -76,6 +76,7 @@ impl Kernel {
     fn decision(&self, outcome: &Outcome, frame: &[u8]) -> Decision {
         let verdict = match outcome.verdict {
             XdpAction::Aborted => "Aborted",
+            XdpAction::Drop if u32::from(outcome.trace.rejection) != reject::NO_ANSWER => "Reject",
             XdpAction::Drop => "Drop",
             XdpAction::Pass => "Pass",
             XdpAction::Redirect if outcome.trace.stage == Stage::Filter as u8 => "Redirect",

@@ -165,7 +165,7 @@ pub fn result(considered: &Considered, packet: &Packet) -> String {
         Action::RateLimit(_) => " (within the rate: continues)",
         Action::Challenge => " (continues; a SYN passes once its source has answered)",
         Action::Count | Action::Mark(_) | Action::Shape(_) => " (continues)",
-        Action::Pass | Action::Drop | Action::Next => "",
+        Action::Pass | Action::Drop | Action::Reject | Action::Next => "",
     };
     format!("matches: {action}{note}")
 }
@@ -174,6 +174,7 @@ pub fn action(rule: &Rule) -> &'static str {
     match rule.action {
         Action::Pass => "Pass",
         Action::Drop => "Drop",
+        Action::Reject => "Reject",
         Action::Next => "Next",
         Action::Count => "Count",
         Action::RateLimit(_) => "RateLimit",

@@ -146,7 +146,7 @@ impl Writer {
 fn verdict(decision: &Decision) -> CommonOption<'static> {
     let action: u64 = match decision.verdict {
         "Aborted" => XDP_ABORTED,
-        "Drop" => XDP_DROP,
+        "Drop" | "Reject" => XDP_DROP,
         "Tx" => XDP_TX,
         "Redirect" => XDP_REDIRECT,
         _ => XDP_PASS,

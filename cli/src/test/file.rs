@@ -127,7 +127,7 @@ fn reject(file: &Arc<YamlFile>, problems: impl Iterator<Item = (String, String)>
     Ok(())
 }
 
-const VERDICTS: [&str; 4] = ["Pass", "Drop", "Tx", "Redirect"];
+const VERDICTS: [&str; 5] = ["Pass", "Drop", "Reject", "Tx", "Redirect"];
 const STAGES: [&str; 5] = ["Failsafe", "Filter", "LoadBalancer", "Default", "Malformed"];
 const MODES: [&str; 2] = ["Enforce", "Audit"];
 

@@ -7,7 +7,7 @@ use sluice_proto::v1::{AddressReport, AddressRule};
 /// If a rule names the address, only such rules count. Otherwise the rules for every address count, as in an allow-list.
 pub fn interfaces(report: &AddressReport) -> Vec<&str> {
     let drops_all = |rule: &&AddressRule| {
-        rule.action == "Drop"
+        matches!(rule.action.as_str(), "Drop" | "Reject")
             && rule.conditions.is_empty()
             && !rule.audited
             && !rule.egress

@@ -40,6 +40,7 @@ pub fn settings(flat: &mut Flat) -> Settings {
             }
             Action::Pass
             | Action::Drop
+            | Action::Reject
             | Action::Next
             | Action::Count
             | Action::Challenge

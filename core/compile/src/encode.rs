@@ -111,6 +111,7 @@ impl Tables {
             large,
             limits: Vec::new(),
             bans: Vec::new(),
+            rejects: Vec::new(),
             marks: Vec::new(),
             patterns: self.patterns,
             programs: MatchPrograms::default(),

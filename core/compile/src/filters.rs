@@ -11,6 +11,7 @@ use crate::error::CompileError;
 use crate::flatten::{Flat, flatten, ordered};
 use crate::inline::straight;
 use crate::programs::programs;
+use crate::rejects::rejects;
 use crate::split::Split;
 use crate::steering::steering;
 use crate::tree;
@@ -23,13 +24,21 @@ pub fn filters(filters: &[&Filter]) -> Result<(Filters, usize), CompileError> {
     let Settings { limits, bans, marks } = settings(&mut flat);
     let steering = steering(&mut flat, &filters)?;
     let programs = programs(&flat)?;
+    let rejects = rejects(&flat, &filters);
     let tables = match straight(&flat) {
         Some(straight) => Tables::straight(&flat.entries, &straight),
         None if flat.entries.len() <= MAX_BITS => tables_without_trees(&flat),
         None => tree::tables(&flat)?,
     };
-    let tables =
-        FilterTables { limits: bytes(&limits), marks: bytes(&marks), programs, steering, bans, ..tables };
+    let tables = FilterTables {
+        limits: bytes(&limits),
+        marks: bytes(&marks),
+        programs,
+        steering,
+        bans,
+        rejects,
+        ..tables
+    };
     Ok((Filters { parts: flat.parts, tables }, flat.entries.len()))
 }
 

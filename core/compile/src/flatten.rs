@@ -283,7 +283,7 @@ fn rule_flags(rule: &Rule) -> u8 {
 fn entry_action(action: Action) -> EntryAction {
     match action {
         Action::Pass => EntryAction::Pass,
-        Action::Drop => EntryAction::Drop,
+        Action::Drop | Action::Reject => EntryAction::Drop,
         Action::Next => EntryAction::Next,
         Action::Count => EntryAction::Count,
         Action::RateLimit(_) => EntryAction::RateLimit,

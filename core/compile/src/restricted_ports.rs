@@ -30,7 +30,10 @@ pub fn restrict_ports<'a>(fleet: &Fleet, filters: &[&'a Filter]) -> (Failsafe, V
 /// Whether the filter can keep a packet from reaching the node.
 fn can_cut_off(filter: &Filter) -> bool {
     let can_drop = |action| {
-        matches!(action, Action::Drop | Action::RateLimit(_) | Action::Redirect(_) | Action::Challenge)
+        matches!(
+            action,
+            Action::Drop | Action::Reject | Action::RateLimit(_) | Action::Redirect(_) | Action::Challenge
+        )
     };
     can_drop(filter.default_action) || filter.rules.iter().any(|rule| can_drop(rule.action))
 }

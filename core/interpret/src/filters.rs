@@ -11,6 +11,7 @@ use crate::outcome::{
     Counted, DEFAULT_NAME, DecidedBy, ESTABLISHED_NAME, MALFORMED_NAME, Matched, Outcome, Stage, Verdict,
 };
 use crate::packet::Packet;
+use crate::rejection;
 use crate::trace::Watch;
 
 pub(crate) fn run<'w>(
@@ -58,7 +59,7 @@ fn enforce<'w>(
     };
     let (verdict, counted) = match hit.action {
         Action::Pass => (Verdict::Pass, Counted::Pass),
-        Action::Drop => (Verdict::Drop, Counted::Drop),
+        Action::Drop | Action::Reject => (Verdict::Drop, Counted::Drop),
         Action::Redirect(_) => (Verdict::Redirect, Counted::Redirect),
         Action::Next
         | Action::Count
@@ -72,6 +73,7 @@ fn enforce<'w>(
     };
     outcome.count(filter, hit.name, counted);
     outcome.verdict = verdict;
+    outcome.rejection = rejection::answer(hit.action, packet);
     outcome.stage = hit.stage;
     outcome.policy = Some(&filter.object);
     outcome.rule = (hit.stage == Stage::Filter).then_some(hit.name);
@@ -180,7 +182,7 @@ impl<'w> Outcome<'w> {
 
     /// Records the first entry that would have dropped the packet outside Audit mode.
     fn audit(&mut self, filter: &'w Filter, name: &'w str, action: Action) {
-        if action == Action::Drop && self.audited.is_none() {
+        if action.drops() && self.audited.is_none() {
             self.audited = Some(DecidedBy { policy: &filter.object, name });
         }
     }

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use sluice_policy::{Mark, Mode, ObjectRef, VipPort};
 
 use crate::connection::Connection;
+use crate::rejection::Rejection;
 
 /// Counter name of a filter's default action.
 pub const DEFAULT_NAME: &str = "_default";
@@ -16,6 +17,8 @@ pub const ESTABLISHED_NAME: &str = "_established";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outcome<'w> {
     pub verdict: Verdict,
+    /// The answer to a packet that the action Reject has dropped. The interpreter assumes that the budgets allow it.
+    pub rejection: Option<Rejection>,
     pub stage: Stage,
     /// The policy that decided.
     pub policy: Option<&'w ObjectRef>,
@@ -130,6 +133,7 @@ impl Outcome<'_> {
     pub(crate) fn default_pass(malformed: bool) -> Self {
         Outcome {
             verdict: Verdict::Pass,
+            rejection: None,
             stage: Stage::Default,
             policy: None,
             rule: None,

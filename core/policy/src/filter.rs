@@ -72,7 +72,7 @@ pub enum Action {
     Drop,
     /// Skips the rest of this filter, including its default action.
     Next,
-    /// Counts the packet and continues with the next rule. This action and those below cannot be a default action.
+    /// Counts the packet and continues with the next rule. This action and those up to Challenge cannot be a default action.
     Count,
     /// Drops packets above the rate. The others continue with the next rule.
     RateLimit(RateLimit),
@@ -84,6 +84,8 @@ pub enum Action {
     Shape(Shape),
     /// Continues. If no later rule drops a SYN, its source must then prove that it is real.
     Challenge,
+    /// Drops the packet, and answers it with a TCP reset or an ICMP error.
+    Reject,
 }
 
 /// Bits to set in the packet's mark (`skb->mark`).
@@ -153,6 +155,11 @@ pub enum LimitKey {
 }
 
 impl Action {
+    /// Whether the action drops every packet that it gets.
+    pub fn drops(self) -> bool {
+        matches!(self, Action::Drop | Action::Reject)
+    }
+
     pub fn ban_seconds(self) -> Option<u32> {
         if let Action::RateLimit(limit) = self { limit.ban_seconds } else { None }
     }
@@ -160,7 +167,7 @@ impl Action {
     /// Whether a matching packet can continue to the next rule of the same filter, even in Enforce mode.
     pub fn continues(self) -> bool {
         match self {
-            Action::Pass | Action::Drop | Action::Next | Action::Redirect(_) => false,
+            Action::Pass | Action::Drop | Action::Reject | Action::Next | Action::Redirect(_) => false,
             Action::Count | Action::RateLimit(_) | Action::Mark(_) | Action::Shape(_) | Action::Challenge => {
                 true
             }

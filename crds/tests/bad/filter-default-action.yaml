@@ -1,4 +1,4 @@
-# expect: spec.defaultAction: Unsupported value: "Reject": supported values: "Next", "Pass", "Drop"
+# expect: spec.defaultAction: Unsupported value: "Deny": supported values: "Next", "Pass", "Drop", "Reject"
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:
@@ -6,4 +6,4 @@ metadata:
 spec:
   interfaces:
     names: [eth0]
-  defaultAction: Reject
+  defaultAction: Deny

@@ -47,7 +47,7 @@ pub fn random_node(rng: &mut impl RngExt) -> anyhow::Result<Node> {
         // `allow_established` must not affect any verdict, because no test packet belongs to a connection.
         for (index, rule) in filter.rules.iter_mut().enumerate().filter(|(index, _)| index % 5 == 2) {
             rule.action = match (hook, rule.action) {
-                (Hook::Xdp, Action::Drop) if index < 20 => Action::Redirect(Redirect {
+                (Hook::Xdp, Action::Drop | Action::Reject) if index < 20 => Action::Redirect(Redirect {
                     target: RedirectTarget::Socket(Default::default()),
                     fallback_drops: true,
                 }),
@@ -124,7 +124,8 @@ fn few_comparisons(rng: &mut impl RngExt, sets: &Sets) -> Filter {
         if matches.sources.is_none() && rng.random_bool(0.2) {
             sets::add(rng, sets, &mut matches);
         }
-        rule(&format!("r{index}"), [Action::Drop, Action::Pass][rng.random_range(0..2)], matches)
+        let dropping = if index % 3 == 1 { Action::Reject } else { Action::Drop };
+        rule(&format!("r{index}"), [dropping, Action::Pass][rng.random_range(0..2)], matches)
     });
     let rules = rules.collect();
     Filter {
@@ -159,9 +160,10 @@ fn filters(rng: &mut impl RngExt, sets: &Sets) -> Vec<Filter> {
 }
 
 fn default_action(rng: &mut impl RngExt) -> Action {
-    match rng.random_range(0..6) {
-        0 => Action::Pass,
-        1 => Action::Drop,
+    match rng.random_range(0..12) {
+        0 | 1 => Action::Pass,
+        2 => Action::Drop,
+        3 => Action::Reject,
         _ => Action::Next,
     }
 }
@@ -174,7 +176,7 @@ fn random_rule(
     continuing_left: &mut usize,
 ) -> Rule {
     let action =
-        [Action::Drop, Action::Drop, Action::Pass, Action::Pass, Action::Next][rng.random_range(0..5)];
+        [Action::Drop, Action::Reject, Action::Pass, Action::Pass, Action::Next][rng.random_range(0..5)];
     let mut rule = rule(&format!("r{index}"), action, random_match(rng));
     patterns.add(rng, &mut rule.matches);
     sets::add(rng, sets, &mut rule.matches);

@@ -5,11 +5,13 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use sluice_abi::{Counted as AbiCounted, Counter, Feature, NO_TARGET, Stage as AbiStage, Stat, Trace};
+use sluice_abi::{
+    Counted as AbiCounted, Counter, Feature, NO_TARGET, Stage as AbiStage, Stat, Trace, reject,
+};
 use sluice_datapath::load::{Layout, LoadError, LoadSpec, Loaded, Patch, load_patched};
 use sluice_datapath::test_run::XdpAction;
 use sluice_datapath::{CounterNames, SlotKey, mask};
-use sluice_interpret::{Counted, DEFAULT_NAME, ESTABLISHED_NAME, MALFORMED_NAME, Stage};
+use sluice_interpret::{Counted, DEFAULT_NAME, ESTABLISHED_NAME, MALFORMED_NAME, Rejection, Stage};
 use sluice_plan::NodePlan;
 use sluice_policy::Hook;
 use sluice_testkit::netns::{self, Netns};
@@ -83,6 +85,11 @@ impl Kernel {
         let stage = stage(&trace, decider)?;
         let seen = Observed {
             verdict: outcome.verdict,
+            rejection: match u32::from(trace.rejection) {
+                reject::RESET => Some(Rejection::Reset),
+                reject::PORT_UNREACHABLE => Some(Rejection::PortUnreachable),
+                _ => None,
+            },
             stage,
             policy: balancer.or(decider.map(|key| &key.policy)).cloned(),
             rule: decider.filter(|_| stage == Stage::Filter).map(|key| key.name.clone()),
@@ -90,7 +97,11 @@ impl Kernel {
             malformed: trace.malformed != 0,
             mark: (trace.mark.value, trace.mark.mask),
         };
-        let live = self.run_live(frame, time, stage, outcome.verdict)?;
+        let mut live = self.run_live(frame, time, stage, outcome.verdict)?;
+        // A live packet gets its answer if the budgets allow that.
+        if seen.rejection.is_some() && live == Some(XdpAction::Tx) {
+            live = Some(XdpAction::Drop);
+        }
         Ok(Observation { seen, target, live })
     }
 

@@ -1,11 +1,12 @@
 //! Outcome of a packet, in a form common to the kernel program and the interpreter.
 
 use sluice_datapath::test_run::XdpAction;
-use sluice_interpret::{DecidedBy, Outcome, Stage, Verdict};
+use sluice_interpret::{DecidedBy, Outcome, Rejection, Stage, Verdict};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Observed {
     pub verdict: XdpAction,
+    pub rejection: Option<Rejection>,
     pub stage: Stage,
     /// `metadata.uid` of the policy that decided. `None` where a balancer forwarded nothing: the kernel traces no balancer then.
     pub policy: Option<String>,
@@ -27,6 +28,7 @@ impl Observed {
                 Verdict::Tx => XdpAction::Tx,
                 Verdict::Redirect => XdpAction::Redirect,
             },
+            rejection: outcome.rejection,
             stage: outcome.stage,
             policy: outcome.policy.filter(|_| !is_untraced).map(|policy| policy.uid.clone()),
             rule: outcome.rule.map(str::to_owned),

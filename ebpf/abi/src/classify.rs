@@ -94,8 +94,8 @@ pub struct Entry {
     pub filter: u16,
     /// Position of the rule in its filter, or [`DEFAULT_ENTRY`], [`MALFORMED_ENTRY`] or [`ESTABLISHED_ENTRY`].
     pub rule: u16,
-    /// Index of the action's parameters in the limits, marks, redirects or shapes. It is 0 for the other
-    /// actions.
+    /// Index of the action's parameters in the limits, marks, redirects or shapes. For the other actions it is 0,
+    /// or [`reject::SETTING`](crate::reject::SETTING).
     pub setting: u16,
     /// The entry's counter slot; the loader sets it.
     pub slot: u16,

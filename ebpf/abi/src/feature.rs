@@ -87,6 +87,8 @@ features! {
     Standby: Node 1 << 12, Handled, [Armed, ArmedIndex, ArmedTokens, Usage, Exemptions, Sets, SetFronts, SetLargeFronts, Flows, FlowSummary, Proofs, Defence, Retries, Attempts, Budgets, Trusted, Replies, ReplyTokens, ClientTokens];
     /// Rate limits, defences and the flow table take the time from [`Trace::now`](crate::Trace::now). Only tests turn it on.
     TestClock: Node 1 << 13, Unaffected, [];
+    /// Some entry answers the packets that it drops.
+    Reject: Node 1 << 20, Handled, [Replies, ReplyTokens];
     /// Some rate limit bans the sources that exceed it.
     Bans: Node 1 << 14, Handled, [Bans, Sets, SetFronts, SetLargeFronts, Flows, FlowSummary, Proofs, Defence];
     /// An outgoing filter has `allowEstablished`. The program at tc ingress records the flows that pass, and the one at egress reads them.

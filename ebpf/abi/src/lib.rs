@@ -28,6 +28,7 @@ mod mark;
 mod payload;
 mod plan_rings;
 pub mod proof;
+pub mod reject;
 pub mod reply;
 mod retry;
 mod sample;

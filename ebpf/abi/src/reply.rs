@@ -1,4 +1,4 @@
-//! The maps `REPLIES` and `REPLY_TOKENS`, which limit the node's challenges and truncated answers.
+//! The maps `REPLIES` and `REPLY_TOKENS`, which limit the node's challenges, truncated answers and rejections.
 //!
 //! In `REPLIES`, row [`BUDGET_ROW`] holds the node's budget. The other rows form a hash set of the MAC addresses from which each
 //! interface may reply.
@@ -6,6 +6,8 @@
 //! All CPUs read the budget, but only one reply of each batch writes to it. Any CPU can therefore use all of it, without contention.
 //! The fewer replies a service has had lately, the further it may overdraw the budget. A flood thus cannot use up the share of
 //! another service.
+//!
+//! Rejections may use only the first half of each bucket, so they give way to all other replies.
 
 use crate::defence::{Budget, NETWORK_BUCKETS};
 

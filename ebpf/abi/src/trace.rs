@@ -22,7 +22,8 @@ pub struct Trace {
     pub entry: u16,
     /// First audited entry that would have dropped, or `u16::MAX`.
     pub audited: u16,
-    pub reserved: u16,
+    /// The [answer](crate::reject) that a live packet would get within the budgets. A test run is only dropped.
+    pub rejection: u16,
     /// The fast path's [`handover`](crate::handover).
     pub handover: u32,
     /// Target that the balancer chose, or `NO_TARGET`.

@@ -7,7 +7,7 @@ use sluice_abi::{Counted, NO_ENTRY, NO_FRONT, Stage, limit_request, sample_origi
 
 use super::passage::{is_test_run, sender};
 use super::programs::programs;
-use crate::challenge::segment::{ACK, SYN};
+use crate::challenge::segment::{ACK, RST, SYN};
 use crate::classify::checks::match_program;
 use crate::classify::limit::{charge, is_over_limit};
 use crate::constants::sparing_entries;
@@ -20,6 +20,8 @@ use crate::flow_table::wanted::{is_wanted, request_of};
 use crate::frame::{Context, Frame};
 use crate::headers::Headers;
 use crate::image::Image;
+use crate::reject::permit::has_budget;
+use crate::reply::limits::NetworkBucket;
 use crate::retry::queue::FastAttempt;
 use crate::retry::{Service, fold};
 use crate::sets::{front, is_in_v4, is_in_v6};
@@ -34,6 +36,7 @@ programs!(called_limit for [0 7] (high: u64, low: u64, request: u64));
 programs!(unwanted for [0 1 2 3 6 7 8 9 10 13] (request: u32, counter: u32));
 programs!(connection for [0 1 7 8] (request: u32));
 programs!(established for [0 1 2 3 7 8] ());
+programs!(answerable for [0 1 2 3 4 5 6 7 8 9 10 11 12 13] ());
 programs!(run_program for [0 7] (transport: u64) -> u64);
 
 /// Adds the packet to the counter with this index.
@@ -176,6 +179,16 @@ fn established(context: *mut Context, headers: Headers) -> u32 {
     let is_established = is_reply(Flow::incoming(&packet), request_of(&packet))
         || (may_have_socket() && Connection::of_ports(&headers.packet()).has_connected_socket(context));
     if is_established { MATCH } else { NO_MATCH }
+}
+
+/// Leaves a rejected packet to the pipeline if it may get an answer. The bulk of a flood gets none, and matches.
+#[inline(always)]
+fn answerable(context: *mut Context, headers: Headers) -> u32 {
+    if is_test_run(context) || headers.has_flags(RST, RST) {
+        return MATCH;
+    }
+    let network = NetworkBucket::of_source(headers.shape.is_v6, headers.address(headers.shape.source()));
+    if has_budget(&network) { UNDECIDED } else { MATCH }
 }
 
 /// Returns the result of a match program, which the agent puts in place of the placeholder.

@@ -30,6 +30,15 @@ impl NetworkBucket {
         unsafe { prefetch(self.0) }
     }
 
+    /// Returns the number of replies by which the bucket is short of full.
+    #[inline(always)]
+    pub fn debt(&self) -> u64 {
+        let now = centiseconds();
+        // SAFETY: an aligned word of the map.
+        let debt = unsafe { self.0.read_volatile() }.wrapping_sub(now) as u64;
+        unless_wrapped(debt, REPLIES_PER_NETWORK)
+    }
+
     /// Takes the token for a reply. Returns false if the bucket is empty.
     ///
     /// A bucket that has been idle for so long that its time wraps seems to be in debt for a second.

@@ -33,6 +33,7 @@ pub(crate) mod pins;
 pub(crate) mod prog_load;
 mod program_limits;
 pub(crate) mod redirects;
+pub(crate) mod rejects;
 mod root;
 mod run;
 mod snippets;

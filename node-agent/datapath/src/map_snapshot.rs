@@ -14,7 +14,7 @@ use crate::bpf;
 use crate::error::Mismatch;
 use crate::load::{
     DirectTable, LoadError, LoadSpec, OPTIONAL_FEATURES, addressed, addressed_element, entries_with_slots,
-    redirects, with_slots,
+    redirects, rejects, with_slots,
 };
 use crate::object::RODATA;
 use crate::program::{LOOKED_UP, Program};
@@ -109,12 +109,13 @@ impl MapSnapshot {
         let has_no_features = self.config.features == 0;
         let features = self.config.features | planned.features & OPTIONAL_FEATURES;
         let dimensions: &[u8] = bytemuck::cast_slice(&self.config.dimensions);
+        let (entries, rejects) = rejects::unmarked(&self.bytes("ENTRIES", &planned.entries));
         FilterTables {
             features: if has_no_features { planned.features } else { features },
             // The loader gives a row at least one word, even if the plan has none.
             words: if planned.words == 0 && self.config.words == 1 { 0 } else { self.config.words },
             dimensions: unless_absent(dimensions, &planned.dimensions),
-            entries: entries_with_slots(&self.bytes("ENTRIES", &planned.entries), &[]),
+            entries: entries_with_slots(&entries, &[]),
             straight: self.straight(&planned.straight),
             rows: self.bytes("ROWS", &planned.rows),
             direct: self.bytes("DIRECT", &planned.direct),
@@ -128,6 +129,7 @@ impl MapSnapshot {
             // The table holds only hashes of the names. `difference` compares it.
             steering: planned.steering.clone(),
             bans: self.bans(),
+            rejects,
         }
     }
 

@@ -91,6 +91,11 @@ fn check_entries(plan: &NodePlan) -> Result<usize> {
             format!("entry {number} continues at {next} of {}", entries.len())
         })?;
     }
+    for &number in &plan.filters.tables.rejects {
+        let drops =
+            entries.get(usize::from(number)).is_some_and(|entry| entry.action == EntryAction::Drop as u8);
+        ensure(drops, "rejects", || format!("entry {number} does not drop"))?;
+    }
     for part in &plan.filters.parts {
         ensure(part.first <= part.end && usize::from(part.end) <= entries.len(), "entries", || {
             format!("filter {} has {}..{} of {}", part.policy.name, part.first, part.end, entries.len())

@@ -1,4 +1,4 @@
-//! Tells the data plane how many challenges it may send, and from which MAC addresses.
+//! Tells the data plane how many challenges and rejections it may send, and from which MAC addresses.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -61,9 +61,27 @@ impl Engine {
         ranked.into_iter().map(|(_, source)| source).collect()
     }
 
+    /// Returns the programs at tc ingress, which can only send rejections.
+    fn tc_ingress_programs(&self) -> BTreeMap<u32, OwnProgram> {
+        let mut programs = BTreeMap::new();
+        for interface in self.applied.applied().iter().flat_map(|applied| &applied.interfaces) {
+            if let Some(attachment) = &interface.attachment
+                && attachment.mode == LinkMode::TcIngress
+            {
+                let program = OwnProgram { program_id: attachment.program_id, mode: mode(attachment.mode) };
+                programs.insert(interface.ifindex, program);
+            }
+        }
+        programs
+    }
+
     pub(super) async fn sync_reply_sources(&mut self) {
+        let rejects = !self.applied.plan.filters.tables.rejects.is_empty();
         let programs = own_programs(self.applied.applied());
-        if programs.is_empty() || challenging_filters(&self.applied.plan).is_empty() {
+        let mut replying = if rejects { self.tc_ingress_programs() } else { BTreeMap::new() };
+        // Both hooks of an interface share its sources, and those of XDP are the stricter ones.
+        replying.extend(&programs);
+        if replying.is_empty() || (!rejects && challenging_filters(&self.applied.plan).is_empty()) {
             return;
         }
         if self.replies.fdb.is_none() {
@@ -76,7 +94,7 @@ impl Engine {
         let working = programs.keys().filter_map(|index| self.facts.nic(*index)).filter(|nic| nic.up);
         let budget = self.replies.budget.unwrap_or_else(|| default_budget(working.map(|nic| nic.speed_mbps)));
         let wanted =
-            ReplyLimits { challenges_per_second: budget, sources: self.ranked_reply_sources(&programs) };
+            ReplyLimits { challenges_per_second: budget, sources: self.ranked_reply_sources(&replying) };
         if self.replies.installed.as_ref() == Some(&wanted) {
             return;
         }

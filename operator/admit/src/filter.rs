@@ -82,6 +82,7 @@ pub fn admit_filter(api_filter: &XdpFilter) -> Result<Filter, Vec<ValidationErro
             DefaultAction::Next => Action::Next,
             DefaultAction::Pass => Action::Pass,
             DefaultAction::Drop => Action::Drop,
+            DefaultAction::Reject => Action::Reject,
         },
         malformed: match malformed {
             MalformedAction::Pass => Malformed::Pass,
@@ -178,6 +179,7 @@ fn admit_action(api_rule: &FilterRule, path: &str, validator: &mut Validator) ->
     };
     match action {
         RuleAction::Drop => Action::Drop,
+        RuleAction::Reject => Action::Reject,
         RuleAction::Pass => Action::Pass,
         RuleAction::Next => Action::Next,
         RuleAction::Count => Action::Count,

@@ -33,6 +33,7 @@ fn check_settings(filter: &Filter, validator: &mut Validator) {
         (filter.allow_established, "spec.allowEstablished"),
         (filter.cluster_field() == Some("allowCluster"), "spec.allowCluster"),
         (filter.cluster_field() == Some("skipCluster"), "spec.skipCluster"),
+        (filter.default_action == Action::Reject, "spec.defaultAction"),
         (filter.rollout.is_some(), "spec.rollout"),
         (filter.hook == Hook::TcEgress, "spec.attach.hook"),
     ] {
@@ -52,6 +53,11 @@ fn flow_rules(filter: &Filter, validator: &mut Validator) -> BTreeSet<FlowRule> 
     // The last terminal rule so far that does not drop.
     let mut exemption = None;
     for (index, rule) in filter.spec_rules().iter().enumerate().filter(|(_, rule)| !rule.continues()) {
+        if rule.action == Action::Reject {
+            let message = "a router cannot answer a packet: write action: Drop, or move the rule to a filter without upstream";
+            validator.reject(format!("spec.rules[{index}].action"), message);
+            continue;
+        }
         if rule.action != Action::Drop {
             exemption = Some(&rule.name);
             continue;
@@ -258,6 +264,7 @@ mod tests {
         let many = json!({"cidrs": Vec::from_iter((0..17).map(|host| format!("192.0.2.{}", 2 * host)))});
         for (first, matches, expected) in [
             ("Pass", json!({}), "spec.rules[1]: FlowSpec cannot exempt"),
+            ("Reject", json!({}), "spec.rules[0].action: a router cannot answer"),
             ("Count", json!({"destinations": {"cidrs": ["0.0.0.0/0"]}}), "match.destinations"),
             ("Count", json!({"sources": {"except": ["192.0.2.1"]}}), "express except"),
             ("Count", json!({"sources": {"sets": ["bad"]}}), "address sets"),

@@ -149,6 +149,10 @@ fn steering_that_the_hook_or_mode_cannot_do_names_the_field() {
             "spec.rules[0].match.queues",
         ),
         (
+            json!({"attach": {"mode": "Offload"}, "rules": [{"name": "a", "action": "Reject"}]}),
+            "spec.rules[0].action: only the action Drop can be offloaded",
+        ),
+        (
             json!({"attach": {"hook": "TcIngress"}, "rules": [{"name": "a", "action": "Challenge"}]}),
             "spec.rules[0].action: Challenge needs hook Xdp",
         ),

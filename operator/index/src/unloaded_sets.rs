@@ -50,7 +50,7 @@ fn drops_without_contents(filter: &Filter, known: &BTreeMap<&str, bool>) -> bool
     // A side of a rule can match only if it names no set, has its own prefixes, or has a loaded set.
     let drops = |rule: &Rule| {
         let mut sides = [&rule.matches.sources, &rule.matches.destinations].into_iter().flatten();
-        matches!(rule.action, Action::Drop | Action::RateLimit(_))
+        matches!(rule.action, Action::Drop | Action::Reject | Action::RateLimit(_))
             && sides.all(|side| {
                 side.sets.is_empty()
                     || !side.v4.is_empty()
@@ -59,7 +59,7 @@ fn drops_without_contents(filter: &Filter, known: &BTreeMap<&str, bool>) -> bool
             })
     };
     set_names(filter).all(|name| known.contains_key(name.as_str()))
-        && (filter.default_action == Action::Drop || filter.rules.iter().any(drops))
+        && (filter.default_action.drops() || filter.rules.iter().any(drops))
 }
 
 fn set_names(filter: &Filter) -> impl Iterator<Item = &String> {

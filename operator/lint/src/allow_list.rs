@@ -3,7 +3,7 @@
 mod outgoing;
 
 use sluice_policy::match_space::{MatchSpace, PacketKind};
-use sluice_policy::{Action, CLUSTER, Filter, IcmpFamily, IcmpMatch, Match, Mode, PortRange, Rule};
+use sluice_policy::{CLUSTER, Filter, IcmpFamily, IcmpMatch, Match, Mode, PortRange, Rule};
 
 use crate::bounds::possible_packets;
 use crate::direction::Direction;
@@ -59,15 +59,15 @@ pub(crate) fn final_drop(filter: &Filter) -> Option<String> {
     if filter.mode != Mode::Enforce {
         return None;
     }
-    if filter.default_action == Action::Drop {
-        return Some("defaultAction is Drop".to_owned());
+    if filter.default_action.drops() {
+        return Some(format!("defaultAction is {:?}", filter.default_action));
     }
     let rule = filter.rules.iter().find(|rule| drops_everything(rule))?;
     Some(format!("rule {} drops all other packets", rule.name))
 }
 
 pub(crate) fn drops_everything(rule: &Rule) -> bool {
-    rule.action == Action::Drop && rule.mode == Mode::Enforce && rule.matches == Match::default()
+    rule.action.drops() && rule.mode == Mode::Enforce && rule.matches == Match::default()
 }
 
 /// Lists the traffic that a node needs and that no considered rule can pass.

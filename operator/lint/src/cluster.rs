@@ -145,7 +145,7 @@ fn set_warning_for_rule(
 }
 
 fn drops_or_redirects(rule: &Rule) -> bool {
-    matches!(rule.action, Action::Drop | Action::Redirect(_))
+    matches!(rule.action, Action::Drop | Action::Reject | Action::Redirect(_))
 }
 
 /// Adds the cluster's addresses in the rule's sets to its own prefixes.

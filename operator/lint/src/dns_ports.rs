@@ -10,7 +10,9 @@ pub(crate) fn warnings(filter: &Filter) -> impl Iterator<Item = Warning> {
 
 fn warning(rule: &Rule) -> Option<Warning> {
     let dns = rule.matches.patterns.dns.as_ref()?;
-    if !matches!(rule.action, Action::Drop | Action::RateLimit(_)) || names_port(&rule.matches) {
+    if !matches!(rule.action, Action::Drop | Action::Reject | Action::RateLimit(_))
+        || names_port(&rule.matches)
+    {
         return None;
     }
     let effect = if dns.malformed {

@@ -107,7 +107,10 @@ pub fn ssh_note<'a>(
     let is_ban = |rule: &Rule| {
         let only_sources = Match { sources: rule.matches.sources.clone(), ..Match::default() };
         rule.mode == Mode::Enforce
-            && matches!(rule.action, Action::Drop | Action::RateLimit(_) | Action::Redirect(_))
+            && matches!(
+                rule.action,
+                Action::Drop | Action::Reject | Action::RateLimit(_) | Action::Redirect(_)
+            )
             && rule.matches.sources.is_some()
             && rule.matches == only_sources
     };
@@ -125,7 +128,7 @@ pub const SSH_NOTE: &str = "blocked addresses still reach SSH, which the failsaf
 fn verb(action: Action) -> Option<&'static str> {
     match action {
         Action::Pass | Action::Next => None,
-        Action::Drop => Some("drop"),
+        Action::Drop | Action::Reject => Some("drop"),
         Action::Count => Some("count"),
         Action::Challenge => Some("challenge"),
         Action::RateLimit(_) => Some("limit"),
@@ -165,7 +168,7 @@ fn warning(
 /// Other broad rules do not count. A limit or a counter for all of UDP works as intended although it misses DHCP.
 fn is_aimed_at(rule: &Rule, bounds: &Bounds, class: &TrafficClass, ignored: &[Field]) -> bool {
     matches_only(&bounds.at_least, &class.packets, ignored)
-        || (rule.action == Action::Drop && matches_all(&bounds.at_least, &class.packets, ignored))
+        || (rule.action.drops() && matches_all(&bounds.at_least, &class.packets, ignored))
 }
 
 /// Whether a rule matches all of the class in some address family.

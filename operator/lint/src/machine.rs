@@ -13,7 +13,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use sluice_policy::{Action, AttachMode, BLOCK_LIST, Filter, Hook};
+use sluice_policy::{AttachMode, BLOCK_LIST, Filter, Hook};
 
 use crate::direction::Direction;
 use crate::warning::{Reason, Warning};
@@ -173,7 +173,7 @@ impl<'a> Machine<'a> {
             if catch_all_steps.is_empty() {
                 open.push(interface.name.as_str());
             }
-            let dropping = catch_all_steps.iter().find(|step| step.rule.action == Action::Drop);
+            let dropping = catch_all_steps.iter().find(|step| step.rule.action.drops());
             allow_list = allow_list.or(dropping.map(|step| step.filter));
         }
         let allow_list = allow_list?;

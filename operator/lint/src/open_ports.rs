@@ -1,7 +1,7 @@
 //! Names the ports that stay open to everybody although a filter drops by default.
 
 use sluice_plan::{FailsafeEntry, Fleet};
-use sluice_policy::{Action, AttachMode, Filter, Hook, Mode};
+use sluice_policy::{AttachMode, Filter, Hook, Mode};
 
 use crate::failsafe::ssh_note;
 
@@ -14,7 +14,7 @@ pub fn failsafe_notes(filters: &[&Filter], fleet: &Fleet) -> Vec<String> {
 
 fn open_ports_note(filters: &[&Filter], fleet: &Fleet) -> Option<String> {
     let is_allow_list = |filter: &&Filter| {
-        filter.default_action == Action::Drop && filter.mode == Mode::Enforce && filter.hook != Hook::TcEgress
+        filter.default_action.drops() && filter.mode == Mode::Enforce && filter.hook != Hook::TcEgress
     };
     let open: Vec<_> = fleet.failsafe.ports.iter().filter(|entry| entry.sources.is_empty()).collect();
     if open.is_empty() || !filters.iter().any(is_allow_list) {

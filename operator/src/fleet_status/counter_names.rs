@@ -25,7 +25,7 @@ pub fn of_filter(filter: &Filter) -> Vec<CounterName> {
         }
         match action {
             Action::Pass => "pass",
-            Action::Drop => "drop",
+            Action::Drop | Action::Reject => "drop",
             Action::Next => "next",
             Action::Count | Action::RateLimit(_) | Action::Mark(_) | Action::Shape(_) | Action::Challenge => {
                 "continue"

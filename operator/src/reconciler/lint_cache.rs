@@ -68,7 +68,7 @@ impl LintCache {
         let node_addresses: Arc<[IpAddr]> = snapshot.node_addresses.iter().copied().collect();
         let mut previous = std::mem::take(&mut self.cached);
         for (position, filter) in filters.iter().enumerate() {
-            let is_allow_list = filter.default_action == Action::Drop;
+            let is_allow_list = filter.default_action.drops();
             let before = if is_allow_list { &filters[..position] } else { &[] };
             let inputs = LintInputs {
                 generation: filter.object.generation,

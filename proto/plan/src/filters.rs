@@ -120,6 +120,9 @@ pub struct FilterTables {
     /// The position of each limit that bans, and the ban's seconds. Travels in [`Section::Bans`](crate::Section::Bans).
     #[serde(skip)]
     pub bans: Vec<(u16, u32)>,
+    /// The Drop entries that answer their packets, in ascending order. Travels in [`Section::Rejects`](crate::Section::Rejects).
+    #[serde(skip)]
+    pub rejects: Vec<u16>,
 }
 
 /// The decision trees of a node that has more entries than a row has bits. On other nodes, all fields are empty.

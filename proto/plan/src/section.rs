@@ -39,6 +39,8 @@ pub enum Section {
     StandbyGuard,
     /// [`FilterTables::bans`](crate::FilterTables::bans), unless there are none.
     Bans,
+    /// [`FilterTables::rejects`](crate::FilterTables::rejects), unless there are none.
+    Rejects,
     /// Each [`BalancerPart::fallback`](crate::BalancerPart::fallback) that is not the default, with the part's position.
     Fallback,
     /// Each [`Standby::limits`](crate::Standby::limits) that is not the default, with the protection's position.
@@ -62,6 +64,7 @@ impl Section {
             // Sections are decoded in the order of their names, and this one extends `standby`.
             Section::StandbyGuard => ("standby-guard", 1),
             Section::Bans => ("bans", 1),
+            Section::Rejects => ("rejects", 1),
             Section::Fallback => ("fallback", 1),
             Section::StandbyLimits => ("standby-limits", 1),
         }
@@ -82,6 +85,9 @@ impl Section {
             }
             Section::Bans => {
                 (!plan.filters.tables.bans.is_empty()).then(|| encode(&plan.filters.tables.bans))
+            }
+            Section::Rejects => {
+                (!plan.filters.tables.rejects.is_empty()).then(|| encode(&plan.filters.tables.rejects))
             }
             Section::Standby => (!plan.standby.is_empty()).then(|| encode(&plan.standby)),
             Section::StandbyGuard => encode_non_default(plan.standby.iter().map(|standby| &standby.guard)),
@@ -105,6 +111,7 @@ impl Section {
             Section::FailsafeExceptions => plan.failsafe.disabled = Exception::from_bits(decode(bytes)?),
             Section::Sampling => plan.sampling = decode(bytes)?,
             Section::Bans => plan.filters.tables.bans = decode(bytes)?,
+            Section::Rejects => plan.filters.tables.rejects = decode(bytes)?,
             Section::Standby => plan.standby = decode(bytes)?,
             Section::StandbyGuard => {
                 decode_non_default(bytes, &mut plan.standby, |standby| &mut standby.guard)?

@@ -169,6 +169,7 @@ fn plan() -> NodePlan {
         steering: Default::default(),
         programs: Default::default(),
         bans: Vec::new(),
+        rejects: Vec::new(),
         features: 1 << 40 | 5,
         words: 3,
         dimensions: vec![8, 0],
@@ -477,5 +478,13 @@ fn bans_have_a_fixed_encoding() {
     let mut with = NodePlan { schema: Schema::V4, ..plan() };
     with.filters.tables.bans = vec![(2, 600)];
     assert!(with.encode().ends_with(&[&b"bans"[..], &[1, 4], &[1, 2, 0xd8, 4]].concat()));
+    assert_eq!(NodePlan::decode(Schema::V4, &with.encode()).unwrap(), with);
+}
+
+#[test]
+fn rejecting_entries_have_a_fixed_encoding() {
+    let mut with = NodePlan { schema: Schema::V4, ..plan() };
+    with.filters.tables.rejects = vec![2, 300];
+    assert!(with.encode().ends_with(&[&b"rejects"[..], &[1, 4], &[2, 2, 0xac, 2]].concat()));
     assert_eq!(NodePlan::decode(Schema::V4, &with.encode()).unwrap(), with);
 }

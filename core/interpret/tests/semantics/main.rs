@@ -15,4 +15,5 @@ mod malformed;
 mod network;
 mod payload;
 mod rates;
+mod reject;
 mod services;

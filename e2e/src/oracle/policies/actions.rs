@@ -15,6 +15,7 @@ pub fn sets() -> Vec<(&'static str, Vec<Filter>)> {
             "everything dropped by a rule",
             vec![filter("closed", Action::Next, vec![rule("all", Action::Drop, all())])],
         ),
+        ("everything rejected", vec![filter("closed", Action::Reject, vec![])]),
         ("malformed dropped", malformed(Malformed::Drop, Action::Next)),
         ("malformed dropped, else passed", malformed(Malformed::Drop, Action::Pass)),
         ("malformed passed, else dropped", malformed(Malformed::Pass, Action::Drop)),

@@ -136,6 +136,7 @@ fn node_features(plan: &NodePlan, spec: &LoadSpec) -> u64 {
             spec.has_later_program && (reads_flows || image(spec).is_some())
         }
         Feature::Bans => has_bans,
+        Feature::Reject => !plan.filters.tables.rejects.is_empty(),
         Feature::IncomingFlows => {
             spec.records_incoming || (spec.hook == Hook::TcEgress && passes_replies(plan, spec))
         }

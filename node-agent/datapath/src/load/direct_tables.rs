@@ -5,7 +5,7 @@ use sluice_plan::{FilterTables, NodePlan};
 
 use super::elements::{array, entries_with_slots, with_slots};
 use super::spec::LoadSpec;
-use super::trie;
+use super::{rejects, trie};
 use crate::error::LoadError;
 use crate::validate::BOUNDS;
 
@@ -54,7 +54,9 @@ pub fn addressed(plan: &NodePlan, spec: &LoadSpec) -> Result<Vec<DirectTable>, L
 fn contents(tables: &FilterTables, spec: &LoadSpec, number: usize) -> Result<Vec<u8>, LoadError> {
     let large = &tables.large;
     Ok(match number {
-        table::ENTRIES => entries_with_slots(&tables.entries, &spec.entry_slots),
+        table::ENTRIES => {
+            entries_with_slots(&rejects::marked(&tables.entries, &tables.rejects), &spec.entry_slots)
+        }
         table::ROWS => tables.rows.clone(),
         table::DIRECT => tables.direct.clone(),
         table::BITS => large.bits.clone(),

@@ -30,6 +30,7 @@ mod pins;
 mod pipeline;
 mod plans;
 mod proofs;
+mod reject;
 mod replace;
 mod root;
 mod sampling;

@@ -12,6 +12,8 @@ use sluice_policy::{Action, Filter, Hook, Match, PortRange, Rule};
 
 use crate::established::peer::{ENDS, end, set_up, udp};
 use crate::plans::{compile, drop_port, filter, protection, rule};
+use crate::reject::sockets::assert_refused;
+use crate::reject::{CLOSED_PORT, reject_port};
 use crate::world::{self, World};
 
 const ETHERNET: usize = 14;
@@ -76,6 +78,28 @@ fn socket(address: &str, port: u16) -> UdpSocket {
 
 fn on_tunnel(name: &str, hook: Hook, rules: Vec<Rule>) -> Filter {
     Filter { hook, ..filter(name, &["tun0"], rules) }
+}
+
+#[test]
+fn rejected_packets_are_answered_in_both_directions() {
+    world::run(|world| {
+        let tunnel = Tunnel::new(world);
+        let filters = [("in", Hook::Xdp), ("out", Hook::TcEgress)]
+            .map(|(name, hook)| on_tunnel(name, hook, vec![reject_port()]));
+        tunnel.apply(&mut world.open(), &filters);
+        for ((node, remote), quoted) in ENDS.into_iter().zip([28, 48]) {
+            assert_refused(end(remote, CLOSED_PORT));
+
+            let _server = socket(node, CLOSED_PORT);
+            let request = udp(end(remote, 5000), end(node, CLOSED_PORT));
+            let mut answer = [0; 1500];
+            world::eventually("an error that quotes the datagram", || {
+                (&tunnel.file).write_all(&request[ETHERNET..]).unwrap();
+                let length = (&tunnel.file).read(&mut answer).unwrap_or(0);
+                length == 2 * quoted && answer[..length].ends_with(&request[ETHERNET..][..quoted])
+            });
+        }
+    });
 }
 
 #[test]

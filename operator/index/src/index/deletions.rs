@@ -286,6 +286,6 @@ fn is_guarded(guard: &DeletionGuard, desired: &Desired, key: &ObjectKey) -> bool
 fn passes_traffic(filter: &Filter) -> bool {
     let mut actions = filter.rules.iter().map(|rule| &rule.action).chain([&filter.default_action]);
     filter.allow_established
-        || (filter.malformed == Malformed::Pass && filter.default_action == Action::Drop)
+        || (filter.malformed == Malformed::Pass && filter.default_action.drops())
         || actions.any(|action| matches!(action, Action::Pass | Action::Redirect(_)))
 }

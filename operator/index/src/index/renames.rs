@@ -4,7 +4,7 @@
 
 use std::borrow::Cow;
 
-use sluice_policy::{Action, Balancer, Filter, Rule};
+use sluice_policy::{Balancer, Filter, Rule};
 
 use super::Index;
 use crate::desired::Desired;
@@ -102,7 +102,7 @@ pub(super) fn resemblance(new: &Filter, old: &Filter) -> Option<Resemblance> {
     if old.rollout.is_some() {
         weak_similarities += count_shared_rules(|old_rule, new_rule| old_rule.name == new_rule.name);
     }
-    if old.default_action == Action::Drop && new.default_action == Action::Drop {
+    if old.default_action.drops() && new.default_action.drops() {
         weak_similarities += 1;
     }
 

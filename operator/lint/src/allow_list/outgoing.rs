@@ -104,9 +104,8 @@ fn has_rule_for(chain: &Chain, port: u16) -> bool {
     let queries = packets_of(&to_port(UDP, port));
     chain.steps.iter().any(|step| {
         let rule = &step.rule;
-        let drops_port = rule.action == Action::Drop
-            && rule.mode == Mode::Enforce
-            && !rule.matches.destination_ports.is_empty();
+        let drops_port =
+            rule.action.drops() && rule.mode == Mode::Enforce && !rule.matches.destination_ports.is_empty();
         let passes = chain.spares(step) && rule.name != CLUSTER;
         (passes || drops_port) && possible_packets(rule).meets(&queries)
     })

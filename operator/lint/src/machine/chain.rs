@@ -152,7 +152,8 @@ impl<'a> Step<'a> {
     }
 
     pub fn decides_everything(&self) -> bool {
-        matches!(self.rule.action, Action::Pass | Action::Drop) && self.rule.matches == Match::default()
+        matches!(self.rule.action, Action::Pass | Action::Drop | Action::Reject)
+            && self.rule.matches == Match::default()
     }
 
     /// Whether it matches every packet of an IP family.

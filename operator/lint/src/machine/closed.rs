@@ -33,7 +33,9 @@ impl<'a> VipRules<'a> {
             match step.rule.action {
                 Action::Pass => return None,
                 Action::Next => skipped_filter = Some(step.position),
-                Action::Drop if skipped_filter != Some(step.position) && step.at_least().covers(&probe) => {
+                Action::Drop | Action::Reject
+                    if skipped_filter != Some(step.position) && step.at_least().covers(&probe) =>
+                {
                     return Some(step.describe());
                 }
                 _ => {}

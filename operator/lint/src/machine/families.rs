@@ -123,7 +123,7 @@ fn extents_of(set: &AddressSet) -> Vec<(Family, Extent)> {
 pub fn warnings<'a>(chain: &Chain<'a>, open: Family, regions: &Regions) -> Vec<(&'a Filter, Warning)> {
     let mut warnings = Vec::new();
     for step in &chain.steps {
-        if step.rule.action == Action::Drop && leaves_open(chain, &step.rule.matches, open, regions) {
+        if step.rule.action.drops() && leaves_open(chain, &step.rule.matches, open, regions) {
             let closed = open.other().name();
             let all = open.everything();
             let open = open.name();
@@ -162,7 +162,7 @@ fn is_dropped(chain: &Chain, packets: &Product, family: Family, extent: Extent, 
             if family.part(step.at_most()).is_some_and(|passed| passed.meets(packets)) {
                 return false;
             }
-        } else if step.rule.action == Action::Drop {
+        } else if step.rule.action.drops() {
             let widened =
                 regions.remove_from(&step.rule.matches, family, extent).map(|matches| at_least(&matches));
             let dropped = widened.as_ref().unwrap_or(step.at_least());

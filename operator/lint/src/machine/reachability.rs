@@ -225,7 +225,7 @@ fn decides_all(steps: &[Step], packets: &MatchSpace) -> bool {
 fn opposes(earlier: &Step, step: &Step) -> bool {
     match step.rule.action {
         Action::Next => false,
-        Action::Pass => earlier.rule.action == Action::Drop,
+        Action::Pass => earlier.rule.action.drops(),
         _ => passes_in_spite_of(earlier, step),
     }
 }
@@ -260,7 +260,7 @@ fn limits_answered_clients(step: &Step) -> bool {
 /// if only the names of two filters have decided their order.
 fn is_mistake(earlier: &Step, step: &Step) -> bool {
     let is_unintended = if earlier.position == step.position {
-        step.names_peers() && step.filter.default_action == Action::Drop
+        step.names_peers() && step.filter.default_action.drops()
     } else {
         step.peers().is_some() || step.decides_everything() || earlier.filter.priority == step.filter.priority
     };
@@ -272,8 +272,7 @@ fn is_mistake(earlier: &Step, step: &Step) -> bool {
 fn fix(earlier: &Step, step: &Step) -> String {
     let name = &earlier.filter.object.name;
     let is_order_fixed = earlier.hook != step.hook || earlier.filter.attach == AttachMode::Offload;
-    let is_drop_before_allow_list =
-        earlier.rule.action == Action::Drop && step.filter.default_action == Action::Drop;
+    let is_drop_before_allow_list = earlier.rule.action.drops() && step.filter.default_action.drops();
     if earlier.is_established() && step.filter.allow_established {
         format!("move the rule to a filter of its own, with a higher priority than {name}")
     } else if earlier.position == step.position {

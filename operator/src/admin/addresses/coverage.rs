@@ -11,11 +11,11 @@ use crate::fleet_status::machines::{is_filtered, is_outward};
 /// Limits the size of an answer for a fleet whose nodes all have other interface names.
 const MAX_NAMES: usize = 16;
 
-/// Adds the uncovered interfaces to each Drop rule.
+/// Adds the uncovered interfaces to each Drop and Reject rule.
 pub fn add(status: &FleetStatus, reports: &mut [AddressReport]) {
     let mut by_policy = BTreeMap::new();
     let rules = reports.iter_mut().flat_map(|report| &mut report.rules);
-    for rule in rules.filter(|rule| rule.action == "Drop") {
+    for rule in rules.filter(|rule| matches!(rule.action.as_str(), "Drop" | "Reject")) {
         let Ok(kind) = rule.kind.parse() else { continue };
         let key = ObjectKey::new(kind, "", &rule.policy);
         let names = by_policy.entry(key).or_insert_with_key(|key| uncovered_interfaces(status, key));

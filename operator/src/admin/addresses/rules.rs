@@ -40,8 +40,9 @@ pub fn of(facts: &AddressFacts, machines: &[Machine], address: IpAddr, all_rules
             }
         }
 
-        if final_action.is_none() && filter.default_action == Action::Drop {
-            reported.push(describe(filter, "_default", "Drop"));
+        if final_action.is_none() && filter.default_action.drops() {
+            let action = if filter.default_action == Action::Reject { "Reject" } else { "Drop" };
+            reported.push(describe(filter, "_default", action));
         }
         if final_action.unwrap_or(filter.default_action) == Action::Pass && filter.mode == Mode::Enforce {
             passing.push(filter);
@@ -78,6 +79,7 @@ fn matching(facts: &AddressFacts, filter: &Filter, rule: &Rule, address: IpAddr)
     let action = match rule.action {
         Action::Pass => "Pass",
         Action::Drop => "Drop",
+        Action::Reject => "Reject",
         Action::Next => "Next",
         Action::RateLimit(_) => "RateLimit",
         Action::Redirect(_) => "Redirect",

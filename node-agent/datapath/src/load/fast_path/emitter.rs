@@ -15,7 +15,7 @@ use crate::load::snippets::Host;
 pub const CONTEXT: u8 = 9;
 pub const NETWORK: u8 = 8;
 /// The steps of `ebpf/src/fast_path/steps.rs`.
-const STEPS: [&str; 9] = [
+const STEPS: [&str; 10] = [
     "count",
     "show_audited",
     "in_set",
@@ -24,6 +24,7 @@ const STEPS: [&str; 9] = [
     "unwanted",
     "connection",
     "established",
+    "answerable",
     "run_program",
 ];
 /// Sets whose result [`Stack::sets`] can hold.

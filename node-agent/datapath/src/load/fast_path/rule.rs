@@ -57,6 +57,8 @@ pub struct Charge {
 pub enum Action {
     Pass,
     Drop,
+    /// Drops the packet, or leaves it to the pipeline at this entry if it may get an answer.
+    Reject,
     /// Counts the packet and continues with the next rule.
     Count(Counted),
     /// Counts the packet and continues at this entry, which begins the next filter.
@@ -103,7 +105,7 @@ impl Rule {
 
     /// Whether the rule only drops or passes the packets that its tests accept.
     pub fn is_final(&self) -> bool {
-        !self.has_state() && matches!(self.action, Action::Pass | Action::Drop | Action::End)
+        !self.has_state() && matches!(self.action, Action::Pass | Action::Drop | Action::Reject | Action::End)
     }
 
     /// Returns how often the rule's own code looks a flow up. Final rules share one test of established packets.

@@ -25,6 +25,8 @@ pub fn emit(emitter: &mut Emitter, shape: Shape, rules: &[Rule]) -> Option<()> {
     let pass = emitter.code.label();
     let drop = emitter.code.label();
     let drop_unless_established = emitter.code.label();
+    let reject = emitter.code.label();
+    let reject_unless_established = emitter.code.label();
     let starts = rules.iter().map(|rule| (rule.entry, emitter.code.label())).collect();
     let mut writer = RuleWriter {
         emitter,
@@ -33,6 +35,8 @@ pub fn emit(emitter: &mut Emitter, shape: Shape, rules: &[Rule]) -> Option<()> {
         pass,
         drop,
         drop_unless_established,
+        reject,
+        reject_unless_established,
         cached_sets: Vec::new(),
         caches_programs: false,
         limits_to_inline: if shape.is_ordinary() { INLINED_LIMITS } else { 0 },
@@ -44,6 +48,7 @@ pub fn emit(emitter: &mut Emitter, shape: Shape, rules: &[Rule]) -> Option<()> {
         writer.emitter.code.bind(start);
         writer.rule(rule)?;
     }
+    writer.finish_rejections(rules)?;
     writer.emitter.code.bind(drop_unless_established);
     if let Some(rule) = rules.iter().find(|rule| rule.established != Established::Ignored) {
         writer.exempt(rule)?;
@@ -58,10 +63,12 @@ struct RuleWriter<'a, 'b> {
     shape: Shape,
     /// The entry and the first instruction of each rule.
     starts: Vec<(u16, Label)>,
-    /// The code stores its decision on the stack before it jumps to one of these three labels.
+    /// The code stores its decision on the stack before it jumps to one of these five labels.
     pass: Label,
     drop: Label,
     drop_unless_established: Label,
+    reject: Label,
+    reject_unless_established: Label,
     /// The set tests whose results are on the stack.
     cached_sets: Vec<&'a Test>,
     caches_programs: bool,
@@ -121,6 +128,26 @@ impl<'a> RuleWriter<'a, '_> {
             code.set(FIFTH, Decision::NONE.0);
         }
         code.jump(target);
+    }
+
+    /// Emits the code that all rules with the action Reject share. It ends with a jump.
+    fn finish_rejections(&mut self, rules: &[Rule]) -> Option<()> {
+        let mut rejecting = rules.iter().filter(|rule| rule.action == Action::Reject).peekable();
+        if rejecting.peek().is_none() {
+            return Some(());
+        }
+        self.emitter.code.bind(self.reject_unless_established);
+        if let Some(rule) = rejecting.find(|rule| rule.established != Established::Ignored) {
+            self.exempt(rule)?;
+        }
+        self.emitter.code.bind(self.reject);
+        self.emitter.step("answerable", self.shape)?;
+        let Emitter { code, stack, hand_over, .. } = &mut *self.emitter;
+        // The entry is the upper half of the stored decision.
+        code.load(2, SECOND, STACK, stack.decision + 2);
+        code.jump_if(Condition(RESULT, Equal, Constant(defence_result::UNDECIDED)), *hand_over);
+        code.jump(self.drop);
+        Some(())
     }
 
     fn rule(&mut self, rule: &Rule) -> Option<()> {
@@ -268,6 +295,10 @@ impl<'a> RuleWriter<'a, '_> {
                 self.decide(decision, self.drop_unless_established);
             }
             Action::Drop => self.decide(decision, self.drop),
+            Action::Reject if rule.established != Established::Ignored => {
+                self.decide(decision, self.reject_unless_established);
+            }
+            Action::Reject => self.decide(decision, self.reject),
             Action::Count(counted) => self.count(counted, rule)?,
             Action::Skip(counted, entry) => {
                 self.count(counted, rule)?;

@@ -37,7 +37,8 @@ pub fn rules(
         let mitigations_end = mitigations.map(|part| part.end).max().unwrap_or(0);
         rules = reachable(rules.into_iter(), mitigations_end);
     }
-    let drops = rules.iter().any(|rule| matches!(rule.action, Action::Drop | Action::Challenge));
+    let drops =
+        rules.iter().any(|rule| matches!(rule.action, Action::Drop | Action::Reject | Action::Challenge));
     let is_common = shape.is_ordinary() || (config.has(Feature::Standby) && shape.is_defended());
     let is_worth_code = drops || (is_common && !defers);
     if !is_worth_code {
@@ -60,8 +61,23 @@ fn candidates<'a>(
     } else {
         Box::new(from_tables::rules(&plan.filters.tables, &spec.entry_slots, config, shape))
     };
+    let rules = rules.map(move |rule| with_rejection(rule, plan, shape));
     let rules = rules.filter_map(move |rule| with_established(rule, spec, config, shape));
     rules.chain([Rule::always(END, Action::End)])
+}
+
+/// Gives the rule the action Reject if its entry answers packets of this shape.
+fn with_rejection(mut rule: Rule, plan: &NodePlan, shape: Shape) -> Rule {
+    if rule.action != Action::Drop || shape.is_later() || !plan.filters.tables.rejects.contains(&rule.entry) {
+        return rule;
+    }
+    if rule.has_state() {
+        // The pipeline would repeat the rule's tests, and the retry test must not see a packet twice.
+        rule.defer();
+    } else {
+        rule.action = Action::Reject;
+    }
+    rule
 }
 
 /// Moves the test of `allowEstablished` from its own entry to the later rules whose effect depends on it.

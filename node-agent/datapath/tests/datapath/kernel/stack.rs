@@ -15,7 +15,7 @@ fn largest_program() -> Program {
     Program { instructions: (0..VARIABLES).map(load).chain([Instruction::Return(1.into())]).collect() }
 }
 
-/// Has every dimension, a rate limit, a match program, a mitigation, standby defences and a balancer.
+/// Has every dimension, a rate limit, a match program, a Reject rule, a mitigation, standby defences and a balancer.
 fn plan(has_trees: bool) -> NodePlan {
     let mut plan = verifier::plan(if has_trees { MAX_BITS } else { 20 }, true, 3, |_| true);
     plan.filters.parts = compile(&[mitigation(Vec::new()), protection(&["eth0"])]).filters.parts;
@@ -27,6 +27,7 @@ fn plan(has_trees: bool) -> NodePlan {
         .sum::<u64>();
     tables.entries[std::mem::offset_of!(Entry, flags)] |= entry_flags::CHECKED | entry_flags::UNKNOWN;
     tables.entries[std::mem::offset_of!(Entry, action)] = sluice_abi::EntryAction::Challenge as u8;
+    tables.rejects = vec![1];
     tables.programs.programs = vec![MatchProgram { kind: ProgramKind::Pcap, code: largest_program() }];
     tables.programs.entries = vec![EntryChecks { entry: 0, checks: vec![Check { program: 0, bits: 1 }] }];
     if has_trees {

@@ -98,6 +98,7 @@ pub fn of(feature: Feature) -> Option<Case> {
         Feature::Standby => return None,
         // `crate::stateful` sets the clock of every run, and tests bans with and without the fast path.
         Feature::TestClock | Feature::Bans => return None,
+        Feature::Reject => (node(vec![on_ports(Action::Reject)]), |seen| seen.all_get(XdpAction::Tx)),
         Feature::Challenge => {
             (node(vec![on_ports(Action::Challenge)]), |seen| seen.counted(Counted::Continue) == REPEATS)
         }
