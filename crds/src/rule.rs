@@ -61,6 +61,10 @@ pub struct FilterRule {
     /// mode. A filter in Audit mode audits all of its rules.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mode: Option<Mode>,
+    /// With false, the agents' drop log leaves out the rule's packets. Its counters and `kubectl sluice drops` still show them.
+    /// Default: true.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub log: Option<bool>,
     /// How a rule with ports, tcpFlags, icmp, dns, p0f or an L4 or Payload pattern treats later fragments, which lack those fields.
     /// MatchL3: match on the other fields. NoMatch: do not match. Drop: drop the fragment if the other fields match. Default:
     /// MatchL3 for Pass, otherwise NoMatch, because dropping the first fragment prevents reassembly.

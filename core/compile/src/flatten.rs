@@ -314,6 +314,11 @@ fn part(filter: &Filter, first: usize, end: usize) -> FilterPart {
         first: first as u16,
         end: end as u16,
         rules: filter.rules.iter().map(|rule| rule.name.clone()).collect(),
+        unlogged: (0..)
+            .zip(&filter.rules)
+            .filter(|(_, rule)| !rule.logging.is_on())
+            .map(|(position, _)| position)
+            .collect(),
     }
 }
 

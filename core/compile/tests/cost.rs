@@ -33,6 +33,7 @@ fn rule(number: u32) -> Rule {
         action: Action::Drop,
         mode: Mode::Enforce,
         sparing: Sparing::Nothing,
+        logging: Default::default(),
         later_fragments: LaterFragments::NoMatch,
         matches: Match { sources: Some(set.clone()), destinations: Some(set), ..Match::default() },
     }

@@ -22,6 +22,7 @@ impl Rule {
             later_fragments: LaterFragments::NoMatch,
             matches,
             sparing: Sparing::Nothing,
+            logging: Default::default(),
         }
     }
 

@@ -56,6 +56,8 @@ pub struct Rule {
     pub matches: Match,
     #[serde(default, rename = "needs_flow", skip_serializing_if = "Sparing::is_local")]
     pub sparing: Sparing,
+    #[serde(default, skip_serializing_if = "Logging::is_on")]
+    pub logging: Logging,
 }
 
 impl Rule {
@@ -86,6 +88,20 @@ pub enum Action {
     Challenge,
     /// Drops the packet, and answers it with a TCP reset or an ICMP error.
     Reject,
+}
+
+/// Whether the drop log shows a rule's packets.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Logging {
+    #[default]
+    On,
+    Off,
+}
+
+impl Logging {
+    pub fn is_on(&self) -> bool {
+        *self == Logging::On
+    }
 }
 
 /// Bits to set in the packet's mark (`skb->mark`).

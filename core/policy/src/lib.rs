@@ -36,7 +36,7 @@ pub use bgp_peer::BgpPeer;
 pub use cluster::CLUSTER;
 pub use filter::{
     Action, ExtensionHeader, Filter, FragmentKind, IcmpFamily, IcmpMatch, IpOption, LaterFragments, LimitKey,
-    Malformed, Mark, Match, Mode, NO_VLAN, PortRange, PrefixSet, Rate, RateLimit, Rule, TcpFlags,
+    Logging, Malformed, Mark, Match, Mode, NO_VLAN, PortRange, PrefixSet, Rate, RateLimit, Rule, TcpFlags,
 };
 pub use mac::MacMatch;
 pub use origin::{Origin, parse_asn};

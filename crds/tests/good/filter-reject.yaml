@@ -9,4 +9,5 @@ spec:
   rules:
   - name: ident
     action: Reject
+    log: false
     match: {protocols: [TCP], destinationPorts: ["113"]}

@@ -256,6 +256,7 @@ mod tests {
         let policy = PolicyRef { name: name.into(), ..PolicyRef::default() };
         FilterPart {
             spares_flows: false,
+            unlogged: Vec::new(),
             policy,
             interfaces,
             attach,

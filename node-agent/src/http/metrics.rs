@@ -319,6 +319,7 @@ mod tests {
         };
         let part = FilterPart {
             spares_flows: false,
+            unlogged: Vec::new(),
             policy,
             interfaces: Default::default(),
             attach: Default::default(),

@@ -1,6 +1,6 @@
 //! Writes samples of dropped packets to the agent's log, within a fixed rate.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
@@ -45,7 +45,11 @@ impl DropLog {
             }
             *self = DropLog::new(now);
         }
+        let unlogged = unlogged_rules(plan);
         for dropped in packets {
+            if unlogged.contains(&(&dropped.owner.policy, &dropped.owner.name)) {
+                continue;
+            }
             let packet = Packet::parse(&dropped.bytes, dropped.length);
             let peer = packet
                 .as_ref()
@@ -79,6 +83,16 @@ impl DropLog {
     }
 }
 
+/// Returns the filter's uid and the name of each rule with `log: false`.
+fn unlogged_rules(plan: &NodePlan) -> HashSet<(&String, &String)> {
+    let mut rules = HashSet::new();
+    for filter in &plan.filters.parts {
+        let names = filter.unlogged.iter().filter_map(|position| filter.rules.get(usize::from(*position)));
+        rules.extend(names.map(|name| (&filter.policy.uid, name)));
+    }
+    rules
+}
+
 fn log(dropped: &DroppedPacket, packet: Option<&Packet>, plan: &NodePlan) {
     let filters = plan.filters.parts.iter().map(|part| &part.policy);
     let mut policies = filters.chain(plan.balancers.parts.iter().map(|part| &part.policy));
@@ -104,6 +118,10 @@ fn log(dropped: &DroppedPacket, packet: Option<&Packet>, plan: &NodePlan) {
 #[cfg(test)]
 mod tests {
     use std::net::Ipv4Addr;
+    use std::time::SystemTime;
+
+    use sluice_datapath::SlotKey;
+    use sluice_plan::{FilterPart, PolicyRef};
 
     use super::*;
 
@@ -117,6 +135,39 @@ mod tests {
         assert_eq!(admitted(&mut log, std::iter::repeat_n(0, 2_000)), LINES_PER_PEER);
         admitted(&mut log, (1..100).cycle().take(2_000));
         assert_eq!(admitted(&mut log, 1_000..1_020), 20);
+    }
+
+    #[test]
+    fn an_unlogged_rule_takes_no_lines_and_is_not_counted_as_left_out() {
+        let mut plan = NodePlan::default();
+        plan.filters.parts.push(FilterPart {
+            policy: PolicyRef { uid: "edge".into(), ..PolicyRef::default() },
+            interfaces: Default::default(),
+            attach: Default::default(),
+            hook: Default::default(),
+            audit: false,
+            first: 0,
+            end: 2,
+            rules: vec!["ssh".into(), "noise".into()],
+            spares_flows: false,
+            unlogged: vec![1],
+        });
+        for (policy, rule, lines) in [("edge", "noise", 0), ("edge", "ssh", 1), ("other", "noise", 1)] {
+            let dropped = DroppedPacket {
+                time: SystemTime::UNIX_EPOCH,
+                owner: SlotKey { policy: policy.into(), name: rule.into() },
+                by_balancer: false,
+                is_audited: false,
+                is_outgoing: false,
+                interface: "eth0".into(),
+                length: 60,
+                weight: 1,
+                bytes: vec![0; 60],
+            };
+            let mut log = DropLog::new(Instant::now());
+            log.write(&[dropped], &plan, Instant::now());
+            assert_eq!((log.lines, log.unlogged_packets), (lines, 0), "{policy}/{rule}");
+        }
     }
 
     #[test]

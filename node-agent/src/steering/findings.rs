@@ -138,6 +138,7 @@ mod tests {
     fn an_offloaded_filter_is_programmed_only_where_the_driver_accepts_it() {
         let part = FilterPart {
             spares_flows: false,
+            unlogged: Vec::new(),
             policy: PolicyRef { uid: "u".into(), ..PolicyRef::default() },
             interfaces: Default::default(),
             attach: Default::default(),

@@ -45,6 +45,7 @@ fn filter(generation: i64, interface: &str, rule: &str, action: Action, matches:
         action,
         mode: Mode::Enforce,
         sparing: Sparing::Nothing,
+        logging: Default::default(),
         later_fragments: LaterFragments::NoMatch,
         matches,
     };

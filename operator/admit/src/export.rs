@@ -61,6 +61,7 @@ fn rule(rule: &Rule) -> api::FilterRule {
         redirect: None,
         shape: None,
         mode: None,
+        log: None,
         later_fragments: None,
         matches,
         empty_fields: Default::default(),

@@ -7,7 +7,8 @@ use sluice_crds::{
     MAX_RULES, MalformedAction, Mark as ApiMark, Mode as ApiMode, RuleAction, XdpFilter, XdpFilterSpec,
 };
 use sluice_policy::{
-    Action, AttachMode, Filter, Hook, LaterFragments, Malformed, Mark, Mode, ObjectRef, Rule, Sparing,
+    Action, AttachMode, Filter, Hook, LaterFragments, Logging, Malformed, Mark, Mode, ObjectRef, Rule,
+    Sparing,
 };
 
 use crate::error::{ValidationError, Validator};
@@ -143,6 +144,7 @@ fn rule(api_rule: &FilterRule, index: usize, validator: &mut Validator) -> Rule 
         action: admit_action(api_rule, &path, validator),
         mode: policy_mode(mode.unwrap_or_default()),
         sparing: Sparing::Nothing,
+        logging: if api_rule.log == Some(false) { Logging::Off } else { Logging::On },
         later_fragments: match api_rule.later_fragments() {
             ApiLater::MatchL3 => LaterFragments::MatchL3,
             ApiLater::NoMatch => LaterFragments::NoMatch,

@@ -169,3 +169,26 @@ fn steering_that_the_hook_or_mode_cannot_do_names_the_field() {
         assert!(errors.contains(expected), "{errors}");
     }
 }
+
+#[test]
+fn reject_and_log_reach_the_plan_and_log_true_changes_no_hash() {
+    let compiled = |log: Option<bool>| {
+        let rules = serde_json::json!([
+            {"name": "audited", "action": "Reject", "mode": "Audit", "match": {"protocols": ["UDP"]}},
+            {"name": "ident", "action": "Reject", "log": log, "match": {"protocols": ["TCP"]}},
+        ]);
+        let spec =
+            serde_json::json!({"interfaces": {"names": ["eth0"]}, "defaultAction": "Reject", "rules": rules});
+        let object = XdpFilter::new("f", serde_json::from_value(spec).unwrap());
+        let filter = admit_filter(&object).unwrap();
+        let input = sluice_compile::ClassInput { filters: vec![&filter], ..Default::default() };
+        sluice_compile::compile(&input).unwrap().filters
+    };
+    let logged = compiled(None);
+    assert_eq!(logged.tables.rejects.len(), 2, "the enforced rule and the default action");
+    assert_eq!(compiled(Some(true)), logged);
+
+    let unlogged = compiled(Some(false));
+    assert_eq!(unlogged.parts[0].rules[usize::from(unlogged.parts[0].unlogged[0])], "ident");
+    assert_ne!(unlogged.parts[0].policy.hash, logged.parts[0].policy.hash);
+}

@@ -44,6 +44,9 @@ pub struct FilterPart {
     /// Whether the rules spare wanted flows. The frozen body lacks this field, so a decoded plan has it for [`MITIGATION_KIND`].
     #[serde(skip)]
     pub spares_flows: bool,
+    /// The positions of the rules that the drop log leaves out. Travels in [`Section::Unlogged`](crate::Section::Unlogged).
+    #[serde(skip)]
+    pub unlogged: Vec<u16>,
 }
 
 impl PolicyRef {

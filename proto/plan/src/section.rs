@@ -41,6 +41,8 @@ pub enum Section {
     Bans,
     /// [`FilterTables::rejects`](crate::FilterTables::rejects), unless there are none.
     Rejects,
+    /// Each [`FilterPart::unlogged`](crate::FilterPart::unlogged) that is not empty, with the part's position.
+    Unlogged,
     /// Each [`BalancerPart::fallback`](crate::BalancerPart::fallback) that is not the default, with the part's position.
     Fallback,
     /// Each [`Standby::limits`](crate::Standby::limits) that is not the default, with the protection's position.
@@ -65,6 +67,7 @@ impl Section {
             Section::StandbyGuard => ("standby-guard", 1),
             Section::Bans => ("bans", 1),
             Section::Rejects => ("rejects", 1),
+            Section::Unlogged => ("unlogged", 1),
             Section::Fallback => ("fallback", 1),
             Section::StandbyLimits => ("standby-limits", 1),
         }
@@ -89,6 +92,7 @@ impl Section {
             Section::Rejects => {
                 (!plan.filters.tables.rejects.is_empty()).then(|| encode(&plan.filters.tables.rejects))
             }
+            Section::Unlogged => encode_non_default(plan.filters.parts.iter().map(|part| &part.unlogged)),
             Section::Standby => (!plan.standby.is_empty()).then(|| encode(&plan.standby)),
             Section::StandbyGuard => encode_non_default(plan.standby.iter().map(|standby| &standby.guard)),
             Section::StandbyLimits => encode_non_default(plan.standby.iter().map(|standby| &standby.limits)),
@@ -112,6 +116,9 @@ impl Section {
             Section::Sampling => plan.sampling = decode(bytes)?,
             Section::Bans => plan.filters.tables.bans = decode(bytes)?,
             Section::Rejects => plan.filters.tables.rejects = decode(bytes)?,
+            Section::Unlogged => {
+                decode_non_default(bytes, &mut plan.filters.parts, |part| &mut part.unlogged)?
+            }
             Section::Standby => plan.standby = decode(bytes)?,
             Section::StandbyGuard => {
                 decode_non_default(bytes, &mut plan.standby, |standby| &mut standby.guard)?

@@ -146,6 +146,7 @@ fn plan() -> NodePlan {
         Interfaces { names: vec!["eth0".into()], patterns: vec!["bond*".into()], default_route: true };
     let part = |name: &str, attach, hook, first, end| FilterPart {
         spares_flows: false,
+        unlogged: Vec::new(),
         policy: policy(name, 300),
         interfaces: interfaces.clone(),
         attach,
@@ -486,5 +487,13 @@ fn rejecting_entries_have_a_fixed_encoding() {
     let mut with = NodePlan { schema: Schema::V4, ..plan() };
     with.filters.tables.rejects = vec![2, 300];
     assert!(with.encode().ends_with(&[&b"rejects"[..], &[1, 4], &[2, 2, 0xac, 2]].concat()));
+    assert_eq!(NodePlan::decode(Schema::V4, &with.encode()).unwrap(), with);
+}
+
+#[test]
+fn unlogged_rules_have_a_fixed_encoding() {
+    let mut with = NodePlan { schema: Schema::V4, ..plan() };
+    with.filters.parts[1].unlogged = vec![0, 7];
+    assert!(with.encode().ends_with(&[&b"unlogged"[..], &[1, 5], &[1, 1, 2, 0, 7]].concat()));
     assert_eq!(NodePlan::decode(Schema::V4, &with.encode()).unwrap(), with);
 }

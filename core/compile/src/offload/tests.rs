@@ -22,6 +22,7 @@ fn filter(matches: impl IntoIterator<Item = Match>) -> Filter {
         later_fragments,
         matches,
         sparing: Sparing::Nothing,
+        logging: Default::default(),
     };
     Filter {
         object: Default::default(),

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use sluice_abi::{Bit, Entry, MAX_BITS, NO_ENTRY, NO_FILTER};
-use sluice_policy::{LaterFragments, Match, Mode, Patterns, PrefixSet, Rule};
+use sluice_policy::{LaterFragments, Logging, Match, Mode, Patterns, PrefixSet, Rule};
 
 use super::regions::{Lists, MAX_REGIONS};
 use crate::error::CompileError;
@@ -121,7 +121,14 @@ fn column(rule: &Rule) -> Rule {
         }
         _ => LaterFragments::NoMatch,
     };
-    Rule { name: String::new(), mode: Mode::Enforce, later_fragments, matches, ..rule.clone() }
+    Rule {
+        name: String::new(),
+        mode: Mode::Enforce,
+        logging: Logging::On,
+        later_fragments,
+        matches,
+        ..rule.clone()
+    }
 }
 
 /// Keeps only the address sets of a side, because the trees match its prefixes.

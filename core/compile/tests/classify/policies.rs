@@ -44,6 +44,7 @@ fn rule() -> impl Strategy<Value = Rule> {
         action,
         mode,
         sparing: Sparing::Nothing,
+        logging: Default::default(),
         later_fragments,
         matches,
     })
@@ -369,6 +370,7 @@ pub fn drop(name: &str, matches: Match) -> Rule {
         later_fragments,
         matches,
         sparing: Sparing::Nothing,
+        logging: Default::default(),
     }
 }
 
@@ -420,6 +422,7 @@ fn simple_rule() -> impl Strategy<Value = Rule> {
             later_fragments,
             matches,
             sparing: Sparing::Nothing,
+            logging: Default::default(),
         }
     })
 }

@@ -156,6 +156,7 @@ fn rule(name: String, action: Action, matches: Match) -> Rule {
         later_fragments: LaterFragments::NoMatch,
         matches,
         sparing: Sparing::Nothing,
+        logging: Default::default(),
     }
 }
 

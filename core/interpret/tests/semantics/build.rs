@@ -135,6 +135,7 @@ pub fn rule(name: &str, action: Action, matches: Match) -> Rule {
         later_fragments,
         matches,
         sparing: Sparing::Nothing,
+        logging: Default::default(),
     }
 }
 

@@ -94,5 +94,6 @@ pub fn rule(name: &str, action: Action, matches: Match) -> Rule {
         later_fragments: LaterFragments::NoMatch,
         matches,
         sparing: Sparing::Nothing,
+        logging: Default::default(),
     }
 }
