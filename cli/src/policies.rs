@@ -170,7 +170,8 @@ impl Loader {
         }
         if policies.filters.iter().any(Filter::bans) {
             let trusted = policies.fleet.cluster_prefixes().chain(policies.fleet.admin_prefixes());
-            policies.sets.insert(sluice_plan::NEVER_BANNED.to_owned(), trusted.collect());
+            let never_banned = trusted.chain([sluice_plan::LINK_LOCAL_SOURCES]).collect();
+            policies.sets.insert(sluice_plan::NEVER_BANNED.to_owned(), never_banned);
         }
         Ok(())
     }

@@ -58,8 +58,9 @@ pub struct RateLimit {
     /// burst never passes.
     #[schemars(range(min = 1))]
     pub burst: u64,
-    /// The key that gets its own limit. Rule: all packets of the rule share one. SourcePrefix: each source network, as defined
-    /// by prefix. Default: Rule. A rule tracks 65,536 keys on each node, and a key that finds no room passes. Non-IP
+    /// The key that gets its own limit. Rule: all packets of the rule share one. Source: each IPv4 address and each IPv6 /64.
+    /// SourcePrefix: each source network, as defined by prefix; ipv6: 128 selects single addresses.
+    /// Default: Rule. A rule tracks 65,536 keys on each node, and a key that finds no room passes. Non-IP
     /// packets share one limit, except with SourceMac.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub per: Option<LimitKey>,
@@ -67,7 +68,8 @@ pub struct RateLimit {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub prefix: Option<PrefixLengths>,
     /// Bans a source that exceeds the rate for this time, from 1s to 720h. The node then drops the source's packets that match this
-    /// rule, except those of flows on which the node sends. The cluster and adminNetworks are never banned. Needs hook Xdp.
+    /// rule, except those of flows on which the node sends. The cluster, adminNetworks and IPv6 link-local addresses are never
+    /// banned. Needs hook Xdp.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ban_for: Option<BanTime>,
 }

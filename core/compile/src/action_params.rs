@@ -63,7 +63,7 @@ fn limit(RateLimit { rate, burst, per, .. }: &RateLimit) -> Limit {
     // The masked key selects the bucket. With a mask of 0, all packets of the rule share one bucket.
     let (key, mask_v4, mask) = match *per {
         LimitKey::Rule => (Key::Source, 0, 0),
-        LimitKey::Source => (Key::Source, u64::MAX, u128::MAX),
+        LimitKey::Source => (Key::Source, u64::MAX, prefix_mask_v6(LimitKey::SOURCE_LENGTH_V6)),
         LimitKey::SourcePrefix { v4, v6 } => (Key::Source, prefix_mask_v4(v4), prefix_mask_v6(v6)),
         LimitKey::Destination => (Key::Destination, u64::MAX, u128::MAX),
         LimitKey::SourceMac => (Key::SourceMac, u64::MAX, u128::MAX),

@@ -87,13 +87,9 @@ impl<'l> Arrival<'l> {
         let (source, destination) = packet.ip.map(|ip| (ip.source, ip.destination)).unzip();
         match per {
             LimitKey::Rule => Key::Rule,
-            LimitKey::Source => Key::of(source),
+            LimitKey::Source => Key::of_network(source, 32, LimitKey::SOURCE_LENGTH_V6),
             LimitKey::Destination => Key::of(destination),
-            LimitKey::SourcePrefix { v4, v6 } => {
-                let length = if source.is_some_and(|source| source.is_ipv4()) { v4 } else { v6 };
-                let network = source.and_then(|source| IpNet::new(source, length).ok());
-                Key::of(network.map(|network| network.network()))
-            }
+            LimitKey::SourcePrefix { v4, v6 } => Key::of_network(source, v4, v6),
             LimitKey::SourceMac => Key::Mac(self.source_mac),
         }
     }
@@ -111,5 +107,11 @@ impl Key {
     /// Packets without an address share the bucket of `::`.
     fn of(address: Option<IpAddr>) -> Key {
         Key::Address(address.unwrap_or(Ipv6Addr::UNSPECIFIED.into()))
+    }
+
+    fn of_network(address: Option<IpAddr>, length_v4: u8, length_v6: u8) -> Key {
+        let length = if address.is_some_and(|address| address.is_ipv4()) { length_v4 } else { length_v6 };
+        let network = address.and_then(|address| IpNet::new(address, length).ok());
+        Key::of(network.map(|network| network.network()))
     }
 }

@@ -160,6 +160,7 @@ impl Rate {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LimitKey {
     Rule,
+    /// An IPv4 address, or an IPv6 network of [`LimitKey::SOURCE_LENGTH_V6`] bits.
     Source,
     /// Prefix lengths.
     SourcePrefix {
@@ -168,6 +169,11 @@ pub enum LimitKey {
     },
     Destination,
     SourceMac,
+}
+
+impl LimitKey {
+    /// An IPv6 client can send from any address of its /64.
+    pub const SOURCE_LENGTH_V6: u8 = 64;
 }
 
 impl Action {

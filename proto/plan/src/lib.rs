@@ -42,8 +42,8 @@ pub use exception::Exception;
 pub use fallback::Fallback;
 pub use feed_credential::FeedCredential;
 pub use filters::{
-    AttachMode, FilterPart, FilterTables, Filters, Hook, Interfaces, LargeTables, MITIGATION_KIND,
-    NEVER_BANNED, PolicyRef,
+    AttachMode, FilterPart, FilterTables, Filters, Hook, Interfaces, LINK_LOCAL_SOURCES, LargeTables,
+    MITIGATION_KIND, NEVER_BANNED, PolicyRef,
 };
 pub use fleet::{AddressPool, ControlEndpoint, DeletionGuard, Failsafe, FailsafeEntry, FeedTarget, Fleet};
 pub use flow_parts::MAX_FLOW_PARTS;

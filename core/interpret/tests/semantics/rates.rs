@@ -55,13 +55,16 @@ fn each_key_has_its_own_rate() {
     let [a, b, c] = ["192.0.2.1", "192.0.2.200", "192.0.3.1"].map(from);
     let v6 = V6 { source: "2001:db8::1", ..V6::default() }.frame(17, &udp(1, 2));
     let near = V6 { source: "2001:db8:0:ff::1", ..V6::default() }.frame(17, &udp(1, 2));
+    let same_network = V6 { source: "2001:db8::8000:0:0:2", ..V6::default() }.frame(17, &udp(1, 2));
     let mut mac = a.clone();
     mac[6] ^= 4;
     let prefix = LimitKey::SourcePrefix { v4: 24, v6: 56 };
-    let cases: [(LimitKey, &[&[u8]], u32); 8] = [
+    let cases: [(LimitKey, &[&[u8]], u32); 10] = [
         (LimitKey::Rule, &[&a, &c, &v6], 1),
         (LimitKey::Source, &[&a, &b, &c, &a], 3),
         (LimitKey::Source, &[&a, &v6, &near], 3),
+        (LimitKey::Source, &[&v6, &same_network], 1),
+        (LimitKey::SourcePrefix { v4: 32, v6: 128 }, &[&v6, &same_network], 2),
         (prefix, &[&a, &b, &c], 2),
         (prefix, &[&v6, &near, &a], 2),
         (LimitKey::Destination, &[&a, &b, &c, &v6], 2),

@@ -23,7 +23,7 @@ spec:
   rules:
   - name: bans
     action: RateLimit
-    rateLimit: {packetsPerSecond: 10, burst: 20, per: Source, banFor: 1h}
+    rateLimit: {packetsPerSecond: 10, burst: 20, per: SourcePrefix, prefix: {ipv4: 32, ipv6: 64}, banFor: 1h}
     match: {protocols: [UDP], destinationPorts: ["7300"]}
   - {name: NAME, action: Drop, match: {protocols: [UDP], destinationPorts: ["19"]}}
 "#;

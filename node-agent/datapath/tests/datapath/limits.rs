@@ -107,15 +107,28 @@ fn all_interfaces_share_a_rate_limit() {
 
 const BURST: u64 = 10;
 
+const PER_ADDRESS: LimitKey = LimitKey::SourcePrefix { v4: 32, v6: 128 };
+
 fn per_source(burst: u64) -> Loaded {
-    let limit =
-        RateLimit { rate: Rate::PacketsPerHour(burst), burst, per: LimitKey::Source, ban_seconds: None };
-    let plan = plan(vec![Rule { action: Action::RateLimit(limit), ..slow("limit", LimitKey::Source) }]);
+    per_hour(burst, LimitKey::Source)
+}
+
+fn per_hour(burst: u64, per: LimitKey) -> Loaded {
+    let limit = RateLimit { rate: Rate::PacketsPerHour(burst), burst, per, ban_seconds: None };
+    let plan = plan(vec![Rule { action: Action::RateLimit(limit), ..slow("limit", per) }]);
     load(&plan, &LoadSpec::everything(&plan)).unwrap()
 }
 
 fn from(source: u32) -> Vec<u8> {
     udp_from(source.to_be_bytes(), [198, 51, 100, 1], 9, &[0; 60])
+}
+
+fn from_v6(source: &str) -> Vec<u8> {
+    let source: Ipv6Addr = source.parse().unwrap();
+    let header = PacketBuilder::ethernet2([2; 6], [4; 6]).ipv6(source.octets(), [0x20; 16], 64);
+    let mut frame = Vec::new();
+    header.udp(4000, 9).write(&mut frame, &[0; 60]).unwrap();
+    frame
 }
 
 /// Returns how many of `count` packets from the source pass.
@@ -152,25 +165,34 @@ fn forged_sources_do_not_refill_a_burst_of_one() {
     });
 }
 
+#[test]
+fn the_addresses_of_an_ipv6_network_are_one_source() {
+    world::run(|world| {
+        let eth = world.veth("eth0").ifindex;
+        for (per, expected) in [(LimitKey::Source, BURST), (PER_ADDRESS, 150)] {
+            let loaded = per_hour(BURST, per);
+            assert!(loaded.has_fast_path());
+            let passes = |source: &str| loaded.repeat(&from_v6(source), 1, eth).unwrap() == XdpAction::Pass;
+            let passed = (0..150).filter(|host| passes(&format!("2001:db8:0:2:{host}::1"))).count();
+            assert_eq!(passed as u64, expected, "{per:?}");
+            assert!(passes("2001:db8:0:3::1"), "{per:?}: the next network");
+        }
+    });
+}
+
 /// The first pair collides in a hash that only seeds its state, whatever the seed.
 #[test]
 fn related_addresses_do_not_share_a_bucket() {
-    let v6 = |source: &str| {
-        let source: Ipv6Addr = source.parse().unwrap();
-        let header = PacketBuilder::ethernet2([2; 6], [4; 6]).ipv6(source.octets(), [0x20; 16], 64);
-        let mut frame = Vec::new();
-        header.udp(4000, 9).write(&mut frame, &[0; 60]).unwrap();
-        frame
-    };
     let frames = [
-        v6("2001:db8::1"),
-        v6("a001:db8::8000:0:8000:1"),
+        from_v6("2001:db8::1"),
+        from_v6("a001:db8::8000:0:8000:1"),
         from(0x0a09_0001),
-        v6("::ffff:10.9.0.1"),
-        v6("::10.9.0.1"),
+        from_v6("::ffff:10.9.0.1"),
+        from_v6("::10.9.0.1"),
     ];
     world::run(move |world| {
-        let (eth, loaded) = (world.veth("eth0").ifindex, per_source(1));
+        let eth = world.veth("eth0").ifindex;
+        let loaded = per_hour(1, PER_ADDRESS);
         for (number, frame) in frames.iter().enumerate() {
             let verdicts = [(); 2].map(|()| loaded.repeat(frame, 1, eth).unwrap());
             assert_eq!(verdicts, [XdpAction::Pass, XdpAction::Drop], "frame {number}");

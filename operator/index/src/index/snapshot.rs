@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use sluice_address_set::AddressSet;
 use sluice_admit::{Owner, Taken, grant_claims};
-use sluice_plan::NEVER_BANNED;
+use sluice_plan::{LINK_LOCAL_SOURCES, NEVER_BANNED};
 use sluice_policy::{AddressPool, Balancer, BgpPeer, CLUSTER, Filter};
 use sluice_sets::Contents;
 
@@ -181,15 +181,18 @@ impl Index {
             (name.to_owned(), Arc::new(Contents::new(addresses, entries)))
         };
         let cluster = || cluster_addresses::addresses(&self.state.fleet, &self.desired, nodes);
-        let with_admins =
-            || AddressSet::collect(cluster().iter().chain(self.resolved_fleet().admin_prefixes()));
+        let never_banned = || {
+            AddressSet::collect(
+                cluster().iter().chain(self.resolved_fleet().admin_prefixes()).chain([LINK_LOCAL_SOURCES]),
+            )
+        };
 
         let mut sets = Vec::new();
         if uses_cluster {
             sets.push(built_in_set(CLUSTER, &cluster));
         }
         if filters().any(Filter::bans) {
-            sets.push(built_in_set(NEVER_BANNED, &with_admins));
+            sets.push(built_in_set(NEVER_BANNED, &never_banned));
         }
         sets
     }

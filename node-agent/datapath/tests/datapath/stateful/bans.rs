@@ -51,11 +51,17 @@ fn with_servers(rule: Rule, test: fn(&mut Server)) {
 }
 
 impl Server {
+    /// Each IPv6 host has a /64 of its own.
     fn address(&self, host: u32) -> IpAddr {
         match self.is_v6 {
-            true => Ipv6Addr::from_bits(0x2001_0db8 << 96 | u128::from(host)).into(),
+            true => Ipv6Addr::from_bits(0x2001_0db8 << 96 | u128::from(host) << 64).into(),
             false => Ipv4Addr::from_bits(0xc612_0000 + host).into(),
         }
+    }
+
+    /// Returns the prefix that `per: Source` bans.
+    fn source(&self, host: u32) -> IpNet {
+        IpNet::new(self.address(host), if self.is_v6 { 64 } else { 32 }).unwrap()
     }
 
     fn datagram(&self, host: u32) -> Packet {
@@ -99,7 +105,7 @@ fn a_ban_drops_the_rules_packets_until_it_expires_or_is_lifted() {
         server.node.wait(59 * SECOND);
         assert_eq!([1, 2].map(|host| server.serves(host)), [false, true]);
         assert_eq!(server.passed(Packet { port: 443, ..server.datagram(1) }, 1), 1);
-        assert_eq!(server.bans(), [(server.address(1).into(), 1)]);
+        assert_eq!(server.bans(), [(server.source(1), 1)]);
         server.node.wait(SECOND);
         assert_eq!(server.bans(), []);
 
@@ -110,7 +116,7 @@ fn a_ban_drops_the_rules_packets_until_it_expires_or_is_lifted() {
         server.offend(1);
 
         server.table(&plan(banning(LimitKey::Source, 5))).follow_plan().unwrap();
-        assert_eq!(server.bans(), [(server.address(1).into(), 5)]);
+        assert_eq!(server.bans(), [(server.source(1), 5)]);
         server.table(&NodePlan::default()).follow_plan().unwrap();
         server.node.wait(SECOND);
         assert!(server.serves(1));
@@ -118,8 +124,23 @@ fn a_ban_drops_the_rules_packets_until_it_expires_or_is_lifted() {
 }
 
 #[test]
+fn a_ban_covers_the_other_addresses_of_an_ipv6_source() {
+    world::run(|world| {
+        let plan = plan(banning(LimitKey::Source, 60));
+        let node = Node::of_plan(&plan, false, world.veth("eth0").ifindex);
+        let mut server = Server { node, plan, is_v6: true };
+        server.offend(1);
+        server.node.wait(SECOND);
+
+        let other_address = Packet { remote: "2001:db8:0:1:8000::7".parse().unwrap(), ..server.datagram(1) };
+        assert_eq!(server.passed(other_address, 1), 0);
+        assert!(server.serves(2));
+    });
+}
+
+#[test]
 fn an_administrator_is_only_limited_even_within_a_banned_prefix() {
-    with_servers(banning(LimitKey::SourcePrefix { v4: 24, v6: 120 }, 60), |server| {
+    with_servers(banning(LimitKey::SourcePrefix { v4: 24, v6: 56 }, 60), |server| {
         server.offend(ADMINISTRATOR);
         assert_eq!(server.bans(), []);
         server.node.wait(SECOND);
@@ -128,7 +149,7 @@ fn an_administrator_is_only_limited_even_within_a_banned_prefix() {
         assert_eq!([2, ADMINISTRATOR, 257].map(|host| server.serves(host)), [false, true, true]);
         assert_eq!(
             server.bans(),
-            [(IpNet::new(server.address(0), if server.is_v6 { 120 } else { 24 }).unwrap(), 59)]
+            [(IpNet::new(server.address(0), if server.is_v6 { 56 } else { 24 }).unwrap(), 59)]
         );
     });
 }

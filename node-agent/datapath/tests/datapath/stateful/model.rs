@@ -66,7 +66,7 @@ type Service = (IpAddr, u16, bool);
 /// The budgets of the retry test belong to a service or to the node, and either to challenged SYNs or to other packets.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 enum Budget {
-    Rule(usize, Option<IpAddr>),
+    Rule(usize, Option<IpNet>),
     Retries(Option<Service>, bool),
     Repeats(Option<Service>, bool),
     Peer(Sender),
@@ -160,7 +160,7 @@ impl Model {
         match rule {
             Rule::Count | Rule::Challenge => false,
             Rule::Limit { per_second, burst, is_per_source } => {
-                let budget = Budget::Rule(number, is_per_source.then_some(packet.remote));
+                let budget = Budget::Rule(number, is_per_source.then(|| source_of(packet)));
                 !self.take(budget, per_second, burst) && self.because(Reason::OverLimit, true)
             }
             Rule::Drop if self.policy.is_mitigation && self.flows.wants(packet, second) => {
@@ -290,6 +290,12 @@ impl Model {
         self.reasons.push(reason);
         result
     }
+}
+
+/// Returns the owner of a bucket under `per: Source`.
+fn source_of(packet: Packet) -> IpNet {
+    let length = if packet.remote.is_ipv4() { 32 } else { 64 };
+    IpNet::new(packet.remote, length).unwrap().trunc()
 }
 
 fn sender(packet: Packet, is_challenged: bool) -> Sender {
