@@ -60,7 +60,7 @@ pub struct RateLimit {
     pub burst: u64,
     /// The key that gets its own limit. Rule: all packets of the rule share one. Source: each IPv4 address and each IPv6 /64.
     /// SourcePrefix: each source network, as defined by prefix; ipv6: 128 selects single addresses.
-    /// Default: Rule. A rule tracks 65,536 keys on each node, and a key that finds no room passes. Non-IP
+    /// Default: Rule. A rule tracks 65,536 keys on each node, and then replaces the least busy ones. Non-IP
     /// packets share one limit, except with SourceMac.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub per: Option<LimitKey>,

@@ -76,6 +76,10 @@ pub enum Stat {
     UnmarkedAt = 14,
     /// Packets on sampled interfaces. Their programs count here instead of in [`Stat::Packets`].
     SamplePool = 15,
+    /// New keys of rate limits that took the bucket of a busy key.
+    ///
+    /// The pin fixes the size of the array. Test runs never count [`Stat::SamplesSuppressed`], so this takes their element.
+    LimitEvictions = STATS + 13,
 }
-/// Elements of the statistics array; the second half is for test runs.
+/// Elements in each half of the statistics array. The second half is for test runs.
 pub const STATS: u32 = 16;

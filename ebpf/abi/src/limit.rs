@@ -2,7 +2,7 @@
 //!
 //! A rule with one rate for all packets has one bucket. A rule with a rate per key (source, destination or MAC address) has a table of
 //! fixed size, in which each bucket is tagged with its key's hash. A key is only ever charged in its own bucket, so other keys cannot
-//! make it lose packets. A key that finds no free bucket passes.
+//! make it lose packets. A key that finds no free bucket takes the one with the least debt.
 
 /// Words of the map `TOKENS` for each rule. A rule uses one of them. The pin fixes the size of the map.
 pub const LIMIT_BUCKETS: u32 = 4096;

@@ -1,7 +1,7 @@
 //! Charges a packet to the token bucket of its rule and key. `ebpf/abi/src/limit.rs` describes the tables.
 
 use sluice_abi::{
-    BucketGroup, COST_DIGITS, Feature, LIMIT_BUCKETS, LIMIT_GROUPS, LIMIT_WAYS, Limit, LimitKey,
+    BucketGroup, COST_DIGITS, Feature, LIMIT_BUCKETS, LIMIT_GROUPS, LIMIT_WAYS, Limit, LimitKey, Stat,
     TaggedBucket, UNITS_PER_NS, kind, limit_request,
 };
 
@@ -9,6 +9,7 @@ use super::ban_table;
 use crate::barrier::{computed, opaque};
 use crate::clock::{coarse_ns, exact_ns, jiffies_ns};
 use crate::constants::{enabled, limit_seed, tick_ns};
+use crate::count::count_live_stat;
 use crate::frame::{Access, Context, Frame};
 use crate::hash::{last_word, mix, sum_of_words};
 use crate::maps::{LIMIT_TABLES, LIMITS, REGIONS, TOKENS, TRACE};
@@ -198,11 +199,11 @@ fn bucket_with_tag(group: *mut BucketGroup, tag: u64) -> Option<*mut TaggedBucke
     buckets(group).find(|bucket| unsafe { (&raw const (**bucket).tag).read_volatile() } & !EXCEEDED == tag)
 }
 
-/// Decides the first packet of a key, and gives the key the fullest bucket if that bucket lacks at most one such packet.
+/// Decides the first packet of a key, and gives the key the bucket with the least debt.
 ///
 /// Forged sources send one packet each, so they displace each other and not the sources that keep sending. A key that has exceeded
-/// the rate keeps its bucket until that is full, which matters when the burst is one packet. A displaced key loses only its debt.
-/// The stores need no lock for the same reason: a race forgives one packet.
+/// the rate ranks one packet higher until its bucket is full, which matters when the burst is one packet. A displaced key loses only
+/// its debt. The stores need no lock for the same reason: a race forgives one packet.
 #[inline(always)]
 fn admit_new_key(group: *mut BucketGroup, tag: u64, burst: u64, cost: u64, now: u64) -> bool {
     if cost > burst {
@@ -224,13 +225,15 @@ fn admit_new_key(group: *mut BucketGroup, tag: u64, burst: u64, cost: u64, now: 
         least_debt = computed(least_debt.min(debt * WAYS + way as u64));
     }
 
-    if least_debt / WAYS <= cost {
-        let fullest = group.cast::<TaggedBucket>().wrapping_add((least_debt % WAYS) as usize);
-        // SAFETY: as above.
-        unsafe {
-            (&raw mut (*fullest).tag).write_volatile(tag);
-            (&raw mut (*fullest).full_at).write_volatile(now + cost);
-        }
+    let fullest = group.cast::<TaggedBucket>().wrapping_add((least_debt % WAYS) as usize);
+    // SAFETY: as above.
+    unsafe {
+        (&raw mut (*fullest).tag).write_volatile(tag);
+        (&raw mut (*fullest).full_at).write_volatile(now + cost);
+    }
+    // A key that has sent only one packet is not busy, so a flood with random sources does not pay for the count.
+    if least_debt / WAYS > cost {
+        count_live_stat(Stat::LimitEvictions);
     }
     true
 }

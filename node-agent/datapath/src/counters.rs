@@ -35,7 +35,7 @@ pub struct Counts {
 
 /// Node-wide statistics, by [`Stat`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Stats([u64; STATS as usize]);
+pub struct Stats([u64; 2 * STATS as usize]);
 
 impl Stats {
     /// [`Stat::Packets`] includes the packets of sampled interfaces.
@@ -148,7 +148,7 @@ impl CounterArrays {
 
 pub fn read_stats(map: BorrowedFd<'_>) -> Result<Stats> {
     let elements =
-        bpf::per_cpu_elements(map, 0, STATS, cpus()?).context(|| "reading the statistics".into())?;
+        bpf::per_cpu_elements(map, 0, 2 * STATS, cpus()?).context(|| "reading the statistics".into())?;
     let mut stats = Stats::default();
     for (sum, per_cpu) in stats.0.iter_mut().zip(&elements) {
         *sum = records::<u64>(per_cpu).sum();

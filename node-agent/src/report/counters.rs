@@ -34,7 +34,7 @@ fn has_address(name: &str) -> bool {
     name.contains(['.', ':'])
 }
 
-const STATS: [(&str, Stat); 14] = [
+const STATS: [(&str, Stat); 15] = [
     ("packets", Stat::Packets),
     ("malformed", Stat::Malformed),
     ("failsafe_passed", Stat::FailsafePassed),
@@ -49,6 +49,7 @@ const STATS: [(&str, Stat); 14] = [
     ("unmarked", Stat::Unmarked),
     ("samples_lost", Stat::SamplesLost),
     ("samples_suppressed", Stat::SamplesSuppressed),
+    ("limit_evictions", Stat::LimitEvictions),
 ];
 
 pub fn stats(stats: &Stats) -> BTreeMap<String, u64> {

@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use etherparse::PacketBuilder;
-use sluice_abi::{Counted, SharedMap};
+use sluice_abi::{Counted, SharedMap, Stat};
 use sluice_datapath::bench::{Flow, Flows, Repeatable};
 use sluice_datapath::load::{Layout, LoadSpec, Loaded, load};
 use sluice_datapath::test_run::XdpAction;
@@ -145,6 +145,7 @@ fn a_million_forged_sources_harm_no_client_and_hide_no_heavy_source() {
         let (early, late) = (0x0a00_0001, 0x0a00_0002);
         assert_eq!(passed(&loaded, early, BURST, eth), BURST);
         assert_eq!(flood.run(&from(0), 1_000_000, eth).unwrap(), XdpAction::Pass);
+        assert_eq!(loaded.live_stat(Stat::LimitEvictions).unwrap(), 0);
 
         for client in 0xc0a8_0000..0xc0a8_0400 {
             assert_eq!(passed(&loaded, client, BURST / 2, eth), BURST / 2, "{client:#x}");
@@ -201,7 +202,7 @@ fn related_addresses_do_not_share_a_bucket() {
 }
 
 #[test]
-fn more_heavy_sources_than_buckets_harm_no_client() {
+fn after_more_heavy_sources_than_buckets_a_new_source_gets_exactly_its_burst() {
     world::run(|world| {
         let (eth, loaded) = (world.veth("eth0").ifindex, per_source(2));
         let flow = |source: u32| Flow {
@@ -213,8 +214,9 @@ fn more_heavy_sources_than_buckets_harm_no_client() {
         let flood = Repeatable::wrapped(loaded.program_fd(), &from(0), &heavy).unwrap();
         flood.run(&from(0), 2_000_000, eth).unwrap();
         assert!(loaded.live_counter(0, Counted::Drop).unwrap().packets > 200_000);
+        assert!(loaded.live_stat(Stat::LimitEvictions).unwrap() > 0);
         for client in 0xc0a8_0000..0xc0a8_0400 {
-            assert_eq!(passed(&loaded, client, 2, eth), 2, "{client:#x}");
+            assert_eq!(passed(&loaded, client, 10, eth), 2, "{client:#x}");
         }
     });
 }
