@@ -235,7 +235,7 @@ pub struct FilterWarning {
     #[schemars(length(max = 63))]
     pub rule: Option<String>,
     /// A machine-readable reason: Shadowed, PartlyShadowed, MatchesEverything, NeverMatches, ShadowedByFailsafe, OverlappingRateLimits,
-    /// BurstTooSmall, AllowListIncomplete, ClusterTrafficDropped, SetGone, EmptyField, DnsWithoutPort, PatternInNames,
+    /// AllowListIncomplete, ClusterTrafficDropped, SetGone, EmptyField, DnsWithoutPort, PatternInNames,
     /// ShadowedByFilter, InterfaceOpen, FamilyOpen, SourceMasqueraded, SetNotLoaded or
     /// InvalidName. CniConflict names a setting of the CNI. Nodes report MarkNotPossible, GenericFallback, GuestsNotCovered, VlanTagsStripped, NoFlowEvidence,
     /// CoarseFlowMatching, ChallengeUnanswered, SourcesTranslated and DnsTcpUnreachable.

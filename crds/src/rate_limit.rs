@@ -54,8 +54,8 @@ pub struct RateLimit {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = "MAX_BYTES_PER_SECOND"))]
     pub bytes_per_second: Option<u64>,
-    /// The token bucket size in packets or bytes, at most one hour of traffic. In bytes, at least 1518; a frame larger than the
-    /// burst never passes.
+    /// The token bucket size in packets or bytes, at most one hour of traffic. In bytes, at least 1518. A frame longer than
+    /// the burst passes only at the tc hooks, where it leaves the bucket in debt.
     #[schemars(range(min = 1))]
     pub burst: u64,
     /// The key that gets its own limit. Rule: all packets of the rule share one. Source: each IPv4 address and each IPv6 /64.

@@ -13,6 +13,22 @@ const MAX_EXCESS_DEBT: u64 = 1_000_000_000 * UNITS_PER_NS;
 /// Keeps 512 CPUs from overdrawing a bucket by [`MAX_EXCESS_DEBT`], which would refill it.
 const MAX_ADDED: u64 = MAX_EXCESS_DEBT / 512;
 
+/// The bounds of a bucket's debt.
+#[derive(Clone, Copy)]
+pub struct Depth {
+    /// The debt that the current packet may leave.
+    pub allowed: u64,
+    /// The debt that any packet may have left.
+    pub deepest: u64,
+}
+
+impl Depth {
+    #[inline(always)]
+    pub fn of_burst(burst: u64) -> Depth {
+        Depth { allowed: burst, deepest: burst }
+    }
+}
+
 /// Returns the time until a bucket is full. A debt from an earlier rate is forgiven.
 #[inline(always)]
 pub fn debt(full_at: FullAt, burst: u64, now: u64) -> u64 {
@@ -30,17 +46,23 @@ pub fn take_packet<const PER_SECOND: u64, const BURST: u64>(bucket: *mut FullAt,
 }
 
 /// Takes `cost` from a bucket that holds `burst`. Returns false if it has too little.
+#[inline(always)]
+pub fn take<const TRIES: u32>(bucket: *mut FullAt, burst: u64, cost: u64, now: u64) -> bool {
+    take_within::<TRIES>(bucket, Depth::of_burst(burst), cost, now)
+}
+
+/// Adds `cost` to a bucket's debt. Returns false if the debt would exceed the allowed depth.
 ///
 /// After `TRIES` lost races, a packet that still fits is charged by an addition, which cannot fail. Each CPU can then overdraw the
 /// bucket by one packet.
 #[inline(always)]
-pub fn take<const TRIES: u32>(bucket: *mut FullAt, burst: u64, cost: u64, now: u64) -> bool {
+pub fn take_within<const TRIES: u32>(bucket: *mut FullAt, depth: Depth, cost: u64, now: u64) -> bool {
     let mut tries = 0;
     loop {
         // SAFETY: an aligned word of the map.
         let full_at = unsafe { bucket.read_volatile() };
-        let new_debt = debt(full_at, burst, now) + cost;
-        if new_debt > burst {
+        let new_debt = debt(full_at, depth.deepest, now) + cost;
+        if new_debt > depth.allowed {
             return false;
         }
         if tries == TRIES {

@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use ipnet::IpNet;
-use sluice_policy::{Filter, LimitKey, RateLimit, Rule};
+use sluice_policy::{Filter, Hook, LimitKey, RateLimit, Rule};
 
 use crate::packet::{Packet, Ports};
 
@@ -66,8 +66,12 @@ impl<'l> Arrival<'l> {
         let now = time.as_nanos() * u128::from(limit.rate.amount());
         let bucket = Bucket { filter_uid: filter.object.uid.clone(), rule: rule.name.clone(), key };
         let full_at = limits.full_at.entry(bucket).or_default();
-        let next = (*full_at).max(now) + amount as u128 * period;
-        if next - now > u128::from(limit.burst) * period {
+        let cost = amount as u128 * period;
+        let burst = u128::from(limit.burst) * period;
+        // At the tc hooks, a packet that is longer than the burst may overdraw a full bucket.
+        let allowed_debt = if packet.hook == Hook::Xdp { burst } else { burst.max(cost) };
+        let next = (*full_at).max(now) + cost;
+        if next - now > allowed_debt {
             return false;
         }
         *full_at = next;

@@ -59,7 +59,7 @@ pub struct Packet<'f> {
     pub evasive: bool,
     /// Several TCP segments with one header, whose IP length field is 0. The packet ends where the frame ends.
     pub merged: bool,
-    hook: Hook,
+    pub(crate) hook: Hook,
     /// Number of leading bytes that the parser read or tried to read. Later bytes do not affect the parsed
     /// fields.
     pub headers: usize,

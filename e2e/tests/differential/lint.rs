@@ -95,7 +95,6 @@ fn silent(filter: &Filter, warnings: &[Warning]) -> BTreeSet<String> {
             }
             Reason::ShadowedByFailsafe
             | Reason::OverlappingRateLimits
-            | Reason::BurstTooSmall
             | Reason::AllowListIncomplete
             | Reason::ClusterTrafficDropped
             | Reason::EmptyField

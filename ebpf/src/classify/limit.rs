@@ -14,12 +14,14 @@ use crate::frame::{Access, Context, Frame};
 use crate::hash::{last_word, mix, sum_of_words};
 use crate::maps::{LIMIT_TABLES, LIMITS, REGIONS, TOKENS, TRACE};
 use crate::packet::Packet;
-use crate::token_bucket::{debt, take};
+use crate::token_bucket::{Depth, debt, take_within};
 
 /// The offset of the source address in the Ethernet header.
 const SOURCE_MAC: usize = 6;
 /// A bucket that fills faster than this needs the exact clock. The coarse clock is cheaper, but advances by up to 10 ms at once.
 const EXACT_CLOCK_BELOW: u64 = 50_000_000 * UNITS_PER_NS;
+/// The longest packet into which the network stack merges segments, with BIG TCP.
+const MAX_MERGED_BYTES: u64 = 512 << 10;
 /// The attempts to charge a bucket exactly while other CPUs compete for it. Each one adds code to every inlined limit.
 const TRIES: u32 = 1;
 /// The bit of a tag that says that its key has exceeded the rate.
@@ -73,7 +75,7 @@ pub fn charge(request: u32, high: u64, low: u64, length: u32) -> Option<bool> {
         // The pinned bucket is at this word, so another formula would lose it in an upgrade.
         let word = (mix(mix(limit_seed(), 0), 0) >> 32) as u32 % LIMIT_BUCKETS;
         let bucket = TOKENS.get_ptr_mut(region * LIMIT_BUCKETS + word)?;
-        return Some(take::<TRIES>(bucket, limit.burst, cost, now));
+        return Some(take_within::<TRIES>(bucket, depth(limit, cost), cost, now));
     }
 
     let tag = tag(request, limit, high, low);
@@ -87,13 +89,13 @@ pub fn charge(request: u32, high: u64, low: u64, length: u32) -> Option<bool> {
 
     let group = group(region, tag)?;
     let Some(bucket) = bucket_with_tag(group, tag) else {
-        return Some(admit_new_key(group, tag, limit.burst, cost, now));
+        return Some(admit_new_key(group, tag, depth(limit, cost), cost, now));
     };
     // SAFETY: aligned words of the map, which other CPUs may overwrite.
     let stored_tag = unsafe { &raw mut (*bucket).tag };
     // SAFETY: as above.
     let full_at = unsafe { &raw mut (*bucket).full_at };
-    let is_within = take::<TRIES>(full_at, limit.burst, cost, now);
+    let is_within = take_within::<TRIES>(full_at, depth(limit, cost), cost, now);
     // SAFETY: as above. A flood writes only once, so that the CPUs can share the cache line.
     unsafe {
         if !is_within && stored_tag.read_volatile() == tag {
@@ -121,7 +123,7 @@ pub extern "C" fn exceeds(setting: u32, hash: u64, length: u32, charges_excess: 
     let Some(group) = REGIONS.get(setting).and_then(|region| group(*region, tag)) else { return 0 };
     let Some(now) = now(0, limit) else { return 0 };
     let Some(bucket) = bucket_with_tag(group, tag) else {
-        let is_within = admit_new_key(group, tag, limit.burst, cost, now);
+        let is_within = admit_new_key(group, tag, depth(limit, cost), cost, now);
         return !is_within as u32;
     };
     // SAFETY: an aligned word of the map. A race forgives one packet.
@@ -171,6 +173,19 @@ fn cost(limit: &Limit, length: u32) -> u64 {
     amount.wrapping_mul(limit.cost) >> COST_DIGITS
 }
 
+/// Returns the depth of a bucket for a packet with this cost.
+///
+/// At the tc hooks, a merged packet can be longer than the burst. It may then overdraw a full bucket, or its connection would stall.
+#[inline(always)]
+fn depth(limit: &Limit, cost: u64) -> Depth {
+    if cfg!(not(feature = "tc")) {
+        return Depth::of_burst(limit.burst);
+    }
+    // The factor `bytes` is 0 or 1, which avoids a branch.
+    let overdraft = limit.bytes as u64 * limit.cost * (MAX_MERGED_BYTES >> COST_DIGITS);
+    Depth { allowed: limit.burst.max(cost), deepest: limit.burst + overdraft }
+}
+
 #[inline(always)]
 fn group(region: u32, tag: u64) -> Option<*mut BucketGroup> {
     LIMIT_TABLES.get(region)?.get_ptr_mut((tag >> (u64::BITS - LIMIT_GROUPS.ilog2())) as u32)
@@ -205,8 +220,8 @@ fn bucket_with_tag(group: *mut BucketGroup, tag: u64) -> Option<*mut TaggedBucke
 /// the rate ranks one packet higher until its bucket is full, which matters when the burst is one packet. A displaced key loses only
 /// its debt. The stores need no lock for the same reason: a race forgives one packet.
 #[inline(always)]
-fn admit_new_key(group: *mut BucketGroup, tag: u64, burst: u64, cost: u64, now: u64) -> bool {
-    if cost > burst {
+fn admit_new_key(group: *mut BucketGroup, tag: u64, depth: Depth, cost: u64, now: u64) -> bool {
+    if cost > depth.allowed {
         return false;
     }
 
@@ -217,7 +232,7 @@ fn admit_new_key(group: *mut BucketGroup, tag: u64, burst: u64, cost: u64, now: 
         let owner = unsafe { (&raw const (*bucket).tag).read_volatile() };
         // SAFETY: as above.
         let full_at = unsafe { (&raw const (*bucket).full_at).read_volatile() };
-        let debt = debt(full_at, burst, now);
+        let debt = debt(full_at, depth.deepest, now);
         // These are bits and not conditions, because a branch would multiply the verifier's work.
         let has_debt = opaque(debt.wrapping_neg()) >> 63;
         let is_kept = owner & EXCEEDED & has_debt;

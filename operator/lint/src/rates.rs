@@ -1,17 +1,12 @@
-//! Warns about packets that are limited twice by the same key, and about bursts that are too small for merged packets.
+//! Warns about packets that are limited twice by the same key.
 //!
 //! Limits with different keys get no warning. A limit for each source and one for all sources are meant to be combined.
 
-use sluice_plan::protocol::{TCP, UDP};
-use sluice_policy::{Action, Filter, Hook, LimitKey, Mode, Rate, RateLimit, Rule};
+use sluice_policy::{Action, Filter, LimitKey, Mode, Rate, RateLimit, Rule};
 
 use crate::bounds::Bounds;
 use crate::shadowing::{TerminalRule, shadowing};
 use crate::warning::{Reason, Warning};
-
-/// The longest frame into which the network stack merges segments by default (`gso_max_size`).
-const MAX_MERGED_BYTES: u64 = 14 + 65_535;
-const MERGED_PROTOCOLS: [u8; 2] = [TCP, UDP];
 
 /// An enforced rule with the action RateLimit.
 struct LimitRule<'a> {
@@ -36,7 +31,6 @@ pub(crate) fn warnings(filter: &Filter, bounds: &[Bounds]) -> Vec<Warning> {
             && let Action::RateLimit(limit) = rule.action
         {
             let current = LimitRule { rule, limit, bounds };
-            warnings.extend(burst_warning(filter.hook, rule, limit));
             warnings.extend(
                 earlier_limits.iter().find_map(|earlier| overlap_warning(earlier, &current, &terminal_rules)),
             );
@@ -44,21 +38,6 @@ pub(crate) fn warnings(filter: &Filter, bounds: &[Bounds]) -> Vec<Warning> {
         }
     }
     warnings
-}
-
-fn burst_warning(hook: Hook, rule: &Rule, limit: RateLimit) -> Option<Warning> {
-    let protocols = &rule.matches.protocols;
-    let has_merged_protocol =
-        protocols.is_empty() || MERGED_PROTOCOLS.iter().any(|number| protocols.contains(number));
-    let sees_merged_packets = hook != Hook::Xdp && has_merged_protocol;
-    if !sees_merged_packets || !limit.rate.counts_bytes() || limit.burst >= MAX_MERGED_BYTES {
-        return None;
-    }
-    let message = format!(
-        "always drops packets that the network stack has merged (up to {MAX_MERGED_BYTES} bytes), so connections stall: write a \
-         burst of at least {MAX_MERGED_BYTES}, preferably several times that"
-    );
-    Some(Warning { rule: Some(rule.name.clone()), reason: Reason::BurstTooSmall, message })
 }
 
 fn overlap_warning(

@@ -24,8 +24,6 @@ pub enum Reason {
     ShadowedByFailsafe,
     /// The rule limits packets that another one limits already, by the same key.
     OverlappingRateLimits,
-    /// The rule's burst is smaller than a packet of merged segments.
-    BurstTooSmall,
     /// The default is Drop, and no rule passes some traffic that the node itself needs.
     AllowListIncomplete,
     /// The filter drops traffic between the nodes and pods of a Kubernetes cluster.
@@ -69,7 +67,6 @@ impl Reason {
             Reason::NeverMatches => "NeverMatches",
             Reason::ShadowedByFailsafe => "ShadowedByFailsafe",
             Reason::OverlappingRateLimits => "OverlappingRateLimits",
-            Reason::BurstTooSmall => "BurstTooSmall",
             Reason::AllowListIncomplete => "AllowListIncomplete",
             Reason::ClusterTrafficDropped => "ClusterTrafficDropped",
             Reason::SetGone => "SetGone",

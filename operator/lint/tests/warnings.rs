@@ -372,31 +372,6 @@ fn packets_that_are_limited_twice_are_reported() {
     }
 }
 
-#[test]
-fn a_small_burst_is_reported_only_where_segments_are_merged() {
-    let rules = |matches: &str, limit: &str| {
-        format!("\n- {{name: a, action: RateLimit, match: {{{matches}}}, rateLimit: {{{limit}}}}}")
-    };
-    let (small, large) = ("bytesPerSecond: 1000000, burst: 65548", "bytesPerSecond: 1000000, burst: 65549");
-    let packets = "packetsPerSecond: 100, burst: 100";
-    for (hook, matches, limit, is_told) in [
-        ("TcEgress", "protocols: [TCP]", small, true),
-        ("TcIngress", "destinationPorts: [\"443\"]", small, true),
-        ("TcIngress", "", small, true),
-        ("TcEgress", "protocols: [TCP]", large, false),
-        ("TcEgress", "protocols: [TCP]", packets, false),
-        ("TcEgress", "protocols: [ICMP]", small, false),
-        ("Xdp", "protocols: [TCP]", small, false),
-    ] {
-        let filter = filter("f", &format!("attach: {{hook: {hook}}}"), &rules(matches, limit));
-        let warnings = warnings_of(&filter, &[], &[]);
-        let is_reported = warnings.iter().any(|(rule, reason, message)| {
-            rule == "a" && *reason == Reason::BurstTooSmall && message.contains("at least 65549")
-        });
-        assert_eq!(is_reported, is_told, "{hook} {matches} {limit}: {warnings:?}");
-    }
-}
-
 mod cluster_traffic {
     use sluice_lint::{Cluster, cluster_warning};
     use sluice_policy::Filter;

@@ -51,6 +51,18 @@ fn byte_rate_counts_the_frame_length() {
 }
 
 #[test]
+fn at_the_tc_hooks_a_packet_longer_than_the_burst_passes_at_the_rate() {
+    let frame = from("192.0.2.1");
+    let limit = limited(Rate::BytesPerSecond(FRAME), FRAME / 2, LimitKey::Rule);
+    for (hook, expected) in [(Hook::Xdp, 0), (Hook::TcIngress, 10), (Hook::TcEgress, 10)] {
+        let filter = Filter { hook, ..filter("f", vec![limit.clone()]) };
+        let world = NodeContext { hook, ..world(vec![filter]) };
+        let passed = passed(&world, &mut Limits::default(), &frame, 100, Duration::from_millis(100));
+        assert_eq!(passed, expected, "{hook:?}");
+    }
+}
+
+#[test]
 fn each_key_has_its_own_rate() {
     let [a, b, c] = ["192.0.2.1", "192.0.2.200", "192.0.3.1"].map(from);
     let v6 = V6 { source: "2001:db8::1", ..V6::default() }.frame(17, &udp(1, 2));

@@ -11,7 +11,7 @@ use sluice_datapath::load::{Layout, LoadSpec, Loaded, load};
 use sluice_datapath::test_run::XdpAction;
 use sluice_datapath::{InterfaceRejection, LocalInterface, SlotTable};
 use sluice_plan::NodePlan;
-use sluice_policy::{Action, LimitKey, Match, PortRange, Rate, RateLimit, Rule};
+use sluice_policy::{Action, Filter, Hook, LimitKey, Match, PortRange, Rate, RateLimit, Rule};
 
 use crate::plans::{compile, drop_port, filter, rule};
 use crate::traffic::{passes, udp, udp_from};
@@ -253,6 +253,30 @@ fn five_per_minute_earns_a_packet_every_twelve_seconds() {
         outcome.verdict == XdpAction::Pass
     };
     assert_eq!(Vec::from_iter((0..50).filter(passes)), [0, 1, 12, 24, 36, 48]);
+}
+
+/// The long packet's debt exceeds the burst by seconds, so the program must not mistake it for that of an earlier rate.
+#[test]
+fn at_the_tc_hooks_a_packet_longer_than_the_burst_passes_and_leaves_its_debt() {
+    let long = udp(9, &[0; 2958]);
+    let short = udp(9, &[0; 58]);
+    assert_eq!([long.len(), short.len()], [3000, 100]);
+    for per in [LimitKey::Rule, LimitKey::Source] {
+        let limit = RateLimit { rate: Rate::BytesPerSecond(100), burst: 1600, per, ban_seconds: None };
+        let rules = vec![Rule { action: Action::RateLimit(limit), ..slow("limit", per) }];
+        let plan = compile(&[Filter { hook: Hook::TcIngress, ..filter("edge", &["eth0"], rules) }]);
+        let spec = LoadSpec { hook: sluice_plan::Hook::TcIngress, ..LoadSpec::everything(&plan) };
+        let loaded = load(&plan, &spec).unwrap();
+        let passes = |frame: &[u8], second: u64| {
+            let outcome = loaded.run_at(frame, Duration::from_secs(second), Layout::Plain).unwrap();
+            outcome.verdict == XdpAction::Pass
+        };
+
+        let passed_at: Vec<u64> = (0..=90).filter(|second| passes(&long, *second)).collect();
+        assert_eq!(passed_at, [0, 30, 60, 90], "{per:?}");
+        // The debt of 3,000 bytes leaves room for 100 more once it has fallen to 1,500.
+        assert_eq!((91..120).find(|second| passes(&short, *second)), Some(105), "{per:?}");
+    }
 }
 
 #[test]
