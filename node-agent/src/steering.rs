@@ -93,6 +93,10 @@ impl Steering {
         shaping::sync(&self.tc, node, &mut self.shaped, &mut findings).await;
         self.offloads.sync(&self.tc, node, &mut findings).await;
         self.queue_rules.sync(&self.store, node, &mut findings);
+        // The first problem gives a filter its reason. A missing socket comes last, because it alone does not keep the node tainted.
+        if let Some(maps) = &self.maps {
+            targets::check_sockets(maps, node, &mut findings);
+        }
         findings.log_new(&self.findings);
         self.offloaded_packets += findings.dropped_since(&self.findings);
         self.findings = findings;

@@ -40,13 +40,9 @@ fn is_ready(status: &PolicyStatus) -> bool {
 }
 
 fn misses_socket(status: &PolicyStatus) -> bool {
-    let is_missing =
-        |warning: &String| warning.contains("SocketMissing") && warning.contains("socket app on eth1");
-    is_ready(status) && status.warnings.iter().any(is_missing)
-}
-
-fn has_socket(status: &PolicyStatus) -> bool {
-    is_ready(status) && !misses_socket(status)
+    let mut failing = status.failing.iter();
+    status.ready == "False"
+        && failing.any(|node| node.reason == "SocketMissing" && node.message.contains("the socket app, so"))
 }
 
 /// Sends 50 datagrams to each rule while the target is missing. `round` counts the calls from 1.
@@ -78,7 +74,7 @@ fn a_socket_gets_its_packets_and_the_fallbacks_apply_without_it() {
     node.assert_counted("open", "redirect", 3000);
     open.assert_empty();
     drop(open);
-    node.wait_for_status(has_socket);
+    node.wait_for_status(is_ready);
 
     consumer.process.kill().unwrap();
     assert_fallbacks(&node, 2);
@@ -95,8 +91,9 @@ mod slow {
     #[test]
     fn a_registration_survives_an_agent_restart_and_an_edit() {
         let mut node = Node::start("slrr", &rules("Native", "socket: app"));
-        let before = node.wait_for_status(is_ready);
+        node.wait_for_status(misses_socket);
         let mut consumer = node.consumer("app");
+        let before = node.wait_for_status(is_ready);
 
         node.fleet.edges[0].agent.take().unwrap().kill().unwrap();
         node.send(1000..1100, STRICT);
@@ -105,7 +102,7 @@ mod slow {
         node.fleet.start_agent(0).unwrap();
         let added = "  - {name: added, action: Drop, match: {protocols: [UDP], destinationPorts: ['9']}}\n";
         node.write(&(rules("Native", "socket: app") + added));
-        node.wait_for_status(|status| has_socket(status) && status.hash != before.hash);
+        node.wait_for_status(|status| is_ready(status) && status.hash != before.hash);
         node.send(1100..1200, STRICT);
         consumer.assert_received(STRICT, 1000..1200);
 
@@ -219,7 +216,7 @@ mod slow {
   - {name: middle, action: Redirect, redirect: {socket: app}, match: {protocols: [UDP], queues: ['1-2']}}
 ";
         let node = Node::start("slrq", spec);
-        node.wait_for_status(is_ready);
+        node.wait_for_status(misses_socket);
         let (consumer, stack) = (node.consumer("app"), Listener::open(node.netns(), OPEN));
         // The flow hash spreads the source ports over the queues. The driver's statistics show how.
         node.send(1000..1400, OPEN);

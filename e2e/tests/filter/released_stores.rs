@@ -9,7 +9,7 @@ use sluice_crds::{MitigationPhase, XdpMitigation};
 use sluice_e2e::harness::cluster::output;
 use sluice_e2e::harness::fleet::{Fleet, Options};
 use sluice_e2e::traffic::{Route, Traffic};
-use sluice_proto::v1::ListRequest;
+use sluice_proto::v1::{ListRequest, PolicyStatus};
 use sluice_testkit::process::{eventually, program, run};
 use tempfile::TempDir;
 
@@ -54,7 +54,7 @@ fn cli(fleet: &Fleet, arguments: &[&str]) -> String {
     output(command.args(arguments).arg("--data").arg(fleet.data())).unwrap()
 }
 
-/// Ignores the exit code, which is 1 while no node can enforce the filter `offload`.
+/// Ignores the exit code, which is 1 while the filters `edge` and `offload` are not Ready.
 fn why(fleet: &Fleet, address: &str) -> String {
     let mut command = fleet.hub.command(program("kubectl-sluice").unwrap());
     let output = command.args(["why", address, "--data"]).arg(fleet.data()).output().unwrap();
@@ -66,6 +66,18 @@ fn mitigations(fleet: &Fleet) -> Vec<XdpMitigation> {
         Ok(operator.list_mitigations(ListRequest::default()).await?.into_inner().mitigations)
     });
     listed.unwrap().iter().map(|mitigation| serde_json::from_str(&mitigation.object).unwrap()).collect()
+}
+
+/// Waits until both nodes run the filter `edge`. No application registers the socket of its Redirect rule.
+fn wait_for_edge(fleet: &Fleet) {
+    let lacks_only_its_socket = |status: &PolicyStatus| {
+        status.name == "edge"
+            && status.failing.iter().filter(|node| node.reason == "SocketMissing").count() == 2
+    };
+    let found = eventually(PATIENCE, || {
+        Ok(fleet.statuses().unwrap_or_default().into_iter().find(lacks_only_its_socket))
+    });
+    found.unwrap_or_else(|error| panic!("{error}{}", fleet.log_tails()));
 }
 
 fn assert_rollout_is_paused(fleet: &Fleet) {
@@ -106,7 +118,8 @@ fn agents_and_operator_resume_from_the_stores_of_release_0_3_0() {
         // The load balancer is Ready only if its tunnel reaches the second node.
         fleet.hub.sysctl("net.ipv4.ip_forward", "1").unwrap();
         fleet.start_operator().unwrap();
-        for policy in ["edge", "egress", "web", "ddos", "scanners"] {
+        wait_for_edge(&fleet);
+        for policy in ["egress", "web", "ddos", "scanners"] {
             fleet.wait_ready(policy, 2, "", PATIENCE).unwrap();
         }
         assert_rollout_is_paused(&fleet);
@@ -125,7 +138,8 @@ fn agents_and_operator_resume_from_the_stores_of_release_0_4_0() {
     at_date("2026-12-28T15:40:00Z", || {
         let (mut fleet, _directory, traffic) = agents_without_operator("slr4", "0.4.0");
         fleet.start_operator().unwrap();
-        for policy in ["edge", "egress", "scanners", "sluice-blocked"] {
+        wait_for_edge(&fleet);
+        for policy in ["egress", "scanners", "sluice-blocked"] {
             fleet.wait_ready(policy, 2, "", PATIENCE).unwrap();
         }
         assert_rollout_is_paused(&fleet);
@@ -143,7 +157,8 @@ fn agents_and_operator_resume_from_the_stores_of_release_0_4_0() {
 fn resume_with_attacks(prefix: &str, release: &str, ntp_attack: &str) -> (Fleet, TempDir) {
     let (mut fleet, directory, traffic) = agents_without_operator(prefix, release);
     fleet.start_operator().unwrap();
-    for policy in ["edge", "bans", "home", "manual", "sluice-blocked"] {
+    wait_for_edge(&fleet);
+    for policy in ["bans", "home", "manual", "sluice-blocked"] {
         fleet.wait_ready(policy, 2, "", PATIENCE).unwrap();
     }
     assert_rollout_is_paused(&fleet);
@@ -178,7 +193,8 @@ mod timed {
         at_date("2027-01-01T02:57:00Z", || {
             let (mut fleet, _directory, traffic) = agents_without_operator("slr5", "0.5.0");
             fleet.start_operator().unwrap();
-            for policy in ["edge", "egress", "geo", "review", "sluice-blocked"] {
+            wait_for_edge(&fleet);
+            for policy in ["egress", "geo", "review", "sluice-blocked"] {
                 fleet.wait_ready(policy, 2, "", PATIENCE).unwrap();
             }
             assert_rollout_is_paused(&fleet);
@@ -194,8 +210,8 @@ mod timed {
                 "{limits:?}"
             );
             for (address, text) in [("100.64.16.1", "NL"), ("100.64.18.1", "geo-feed")] {
-                let why = cli(&fleet, &["why", address]);
-                assert!(why.contains(text), "{why}");
+                let explanation = why(&fleet, address);
+                assert!(explanation.contains(text), "{explanation}");
             }
 
             // A repeated block would be listed twice if its address now belonged to another part.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use sluice_abi::{ANY_QUEUE, TargetKey};
 use sluice_datapath::{LinkMode, LocalInterface, Problem, RedirectMaps, reason};
 use sluice_netdev::Nic;
-use sluice_plan::steering::RedirectTarget;
+use sluice_plan::steering::{Redirect, RedirectTarget};
 
 use super::findings::Findings;
 use super::node::Node;
@@ -28,34 +28,25 @@ pub fn prepare(maps: &RedirectMaps, node: &Node<'_>) {
     }
 }
 
-/// Writes the interface targets, and records a finding for each target that is missing or unusable.
+/// Writes the interface targets, and records a finding for each one that is missing or unusable.
 pub fn sync(maps: &RedirectMaps, node: &Node<'_>, findings: &mut Findings) {
     let redirects = &node.steering().redirects;
-    // The facts can be older than a registration, so ask the kernel before treating an interface as removed.
-    let exists = |index| node.facts.nic(index).is_some() || nix::net::if_::if_indextoname(index).is_ok();
-    let sockets = maps.sockets(exists).unwrap_or_default();
     let mut interfaces = BTreeMap::new();
     for redirect in redirects {
+        let RedirectTarget::Interface(name) = &redirect.target else { continue };
         let part = node.filter(redirect.filter);
-        let effect = if redirect.fallback_drops { "its packets are dropped" } else { "its packets pass" };
         for from in ingress_interfaces(node, redirect.filter) {
-            match &redirect.target {
-                RedirectTarget::Interface(name) => match resolve(node, from, name) {
-                    Ok(to) => {
-                        interfaces.extend(keys(&redirect.target, from).map(|key| (key, to.index)));
-                        if to.mtu < from.mtu {
-                            findings.warn(part, mtu_warning(name, from, to));
-                        }
+            match resolve(node, from, name) {
+                Ok(to) => {
+                    interfaces.extend(keys(&redirect.target, from).map(|key| (key, to.index)));
+                    if to.mtu < from.mtu {
+                        findings.warn(part, mtu_warning(name, from, to));
                     }
-                    Err(Obstacle { reason, problem, fix }) => {
-                        let detail = format!("the redirect target {name} {problem}, so {effect}: {fix}");
-                        findings.reject(part, &from.name, reason, detail);
-                    }
-                },
-                RedirectTarget::Socket(name) => {
-                    if !is_registered(&sockets, &redirect.target, from) {
-                        findings.warn(part, missing_socket_warning(name, from, effect));
-                    }
+                }
+                Err(Obstacle { reason, problem, fix }) => {
+                    let effect = fallback_effect(redirect);
+                    let detail = format!("the redirect target {name} {problem}, so {effect}: {fix}");
+                    findings.reject(part, &from.name, reason, detail);
                 }
             }
         }
@@ -69,6 +60,29 @@ pub fn sync(maps: &RedirectMaps, node: &Node<'_>, findings: &mut Findings) {
             }
         }
     }
+}
+
+/// Records a finding for each socket that no application has registered.
+pub fn check_sockets(maps: &RedirectMaps, node: &Node<'_>, findings: &mut Findings) {
+    // The facts can be older than a registration, so ask the kernel before treating an interface as removed.
+    let exists = |index| node.facts.nic(index).is_some() || nix::net::if_::if_indextoname(index).is_ok();
+    let sockets = maps.sockets(exists).unwrap_or_default();
+    for redirect in &node.steering().redirects {
+        let RedirectTarget::Socket(name) = &redirect.target else { continue };
+        for from in ingress_interfaces(node, redirect.filter) {
+            if !is_registered(&sockets, &redirect.target, from) {
+                let effect = fallback_effect(redirect);
+                let detail = format!(
+                    "no application has registered the socket {name}, so {effect}: start the application, or correct redirect.socket"
+                );
+                findings.reject(node.filter(redirect.filter), &from.name, reason::SOCKET_MISSING, detail);
+            }
+        }
+    }
+}
+
+fn fallback_effect(redirect: &Redirect) -> &'static str {
+    if redirect.fallback_drops { "its packets are dropped" } else { "its packets pass" }
 }
 
 /// Returns the interfaces that the filter at this position selects.
@@ -88,14 +102,6 @@ fn mtu_warning(name: &str, from: &LocalInterface, to: &Nic) -> Problem {
         to.mtu, from.name, from.mtu
     );
     Problem::new(reason::REDIRECT_MTU, detail)
-}
-
-fn missing_socket_warning(name: &str, from: &LocalInterface, effect: &str) -> Problem {
-    let detail = format!(
-        "no application has registered the socket {name} on {}, so {effect}: start the application",
-        from.name
-    );
-    Problem::new(reason::SOCKET_MISSING, detail)
 }
 
 /// Returns the keys under which the program on `from` looks an interface target up.

@@ -8,6 +8,9 @@ use std::sync::{Arc, Weak};
 use sluice_plan::Hash;
 use sluice_proto::v1::{PolicyVerdict, ResourceVerdict, VerdictStage};
 
+/// The reason of a filter that runs whole, while no application has registered the socket of a Redirect rule.
+const SOCKET_MISSING: &str = "SocketMissing";
+
 #[derive(Clone, Debug, Default)]
 pub struct PolicyResults {
     /// Sorted by uid.
@@ -22,11 +25,14 @@ impl PolicyResults {
     }
 
     /// Returns the uids of the policies that are rejected, or that wait for the node's turn to attach.
+    ///
+    /// A filter that only lacks a socket is not among them. The socket's pod could otherwise never start on the tainted node.
     pub fn unenforced(&self) -> impl Iterator<Item = &str> {
         let unenforced = self
             .verdicts
             .iter()
-            .filter(|verdict| matches!(verdict.stage(), VerdictStage::Rejected | VerdictStage::Accepted));
+            .filter(|verdict| matches!(verdict.stage(), VerdictStage::Rejected | VerdictStage::Accepted))
+            .filter(|verdict| verdict.reason != SOCKET_MISSING);
         unenforced.map(|verdict| verdict.uid.as_str())
     }
 
@@ -107,6 +113,19 @@ mod tests {
         drop((one, other));
         sayings.share(Hash::of(b"next"), &verdicts(&[("a", 3)]));
         assert_eq!(sayings.0.len(), 1, "what nobody says any more is forgotten");
+    }
+
+    #[test]
+    fn a_filter_that_only_lacks_a_socket_is_enforced() {
+        let rejected = |uid: &str, reason: &str| PolicyVerdict {
+            uid: uid.into(),
+            stage: VerdictStage::Rejected.into(),
+            reason: reason.into(),
+            ..PolicyVerdict::default()
+        };
+        let verdicts = [rejected("a", "SocketMissing"), rejected("b", "RedirectTargetMissing")];
+        let results = PolicyResults::default().next(verdicts.into(), 0);
+        assert_eq!(Vec::from_iter(results.unenforced()), ["b"]);
     }
 
     #[test]
