@@ -2,7 +2,8 @@
 //! packet's source or, for an ICMP error, to the destination of the quoted packet. Listening and unconnected
 //! sockets do not count. `flow_table/reply.rs` finds the replies that have no such socket.
 //!
-//! At egress, only TCP sockets count, because a program can connect a UDP socket without any answer from its peer.
+//! A program can connect a UDP socket without sending, and without any answer from its peer. Such a socket therefore counts only at
+//! ingress, and only if the node has sent on its flow.
 
 pub mod icmp_error;
 #[cfg(not(feature = "tc"))]
@@ -18,6 +19,8 @@ use aya_ebpf::helpers::generated::{bpf_sk_lookup_udp, bpf_sk_release, bpf_skc_lo
 use sluice_abi::{Feature, kind};
 
 use crate::constants::{NO_ESTABLISHED_ENTRY, enabled, established_entry, is_egress};
+use crate::flow_table::Flow;
+use crate::flow_table::socket_flow::may_have_sent;
 use crate::frame::{Context, Frame};
 use crate::packet::connection::ESTABLISHED;
 use crate::packet::{Packet, SPECIAL, protocol};
@@ -51,7 +54,7 @@ pub extern "C" fn look_up_connection(context: *mut Context, packet: *mut Packet)
     } else {
         Connection::replied_by(packet)
     };
-    if connection.is_some_and(|connection| connection.has_connected_socket(context)) {
+    if connection.is_some_and(|connection| connection.is_established(context)) {
         packet.connection |= ESTABLISHED;
     }
     1
@@ -115,6 +118,17 @@ impl Connection {
             remote_port: packet.source_port as u16,
             local_port: packet.destination_port as u16,
         }
+    }
+
+    /// Whether a socket is connected and, for UDP, the node may have sent on its flow.
+    #[inline(always)]
+    fn is_established(&self, context: *mut Context) -> bool {
+        if !self.has_connected_socket(context) {
+            return false;
+        }
+        let ports = [self.remote_port, self.local_port];
+        self.protocol == protocol::TCP
+            || may_have_sent(Flow::of_parsed(self.family, self.remote, protocol::UDP, ports))
     }
 
     /// Applies `test` to the TCP socket that would take the connection's packets. Returns false if there is none.

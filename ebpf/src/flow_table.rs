@@ -13,6 +13,7 @@ pub mod newcomer;
 mod record;
 pub mod reply;
 pub mod served;
+pub mod socket_flow;
 #[cfg(feature = "tc")]
 mod summarise;
 #[cfg(not(feature = "tc"))]
@@ -20,12 +21,12 @@ pub mod unknown;
 #[cfg(not(feature = "tc"))]
 pub mod wanted;
 
-use sluice_abi::{FLOW_TIME_SHIFT, FLOW_WAYS, Feature, FlowEntry, FlowKey, kind};
+use sluice_abi::{FLOW_TIME_SHIFT, FLOW_WAYS, Feature, FlowEntry, FlowKey, defence_word, kind};
 
 use crate::clock::jiffies_ns;
 use crate::constants::enabled;
 use crate::hash::{mix, sum_of_words};
-use crate::maps::FLOWS;
+use crate::maps::{DEFENCE, FLOWS};
 use crate::packet::{Packet, protocol};
 
 #[derive(Clone, Copy)]
@@ -48,7 +49,7 @@ impl Flow {
     /// Takes the fields as a [`Packet`](crate::packet::Packet) has them. The ports are an array, because a struct enlarges some
     /// stack frames.
     #[inline(always)]
-    fn of_parsed(
+    pub fn of_parsed(
         family: u32,
         [high, low]: [u64; 2],
         protocol: u32,
@@ -113,6 +114,13 @@ fn now() -> u64 {
     jiffies_ns() >> FLOW_TIME_SHIFT
 }
 
+/// Whether the flow table has every open connection.
+#[inline(always)]
+pub fn is_complete() -> bool {
+    // SAFETY: an aligned word of the map, which the agent writes.
+    DEFENCE.get_ptr(defence_word::FLOWS_COMPLETE).is_some_and(|word| unsafe { word.read_volatile() } != 0)
+}
+
 /// A bucket of the table.
 #[derive(Clone, Copy)]
 struct Bucket(*mut u64);
@@ -129,7 +137,6 @@ impl Bucket {
         FlowEntry(unsafe { self.0.add(way % FLOW_WAYS).read_volatile() })
     }
 
-    #[cfg(feature = "tc")]
     #[inline(always)]
     fn set(self, way: usize, entry: FlowEntry) {
         // SAFETY: an aligned word of the map.

@@ -58,7 +58,7 @@ features! {
     /// Some entry matches on address sets.
     Sets: Plan 1 << SOURCE_SETS | 1 << DESTINATION_SETS, Handled, [Sets, SetFronts, SetLargeFronts];
     /// Some entry matches the connections of local sockets and the replies to recorded flows.
-    Established: Plan 1 << ESTABLISHED, Handled, [Flows, FlowSummary, Proofs];
+    Established: Plan 1 << ESTABLISHED, Handled, [Flows, FlowSummary, Proofs, Defence];
 
     Failsafe: Node 1 << 0, Handled, [NodeAddresses, Peers, PeerPorts, FailsafeBuckets];
     /// The program has a balancer image: it balances, or its node is a backend.

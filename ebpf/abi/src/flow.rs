@@ -244,7 +244,7 @@ impl FlowEntry {
         self.state_at(now) >= SENT && (is_old || self.0 & ONE_SIDED != 0)
     }
 
-    /// Returns the entry with the current time if it would expire soon. It must not have expired yet. A stream that the node has
+    /// Returns the entry with the current time if it would expire soon, or has expired. A stream that the node has
     /// requested with one datagram thus stays wanted while it lasts.
     #[inline(always)]
     pub const fn renewed(self, now: u64) -> Option<FlowEntry> {

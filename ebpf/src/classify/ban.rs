@@ -12,7 +12,7 @@ use super::limit::{exceeds, has_bucket, refill, tag};
 use crate::barrier::computed;
 use crate::clock::coarse_ns;
 use crate::constants::{ban_rule, enabled, never_banned};
-use crate::flow_table::unknown::is_complete;
+use crate::flow_table::is_complete;
 use crate::flow_table::wanted::{is_conversation, is_wanted, request_of};
 use crate::hash::mix;
 use crate::maps::LIMITS;

@@ -13,10 +13,11 @@ use crate::classify::limit::{charge, is_over_limit};
 use crate::constants::sparing_entries;
 use crate::count::count_live;
 use crate::established::{Connection, udp_ports};
-use crate::flow_table::Flow;
 use crate::flow_table::reply::is_reply;
-use crate::flow_table::unknown::{is_complete, test_connection};
+use crate::flow_table::socket_flow::may_have_sent;
+use crate::flow_table::unknown::test_connection;
 use crate::flow_table::wanted::{is_wanted, request_of};
+use crate::flow_table::{Flow, is_complete};
 use crate::frame::{Context, Frame};
 use crate::headers::Headers;
 use crate::image::Image;
@@ -176,9 +177,13 @@ fn established(context: *mut Context, headers: Headers) -> u32 {
     let shape = headers.shape;
     let may_have_socket =
         || shape.is_tcp() || (shape.has_ports() && udp_ports::needs_lookup(headers.ports() as u16));
-    let is_established = is_reply(Flow::incoming(&packet), request_of(&packet))
-        || (may_have_socket() && Connection::of_ports(&headers.packet()).has_connected_socket(context));
-    if is_established { MATCH } else { NO_MATCH }
+    if is_reply(Flow::incoming(&packet), request_of(&packet)) {
+        return MATCH;
+    }
+    if !may_have_socket() || !Connection::of_ports(&headers.packet()).has_connected_socket(context) {
+        return NO_MATCH;
+    }
+    if shape.is_tcp() || may_have_sent(Flow::incoming(&headers.packet())) { MATCH } else { NO_MATCH }
 }
 
 /// Leaves a rejected packet to the pipeline if it may get an answer. The bulk of a flood gets none, and matches.

@@ -5,9 +5,9 @@ use sluice_abi::flow_state::CONVERSING;
 use sluice_abi::{Feature, flow_rank};
 
 use super::lookup::find;
-use super::unknown::{attempt_of, is_complete};
+use super::unknown::attempt_of;
 use super::wanted::is_wanted;
-use super::{Flow, now};
+use super::{Flow, is_complete, now};
 use crate::constants::enabled;
 use crate::packet::connection::{FORWARDED, RETRY_TESTED};
 use crate::packet::{Packet, protocol};

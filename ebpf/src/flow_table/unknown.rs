@@ -4,15 +4,14 @@ use sluice_abi::defence_result::{KNOWN, UNDECIDED};
 use sluice_abi::flow_request::{
     ADMITS_RETRIES, LATER_FRAGMENT, OR_FORWARDED, PROTOCOL_MASK, TCP_FLAGS_SHIFT,
 };
-use sluice_abi::{NEW_FLOWS_PER_PEER, defence_result, defence_word, kind};
+use sluice_abi::{NEW_FLOWS_PER_PEER, defence_result, kind};
 
 use super::lookup::{has_flow, has_remote_end, live_peer};
 use super::wanted::{covers, is_wanted};
-use super::{Flow, Keys, served};
+use super::{Flow, Keys, is_complete, served};
 use crate::barrier::computed;
 use crate::constants::may_test_connection;
 use crate::hash::mix;
-use crate::maps::DEFENCE;
 use crate::packet::connection::{FORWARDED, OF_PEER, RETRY_TESTED, UNKNOWN, UNREQUESTED};
 use crate::packet::{Packet, protocol};
 use crate::retry::{Attempt, EarlyDrop, Service, fold};
@@ -124,11 +123,4 @@ fn sender_hash(Keys { flow, peer }: Keys, ports: u32, protocol: u32) -> u64 {
     let hash = mix(sender.bits(), (ports as u64) << 48);
     // The low 16 bits tell the sender's flows apart.
     hash & !0xffff | flow.bits() & 0xffff
-}
-
-/// Whether the flow table has every open connection.
-#[inline(always)]
-pub fn is_complete() -> bool {
-    // SAFETY: an aligned word of the map, which the agent writes.
-    DEFENCE.get_ptr(defence_word::FLOWS_COMPLETE).is_some_and(|word| unsafe { word.read_volatile() } != 0)
 }

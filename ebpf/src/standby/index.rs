@@ -10,7 +10,7 @@ use crate::clock::jiffies_ns;
 use crate::constants::enabled;
 use crate::direct_value::direct_value;
 use crate::fields::Fields;
-use crate::flow_table::unknown::is_complete;
+use crate::flow_table::is_complete;
 use crate::frame::{Context, interface};
 use crate::maps::{ARMED, ARMED_INDEX};
 use crate::packet::{Packet, SPECIAL, protocol};

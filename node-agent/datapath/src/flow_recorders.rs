@@ -173,7 +173,7 @@ impl FlowRecorders {
             if let Err(error) = flow_summary::rebuild(summariser.as_fd()) {
                 tracing::warn!(%error, "cannot summarise the flow table, so lookups of unknown flows are slower");
             }
-            seed::seed(&program);
+            seed::seed(&program, &completeness);
             completeness.set_seeded();
         };
         let thread = std::thread::Builder::new().name("seed".into()).spawn(work).ok()?;

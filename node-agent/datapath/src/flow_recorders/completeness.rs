@@ -1,4 +1,5 @@
-//! Tells the XDP program whether the flow table has every flow of the node. Until it does, the match `connection` holds for no packet.
+//! Tells the programs whether the flow table has every flow of the node. Until it does, the match `connection` holds for no packet,
+//! and `allowEstablished` trusts every connected UDP socket.
 
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::{Mutex, PoisonError};
@@ -31,6 +32,13 @@ impl Completeness {
     pub fn set_seeded(&self) {
         let is_recording = self.is_recording.lock().unwrap_or_else(PoisonError::into_inner);
         self.write(FLOWS_COMPLETE, u64::from(*is_recording));
+    }
+
+    /// Whether this process or an earlier one has completed the table.
+    pub fn is_complete(&self) -> bool {
+        let mut word = [0; size_of::<u64>()];
+        bpf::lookup(self.map.as_fd(), &FLOWS_COMPLETE.to_ne_bytes(), &mut word).is_ok()
+            && u64::from_ne_bytes(word) != 0
     }
 
     /// Tells the recorder which interfaces lead to networks, so that it recognises the packets that the node forwards.

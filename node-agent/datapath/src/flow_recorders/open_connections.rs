@@ -1,4 +1,4 @@
-//! Lists the established TCP connections of the node's sockets, and the connections and UDP sessions of pods behind NAT from conntrack.
+//! Lists the connected sockets of the node, and the connections and UDP sessions of pods behind NAT from conntrack.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -25,11 +25,12 @@ pub struct Connection {
     pub protocol: u8,
 }
 
-pub fn of_sockets(mut visit: impl FnMut(Connection)) -> io::Result<()> {
+/// Visits the connected sockets of TCP or UDP.
+pub fn of_sockets(protocol: u8, mut visit: impl FnMut(Connection)) -> io::Result<()> {
     for (family, socket_id) in [(AF_INET, SocketId::new_v4()), (AF_INET6, SocketId::new_v6())] {
         let request = InetRequest {
             family,
-            protocol: IPPROTO_TCP,
+            protocol,
             extensions: ExtensionFlags::empty(),
             states: StateFlags::ESTABLISHED,
             socket_id,
@@ -43,7 +44,7 @@ pub fn of_sockets(mut visit: impl FnMut(Connection)) -> io::Result<()> {
                     remote,
                     remote_port: id.destination_port,
                     local_port: id.source_port,
-                    protocol: IPPROTO_TCP,
+                    protocol,
                 });
             }
         })?;

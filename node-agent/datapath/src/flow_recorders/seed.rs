@@ -7,6 +7,9 @@ use std::net::IpAddr;
 use std::os::fd::{AsFd, OwnedFd};
 use std::time::Duration;
 
+use sluice_plan::protocol::{TCP, UDP};
+
+use super::completeness::Completeness;
 use super::open_connections::{self, Connection};
 use crate::load::test_run;
 
@@ -17,15 +20,21 @@ const ETHERNET_LENGTH: usize = 14;
 const ACK: u8 = 0x10;
 
 /// Runs the recorder on a packet of each open connection. That takes several microseconds for each.
-pub fn seed(recorder: &OwnedFd) {
+pub fn seed(recorder: &OwnedFd, completeness: &Completeness) {
     let mut recorded = 0u64;
     let mut record = |connection: Connection| {
         if test_run(recorder.as_fd(), &outgoing_packet(&connection), &mut [], 1, None).is_ok() {
             recorded += 1;
         }
     };
-    if let Err(error) = open_connections::of_sockets(&mut record) {
+    if let Err(error) = open_connections::of_sockets(TCP, &mut record) {
         tracing::warn!(%error, "cannot list the node's sockets, so mitigations do not spare their idle connections");
+    }
+    // A UDP socket may have sent before the recorder ran. In a complete table, a socket without an entry has not.
+    if !completeness.is_complete()
+        && let Err(error) = open_connections::of_sockets(UDP, &mut record)
+    {
+        tracing::warn!(%error, "cannot list the node's UDP sockets, so allowEstablished passes their replies only after they send again");
     }
     // A node without NAT need not have conntrack.
     if let Err(error) = open_connections::of_conntrack(&mut record) {

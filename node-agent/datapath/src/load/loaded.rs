@@ -109,7 +109,8 @@ impl Loaded {
             test_run(recorder.as_fd(), frame, &mut [], 1, None).map_err(failed)?;
         }
         flow_summary::rebuild(self.flow_program(FLOW_SUMMARISER)?.as_fd()).map_err(failed)?;
-        let flow_readers = [Feature::Connections, Feature::Standby, Feature::Bans, Feature::Balancer];
+        let flow_readers =
+            [Feature::Connections, Feature::Standby, Feature::Bans, Feature::Balancer, Feature::Established];
         if !flow_readers.into_iter().any(|feature| self.config.has(feature)) {
             return Ok(());
         }

@@ -81,8 +81,12 @@ fn shared(
     config: &Config,
     btf: BorrowedFd<'_>,
 ) -> Result<MapData, LoadError> {
-    // Of the maps that are pinned on demand, a tc program has code only for the flow tables and the limits on replies.
-    let is_flow_table = matches!(map, SharedMap::Flows | SharedMap::FlowSummary | SharedMap::IncomingFlows);
+    // Of the maps that are pinned on demand, a tc program has code only for the flow tables, their completeness and the
+    // limits on replies.
+    let is_flow_table = matches!(
+        map,
+        SharedMap::Flows | SharedMap::FlowSummary | SharedMap::IncomingFlows | SharedMap::Defence
+    );
     let has_code = spec.hook == Hook::Xdp || is_flow_table || map == SharedMap::ReplyTokens;
     let is_used = has_code && config.enabled().any(|feature| feature.maps().contains(&map));
     if map.pinning() == Pinning::OnDemand && !is_used {

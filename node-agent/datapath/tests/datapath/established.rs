@@ -5,10 +5,11 @@ mod nftables;
 mod outgoing;
 pub mod peer;
 mod replies;
+mod udp_sockets;
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream, UdpSocket};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use sluice_datapath::Datapath;
 use sluice_policy::{Action, Filter, Hook, Match, PortRange, Rule, TcpFlags};
@@ -137,11 +138,12 @@ fn a_half_open_connection_is_not_established() {
 }
 
 #[test]
-fn datagrams_pass_to_sockets_that_are_connected_to_their_source() {
+fn without_a_recorder_datagrams_pass_to_sockets_that_are_connected_to_their_source() {
     world::run(|world| {
         let (eth, peer) = host(world);
-        let mut datapath = world.open();
+        let mut datapath = without_recorder(world);
         datapath.apply(&compile(&[closed(Hook::Xdp)]), &eth).unwrap();
+        assert!(datapath.seed_flow_table(Instant::now()).is_none());
         let link = Link::of(&peer);
         for (local, remote) in ENDS {
             let socket = UdpSocket::bind(end(local, 0)).unwrap();
