@@ -276,6 +276,19 @@ impl FlowEntry {
         }
     }
 
+    /// Like [`FlowEntry::after`], for a packet in the table of incoming flows.
+    ///
+    /// Anybody can send a segment without a handshake. Its entry is `CLOSING`, which is short-lived and which no further segment promotes.
+    #[inline(always)]
+    pub const fn after_incoming(self, packet: FlowEntry) -> FlowEntry {
+        let has_handshake = matches!(self.state_at(packet.time()), ACKNOWLEDGED..=CONNECTED);
+        if packet.state() == CONNECTED && !has_handshake {
+            packet.with_state(CLOSING)
+        } else {
+            self.after(packet)
+        }
+    }
+
     /// Ranks the entries of a bucket. The new entry replaces the lowest.
     ///
     /// The answers to a flood come from the attacked port or are SYN-ACKs, so they replace each other before any other flow.

@@ -51,10 +51,10 @@ pub extern "C" fn update_incoming(hash: u64, local_port: u32, state: u64) -> u32
     let Some(bucket) = bucket_of(key) else { return 0 };
     let new_entry = FlowEntry::new(key, local_port as u16, now(), state);
     let Some((way, entry)) = bucket.find(|entry| entry.has_tag_of(new_entry)) else {
-        insert(bucket, new_entry);
+        insert(bucket, FlowEntry(0).after_incoming(new_entry));
         return 1;
     };
-    let updated = entry.after(new_entry);
+    let updated = entry.after_incoming(new_entry);
     if updated != entry {
         bucket.set(way, updated);
     }

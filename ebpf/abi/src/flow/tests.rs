@@ -30,6 +30,25 @@ fn outgoing_packets_advance_the_state() {
 }
 
 #[test]
+fn an_incoming_segment_gets_a_long_lifetime_only_after_a_handshake() {
+    for (packets, is_long_lived) in [
+        (&[(7, CONNECTED)][..], false),
+        (&[(7, CONNECTED), (8, CONNECTED), (9, CONNECTED)], false),
+        (&[(7, REJECTED), (9, CONNECTED)], false),
+        (&[(7, SENT), (100, CONNECTED)], false),
+        (&[(7, SENT), (7, CONNECTED), (9, CONNECTED)], true),
+        (&[(7, SENT), (8, SENT), (9, CONNECTED)], true),
+        (&[(7, ACKNOWLEDGED), (9, CONNECTED)], true),
+        (&[(7, CONNECTED), (8, SENT), (9, CONNECTED)], true),
+    ] {
+        let entries = packets.iter().map(|(now, state)| FlowEntry::new(KEY, 53, *now, *state));
+        let entry = entries.fold(FlowEntry(0), FlowEntry::after_incoming);
+        assert!(entry.wants(0, entry.time() + 100), "{packets:?}");
+        assert_eq!(entry.wants(0, entry.time() + 300), is_long_lived, "{packets:?}");
+    }
+}
+
+#[test]
 fn a_syn_ack_makes_the_rest_of_the_handshake_wanted_but_not_another_syn() {
     let entry = sent(&[(7, ACKNOWLEDGED)]);
     assert!(entry.wants(0, 7) && !entry.wants(flow_request::SYN, 7));
