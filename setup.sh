@@ -45,7 +45,7 @@ TRAEFIK=3.7.1 GATEWAY_API=1.5.1
 PYTHON_TOOLS=(ruff==0.17.8 mypy==2.5.0 PyYAML==6.0.5 types-PyYAML==6.0.12.20261230)
 DEVELOPER_PACKAGES=(gcc libc6-dev bpftool tcpdump)
 TEST_PACKAGES=(xdp-tools tshark p0f iperf3 xz-utils libfaketime)
-KERNELS_PACKAGES=(qemu-system-x86 busybox-static kmod apparmor p0f ipset)
+KERNELS_PACKAGES=(qemu-system-x86 busybox-static kmod apparmor p0f ipset wireguard-tools)
 BENCH_PACKAGES=(ethtool iptables nftables xdp-tools openssl iperf3 unbound dnsperf nginx-light wrk ngtcp2-client ngtcp2-server)
 SYNPROXY_PACKAGES=(clang-19 libbpf-dev bpftool xz-utils)
 APP_PACKAGES=(bind9 bind9-dnsutils nsd knot pdns-recursor dnsdist chrony rsyslog wireguard-go wireguard-tools libenet7 busybox haproxy openvpn crowdsec)

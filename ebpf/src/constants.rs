@@ -38,7 +38,7 @@ pub fn is_egress() -> bool {
     cfg!(feature = "tc") && enabled(Feature::Egress)
 }
 
-/// Whether the interface's packets start at the IP header.
+/// Whether the interface's packets have no Ethernet header of their own.
 #[inline(always)]
 pub fn lacks_ethernet() -> bool {
     cfg!(feature = "tc") && enabled(Feature::WithoutEthernet)

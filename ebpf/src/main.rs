@@ -73,6 +73,8 @@ mod maps;
 mod mark;
 #[cfg(all(target_arch = "bpf", not(feature = "tc")))]
 mod mss_clamp;
+#[cfg(all(target_arch = "bpf", feature = "tc"))]
+mod outer_headers;
 #[cfg(target_arch = "bpf")]
 mod packet;
 #[cfg(target_arch = "bpf")]

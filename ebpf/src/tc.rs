@@ -12,6 +12,7 @@ use crate::constants::{enabled, lacks_ethernet};
 use crate::flow_table::incoming::record_incoming;
 use crate::frame::{Access, Context, Frame, pull};
 use crate::link_header;
+use crate::outer_headers::measure_outer_headers;
 use crate::packet::Packet;
 use crate::program::{evaluate, read};
 use crate::reject::{has_answered, is_own_rejection};
@@ -25,7 +26,9 @@ const ETHERNET: usize = 14;
 #[inline(always)]
 pub fn sluice_tc(context: TcContext) -> i32 {
     let context = context.skb.skb;
-    if !enabled(Feature::Egress) && !lacks_ethernet() {
+    if lacks_ethernet() {
+        measure_outer_headers(context);
+    } else if !enabled(Feature::Egress) {
         link_header::restore(context);
     }
     if enabled(Feature::Reject) && is_own_rejection(context) {

@@ -15,4 +15,5 @@ mod programs;
 mod standby;
 mod steering;
 mod traffic_check;
+mod tunnels;
 mod without_agent;

@@ -93,7 +93,7 @@ features! {
     Bans: Node 1 << 14, Handled, [Bans, Sets, SetFronts, SetLargeFronts, Flows, FlowSummary, Proofs, Defence];
     /// An outgoing filter has `allowEstablished`. The program at tc ingress records the flows that pass, and the one at egress reads them.
     IncomingFlows: Node 1 << 15, Disables, [IncomingFlows];
-    /// The packets of a tc program start at the IP header, as on WireGuard and tun devices.
+    /// The packets of a tc program have no Ethernet header of their own, as on VPN devices and IP tunnels.
     WithoutEthernet: Node 1 << 16, Disables, [];
 }
 

@@ -25,6 +25,7 @@ mod large;
 mod limit;
 pub mod limiter;
 mod mark;
+pub mod outer_headers;
 mod payload;
 mod plan_rings;
 pub mod proof;

@@ -17,10 +17,11 @@ use super::served::note_served;
 use super::summarise::summarise;
 use super::{Bucket, Flow, Keys, now, remote_end};
 use crate::barrier::computed;
-use crate::constants::enabled;
+use crate::constants::{enabled, lacks_ethernet};
 use crate::established::icmp_error;
 use crate::frame::{Access, Context, Frame, OFFSET_MASK};
 use crate::maps::DEFENCE;
+use crate::outer_headers::measure_outer_headers;
 use crate::packet::{Packet, SPECIAL, ether_type, protocol};
 use crate::parse::{Ipv4, Ipv6, parse};
 
@@ -48,6 +49,9 @@ const ACK: u32 = 0x10;
 #[inline(always)]
 pub fn sluice_record(context: TcContext) -> i32 {
     let context = context.skb.skb;
+    if lacks_ethernet() {
+        measure_outer_headers(context);
+    }
     // SAFETY: the kernel provides a valid context.
     let ingress = unsafe { (*context).ingress_ifindex };
     // The node's own packets have no ingress interface.

@@ -1,14 +1,17 @@
 //! Frame access at the tc ingress and egress hooks.
 //!
 //! On an interface without Ethernet, offsets and lengths still count an Ethernet header, so that the same rules apply. Of that
-//! imagined header, only the EtherType can be read.
+//! imagined header, only the EtherType can be read. Some of those devices leave outer headers in front of the IP header, which
+//! offsets and lengths skip.
 
 use core::ptr::read_volatile;
 
 use aya_ebpf::bindings::__sk_buff;
 use aya_ebpf::helpers::generated::{bpf_skb_load_bytes, bpf_skb_pull_data};
+use sluice_abi::outer_headers::OFFSET_MASK;
 
 use crate::constants::lacks_ethernet;
+use crate::outer_headers;
 
 pub type Context = __sk_buff;
 
@@ -23,7 +26,7 @@ const PULLED_BYTES: u32 = 512;
 pub fn length(context: *mut Context) -> u32 {
     // SAFETY: the kernel provides a valid context.
     let length = unsafe { read_volatile(&raw const (*context).len) };
-    if lacks_ethernet() { length + ETHERNET_LENGTH } else { length }
+    if lacks_ethernet() { length + ETHERNET_LENGTH - outer_headers::length(context) } else { length }
 }
 
 #[inline(always)]
@@ -36,8 +39,8 @@ pub fn load(context: *mut Context, offset: u32, bytes: *mut u8, length: u32) -> 
         unsafe { bytes.cast::<u16>().write_unaligned(ether_type(context)) };
         return true;
     }
-    // An offset within the imagined header wraps around, so the helper rejects it.
-    load_bytes(context, offset.wrapping_sub(ETHERNET_LENGTH), bytes, length)
+    let from_network = offset.wrapping_sub(ETHERNET_LENGTH) & OFFSET_MASK;
+    load_bytes(context, from_network + outer_headers::length(context), bytes, length)
 }
 
 /// Copies the first `length` bytes of the frame. An imagined Ethernet header gets zero addresses.
@@ -51,7 +54,8 @@ pub fn load_start(context: *mut Context, bytes: *mut u8, length: u32) -> bool {
     }
     // SAFETY: the caller's buffer has `length` bytes.
     unsafe { bytes.cast::<[u16; 7]>().write_unaligned([0, 0, 0, 0, 0, 0, ether_type(context)]) };
-    load_bytes(context, 0, bytes.wrapping_add(ETHERNET_LENGTH as usize), length - ETHERNET_LENGTH)
+    let network = outer_headers::length(context);
+    load_bytes(context, network, bytes.wrapping_add(ETHERNET_LENGTH as usize), length - ETHERNET_LENGTH)
 }
 
 #[inline(always)]

@@ -43,7 +43,7 @@ pub struct Interface {
     pub name: String,
     /// Other machines reach the machine through it.
     pub is_outward: bool,
-    /// Its packets start at the IP header, as on a WireGuard or tun device.
+    /// It is a VPN device or an IP tunnel, where XDP cannot run.
     pub lacks_ethernet: bool,
     /// The positions in [`Machine::filters`] of the filters that see its packets.
     pub filters: Vec<usize>,

@@ -42,7 +42,7 @@ pub struct LoadSpec {
     pub has_later_program: bool,
     /// At tc ingress, records the flows that pass, for an outgoing filter with `allowEstablished`.
     pub records_incoming: bool,
-    /// The packets of a tc program start at the IP header. Such a program misreads test frames.
+    /// The packets of a tc program have no Ethernet header of their own. Such a program misreads test frames.
     pub without_ethernet: bool,
     /// Adds the code of this packet capture.
     pub capture: Option<Arc<CaptureParts>>,

@@ -1,13 +1,16 @@
-//! Tests filters on a real tun device, whose packets start at the IP header.
+//! Tests filters on devices without Ethernet. `e2e/tests/kernels/tunnels.rs` has those that this kernel may lack.
 
 use std::fs::{File, OpenOptions};
 use std::io::{Read, Write};
 use std::net::UdpSocket;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::OpenOptionsExt;
+use std::sync::Arc;
 use std::time::Duration;
 
-use sluice_datapath::{Datapath, LocalInterface};
+use sluice_datapath::{Capture, CaptureOptions, Datapath, LocalInterface};
+use sluice_plan::match_program::{Instruction, Program, Relation, Var};
+use sluice_policy::pattern::{ClassicInstruction, PcapFilter};
 use sluice_policy::{Action, Filter, Hook, Match, PortRange, Rule};
 
 use crate::established::peer::{ENDS, end, set_up, udp};
@@ -18,30 +21,34 @@ use crate::world::{self, World};
 
 const ETHERNET: usize = 14;
 
+/// The offset of the destination port in a frame with IPv4.
+const PORT_OFFSET: u32 = 36;
+
+/// Where the packets of a device begin.
+#[derive(Clone, Copy, Debug)]
+enum Layout {
+    /// At the IP header, as on WireGuard.
+    Plain,
+    /// At an outer Ethernet header, as on xfrm and vti. A tap device with the link type None stands in for those.
+    Ipsec,
+}
+
 /// The far end of the device `tun0`, which has the node's addresses of `ENDS`.
 struct Tunnel {
     file: File,
+    layout: Layout,
     interfaces: [LocalInterface; 1],
 }
 
 impl Tunnel {
-    fn new(world: &World) -> Tunnel {
-        let file = OpenOptions::new()
-            .read(true)
-            .write(true)
-            .custom_flags(libc::O_NONBLOCK)
-            .open("/dev/net/tun")
-            .unwrap();
-        // SAFETY: all zeroes is a valid request.
-        let mut request: libc::ifreq = unsafe { std::mem::zeroed() };
-        for (place, byte) in request.ifr_name.iter_mut().zip(b"tun0") {
-            *place = *byte as libc::c_char;
-        }
-        request.ifr_ifru.ifru_flags = (libc::IFF_TUN | libc::IFF_NO_PI) as libc::c_short;
-        // SAFETY: the request is alive, and has the type that this ioctl takes.
-        assert_eq!(unsafe { libc::ioctl(file.as_raw_fd(), libc::TUNSETIFF, &request) }, 0);
+    fn new(world: &World, layout: Layout) -> Tunnel {
+        let file = match layout {
+            Layout::Plain => open_device(libc::IFF_TUN),
+            Layout::Ipsec => open_ipsec_stand_in(),
+        };
         set_up("tun0", ENDS.map(|(node, _)| node));
-        Tunnel { file, interfaces: [LocalInterface { without_ethernet: true, ..world.interface("tun0") }] }
+        let interface = LocalInterface { without_ethernet: true, ..world.interface("tun0") };
+        Tunnel { file, layout, interfaces: [interface] }
     }
 
     fn apply(&self, datapath: &mut Datapath, filters: &[Filter]) {
@@ -53,7 +60,12 @@ impl Tunnel {
     fn delivers(&self, socket: &UdpSocket) -> bool {
         let local = socket.local_addr().unwrap();
         let (_, remote) = ENDS[usize::from(local.is_ipv6())];
-        (&self.file).write_all(&udp(end(remote, 5000), local)[ETHERNET..]).unwrap();
+        let frame = udp(end(remote, 5000), local);
+        let packet = match self.layout {
+            Layout::Plain => &frame[ETHERNET..],
+            Layout::Ipsec => &frame[..],
+        };
+        (&self.file).write_all(packet).unwrap();
         socket.recv(&mut [0; 16]).is_ok()
     }
 
@@ -68,6 +80,48 @@ impl Tunnel {
         }
         has_come
     }
+}
+
+fn open_device(mode: libc::c_int) -> File {
+    let file = OpenOptions::new()
+        .read(true)
+        .write(true)
+        .custom_flags(libc::O_NONBLOCK)
+        .open("/dev/net/tun")
+        .unwrap();
+    // SAFETY: all zeroes is a valid request.
+    let mut request: libc::ifreq = unsafe { std::mem::zeroed() };
+    for (place, byte) in request.ifr_name.iter_mut().zip(b"tun0") {
+        *place = *byte as libc::c_char;
+    }
+    request.ifr_ifru.ifru_flags = (mode | libc::IFF_NO_PI) as libc::c_short;
+    // SAFETY: the request is alive, and has the type that this ioctl takes.
+    assert_eq!(unsafe { libc::ioctl(file.as_raw_fd(), libc::TUNSETIFF, &request) }, 0);
+    file
+}
+
+fn open_ipsec_stand_in() -> File {
+    let file = open_device(libc::IFF_TAP);
+    world::ip(&["link", "set", "tun0", "address", "02:00:00:00:00:01", "arp", "off"]);
+    let link_type = libc::c_ulong::from(libc::ARPHRD_NONE);
+    // SAFETY: this ioctl takes a number.
+    assert_eq!(unsafe { libc::ioctl(file.as_raw_fd(), libc::TUNSETLINK, link_type) }, 0);
+    file
+}
+
+/// Runs the test in a world of its own for each layout.
+fn with_each_layout(test: fn(&World, &Tunnel)) {
+    for layout in [Layout::Plain, Layout::Ipsec] {
+        println!("layout {layout:?}");
+        world::run(move |world| test(world, &Tunnel::new(world, layout)));
+    }
+}
+
+/// Returns the frame that samples and captures show for a datagram of [`Tunnel::delivers`].
+fn shown_frame(remote: &str, local: &str, port: u16) -> Vec<u8> {
+    let mut frame = udp(end(remote, 5000), end(local, port));
+    frame[..12].fill(0);
+    frame
 }
 
 fn socket(address: &str, port: u16) -> UdpSocket {
@@ -104,8 +158,7 @@ fn rejected_packets_are_answered_in_both_directions() {
 
 #[test]
 fn filters_of_both_incoming_hooks_drop_packets() {
-    world::run(|world| {
-        let tunnel = Tunnel::new(world);
+    with_each_layout(|world, tunnel| {
         let mut datapath = world.open();
         let early = on_tunnel("early", Hook::Xdp, vec![drop_port(7)]);
         tunnel.apply(&mut datapath, &[early, on_tunnel("late", Hook::TcIngress, vec![drop_port(8)])]);
@@ -121,8 +174,7 @@ fn filters_of_both_incoming_hooks_drop_packets() {
 
 #[test]
 fn the_priority_orders_the_filters_of_both_incoming_hooks() {
-    world::run(|world| {
-        let tunnel = Tunnel::new(world);
+    with_each_layout(|world, tunnel| {
         let mut datapath = world.open();
         let open = on_tunnel("open", Hook::TcIngress, vec![Rule { action: Action::Pass, ..drop_port(7) }]);
         for (priority, is_open) in [(101, false), (99, true)] {
@@ -135,8 +187,7 @@ fn the_priority_orders_the_filters_of_both_incoming_hooks() {
 
 #[test]
 fn replies_pass_in_both_directions() {
-    world::run(|world| {
-        let tunnel = Tunnel::new(world);
+    with_each_layout(|world, tunnel| {
         let mut datapath = world.open();
         let allow_list = |name, hook, matches| Filter {
             allow_established: true,
@@ -166,15 +217,13 @@ fn replies_pass_in_both_directions() {
 
 #[test]
 fn a_drop_sample_has_an_ethernet_header_without_addresses() {
-    world::run(|world| {
-        let tunnel = Tunnel::new(world);
+    with_each_layout(|world, tunnel| {
         let mut datapath = world.open();
         tunnel.apply(&mut datapath, &[on_tunnel("edge", Hook::Xdp, vec![drop_port(7)])]);
         datapath.sample_drops(Duration::from_secs(60)).unwrap();
         for (local, remote) in ENDS {
             assert!(!tunnel.delivers(&socket(local, 7)));
-            let mut expected = udp(end(remote, 5000), end(local, 7));
-            expected[..12].fill(0);
+            let expected = shown_frame(remote, local, 7);
             let sample = datapath.dropped().unwrap().packets.remove(0);
             assert_eq!((sample.length as usize, sample.bytes), (expected.len(), expected));
         }
@@ -182,9 +231,56 @@ fn a_drop_sample_has_an_ethernet_header_without_addresses() {
 }
 
 #[test]
+fn a_match_program_finds_the_ports() {
+    const LOAD_16_BITS: u16 = 0x28;
+    const JUMP_IF_EQUAL: u16 = 0x15;
+    const RETURN: u16 = 0x06;
+    with_each_layout(|world, tunnel| {
+        let instructions = vec![
+            ClassicInstruction(LOAD_16_BITS, 0, 0, PORT_OFFSET),
+            ClassicInstruction(JUMP_IF_EQUAL, 0, 1, 7),
+            ClassicInstruction(RETURN, 0, 0, 1),
+            ClassicInstruction(RETURN, 0, 0, 0),
+        ];
+        let mut matches = Match::default();
+        matches.patterns.pcap = Some(PcapFilter { expression: "ether[36:2] = 7".into(), instructions });
+        let mut datapath = world.open();
+        tunnel
+            .apply(&mut datapath, &[on_tunnel("edge", Hook::Xdp, vec![rule("pcap", Action::Drop, matches)])]);
+        assert_eq!([7, 8].map(|port| tunnel.delivers(&socket(ENDS[0].0, port))), [false, true]);
+    });
+}
+
+#[test]
+fn a_capture_has_the_packets_that_its_expression_matches() {
+    with_each_layout(|world, tunnel| {
+        let mut datapath = world.open();
+        tunnel.apply(&mut datapath, &[on_tunnel("edge", Hook::Xdp, vec![drop_port(7)])]);
+        let instructions = vec![
+            Instruction::Load { to: Var(4), bytes: 2, base: None, offset: PORT_OFFSET },
+            Instruction::JumpIf { left: Var(4), relation: Relation::Equal, right: 9.into(), target: 3 },
+            Instruction::Return(0.into()),
+            Instruction::Return(1.into()),
+        ];
+        let options =
+            CaptureOptions { expression: Some(Program { instructions }), ..CaptureOptions::default() };
+        let capture = Arc::new(Capture::new(options).unwrap());
+        capture.run_for(Duration::from_secs(60)).unwrap();
+        datapath.set_capture(Some(capture.clone())).unwrap();
+        datapath.interfaces_changed(&tunnel.interfaces).unwrap();
+
+        let (local, remote) = ENDS[0];
+        assert!(tunnel.delivers(&socket(local, 8)));
+        assert!(tunnel.delivers(&socket(local, 9)));
+        let batch = capture.take(usize::MAX).unwrap();
+        let frames: Vec<Vec<u8>> = batch.packets.iter().map(|packet| packet.bytes.to_vec()).collect();
+        assert_eq!(frames, [shown_frame(remote, local, 9)]);
+    });
+}
+
+#[test]
 fn policies_that_need_xdp_are_rejected_and_the_others_run() {
-    world::run(|world| {
-        let tunnel = Tunnel::new(world);
+    with_each_layout(|world, tunnel| {
         let mut datapath = world.open();
         let challenge =
             on_tunnel("challenge", Hook::Xdp, vec![rule("syn", Action::Challenge, Match::default())]);

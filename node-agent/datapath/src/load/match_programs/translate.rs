@@ -1,9 +1,11 @@
 //! Translates a match program to an eBPF function.
 //!
-//! The function takes the context and the program's four inputs. `Program::size` is an upper bound on its length.
+//! The function takes the context and the program's four inputs. `Program::size` is an upper bound on its length, except that
+//! each load takes four more instructions on an interface without Ethernet.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use sluice_abi::outer_headers;
 use sluice_plan::Hook;
 use sluice_plan::match_program::{
     Instruction, MAX_LOAD_END, Operand as Value, Operation, Program, Relation, Var,
@@ -21,6 +23,8 @@ const ETHER_TYPE_OFFSET: u32 = 12;
 const ETHERNET_LENGTH: u32 = 14;
 /// The offset of `protocol` in `struct __sk_buff`. It holds the EtherType in network byte order.
 const SKB_PROTOCOL: i16 = 16;
+/// The offset of the word with the outer headers' length. The array `cb` begins at 48.
+const SKB_OUTER_LENGTH: i16 = 48 + 4 * outer_headers::CONTROL_WORD as i16;
 /// These registers hold intermediate values. The second also holds the offset of a load.
 const LEFT: u8 = FIRST;
 const RIGHT: u8 = SECOND;
@@ -53,6 +57,8 @@ enum Location {
 
 /// Emits the function for a match program, which must be valid.
 pub fn function(code: &mut Assembler, program: &Program, spec: &LoadSpec, access: Access) {
+    // Without Ethernet, the program's offsets are not those of the first buffer.
+    let access = if spec.without_ethernet { Access::Helper } else { access };
     let labels: Vec<Label> = program.instructions.iter().map(|_| code.label()).collect();
     let out_of_bounds = code.label();
     let mut translator =
@@ -166,8 +172,7 @@ impl Translator<'_> {
             (STACK, BUFFER)
         } else {
             if self.spec.without_ethernet {
-                // The program's offsets count an Ethernet header. An offset within that header wraps around, so the helper rejects it.
-                self.code.compute32(op::SUB, RIGHT, Constant(ETHERNET_LENGTH));
+                self.skip_outer_headers();
             }
             self.code.copy(FIRST, CONTEXT);
             self.code.address(THIRD, STACK, BUFFER.into());
@@ -179,6 +184,14 @@ impl Translator<'_> {
         let register = self.register(to);
         self.code.load_big_endian(bytes.into(), register, address, displacement);
         self.assign(to, Register(register));
+    }
+
+    /// Turns the offset in `RIGHT`, which counts an imagined Ethernet header, into an offset in the packet.
+    fn skip_outer_headers(&mut self) {
+        self.code.compute32(op::SUB, RIGHT, Constant(ETHERNET_LENGTH));
+        self.code.compute32(op::AND, RIGHT, Constant(outer_headers::OFFSET_MASK));
+        self.code.load(4, LEFT, CONTEXT, SKB_OUTER_LENGTH);
+        self.code.compute32(op::ADD, RIGHT, Register(LEFT));
     }
 
     /// Returns the register in which to compute a variable.
