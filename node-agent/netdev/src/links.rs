@@ -11,6 +11,17 @@ use netlink_packet_route::link::{
 use crate::sriov::link_target;
 use crate::{AttachedXdp, BusDevice, NetdevError, Netlink, Nic, Traffic, XdpMode};
 
+const MACVLAN_KINDS: [InfoKind; 4] =
+    [InfoKind::MacVlan, InfoKind::MacVtap, InfoKind::IpVlan, InfoKind::IpVtap];
+const LINKS_WITHOUT_IP: [LinkLayerType; 6] = [
+    LinkLayerType::Can,
+    LinkLayerType::Ieee80211Radiotap,
+    LinkLayerType::Ieee802154,
+    LinkLayerType::Mctp,
+    LinkLayerType::Netlink,
+    LinkLayerType::Phonet,
+];
+
 impl Netlink {
     /// Returns all interfaces, with only the fields that rtnetlink provides.
     pub(crate) async fn links(&self) -> Result<Vec<Nic>, NetdevError> {
@@ -30,9 +41,11 @@ pub(crate) fn nic(message: LinkMessage) -> Nic {
         index: message.header.index,
         up: message.header.flags.contains(LinkFlags::Up | LinkFlags::LowerUp),
         vlan_parent: vlan_parent(&message),
+        macvlan_parent: parent_of_kind(&message, &MACVLAN_KINDS),
         loopback: message.header.flags.contains(LinkFlags::Loopback),
         promiscuous: message.header.flags.contains(LinkFlags::Promisc),
         without_ethernet: message.header.link_layer_type != LinkLayerType::Ether,
+        without_ip: LINKS_WITHOUT_IP.contains(&message.header.link_layer_type),
         ..Nic::default()
     };
     nic.details.admin_up = message.header.flags.contains(LinkFlags::Up);
@@ -119,13 +132,17 @@ fn info_kind(infos: &[LinkInfo]) -> Option<&InfoKind> {
     })
 }
 
-/// Returns `None` unless the link is a VLAN device whose parent is in this network namespace.
 fn vlan_parent(message: &LinkMessage) -> Option<u32> {
-    let is_vlan_info = |attribute: &LinkAttribute| match attribute {
-        LinkAttribute::LinkInfo(infos) => info_kind(infos) == Some(&InfoKind::Vlan),
+    parent_of_kind(message, &[InfoKind::Vlan])
+}
+
+/// Returns `None` unless the link is of one of these kinds, and its parent is in this network namespace.
+fn parent_of_kind(message: &LinkMessage, kinds: &[InfoKind]) -> Option<u32> {
+    let has_kind = |attribute: &LinkAttribute| match attribute {
+        LinkAttribute::LinkInfo(infos) => info_kind(infos).is_some_and(|kind| kinds.contains(kind)),
         _ => false,
     };
-    if !message.attributes.iter().any(is_vlan_info) || has_parent_in_other_namespace(message) {
+    if !message.attributes.iter().any(has_kind) || has_parent_in_other_namespace(message) {
         return None;
     }
     message.attributes.iter().find_map(|attribute| match attribute {

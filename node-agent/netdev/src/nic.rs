@@ -24,11 +24,15 @@ pub struct Nic {
     pub controller: Option<u32>,
     /// For a VLAN device, the index of the interface below it, if that is in this namespace.
     pub vlan_parent: Option<u32>,
+    /// The same for a macvlan or ipvlan device.
+    pub macvlan_parent: Option<u32>,
     pub up: bool,
     pub loopback: bool,
     pub promiscuous: bool,
     /// The interface's packets have no Ethernet header, as with WireGuard, PPP, tun and IP tunnels.
     pub without_ethernet: bool,
+    /// The link carries no IP packets, as with a CAN bus or a radio in monitor mode.
+    pub without_ip: bool,
     pub default_route: bool,
     /// The interface is the parent of a VLAN device, so tagged frames are expected.
     pub vlan_devices: bool,

@@ -24,6 +24,8 @@ pub struct LinkState {
     /// The index of its bond or bridge.
     pub controller: Option<u32>,
     pub up: bool,
+    /// The link is set up, with or without a carrier.
+    pub admin_up: bool,
     /// Number of carrier changes.
     pub flaps: u64,
     pub xdp: Option<AttachedXdp>,
@@ -31,10 +33,22 @@ pub struct LinkState {
 }
 
 impl From<Nic> for LinkState {
-    fn from(
-        Nic { name, alt_names, mac, mtu, controller, up, link_flaps: flaps, xdp, driver, .. }: Nic,
-    ) -> LinkState {
-        LinkState { name, alt_names, mac, mtu, controller, up, flaps, xdp, driver }
+    fn from(nic: Nic) -> LinkState {
+        let Nic {
+            name, alt_names, mac, mtu, controller, up, link_flaps: flaps, xdp, driver, details, ..
+        } = nic;
+        LinkState {
+            name,
+            alt_names,
+            mac,
+            mtu,
+            controller,
+            up,
+            admin_up: details.admin_up,
+            flaps,
+            xdp,
+            driver,
+        }
     }
 }
 
@@ -66,7 +80,7 @@ pub enum Event {
         index: u32,
         name: String,
     },
-    /// The MAC address, the MTU, the bond or bridge, or the alternative names changed.
+    /// The MAC address, the MTU, the bond or bridge, or the alternative names changed. Or a link without a carrier was set up or down.
     Altered {
         index: u32,
         name: String,
@@ -127,7 +141,9 @@ fn push_link_events(index: u32, before: &LinkState, now: &LinkState, events: &mu
     } else if now.up && before.flaps != now.flaps {
         events.push(Event::Flapped { index, name: name.clone() });
     }
-    if before.mac != now.mac
+    let is_toggled_without_carrier = before.admin_up != now.admin_up && before.up == now.up;
+    if is_toggled_without_carrier
+        || before.mac != now.mac
         || before.mtu != now.mtu
         || before.controller != now.controller
         || before.alt_names != now.alt_names
@@ -176,6 +192,12 @@ mod tests {
                 Event::Down { index: 2, name: "wan".into() }
             ]
         );
+    }
+
+    #[test]
+    fn link_that_is_set_up_without_a_carrier_is_reported() {
+        let [before, now] = [false, true].map(|admin_up| LinkState { up: false, admin_up, ..eth0() });
+        assert_eq!(one(2, now).since(&one(2, before)), [Event::Altered { index: 2, name: "eth0".into() }]);
     }
 
     #[test]

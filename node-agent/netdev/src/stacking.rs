@@ -9,9 +9,9 @@ use crate::open_vswitch::possible_ports;
 const DELEGATING: [&str; 2] = ["bond", "hv_netvsc"];
 const SWITCHING: [&str; 2] = ["bridge", "team"];
 /// Devices that usually lead to a local container or virtual machine.
-const GUEST_PORTS: [&str; 3] = ["veth", "netkit", "tun"];
+pub(crate) const GUEST_PORTS: [&str; 3] = ["veth", "netkit", "tun"];
 
-fn has_driver_in(nic: &Nic, drivers: &[&str]) -> bool {
+pub(crate) fn has_driver_in(nic: &Nic, drivers: &[&str]) -> bool {
     nic.driver.as_deref().is_some_and(|driver| drivers.contains(&driver))
 }
 

@@ -110,24 +110,33 @@ pub(crate) fn has_default_prefix(route: &RouteMessage) -> bool {
     covers_half_of_all_addresses || (length <= MAX_PREFIX_LENGTH && route.attributes.iter().any(is_public))
 }
 
-impl Nic {
-    /// Whether it is the device of a VPN such as WireGuard, Tailscale or OpenVPN, and not that of a network plugin.
-    pub fn is_vpn(&self) -> bool {
-        let has_vpn_driver = matches!(self.driver.as_deref(), Some("wireguard" | "tun"));
-        self.without_ethernet && has_vpn_driver && !is_of_plugin(self)
-    }
+/// Whether it is the device of a VPN such as WireGuard, Tailscale or OpenVPN.
+fn is_vpn(nic: &Nic) -> bool {
+    nic.without_ethernet && matches!(nic.driver.as_deref(), Some("wireguard" | "tun" | "ovpn" | "ovpn-dco"))
 }
 
 /// Whether a route by this device only redirects traffic within the node or the cluster, or into a VPN over another uplink.
 ///
 /// An outgoing filter that allows only the VPN's server on the uplink would otherwise also drop everything within the VPN.
 fn is_internal(nic: &Nic) -> bool {
-    nic.loopback
-        || nic.is_vpn()
-        || matches!(nic.driver.as_deref(), Some("vrf" | "dummy"))
-        || is_of_plugin(nic)
+    nic.loopback || is_vpn(nic) || matches!(nic.driver.as_deref(), Some("vrf" | "dummy")) || is_of_plugin(nic)
 }
 
-fn is_of_plugin(nic: &Nic) -> bool {
+pub(crate) fn is_of_plugin(nic: &Nic) -> bool {
     PLUGIN_DEVICES.iter().any(|prefix| nic.name.starts_with(prefix))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_vpn_with_a_routing_table_of_its_own_is_no_uplink() {
+        let device =
+            |driver: &str| Nic { driver: Some(driver.into()), without_ethernet: true, ..Nic::default() };
+        for driver in ["wireguard", "tun", "ovpn", "ovpn-dco"] {
+            assert!(is_internal(&device(driver)), "{driver}");
+        }
+        assert!(!is_internal(&device("ppp")));
+    }
 }

@@ -46,17 +46,6 @@ pub fn members<'a>(nic: &Nic, is_of_pod: bool, facts: &'a Facts) -> Vec<&'a Nic>
     if is_of_pod { Vec::new() } else { delegates(nic, &facts.nics) }
 }
 
-/// Whether packets of other machines can arrive for this node on the interface.
-pub fn is_outward(nic: &Nic, facts: &Facts) -> bool {
-    let is_internal = nic.index == LOOPBACK_INDEX
-        || nic.driver.as_deref() == Some("dummy")
-        || is_local_switch(nic, &facts.nics);
-    // A VPN's address often has no subnet, because routes lead to its peers.
-    let is_active_vpn =
-        nic.is_vpn() && facts.addresses.iter().any(|local| local.index == nic.index && local.global);
-    nic.default_route || is_active_vpn || (with_subnet(facts).contains(&nic.index) && !is_internal)
-}
-
 /// Returns the private IPv4 subnets of an interface that leads only to local containers or virtual machines.
 pub fn container_networks(nic: &Nic, facts: &Facts) -> Vec<IpNet> {
     let is_local = is_local_switch(nic, &facts.nics) || nic.driver.as_deref() == Some("veth");

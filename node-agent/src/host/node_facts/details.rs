@@ -1,11 +1,11 @@
 //! Builds the diagnostic details of a node's NICs, within a fixed size.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use sluice_netdev::{Facts, Nic, Ring, Sriov, VirtualFunction, resets_link};
+use sluice_netdev::{Facts, Nic, Ring, Sriov, VirtualFunction, outward_interfaces, resets_link};
 use sluice_proto::v1;
 
-use crate::host::interfaces::{below_vlans, container_networks, is_outward};
+use crate::host::interfaces::{below_vlans, container_networks};
 
 /// Interfaces with details on one node.
 const MAX_DETAILED: usize = 32;
@@ -17,6 +17,7 @@ pub fn select(reported: &[&Nic], facts: &Facts) -> BTreeMap<u32, v1::NicDetails>
     let mut nics = reported.to_vec();
     nics.sort_by_key(|nic| rank(nic));
 
+    let outward = outward_interfaces(facts);
     let mut selected = BTreeMap::new();
     let mut functions_left = MAX_FUNCTIONS;
     for nic in nics.into_iter().take(MAX_DETAILED) {
@@ -24,7 +25,7 @@ pub fn select(reported: &[&Nic], facts: &Facts) -> BTreeMap<u32, v1::NicDetails>
         if let Some(sriov) = &sriov {
             functions_left -= sriov.functions.len();
         }
-        selected.insert(nic.index, v1::NicDetails { sriov, ..details(nic, facts) });
+        selected.insert(nic.index, v1::NicDetails { sriov, ..details(nic, facts, &outward) });
     }
     selected
 }
@@ -40,7 +41,7 @@ pub fn mac_text(mac: Option<[u8; 6]>) -> String {
 }
 
 /// Converts everything but the SR-IOV functions.
-fn details(nic: &Nic, facts: &Facts) -> v1::NicDetails {
+fn details(nic: &Nic, facts: &Facts, outward: &BTreeSet<u32>) -> v1::NicDetails {
     let details = &nic.details;
     let ring = |Ring { size, max }| (max > 0).then_some(v1::NicRing { size, max });
     let duplex = match details.full_duplex {
@@ -76,7 +77,7 @@ fn details(nic: &Nic, facts: &Facts) -> v1::NicDetails {
         errors: errors.collect(),
         carrier_losses: details.carrier_losses.clone(),
         sriov: None,
-        outward: is_outward(nic, facts),
+        outward: outward.contains(&nic.index),
         container_networks: container_networks(nic, facts).iter().map(ToString::to_string).collect(),
         vlan_parent: vlan_parent.map_or_default(|parent| parent.name.clone()),
         physical_function: details.physical_function.clone().unwrap_or_default(),
