@@ -53,8 +53,10 @@ pub struct XdpFilterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "node_selector_schema")]
     pub node_selector: Option<LabelSelector>,
-    /// The interfaces of a selected node that the filter is attached to.
-    pub interfaces: InterfaceSelector,
+    /// The interfaces of a selected node that the filter is attached to. Default: every outward interface, such as a NIC, a bond
+    /// or a VPN device, including those that appear later. The devices of pods and containers are not outward.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub interfaces: Option<InterfaceSelector>,
     /// How the program is attached.
     #[serde(default)]
     pub attach: Attach,
@@ -237,7 +239,7 @@ pub struct FilterWarning {
     /// A machine-readable reason: Shadowed, PartlyShadowed, MatchesEverything, NeverMatches, ShadowedByFailsafe, OverlappingRateLimits,
     /// AllowListIncomplete, ClusterTrafficDropped, SetGone, EmptyField, DnsWithoutPort, PatternInNames,
     /// ShadowedByFilter, InterfaceOpen, FamilyOpen, SourceMasqueraded, SetNotLoaded or
-    /// InvalidName. CniConflict names a setting of the CNI. Nodes report MarkNotPossible, GenericFallback, GuestsNotCovered, VlanTagsStripped, NoFlowEvidence,
+    /// InvalidName. CniConflict names a setting of the CNI. Nodes report MarkNotPossible, GenericFallback, GuestsNotCovered, NoEthernet, VlanTagsStripped, NoFlowEvidence,
     /// CoarseFlowMatching, ChallengeUnanswered, SourcesTranslated and DnsTcpUnreachable.
     /// Paused means that a protection drops nothing. More counts omitted warnings.
     #[schemars(length(max = 63))]

@@ -142,5 +142,5 @@ fn types_tolerate_fields_of_a_newer_schema() {
     let mut object = good("filter-minimal.yaml");
     object["spec"]["laterField"] = serde_json::json!({"some": "1%"});
     let filter: XdpFilter = serde_json::from_value(object).unwrap();
-    assert!(filter.spec.interfaces.default_route);
+    assert!(filter.spec.interfaces.unwrap().default_route);
 }

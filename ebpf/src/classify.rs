@@ -192,8 +192,9 @@ fn effective_action(packet: &Packet, entry: &Entry) -> EntryAction {
         EntryAction::Redirect
     } else if entry.action == EntryAction::Shape as u8 {
         EntryAction::Shape
-    } else if cfg!(not(feature = "tc")) && entry.action == EntryAction::Challenge as u8 {
-        EntryAction::Challenge
+    } else if entry.action == EntryAction::Challenge as u8 {
+        // The tc program sends no challenges, so the packet continues like one of a trusted source.
+        if cfg!(feature = "tc") { EntryAction::Count } else { EntryAction::Challenge }
     } else {
         EntryAction::Next
     }

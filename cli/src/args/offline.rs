@@ -30,7 +30,7 @@ pub struct PolicyFiles {
 /// The simulated node and interface.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Args)]
 pub struct NodeArgs {
-    /// Only policies that select this interface by name or pattern [default: all]
+    /// Only policies that select this interface by name or pattern, and filters without interfaces [default: all]
     #[arg(long, value_name = "NAME")]
     pub interface: Option<String>,
     /// Only policies that select a node with these labels, such as role=edge,zone=a; may be repeated [default: all]

@@ -65,6 +65,7 @@ impl Interpreter {
             }),
             node_addresses: place.node_address.clone(),
             default_route: Vec::new(),
+            outward: Vec::new(),
             connections: BTreeSet::new(),
             sets: policies.sets.clone(),
         };

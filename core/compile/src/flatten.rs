@@ -323,6 +323,6 @@ fn part(filter: &Filter, first: usize, end: usize) -> FilterPart {
 }
 
 pub fn interfaces(interfaces: &selection::Interfaces) -> sluice_plan::Interfaces {
-    let selection::Interfaces { names, patterns, default_route } = interfaces.clone();
-    sluice_plan::Interfaces { names, patterns, default_route }
+    let selection::Interfaces { names, patterns, default_route, outward } = interfaces.clone();
+    sluice_plan::Interfaces { names, patterns, default_route, outward }
 }

@@ -30,6 +30,8 @@ pub struct NodeContext {
     pub node_addresses: Vec<IpAddr>,
     /// Interfaces of the node's default routes.
     pub default_route: Vec<String>,
+    /// The node's outward interfaces.
+    pub outward: Vec<String>,
     /// The node's established connections, for filters with `allowEstablished`.
     pub connections: BTreeSet<Connection>,
     /// Must contain every set that the filters use. The caller rejects filters that name an unknown set.

@@ -8,6 +8,7 @@ pub(crate) fn selects(interfaces: &Interfaces, context: &NodeContext, name: &str
     interfaces.names.iter().any(|selected| selected == name)
         || interfaces.patterns.iter().any(|pattern| fits(pattern.as_bytes(), name.as_bytes()))
         || interfaces.default_route && context.default_route.iter().any(|selected| selected == name)
+        || interfaces.outward && context.outward.iter().any(|selected| selected == name)
 }
 
 /// POSIX fnmatch without flags. Character classes, collation and escapes are not supported, because interface
@@ -93,11 +94,22 @@ mod tests {
     #[test]
     fn names_patterns_and_default_routes_add_up() {
         let world = NodeContext { default_route: vec!["wan".into()], ..NodeContext::default() };
-        let interfaces =
-            Interfaces { names: vec!["eth0".into()], patterns: vec!["ens*".into()], default_route: true };
+        let interfaces = Interfaces {
+            names: vec!["eth0".into()],
+            patterns: vec!["ens*".into()],
+            default_route: true,
+            outward: false,
+        };
         for (name, expected) in [("eth0", true), ("ens7", true), ("wan", true), ("eth1", false)] {
             assert_eq!(selects(&interfaces, &world, name), expected, "{name}");
         }
         assert!(!selects(&Interfaces::default(), &world, "eth0"), "an empty selector matches nothing");
+    }
+
+    #[test]
+    fn an_omitted_selector_takes_the_outward_interfaces() {
+        let world = NodeContext { outward: vec!["wg0".into()], ..NodeContext::default() };
+        assert!(selects(&Interfaces::every_outward(), &world, "wg0"));
+        assert!(!selects(&Interfaces::every_outward(), &world, "docker0"));
     }
 }

@@ -77,13 +77,22 @@ impl Requirement {
     }
 }
 
-/// Selects the interfaces that have one of the names, match one of the patterns or carry a default route.
+/// Selects the interfaces that have one of the names, match one of the patterns, carry a default route or are outward.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Interfaces {
     pub names: Vec<String>,
     /// Shell patterns (`*`, `?`, `[…]`) that must match the whole name.
     pub patterns: Vec<String>,
     pub default_route: bool,
+    /// Every interface that leads to other machines. Only a filter has it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub outward: bool,
+}
+
+impl Interfaces {
+    pub fn every_outward() -> Interfaces {
+        Interfaces { outward: true, ..Interfaces::default() }
+    }
 }
 
 /// The kernel hook at which a filter runs.

@@ -47,7 +47,8 @@ impl AppliedPlans {
         };
         datapath.offer_sets(used.map(made).collect::<Result<_, _>>()?);
         let is_default = world.default_route.iter().any(|name| name == HERE);
-        let interface = LocalInterface { default_route: is_default, ..self.interface.clone() };
+        let is_outward = world.outward.iter().any(|name| name == HERE);
+        let interface = LocalInterface { default_route: is_default, is_outward, ..self.interface.clone() };
         let applied = datapath.apply(plan, &[interface])?;
         let problems = applied.policies.iter().flat_map(|policy| &policy.problems);
         // Some policies select other interfaces.

@@ -52,6 +52,7 @@ impl Node {
             services,
             node_addresses: vec![place::NODE4.into(), place::NODE6.into()],
             default_route: Vec::new(),
+            outward: Vec::new(),
             connections: BTreeSet::new(),
             sets,
         };

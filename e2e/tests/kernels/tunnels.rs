@@ -143,6 +143,9 @@ fn assert_refused(fleet: &Fleet) {
     let status = wait_for_status(fleet, "named", |status| status.rejected == 1);
     assert_ne!(status.ready, "True");
     assert_eq!(status.failing[0].reason, "NoEthernet");
+
+    let status = apply(fleet, "outward", "rules: [{name: all, action: Count}]", 1);
+    assert!(status.warnings.concat().contains("devices vpn0 are not filtered"), "{:?}", status.warnings);
 }
 
 fn assert_drop_rule_works(fleet: &Fleet, peer: &UdpSocket) {
@@ -156,8 +159,9 @@ fn assert_drop_rule_works(fleet: &Fleet, peer: &UdpSocket) {
 
 fn assert_allow_list_works(fleet: &Fleet, peer: &UdpSocket) {
     let rule = format!("{{name: open, action: Pass, match: {{destinationPorts: [{OPEN}]}}}}");
-    let settings = "interfaces: {names: [vpn0]}, defaultAction: Drop, allowEstablished: true";
-    apply(fleet, "vpn", &format!("{settings}, rules: [{rule}]"), 2);
+    // Without `interfaces`, the filter also runs on `eth0`, where the tunnel's own packets arrive.
+    let outer = format!("{{name: outer, action: Pass, match: {{sources: {{cidrs: [{}]}}}}}}", PEER.outer);
+    apply(fleet, "vpn", &format!("defaultAction: Drop, allowEstablished: true, rules: [{outer}, {rule}]"), 2);
     let closed = listen(fleet, CLOSED);
     let open = listen(fleet, OPEN);
     send(peer, CLOSED);

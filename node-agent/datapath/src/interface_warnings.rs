@@ -9,12 +9,13 @@ use crate::bpf::LinkMode;
 use crate::error::{Problem, reason};
 use crate::load::entries;
 use crate::outcome::PolicyOutcome;
-use crate::select::{LocalInterface, selects};
+use crate::select::{LocalInterface, has_optional_xdp_parts, selects};
 
 /// `policies` begins with the plan's filters, in their order.
 pub fn add(plan: &NodePlan, interfaces: &[LocalInterface], policies: &mut [PolicyOutcome]) {
     let challenging = challenging_filters(plan);
     for (position, (filter, policy)) in plan.filters.parts.iter().zip(policies).enumerate() {
+        policy.notes.extend(left_out(filter, interfaces));
         for outcome in &policy.interfaces {
             let Some(interface) = interfaces.iter().find(|interface| interface.ifindex == outcome.ifindex)
             else {
@@ -26,8 +27,40 @@ pub fn add(plan: &NodePlan, interfaces: &[LocalInterface], policies: &mut [Polic
             if is_native && challenging.contains(&position) {
                 policy.notes.extend(withheld_challenges(interface));
             }
+            // The peers of a VPN are known, so only an uplink misses challenges and bans.
+            if interface.without_ethernet && interface.default_route && has_optional_xdp_parts(plan, position)
+            {
+                policy.notes.push(without_optional_parts(interface));
+            }
         }
     }
+}
+
+/// Warns of the outward interfaces on which the kernel can run no filter.
+fn left_out(filter: &FilterPart, interfaces: &[LocalInterface]) -> Option<Problem> {
+    if !filter.interfaces.outward {
+        return None;
+    }
+    let open =
+        interfaces.iter().filter(|interface| interface.is_outward && !selects(&filter.interfaces, interface));
+    let names: Vec<&str> = open.map(|interface| interface.name.as_str()).collect();
+    if names.is_empty() {
+        return None;
+    }
+    let detail = format!(
+        "the VPN or tunnel devices {} are not filtered, because that needs Linux 6.6: upgrade the kernel, or name the other \
+         interfaces in spec.interfaces",
+        names.join(", ")
+    );
+    Some(Problem::new(reason::NO_ETHERNET, detail))
+}
+
+fn without_optional_parts(interface: &LocalInterface) -> Problem {
+    let detail = format!(
+        "interface {} has no Ethernet header, so the filter runs there without Challenge and banFor",
+        interface.name
+    );
+    Problem::new(reason::NO_ETHERNET, detail)
 }
 
 /// Warns of a Linux bridge with guests, or of an Open vSwitch bridge whose NIC the filter does not select.

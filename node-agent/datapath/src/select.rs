@@ -15,6 +15,7 @@ use without_ethernet::hook_on;
 
 pub use incoming_flows::filters_needing_incoming_flows;
 pub use interface::{InterfaceRejection, LocalInterface, selects};
+pub use without_ethernet::has_optional_xdp_parts;
 
 /// The policies to run at one hook of an interface.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -231,6 +232,9 @@ fn filters_at(plan: &NodePlan, interface: &LocalInterface, hook: Hook) -> Vec<us
 }
 
 fn describe(wanted: &Interfaces) -> String {
+    if wanted.outward {
+        return "the default, which is every outward interface".into();
+    }
     let mut parts = Vec::new();
     if !wanted.patterns.is_empty() {
         parts.push(format!("the patterns {}", wanted.patterns.join(", ")));
@@ -302,6 +306,18 @@ mod tests {
         assert_eq!((selected[0].interface.name.as_str(), selected[0].variant.entries[0]), ("eth0", 0b111));
         assert_eq!(selected[1].variant.entries[..2], [!0b11, 0b11]);
         assert_eq!(selected[1].attach, AttachMode::Native);
+    }
+
+    #[test]
+    fn an_omitted_selector_takes_the_outward_interfaces() {
+        let outward = Interfaces { outward: true, ..Interfaces::default() };
+        let all = [
+            interface("docker0", 2, false),
+            LocalInterface { is_outward: true, ..interface("eth0", 3, false) },
+        ];
+        assert_eq!(all.each_ref().map(|interface| selects(&outward, interface)), [false, true]);
+        assert!(missing(&outward, &all).is_empty());
+        assert!(missing(&outward, &all[..1])[0].to_string().contains("every outward interface"));
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use sluice_datapath::{Applied, Problem};
-use sluice_netdev::{Changes, Event, Snapshot};
+use sluice_netdev::{Changes, Event, Snapshot, outward_interfaces};
 use sluice_plan::NodePlan;
 
 use super::Engine;
@@ -37,7 +37,9 @@ impl Engine {
         let plan = self.applied.plan.clone();
         let backends = interfaces::held_backends(&self.facts, &plan);
         let subnets = interfaces::with_subnet(&self.facts);
+        let outward = outward_interfaces(&self.facts);
         self.refresh().await;
+        let has_other_outward = outward != outward_interfaces(&self.facts);
         let has_moved_backend = backends != interfaces::held_backends(&self.facts, &plan);
         let has_other_subnets = subnets != interfaces::with_subnet(&self.facts);
         let has_other_addresses = self.sync_addresses(&plan).await?;
@@ -46,7 +48,8 @@ impl Engine {
             || has_flapped
             || has_other_addresses
             || has_moved_backend
-            || has_other_subnets;
+            || has_other_subnets
+            || has_other_outward;
         if affects_plan {
             self.verify().await?;
         } else {

@@ -8,7 +8,7 @@ use sluice_abi::MAX_NODE_SET;
 use sluice_datapath::{InterfaceRejection, LocalInterface, reason, selects};
 use sluice_netdev::{
     Facts, Nic, NodeAddr, delegates, hardware_merging_fix, is_bypassed, is_resolved_bridge, merging_fix,
-    physical_ports, resets_link, vlan_stripping_fix,
+    outward_interfaces, physical_ports, resets_link, vlan_stripping_fix,
 };
 use sluice_plan::NodePlan;
 
@@ -24,12 +24,14 @@ pub fn interfaces(facts: &Facts, plan: &NodePlan) -> Vec<LocalInterface> {
     let backends = held_backends(facts, plan);
     let mut relations = relations(facts);
     let with_subnet = with_subnet(facts);
+    let outward = outward_interfaces(facts);
     let describe = |nic: &Nic| {
         let is_of_pod = may_be_of_pod(nic) && !with_subnet.contains(&nic.index);
         let held = backends.iter().filter(|local| below_vlans(facts, local.index) == nic.index);
         LocalInterface {
             backend_addresses: held.map(|local| local.address).collect(),
             has_subnet: with_subnet.contains(&nic.index) && !is_local_switch(nic, &facts.nics),
+            is_outward: outward.contains(&nic.index),
             is_of_pod,
             loses_vlan_tags: loses_vlan_tags(nic, facts),
             members: members(nic, is_of_pod, facts).iter().map(|member| member.index).collect(),

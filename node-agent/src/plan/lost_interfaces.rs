@@ -65,7 +65,7 @@ mod tests {
         let local = |name: &str| LocalInterface { name: name.to_owned(), ..LocalInterface::default() };
         let wanted = |text: &str| {
             let (patterns, names) = text.split(' ').map(str::to_owned).partition(|name| name.contains('*'));
-            Interfaces { names, patterns, default_route: false }
+            Interfaces { names, patterns, ..Interfaces::default() }
         };
         for (old, new, is_rejected) in [
             ("eth0", "eht0", true),

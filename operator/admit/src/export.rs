@@ -24,7 +24,7 @@ const _: () = assert!(
 pub fn export_mitigation(name: &str, protection: &Protection, rules: &[Rule]) -> api::XdpFilter {
     let spec = api::XdpFilterSpec {
         node_selector: label_selector(&protection.nodes),
-        interfaces: interface_selector(&protection.interfaces),
+        interfaces: Some(interface_selector(&protection.interfaces)),
         priority: i16::MAX.into(),
         skip_cluster: true,
         rules: rules.iter().map(rule).collect(),

@@ -7,8 +7,8 @@ use sluice_crds::{
     MAX_RULES, MalformedAction, Mark as ApiMark, Mode as ApiMode, RuleAction, XdpFilter, XdpFilterSpec,
 };
 use sluice_policy::{
-    Action, AttachMode, Filter, Hook, LaterFragments, Logging, Malformed, Mark, Mode, ObjectRef, Rule,
-    Sparing,
+    Action, AttachMode, Filter, Hook, Interfaces, LaterFragments, Logging, Malformed, Mark, Mode, ObjectRef,
+    Rule, Sparing,
 };
 
 use crate::error::{ValidationError, Validator};
@@ -65,7 +65,10 @@ pub fn admit_filter(api_filter: &XdpFilter) -> Result<Filter, Vec<ValidationErro
     let mut filter = Filter {
         object,
         nodes: selection::nodes(node_selector.as_ref(), "spec.nodeSelector", &mut validator),
-        interfaces: selection::interfaces(interfaces, &mut validator),
+        interfaces: match interfaces {
+            Some(selector) => selection::interfaces(selector, &mut validator),
+            None => Interfaces::every_outward(),
+        },
         attach: match attach.mode {
             ApiAttach::Auto => AttachMode::Auto,
             ApiAttach::Native => AttachMode::Native,

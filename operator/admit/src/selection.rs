@@ -80,6 +80,7 @@ pub(crate) fn interfaces(selector: &InterfaceSelector, validator: &mut Validator
         names: selector.names.iter().map(|name| name.as_str().to_owned()).collect(),
         patterns: selector.patterns.iter().map(|pattern| pattern.as_str().to_owned()).collect(),
         default_route: selector.default_route,
+        outward: false,
     }
 }
 
@@ -107,8 +108,9 @@ pub fn label_selector(nodes: &NodeSelector) -> Option<LabelSelector> {
     Some(selector)
 }
 
-/// Converts validated interfaces back to the API's type.
-pub fn interface_selector(Interfaces { names, patterns, default_route }: &Interfaces) -> InterfaceSelector {
+/// Converts a validated selector back to the API's type. It is not for a filter's interfaces, which may be omitted.
+pub fn interface_selector(interfaces: &Interfaces) -> InterfaceSelector {
+    let Interfaces { names, patterns, default_route, outward: _ } = interfaces;
     InterfaceSelector {
         names: names.iter().map(|name| name.as_str().into()).collect(),
         patterns: patterns.iter().map(|pattern| pattern.as_str().into()).collect(),

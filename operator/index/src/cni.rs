@@ -84,6 +84,7 @@ impl CiliumXdp {
         };
         self.devices.is_empty()
             || selected.default_route
+            || selected.outward
             || !selected.patterns.is_empty()
             || selected.names.iter().any(is_device)
     }

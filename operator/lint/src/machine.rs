@@ -181,8 +181,8 @@ impl<'a> Machine<'a> {
             return None;
         }
         let message = format!(
-            "no allow-list covers the outward interfaces {} of node {}, so their ports stay open: add them \
-             to spec.interfaces, or mark them as trusted with a last filter whose defaultAction is Pass",
+            "no allow-list covers the outward interfaces {} of node {}, so their ports stay open: remove \
+             spec.interfaces, or mark them as trusted with a last filter whose defaultAction is Pass",
             open.join(", "),
             self.name
         );

@@ -185,6 +185,18 @@ fn a_filter_on_another_interface_or_node_does_not_complete_an_allow_list() {
 }
 
 #[test]
+fn a_filter_without_interfaces_completes_an_allow_list_on_any_interface() {
+    let mut all = filters(&["defaultAction: Pass", ALLOW]);
+    all[0].interfaces = sluice_policy::Interfaces::every_outward();
+    let is_warned = |filters: &[&Filter]| {
+        let warnings = sluice_lint::lint_all(filters, &Default::default(), &[]).concat();
+        warnings.iter().any(|warning| warning.reason == sluice_lint::Reason::AllowListIncomplete)
+    };
+    assert!(is_warned(&[&all[1]]));
+    assert!(!is_warned(&[&all[0], &all[1]]));
+}
+
+#[test]
 fn the_warnings_about_needed_traffic_follow_the_chain_of_each_interface() {
     for (patterns, is_on_all_nodes, is_warned) in [
         (["eth*", "bond*"], true, false),

@@ -96,7 +96,8 @@ fn shared_interface<'a>(older: &'a Interfaces, newer: &Interfaces) -> Option<&'a
     if let Some(pattern) = older.patterns.iter().find(|pattern| newer.patterns.contains(pattern)) {
         return Some(pattern);
     }
-    (older.default_route && newer.default_route).then_some("with the default route")
+    let has_uplink = |selector: &Interfaces| selector.default_route || selector.outward;
+    (has_uplink(older) && has_uplink(newer)).then_some("with the default route")
 }
 
 #[cfg(test)]

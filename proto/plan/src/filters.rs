@@ -74,6 +74,9 @@ pub struct Interfaces {
     pub names: Vec<String>,
     pub patterns: Vec<String>,
     pub default_route: bool,
+    /// Every interface that leads to other machines. Only a filter has it. Travels in [`Section::Outward`](crate::Section::Outward).
+    #[serde(skip)]
+    pub outward: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

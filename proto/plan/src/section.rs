@@ -47,6 +47,8 @@ pub enum Section {
     Fallback,
     /// Each [`Standby::limits`](crate::Standby::limits) that is not the default, with the protection's position.
     StandbyLimits,
+    /// Each [`Interfaces::outward`](crate::Interfaces::outward) that is set, with the filter's position.
+    Outward,
 }
 
 impl Section {
@@ -70,6 +72,7 @@ impl Section {
             Section::Unlogged => ("unlogged", 1),
             Section::Fallback => ("fallback", 1),
             Section::StandbyLimits => ("standby-limits", 1),
+            Section::Outward => ("outward", 1),
         }
     }
 
@@ -96,6 +99,9 @@ impl Section {
             Section::Standby => (!plan.standby.is_empty()).then(|| encode(&plan.standby)),
             Section::StandbyGuard => encode_non_default(plan.standby.iter().map(|standby| &standby.guard)),
             Section::StandbyLimits => encode_non_default(plan.standby.iter().map(|standby| &standby.limits)),
+            Section::Outward => {
+                encode_non_default(plan.filters.parts.iter().map(|part| &part.interfaces.outward))
+            }
             Section::Bgp => (!plan.bgp_peers.is_empty()).then(|| encode(&plan.bgp_peers)),
             Section::BgpOptions => encode_non_default(plan.bgp_peers.iter().map(|peer| &peer.options)),
             Section::Services => encode_non_default(plan.balancers.parts.iter().map(|part| &part.service)),
@@ -125,6 +131,9 @@ impl Section {
             }
             Section::StandbyLimits => {
                 decode_non_default(bytes, &mut plan.standby, |standby| &mut standby.limits)?
+            }
+            Section::Outward => {
+                decode_non_default(bytes, &mut plan.filters.parts, |part| &mut part.interfaces.outward)?
             }
             Section::Bgp => plan.bgp_peers = decode(bytes)?,
             Section::BgpOptions => decode_non_default(bytes, &mut plan.bgp_peers, |peer| &mut peer.options)?,

@@ -142,8 +142,12 @@ fn plan() -> NodePlan {
         generation,
         hash: Hash([7; 32]),
     };
-    let interfaces =
-        Interfaces { names: vec!["eth0".into()], patterns: vec!["bond*".into()], default_route: true };
+    let interfaces = Interfaces {
+        names: vec!["eth0".into()],
+        patterns: vec!["bond*".into()],
+        default_route: true,
+        outward: false,
+    };
     let part = |name: &str, attach, hook, first, end| FilterPart {
         spares_flows: false,
         unlogged: Vec::new(),
@@ -371,6 +375,15 @@ fn the_advertising_section_has_these_bytes() {
     let entry = [1, 1, 1, 0, 203, 0, 113, 1, 1, 1, 0, 203, 0, 113, 1];
     let section = [&[1, 11][..], b"advertising", &[1, 15], &entry].concat();
     assert_eq!(with.encode(), [encoded_as(&without, Schema::V3), section].concat());
+    assert_eq!(NodePlan::decode(Schema::V4, &with.encode()).unwrap(), with);
+}
+
+#[test]
+fn the_outward_section_has_these_bytes() {
+    let mut with = NodePlan { schema: Schema::V4, ..plan() };
+    with.filters.parts[1].interfaces.outward = true;
+    let section = [&[1, 7][..], b"outward", &[1, 3], &[1, 1, 1]].concat();
+    assert_eq!(with.encode(), [encoded_as(&plan(), Schema::V3), section].concat());
     assert_eq!(NodePlan::decode(Schema::V4, &with.encode()).unwrap(), with);
 }
 

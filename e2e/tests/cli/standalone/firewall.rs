@@ -189,6 +189,23 @@ fn every_command_shows_what_a_machine_leaves_open() {
     server.wait_for_output("nodes alone", "1-65535  TCP,UDP   IPv4,IPv6  anywhere");
 }
 
+#[test]
+fn a_filter_without_interfaces_covers_a_later_nic_and_no_bridge_of_containers() {
+    let mut server = Server::new();
+    server.ip("link add docker0 up type bridge; addr add 172.17.0.1/16 dev docker0");
+    server.apply(
+        "XdpFilter",
+        "mail",
+        "rules: [{name: mail, action: Drop, match: {destinationPorts: [993]}}]",
+    );
+    server.machine.start();
+    server.wait_for_ports(STRANGER, &[22, 443, 5432]);
+
+    server.ip("link add eth1 up type veth peer name far; link set far up; addr add 10.82.0.2/24 dev eth1");
+    let why = server.wait_for_output("why alone XdpFilter/mail", "eth1 (");
+    assert!(!why.contains("docker0") && !why.contains("far ("), "{why}");
+}
+
 /// Opens a tun device, which has no carrier until a program does.
 fn hold_tun(server: &Server, name: &str) -> Process {
     const SCRIPT: &str = "import fcntl, os, struct, sys, time

@@ -5,6 +5,8 @@ use std::net::IpAddr;
 
 use sluice_plan::Interfaces;
 
+use crate::preflight;
+
 const LOOPBACK_INDEX: u32 = 1;
 
 /// An interface of this node, as the agent knows it from netlink.
@@ -18,6 +20,8 @@ pub struct LocalInterface {
     pub default_route: bool,
     /// The interface has an address outside the pod subnets, so other routes may use it.
     pub has_subnet: bool,
+    /// It leads to other machines, and no other outward interface sees its packets.
+    pub is_outward: bool,
     /// It is the node's end of a pod's interface.
     pub is_of_pod: bool,
     /// Packets on this interface have no Ethernet header, which the programs require.
@@ -63,6 +67,13 @@ impl LocalInterface {
         self.ifindex == LOOPBACK_INDEX
     }
 
+    /// Whether the kernel can run no filter on it, and the node does not reach the Internet by it.
+    ///
+    /// A filter without `interfaces` leaves such a VPN device out. The NIC below it still filters what comes from strangers.
+    fn is_dispensable(&self) -> bool {
+        self.without_ethernet && !self.default_route && !preflight::tcx()
+    }
+
     pub(super) fn has_name(&self, name: &str) -> bool {
         self.name == name || self.alt_names.iter().any(|alt_name| alt_name == name)
     }
@@ -78,6 +89,7 @@ pub struct InterfaceRejection {
 
 pub fn selects(wanted: &Interfaces, interface: &LocalInterface) -> bool {
     (wanted.default_route && interface.default_route)
+        || (wanted.outward && interface.is_outward && !interface.is_dispensable())
         || wanted.names.iter().any(|name| interface.has_name(name))
         || wanted.patterns.iter().any(|pattern| matches(pattern, &interface.name))
 }

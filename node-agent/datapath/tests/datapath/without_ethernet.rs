@@ -8,10 +8,12 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sluice_datapath::{Capture, CaptureOptions, Datapath, LocalInterface};
+use sluice_address_set::AddressSet;
+use sluice_datapath::{Capture, CaptureOptions, Datapath, KernelSet, LocalInterface};
 use sluice_plan::match_program::{Instruction, Program, Relation, Var};
+use sluice_plan::{Hash, NEVER_BANNED};
 use sluice_policy::pattern::{ClassicInstruction, PcapFilter};
-use sluice_policy::{Action, Filter, Hook, Match, PortRange, Rule};
+use sluice_policy::{Action, Filter, Hook, Interfaces, LimitKey, Match, PortRange, Rate, RateLimit, Rule};
 
 use crate::established::peer::{ENDS, end, set_up, udp};
 use crate::plans::{compile, drop_port, filter, protection, rule};
@@ -47,7 +49,8 @@ impl Tunnel {
             Layout::Ipsec => open_ipsec_stand_in(),
         };
         set_up("tun0", ENDS.map(|(node, _)| node));
-        let interface = LocalInterface { without_ethernet: true, ..world.interface("tun0") };
+        let interface =
+            LocalInterface { without_ethernet: true, is_outward: true, ..world.interface("tun0") };
         Tunnel { file, layout, interfaces: [interface] }
     }
 
@@ -292,5 +295,47 @@ fn policies_that_need_xdp_are_rejected_and_the_others_run() {
             assert_eq!(reasons, expected, "{}", outcome.policy.name);
         }
         assert!(!tunnel.delivers(&socket(ENDS[0].0, 7)));
+    });
+}
+
+fn on_every_outward(rules: Vec<Rule>) -> Filter {
+    Filter { interfaces: Interfaces::every_outward(), ..filter("edge", &[], rules) }
+}
+
+#[test]
+fn a_filter_without_interfaces_runs_its_rules_without_challenges() {
+    world::run(|world| {
+        let mut tunnel = Tunnel::new(world, Layout::Plain);
+        let mut datapath = world.open();
+        let plan = compile(&[on_every_outward(vec![
+            rule("syn", Action::Challenge, Match::default()),
+            drop_port(7),
+        ])]);
+        for (is_uplink, warnings) in [(false, &[][..]), (true, &["NoEthernet"])] {
+            tunnel.interfaces[0].default_route = is_uplink;
+            let outcome = datapath.apply(&plan, &tunnel.interfaces).unwrap().policies.remove(0);
+            assert_eq!(outcome.problems, []);
+            assert_eq!(Vec::from_iter(outcome.notes.iter().map(|note| &*note.reason)), warnings);
+            assert_eq!([7, 8].map(|port| tunnel.delivers(&socket(ENDS[0].0, port))), [false, true]);
+        }
+    });
+}
+
+#[test]
+fn a_filter_without_interfaces_limits_rates_without_bans() {
+    world::run(|world| {
+        let tunnel = Tunnel::new(world, Layout::Plain);
+        let mut datapath = world.open();
+        let limit = RateLimit {
+            rate: Rate::PacketsPerHour(1),
+            burst: 1,
+            per: LimitKey::Source,
+            ban_seconds: Some(60),
+        };
+        let limited = Rule { action: Action::RateLimit(limit), ..drop_port(7) };
+        let never_banned = KernelSet::make(Hash::default(), AddressSet::default()).unwrap();
+        datapath.offer_sets([(NEVER_BANNED.to_owned(), Arc::new(never_banned))].into());
+        tunnel.apply(&mut datapath, &[on_every_outward(vec![limited])]);
+        assert_eq!([7, 7, 8].map(|port| tunnel.delivers(&socket(ENDS[0].0, port))), [true, false, true]);
     });
 }

@@ -8,6 +8,7 @@ use super::{ContainerNetwork, Interface, Machine};
 
 /// No real interface has a name with spaces.
 const UPLINK: &str = "the default route's interface";
+const LOOPBACK: &str = "lo";
 
 impl<'a> Machine<'a> {
     /// Returns a likely node of this selector, with the filters that all such nodes have.
@@ -26,7 +27,7 @@ impl<'a> Machine<'a> {
         let selector = &filter.interfaces;
         let mut names: Vec<&str> =
             selector.names.iter().chain(&selector.patterns).map(String::as_str).collect();
-        if selector.default_route {
+        if selector.default_route || selector.outward {
             names.push(UPLINK);
         }
         let interfaces = names.into_iter().map(|name| interface(name, false, &filters)).collect();
@@ -38,9 +39,11 @@ pub fn fits_pattern(pattern: &str, name: &str) -> bool {
     pattern == name || glob::Pattern::new(pattern).is_ok_and(|glob| glob.matches(name))
 }
 
-/// Whether the selector takes this interface. Alternative names are not known here.
+/// Whether the selector takes this interface. Alternative names are not known here, and every interface but the loopback counts
+/// as outward.
 pub fn selects(selector: &Interfaces, name: &str, has_default_route: bool) -> bool {
     (selector.default_route && has_default_route)
+        || (selector.outward && name != LOOPBACK)
         || selector.names.iter().any(|listed| listed == name)
         || selector.patterns.iter().any(|pattern| fits_pattern(pattern, name))
 }
@@ -72,7 +75,11 @@ fn interfaces(filters: &[&Filter]) -> Vec<Interface> {
 /// `name` is a name, a pattern or [`UPLINK`].
 fn interface(name: &str, has_default_route: bool, filters: &[&Filter]) -> Interface {
     let is_selected = |selector: &Interfaces| match name {
-        UPLINK => selector.default_route || selector.patterns.iter().any(|pattern| pattern == "*"),
+        UPLINK => {
+            selector.default_route
+                || selector.outward
+                || selector.patterns.iter().any(|pattern| pattern == "*")
+        }
         _ => selects(selector, name, has_default_route),
     };
     let filters = (0..filters.len()).filter(|position| is_selected(&filters[*position].interfaces)).collect();

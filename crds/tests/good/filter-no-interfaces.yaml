@@ -1,4 +1,3 @@
-# expect: spec.interfaces: Required value
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:
