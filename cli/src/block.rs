@@ -67,7 +67,7 @@ pub async fn block(connection: &Connection, args: &Block) -> anyhow::Result<Exit
     // This comes first, because the edit is saved even if a later step fails.
     print_replaced(&replaced, &addresses, change.output)?;
     if !store.has_filter().await? {
-        store.create_filter(objects::filter(operator.as_mut().ok()).await).await?;
+        store.create_filter(objects::filter()).await?;
     }
     warn_about_symbolic_link(&store);
 
@@ -157,7 +157,10 @@ fn warn_about_symbolic_link(store: &Store) {
 /// Names the interfaces and the ports through which the blocked addresses still get in.
 fn warn_about_gaps(reports: &[AddressReport]) {
     if let Some(gap) = reports.iter().find_map(uncovered::describe) {
-        eprintln!("warning: {}: add them to spec.interfaces of the XdpFilter {NAME}", printable(&gap));
+        eprintln!(
+            "warning: {}: see `kubectl sluice status`, or remove spec.interfaces from the XdpFilter {NAME}",
+            printable(&gap)
+        );
     }
     if let Some(note) = ssh_note(reports) {
         eprintln!("note: {note}");

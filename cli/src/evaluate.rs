@@ -102,7 +102,7 @@ pub fn narrow(policies: &mut Policies, place: &NodeArgs) {
     policies.filters.retain(|filter| {
         filter.hook == place.hook.into()
             && selects_node(&filter.nodes)
-            && selects_interface(&filter.interfaces)
+            && selects_interface(&filter.selected_interfaces())
     });
     policies.balancers.retain(|balancer| {
         place.hook == Hook::Xdp && selects_node(&balancer.nodes) && selects_interface(&balancer.interfaces)

@@ -299,7 +299,7 @@ fn part(filter: &Filter, first: usize, end: usize) -> FilterPart {
     FilterPart {
         policy: filter_ref(filter),
         spares_flows: filter.rules.iter().any(|rule| rule.sparing != Sparing::Nothing),
-        interfaces: interfaces(&filter.interfaces),
+        interfaces: interfaces(&filter.selected_interfaces()),
         attach: match filter.attach {
             selection::AttachMode::Auto | selection::AttachMode::Offload => sluice_plan::AttachMode::Auto,
             selection::AttachMode::Native => sluice_plan::AttachMode::Native,

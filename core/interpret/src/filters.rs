@@ -22,8 +22,9 @@ pub(crate) fn run<'w>(
     outcome: &mut Outcome<'w>,
     watch: &mut Watch<'w>,
 ) {
-    let applies =
-        |filter: &&Filter| filter.hook == context.hook && selects(&filter.interfaces, context, interface);
+    let applies = |filter: &&Filter| {
+        filter.hook == context.hook && selects(&filter.selected_interfaces(), context, interface)
+    };
     let mut filters: Vec<&Filter> = context.filters.iter().filter(applies).collect();
     // Offloaded filters come first, because they run in the NIC.
     filters.sort_by_key(|filter| {

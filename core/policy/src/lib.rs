@@ -8,6 +8,7 @@ pub mod address_range;
 pub mod address_set;
 pub mod balancer;
 pub mod bgp_peer;
+mod block_filter;
 pub mod cluster;
 pub mod filter;
 pub mod limits;

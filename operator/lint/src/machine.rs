@@ -13,7 +13,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use sluice_policy::{AttachMode, BLOCK_LIST, Filter, Hook};
+use sluice_policy::{AttachMode, Filter, Hook};
 
 use crate::direction::Direction;
 use crate::warning::{Reason, Warning};
@@ -96,7 +96,6 @@ impl<'a> Machine<'a> {
             }
         }
         warnings.extend(self.open_interfaces());
-        warnings.extend(self.interfaces_without_blocks());
         warnings.extend(masquerade::warnings(self));
         warnings
     }
@@ -141,25 +140,6 @@ impl<'a> Machine<'a> {
 
     fn filterable_outward(&self) -> impl Iterator<Item = &Interface> {
         self.outward().filter(|interface| !(interface.lacks_ethernet && self.filters_only_ethernet))
-    }
-
-    /// Warns about outward interfaces that the block list does not cover.
-    ///
-    /// The first `kubectl sluice block` selects the interfaces that exist at that time, so its filter misses a VPN that
-    /// starts later.
-    fn interfaces_without_blocks(&self) -> Option<(&'a Filter, Warning)> {
-        let position = self.filters.iter().position(|filter| filter.object.name == BLOCK_LIST)?;
-        let uncovered = self.filterable_outward().filter(|interface| !interface.filters.contains(&position));
-        let names: Vec<&str> = uncovered.map(|interface| interface.name.as_str()).collect();
-        if names.is_empty() {
-            return None;
-        }
-        let message = format!(
-            "blocked addresses still reach the outward interfaces {} of node {}: add them to spec.interfaces",
-            names.join(", "),
-            self.name
-        );
-        Some((self.filters[position], Warning { rule: None, reason: Reason::InterfaceOpen, message }))
     }
 
     /// Warns if some outward interfaces have an allow-list and others have none.

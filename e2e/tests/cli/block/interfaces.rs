@@ -4,8 +4,9 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
 use sluice_testkit::netns::{End, Netns, connect};
+use sluice_testkit::process::assert_eventually;
 
-use super::Scene;
+use super::{PATIENCE, Scene};
 use crate::cli::fleet::{Cli, unique_netns};
 
 /// A host on a network of its own, which reaches the node through another interface.
@@ -41,8 +42,22 @@ impl Neighbour {
     }
 }
 
+/// Replaces the block filter with one that has this selector.
+fn write_filter(scene: &Scene, interfaces: &str) {
+    let filter = format!(
+        "apiVersion: sluice.dev/v1alpha1
+kind: XdpFilter
+metadata: {{name: sluice-blocked}}
+spec:
+  interfaces: {interfaces}
+  priority: 32767
+  rules: [{{name: blocked, action: Drop, match: {{sources: {{sets: [sluice-blocked]}}}}}}]"
+    );
+    scene.fleet.write_policy("sluice-blocked-filter.yaml", &filter).unwrap();
+}
+
 #[test]
-fn a_block_covers_each_outward_interface_or_names_it() {
+fn a_block_covers_every_outward_interface_unless_the_user_names_some() {
     let scene = Scene::start("slbx");
     let early = Neighbour::at(&scene, 1);
     assert!(early.connects());
@@ -51,9 +66,18 @@ fn a_block_covers_each_outward_interface_or_names_it() {
     assert!(!early.connects());
 
     let late = Neighbour::at(&scene, 2);
-    let said = scene.run(&format!("block {}", late.address));
-    assert!(said.err.contains("does not cover the outward interfaces eth2:"), "{said:?}");
     assert!(late.connects());
-    let why = scene.run(&format!("why {} -o json", late.address)).json();
-    assert_eq!(why["uncoveredInterfaces"], serde_json::json!(["eth2"]));
+    scene.run(&format!("block {}", late.address)).succeeds();
+    assert!(!late.connects());
+
+    let why = format!("why {} -o json", late.address);
+    write_filter(&scene, "{names: [eth0, eth1]}");
+    assert_eventually("the named interfaces", PATIENCE, || late.connects());
+    assert_eventually("the gap's name", PATIENCE, || {
+        scene.run(&why).json()["uncoveredInterfaces"] == serde_json::json!(["eth2"])
+    });
+
+    // Stored block filters have such a selector.
+    write_filter(&scene, "{defaultRoute: true, patterns: [eth1]}");
+    assert_eventually("the block on eth2", PATIENCE, || !late.connects());
 }

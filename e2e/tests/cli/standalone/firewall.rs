@@ -113,7 +113,7 @@ fn an_allow_list_closes_ports_before_its_set_has_loaded() {
 }
 
 #[test]
-fn a_block_covers_a_vpn_and_names_a_later_one() {
+fn a_block_covers_a_vpn_and_a_later_one() {
     let mut server = Server::new();
     server.ip("tuntap add tun0 mode tun; link set tun0 up; route add 0.0.0.0/1 dev tun0");
     server.machine.start();
@@ -127,13 +127,9 @@ fn a_block_covers_a_vpn_and_names_a_later_one() {
     // Its address has no subnet, like Tailscale's.
     server.ip("tuntap add tun1 mode tun; link set tun1 up; addr add 100.64.0.1/32 dev tun1");
     let _carrier = hold_tun(&server, "tun1");
-    server.wait_for_output(&format!("why {STRANGER}"), "does not cover the outward interfaces tun1");
-    server.wait_for_output(
-        "status",
-        "InterfaceOpen: blocked addresses still reach the outward interfaces tun1",
-    );
-    let why = server.machine.run(&format!("why {STRANGER} -o json")).json();
-    assert_eq!([&why["verdict"], &why["uncoveredInterfaces"][0]], ["Blocked", "tun1"]);
+    server.wait_for_output("why alone XdpFilter/sluice-blocked", "tun1 (");
+    let why = server.machine.run(&format!("why {STRANGER}")).out;
+    assert!(!why.contains("does not cover"), "{why}");
     server.machine.run(&format!("unblock {STRANGER}")).succeeds();
     server.wait_for_ports(STRANGER, &PORTS);
 }

@@ -82,6 +82,8 @@ fn interface(name: &str, has_default_route: bool, filters: &[&Filter]) -> Interf
         }
         _ => selects(selector, name, has_default_route),
     };
-    let filters = (0..filters.len()).filter(|position| is_selected(&filters[*position].interfaces)).collect();
+    let filters = (0..filters.len())
+        .filter(|position| is_selected(&filters[*position].selected_interfaces()))
+        .collect();
     Interface { name: name.to_owned(), filters, ..Interface::default() }
 }
