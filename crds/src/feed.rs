@@ -38,7 +38,8 @@ pub struct Feed {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_shrink: Option<Percent>,
     /// Holds back a download that covers this many percent more addresses than the last good one, in either address
-    /// family. A smaller list counts as one IPv4 /16 and one IPv6 /24. Unlimited turns the guard off. Default: 400%.
+    /// family. A smaller list counts as one IPv4 /16 and one IPv6 /24. It also holds back a plain list that covers a
+    /// large part of the Internet, even as the first download. Unlimited turns the guard off. Default: 400%.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_growth: Option<Growth>,
     /// Skips up to this many invalid lines, and counts them in the status. A download with more is rejected. Default: 0.

@@ -4,6 +4,8 @@ use sluice_address_set::AddressSet;
 use sluice_policy::{Feed, MaxGrowth};
 
 use crate::AddressList;
+use crate::coverage::{absurd_part, ipv4_addresses, ipv6_networks};
+use crate::list::EVERY_ROW;
 use crate::selection::describe_absent;
 
 /// Growth is measured from at least one IPv4 /16. Otherwise a short list of hosts could never gain a network.
@@ -27,9 +29,26 @@ pub fn check_download(new: &AddressList, last: Option<&AddressList>, feed: &Feed
             new.entries, feed.min_entries
         ));
     }
-    let Some(last) = last else { return Ok(()) };
-    check_shrinkage(new.entries, last.entries, feed.max_shrink)?;
-    check_growth(&new.addresses, &last.addresses, feed.max_growth)
+    if let Some(last) = last {
+        check_shrinkage(new.entries, last.entries, feed.max_shrink)?;
+        check_growth(&new.addresses, &last.addresses, feed.max_growth)?;
+    }
+    check_coverage(new, last, feed.max_growth)
+}
+
+/// Needs no earlier download, so it also guards the first one.
+fn check_coverage(new: &AddressList, last: Option<&AddressList>, limit: MaxGrowth) -> Result<(), String> {
+    // The countries of a database can add up to any size.
+    let is_database = !new.databases.is_empty() || new.warnings.iter().any(|warning| warning == EVERY_ROW);
+    if limit == MaxGrowth::Unlimited || is_database {
+        return Ok(());
+    }
+    let Some(part) = absurd_part(&new.addresses) else { return Ok(()) };
+    let was_accepted = last.is_some_and(|last| absurd_part(&last.addresses).is_some());
+    if was_accepted {
+        return Ok(());
+    }
+    Err(format!("covers {part}: if that is right, set maxGrowth to Unlimited"))
 }
 
 fn check_shrinkage(new: u64, last: u64, max_shrink: u8) -> Result<(), String> {
@@ -50,8 +69,14 @@ fn check_shrinkage(new: u64, last: u64, max_shrink: u8) -> Result<(), String> {
 /// Reports the family that grew most, so that the suggested limit accepts both.
 fn check_growth(new: &AddressSet, last: &AddressSet, limit: MaxGrowth) -> Result<(), String> {
     let MaxGrowth::Percent(limit) = limit else { return Ok(()) };
-    let v4 = Growth::new("IPv4 addresses", ipv4_addresses(new), ipv4_addresses(last), IPV4_BASELINE);
-    let v6 = Growth::new("IPv6 /64 networks", ipv6_networks(new), ipv6_networks(last), IPV6_BASELINE);
+    let v4 =
+        Growth::new("IPv4 addresses", ipv4_addresses(new) as f64, ipv4_addresses(last) as f64, IPV4_BASELINE);
+    let v6 = Growth::new(
+        "IPv6 /64 networks",
+        ipv6_networks(new) as f64,
+        ipv6_networks(last) as f64,
+        IPV6_BASELINE,
+    );
     let Growth { unit, new, last, percent } = if v4.percent >= v6.percent { v4 } else { v6 };
     if percent <= f64::from(limit) {
         return Ok(());
@@ -81,15 +106,6 @@ impl Growth {
         let base = last.max(baseline);
         Growth { unit, new, last, percent: ((new - base) * 100.0 / base).ceil() }
     }
-}
-
-fn ipv4_addresses(set: &AddressSet) -> f64 {
-    set.v4().iter().map(|net| 1u64 << (32 - net.prefix_len())).sum::<u64>() as f64
-}
-
-/// A prefix longer than /64 counts as one network.
-fn ipv6_networks(set: &AddressSet) -> f64 {
-    set.v6().iter().map(|net| 1u128 << 64u8.saturating_sub(net.prefix_len())).sum::<u128>() as f64
 }
 
 #[cfg(test)]
@@ -159,6 +175,50 @@ mod tests {
             };
             assert!(message.contains("exceeds maxGrowth 400%") && message.contains(&suggestion), "{message}");
             assert_eq!(grown(last, new, needed), Ok(()), "{last} to {new}");
+        }
+    }
+
+    fn first_download(prefixes: &str) -> AddressList {
+        let addresses = prefixes.split(' ').map(|text| text.parse().expect("a prefix")).collect();
+        AddressList { addresses, entries: 100, ..AddressList::default() }
+    }
+
+    #[test]
+    fn a_first_download_with_much_of_the_internet_is_held_back() {
+        let three_of_four_blocks =
+            (0..224).filter(|octet| octet % 4 != 0).map(|octet| format!("{octet}.0.0.0/8"));
+        let scattered = three_of_four_blocks.collect::<Vec<_>>().join(" ");
+        for (prefixes, part) in [
+            ("192.0.2.1/32 0.0.0.0/0", "all of 0.0.0.0/0"),
+            ("0.0.0.0/1 128.0.0.0/1", "all of 0.0.0.0/0"),
+            ("203.0.113.0/2", "all of 192.0.0.0/2"),
+            ("192.0.2.1/32 ::/0", "all of ::/0"),
+            ("2000::/3", "all of 2000::/3"),
+            (&scattered, "more than half"),
+        ] {
+            let list = first_download(prefixes);
+            let message = check_download(&list, None, &feed()).expect_err(prefixes);
+            assert!(message.contains(part) && message.ends_with("set maxGrowth to Unlimited"), "{message}");
+            let unlimited = Feed { max_growth: MaxGrowth::Unlimited, ..feed() };
+            assert_eq!(check_download(&list, None, &unlimited), Ok(()), "{prefixes}");
+        }
+    }
+
+    #[test]
+    fn a_first_download_of_bogons_or_countries_is_accepted() {
+        for prefixes in [
+            "0.0.0.0/8 10.0.0.0/8 127.0.0.0/8 224.0.0.0/4 240.0.0.0/4",
+            "::/3 2000::/16 2100::/8 2200::/7 2d00::/8 2e00::/7 3000::/4 4000::/2 8000::/1",
+            "6.0.0.0/7 28.0.0.0/6 2600::/12",
+        ] {
+            assert_eq!(check_download(&first_download(prefixes), None, &feed()), Ok(()), "{prefixes}");
+        }
+
+        let table = b"0.0.0.0/1,NL\n128.0.0.0/2,GB\n";
+        for countries in [vec!["NL".to_owned()], Vec::new()] {
+            let feed = Feed { countries, min_entries: 1, max_bytes: 1000, ..feed() };
+            let list = crate::read_download(table, &feed).expect("a list");
+            assert_eq!(check_download(&list, None, &feed), Ok(()), "{:?}", feed.countries);
         }
     }
 

@@ -6,6 +6,7 @@
 
 mod address_list;
 mod contents;
+mod coverage;
 mod database;
 mod error;
 mod fast_parse;
