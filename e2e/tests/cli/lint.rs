@@ -66,12 +66,12 @@ fn warnings_name_their_rules_and_set_the_exit_code() {
 #[test]
 fn a_set_that_takes_every_row_of_a_database_gets_a_warning() {
     let bench = Bench::new();
-    let table = "start_ip,end_ip,country\n192.0.2.4,192.0.2.9,NL\n198.18.0.0,198.18.0.255,GB\n";
+    let table = "start_ip,end_ip,country\n192.0.2.4,192.0.2.9,NL\n198.18.0.0,198.18.255.255,GB\n";
     let row =
         |number: u32| format!("2001:db8:{:x}::/48,{}\n", 2 * number, if number < 8000 { "BE" } else { "NL" });
     let sorted: String = (0..10_000).map(row).collect();
     let json =
-        r#"{"network": "192.0.2.0/24", "country": "NL"} {"network": "198.18.0.0/24", "country": "GB"}"#;
+        r#"{"network": "192.0.2.0/24", "country": "NL"} {"network": "198.18.0.0/16", "country": "GB"}"#;
     for (list, fields, is_warned) in [
         (table, "countries: []", true),
         (table, "asns: []", true),
@@ -80,14 +80,14 @@ fn a_set_that_takes_every_row_of_a_database_gets_a_warning() {
         (&sorted, "", true),
         (json, "", true),
         (json, "columns: [network]", true),
-        ("192.0.2.0/24,64500,Example\n198.18.0.0/24,64501,Other", "", true),
-        ("network,asn\n192.0.2.0/24,64500\n198.18.0.0/24,64501\n", "", true),
+        ("192.0.2.0/24,64500,Example\n198.18.0.0/16,64501,Other", "", true),
+        ("network,asn\n192.0.2.0/24,64500\n198.18.0.0/16,64501\n", "", true),
         ("192.0.2.0/24,NL\n", "countries: []", true),
-        ("192.0.2.0/24,NL\n", "", false),
+        ("198.18.0.0/16,NL\n", "", false),
         (table, "countries: [NL], asns: []", false),
         (table, "allRows: true", false),
         ("ip,country\n192.0.2.7,NL\n198.18.0.7,GB\n", "", false),
-        ("192.0.2.0/24\t7\n198.18.0.0/24\t9\n", "", false),
+        ("192.0.2.0/24\t7\n198.18.0.0/16\t9\n", "", false),
     ] {
         bench.file("networks.csv", list);
         let head = "apiVersion: sluice.dev/v1alpha1, kind: XdpAddressSet, metadata: {name: geo}";

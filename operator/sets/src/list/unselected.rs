@@ -5,16 +5,20 @@ use std::collections::BTreeSet;
 use sluice_address_set::AddressSet;
 
 use super::origin_table;
+use crate::coverage::ipv4_addresses;
 
 /// A long text is judged by this many pieces, because it may be sorted by country.
 const PIECES: usize = 16;
 const PIECE_BYTES: usize = 4096;
+/// A list with fewer IPv4 addresses than one /16, such as DShield's twenty /24 networks, describes no country.
+const MIN_IPV4_ADDRESSES: u64 = 1 << 16;
 
-/// `addresses` are those of all rows. A list of mostly single addresses is a block list, whose countries are only remarks.
+/// `addresses` are those of all rows. A small list or one of mostly single addresses is a block list, whose countries are only remarks.
 pub fn is_database(text: &[u8], is_json: bool, columns: &[String], addresses: &AddressSet) -> bool {
     let hosts = addresses.iter().filter(|net| net.prefix_len() == net.max_prefix_len()).count();
     let has_mostly_hosts = 2 * hosts > addresses.len();
-    if has_mostly_hosts {
+    let is_small = addresses.v6().is_empty() && ipv4_addresses(addresses) < MIN_IPV4_ADDRESSES;
+    if has_mostly_hosts || is_small {
         return false;
     }
     if is_json { json_has_origins(text) } else { table_has_origins(text, columns) }

@@ -127,3 +127,15 @@ fn the_kind_of_a_warning_and_not_its_text_makes_a_list_too_wide() {
     assert!(quoting.warnings[0].contains("check the prefix length"), "{quoting:?}");
     assert_eq!(quoting.too_wide, None);
 }
+
+#[test]
+fn the_countries_of_a_short_block_list_are_remarks() {
+    let rows = "192.0.2.0\t192.0.2.255\t24\t310\tEXAMPLE-A\tNL\tabuse@a.example\n\
+                198.51.100.0\t198.51.100.255\t24\t295\tEXAMPLE-B\tUS\tNone\n";
+    for head in ["# Columns (tab delimited):\n", "Start\tEnd\tNetblock\tAttacks\tName\tCountry\temail\n"] {
+        let list = download(&format!("{head}{rows}"), 0).expect(head);
+        assert_eq!(shown(&list), "192.0.2.0/24 198.51.100.0/24");
+        assert!(list.warnings.is_empty(), "{:?}", list.warnings);
+    }
+    assert!(warnings("192.0.2.0/24,NL\n198.18.0.0/16,US\n").contains("takes every row"));
+}
