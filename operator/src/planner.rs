@@ -44,7 +44,6 @@ use sluice_plan::{Hash, NodeSampling};
 use sluice_policy::{Balancer, Filter, ObjectRef};
 use sluice_proto::timetable_of;
 use sluice_raft::{Bytes, ClassKey, ClassPlan, Command, Schemas, State, Successors, set_name, shard_key};
-use sluice_sets::Contents;
 
 pub use capabilities::DegradedPlan;
 use classes::Planner;
@@ -148,7 +147,7 @@ impl FleetPlan {
     pub fn shards(&self, committed: &State) -> Vec<BTreeMap<String, Bytes>> {
         let used = self.used_sets().filter_map(|name| self.snapshot.sets.get(name));
         let timetables = self.timetables().flat_map(|(_, (_, shards))| shards);
-        batches(used.flat_map(|contents| &contents.shards().1).chain(timetables), committed)
+        missing_shards(used.flat_map(|contents| &contents.shards().1).chain(timetables), committed)
     }
 
     /// Returns the timetables of the sets in use, by set name.
@@ -261,15 +260,11 @@ fn set_hashes(fleet_plan: &FleetPlan, committed: &State) -> BTreeMap<String, Has
 /// The target size of the shards in one raft command.
 const BATCH_BYTES: usize = Command::MAX_BYTES / 4;
 
-/// Returns the uncommitted shards of these sets. Each batch fits one command.
+/// Returns those of the shards that are uncommitted. Each batch fits one command.
 pub fn missing_shards<'a>(
-    sets: impl Iterator<Item = &'a Contents>,
+    shards: impl Iterator<Item = &'a Shard>,
     committed: &State,
 ) -> Vec<BTreeMap<String, Bytes>> {
-    batches(sets.flat_map(|contents| &contents.shards().1), committed)
-}
-
-fn batches<'a>(shards: impl Iterator<Item = &'a Shard>, committed: &State) -> Vec<BTreeMap<String, Bytes>> {
     let mut batches = Vec::new();
     let mut batch = BTreeMap::new();
     let mut bytes = 0;

@@ -153,3 +153,30 @@ async fn a_restart_without_the_network_has_the_last_good_reading() {
     status(place.path(), |status| status["entries"] == 4 && status["prefixes"] == 3).await;
     operator.end().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_ban_ends_after_a_restart_while_its_server_is_down() {
+    let server = Server::start(
+        r#"[{"duration": "10s", "scope": "Ip", "type": "ban", "value": "192.0.2.7"},
+            {"duration": "4h", "scope": "Ip", "type": "ban", "value": "203.0.113.7"}]"#,
+    );
+    let place = tempfile::tempdir().expect("a directory");
+    let policies = place.path().join("policies");
+    std::fs::create_dir(&policies).expect("made");
+    let set = format!(
+        "apiVersion: sluice.dev/v1alpha1\nkind: XdpAddressSet\nmetadata: {{name: bad}}\nspec:\n  columns: [value]\n  \
+         feeds: [{{url: \"http://{}/v1/decisions\"}}]\n",
+        server.address
+    );
+    std::fs::write(policies.join("bad.yaml"), set).expect("written");
+    std::fs::write(policies.join("fleet.yaml"), "feedTargets: [{prefix: 127.0.0.1/32}]\n").expect("written");
+
+    let operator = Operator::start(place.path());
+    status(place.path(), |status| status["prefixes"] == 2).await;
+    server.answer(None);
+    operator.end().await;
+
+    let operator = Operator::start(place.path());
+    status(place.path(), |status| status["error"].is_string() && status["prefixes"] == 1).await;
+    operator.end().await;
+}

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use sluice_address_set::AddressSet;
+use sluice_address_set::{AddressSet, Timetable};
 use sluice_plan::Hash;
 use sluice_policy::{Feed, ListFormat};
 use sluice_sets::{AddressList, ListState};
@@ -16,7 +16,7 @@ use crate::state::FeedState;
 #[derive(Debug, Default)]
 pub struct FeedCache(BTreeMap<String, FeedState>);
 
-/// The metadata of a download. Its addresses are stored separately.
+/// The metadata of a download. Its addresses and its timetable are stored separately.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CachedFeed {
     pub entries: u64,
@@ -32,6 +32,9 @@ pub struct CachedFeed {
     pub validators: Validators,
     /// Hash of the addresses' manifest.
     pub set: String,
+    /// Some addresses expire. The previous release drops this field, and leaves the timetable of an older download behind.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_timetable: bool,
 }
 
 impl CachedFeed {
@@ -60,6 +63,7 @@ impl CachedFeed {
             fetched: feed.state.fetched,
             validators: feed.validators.clone(),
             set: set.to_hex(),
+            has_timetable: !list.timetable.is_empty(),
         }
     }
 }
@@ -77,10 +81,28 @@ impl FromIterator<(String, FeedState)> for FeedCache {
 }
 
 /// Restores a feed from its stored record and its selected addresses. A database is not stored, and returns with the next download.
-pub fn restore_cached(cached: CachedFeed, addresses: AddressSet) -> FeedState {
-    let CachedFeed { entries, normalised, skipped, warnings, absent, fetched, validators, set: _ } = cached;
-    let list =
-        AddressList { addresses, entries, normalised, skipped, warnings, absent, ..AddressList::default() };
+pub fn restore_cached(cached: CachedFeed, addresses: AddressSet, timetable: Timetable) -> FeedState {
+    let CachedFeed {
+        entries,
+        normalised,
+        skipped,
+        warnings,
+        absent,
+        fetched,
+        validators,
+        set: _,
+        has_timetable: _,
+    } = cached;
+    let list = AddressList {
+        addresses,
+        timetable,
+        entries,
+        normalised,
+        skipped,
+        warnings,
+        absent,
+        ..AddressList::default()
+    };
     FeedState {
         state: ListState { good: Some(Arc::new(list)), fault: None, fetched },
         validators,

@@ -17,6 +17,10 @@ use crate::retry::pause;
 use crate::ssrf::Targets;
 use crate::state::{FeedState, FeedStates};
 
+/// An entry keeps its expiry time while later downloads move it by at most this many milliseconds. A server counts its durations
+/// down, and the time of each request varies, so exact times would change the nodes' timetables with every download.
+const EXPIRY_TOLERANCE_MS: i64 = 30_000;
+
 /// Polls the `wanted` feeds until the returned receiver is dropped. `kept` holds the downloads from before a restart.
 pub fn follow(
     fetcher: Fetcher,
@@ -58,7 +62,7 @@ pub async fn fetch_once(
     let download = match fetched {
         Err(error) => Err(error.to_string()),
         Ok(Fetched::Unchanged) => Ok(None),
-        Ok(Fetched::New { bytes, validators }) => read(fetcher, feed, bytes).await.and_then(|list| {
+        Ok(Fetched::New { bytes, validators }) => read(fetcher, feed, bytes, now).await.and_then(|list| {
             check_download(&list, last.map(AsRef::as_ref), feed)?;
             Ok(Some((list, validators)))
         }),
@@ -73,7 +77,7 @@ pub async fn fetch_once(
             if let Some((list, validators)) = new {
                 after.validators = validators;
                 let warnings = list.warnings.iter().map(scrub).collect();
-                store_list(&mut after.state, AddressList { warnings, ..list });
+                store_list(&mut after.state, AddressList { warnings, ..list }, now);
             }
         }
         Err(fault) => after.state.fault = Some(scrub(&fault)),
@@ -82,11 +86,11 @@ pub async fn fetch_once(
 }
 
 /// Parses a download on another thread, because a database takes long enough to delay raft's heartbeats.
-async fn read(fetcher: &Fetcher, feed: &Feed, bytes: Vec<u8>) -> Result<AddressList, String> {
+async fn read(fetcher: &Fetcher, feed: &Feed, bytes: Vec<u8>, now: i64) -> Result<AddressList, String> {
     let feed = feed.clone();
     let shared = fetcher.databases.clone();
     let read = spawn_blocking(move || {
-        let mut list = read_download(&bytes, &feed)?;
+        let mut list = read_download(&bytes, &feed, now)?;
         for database in &mut list.databases {
             shared.share(database);
         }
@@ -96,7 +100,10 @@ async fn read(fetcher: &Fetcher, feed: &Feed, bytes: Vec<u8>) -> Result<AddressL
 }
 
 /// An unchanged list keeps its `Arc`, so that the sets that use it are not rebuilt.
-fn store_list(state: &mut ListState, list: AddressList) {
+fn store_list(state: &mut ListState, mut list: AddressList, now: i64) {
+    if let Some(good) = &state.good {
+        list.timetable = list.timetable.aligned_with(&good.timetable, now, EXPIRY_TOLERANCE_MS);
+    }
     if state.good.as_ref().is_none_or(|good| **good != list) {
         state.good = Some(Arc::new(list));
     }

@@ -12,6 +12,10 @@ use sluice_sets::{Contents, ListState, Resolution, resolve};
 pub type EncodedTimetable = Arc<(Manifest, Vec<Shard>)>;
 
 type Definitions<'a> = BTreeMap<&'a str, &'a SetDefinition>;
+type Lists<'a> = &'a dyn Fn(&SetDefinition, &ListRef) -> Option<ListState>;
+
+/// A time at which every timed entry has expired.
+const END_OF_TIME: i64 = i64::MAX;
 
 #[derive(Debug, Default)]
 pub(crate) struct Timetables {
@@ -34,7 +38,7 @@ impl Timetables {
         &mut self,
         used: &BTreeSet<String>,
         definitions: &Definitions<'_>,
-        list: &dyn Fn(&SetDefinition, &ListRef) -> Option<ListState>,
+        list: Lists<'_>,
         resolved: &BTreeMap<String, Resolution>,
         now: i64,
     ) {
@@ -57,20 +61,18 @@ impl Timetables {
                 self.lasting.insert(name.to_owned(), resolution.clone());
             }
         }
-        let stripped: Vec<_> = needed.iter().map(|(name, set)| (*name, without_timed_entries(set))).collect();
-        let stripped = stripped.iter().map(|(name, set)| (*name, set)).collect();
-        self.lasting = resolve(&stripped, list, &self.lasting, now);
+        self.lasting = resolve(&needed, list, &self.lasting, END_OF_TIME);
 
-        self.encode(&wanted, definitions, now);
+        self.encode(&wanted, definitions, list, now);
     }
 
     /// Keeps only the timetables of these sets, and encodes those whose inputs have changed.
-    fn encode(&mut self, names: &[&String], definitions: &Definitions<'_>, now: i64) {
+    fn encode(&mut self, names: &[&String], definitions: &Definitions<'_>, list: Lists<'_>, now: i64) {
         let mut previous = std::mem::take(&mut self.cached);
         for &name in names {
             let lasting = self.lasting.get(name).filter(|set| set.unresolved.is_none());
             let Some(lasting) = lasting.and_then(|set| set.contents.clone()) else { continue };
-            let timed = timed_entries(name, definitions, now);
+            let timed = timed_entries(name, definitions, list, now);
             let encoded = match previous.remove(name) {
                 Some(old) if Arc::ptr_eq(&old.lasting, &lasting) && old.timed == timed => old.encoded,
                 _ => Arc::new(Timetable::new(&timed, &lasting.addresses).shards()),
@@ -90,7 +92,7 @@ impl Timetables {
 }
 
 /// Returns the expiry time and the prefix of each entry that expires after `now`, in the set or in one that it includes.
-fn timed_entries(name: &str, definitions: &Definitions<'_>, now: i64) -> Vec<(i64, IpNet)> {
+fn timed_entries(name: &str, definitions: &Definitions<'_>, list: Lists<'_>, now: i64) -> Vec<(i64, IpNet)> {
     let mut timed = Vec::new();
     let with_excluded = false;
     for set in reachable_sets(name, definitions, with_excluded).into_values() {
@@ -100,6 +102,10 @@ fn timed_entries(name: &str, definitions: &Definitions<'_>, now: i64) -> Vec<(i6
             {
                 timed.push((expiry, entry.prefix));
             }
+        }
+        let feeds = set.lists.iter().filter(|wanted| wanted.feed().is_some());
+        for download in feeds.filter_map(|feed| list(set, feed)?.good) {
+            timed.extend_from_slice(download.timetable.pending(now));
         }
     }
     timed
@@ -126,10 +132,4 @@ fn reachable_sets<'a>(name: &str, definitions: &Definitions<'a>, with_excluded: 
         }
     }
     reached
-}
-
-fn without_timed_entries(set: &SetDefinition) -> SetDefinition {
-    let mut lasting = set.clone();
-    lasting.entries.retain(|entry| entry.expires.is_none());
-    lasting
 }

@@ -1,8 +1,9 @@
 //! The contents of an address list.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
-use sluice_address_set::AddressSet;
+use sluice_address_set::{AddressSet, Timetable};
 
 use crate::database::{Database, SelectionTooLarge};
 use crate::error::ListError;
@@ -12,6 +13,8 @@ use crate::selection::Selection;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AddressList {
     pub addresses: AddressSet,
+    /// The expiry times of some of the `addresses`. Only a download has any.
+    pub timetable: Timetable,
     /// The prefixes as they were listed. Only [`crate::read_unmerged`] collects them.
     pub unmerged: Vec<ipnet::IpNet>,
     /// The number of addresses, prefixes and ranges that were listed.
@@ -48,6 +51,16 @@ impl AddressList {
             warnings: lists.clone().flat_map(|list| list.warnings.clone()).collect(),
             databases: lists.flat_map(|list| list.databases.clone()).collect(),
             ..AddressList::default()
+        }
+    }
+
+    /// Returns the addresses that have not expired at `now`, in Unix milliseconds.
+    pub fn addresses_at(&self, now: i64) -> Cow<'_, AddressSet> {
+        let expired = self.timetable.expired(now);
+        if expired.is_empty() {
+            Cow::Borrowed(&self.addresses)
+        } else {
+            Cow::Owned(self.addresses.without(&expired))
         }
     }
 

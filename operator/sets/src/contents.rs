@@ -21,7 +21,11 @@ pub struct Contents {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Parts {
     pub entries: Vec<IpNet>,
+    /// The lists of files and ConfigMaps.
     pub lists: Vec<Arc<AddressList>>,
+    pub downloads: Vec<Arc<AddressList>>,
+    /// The next expiry time in `downloads`. It changes whenever one of their entries expires.
+    pub next_download_expiry: Option<i64>,
     pub sets: Vec<Arc<Contents>>,
     pub except: Vec<IpNet>,
     pub except_sets: Vec<Arc<Contents>>,
@@ -60,35 +64,57 @@ impl Contents {
 impl Parts {
     /// Compares lists and sets by identity, because they are rebuilt only when they change.
     pub fn is_same(&self, other: &Parts) -> bool {
-        let Parts { entries, lists, sets, except, except_sets, databases, selection } = self;
+        let Parts {
+            entries,
+            lists,
+            downloads,
+            next_download_expiry,
+            sets,
+            except,
+            except_sets,
+            databases,
+            selection,
+        } = self;
         *entries == other.entries
             && *except == other.except
             && *selection == other.selection
             && identical(databases, &other.databases)
+            && *next_download_expiry == other.next_download_expiry
             && identical(lists, &other.lists)
+            && identical(downloads, &other.downloads)
             && identical(sets, &other.sets)
             && identical(except_sets, &other.except_sets)
     }
 
-    /// Returns the addresses, and the number of entries before any are collapsed.
-    pub fn combine(&self) -> Result<(AddressSet, u64), SelectionTooLarge> {
+    /// Returns the addresses at `now`, and the number of entries before any are collapsed.
+    pub fn combine(&self, now: i64) -> Result<(AddressSet, u64), SelectionTooLarge> {
         let mut lists = self.lists.clone();
         if !self.databases.is_empty() {
             let unselected = AddressList { databases: self.databases.clone(), ..AddressList::default() };
             lists.push(Arc::new(unselected.select(&self.selection)?));
         }
-        let counts = lists.iter().map(|list| list.entries).chain(self.sets.iter().map(|set| set.entries));
-        let entries = self.entries.len() as u64 + counts.sum::<u64>();
-        let included = match (&self.entries[..], &lists[..], &self.sets[..]) {
-            ([], [list], []) => list.addresses.clone(),
+        let of_lists: u64 = lists.iter().chain(&self.downloads).map(|list| list.entries).sum();
+        let of_sets: u64 = self.sets.iter().map(|set| set.entries).sum();
+        let entries = self.entries.len() as u64 + of_lists + of_sets;
+
+        let listed = lists.iter().map(|list| &list.addresses);
+        let downloaded: Vec<_> = self.downloads.iter().map(|list| list.addresses_at(now)).collect();
+        let included = self.sets.iter().map(|set| &*set.addresses);
+        let addresses = self.unite(listed.chain(downloaded.iter().map(AsRef::as_ref)).chain(included));
+        Ok((addresses, entries))
+    }
+
+    /// Returns the entries and these addresses, without the exceptions.
+    fn unite<'a>(&self, sources: impl Iterator<Item = &'a AddressSet>) -> AddressSet {
+        let sources: Vec<&AddressSet> = sources.collect();
+        let included = match (&self.entries[..], &sources[..]) {
+            ([], [only]) => AddressSet::clone(only),
             _ => {
-                let listed = lists.iter().flat_map(|list| list.addresses.iter());
-                AddressSet::collect(self.entries.iter().copied().chain(listed).chain(prefixes(&self.sets)))
+                self.entries.iter().copied().chain(sources.iter().flat_map(|source| source.iter())).collect()
             }
         };
         let except = AddressSet::collect(self.except.iter().copied().chain(prefixes(&self.except_sets)));
-        let addresses = if except.is_empty() { included } else { included.without(&except) };
-        Ok((addresses, entries))
+        if except.is_empty() { included } else { included.without(&except) }
     }
 }
 

@@ -217,7 +217,7 @@ mod tests {
         let table = b"0.0.0.0/1,NL\n128.0.0.0/2,GB\n";
         for countries in [vec!["NL".to_owned()], Vec::new()] {
             let feed = Feed { countries, min_entries: 1, max_bytes: 1000, ..feed() };
-            let list = crate::read_download(table, &feed).expect("a list");
+            let list = crate::read_download(table, &feed, 0).expect("a list");
             assert_eq!(check_download(&list, None, &feed), Ok(()), "{:?}", feed.countries);
         }
     }

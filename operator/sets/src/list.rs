@@ -50,6 +50,8 @@ struct Options<'a> {
     /// A table is read with its countries and AS numbers. Otherwise they are remarks, as in many block lists.
     is_database: bool,
     keeps_unmerged: bool,
+    /// The time from which the durations of entries count, in Unix milliseconds.
+    downloaded_at: Option<i64>,
 }
 
 /// Reads a list that may have been cut short.
@@ -92,11 +94,11 @@ pub fn read_database(bytes: &[u8], columns: &[String]) -> Result<AddressList, Li
     read(&unpack(bytes, MAX_FEED_BYTES)?, ListFormat::Plain, options).map(ParsedList::into_list)
 }
 
-/// Reads a feed's download, and selects the feed's countries and AS numbers.
+/// Reads a feed's download, and selects the feed's countries and AS numbers. `now` is in Unix milliseconds.
 ///
 /// # Errors
 /// Those of [`read_columns`], [`AddressList::check_selection`] and [`AddressList::select`].
-pub fn read_download(bytes: &[u8], feed: &Feed) -> Result<AddressList, String> {
+pub fn read_download(bytes: &[u8], feed: &Feed, now: i64) -> Result<AddressList, String> {
     let bytes = &*unpack(bytes, feed.max_bytes).map_err(|error| error.to_string())?;
     // A download from Spamhaus must have its closing line, whichever format the feed declares.
     let format = if json::is_spamhaus(bytes) { ListFormat::SpamhausJson } else { feed.format };
@@ -106,6 +108,7 @@ pub fn read_download(bytes: &[u8], feed: &Feed) -> Result<AddressList, String> {
         max_invalid_lines: feed.max_invalid_lines.unwrap_or(0),
         is_database: !selection.is_empty(),
         keeps_unmerged: false,
+        downloaded_at: Some(now),
     };
     let list = read(bytes, format, options).map_err(|error| error.to_string())?.into_list();
     list.check_selection(&selection).map_err(|error| error.to_string())?;
@@ -130,14 +133,15 @@ fn read(bytes: &[u8], format: ListFormat, options: Options) -> Result<ParsedList
 }
 
 fn read_any_form(text: &[u8], options: Options) -> Result<ParsedList, ListError> {
-    let Options { columns, max_invalid_lines, is_database, keeps_unmerged } = options;
+    let Options { columns, max_invalid_lines, is_database, keeps_unmerged, downloaded_at } = options;
     if PACKED.iter().any(|signature| text.starts_with(signature)) {
         return Err(ListError::Compressed);
     }
     if is_database && mmdb::may_be_cut_short(text) {
         return Err(ListError::Damaged("it is neither text nor a whole MMDB file".to_owned()));
     }
-    let collector = Collector::skipping(max_invalid_lines).keeping_unmerged(keeps_unmerged);
+    let collector =
+        Collector::skipping(max_invalid_lines).keeping_unmerged(keeps_unmerged).downloaded_at(downloaded_at);
     if json::is_empty(text) {
         return collector.finish();
     }

@@ -128,7 +128,10 @@ impl Resolver<'_> {
             ..Parts::default()
         };
         let gathered = self.gather(name, definition, &mut parts, &mut resolution);
-        match gathered.and_then(|()| compute_contents(&old, parts)) {
+        parts.next_download_expiry =
+            parts.downloads.iter().filter_map(|list| list.timetable.next_expiry(self.now)).min();
+        resolution.next_expiry = resolution.next_expiry.into_iter().chain(parts.next_download_expiry).min();
+        match gathered.and_then(|()| compute_contents(&old, parts, self.now)) {
             Ok((contents, parts)) => {
                 resolution.contents = Some(contents);
                 resolution.parts = Some(parts);
@@ -181,7 +184,11 @@ impl Resolver<'_> {
                     resolution.warnings.push(format!("{wanted}: {warning}"));
                 }
             }
-            parts.lists.push(list);
+            if wanted.feed().is_some() {
+                parts.downloads.push(list);
+            } else {
+                parts.lists.push(list);
+            }
         }
         resolution.warnings.extend(selection_warnings(definition, &absent));
 
@@ -267,13 +274,13 @@ fn selection_warnings(definition: &SetDefinition, absent: &[String]) -> Vec<Stri
 }
 
 /// Computes the contents from the parts. Equal contents keep their `Arc`, so that callers can skip their own work.
-fn compute_contents(old: &Resolution, parts: Parts) -> Result<(Arc<Contents>, Parts), Unresolved> {
+fn compute_contents(old: &Resolution, parts: Parts, now: i64) -> Result<(Arc<Contents>, Parts), Unresolved> {
     if let (Some(contents), Some(before)) = (&old.contents, &old.parts)
         && before.is_same(&parts)
     {
         return Ok((contents.clone(), parts));
     }
-    let (addresses, entries) = parts.combine()?;
+    let (addresses, entries) = parts.combine(now)?;
     if addresses.len() > MAX_PREFIXES {
         return Err(Unresolved::TooLarge { prefixes: addresses.len() });
     }

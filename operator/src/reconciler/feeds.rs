@@ -5,13 +5,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use sluice_address_set::{AddressSet, Manifest};
+use sluice_address_set::{AddressSet, Manifest, Shard, Timetable};
 use sluice_feed::{CachedFeed, FeedCache, FeedState, FeedStates, Fetcher, Targets, follow, restore_cached};
 use sluice_index::{Feeds, Index};
 use sluice_plan::Hash;
 use sluice_policy::Feed;
+use sluice_proto::timetable_of;
 use sluice_raft::{Bytes, Command, KEPT_SET, Leadership, ProposeError, State};
-use sluice_sets::{AddressList, Contents};
 use tokio::sync::watch;
 
 use crate::planner::missing_shards;
@@ -84,13 +84,20 @@ impl FeedManager {
             let has_same_list = old.is_some_and(|old| is_same_list(old, download));
             let manifest = match committed.blobs.get(&stored_set(&key)) {
                 Some(manifest) if has_same_list => manifest.clone(),
-                _ => persist_addresses(leadership, list, &committed).await?,
+                _ => persist_shards(leadership, list.addresses.shards(), &committed).await?,
             };
             let metadata = serde_json::to_vec(&CachedFeed::of(download, list, Hash::of(&manifest)))
                 .expect("what is kept has string keys only");
-            let blobs =
-                [(stored_set(&key), manifest), (format!("{FEED_PREFIX}{key}"), Bytes::from(metadata))];
-            leadership.propose(Command::PutBlobs { blobs: blobs.into() }).await?;
+            let mut blobs = BTreeMap::from([
+                (stored_set(&key), manifest),
+                (format!("{FEED_PREFIX}{key}"), Bytes::from(metadata)),
+            ]);
+            // An empty timetable is written only to replace a stored one.
+            if !list.timetable.is_empty() || committed.blobs.contains_key(&stored_timetable(&key)) {
+                let manifest = persist_shards(leadership, list.timetable.shards(), &committed).await?;
+                blobs.insert(stored_timetable(&key), manifest);
+            }
+            leadership.propose(Command::PutBlobs { blobs }).await?;
             self.stored.insert(key, download.clone());
         }
         Ok(())
@@ -100,7 +107,7 @@ impl FeedManager {
         let wanted: BTreeSet<String> = self.wanted.borrow().iter().map(CachedFeed::key).collect();
         let gone: Vec<String> = self.stored.keys().filter(|key| !wanted.contains(*key)).cloned().collect();
         for key in gone {
-            for blob in [stored_set(&key), format!("{FEED_PREFIX}{key}")] {
+            for blob in [stored_timetable(&key), stored_set(&key), format!("{FEED_PREFIX}{key}")] {
                 leadership.propose(Command::RemoveBlob { key: blob }).await?;
             }
             self.stored.remove(&key);
@@ -129,17 +136,16 @@ fn is_same_list(old: &FeedState, new: &FeedState) -> bool {
     matches!((&old.state.good, &new.state.good), (Some(old), Some(new)) if Arc::ptr_eq(old, new))
 }
 
-/// Commits the shards of a list's addresses, and returns their manifest.
-async fn persist_addresses(
+/// Commits the shards of a list's addresses or of its timetable, and returns their encoded manifest.
+async fn persist_shards(
     leadership: &Leadership,
-    list: &AddressList,
+    (manifest, shards): (Manifest, Vec<Shard>),
     committed: &State,
 ) -> Result<Bytes, ProposeError> {
-    let contents = Contents::new(list.addresses.clone(), list.entries);
-    for blobs in missing_shards(std::iter::once(&contents), committed) {
+    for blobs in missing_shards(shards.iter(), committed) {
         leadership.propose(Command::PutBlobs { blobs }).await?;
     }
-    Ok(Bytes::from(contents.shards().0.encode()))
+    Ok(Bytes::from(manifest.encode()))
 }
 
 fn send_if_changed<T: PartialEq>(sender: &watch::Sender<T>, new: T) {
@@ -153,6 +159,10 @@ fn send_if_changed<T: PartialEq>(sender: &watch::Sender<T>, new: T) {
 /// Returns the key under which the store has the manifest of a feed's addresses.
 fn stored_set(key: &str) -> String {
     format!("{KEPT_SET}feed-{key}")
+}
+
+fn stored_timetable(key: &str) -> String {
+    timetable_of(&stored_set(key))
 }
 
 /// Returns the contents of the committed sets, by name.
@@ -169,7 +179,12 @@ pub fn stored_feeds(committed: &State) -> BTreeMap<String, FeedState> {
         let key = blob.strip_prefix(FEED_PREFIX)?;
         let metadata: CachedFeed = serde_json::from_slice(bytes).ok()?;
         let set = addresses(committed, committed.blobs.get(&stored_set(key))?)?;
-        Some((key.to_owned(), restore_cached(metadata, set)))
+        let timetable = if metadata.has_timetable {
+            timetable(committed, committed.blobs.get(&stored_timetable(key))?)?
+        } else {
+            Timetable::default()
+        };
+        Some((key.to_owned(), restore_cached(metadata, set, timetable)))
     };
     committed.blobs.iter().filter_map(read).collect()
 }
@@ -180,12 +195,18 @@ fn addresses(committed: &State, manifest: &[u8]) -> Option<AddressSet> {
     read.inspect_err(|error| tracing::error!(%error, "a stored address set is corrupt")).ok()
 }
 
+fn timetable(committed: &State, manifest: &[u8]) -> Option<Timetable> {
+    let read = Manifest::decode(manifest)
+        .and_then(|manifest| Timetable::from_shards(&manifest.shards, |hash| committed.shard(hash)));
+    read.inspect_err(|error| tracing::error!(%error, "the stored timetable of a feed is corrupt")).ok()
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
 
     use sluice_policy::{ListFormat, MaxGrowth};
-    use sluice_sets::ListState;
+    use sluice_sets::{AddressList, ListState};
 
     use super::*;
 

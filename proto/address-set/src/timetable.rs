@@ -3,6 +3,7 @@
 //! A timetable travels like a set, as a [`Manifest`] and shards. Each record of a shard is a time in Unix milliseconds, as eight
 //! big-endian bytes, and a prefix. The records are in the order of their times.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
@@ -64,6 +65,36 @@ impl Timetable {
     pub fn next_expiry(&self, after: i64) -> Option<i64> {
         let (_, pending) = self.split(after);
         pending.first().map(|(expiry, _)| *expiry)
+    }
+
+    /// Returns the expiry time and the prefix of each record that expires after `now`.
+    pub fn pending(&self, now: i64) -> &[(i64, IpNet)] {
+        let (_, pending) = self.split(now);
+        pending
+    }
+
+    /// Returns the time at which the address leaves the set, or `None` if no record contains it.
+    pub fn expiry_of(&self, address: IpAddr) -> Option<i64> {
+        self.0.iter().rfind(|(_, prefix)| prefix.contains(&address)).map(|(expiry, _)| *expiry)
+    }
+
+    /// Gives each record the time of a pending record of `earlier` with the same prefix, if the times differ by at most
+    /// `tolerance_ms`.
+    #[must_use]
+    pub fn aligned_with(mut self, earlier: &Timetable, now: i64, tolerance_ms: i64) -> Timetable {
+        let known: BTreeSet<(IpNet, i64)> =
+            earlier.pending(now).iter().map(|&(expiry, prefix)| (prefix, expiry)).collect();
+        for (expiry, prefix) in &mut self.0 {
+            let first = (*prefix, expiry.saturating_sub(tolerance_ms));
+            let last = (*prefix, expiry.saturating_add(tolerance_ms));
+            let candidates = known.range(first..=last).map(|(_, known_expiry)| *known_expiry);
+            if let Some(nearest) = candidates.min_by_key(|known_expiry| known_expiry.abs_diff(*expiry)) {
+                *expiry = nearest;
+            }
+        }
+        self.0.sort_unstable();
+        self.0.dedup();
+        self
     }
 
     /// Returns the addresses that have left the set at `now`.

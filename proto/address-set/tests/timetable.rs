@@ -54,3 +54,13 @@ fn a_new_entry_and_an_expired_one_leave_the_other_shards_alone() {
     assert!(before.len() > 10, "{} shards", before.len());
     assert!(after.iter().filter(|shard| !before.contains(shard)).count() <= 2);
 }
+
+#[test]
+fn a_record_keeps_a_pending_time_within_the_tolerance() {
+    let prefix: IpNet = "192.0.2.7/32".parse().unwrap();
+    let until = |expiry: i64| Timetable::new(&[(expiry, prefix)], &AddressSet::default());
+    for (now, new, expected) in [(0, 90, 100), (0, 110, 100), (0, 111, 111), (0, 89, 89), (100, 105, 105)] {
+        let aligned = until(new).aligned_with(&until(100), now, 10);
+        assert_eq!(aligned.expiry_of(prefix.addr()), Some(expected), "{new} at {now}");
+    }
+}

@@ -405,7 +405,7 @@ async fn feeds_select_from_one_shared_database_and_fetch_it_again_after_a_restar
     assert_ne!(sluice_feed::CachedFeed::key(&by_system), sluice_feed::CachedFeed::key(&base));
 
     let stored = sluice_feed::CachedFeed::of(&first, &one, sluice_plan::Hash::of(b""));
-    let restored = sluice_feed::restore_cached(stored, one.addresses.clone());
+    let restored = sluice_feed::restore_cached(stored, one.addresses.clone(), one.timetable.clone());
     assert_eq!(restored.state.good.as_ref().expect("a list").absent, ["UK"]);
     assert_eq!(fetch_once(&fetcher, &by_country, &restored, &targets, 0).await.state.good, Some(one));
 
@@ -427,4 +427,31 @@ async fn only_a_failed_transfer_is_retried_early() {
     let _feeds = follow(direct(), wanted.subscribe(), targets.subscribe(), FeedCache::default());
     tokio::time::sleep(Duration::from_secs(8)).await;
     assert_eq!(servers.each_ref().map(Server::requests), [1, 1, 2]);
+}
+
+#[tokio::test]
+async fn durations_that_count_down_leave_the_list_unchanged() {
+    let remaining = Arc::new(Mutex::new("1h0m0s"));
+    let served = remaining.clone();
+    let server = Server::http(move |_| {
+        let duration = served.lock().expect("not poisoned");
+        ok(
+            format!(r#"[{{"duration": "{duration}", "scope": "Ip", "type": "ban", "value": "192.0.2.7"}}]"#),
+            &[],
+        )
+    })
+    .await;
+    let feed = Feed { columns: vec!["value".to_owned()], min_entries: 0, ..feed(&server, "/") };
+    let targets = only(server.address);
+    let good = |known: &FeedState| known.state.good.clone().expect("a list");
+    let first = fetch_once(&direct(), &feed, &FeedState::default(), &targets, 0).await;
+    assert_eq!(good(&first).timetable.next_expiry(0), Some(3_600_000));
+
+    *remaining.lock().expect("not poisoned") = "59m49.3s";
+    let second = fetch_once(&direct(), &feed, &first, &targets, 10_000).await;
+    assert!(Arc::ptr_eq(&good(&first), &good(&second)), "{:?}", good(&second));
+
+    *remaining.lock().expect("not poisoned") = "4h0m0s";
+    let extended = fetch_once(&direct(), &feed, &second, &targets, 20_000).await;
+    assert_eq!(good(&extended).timetable.next_expiry(0), Some(14_420_000));
 }

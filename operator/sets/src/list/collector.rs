@@ -1,7 +1,8 @@
 //! Collects the entries of a list.
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
-use sluice_address_set::{AddressSet, MAX_PREFIXES};
+use jiff::SignedDuration;
+use sluice_address_set::{AddressSet, MAX_PREFIXES, Timetable};
 
 use super::ends::{Ends, Field};
 use super::entry::Entry;
@@ -17,6 +18,10 @@ const MAX_PREFIXES_OF_RANGES: usize = 2 * MAX_PREFIXES;
 pub struct Collector {
     v4: Vec<Ipv4Net>,
     v6: Vec<Ipv6Net>,
+    /// The prefixes that expire, each with its time in Unix milliseconds. They are in neither `v4` nor `v6`.
+    timed: Vec<(i64, IpNet)>,
+    /// The time from which durations count, in Unix milliseconds. Without it, no entry expires.
+    downloaded_at: Option<i64>,
     entries: u64,
     normalised: u64,
     prefixes_of_ranges: usize,
@@ -58,6 +63,11 @@ impl Collector {
     /// Chooses whether the list gets [`AddressList::unmerged`].
     pub fn keeping_unmerged(self, keeps: bool) -> Collector {
         Collector { unmerged: keeps.then(Unmerged::default), ..self }
+    }
+
+    /// Sets the time from which the durations of entries count, in Unix milliseconds.
+    pub fn downloaded_at(self, downloaded_at: Option<i64>) -> Collector {
+        Collector { downloaded_at, ..self }
     }
 
     /// Returns the number of entries so far, including the skipped ones.
@@ -130,6 +140,24 @@ impl Collector {
         }
     }
 
+    /// Adds an entry that expires this long after the download.
+    pub fn add_timed(&mut self, entry: Entry, duration: SignedDuration) {
+        let lasting_v4 = self.v4.len();
+        let lasting_v6 = self.v6.len();
+        self.add(entry);
+        let Some(downloaded_at) = self.downloaded_at else { return };
+
+        // An entry that has already expired gets a fixed time, so that it does not change the list with every download.
+        let expiry = if duration.is_positive() {
+            downloaded_at.saturating_add(i64::try_from(duration.as_millis()).unwrap_or(i64::MAX))
+        } else {
+            0
+        };
+        let added =
+            self.v4.drain(lasting_v4..).map(IpNet::V4).chain(self.v6.drain(lasting_v6..).map(IpNet::V6));
+        self.timed.extend(added.map(|prefix| (expiry, prefix.trunc())));
+    }
+
     /// A dual-stack server logs IPv4 clients as `::ffff:192.0.2.7`, so such an address counts as IPv4. Mapped prefixes stay IPv6:
     /// lists of IPv6 bogons contain them, and `::ffff:0:0/96` must not block all of IPv4.
     fn push(&mut self, net: IpNet) {
@@ -162,8 +190,14 @@ impl Collector {
         if self.prefixes_of_ranges > MAX_PREFIXES_OF_RANGES {
             return Err(ListError::TooManyRanges { limit: MAX_PREFIXES_OF_RANGES });
         }
+        let mut addresses = AddressSet::of_families(self.v4, self.v6);
+        let timetable = Timetable::new(&self.timed, &addresses);
+        if !self.timed.is_empty() {
+            addresses = addresses.iter().chain(self.timed.iter().map(|(_, prefix)| *prefix)).collect();
+        }
         let list = AddressList {
-            addresses: AddressSet::of_families(self.v4, self.v6),
+            addresses,
+            timetable,
             entries: self.entries,
             unmerged: self.unmerged.map_or_default(Unmerged::finish),
             normalised: self.normalised,

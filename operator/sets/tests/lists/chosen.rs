@@ -1,7 +1,9 @@
 //! Lists whose columns or JSON keys the user has chosen.
 
-use sluice_sets::read_columns;
+use sluice_policy::Feed;
+use sluice_sets::{read_columns, read_download};
 
+use super::partial::feed;
 use super::shown;
 
 fn read(text: &str, columns: &[&str]) -> String {
@@ -70,4 +72,36 @@ fn a_decision_of_another_scope_is_skipped_with_a_note() {
         list.warnings
     );
     assert!(read(r#"[{"scope": "Ip", "type": "ban", "value": "NL"}]"#, &["value"]).contains("\"NL\""));
+}
+
+#[test]
+fn a_downloaded_decision_ends_after_its_duration() {
+    let decisions = r#"[
+        {"duration": "3h59m55.123456789s", "scope": "Ip", "type": "ban", "value": "192.0.2.1"},
+        {"duration": "5s", "scope": "Ip", "type": "ban", "value": "192.0.2.1"},
+        {"scope": "Range", "type": "ban", "value": "198.51.100.7/24", "duration": "500ms"},
+        {"duration": "-1.5s", "scope": "Ip", "type": "ban", "value": "192.0.2.3"},
+        {"duration": "soon", "scope": "Ip", "type": "ban", "value": "192.0.2.5"},
+        {"duration": "5s", "value": "192.0.2.7"},
+        {"duration": "5s", "scope": "Ip", "type": "ban", "value": "192.0.2.7"}
+    ]"#;
+    let feed = Feed { columns: vec!["value".to_owned()], ..feed() };
+    let list = read_download(decisions.as_bytes(), &feed, 1_000).expect("a valid list");
+    for (address, expiry) in [
+        ("192.0.2.1", Some(14_396_123)),
+        ("198.51.100.200", Some(1_500)),
+        ("192.0.2.3", Some(0)),
+        ("192.0.2.5", None),
+        ("192.0.2.7", None),
+    ] {
+        let address = address.parse().expect("an address");
+        assert!(list.addresses.contains(address), "{address}");
+        assert_eq!(list.timetable.expiry_of(address), expiry, "{address}");
+    }
+
+    let file = read_columns(decisions.as_bytes(), &feed.columns).expect("a valid list");
+    assert_eq!(file.addresses, list.addresses);
+    assert!(file.timetable.is_empty(), "a file has no time from which to count");
+    let invalid = br#"[{"duration": "5s", "scope": "Ip", "type": "ban", "value": "NL"}]"#;
+    assert!(read_download(invalid, &feed, 0).expect_err("no address").contains("\"NL\""));
 }

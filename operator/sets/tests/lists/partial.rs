@@ -7,8 +7,8 @@ use sluice_sets::{AddressList, read_download, read_unmerged};
 
 use super::{assert_read, shown};
 
-fn download(text: &str, max_invalid_lines: u32) -> Result<AddressList, String> {
-    let feed = Feed {
+pub fn feed() -> Feed {
+    Feed {
         url: String::new(),
         format: ListFormat::Plain,
         interval: Duration::ZERO,
@@ -21,9 +21,13 @@ fn download(text: &str, max_invalid_lines: u32) -> Result<AddressList, String> {
         asns: Vec::new(),
         lookup_only: false,
         columns: Vec::new(),
-        max_invalid_lines: Some(max_invalid_lines),
-    };
-    read_download(text.as_bytes(), &feed)
+        max_invalid_lines: None,
+    }
+}
+
+fn download(text: &str, max_invalid_lines: u32) -> Result<AddressList, String> {
+    let feed = Feed { max_invalid_lines: Some(max_invalid_lines), ..feed() };
+    read_download(text.as_bytes(), &feed, 0)
 }
 
 fn warnings(text: &str) -> String {

@@ -36,6 +36,10 @@ fn lists(facts: &AddressFacts, set: &SetDefinition, address: IpAddr) -> impl Ite
     let selection = Selection::from(set);
     set.list_keys().filter_map(move |name| {
         let list = facts.lists.get(&name)?;
+        let expires = list.timetable.expiry_of(address);
+        if expires.is_some_and(|expiry| expiry <= facts.now) {
+            return None;
+        }
         let selected = list.databases.iter().find_map(|database| database.listing(address, &selection));
         let (prefix, comment) = match selected {
             Some(listing) => listing,
@@ -45,7 +49,7 @@ fn lists(facts: &AddressFacts, set: &SetDefinition, address: IpAddr) -> impl Ite
             set: set.object.name.clone(),
             list: name.to_string(),
             prefix: prefix.to_string(),
-            expires: 0,
+            expires: expires.unwrap_or_default(),
             comment,
         })
     })

@@ -92,7 +92,7 @@ impl<'a> Entries<'a> {
             } else {
                 Scope::List
             };
-            self.records.captures_next_string = scope == Scope::DecisionValue || name == decision::SCOPE_KEY;
+            self.records.captures_next_string = scope == Scope::DecisionValue || Decision::needs_text(&name);
             uncollected.extend(fields.next_value_seed(self.inner(scope))?);
             let string_value = self.records.captured_string.take();
             decision.take_field(&name, is_read, string_value);
@@ -103,6 +103,10 @@ impl<'a> Entries<'a> {
                 self.inner(Scope::List).visit_str::<A::Error>(&text)?;
                 self.records.last_scalar = None;
             }
+            Some(decision::Subject::TimedEntry(text, duration)) => match Entry::parse(text.trim()) {
+                Some(entry) => self.records.collector.add_timed(entry, duration),
+                None => self.records.add::<A::Error>(Err(format!("\"{}\"", quote(&text))))?,
+            },
             Some(decision::Subject::OtherScope(scope)) => {
                 self.records.collector.warn_of_unread(|| ListError::OtherScope(quote(&scope)))
             }
