@@ -82,8 +82,8 @@ pub struct XdpAddressSetSpec {
     #[schemars(length(max = "MAX_SET_FEEDS"))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["url".into()]))]
     pub feeds: Vec<Feed>,
-    /// Fully qualified host names. The operator resolves their IPv4 and IPv6 addresses, follows their TTL, and keeps the last answer
-    /// after a failure.
+    /// Fully qualified host names. The operator resolves their IPv4 and IPv6 addresses and follows their TTL. An address stays for
+    /// three TTLs after the last answer that had it, but for five minutes to two hours. A failed query ends no address.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = "MAX_SET_HOSTS"))]
     #[x_kube(merge_strategy = ListMerge::Set)]

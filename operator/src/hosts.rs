@@ -3,10 +3,11 @@
 mod dns;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::time::Duration;
 
 use backon::{BackoffBuilder, ExponentialBuilder};
-use sluice_index::HostLookup;
+use sluice_index::{HostAnswer, HostLookup};
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -43,25 +44,57 @@ impl HostResolver {
 
 async fn follow(name: String, sender: mpsc::Sender<(String, HostLookup)>) {
     let mut failures = 0;
+    let mut rotation = Rotation::default();
     loop {
-        let answers = dns::look_up(&name).await;
-        let ttl = answers.iter().flatten().filter_map(|answer| answer.ttl).min();
-        let error = answers.iter().find_map(|answer| answer.as_ref().err());
+        let lookup = dns::look_up(&name).await;
+        let ttl = lookup.iter().filter_map(HostAnswer::ttl).min();
+        let error = lookup.iter().find_map(HostAnswer::error);
         if error.is_some() || ttl.is_none() {
             failures += 1;
         } else {
             failures = 0;
+            rotation = rotation.after(lookup.iter().flat_map(HostAnswer::addresses).copied().collect());
         }
         // Only the first failure of a series is logged.
         if failures == 1 {
-            tracing::warn!(host = name, error, "a host name does not resolve; keeping its last addresses");
+            tracing::warn!(host = name, error, "a host name does not resolve");
         }
 
-        let lookup = answers.map(|answer| answer.map(|answer| answer.addresses));
         if sender.send((name.clone(), lookup)).await.is_err() {
             return;
         }
-        tokio::time::sleep(pause(ttl, failures)).await;
+        tokio::time::sleep(pause(ttl, failures).min(rotation.max_pause())).await;
+    }
+}
+
+/// Tracks whether a name's answers change. Such a name shows all of its addresses only if it is asked more often than its TTL.
+#[derive(Default)]
+enum Rotation {
+    #[default]
+    Unanswered,
+    /// The second answer shows whether they change.
+    AnsweredOnce(BTreeSet<IpAddr>),
+    /// `max_pause` doubles with each answer that repeats `latest`.
+    Known { latest: BTreeSet<IpAddr>, max_pause: Duration },
+}
+
+impl Rotation {
+    fn after(self, addresses: BTreeSet<IpAddr>) -> Rotation {
+        let max_pause = match self {
+            Rotation::Unanswered => return Rotation::AnsweredOnce(addresses),
+            Rotation::AnsweredOnce(first) if first == addresses => MAX_TTL,
+            Rotation::Known { latest, max_pause } if latest == addresses => MAX_TTL.min(2 * max_pause),
+            Rotation::AnsweredOnce(_) | Rotation::Known { .. } => MIN_TTL,
+        };
+        Rotation::Known { latest: addresses, max_pause }
+    }
+
+    fn max_pause(&self) -> Duration {
+        match self {
+            Rotation::Unanswered => MAX_TTL,
+            Rotation::AnsweredOnce(_) => MIN_TTL,
+            Rotation::Known { max_pause, .. } => *max_pause,
+        }
     }
 }
 
@@ -77,6 +110,23 @@ fn pause(ttl: Option<Duration>, failures: u32) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_name_is_asked_early_while_its_answers_change() {
+        for (hosts, expected_seconds) in [
+            ([1, 1, 1, 1], [5, 3600, 3600, 3600]),
+            ([1, 2, 3, 4], [5, 5, 5, 5]),
+            ([1, 2, 2, 2], [5, 5, 10, 20]),
+        ] {
+            let mut rotation = Rotation::default();
+            let mut seconds = Vec::new();
+            for host in hosts {
+                rotation = rotation.after([IpAddr::from([192, 0, 2, host])].into());
+                seconds.push(rotation.max_pause().as_secs());
+            }
+            assert_eq!(seconds, expected_seconds, "{hosts:?}");
+        }
+    }
 
     #[test]
     fn the_pause_follows_the_ttl_within_bounds() {

@@ -87,7 +87,7 @@ pub fn hosts(status: &FleetStatus, visibility: &Visibility) -> Vec<HostAddresses
     }
     let hosts = status.hosts.iter().map(|(name, state)| HostAddresses {
         name: name.clone(),
-        addresses: state.addresses.iter().map(IpAddr::to_string).collect(),
+        addresses: state.recent_addresses().iter().map(IpAddr::to_string).collect(),
         resolved_at: state.resolved_at,
         error: state.error.clone(),
     });

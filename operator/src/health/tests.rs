@@ -159,7 +159,10 @@ fn an_unserved_pool_address_in_external_ips_has_a_warning() {
 fn an_administrators_name_that_stops_resolving_has_a_warning() {
     for (error, expected) in [(None, ""), (Some("timed out".to_owned()), "warning LastGood")] {
         let (mut status, addresses) = (shop("Pass"), [IpAddr::from([192, 0, 2, 7])].into());
-        status.hosts.insert("home.example".into(), HostState { addresses, resolved_at: Some(0), error });
+        status.hosts.insert(
+            "home.example".into(),
+            HostState { addresses, resolved_at: Some(0), error, ..HostState::default() },
+        );
         assert_eq!(summary(&of_fleet(&status, 0).problems), expected);
     }
 }

@@ -13,6 +13,7 @@ use hickory_net::xfer::DnsRequestSender;
 use hickory_net::{DnsMultiplexer, NetError};
 use resolv_conf::{Config, ScopedIp};
 use sluice_crds::MAX_HOST_ADDRESSES;
+use sluice_index::{HostAnswer, HostLookup};
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -27,21 +28,15 @@ enum Edns {
     Off,
 }
 
-pub struct Answer {
-    pub addresses: Vec<IpAddr>,
-    /// The shortest TTL of the addresses and of the aliases that lead to them. `None` if there is no address.
-    pub ttl: Option<Duration>,
-}
-
 /// Returns the answers for IPv4 and IPv6. It reads the servers each time, because `standalone` starts before the network.
-pub async fn look_up(name: &str) -> [Result<Answer, String>; 2] {
+pub async fn look_up(name: &str) -> HostLookup {
     let text = tokio::fs::read("/etc/resolv.conf").await.unwrap_or_default();
     let (config, _errors) = Config::parse_with_errors(&text);
     let servers: Vec<SocketAddr> = config.get_nameservers_or_local().iter().map(socket).collect();
 
     let (ipv4, ipv6) =
         tokio::join!(ask_all(&servers, name, RecordType::A), ask_all(&servers, name, RecordType::AAAA));
-    [ipv4, ipv6]
+    [ipv4, ipv6].map(|answer| answer.unwrap_or_else(HostAnswer::Failed))
 }
 
 fn socket(server: &ScopedIp) -> SocketAddr {
@@ -51,13 +46,14 @@ fn socket(server: &ScopedIp) -> SocketAddr {
 }
 
 /// Asks the servers in turn, and returns the first answer.
-async fn ask_all(servers: &[SocketAddr], name: &str, kind: RecordType) -> Result<Answer, String> {
+async fn ask_all(servers: &[SocketAddr], name: &str, kind: RecordType) -> Result<HostAnswer, String> {
     let name = Name::from_ascii(format!("{name}.")).map_err(|error| error.to_string())?;
     let mut problems = Vec::new();
     for &server in servers {
         let problem = match timeout(TIMEOUT, ask(server, &name, kind)).await {
             Ok(Ok(response)) => match response.response_code {
-                ResponseCode::NoError | ResponseCode::NXDomain => return read(&response, kind),
+                ResponseCode::NoError => return read(&response, kind),
+                ResponseCode::NXDomain => return Ok(HostAnswer::NoSuchName),
                 code => format!("returned {code}"),
             },
             Ok(Err(error)) => format!("failed ({error})"),
@@ -109,7 +105,7 @@ async fn query(
 }
 
 /// Returns the addresses in a response. Ignores 0.0.0.0 and `::`, which filtering resolvers return for a blocked name.
-fn read(response: &DnsResponse, kind: RecordType) -> Result<Answer, String> {
+fn read(response: &DnsResponse, kind: RecordType) -> Result<HostAnswer, String> {
     let records = response.answers.iter().filter(|record| record.record_type() == kind);
     let addresses: Vec<IpAddr> = records
         .filter_map(|record| record.data.ip_addr())
@@ -121,15 +117,33 @@ fn read(response: &DnsResponse, kind: RecordType) -> Result<Answer, String> {
         ));
     }
     if addresses.is_empty() {
-        return Ok(Answer { addresses, ttl: None });
+        return Ok(HostAnswer::NoRecords);
     }
     let ttl = response.answers.iter().map(|record| Duration::from_secs(record.ttl.into())).min();
-    Ok(Answer { addresses, ttl })
+    Ok(HostAnswer::Records { addresses, ttl: ttl.unwrap_or_default() })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_missing_name_differs_from_one_without_addresses() {
+        const NO_ERROR: u8 = 0x80;
+        const NXDOMAIN: u8 = 0x83;
+        for (flags, expected) in [(NO_ERROR, HostAnswer::NoRecords), (NXDOMAIN, HostAnswer::NoSuchName)] {
+            let socket = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
+            let server = socket.local_addr().unwrap();
+            let _server = AbortOnDropHandle::new(tokio::spawn(async move {
+                let mut query = [0; 512];
+                while let Ok((length, client)) = socket.recv_from(&mut query).await {
+                    let reply = [&query[..2], &[0x81, flags], &query[4..length]].concat();
+                    socket.send_to(&reply, client).await.unwrap();
+                }
+            }));
+            assert_eq!(ask_all(&[server], "home.example", RecordType::A).await, Ok(expected));
+        }
+    }
 
     #[tokio::test]
     async fn a_server_that_rejects_edns_gets_a_plain_query() {
@@ -151,6 +165,6 @@ mod tests {
             }
         }));
         let answer = ask_all(&[server], "home.example", RecordType::A).await.unwrap();
-        assert_eq!(answer.addresses, [IpAddr::from([192, 0, 2, 7])]);
+        assert_eq!(answer.addresses(), [IpAddr::from([192, 0, 2, 7])]);
     }
 }

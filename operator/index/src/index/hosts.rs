@@ -20,13 +20,20 @@ impl Index {
 
     /// Records a lookup at `now`, in Unix milliseconds. Returns true if a commit is due.
     pub fn set_host(&mut self, name: &str, lookup: &HostLookup, now: i64) -> bool {
-        if !self.state.hosts.contains_key(name) && !self.host_names().contains(name) {
+        let is_in_set = sets::hosts(&self.state.entries).any(|host| host == name);
+        let is_admin = self.state.fleet.admin_hosts().any(|host| host == name);
+        if !is_in_set && !is_admin {
             return false;
         }
         let state = self.state.hosts.entry(name.to_owned()).or_default();
         let before = std::mem::replace(state, state.after(lookup, now));
+        if !is_in_set {
+            state.forget_earlier_addresses();
+        }
+
         let commit_interval_number = |state: &HostState| state.resolved_at.map(|at| at / COMMIT_INTERVAL_MS);
-        let is_due = before.addresses != state.addresses
+        let is_due = before.recent_addresses() != state.recent_addresses()
+            || (is_admin && before.addresses != state.addresses)
             || before.error != state.error
             || commit_interval_number(&before) != commit_interval_number(state);
         if is_due {
@@ -51,6 +58,7 @@ impl Index {
         })
     }
 
+    /// Adds only the latest addresses of each name. An earlier one may belong to a stranger, and would take room in the failsafe.
     pub(super) fn resolved_fleet(&self) -> Fleet {
         let states = self.state.fleet.admin_hosts().filter_map(|name| self.state.hosts.get(name));
         self.state.fleet.clone().with_admin_addresses(states.flat_map(|state| &state.addresses).copied())

@@ -60,7 +60,7 @@ fn feed_status(feed: FeedInfo) -> FeedStatus {
 fn host_status((name, state): &(String, HostState)) -> HostStatus {
     HostStatus {
         name: name.clone(),
-        addresses: state.addresses.iter().map(ToString::to_string).collect(),
+        addresses: state.recent_addresses().iter().map(ToString::to_string).collect(),
         resolved_at: state.resolved_at.and_then(timestamp),
         error: state.error.clone().map(truncate),
     }

@@ -67,7 +67,8 @@ mod slow {
         drop(unbound);
         let unbound = name_server(&server, &[MOVED]);
         server.wait_for_ports(MOVED, &[22, 443, 993]);
-        HOME.iter().for_each(|home| server.wait_for_ports(home, &[443]));
+        // The earlier addresses lose SSH at once, and stay in the set for some minutes.
+        HOME.iter().for_each(|home| server.wait_for_ports(home, &[443, 993]));
 
         drop(unbound);
         let status = server.wait_for_output("status", "host home.example: the name server 10.81.0.1");
@@ -85,5 +86,11 @@ mod slow {
             let host = &status["hosts"][0];
             assert!(host["addresses"] == json!([MOVED]) && host["resolvedAt"].is_string(), "{status}");
         }
+
+        let _unbound = name_server(&server, &[]);
+        // A new process asks at once, without the pause after a series of failures.
+        server.machine.process.as_mut().unwrap().stop(PATIENCE).unwrap();
+        server.machine.start();
+        server.wait_for_ports(MOVED, &[443]);
     }
 }
