@@ -27,7 +27,7 @@ use sluice_client::{AppliedVersion, Dialling};
 use sluice_datapath::Drift;
 use sluice_netdev::{Facts, Netlink, Snapshot};
 use sluice_plan::NodePlan;
-use sluice_proto::v1::PlanSummary;
+use sluice_proto::v1::{NodeFacts, PlanSummary};
 use state::AppliedState;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -36,6 +36,7 @@ use tracing::Span;
 use self::update_hold::UpdateHold;
 use crate::balancer::NodeView;
 use crate::datapath_thread::{CHECK_INTERVAL, DatapathHandle};
+use crate::host::resolvers::resolvers;
 use crate::host::{interfaces, node_facts, pods};
 use crate::plan::commit_confirm::Confirmation;
 use crate::plan::schedule;
@@ -97,6 +98,9 @@ pub struct Engine {
     addresses: BTreeSet<IpAddr>,
     /// Interfaces of the default routes.
     default_routes: BTreeSet<u32>,
+    /// Next hops of the default routes.
+    gateways: BTreeSet<IpAddr>,
+    resolvers: BTreeSet<IpAddr>,
     /// Limit on the total [`Manifest::weight`](sluice_address_set::Manifest::weight) of all address sets.
     set_prefixes: u64,
     outputs: Outputs,
@@ -146,6 +150,8 @@ impl Engine {
             operators,
             addresses,
             default_routes,
+            gateways: snapshot.gateways.clone(),
+            resolvers: resolvers(),
             set_prefixes,
             outputs,
             steering,
@@ -307,6 +313,7 @@ impl Engine {
         self.facts_are_stale = read.is_err();
         self.has_unread_pods = false;
         self.replies.fdb = None;
+        self.resolvers = resolvers();
         match read {
             Ok(facts) => self.take_facts(facts),
             Err(error) => tracing::warn!(%error, "cannot read the node's kernel and NIC information"),
@@ -327,7 +334,11 @@ impl Engine {
     fn publish_facts(&self) {
         self.publish_view();
         let own_programs = node_facts::own_programs(self.applied.applied());
-        let facts = node_facts::node_facts(&self.facts, &own_programs);
+        let facts = NodeFacts {
+            gateways: self.gateways.iter().map(ToString::to_string).collect(),
+            resolvers: self.resolvers.iter().map(ToString::to_string).collect(),
+            ..node_facts::node_facts(&self.facts, &own_programs)
+        };
         self.outputs.telemetry.send_if_modified(|telemetry| {
             let changed = telemetry.facts != facts;
             telemetry.facts = facts;

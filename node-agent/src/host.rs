@@ -7,4 +7,5 @@ pub mod nic_roles;
 pub mod node_facts;
 pub mod pods;
 pub mod reply_sources;
+pub mod resolvers;
 pub mod stacking;

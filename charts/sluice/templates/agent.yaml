@@ -107,6 +107,9 @@ spec:
         - {name: state, mountPath: /var/lib/sluice-agent}
         # Not at /sys/fs/bpf, where the default AppArmor profile of container runtimes denies writes.
         - {name: bpffs, mountPath: /host/bpffs}
+        # The node's name servers, which no feed may block. The pod's own resolv.conf names the cluster's DNS.
+        - {name: resolv-conf, mountPath: /host/etc/resolv.conf, readOnly: true}
+        - {name: systemd-resolve, mountPath: /run/systemd/resolve, readOnly: true}
         - {name: ca, mountPath: /etc/sluice/ca, readOnly: true}
         - {name: addresses, mountPath: /etc/sluice/addresses, readOnly: true}
         - {name: bgp, mountPath: /etc/sluice/bgp, readOnly: true}
@@ -119,6 +122,10 @@ spec:
         hostPath: {path: {{ .Values.agent.statePath }}, type: DirectoryOrCreate}
       - name: bpffs
         hostPath: {path: {{ .Values.agent.bpffsPath }}, type: Directory}
+      - name: resolv-conf
+        hostPath: {path: /etc/resolv.conf, type: FileOrCreate}
+      - name: systemd-resolve
+        hostPath: {path: /run/systemd/resolve, type: DirectoryOrCreate}
       {{- if .Values.agent.mountBpffs }}
       - name: host-proc
         hostPath: {path: /proc, type: Directory}

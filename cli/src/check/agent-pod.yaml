@@ -24,3 +24,7 @@ spec:
     hostPath: {path: /var/lib/sluice-agent, type: DirectoryOrCreate}
   - name: bpffs
     hostPath: {path: /sys/fs/bpf, type: Directory}
+  - name: resolv-conf
+    hostPath: {path: /etc/resolv.conf, type: FileOrCreate}
+  - name: systemd-resolve
+    hostPath: {path: /run/systemd/resolve, type: DirectoryOrCreate}

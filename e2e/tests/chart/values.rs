@@ -350,6 +350,8 @@ fn the_pod_that_check_submits_has_the_defaults_of_the_chart() {
         "/spec/containers/0/resources",
         "/spec/volumes/0",
         "/spec/volumes/1",
+        "/spec/volumes/2",
+        "/spec/volumes/3",
     ] {
         assert_eq!(submitted.pointer(pointer).unwrap(), agent.pointer(pointer).unwrap(), "{pointer}");
     }

@@ -201,6 +201,8 @@ fn without_loss_counters(facts: &v1::NodeFacts) -> v1::NodeFacts {
         nics: nics.collect(),
         addresses: facts.addresses.clone(),
         subnets: facts.subnets.clone(),
+        gateways: facts.gateways.clone(),
+        resolvers: facts.resolvers.clone(),
         ..v1::NodeFacts::default()
     }
 }

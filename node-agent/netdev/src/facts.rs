@@ -29,7 +29,7 @@ impl Facts {
 
 impl Netlink {
     pub async fn facts(&self) -> Result<Facts, NetdevError> {
-        self.facts_with(&self.default_routes().await?, |_, _| true).await
+        self.facts_with(&self.default_routes().await?.uplinks, |_, _| true).await
     }
 
     /// Reads the facts with known default routes, which avoids a dump of the whole routing table. `is_detailed` chooses the

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::net::IpAddr;
 
 use futures::StreamExt;
 use futures::channel::mpsc::UnboundedReceiver;
 use rtnetlink::MulticastGroup;
 use rtnetlink::packet_core::{
     DecodeError, NLM_F_DUMP, NLM_F_REQUEST, NetlinkDeserializable, NetlinkHeader, NetlinkMessage,
-    NetlinkPayload, NetlinkSerializable, NlasIterator, parse_u32,
+    NetlinkPayload, NetlinkSerializable, NlasIterator, parse_ip, parse_u32,
 };
 use rtnetlink::proto::{Connection, ConnectionHandle, new_connection};
 use rtnetlink::sys::protocols::NETLINK_ROUTE;
@@ -21,6 +22,7 @@ const RTM_GETNEXTHOP: u16 = 106;
 const NHA_ID: u16 = 1;
 const NHA_GROUP: u16 = 2;
 const NHA_OIF: u16 = 5;
+const NHA_GATEWAY: u16 = 6;
 /// Size of `struct nhmsg`, which precedes the attributes.
 const HEADER_BYTES: usize = 8;
 /// Size of `struct nexthop_grp`, which starts with the member's id.
@@ -31,6 +33,7 @@ const MEMBER_BYTES: usize = 8;
 pub(crate) struct Nexthop {
     id: u32,
     interface: Option<u32>,
+    gateway: Option<IpAddr>,
     /// The ids of a group's members. Groups cannot be nested.
     members: Vec<u32>,
 }
@@ -43,8 +46,17 @@ pub(crate) type Notifications = UnboundedReceiver<(NetlinkMessage<Nexthop>, Sock
 impl Nexthops {
     /// Returns the interface of a nexthop, or the interfaces of a group's members.
     pub fn interfaces(&self, id: u32) -> Vec<u32> {
-        let members = self.0.get(&id).into_iter().flat_map(|group| &group.members);
-        members.chain([&id]).filter_map(|id| self.0.get(id)?.interface).collect()
+        self.with_members(id).filter_map(|nexthop| nexthop.interface).collect()
+    }
+
+    /// Returns the gateway of a nexthop, or the gateways of a group's members.
+    pub fn gateways(&self, id: u32) -> Vec<IpAddr> {
+        self.with_members(id).filter_map(|nexthop| nexthop.gateway).collect()
+    }
+
+    fn with_members(&self, id: u32) -> impl Iterator<Item = &Nexthop> {
+        let members = self.0.get(&id).into_iter().flat_map(|group| group.members.iter().copied());
+        members.chain([id]).filter_map(|id| self.0.get(&id))
     }
 }
 
@@ -108,6 +120,7 @@ impl NetlinkDeserializable for Nexthop {
             match attribute.kind() {
                 NHA_ID => nexthop.id = parse_u32(attribute.value())?,
                 NHA_OIF => nexthop.interface = Some(parse_u32(attribute.value())?),
+                NHA_GATEWAY => nexthop.gateway = parse_ip(attribute.value()).ok(),
                 NHA_GROUP => {
                     let (members, _) = attribute.value().as_chunks::<MEMBER_BYTES>();
                     nexthop.members =

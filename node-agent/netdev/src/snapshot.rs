@@ -1,8 +1,10 @@
 //! Snapshots of the interface state that the agent reacts to, and the differences between two snapshots.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 use crate::addresses::AddressSets;
+use crate::uplinks::DefaultRoutes;
 use crate::{AttachedXdp, NetdevError, Netlink, Nic, NodeAddr};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -13,6 +15,8 @@ pub struct Snapshot {
     /// The global addresses that are deprecated, tentative or duplicates.
     pub unpreferred: BTreeSet<NodeAddr>,
     pub default_routes: BTreeSet<u32>,
+    /// The next hops of the default routes. A change comes with [`Event::PathsChanged`].
+    pub gateways: BTreeSet<IpAddr>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -99,11 +103,11 @@ pub enum Event {
 
 impl Netlink {
     pub async fn snapshot(&self) -> Result<Snapshot, NetdevError> {
-        let default_routes = self.default_routes().await?;
+        let DefaultRoutes { uplinks: default_routes, gateways } = self.default_routes().await?;
         let links = self.links().await?.into_iter().filter(|nic| !nic.loopback);
         let state = |nic: Nic| (nic.index, nic.into());
         let AddressSets { all: addresses, unpreferred } = self.address_sets().await?;
-        Ok(Snapshot { links: links.map(state).collect(), addresses, unpreferred, default_routes })
+        Ok(Snapshot { links: links.map(state).collect(), addresses, unpreferred, default_routes, gateways })
     }
 }
 

@@ -1,11 +1,13 @@
 //! Detection of uplinks: the interfaces that `defaultRoute: true` selects.
 
 use std::collections::BTreeSet;
-use std::net::Ipv6Addr;
+use std::net::{IpAddr, Ipv6Addr};
 
 use futures::TryStreamExt;
 use netlink_packet_route::AddressFamily;
-use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteType};
+use netlink_packet_route::route::{
+    RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteType, RouteVia,
+};
 
 use crate::{NetdevError, Netlink, Nic};
 
@@ -25,13 +27,21 @@ const PLUGIN_DEVICES: [&str; 7] =
 struct DefaultRoute {
     is_in_main_table: bool,
     interfaces: Vec<u32>,
+    gateways: Vec<IpAddr>,
     nexthop: Option<u32>,
 }
 
+/// The interfaces and the next hops of all default routes.
+pub(crate) struct DefaultRoutes {
+    pub uplinks: BTreeSet<u32>,
+    pub gateways: BTreeSet<IpAddr>,
+}
+
 impl Netlink {
-    /// Returns the interfaces of the default routes of both families, in every routing table.
-    pub(crate) async fn default_routes(&self) -> Result<BTreeSet<u32>, NetdevError> {
+    /// Reads the default routes of both families, in every routing table.
+    pub(crate) async fn default_routes(&self) -> Result<DefaultRoutes, NetdevError> {
         let routes = self.dump_default_routes().await?;
+        let gateways = routes.iter().flat_map(|route| &route.gateways).copied().collect();
         let (main, other): (Vec<_>, Vec<_>) = routes.into_iter().partition(|route| route.is_in_main_table);
         let mut uplinks: BTreeSet<u32> = main.into_iter().flat_map(|route| route.interfaces).collect();
         let other: BTreeSet<u32> = other.into_iter().flat_map(|route| route.interfaces).collect();
@@ -39,7 +49,7 @@ impl Netlink {
             let external = self.links().await?.into_iter().filter(|nic| !is_internal(nic));
             uplinks.extend(external.map(|nic| nic.index).filter(|index| other.contains(index)));
         }
-        Ok(uplinks)
+        Ok(DefaultRoutes { uplinks, gateways })
     }
 
     /// Returns the default routes with their nexthop objects resolved to interfaces.
@@ -62,6 +72,7 @@ impl Netlink {
             for route in &mut routes {
                 if let Some(id) = route.nexthop {
                     route.interfaces.extend(nexthops.interfaces(id));
+                    route.gateways.extend(nexthops.gateways(id));
                 }
             }
         }
@@ -78,13 +89,23 @@ impl DefaultRoute {
             match attribute {
                 RouteAttribute::Oif(index) => route.interfaces.push(*index),
                 RouteAttribute::MultiPath(hops) => {
-                    route.interfaces.extend(hops.iter().map(|hop| hop.interface_index))
+                    route.interfaces.extend(hops.iter().map(|hop| hop.interface_index));
+                    route.gateways.extend(hops.iter().flat_map(|hop| &hop.attributes).filter_map(gateway));
                 }
                 RouteAttribute::NhId(id) => route.nexthop = Some(*id),
-                _ => {}
+                other => route.gateways.extend(gateway(other)),
             }
         }
         route
+    }
+}
+
+fn gateway(attribute: &RouteAttribute) -> Option<IpAddr> {
+    match attribute {
+        RouteAttribute::Gateway(RouteAddress::Inet(address)) => Some(IpAddr::V4(*address)),
+        RouteAttribute::Gateway(RouteAddress::Inet6(address))
+        | RouteAttribute::Via(RouteVia::Inet6(address)) => Some(IpAddr::V6(*address)),
+        _ => None,
     }
 }
 

@@ -20,6 +20,7 @@ impl Engine {
         }
 
         self.default_routes = uplinks(&self.default_routes, &changes.now);
+        self.gateways.clone_from(&changes.now.gateways);
         self.outputs.paths.send_replace(());
         if changes.events.iter().any(may_restore_connectivity) {
             self.outputs.network.notify_waiters();

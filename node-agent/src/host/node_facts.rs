@@ -19,7 +19,7 @@ pub struct OwnProgram {
     pub mode: &'static str,
 }
 
-/// Describes the node. `own_programs` is keyed by interface index.
+/// Describes the node, except for its gateways and resolvers. `own_programs` is keyed by interface index.
 pub fn node_facts(facts: &Facts, own_programs: &BTreeMap<u32, OwnProgram>) -> v1::NodeFacts {
     let ipvs_device = of_services(facts);
     let addresses =
@@ -45,6 +45,7 @@ pub fn node_facts(facts: &Facts, own_programs: &BTreeMap<u32, OwnProgram>) -> v1
         subnets: subnets.iter().map(ToString::to_string).collect(),
         softnet_dropped: softnet.dropped,
         softnet_time_squeeze: softnet.time_squeeze,
+        ..v1::NodeFacts::default()
     }
 }
 

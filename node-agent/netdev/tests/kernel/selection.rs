@@ -88,6 +88,30 @@ fn nexthop_objects_and_groups_are_resolved() {
 }
 
 #[test]
+fn the_gateways_of_default_routes_are_read() {
+    let Some(sandbox) = Sandbox::new() else { return };
+    sandbox.enter(async {
+        two_more_interfaces();
+        hide_nexthops_in_routes();
+        ip("nexthop add id 1 via 198.51.100.7 dev a; nexthop add id 2 via 203.0.113.7 dev b; nexthop add id 3 group 1/2");
+        let netlink = Netlink::open().expect("netlink");
+        for (family, route, expected) in [
+            ("-4", "default via 198.51.100.2", "198.51.100.2"),
+            ("-6", "default via 2001:db8:b::2", "2001:db8:b::2"),
+            ("-4", "default nexthop via 198.51.100.2 nexthop via 203.0.113.2", "198.51.100.2 203.0.113.2"),
+            ("-4", "default nhid 3", "198.51.100.7 203.0.113.7"),
+            ("-4", "default dev a", ""),
+            ("-4", "10.0.0.0/8 via 198.51.100.2", ""),
+        ] {
+            ip(&format!("{family} route add {route}"));
+            let gateways = netlink.snapshot().await.expect("a snapshot").gateways;
+            assert_eq!(Vec::from_iter(gateways.iter().map(ToString::to_string)).join(" "), expected, "{route}");
+            ip(&format!("{family} route del {route}"));
+        }
+    });
+}
+
+#[test]
 fn new_uplinks_are_noticed() {
     let Some(sandbox) = Sandbox::new() else { return };
     sandbox.enter(async {
