@@ -15,6 +15,9 @@ mod encoded_plan;
 mod expiry;
 #[cfg(test)]
 mod expiry_tests;
+mod feed_exceptions;
+#[cfg(test)]
+mod feed_tests;
 #[cfg(test)]
 mod limit_tests;
 #[cfg(test)]

@@ -321,6 +321,7 @@ impl Reconciler {
         let mut blobs = revisions::new(&self.index, committed, now());
         // The index is committed with the plans, so that a restart finds both at the same version.
         blobs.extend([stored::index::entry(self.index.state())]);
+        blobs.extend(stored::gateways::entry(self.index.state(), committed));
         blobs.extend(self.agents.turns_entry(committed));
         blobs.extend(mitigation_blobs);
         blobs.extend(self.changes.blob(fleet_plan, committed));

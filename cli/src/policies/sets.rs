@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use ipnet::IpNet;
+use sluice_address_set::AddressSet;
 use sluice_crds::printable;
 use sluice_feed::{FeedState, Fetcher, Targets, fetch_once};
 use sluice_lint::{Reason, Warning};
 use sluice_plan::Fleet;
 use sluice_policy::{Feed, ListRef, SetDefinition};
-use sluice_sets::{AddressList, ListState, Resolution, resolve};
+use sluice_sets::{AddressList, FeedExceptions, ListState, Resolution, resolve};
 
 use super::Policies;
 
@@ -85,6 +86,7 @@ impl SetFiles {
             }
         }
 
+        add_feed_exceptions(&resolutions, policies);
         for (name, resolution) in resolutions {
             record(name, resolution, policies, problems);
         }
@@ -105,6 +107,16 @@ impl SetFiles {
             fetched.insert(feed.clone(), current.state);
         }
         Ok(fetched)
+    }
+}
+
+/// Keeps feeds from blocking the own networks, as the operator does. The files have only those of the fleet configuration.
+fn add_feed_exceptions(resolutions: &BTreeMap<String, Resolution>, policies: &mut Policies) {
+    let own: AddressSet = policies.fleet.cluster_prefixes().chain(policies.fleet.admin_prefixes()).collect();
+    let contents = resolutions.iter().filter_map(|(name, set)| Some((name.clone(), set.contents.clone()?)));
+    let exceptions = FeedExceptions::new(&own, &contents.collect());
+    for filter in &mut policies.filters {
+        *filter = exceptions.apply(filter).into_owned();
     }
 }
 

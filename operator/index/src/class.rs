@@ -9,7 +9,7 @@ use std::sync::Arc;
 use sluice_admit::ClaimError;
 use sluice_plan::{Fleet, Hash};
 use sluice_policy::{AddressPool, Balancer, BgpPeer, Filter, ObjectRef};
-use sluice_sets::Contents;
+use sluice_sets::{Contents, FeedExceptions};
 
 use crate::cni::CniSettings;
 use crate::missing_agents::MissingAgent;
@@ -49,6 +49,8 @@ pub struct Snapshot {
     pub rolling: BTreeMap<String, BTreeMap<String, Assigned>>,
     /// Contents of address sets, by name.
     pub sets: BTreeMap<String, Arc<Contents>>,
+    /// The exceptions that nodes enforce with the filters. The filters here lack them, so that they keep their hashes.
+    pub feed_exceptions: FeedExceptions,
     /// The timetables of the sets in use that have timed entries, by name.
     pub timetables: BTreeMap<String, crate::timetables::EncodedTimetable>,
     /// For each load balancer, the version that was granted its VIPs, even if it selects no node.

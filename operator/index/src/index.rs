@@ -69,7 +69,7 @@ impl Index {
     pub fn with_contents(self, mut contents: BTreeMap<String, AddressSet>) -> Index {
         // A set that has never loaded was committed as an empty placeholder, which must not count as its contents.
         contents.retain(|name, addresses| !(addresses.is_empty() && self.state.unloaded_sets.contains(name)));
-        Index { sets: Sets::restore(contents), ..self }
+        Index { sets: Sets::restore(contents, &self.state.entries), ..self }
     }
 
     pub fn state(&self) -> &IndexState {

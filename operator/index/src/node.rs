@@ -19,6 +19,9 @@ pub struct Node {
     /// The prefixes on the node's links. Empty if they are unknown.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub subnets: BTreeSet<IpNet>,
+    /// They are stored outside the index, because the previous release could not read an index with them.
+    #[serde(skip)]
+    pub gateways_and_resolvers: BTreeSet<IpAddr>,
     #[serde(default, rename = "takes", serialize_with = "previous_release::write_capabilities")]
     pub capabilities: Capabilities,
     /// The agent has found no Kubernetes on the node.

@@ -12,7 +12,7 @@ use sluice_sets::{Contents, ListState, Resolution, resolve};
 use crate::desired::ObjectKey;
 use crate::entry::{IndexEntry, Policy};
 use crate::hosts::HostState;
-use crate::timetables::Timetables;
+use crate::timetables::{Definitions, Timetables, included_sets};
 
 /// The latest result of each feed.
 pub type Feeds = BTreeMap<Feed, ListState>;
@@ -39,10 +39,17 @@ pub struct SetReferenceError {
 
 impl Sets {
     /// Restores the contents that were committed before a restart.
-    pub fn restore(mut contents: BTreeMap<String, AddressSet>) -> Sets {
+    pub fn restore(
+        mut contents: BTreeMap<String, AddressSet>,
+        entries: &BTreeMap<ObjectKey, IndexEntry>,
+    ) -> Sets {
         let restored =
             [CLUSTER, NEVER_BANNED].into_iter().filter_map(|name| contents.remove_entry(name)).collect();
-        let resolved = contents.into_iter().map(|(name, addresses)| (name, Resolution::in_force(addresses)));
+        let definitions = entries.iter().filter_map(definition).collect();
+        let resolved = contents.into_iter().map(|(name, addresses)| {
+            let without_feeds = entries_beside_feeds(&name, &definitions);
+            (name, Resolution::in_force(addresses, without_feeds))
+        });
         Sets { resolved: resolved.collect(), restored, ..Sets::default() }
     }
 
@@ -99,6 +106,18 @@ impl Sets {
     pub fn contents(&self) -> impl Iterator<Item = (&String, &Arc<Contents>)> {
         self.resolved.iter().filter_map(|(name, resolution)| Some((name, resolution.contents.as_ref()?)))
     }
+}
+
+/// Returns the entries of a set and of those that it includes, if any of them has a feed.
+///
+/// Committed contents do not show which list an address came from. Until the lists are read again, all of them count as feeds.
+fn entries_beside_feeds(name: &str, definitions: &Definitions<'_>) -> Option<AddressSet> {
+    let included = included_sets(name, definitions);
+    let has_feed = included.values().flat_map(|set| &set.lists).any(|list| list.feed().is_some());
+    if !has_feed {
+        return None;
+    }
+    Some(included.values().flat_map(|set| &set.entries).map(|entry| entry.prefix).collect())
 }
 
 fn is_same(old: &Resolution, new: &Resolution) -> bool {

@@ -11,7 +11,7 @@ use sluice_sets::{Contents, ListState, Resolution, resolve};
 /// The manifest and the shards of a timetable.
 pub type EncodedTimetable = Arc<(Manifest, Vec<Shard>)>;
 
-type Definitions<'a> = BTreeMap<&'a str, &'a SetDefinition>;
+pub(crate) type Definitions<'a> = BTreeMap<&'a str, &'a SetDefinition>;
 type Lists<'a> = &'a dyn Fn(&SetDefinition, &ListRef) -> Option<ListState>;
 
 /// A time at which every timed entry has expired.
@@ -94,8 +94,7 @@ impl Timetables {
 /// Returns the expiry time and the prefix of each entry that expires after `now`, in the set or in one that it includes.
 fn timed_entries(name: &str, definitions: &Definitions<'_>, list: Lists<'_>, now: i64) -> Vec<(i64, IpNet)> {
     let mut timed = Vec::new();
-    let with_excluded = false;
-    for set in reachable_sets(name, definitions, with_excluded).into_values() {
+    for set in included_sets(name, definitions).into_values() {
         for entry in &set.entries {
             if let Some(expiry) = entry.expires
                 && expiry > now
@@ -109,6 +108,12 @@ fn timed_entries(name: &str, definitions: &Definitions<'_>, list: Lists<'_>, now
         }
     }
     timed
+}
+
+/// Returns the set and all sets that it includes.
+pub(crate) fn included_sets<'a>(name: &str, definitions: &Definitions<'a>) -> Definitions<'a> {
+    let with_excluded = false;
+    reachable_sets(name, definitions, with_excluded)
 }
 
 /// Returns the set and all sets on which its contents depend.

@@ -14,6 +14,8 @@ pub struct Contents {
     pub addresses: Arc<AddressSet>,
     /// The number of entries in all parts, before any are merged.
     pub entries: u64,
+    /// The addresses that the set would have without its feeds. `None` if it has no feed, even through other sets.
+    pub without_feeds: Option<AddressSet>,
     shards: OnceLock<(Manifest, Vec<Shard>)>,
 }
 
@@ -34,9 +36,16 @@ pub(crate) struct Parts {
     pub selection: Selection,
 }
 
+/// The result of [`Parts::combine`], with the fields of [`Contents`].
+pub(crate) struct Combined {
+    pub addresses: AddressSet,
+    pub entries: u64,
+    pub without_feeds: Option<AddressSet>,
+}
+
 impl Contents {
     pub fn new(addresses: AddressSet, entries: u64) -> Contents {
-        Contents { addresses: Arc::new(addresses), entries, shards: OnceLock::new() }
+        Contents { addresses: Arc::new(addresses), entries, without_feeds: None, shards: OnceLock::new() }
     }
 
     /// Returns the contents that replace `before`. If that has shards, only the changed ones are computed again.
@@ -46,8 +55,19 @@ impl Contents {
         Contents {
             addresses: Arc::new(addresses),
             entries,
+            without_feeds: None,
             shards: shards_after.map_or_default(OnceLock::from),
         }
+    }
+
+    #[must_use]
+    pub(crate) fn with_written(self, without_feeds: Option<AddressSet>) -> Contents {
+        Contents { without_feeds, ..self }
+    }
+
+    /// Returns the addresses that users have written, in entries, files, ConfigMaps or as host names.
+    pub fn written(&self) -> &AddressSet {
+        self.without_feeds.as_ref().unwrap_or(&self.addresses)
     }
 
     /// Computes the shards on first use, because a million prefixes take a noticeable part of a second.
@@ -86,8 +106,8 @@ impl Parts {
             && identical(except_sets, &other.except_sets)
     }
 
-    /// Returns the addresses at `now`, and the number of entries before any are collapsed.
-    pub fn combine(&self, now: i64) -> Result<(AddressSet, u64), SelectionTooLarge> {
+    /// Computes the contents at `now`, in Unix milliseconds.
+    pub fn combine(&self, now: i64) -> Result<Combined, SelectionTooLarge> {
         let mut lists = self.lists.clone();
         if !self.databases.is_empty() {
             let unselected = AddressList { databases: self.databases.clone(), ..AddressList::default() };
@@ -100,8 +120,13 @@ impl Parts {
         let listed = lists.iter().map(|list| &list.addresses);
         let downloaded: Vec<_> = self.downloads.iter().map(|list| list.addresses_at(now)).collect();
         let included = self.sets.iter().map(|set| &*set.addresses);
-        let addresses = self.unite(listed.chain(downloaded.iter().map(AsRef::as_ref)).chain(included));
-        Ok((addresses, entries))
+        let addresses =
+            self.unite(listed.clone().chain(downloaded.iter().map(AsRef::as_ref)).chain(included));
+
+        let has_feed = !self.downloads.is_empty() || self.sets.iter().any(|set| set.without_feeds.is_some());
+        let written = listed.chain(self.sets.iter().map(|set| set.written()));
+        let without_feeds = if has_feed { Some(self.unite(written)) } else { None };
+        Ok(Combined { addresses, entries, without_feeds })
     }
 
     /// Returns the entries and these addresses, without the exceptions.

@@ -10,6 +10,7 @@ mod coverage;
 mod database;
 mod error;
 mod fast_parse;
+mod feed_exceptions;
 mod guard;
 mod list;
 mod resolve;
@@ -21,6 +22,7 @@ pub use address_list::{AddressList, ListState};
 pub use contents::Contents;
 pub use database::{Database, MAX_DATABASE_ORIGINS, MAX_DATABASE_RANGES, SelectionTooLarge, origin_of};
 pub use error::ListError;
+pub use feed_exceptions::FeedExceptions;
 pub use guard::check_download;
 pub use list::{
     UnmergedList, read_columns, read_complete_list, read_database, read_download, read_list, read_unmerged,

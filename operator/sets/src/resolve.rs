@@ -8,7 +8,7 @@ use sluice_crds::nearest;
 use sluice_policy::{ListRef, SetDefinition, Unselected};
 
 use crate::address_list::{AddressList, ListState};
-use crate::contents::{Contents, Parts};
+use crate::contents::{Combined, Contents, Parts};
 use crate::database::SelectionTooLarge;
 use crate::error::ListError;
 use crate::list::EVERY_ROW;
@@ -33,10 +33,11 @@ pub struct Resolution {
 }
 
 impl Resolution {
-    /// Wraps contents that are already active, and whose parts are unknown.
-    pub fn in_force(addresses: AddressSet) -> Resolution {
+    /// Wraps contents that are already active, and whose parts are unknown. See [`Contents::without_feeds`].
+    pub fn in_force(addresses: AddressSet, without_feeds: Option<AddressSet>) -> Resolution {
         let entries = addresses.len() as u64;
-        Resolution { contents: Some(Arc::new(Contents::new(addresses, entries))), ..Resolution::default() }
+        let contents = Contents::new(addresses, entries).with_written(without_feeds);
+        Resolution { contents: Some(Arc::new(contents)), ..Resolution::default() }
     }
 
     /// Returns a copy for a set that cannot be resolved again. None of its entries will expire.
@@ -280,15 +281,17 @@ fn compute_contents(old: &Resolution, parts: Parts, now: i64) -> Result<(Arc<Con
     {
         return Ok((contents.clone(), parts));
     }
-    let (addresses, entries) = parts.combine(now)?;
+    let Combined { addresses, entries, without_feeds } = parts.combine(now)?;
     if addresses.len() > MAX_PREFIXES {
         return Err(Unresolved::TooLarge { prefixes: addresses.len() });
     }
-    match &old.contents {
-        Some(contents) if *contents.addresses == addresses && contents.entries == entries => {
-            Ok((contents.clone(), parts))
-        }
-        Some(before) => Ok((Arc::new(Contents::after(before, addresses, entries)), parts)),
-        None => Ok((Arc::new(Contents::new(addresses, entries)), parts)),
-    }
+    let is_unchanged = |before: &Contents| {
+        *before.addresses == addresses && before.entries == entries && before.without_feeds == without_feeds
+    };
+    let contents = match &old.contents {
+        Some(before) if is_unchanged(before) => return Ok((before.clone(), parts)),
+        Some(before) => Contents::after(before, addresses, entries),
+        None => Contents::new(addresses, entries),
+    };
+    Ok((Arc::new(contents.with_written(without_feeds)), parts))
 }

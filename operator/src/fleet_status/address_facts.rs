@@ -40,7 +40,8 @@ pub struct AddressFacts {
 
 impl AddressFacts {
     pub fn of(index: &Index, snapshot: &Snapshot) -> AddressFacts {
-        let mut filters = snapshot.filters.clone();
+        let mut filters: Vec<_> =
+            snapshot.filters.iter().map(|filter| snapshot.feed_exceptions.apply_to_shared(filter)).collect();
         filters.retain(|filter| filter.object.kind != Kind::XdpProtection.name());
         filters.sort_by(|left, right| run_order(left).cmp(&run_order(right)));
 
@@ -120,7 +121,8 @@ fn node_filters(snapshot: &Snapshot) -> BTreeMap<String, Arc<[Arc<Filter>]>> {
     let mut by_node = BTreeMap::new();
     for class in snapshot.classes.values() {
         let user_filters = class.filters.iter().filter(|filter| filter.object.kind == Kind::XdpFilter.name());
-        let filters: Arc<[_]> = user_filters.cloned().collect();
+        let filters: Arc<[_]> =
+            user_filters.map(|filter| snapshot.feed_exceptions.apply_to_shared(filter)).collect();
         by_node.extend(class.nodes.iter().map(|node| (node.clone(), filters.clone())));
     }
     by_node

@@ -328,6 +328,9 @@ impl<'a> InputBuilder<'a> {
             }
         }
 
+        if let Some(networks) = self.fleet_plan.snapshot.feed_exceptions.of_set(name) {
+            info.spared = networks.iter().map(|network| network.to_string()).collect();
+        }
         info.feeds = definition.lists.iter().filter_map(|list| feed_info(list, self.index)).collect();
         let host =
             |name: &String| (name.clone(), self.index.state().hosts.get(name).cloned().unwrap_or_default());

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use sluice_compile::{BalancerInput, ClassInput, CompileError, compile, inline_sets, restrict_ports};
+use sluice_compile::{BalancerInput, ClassInput, CompileError, inline_sets, restrict_ports};
 use sluice_index::{Capabilities, Class, ClassBalancer, Snapshot};
 use sluice_plan::{NodePlan, NodeSampling};
 use sluice_policy::Balancer;
@@ -16,6 +16,7 @@ use sluice_raft::{ClassKey, State};
 use super::capabilities::{MissingCapability, missing_capability};
 use super::encoded_plan::EncodedPlan;
 use super::expiry::expiries;
+use super::feed_exceptions::compile_with;
 use super::rings::has_agentless_backend;
 use super::{AllDrains, AllRings, BackendStates, FleetPlan};
 
@@ -145,11 +146,12 @@ impl Planner<'_> {
     }
 
     /// Returns the class after [`inline_sets`].
-    /// A set with timed entries is never inlined, because nodes expire those without the operator.
+    /// A set with timed entries is never inlined, because nodes expire those without the operator. Neither is one whose
+    /// feed lists own networks, because its addresses would then count as written by the user.
     fn with_inlined_sets<'c>(&self, class: &'c Class) -> Cow<'c, Class> {
-        let Snapshot { fleet, sets, timetables, .. } = self.snapshot;
+        let Snapshot { fleet, sets, timetables, feed_exceptions, .. } = self.snapshot;
         let contents = |name: &str| {
-            if timetables.contains_key(name) {
+            if timetables.contains_key(name) || feed_exceptions.of_set(name).is_some() {
                 return None;
             }
             Some(&*sets.get(name)?.addresses)
@@ -173,14 +175,15 @@ impl Planner<'_> {
             .filter_map(|chosen| self.snapshot.balancer_nodes.get(&chosen.balancer.object.uid));
         let unrestricted: Vec<_> = class.filters.iter().map(AsRef::as_ref).collect();
         let (failsafe, filters) = restrict_ports(&self.snapshot.fleet, &unrestricted);
-        let mut plan = compile(&ClassInput {
+        let input = ClassInput {
             filters: filters.iter().map(AsRef::as_ref).collect(),
             balancers: class.balancers.iter().map(|chosen| self.balancer_input(chosen)).collect(),
             bgp_peers: class.bgp_peers.iter().map(AsRef::as_ref).collect(),
             failsafe,
             sampling: self.sampling.clone(),
             balancer_nodes: nodes.flatten().copied().collect(),
-        })?;
+        };
+        let mut plan = compile_with(&self.snapshot.feed_exceptions, input)?;
 
         let handed_over = class.balancers.iter().filter(|chosen| chosen.hands_over);
         let leaving: BTreeSet<_> = handed_over.map(|chosen| &chosen.balancer.object.uid).collect();

@@ -96,10 +96,15 @@ impl Reconciler {
         have_facts_changed || (has_new_results && self.plans.have_backends_changed(self.agents.registry()))
     }
 
-    /// Stores the node's addresses and subnets. If its interfaces have changed, the node is offered its rejected edits again.
+    /// Stores the node's addresses and networks. If its interfaces have changed, the node is offered its rejected edits again.
     fn take_facts(&mut self, name: &str, facts: &NodeFacts) -> bool {
         let Some(known) = self.index.state().nodes.get(name) else { return false };
-        let node = Node { addresses: addresses(facts), subnets: subnets(facts), ..known.clone() };
+        let node = Node {
+            addresses: addresses(facts),
+            subnets: subnets(facts),
+            gateways_and_resolvers: gateways_and_resolvers(facts),
+            ..known.clone()
+        };
         let nics = |facts: &NodeFacts| {
             Vec::from_iter(facts.nics.iter().map(|nic| (nic.name.clone(), nic.default_route)))
         };
@@ -152,6 +157,7 @@ fn node(hello: &Hello) -> Node {
         labels: hello.labels.clone().into_iter().collect(),
         addresses: hello.facts.as_ref().map_or_default(addresses),
         subnets: hello.facts.as_ref().map_or_default(subnets),
+        gateways_and_resolvers: hello.facts.as_ref().map_or_default(gateways_and_resolvers),
         capabilities: capabilities(hello),
         without_kubernetes: hello
             .capabilities
@@ -178,4 +184,8 @@ fn addresses(facts: &NodeFacts) -> BTreeSet<IpAddr> {
 
 fn subnets(facts: &NodeFacts) -> BTreeSet<IpNet> {
     facts.subnets.iter().filter_map(|subnet| subnet.parse().ok()).collect()
+}
+
+fn gateways_and_resolvers(facts: &NodeFacts) -> BTreeSet<IpAddr> {
+    facts.gateways.iter().chain(&facts.resolvers).filter_map(|address| address.parse().ok()).collect()
 }

@@ -10,6 +10,7 @@ use sluice_lint::machine::run_order;
 use sluice_lint::{Cluster, LintContext, Reason, Warning, cluster_set_warning, cluster_warning, lint};
 use sluice_plan::Failsafe;
 use sluice_policy::{Action, Filter};
+use sluice_sets::FeedExceptions;
 
 #[derive(Debug, Default)]
 pub struct LintCache {
@@ -17,6 +18,8 @@ pub struct LintCache {
     cached: BTreeMap<String, (LintInputs, Vec<Warning>)>,
     /// The cluster that `of_cluster` was computed for. It is cached separately because every new node changes it.
     cluster: Cluster,
+    /// The exceptions that `of_cluster` was computed with.
+    feed_exceptions: FeedExceptions,
     /// By filter uid, with the uid and generation of each filter that the warning depends on.
     of_cluster: BTreeMap<String, (Vec<Version>, Option<Warning>)>,
 }
@@ -114,13 +117,15 @@ impl LintCache {
             ..Cluster::default()
         }
         .with_sets(sets);
-        if cluster != self.cluster {
+        if cluster != self.cluster || snapshot.feed_exceptions != self.feed_exceptions {
             self.cluster = cluster;
+            self.feed_exceptions = snapshot.feed_exceptions.clone();
             previous.clear();
         }
 
+        let enforced: Vec<_> = filters.iter().map(|filter| snapshot.feed_exceptions.apply(filter)).collect();
         let mut passing: Vec<&Filter> = Vec::new();
-        for &filter in filters {
+        for filter in enforced.iter().map(|filter| &**filter) {
             let inputs: Vec<_> = passing.iter().copied().chain([filter]).map(version).collect();
             let warning = match previous.remove(&filter.object.uid) {
                 Some((previous_inputs, warning)) if previous_inputs == inputs => warning,

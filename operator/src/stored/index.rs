@@ -55,10 +55,10 @@ async fn set_aside(leadership: &Leadership, committed: &State) -> Result<(), Pro
 /// # Errors
 /// The index is damaged, or a later release has written it.
 pub fn read(committed: &State) -> Result<IndexState, Unreadable> {
-    match committed.blobs.get(INDEX) {
-        Some(bytes) => decode(bytes),
-        None => Ok(IndexState::default()),
-    }
+    let Some(bytes) = committed.blobs.get(INDEX) else { return Ok(IndexState::default()) };
+    let mut state = decode(bytes)?;
+    super::gateways::restore(&mut state, committed);
+    Ok(state)
 }
 
 /// # Errors

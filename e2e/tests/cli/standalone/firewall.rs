@@ -1,6 +1,7 @@
 //! Tests one machine as a host firewall, with real connections from several addresses.
 
 mod advice;
+mod feeds;
 mod history;
 mod hosts;
 mod outgoing;

@@ -8,7 +8,7 @@ use sluice_address_set::AddressSet;
 use sluice_admit::{Owner, Taken, grant_claims};
 use sluice_plan::{LINK_LOCAL_SOURCES, NEVER_BANNED};
 use sluice_policy::{AddressPool, Balancer, BgpPeer, CLUSTER, Filter};
-use sluice_sets::Contents;
+use sluice_sets::{Contents, FeedExceptions};
 
 use super::Index;
 use crate::backends::{ResolvedBalancer, resolve_balancers};
@@ -20,7 +20,7 @@ use crate::node::KnownNode;
 use crate::pools::restrict;
 use crate::upstream::{Protected, UpstreamRequest, with_announcements};
 use crate::version_assignment::Versions;
-use crate::{cluster_addresses, off_link, sets, usable_version};
+use crate::{cluster_addresses, off_link, own_networks, sets, usable_version};
 
 impl Index {
     pub fn snapshot(&self) -> Snapshot {
@@ -55,10 +55,12 @@ impl Index {
         let sets = self.sets.contents().map(|(name, contents)| (name.clone(), contents.clone()));
         let unloaded = self.state.unloaded_sets.iter().map(|name| (name.clone(), Arc::default()));
         let user_written = self.state.entries.values().filter(|entry| !entry.generated);
+        let sets = unloaded.chain(sets).chain(self.built_in_sets(nodes)).collect();
         Snapshot {
             fleet: self.resolved_fleet(),
             cni: self.desired.cni.clone(),
-            sets: unloaded.chain(sets).chain(self.built_in_sets(nodes)).collect(),
+            feed_exceptions: self.feed_exceptions(&sets, nodes),
+            sets,
             timetables: self.sets.timetables.encoded(),
             rejected,
             arrivals: user_written.map(|entry| (entry.uid.clone(), entry.first_seen)).collect(),
@@ -195,6 +197,14 @@ impl Index {
             sets.push(built_in_set(NEVER_BANNED, &never_banned));
         }
         sets
+    }
+
+    fn feed_exceptions(&self, sets: &BTreeMap<String, Arc<Contents>>, nodes: &[KnownNode]) -> FeedExceptions {
+        let has_feed = sets.values().any(|contents| contents.without_feeds.is_some());
+        if !has_feed {
+            return FeedExceptions::default();
+        }
+        FeedExceptions::new(&own_networks::collect(&self.resolved_fleet(), &self.desired, nodes), sets)
     }
 
     /// Returns the addresses in the Node objects, including those of nodes without an agent.

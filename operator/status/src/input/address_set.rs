@@ -12,6 +12,8 @@ pub struct SetInfo {
     pub warnings: Vec<String>,
     /// A filter that uses the set, although no node holds the set itself.
     pub copied_into: Option<String>,
+    /// The fleet's own networks that the feeds list, and that no rule blocks for that.
+    pub spared: Vec<String>,
     pub feeds: Vec<FeedInfo>,
     pub hosts: Vec<(String, sluice_index::HostState)>,
 }

@@ -2,6 +2,7 @@
 
 use sluice_crds::{Condition, FeedStatus, HostStatus, XdpAddressSetStatus, condition_type, reason};
 use sluice_index::HostState;
+use sluice_policy::short_list;
 
 use super::conditions::Conditions;
 use super::summary::{MESSAGE_CHARS, node_summary};
@@ -10,6 +11,8 @@ use crate::progress::NodeCounts;
 
 /// Redaction can lengthen a URL beyond the API's limit.
 const MAX_URL_CHARS: usize = 1000;
+/// A message names at most this many networks.
+const MAX_NAMED_NETWORKS: usize = 8;
 
 pub fn set_status(
     input: &StatusInput,
@@ -88,7 +91,7 @@ impl Conditions<'_> {
             return self.conclude(input, false, why, message);
         }
         let faults = info.error();
-        let (accepted_reason, message) = match faults {
+        let (accepted_reason, mut message) = match faults {
             Some(faults) => (reason::LAST_GOOD, format!("using the last valid version of {faults}")),
             None if !info.warnings.is_empty() => (
                 reason::ACCEPTED,
@@ -96,6 +99,10 @@ impl Conditions<'_> {
             ),
             None => (reason::ACCEPTED, "the set is valid, and all of its lists were read".to_owned()),
         };
+        if !info.spared.is_empty() {
+            let networks = short_list(&info.spared, MAX_NAMED_NETWORKS, ", ");
+            message = truncate(format!("{message}; its feeds do not block your own networks: {networks}"));
+        }
         self.set(condition_type::ACCEPTED, true, accepted_reason, message);
         if input.nodes.is_empty() {
             let (why, message) = match &info.copied_into {
@@ -151,6 +158,21 @@ mod tests {
     }
 
     #[test]
+    fn the_status_names_the_own_networks_that_a_feed_lists() {
+        let info = SetInfo { spared: vec!["10.0.0.0/24".to_owned()], ..SetInfo::default() };
+        let status = set_status(
+            &StatusInput::default(),
+            &info,
+            &NodeCounts::default(),
+            &[],
+            jiff::Timestamp::UNIX_EPOCH,
+        );
+        let accepted = &status.conditions[0];
+        assert_eq!(accepted.reason, reason::ACCEPTED);
+        assert!(accepted.message.ends_with("do not block your own networks: 10.0.0.0/24"), "{accepted:?}");
+    }
+
+    #[test]
     fn errors_and_rejections_state_which_contents_are_active() {
         let size = Some(SetSize { entries: 3, prefixes: 2 });
         let feed = |url: &str, fetched| FeedInfo { url: url.to_owned(), fetched, ..FeedInfo::default() };
@@ -161,6 +183,7 @@ mod tests {
             warnings: Vec::new(),
             hosts: Vec::new(),
             copied_into: None,
+            spared: Vec::new(),
             feeds: vec![feed("a", Some(9_000)), feed("b", Some(5_000))],
         };
         let mut input = StatusInput { detail: Detail::Set(info), ..StatusInput::default() };
