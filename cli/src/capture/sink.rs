@@ -39,7 +39,7 @@ impl Sink {
         let writer = match (&args.write, args.output) {
             (None, DropsOutput::Text) => return Ok(Sink::Text(TimeZone::system())),
             (None, DropsOutput::Json) => return Ok(Sink::Json),
-            (Some(path), _) => Writer::create_private(path)?,
+            (Some(path), _) => Writer::create(path)?,
         };
         Ok(Sink::Pcapng { writer: Box::new(writer), interfaces: HashMap::new() })
     }

@@ -12,6 +12,7 @@ use pcap_file::pcapng::blocks::interface_description::{
 use pcap_file::pcapng::blocks::opt_common::{CommonOption, UnknownOption};
 use pcap_file::pcapng::{PcapNgBlock, PcapNgWriteError, PcapNgWriter};
 use pcap_file::{DataLink, Endianness};
+use sluice_atomic_file::{PRIVATE_MODE, make_private, options_with_mode};
 use sluice_crds::printable;
 
 use super::Frame;
@@ -50,21 +51,21 @@ impl Writer {
         Ok(is_dash)
     }
 
+    /// On Unix, only the owner can read the file, even if it existed before.
     pub fn create(path: &Path) -> anyhow::Result<Writer> {
-        Writer::with_mode(path, 0o666)
-    }
-
-    /// On Unix, a new file is readable only by its owner.
-    pub fn create_private(path: &Path) -> anyhow::Result<Writer> {
-        Writer::with_mode(path, 0o600)
-    }
-
-    fn with_mode(path: &Path, mode: u32) -> anyhow::Result<Writer> {
         if Writer::is_standard_output(path)? {
             return Writer::new(Path::new("standard output"), Box::new(io::stdout()));
         }
-        let file = sluice_atomic_file::options_with_mode(mode).create(true).truncate(true).open(path);
-        Writer::new(path, Box::new(file.with_context(|| path.display().to_string())?))
+        let file = options_with_mode(PRIVATE_MODE).create(true).truncate(true).open(path);
+        let file = file.with_context(|| path.display().to_string())?;
+        // Some file systems, such as FAT, have no modes.
+        if let Err(error) = make_private(&file) {
+            eprintln!(
+                "warning: other users may be able to read {}: cannot change its mode: {error}",
+                path.display()
+            );
+        }
+        Writer::new(path, Box::new(file))
     }
 
     fn new(path: &Path, out: Box<dyn Write>) -> anyhow::Result<Writer> {
@@ -160,5 +161,26 @@ fn write_error(path: &Path, error: PcapNgWriteError) -> anyhow::Error {
         // A closed pipe must stay recognisable.
         PcapNgWriteError::Io(error) => anyhow::Error::new(error).context(path.display().to_string()),
         error => anyhow!("{}: {error}", path.display()),
+    }
+}
+
+#[cfg(test)]
+#[cfg(unix)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_owner_can_read_a_new_or_overwritten_capture() {
+        use std::fs::{self, Permissions};
+        use std::os::unix::fs::PermissionsExt;
+
+        let directory = tempfile::tempdir().unwrap();
+        let old = directory.path().join("old.pcapng");
+        fs::write(&old, "an earlier capture").unwrap();
+        fs::set_permissions(&old, Permissions::from_mode(0o644)).unwrap();
+        for path in [old, directory.path().join("new.pcapng")] {
+            Writer::create(&path).unwrap().finish().unwrap();
+            assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600, "{path:?}");
+        }
     }
 }

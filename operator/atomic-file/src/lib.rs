@@ -36,6 +36,19 @@ pub fn sync_parent(path: &Path) -> io::Result<()> {
     File::open(directory_of(path))?.sync_all()
 }
 
+/// The mode of a file that only its owner may read and write.
+pub const PRIVATE_MODE: u32 = 0o600;
+
+/// Gives an existing file [`PRIVATE_MODE`]. Leaves devices and pipes alone, and does nothing on Windows.
+#[cfg_attr(not(unix), expect(unused_variables))]
+pub fn make_private(file: &File) -> io::Result<()> {
+    #[cfg(unix)]
+    if file.metadata()?.is_file() {
+        file.set_permissions(std::os::unix::fs::PermissionsExt::from_mode(PRIVATE_MODE))?;
+    }
+    Ok(())
+}
+
 /// Returns options for writing that give a new file this mode. On Windows, the file inherits its directory's permissions instead.
 #[cfg_attr(not(unix), expect(unused_variables))]
 pub fn options_with_mode(mode: u32) -> OpenOptions {

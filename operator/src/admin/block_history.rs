@@ -2,6 +2,7 @@
 //!
 //! The history is a file beside the leader's raft store. It is not replicated, because each of fail2ban's calls would rewrite it.
 
+use std::fs::File;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,6 +10,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use sluice_address_set::history::{Ban, Changes, History};
+use sluice_atomic_file::{PRIVATE_MODE, make_private, write_durably};
 use sluice_policy::BLOCK_LIST;
 use sluice_proto::v1::EndedBan;
 use tokio::sync::watch;
@@ -38,6 +40,12 @@ impl BlockHistory {
     /// Records until the fleet status is dropped.
     pub fn record(data: &Path, fleet_status: watch::Receiver<Arc<FleetStatus>>) -> BlockHistory {
         let path = data.join(FILE);
+        // The file is replaced only when a block begins or ends, which may take long.
+        if let Ok(file) = File::open(&path)
+            && let Err(error) = make_private(&file)
+        {
+            tracing::warn!(%error, path = %path.display(), "cannot hide the history of blocks from other users");
+        }
         let history = BlockHistory { history: Arc::new(Mutex::new(read(&path))), path };
         tokio::spawn(history.clone().follow(fleet_status));
         history
@@ -87,7 +95,7 @@ impl BlockHistory {
         log(&changes);
         let written = encoded
             .map_err(std::io::Error::from)
-            .and_then(|bytes| sluice_atomic_file::write(&self.path, &bytes));
+            .and_then(|bytes| write_durably(&self.path, &bytes, PRIVATE_MODE));
         if let Err(error) = written {
             tracing::warn!(%error, path = %self.path.display(), "cannot store the history of blocks");
         }
@@ -135,5 +143,23 @@ fn log(changes: &Changes<Reason>) {
             ended = changes.ended.len(),
             "too many blocks have changed to log each"
         );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs::{self, Permissions};
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_existing_history_becomes_private_at_the_start() {
+        let data = tempfile::tempdir().unwrap();
+        let path = data.path().join(FILE);
+        fs::write(&path, serde_json::to_vec(&History::<Reason>::default()).unwrap()).unwrap();
+        fs::set_permissions(&path, Permissions::from_mode(0o644)).unwrap();
+        BlockHistory::record(data.path(), watch::channel(Arc::default()).1);
+        assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
     }
 }
