@@ -400,7 +400,7 @@ impl Admin for AdminService {
                 "join tokens are not needed in a cluster: agents enroll with their ServiceAccount token",
             )
         })?;
-        join_token::token(tokens, request.get_ref(), SystemTime::now()).map(Response::new)
+        join_token::token(tokens, &self.raft, request.get_ref(), SystemTime::now()).map(Response::new)
     }
 
     async fn revoke(&self, request: Request<RevokeRequest>) -> Result<Response<RevokeResponse>, Status> {

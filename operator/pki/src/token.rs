@@ -1,5 +1,6 @@
-//! Join tokens of directory mode. A token is `NODE.HEX`. HEX holds the expiry (8 bytes of Unix seconds, big-endian), a random
-//! number (16 bytes), and an HMAC-SHA256 over both and the node's name (32 bytes).
+//! Join tokens of directory mode. A token is `NODE.HEX`. HEX holds the expiry (8 bytes of Unix seconds, big-endian), a number
+//! (16 bytes), and an HMAC-SHA256 over both and the node's name (32 bytes). The number consists of the time of issue, in the form
+//! of the expiry, and 8 random bytes.
 //!
 //! To prevent reuse, the caller must remember a token's number until it expires.
 
@@ -10,8 +11,10 @@ use ring::hmac;
 
 use crate::{NodeName, PkiError};
 
-/// The length of the expiry and the random number.
+/// The length of the expiry and the number.
 const HEAD_BYTES: usize = 8 + 16;
+/// A time of issue above this, five centuries ahead, is the start of a wholly random number.
+const MAX_ISSUE_SECONDS: u64 = 1 << 34;
 
 /// Makes and checks tokens with one secret key.
 #[derive(Clone)]
@@ -22,8 +25,10 @@ pub struct Tokens(hmac::Key);
 pub struct JoinTokenClaims {
     /// The node that may join.
     pub node: NodeName,
-    /// A random number that identifies the token.
+    /// Identifies the token.
     pub number: [u8; 16],
+    /// The time of issue in Unix seconds, or 0 if the token does not have it.
+    pub issued: u64,
     pub until: SystemTime,
 }
 
@@ -35,10 +40,14 @@ impl Tokens {
         Tokens(hmac::Key::new(hmac::HMAC_SHA256, key))
     }
 
-    /// Creates a token that expires at `until`.
+    /// Creates a token that is issued now and expires at `until`.
     pub fn token(&self, node: &NodeName, until: SystemTime) -> String {
-        let until = until.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-        let head = [until.to_be_bytes().as_slice(), &rand::random::<[u8; 16]>()].concat();
+        self.token_issued_at(node, unix_seconds(SystemTime::now()), until)
+    }
+
+    /// Like [`Tokens::token`], with the time of issue in Unix seconds.
+    pub fn token_issued_at(&self, node: &NodeName, issued: u64, until: SystemTime) -> String {
+        let head = [unix_seconds(until), issued, rand::random()].map(u64::to_be_bytes).concat();
         let tag = hmac::sign(&self.0, &signed(&head, node));
         format!("{node}.{}{}", hex::encode(head), hex::encode(tag))
     }
@@ -52,12 +61,14 @@ impl Tokens {
         hmac::verify(&self.0, &signed(head, &node), tag).map_err(|_| PkiError::Token)?;
         let (until, number) = head.split_first_chunk().ok_or(PkiError::Token)?;
         let until = Duration::from_secs(u64::from_be_bytes(*until));
+        let issued = u64::from_be_bytes(*number.first_chunk().ok_or(PkiError::Token)?);
+        let issued = if issued <= MAX_ISSUE_SECONDS { issued } else { 0 };
         let number = number.try_into().map_err(|_| PkiError::Token)?;
         let until = UNIX_EPOCH.checked_add(until).ok_or(PkiError::Token)?;
         if until <= now {
             return Err(PkiError::TokenExpired { node: node.to_string() });
         }
-        Ok(JoinTokenClaims { node, number, until })
+        Ok(JoinTokenClaims { node, number, issued, until })
     }
 }
 
@@ -70,6 +81,10 @@ impl fmt::Debug for Tokens {
 /// Returns the unverified node name in a token. Use it only in messages.
 pub fn node_claimed_by(token: &str) -> Option<&str> {
     split(token).map(|(node, _)| node)
+}
+
+fn unix_seconds(at: SystemTime) -> u64 {
+    at.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 
 /// Splits at the last dot, because a node's name may contain dots.
@@ -112,6 +127,16 @@ mod tests {
             assert_matches!(tokens.check(forged, at(0)), Err(PkiError::Token), "{forged}");
         }
         assert!(Tokens::new(&[8; 32]).check(&token, at(0)).is_err(), "another operator's key");
+    }
+
+    #[test]
+    fn a_random_number_is_no_time_of_issue() {
+        let tokens = Tokens::new(&[7; 32]);
+        let node = NodeName::parse("edge-1").unwrap();
+        for (written, read) in [(100, 100), (0x9e37_79b9_7f4a_7c15, 0)] {
+            let token = tokens.token_issued_at(&node, written, at(1000));
+            assert_eq!(tokens.check(&token, at(0)).unwrap().issued, read);
+        }
     }
 
     #[test]

@@ -1,8 +1,9 @@
-//! Revokes all certificates issued to a node so far.
+//! Revokes all certificates and join tokens issued to a node so far.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use sluice_raft::{ProposeError, Raft, Revocation};
+use tokio::time::{Instant, sleep_until};
 
 /// Makes every replica reject the current certificates of `node`. The revocation never expires: a partitioned replica that
 /// has not received it keeps renewing the certificates, so their last expiry time is unknown.
@@ -11,21 +12,20 @@ use sluice_raft::{ProposeError, Raft, Revocation};
 /// The revocation could not be committed.
 pub async fn revoke(raft: &Raft, node: &str, now: SystemTime) -> Result<(), ProposeError> {
     let previous_series = raft.state().borrow().series(node);
-    // The series is the current time, and exceeds the previous one even if the clock was set back.
-    let revocation = Revocation { series: unix_seconds(now).max(previous_series + 1), until: u64::MAX };
+    let since_epoch = now.duration_since(UNIX_EPOCH).unwrap_or_default();
+    let next_second = since_epoch.as_secs() + 1;
+    let next_second_begins = Instant::now() + (Duration::from_secs(next_second) - since_epoch);
+    // Join tokens from before the series are void. It exceeds the previous one even if the clock was set back.
+    let revocation = Revocation { series: next_second.max(previous_series + 1), until: u64::MAX };
     raft.propose(revocation.command(node)).await?;
     tracing::warn!(node, "the node's certificates are revoked");
+    // A token has its time in whole seconds, and one that the caller creates next must be valid.
+    sleep_until(next_second_begins).await;
     Ok(())
-}
-
-fn unix_seconds(at: SystemTime) -> u64 {
-    at.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use sluice_raft::Options;
 
     use super::*;

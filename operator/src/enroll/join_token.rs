@@ -51,7 +51,12 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_TOKEN_LIFETIME: Duration = Duration::from_hours(24);
 
 /// Issues a join token for the node, and returns it with its expiry time.
-pub fn token(tokens: &Tokens, request: &JoinRequest, now: SystemTime) -> Result<JoinResponse, Status> {
+pub fn token(
+    tokens: &Tokens,
+    raft: &Raft,
+    request: &JoinRequest,
+    now: SystemTime,
+) -> Result<JoinResponse, Status> {
     let node = NodeName::parse(&request.node).map_err(|error| Status::invalid_argument(error.to_string()))?;
     let lifetime = match request.valid_seconds {
         // The request leaves the lifetime to the operator.
@@ -62,7 +67,9 @@ pub fn token(tokens: &Tokens, request: &JoinRequest, now: SystemTime) -> Result<
         return Err(Status::invalid_argument("a join token can be valid for at most one day"));
     }
     let until = now + lifetime;
-    let token = tokens.token(&node, until);
+    // The clock may be behind that of the last revocation, and the token must still count as newer.
+    let issued = unix_seconds(now).max(raft.state().borrow().series(node.as_str()));
+    let token = tokens.token_issued_at(&node, issued, until);
     tracing::info!(%node, valid_seconds = lifetime.as_secs(), "join token created");
     Ok(JoinResponse { token, until: i64::try_from(unix_seconds(until)).unwrap_or(i64::MAX) })
 }
@@ -79,15 +86,23 @@ impl TokenCheck for SingleUseTokens {
     async fn node_of(&self, token: &str, request: &[u8]) -> Result<NodeName, TokenRefused> {
         let now = SystemTime::now();
         let denied = |error: PkiError| TokenRefused::Denied(error.to_string());
-        let JoinTokenClaims { node, number, until } = self.tokens.check(token, now).map_err(denied)?;
+        let JoinTokenClaims { node, number, issued, until } =
+            self.tokens.check(token, now).map_err(denied)?;
 
         // A lagging replica could issue a certificate of a revoked series, which would waste the token.
         let caught_up = timeout(CATCH_UP_TIMEOUT, self.raft.caught_up()).await;
         caught_up.map_err(|_| TokenRefused::Unavailable("there is no leader".to_owned()))?;
 
         let series = || self.raft.state().borrow().series(node.as_str());
-        // After a revocation, the same request must not count as a retry, because its key was revoked.
         let series_before = series();
+        // A series is the time of its revocation.
+        if issued < series_before {
+            return Err(TokenRefused::Denied(format!(
+                "the join token of {node} is older than the node's revocation: create a new one with `kubectl sluice join {node}`"
+            )));
+        }
+
+        // After a revocation, the same request must not count as a retry, because its key was revoked.
         let request_hash = match series_before {
             // The node was never revoked. The store has this hash for the tokens that such a node has used.
             0 => Hash::of(request),

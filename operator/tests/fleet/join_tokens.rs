@@ -1,7 +1,7 @@
 //! Tests that join tokens are issued only to administrators and can be used only once.
 
 use sluice_proto::v1::admin_client::AdminClient;
-use sluice_proto::v1::{EnrollResponse, JoinRequest};
+use sluice_proto::v1::{EnrollResponse, JoinRequest, RevokeRequest};
 use tonic::{Code, Status};
 
 use super::admin_client::request;
@@ -39,7 +39,27 @@ async fn an_answer_that_was_lost_can_be_asked_for_again_until_the_node_is_revoke
     let _known = operator.port().sync(&identity, "edge-1").await.expect("admitted");
     operator.port().revoke("edge-1").await.expect("agreed on");
     let refused = operator.port().enroll(&token, request).await.map(drop).expect_err("its key is revoked");
-    assert!(refused.message().contains("was already used"), "{refused}");
+    assert!(refused.message().contains("is older than the node's revocation"), "{refused}");
+    operator.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_revocation_voids_the_unused_tokens_of_its_node() {
+    let operator = Operator::start();
+    let from_operator = join(&operator, "edge-1", 0).await.expect("a token");
+    let from_key_file = operator.token("edge-1");
+    let of_other_node = operator.token("edge-2");
+    let force = RevokeRequest { node: "edge-1".into(), force: true };
+    operator.port().admin().await.revoke(force).await.expect("committed");
+
+    let later = [operator.token("edge-1"), join(&operator, "edge-1", 0).await.expect("a token")];
+    for token in [from_operator, from_key_file] {
+        let refused = enroll(&operator, &token).await.expect_err("void");
+        assert!(refused.message().contains("is older than the node's revocation"), "{refused}");
+    }
+    for token in later.iter().chain([&of_other_node]) {
+        enroll(&operator, token).await.expect("valid");
+    }
     operator.end().await;
 }
 

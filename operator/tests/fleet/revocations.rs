@@ -23,13 +23,13 @@ async fn a_revoked_node_keeps_what_it_has_and_joins_again_by_a_new_token() {
         (Code::NotFound, true)
     );
     assert!(operator.port().revoke("edge-1").await.expect("agreed on"), "a token is its way back");
-    is_told(&mut one, "was already used").await;
+    is_told(&mut one, "is older than the node's revocation").await;
     assert!(!two.link.has_changed().expect("it runs"), "{:?}", two.link.borrow());
 
     let operator = operator.restart().await;
     operator.save("edge.yaml", &filter(2));
     has(&mut two, &[("edge", 2)]).await;
-    is_told(&mut one, "was already used").await;
+    is_told(&mut one, "is older than the node's revocation").await;
     has(&mut one, &[("edge", 1)]).await;
     operator.new_token("edge-1");
     has(&mut one, &[("edge", 2)]).await;
