@@ -1,9 +1,10 @@
 //! Tests the shipped setup script for a backend without an agent, which uses the kernel's own tunnel devices.
 
 use std::io::{Read, Write};
-use std::net::{IpAddr, Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::net::{IpAddr, Shutdown, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::time::Duration;
 
+use etherparse::PacketBuilder;
 use serde_json::Value;
 use sluice_e2e::harness::fleet::{Fleet, Options};
 use sluice_testkit::netns::Netns;
@@ -12,6 +13,9 @@ use super::guest::{self, configure, poll};
 
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/examples/backend-without-agent.sh");
 const POOLS: &str = "addressPools: [{name: public, prefixes: [203.0.113.0/24, \"2001:db8:f::/64\"]}]\n";
+/// The addresses of edge 0.
+const BALANCER: [&str; 2] = ["10.80.1.2", "fd80:1::2"];
+const GUE_PORT: u16 = 6080;
 const SOCKET_TIMEOUT: Duration = Duration::from_secs(20);
 /// Many times the MTU of 1500, which all links have.
 const UPLOAD_BYTES: usize = 64 << 10;
@@ -71,6 +75,29 @@ fn a_backend_set_up_by_the_example_script_serves_clients() {
         expect_echoes(&fleet, &cases, 100, &format!("a request with rp_filter {value}"));
     }
     the_vips_stay_private(&fleet, &cases);
+    only_the_balancer_can_use_the_tunnel(&fleet, &cases);
+}
+
+/// Sends one datagram through the tunnel from a stranger and then one from the balancer. The second must arrive first.
+fn only_the_balancer_can_use_the_tunnel(fleet: &Fleet, cases: &[Case]) {
+    let case = cases.iter().find(|case| case.mode == "GUE").unwrap();
+    let IpAddr::V4(vip) = case.vip else { panic!("{case:?} needs an IPv4 VIP") };
+    let bind = |netns: &Netns, address: SocketAddr| {
+        netns.spawn(move || UdpSocket::bind(address)).join().unwrap().unwrap()
+    };
+    let server = bind(&fleet.edges[case.edge].netns, (vip, 9999).into());
+    server.set_read_timeout(Some(SOCKET_TIMEOUT)).unwrap();
+
+    for (sender, text) in [(&fleet.hub, "stranger"), (&fleet.edges[0].netns, "balancer")] {
+        let mut inner = Vec::new();
+        let headers = PacketBuilder::ipv4([198, 51, 100, 7], vip.octets(), 64).udp(40_000, 9999);
+        headers.write(&mut inner, text.as_bytes()).unwrap();
+        let socket = bind(sender, ([0, 0, 0, 0], 0).into());
+        socket.send_to(&inner, (case.backend.as_str(), GUE_PORT)).unwrap();
+    }
+    let mut received = [0; 8];
+    server.recv(&mut received).unwrap();
+    assert_eq!(&received, b"balancer");
 }
 
 fn set_rp_filter(fleet: &Fleet, value: &str) {
@@ -82,7 +109,7 @@ fn set_rp_filter(fleet: &Fleet, value: &str) {
 /// Runs the script and starts an echo server. The server listens only on the VIP, so a check must use the tunnel to pass.
 fn set_up_backend(host: &Netns, case: &Case) {
     let gue = (case.mode == "GUE").then_some("gue");
-    let output = host.command(SCRIPT).arg(case.vip.to_string()).args(gue).output().unwrap();
+    let output = host.command(SCRIPT).arg(case.vip.to_string()).args(gue).args(BALANCER).output().unwrap();
     assert!(output.status.success(), "{case:?}: {}", String::from_utf8_lossy(&output.stderr));
     let address = SocketAddr::new(case.vip, 80);
     let listener = host.spawn(move || TcpListener::bind(address)).join().unwrap().unwrap();
