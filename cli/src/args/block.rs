@@ -35,7 +35,7 @@ pub struct Block {
     #[arg(long = "for", value_name = "TIME", value_parser = block_duration)]
     pub time: Option<Duration>,
     /// A note on the block. An address can have one block for each reason; without a reason, all its blocks are replaced
-    #[arg(long, value_parser = reason)]
+    #[arg(long, allow_hyphen_values = true, value_parser = reason)]
     pub reason: Option<String>,
     /// Block even the cluster's own addresses, a list that looks too wide, or a whole network while the operator cannot check it
     #[arg(long)]
@@ -56,7 +56,7 @@ pub struct Unblock {
     #[command(flatten)]
     pub change: BlockChange,
     /// Remove only the block with this reason
-    #[arg(long, value_parser = reason)]
+    #[arg(long, allow_hyphen_values = true, value_parser = reason)]
     pub reason: Option<String>,
 }
 

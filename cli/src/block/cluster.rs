@@ -11,7 +11,7 @@ use kube::api::{Api, ListParams, Patch, PatchParams, PostParams};
 use kube::core::Request;
 use kube::{Client, Error};
 use serde_json::{Value, json};
-use sluice_crds::{XdpAddressSet, XdpFilter, XdpLoadBalancer};
+use sluice_crds::{SetEntry, XdpAddressSet, XdpFilter, XdpLoadBalancer};
 use tokio::time::{Instant, sleep};
 use tower::timeout::error::Elapsed;
 
@@ -195,14 +195,13 @@ fn operations(set: &XdpAddressSet, edit: &Edit) -> Vec<Value> {
     let mut operations = Vec::new();
     // The field may be absent. Adding it must not replace the entries of a faster caller.
     if set.spec.entries.is_empty() {
-        operations
-            .push(json!({"op": "test", "path": "/metadata/generation", "value": set.metadata.generation}));
+        operations.push(test_generation(set));
         operations.push(json!({"op": "add", "path": "/spec/entries", "value": []}));
     }
 
     for &index in edit.remove.iter().rev() {
         let path = format!("/spec/entries/{index}");
-        operations.push(json!({"op": "test", "path": path, "value": set.spec.entries[index]}));
+        operations.extend(test_entry(set, &set.spec.entries[index], &path));
         operations.push(json!({"op": "remove", "path": path}));
     }
     for ban in &edit.add {
@@ -215,10 +214,32 @@ fn operations(set: &XdpAddressSet, edit: &Edit) -> Vec<Value> {
     // This form conflicts with every concurrent edit, so it is only the fallback.
     let mut entries = set.spec.entries.clone();
     edit.apply(&mut entries);
-    vec![
-        json!({"op": "test", "path": "/metadata/generation", "value": set.metadata.generation}),
-        json!({"op": "add", "path": "/spec/entries", "value": entries}),
-    ]
+    vec![test_generation(set), json!({"op": "add", "path": "/spec/entries", "value": entries})]
+}
+
+/// Returns the operation that fails after any other edit of the set.
+fn test_generation(set: &XdpAddressSet) -> Value {
+    json!({"op": "test", "path": "/metadata/generation", "value": set.metadata.generation})
+}
+
+/// Returns the operations that fail unless `entry` is still at `path`.
+///
+/// They test each field, because a test of the whole entry would tell a stored null from an absent field.
+fn test_entry(set: &XdpAddressSet, entry: &SetEntry, path: &str) -> [Value; 3] {
+    let SetEntry { cidr, comment, expires_at } = entry;
+    let test =
+        |field: &str, value: Value| json!({"op": "test", "path": format!("{path}/{field}"), "value": value});
+    let test_comment = if comment.as_deref().is_none_or(needs_no_escape) {
+        test("comment", json!(comment))
+    } else {
+        test_generation(set)
+    };
+    [test("cidr", json!(cidr)), test("expiresAt", json!(expires_at)), test_comment]
+}
+
+/// Whether every JSON encoder writes the text unchanged. The API server compares encoded texts, and escapes more than serde does.
+fn needs_no_escape(text: &str) -> bool {
+    text.bytes().all(|byte| matches!(byte, b' '..=b'~') && !br#"<>&"\"#.contains(&byte))
 }
 
 fn warn_if_synced_from_git(name: &str, set: &XdpAddressSet) {

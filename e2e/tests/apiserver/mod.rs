@@ -34,6 +34,7 @@ mod strategy;
 mod switch;
 mod taint;
 mod takeover;
+mod text;
 mod users;
 mod watcher;
 
