@@ -19,8 +19,8 @@ use sluice_address_set::AddressSet;
 use sluice_compile::restrict_ports;
 use sluice_crds::printable;
 use sluice_index::{IndexEntry, ObjectKey, Policy, check_never_drop_sets, check_sets};
+use sluice_lint::Warning;
 use sluice_lint::machine::Regions;
-use sluice_lint::{Warning, empty_field_warnings};
 use sluice_plan::Fleet;
 use sluice_policy::{AddressPool, Balancer, CLUSTER, Filter, Protection};
 use sluice_source::directory::Document;
@@ -134,10 +134,7 @@ impl Loader {
             self.problems.extend(field_paths::locate(&entry.errors, object, origin));
         }
 
-        let mut warnings = object.filter_spec().map_or_default(empty_field_warnings);
-        if let Some(policy) = &entry.last_valid {
-            warnings.extend(name_warnings(policy));
-        }
+        let warnings = entry.last_valid.as_ref().map_or_default(name_warnings);
         self.policies.warnings.extend(warnings.into_iter().map(|warning| (key.name.clone(), warning)));
         entry.last_valid
     }

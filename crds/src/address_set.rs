@@ -1,5 +1,5 @@
 use kube::{CustomResource, KubeSchema};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::text::text_type;
 use crate::{Cidr, Feed, MAX_SET_FEEDS, PrefixOrSet, XdpAddressSetStatus};
@@ -103,11 +103,13 @@ pub struct XdpAddressSetSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = "MAX_SET_COUNTRIES"))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
+    #[serde(deserialize_with = "written_list")]
     pub countries: Option<Vec<CountryCode>>,
     /// Autonomous systems to select from the databases, such as 64500 or AS64500, in addition to the countries.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = "MAX_SET_ASNS"))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
+    #[serde(deserialize_with = "written_list")]
     pub asns: Option<Vec<AsNumber>>,
     /// The lists are databases that only name the countries and autonomous systems of sources, in mitigations and in the CLI. They
     /// add no addresses to the set.
@@ -135,6 +137,14 @@ impl XdpAddressSetSpec {
             || self.countries.as_ref().is_some_and(|codes| !codes.is_empty())
             || self.asns.as_ref().is_some_and(|numbers| !numbers.is_empty())
     }
+}
+
+/// Reads a field without a value as an empty list, so that validation can tell it from an absent field.
+fn written_list<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+    input: D,
+) -> Result<Option<Vec<T>>, D::Error> {
+    let list = Option::<Vec<T>>::deserialize(input)?;
+    Ok(Some(list.unwrap_or_default()))
 }
 
 /// A prefix of a set.

@@ -118,13 +118,6 @@ pub struct XdpFilterSpec {
     pub upstream: Option<FilterUpstream>,
 }
 
-impl XdpFilterSpec {
-    /// Returns the rule name and the field path of each match field that is written but empty.
-    pub fn empty_fields(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.rules.iter().flat_map(|rule| rule.empty_fields.iter().map(|field| (&*rule.name, &**field)))
-    }
-}
-
 /// How a program is attached to an interface.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
@@ -237,7 +230,7 @@ pub struct FilterWarning {
     #[schemars(length(max = 63))]
     pub rule: Option<String>,
     /// A machine-readable reason: Shadowed, PartlyShadowed, MatchesEverything, NeverMatches, ShadowedByFailsafe, OverlappingRateLimits,
-    /// AllowListIncomplete, ClusterTrafficDropped, SetGone, EmptyField, DnsWithoutPort, PatternInNames,
+    /// AllowListIncomplete, ClusterTrafficDropped, SetGone, DnsWithoutPort, PatternInNames,
     /// ShadowedByFilter, InterfaceOpen, FamilyOpen, SourceMasqueraded, SetNotLoaded or
     /// InvalidName. CniConflict names a setting of the CNI. Nodes report MarkNotPossible, GenericFallback, GuestsNotCovered, NoEthernet, VlanTagsStripped, NoFlowEvidence,
     /// CoarseFlowMatching, ChallengeUnanswered, SourcesTranslated and DnsTcpUnreachable.

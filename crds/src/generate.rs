@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 
 use crate::{
     Kind, XdpAddressPool, XdpAddressSet, XdpBgpPeer, XdpFilter, XdpLoadBalancer, XdpMitigation, XdpNode,
-    XdpProtection,
+    XdpProtection, empty_fields,
 };
 
 /// The definition of a kind, tidied and with its keys in order, so that equal types give equal bytes.
@@ -25,9 +25,13 @@ pub fn definition(kind: Kind) -> Value {
     };
     let mut value = serde_json::to_value(crd).expect("a definition is plain JSON");
     tidy(&mut value);
-    add_default_status(
-        &mut value["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["status"],
-    );
+    let fields = &mut value["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"];
+    add_default_status(&mut fields["status"]);
+    if kind == Kind::XdpFilter {
+        empty_fields::restrict_schema(
+            &mut fields["spec"]["properties"]["rules"]["items"]["properties"]["match"],
+        );
+    }
     sort_keys(value)
 }
 

@@ -10,7 +10,8 @@ use crate::{
     TtlRange, VlanMatch,
 };
 
-/// The match conditions. All fields must match, and a list matches if any entry does. An empty match selects every packet.
+/// The match conditions. All fields must match, and a list matches if any entry does. A field that is written needs a
+/// value. The match `{}` selects every packet.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new(format!(

@@ -70,10 +70,10 @@ pub struct FilterRule {
     /// MatchL3 for Pass, otherwise NoMatch, because dropping the first fragment prevents reassembly.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub later_fragments: Option<LaterFragments>,
-    /// The match conditions. An empty match selects every packet.
+    /// The match conditions. A field that is written needs a value. Default: every packet.
     #[serde(rename = "match", default, skip_serializing_if = "Match::is_empty")]
     pub matches: Match,
-    /// Paths below `match` that are written but empty. Deserializing a filter fills this in; it is not part of the API.
+    /// The paths of the match fields that are written but empty. Deserializing a filter fills this in; it is not part of the API.
     #[serde(skip)]
     pub empty_fields: Vec<String>,
 }

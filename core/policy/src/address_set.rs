@@ -43,8 +43,6 @@ pub struct SetDefinition {
 pub enum Unselected {
     #[default]
     Omitted,
-    /// `countries` or `asns` is an empty list.
-    Empty,
     /// `allRows` is set.
     Intended,
 }

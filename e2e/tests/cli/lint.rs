@@ -64,6 +64,17 @@ fn warnings_name_their_rules_and_set_the_exit_code() {
 }
 
 #[test]
+fn an_empty_selection_of_countries_is_an_error() {
+    let bench = Bench::new();
+    bench.file("networks.csv", "192.0.2.0/24,NL\n");
+    for (field, value) in [("countries", "[]"), ("countries", "null"), ("asns", "[]")] {
+        let head = "apiVersion: sluice.dev/v1alpha1, kind: XdpAddressSet, metadata: {name: geo}";
+        let set = format!("{{{head}, spec: {{files: [networks.csv], {field}: {value}}}}}");
+        lint(&bench, &set, &[]).fails(1, &[&format!("spec.{field}: is empty: add a value")]);
+    }
+}
+
+#[test]
 fn a_set_that_takes_every_row_of_a_database_gets_a_warning() {
     let bench = Bench::new();
     let table = "start_ip,end_ip,country\n192.0.2.4,192.0.2.9,NL\n198.18.0.0,198.18.255.255,GB\n";
@@ -73,16 +84,12 @@ fn a_set_that_takes_every_row_of_a_database_gets_a_warning() {
     let json =
         r#"{"network": "192.0.2.0/24", "country": "NL"} {"network": "198.18.0.0/16", "country": "GB"}"#;
     for (list, fields, is_warned) in [
-        (table, "countries: []", true),
-        (table, "asns: []", true),
-        (table, "countries: null", true),
         (table, "", true),
         (&sorted, "", true),
         (json, "", true),
         (json, "columns: [network]", true),
         ("192.0.2.0/24,64500,Example\n198.18.0.0/16,64501,Other", "", true),
         ("network,asn\n192.0.2.0/24,64500\n198.18.0.0/16,64501\n", "", true),
-        ("192.0.2.0/24,NL\n", "countries: []", true),
         ("198.18.0.0/16,NL\n", "", false),
         (table, "countries: [NL], asns: []", false),
         (table, "allRows: true", false),

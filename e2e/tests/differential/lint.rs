@@ -97,7 +97,6 @@ fn silent(filter: &Filter, warnings: &[Warning]) -> BTreeSet<String> {
             | Reason::OverlappingRateLimits
             | Reason::AllowListIncomplete
             | Reason::ClusterTrafficDropped
-            | Reason::EmptyField
             | Reason::PatternInNames
             | Reason::InvalidName
             | Reason::ExceedsLimit

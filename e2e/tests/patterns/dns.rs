@@ -165,7 +165,12 @@ fn random_frame(message: &[u8], rng: &mut StdRng) -> Vec<u8> {
 
 /// Returns how many verdicts were matches, and how many messages were malformed.
 fn compare_with_hickory(all: &[Value], messages: usize, rng: &mut StdRng) -> (usize, usize) {
-    let matcher = Matcher::new(&Vec::from_iter(all.iter().map(|dns| json!({"dns": dns}))));
+    let without_empty_lists = |dns: &Value| {
+        let mut fields = dns.as_object().unwrap().clone();
+        fields.retain(|_, value| *value != json!([]));
+        json!({"dns": fields})
+    };
+    let matcher = Matcher::new(&Vec::from_iter(all.iter().map(without_empty_lists)));
     let references: Vec<Reference> = all.iter().map(Reference::new).collect();
     let patterns: Vec<&str> =
         all.iter().flat_map(|dns| dns["names"].as_array().unwrap()).filter_map(Value::as_str).collect();

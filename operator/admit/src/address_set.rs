@@ -68,6 +68,7 @@ pub fn admit_address_set(address_set: &XdpAddressSet) -> Result<SetDefinition, V
     check_unique(sets.iter().map(SetName::as_str), "spec.sets", &mut validator);
     let countries = country_codes(countries.as_deref().unwrap_or_default(), &mut validator);
     let asns = as_numbers(asns.as_deref().unwrap_or_default(), &mut validator);
+    check_selection(&address_set.spec, &mut validator);
     let lookup_only = *lookup_only;
     let message = "is set together with countries, asns or lookupOnly: remove one of them";
     validator.require(!(*all_rows && address_set.spec.reads_databases()), "spec.allRows", message);
@@ -112,7 +113,7 @@ pub fn admit_address_set(address_set: &XdpAddressSet) -> Result<SetDefinition, V
         countries,
         asns,
         lookup_only,
-        unselected: unselected(&address_set.spec),
+        unselected: if *all_rows { Unselected::Intended } else { Unselected::Omitted },
     };
     validator.finish(definition)
 }
@@ -138,14 +139,15 @@ fn host_lists(hosts: &[SetHost], validator: &mut Validator) -> BTreeSet<ListRef>
     names.into_iter().map(ListRef::Host).collect()
 }
 
-fn unselected(spec: &XdpAddressSetSpec) -> Unselected {
-    if spec.all_rows {
-        Unselected::Intended
-    } else if !spec.reads_databases() && (spec.countries.is_some() || spec.asns.is_some()) {
-        Unselected::Empty
-    } else {
-        Unselected::Omitted
+/// Rejects an empty selection, with which the set would take every row of its lists.
+fn check_selection(spec: &XdpAddressSetSpec, validator: &mut Validator) {
+    let has_lists = !spec.files.is_empty() || !spec.config_maps.is_empty() || !spec.feeds.is_empty();
+    if !has_lists || spec.all_rows || spec.reads_databases() {
+        return;
     }
+    let message = "is empty: add a value, or write allRows: true to take every row of the lists";
+    validator.require(spec.countries.is_none(), "spec.countries", message);
+    validator.require(spec.asns.is_none(), "spec.asns", message);
 }
 
 /// Separates prefixes from set names. A name needs a letter, so that a mistyped address does not count as a name.

@@ -137,6 +137,7 @@ fn rule(api_rule: &FilterRule, index: usize, validator: &mut Validator) -> Rule 
     let path = format!("spec.rules[{index}]");
     let FilterRule { name, mode, later_fragments, matches, .. } = api_rule;
     validator.label(name, &format!("{path}.name"));
+    matching::reject_empty_fields(&api_rule.empty_fields, &path, validator);
     if later_fragments.is_some() && !matches.has_l4_fields() {
         let message = "laterFragments has no effect in a rule without ports, tcpFlags, icmp, dns, p0f or a payload match from \
              L4 or Payload: remove it";

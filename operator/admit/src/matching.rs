@@ -91,6 +91,23 @@ pub(crate) fn admit(api_match: &ApiMatch, path: &str, validator: &mut Validator)
     admitted
 }
 
+/// `fields` are paths below the rule at `path`.
+pub(crate) fn reject_empty_fields(fields: &[String], path: &str, validator: &mut Validator) {
+    for field in fields {
+        let subject = match field.split('.').nth(1).unwrap_or_default() {
+            "sources" | "sourceMacs" => "source",
+            "destinations" | "destinationMacs" => "destination",
+            "sourcePorts" | "destinationPorts" => "port",
+            "protocols" => "protocol",
+            "vlans" => "VLAN",
+            "" => "packet",
+            _ => "value",
+        };
+        let message = format!("is empty: add a value, or remove the field to match every {subject}");
+        validator.reject(format!("{path}.{field}"), message);
+    }
+}
+
 fn ether_type_numbers(ether_types: &[EtherType], path: &str, validator: &mut Validator) -> Vec<u16> {
     validator.at_most(ether_types.len(), MAX_FEW_ENTRIES, path);
     validator.parse_each(ether_types, path, EtherType::number)

@@ -98,12 +98,6 @@ impl Desired {
         }
     }
 
-    /// Returns the empty match fields of all filters. They cause warnings but do not change a filter's generation.
-    pub(crate) fn empty_fields(&self) -> impl Iterator<Item = (&ObjectKey, (&str, &str))> {
-        let specs = self.objects.iter().filter_map(|(key, object)| Some((key, object.filter_spec()?)));
-        specs.flat_map(|(key, spec)| spec.empty_fields().map(move |field| (key, field)))
-    }
-
     pub fn pools(&self) -> impl Iterator<Item = &XdpAddressPool> {
         self.objects
             .values()

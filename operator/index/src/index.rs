@@ -156,7 +156,6 @@ impl Index {
             || before != self.state
             || nodes_changed
             || self.desired.pools_version() != desired.pools_version()
-            || !self.desired.empty_fields().eq(desired.empty_fields())
             || self.desired.cni != desired.cni
             || self.desired.problems != desired.problems;
         self.desired = desired;
@@ -288,15 +287,6 @@ impl Index {
     /// Returns the resolved state of each set, by name.
     pub fn sets(&self) -> &BTreeMap<String, Resolution> {
         &self.sets.resolved
-    }
-
-    /// Returns the spec of a filter as the source has it, unless the filter is an earlier generation.
-    pub fn source_spec(&self, filter: &Filter) -> Option<&sluice_crds::XdpFilterSpec> {
-        let key = ObjectKey::new(sluice_crds::Kind::XdpFilter, "", &filter.object.name);
-        if self.state.entries.get(&key)?.generation != filter.object.generation {
-            return None;
-        }
-        self.desired.objects.get(&key)?.filter_spec()
     }
 
     /// Returns the rule name and set name of each reference to a deleted set.

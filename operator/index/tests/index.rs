@@ -27,6 +27,34 @@ fn rejected_version_leaves_the_last_valid_one_active() {
 }
 
 #[test]
+fn a_stored_filter_with_an_empty_list_stays_active_and_gets_an_error() {
+    let mut emptied = filter("edge", "192.0.2.0/24");
+    emptied["spec"]["rules"][0]["match"]["destinationPorts"] = json!([]);
+    let without_list = filter("edge", "192.0.2.0/24");
+    let in_directory = [without_list.clone(), emptied.clone()];
+    let in_cluster = in_directory.clone().map(|filter| with_uid(filter, "u"));
+    for [without_list, emptied] in [in_directory, in_cluster] {
+        // The stored form of a filter does not show an empty list.
+        let mut index = Index::default();
+        index.update(desired([without_list.clone()]));
+        for _restart in 0..2 {
+            index = Index::restore(serde_json::from_slice(&index.state().encode()).unwrap());
+            index.update(desired([emptied.clone()]));
+            let error = "XdpFilter/edge: spec.rules[0].match.destinationPorts: is empty: add a value, or remove the field to \
+                         match every port";
+            assert_eq!(held(&index, "edge").errors, [error]);
+            assert_eq!(index.snapshot().filters.len(), 1);
+        }
+        assert!(index.update(desired([without_list])), "the status must change");
+        assert_eq!(held(&index, "edge").errors, Vec::<String>::new());
+    }
+
+    let mut index = Index::default();
+    index.update(desired([emptied]));
+    assert!(index.snapshot().filters.is_empty(), "a new filter is rejected");
+}
+
+#[test]
 fn generation_counts_only_spec_changes_and_survives_a_restart() {
     let mut index = Index::default();
     index.update(desired([filter("edge", "192.0.2.0/24")]));

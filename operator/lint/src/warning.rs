@@ -30,8 +30,6 @@ pub enum Reason {
     ClusterTrafficDropped,
     /// An address set of the rule was deleted; its last contents stay in force.
     SetGone,
-    /// A match field is written but empty, so it restricts nothing.
-    EmptyField,
     /// A dropping rule has `dns` and no port, so it reads every UDP payload.
     DnsWithoutPort,
     /// An interface name contains a wildcard.
@@ -70,7 +68,6 @@ impl Reason {
             Reason::AllowListIncomplete => "AllowListIncomplete",
             Reason::ClusterTrafficDropped => "ClusterTrafficDropped",
             Reason::SetGone => "SetGone",
-            Reason::EmptyField => "EmptyField",
             Reason::DnsWithoutPort => "DnsWithoutPort",
             Reason::PatternInNames => "PatternInNames",
             Reason::InvalidName => "InvalidName",

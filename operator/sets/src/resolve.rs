@@ -255,14 +255,9 @@ impl Resolver<'_> {
     }
 }
 
-/// Warns of an empty selection, and of the selected codes that are `absent` from all lists.
+/// Warns of the selected codes that are `absent` from all lists.
 fn selection_warnings(definition: &SetDefinition, absent: &[String]) -> Vec<String> {
     let mut warnings = Vec::new();
-    if definition.unselected == Unselected::Empty && !definition.lists.is_empty() {
-        let warning = "spec.countries or spec.asns is empty, so the set takes every row of its lists: add a value, or \
-                       set spec.allRows if you mean all";
-        warnings.push(warning.to_owned());
-    }
     if !absent.is_empty() {
         let fix = if definition.lists.is_empty() {
             "Sluice has no data of its own, so add a database to files, configMaps or feeds"

@@ -57,9 +57,6 @@ impl LintCache {
         for filter in filters {
             let warnings = all.entry(filter.object.uid.clone()).or_default();
             warnings.extend(index.deleted_sets(filter).into_iter().map(set_gone));
-            if let Some(spec) = index.source_spec(filter) {
-                warnings.extend(sluice_lint::empty_field_warnings(spec));
-            }
             warnings.extend(unloaded_sets(index, filter));
         }
         all
@@ -217,25 +214,6 @@ mod tests {
         save(&mut index, &[]);
         index.confirm_mass_deletion();
         assert!(lints.of(&index, &index.snapshot()).is_empty(), "deleted filters leave the cache");
-    }
-
-    #[test]
-    fn empty_field_is_reported_until_it_is_removed() {
-        let (mut index, mut lints) = (Index::default(), LintCache::default());
-        for (matches, expected) in [
-            (json!({"protocols": ["GRE"], "ttl": []}), &[Reason::EmptyField][..]),
-            (json!({"protocols": ["GRE"]}), &[]),
-        ] {
-            save(
-                &mut index,
-                &[filter("edge", json!({}), json!([{"name": "r", "action": "Drop", "match": matches}]))],
-            );
-            let warnings = lints.of(&index, &index.snapshot());
-            assert_eq!(
-                warnings.values().flatten().map(|warning| warning.reason).collect::<Vec<_>>(),
-                expected
-            );
-        }
     }
 
     #[test]

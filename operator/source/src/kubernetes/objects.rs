@@ -11,7 +11,7 @@ use kube::runtime::reflector::Store;
 use kube::runtime::reflector::store::WriterDropped;
 use kube::{Api, Client, Resource};
 use serde::de::DeserializeOwned;
-use sluice_crds::Kind;
+use sluice_crds::{Kind, with_applied_empty_fields};
 use sluice_index::{Desired, Object, ObjectKey, Problem};
 use tokio::sync::{mpsc, watch};
 
@@ -43,7 +43,10 @@ pub fn watch(
     let changed = changed.clone();
     let relist = relist.clone();
     match kind {
-        Kind::XdpFilter => Some(start(kind, Object::Filter, client, changed, relist)),
+        Kind::XdpFilter => {
+            let wrap = |filter| Object::Filter(with_applied_empty_fields(filter));
+            Some(start(kind, wrap, client, changed, relist))
+        }
         Kind::XdpLoadBalancer => Some(start(kind, Object::Balancer, client, changed, relist)),
         Kind::XdpAddressSet => Some(start(kind, Object::Set, client, changed, relist)),
         Kind::XdpProtection => Some(start(kind, Object::Protection, client, changed, relist)),
