@@ -5,6 +5,7 @@ use std::process::ExitCode;
 
 use anyhow::bail;
 use serde_json::{Value, json};
+use sluice_crds::printable;
 use sluice_proto::v1::{ListRequest, NamedCounter, NodeCounters};
 
 use crate::args::{Connection, Counters, Output, PolicyName};
@@ -88,10 +89,8 @@ fn print(nodes: &[NodeCounters], wide: bool) -> anyhow::Result<()> {
 }
 
 fn policy(counter: &NamedCounter) -> String {
-    if counter.namespace.is_empty() {
-        return counter.policy.clone();
-    }
-    format!("{}/{}", counter.namespace, counter.policy)
+    let slash = if counter.namespace.is_empty() { "" } else { "/" };
+    printable(&format!("{}{slash}{}", counter.namespace, counter.policy)).into_owned()
 }
 
 fn structured_node(node: &NodeCounters) -> Value {

@@ -190,19 +190,16 @@ impl Loader {
     }
 }
 
-/// Checks the names of other kinds than filters, whose own lint includes these checks.
+/// Checks the interface names of other kinds than filters, whose own lint includes this check.
 fn name_warnings(policy: &Policy) -> Vec<Warning> {
-    let mut warnings = match policy {
-        Policy::Filter(_) => return Vec::new(),
+    match policy {
         Policy::Balancer(balancer) => sluice_lint::interface_name_warnings(&balancer.interfaces),
         Policy::Protection(protection) => sluice_lint::interface_name_warnings(&protection.interfaces),
         Policy::AddressPool(pool) => {
             pool.interfaces.iter().flat_map(sluice_lint::interface_name_warnings).collect()
         }
-        Policy::Set(_) | Policy::BgpPeer(_) => Vec::new(),
-    };
-    warnings.extend(sluice_lint::object_name_warning(policy.object()));
-    warnings
+        Policy::Filter(_) | Policy::Set(_) | Policy::BgpPeer(_) => Vec::new(),
+    }
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use std::process::ExitCode;
 
 use comfy_table::Cell;
 use serde_json::{Value, json};
+use sluice_crds::printable;
 use sluice_index::rollout::RolloutCommand;
 use sluice_proto::v1::{ListRequest, PolicyStatus, RolloutStatus};
 
@@ -65,7 +66,7 @@ fn print(filters: &[(PolicyStatus, RolloutStatus)]) -> anyhow::Result<()> {
     let mut rows = table(&heads);
     for (filter, rollout) in filters {
         rows.add_row([
-            Cell::new(&filter.name),
+            Cell::new(printable(&filter.name)),
             Cell::new(generation(filter, rollout)),
             toned(&rollout.phase, tone(&rollout.phase)),
             Cell::new(&rollout.wave),
@@ -74,7 +75,7 @@ fn print(filters: &[(PolicyStatus, RolloutStatus)]) -> anyhow::Result<()> {
     }
     print_table(&rows)?;
     for (filter, rollout) in filters.iter().filter(|(_, rollout)| !rollout.message.is_empty()) {
-        print_line(format_args!("\n{}: {}", filter.name, rollout.message))?;
+        print_line(format_args!("\n{}: {}", printable(&filter.name), printable(&rollout.message)))?;
     }
 
     for (PolicyStatus { name, generation, message, .. }, _) in

@@ -231,8 +231,8 @@ pub struct FilterWarning {
     pub rule: Option<String>,
     /// A machine-readable reason: Shadowed, PartlyShadowed, MatchesEverything, NeverMatches, ShadowedByFailsafe, OverlappingRateLimits,
     /// AllowListIncomplete, ClusterTrafficDropped, SetGone, DnsWithoutPort, PatternInNames,
-    /// ShadowedByFilter, InterfaceOpen, FamilyOpen, SourceMasqueraded, SetNotLoaded or
-    /// InvalidName. CniConflict names a setting of the CNI. Nodes report MarkNotPossible, GenericFallback, GuestsNotCovered, NoEthernet, VlanTagsStripped, NoFlowEvidence,
+    /// ShadowedByFilter, InterfaceOpen, FamilyOpen, SourceMasqueraded or SetNotLoaded.
+    /// CniConflict names a setting of the CNI. Nodes report MarkNotPossible, GenericFallback, GuestsNotCovered, NoEthernet, VlanTagsStripped, NoFlowEvidence,
     /// CoarseFlowMatching, ChallengeUnanswered, SourcesTranslated and DnsTcpUnreachable.
     /// Paused means that a protection drops nothing. More counts omitted warnings.
     #[schemars(length(max = 63))]

@@ -38,7 +38,7 @@ pub use {
     control_socket::{SOCKET, change_log_level},
     error::{ControlSocketError, TelemetryError},
     listener::listen_when_free,
-    metrics_format::MetricsFormat,
+    metrics_format::{MetricsFormat, label_value},
     process_metrics::process_registry,
     service::Service,
     telemetry::Telemetry,

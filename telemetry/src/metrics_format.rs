@@ -42,6 +42,11 @@ impl MetricsFormat {
     }
 }
 
+/// Replaces the characters that would break the whole scrape, or act on a terminal. Files and stored objects can have any name.
+pub fn label_value(text: &str) -> String {
+    text.replace(|char: char| char.is_control() || matches!(char, '"' | '\\'), "_")
+}
+
 /// Whether one entry of an `Accept` header asks for OpenMetrics.
 fn accepts_open_metrics(media_range: &str) -> bool {
     let mut parts = media_range.split(';').map(str::trim);

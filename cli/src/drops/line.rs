@@ -3,6 +3,7 @@
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde_json::{Value, json};
+use sluice_crds::printable;
 use sluice_proto::v1::{Drop, DropBatch, DropSample};
 
 use super::flow::Flow;
@@ -60,10 +61,8 @@ pub fn structured(batch: &DropBatch, drop: &Drop, sample: &DropSample) -> Value 
 
 /// Returns the policy as `NAME` or `NAMESPACE/NAME`.
 pub fn policy(drop: &Drop) -> String {
-    match drop.namespace.as_str() {
-        "" => drop.policy.clone(),
-        namespace => format!("{namespace}/{}", drop.policy),
-    }
+    let slash = if drop.namespace.is_empty() { "" } else { "/" };
+    printable(&format!("{}{slash}{}", drop.namespace, drop.policy)).into_owned()
 }
 
 fn time(sample: &DropSample) -> Timestamp {

@@ -4,7 +4,7 @@ use std::io;
 
 use comfy_table::{Cell, Table};
 use serde_json::{Value, json};
-use sluice_crds::Kind;
+use sluice_crds::{Kind, printable};
 use sluice_proto::v1::{ListPoliciesResponse, PolicyStatus, SetStatus};
 
 use super::{bgp, failing_nodes, hosts};
@@ -66,9 +66,9 @@ fn is_ready_part_of_block_list(policy: &PolicyStatus) -> bool {
 }
 
 fn print_failure(policy: &PolicyStatus) -> io::Result<()> {
-    print_line(format_args!("\n{}: {}", name(policy), policy.message))?;
+    print_line(format_args!("\n{}: {}", name(policy), printable(&policy.message)))?;
     for failing in failing_nodes::not_in_message(policy) {
-        print_line(format_args!("  {}: {}: {}", failing.node, failing.reason, failing.message))?;
+        print_line(format_args!("  {}: {}: {}", failing.node, failing.reason, printable(&failing.message)))?;
     }
     Ok(())
 }
@@ -78,13 +78,13 @@ fn print_warnings(policy: &PolicyStatus) -> io::Result<()> {
     if let Some(set) = &policy.set
         && !set.error.is_empty()
     {
-        print_line(format_args!("\n{name}: using the last valid version of {}", set.error))?;
+        print_line(format_args!("\n{name}: using the last valid version of {}", printable(&set.error)))?;
     }
     for backend in &policy.unhealthy_backends {
         print_line(format_args!("\n{name}: backend {} is unhealthy: {}", backend.address, backend.detail))?;
     }
     for warning in &policy.warnings {
-        print_line(format_args!("\n{name}: warning: {warning}"))?;
+        print_line(format_args!("\n{name}: warning: {}", printable(warning)))?;
     }
     Ok(())
 }
@@ -103,7 +103,7 @@ fn print_fleet_problems(response: &ListPoliciesResponse) -> io::Result<()> {
         print_line(format_args!("\nnot applied: {problem}"))?;
     }
     for effect in &response.recovery {
-        print_line(format_args!("\nrecovery {}", sluice_crds::printable(effect)))?;
+        print_line(format_args!("\nrecovery {}", printable(effect)))?;
     }
     for note in &response.notes {
         print_line(format_args!("\nnote: {note}"))?;
@@ -271,7 +271,7 @@ fn fetched(set: &SetStatus) -> Option<String> {
 
 fn name(policy: &PolicyStatus) -> String {
     let slash = if policy.namespace.is_empty() { "" } else { "/" };
-    sluice_crds::printable(&format!("{}{slash}{}", policy.namespace, policy.name)).into_owned()
+    printable(&format!("{}{slash}{}", policy.namespace, policy.name)).into_owned()
 }
 
 pub fn structured(response: &ListPoliciesResponse) -> Value {

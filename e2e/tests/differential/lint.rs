@@ -98,7 +98,6 @@ fn silent(filter: &Filter, warnings: &[Warning]) -> BTreeSet<String> {
             | Reason::AllowListIncomplete
             | Reason::ClusterTrafficDropped
             | Reason::PatternInNames
-            | Reason::InvalidName
             | Reason::ExceedsLimit
             | Reason::AddressRejected
             | Reason::ListPartlyRead

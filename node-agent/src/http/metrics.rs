@@ -13,7 +13,7 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use sluice_client::{AppliedVersion, LinkState, Telemetry};
 use sluice_plan::{NodePlan, PolicyRef};
 use sluice_proto::v1::{BgpSession, CounterSample, Nic};
-use sluice_telemetry::{MetricsFormat, process_registry};
+use sluice_telemetry::{MetricsFormat, label_value, process_registry};
 
 use super::verdict_totals::{Totals, Traffic};
 use crate::report::drift;
@@ -83,7 +83,7 @@ struct Label<'a>(&'static str, &'a str);
 
 impl EncodeLabelSet for Label<'_> {
     fn encode(&self, encoder: &mut prometheus_client::encoding::LabelSetEncoder<'_>) -> fmt::Result {
-        EncodeLabelSet::encode(&[(self.0, self.1)], encoder)
+        EncodeLabelSet::encode(&[(self.0, label_value(self.1))], encoder)
     }
 }
 
@@ -158,8 +158,8 @@ impl MetricsSnapshot {
             let policy = by_uid.get(sample.policy_uid.as_str())?;
             let labels = RuleLabels {
                 kind: policy.kind.clone(),
-                namespace: policy.namespace.clone(),
-                policy: policy.name.clone(),
+                namespace: label_value(&policy.namespace),
+                policy: label_value(&policy.name),
                 rule: sample.name.clone(),
                 verdict: sample.verdict.clone(),
             };
@@ -366,6 +366,14 @@ mod tests {
         assert!(text.contains("sluice_agent_sent_bytes_total 8"), "{text}");
         assert!(text.contains(r#"sluice_agent_drift_total{what="pin_removed"} 0"#), "{text}");
         assert!(text.contains(r#"sluice_xdp_exceptions_total{reason="aborted"} 2"#), "{text}");
+    }
+
+    #[test]
+    fn a_stored_name_cannot_break_the_scrape() {
+        let mut snapshot = moment(1);
+        Arc::make_mut(&mut snapshot.plan).filters.parts[0].policy.name = "a\u{1b}\n\"b".into();
+        let text = text(snapshot, MetricsFormat::OpenMetrics);
+        assert!(text.contains(r#"policy="a___b""#), "{text}");
     }
 
     #[test]

@@ -2,7 +2,9 @@
 
 use sluice_crds::{MAX_SET_NAMES, SetName};
 
-use crate::error::Validator;
+use sluice_policy::ObjectRef;
+
+use crate::error::{ValidationError, Validator};
 
 /// The limit on the names of Sluice's objects, which counters and metrics use.
 pub(crate) const MAX_NAME_LENGTH: usize = 63;
@@ -36,4 +38,21 @@ pub(crate) fn is_name(name: &str, max_length: usize) -> bool {
 pub(crate) fn check_name(name: &str, validator: &mut Validator) {
     let message = "the name is longer than 63 characters, the limit for counters and metrics: shorten it";
     validator.require(name.len() <= MAX_NAME_LENGTH, "metadata.name", message);
+}
+
+/// Applies the rules of Kubernetes to an object's name and namespace.
+///
+/// # Errors
+/// Returns each of the two that an API server would reject.
+pub fn admit_new_name(object: &ObjectRef) -> Result<(), Vec<ValidationError>> {
+    let mut validator = Validator::new(object.clone());
+    if !object.name.split('.').all(|label| is_name(label, MAX_SUBDOMAIN_LENGTH)) {
+        let message = "is not a valid name: write lower-case letters, digits, - and ., with a letter or digit at each end \
+                       and around each dot";
+        validator.reject("metadata.name", message);
+    }
+    if !object.namespace.is_empty() {
+        validator.label(&object.namespace, "metadata.namespace");
+    }
+    validator.finish(())
 }

@@ -121,11 +121,20 @@ impl IndexEntry {
 
         let mut entry =
             IndexEntry { uid, generation, spec, rollout_command, generated, deleted: false, ..previous };
-        match validate(object, &entry.uid, generation) {
+        match validate(object, &entry.uid, generation).and_then(|policy| entry.admit_name(policy)) {
             Ok(policy) => entry.set_valid(policy),
             Err(errors) => entry.errors = errors,
         }
         entry
+    }
+
+    /// Checks the name of a new object. An object that has a valid version keeps its name, because a rename resets its counters and
+    /// breaks the references to it.
+    fn admit_name(&self, policy: Policy) -> Result<Policy, Vec<String>> {
+        if self.last_valid.is_none() {
+            sluice_admit::admit_new_name(policy.object()).map_err(to_messages)?;
+        }
+        Ok(policy)
     }
 
     fn set_valid(&mut self, policy: Policy) {
@@ -230,9 +239,11 @@ impl IndexEntry {
     }
 }
 
+fn to_messages(errors: Vec<sluice_admit::ValidationError>) -> Vec<String> {
+    errors.iter().map(ToString::to_string).collect()
+}
+
 fn validate(object: &Object, uid: &str, generation: i64) -> Result<Policy, Vec<String>> {
-    let to_messages =
-        |errors: Vec<sluice_admit::ValidationError>| errors.iter().map(ToString::to_string).collect();
     match object {
         Object::Filter(filter) => {
             let mut filter = filter.clone();

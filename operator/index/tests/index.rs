@@ -55,6 +55,37 @@ fn a_stored_filter_with_an_empty_list_stays_active_and_gets_an_error() {
 }
 
 #[test]
+fn a_new_object_needs_a_name_that_kubernetes_accepts() {
+    for (name, is_valid) in
+        [("edge-1.eu", true), ("Edge", false), ("a_b", false), ("a..b", false), ("a\u{1b}\n", false)]
+    {
+        let mut index = Index::default();
+        index.update(desired([filter(name, "192.0.2.0/24")]));
+        let entry = held(&index, name);
+        assert_eq!(entry.last_valid.is_some(), is_valid, "{name:?}");
+        assert_eq!(
+            entry.errors.concat().contains("metadata.name: is not a valid name"),
+            !is_valid,
+            "{name:?}"
+        );
+    }
+}
+
+#[test]
+fn a_stored_object_keeps_its_name_and_can_be_edited() {
+    let mut index = Index::default();
+    index.update(desired([with_uid(filter("edge", "192.0.2.0/24"), "u")]));
+    let stored = String::from_utf8(index.state().encode()).unwrap().replace("\"edge\"", "\"My Edge\"");
+    let mut index = Index::restore(serde_json::from_str(&stored).unwrap());
+
+    let mut edited = with_uid(filter("My Edge", "203.0.113.0/24"), "u");
+    edited["metadata"]["generation"] = json!(2);
+    index.update(desired([edited]));
+    assert_eq!(held(&index, "My Edge").errors, Vec::<String>::new());
+    assert_eq!(sources(held(&index, "My Edge")), "203.0.113.0/24");
+}
+
+#[test]
 fn generation_counts_only_spec_changes_and_survives_a_restart() {
     let mut index = Index::default();
     index.update(desired([filter("edge", "192.0.2.0/24")]));

@@ -30,7 +30,7 @@ pub use cluster::{Cluster, cluster_set_warning, cluster_warning};
 pub use context::LintContext;
 pub use direction::Direction;
 pub use failsafe::{SSH_NOTE, ssh_note};
-pub use names::{interface_name_warnings, object_name_warning};
+pub use names::interface_name_warnings;
 pub use open_ports::failsafe_notes;
 pub use warning::{Reason, Warning};
 
@@ -45,7 +45,6 @@ pub fn lint(filter: &Filter, context: &LintContext) -> Vec<Warning> {
 
     warnings.extend(allow_list::warning(filter, context.before));
     warnings.extend(interface_name_warnings(&filter.interfaces));
-    warnings.extend(object_name_warning(&filter.object));
     warnings
 }
 

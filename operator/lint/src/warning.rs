@@ -34,8 +34,6 @@ pub enum Reason {
     DnsWithoutPort,
     /// An interface name contains a wildcard.
     PatternInNames,
-    /// An API server would refuse the object's name.
-    InvalidName,
     /// The policies of one node exceed a limit of the compiler.
     ExceedsLimit,
     /// A load balancer's address is outside its pools, or conflicts with another load balancer.
@@ -70,7 +68,6 @@ impl Reason {
             Reason::SetGone => "SetGone",
             Reason::DnsWithoutPort => "DnsWithoutPort",
             Reason::PatternInNames => "PatternInNames",
-            Reason::InvalidName => "InvalidName",
             Reason::ExceedsLimit => "ExceedsLimit",
             Reason::AddressRejected => "AddressRejected",
             Reason::ListPartlyRead => "ListPartlyRead",

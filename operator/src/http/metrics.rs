@@ -15,7 +15,7 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use sluice_crds::{Kind, reason};
 use sluice_raft::Report;
 use sluice_status::{NodeCounts, StatusInput};
-use sluice_telemetry::{MetricsFormat, process_registry};
+use sluice_telemetry::{MetricsFormat, label_value, process_registry};
 
 use crate::fleet_status::FleetStatus;
 use crate::fleet_status::counters::{Counter, of_fleet};
@@ -143,8 +143,8 @@ fn encode_objects(
         for (label, count) in counts {
             let labels = ObjectLabels {
                 kind: key.kind.to_string(),
-                namespace: health::label_value(&key.namespace),
-                policy: health::label_value(&key.name),
+                namespace: label_value(&key.namespace),
+                policy: label_value(&key.name),
                 state: label,
             };
             ConstGauge::new(i64::from(count)).encode(family.encode_family(&labels)?)?;
@@ -173,8 +173,8 @@ fn encode_rollouts(
         let Some(rolling) = input.rollout() else { continue };
         let labels = RolloutLabels {
             kind: key.kind.to_string(),
-            namespace: key.namespace.clone(),
-            policy: key.name.clone(),
+            namespace: label_value(&key.namespace),
+            policy: label_value(&key.name),
         };
         let holds = rolling.summary.until.is_some();
         ConstGauge::new(i64::from(holds)).encode(family.encode_family(&labels)?)?;
@@ -211,8 +211,8 @@ fn sum_rules(fleet_status: &FleetStatus) -> RuleSums {
     for Counter { key, name, verdict, total } in of_fleet(fleet_status) {
         let labels = RuleLabels {
             kind: key.kind.to_string(),
-            namespace: key.namespace.clone(),
-            policy: key.name.clone(),
+            namespace: label_value(&key.namespace),
+            policy: label_value(&key.name),
             rule: name.to_owned(),
             verdict: verdict.to_owned(),
         };

@@ -6,6 +6,7 @@ use std::fmt;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
+use sluice_telemetry::label_value;
 
 use crate::clock::monotonic_ms;
 use crate::fleet_status::FleetStatus;
@@ -30,11 +31,6 @@ fn labels(subject: &Subject, reason: &str) -> Labels {
     let [kind, namespace, name] = subject.parts();
     let labels = [("kind", kind), ("namespace", namespace), ("name", name), ("reason", reason)];
     labels.map(|(label, value)| (label, label_value(value))).into()
-}
-
-/// Replaces the characters that would break the whole scrape. Files and invalid objects can have any name.
-pub fn label_value(text: &str) -> String {
-    text.replace(|char: char| char.is_control() || matches!(char, '"' | '\\'), "_")
 }
 
 fn gauges(

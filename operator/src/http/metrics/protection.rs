@@ -10,6 +10,7 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use sluice_flood::mitigation::{Mitigation, MitigationPhase};
 use sluice_status::Detail;
+use sluice_telemetry::label_value;
 
 use crate::fleet_status::FleetStatus;
 use crate::protection::counters::Counter;
@@ -77,7 +78,8 @@ fn encode_attacks(fleet_status: &FleetStatus, encoder: &mut DescriptorEncoder) -
     let mut family =
         encoder.encode_descriptor("attack_peak_packets_per_second", help, None, MetricType::Gauge)?;
     for ((protection, target, phase), peak) in &peaks {
-        let labels = [("protection", *protection), ("target", target), ("phase", phase)];
+        let protection = label_value(protection);
+        let labels = [("protection", protection.as_str()), ("target", target), ("phase", phase)];
         ConstGauge::new(peak.packets_per_second as i64).encode(family.encode_family(&labels)?)?;
     }
     Ok(())
@@ -93,7 +95,7 @@ fn encode_protections(fleet_status: &FleetStatus, encoder: &mut DescriptorEncode
         encoder.encode_descriptor("protection_baseline_samples", help, None, MetricType::Gauge)?;
     for (name, info) in protections.clone() {
         ConstGauge::new(info.baseline_samples as i64)
-            .encode(family.encode_family(&[("protection", name)])?)?;
+            .encode(family.encode_family(&[("protection", label_value(name))])?)?;
     }
 
     let mut family = encoder.encode_descriptor(
@@ -108,7 +110,7 @@ fn encode_protections(fleet_status: &FleetStatus, encoder: &mut DescriptorEncode
                 .filter(|record| record.protection == name && record.shown_phase() == phase)
                 .count();
             let phase = phase.to_string();
-            let labels = [("protection", name), ("phase", &phase)];
+            let labels = [("protection", label_value(name)), ("phase", phase)];
             ConstGauge::new(count as i64).encode(family.encode_family(&labels)?)?;
         }
     }
