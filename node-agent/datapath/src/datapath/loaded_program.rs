@@ -33,15 +33,20 @@ pub struct Serving {
 
 /// Returns the hash of the part of a plan that is compiled into its programs.
 pub fn code_hash(plan: &NodePlan) -> Hash {
-    NodePlan {
+    let mut compiled = NodePlan {
         schema: Schema::NEWEST,
         balancers: Balancers::default(),
         bgp_peers: Vec::new(),
+        confirm_ms: 0,
         // The program depends only on whether the plan has any standby defences, and not on their settings.
         standby: vec![Default::default(); plan.standby.len().min(1)],
         ..plan.clone()
+    };
+    // An edit that changes no verdict, such as that of a comment, also gives a filter a new generation.
+    for part in &mut compiled.filters.parts {
+        part.policy.generation = 0;
     }
-    .hash()
+    compiled.hash()
 }
 
 /// The parameters that a program was loaded with.

@@ -126,3 +126,17 @@ fn reapplying_the_active_plan_loads_nothing() {
         assert_eq!(first.interfaces, second.interfaces);
     });
 }
+
+#[test]
+fn a_new_generation_with_the_same_rules_loads_nothing() {
+    world::run(|world| {
+        let eth = [world.veth("eth0")];
+        let mut datapath = world.open();
+        let mut plan = drop_ports(&["eth0"], &[7]);
+        assert_eq!(datapath.apply(&plan, &eth).unwrap().loaded, 1);
+        plan.filters.parts[0].policy.generation = 2;
+        let applied = datapath.apply(&plan, &eth).unwrap();
+        assert_eq!((applied.loaded, applied.policies[0].policy.generation), (0, 2));
+        assert_eq!(applied.read_back.map(|read| read.plan_hash), Some(plan.hash()));
+    });
+}
