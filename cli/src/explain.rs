@@ -16,29 +16,37 @@ use crate::evaluate::{self, Explanation, Interpreter};
 use crate::output::{Tone, print_json_line, print_line, style};
 use crate::packet;
 use crate::pcap::{self, Frame};
+use crate::policies::RuleComments;
 use line::Line;
 
 pub fn run(args: &Explain) -> anyhow::Result<()> {
     let policies = evaluate::read_for(&args.policies, &args.place)?;
     let interpreter = Interpreter::new(&policies, &args.place);
+    let comments = &policies.comments;
     if let Some(description) = &args.description {
         let frame = packet::frame(description).map_err(|error| anyhow!("packet: {}", printable(&error)))?;
         let packet_number = 1;
-        return explain(&interpreter, args.output, packet_number, &Frame::whole(frame));
+        return explain(&interpreter, comments, args.output, packet_number, &Frame::whole(frame));
     }
     let path = args.pcap.as_ref().expect("clap requires a description or a capture");
     let mut frames = pcap::open(path)?;
     if let Some(wanted) = args.packet.map(u64::from) {
-        return explain(&interpreter, args.output, wanted, &frames.find(wanted)?);
+        return explain(&interpreter, comments, args.output, wanted, &frames.find(wanted)?);
     }
     while let Some((number, frame)) = frames.next_numbered().with_context(|| path.display().to_string())? {
-        explain(&interpreter, args.output, number, &frame)?;
+        explain(&interpreter, comments, args.output, number, &frame)?;
     }
     Ok(())
 }
 
 /// Prints the explanation of one frame. Without `--node-address`, the failsafe assumes that the packet is for the node itself.
-fn explain(interpreter: &Interpreter, output: LineOutput, number: u64, frame: &Frame) -> anyhow::Result<()> {
+fn explain(
+    interpreter: &Interpreter,
+    comments: &RuleComments,
+    output: LineOutput,
+    number: u64,
+    frame: &Frame,
+) -> anyhow::Result<()> {
     let packet = interpreter.parse(&frame.bytes);
     let mut explanation = interpreter.explain(&frame.bytes);
     let mut note = None;
@@ -48,8 +56,8 @@ fn explain(interpreter: &Interpreter, output: LineOutput, number: u64, frame: &F
     }
     explanation.decision.guess = frame.is_cut(interpreter.reads_to(&packet));
     match output {
-        LineOutput::Json => print_json_line(&Line::new(number, &packet, &explanation))?,
-        LineOutput::Table => print(number, &packet, &explanation)?,
+        LineOutput::Json => print_json_line(&Line::new(number, &packet, &explanation, comments))?,
+        LineOutput::Table => print(number, &packet, &explanation, comments)?,
     }
     if let Some(note) = note {
         eprintln!("note: {note}");
@@ -72,13 +80,18 @@ fn failsafe_note(address: IpAddr, by_rules: &Explanation) -> Option<String> {
     ))
 }
 
-fn print(number: u64, packet: &Packet, explanation: &Explanation) -> std::io::Result<()> {
+fn print(
+    number: u64,
+    packet: &Packet,
+    explanation: &Explanation,
+    comments: &RuleComments,
+) -> std::io::Result<()> {
     if number > 1 {
         print_line("")?;
     }
     print_line(format::packet(packet))?;
     for considered in &explanation.considered {
-        print_rule(considered, packet)?;
+        print_rule(considered, comments.of(considered), packet)?;
     }
 
     if let Some(balanced) = &explanation.balanced {
@@ -99,10 +112,13 @@ fn print(number: u64, packet: &Packet, explanation: &Explanation) -> std::io::Re
 }
 
 /// Prints whether the rule matches, and a line for each of its fields.
-fn print_rule(considered: &Considered, packet: &Packet) -> std::io::Result<()> {
+fn print_rule(considered: &Considered, comment: Option<&str>, packet: &Packet) -> std::io::Result<()> {
     let filter = printable(&considered.filter.object.name);
     let rule = considered.rule;
     print_line(format_args!("\n{filter}: {} {}", rule.name, format::result(considered, packet)))?;
+    if let Some(comment) = comment {
+        print_line(format_args!("  # {}", printable(comment)))?;
+    }
     for checked in &considered.checked {
         let (answer, tone) = if checked.fits { ("yes", Tone::Good) } else { ("no", Tone::Bad) };
         let style = style(Some(tone));

@@ -1,5 +1,6 @@
 //! Loads policies from files, without an operator.
 
+mod comments;
 #[cfg(test)]
 mod extreme_values;
 mod field_paths;
@@ -26,6 +27,7 @@ use sluice_policy::{AddressPool, Balancer, CLUSTER, Filter, Protection};
 use sluice_source::directory::Document;
 
 use crate::args::PolicyFiles;
+pub use comments::RuleComments;
 use files::Contents;
 use fleet::FleetFile;
 use sets::SetFiles;
@@ -35,6 +37,7 @@ pub use text::read_text;
 #[derive(Clone, Debug, Default)]
 pub struct Policies {
     pub filters: Vec<Filter>,
+    pub comments: RuleComments,
     pub balancers: Vec<Balancer>,
     /// Contents of the address sets, by name.
     pub sets: BTreeMap<String, AddressSet>,
@@ -113,6 +116,9 @@ impl Loader {
                     file.display(),
                     earlier_file.display()
                 ));
+            }
+            if let Some(spec) = document.object.filter_spec() {
+                self.policies.comments.add(&key.name, spec);
             }
             match self.validate(&document) {
                 Some(Policy::Filter(filter)) => self.policies.filters.push(filter),

@@ -129,7 +129,7 @@ pub use rate_limit::{
 pub use rollout::{
     Hold, MAX_STEPS, NodeShare, Ratio, Rollout, RolloutGates, RolloutPhase, RolloutStatus, RolloutStep,
 };
-pub use rule::{FilterRule, LaterFragments, Mode, RuleAction};
+pub use rule::{FilterRule, LaterFragments, MAX_RULE_COMMENT_CHARS, Mode, RuleAction};
 pub use selector::{LabelSelector, LabelSelectorRequirement, MAX_SELECTORS};
 pub use steering::{
     Fallback, MAX_QUEUE, MAX_QUEUE_BYTES, MAX_STEERING_RULES, MIN_QUEUE_BYTES, QueueRange, Redirect, Shape,

@@ -9,6 +9,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Mark, Match, RateLimit, Redirect, Shape};
 
+/// The maximum length of a rule's comment.
+pub const MAX_RULE_COMMENT_CHARS: usize = 256;
+
 /// A match and the action for its packets.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
@@ -37,6 +40,10 @@ pub struct FilterRule {
     /// The rule's name, unique in its filter. Its counters persist as long as the name does. Lower-case letters, digits and -.
     #[schemars(length(min = 1, max = 63), regex(pattern = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"))]
     pub name: String,
+    /// A free-form note, which `explain` and `why` show. It has no effect on packets or on the filter's hash.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = "MAX_RULE_COMMENT_CHARS"))]
+    pub comment: Option<String>,
     /// Drop: drop the packet. Reject: drop it, and answer TCP with a reset and other protocols with an ICMP error.
     /// Pass: skip the remaining filters; the load balancer still sees the packet. Next: skip the rest of
     /// this filter, including its defaultAction. Count: count the packet and continue with the next rule. RateLimit: drop

@@ -6,6 +6,7 @@ use sluice_interpret::packet::Packet;
 
 use super::format;
 use crate::evaluate::{Balanced, DecisionLine, Explanation};
+use crate::policies::RuleComments;
 
 /// The packet's line from `simulate -o json`, extended with the reasons for the verdict.
 #[derive(Serialize)]
@@ -25,6 +26,8 @@ pub struct Line<'a> {
 struct Rule<'a> {
     policy: &'a str,
     rule: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    comment: Option<&'a str>,
     matches: bool,
     /// The rule's action, even if the rule does not match.
     action: &'static str,
@@ -42,17 +45,26 @@ struct Field {
 }
 
 impl<'a> Line<'a> {
-    pub fn new(number: u64, packet: &Packet, explanation: &'a Explanation) -> Line<'a> {
+    pub fn new(
+        number: u64,
+        packet: &Packet,
+        explanation: &'a Explanation,
+        comments: &'a RuleComments,
+    ) -> Line<'a> {
         Line {
             decision: explanation.decision.line(number),
             load_balancer: explanation.balanced.as_ref(),
             failsafe: explanation.failsafe_reason.map(format::failsafe_reason),
-            considered: explanation.considered.iter().map(|considered| rule(considered, packet)).collect(),
+            considered: explanation
+                .considered
+                .iter()
+                .map(|considered| rule(considered, comments.of(considered), packet))
+                .collect(),
         }
     }
 }
 
-fn rule<'a>(considered: &'a Considered, packet: &Packet) -> Rule<'a> {
+fn rule<'a>(considered: &'a Considered, comment: Option<&'a str>, packet: &Packet) -> Rule<'a> {
     let fields = considered.checked.iter().map(|checked| Field {
         field: format::field(checked.field),
         fits: checked.fits,
@@ -62,6 +74,7 @@ fn rule<'a>(considered: &'a Considered, packet: &Packet) -> Rule<'a> {
     Rule {
         policy: &considered.filter.object.name,
         rule: &considered.rule.name,
+        comment,
         matches: considered.matches(),
         action: format::action(considered.rule),
         mode: format::mode(considered),

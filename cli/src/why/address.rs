@@ -189,6 +189,9 @@ fn lines(report: &AddressReport, max_general_rules: usize, now: Timestamp) -> Ve
 /// Describes a rule, and the prefix or the listings that make it apply to the address.
 fn rule_lines(rule: &AddressRule, listings: &[AddressListing], now: Timestamp) -> Vec<String> {
     let mut lines = vec![format!("  {}", describe_rule(rule, now))];
+    if !rule.comment.is_empty() {
+        lines.push(format!("    # {}", rule.comment));
+    }
     if !rule.shadowed.is_empty() {
         lines.push(format!("    warning: {}", rule.shadowed));
     }
@@ -265,6 +268,7 @@ fn structured(address: IpAddr, verdict: Verdict, report: &AddressReport) -> Valu
             "mode": if rule.audited { "Audit" } else { "Enforce" }, "egress": rule.egress, "byAddress": rule.by_address,
             "conditions": rule.conditions, "prefix": or_null(&rule.prefix), "sets": rule.sets, "expiresAt": expiry(rule.expires),
             "nodes": {"programmed": rule.programmed, "desired": rule.desired}, "shadowed": or_null(&rule.shadowed),
+            "comment": or_null(&rule.comment),
         })
     };
 

@@ -89,6 +89,12 @@ fn any_text_is_stored_and_removed_in_a_cluster() {
     server.kubectl(&["patch", "xdpaddressset", "sluice-blocked", "--type=json", "--patch", &patch]);
     list.run(&["unblock", ADDRESS, "--timeout", "0s"]);
     assert_eq!(list.reasons(), Vec::<String>::new());
+
+    let rule = |(index, text)| json!({"name": format!("rule-{index}"), "action": "Count", "comment": text});
+    let rules = Value::from_iter(TEXTS.into_iter().enumerate().map(rule));
+    let patch = json!({"spec": {"rules": rules}}).to_string();
+    server.kubectl(&["patch", "xdpfilter", "sluice-blocked", "--type=merge", "--patch", &patch]);
+    assert_eq!(server.cluster.object("xdpfilter", "sluice-blocked").unwrap()["spec"]["rules"], rules);
 }
 
 #[test]

@@ -53,6 +53,7 @@ fn documented_limits_match_the_code() {
     ];
     let rows = [
         ("Rules per filter", sluice_crds::MAX_RULES as u64),
+        ("Characters per comment of a rule", sluice_crds::MAX_RULE_COMMENT_CHARS as u64),
         ("Prefixes, ports, protocols or ICMP types per list", sluice_crds::MAX_ENTRIES as u64),
         ("MAC addresses, EtherTypes, lengths, TTLs or DSCPs per list", sluice_crds::MAX_FEW_ENTRIES as u64),
         ("Payload patterns per rule", sluice_crds::MAX_PAYLOADS as u64),

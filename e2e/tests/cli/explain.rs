@@ -58,6 +58,21 @@ fn assert_trace_supports_verdict(kernel: &Value, considered: &[Value]) {
 }
 
 #[test]
+fn a_comment_is_shown_with_its_control_characters_escaped() {
+    let rules = r#"[{name: a, action: Drop, comment: "<b> & Büro\n\e[2J"}]"#;
+    let head = "apiVersion: sluice.dev/v1alpha1, kind: XdpFilter, metadata: {name: edge}";
+    let file = tempfile::NamedTempFile::with_suffix(".yaml").unwrap();
+    std::fs::write(&file, format!("{{{head}, spec: {{interfaces: {{names: [eth0]}}, rules: {rules}}}}}"))
+        .unwrap();
+    let explain = |flags: &[&str]| {
+        CliOutput::of(cli().args(["explain", "ip / tcp dport=80", "-f"]).arg(file.path()).args(flags))
+    };
+    let text = explain(&[]).succeeds();
+    assert!(text.contains("edge: a matches: Drop\n  # <b> & Büro\\n\\u{1b}[2J\n"), "{text}");
+    assert_eq!(explain(&["-o", "json"]).json()["considered"][0]["comment"], "<b> & Büro\n\u{1b}[2J");
+}
+
+#[test]
 fn a_described_packet_is_explained_in_text_and_json() {
     let bench = Bench::new();
     let words = explain(&bench, &["ip src=100.64.0.1 dst=198.51.100.77 / tcp sport=4000 dport=443 flags=S"])

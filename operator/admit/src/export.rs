@@ -49,6 +49,7 @@ fn rule(rule: &Rule) -> api::FilterRule {
     };
     api::FilterRule {
         name: rule.name.clone(),
+        comment: None,
         action: match rule.action {
             Action::Drop => api::RuleAction::Drop,
             Action::Challenge => api::RuleAction::Challenge,

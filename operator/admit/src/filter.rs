@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use sluice_crds::{
     AttachMode as ApiAttach, DefaultAction, FilterRule, Hook as ApiHook, Kind, LaterFragments as ApiLater,
-    MAX_RULES, MalformedAction, Mark as ApiMark, Mode as ApiMode, RuleAction, XdpFilter, XdpFilterSpec,
+    MAX_RULE_COMMENT_CHARS, MAX_RULES, MalformedAction, Mark as ApiMark, Mode as ApiMode, RuleAction,
+    XdpFilter, XdpFilterSpec,
 };
 use sluice_policy::{
     Action, AttachMode, Filter, Hook, Interfaces, LaterFragments, Logging, Malformed, Mark, Mode, ObjectRef,
@@ -137,6 +138,7 @@ fn rule(api_rule: &FilterRule, index: usize, validator: &mut Validator) -> Rule 
     let path = format!("spec.rules[{index}]");
     let FilterRule { name, mode, later_fragments, matches, .. } = api_rule;
     validator.label(name, &format!("{path}.name"));
+    check_comment(api_rule.comment.as_deref(), &path, validator);
     matching::reject_empty_fields(&api_rule.empty_fields, &path, validator);
     if later_fragments.is_some() && !matches.has_l4_fields() {
         let message = "laterFragments has no effect in a rule without ports, tcpFlags, icmp, dns, p0f or a payload match from \
@@ -155,6 +157,13 @@ fn rule(api_rule: &FilterRule, index: usize, validator: &mut Validator) -> Rule 
             ApiLater::Drop => LaterFragments::Drop,
         },
         matches: matching::admit(matches, &format!("{path}.match"), validator),
+    }
+}
+
+fn check_comment(comment: Option<&str>, path: &str, validator: &mut Validator) {
+    if comment.is_some_and(|text| text.chars().count() > MAX_RULE_COMMENT_CHARS) {
+        let message = format!("is longer than {MAX_RULE_COMMENT_CHARS} characters: shorten it");
+        validator.reject(format!("{path}.comment"), message);
     }
 }
 

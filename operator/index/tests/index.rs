@@ -86,6 +86,18 @@ fn a_stored_object_keeps_its_name_and_can_be_edited() {
 }
 
 #[test]
+fn a_comment_does_not_change_the_hash_of_a_filter() {
+    let hash = |filter: Value| {
+        let mut index = Index::default();
+        index.update(desired([filter]));
+        sluice_compile::filter_hash(&index.snapshot().filters[0])
+    };
+    let mut commented = filter("edge", "192.0.2.0/24");
+    commented["spec"]["rules"][0]["comment"] = json!("ticket 7");
+    assert_eq!(hash(commented), hash(filter("edge", "192.0.2.0/24")));
+}
+
+#[test]
 fn generation_counts_only_spec_changes_and_survives_a_restart() {
     let mut index = Index::default();
     index.update(desired([filter("edge", "192.0.2.0/24")]));

@@ -30,7 +30,7 @@ pub struct AddressFacts {
     pub lists: BTreeMap<ListRef, Arc<AddressList>>,
     /// The databases of all sets, in the order of their precedence in lookups.
     pub databases: Vec<Arc<Database>>,
-    /// Has the comments of the sets' entries.
+    /// Has the comments of rules and of the sets' entries.
     pub desired: Arc<Desired>,
     /// The nodes, the pod ranges and the control endpoints.
     pub cluster: AddressSet,
@@ -81,6 +81,13 @@ impl AddressFacts {
             set.entries.iter().enumerate().filter(|(_, entry)| entry.expires.is_none_or(|at| at > self.now));
         let comment_at = |position: usize| entries_with_comments.get(position)?.comment.as_deref();
         live.map(move |(position, entry)| (entry, comment_at(position)))
+    }
+
+    /// Returns the comment that the source has for a rule of an XdpFilter.
+    pub fn rule_comment(&self, filter: &Filter, rule: &str) -> Option<&str> {
+        let key = ObjectKey::new(filter.object.kind.parse().ok()?, "", &filter.object.name);
+        let rules = &self.desired.objects.get(&key)?.filter_spec()?.rules;
+        rules.iter().find(|written| written.name == rule)?.comment.as_deref()
     }
 
     pub fn origin(&self, address: IpAddr) -> Origin {

@@ -106,6 +106,7 @@ fn matching(facts: &AddressFacts, filter: &Filter, rule: &Rule, address: IpAddr)
         }
         hit.prefix = prefix.map_or_default(|prefix| prefix.to_string());
     }
+    hit.comment = facts.rule_comment(filter, &rule.name).unwrap_or_default().to_owned();
     hit.conditions = fields(&rule.matches).filter(|name| name != field).collect();
     Some(hit)
 }

@@ -20,7 +20,7 @@ const OBJECTS: [(&str, &str, &str); 7] = [
     (
         "XdpFilter",
         "first",
-        "priority: 9, rules: [{name: friend, action: Pass, match: {sources: {cidrs: [192.0.2.9]}}}]",
+        "priority: 9, rules: [{name: friend, comment: the office, action: Pass, match: {sources: {cidrs: [192.0.2.9]}}}]",
     ),
     (
         "XdpFilter",
@@ -70,6 +70,12 @@ fn rules_are_found_in_order_until_one_decides() {
             rules::of(&facts, &[], address.parse().unwrap(), all_rules).into_iter().map(words).collect();
         assert_eq!(found.join("; "), expected, "{address}");
     }
+}
+
+#[test]
+fn a_rule_has_its_comment() {
+    let rules = rules::of(&status().addresses, &[], [192, 0, 2, 9].into(), false);
+    assert_eq!(rules[0].comment, "the office");
 }
 
 #[test]
