@@ -27,6 +27,7 @@ mod filter;
 mod forwarding;
 mod generate;
 mod health_check;
+mod icmp;
 mod interfaces;
 mod kind;
 mod limits;
@@ -88,6 +89,7 @@ pub use generate::{definition, definition_yaml, generated_files};
 pub use health_check::{
     GrpcProbe, HealthCheck, HttpProbe, HttpScheme, MAX_PROBE_BYTES, MAX_PROBE_TEXT, TcpProbe, UdpProbe,
 };
+pub use icmp::IcmpType;
 pub use interfaces::{InterfaceName, InterfacePattern, InterfaceSelector};
 pub use kind::{API_VERSION, GROUP, Kind, VERSION};
 pub use limits::{MAX_ADDRESSES, MAX_ENTRIES, MAX_FEW_ENTRIES, MAX_PORTS, MAX_SET_FEEDS};
@@ -115,7 +117,7 @@ pub use pattern::{
     P0fSignature,
 };
 pub use payload::{HexBytes, MAX_PAYLOADS, PayloadLayer, PayloadMatch};
-pub use ports::PortRange;
+pub use ports::{PORT_NAMES, PortRange};
 pub use printable::{abridged, printable};
 pub use protection::{
     Defences, MAX_BASELINE_FACTOR, MAX_MITIGATIONS, NeverDrop, ProtectionMode, Targets, Threshold,

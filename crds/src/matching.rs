@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::protocol::lists_any_protocol;
 use crate::{
-    Cidr, DnsMatch, DscpRange, EcnRange, EtherType, LengthRange, MAX_P0F_SIGNATURES, MAX_PAYLOADS,
+    Cidr, DnsMatch, DscpRange, EcnRange, EtherType, IcmpType, LengthRange, MAX_P0F_SIGNATURES, MAX_PAYLOADS,
     MAX_PCAP_LENGTH, MAX_SET_NAMES, MacAddress, P0fSignature, PayloadMatch, PortRange, Protocol, SetName,
     TtlRange, VlanMatch,
 };
@@ -59,7 +59,8 @@ use crate::{
         || self.destinations.cidrs.exists(c, c.contains(':')), \
        !has(self.etherTypes) || self.etherTypes.size() == 0 \
         || self.etherTypes.exists(t, t.lowerAscii() in ['ipv6', '0x86dd']), \
-       !has(self.icmp) || self.icmp.size() == 0 || self.icmp.exists(i, has(i.family) && i.family == 'IPv6'), \
+       !has(self.icmp) || self.icmp.size() == 0 \
+        || self.icmp.exists(i, has(i.family) ? i.family == 'IPv6' : has(i.type) && type(i.type) in [string]), \
        !has(self.ipOptions) || self.ipOptions.size() == 0] \
      ].exists(family, family.all(takes, takes)) \
      || !(has(self.sources) || has(self.destinations) || has(self.icmp) || has(self.ipOptions) || \
@@ -99,8 +100,8 @@ pub struct Match {
     #[schemars(length(max = "MAX_ENTRIES"))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub protocols: Vec<Protocol>,
-    /// Source ports of TCP, UDP, UDP-Lite, SCTP and DCCP: 53, or the inclusive range "8000-8100". Other protocols do not match.
-    /// Later fragments have no ports (see laterFragments).
+    /// Source ports of TCP, UDP, UDP-Lite, SCTP and DCCP: 53, the inclusive range "8000-8100", or a well-known name (ssh, http,
+    /// https, dns …). A name does not imply a protocol. Other protocols do not match. Later fragments have no ports (see laterFragments).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = "MAX_ENTRIES"))]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
@@ -285,28 +286,24 @@ pub enum TcpFlag {
     Cwr,
 }
 
-/// ICMP messages of one family.
+/// A kind of ICMP messages.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new("!has(self.code) || has(self.type)")
     .message("code requires type: add type"))]
 pub struct IcmpMatch {
-    /// IPv4 for ICMP (protocol 1), IPv6 for ICMPv6 (protocol 58). Default: IPv4.
+    /// IPv4 for ICMP (protocol 1), IPv6 for ICMPv6 (protocol 58). Default: for a named type, each family that has the name, and
+    /// otherwise IPv4.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub family: Option<IcmpFamily>,
-    /// The ICMP type, 0 to 255. An echo request is 8 in IPv4 and 128 in IPv6. Default: any type.
+    /// The ICMP type: a name as in nftables (echo-request, destination-unreachable, packet-too-big …), or a number from 0 to
+    /// 255. Default: any type.
     #[serde(rename = "type", default, skip_serializing_if = "Option::is_none")]
-    pub icmp_type: Option<u8>,
+    #[schemars(schema_with = "crate::icmp::type_schema")]
+    pub icmp_type: Option<IcmpType>,
     /// The message's code, 0 to 255. Default: any code.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub code: Option<u8>,
-}
-
-impl IcmpMatch {
-    /// The family with its default filled in.
-    pub fn family(&self) -> IcmpFamily {
-        self.family.unwrap_or_default()
-    }
 }
 
 /// The address family of an ICMP message.

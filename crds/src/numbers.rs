@@ -5,6 +5,8 @@ use std::ops::RangeInclusive;
 
 use serde_json::{Value, json};
 
+use crate::nearest;
+
 /// What a text may name: one number, or a range with both ends included.
 #[derive(Debug)]
 pub struct Numbers {
@@ -50,7 +52,11 @@ impl Numbers {
         };
         let (Some(first), Some(last)) = (first, last) else {
             let Numbers { noun, examples, .. } = self;
-            return Err(format!("\"{text}\" is not {noun} or a range: write {examples}"));
+            let advice = match nearest(text, self.names.iter().map(|(name, _)| *name)) {
+                Some(name) => format!("did you mean {name}?"),
+                None => format!("write {examples}"),
+            };
+            return Err(format!("\"{text}\" is not {noun} or a range: {advice}"));
         };
         let is_open = text.ends_with('-');
         // An open range that starts too high is not reversed. It gets the next message.
@@ -158,6 +164,8 @@ mod tests {
     fn ranges_have_both_ends() {
         let ports = |text| PortRange::NUMBERS.parse(text);
         assert_eq!(ports("0"), Ok(0..=0));
+        assert_eq!(ports("ftp-data"), Ok(20..=20));
+        assert_eq!(PortRange::NUMBERS.longest(), "65535-65535".len());
         assert_eq!(ports("00053"), Ok(53..=53));
         assert_eq!(ports("8000-8100"), Ok(8000..=8100));
         assert_eq!(ports("65535-65535"), Ok(65535..=65535));
@@ -168,7 +176,9 @@ mod tests {
     fn other_texts_are_refused_with_what_to_write() {
         for (text, part) in [
             ("", "is not a port or a range: write \"53\""),
-            ("http", "is not a port"),
+            ("SSH", "did you mean ssh?"),
+            ("postgressql", "did you mean postgresql?"),
+            ("web", "or a name (ssh, "),
             ("53-", "is not a port"),
             ("-53", "is not a port"),
             ("+53", "is not a port"),

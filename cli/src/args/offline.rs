@@ -155,6 +155,7 @@ Describe a packet as layers separated by slashes. Each layer is a name followed 
   gre type                   esp spi seq                          payload HEX size
   dns name type class id flags questions
 Omitted fields get typical values, and eth is optional. Numbers are decimal, or hexadecimal with the prefix 0x. \
+Ports and ICMP types can be names, as in dport=ssh or type=echo-request. \
 The fields options and data are hexadecimal bytes. \
 TCP flags are names or letters, as in flags=SYN,ACK or flags=SA. \
 TCP options can also be a list of mss:SIZE, ws:SCALE, sok, ts, ts:OWN:ECHOED, nop and eol.";

@@ -59,10 +59,26 @@ impl Layer {
     }
 
     pub fn given_number<T: TryFrom<u64>>(&mut self, key: &'static str) -> Result<Option<T>, String> {
-        let highest = (1u128 << (8 * size_of::<T>())) - 1;
-        self.take(key, |text| {
-            T::try_from(integer(text)?).map_err(|_| format!("is too large: write at most {highest}"))
-        })
+        self.take(key, sized_integer)
+    }
+
+    /// Like [`Layer::number`], but also accepts one of `names`.
+    pub fn number_or_name<T: TryFrom<u64> + Copy>(
+        &mut self,
+        key: &'static str,
+        names: &[(&str, T)],
+        default: T,
+    ) -> Result<T, String> {
+        let parse = |text: &str| {
+            if let Some((_, number)) = names.iter().find(|(name, _)| *name == text) {
+                return Ok(*number);
+            }
+            match nearest(text, names.iter().map(|(name, _)| *name)) {
+                Some(name) => Err(format!("is not a known name: did you mean {name}?")),
+                None => sized_integer(text),
+            }
+        };
+        Ok(self.take(key, parse)?.unwrap_or(default))
     }
 
     /// Reads a number that must fit in `bits` bits. The default is 0.
@@ -105,6 +121,11 @@ pub fn integer(text: &str) -> Result<u64, String> {
         None => text.parse(),
     };
     parsed.map_err(|_: ParseIntError| "is not a number: write one such as 53 or 0x35".to_owned())
+}
+
+fn sized_integer<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
+    let highest = (1u128 << (8 * size_of::<T>())) - 1;
+    T::try_from(integer(text)?).map_err(|_| format!("is too large: write at most {highest}"))
 }
 
 pub fn hex(text: &str) -> Result<Vec<u8>, String> {

@@ -123,7 +123,8 @@ fn description_errors_name_the_problem_and_the_fix() {
         ("ip / tcp dports=2", "tcp: no such field: \"dports\": did you mean dport?"),
         ("ip / tcp dport", "\"dport\" has no value: write dport=VALUE"),
         ("ip / tcp dport=1 dport=2", "dport is given twice"),
-        ("ip / tcp dport=http", "tcp: dport=\"http\" is not a number: write one such as 53"),
+        ("ip / tcp dport=web", "tcp: dport=\"web\" is not a number: write one such as 53"),
+        ("ip / tcp dport=SSH", "tcp: dport=\"SSH\" is not a known name: did you mean ssh?"),
         ("ip / tcp dport=65536", "at most 65535"),
         ("ip / tcp flags=X", "has no such flag"),
         ("ip src=2001:db8::1", "ip: src=\"2001:db8::1\" is not an IPv4 address"),
@@ -146,5 +147,16 @@ fn description_errors_name_the_problem_and_the_fix() {
     ] {
         let error = frame(description).expect_err(description);
         assert!(error.contains(expected), "{description}: {error}");
+    }
+}
+
+#[test]
+fn ports_and_icmp_types_have_names() {
+    for (named, numbered) in [
+        ("ip / udp sport=ntp dport=dns", "ip / udp sport=123 dport=53"),
+        ("ip / icmp type=time-exceeded", "ip / icmp type=11"),
+        ("ip6 / icmp6 type=time-exceeded", "ip6 / icmp6 type=3"),
+    ] {
+        assert_eq!(super::frame(named).unwrap(), super::frame(numbered).unwrap(), "{named}");
     }
 }

@@ -1,6 +1,7 @@
 //! Builds transport headers, tunnel headers and the payload.
 
 use etherparse::{IpNumber, TcpHeader, UdpHeader};
+use sluice_crds::{IcmpFamily, PORT_NAMES};
 
 use super::inner::Inner;
 use super::layer::{Layer, hex, unknown};
@@ -97,13 +98,17 @@ pub fn ports_only(layer: &mut Layer, inner: &Inner) -> Result<Inner, String> {
 
 /// Reads the source port and the destination port.
 fn ports(layer: &mut Layer, default_destination: u16) -> Result<(u16, u16), String> {
-    Ok((layer.number("sport", CLIENT_PORT)?, layer.number("dport", default_destination)?))
+    let source = layer.number_or_name("sport", PORT_NAMES, CLIENT_PORT)?;
+    let destination = layer.number_or_name("dport", PORT_NAMES, default_destination)?;
+    Ok((source, destination))
 }
 
 pub fn icmp(layer: &mut Layer, inner: &Inner) -> Result<Inner, String> {
-    let (protocol, echo_request) =
-        if layer.name == "icmp" { (IpNumber::ICMP, 8) } else { (IpNumber::IPV6_ICMP, 128) };
-    let icmp_type = layer.number("type", echo_request)?;
+    let (protocol, family, echo_request) = match layer.name.as_str() {
+        "icmp" => (IpNumber::ICMP, IcmpFamily::IPv4, 8),
+        _ => (IpNumber::IPV6_ICMP, IcmpFamily::IPv6, 128),
+    };
+    let icmp_type = layer.number_or_name("type", family.type_names(), echo_request)?;
     let code = layer.number("code", 0u8)?;
     // The checksum is 0. The identifier and the sequence number are 1.
     let header = [icmp_type, code, 0, 0, 0, 1, 0, 1];

@@ -1,4 +1,4 @@
-# expect: "http" is not a port or a range: write "53" or "8000-8100"
+# expect: Invalid value: "web": spec.rules[0].match.destinationPorts[0] in body should match '^(ftp-data|ftp|ssh|
 apiVersion: sluice.dev/v1alpha1
 kind: XdpFilter
 metadata:
@@ -10,4 +10,4 @@ spec:
   - name: a
     action: Drop
     match:
-      destinationPorts: [http]
+      destinationPorts: [web]

@@ -92,8 +92,8 @@ fn an_invalid_test_file_is_rejected_with_a_fix() {
         ("  nodeLabels", "  pcap: {file: capture, packet: 1}\n  nodeLabels", "write either packet or pcap"),
         (
             "tcp dport=22",
-            "tcp dport=ssh",
-            "test \"SSH to the node is kept\": packet: tcp: dport=\"ssh\" is not a number",
+            "tcp dport=shell",
+            "test \"SSH to the node is kept\": packet: tcp: dport=\"shell\" is not a number",
         ),
         ("[198.51.100.1]", "[node]", "tests.yaml"),
     ] {

@@ -149,7 +149,8 @@ fn flags(bits: u8) -> Vec<api::TcpFlag> {
 }
 
 fn icmp(&IcmpMatch { family, icmp_type, code }: &IcmpMatch) -> api::IcmpMatch {
-    api::IcmpMatch { family: (family == IcmpFamily::V6).then_some(api::IcmpFamily::IPv6), icmp_type, code }
+    let family = (family == IcmpFamily::V6).then_some(api::IcmpFamily::IPv6);
+    api::IcmpMatch { family, icmp_type: icmp_type.map(api::IcmpType::Number), code }
 }
 
 fn dns(dns: &DnsMatch) -> api::DnsMatch {

@@ -4,17 +4,15 @@ use std::ops::RangeInclusive;
 
 use sluice_crds::{
     Connection as ApiConnection, EtherType, ExtensionHeader as ApiExtension, FragmentKind as ApiFragment,
-    IcmpFamily as ApiFamily, IcmpMatch as ApiIcmp, IpOption as ApiOption, MAX_ENTRIES, MAX_FEW_ENTRIES,
-    Match as ApiMatch, NumberText, PortRange as ApiPorts, Protocol, TcpFlag, TcpFlagsMatch, VlanMatch,
-    nearest, protocol_names,
+    IpOption as ApiOption, MAX_ENTRIES, MAX_FEW_ENTRIES, Match as ApiMatch, NumberText,
+    PortRange as ApiPorts, Protocol, TcpFlag, TcpFlagsMatch, VlanMatch, nearest, protocol_names,
 };
 use sluice_policy::pattern::Connection;
-use sluice_policy::{
-    ExtensionHeader, FragmentKind, IcmpFamily, IcmpMatch, IpOption, Match, PortRange, TcpFlags,
-};
+use sluice_policy::{ExtensionHeader, FragmentKind, IpOption, Match, PortRange, TcpFlags};
 
 use crate::addresses::prefix_set;
 use crate::error::Validator;
+use crate::icmp::icmp_matches;
 use crate::macs::macs;
 use crate::pattern::patterns;
 use crate::payload::payloads;
@@ -171,24 +169,6 @@ fn flag_bit(flag: TcpFlag) -> u8 {
         TcpFlag::Ece => 64,
         TcpFlag::Cwr => 128,
     }
-}
-
-fn icmp_matches(messages: &[ApiIcmp], path: &str, validator: &mut Validator) -> Vec<IcmpMatch> {
-    validator.at_most(messages.len(), MAX_ENTRIES, path);
-    for (index, message) in messages.iter().enumerate() {
-        if message.icmp_type.is_none() && message.code.is_some() {
-            validator.reject(format!("{path}[{index}]"), "code requires type: add type");
-        }
-    }
-    let admitted = messages.iter().map(|message| IcmpMatch {
-        family: match message.family() {
-            ApiFamily::IPv4 => IcmpFamily::V4,
-            ApiFamily::IPv6 => IcmpFamily::V6,
-        },
-        icmp_type: message.icmp_type,
-        code: message.code,
-    });
-    admitted.collect()
 }
 
 fn fragment(kind: &ApiFragment) -> FragmentKind {

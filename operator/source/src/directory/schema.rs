@@ -87,6 +87,11 @@ fn type_of(schema: &Value) -> Option<&str> {
     if schema["x-kubernetes-int-or-string"] == true { Some("string") } else { schema["type"].as_str() }
 }
 
+/// Whether a number stays a number beside the names, as for an ICMP type.
+fn is_number_or_name(schema: &Value) -> bool {
+    schema["x-kubernetes-int-or-string"] == true && schema["maximum"].is_number()
+}
+
 fn texts(list: &Value) -> impl Iterator<Item = &str> {
     list.as_array().into_iter().flatten().filter_map(Value::as_str)
 }
@@ -98,7 +103,7 @@ fn fits(value: &Value, schema: &Value) -> bool {
         (Some("string"), Value::String(_)) => {
             schema["enum"].as_array().is_none_or(|choices| choices.contains(value))
         }
-        (Some("integer"), Value::Number(number)) => {
+        (Some(wanted), Value::Number(number)) if wanted == "integer" || is_number_or_name(schema) => {
             let (minimum, maximum) = bounds(schema);
             number.as_i128().is_some_and(|number| (minimum..=maximum).contains(&number))
         }
@@ -144,6 +149,10 @@ fn advice(value: &Value, schema: &Value, path: &str) -> String {
         }
         "string" if is_duration(schema) => {
             format!("a duration with a unit, such as {}s", value.as_u64().unwrap_or(EXAMPLE_SECONDS))
+        }
+        "string" if is_number_or_name(schema) => {
+            let (minimum, maximum) = bounds(schema);
+            format!("a whole number from {minimum} to {maximum}, or a name")
         }
         "string" if schema["type"].is_null() => "a whole number, or text in quotes".to_owned(),
         "string" if value.is_number() || value.is_boolean() => "the value in quotes".to_owned(),
