@@ -20,6 +20,9 @@ imagePullSecrets: []
 # Use "[::]" if the primary address of pods is IPv6, or their probes fail.
 listenAddress: 0.0.0.0
 
+# Prefixes that may read metrics in addition to private networks, the cluster and fleet.adminNetworks.
+metricsSources: []
+
 crds:
   # Install and upgrade the CRDs with the release.
   install: true

@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use clap::builder::BoolishValueParser;
 use clap::{Args, Parser, Subcommand};
+use ipnet::IpNet;
 use sluice_datapath::TakeTurns;
-use sluice_telemetry::{LevelArgs, TelemetryArgs};
+use sluice_telemetry::{LevelArgs, TelemetryArgs, metrics_source};
 
 use crate::Config;
 
@@ -100,6 +101,9 @@ pub struct RunArgs {
     /// Listen address for /metrics, /healthz and /readyz (plain HTTP)
     #[arg(long, env = "SLUICE_METRICS", default_value = "0.0.0.0:9464")]
     pub metrics: SocketAddr,
+    /// Prefix that may read /metrics in addition to private networks, the cluster and adminNetworks; may be repeated
+    #[arg(long, env = "SLUICE_METRICS_SOURCES", value_name = "PREFIX", value_delimiter = ',', value_parser = metrics_source)]
+    pub metrics_sources: Vec<IpNet>,
     /// Limit on the prefixes of all address sets; an IPv6 prefix counts as six [default: derived from the memory limit]
     #[arg(long, env = "SLUICE_SET_PREFIXES")]
     pub set_prefixes: Option<u64>,
@@ -191,6 +195,7 @@ impl TryFrom<RunArgs> for Config {
             bpffs,
             labels: args.labels.into_iter().collect(),
             metrics: Some(args.metrics),
+            metrics_sources: args.metrics_sources,
             set_prefixes: args.set_prefixes,
             report_interval: args.report_interval,
             challenges_per_second: args.challenges_per_second,

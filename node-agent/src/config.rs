@@ -6,6 +6,7 @@ use std::num::NonZeroU32;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use ipnet::IpNet;
 use sluice_datapath::TakeTurns;
 
 #[derive(Clone, Debug)]
@@ -24,6 +25,8 @@ pub struct Config {
     pub labels: BTreeMap<String, String>,
     /// Listen address for metrics and health probes. `None` turns them off.
     pub metrics: Option<SocketAddr>,
+    /// The prefixes that may read metrics in addition to the default ones.
+    pub metrics_sources: Vec<IpNet>,
     /// Limit on the prefixes of all address sets. An IPv6 prefix counts as six. `None` derives it from the memory limit.
     pub set_prefixes: Option<u64>,
     pub report_interval: Duration,

@@ -1,22 +1,24 @@
 //! Serves `/healthz`, `/readyz` and `/metrics` over plain HTTP.
 
 mod metrics;
+pub mod trusted_networks;
 mod verdict_totals;
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use axum::Router;
-use axum::extract::State;
+use axum::extract::{ConnectInfo, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::IntoResponse;
 use axum::routing::get;
+use ipnet::IpNet;
 use sluice_client::{AppliedVersion, LinkState, Telemetry};
 use sluice_plan::NodePlan;
-use sluice_proto::v1::{VerdictStage, Verdicts};
-use sluice_telemetry::{MetricsFormat, Watchdog};
+use sluice_proto::v1::{TrustedNetworks, VerdictStage, Verdicts};
+use sluice_telemetry::{MetricsFormat, Watchdog, check_metrics_access};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -28,6 +30,8 @@ use crate::sampler::SamplerStats;
 /// The agent state that the probes and metrics expose.
 #[derive(Clone)]
 pub struct HttpState {
+    pub metrics_sources: Arc<[IpNet]>,
+    pub trusted_networks: watch::Receiver<TrustedNetworks>,
     pub telemetry: watch::Receiver<Telemetry>,
     pub plan: watch::Receiver<Arc<NodePlan>>,
     pub applied: watch::Receiver<AppliedVersion>,
@@ -44,6 +48,12 @@ pub struct HttpState {
     pub watchdog: Watchdog,
 }
 
+impl HttpState {
+    fn check_access(&self, client: SocketAddr) -> Result<(), (StatusCode, String)> {
+        check_metrics_access(client.ip(), &self.metrics_sources, &self.trusted_networks.borrow().prefixes)
+    }
+}
+
 /// Serves until `stop` is cancelled. `/healthz` succeeds unless the engine has stalled. `/readyz` succeeds while a plan
 /// is active, even without an operator. A rolling update of the agents therefore does not wait for an unreachable
 /// operator, but stops at agents that cannot apply their plans.
@@ -54,7 +64,8 @@ pub async fn serve(listener: TcpListener, state: HttpState, stop: CancellationTo
         .route("/readyz", get(readyz))
         .route("/metrics", get(metrics_text).with_state((state.clone(), totals)))
         .with_state(state);
-    axum::serve(listener, router).with_graceful_shutdown(stop.cancelled_owned()).await
+    let service = router.into_make_service_with_connect_info::<SocketAddr>();
+    axum::serve(listener, service).with_graceful_shutdown(stop.cancelled_owned()).await
 }
 
 async fn healthz(State(state): State<HttpState>) -> impl IntoResponse {
@@ -67,10 +78,17 @@ async fn healthz(State(state): State<HttpState>) -> impl IntoResponse {
     }
 }
 
-async fn readyz(State(state): State<HttpState>) -> impl IntoResponse {
+async fn readyz(
+    State(state): State<HttpState>,
+    ConnectInfo(client): ConnectInfo<SocketAddr>,
+) -> impl IntoResponse {
     let ready = ready(&state.applied.borrow(), &state.verdicts.borrow(), &state.link.borrow());
     match ready {
         Ok(message) => (StatusCode::OK, format!("{message}\n")),
+        // The reason can name policies and the operator's address.
+        Err(_) if state.check_access(client).is_err() => {
+            (StatusCode::SERVICE_UNAVAILABLE, "not ready\n".to_owned())
+        }
         Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),
     }
 }
@@ -92,8 +110,10 @@ fn ready(applied: &AppliedVersion, verdicts: &Verdicts, link: &LinkState) -> Res
 
 async fn metrics_text(
     State((state, totals)): State<(HttpState, watch::Receiver<Totals>)>,
+    ConnectInfo(client): ConnectInfo<SocketAddr>,
     headers: HeaderMap,
-) -> impl IntoResponse {
+) -> Result<impl IntoResponse, (StatusCode, String)> {
+    state.check_access(client)?;
     let rejected =
         state.verdicts.borrow().resources.iter().any(|plan| plan.stage() == VerdictStage::Rejected);
     let snapshot = MetricsSnapshot {
@@ -110,7 +130,7 @@ async fn metrics_text(
         routed: state.routed.borrow().clone(),
     };
     let format = MetricsFormat::negotiate(&headers);
-    ([(header::CONTENT_TYPE, format.content_type())], metrics::text(snapshot, format))
+    Ok(([(header::CONTENT_TYPE, format.content_type())], metrics::text(snapshot, format)))
 }
 
 #[cfg(test)]

@@ -23,7 +23,7 @@ use crate::capture::Capturer;
 use crate::datapath_thread::DatapathHandle;
 use crate::engine::{Engine, Inputs, Outputs, Started};
 use crate::host::capabilities;
-use crate::http::{self, HttpState};
+use crate::http::{self, HttpState, trusted_networks};
 use crate::rate_bans::history::BanHistory;
 use crate::report::drop_samples::DropSampler;
 use crate::sampler::{Sampler, SamplerChannels, SamplerStats, TrafficLease};
@@ -65,7 +65,8 @@ async fn run_tasks(config: Config, started: Started, stop: CancellationToken) ->
     let (snapshot, changes) = watch_interfaces().await.context("watching this node's interfaces")?;
     let shard_store = Arc::new(DiskShardStore::new(started.store.clone()));
     let channels = create_channels(&config, changes, shard_store.clone());
-    let http_state = channels.http_state();
+    channels.client.trusted_networks.send_replace(trusted_networks::restore(&started.store));
+    let http_state = channels.http_state(&config);
     let set_prefixes = config.set_prefixes.unwrap_or_else(capabilities::set_prefixes);
     let client = client_config(&config, &started, set_prefixes);
     let identity_store = Arc::new(DiskIdentityStore(started.store.clone()));
@@ -91,6 +92,7 @@ async fn run_tasks(config: Config, started: Started, stop: CancellationToken) ->
             http::serve(listen_when_free(address).await, http_state, stop).await.context("serving metrics")
         });
     }
+    tasks.spawn(trusted_networks::keep_stored(store.clone(), channels.client.trusted_networks.subscribe()));
     tasks.spawn(registrations);
 
     let bans = BanHistory::open(store.clone());
@@ -157,8 +159,10 @@ struct SamplingChannels {
 
 impl Channels {
     /// Subscribes to the values that the probes and metrics show.
-    fn http_state(&self) -> HttpState {
+    fn http_state(&self, config: &Config) -> HttpState {
         HttpState {
+            metrics_sources: config.metrics_sources.as_slice().into(),
+            trusted_networks: self.client.trusted_networks.subscribe(),
             telemetry: self.outputs.telemetry.subscribe(),
             plan: self.outputs.plan.subscribe(),
             applied: self.outputs.applied.subscribe(),
@@ -204,6 +208,7 @@ fn create_channels(
         sampling: watch::Sender::new(v1::SampleRequest::default()),
         last_heartbeat: watch::Sender::new(Instant::now()),
         granted_turn: watch::Sender::new(0),
+        trusted_networks: watch::Sender::default(),
         samples: samples_rx,
         flows: flows_rx,
         capture: watch::Sender::new(v1::CaptureLease::default()),

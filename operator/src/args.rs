@@ -6,10 +6,11 @@ use std::path::PathBuf;
 use std::str::FromStr;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
+use ipnet::IpNet;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelectorRequirement;
 use serde::de::DeserializeOwned;
 use sluice_crds::{ForwardingMode, InterfaceSelector, LabelSelector};
-use sluice_telemetry::{LevelArgs, TelemetryArgs};
+use sluice_telemetry::{LevelArgs, TelemetryArgs, metrics_source};
 
 const EXAMPLES: &str = "Examples:
   sluice-operator --source dir:policies/ --data /var/lib/sluice-operator
@@ -88,6 +89,9 @@ pub struct RunArgs {
     /// Listen address for /metrics, /healthz and /readyz (plain HTTP)
     #[arg(long, env = "SLUICE_METRICS", default_value = "0.0.0.0:9090")]
     pub metrics: SocketAddr,
+    /// Prefix that may read /metrics in addition to private networks, the cluster and adminNetworks; may be repeated
+    #[arg(long, env = "SLUICE_METRICS_SOURCES", value_name = "PREFIX", value_delimiter = ',', value_parser = metrics_source)]
+    pub metrics_sources: Vec<IpNet>,
     /// Directory with ca.crt and ca.key, the same for all replicas [default: a CA generated in --data]
     #[arg(long, env = "SLUICE_CA_DIR")]
     pub ca_dir: Option<PathBuf>,

@@ -2,18 +2,20 @@
 
 pub mod metrics;
 
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use axum::Router;
-use axum::extract::State;
+use axum::extract::{ConnectInfo, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::IntoResponse;
 use axum::routing::get;
+use ipnet::IpNet;
 use sluice_checkpoint::Lease;
 use sluice_index::Desired;
-use sluice_raft::Raft;
-use sluice_telemetry::{MetricsFormat, Watchdog};
+use sluice_raft::{Raft, TrustedNetworks};
+use sluice_telemetry::{MetricsFormat, Watchdog, check_metrics_access};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
@@ -75,6 +77,7 @@ impl Readiness {
 
 #[derive(Clone)]
 struct Shared {
+    metrics_sources: Arc<[IpNet]>,
     fleet_status: watch::Receiver<Arc<FleetStatus>>,
     readiness: Readiness,
 }
@@ -83,6 +86,7 @@ struct Shared {
 /// read, agents are served and there is a leader. It also succeeds while a pod without a volume waits for its predecessor.
 pub async fn serve(
     listener: TcpListener,
+    metrics_sources: Vec<IpNet>,
     fleet_status: watch::Receiver<Arc<FleetStatus>>,
     readiness: Readiness,
 ) -> std::io::Result<()> {
@@ -90,8 +94,8 @@ pub async fn serve(
         .route("/healthz", get(healthz))
         .route("/readyz", get(readyz))
         .route("/metrics", get(metrics_text))
-        .with_state(Shared { fleet_status, readiness });
-    axum::serve(listener, router).await
+        .with_state(Shared { metrics_sources: metrics_sources.into(), fleet_status, readiness });
+    axum::serve(listener, router.into_make_service_with_connect_info::<SocketAddr>()).await
 }
 
 async fn healthz(State(shared): State<Shared>) -> impl IntoResponse {
@@ -111,9 +115,17 @@ async fn readyz(State(shared): State<Shared>) -> impl IntoResponse {
     }
 }
 
-async fn metrics_text(State(shared): State<Shared>, headers: HeaderMap) -> impl IntoResponse {
+async fn metrics_text(
+    State(shared): State<Shared>,
+    ConnectInfo(client): ConnectInfo<SocketAddr>,
+    headers: HeaderMap,
+) -> Result<impl IntoResponse, (StatusCode, String)> {
+    let raft = shared.readiness.raft.get();
+    let trusted = raft.and_then(|raft| raft.state().borrow().blob::<TrustedNetworks>()).unwrap_or_default();
+    check_metrics_access(client.ip(), &shared.metrics_sources, &trusted.prefixes)?;
+
     let fleet_status = shared.fleet_status.borrow().clone();
-    let replica = shared.readiness.raft.get().map(Raft::report);
     let format = MetricsFormat::negotiate(&headers);
-    ([(header::CONTENT_TYPE, format.content_type())], metrics::text(fleet_status, replica, format))
+    let text = metrics::text(fleet_status, raft.map(Raft::report), format);
+    Ok(([(header::CONTENT_TYPE, format.content_type())], text))
 }

@@ -24,6 +24,7 @@ mod status_board;
 mod takeover;
 #[cfg(test)]
 mod tests;
+mod trusted_networks;
 mod turns;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -323,6 +324,7 @@ impl Reconciler {
         blobs.extend([stored::index::entry(self.index.state())]);
         blobs.extend(stored::gateways::entry(self.index.state(), committed));
         blobs.extend(self.agents.turns_entry(committed));
+        blobs.extend(trusted_networks::entry(&self.index, &fleet_plan.snapshot.fleet, committed));
         blobs.extend(mitigation_blobs);
         blobs.extend(self.changes.blob(fleet_plan, committed));
         let applied = self.leadership.propose(self.plans.to_command(committed, blobs)).await?;

@@ -102,10 +102,11 @@ async fn run_until_stopped(args: RunArgs, stop: CancellationToken) -> anyhow::Re
     // A separate task answers the probes even while the reconciler is stalled. It ends with this function.
     let mut probes = JoinSet::new();
     let metrics_address = args.metrics;
+    let metrics_sources = args.metrics_sources.clone();
     let probed = readiness.clone();
-    probes.spawn(
-        async move { http::serve(listen_when_free(metrics_address).await, fleet_status, probed).await },
-    );
+    probes.spawn(async move {
+        http::serve(listen_when_free(metrics_address).await, metrics_sources, fleet_status, probed).await
+    });
 
     tokio::select! {
         outcome = run_store(&args, parts, endpoints, &readiness, status_sender, watchdog, stop) => outcome,

@@ -72,6 +72,7 @@ impl Operator {
             data: place.join("data"),
             listen: any,
             metrics: any,
+            metrics_sources: Vec::new(),
             ca_dir: None,
             names: Vec::new(),
             replicas: Vec::new(),

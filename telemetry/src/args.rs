@@ -1,8 +1,10 @@
-//! The logging and tracing flags of every program.
+//! The logging, tracing and metrics flags of every program.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use ipnet::IpNet;
 
 #[derive(Clone, Debug, Default, Args)]
 #[command(next_help_heading = "Logs and traces")]
@@ -45,4 +47,11 @@ pub struct LevelArgs {
 fn duration(text: &str) -> Result<Duration, String> {
     let parsed = text.parse::<jiff::SignedDuration>().ok().and_then(|time| Duration::try_from(time).ok());
     parsed.filter(|time| !time.is_zero()).ok_or_else(|| format!("`{text}` is no time: write 90s or 15m"))
+}
+
+/// Parses an address or a prefix of `--metrics-sources`.
+pub fn metrics_source(text: &str) -> Result<IpNet, String> {
+    let text = text.trim();
+    let prefix = text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
+    prefix.map_err(|_| "write an address or a prefix, such as 192.0.2.7 or 2001:db8::/32".to_owned())
 }

@@ -18,6 +18,8 @@ mod listener;
 #[cfg(feature = "daemon")]
 mod logs;
 #[cfg(feature = "daemon")]
+mod metrics_access;
+#[cfg(feature = "daemon")]
 mod metrics_format;
 #[cfg(feature = "daemon")]
 mod process_metrics;
@@ -32,12 +34,13 @@ mod traces;
 #[cfg(feature = "daemon")]
 mod watchdog;
 
-pub use args::{LevelArgs, TelemetryArgs};
+pub use args::{LevelArgs, TelemetryArgs, metrics_source};
 #[cfg(feature = "daemon")]
 pub use {
     control_socket::{SOCKET, change_log_level},
     error::{ControlSocketError, TelemetryError},
     listener::listen_when_free,
+    metrics_access::{check_metrics_access, is_private},
     metrics_format::{MetricsFormat, label_value},
     process_metrics::process_registry,
     service::Service,

@@ -86,6 +86,9 @@ spec:
         - {name: RUST_LOG, value: {{ .Values.agent.logLevel | quote }}}
         {{- /* A variable, so that extraArgs can override it. The agent rejects a repeated flag. */}}
         - {name: SLUICE_ROUTE_TABLE, value: {{ .Values.agent.routeTable | int64 | quote }}}
+        {{- with .Values.metricsSources }}
+        - {name: SLUICE_METRICS_SOURCES, value: {{ join "," . | quote }}}
+        {{- end }}
         {{- if .Values.tracing.endpoint }}
         - {name: SLUICE_OTLP_ENDPOINT, value: {{ .Values.tracing.endpoint | quote }}}
         {{- end }}

@@ -119,6 +119,9 @@ spec:
         {{- if and (has (dict "operator" "Exists") .Values.agent.tolerations) (not $hasNodeAffinity) }}
         - {name: SLUICE_AGENTS_ON, value: {{ include "sluice.agentsOn" . | quote }}}
         {{- end }}
+        {{- with .Values.metricsSources }}
+        - {name: SLUICE_METRICS_SOURCES, value: {{ join "," . | quote }}}
+        {{- end }}
         {{- with .Values.commonLabels }}
         - {name: SLUICE_COMMON_LABELS, value: {{ include "sluice.labelList" . | quote }}}
         {{- end }}

@@ -5,7 +5,8 @@ use std::path::PathBuf;
 
 use clap::Args;
 use clap::builder::BoolishValueParser;
-use sluice_telemetry::TelemetryArgs;
+use ipnet::IpNet;
+use sluice_telemetry::{TelemetryArgs, metrics_source};
 
 use super::label::label;
 
@@ -43,6 +44,9 @@ pub struct Standalone {
     /// Listen address for the agent's /metrics, /healthz and /readyz
     #[arg(long, env = "SLUICE_AGENT_METRICS", value_name = "ADDRESS:PORT", default_value = "127.0.0.1:9464")]
     pub agent_metrics: SocketAddr,
+    /// Prefix that may read /metrics in addition to private networks, the cluster and adminNetworks; may be repeated
+    #[arg(long, env = "SLUICE_METRICS_SOURCES", value_name = "PREFIX", value_delimiter = ',', value_parser = metrics_source)]
+    pub metrics_sources: Vec<IpNet>,
     /// Log dropped packets, and those that a rule in Audit mode would drop; at most 200 lines in 10 seconds
     #[arg(long, env = "SLUICE_LOG_DROPS", value_parser = BoolishValueParser::new())]
     pub log_drops: bool,

@@ -41,6 +41,8 @@ pub struct ClientChannels {
     pub last_heartbeat: watch::Sender<Instant>,
     /// The last heartbeat's `granted_turn`. It is set before `last_heartbeat` changes.
     pub granted_turn: watch::Sender<u64>,
+    /// The networks that may read metrics. Heartbeats name their version, and the operator answers with any other one.
+    pub trusted_networks: watch::Sender<v1::TrustedNetworks>,
     /// Drop samples. Batches that were queued for a previous stream are discarded.
     pub samples: mpsc::Receiver<v1::SampleBatch>,
     /// Batches that wait while there is no stream are discarded, because the operator would count them as current.

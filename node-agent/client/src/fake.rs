@@ -163,6 +163,7 @@ impl FakeAgent {
             received: received.clone(),
             sent: sent.clone(),
             granted_turn: watch::Sender::new(0),
+            trusted_networks: watch::Sender::default(),
             last_heartbeat: watch::Sender::new(tokio::time::Instant::now()),
             network: Arc::default(),
             sampling: watch::Sender::default(),

@@ -150,7 +150,9 @@ impl<'a> Session<'a> {
                     last_beat = Instant::now();
                     last_beat_unix_ms = now_ms();
                     interval_share = 1.0;
-                    self.send(Out::Heartbeat(v1::Heartbeat { at: now_ms(), granted_turn: None })).await?;
+                    let trusted_version = Some(self.channels.trusted_networks.borrow().version);
+                    let heartbeat = v1::Heartbeat { at: now_ms(), trusted_version, ..Default::default() };
+                    self.send(Out::Heartbeat(heartbeat)).await?;
                     let has_disk_space = self.retry_unsaved_shards().await;
                     if has_disk_space {
                         return Ok(CloseReason::DiskSpaceFreed);
@@ -185,6 +187,9 @@ impl<'a> Session<'a> {
             Some(In::Heartbeat(heartbeat)) => {
                 self.channels.granted_turn.send_replace(heartbeat.granted_turn());
                 self.channels.last_heartbeat.send_replace(Instant::now());
+                if let Some(trusted) = heartbeat.trusted {
+                    self.channels.trusted_networks.send_replace(trusted);
+                }
             }
             None => {}
         }

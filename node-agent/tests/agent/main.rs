@@ -6,6 +6,7 @@ mod drift;
 mod expiry;
 mod foreign_programs;
 mod marks;
+mod metrics_access;
 mod network;
 mod operator;
 mod plans;

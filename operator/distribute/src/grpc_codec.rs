@@ -146,7 +146,7 @@ mod tests {
     }
 
     fn heartbeat(at: i64) -> AgentMessage {
-        AgentMessage { kind: Some(Word::Heartbeat(Heartbeat { at, granted_turn: None })) }
+        AgentMessage { kind: Some(Word::Heartbeat(Heartbeat { at, ..Heartbeat::default() })) }
     }
 
     /// Decodes the frames, and returns each message with the buffer capacity that remains after it.

@@ -9,7 +9,7 @@ use sluice_proto::Support;
 use sluice_proto::v1::agent_message::Kind as AgentKind;
 use sluice_proto::v1::server_message::Kind;
 use sluice_proto::v1::{AgentMessage, GoAway, Heartbeat, Hello, SayAgain, ServerMessage, Update};
-use sluice_raft::{PlanOrigin, State, Turns};
+use sluice_raft::{PlanOrigin, State, TrustedNetworks, Turns};
 use sluice_telemetry::{step, traceparent};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::{Instant, sleep_until, timeout};
@@ -42,6 +42,8 @@ enum End {
 struct PendingControl {
     say_again: bool,
     heartbeat: bool,
+    /// The next heartbeat carries the trusted networks.
+    trusted_networks: bool,
     check_step: Option<Box<sluice_proto::v1::CheckStep>>,
 }
 
@@ -60,10 +62,20 @@ impl PendingControl {
         if std::mem::take(&mut self.heartbeat) {
             let turns = shared.state.borrow().blob::<Turns>().unwrap_or_default();
             let granted_turn = Some(turns.0.get(node).copied().unwrap_or(0));
-            return Some(Kind::Heartbeat(Heartbeat { at: unix_millis(shared.clock), granted_turn }));
+            let mut heartbeat =
+                Heartbeat { at: unix_millis(shared.clock), granted_turn, ..Heartbeat::default() };
+            if std::mem::take(&mut self.trusted_networks) {
+                let TrustedNetworks { version, prefixes } = Arc::unwrap_or_clone(trusted_networks(shared));
+                heartbeat.trusted = Some(sluice_proto::v1::TrustedNetworks { version, prefixes });
+            }
+            return Some(Kind::Heartbeat(heartbeat));
         }
         None
     }
+}
+
+fn trusted_networks(shared: &Shared) -> Arc<TrustedNetworks> {
+    shared.state.borrow().blob().unwrap_or_default()
 }
 
 /// The messages from an agent, or decoding errors.
@@ -385,8 +397,10 @@ async fn on_message(
         Some(AgentKind::Hello(_)) => {
             Err(End::Refused(Status::invalid_argument("duplicate Hello on one stream")))
         }
-        Some(AgentKind::Heartbeat(_)) => {
+        Some(AgentKind::Heartbeat(heartbeat)) => {
             control.heartbeat = shared.replica.has_leader();
+            control.trusted_networks =
+                heartbeat.trusted_version.is_some_and(|version| version != trusted_networks(shared).version);
             Ok(())
         }
         // Ignore message kinds from newer agents.

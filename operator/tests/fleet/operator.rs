@@ -45,6 +45,7 @@ impl Operator {
             data: place.path().join("data"),
             listen: address,
             metrics: SocketAddr::from(([127, 0, 0, 1], 0)),
+            metrics_sources: Vec::new(),
             ca_dir: None,
             names: Vec::new(),
             replicas: Vec::new(),

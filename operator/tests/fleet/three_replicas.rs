@@ -62,6 +62,7 @@ impl Trio {
             data: self.data(index),
             listen: self.replicas[index],
             metrics: self.metrics[index],
+            metrics_sources: Vec::new(),
             ca_dir: Some(self.data(0).join("pki")),
             names: Vec::new(),
             replica: Some(addresses[index].clone()),

@@ -174,6 +174,7 @@ impl Agent {
             network: Arc::default(),
             sampling: sampling_port,
             granted_turn: watch::Sender::new(0),
+            trusted_networks: watch::Sender::default(),
             last_heartbeat: heard_port,
             samples: samples_port,
         };

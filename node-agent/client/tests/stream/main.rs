@@ -350,6 +350,18 @@ async fn backend_failure_is_reported_immediately() {
 }
 
 #[tokio::test]
+async fn heartbeats_name_the_version_of_the_trusted_networks() {
+    let dir = TempDir::new().expect("a directory");
+    let mut operator = Operator::start(dir.path()).await;
+    let _agent = Agent::start(dir.path(), &operator, AppliedVersion::default(), Arc::default());
+    let mut conversation = operator.conversation().await;
+    assert_eq!(conversation.next(heartbeat).await.trusted_version, Some(0));
+    let trusted = Some(v1::TrustedNetworks { version: 7, prefixes: vec!["192.0.2.0/24".into()] });
+    conversation.send(Server::Heartbeat(v1::Heartbeat { trusted, ..Default::default() })).await;
+    conversation.next(|kind| heartbeat(kind).filter(|beat| beat.trusted_version == Some(7))).await;
+}
+
+#[tokio::test]
 async fn drop_samples_are_sent_on_request() {
     let dir = TempDir::new().expect("a directory");
     let mut operator = Operator::start(dir.path()).await;

@@ -11,6 +11,7 @@ use sluice_plan::Epoch;
 use sluice_proto::v1::agent_message::Kind as Said;
 use sluice_proto::v1::server_message::Kind;
 use sluice_proto::v1::{AgentMessage, Heartbeat, Report};
+use sluice_raft::{Blob, TrustedNetworks};
 use tokio::sync::watch;
 
 use crate::agent::{Stream, brief, hello_with, join};
@@ -62,6 +63,28 @@ async fn lagging_replica_waits_and_then_redirects_the_agent() {
         AgentEventKind::Connected(_),
         "it was called ahead of nobody"
     );
+    operator.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn trusted_networks_go_only_to_an_agent_that_names_another_version() {
+    let trusted = TrustedNetworks::new(vec!["192.0.2.0/24".to_owned()]);
+    let mut committed = state(1, "one");
+    let (key, bytes) = trusted.entry();
+    Arc::make_mut(&mut committed).blobs.insert_mut(key, bytes);
+    let (_push, states) = watch::channel(committed);
+    let operator = Operator::start(states, Limits::default()).await;
+    let mut agent = Stream::fresh(&operator, "edge-1").await;
+    let update = agent.update().await;
+    agent.confirm(&update, "one").await;
+    for (trusted_version, expected) in
+        [(Some(0), Some(&trusted.prefixes)), (Some(trusted.version), None), (None, None)]
+    {
+        let heartbeat = Heartbeat { trusted_version, ..Heartbeat::default() };
+        agent.say.send(AgentMessage { kind: Some(Said::Heartbeat(heartbeat)) }).await.unwrap();
+        let Kind::Heartbeat(answer) = agent.next().await else { panic!("a heartbeat was expected") };
+        assert_eq!(answer.trusted.as_ref().map(|sent| &sent.prefixes), expected, "{trusted_version:?}");
+    }
     operator.stop().await;
 }
 
