@@ -4,11 +4,11 @@
 //! The typed [`Match`](crate::Match) cannot tell the two apart, so the difference is recorded during deserialization.
 
 use kube::ResourceExt;
-use serde::de::Error;
+use serde::de::{DeserializeOwned, Error};
 use serde::{Deserialize, Deserializer};
 use serde_json::{Value, json};
 
-use crate::{FilterRule, XdpFilter};
+use crate::{FilterRule, XdpAddressSet, XdpFilter};
 
 /// The annotation in which `kubectl apply` keeps the manifest.
 const APPLIED_MANIFEST: &str = "kubectl.kubernetes.io/last-applied-configuration";
@@ -33,10 +33,7 @@ pub(crate) fn deserialize_rules<'de, D: Deserializer<'de>>(input: D) -> Result<V
 
 /// Adds the empty fields that only the applied manifest shows. `kubectl apply` removes fields without a value from its request.
 pub fn with_applied_empty_fields(mut filter: XdpFilter) -> XdpFilter {
-    let manifest = filter.annotations().get(APPLIED_MANIFEST);
-    let Some(applied) = manifest.and_then(|text| serde_json::from_str::<XdpFilter>(text).ok()) else {
-        return filter;
-    };
+    let Some(applied) = applied_manifest(&filter) else { return filter };
     // Other commands change the rules and leave the annotation behind.
     if json!(applied.spec.rules) != json!(filter.spec.rules) {
         return filter;
@@ -47,6 +44,23 @@ pub fn with_applied_empty_fields(mut filter: XdpFilter) -> XdpFilter {
         }
     }
     filter
+}
+
+/// Like [`with_applied_empty_fields`], for a set's `countries` and `asns`.
+pub fn with_applied_empty_selection(mut set: XdpAddressSet) -> XdpAddressSet {
+    if set.spec.countries.is_none()
+        && set.spec.asns.is_none()
+        && let Some(applied) = applied_manifest(&set)
+        && !applied.spec.reads_databases()
+    {
+        set.spec.countries = applied.spec.countries;
+        set.spec.asns = applied.spec.asns;
+    }
+    set
+}
+
+fn applied_manifest<K: ResourceExt + DeserializeOwned>(object: &K) -> Option<K> {
+    serde_json::from_str(object.annotations().get(APPLIED_MANIFEST)?).ok()
 }
 
 /// Makes an API server reject the lists of a match that must never be empty. It keeps the fields without a value, which it cannot
@@ -159,6 +173,17 @@ mod tests {
         ] {
             let filter: XdpFilter = serde_json::from_value(manifest(&matches)).unwrap();
             assert_eq!(filter.spec.rules[0].empty_fields, expected, "{matches}");
+        }
+    }
+
+    #[test]
+    fn countries_without_a_value_in_the_applied_manifest_are_an_empty_list() {
+        for (countries, expected) in [(json!(null), Some(Vec::new())), (json!(["NL"]), None)] {
+            let applied = json!({"metadata": {}, "spec": {"countries": countries}});
+            let stored =
+                json!({"metadata": {"annotations": {APPLIED_MANIFEST: applied.to_string()}}, "spec": {}});
+            let set = with_applied_empty_selection(serde_json::from_value(stored).unwrap());
+            assert_eq!(set.spec.countries, expected);
         }
     }
 

@@ -78,7 +78,7 @@ pub use capacity::{Capacity, MAX_NEW_FLOWS, ProtectedService};
 pub use cidr::{Cidr, IpAddress, PrefixOrSet, RouterAddress};
 pub use condition::{Condition, MAX_CONDITIONS, condition_type, reason};
 pub use duration::Duration;
-pub use empty_fields::with_applied_empty_fields;
+pub use empty_fields::{with_applied_empty_fields, with_applied_empty_selection};
 pub use feed::{Feed, FeedFormat, FeedInterval, FeedUrl, Growth, MAX_FEED_BYTES, Percent};
 pub use filter::{
     Attach, AttachMode, DefaultAction, DroppedSummary, FilterWarning, Hook, MAX_RULES, MAX_WARNINGS,

@@ -11,7 +11,7 @@ use kube::runtime::reflector::Store;
 use kube::runtime::reflector::store::WriterDropped;
 use kube::{Api, Client, Resource};
 use serde::de::DeserializeOwned;
-use sluice_crds::{Kind, with_applied_empty_fields};
+use sluice_crds::{Kind, with_applied_empty_fields, with_applied_empty_selection};
 use sluice_index::{Desired, Object, ObjectKey, Problem};
 use tokio::sync::{mpsc, watch};
 
@@ -48,7 +48,10 @@ pub fn watch(
             Some(start(kind, wrap, client, changed, relist))
         }
         Kind::XdpLoadBalancer => Some(start(kind, Object::Balancer, client, changed, relist)),
-        Kind::XdpAddressSet => Some(start(kind, Object::Set, client, changed, relist)),
+        Kind::XdpAddressSet => {
+            let wrap = |set| Object::Set(with_applied_empty_selection(set));
+            Some(start(kind, wrap, client, changed, relist))
+        }
         Kind::XdpProtection => Some(start(kind, Object::Protection, client, changed, relist)),
         Kind::XdpBgpPeer => Some(start(kind, Object::BgpPeer, client, changed, relist)),
         Kind::XdpAddressPool => Some(start(kind, Object::AddressPool, client, changed, relist)),
