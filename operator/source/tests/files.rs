@@ -138,7 +138,7 @@ fn errors_name_the_line_the_field_and_the_fix() {
             "TCP",
             "a.yaml:10: XdpFilter/edge: spec.rules[0].match.protocols: found \"TCP\": write protocols: [...]",
         ),
-        ("[TCP]", "", "protocols: is empty"),
+        ("[eth0]", "", "names: is empty"),
         (
             "Drop",
             "drop",
@@ -155,6 +155,12 @@ fn errors_name_the_line_the_field_and_the_fix() {
         let found = problems(&FILTER.replace(from, to));
         assert!(found.contains(expected), "{to}: {found}");
     }
+}
+
+#[test]
+#[should_panic(expected = "spec.rules[0].match.protocols: is empty: add a value")]
+fn a_match_field_without_a_value_fails_validation() {
+    policies(&FILTER.replace("[TCP]", ""));
 }
 
 #[test]
