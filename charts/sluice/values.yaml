@@ -39,11 +39,12 @@ ca:
 
 # Fleet-wide settings that policies cannot override. A change restarts the operator. See docs/reference/fleet.md.
 fleet:
-  # Traffic that passes before any rule, so that a filter cannot lock you out.
+  # Traffic that a mistake in a filter cannot drop. Blocks, and rules that name a source or the port, still apply to strangers.
   failsafe:
     # Ports that stay reachable on each node's own addresses, at most 8. protocol is TCP (or 6) or UDP (or 17).
     # sources restricts a port to some prefixes, such as [10.0.0.0/8]. All ports together can have 32 sources.
     ports:
+    # The kubelet and etcd are open only to the cluster, the nodes' subnets and adminNetworks.
     # SSH, the kubelet and the Sluice operator.
     - {port: 22, protocol: 6}
     - {port: 10250, protocol: 6}
@@ -52,6 +53,8 @@ fleet:
     - {port: 6443, protocol: 6}
     - {port: 2379, protocol: 6}
     - {port: 2380, protocol: 6}
+    # Ports in addition to those above.
+    # extraPorts: [{port: 2222, protocol: TCP}]
     # Rate limit per source address, and its burst in packets. The filter rules apply to packets above the limit.
     packetsPerSecond: 10000
     burst: 20000
@@ -62,7 +65,7 @@ fleet:
     # disabled: [DHCP, OSPF]
   # Your own prefixes and host names. If set, the failsafe keeps SSH open only for them.
   # adminNetworks: [203.0.113.0/24]
-  # Keep the other failsafe ports, such as etcd and the kubelet, open only for the cluster and adminNetworks.
+  # Keep the other failsafe ports, such as the API server's, open only for the cluster and adminNetworks.
   # restrictFailsafePorts: true
   # A mass deletion is held until you confirm it, here or with `kubectl sluice confirm-deletion`.
   # deletionGuard: {enabled: true, confirmed: [XdpFilter/old]}

@@ -154,16 +154,13 @@ fn warn_about_symbolic_link(store: &Store) {
     }
 }
 
-/// Names the interfaces and the ports through which the blocked addresses still get in.
+/// Names the interfaces through which the blocked addresses still get in.
 fn warn_about_gaps(reports: &[AddressReport]) {
     if let Some(gap) = reports.iter().find_map(uncovered::describe) {
         eprintln!(
             "warning: {}: see `kubectl sluice status`, or remove spec.interfaces from the XdpFilter {NAME}",
             printable(&gap)
         );
-    }
-    if let Some(note) = ssh_note(reports) {
-        eprintln!("note: {note}");
     }
 }
 
@@ -291,22 +288,6 @@ async fn wait(
     }
 }
 
-/// Returns a note if a blocked address still reaches SSH.
-///
-/// The note suggests `adminNetworks` only if a foreign address gets in, because one of the fleet's own addresses may already be
-/// in that setting.
-fn ssh_note(reports: &[AddressReport]) -> Option<&'static str> {
-    let reaches_ssh = |report: &&AddressReport| report.open_ports.iter().any(|port| port == "TCP 22");
-    let with_ssh: Vec<&AddressReport> = reports.iter().filter(reaches_ssh).collect();
-    if with_ssh.is_empty() {
-        return None;
-    }
-    if with_ssh.iter().any(|report| report.own.is_empty()) {
-        return Some(sluice_lint::SSH_NOTE);
-    }
-    Some("the failsafe still passes SSH from your own addresses")
-}
-
 fn reason_suffix(ban: &Ban) -> String {
     ban.reason.as_ref().map_or_default(|reason| format!(" ({})", printable(reason)))
 }
@@ -328,22 +309,4 @@ fn structured<'a>(bans: impl IntoIterator<Item = &'a Ban>) -> Vec<Value> {
         json!({"address": ban.prefix.to_string(), "expiresAt": expires, "secondsLeft": ban.seconds_left(now), "reason": ban.reason})
     };
     bans.into_iter().map(to_json).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_admin_address_gets_no_advice_to_set_admin_networks() {
-        let note = |own: &str| {
-            ssh_note(&[AddressReport {
-                own: own.into(),
-                open_ports: vec!["TCP 22".into()],
-                ..AddressReport::default()
-            }])
-        };
-        assert_eq!((note(""), ssh_note(&[AddressReport::default()])), (Some(sluice_lint::SSH_NOTE), None));
-        assert!(!note("203.0.113.0/24 of adminNetworks").unwrap().contains("adminNetworks"));
-    }
 }

@@ -44,7 +44,7 @@ struct CompiledPolicy {
 }
 
 pub fn run(args: &Compile) -> anyhow::Result<()> {
-    let policies = policies::read(&args.policies)?.with_restricted_ports();
+    let policies = policies::read(&args.policies)?;
     let plan = plan(&policies)?;
     let report = report(&plan, args.instructions);
     match args.output {
@@ -95,7 +95,8 @@ pub fn plan(policies: &Policies) -> anyhow::Result<NodePlan> {
     Ok(sluice_compile::compile(&sluice_compile::ClassInput {
         filters: filters.iter().map(AsRef::as_ref).collect(),
         balancers: balancers.collect(),
-        failsafe: policies.fleet.failsafe.clone(),
+        failsafe: policies.fleet.node_failsafe(),
+        has_built_in_sets: true,
         ..Default::default()
     })?)
 }

@@ -6,8 +6,6 @@ mod interpreted;
 #[cfg_attr(not(feature = "full"), path = "evaluate/no_kernel.rs")]
 mod kernel;
 
-use std::net::IpAddr;
-
 use sluice_crds::printable;
 use sluice_lint::machine::selects;
 use sluice_policy::{Filter, Interfaces};
@@ -25,7 +23,7 @@ const INTERFACE: &str = "simulated";
 
 /// Reads the policies that apply to the simulated node and interface.
 pub fn read_for(files: &PolicyFiles, place: &NodeArgs) -> anyhow::Result<Policies> {
-    let mut policies = policies::read(files)?.with_restricted_ports();
+    let mut policies = policies::read(files)?;
     note_outgoing_filters(&policies, place);
     narrow(&mut policies, place);
     note_if_unselected(&policies, place);
@@ -81,13 +79,6 @@ pub fn note_connections(policies: &Policies) {
             "note: nodes and pods are not known here: {field} passes only the clusterNetworks of --fleet"
         );
     }
-}
-
-/// Returns the note for a packet that the failsafe passes if `address` is the node's own.
-pub fn failsafe_note(address: IpAddr, flag: &str) -> String {
-    format!(
-        "if {address} is the node's own address, the failsafe passes this packet before every rule: check with {flag}"
-    )
 }
 
 /// Removes the policies that do not select `place`, and points the others at the simulated interface.

@@ -3,13 +3,10 @@
 mod format;
 mod line;
 
-use std::net::IpAddr;
-
 use anyhow::{Context, anyhow};
 use sluice_crds::printable;
 use sluice_interpret::Considered;
 use sluice_interpret::packet::Packet;
-use sluice_policy::Action;
 
 use crate::args::{Explain, LineOutput};
 use crate::evaluate::{self, Explanation, Interpreter};
@@ -49,35 +46,12 @@ fn explain(
 ) -> anyhow::Result<()> {
     let packet = interpreter.parse(&frame.bytes);
     let mut explanation = interpreter.explain(&frame.bytes);
-    let mut note = None;
-    if let Some((address, on_node)) = interpreter.explain_failsafe(&frame.bytes) {
-        note = failsafe_note(address, &explanation);
-        explanation = on_node;
-    }
     explanation.decision.guess = frame.is_cut(interpreter.reads_to(&packet));
     match output {
         LineOutput::Json => print_json_line(&Line::new(number, &packet, &explanation, comments))?,
         LineOutput::Table => print(number, &packet, &explanation, comments)?,
     }
-    if let Some(note) = note {
-        eprintln!("note: {note}");
-    }
     Ok(())
-}
-
-/// Returns a note if the rules would do more than pass the packet.
-fn failsafe_note(address: IpAddr, by_rules: &Explanation) -> Option<String> {
-    let acts = |considered: &Considered| {
-        considered.matches() && !matches!(considered.rule.action, Action::Pass | Action::Next)
-    };
-    if by_rules.decision.verdict == "Pass" && !by_rules.considered.iter().any(acts) {
-        return None;
-    }
-    Some(format!(
-        "this assumes that {address} is the node's own address; name the real ones with --node-address. \
-         Without the failsafe: {}",
-        printable(&by_rules.decision.describe())
-    ))
 }
 
 fn print(
@@ -104,11 +78,13 @@ fn print(
 
     let tone = if matches!(explanation.decision.verdict, "Drop" | "Reject") { Tone::Bad } else { Tone::Good };
     let style = style(Some(tone));
-    let failsafe = match explanation.failsafe_reason {
-        Some(reason) => format!(": the failsafe passes {}", format::failsafe_reason(reason)),
-        None => String::new(),
+    let conclusion = match explanation.failsafe_reason {
+        Some(reason) => explanation
+            .decision
+            .describe_with(&format!("the failsafe passes {}", format::failsafe_reason(reason))),
+        None => explanation.decision.describe(),
     };
-    print_line(format_args!("\n{style}{}{style:#}{failsafe}", printable(&explanation.decision.describe())))
+    print_line(format_args!("\n{style}{}{style:#}", printable(&conclusion)))
 }
 
 /// Prints whether the rule matches, and a line for each of its fields.

@@ -35,10 +35,7 @@ struct Line {
 
 pub fn run(args: &Lint) -> anyhow::Result<ExitCode> {
     let policies = policies::read(&args.policies)?;
-    let mut report = Report {
-        warnings: Vec::new(),
-        notes: sluice_lint::failsafe_notes(&Vec::from_iter(&policies.filters), &policies.fleet),
-    };
+    let mut report = Report { warnings: Vec::new(), notes: Vec::new() };
 
     for (policy, warning) in warnings(&policies, &args.node_address, !args.policies.no_kubernetes) {
         // Without the nodes' addresses, it is unknown whether they have the other family.
@@ -69,7 +66,7 @@ pub fn warnings(
     is_kubernetes: bool,
 ) -> Vec<(String, Warning)> {
     let filters: Vec<_> = policies.filters.iter().collect();
-    let by_filter = sluice_lint::lint_all(&filters, &policies.fleet.unrestricted_failsafe(), node_addresses);
+    let by_filter = sluice_lint::lint_all(&filters, &policies.fleet.node_failsafe(), node_addresses);
     let cluster = Cluster { pods: policies.fleet.cluster_networks.clone(), ..Cluster::default() }
         .with_sets(policies.sets.iter());
     let mut warnings = Vec::new();

@@ -10,19 +10,17 @@ mod hosts;
 mod sets;
 mod text;
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::bail;
 use sluice_address_set::AddressSet;
-use sluice_compile::restrict_ports;
 use sluice_crds::printable;
-use sluice_index::{IndexEntry, ObjectKey, Policy, check_never_drop_sets, check_sets};
+use sluice_index::{IndexEntry, ObjectKey, Platform, Policy, check_never_drop_sets, check_sets};
 use sluice_lint::Warning;
 use sluice_lint::machine::Regions;
-use sluice_plan::Fleet;
+use sluice_plan::{Fleet, NEVER_BANNED, NODE_SUBNETS};
 use sluice_policy::{AddressPool, Balancer, CLUSTER, Filter, Protection};
 use sluice_source::directory::Document;
 
@@ -52,21 +50,11 @@ pub struct Policies {
     pub warnings: Vec<(String, Warning)>,
 }
 
-impl Policies {
-    /// Applies `restrictFailsafePorts` as the operator does.
-    #[must_use]
-    pub fn with_restricted_ports(mut self) -> Policies {
-        let (failsafe, filters) = restrict_ports(&self.fleet, &Vec::from_iter(&self.filters));
-        self.filters = filters.into_iter().map(Cow::into_owned).collect();
-        self.fleet.failsafe = failsafe;
-        self
-    }
-}
-
 /// # Errors
 /// A file is unreadable or invalid. The error lists all validation problems.
 pub fn read(args: &PolicyFiles) -> anyhow::Result<Policies> {
-    let mut loader = Loader::default();
+    let platform = if args.no_kubernetes { Platform::Machines } else { Platform::Kubernetes };
+    let mut loader = Loader { platform, ..Loader::default() };
     let all_contents = files::read(args, &mut loader.problems)?;
     let is_only_fleet = matches!(&all_contents[..], [only] if only.fleet.is_some() && !only.file.is_dir());
     for contents in all_contents {
@@ -94,6 +82,7 @@ pub fn read(args: &PolicyFiles) -> anyhow::Result<Policies> {
 /// Collects the policies of all files, and all of their problems.
 #[derive(Default)]
 struct Loader {
+    platform: Platform,
     policies: Policies,
     problems: Vec<String>,
     file_by_object: BTreeMap<ObjectKey, PathBuf>,
@@ -135,7 +124,7 @@ impl Loader {
     fn validate(&mut self, Document { key, object, origin }: &Document) -> Option<Policy> {
         // An object in a file has no earlier version.
         let deleted_generation = 0;
-        let entry = IndexEntry::admit(None, deleted_generation, key, object);
+        let entry = IndexEntry::admit(None, deleted_generation, key, object, self.platform);
         if !entry.errors.is_empty() {
             self.problems.extend(field_paths::locate(&entry.errors, object, origin));
         }
@@ -168,14 +157,11 @@ impl Loader {
         self.sets.load(fetch, policies, &mut self.problems)?;
         policies.regions = Regions::of(&self.sets.definitions, |name| policies.sets.get(name));
 
-        if policies.fleet.restrict_failsafe_ports || policies.filters.iter().any(Filter::allows_cluster) {
-            policies.sets.insert(CLUSTER.to_owned(), policies.fleet.cluster_prefixes().collect());
-        }
-        if policies.filters.iter().any(Filter::bans) {
-            let trusted = policies.fleet.cluster_prefixes().chain(policies.fleet.admin_prefixes());
-            let never_banned = trusted.chain([sluice_plan::LINK_LOCAL_SOURCES]).collect();
-            policies.sets.insert(sluice_plan::NEVER_BANNED.to_owned(), never_banned);
-        }
+        let cluster: AddressSet = policies.fleet.cluster_prefixes().collect();
+        let trusted = cluster.iter().chain(policies.fleet.admin_prefixes()).collect();
+        policies.sets.insert(CLUSTER.to_owned(), cluster);
+        policies.sets.insert(NEVER_BANNED.to_owned(), trusted);
+        policies.sets.insert(NODE_SUBNETS.to_owned(), AddressSet::default());
         Ok(())
     }
 

@@ -66,17 +66,9 @@ fn run_packets(
     mut writer: Option<&mut Writer>,
 ) -> anyhow::Result<()> {
     let mut clock = Clock::default();
-    let mut has_noted_failsafe = false;
     while let Some((number, frame)) = frames.next_numbered()? {
         let elapsed = clock.advance_to(frame.time);
         let (decision, transmitted) = evaluator.decide(&frame, elapsed)?;
-        if !has_noted_failsafe
-            && decision.verdict != "Pass"
-            && let Some(address) = evaluator.interpreter.failsafe_address(&frame.bytes)
-        {
-            eprintln!("note: packet {number}: {}", evaluate::failsafe_note(address, "--node-address"));
-            has_noted_failsafe = true;
-        }
         if let Some(printer) = &mut printer {
             printer.print(number, &decision)?;
         }
@@ -131,6 +123,8 @@ impl Evaluator {
     fn decide(&self, frame: &Frame, time: Duration) -> anyhow::Result<(Decision, Option<Vec<u8>>)> {
         let packet = self.interpreter.parse(&frame.bytes);
         let by_kernel = match &self.kernel {
+            // The kernel's failsafe needs the node's addresses.
+            Some(_) if self.interpreter.assumes_failsafe(&frame.bytes) => None,
             Some(kernel) if kernel.accepts(&frame.bytes) => {
                 let decision = kernel.decide_at(&packet, time)?;
                 if decision.is_none() {

@@ -21,7 +21,7 @@ use file::{Actual, Case};
 use report::{Report, TestResult};
 
 pub fn run(args: &Test) -> anyhow::Result<ExitCode> {
-    let policies = policies::read(&args.policies)?.with_restricted_ports();
+    let policies = policies::read(&args.policies)?;
     evaluate::note_connections(&policies);
     let mut interpreters = Interpreters { policies: &policies, by_place: BTreeMap::new() };
     let mut report = Report::default();
@@ -44,16 +44,6 @@ fn run_case(interpreters: &mut Interpreters, path: &Path, case: Case) -> anyhow:
     let policies = interpreters.policies;
     let interpreter = interpreters.get_or_create(&case.place());
     let decision = interpreter.decide(&frame);
-    if decision.verdict != "Pass"
-        && let Some(address) = interpreter.failsafe_address(&frame)
-    {
-        eprintln!(
-            "note: test \"{}\": {}",
-            printable(&case.name),
-            evaluate::failsafe_note(address, "nodeAddresses")
-        );
-    }
-
     let actual = Actual::of(&decision);
     let differences = case.expect.differences(&actual);
     let unfetched = unfetched::deciding_set(policies, interpreter, &frame).map(str::to_owned);

@@ -17,7 +17,7 @@ fn run(arguments: &str, files: &[(&str, &str)]) -> (bool, String) {
 /// Returns a filter with these rules, which drops all other TCP packets to port 23, and three sets that need a feed.
 fn policies(rules: &[(&str, Value)]) -> String {
     let object = |kind: &str, name: &str, spec: Value| json!({"apiVersion": "sluice.dev/v1alpha1", "kind": kind, "metadata": {"name": name}, "spec": spec});
-    let last = ("Drop", json!({"protocols": ["TCP"], "destinationPorts": ["23"]}));
+    let last = ("Drop", json!({"protocols": ["TCP"], "destinationPorts": ["23-24"]}));
     let rules = rules.iter().chain([&last]).enumerate();
     let rules = rules
         .map(|(at, (action, matches))| json!({"name": format!("r{at}"), "action": action, "match": matches}));

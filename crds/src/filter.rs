@@ -60,7 +60,8 @@ pub struct XdpFilterSpec {
     /// How the program is attached.
     #[serde(default)]
     pub attach: Attach,
-    /// Filters on one interface run in order of descending priority, then by name. Default: 0.
+    /// Filters on one interface run in order of descending priority. Among equals, those that only drop run first, and
+    /// allow-lists last. The name decides the rest. Default: 0.
     #[serde(default)]
     #[schemars(range(min = -32768, max = 32767))]
     pub priority: i32,
@@ -69,24 +70,25 @@ pub struct XdpFilterSpec {
     pub mode: Mode,
     /// The action for a packet that no rule decided. Next: continue with the next filter, then the load balancer and the
     /// network stack. Pass: skip the remaining filters. Drop: drop everything except failsafe traffic, such as ARP, neighbour
-    /// discovery and the node's control connections. The field `malformed` decides malformed packets. Default: Next.
-    /// Reject is like Drop, and answers TCP with a reset and other protocols with an ICMP error.
+    /// discovery and the node's control connections. Reject: like Drop, but answer TCP with a reset and other protocols with
+    /// an ICMP error. Default: Next.
     #[serde(default)]
     pub default_action: DefaultAction,
-    /// The action for a packet with an invalid or truncated header that no rule decided. Rules first match its intact layers.
-    /// The packet is counted in either case. Default: Pass.
+    /// The treatment of a packet with an invalid or truncated header that no rule decided. Rules first match its intact layers.
+    /// Pass: the packet gets the default action. Drop: drop it. Default: Pass.
     #[serde(default)]
     pub malformed: MalformedAction,
     /// Passes replies before any rule. `_established` counts those that it spares. A reply belongs to a flow on which the node, a pod
     /// or a container has sent, or is an ICMP error about such a flow. With hook TcEgress, it belongs to a flow on which the
-    /// node has received. An initial SYN is never a reply. Default: false.
-    #[serde(default)]
-    pub allow_established: bool,
+    /// node has received. An initial SYN is never a reply. Default: true if the default action drops.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub allow_established: Option<bool>,
     /// Passes the cluster's own traffic before any rule of this filter: packets from its nodes, its pod ranges and the
     /// API server, or with hook TcEgress packets to them. The operator keeps these addresses current, and adds the
-    /// fleet's clusterNetworks. The counter `_cluster` counts the packets. Default: false.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub allow_cluster: bool,
+    /// fleet's clusterNetworks. The counter `_cluster` counts the packets. Default: true in Kubernetes if the default
+    /// action drops and skipCluster is false.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub allow_cluster: Option<bool>,
     /// Like allowCluster, but the cluster's traffic only skips this filter, and still meets the later ones. It has no effect
     /// beside allowCluster. Default: false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -116,6 +118,18 @@ pub struct XdpFilterSpec {
     /// Experimental. Also announces the enforced Drop rules to routers. Each needs destinations, and FlowSpec must express it exactly.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upstream: Option<FilterUpstream>,
+}
+
+impl XdpFilterSpec {
+    /// Whether the filter drops the packets that no rule decides.
+    pub fn is_allow_list(&self) -> bool {
+        !matches!(self.default_action, DefaultAction::Next | DefaultAction::Pass)
+    }
+
+    /// Returns `allowEstablished` or its default.
+    pub fn allows_established(&self) -> bool {
+        self.allow_established.unwrap_or(self.is_allow_list())
+    }
 }
 
 /// How a program is attached to an interface.

@@ -10,9 +10,8 @@ spec:
     matchLabels: {firewall: default-drop}
   interfaces:
     defaultRoute: true
-  # After the filters that block known sources.
-  priority: -100
   defaultAction: Drop
+  allowEstablished: false
   # Nodes, pods and the API server: DNS, Services, scraping, overlays and BGP between nodes.
   # If your CNI has address pools of its own, list them in the Helm value fleet.clusterNetworks.
   allowCluster: true

@@ -38,6 +38,11 @@ pub mod place {
     pub const PEER_PORT: u16 = 6443;
     /// A failsafe port that is open only to [`ADMINS`].
     pub const ADMIN_PORT: u16 = 2222;
+    /// A failsafe port that is open only to [`TRUSTED`], and one that is also open to [`SUBNETS`].
+    pub const TRUSTED_PORT: u16 = 2379;
+    pub const SUBNET_PORT: u16 = 2380;
+    pub const TRUSTED: [&str; 2] = ["192.0.2.248/29", "2001:db8:2::f8/125"];
+    pub const SUBNETS: [&str; 2] = ["192.0.2.240/28", "2001:db8:2::f0/124"];
     pub const ADMINS: [&str; 5] =
         ["198.18.0.0/15", "192.0.2.129/32", "2001:db8:a::/47", "2001:db8:b:0:8000::/65", "2001:db8::77/128"];
 }

@@ -23,6 +23,7 @@ use crate::branchless::lowest;
 use crate::constants::{NO_ESTABLISHED_ENTRY, enabled, established_entry, mask, words};
 use crate::count::count;
 use crate::established::is_exempt_from;
+use crate::failsafe::yields;
 use crate::frame::Context;
 use crate::maps::ENTRIES;
 use crate::packet::Packet;
@@ -59,7 +60,7 @@ pub extern "C" fn classify(context: *mut Context, packet: *mut Packet) -> u64 {
         return no_decision();
     }
 
-    if enabled(Feature::Continuing) {
+    if enabled(Feature::Continuing) || yields(packet) {
         checks::begin(packet);
         return non_terminal::decide(context, packet, rows);
     }

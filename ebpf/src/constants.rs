@@ -139,6 +139,37 @@ pub fn failsafe_open() -> u32 {
     unsafe { read_volatile(&raw const (*config()).failsafe_open) }
 }
 
+/// Returns a bitmask of the failsafe ports that are open only to the cluster and the administrators.
+#[inline(always)]
+pub fn failsafe_restricted() -> u32 {
+    // SAFETY: `CONFIG` holds a `Config`.
+    unsafe { read_volatile(&raw const (*config()).failsafe_restricted) }
+}
+
+/// Returns a bitmask of the restricted ports that are also open to the nodes' subnets.
+#[inline(always)]
+pub fn failsafe_subnet_ports() -> u32 {
+    // SAFETY: `CONFIG` holds a `Config`.
+    unsafe { read_volatile(&raw const (*config()).failsafe_subnet_ports) }
+}
+
+/// Returns the map slot of the set of the nodes' subnets.
+#[inline(always)]
+pub fn node_subnets() -> u32 {
+    // SAFETY: `CONFIG` holds a `Config`.
+    unsafe { read_volatile(&raw const (*config()).node_subnets) }
+}
+
+/// Whether the entry belongs to the block list.
+#[inline(always)]
+pub fn is_block_entry(entry: u32) -> bool {
+    // SAFETY: `CONFIG` holds a `Config`.
+    let first = unsafe { read_volatile(&raw const (*config()).block_entries[0]) };
+    // SAFETY: as above.
+    let end = unsafe { read_volatile(&raw const (*config()).block_entries[1]) };
+    entry >= first as u32 && entry < end as u32
+}
+
 /// Whether a built-in failsafe exception, one of the `exempt` bits, is on.
 #[inline(always)]
 pub fn exempts(exception: u64) -> bool {
@@ -237,7 +268,7 @@ pub fn ban_rule(limit: u32) -> BanRule {
     }
 }
 
-/// Returns the map slot of the set whose addresses are never banned.
+/// Returns the map slot of the set of the cluster and the administrators.
 #[inline(always)]
 pub fn never_banned() -> u32 {
     // SAFETY: `CONFIG` holds a `Config`.

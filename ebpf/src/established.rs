@@ -87,7 +87,7 @@ pub struct Connection {
 impl Connection {
     /// Returns the connection on which the packet would be a reply, or `None` if it cannot be a reply.
     #[inline(always)]
-    fn replied_by(packet: &Packet) -> Option<Connection> {
+    pub fn replied_by(packet: &Packet) -> Option<Connection> {
         let has_ports = (packet.source_port | packet.destination_port) & SPECIAL == 0;
         // A SYN opens a new connection, so it is not a reply.
         let is_syn = packet.protocol == protocol::TCP && packet.tcp_flags & (SYN | ACK) == SYN;
@@ -139,6 +139,16 @@ impl Connection {
         // SAFETY: the kernel provides a valid context, the tuple has the given length, and the socket is released.
         unsafe {
             test_and_release(bpf_skc_lookup_tcp(context.cast(), words, tuple.length, NAMESPACE, 0), test)
+        }
+    }
+
+    /// Like [`Connection::has_connected_socket`], but it records nothing about the port.
+    #[inline(always)]
+    pub fn is_open(&self, context: *mut Context) -> bool {
+        match self.protocol {
+            protocol::TCP => self.with_tcp_socket(context, is_connected),
+            protocol::UDP => has_connected_udp_socket(context, &mut Tuple::of(self), self.remote_port),
+            _ => false,
         }
     }
 

@@ -1,6 +1,7 @@
-//! The failsafe: traffic that passes before every rule, because the network or the node's management depends on it.
+//! The failsafe: traffic that a mistake in a filter must not drop, because the network or the node's management depends on it.
 
 mod dhcp;
+pub mod facts;
 mod protocols;
 mod rate;
 
@@ -10,12 +11,18 @@ use sluice_abi::{
 
 use crate::barrier::opaque;
 use crate::branchless::is_zero;
-use crate::constants::{self, enabled, exempts, failsafe_open, failsafe_port, failsafe_source};
+use crate::constants::{
+    self, enabled, exempts, failsafe_open, failsafe_port, failsafe_restricted, failsafe_source,
+    failsafe_subnet_ports, is_block_entry,
+};
 use crate::count::count_stat;
-use crate::flow_table::reply::note_reply;
 use crate::frame::{Context, Frame};
 use crate::maps::{NODE_ADDRS, PEER_PORTS, PEERS};
+use crate::packet::connection::{AT_FAILSAFE, HAS_SOCKET, SUBNET_PEER, TRUSTED_PEER};
 use crate::packet::{Packet, SPECIAL, ether_type, protocol};
+
+#[cfg(not(feature = "tc"))]
+pub use protocols::is_link_local;
 
 const SYN: u32 = 0x02;
 const ACK: u32 = 0x10;
@@ -69,16 +76,37 @@ fn remote(packet: &Packet) -> Endpoint {
     }
 }
 
-/// Notes whether an incoming segment belongs to an established connection, because those have their own rate limit.
-#[inline(always)]
-pub fn note_connection(context: *mut Context, packet: &mut Packet) {
-    let is_noted = enabled(Feature::Established) && !enabled(Feature::Egress);
-    if is_noted && packet.protocol == protocol::TCP && packet.tcp_flags & SYN == 0 {
-        note_reply(context, packet);
+/// The failsafe's claim on a packet.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Claim {
+    None,
+    /// The rules that name the packet's peer or its port come first.
+    Yielding,
+    Absolute,
+}
+
+impl Claim {
+    #[inline(always)]
+    fn absolute_if(is_exempt: bool) -> Claim {
+        if is_exempt { Claim::Absolute } else { Claim::None }
     }
 }
 
-/// Returns 1 if the packet passes at once. A packet that must first meet the defences gets `DEFENDED_FAILSAFE` instead.
+/// Whether the failsafe passes the packet unless a rule that names its peer or its port decides otherwise.
+#[inline(always)]
+pub fn yields(packet: &Packet) -> bool {
+    enabled(Feature::FailsafeRules) && packet.connection & AT_FAILSAFE != 0
+}
+
+/// Whether the failsafe overrides an entry for this packet. An open connection meets only the block list.
+#[inline(always)]
+pub fn overrides(packet: &Packet, entry: u32, applies_at_failsafe: bool) -> bool {
+    yields(packet)
+        && (!applies_at_failsafe || (packet.connection & HAS_SOCKET != 0 && !is_block_entry(entry)))
+}
+
+/// Returns 1 if the packet passes at once. A packet that must first meet some rules gets `AT_FAILSAFE` instead, and one that must
+/// meet the defences `DEFENDED_FAILSAFE`.
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn failsafe(context: *mut Context, packet: *mut Packet) -> u32 {
@@ -90,16 +118,22 @@ pub extern "C" fn failsafe(context: *mut Context, packet: *mut Packet) -> u32 {
     }
 
     let frame = Frame::new(context);
-    let passes = match packet.ether_type {
-        ether_type::IPV4 | ether_type::IPV6 => is_exempt_ip(frame, packet),
-        _ => protocols::is_link_protocol(frame, packet),
+    let claim = match packet.ether_type {
+        ether_type::IPV4 | ether_type::IPV6 => claim_on_ip(frame, packet),
+        _ => Claim::absolute_if(protocols::is_link_protocol(frame, packet)),
     };
+    if claim == Claim::None {
+        return 0;
+    }
+    if claim == Claim::Yielding && enabled(Feature::FailsafeRules) {
+        packet.connection |= AT_FAILSAFE;
+    }
     #[cfg(not(feature = "tc"))]
-    if passes && constants::defends_failsafe() && is_at_open_port(packet) {
+    if constants::defends_failsafe() && is_at_open_port(packet) {
         packet.connection |= crate::packet::connection::DEFENDED_FAILSAFE;
         return 0;
     }
-    passes as u32
+    !yields(packet) as u32
 }
 
 /// Whether a live packet goes to a failsafe port that every source may reach.
@@ -111,39 +145,53 @@ pub fn is_at_open_port(packet: &Packet) -> bool {
 }
 
 #[inline(always)]
-fn is_exempt_ip(frame: Frame, packet: &Packet) -> bool {
-    match packet.protocol {
+fn claim_on_ip(frame: Frame, packet: &Packet) -> Claim {
+    let is_exempt = match packet.protocol {
         protocol::TCP | protocol::UDP if packet.destination_port & SPECIAL != 0 => false,
-        protocol::TCP => is_for_node(packet),
-        protocol::UDP => {
-            (exempts(exempt::DHCP) && dhcp::is_dhcp(frame, packet))
-                || (exempts(exempt::BFD) && protocols::is_bfd(packet))
-                || is_for_node(packet)
-        }
+        protocol::UDP if exempts(exempt::DHCP) && dhcp::is_dhcp(frame, packet) => true,
+        protocol::UDP if exempts(exempt::BFD) && protocols::is_bfd(packet) => true,
+        protocol::TCP | protocol::UDP => return claim_at_node(packet),
+        _ if protocols::is_too_big(packet) => protocols::is_about_own_connection(packet),
         protocol::ICMPV6 => protocols::is_neighbour_or_listener_discovery(packet),
         protocol::IGMP => exempts(exempt::IGMP) && protocols::is_igmp(packet),
         protocol::VRRP => exempts(exempt::VRRP) && protocols::is_vrrp(packet),
         protocol::OSPF => exempts(exempt::OSPF) && protocols::is_ospf(packet),
         _ => false,
-    }
+    };
+    Claim::absolute_if(is_exempt)
 }
 
 /// Matches control replies and failsafe ports at an address of this node that is not a VIP. At egress, that address is the
 /// source.
 #[inline(always)]
-fn is_for_node(packet: &Packet) -> bool {
-    let port_bits = matching_ports(packet);
+fn claim_at_node(packet: &Packet) -> Claim {
+    let ports = matching_ports(packet);
     let may_be_reply = exempts(exempt::CONTROL_REPLIES) && may_be_from_peer(packet);
-    if (port_bits == 0 && !may_be_reply) || !is_to_node(packet) {
-        return false;
+    if (ports == 0 && !may_be_reply) || !is_to_node(packet) {
+        return Claim::None;
     }
     if may_be_reply && is_from_peer(packet) {
-        return true;
+        return Claim::Absolute;
     }
     if enabled(Feature::Egress) && opens_connection(packet) {
-        return false;
+        return Claim::None;
     }
-    is_open_to_source(packet, port_bits) && passes_rate_limit(packet)
+    // The members of etcd exchange more packets than the rate limit allows.
+    if packet.connection & TRUSTED_PEER != 0 && ports & failsafe_restricted() as u64 != 0 {
+        return Claim::Absolute;
+    }
+
+    let subnet_ports = if packet.connection & SUBNET_PEER != 0 { failsafe_subnet_ports() } else { 0 };
+    let claim = if ports & ports_listing_peer(packet) != 0 {
+        Claim::Absolute
+    } else if ports & (failsafe_open() | subnet_ports) as u64 == 0 {
+        return Claim::None;
+    } else if packet.connection & TRUSTED_PEER != 0 {
+        Claim::Absolute
+    } else {
+        Claim::Yielding
+    };
+    if passes_rate_limit(packet) { claim } else { Claim::None }
 }
 
 /// Whether the packet is a SYN.
@@ -199,11 +247,11 @@ fn matching_ports(packet: &Packet) -> u64 {
     port_bits
 }
 
-/// Whether one of these ports is open to the packet's source.
+/// Returns a bitmask of the failsafe ports whose sources include the packet's peer.
 #[inline(always)]
-fn is_open_to_source(packet: &Packet, ports: u64) -> bool {
+fn ports_listing_peer(packet: &Packet) -> u64 {
     let [address_high, address_low] = remote(packet).address;
-    let mut open_ports = failsafe_open() as u64;
+    let mut ports = 0;
     for index in 0..MAX_FAILSAFE_SOURCES {
         let allowed = failsafe_source(index);
         if allowed.ports == 0 {
@@ -215,9 +263,9 @@ fn is_open_to_source(packet: &Packet, ports: u64) -> bool {
         // A mask replaces the branch, which would multiply the verifier's paths.
         let ones_if_in_prefix =
             opaque(is_zero(high_difference | low_difference | family_difference).wrapping_neg());
-        open_ports |= ones_if_in_prefix & allowed.ports as u64;
+        ports |= ones_if_in_prefix & allowed.ports as u64;
     }
-    ports & open_ports != 0
+    ports
 }
 
 #[inline(always)]

@@ -66,6 +66,14 @@ pub mod connection {
     /// The SYN belongs to a traffic check, so its challenge does not count towards its network's budget.
     #[cfg(not(feature = "tc"))]
     pub const IS_OF_CHECK: u32 = 1 << 17;
+    /// The failsafe passes the packet, unless a rule that names its peer or its port decides otherwise.
+    pub const AT_FAILSAFE: u32 = 1 << 24;
+    /// The failsafe has found a connected socket for the packet, or for the one that it quotes.
+    pub const HAS_SOCKET: u32 = 1 << 25;
+    /// The peer at a failsafe port belongs to the cluster or to an administrator.
+    pub const TRUSTED_PEER: u32 = 1 << 26;
+    /// The peer at a failsafe port is on a subnet of a node.
+    pub const SUBNET_PEER: u32 = 1 << 27;
     /// The packet satisfies the entry flag of the same name and value.
     #[cfg(not(feature = "tc"))]
     pub const UNREQUESTED: u32 = sluice_abi::entry_flags::UNREQUESTED as u32;

@@ -14,7 +14,8 @@ use crate::constants::{enabled, lacks_ethernet, uses_any};
 use crate::count::count_stat;
 use crate::established::look_up_connection;
 use crate::extended::look_up;
-use crate::failsafe::{failsafe, may_be_failsafe, note_connection};
+use crate::failsafe::facts::{note_facts, note_socket};
+use crate::failsafe::{failsafe, may_be_failsafe, yields};
 use crate::flow_table::reply::note_reply;
 use crate::frame::Context;
 use crate::headers;
@@ -181,14 +182,17 @@ pub fn evaluate(context: *mut Context, packet: &mut Packet) -> Outcome {
         accept_handshake(context, packet);
     }
 
+    let mut outcome = Outcome::of(XDP_PASS, Stage::None);
     if enabled(Feature::Failsafe) && !packet.is_filtered() && may_be_failsafe(packet) {
-        note_connection(context, packet);
+        note_facts(context, packet);
         if failsafe(context, packet) != 0 {
-            return pass_failsafe(context, packet);
+            return pass_failsafe(context, packet, outcome);
+        }
+        if yields(packet) {
+            note_socket(context, packet);
         }
     }
 
-    let mut outcome = Outcome::of(XDP_PASS, Stage::None);
     if enabled(Feature::Entries) && !packet.is_filtered() {
         prepare_for_filters(context, packet);
         let decision = run_classifier(context, packet);
@@ -208,15 +212,14 @@ pub fn evaluate(context: *mut Context, packet: &mut Packet) -> Outcome {
             return outcome.by_entry(packet.chosen as u16 - 1, XDP_DROP);
         }
         #[cfg(not(feature = "tc"))]
-        if defends_failsafe() && packet.connection & DEFENDED_FAILSAFE != 0 {
-            return pass_failsafe(context, packet);
-        }
-        #[cfg(not(feature = "tc"))]
         if enabled(Feature::Steering) {
             outcome.verdict = redirect(context, packet, classify::decided_by(decision).into());
             if outcome.verdict != XDP_PASS {
                 return outcome;
             }
+        }
+        if yields(packet) || is_defended_failsafe(packet) {
+            return pass_failsafe(context, packet, outcome);
         }
     }
     #[cfg(not(feature = "tc"))]
@@ -235,6 +238,15 @@ pub fn evaluate(context: *mut Context, packet: &mut Packet) -> Outcome {
         }
     }
     outcome
+}
+
+#[inline(always)]
+#[cfg_attr(feature = "tc", allow(unused_variables, reason = "only XDP programs have defences"))]
+fn is_defended_failsafe(packet: &Packet) -> bool {
+    #[cfg(not(feature = "tc"))]
+    return defends_failsafe() && packet.connection & DEFENDED_FAILSAFE != 0;
+    #[cfg(feature = "tc")]
+    false
 }
 
 /// Looks up the facts that the plan's rules match on, and notes them in the packet.
@@ -273,7 +285,7 @@ fn run_classifier(context: *mut Context, packet: &mut Packet) -> u64 {
         classify_among_few(packet)
     } else if enabled(Feature::Large) {
         classify_among_many(context, packet)
-    } else if classify::has_few_words() {
+    } else if classify::has_few_words() && !yields(packet) {
         classify_by_words(packet)
     } else {
         classify(context, packet)
@@ -285,7 +297,7 @@ fn run_classifier(context: *mut Context, packet: &mut Packet) -> u64 {
 /// The armed rules admit clients that retry, so they also apply at the ports that the failsafe opens to all sources. Capacities do not.
 #[inline(always)]
 #[cfg_attr(feature = "tc", allow(unused_variables, reason = "only XDP programs have armed rules"))]
-fn pass_failsafe(context: *mut Context, packet: &mut Packet) -> Outcome {
+fn pass_failsafe(context: *mut Context, packet: &mut Packet, of_rules: Outcome) -> Outcome {
     #[cfg(not(feature = "tc"))]
     if is_armed()
         && is_at_open_port(packet)
@@ -296,7 +308,7 @@ fn pass_failsafe(context: *mut Context, packet: &mut Packet) -> Outcome {
     #[cfg(not(feature = "tc"))]
     charge_at_open_port(packet);
     count_stat(packet, Stat::FailsafePassed);
-    Outcome::of(XDP_PASS, Stage::Failsafe)
+    of_rules.by_failsafe()
 }
 
 /// Turns the counter slot that an armed rule has returned into its outcome. `NO_SLOT` means that no rule drops the packet.

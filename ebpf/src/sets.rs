@@ -44,15 +44,19 @@ fn sets_of<const DIMENSION: usize>(family: u32, [high, low]: [u64; 2]) -> u32 {
     while remaining_sets != 0 {
         let set = lowest(remaining_sets as u64);
         remaining_sets &= remaining_sets - 1;
-        let place = constants::set_place(set);
-        let is_member = if family == kind::FAMILY_V6 {
-            is_in_v6(set_place(place, true), high, low)
-        } else {
-            is_in_v4(set_place(place, false), low as u32, NO_FRONT)
-        };
-        containing_sets |= is_member << set;
+        containing_sets |= has_address(constants::set_place(set), family, [high, low]) << set;
     }
     containing_sets
+}
+
+/// Returns 1 if the address is in the set with this map slot.
+#[inline(always)]
+pub fn has_address(place: u32, family: u32, [high, low]: [u64; 2]) -> u32 {
+    if family == kind::FAMILY_V6 {
+        is_in_v6(set_place(place, true), high, low)
+    } else {
+        is_in_v4(set_place(place, false), low as u32, NO_FRONT)
+    }
 }
 
 /// Returns 1 if the packet's source is in the set with this map slot.
@@ -87,7 +91,11 @@ pub extern "C" fn is_in_v6(place: u32, high: u64, low: u64) -> u32 {
 /// Counts the set's bounds at or below the address. The address is in the set if that number is odd.
 #[inline(always)]
 fn bounds_up_to<A: Address>(place: u32, address: A, tests_cells: bool) -> u32 {
-    if !enabled(Feature::Sets) && !enabled(Feature::Standby) && !enabled(Feature::Bans) {
+    let has_sets = enabled(Feature::Sets)
+        || enabled(Feature::Standby)
+        || enabled(Feature::Bans)
+        || enabled(Feature::FailsafeSets);
+    if !has_sets {
         return 0;
     }
     // A set without an address of the family has no blocks.

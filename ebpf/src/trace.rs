@@ -31,6 +31,11 @@ impl Outcome {
         Outcome { entry, audited: classify::audited(decision), stage, ..self }
     }
 
+    #[inline(always)]
+    pub fn by_failsafe(self) -> Outcome {
+        Outcome { entry: NO_ENTRY, stage: Stage::Failsafe, ..self }
+    }
+
     #[cfg(not(feature = "tc"))]
     #[inline(always)]
     pub fn by_entry(self, entry: u16, verdict: u32) -> Outcome {

@@ -101,7 +101,13 @@ pub fn policy_file(bytes: &[u8]) -> bool {
     let documents = parse_documents(file, &text);
     _ = (sluice_policy::redact_url(&text), sluice_plan::host_name(&text));
     for found in documents.iter().flatten() {
-        sluice_index::IndexEntry::admit(None, 0, &found.key, &found.object);
+        sluice_index::IndexEntry::admit(
+            None,
+            0,
+            &found.key,
+            &found.object,
+            sluice_index::Platform::Kubernetes,
+        );
     }
     documents.is_ok() | parse_fleet(file, &text).is_ok()
 }

@@ -37,6 +37,7 @@ use self::update_hold::UpdateHold;
 use crate::balancer::NodeView;
 use crate::datapath_thread::{CHECK_INTERVAL, DatapathHandle};
 use crate::host::resolvers::resolvers;
+use crate::host::ssh_ports::SshPorts;
 use crate::host::{interfaces, node_facts, pods};
 use crate::plan::commit_confirm::Confirmation;
 use crate::plan::schedule;
@@ -74,6 +75,7 @@ pub struct Engine {
     seen_programs: Vec<Option<u32>>,
     /// Pods' interfaces have changed since the facts were read.
     has_unread_pods: bool,
+    ssh_ports: SshPorts,
     /// Detected drift whose repair has no result yet.
     detected_drift: Vec<Drift>,
     /// Drift that the last repair did not fix.
@@ -135,6 +137,7 @@ impl Engine {
             needs_follow_up: false,
             seen_programs: Vec::new(),
             has_unread_pods: false,
+            ssh_ports: SshPorts::find(),
             detected_drift: Vec::new(),
             unrepaired_drift: Vec::new(),
             removed_pod_interfaces: BTreeSet::new(),
@@ -221,12 +224,16 @@ impl Engine {
                 _ = follow_up.tick(), if self.is_unsettled() => self.follow_up().await?,
                 _ = sample.tick() => self.sample().await?,
                 _ = refresh.tick() => {
+                    self.ssh_ports.reread_configuration();
                     self.refresh().await;
                     self.retry().await?;
                     self.retry_deferred().await?;
                     self.publish_verdicts().await;
                 }
-                _ = verify.tick() => self.verify().await?,
+                _ = verify.tick() => {
+                    self.ssh_ports = SshPorts::find();
+                    self.verify().await?;
+                }
                 changes = inputs.changes.recv() => {
                     self.on_host_event(changes.context("the interface watch has stopped")?).await?;
                 }
@@ -337,6 +344,7 @@ impl Engine {
         let facts = NodeFacts {
             gateways: self.gateways.iter().map(ToString::to_string).collect(),
             resolvers: self.resolvers.iter().map(ToString::to_string).collect(),
+            ssh_ports: self.ssh_ports.iter().map(u32::from).collect(),
             ..node_facts::node_facts(&self.facts, &own_programs)
         };
         self.outputs.telemetry.send_if_modified(|telemetry| {

@@ -8,4 +8,5 @@ pub mod node_facts;
 pub mod pods;
 pub mod reply_sources;
 pub mod resolvers;
+pub mod ssh_ports;
 pub mod stacking;

@@ -74,8 +74,6 @@ pub struct FleetStatus {
     /// The hash of each class's desired plan.
     pub(crate) class_plans: BTreeMap<String, Hash>,
     pub problems: Vec<Problem>,
-    /// Set if bans do not cover SSH.
-    pub notes: Vec<String>,
     /// Nodes that enforce an epoch that this store never committed.
     pub ahead: BTreeMap<String, AheadNode>,
     counter_names: BTreeMap<ObjectKey, Vec<CounterName>>,
@@ -130,7 +128,7 @@ pub fn build(
     epoch: Epoch,
     at: Timestamps,
 ) -> FleetStatus {
-    let StatusSources { index, fleet_plan, expected, registry, pod_losses, ahead, protection } = *sources;
+    let StatusSources { index, fleet_plan, registry, pod_losses, ahead, protection, .. } = *sources;
     let now = at.monotonic;
     let votes = HealthVotes::count(&fleet_plan.snapshot, &fleet_plan.rings, registry, now);
     let announcers = Announcers::of(registry, now);
@@ -182,7 +180,6 @@ pub fn build(
             .chain(pool_info::retired(&fleet_plan.snapshot))
             .chain(ahead.iter().map(ahead_problem))
             .collect(),
-        notes: expected.notes.clone(),
         ahead: ahead.clone(),
         counter_names,
         backends: BackendStates { services: services.backends(&votes), unhealthy: votes.unhealthy },

@@ -160,8 +160,8 @@ impl FleetPlan {
 
     /// Returns the names of the sets in use. It includes inlined sets and those that no node has room for, which must survive a restart.
     fn used_sets(&self) -> impl Iterator<Item = &String> {
-        // A plan with inlined sets has at most one free place, which is kept for the cluster's addresses.
-        let is_full = |sets: &Vec<String>| sets.len() + 1 >= MAX_SETS;
+        // A plan with inlined sets has at most two free places, which are kept for the failsafe's sets.
+        let is_full = |sets: &Vec<String>| sets.len() + 2 >= MAX_SETS;
         let nodes_without_plan = self.degraded.keys().filter(|node| self.hash_of(node).is_none());
         let full_nodes =
             self.node_class.iter().filter(|(_, key)| self.class_sets.get(key).is_some_and(is_full));

@@ -322,7 +322,7 @@ impl Reconciler {
         let mut blobs = revisions::new(&self.index, committed, now());
         // The index is committed with the plans, so that a restart finds both at the same version.
         blobs.extend([stored::index::entry(self.index.state())]);
-        blobs.extend(stored::gateways::entry(self.index.state(), committed));
+        blobs.extend(stored::surroundings::entry(self.index.state(), committed));
         blobs.extend(self.agents.turns_entry(committed));
         blobs.extend(trusted_networks::entry(&self.index, &fleet_plan.snapshot.fleet, committed));
         blobs.extend(mitigation_blobs);

@@ -3,9 +3,9 @@
 //! Only this module names releases. It converts a record when it reads it, and the operator writes only today's format.
 
 pub mod drains;
-pub mod gateways;
 pub mod index;
 pub mod mitigations;
+pub mod surroundings;
 #[cfg(test)]
 mod tests;
 

@@ -72,6 +72,19 @@ The rules follow operator/admit/src/fleet.rs and must never be stricter. Helm re
     {{- end }}
     {{- $count = add $count (len (.sources | default list)) (len $added) }}
   {{- end }}
+  {{- range $i, $entry := (.failsafe).extraPorts }}
+    {{- $hasTcp = or $hasTcp (has (toString .protocol | upper) (list "6" "TCP")) }}
+    {{- range $j, $text := .sources }}
+      {{- $_ := include "sluice.fleet.prefix" (dict "field" (printf "fleet.failsafe.extraPorts[%d].sources[%d]" $i $j) "text" $text "lenient" true) }}
+    {{- end }}
+  {{- end }}
+  {{- $names := list }}
+  {{- range concat ((.failsafe).ports | default list) ((.failsafe).extraPorts | default list) }}
+    {{- $names = printf "%t %d" (has (toString .protocol | upper) (list "6" "TCP")) (int .port) | append $names | uniq }}
+  {{- end }}
+  {{- if gt (len $names) 8 }}
+    {{- fail (printf "fleet.failsafe.extraPorts: %d ports together with fleet.failsafe.ports: write at most 8" (len $names)) }}
+  {{- end }}
   {{- if and .adminNetworks (not $hasTcp) }}
     {{- fail "fleet.adminNetworks: keeps no port open, because fleet.failsafe.ports lacks TCP port 22 and any other TCP port: add your SSH port" }}
   {{- else if gt $count 32 }}

@@ -20,8 +20,7 @@ const BLOCK_HELP: &str = "Examples:
   kubectl sluice blocked
 
 The command adds entries to the XdpAddressSet sluice-blocked, and creates it and an XdpFilter of that name if necessary. \
-Without a cluster, both are files in the policy directory. It returns when the nodes drop the addresses.
-A blocked address still reaches SSH unless the fleet configuration has adminNetworks.";
+Without a cluster, both are files in the policy directory. It returns when the nodes drop the addresses.";
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = BLOCK_HELP)]

@@ -36,7 +36,7 @@ pub struct NodeArgs {
     /// Only policies that select a node with these labels, such as role=edge,zone=a; may be repeated [default: all]
     #[arg(long, value_name = "KEY=VALUE", value_delimiter = ',', value_parser = label)]
     pub node_labels: Option<Vec<(String, String)>>,
-    /// An address of the node, to which the failsafe ports apply; repeat the flag or use commas [default for explain: the packet's]
+    /// An address of the node, to which the failsafe ports apply; repeat the flag or use commas [default: each packet's]
     #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]
     pub node_address: Vec<IpAddr>,
     /// Only filters at this hook; tc-egress handles outgoing packets, and load balancers run only at xdp

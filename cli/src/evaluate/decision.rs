@@ -89,6 +89,11 @@ impl Decision {
         }
     }
 
+    pub fn of_failsafe(audited: Option<Decider>) -> Decision {
+        let would_drop = audited.map(|audited| WouldDrop { policy: audited.policy, rule: audited.rule });
+        Decision { verdict: "Pass", stage: "Failsafe", would_drop, ..Decision::default() }
+    }
+
     /// Returns the JSON line for the packet with this number.
     pub fn line(&self, packet: u64) -> Line<'_> {
         Line {
@@ -123,8 +128,13 @@ impl Decision {
             ("Malformed", None) => format!("the malformed setting of {policy}"),
             ("Established", None) => format!("allowEstablished of {policy}"),
             ("LoadBalancer", None) => format!("load balancer {policy}"),
-            _ => "before every rule".to_owned(),
+            _ => "the failsafe".to_owned(),
         };
+        self.describe_with(&cause)
+    }
+
+    pub fn describe_with(&self, cause: &str) -> String {
+        let verdict = self.verdict;
         let note = self.note();
         if note.is_empty() { format!("{verdict}: {cause}") } else { format!("{verdict}: {cause} ({note})") }
     }

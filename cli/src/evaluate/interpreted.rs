@@ -9,10 +9,11 @@ use sluice_address_set::AddressSet;
 use sluice_balance::rings::Rings;
 use sluice_interpret::packet::{Packet, Transport};
 use sluice_interpret::{
-    AtVip, Considered, ControlPeer, DEFAULT_NAME, ESTABLISHED_NAME, Failsafe, FailsafePort, FailsafeReason,
-    Limits, MALFORMED_NAME, NodeContext, Outcome, Service, Stage, Verdict, evaluate, evaluate_at, explain,
+    AtVip, Considered, ControlPeer, DEFAULT_NAME, ESTABLISHED_NAME, Failsafe, FailsafeReason, Limits,
+    MALFORMED_NAME, NodeContext, Outcome, Service, Stage, Verdict, evaluate, evaluate_at, explain,
 };
-use sluice_policy::{Balancer, Hook};
+use sluice_plan::NEVER_BANNED;
+use sluice_policy::Balancer;
 
 use super::INTERFACE;
 use super::balanced::{Balanced, ring_and_flow};
@@ -26,6 +27,8 @@ const MAX_QUOTED_BYTES: usize = 64;
 
 pub struct Interpreter {
     node: NodeContext,
+    /// The node with only its failsafe, unless its addresses are known.
+    without_rules: Option<NodeContext>,
     rings: Rings,
     limits: RefCell<Limits>,
 }
@@ -33,7 +36,7 @@ pub struct Interpreter {
 /// A decision with the steps that led to it.
 pub struct Explanation<'w> {
     pub decision: Decision,
-    /// The reason, if the failsafe passed the packet before any rule.
+    /// The reason, if the failsafe passed the packet.
     pub failsafe_reason: Option<FailsafeReason>,
     pub considered: Vec<Considered<'w>>,
     pub balanced: Option<Balanced>,
@@ -41,13 +44,7 @@ pub struct Explanation<'w> {
 
 impl Interpreter {
     pub fn new(policies: &Policies, place: &NodeArgs) -> Interpreter {
-        let failsafe = &policies.fleet.failsafe;
-        let ports = failsafe.ports.iter().map(|entry| FailsafePort {
-            port: entry.port,
-            protocol: entry.protocol,
-            sources: entry.sources.clone(),
-        });
-
+        let failsafe = policies.fleet.node_failsafe();
         let peers = failsafe
             .control_endpoints
             .iter()
@@ -58,7 +55,8 @@ impl Interpreter {
             queue: place.queue,
             services: policies.balancers.iter().cloned().map(Service::all_healthy).collect(),
             failsafe: Some(Failsafe {
-                ports: ports.collect(),
+                ports: failsafe.ports.clone(),
+                assumes_own_addresses: place.node_address.is_empty(),
                 within_rate: true,
                 control_peers: peers.collect(),
                 disabled: failsafe.disabled.clone(),
@@ -70,7 +68,20 @@ impl Interpreter {
             sets: policies.sets.clone(),
         };
         let limits = RefCell::default();
-        Interpreter { node, limits, rings: compile::rings(policies).into_iter().flatten().collect() }
+        let without_rules = place.node_address.is_empty().then(|| NodeContext {
+            hook: node.hook,
+            services: node.services.clone(),
+            failsafe: node.failsafe.clone(),
+            sets: [(NEVER_BANNED.to_owned(), node.sets.get(NEVER_BANNED).cloned().unwrap_or_default())]
+                .into(),
+            ..NodeContext::default()
+        });
+        Interpreter {
+            node,
+            without_rules,
+            limits,
+            rings: compile::rings(policies).into_iter().flatten().collect(),
+        }
     }
 
     /// Parses a frame as the simulated hook sees it.
@@ -106,37 +117,9 @@ impl Interpreter {
         Explanation { failsafe_reason: outcome.kept, decision: self.decision(outcome), considered, balanced }
     }
 
-    /// Returns the address that the node would need to have for the failsafe to pass this frame. Returns `None` if the user has
-    /// named the node's addresses, so that nothing is in doubt.
-    pub fn failsafe_address(&self, frame: &[u8]) -> Option<IpAddr> {
-        self.explain_failsafe(frame).map(|(address, _)| address)
-    }
-
-    /// Returns the address of [`Interpreter::failsafe_address`], and the frame's explanation on a node that has this address.
-    pub fn explain_failsafe(&self, frame: &[u8]) -> Option<(IpAddr, Explanation<'_>)> {
-        let NodeContext { hook, services, failsafe, node_addresses, .. } = &self.node;
-        if !node_addresses.is_empty() {
-            return None;
-        }
-        let ip = self.parse(frame).ip?;
-        let node_address = if *hook == Hook::TcEgress { ip.source } else { ip.destination };
-        let node = NodeContext {
-            hook: *hook,
-            services: services.clone(),
-            failsafe: failsafe.clone(),
-            node_addresses: vec![node_address],
-            ..NodeContext::default()
-        };
-
-        let outcome = evaluate(&node, INTERFACE, frame);
-        let reason = outcome.kept?;
-        let explanation = Explanation {
-            failsafe_reason: Some(reason),
-            decision: self.decision(outcome),
-            considered: Vec::new(),
-            balanced: None,
-        };
-        Some((node_address, explanation))
+    /// Whether the failsafe covers the frame, and the user has not named the node's addresses.
+    pub fn assumes_failsafe(&self, frame: &[u8]) -> bool {
+        self.without_rules.as_ref().is_some_and(|node| evaluate(node, INTERFACE, frame).kept.is_some())
     }
 
     /// Returns the offset after the last byte that can affect the verdict. That covers the headers, the bytes that rules read,
@@ -171,7 +154,9 @@ impl Interpreter {
         };
 
         match outcome.stage {
-            Stage::Failsafe => Decision { verdict, stage: "Failsafe", ..Decision::default() },
+            Stage::Failsafe => Decision::of_failsafe(
+                outcome.audited.map(|audited| decider(&audited.policy.name, audited.name)),
+            ),
             Stage::LoadBalancer => Decision {
                 verdict,
                 stage: "LoadBalancer",

@@ -85,7 +85,7 @@ impl Kernel {
         };
         let trace = outcome.trace;
         if trace.stage == Stage::Failsafe as u8 {
-            return Decision { verdict, stage: "Failsafe", ..Decision::default() };
+            return Decision::of_failsafe(self.entry(trace.audited));
         }
         if trace.stage == Stage::Balancer as u8 {
             return self.balanced(verdict, trace.target, frame);

@@ -210,6 +210,7 @@ pub fn failsafe_reason(reason: FailsafeReason) -> &'static str {
         FailsafeReason::Vrrp => "VRRP",
         FailsafeReason::Ospf => "OSPF",
         FailsafeReason::ControlReply => "a reply of a control endpoint",
+        FailsafeReason::TooBig => "path MTU discovery",
         FailsafeReason::Port => "this port of the node",
     }
 }

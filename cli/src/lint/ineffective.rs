@@ -17,7 +17,7 @@ pub fn warnings(policies: &Policies) -> Vec<(String, Warning)> {
         }
         earlier_pools.push(pool.clone());
     }
-    let failsafe = policies.fleet.unrestricted_failsafe();
+    let failsafe = policies.fleet.node_failsafe();
     for protection in &policies.protections {
         let capacities = || protection.capacities.iter().chain(&protection.request_capacities);
         let open = capacities().filter_map(|capacity| at_failsafe_port(capacity, &failsafe.ports));
@@ -42,7 +42,7 @@ fn overlap(pool: &AddressPool, other: &AddressPool) -> Option<Warning> {
 }
 
 fn at_failsafe_port(capacity: &Capacity, ports: &[FailsafeEntry]) -> Option<Warning> {
-    let mut open = ports.iter().filter(|entry| entry.sources.is_empty());
+    let mut open = ports.iter().filter(|entry| entry.is_open_to_everybody());
     let entry =
         open.find(|entry| entry.protocol == capacity.protocol && capacity.ports.contains(&entry.port))?;
     let port = entry.name();

@@ -28,7 +28,8 @@ pub fn warnings(policies: &Policies) -> Vec<(String, Warning)> {
             bgp_peers: Vec::new(),
             filters: together.iter().map(AsRef::as_ref).collect(),
             balancers: Vec::new(),
-            failsafe: policies.fleet.failsafe.clone(),
+            failsafe: policies.fleet.node_failsafe(),
+            has_built_in_sets: true,
             balancer_nodes: Default::default(),
             sampling: Default::default(),
         };

@@ -105,9 +105,6 @@ fn print_fleet_problems(response: &ListPoliciesResponse) -> io::Result<()> {
     for effect in &response.recovery {
         print_line(format_args!("\nrecovery {}", printable(effect)))?;
     }
-    for note in &response.notes {
-        print_line(format_args!("\nnote: {note}"))?;
-    }
     Ok(())
 }
 
@@ -279,7 +276,7 @@ pub fn structured(response: &ListPoliciesResponse) -> Value {
     let epoch = response.epoch.map(|epoch| sluice_plan::Epoch::from(epoch).to_string());
     let health: Vec<Value> = response.health.iter().map(health::structured).collect();
     json!({
-        "epoch": epoch, "policies": policies, "problems": response.problems, "notes": response.notes,
+        "epoch": epoch, "policies": policies, "problems": response.problems,
         "health": health, "recovery": response.recovery, "hosts": hosts::structured(&response.hosts),
     })
 }

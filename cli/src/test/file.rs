@@ -48,7 +48,7 @@ pub struct Case {
     #[serde(default)]
     #[schemars(with = "serde_json::Value")]
     pub node_labels: Option<BTreeMap<String, String>>,
-    /// Addresses of the node, whose failsafe ports stay open.
+    /// Addresses of the node, to which the failsafe ports apply. The default is the packet's.
     #[serde(default)]
     #[schemars(with = "Vec<String>")]
     pub node_addresses: Vec<IpAddr>,

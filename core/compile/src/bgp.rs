@@ -1,12 +1,11 @@
 //! Adds BGP peers to a plan, and keeps filters from dropping their sessions.
 
-use sluice_abi::{MAX_FAILSAFE_PORTS, MAX_FAILSAFE_SOURCES};
 use sluice_plan::protocol::UDP;
 use sluice_plan::{BgpPart, ControlEndpoint, Failsafe, FailsafeEntry};
 use sluice_policy::BgpPeer;
 
 /// The failsafe has a built-in exception only for single-hop BFD.
-const MULTIHOP_BFD: FailsafeEntry = FailsafeEntry { port: 4784, protocol: UDP, sources: Vec::new() };
+const MULTIHOP_BFD: FailsafeEntry = FailsafeEntry::open(4784, UDP);
 
 pub fn parts(peers: &[&BgpPeer]) -> Vec<BgpPart> {
     let part = |BgpPeer { object, settings, options, .. }: &BgpPeer| BgpPart {
@@ -35,12 +34,8 @@ pub fn failsafe(mut failsafe: Failsafe, peers: &[BgpPart]) -> Failsafe {
             failsafe.control_endpoints.push(endpoint);
         }
     }
-    let sources: usize = failsafe.ports.iter().chain([&bfd]).map(|entry| entry.sources.len()).sum();
-    let fits = failsafe.ports.len() < MAX_FAILSAFE_PORTS && sources <= MAX_FAILSAFE_SOURCES;
-    let is_listed =
-        failsafe.ports.iter().any(|entry| entry.port == bfd.port && entry.protocol == bfd.protocol);
-    if fits && !is_listed && !bfd.sources.is_empty() {
-        failsafe.ports.push(bfd);
+    if !bfd.sources.is_empty() {
+        failsafe.add_port(bfd);
     }
     failsafe
 }

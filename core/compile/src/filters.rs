@@ -1,8 +1,7 @@
 //! Compiles the filter part of a plan.
 
 use sluice_abi::MAX_BITS;
-use sluice_plan::{FilterTables, Filters, LargeTables};
-use sluice_policy::Filter;
+use sluice_plan::{Failsafe, FailsafeRules, FilterTables, Filters, LargeTables};
 
 use crate::action_params::{Settings, settings};
 use crate::dimensions::bitmap_tables;
@@ -10,17 +9,29 @@ use crate::encode::{Tables, bytes};
 use crate::error::CompileError;
 use crate::flatten::{Flat, flatten, ordered};
 use crate::inline::straight;
+use crate::input::ClassInput;
 use crate::programs::programs;
 use crate::rejects::rejects;
 use crate::split::Split;
 use crate::steering::steering;
-use crate::tree;
+use crate::{failsafe, tree};
 
-/// Returns the filters in evaluation order with their tables, and the number of entries.
-pub fn filters(filters: &[&Filter]) -> Result<(Filters, usize), CompileError> {
-    let filters = ordered(filters);
-    let split: Vec<Split> = filters.iter().copied().map(Split::new).collect();
-    let mut flat = flatten(&split)?;
+pub struct CompiledFilters {
+    /// In evaluation order.
+    pub filters: Filters,
+    pub entries: usize,
+    /// The names of the address sets, in the order of their bits.
+    pub sets: Vec<String>,
+    pub failsafe_rules: Option<FailsafeRules>,
+}
+
+pub fn filters(input: &ClassInput, failsafe: &Failsafe) -> Result<CompiledFilters, CompileError> {
+    let filters = ordered(&input.filters);
+    let split: Vec<Split> = filters.iter().map(|filter| Split::new(filter, &failsafe.ports)).collect();
+    let applies_at_failsafe = split.iter().any(Split::applies_at_failsafe);
+    let failsafe_sets =
+        if input.has_built_in_sets { failsafe::sets(failsafe, applies_at_failsafe) } else { Vec::new() };
+    let mut flat = flatten(&split, &failsafe_sets)?;
     let Settings { limits, bans, marks } = settings(&mut flat);
     let steering = steering(&mut flat, &filters)?;
     let programs = programs(&flat)?;
@@ -39,7 +50,12 @@ pub fn filters(filters: &[&Filter]) -> Result<(Filters, usize), CompileError> {
         rejects,
         ..tables
     };
-    Ok((Filters { parts: flat.parts, tables }, flat.entries.len()))
+    Ok(CompiledFilters {
+        entries: flat.entries.len(),
+        sets: flat.sets.iter().map(|name| (*name).to_owned()).collect(),
+        failsafe_rules: applies_at_failsafe.then(|| failsafe::rules(&flat.parts)),
+        filters: Filters { parts: flat.parts, tables },
+    })
 }
 
 fn tables_without_trees(flat: &Flat) -> FilterTables {

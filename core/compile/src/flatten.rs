@@ -14,9 +14,10 @@ use sluice_policy::{
 
 use crate::bitmaps::EntrySet;
 use crate::error::CompileError;
+use crate::failsafe::AtFailsafe;
 use crate::reserved::{is_own_filter, is_own_set};
 use crate::spec_hash::filter_ref;
-use crate::split::Split;
+use crate::split::{Part, Split};
 
 /// Maximum number of users' filters on one node. The same limit applies separately to Sluice's own filters.
 pub const MAX_FILTERS: usize = 64;
@@ -36,6 +37,8 @@ pub struct Flat<'a> {
     /// The match condition of each entry.
     pub matchers: Vec<Matcher<'a>>,
     pub parts: Vec<FilterPart>,
+    /// The entries that a packet at a failsafe port skips. It is empty if no rule applies there.
+    pub skipped_at_failsafe: BTreeSet<usize>,
 }
 
 #[derive(Clone, Copy)]
@@ -81,12 +84,12 @@ impl<'a> Flat<'a> {
 /// Sorts the filters into evaluation order.
 pub fn ordered<'a>(filters: &[&'a Filter]) -> Vec<&'a Filter> {
     let mut ordered = filters.to_vec();
-    ordered.sort_by(|a, b| b.priority.cmp(&a.priority).then_with(|| a.object.name.cmp(&b.object.name)));
+    ordered.sort_by_cached_key(|&filter| filter.run_order());
     ordered
 }
 
-/// Lists the entries of all filters, and checks the limits of a node.
-pub fn flatten<'a>(filters: &'a [Split<'a>]) -> Result<Flat<'a>, CompileError> {
+/// Lists the entries of all filters, and checks the limits of a node. `failsafe_sets` get a bit although no rule uses them.
+pub fn flatten<'a>(filters: &'a [Split<'a>], failsafe_sets: &[&'a str]) -> Result<Flat<'a>, CompileError> {
     let mut flat = Flat::default();
     let mut counts = Counts::default();
     for split in filters {
@@ -101,14 +104,21 @@ pub fn flatten<'a>(filters: &'a [Split<'a>]) -> Result<Flat<'a>, CompileError> {
         flat.parts.push(part(filter, first, flat.entries.len()));
     }
     // The users' sets are checked by themselves first, so that the error names a user's filter if they exceed the limit.
-    used_sets(filters, |name| !is_own_set(name))?;
-    flat.sets = used_sets(filters, |_| true)?;
+    used_sets(filters, &[], |name| !is_own_set(name))?;
+    flat.sets = used_sets(filters, failsafe_sets, |_| true)?;
+    if !filters.iter().any(Split::applies_at_failsafe) {
+        flat.skipped_at_failsafe.clear();
+    }
     check_steps(filters)?;
     Ok(flat)
 }
 
-fn used_sets<'a>(filters: &[Split<'a>], is_counted: fn(&&str) -> bool) -> Result<Vec<&'a str>, CompileError> {
-    let mut sets = BTreeSet::new();
+fn used_sets<'a>(
+    filters: &[Split<'a>],
+    others: &[&'a str],
+    is_counted: fn(&&str) -> bool,
+) -> Result<Vec<&'a str>, CompileError> {
+    let mut sets = BTreeSet::from_iter(others.iter().copied());
     for Split { filter, .. } in filters {
         sets.extend(filter.sets().map(String::as_str).filter(is_counted));
         if sets.len() > MAX_SETS {
@@ -240,28 +250,27 @@ fn add_filter<'a>(flat: &mut Flat<'a>, Split { filter, rules }: &'a Split<'a>) {
     if filter.allow_established {
         add(Matcher::Established, ESTABLISHED_ENTRY, EntryAction::Pass, 0);
     }
-    for (index, rule) in rules {
-        add(Matcher::Rule(rule), *index as u16, entry_action(rule.action), rule_flags(rule));
+    for Part { position, rule, at_failsafe } in rules {
+        let failsafe_flag = if *at_failsafe == AtFailsafe::Applies { entry_flags::AT_FAILSAFE } else { 0 };
+        add(
+            Matcher::Rule(rule),
+            *position as u16,
+            entry_action(rule.action),
+            rule_flags(rule) | failsafe_flag,
+        );
     }
-    if let Some(action) = malformed_action(filter) {
-        add(Matcher::Malformed, MALFORMED_ENTRY, action, 0);
+    if filter.malformed == Malformed::Drop {
+        add(Matcher::Malformed, MALFORMED_ENTRY, EntryAction::Drop, 0);
     }
     if filter.default_action != Action::Next {
         add(Matcher::Everything, DEFAULT_ENTRY, entry_action(filter.default_action), 0);
     }
     let next = flat.entries.len() as u16;
     flat.entries[first..].iter_mut().for_each(|entry| entry.next_filter = next);
-}
 
-/// Returns the action of the filter's entry for malformed packets, if it needs one.
-///
-/// Passing a malformed packet needs an entry only where the default action would do otherwise.
-fn malformed_action(filter: &Filter) -> Option<EntryAction> {
-    match (filter.malformed, filter.default_action) {
-        (Malformed::Drop, _) => Some(EntryAction::Drop),
-        (Malformed::Pass, Action::Next) => None,
-        (Malformed::Pass, _) => Some(EntryAction::Pass),
-    }
+    let first_rule = first + usize::from(filter.allow_established);
+    let skipped = (first_rule..).zip(rules).filter(|(_, part)| part.at_failsafe == AtFailsafe::Skipped);
+    flat.skipped_at_failsafe.extend(skipped.map(|(entry, _)| entry));
 }
 
 fn rule_flags(rule: &Rule) -> u8 {

@@ -1,7 +1,7 @@
 //! Compiles a few simple entries to inlined comparisons, which need no tables.
 
 use ipnet::{Ipv4Net, Ipv6Net};
-use sluice_abi::{Entry, EntryAction, MAX_STRAIGHT, Straight, tests};
+use sluice_abi::{Entry, EntryAction, MAX_STRAIGHT, Straight, entry_flags, tests};
 use sluice_policy::match_space::Field;
 use sluice_policy::{LaterFragments, Match, PrefixSet, Rule};
 
@@ -27,12 +27,17 @@ pub fn straight(flat: &Flat) -> Option<Vec<Straight>> {
 fn comparisons(number: usize, entry: &Entry, matcher: &Matcher, sets: &[&str]) -> Option<Vec<Straight>> {
     // A comparison can only pass or drop. Flags, such as that of Audit mode, need the tables.
     let decides = [EntryAction::Pass as u8, EntryAction::Drop as u8].contains(&entry.action);
-    if entry.flags != 0 || !decides {
+    if entry.flags & !entry_flags::AT_FAILSAFE != 0 || !decides {
         return None;
     }
     let number = u16::try_from(number).ok()?;
-    let always =
-        Straight { tests: tests::APPLIES, entry: number, action: entry.action, ..Straight::default() };
+    let at_failsafe = if entry.flags == entry_flags::AT_FAILSAFE { tests::AT_FAILSAFE } else { 0 };
+    let always = Straight {
+        tests: tests::APPLIES | at_failsafe,
+        entry: number,
+        action: entry.action,
+        ..Straight::default()
+    };
     match matcher {
         Matcher::Everything => Some(vec![always]),
         Matcher::Established => Some(vec![Straight { tests: tests::APPLIES | tests::ESTABLISHED, ..always }]),

@@ -12,6 +12,8 @@ pub struct ClassInput<'a> {
     pub balancers: Vec<BalancerInput<'a>>,
     pub bgp_peers: Vec<&'a BgpPeer>,
     pub failsafe: Failsafe,
+    /// The nodes get the address sets of the cluster and of its subnets. Without them, the failsafe counts every peer as a stranger.
+    pub has_built_in_sets: bool,
     /// Used only if an XdpProtection is among the filters.
     pub sampling: NodeSampling,
     /// The addresses of all balancing nodes, which backend nodes accept as tunnel sources.

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use ipnet::IpNet;
 use sluice_abi::MAX_SETS;
 use sluice_address_set::AddressSet;
-use sluice_plan::{Fleet, MITIGATION_KIND, NEVER_BANNED};
+use sluice_plan::{Fleet, MITIGATION_KIND, NEVER_BANNED, NODE_SUBNETS};
 use sluice_policy::{BLOCK_LIST, CLUSTER, Filter};
 
 /// The size of the largest set that is inlined. Each edit of such a set replaces the node's program.
@@ -17,7 +17,7 @@ pub fn is_own_filter(Filter { object, .. }: &Filter) -> bool {
 }
 
 pub fn is_own_set(name: &str) -> bool {
-    [CLUSTER, NEVER_BANNED, BLOCK_LIST].contains(&name)
+    [CLUSTER, NEVER_BANNED, NODE_SUBNETS, BLOCK_LIST].contains(&name)
 }
 
 /// Copies the smallest of the users' sets into their rules, until Sluice's own sets fit beside the others.
@@ -31,9 +31,8 @@ pub fn inline_sets<'a, 's>(
 ) -> Vec<Cow<'a, Filter>> {
     let mut used: BTreeSet<&str> =
         filters.iter().flat_map(|filter| filter.sets()).map(String::as_str).collect();
-    if fleet.restrict_failsafe_ports {
-        used.insert(CLUSTER);
-    }
+    let may_apply_at_failsafe = true;
+    used.extend(crate::failsafe::sets(&fleet.node_failsafe(), may_apply_at_failsafe));
     let (own_sets, mut user_sets): (BTreeSet<_>, BTreeSet<_>) =
         used.into_iter().partition(|name| is_own_set(name));
     let surplus = (own_sets.len() + user_sets.len()).saturating_sub(MAX_SETS);

@@ -2,19 +2,12 @@
 //!
 //! A plan does not contain the addresses of its sets, so sets have their own dimensions.
 
-use std::collections::BTreeSet;
-
 use sluice_abi::dimension;
-use sluice_policy::{Filter, Match, PrefixSet, Rule};
+use sluice_policy::{Match, PrefixSet, Rule};
 
 use crate::bitmaps::EntrySet;
 use crate::encode::Tables;
 use crate::flatten::Flat;
-
-/// Returns the names of the sets that the filters use, in the order of their bits.
-pub fn names<'a>(filters: impl IntoIterator<Item = &'a Filter>) -> BTreeSet<&'a str> {
-    filters.into_iter().flat_map(Filter::sets).map(String::as_str).collect()
-}
 
 pub fn sources(flat: &Flat, tables: &mut Tables) {
     add_side(

@@ -5,25 +5,40 @@
 
 use std::borrow::Cow;
 
+use sluice_plan::FailsafeEntry;
 use sluice_plan::protocol::{TCP, UDP};
 use sluice_policy::{Filter, Match, PortRange, PrefixSet, Rule, TcpFlags};
 
-/// A filter's rules as the tables need them: split if one side has prefixes and sets, and with the fields that patterns imply.
+use crate::failsafe::{self, AtFailsafe};
+
+/// A filter's rules as the tables need them: split into disjoint parts, and with the fields that patterns imply.
 pub struct Split<'a> {
     pub filter: &'a Filter,
-    /// Each part has the position of its rule in the filter.
-    pub rules: Vec<(usize, Cow<'a, Rule>)>,
+    pub rules: Vec<Part<'a>>,
+}
+
+pub struct Part<'a> {
+    /// The position of the rule in its filter.
+    pub position: usize,
+    pub rule: Cow<'a, Rule>,
+    pub at_failsafe: AtFailsafe,
 }
 
 impl<'a> Split<'a> {
-    pub fn new(filter: &'a Filter) -> Split<'a> {
+    pub fn new(filter: &'a Filter, failsafe_ports: &[FailsafeEntry]) -> Split<'a> {
         let mut rules = Vec::with_capacity(filter.rules.len());
         for (position, rule) in filter.rules.iter().enumerate() {
-            for part in parts(rule) {
-                rules.push((position, with_implied_fields(part)));
+            for (by_ports, at_failsafe) in failsafe::parts(filter, rule, failsafe_ports) {
+                for part in parts(by_ports) {
+                    rules.push(Part { position, rule: with_implied_fields(part), at_failsafe });
+                }
             }
         }
         Split { filter, rules }
+    }
+
+    pub fn applies_at_failsafe(&self) -> bool {
+        self.rules.iter().any(|part| part.at_failsafe == AtFailsafe::Applies)
     }
 }
 
@@ -33,18 +48,18 @@ pub fn has_prefix_condition(side: &Option<PrefixSet>) -> bool {
     sets.is_empty() || !v4.is_empty() || !v6.is_empty() || !except_v4.is_empty() || !except_v6.is_empty()
 }
 
-fn parts(rule: &Rule) -> Vec<Cow<'_, Rule>> {
+fn parts(rule: Cow<'_, Rule>) -> Vec<Cow<'_, Rule>> {
     let sources = sides(rule.matches.sources.as_ref());
     let destinations = sides(rule.matches.destinations.as_ref());
     if sources.len() == 1 && destinations.len() == 1 {
-        return vec![Cow::Borrowed(rule)];
+        return vec![rule];
     }
     let mut parts = Vec::new();
     for source in &sources {
         for destination in &destinations {
             let matches =
                 Match { sources: source.clone(), destinations: destination.clone(), ..rule.matches.clone() };
-            parts.push(Cow::Owned(Rule { matches, ..rule.clone() }));
+            parts.push(Cow::Owned(Rule { matches, ..Rule::clone(&rule) }));
         }
     }
     parts

@@ -3,9 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use ipnet::IpNet;
 use sluice_address_set::AddressSet;
-use sluice_plan::Exception;
+use sluice_plan::{Exception, FailsafeEntry};
 use sluice_policy::{Balancer, Filter, Hook};
 
 use crate::connection::Connection;
@@ -47,22 +46,15 @@ pub struct Service {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Failsafe {
-    pub ports: Vec<FailsafePort>,
+    pub ports: Vec<FailsafeEntry>,
+    /// The node's addresses are unknown, so every address but a VIP counts as its own.
+    pub assumes_own_addresses: bool,
     /// Whether the source is within the failsafe's rate limit. Above it, the rules also apply to failsafe
     /// ports.
     pub within_rate: bool,
     pub control_peers: Vec<ControlPeer>,
     /// Built-in exceptions that are turned off.
     pub disabled: BTreeSet<Exception>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FailsafePort {
-    pub port: u16,
-    /// 6 TCP, 17 UDP.
-    pub protocol: u8,
-    /// The allowed sources. An empty list allows all.
-    pub sources: Vec<IpNet>,
 }
 
 /// A remote TCP endpoint of the control plane or of routing.
@@ -83,7 +75,13 @@ impl Service {
 impl NodeContext {
     /// Whether the address belongs to this node and is not a VIP.
     pub(crate) fn is_own(&self, address: IpAddr) -> bool {
-        self.node_addresses.contains(&address) && !self.is_vip(address)
+        let is_assumed = self.failsafe.as_ref().is_some_and(|failsafe| failsafe.assumes_own_addresses);
+        (is_assumed || self.node_addresses.contains(&address)) && !self.is_vip(address)
+    }
+
+    /// Whether one of the built-in sets has the address. The failsafe does without a set that is missing.
+    pub(crate) fn is_in_set(&self, name: &str, address: IpAddr) -> bool {
+        self.sets.get(name).is_some_and(|set| set.contains(address))
     }
 
     /// Whether the packet belongs to one of the node's established connections.

@@ -5,8 +5,10 @@ use std::time::Duration;
 use sluice_policy::Hook;
 
 use crate::context::NodeContext;
+use crate::failsafe::Claim;
+use crate::filters::Subject;
 use crate::limits::{Arrival, Limits};
-use crate::outcome::{Outcome, Stage, Verdict};
+use crate::outcome::{FailsafeReason, Outcome, Verdict};
 use crate::packet::Packet;
 use crate::trace::{Considered, Watch};
 use crate::{balancer, failsafe, filters};
@@ -53,13 +55,28 @@ fn run_pipeline<'w>(
         outcome.verdict = Verdict::Drop;
         return outcome;
     }
-    if let Some(reason) = failsafe::exemption(context, &packet) {
-        outcome.stage = Stage::Failsafe;
-        outcome.kept = Some(reason);
+    let yielding = match failsafe::claim(context, &packet) {
+        Some(Claim::Absolute(reason)) => {
+            outcome.pass_by_failsafe(reason);
+            return outcome;
+        }
+        Some(Claim::Yielding(yielding)) => Some(yielding),
+        None => None,
+    };
+    filters::run(
+        context,
+        interface,
+        &Subject { packet: &packet, yielding },
+        &mut arrival,
+        &mut outcome,
+        watch,
+    );
+    if outcome.verdict != Verdict::Pass {
         return outcome;
     }
-    filters::run(context, interface, &packet, &mut arrival, &mut outcome, watch);
-    if outcome.verdict == Verdict::Pass && context.hook == Hook::Xdp {
+    if yielding.is_some() {
+        outcome.pass_by_failsafe(FailsafeReason::Port);
+    } else if context.hook == Hook::Xdp {
         balancer::run(context, interface, &packet, &mut arrival, &mut outcome);
     }
     outcome

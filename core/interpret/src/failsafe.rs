@@ -1,13 +1,13 @@
-//! The failsafe: traffic that passes before every rule, because the network or the node's management depends on it.
+//! The failsafe: traffic that a mistake in a filter must not drop, because the network or the node's management depends on it.
 
 mod dhcp;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use sluice_plan::Exception;
-use sluice_policy::Hook;
+use sluice_plan::{Exception, NEVER_BANNED, NODE_SUBNETS, PortScope};
+use sluice_policy::{Filter, Hook, Rule};
 
-use crate::context::{ControlPeer, Failsafe, FailsafePort, NodeContext};
+use crate::context::{ControlPeer, Failsafe, NodeContext};
 use crate::outcome::FailsafeReason;
 use crate::packet::{Fragment, Ip, Packet, Transport, protocol};
 
@@ -41,8 +41,29 @@ const ALL_OSPF_ROUTERS: [IpAddr; 4] = [
     IpAddr::V6(Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 6)),
 ];
 
-/// Returns the reason why the failsafe passes the packet, if it does.
-pub(crate) fn exemption(context: &NodeContext, packet: &Packet) -> Option<FailsafeReason> {
+/// The failsafe's claim on a packet.
+#[derive(Clone, Copy)]
+pub(crate) enum Claim {
+    /// The packet passes before every rule.
+    Absolute(FailsafeReason),
+    /// The packet is a stranger's at a failsafe port.
+    Yielding(Yielding),
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct Yielding {
+    port: u16,
+    is_connected: bool,
+}
+
+impl Yielding {
+    /// Whether the rule applies to the packet. An open connection meets only the block list.
+    pub(crate) fn yields_to(self, filter: &Filter, rule: &Rule) -> bool {
+        filter.applies_at_failsafe(rule, self.port) && (!self.is_connected || filter.is_block_list())
+    }
+}
+
+pub(crate) fn claim(context: &NodeContext, packet: &Packet) -> Option<Claim> {
     let failsafe = context.failsafe.as_ref()?;
     if packet.malformed || packet.is_later_fragment() {
         return None;
@@ -50,13 +71,14 @@ pub(crate) fn exemption(context: &NodeContext, packet: &Packet) -> Option<Failsa
     let is_enabled = |reason: &FailsafeReason| {
         exception(*reason).is_none_or(|exception| !failsafe.disabled.contains(&exception))
     };
-    let Some(ip) = &packet.ip else { return link_protocol(packet).filter(is_enabled) };
+    let Some(ip) = &packet.ip else { return link_protocol(packet).filter(is_enabled).map(Claim::Absolute) };
     network_protocol(context, failsafe, ip, packet)
         .filter(is_enabled)
+        .map(Claim::Absolute)
         .or_else(|| for_node(context, failsafe, ip, packet))
 }
 
-/// Returns the switch that turns this traffic off. Failsafe ports have none: they are listed one by one.
+/// Returns the switch that turns this traffic off. Failsafe ports and path MTU discovery have none.
 fn exception(reason: FailsafeReason) -> Option<Exception> {
     Some(match reason {
         FailsafeReason::Arp | FailsafeReason::Heartbeat => Exception::Arp,
@@ -73,7 +95,7 @@ fn exception(reason: FailsafeReason) -> Option<Exception> {
         FailsafeReason::Vrrp => Exception::Vrrp,
         FailsafeReason::Ospf => Exception::Ospf,
         FailsafeReason::ControlReply => Exception::ControlReplies,
-        FailsafeReason::Port => return None,
+        FailsafeReason::Port | FailsafeReason::TooBig => return None,
     })
 }
 
@@ -119,6 +141,11 @@ fn network_protocol(
             let is_from_link = is_link_local(ip.source) || ip.source.is_unspecified();
             (FailsafeReason::MulticastListener, ip.hop_limit == 1 && is_multicast && is_from_link)
         }
+        (protocol::ICMP, Transport::Icmp { icmp_type: 3, code: 4 })
+        | (protocol::ICMPV6, Transport::Icmp { icmp_type: 2, code: 0 }) => {
+            let is_about_node = !is_egress && is_own() && context.is_established(packet);
+            (FailsafeReason::TooBig, is_about_node && failsafe.within_rate)
+        }
         (protocol::IGMP, _) => {
             (FailsafeReason::Igmp, ip.source.is_ipv4() && ip.hop_limit == 1 && is_multicast)
         }
@@ -145,15 +172,9 @@ fn is_link_local(address: IpAddr) -> bool {
     matches!(address, IpAddr::V6(address) if address.is_unicast_link_local())
 }
 
-fn opens(entry: &FailsafePort, peer: IpAddr, protocol: u8, port: u16) -> bool {
-    entry.protocol == protocol
-        && entry.port == port
-        && (entry.sources.is_empty() || entry.sources.iter().any(|prefix| prefix.contains(&peer)))
-}
-
 /// Matches control replies and failsafe ports at an address of this node that is not a VIP. At egress, it matches the other
 /// direction of those connections.
-fn for_node(context: &NodeContext, failsafe: &Failsafe, ip: &Ip, packet: &Packet) -> Option<FailsafeReason> {
+fn for_node(context: &NodeContext, failsafe: &Failsafe, ip: &Ip, packet: &Packet) -> Option<Claim> {
     let number = packet.protocol?;
     let ports = packet.ports()?;
     let is_egress = context.hook == Hook::TcEgress;
@@ -172,7 +193,7 @@ fn for_node(context: &NodeContext, failsafe: &Failsafe, ip: &Ip, packet: &Packet
         && !failsafe.disabled.contains(&Exception::ControlReplies)
         && failsafe.control_peers.contains(&ControlPeer { address: peer.ip(), port: peer.port() });
     if is_reply {
-        return Some(FailsafeReason::ControlReply);
+        return Some(Claim::Absolute(FailsafeReason::ControlReply));
     }
 
     let opens_connection =
@@ -182,10 +203,25 @@ fn for_node(context: &NodeContext, failsafe: &Failsafe, ip: &Ip, packet: &Packet
         return None;
     }
 
-    let is_failsafe_port = matches!(number, protocol::TCP | protocol::UDP)
-        && failsafe.ports.iter().any(|entry| opens(entry, peer.ip(), number, local.port()));
-    if is_failsafe_port && (is_egress || failsafe.within_rate) {
-        return Some(FailsafeReason::Port);
+    let entries =
+        || failsafe.ports.iter().filter(|entry| entry.protocol == number && entry.port == local.port());
+    let is_trusted = context.is_in_set(NEVER_BANNED, peer.ip());
+    // A restricted port has no rate limit for the cluster and the administrators.
+    if is_trusted && entries().any(|entry| entry.scope != PortScope::Sources) {
+        return Some(Claim::Absolute(FailsafeReason::Port));
     }
-    None
+
+    let is_listed = entries().any(|entry| entry.lists(peer.ip()));
+    let is_open = entries().any(|entry| {
+        entry.is_open_to_everybody()
+            || (entry.scope == PortScope::Subnets && context.is_in_set(NODE_SUBNETS, peer.ip()))
+    });
+    let is_within_rate = is_egress || failsafe.within_rate;
+    if !(is_listed || is_open) || !is_within_rate {
+        return None;
+    }
+    if is_listed || is_trusted {
+        return Some(Claim::Absolute(FailsafeReason::Port));
+    }
+    Some(Claim::Yielding(Yielding { port: local.port(), is_connected: context.is_established(packet) }))
 }

@@ -1,10 +1,9 @@
 //! The filters of an interface, highest priority first: the first match decides.
 
-use std::cmp::Reverse;
-
 use sluice_policy::{Action, AttachMode, Filter, LaterFragments, Malformed, Mark, Mode, Rule};
 
 use crate::context::NodeContext;
+use crate::failsafe::Yielding;
 use crate::interfaces::selects;
 use crate::limits::Arrival;
 use crate::outcome::{
@@ -14,10 +13,17 @@ use crate::packet::Packet;
 use crate::rejection;
 use crate::trace::Watch;
 
+/// The packet that the filters judge.
+pub(crate) struct Subject<'p> {
+    pub packet: &'p Packet<'p>,
+    /// Set if the failsafe passes the packet unless certain rules decide otherwise.
+    pub yielding: Option<Yielding>,
+}
+
 pub(crate) fn run<'w>(
     context: &'w NodeContext,
     interface: &str,
-    packet: &Packet,
+    subject: &Subject,
     arrival: &mut Arrival<'_>,
     outcome: &mut Outcome<'w>,
     watch: &mut Watch<'w>,
@@ -27,13 +33,11 @@ pub(crate) fn run<'w>(
     };
     let mut filters: Vec<&Filter> = context.filters.iter().filter(applies).collect();
     // Offloaded filters come first, because they run in the NIC.
-    filters.sort_by_key(|filter| {
-        (filter.attach != AttachMode::Offload, Reverse(filter.priority), &filter.object.name)
-    });
+    filters.sort_by_cached_key(|&filter| (filter.attach != AttachMode::Offload, filter.run_order()));
     for filter in filters {
         let flow = match filter.mode {
-            Mode::Enforce => enforce(context, filter, packet, arrival, outcome, watch),
-            Mode::Audit => audit(context, filter, packet, arrival, outcome, watch),
+            Mode::Enforce => enforce(context, filter, subject, arrival, outcome, watch),
+            Mode::Audit => audit(context, filter, subject, arrival, outcome, watch),
         };
         if flow == Flow::Decided {
             return;
@@ -50,12 +54,12 @@ enum Flow {
 fn enforce<'w>(
     context: &'w NodeContext,
     filter: &'w Filter,
-    packet: &Packet,
+    subject: &Subject,
     arrival: &mut Arrival<'_>,
     outcome: &mut Outcome<'w>,
     watch: &mut Watch<'w>,
 ) -> Flow {
-    let Some(hit) = first_match(context, filter, packet, arrival, outcome, watch) else {
+    let Some(hit) = first_match(context, filter, subject, arrival, outcome, watch) else {
         return Flow::NextFilter;
     };
     let (verdict, counted) = match hit.action {
@@ -68,13 +72,13 @@ fn enforce<'w>(
         | Action::Mark(_)
         | Action::Shape(_)
         | Action::Challenge => {
-            outcome.count(filter, hit.name, Counted::Next);
+            outcome.count_hit(filter, &hit, Counted::Next);
             return Flow::NextFilter;
         }
     };
-    outcome.count(filter, hit.name, counted);
+    outcome.count_hit(filter, &hit, counted);
     outcome.verdict = verdict;
-    outcome.rejection = rejection::answer(hit.action, packet);
+    outcome.rejection = rejection::answer(hit.action, subject.packet);
     outcome.stage = hit.stage;
     outcome.policy = Some(&filter.object);
     outcome.rule = (hit.stage == Stage::Filter).then_some(hit.name);
@@ -86,13 +90,13 @@ fn enforce<'w>(
 fn audit<'w>(
     context: &'w NodeContext,
     filter: &'w Filter,
-    packet: &Packet,
+    subject: &Subject,
     arrival: &mut Arrival<'_>,
     outcome: &mut Outcome<'w>,
     watch: &mut Watch<'w>,
 ) -> Flow {
-    if let Some(hit) = first_match(context, filter, packet, arrival, outcome, watch) {
-        outcome.count(filter, hit.name, Counted::Audited);
+    if let Some(hit) = first_match(context, filter, subject, arrival, outcome, watch) {
+        outcome.count_hit(filter, &hit, Counted::Audited);
         outcome.audit(filter, hit.name, hit.action);
     }
     Flow::NextFilter
@@ -102,6 +106,8 @@ struct Hit<'w> {
     name: &'w str,
     action: Action,
     stage: Stage,
+    /// The failsafe overrides the entry, which therefore only ends the evaluation and counts nothing.
+    is_overridden: bool,
 }
 
 /// Returns the first of these that applies: `allowEstablished`, a terminal rule, the malformed setting, the
@@ -109,22 +115,30 @@ struct Hit<'w> {
 fn first_match<'w>(
     context: &'w NodeContext,
     filter: &'w Filter,
-    packet: &Packet,
+    subject: &Subject,
     arrival: &mut Arrival<'_>,
     outcome: &mut Outcome<'w>,
     watch: &mut Watch<'w>,
 ) -> Option<Hit<'w>> {
+    let &Subject { packet, yielding } = subject;
+    let by_setting =
+        |name, action, stage| Some(Hit { name, action, stage, is_overridden: yielding.is_some() });
     if filter.allow_established && context.is_established(packet) {
-        return Some(Hit { name: ESTABLISHED_NAME, action: Action::Pass, stage: Stage::Established });
+        return by_setting(ESTABLISHED_NAME, Action::Pass, Stage::Established);
     }
     for rule in &filter.rules {
+        let is_overridden = yielding.is_some_and(|yielding| !yielding.yields_to(filter, rule));
+        let only_steers = rule.mode == Mode::Enforce && matches!(rule.action, Action::Pass | Action::Next);
+        if is_overridden && !only_steers {
+            continue;
+        }
         let is_match = watch.evaluate(&context.sets, filter, rule, packet);
         if !is_match {
             continue;
         }
         let action = effective_action(filter, rule, packet, arrival);
         if rule.mode == Mode::Enforce && !action.continues() {
-            return Some(Hit { name: &rule.name, action, stage: Stage::Filter });
+            return Some(Hit { name: &rule.name, action, stage: Stage::Filter, is_overridden });
         }
         // A packet within the rate counts as `Continue` even in Audit mode.
         let is_within_rate = matches!(action, Action::RateLimit(_));
@@ -135,17 +149,14 @@ fn first_match<'w>(
             outcome.mark(mark);
         }
     }
-    if packet.malformed {
-        match (filter.malformed, filter.default_action) {
-            (Malformed::Drop, _) => return Some(Hit::malformed(Action::Drop)),
-            (Malformed::Pass, Action::Next) => {}
-            (Malformed::Pass, _) => return Some(Hit::malformed(Action::Pass)),
-        }
+    if packet.malformed && filter.malformed == Malformed::Drop {
+        return by_setting(MALFORMED_NAME, Action::Drop, Stage::Malformed);
     }
-    match filter.default_action {
-        Action::Next => None,
-        action => Some(Hit { name: DEFAULT_NAME, action, stage: Stage::Default }),
+    let is_skipped = yielding.is_some() && filter.default_action != Action::Pass;
+    if filter.default_action == Action::Next || is_skipped {
+        return None;
     }
+    by_setting(DEFAULT_NAME, filter.default_action, Stage::Default)
 }
 
 /// Charges the packet to the rule's rate limit, if it has one.
@@ -165,15 +176,15 @@ fn effective_action(filter: &Filter, rule: &Rule, packet: &Packet, arrival: &mut
     rule.action
 }
 
-impl Hit<'_> {
-    fn malformed(action: Action) -> Self {
-        Hit { name: MALFORMED_NAME, action, stage: Stage::Malformed }
-    }
-}
-
 impl<'w> Outcome<'w> {
     fn count(&mut self, filter: &'w Filter, name: &'w str, counted: Counted) {
         self.matched.push(Matched { entry: DecidedBy { policy: &filter.object, name }, counted });
+    }
+
+    fn count_hit(&mut self, filter: &'w Filter, hit: &Hit<'w>, counted: Counted) {
+        if !hit.is_overridden {
+            self.count(filter, hit.name, counted);
+        }
     }
 
     /// Later marks overwrite the bits in their mask.

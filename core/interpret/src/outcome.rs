@@ -100,6 +100,8 @@ pub enum FailsafeReason {
     Ospf,
     /// A reply from a known control plane or routing endpoint.
     ControlReply,
+    /// An error of path MTU discovery about one of the node's connections.
+    TooBig,
     /// A port of the node that stays reachable.
     Port,
 }
@@ -130,6 +132,14 @@ pub enum Counted {
 }
 
 impl Outcome<'_> {
+    pub(crate) fn pass_by_failsafe(&mut self, reason: FailsafeReason) {
+        self.stage = Stage::Failsafe;
+        self.kept = Some(reason);
+        self.policy = None;
+        self.rule = None;
+        self.mode = None;
+    }
+
     pub(crate) fn default_pass(malformed: bool) -> Self {
         Outcome {
             verdict: Verdict::Pass,

@@ -24,7 +24,7 @@ pub struct Filter {
     #[serde(default)]
     pub hook: Hook,
     pub mode: Mode,
-    /// Filters run in order of descending priority, then by name.
+    /// See [`Filter::run_order`].
     pub priority: i32,
     pub default_action: Action,
     pub malformed: Malformed,
@@ -206,6 +206,7 @@ pub enum Mode {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Malformed {
+    /// A malformed packet that no rule decides gets the default action.
     #[default]
     Pass,
     Drop,

@@ -10,10 +10,12 @@ pub mod balancer;
 pub mod bgp_peer;
 mod block_filter;
 pub mod cluster;
+mod failsafe;
 pub mod filter;
 pub mod limits;
 pub mod mac;
 pub mod match_space;
+mod order;
 pub mod origin;
 pub mod pattern;
 pub mod payload;
@@ -35,6 +37,7 @@ pub use address_set::{
 pub use balancer::{Backend, Balancer, BalancerOptions, Draining, HealthCheck, Probe, Tunnel, VipPort};
 pub use bgp_peer::BgpPeer;
 pub use cluster::CLUSTER;
+pub use failsafe::with_ssh_ports;
 pub use filter::{
     Action, ExtensionHeader, Filter, FragmentKind, IcmpFamily, IcmpMatch, IpOption, LaterFragments, LimitKey,
     Logging, Malformed, Mark, Match, Mode, NO_VLAN, PortRange, PrefixSet, Rate, RateLimit, Rule, TcpFlags,

@@ -45,7 +45,7 @@ fn compile(file: &Path, text: &str) -> anyhow::Result<Compiled> {
     let documents = parse_documents(file, text).map_err(joined)?;
     let (mut filters, mut definitions) = (Vec::new(), Vec::new());
     for Document { key, object, .. } in &documents {
-        let entry = IndexEntry::admit(None, 0, key, object);
+        let entry = IndexEntry::admit(None, 0, key, object, sluice_index::Platform::Machines);
         match entry.last_valid {
             Some(Policy::Filter(filter)) if filter.hook == Hook::Xdp => filters.push(filter),
             Some(Policy::Set(definition)) => definitions.push(definition),

@@ -6,8 +6,10 @@ use std::net::IpAddr;
 use anyhow::Context;
 use sluice_balance::rings::{Rings, repair_all};
 use sluice_compile::{BalancerInput, ClassInput, compile};
-use sluice_interpret::{ControlPeer, Failsafe, FailsafePort, NodeContext, Service, Sets};
-use sluice_plan::{ControlEndpoint, Exception, FailsafeEntry, NodePlan};
+use sluice_interpret::{ControlPeer, Failsafe, NodeContext, Service, Sets};
+use sluice_plan::{
+    ControlEndpoint, Exception, FailsafeEntry, NEVER_BANNED, NODE_SUBNETS, NodePlan, PortScope,
+};
 use sluice_policy::{Filter, Hook};
 
 use crate::packets::place;
@@ -40,9 +42,13 @@ impl Node {
     fn with_rate(
         filters: Vec<Filter>,
         services: Vec<Service>,
-        sets: Sets,
+        mut sets: Sets,
         rate: u32,
     ) -> anyhow::Result<Node> {
+        for (name, prefixes) in [(NEVER_BANNED, place::TRUSTED), (NODE_SUBNETS, place::SUBNETS)] {
+            let prefixes = prefixes.iter().map(|prefix| prefix.parse::<ipnet::IpNet>().expect("a prefix"));
+            sets.entry(name.to_owned()).or_insert_with(|| prefixes.collect());
+        }
         let failsafe = failsafe(rate);
         let world = NodeContext {
             queue: 0,
@@ -76,6 +82,7 @@ impl Node {
 fn failsafe(rate: u32) -> sluice_plan::Failsafe {
     let peer = |address: IpAddr| ControlEndpoint { address, port: place::PEER_PORT };
     let ports = [(22, 6), (10250, 6), (6443, 6), (9443, 6), (9443, 17)];
+    let scoped = |port, scope| FailsafeEntry { scope, ..FailsafeEntry::open(port, 6) };
     let limited = FailsafeEntry {
         sources: place::ADMINS.iter().map(|prefix| prefix.parse().expect("a prefix")).collect(),
         ..FailsafeEntry::open(place::ADMIN_PORT, 6)
@@ -84,26 +91,24 @@ fn failsafe(rate: u32) -> sluice_plan::Failsafe {
         ports: ports
             .map(|(port, protocol)| FailsafeEntry::open(port, protocol))
             .into_iter()
-            .chain([limited])
+            .chain([
+                limited,
+                scoped(place::TRUSTED_PORT, PortScope::Trusted),
+                scoped(place::SUBNET_PORT, PortScope::Subnets),
+            ])
             .collect(),
         packets_per_second: rate,
         burst: rate,
         control_endpoints: vec![peer(place::PEER4.into()), peer(place::PEER6.into())],
-        disabled: BTreeSet::new(),
+        ..sluice_plan::Failsafe::default()
     }
 }
 
 fn for_interpreter(failsafe: &sluice_plan::Failsafe) -> Failsafe {
-    let ports = failsafe.ports.iter();
     let peers = failsafe.control_endpoints.iter();
     Failsafe {
-        ports: ports
-            .map(|entry| FailsafePort {
-                port: entry.port,
-                protocol: entry.protocol,
-                sources: entry.sources.clone(),
-            })
-            .collect(),
+        ports: failsafe.ports.clone(),
+        assumes_own_addresses: false,
         within_rate: failsafe.packets_per_second > 0,
         control_peers: peers.map(|peer| ControlPeer { address: peer.address, port: peer.port }).collect(),
         disabled: failsafe.disabled.clone(),
@@ -130,6 +135,7 @@ fn plan(world: &NodeContext, failsafe: sluice_plan::Failsafe) -> anyhow::Result<
             })
             .collect(),
         failsafe,
+        has_built_in_sets: true,
         balancer_nodes: world.node_addresses.iter().copied().collect(),
     };
     Ok(compile(&input)?)

@@ -1,6 +1,7 @@
 //! Fixed test policies, each covering one part of the policy semantics.
 
 mod actions;
+mod failsafe;
 mod link;
 mod many;
 mod matching;
@@ -9,6 +10,8 @@ pub mod patterns;
 mod payload;
 mod services;
 mod sets;
+
+use sluice_policy::{Filter, Hook};
 
 use super::node::Node;
 
@@ -20,7 +23,7 @@ pub use sets::one_of_each as one_of_each_set;
 pub fn hand_made() -> anyhow::Result<Vec<(&'static str, Node)>> {
     let filters =
         [matching::sets(), link::sets(), network::sets(), payload::sets(), actions::sets(), patterns::sets()];
-    let filters = filters.into_iter().flatten();
+    let filters = filters.into_iter().flatten().chain(failsafe::sets());
     let mut nodes: Vec<_> = filters
         .map(|(name, filters)| Ok((name, Node::new(filters, Vec::new())?)))
         .collect::<anyhow::Result<_>>()?;
@@ -36,7 +39,8 @@ pub fn hand_made_among_many() -> anyhow::Result<Vec<(&'static str, Node)>> {
         matching::sets().into_iter().chain(payload::sets()).chain(actions::sets()).chain(patterns::sets());
     let nodes =
         filters.map(|(name, filters)| Ok((name, Node::new(many::before_others(filters), Vec::new())?)));
-    let behind = actions::sets().into_iter();
+    let at_xdp = |(_, filters): &(_, Vec<Filter>)| filters[0].hook == Hook::Xdp;
+    let behind = actions::sets().into_iter().chain(failsafe::sets().into_iter().filter(at_xdp));
     let behind =
         behind.map(|(name, filters)| Ok((name, Node::new(many::behind_others(filters), Vec::new())?)));
     nodes.chain(behind).chain([Ok(("address sets", sets::among_many()?))]).collect()

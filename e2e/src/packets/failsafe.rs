@@ -6,7 +6,10 @@ use super::build::{
     Extension, HOST, Ipv4, Ipv6, SENDER, ethernet, ethernet_to, icmp, patched, tag, tcp, udp, udp_of,
 };
 use super::named::Corpus;
-use super::place::{ADMIN_PORT, CLIENT4, NODE4, NODE6, PEER_PORT, PEER4, PEER6, VIP4, VIP6};
+use super::place::{
+    ADMIN_PORT, CLIENT4, CLIENT6, NODE4, NODE6, PEER_PORT, PEER4, PEER6, SUBNET_PORT, TRUSTED_PORT, VIP4,
+    VIP6,
+};
 
 const SYN: u8 = 0x02;
 const ACK: u8 = 0x10;
@@ -20,6 +23,7 @@ pub(super) fn add(corpus: &mut Corpus) {
     scopes(corpus);
     node_ports(corpus);
     limited_port(corpus);
+    peers_of_ports(corpus);
     control_peers(corpus);
 }
 
@@ -227,6 +231,23 @@ fn node_ports(corpus: &mut Corpus) {
     );
     let mapped = Ipv6 { destination: NODE4.to_ipv6_mapped(), ..Ipv6::default() };
     corpus.add("TCP 22 of the node's mapped address", mapped.frame(6, &tcp(40000, 22, SYN)));
+}
+
+/// Adds a stranger, a neighbour and a trusted peer at each kind of port, in both directions.
+fn peers_of_ports(corpus: &mut Corpus) {
+    let neighbour6 = Ipv6Addr::new(0x2001, 0xdb8, 2, 0, 0, 0, 0, 0xf1);
+    for (peer4, peer6) in [(CLIENT4, CLIENT6), (Ipv4Addr::new(192, 0, 2, 241), neighbour6), (PEER4, PEER6)] {
+        for port in [22, 6443, TRUSTED_PORT, SUBNET_PORT] {
+            let request = tcp(40000, port, SYN);
+            let answer = tcp(port, 40000, SYN | ACK);
+            let four = |source, destination| Ipv4 { source, destination, ..Ipv4::default() };
+            let six = |source, destination| Ipv6 { source, destination, ..Ipv6::default() };
+            corpus.add(format!("{peer4} to TCP {port}"), four(peer4, NODE4).frame(6, &request));
+            corpus.add(format!("{peer6} to TCP {port}"), six(peer6, NODE6).frame(6, &request));
+            corpus.add(format!("TCP {port} to {peer4}"), four(NODE4, peer4).frame(6, &answer));
+            corpus.add(format!("TCP {port} to {peer6}"), six(NODE6, peer6).frame(6, &answer));
+        }
+    }
 }
 
 /// Adds sources at, inside and just outside the boundaries of each allowed prefix.

@@ -81,26 +81,20 @@ fn an_address_is_blocked_explained_and_unblocked() {
     assert_eq!(scene.run("blocked").succeeds(), "No blocked addresses.\n");
 
     let said = scene.run(&format!("block {CLIENT} --for 1h --reason scans"));
-    assert!(said.err.contains("still reach SSH"), "{said:?}");
     assert!(said.succeeds().ends_with(" on 1 of 1 nodes: scans\n"));
-    assert_eq!((scene.connects(WEB), scene.connects(SSH)), (false, true));
+    assert_eq!((scene.connects(WEB), scene.connects(SSH)), (false, false));
     assert!((3_500..=3_601).contains(&scene.blocked()[0]["secondsLeft"].as_i64().unwrap()));
-    assert!(scene.run("status").succeeds().contains("note: blocked addresses still reach SSH"));
     assert!(
         scene.run(&format!("unblock {CLIENT} --reason typo")).succeeds().contains("no block with the reason")
     );
     let why = scene.run(&format!("why {CLIENT}")).succeeds();
-    for part in [
-        "is blocked\n",
-        "XdpFilter/sluice-blocked, rule blocked: Drop",
-        "/32 (scans), until 2",
-        "passes TCP 22",
-    ] {
+    for part in ["is blocked\n", "XdpFilter/sluice-blocked, rule blocked: Drop", "/32 (scans), until 2"] {
         assert!(why.contains(part), "{part:?} is not in {why}");
     }
 
-    scene.fleet.write_policy("fleet.yaml", "adminNetworks: [203.0.113.0/24]").unwrap();
-    scene.wait_until(SSH, false);
+    scene.fleet.write_policy("fleet.yaml", &format!("adminNetworks: [203.0.113.0/24, {CLIENT}]")).unwrap();
+    scene.wait_until(SSH, true);
+    assert!(scene.run(&format!("why {CLIENT}")).succeeds().contains("the failsafe still passes TCP 22"));
     scene.run("block 203.0.113.9").fails(1, &["203.0.113.0/24 of adminNetworks"]);
 
     assert_eq!(

@@ -106,7 +106,7 @@ Pass: rule web of edge
     assert_eq!((&json["policy"], &json["stage"]), (&"last".into(), &"Default".into()));
 
     let kept = explain(&bench, &["arp"]).succeeds();
-    assert!(kept.ends_with("Pass: before every rule: the failsafe passes ARP\n"), "{kept}");
+    assert!(kept.ends_with("Pass: the failsafe passes ARP\n"), "{kept}");
     let hidden = explain(&bench, &["vlan / vlan / vlan / ip / udp"]).succeeds();
     assert!(hidden.ends_with("Drop: before every rule: headers that would evade the rules\n"), "{hidden}");
     let audited = explain(&bench, &["ip / udp dport=19"]).succeeds();
@@ -128,29 +128,23 @@ fn a_packet_can_be_selected_and_bad_arguments_are_reported() {
 }
 
 #[test]
-fn banned_addresses_reach_ssh_without_admin_networks() {
+fn a_packet_counts_as_the_nodes_own_unless_its_addresses_are_given() {
     let bench = Bench::new();
-    let ban = "{apiVersion: sluice.dev/v1alpha1, kind: XdpFilter, metadata: {name: edge}, spec: {interfaces: {names: [eth0]}, \
-               rules: [{name: ban, action: Drop, match: {sources: {cidrs: [192.0.2.7]}}}]}}";
-    let (ban, fleet) =
-        (bench.file("ban.yaml", ban), bench.file("admins.yaml", "adminNetworks: [203.0.113.0/24]"));
-    let explain = |port: u16, flags: &[&str]| {
-        let packet = format!("ip src=192.0.2.7 dst=192.0.2.2 / tcp dport={port}");
-        let output = CliOutput::of(cli().args(["explain", &packet, "-f"]).arg(&ban).args(flags));
-        (output.out.lines().last().unwrap().to_owned(), output.err)
+    let firewall = "{apiVersion: sluice.dev/v1alpha1, kind: XdpFilter, metadata: {name: edge}, spec: {interfaces: {names: [eth0]}, \
+                    rules: [{name: ban, action: Drop, match: {sources: {cidrs: [192.0.2.7]}}}, {name: rest, action: Drop}]}}";
+    let firewall = bench.file("firewall.yaml", firewall);
+    let fleet = bench.file("admins.yaml", "adminNetworks: [192.0.2.7]");
+    let explain = |source: &str, flags: &[&str]| {
+        let packet = format!("ip src={source} dst=192.0.2.2 / tcp dport=22");
+        let output = CliOutput::of(cli().args(["explain", &packet, "-f"]).arg(&firewall).args(flags));
+        assert_eq!(output.err, "");
+        output.out.lines().last().unwrap().to_owned()
     };
-    let (verdict, note) = explain(22, &[]);
-    assert_eq!(verdict, "Pass: before every rule: the failsafe passes this port of the node");
-    assert!(
-        note.contains("192.0.2.2 is the node's own address") && note.contains("Drop: rule ban of edge"),
-        "{note}"
-    );
-    let dropped = ("Drop: rule ban of edge".to_owned(), String::new());
-    assert_eq!(explain(80, &[]), dropped);
-    assert_eq!(explain(22, &["--fleet", fleet.to_str().unwrap()]), dropped);
-    assert_eq!(explain(22, &["--node-address", "192.0.2.3"]), dropped);
-    let linted = CliOutput::of(cli().args(["lint", "-f"]).arg(&ban));
-    assert!(linted.code == 0 && linted.err.contains("still reach SSH"), "{linted:?}");
+    let kept = "Pass: the failsafe passes this port of the node";
+    assert_eq!(explain("192.0.2.8", &[]), kept);
+    assert_eq!(explain("192.0.2.8", &["--node-address", "192.0.2.3"]), "Drop: rule rest of edge");
+    assert_eq!(explain("192.0.2.7", &[]), "Drop: rule ban of edge");
+    assert_eq!(explain("192.0.2.7", &["--fleet", fleet.to_str().unwrap()]), kept);
 }
 
 #[test]

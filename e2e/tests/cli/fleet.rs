@@ -194,7 +194,7 @@ fn lint_warnings_are_in_the_status(fleet: &Fleet) {
     let odd = format!(
         "{EDGE}  - {{name: late, action: Pass, match: {{protocols: [UDP], destinationPorts: [\"5353\"]}}, \
          laterFragments: NoMatch}}
-  - {{name: ssh, action: Drop, match: {{protocols: [TCP], destinationPorts: [\"22\"]}}}}\n"
+  - {{name: ssh, action: Drop, match: {{protocols: [TCP], destinationPorts: [\"20-25\"]}}}}\n"
     );
     let written = || -> Option<Value> {
         let file = fleet.data().join("status/xdpfilter-edge.yaml");

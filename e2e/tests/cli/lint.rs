@@ -12,7 +12,7 @@ spec:
   rules:
   - {name: net, action: Drop, match: {sources: {cidrs: [192.0.2.0/24]}}}
   - {name: host, action: Pass, match: {sources: {cidrs: [192.0.2.7/32]}}}
-  - {name: ssh, action: Drop, match: {protocols: [TCP], destinationPorts: [\"22\"]}}
+  - {name: ssh, action: Drop, match: {protocols: [TCP], destinationPorts: [\"20-25\"]}}
   - {name: victim, action: Drop, match: {destinations: {cidrs: [198.51.100.0/24]}}}
 ---
 apiVersion: sluice.dev/v1alpha1
@@ -21,6 +21,8 @@ metadata: {name: closed}
 spec:
   interfaces: {names: [eth1]}
   defaultAction: Drop
+  allowEstablished: false
+  allowCluster: false
 ";
 
 fn lint(bench: &Bench, text: &str, flags: &[&str]) -> CliOutput {

@@ -155,4 +155,6 @@ pub mod entry_flags {
     /// The same, unless the packet is admitted as a retry.
     pub const UNKNOWN: u8 = 64;
     pub const CONNECTION: u8 = UNREQUESTED | UNKNOWN;
+    /// The entry also applies at the failsafe's ports, because its rule names the peer or the port.
+    pub const AT_FAILSAFE: u8 = 128;
 }

@@ -176,6 +176,14 @@ pub struct Config {
     pub wide_words: u32,
     /// Bitmask, by index, of the failsafe ports that are open to all sources.
     pub failsafe_open: u32,
+    /// The same for the ports that are open only to the cluster and the administrators.
+    pub failsafe_restricted: u32,
+    /// Those of the restricted ports that are also open to the nodes' subnets.
+    pub failsafe_subnet_ports: u32,
+    /// The map slot of the set of those subnets.
+    pub node_subnets: u32,
+    /// The first entry of the block list, and the one after its last.
+    pub block_entries: [u16; 2],
     /// The root of each tree, encoded like a node's child. A family's unused trees come last and are
     /// `leaf::EMPTY`.
     pub roots: [[u32; TREES]; family::COUNT],
@@ -187,7 +195,7 @@ pub struct Config {
     pub table_offsets: [u32; crate::table::COUNT],
     /// The ban settings of each rate limit.
     pub bans: [BanRule; ban::MAX_RULES],
-    /// The map slot of the set whose addresses are never banned.
+    /// The map slot of the set of the cluster and the administrators.
     pub never_banned: u64,
     /// The first entry of `allowEstablished`, or `u64::MAX`. If there is one, no such entry matches. Instead, this one passes an
     /// established packet that a later entry would not simply pass, so only those packets need the test.
@@ -233,6 +241,10 @@ impl Config {
         failsafe_burst: 0,
         wide_words: 1,
         failsafe_open: 0,
+        failsafe_restricted: 0,
+        failsafe_subnet_ports: 0,
+        node_subnets: 0,
+        block_entries: [0; 2],
         roots: [[leaf::EMPTY; TREES]; family::COUNT],
         set_places: [0; MAX_SETS],
         last: [0; crate::table::COUNT],

@@ -67,6 +67,10 @@ pub mod exempt {
 /// Ports that the failsafe inspects in every configuration: DHCP, DHCPv6 (RFC 8415) and BFD (RFC 5881).
 pub const PROTOCOL_PORTS: [u16; 5] = [67, 68, 546, 547, 3784];
 
+/// The type and the code of ICMP's "fragmentation needed", and of ICMPv6's "packet too big".
+pub const TOO_BIG_V4: u16 = 0x0304;
+pub const TOO_BIG_V6: u16 = 0x0200;
+
 /// Returns a port's bit in [`crate::Config::failsafe_filter`] (destination ports) and in the map `PEER_PORTS`
 /// (source ports of control peers). The failsafe skips a port whose bit is clear.
 #[inline(always)]

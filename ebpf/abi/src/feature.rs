@@ -61,6 +61,10 @@ features! {
     Established: Plan 1 << ESTABLISHED, Handled, [Flows, FlowSummary, Proofs, Defence];
 
     Failsafe: Node 1 << 0, Handled, [NodeAddresses, Peers, PeerPorts, FailsafeBuckets];
+    /// Some entries apply at the failsafe's ports.
+    FailsafeRules: Node 1 << 24, Handled, [];
+    /// The failsafe looks a peer up in the built-in address sets.
+    FailsafeSets: Node 1 << 25, Handled, [Sets, SetFronts, SetLargeFronts];
     /// The program has a balancer image: it balances, or its node is a backend.
     Balancer: Node 1 << 1, Handled, [Connections, Handshakes, Claims, Fragments, Probes, Strays, Flows, FlowSummary, Proofs, Defence];
     /// The program is loaded for a packet capture.

@@ -72,7 +72,8 @@ pub use exception::{
 };
 pub use failsafe::{
     Bucket, ControlPeer, FAILSAFE_BUCKETS, FailsafePort, FailsafeSource, MAX_FAILSAFE_PORTS,
-    MAX_FAILSAFE_SOURCES, MAX_NODE_SET, NodeAddress, PROTOCOL_PORTS, exempt, failsafe_bit,
+    MAX_FAILSAFE_SOURCES, MAX_NODE_SET, NodeAddress, PROTOCOL_PORTS, TOO_BIG_V4, TOO_BIG_V6, exempt,
+    failsafe_bit,
 };
 pub use feature::{FastPathRole, Feature, Origin};
 pub use flow::{

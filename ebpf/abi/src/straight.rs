@@ -50,4 +50,6 @@ pub mod tests {
     pub const DESTINATION_SETS: u16 = 1 << 11;
     /// The packet must belong to one of the node's established connections.
     pub const ESTABLISHED: u16 = 1 << 12;
+    /// This is no condition, but the entry's [flag](crate::entry_flags::AT_FAILSAFE).
+    pub const AT_FAILSAFE: u16 = 1 << 13;
 }

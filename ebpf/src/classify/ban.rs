@@ -12,6 +12,7 @@ use super::limit::{exceeds, has_bucket, refill, tag};
 use crate::barrier::computed;
 use crate::clock::coarse_ns;
 use crate::constants::{ban_rule, enabled, never_banned};
+use crate::failsafe::is_link_local;
 use crate::flow_table::is_complete;
 use crate::flow_table::wanted::{is_conversation, is_wanted, request_of};
 use crate::hash::mix;
@@ -47,7 +48,9 @@ pub extern "C" fn note_bannable(packet: *mut Packet) -> u32 {
         return 0;
     }
 
-    if packet.test_run == 0 && packet.family != kind::FAMILY_NONE && has_source(never_banned(), packet) == 0 {
+    // All neighbours share the link-local /64, so a ban of one of them would also ban the router.
+    let has_own_source = packet.family != kind::FAMILY_NONE && !is_link_local(packet.source);
+    if packet.test_run == 0 && has_own_source && has_source(never_banned(), packet) == 0 {
         packet.connection |= BANNABLE;
     }
     1

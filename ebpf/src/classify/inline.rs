@@ -9,6 +9,7 @@ use super::{DROP, NO_ENTRY, PASS, conclude, decision, no_decision};
 use crate::barrier::computed;
 use crate::constants::{enabled, straight};
 use crate::established::matches_entry;
+use crate::failsafe::overrides;
 use crate::packet::{FIELD_LATER, Packet};
 
 /// Like `classify`, for inlined rules. This is a global function, so that the verifier checks it once instead
@@ -32,7 +33,12 @@ fn decide(packet: &Packet) -> Option<(u64, u64)> {
         ($($index:literal)*) => { $(
             let entry = straight::<$index>();
             if matches(packet, entry) {
-                return Some(slot_and_decision(entry));
+                if !is_overridden(packet, entry) {
+                    return Some(slot_and_decision(entry));
+                }
+                if passes(entry) {
+                    return None;
+                }
             }
         )* };
     }
@@ -47,6 +53,22 @@ macro_rules! constant {
         // SAFETY: the entry points into `CONFIG`.
         unsafe { read_volatile(&raw const (*$entry).$($field)+) }
     };
+}
+
+/// Whether the failsafe overrides the entry. The evaluation still ends at such an entry if it passes the packet.
+#[inline(always)]
+fn is_overridden(packet: &Packet, entry: *const Straight) -> bool {
+    enabled(Feature::FailsafeRules)
+        && overrides(
+            packet,
+            constant!(entry, entry).into(),
+            constant!(entry, tests) & tests::AT_FAILSAFE != 0,
+        )
+}
+
+#[inline(always)]
+fn passes(entry: *const Straight) -> bool {
+    constant!(entry, action) == EntryAction::Pass as u8
 }
 
 #[inline(always)]

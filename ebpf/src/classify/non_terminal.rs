@@ -3,7 +3,7 @@
 use core::ffi::c_void;
 
 use aya_ebpf::helpers::generated::bpf_loop;
-use sluice_abi::{Counted, Entry, EntryAction, Feature, MAX_CHECKED_RULES, Mark, WORDS, entry_flags};
+use sluice_abi::{Counted, Entry, EntryAction, Feature, MAX_ENTRIES, Mark, WORDS, entry_flags};
 
 use super::bitmaps::Rows;
 use super::checks::checks_hold;
@@ -15,6 +15,7 @@ use crate::branchless::lowest;
 use crate::constants::{enabled, mask, words};
 use crate::count::count;
 use crate::established::is_exempt_from;
+use crate::failsafe::overrides;
 use crate::frame::Context;
 use crate::maps::{ENTRIES, MARKS};
 use crate::packet::Packet;
@@ -26,8 +27,8 @@ use crate::{
     packet::connection,
 };
 
-/// At most 64 filters are left early, 64 rules continue, each checked rule fails, each of the 16 words ends, and one entry decides.
-const MAX_STEPS: u32 = 64 + 64 + MAX_CHECKED_RULES as u32 + WORDS as u32 + 1;
+/// A packet at a failsafe port can skip every entry. The compiler limits the steps of other packets to a few hundred.
+const MAX_STEPS: u32 = (MAX_ENTRIES + WORDS) as u32;
 
 const CONTINUE: i64 = 0;
 const STOP: i64 = 1;
@@ -163,7 +164,6 @@ impl EvalState {
     /// Applies a matching entry. It counts last and in one place, so that few values have to survive a call on the stack.
     #[inline(always)]
     fn apply_entry(&mut self, index: u32, entry: &Entry) -> NextStep {
-        #[cfg(not(feature = "tc"))]
         if let Some(next_step) = self.skip_for_failsafe(index, entry) {
             return next_step;
         }
@@ -194,7 +194,9 @@ impl EvalState {
             self.enforce(index, entry, action)
         };
 
-        if let Some(counted) = counted {
+        if let Some(counted) = counted
+            && !self.is_overridden(index, entry)
+        {
             count(self.packet(), entry.slot as u32, counted);
         }
         next_step
@@ -202,19 +204,39 @@ impl EvalState {
 
     /// Returns the next step if this entry does not apply to a packet for the failsafe, or else `None`.
     ///
-    /// Such a packet meets only the defences of mitigations and their exemptions. It skips their mined patterns, and all other filters.
-    #[cfg(not(feature = "tc"))]
+    /// Of the mitigations, such a packet meets the defences and their exemptions, but not the mined patterns. An entry that the
+    /// failsafe overrides can still let the packet skip later ones.
     #[inline(always)]
     fn skip_for_failsafe(&self, index: u32, entry: &Entry) -> Option<NextStep> {
-        if !defends_failsafe() || self.packet().connection & connection::DEFENDED_FAILSAFE == 0 {
-            return None;
+        #[cfg(not(feature = "tc"))]
+        if self.meets_defences() {
+            if index < sparing_entries() {
+                let is_pattern =
+                    entry.action == EntryAction::Drop as u8 && entry.flags & entry_flags::CONNECTION == 0;
+                return if is_pattern { Some(NextStep::NextEntry) } else { None };
+            }
+            if !crate::failsafe::yields(self.packet()) {
+                return Some(NextStep::Stop);
+            }
         }
-        if index >= sparing_entries() {
-            return Some(NextStep::Stop);
+        let only_steers = entry.action == EntryAction::Pass as u8 || entry.action == EntryAction::Next as u8;
+        if self.is_overridden(index, entry) && !only_steers { Some(NextStep::NextEntry) } else { None }
+    }
+
+    /// Whether the packet is for the failsafe, and must first meet the defences of mitigations.
+    #[cfg(not(feature = "tc"))]
+    #[inline(always)]
+    fn meets_defences(&self) -> bool {
+        defends_failsafe() && self.packet().connection & connection::DEFENDED_FAILSAFE != 0
+    }
+
+    #[inline(always)]
+    fn is_overridden(&self, index: u32, entry: &Entry) -> bool {
+        #[cfg(not(feature = "tc"))]
+        if enabled(Feature::FailsafeRules) && self.meets_defences() && index < sparing_entries() {
+            return false;
         }
-        let is_pattern =
-            entry.action == EntryAction::Drop as u8 && entry.flags & entry_flags::CONNECTION == 0;
-        if is_pattern { Some(NextStep::NextEntry) } else { None }
+        overrides(self.packet(), index, entry.flags & entry_flags::AT_FAILSAFE != 0)
     }
 
     /// Evaluates the match `connection`.

@@ -15,6 +15,7 @@ use super::bitmaps::{self, Rows};
 use super::{DROP, NO_ENTRY, PASS, checks, conclude, decide, decision, first, no_decision, non_terminal};
 use crate::branchless::lowest;
 use crate::constants::{enabled, mask, root, wide_words, words};
+use crate::failsafe::yields;
 use crate::frame::Context;
 use crate::maps::{BITS, RANKS};
 use crate::packet::Packet;
@@ -44,7 +45,7 @@ pub extern "C" fn classify_among_many(context: *mut Context, packet: *mut Packet
         candidates.descend(packet);
     }
 
-    if enabled(Feature::Continuing) {
+    if enabled(Feature::Continuing) || yields(packet) {
         checks::begin(packet);
         return non_terminal::decide_among_many(context, packet, candidates);
     }

@@ -3,11 +3,12 @@
 //! A TTL of 255 proves that a packet was sent on the link (RFC 5082). A TTL of 1 proves nothing, since a remote sender can
 //! choose its TTL, so those protocols also need an address that routers do not forward.
 
-use sluice_abi::{exempt, kind};
+use sluice_abi::{TOO_BIG_V4, TOO_BIG_V6, exempt, kind};
 
 use super::{is_to_node, passes_rate_limit};
-use crate::constants::exempts;
+use crate::constants::{exempts, is_egress};
 use crate::frame::Frame;
+use crate::packet::connection::{ESTABLISHED, HAS_SOCKET};
 use crate::packet::{Packet, ether_type};
 
 const BFD_PORT: u32 = 3784;
@@ -67,6 +68,18 @@ pub fn is_neighbour_or_listener_discovery(packet: &Packet) -> bool {
         }
         _ => false,
     }
+}
+
+/// Whether this is an incoming error of path MTU discovery (RFC 1191, RFC 8201).
+#[inline(always)]
+pub fn is_too_big(packet: &Packet) -> bool {
+    const IS_ICMPV6: u32 = 0x1_0000;
+    !is_egress() && (packet.icmp == TOO_BIG_V4 as u32 || packet.icmp == IS_ICMPV6 | TOO_BIG_V6 as u32)
+}
+
+#[inline(always)]
+pub fn is_about_own_connection(packet: &Packet) -> bool {
+    packet.connection & (ESTABLISHED | HAS_SOCKET) != 0 && is_to_node(packet) && passes_rate_limit(packet)
 }
 
 #[inline(always)]

@@ -257,6 +257,7 @@ fn config_difference(loaded: &Config, expected: &Config) -> Option<Mismatch> {
     }
     let fields = compare!(
         features node_features words dimensions mask image_mask failsafe_ports failsafe_sources failsafe_open failsafe_filter
+        failsafe_restricted failsafe_subnet_ports node_subnets block_entries
         failsafe_disabled straight failsafe_rate failsafe_burst slots wide_words roots limit_seed multipliers sparing_entries
         has_counter_shards tick_ns set_places last table_offsets bans never_banned established_entry
     );

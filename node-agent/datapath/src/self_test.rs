@@ -14,7 +14,7 @@ mod sets;
 mod tables;
 mod trees;
 
-use sluice_abi::{Config, Counted, Entry, Stage, handover};
+use sluice_abi::{Config, Counted, Entry, Stage, entry_flags, handover};
 use sluice_plan::{Exception, NodePlan};
 
 use crate::counter_names::entry_name;
@@ -53,6 +53,9 @@ pub fn run(
         let Some(packet) = packet_for(&tables, entry) else { continue };
         let expected = tables.evaluate(&packet);
         let outcome = run(&packet.frame())?;
+        if is_decided_at_failsafe(plan, &tables.entries, &packet, &outcome) {
+            continue;
+        }
         let wrong = |difference: String| {
             failed(format!("the packet for {} {difference}", describe(plan, &tables.entries, entry)))
         };
@@ -76,6 +79,15 @@ fn packet_for(tables: &Tables, entry: usize) -> Option<Packet> {
         Some(comparisons) => inline::packet_for(entry, comparisons, &tables.sets),
         None => probe::packet_for(tables, entry),
     }
+}
+
+/// Whether the packet may have skipped earlier entries, because it happens to be for a failsafe port of the node.
+fn is_decided_at_failsafe(plan: &NodePlan, entries: &[Entry], packet: &Packet, outcome: &Outcome) -> bool {
+    let Some(ports) = &packet.ports else { return false };
+    let is_failsafe = |port| plan.failsafe.port(port, packet.protocol).is_some();
+    let decider = entries.get(usize::from(outcome.trace.entry));
+    (is_failsafe(ports.destination) || is_failsafe(ports.source))
+        && decider.is_some_and(|entry| entry.flags & entry_flags::AT_FAILSAFE != 0)
 }
 
 fn compare(expected: &Expected, outcome: &Outcome) -> std::result::Result<(), String> {

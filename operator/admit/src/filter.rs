@@ -17,9 +17,27 @@ use crate::expiry::expiry_ms;
 use crate::names::check_name;
 use crate::{flow_spec, limit, matching, rollout, selection, steering};
 
+/// Where the nodes of a policy run.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Platform {
+    /// The nodes and their pods need to reach each other.
+    Kubernetes,
+    /// The machines of a fleet may be strangers to each other.
+    #[default]
+    Machines,
+}
+
+/// Validates a filter for [`Platform::Machines`].
+///
 /// # Errors
 /// Returns every invalid field.
 pub fn admit_filter(api_filter: &XdpFilter) -> Result<Filter, Vec<ValidationError>> {
+    admit_filter_on(Platform::Machines, api_filter)
+}
+
+/// # Errors
+/// Returns every invalid field.
+pub fn admit_filter_on(platform: Platform, api_filter: &XdpFilter) -> Result<Filter, Vec<ValidationError>> {
     let object = ObjectRef {
         kind: Kind::XdpFilter.name().to_owned(),
         namespace: String::new(),
@@ -93,7 +111,7 @@ pub fn admit_filter(api_filter: &XdpFilter) -> Result<Filter, Vec<ValidationErro
             MalformedAction::Pass => Malformed::Pass,
             MalformedAction::Drop => Malformed::Drop,
         },
-        allow_established: *allow_established,
+        allow_established: *allow_established == Some(true),
         rules: rules
             .iter()
             .enumerate()
@@ -106,13 +124,24 @@ pub fn admit_filter(api_filter: &XdpFilter) -> Result<Filter, Vec<ValidationErro
         standby: None,
     };
     steering::check_placement(&filter, &mut validator);
-    if *allow_cluster {
+    if *allow_cluster == Some(true) {
         add_cluster_rule(&mut filter, "allowCluster", Action::Pass, &mut validator);
     } else if *skip_cluster {
         add_cluster_rule(&mut filter, "skipCluster", Action::Next, &mut validator);
     }
     filter.upstream = upstream.as_ref().map(|upstream| flow_spec::admit(upstream, &filter, &mut validator));
+    // The defaults come last, because the checks above must object only to what the user has written.
+    add_defaults_of_allow_list(&mut filter, &api_filter.spec, platform);
     validator.finish(filter)
+}
+
+/// Keeps an allow-list from cutting off the node's own connections and the cluster.
+fn add_defaults_of_allow_list(filter: &mut Filter, spec: &XdpFilterSpec, platform: Platform) {
+    filter.allow_established = spec.allows_established();
+    let has_chosen = spec.allow_cluster.is_some() || spec.skip_cluster;
+    if spec.is_allow_list() && platform == Platform::Kubernetes && !has_chosen {
+        filter.rules.insert(0, Rule::allow_cluster(filter.hook));
+    }
 }
 
 fn add_cluster_rule(filter: &mut Filter, field: &str, action: Action, validator: &mut Validator) {

@@ -2,7 +2,7 @@
 
 use sluice_crds::Kind;
 use sluice_plan::protocol::{TCP, UDP};
-use sluice_plan::{AddressPool, AdminNetwork, Failsafe, FeedCredential, FeedTarget, Fleet};
+use sluice_plan::{AddressPool, AdminNetwork, Failsafe, FailsafeEntry, FeedCredential, FeedTarget, Fleet};
 use sluice_policy::ObjectRef;
 
 use crate::addresses::prefix;
@@ -10,8 +10,6 @@ use crate::error::{ValidationError, Validator};
 use crate::fleet_sampling;
 use crate::names::{MAX_SUBDOMAIN_LENGTH, is_name};
 
-/// The number of ports that the kernel program compares.
-pub const MAX_FAILSAFE_PORTS: usize = 8;
 const MAX_SOURCES: usize = Failsafe::MAX_SOURCES;
 
 /// # Errors
@@ -20,6 +18,7 @@ pub fn admit_fleet(mut fleet: Fleet) -> Result<Fleet, Vec<ValidationError>> {
     let object =
         ObjectRef { kind: "Fleet".to_owned(), name: "configuration".to_owned(), ..ObjectRef::default() };
     let mut validator = Validator::new(object);
+    add_extra_ports(&mut fleet.failsafe, &mut validator);
     restrict_ssh(&mut fleet, &mut validator);
     validator.require(
         !fleet.restrict_failsafe_ports || !fleet.admin_networks.is_empty(),
@@ -143,23 +142,16 @@ fn check_feed_credential(credential: &FeedCredential, path: &str, validator: &mu
 }
 
 fn check_failsafe(failsafe: &Failsafe, validator: &mut Validator) {
-    let Failsafe { ports, packets_per_second, burst, control_endpoints, disabled: _ } = failsafe;
-    validator.at_most(ports.len(), MAX_FAILSAFE_PORTS, "failsafe.ports");
+    let Failsafe { ports, extra_ports, packets_per_second, burst, control_endpoints, disabled: _, rules: _ } =
+        failsafe;
+    let field =
+        if extra_ports.is_empty() { "failsafe.ports" } else { "failsafe.ports with failsafe.extraPorts" };
+    validator.at_most(ports.len(), Failsafe::MAX_PORTS, field);
     let sources: usize = ports.iter().map(|entry| entry.sources.len()).sum();
     let message = format!("{sources} prefixes over all ports: write at most {MAX_SOURCES}");
     validator.require(sources <= MAX_SOURCES, "failsafe.ports[*].sources", &message);
-    for (index, entry) in ports.iter().enumerate() {
-        let path = format!("failsafe.ports[{index}]");
-        validator.require(entry.port > 0, &format!("{path}.port"), "0 is not a valid port: write 1 to 65535");
-        if !matches!(entry.protocol, TCP | UDP) {
-            let message = format!("{} has no ports: write 6 (TCP) or 17 (UDP)", entry.protocol);
-            validator.reject(format!("{path}.protocol"), message);
-        }
-        for (index, net) in entry.sources.iter().enumerate() {
-            if let Err(message) = prefix(&net.to_string()) {
-                validator.reject(format!("{path}.sources[{index}]"), message);
-            }
-        }
+    for (index, entry) in ports.iter().enumerate().filter(|(_, entry)| !extra_ports.contains(entry)) {
+        check_port(entry, &format!("failsafe.ports[{index}]"), validator);
     }
     for (rate, name) in [(*packets_per_second, "packetsPerSecond"), (*burst, "burst")] {
         let message = "0 blocks all failsafe traffic: write at least 1, or write ports: [] to disable the failsafe ports";
@@ -168,6 +160,31 @@ fn check_failsafe(failsafe: &Failsafe, validator: &mut Validator) {
     for (index, endpoint) in control_endpoints.iter().enumerate() {
         let path = format!("failsafe.controlEndpoints[{index}].port");
         validator.require(endpoint.port > 0, &path, "0 is not a valid port: write 1 to 65535");
+    }
+}
+
+/// Adds `extraPorts` to `ports`. An extra port replaces a listed one with the same number and protocol.
+fn add_extra_ports(failsafe: &mut Failsafe, validator: &mut Validator) {
+    let Failsafe { ports, extra_ports, .. } = failsafe;
+    for (index, extra) in extra_ports.iter().enumerate() {
+        check_port(extra, &format!("failsafe.extraPorts[{index}]"), validator);
+        match ports.iter_mut().find(|entry| entry.port == extra.port && entry.protocol == extra.protocol) {
+            Some(listed) => listed.clone_from(extra),
+            None => ports.push(extra.clone()),
+        }
+    }
+}
+
+fn check_port(entry: &FailsafeEntry, path: &str, validator: &mut Validator) {
+    validator.require(entry.port > 0, &format!("{path}.port"), "0 is not a valid port: write 1 to 65535");
+    if !matches!(entry.protocol, TCP | UDP) {
+        let message = format!("{} has no ports: write 6 (TCP) or 17 (UDP)", entry.protocol);
+        validator.reject(format!("{path}.protocol"), message);
+    }
+    for (index, net) in entry.sources.iter().enumerate() {
+        if let Err(message) = prefix(&net.to_string()) {
+            validator.reject(format!("{path}.sources[{index}]"), message);
+        }
     }
 }
 

@@ -192,3 +192,29 @@ fn reject_and_log_reach_the_plan_and_log_true_changes_no_hash() {
     assert_eq!(unlogged.parts[0].rules[usize::from(unlogged.parts[0].unlogged[0])], "ident");
     assert_ne!(unlogged.parts[0].policy.hash, logged.parts[0].policy.hash);
 }
+
+#[test]
+fn an_allow_list_passes_replies_and_in_kubernetes_the_cluster() {
+    use sluice_admit::Platform::{Kubernetes, Machines};
+    for (platform, settings, expected) in [
+        (Kubernetes, serde_json::json!({"defaultAction": "Drop"}), (true, Some("allowCluster"))),
+        (Machines, serde_json::json!({"defaultAction": "Drop"}), (true, None)),
+        (Kubernetes, serde_json::json!({"defaultAction": "Pass"}), (false, None)),
+        (
+            Kubernetes,
+            serde_json::json!({"defaultAction": "Drop", "skipCluster": true}),
+            (true, Some("skipCluster")),
+        ),
+        (
+            Kubernetes,
+            serde_json::json!({"defaultAction": "Drop", "allowEstablished": false, "allowCluster": false}),
+            (false, None),
+        ),
+    ] {
+        let mut spec = settings.clone();
+        spec["interfaces"] = serde_json::json!({"names": ["eth0"]});
+        let object = XdpFilter::new("firewall", serde_json::from_value(spec).unwrap());
+        let filter = sluice_admit::admit_filter_on(platform, &object).unwrap();
+        assert_eq!((filter.allow_established, filter.cluster_field()), expected, "{platform:?}: {settings}");
+    }
+}

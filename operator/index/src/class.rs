@@ -7,8 +7,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use sluice_admit::ClaimError;
-use sluice_plan::{Fleet, Hash};
-use sluice_policy::{AddressPool, Balancer, BgpPeer, Filter, ObjectRef};
+use sluice_plan::{Failsafe, Fleet, Hash};
+use sluice_policy::{AddressPool, Balancer, BgpPeer, Filter, ObjectRef, with_ssh_ports};
 use sluice_sets::{Contents, FeedExceptions};
 
 use crate::cni::CniSettings;
@@ -100,6 +100,12 @@ impl Snapshot {
         self.service_facts.get(&key).cloned().unwrap_or_default()
     }
 
+    /// Returns the failsafe that the nodes of a class enforce.
+    pub fn failsafe_of(&self, class: &Class) -> Failsafe {
+        let filters = Vec::from_iter(class.filters.iter().map(AsRef::as_ref));
+        with_ssh_ports(self.fleet.node_failsafe(), &class.ssh_ports, &filters)
+    }
+
     pub fn class_of(&self, node: &str) -> Option<&Class> {
         self.classes.get(self.node_class.get(node)?)
     }
@@ -169,6 +175,8 @@ pub struct Class {
     pub bgp_peers: Vec<Arc<BgpPeer>>,
     /// Whether the nodes are backends of any of `balancers`.
     pub has_backends: bool,
+    /// The ports of the nodes' SSH servers, other than 22.
+    pub ssh_ports: BTreeSet<u16>,
     pub nodes: BTreeSet<String>,
 }
 
@@ -314,6 +322,12 @@ fn class_for_node(
             Arc::make_mut(&mut peer).settings.withdraws_on_exit = true;
         }
         class.bgp_peers.push(peer);
+    }
+    if let Some(ports) = known.ssh_ports
+        && !class.filters.is_empty()
+    {
+        key_text.extend(ports.iter().map(|port| format!("ssh {port}\n")));
+        class.ssh_ports.clone_from(ports);
     }
     if class.has_backends {
         key_text.push_str("backends\n");

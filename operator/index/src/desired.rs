@@ -8,6 +8,7 @@ use std::sync::Arc;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Service;
 use serde::{Deserialize, Serialize};
+use sluice_admit::Platform;
 use sluice_crds::{
     Kind, XdpAddressPool, XdpAddressSet, XdpBgpPeer, XdpFilter, XdpFilterSpec, XdpLoadBalancer,
     XdpProtection, printable,
@@ -66,6 +67,10 @@ pub struct Desired {
 }
 
 impl Desired {
+    pub(crate) fn platform(&self) -> Platform {
+        if self.nodes.is_some() { Platform::Kubernetes } else { Platform::Machines }
+    }
+
     /// Whether some objects that the snapshot lacks are known to be deleted.
     pub(crate) fn shows_deletions(&self) -> bool {
         self.synced && (!self.partial || !self.removed.is_empty())

@@ -2,7 +2,8 @@
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::{Deserialize, Serialize};
-use sluice_admit::Claim;
+use sluice_admit::{Claim, Platform};
+use sluice_crds::XdpFilterSpec;
 use sluice_plan::Hash;
 use sluice_policy::{AddressPool, Balancer, BgpPeer, Filter, ObjectRef, Protection, SetDefinition};
 
@@ -99,6 +100,7 @@ impl IndexEntry {
         deleted_generation: i64,
         key: &ObjectKey,
         object: &Object,
+        platform: Platform,
     ) -> IndexEntry {
         let spec = Hash::of(&spec_bytes(object));
         let (uid, generation) = identity(previous.as_ref(), deleted_generation, key, object, spec);
@@ -121,7 +123,7 @@ impl IndexEntry {
 
         let mut entry =
             IndexEntry { uid, generation, spec, rollout_command, generated, deleted: false, ..previous };
-        match validate(object, &entry.uid, generation).and_then(|policy| entry.admit_name(policy)) {
+        match validate(object, &entry.uid, generation, platform).and_then(|policy| entry.admit_name(policy)) {
             Ok(policy) => entry.set_valid(policy),
             Err(errors) => entry.errors = errors,
         }
@@ -243,13 +245,13 @@ fn to_messages(errors: Vec<sluice_admit::ValidationError>) -> Vec<String> {
     errors.iter().map(ToString::to_string).collect()
 }
 
-fn validate(object: &Object, uid: &str, generation: i64) -> Result<Policy, Vec<String>> {
+fn validate(object: &Object, uid: &str, generation: i64, platform: Platform) -> Result<Policy, Vec<String>> {
     match object {
         Object::Filter(filter) => {
             let mut filter = filter.clone();
             filter.metadata.uid = Some(uid.to_owned());
             filter.metadata.generation = Some(generation);
-            sluice_admit::admit_filter(&filter).map(Policy::Filter).map_err(to_messages)
+            sluice_admit::admit_filter_on(platform, &filter).map(Policy::Filter).map_err(to_messages)
         }
         Object::Balancer(balancer) => {
             if let Some(service) = restored_for(balancer) {
@@ -330,7 +332,7 @@ fn metadata(object: &Object) -> &ObjectMeta {
 
 fn spec_bytes(object: &Object) -> Vec<u8> {
     match object {
-        Object::Filter(filter) => serde_json::to_vec(&filter.spec),
+        Object::Filter(filter) => serde_json::to_vec(&with_defaults(&filter.spec)),
         Object::Balancer(balancer) => serde_json::to_vec(&balancer.spec),
         Object::Set(set) => serde_json::to_vec(&set.spec),
         Object::Protection(protection) => serde_json::to_vec(&protection.spec),
@@ -338,4 +340,11 @@ fn spec_bytes(object: &Object) -> Vec<u8> {
         Object::AddressPool(pool) => serde_json::to_vec(&pool.spec),
     }
     .expect("API types have string keys only, so they always serialise")
+}
+
+/// Returns the spec with its defaults in one spelling, so that writing or omitting one starts no new generation.
+fn with_defaults(spec: &XdpFilterSpec) -> XdpFilterSpec {
+    let allow_established = Some(spec.allows_established());
+    let allow_cluster = spec.allow_cluster.filter(|is_allowed| *is_allowed);
+    XdpFilterSpec { allow_established, allow_cluster, ..spec.clone() }
 }

@@ -176,7 +176,7 @@ impl Index {
             let previous = self.state.entries.remove(key);
             let deleted_generation = self.state.take_deleted(key);
             let previous_uid_and_age = previous.as_ref().map(|entry| (entry.uid.clone(), entry.age()));
-            let entry = IndexEntry::admit(previous, deleted_generation, key, object);
+            let entry = IndexEntry::admit(previous, deleted_generation, key, object, desired.platform());
 
             // An object that returns from a held deletion keeps its age, or it would lose the conflicts that it had won.
             let is_restored = self.state.held_deletions.contains(key);
@@ -374,6 +374,7 @@ impl Index {
                 is_cordoned: object.is_some_and(|object| object.is_cordoned),
                 is_unready: object.is_some_and(|object| object.is_unready),
                 lacks_pod_network: object.is_some_and(|object| object.lacks_pod_network),
+                ssh_ports: self.desired.ports_without_kubernetes.as_ref().and(Some(&node.ssh_ports)),
                 hands_over: self.handovers.get(name),
             })
         })

@@ -19,9 +19,12 @@ pub struct Node {
     /// The prefixes on the node's links. Empty if they are unknown.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub subnets: BTreeSet<IpNet>,
-    /// They are stored outside the index, because the previous release could not read an index with them.
+    /// The operator stores this field and the next outside the index.
     #[serde(skip)]
     pub gateways_and_resolvers: BTreeSet<IpAddr>,
+    /// The ports of the node's SSH server, other than 22.
+    #[serde(skip)]
+    pub ssh_ports: BTreeSet<u16>,
     #[serde(default, rename = "takes", serialize_with = "previous_release::write_capabilities")]
     pub capabilities: Capabilities,
     /// The agent has found no Kubernetes on the node.
@@ -41,6 +44,8 @@ pub(crate) struct KnownNode<'a> {
     pub is_cordoned: bool,
     pub is_unready: bool,
     pub lacks_pod_network: bool,
+    /// The SSH ports that the failsafe adds to its default ports. `None` if it adds none.
+    pub ssh_ports: Option<&'a BTreeSet<u16>>,
     /// The uids of the load balancers that it may still be handing over.
     pub hands_over: Option<&'a BTreeSet<String>>,
 }

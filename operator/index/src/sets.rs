@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use sluice_address_set::AddressSet;
 use sluice_crds::{Kind, nearest};
-use sluice_plan::NEVER_BANNED;
+use sluice_plan::{NEVER_BANNED, NODE_SUBNETS};
 use sluice_policy::{CLUSTER, Feed, Filter, ListRef, Protection, Rule, SetDefinition};
 use sluice_sets::{Contents, ListState, Resolution, resolve};
 
@@ -43,8 +43,10 @@ impl Sets {
         mut contents: BTreeMap<String, AddressSet>,
         entries: &BTreeMap<ObjectKey, IndexEntry>,
     ) -> Sets {
-        let restored =
-            [CLUSTER, NEVER_BANNED].into_iter().filter_map(|name| contents.remove_entry(name)).collect();
+        let restored = [CLUSTER, NEVER_BANNED, NODE_SUBNETS]
+            .into_iter()
+            .filter_map(|name| contents.remove_entry(name))
+            .collect();
         let definitions = entries.iter().filter_map(definition).collect();
         let resolved = contents.into_iter().map(|(name, addresses)| {
             let without_feeds = entries_beside_feeds(&name, &definitions);

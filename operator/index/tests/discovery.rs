@@ -8,8 +8,10 @@ use sluice_plan::{ControlEndpoint, FailsafeEntry, Fleet};
 fn cluster(failsafe: &[u16], port: u16) -> Desired {
     let (address, mut fleet) = ([10, 0, 0, 1].into(), Fleet::default());
     let sources = vec!["192.0.2.0/24".parse().expect("a prefix")];
-    fleet.failsafe.ports =
-        failsafe.iter().map(|&port| FailsafeEntry { port, protocol: 6, sources: sources.clone() }).collect();
+    fleet.failsafe.ports = failsafe
+        .iter()
+        .map(|&port| FailsafeEntry { sources: sources.clone(), ..FailsafeEntry::open(port, 6) })
+        .collect();
     fleet.failsafe.control_endpoints.push(ControlEndpoint { address, port });
     let node = NodeObject { addresses: vec![address], api_ports: vec![port], ..NodeObject::default() };
     let pools = ["10.0.0.0/8", "172.16.0.0/16"].map(|pool| pool.parse().expect("a prefix")).into();

@@ -637,21 +637,6 @@ fn the_cluster_set_follows_the_nodes_and_survives_a_restart_without_the_source()
 }
 
 #[test]
-fn link_local_sources_are_never_banned() {
-    let mut banning = filter("edge", "192.0.2.0/24");
-    let limit = json!({"packetsPerMinute": 10, "burst": 20, "per": "Source", "banFor": "1h"});
-    banning["spec"]["rules"][0]["action"] = "RateLimit".into();
-    banning["spec"]["rules"][0]["rateLimit"] = limit;
-    let mut index = Index::default();
-    index.update(desired([banning]));
-
-    let snapshot = index.snapshot();
-    let never_banned = &snapshot.sets[sluice_plan::NEVER_BANNED].addresses;
-    assert!(never_banned.contains("fe80::1".parse().expect("an address")));
-    assert!(!never_banned.contains("2001:db8::1".parse().expect("an address")));
-}
-
-#[test]
 fn a_newer_pool_gets_no_address_of_an_older_one() {
     let with_pools = |pools: &[(&str, &str)]| {
         let mut desired = Desired::clone(&desired([]));

@@ -81,7 +81,7 @@ fn join_warning(filter: &Filter, before: &[&Filter], cluster: &Cluster) -> Optio
     let closed = closed.join(", ");
     Some(traffic_warning(format!(
         "new nodes cannot join, because no rule passes the control plane's TCP ports [{closed}]: pass them from the nodes' \
-         subnet, or add them to the Helm value fleet.failsafe.ports"
+         subnet, or add them to the Helm value fleet.failsafe.extraPorts"
     )))
 }
 

@@ -4,15 +4,14 @@ mod classes;
 
 use std::net::IpAddr;
 
-use sluice_plan::{Failsafe, FailsafeEntry};
 use sluice_policy::match_space::{Field, MatchSpace, PacketKind};
-use sluice_policy::{Action, Filter, Hook, Match, Mode, PrefixSet, Rule};
+use sluice_policy::{Action, Filter, Mode, PrefixSet, Rule};
 
 use crate::allow_list::drops_everything;
 use crate::bounds::Bounds;
 use crate::context::LintContext;
 use crate::direction::Direction;
-use crate::traffic_class::{TrafficClass, single_port};
+use crate::traffic_class::TrafficClass;
 use crate::warning::{Reason, Warning};
 
 /// `bounds` has the packets of each rule. Default actions get no warning, because they are meant to spare the failsafe.
@@ -27,7 +26,7 @@ pub(crate) fn warnings(filter: &Filter, bounds: &[Bounds], context: &LintContext
         if rule.mode == Mode::Enforce
             && let Some(verb) = verb(rule.action)
         {
-            let missed = exempt.missed_by(rule, bounds);
+            let missed = exempt.missed_by(filter, rule, bounds);
             warnings.extend(warning(rule, verb, &missed, &decided_earlier));
         }
         if !rule.continues() {
@@ -57,7 +56,7 @@ impl<'a> ExemptTraffic<'a> {
     }
 
     /// Returns the exempt classes on which the rule is meant to act.
-    fn missed_by(&self, rule: &Rule, bounds: &Bounds) -> Vec<&TrafficClass> {
+    fn missed_by(&self, filter: &Filter, rule: &Rule, bounds: &Bounds) -> Vec<&TrafficClass> {
         let mut missed: Vec<&TrafficClass> =
             self.of_network.iter().filter(|class| is_aimed_at(rule, bounds, class, &[])).collect();
         if !self.can_match_node(rule) {
@@ -69,10 +68,19 @@ impl<'a> ExemptTraffic<'a> {
             Direction::Outgoing => Field::Source,
         };
         for (position, class) in self.of_node.iter().enumerate() {
-            let entry = self.context.failsafe.ports.get(position);
-            let is_listed = entry.is_some_and(|entry| self.lists_open_port(rule, entry))
-                && !bounds.at_most.intersection(&class.packets).is_empty();
-            if is_listed || is_aimed_at(rule, bounds, class, &[node_field]) {
+            let is_missed = match self.context.failsafe.ports.get(position) {
+                // Rules are meant to spare the sources that a port lists.
+                Some(entry) if !entry.sources.is_empty() => {
+                    matches_only(&bounds.at_least, &class.packets, &[node_field])
+                }
+                Some(entry)
+                    if !entry.is_open_to_everybody() || filter.applies_at_failsafe(rule, entry.port) =>
+                {
+                    false
+                }
+                Some(_) | None => is_aimed_at(rule, bounds, class, &[node_field]),
+            };
+            if is_missed {
                 missed.push(class);
             }
         }
@@ -87,42 +95,7 @@ impl<'a> ExemptTraffic<'a> {
         let Some(local_addresses) = local_addresses else { return true };
         self.context.node_addresses.iter().any(|address| certainly_holds(local_addresses, *address))
     }
-
-    /// Whether the rule lists this port by its number, and the failsafe keeps the port open to everybody.
-    fn lists_open_port(&self, rule: &Rule, entry: &FailsafeEntry) -> bool {
-        let local_ports = match self.direction {
-            Direction::Incoming => &rule.matches.destination_ports,
-            Direction::Outgoing => &rule.matches.source_ports,
-        };
-        entry.sources.is_empty() && local_ports.contains(&single_port(entry.port))
-    }
 }
-
-/// Returns a note if a rule bans or limits source addresses while the failsafe keeps SSH open to everybody. It is no warning,
-/// because nearly every block list would have it.
-pub fn ssh_note<'a>(
-    filters: impl IntoIterator<Item = &'a Filter>,
-    failsafe: &Failsafe,
-) -> Option<&'static str> {
-    let is_ban = |rule: &Rule| {
-        let only_sources = Match { sources: rule.matches.sources.clone(), ..Match::default() };
-        rule.mode == Mode::Enforce
-            && matches!(
-                rule.action,
-                Action::Drop | Action::Reject | Action::RateLimit(_) | Action::Redirect(_)
-            )
-            && rule.matches.sources.is_some()
-            && rule.matches == only_sources
-    };
-    let has_ban = |filter: &Filter| {
-        filter.mode == Mode::Enforce && filter.hook != Hook::TcEgress && filter.rules.iter().any(is_ban)
-    };
-    let is_open = failsafe.ports.iter().any(|entry| entry.is_ssh() && entry.sources.is_empty());
-    (is_open && filters.into_iter().any(has_ban)).then_some(SSH_NOTE)
-}
-
-pub const SSH_NOTE: &str = "blocked addresses still reach SSH, which the failsafe passes first: to change that, set adminNetworks in the fleet \
-     configuration";
 
 /// Returns the action's verb for a message, or `None` for an action that the failsafe does not defeat.
 fn verb(action: Action) -> Option<&'static str> {
@@ -156,10 +129,7 @@ fn warning(
         return None;
     }
     let fix = if drops_everything(rule) { "; replace this rule with defaultAction: Drop" } else { "" };
-    let message = format!(
-        "does not {verb} {}: that is failsafe traffic, which passes before every rule{fix}",
-        names.join(", ")
-    );
+    let message = format!("does not {verb} {}: that is failsafe traffic{fix}", names.join(", "));
     Some(Warning { rule: Some(rule.name.clone()), reason: Reason::ShadowedByFailsafe, message })
 }
 

@@ -14,7 +14,6 @@ mod dns_ports;
 mod failsafe;
 pub mod machine;
 mod names;
-mod open_ports;
 mod rates;
 mod shadowing;
 mod traffic_class;
@@ -29,9 +28,7 @@ use bounds::Bounds;
 pub use cluster::{Cluster, cluster_set_warning, cluster_warning};
 pub use context::LintContext;
 pub use direction::Direction;
-pub use failsafe::{SSH_NOTE, ssh_note};
 pub use names::interface_name_warnings;
-pub use open_ports::failsafe_notes;
 pub use warning::{Reason, Warning};
 
 /// Returns the warnings about a filter in the order of its rules, and then those about the whole filter.
@@ -53,7 +50,7 @@ fn rule_position(filter: &Filter, warning: &Warning) -> Option<usize> {
     filter.rules.iter().position(|rule| rule.name == *name)
 }
 
-/// Runs [`lint`] on each filter, in the order that priorities and names give them.
+/// Runs [`lint`] on each filter, in the order in which they run.
 pub fn lint_all(filters: &[&Filter], failsafe: &Failsafe, node_addresses: &[IpAddr]) -> Vec<Vec<Warning>> {
     let mut warnings = Vec::new();
     for filter in filters {

@@ -9,7 +9,6 @@ pub(crate) mod reachability;
 mod selectors;
 mod sources;
 
-use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
@@ -57,7 +56,7 @@ pub fn run_order(filter: &Filter) -> impl Ord + use<'_> {
 fn run_order_at(hook: Hook, filter: &Filter) -> impl Ord + use<'_> {
     let hook_position = [Hook::Xdp, Hook::TcIngress, Hook::TcEgress].iter().position(|other| *other == hook);
     // Within a hook, offloaded filters run first.
-    (hook_position, filter.attach != AttachMode::Offload, Reverse(filter.priority), &filter.object.name)
+    (hook_position, filter.attach != AttachMode::Offload, filter.run_order())
 }
 
 impl Interface {

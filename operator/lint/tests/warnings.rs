@@ -250,12 +250,7 @@ fn drops_of_failsafe_traffic_are_named() {
             .collect()
     };
     for (rules, says) in [
-        ("{name: r, action: Drop, match: {protocols: [TCP], destinationPorts: [\"22\"]}}", "TCP port 22"),
-        (
-            "{name: r, action: Drop, match: {sources: {cidrs: [10.0.0.0/8]}, protocols: [TCP], \
-             destinationPorts: [\"22\"]}}",
-            "TCP port 22",
-        ),
+        ("{name: r, action: Drop, match: {protocols: [TCP], destinationPorts: [\"1-1024\"]}}", "TCP port 22"),
         ("{name: r, action: Drop, match: {protocols: [VRRP]}}", "VRRP"),
         ("{name: r, action: Drop, match: {protocols: [VRRP], sources: {cidrs: [10.0.0.0/8]}}}", "VRRP"),
         ("{name: r, action: Drop, match: {protocols: [OSPFIGP]}}", "OSPF with TTL 1 to nodes"),
@@ -296,7 +291,7 @@ fn drops_of_failsafe_traffic_are_named() {
 }
 
 #[test]
-fn every_action_on_a_failsafe_port_is_reported() {
+fn a_rule_that_names_a_source_or_a_failsafe_port_gets_no_warning() {
     let limit = "RateLimit, rateLimit: {packetsPerSecond: 1, burst: 6, per: Source}";
     let failsafe_warnings = |action: &str, matches: &str| {
         messages_of(
@@ -304,34 +299,17 @@ fn every_action_on_a_failsafe_port_is_reported() {
             Reason::ShadowedByFailsafe,
         )
     };
-    for (action, verb) in
-        [("Drop", "drop"), ("Count", "count"), (limit, "limit"), ("Mark, mark: {value: 1}", "mark")]
-    {
+    for action in ["Drop", "Count", limit, "Mark, mark: {value: 1}"] {
         for matches in [
             "protocols: [TCP], destinationPorts: ['22'], tcpFlags: {set: [SYN], unset: [ACK]}",
             "destinationPorts: ['22', '2222'], tcpFlags: {set: [SYN]}",
             "sources: {sets: [banned]}, destinationPorts: ['22']",
         ] {
-            let warnings = failsafe_warnings(action, matches);
-            assert!(
-                warnings[0].1.starts_with(&format!("does not {verb} TCP port 22 to nodes")),
-                "{warnings:?}"
-            );
+            assert_eq!(failsafe_warnings(action, matches), [], "{action}: {matches}");
         }
         assert_eq!(failsafe_warnings(action, "protocols: [UDP], destinationPorts: ['22']"), []);
     }
     assert_eq!(failsafe_warnings(limit, "protocols: [UDP]"), []);
-}
-
-#[test]
-fn a_ban_has_a_note_while_ssh_is_open_to_everybody() {
-    let ban = filter("f", "", "\n- {name: r, action: Drop, match: {sources: {sets: [banned]}}}");
-    let other = filter("f", "", "\n- {name: r, action: Drop, match: {protocols: [UDP]}}");
-    let mut failsafe = sluice_plan::Failsafe::default();
-    assert!(sluice_lint::ssh_note([&ban], &failsafe).is_some());
-    assert!(sluice_lint::ssh_note([&other], &failsafe).is_none());
-    failsafe.ports[0].sources.push("192.0.2.0/24".parse().unwrap());
-    assert!(sluice_lint::ssh_note([&ban], &failsafe).is_none());
 }
 
 #[test]

@@ -25,7 +25,8 @@ fn policies(text: &str) -> Vec<Policy> {
     let decoded = read_limited(text.as_bytes()).expect(text);
     let documents = parse_documents(Path::new("a.yaml"), &decoded).expect(text);
     let admit = |document: &sluice_source::directory::Document| {
-        let entry = IndexEntry::admit(None, 0, &document.key, &document.object);
+        let entry =
+            IndexEntry::admit(None, 0, &document.key, &document.object, sluice_index::Platform::Machines);
         entry.last_valid.unwrap_or_else(|| panic!("{:?}", entry.errors))
     };
     documents.iter().map(admit).collect()

@@ -14,13 +14,13 @@ use ipnet::IpNet;
 use sluice_crds::{Kind, MAX_SET_ENTRIES};
 use sluice_index::ObjectKey;
 use sluice_lint::Reason;
-use sluice_plan::Fleet;
-use sluice_plan::protocol::TCP;
+use sluice_plan::FailsafeEntry;
 use sluice_proto::v1::{AddressReport, AddressRule, HostAddresses, LookUpAddressesRequest};
 use tonic::Status;
 
 use super::visibility::Visibility;
 use crate::fleet_status::FleetStatus;
+use crate::fleet_status::address_facts::AddressFacts;
 
 pub fn look_up(
     status: &FleetStatus,
@@ -49,7 +49,7 @@ pub fn look_up(
         let has_ports = has_details && defences.iter().all(|rule| rule.audited || !rule.by_address);
         reports.push(AddressReport {
             own: describe_own_address(status, prefix).unwrap_or_default(),
-            open_ports: open_failsafe_ports(&facts.fleet, address),
+            open_ports: exempt_ports(facts, address),
             reachable: if has_ports { super::open_ports::of_source(status, address) } else { Vec::new() },
             ended_blocks: Vec::new(),
             listings: listings::of(facts, address),
@@ -68,17 +68,12 @@ fn defences_of_nodes(status: &FleetStatus, visibility: &Visibility, address: IpA
     records.filter_map(|record| node_rules::of(&status.addresses, record, address)).collect()
 }
 
-/// Returns the failsafe's ports that `source` can reach, each as in `TCP 22`.
-fn open_failsafe_ports(fleet: &Fleet, source: IpAddr) -> Vec<String> {
-    let is_admin = || fleet.admin_prefixes().any(|prefix| prefix.contains(&source));
-    let mut ports = Vec::new();
-    for entry in &fleet.failsafe.ports {
-        if entry.is_open_to(source) && (!fleet.restricts(entry) || is_admin()) {
-            let protocol = if entry.protocol == TCP { "TCP" } else { "UDP" };
-            ports.push(format!("{protocol} {}", entry.port));
-        }
-    }
-    ports
+/// Returns the failsafe's ports at which no rule applies to `source`, each as in `TCP 22`.
+fn exempt_ports(facts: &AddressFacts, source: IpAddr) -> Vec<String> {
+    let is_trusted =
+        facts.cluster.contains(source) || facts.fleet.admin_prefixes().any(|prefix| prefix.contains(&source));
+    let is_exempt = |entry: &&FailsafeEntry| entry.lists(source) || (is_trusted && entry.sources.is_empty());
+    facts.fleet.failsafe.ports.iter().filter(is_exempt).map(FailsafeEntry::name).collect()
 }
 
 pub fn hosts(status: &FleetStatus, visibility: &Visibility) -> Vec<HostAddresses> {

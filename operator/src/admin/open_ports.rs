@@ -6,6 +6,7 @@ use std::sync::Arc;
 use sluice_crds::Kind;
 use sluice_lint::Direction;
 use sluice_lint::machine::{Interface, Machine, Opening, PortContext};
+use sluice_policy::CLUSTER;
 use sluice_proto::v1::{InterfacePorts, OpenPorts, OutgoingPorts};
 use tonic::Status;
 
@@ -44,8 +45,14 @@ pub fn of_source(status: &FleetStatus, source: IpAddr) -> Vec<InterfacePorts> {
 }
 
 fn of_machine(status: &FleetStatus, machine: &Machine, source: Option<IpAddr>) -> Vec<InterfacePorts> {
-    let sets = status.addresses.contents.iter().map(|(name, contents)| (name.as_str(), &*contents.addresses));
-    let context = PortContext { fleet: &status.addresses.fleet, sets: sets.collect(), source };
+    let facts = &status.addresses;
+    let sets = facts.contents.iter().map(|(name, contents)| (name.as_str(), &*contents.addresses));
+    let mut fleet = facts.fleet.clone();
+    if let Some(ports) = facts.node_failsafe_ports.get(machine.name) {
+        fleet.failsafe.ports.clone_from(ports);
+    }
+    let context =
+        PortContext { fleet: &fleet, sets: sets.chain([(CLUSTER, &facts.cluster)]).collect(), source };
     let is_confirmed = is_confirmed(status, machine);
     let describe = |interface: &Interface| {
         let mut ports = InterfacePorts {

@@ -39,7 +39,6 @@ pub fn policies(fleet_status: &FleetStatus, visibility: &Visibility, name: &str)
     // These parts quote files and objects of any kind and namespace.
     if visibility.allows_all(Kind::XdpFilter) {
         response.problems = fleet_status.problems.iter().map(ToString::to_string).collect();
-        response.notes = fleet_status.notes.clone();
         response.holds_deletion = fleet_status.holds_deletion;
         if visibility.allows_all(Kind::XdpLoadBalancer) {
             response.recovery = recovery::effects(fleet_status);

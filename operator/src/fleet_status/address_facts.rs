@@ -9,7 +9,7 @@ use sluice_address_set::AddressSet;
 use sluice_crds::Kind;
 use sluice_index::{Desired, Index, Object, ObjectKey, Policy, Snapshot};
 use sluice_lint::machine::{Regions, run_order};
-use sluice_plan::Fleet;
+use sluice_plan::{FailsafeEntry, Fleet};
 use sluice_policy::{Filter, ListRef, Origin, Protection, SetDefinition, SetEntry};
 use sluice_sets::{AddressList, Contents, Database, origin_of};
 
@@ -23,6 +23,8 @@ pub struct AddressFacts {
     pub filters: Vec<Arc<Filter>>,
     /// The XdpFilters that are assigned to each node.
     pub node_filters: BTreeMap<String, Arc<[Arc<Filter>]>>,
+    /// The failsafe's ports on each node whose SSH server has other ports than 22.
+    pub node_failsafe_ports: BTreeMap<String, Vec<FailsafeEntry>>,
     pub protections: Vec<Protection>,
     pub regions: Regions,
     pub contents: BTreeMap<String, Arc<Contents>>,
@@ -50,6 +52,7 @@ impl AddressFacts {
         AddressFacts {
             databases: databases(&definitions, &lists),
             node_filters: node_filters(snapshot),
+            node_failsafe_ports: node_failsafe_ports(snapshot),
             regions: Regions::of(&definitions, |name| Some(&*snapshot.sets.get(name)?.addresses)),
             protections: index.protections().cloned().collect(),
             now: snapshot.now,
@@ -131,6 +134,15 @@ fn node_filters(snapshot: &Snapshot) -> BTreeMap<String, Arc<[Arc<Filter>]>> {
         let filters: Arc<[_]> =
             user_filters.map(|filter| snapshot.feed_exceptions.apply_to_shared(filter)).collect();
         by_node.extend(class.nodes.iter().map(|node| (node.clone(), filters.clone())));
+    }
+    by_node
+}
+
+fn node_failsafe_ports(snapshot: &Snapshot) -> BTreeMap<String, Vec<FailsafeEntry>> {
+    let mut by_node = BTreeMap::new();
+    for class in snapshot.classes.values().filter(|class| !class.ssh_ports.is_empty()) {
+        let ports = snapshot.failsafe_of(class).ports;
+        by_node.extend(class.nodes.iter().map(|node| (node.clone(), ports.clone())));
     }
     by_node
 }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use sluice_crds::Kind;
-use sluice_lint::{Warning, failsafe_notes};
+use sluice_lint::Warning;
 use sluice_plan::Hash;
 use sluice_status::Expected;
 
@@ -22,23 +22,17 @@ pub struct ExpectedState {
     pub rollouts: RolloutTargets,
     /// Lint warnings, by filter uid.
     pub warnings: BTreeMap<String, Vec<Warning>>,
-    pub notes: Vec<String>,
 }
 
 impl ExpectedState {
     pub fn of(fleet_plan: &FleetPlan, warnings: BTreeMap<String, Vec<Warning>>) -> ExpectedState {
         let set = |(name, hash): (&String, &Hash)| (name.clone(), holders(name, *hash, fleet_plan));
         let sets = fleet_plan.set_hashes.iter().map(set).collect();
-        let snapshot = &fleet_plan.snapshot;
         ExpectedState {
             policies: policies(fleet_plan),
             sets,
             rollouts: RolloutTargets::of(fleet_plan),
             warnings,
-            notes: failsafe_notes(
-                &Vec::from_iter(snapshot.filters.iter().map(AsRef::as_ref)),
-                &snapshot.fleet,
-            ),
         }
     }
 

@@ -265,8 +265,7 @@ impl<'a> InputBuilder<'a> {
             info.rules = u32::try_from(filter.spec_rules().len()).unwrap_or(u32::MAX);
             info.mode = Some(filter.mode);
             info.expired_at = self.fleet_plan.snapshot.expired_at.get(&entry.uid).copied();
-            let (_, enforced) = sluice_compile::restrict_ports(&self.fleet_plan.snapshot.fleet, &[filter]);
-            counters = enforced.iter().flat_map(|filter| counter_names::of_filter(filter)).collect();
+            counters = counter_names::of_filter(filter);
         }
         input.rejection = rejection(entry, self.fleet_plan, input.active_generation);
         // Warnings describe the active generation, so they would mislead beside a rejected newer one.

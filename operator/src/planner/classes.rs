@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use sluice_compile::{BalancerInput, ClassInput, CompileError, inline_sets, restrict_ports};
+use sluice_compile::{BalancerInput, ClassInput, CompileError, inline_sets};
 use sluice_index::{Capabilities, Class, ClassBalancer, Snapshot};
 use sluice_plan::{NodePlan, NodeSampling};
 use sluice_policy::Balancer;
@@ -173,13 +173,12 @@ impl Planner<'_> {
         let nodes = decapsulated
             .iter()
             .filter_map(|chosen| self.snapshot.balancer_nodes.get(&chosen.balancer.object.uid));
-        let unrestricted: Vec<_> = class.filters.iter().map(AsRef::as_ref).collect();
-        let (failsafe, filters) = restrict_ports(&self.snapshot.fleet, &unrestricted);
         let input = ClassInput {
-            filters: filters.iter().map(AsRef::as_ref).collect(),
+            filters: class.filters.iter().map(AsRef::as_ref).collect(),
             balancers: class.balancers.iter().map(|chosen| self.balancer_input(chosen)).collect(),
             bgp_peers: class.bgp_peers.iter().map(AsRef::as_ref).collect(),
-            failsafe,
+            failsafe: self.snapshot.failsafe_of(class),
+            has_built_in_sets: true,
             sampling: self.sampling.clone(),
             balancer_nodes: nodes.flatten().copied().collect(),
         };

@@ -4,9 +4,8 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 use sluice_crds::{Kind, reason};
-use sluice_index::{Capabilities, IndexEntry, Node, Policy};
-use sluice_plan::Fleet;
-use sluice_policy::{Action, CLUSTER, Filter, PortRange, PrefixSet, Rule};
+use sluice_index::{Capabilities, IndexEntry, Node, Platform, Policy};
+use sluice_policy::Filter;
 
 use super::capability_tests::{ALL, Operator, filter, names, object, set};
 use crate::fleet_status::expected::ExpectedState;
@@ -29,7 +28,9 @@ fn with_payloads(name: &str, first: u16, count: u16) -> Value {
 
 pub(super) fn mitigation(value: &Value) -> Arc<Filter> {
     let (key, object) = object(value);
-    let Some(Policy::Filter(mut filter)) = IndexEntry::admit(None, 0, &key, &object).last_valid else {
+    let Some(Policy::Filter(mut filter)) =
+        IndexEntry::admit(None, 0, &key, &object, Platform::Machines).last_valid
+    else {
         panic!("invalid")
     };
     filter.object.kind = Kind::XdpMitigation.name().to_owned();
@@ -144,23 +145,4 @@ fn a_protection_reports_that_its_sets_have_no_room() {
         assert_eq!(reasons.iter().any(|why| why.contains("standby defences are off")), !fits, "{reasons:?}");
         assert_eq!(operator.planned.rejections.is_empty(), fits);
     }
-}
-
-#[test]
-fn a_mitigation_skips_administrators_at_restricted_ports() {
-    let admins = ["203.0.113.0/24".parse().expect("a prefix")];
-    let fleet = Fleet {
-        admin_networks: admins.iter().copied().map(sluice_plan::AdminNetwork::Prefix).collect(),
-        restrict_failsafe_ports: true,
-        ..Fleet::default()
-    };
-    let flood = mitigation(&filter("flood", "Xdp", 1));
-    let (_, filters) = sluice_compile::restrict_ports(&fleet, &[&flood]);
-    let Rule { action, matches, .. } = &filters[0].rules[0];
-    assert_eq!(*action, Action::Next);
-    assert_eq!(
-        matches.sources,
-        Some(PrefixSet { sets: vec![CLUSTER.to_owned()], ..admins.into_iter().collect() })
-    );
-    assert!(matches.destination_ports.contains(&PortRange { first: 6443, last: 6443 }), "{matches:?}");
 }

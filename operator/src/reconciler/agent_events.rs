@@ -103,6 +103,7 @@ impl Reconciler {
             addresses: addresses(facts),
             subnets: subnets(facts),
             gateways_and_resolvers: gateways_and_resolvers(facts),
+            ssh_ports: ssh_ports(facts),
             ..known.clone()
         };
         let nics = |facts: &NodeFacts| {
@@ -158,6 +159,7 @@ fn node(hello: &Hello) -> Node {
         addresses: hello.facts.as_ref().map_or_default(addresses),
         subnets: hello.facts.as_ref().map_or_default(subnets),
         gateways_and_resolvers: hello.facts.as_ref().map_or_default(gateways_and_resolvers),
+        ssh_ports: hello.facts.as_ref().map_or_default(ssh_ports),
         capabilities: capabilities(hello),
         without_kubernetes: hello
             .capabilities
@@ -188,4 +190,9 @@ fn subnets(facts: &NodeFacts) -> BTreeSet<IpNet> {
 
 fn gateways_and_resolvers(facts: &NodeFacts) -> BTreeSet<IpAddr> {
     facts.gateways.iter().chain(&facts.resolvers).filter_map(|address| address.parse().ok()).collect()
+}
+
+fn ssh_ports(facts: &NodeFacts) -> BTreeSet<u16> {
+    let ports = facts.ssh_ports.iter().filter_map(|port| u16::try_from(*port).ok());
+    ports.filter(|port| *port != 0).take(sluice_plan::Failsafe::MAX_PORTS).collect()
 }

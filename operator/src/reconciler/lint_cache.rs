@@ -64,7 +64,7 @@ impl LintCache {
 
     /// Lints the filters whose inputs have changed. `filters` are in evaluation order.
     fn update_filter_warnings(&mut self, snapshot: &Snapshot, filters: &[&Filter]) {
-        let failsafe = &snapshot.fleet.unrestricted_failsafe();
+        let failsafe = &snapshot.fleet.node_failsafe();
         let node_addresses: Arc<[IpAddr]> = snapshot.node_addresses.iter().copied().collect();
         let mut previous = std::mem::take(&mut self.cached);
         for (position, filter) in filters.iter().enumerate() {

@@ -57,7 +57,7 @@ async fn set_aside(leadership: &Leadership, committed: &State) -> Result<(), Pro
 pub fn read(committed: &State) -> Result<IndexState, Unreadable> {
     let Some(bytes) = committed.blobs.get(INDEX) else { return Ok(IndexState::default()) };
     let mut state = decode(bytes)?;
-    super::gateways::restore(&mut state, committed);
+    super::surroundings::restore(&mut state, committed);
     Ok(state)
 }
 

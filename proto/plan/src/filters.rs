@@ -1,8 +1,5 @@
 //! The filters of a plan and the classifier's tables.
 
-use std::net::{IpAddr, Ipv6Addr};
-
-use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use crate::steering::Steering;
@@ -10,11 +7,8 @@ use crate::{Hash, MatchPrograms};
 
 /// The [`PolicyRef::kind`] of a filter that stops a flood.
 pub const MITIGATION_KIND: &str = "XdpMitigation";
-/// The built-in address set of a plan with bans. It holds the cluster, `adminNetworks` and [`LINK_LOCAL_SOURCES`].
+/// The built-in address set of the cluster and `adminNetworks`. No rule bans them, or applies to them at a failsafe port.
 pub const NEVER_BANNED: &str = "_never-banned";
-/// All neighbours share this /64, so a ban of one of them would also ban the router.
-pub const LINK_LOCAL_SOURCES: IpNet =
-    IpNet::new_assert(IpAddr::V6(Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 0)), 64);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Filters {

@@ -1,13 +1,16 @@
 //! The fleet configuration, which has the settings that the authors of policies cannot change.
 
-use std::collections::BTreeSet;
-use std::net::IpAddr;
-
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use crate::protocol::TCP;
-use crate::{AdminNetwork, Exception, FeedCredential, Notifications, SamplingBudget, Sflow, fleet_text};
+use crate::{
+    AdminNetwork, Failsafe, FailsafeEntry, FeedCredential, Notifications, PortScope, SamplingBudget, Sflow,
+    fleet_text,
+};
+
+/// The TCP ports of etcd and the kubelet, which no outsider needs.
+const INTERNAL_PORTS: [u16; 3] = [2379, 2380, 10250];
 
 /// Read from the chart's values or, in directory mode, from `fleet.yaml`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,22 +68,31 @@ impl Fleet {
         self.cluster_networks.iter().copied().chain(endpoints)
     }
 
-    /// Returns the SSH entry of the failsafe ports, and the operator's port if other machines can reach it.
+    /// Returns the SSH entry of the failsafe ports, the operator's port if other machines can reach it, and the extra ports.
     pub fn ports_without_kubernetes(&self, operator_port: Option<u16>) -> Vec<FailsafeEntry> {
-        let ssh = self.failsafe.ports.iter().filter(|entry| entry.is_ssh()).cloned();
-        ssh.chain(operator_port.map(|port| FailsafeEntry::open(port, TCP))).collect()
+        let Failsafe { ports, extra_ports, .. } = &self.failsafe;
+        let kept = ports.iter().filter(|entry| entry.is_ssh() || extra_ports.contains(entry)).cloned();
+        kept.chain(operator_port.map(|port| FailsafeEntry::open(port, TCP))).collect()
     }
 
-    /// Whether `restrictFailsafePorts` applies to this port.
-    pub fn restricts(&self, entry: &FailsafeEntry) -> bool {
-        self.restrict_failsafe_ports && entry.sources.is_empty()
+    pub fn scope_of(&self, entry: &FailsafeEntry) -> PortScope {
+        if !entry.sources.is_empty() {
+            PortScope::Sources
+        } else if self.restrict_failsafe_ports {
+            PortScope::Trusted
+        } else if entry.protocol == TCP && INTERNAL_PORTS.contains(&entry.port) {
+            PortScope::Subnets
+        } else {
+            PortScope::Sources
+        }
     }
 
-    /// Returns the failsafe without the restricted ports, which rules pass instead.
-    pub fn unrestricted_failsafe(&self) -> Failsafe {
-        let mut failsafe = self.failsafe.clone();
-        failsafe.ports.retain(|entry| !self.restricts(entry));
-        failsafe
+    /// Returns the failsafe as nodes enforce it.
+    pub fn node_failsafe(&self) -> Failsafe {
+        let with_scope =
+            |entry: &FailsafeEntry| FailsafeEntry { scope: self.scope_of(entry), ..entry.clone() };
+        let ports = self.failsafe.ports.iter().map(with_scope).collect();
+        Failsafe { ports, extra_ports: Vec::new(), ..self.failsafe.clone() }
     }
 }
 
@@ -103,65 +115,6 @@ impl FeedTarget {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
-pub struct Failsafe {
-    /// Up to 8 ports that stay reachable at a node's own addresses, except at VIPs.
-    pub ports: Vec<FailsafeEntry>,
-    /// Packets per second of one source above which the rules apply again.
-    #[serde(deserialize_with = "fleet_text::whole_number")]
-    pub packets_per_second: u32,
-    /// Packets that a quiet source may send at once.
-    #[serde(deserialize_with = "fleet_text::whole_number")]
-    pub burst: u32,
-    /// Remote endpoints whose replies (this address, this source port, ACK set) are always let in.
-    pub control_endpoints: Vec<ControlEndpoint>,
-    /// Built-in exceptions that are turned off.
-    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    pub disabled: BTreeSet<Exception>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct FailsafeEntry {
-    pub port: u16,
-    /// 6 (TCP) or 17 (UDP). A file may give the name.
-    #[serde(deserialize_with = "fleet_text::protocol")]
-    pub protocol: u8,
-    /// The prefixes that reach the port. An empty list means everybody. All ports together have at most 32.
-    #[serde(default, deserialize_with = "fleet_text::prefixes")]
-    pub sources: Vec<IpNet>,
-}
-
-impl FailsafeEntry {
-    pub const SSH_PORT: u16 = 22;
-
-    pub fn is_ssh(&self) -> bool {
-        self.port == FailsafeEntry::SSH_PORT && self.protocol == TCP
-    }
-
-    pub fn is_open_to(&self, address: IpAddr) -> bool {
-        self.sources.is_empty() || self.sources.iter().any(|prefix| prefix.contains(&address))
-    }
-
-    /// Returns a name such as `TCP 22`.
-    pub fn name(&self) -> String {
-        format!("{} {}", if self.protocol == TCP { "TCP" } else { "UDP" }, self.port)
-    }
-
-    /// Returns a port that everybody may reach.
-    pub fn open(port: u16, protocol: u8) -> FailsafeEntry {
-        FailsafeEntry { port, protocol, sources: Vec::new() }
-    }
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct ControlEndpoint {
-    pub address: IpAddr,
-    pub port: u16,
-}
-
 /// VIPs that balancers of the named namespaces may claim.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
@@ -171,22 +124,4 @@ pub struct AddressPool {
     pub prefixes: Vec<String>,
     /// An empty list means every namespace.
     pub namespaces: Vec<String>,
-}
-
-impl Failsafe {
-    /// The number of source prefixes that the kernel program compares, over all ports.
-    pub const MAX_SOURCES: usize = 32;
-}
-
-impl Default for Failsafe {
-    /// SSH, kubelet, API server and the operator's port, at 1,000 packets per second and source.
-    fn default() -> Self {
-        Failsafe {
-            ports: [22, 10250, 6443, 9443].map(|port| FailsafeEntry::open(port, TCP)).to_vec(),
-            packets_per_second: 1000,
-            burst: 2000,
-            control_endpoints: Vec::new(),
-            disabled: BTreeSet::new(),
-        }
-    }
 }

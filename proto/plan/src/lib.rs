@@ -11,6 +11,7 @@ mod bgp;
 mod encoding;
 mod epoch;
 mod exception;
+mod failsafe;
 mod fallback;
 mod feed_credential;
 mod filters;
@@ -39,13 +40,14 @@ pub use bgp::{Announcement, BgpOptions, BgpPart, BgpSettings, Discard};
 pub use encoding::{DecodeError, Hash, decode, encode, fleet_hash};
 pub use epoch::Epoch;
 pub use exception::Exception;
+pub use failsafe::{ControlEndpoint, Failsafe, FailsafeEntry, FailsafeRules, NODE_SUBNETS, PortScope};
 pub use fallback::Fallback;
 pub use feed_credential::FeedCredential;
 pub use filters::{
-    AttachMode, FilterPart, FilterTables, Filters, Hook, Interfaces, LINK_LOCAL_SOURCES, LargeTables,
-    MITIGATION_KIND, NEVER_BANNED, PolicyRef,
+    AttachMode, FilterPart, FilterTables, Filters, Hook, Interfaces, LargeTables, MITIGATION_KIND,
+    NEVER_BANNED, PolicyRef,
 };
-pub use fleet::{AddressPool, ControlEndpoint, DeletionGuard, Failsafe, FailsafeEntry, FeedTarget, Fleet};
+pub use fleet::{AddressPool, DeletionGuard, FeedTarget, Fleet};
 pub use flow_parts::MAX_FLOW_PARTS;
 pub use flow_rule::{FlowFragment, FlowRanges, FlowRule, flow_allows};
 pub use lenient_prefix::lenient_prefix;

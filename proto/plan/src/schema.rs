@@ -64,7 +64,7 @@ impl NodePlan {
             bgp_peers: _,
             standby: _,
         } = self;
-        let Failsafe { ports, packets_per_second, burst, control_endpoints, disabled: _ } = failsafe;
+        let Failsafe { ports, packets_per_second, burst, control_endpoints, .. } = failsafe;
         let body = (filters, balancers, (ports, packets_per_second, burst, control_endpoints), sets);
         match schema {
             Schema::V2 => encode(&body),

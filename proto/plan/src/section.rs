@@ -17,6 +17,10 @@ use crate::{Exception, NodePlan, NodeSampling};
 pub enum Section {
     /// [`Failsafe::disabled`](crate::Failsafe::disabled), as a word with one bit for each exception.
     FailsafeExceptions,
+    /// [`Failsafe::rules`](crate::Failsafe::rules).
+    FailsafeRules,
+    /// Each [`FailsafeEntry::scope`](crate::FailsafeEntry::scope) that is not the default, with the port's position.
+    FailsafeScopes,
     /// [`NodePlan::sampling`], unless it is the default.
     Sampling,
     /// Each [`BalancerPart::settings`](crate::BalancerPart::settings) that is not the default, with the part's position.
@@ -56,6 +60,8 @@ impl Section {
     const fn id(self) -> (&'static str, u32) {
         match self {
             Section::FailsafeExceptions => ("failsafe-exceptions", 1),
+            Section::FailsafeRules => ("failsafe-rules", 1),
+            Section::FailsafeScopes => ("failsafe-scopes", 1),
             Section::Sampling => ("sampling", 1),
             Section::Balancing => ("balancing", 1),
             Section::Patterns => ("patterns", 1),
@@ -82,6 +88,10 @@ impl Section {
             Section::FailsafeExceptions => {
                 let disabled = &plan.failsafe.disabled;
                 (!disabled.is_empty()).then(|| encode(&Exception::to_bits(disabled)))
+            }
+            Section::FailsafeRules => plan.failsafe.rules.as_ref().map(encode),
+            Section::FailsafeScopes => {
+                encode_non_default(plan.failsafe.ports.iter().map(|entry| &entry.scope))
             }
             Section::Sampling => (plan.sampling != NodeSampling::default()).then(|| encode(&plan.sampling)),
             Section::Balancing => encode_non_default(plan.balancers.parts.iter().map(|part| &part.settings)),
@@ -119,6 +129,10 @@ impl Section {
     fn decode_into(self, plan: &mut NodePlan, bytes: &[u8]) -> Result<(), DecodeError> {
         match self {
             Section::FailsafeExceptions => plan.failsafe.disabled = Exception::from_bits(decode(bytes)?),
+            Section::FailsafeRules => plan.failsafe.rules = Some(decode(bytes)?),
+            Section::FailsafeScopes => {
+                decode_non_default(bytes, &mut plan.failsafe.ports, |entry| &mut entry.scope)?
+            }
             Section::Sampling => plan.sampling = decode(bytes)?,
             Section::Bans => plan.filters.tables.bans = decode(bytes)?,
             Section::Rejects => plan.filters.tables.rejects = decode(bytes)?,

@@ -1,7 +1,6 @@
 //! The encodings byte by byte. Commit ff7b6a0 wrote `schema-2.hex`, which never changes.
 #![allow(clippy::unwrap_used, reason = "a helper's panic is the test's failure")]
 
-use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use sluice_plan::{
@@ -220,16 +219,31 @@ fn plan() -> NodePlan {
     };
     let failsafe = Failsafe {
         ports: vec![
-            FailsafeEntry { port: 22, protocol: 6, sources: vec!["198.51.100.0/24".parse().unwrap()] },
+            FailsafeEntry { sources: vec!["198.51.100.0/24".parse().unwrap()], ..FailsafeEntry::open(22, 6) },
             FailsafeEntry::open(10250, 6),
         ],
         packets_per_second: 1000,
         burst: 2000,
         control_endpoints: vec![ControlEndpoint { address: backend, port: 9443 }],
-        disabled: BTreeSet::new(),
+        ..Failsafe::default()
     };
     let sets = vec!["bad".into(), "worse".into()];
     NodePlan { schema: Schema::V2, filters, balancers, failsafe, sets, ..NodePlan::default() }
+}
+
+#[test]
+fn the_sections_of_the_failsafe_ports_have_fixed_bytes() {
+    let mut plan = NodePlan::default();
+    plan.failsafe.rules = Some(sluice_plan::FailsafeRules { blocks: 3..5 });
+    plan.failsafe.ports[1].scope = sluice_plan::PortScope::Subnets;
+    plan.failsafe.ports[2].scope = sluice_plan::PortScope::Trusted;
+    let bytes = plan.encode();
+    assert!(
+        bytes.ends_with(
+            b"\x02\x0efailsafe-rules\x01\x02\x03\x05\x0ffailsafe-scopes\x01\x05\x02\x01\x02\x02\x01"
+        )
+    );
+    assert_eq!(NodePlan::decode(Schema::V4, &bytes).unwrap(), plan);
 }
 
 #[test]

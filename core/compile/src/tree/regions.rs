@@ -98,7 +98,7 @@ pub fn regions(
         let Some(lists) = &lists[entry] else { continue };
         let accepts_later_fragments =
             rule.matches.has_ports() && rule.later_fragments != LaterFragments::NoMatch;
-        let is_terminal = ends_filter(rule);
+        let is_terminal = ends_filter(rule) && !flat.skipped_at_failsafe.contains(&entry);
         for family in [family::V4, family::V6] {
             lists.for_each_combination(family, |words| {
                 regions[family].push(Region {

@@ -98,7 +98,7 @@ impl Split {
         let matchers: Vec<Matcher> = wide.chain(self.columns.iter().map(Matcher::Rule)).collect();
         let entries = vec![Entry::default(); matchers.len()];
         let sets = flat.sets.clone();
-        Flat { sets, entries, matchers, parts: Vec::new() }
+        Flat { sets, entries, matchers, ..Flat::default() }
     }
 }
 

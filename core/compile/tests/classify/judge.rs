@@ -13,7 +13,7 @@ use super::policies;
 
 pub fn ordered(filters: &[Filter]) -> Vec<&Filter> {
     let mut ordered: Vec<&Filter> = filters.iter().collect();
-    ordered.sort_by_key(|filter| (-i64::from(filter.priority), filter.object.name.clone()));
+    ordered.sort_by_key(|&filter| filter.run_order());
     ordered
 }
 
@@ -60,9 +60,6 @@ fn first_match(filter: &Filter, packet: &Packet, outcome: &mut Outcome) -> Optio
     }
     if filter.default_action == Action::Next {
         return None;
-    }
-    if packet.malformed {
-        return Some(("_malformed".to_owned(), Action::Pass));
     }
     Some(("_default".to_owned(), filter.default_action))
 }

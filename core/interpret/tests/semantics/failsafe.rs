@@ -1,4 +1,5 @@
-use sluice_interpret::{ControlPeer, Failsafe, FailsafePort, NodeContext, Service, Stage, Verdict};
+use sluice_interpret::{ControlPeer, Failsafe, NodeContext, Service, Stage, Verdict};
+use sluice_plan::FailsafeEntry;
 use sluice_policy::{Action, Balancer, Filter, Hook, Interfaces, Match, VipPort};
 
 use crate::build::*;
@@ -6,8 +7,9 @@ use crate::build::*;
 const NODE: &str = "198.51.100.1";
 const VIP: &str = "203.0.113.10";
 
-fn port(port: u16, protocol: u8, sources: &[&str]) -> FailsafePort {
-    FailsafePort { port, protocol, sources: sources.iter().map(|text| text.parse().unwrap()).collect() }
+fn port(port: u16, protocol: u8, sources: &[&str]) -> FailsafeEntry {
+    let sources = sources.iter().map(|text| text.parse().unwrap()).collect();
+    FailsafeEntry { sources, ..FailsafeEntry::open(port, protocol) }
 }
 
 /// A node that drops everything.

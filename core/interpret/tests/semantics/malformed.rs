@@ -95,8 +95,8 @@ fn malformed_setting_applies_only_if_no_rule_decides() {
     let runt = V4::default().frame(6, &[0; 4]);
     for (setting, default, expected) in [
         (Malformed::Pass, Action::Next, (Verdict::Pass, Stage::Default, false)),
-        (Malformed::Pass, Action::Drop, (Verdict::Pass, Stage::Malformed, true)),
-        (Malformed::Pass, Action::Pass, (Verdict::Pass, Stage::Malformed, true)),
+        (Malformed::Pass, Action::Drop, (Verdict::Drop, Stage::Default, true)),
+        (Malformed::Pass, Action::Pass, (Verdict::Pass, Stage::Default, true)),
         (Malformed::Drop, Action::Next, (Verdict::Drop, Stage::Malformed, true)),
         (Malformed::Drop, Action::Pass, (Verdict::Drop, Stage::Malformed, true)),
     ] {

@@ -1,6 +1,7 @@
 //! Tests one machine as a host firewall, with real connections from several addresses.
 
 mod advice;
+mod defaults;
 mod feeds;
 mod history;
 mod hosts;
@@ -60,7 +61,7 @@ impl Server {
     /// Applies an allow-list with port 443 and these further rules.
     fn allow(&self, rules: &str) {
         let web = "{name: web, action: Pass, match: {destinationPorts: [443]}}";
-        let settings = "interfaces: {names: [eth0]}, defaultAction: Drop, allowEstablished: true";
+        let settings = "interfaces: {names: [eth0]}, defaultAction: Drop";
         self.apply("XdpFilter", "allow", &format!("{settings}, rules: [{web}, {rules}]"));
     }
 
@@ -159,19 +160,19 @@ fn every_command_shows_what_a_machine_leaves_open() {
     server.allow("");
     server.write("networks.csv", NETWORKS);
     server.apply("XdpAddressSet", "geo", GEO);
-    server.apply("XdpFilter", "edge", edge);
+    server.apply("XdpFilter", "edge", &format!("priority: -1, {edge}"));
     server.machine.start();
-    server.wait_for_ports(DUTCH, &[22, 443]);
+    server.wait_for_ports(DUTCH, &[443]);
     let lint = format!("lint --no-kubernetes -o wide -f {}", server.machine.policies().display());
     let why = format!("why {DUTCH}");
     for command in ["status", &lint, &why] {
         server.wait_for_output(command, "has no effect on eth0, because rule web of allow passes");
     }
-    server.wait_for_output(&why, "ports open to it on eth0 of alone: TCP 22,443; UDP 443\n");
+    server.wait_for_output(&why, "ports open to it on eth0 of alone: TCP 443; UDP 443\n");
 
-    server.apply("XdpFilter", "edge", &format!("priority: 10, {edge}"));
-    server.wait_for_ports(DUTCH, &[22]);
-    server.wait_for_output("nodes alone", "443     TCP,UDP   IPv4    anywhere except set geo");
+    server.apply("XdpFilter", "edge", edge);
+    server.wait_for_ports(DUTCH, &[]);
+    server.wait_for_output("nodes alone", "IPv4    anywhere except set geo");
     let status = server.wait_for_output("status", "edge: warning: FamilyOpen: geo drops only IPv4");
     assert!(!status.contains("ShadowedByFilter") && !status.contains("InterfaceOpen"), "{status}");
     let dual_stack = format!("{lint} --node-address {}", SERVER[1]);

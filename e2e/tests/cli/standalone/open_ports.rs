@@ -28,9 +28,13 @@ fn machine() -> (Machine, [TcpListener; 7]) {
 }
 
 fn open_ports(machine: &Machine, host: u8) -> Vec<u16> {
+    open_ports_from(machine, [10, 81, 0, host])
+}
+
+fn open_ports_from(machine: &Machine, client: [u8; 4]) -> Vec<u16> {
     let connect = move |port| {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
-        socket.bind(&SocketAddr::from(([10, 81, 0, host], 0)).into()).unwrap();
+        socket.bind(&SocketAddr::from((client, 0)).into()).unwrap();
         let server = SocketAddr::from(([10, 81, 0, 2], port));
         socket.connect_timeout(&server.into(), Duration::from_millis(500)).ok().map(|()| port)
     };
@@ -42,12 +46,11 @@ fn open_ports(machine: &Machine, host: u8) -> Vec<u16> {
 fn only_ssh_stays_open_unless_kubernetes_is_installed() {
     let (mut machine, _listeners) = machine();
     assert_eq!(open_ports(&machine, OUTSIDER), [22, 80]);
-    let status = machine.run("status");
-    assert!((status.out + &status.err).contains("the failsafe keeps TCP 22 open to everybody"));
 
     machine.process.as_mut().unwrap().stop(super::PATIENCE).unwrap();
     machine.shell("mkdir /var/lib/kubelet");
     machine.start();
+    // The client is on the machine's subnet.
     machine
         .until("Kubernetes' ports", |machine| open_ports(machine, OUTSIDER) == [22, 80, 6443, 9443, 10250]);
 }
@@ -60,19 +63,12 @@ fn restricted_ports_stay_open_for_the_cluster_and_the_administrators() {
         format!("failsafe: {{ports: [{ports}]}}\nadminNetworks: [10.81.0.3]\nclusterNetworks: [10.81.0.4]\n");
     std::fs::write(machine.policies().join("fleet.yaml"), &fleet).unwrap();
     machine.until("the listed ports", |machine| open_ports(machine, OUTSIDER) == [80, 2379, 6443, 10250]);
-    let lint = format!("lint -f {}", machine.policies().display());
-    let notes = || [machine.run("status"), machine.run(&lint)].map(|said| said.out + &said.err);
-    for said in notes() {
-        assert!(said.contains("keeps TCP 2379, TCP 6443, TCP 10250 open to everybody"), "{said}");
-    }
 
     std::fs::write(machine.policies().join("fleet.yaml"), fleet + "restrictFailsafePorts: true\n").unwrap();
     machine.until("the restriction", |machine| open_ports(machine, OUTSIDER) == [80]);
     machine.ready("");
     assert_eq!(open_ports(&machine, ADMIN), [22, 80, 2379, 6443, 10250]);
     assert_eq!(open_ports(&machine, CLUSTER), [80, 2379, 6443, 10250]);
-    assert!(notes().iter().all(|said| !said.contains("open to everybody")));
-    assert!(machine.run("get counters").succeeds().contains("_failsafe-tcp"));
     for (host, verdict) in [(OUTSIDER, "Drop"), (CLUSTER, "Pass")] {
         let mut explain = machine.inside("kubectl-sluice");
         explain.args(["explain", "--node-address", "10.81.0.2", "-f"]).arg(machine.policies());
@@ -81,4 +77,24 @@ fn restricted_ports_stay_open_for_the_cluster_and_the_administrators() {
         );
         assert!(said.out.contains(&format!("{verdict}: ")), "{said:?}");
     }
+}
+
+#[test]
+fn etcd_and_the_kubelet_are_closed_to_strangers() {
+    let (machine, _listeners) = machine();
+    for address in ["198.19.0.7", "198.19.0.8"] {
+        machine.wire.ip(&["addr", "add", address, "dev", "lo"]).unwrap();
+    }
+    machine.machine.ip(&["route", "replace", "default", "via", "10.81.0.1"]).unwrap();
+    let ports = [22, 2379, 6443, 10250].map(|port| format!("{{port: {port}, protocol: TCP}}")).join(", ");
+    let fleet = format!("failsafe: {{ports: [{ports}]}}\nclusterNetworks: [198.19.0.8]\n");
+    std::fs::write(machine.policies().join("fleet.yaml"), fleet).unwrap();
+    machine
+        .until("a stranger's ports", |machine| open_ports_from(machine, [198, 19, 0, 7]) == [22, 80, 6443]);
+    assert_eq!(open_ports_from(&machine, [198, 19, 0, 8]), [22, 80, 2379, 6443, 10250]);
+    assert_eq!(
+        open_ports(&machine, OUTSIDER),
+        [22, 80, 2379, 6443, 10250],
+        "a new node of the subnet can join"
+    );
 }

@@ -69,6 +69,7 @@ pub fn config(plan: &NodePlan, spec: &LoadSpec, addressed: &[DirectTable]) -> Re
     }
     failsafe::put(&plan.failsafe, &mut config)?;
     config.set_places = set_places(spec)?;
+    failsafe::put_sets(plan, &mut config)?;
     ban_rules::put(plan, &mut config)?;
     config.established_entry = established_entry(plan, spec).unwrap_or(u64::MAX);
     for (number, table) in addressed.iter().enumerate() {
@@ -123,6 +124,8 @@ fn node_features(plan: &NodePlan, spec: &LoadSpec) -> u64 {
     let has_replies = entries(plan).any(|entry| entry.rule == ESTABLISHED_ENTRY);
     let is_on = |feature: &&Feature| match feature {
         Feature::Failsafe | Feature::DropStream => true,
+        Feature::FailsafeRules => plan.failsafe.rules.is_some() && has_entries(spec),
+        Feature::FailsafeSets => failsafe::uses_sets(plan),
         Feature::Balancer => image(spec).is_some(),
         Feature::Capture => spec.capture.is_some(),
         Feature::Egress => spec.hook == Hook::TcEgress,
@@ -157,6 +160,10 @@ fn node_features(plan: &NodePlan, spec: &LoadSpec) -> u64 {
         | Feature::Established => false,
     };
     Feature::ALL.iter().filter(is_on).map(|feature| feature.bits()).sum()
+}
+
+fn has_entries(spec: &LoadSpec) -> bool {
+    spec.mask.iter().any(|word| *word != 0)
 }
 
 /// Whether a filter of this program has `allowEstablished`.

@@ -7,7 +7,9 @@ use sluice_abi::{
     Config, FailsafePort, FailsafeSource, MAX_FAILSAFE_PORTS, MAX_FAILSAFE_SOURCES, PROTOCOL_PORTS,
     failsafe_bit, kind,
 };
-use sluice_plan::{Exception, Failsafe, FailsafeEntry};
+use sluice_plan::{
+    Exception, Failsafe, FailsafeEntry, FailsafeRules, NEVER_BANNED, NODE_SUBNETS, NodePlan, PortScope,
+};
 
 use crate::error::LoadError;
 
@@ -27,8 +29,14 @@ pub fn put(failsafe: &Failsafe, config: &mut Config) -> Result<(), LoadError> {
         config.failsafe_ports[index] =
             FailsafePort { port: entry.port, protocol: entry.protocol, reserved: 0 };
         config.failsafe_filter |= failsafe_bit(entry.port.into());
-        if entry.sources.is_empty() {
+        if entry.is_open_to_everybody() {
             config.failsafe_open |= 1 << index;
+        }
+        if entry.scope != PortScope::Sources {
+            config.failsafe_restricted |= 1 << index;
+        }
+        if entry.scope == PortScope::Subnets {
+            config.failsafe_subnet_ports |= 1 << index;
         }
         for net in &entry.sources {
             config.failsafe_sources[next_source] = source(*net, index);
@@ -38,6 +46,33 @@ pub fn put(failsafe: &Failsafe, config: &mut Config) -> Result<(), LoadError> {
     config.failsafe_disabled = Exception::to_bits(&failsafe.disabled);
     config.failsafe_rate = failsafe.packets_per_second;
     config.failsafe_burst = failsafe.burst;
+    if let Some(FailsafeRules { blocks }) = &failsafe.rules {
+        config.block_entries = [blocks.start, blocks.end];
+    }
+    Ok(())
+}
+
+/// Whether the failsafe looks peers up in the plan's built-in address sets.
+pub fn uses_sets(plan: &NodePlan) -> bool {
+    let has_scope = plan.failsafe.ports.iter().any(|entry| entry.scope != PortScope::Sources);
+    (has_scope || plan.failsafe.rules.is_some()) && plan.sets.iter().any(|name| name == NEVER_BANNED)
+}
+
+/// Writes the map slots of those sets. `config` must already have the ports, and the places of all sets.
+pub fn put_sets(plan: &NodePlan, config: &mut Config) -> Result<(), LoadError> {
+    if !uses_sets(plan) {
+        return Ok(());
+    }
+    let places = config.set_places;
+    let place = |set: &str| {
+        let listed = plan.sets.iter().zip(places).find(|(name, _)| *name == set);
+        let missing = || LoadError::Plan { table: "failsafe", problem: format!("the set {set} is missing") };
+        listed.map(|(_, place)| place).ok_or_else(missing)
+    };
+    config.never_banned = place(NEVER_BANNED)?.into();
+    if config.failsafe_subnet_ports != 0 {
+        config.node_subnets = place(NODE_SUBNETS)?;
+    }
     Ok(())
 }
 
@@ -54,7 +89,19 @@ pub fn ports(config: &Config) -> Vec<FailsafeEntry> {
     let used = ports.filter(|(_, port)| port.port != 0 || port.protocol != 0);
     used.map(|(index, port)| {
         let sources = config.failsafe_sources.iter().filter(|source| source.ports >> index & 1 == 1);
-        FailsafeEntry { port: port.port, protocol: port.protocol, sources: sources.map(prefix).collect() }
+        let scope = if config.failsafe_subnet_ports >> index & 1 == 1 {
+            PortScope::Subnets
+        } else if config.failsafe_restricted >> index & 1 == 1 {
+            PortScope::Trusted
+        } else {
+            PortScope::Sources
+        };
+        FailsafeEntry {
+            port: port.port,
+            protocol: port.protocol,
+            sources: sources.map(prefix).collect(),
+            scope,
+        }
     })
     .collect()
 }
@@ -92,12 +139,15 @@ mod tests {
     #[test]
     fn failsafe_ports_round_trip() {
         let nets = |texts: &[&str]| texts.iter().map(|text| text.parse().expect("a prefix")).collect();
-        let entry = |port, sources: &[&str]| FailsafeEntry { port, protocol: 6, sources: nets(sources) };
+        let entry =
+            |port, sources: &[&str]| FailsafeEntry { sources: nets(sources), ..FailsafeEntry::open(port, 6) };
         let failsafe = Failsafe {
             ports: vec![
                 entry(22, &["0.0.0.0/0", "10.0.0.0/8", "192.0.2.7/32", "::/0", "2001:db8::/33", "::1/128"]),
                 entry(10250, &[]),
                 entry(9443, &["10.0.0.0/8"]),
+                FailsafeEntry { scope: PortScope::Subnets, ..entry(2379, &[]) },
+                FailsafeEntry { scope: PortScope::Trusted, ..entry(6443, &[]) },
             ],
             ..Failsafe::default()
         };

@@ -140,7 +140,7 @@ fn on_tunnel(name: &str, hook: Hook, rules: Vec<Rule>) -> Filter {
 #[test]
 fn rejected_packets_are_answered_in_both_directions() {
     world::run(|world| {
-        let tunnel = Tunnel::new(world);
+        let tunnel = Tunnel::new(world, Layout::Plain);
         let filters = [("in", Hook::Xdp), ("out", Hook::TcEgress)]
             .map(|(name, hook)| on_tunnel(name, hook, vec![reject_port()]));
         tunnel.apply(&mut world.open(), &filters);

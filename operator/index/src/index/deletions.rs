@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use sluice_crds::Kind;
 use sluice_plan::DeletionGuard;
-use sluice_policy::{Action, Filter, Malformed};
+use sluice_policy::{Action, Filter};
 
 use super::Index;
 use crate::desired::{Desired, ObjectKey};
@@ -285,7 +285,5 @@ fn is_guarded(guard: &DeletionGuard, desired: &Desired, key: &ObjectKey) -> bool
 /// Whether the filter lets any packet skip the filters after it.
 fn passes_traffic(filter: &Filter) -> bool {
     let mut actions = filter.rules.iter().map(|rule| &rule.action).chain([&filter.default_action]);
-    filter.allow_established
-        || (filter.malformed == Malformed::Pass && filter.default_action.drops())
-        || actions.any(|action| matches!(action, Action::Pass | Action::Redirect(_)))
+    filter.allow_established || actions.any(|action| matches!(action, Action::Pass | Action::Redirect(_)))
 }

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ipnet::IpNet;
-use sluice_admit::MAX_FAILSAFE_PORTS;
 use sluice_plan::protocol::TCP;
 use sluice_plan::{Failsafe, FailsafeEntry, Fleet};
 
@@ -27,7 +26,7 @@ pub fn complete(configured: &Fleet, desired: &Desired, previous: &Fleet) -> Flee
         endpoints.extend_from_slice(&previous.failsafe.control_endpoints);
         endpoints.sort_unstable();
         endpoints.dedup();
-        let was_open = |port: &u16| tcp_entry(&previous.failsafe, *port).is_some();
+        let was_open = |port: &u16| previous.failsafe.port(*port, TCP).is_some();
         api_ports.extend(endpoints.iter().map(|endpoint| endpoint.port).filter(was_open));
     }
     for port in api_ports {
@@ -49,16 +48,11 @@ pub fn complete(configured: &Fleet, desired: &Desired, previous: &Fleet) -> Flee
 
 /// Opens the port to the same sources as the usual one, if the failsafe has room.
 fn add_api_port(failsafe: &mut Failsafe, port: u16) {
-    let Some(usual) = tcp_entry(failsafe, USUAL_API_PORT) else { return };
-    let sources: usize = failsafe.ports.iter().chain([usual]).map(|entry| entry.sources.len()).sum();
-    let has_room = failsafe.ports.len() < MAX_FAILSAFE_PORTS && sources <= Failsafe::MAX_SOURCES;
-    if has_room && port != HTTPS_PORT && tcp_entry(failsafe, port).is_none() {
-        failsafe.ports.push(FailsafeEntry { port, ..usual.clone() });
+    if let Some(usual) = failsafe.port(USUAL_API_PORT, TCP)
+        && port != HTTPS_PORT
+    {
+        failsafe.add_port(FailsafeEntry { port, ..usual.clone() });
     }
-}
-
-fn tcp_entry(failsafe: &Failsafe, port: u16) -> Option<&FailsafeEntry> {
-    failsafe.ports.iter().find(|entry| entry.port == port && entry.protocol == TCP)
 }
 
 fn nodes(desired: &Desired) -> impl Iterator<Item = &NodeObject> {
@@ -92,7 +86,7 @@ impl Index {
         ports
             .into_iter()
             .copied()
-            .filter(|port| tcp_entry(&self.state.fleet.failsafe, *port).is_none())
+            .filter(|port| self.state.fleet.failsafe.port(*port, TCP).is_none())
             .collect()
     }
 }

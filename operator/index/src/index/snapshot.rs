@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use sluice_address_set::AddressSet;
 use sluice_admit::{Owner, Taken, grant_claims};
-use sluice_plan::{LINK_LOCAL_SOURCES, NEVER_BANNED};
+use sluice_plan::{NEVER_BANNED, NODE_SUBNETS};
 use sluice_policy::{AddressPool, Balancer, BgpPeer, CLUSTER, Filter};
 use sluice_sets::{Contents, FeedExceptions};
 
@@ -172,7 +172,6 @@ impl Index {
         let filters = || self.state.entries.values().flat_map(IndexEntry::filters);
         let uses_cluster = !self.mitigations.is_empty()
             || self.protections().any(|protection| self.standby(protection).is_some())
-            || self.state.fleet.restrict_failsafe_ports
             || filters().any(Filter::allows_cluster);
         let built_in_set = |name: &str, current: &dyn Fn() -> AddressSet| {
             let addresses = match self.sets.restored.get(name) {
@@ -183,18 +182,17 @@ impl Index {
             (name.to_owned(), Arc::new(Contents::new(addresses, entries)))
         };
         let cluster = || cluster_addresses::addresses(&self.state.fleet, &self.desired, nodes);
-        let never_banned = || {
-            AddressSet::collect(
-                cluster().iter().chain(self.resolved_fleet().admin_prefixes()).chain([LINK_LOCAL_SOURCES]),
-            )
-        };
+        let with_admins =
+            || AddressSet::collect(cluster().iter().chain(self.resolved_fleet().admin_prefixes()));
 
         let mut sets = Vec::new();
         if uses_cluster {
             sets.push(built_in_set(CLUSTER, &cluster));
         }
-        if filters().any(Filter::bans) {
-            sets.push(built_in_set(NEVER_BANNED, &never_banned));
+        if uses_cluster || filters().next().is_some() || self.protections().next().is_some() {
+            let subnets = || nodes.iter().flat_map(|known| &known.node.subnets).copied().collect();
+            sets.push(built_in_set(NEVER_BANNED, &with_admins));
+            sets.push(built_in_set(NODE_SUBNETS, &subnets));
         }
         sets
     }

@@ -171,16 +171,7 @@ impl<'a> Step<'a> {
 
     /// Whether it applies only to listed machines.
     pub fn names_peers(&self) -> bool {
-        let by_address = self.peers().is_some_and(|peers| {
-            let has_all_v4 = peers.v4.iter().any(|prefix| prefix.prefix_len() == 0);
-            let has_all_v6 = peers.v6.iter().any(|prefix| prefix.prefix_len() == 0);
-            !peers.is_open() && !has_all_v4 && !has_all_v6
-        });
-        let macs = match Direction::of(self.filter) {
-            Direction::Incoming => &self.rule.matches.source_macs,
-            Direction::Outgoing => &self.rule.matches.destination_macs,
-        };
-        by_address || !macs.is_empty()
+        self.rule.names_peers(self.filter.hook)
     }
 
     pub fn describe(&self) -> String {

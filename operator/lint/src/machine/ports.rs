@@ -7,11 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use sluice_address_set::AddressSet;
-use sluice_plan::{FailsafeEntry, Fleet};
+use sluice_plan::{FailsafeEntry, Fleet, NODE_SUBNETS, PortScope};
 use sluice_policy::match_space::{Field, Product};
-use sluice_policy::{
-    Action, AttachMode, CLUSTER, FragmentKind, Match, PortRange, PrefixSet, Ranges, TcpFlags,
-};
+use sluice_policy::{Action, CLUSTER, FragmentKind, Match, PortRange, PrefixSet, Ranges, TcpFlags};
 
 use super::chain::{Chain, Step, at_least, at_most};
 use super::sources::Sources;
@@ -81,8 +79,33 @@ struct Path<'a> {
     direction: Direction,
     requests: Vec<Step<'a>>,
     answers: Vec<Step<'a>>,
-    /// The failsafe's ports, each with the peers that reach it.
-    failsafe: Vec<(&'a FailsafeEntry, PrefixSet)>,
+    failsafe: Vec<FailsafePort<'a>>,
+}
+
+/// A port of the failsafe, with the peers for which it is open.
+struct FailsafePort<'a> {
+    entry: &'a FailsafeEntry,
+    /// No rule applies to these.
+    exempt: PrefixSet,
+    /// These meet the rules that name them or the port.
+    strangers: Option<PrefixSet>,
+}
+
+impl<'a> FailsafePort<'a> {
+    fn of(entry: &'a FailsafeEntry, fleet: &Fleet) -> FailsafePort<'a> {
+        if !entry.sources.is_empty() {
+            return FailsafePort { entry, exempt: entry.sources.iter().copied().collect(), strangers: None };
+        }
+        let exempt = PrefixSet { sets: vec![CLUSTER.to_owned()], ..fleet.admin_prefixes().collect() };
+        let strangers = match fleet.scope_of(entry) {
+            PortScope::Sources => Some(PrefixSet::default()),
+            PortScope::Subnets => {
+                Some(PrefixSet { sets: vec![NODE_SUBNETS.to_owned()], ..PrefixSet::default() })
+            }
+            PortScope::Trusted => None,
+        };
+        FailsafePort { entry, exempt, strangers }
+    }
 }
 
 impl<'a> Path<'a> {
@@ -98,9 +121,7 @@ impl<'a> Path<'a> {
         answers.retain(Step::affects_verdicts);
         let mut failsafe = Vec::new();
         if direction == Direction::Incoming {
-            failsafe.extend(
-                fleet.failsafe.ports.iter().map(|entry| (entry, failsafe_sources(entry, machine, fleet))),
-            );
+            failsafe.extend(fleet.failsafe.ports.iter().map(|entry| FailsafePort::of(entry, fleet)));
         }
         if requests.len() + answers.len() > MAX_STEPS {
             return None;
@@ -116,7 +137,7 @@ impl<'a> Path<'a> {
         context: &PortContext,
     ) -> Option<BTreeMap<Row, Vec<&'static str>>> {
         let of_rules = self.requests.iter().chain(&self.answers).filter_map(Step::peers);
-        let of_failsafe = self.failsafe.iter().map(|(_, peers)| peers);
+        let of_failsafe = self.failsafe.iter().flat_map(|port| port.strangers.iter().chain([&port.exempt]));
         let peers = Sources::new(of_rules.chain(of_failsafe), family, context);
 
         let mut protocols_by_row = BTreeMap::<Row, Vec<&str>>::new();
@@ -136,13 +157,12 @@ impl<'a> Path<'a> {
     }
 
     fn exempt_ports(&self, protocol: u8, peers: &Sources) -> Vec<ExemptPort> {
-        let mut exempt = Vec::new();
-        for (entry, sources) in &self.failsafe {
-            if entry.protocol == protocol {
-                exempt.push(ExemptPort { port: entry.port.into(), classes: peers.matching(Some(sources)) });
-            }
-        }
-        exempt
+        let with_classes = |port: &FailsafePort| ExemptPort {
+            port: port.entry.port,
+            exempt: peers.matching(Some(&port.exempt)),
+            strangers: port.strangers.as_ref().map_or_default(|strangers| peers.matching(Some(strangers))),
+        };
+        self.failsafe.iter().filter(|port| port.entry.protocol == protocol).map(with_classes).collect()
     }
 
     /// Returns the effects of the steps on requests, followed by those on answers.
@@ -179,15 +199,6 @@ struct Probe<'p> {
     packets: &'p Product,
     /// The field that holds the server's port.
     port_field: Field,
-}
-
-/// Returns the peers that reach a failsafe port. `restrictFailsafePorts` does not apply to a machine with an offloaded filter.
-fn failsafe_sources(entry: &FailsafeEntry, machine: &Machine, fleet: &Fleet) -> PrefixSet {
-    if fleet.restricts(entry) && machine.filters.iter().all(|filter| filter.attach != AttachMode::Offload) {
-        PrefixSet { sets: vec![CLUSTER.to_owned()], ..fleet.admin_prefixes().collect() }
-    } else {
-        entry.sources.iter().copied().collect()
-    }
 }
 
 /// Matches the first packet of a connection to any port of these addresses.
@@ -237,10 +248,23 @@ impl<'c, 'a> Gate<'c, 'a> {
     }
 }
 
-/// A port of the failsafe, with the classes of the peers that reach it.
+/// A [`FailsafePort`] with the classes of its peers.
 struct ExemptPort {
-    port: u128,
-    classes: Ranges,
+    port: u16,
+    exempt: Ranges,
+    strangers: Ranges,
+}
+
+impl ExemptPort {
+    /// Returns the classes of which some packets pass these gates of the port.
+    fn passing_classes(&self, gates: &[&Gate]) -> Ranges {
+        let applies = |Gate { step, .. }: &&Gate| {
+            matches!(step.rule.action, Action::Pass | Action::Next)
+                || step.filter.applies_at_failsafe(&step.rule, self.port)
+        };
+        let gates: Vec<&Gate> = gates.iter().copied().filter(applies).collect();
+        self.exempt.union(&passing_classes(&gates, &self.strangers))
+    }
 }
 
 /// The peers that reach a port.
@@ -260,8 +284,8 @@ fn ports_by_access(gates: &[Gate], exempt: &[ExemptPort], all_classes: &Ranges) 
 
         gates_of_port.retain(|gate| !gate.is_conditional);
         let mut certain = passing_classes(&gates_of_port, all_classes);
-        for exempt_port in exempt.iter().filter(|exempt_port| exempt_port.port == first) {
-            certain = certain.union(&exempt_port.classes);
+        for exempt_port in exempt.iter().filter(|exempt_port| u128::from(exempt_port.port) == first) {
+            certain = certain.union(&exempt_port.passing_classes(&gates_of_port));
         }
 
         let mut record = |access| spans_by_access.entry(access).or_default().push((first, end - 1));
@@ -282,7 +306,8 @@ fn port_edges(gates: &[Gate], exempt: &[ExemptPort]) -> BTreeSet<u128> {
         edges.extend([first, last + 1]);
     }
     for exempt_port in exempt {
-        edges.extend([exempt_port.port, exempt_port.port + 1]);
+        let port = u128::from(exempt_port.port);
+        edges.extend([port, port + 1]);
     }
     edges
 }

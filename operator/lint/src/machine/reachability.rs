@@ -274,7 +274,11 @@ fn fix(earlier: &Step, step: &Step) -> String {
     let is_order_fixed = earlier.hook != step.hook || earlier.filter.attach == AttachMode::Offload;
     let is_drop_before_allow_list = earlier.rule.action.drops() && step.filter.default_action.drops();
     if earlier.is_established() && step.filter.allow_established {
-        format!("move the rule to a filter of its own, with a higher priority than {name}")
+        // A filter that only drops runs before the others of its priority.
+        match earlier.filter.priority {
+            ..=0 => "move the rule to a filter of its own".to_owned(),
+            priority => format!("move the rule to a filter of its own, with the priority {priority}"),
+        }
     } else if earlier.position == step.position {
         format!("move it before {}", earlier.rule.name)
     } else if earlier.is_default() && earlier.rule.action == Action::Pass {

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use sluice_address_set::AddressSet;
+use sluice_plan::NODE_SUBNETS;
 use sluice_policy::{CLUSTER, PrefixSet, Ranges, short_list};
 
 use super::{Family, PortContext};
@@ -137,6 +138,7 @@ impl Group {
         match self {
             Group::Anywhere => "anywhere".to_owned(),
             Group::Set(name) if name == CLUSTER => "the cluster".to_owned(),
+            Group::Set(name) if name == NODE_SUBNETS => "the nodes' subnets".to_owned(),
             Group::Set(name) => format!("set {name}"),
             Group::Prefixes(prefixes) => short_list(prefixes, MAX_NAMED, ", "),
         }

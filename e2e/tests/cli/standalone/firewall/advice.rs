@@ -32,14 +32,9 @@ fn a_limit_inside_an_allow_list_warns_until_it_has_its_own_filter() {
     let mut server = Server::new();
     server.allow(&format!("{limit}, {sip}"));
     server.machine.start();
-    server
-        .wait_for_output("status", "move the rule to a filter of its own, with a higher priority than allow");
+    server.wait_for_output("status", "move the rule to a filter of its own");
     server.allow(sip);
-    server.apply(
-        "XdpFilter",
-        "limit",
-        &format!("interfaces: {{names: [eth0]}}, priority: 1, rules: [{limit}]"),
-    );
+    server.apply("XdpFilter", "limit", &format!("interfaces: {{names: [eth0]}}, rules: [{limit}]"));
     wait_until_quiet(&server, 2);
     assert_eq!(answered(&server), 5);
 }

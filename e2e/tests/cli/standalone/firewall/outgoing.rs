@@ -109,7 +109,7 @@ fn an_outgoing_allow_list_without_state_is_reported() {
     server.allow("");
     let rules = "[{name: needed, action: Pass, match: {destinationPorts: [53, 123]}}]";
     let spec = format!(
-        "interfaces: {{names: [eth0]}}, attach: {{hook: TcEgress}}, defaultAction: Drop, rules: {rules}"
+        "interfaces: {{names: [eth0]}}, attach: {{hook: TcEgress}}, defaultAction: Drop, allowEstablished: false, rules: {rules}"
     );
     server.apply("XdpFilter", "outgoing", &spec);
     server.machine.start();

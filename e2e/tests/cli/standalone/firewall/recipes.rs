@@ -63,7 +63,7 @@ fn the_last_ban_of_crowdsec_ends() {
     recipe("firewall", "crowdsec.yaml").write_in(&server.machine.policies());
     let banned = serve_crowdsec_api(&server);
     server.machine.start();
-    server.wait_for_ports(IN_CROWDSEC, &[22]);
+    server.wait_for_ports(IN_CROWDSEC, &[]);
     *banned.lock().unwrap() = None;
     server.wait_for_ports(IN_CROWDSEC, &PORTS);
 }
@@ -74,7 +74,7 @@ fn the_recipes_of_the_guides_work_together() {
     save_recipes(&server.machine.policies());
     serve_crowdsec_api(&server);
     server.machine.start();
-    server.wait_for_ports(IN_CROWDSEC, &[22]);
+    server.wait_for_ports(IN_CROWDSEC, &[]);
     server.machine.run(&format!("block {BLOCKED}")).succeeds();
     let (partner, monitoring, office) = ("198.51.100.7", "10.9.0.1", "203.0.113.9");
     let banned = [
@@ -93,7 +93,7 @@ fn the_recipes_of_the_guides_work_together() {
             &[22, 443][..],
             "TCP 22,80,443; UDP 80,443\n",
         ),
-        (&banned, &[22], "TCP 22\n"),
+        (&banned, &[], "none\n"),
         (&[office], &PORTS, "TCP 22,53-80,179-7999,8101-65535; UDP 1-7999,8101-65535\n"),
     ] {
         for client in clients {

@@ -2,7 +2,9 @@
 
 use sluice_abi::shape::protocol::{ICMPV6, IGMP, IPIP, IPV6, OSPF, TCP, UDP, VRRP};
 use sluice_abi::shape::{Shape, Transport};
-use sluice_abi::{Config, FIRST_PROBE_PORT, FastPathRole, Feature, GUE_PORT, PROTOCOL_PORTS};
+use sluice_abi::{
+    Config, FIRST_PROBE_PORT, FastPathRole, Feature, GUE_PORT, PROTOCOL_PORTS, TOO_BIG_V4, TOO_BIG_V6,
+};
 
 use super::rule::{Action, Rule, Test};
 
@@ -13,7 +15,9 @@ pub struct Taken {
     ports: Vec<(u8, u16)>,
     /// Protocols without ports. Their later fragments are not taken.
     protocols: Vec<u8>,
-    icmpv6_types: Vec<u8>,
+    /// Types and codes.
+    icmp: Vec<u16>,
+    icmpv6: Vec<u16>,
 }
 
 impl Taken {
@@ -24,8 +28,10 @@ impl Taken {
             taken.ports.extend(config.failsafe_ports.iter().map(|open| (open.protocol, open.port)));
             taken.ports.extend(PROTOCOL_PORTS.map(|port| (UDP, port)));
             taken.protocols.extend([IGMP, ICMPV6, OSPF, VRRP]);
-            // Multicast listener discovery and neighbour discovery.
-            taken.icmpv6_types.extend((130..=137).chain([143]));
+            taken.icmp.push(TOO_BIG_V4);
+            taken.icmpv6.push(TOO_BIG_V6);
+            // Multicast listener discovery and neighbour discovery, with any code.
+            taken.icmpv6.extend((130..=137).chain([143]).flat_map(|kind: u16| kind << 8..(kind + 1) << 8));
         }
         if config.has(Feature::Balancer) {
             taken.ports.push((UDP, GUE_PORT));
@@ -46,10 +52,10 @@ impl Taken {
                 let ports = self.ports.iter().filter(|(protocol, _)| shape.allows(*protocol));
                 Test::any_of(shape.destination_port(), ports.map(|(_, port)| *port))
             }
-            Transport::Icmp if shape.is_v6 => {
-                Test::any_of(shape.icmp_type(), self.icmpv6_types.iter().copied().map(u16::from))
+            Transport::Icmp => {
+                let messages = if shape.is_v6 { &self.icmpv6 } else { &self.icmp };
+                Test::any_of(shape.icmp_type_and_code(), messages.iter().copied())
             }
-            Transport::Icmp => None,
             Transport::Other => {
                 let defers = |number: &u8| {
                     !shape.allows(*number) || (!shape.is_later() && self.protocols.contains(number))

@@ -168,9 +168,8 @@ fn failsafe_ports_and_sources_add_little_to_the_verifiers_work() {
     let mut plan = plans::compile(&[protection]);
     let mut verified_with_ports = |count: usize| {
         let entry = |index| FailsafeEntry {
-            port: 1000 + index as u16,
-            protocol: 6,
             sources: Vec::from_iter((index % 2 == 1).then(|| format!("10.{index}.0.0/16").parse().unwrap())),
+            ..FailsafeEntry::open(1000 + index as u16, 6)
         };
         plan.failsafe.ports = (0..count).map(entry).collect();
         loaded(&plan).facts().unwrap().verified_instructions

@@ -56,6 +56,10 @@ pub fn of(feature: Feature) -> Option<Case> {
         Feature::Sets => (with_set(vec![from_set(Action::Drop)], &["198.51.100.0/24"]), is_dropped),
         Feature::Established => return Some(established()),
         Feature::Failsafe => (failsafe(dropping()), |seen| seen.all_get(XdpAction::Pass)),
+        Feature::FailsafeRules => (failsafe_with_rule(&[]), is_dropped),
+        Feature::FailsafeSets => {
+            (failsafe_with_rule(&["198.51.100.0/24"]), |seen| seen.all_get(XdpAction::Pass))
+        }
         Feature::Balancer => (Node { plan: balancer_node::plan(), ..Node::default() }, |seen| {
             seen.verdicts.iter().all(|(_, tunnel)| *tunnel > 0)
         }),
@@ -158,6 +162,21 @@ fn failsafe(mut node: Node) -> Node {
     node.plan.failsafe.ports = vec![FailsafeEntry::open(80, 6), FailsafeEntry::open(53, 17)];
     (node.plan.failsafe.packets_per_second, node.plan.failsafe.burst) = (1000, 1000);
     Node { addresses: vec![VIP_V4.parse().unwrap()], ..node }
+}
+
+/// Returns a node with a rule that lists its failsafe ports.
+fn failsafe_with_rule(trusted: &[&str]) -> Node {
+    let node = failsafe(Node::default());
+    let filter = filter("edge", &["eth0"], vec![on_ports(Action::Drop)]);
+    let input = sluice_compile::ClassInput {
+        filters: vec![&filter],
+        failsafe: node.plan.failsafe.clone(),
+        has_built_in_sets: true,
+        ..Default::default()
+    };
+    let trusted = trusted.iter().map(|prefix| prefix.parse::<ipnet::IpNet>().unwrap()).collect();
+    let sets = [(sluice_plan::NEVER_BANNED.to_owned(), trusted)].into();
+    Node { plan: sluice_compile::compile(&input).unwrap(), sets, ..node }
 }
 
 /// A filter that needs a socket for every packet gets a fast path only for the mitigations in front of it.
