@@ -11,10 +11,9 @@ use std::sync::mpsc;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
-use crate::plans::compile;
 use crate::world::{self, command, stay_on_one_cpu};
 use conversation::{Conversation, Outcome};
-use network::Network;
+use network::{NODE, Network};
 use policy::Policy;
 
 const CONVERSATIONS_PER_POLICY: u16 = 40;
@@ -29,7 +28,7 @@ enum Firewall {
 
 #[test]
 fn generated_policies_agree_with_nftables() {
-    compare(0..20);
+    compare(0..40);
 }
 
 mod slow {
@@ -72,12 +71,13 @@ fn outcomes(firewall: Firewall, seeds: Range<u16>) -> Vec<Vec<Outcome>> {
     world::run(move |world| {
         let network = Network::new(world);
         let mut datapath = world.open();
+        datapath.set_node_addresses(NODE.map(|address| address.parse().unwrap()).into()).unwrap();
         // On one CPU, packets keep their order, which `Network::settle` relies on.
         stay_on_one_cpu();
         for seed in seeds {
             let (policy, conversations) = generate(seed);
             match firewall {
-                Firewall::Sluice => _ = datapath.apply(&compile(&policy.filters()), &network.uplink).unwrap(),
+                Firewall::Sluice => _ = datapath.apply(&policy.plan(), &network.uplink).unwrap(),
                 Firewall::Nftables => command("nft", &[&policy.ruleset()]),
             }
             sender.send(conversation::run(&network, &conversations)).unwrap();

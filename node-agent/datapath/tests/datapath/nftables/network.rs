@@ -10,6 +10,8 @@ use crate::world::{World, command, ip};
 
 /// The ports of the TCP and UDP servers.
 pub const OPEN_PORTS: [u16; 3] = [80, 443, 853];
+/// The failsafe keeps this TCP port of the node open.
+pub const FAILSAFE_PORT: u16 = OPEN_PORTS[2];
 pub const CLOSED_PORT: u16 = 81;
 /// The node publishes each port of the container at a number that is this much higher.
 pub const PUBLISHED_OFFSET: u16 = 8_000;
@@ -111,6 +113,8 @@ impl Network {
             });
         }
         set_up("pod", GATEWAY);
+        set("ipv4/fwmark_reflect", "1");
+        set("ipv6/fwmark_reflect", "1");
         set("ipv4/ip_forward", "1");
         set("ipv6/conf/all/forwarding", "1");
         self.container.there(|| {

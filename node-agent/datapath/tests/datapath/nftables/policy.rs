@@ -4,12 +4,15 @@ use ipnet::IpNet;
 use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
+use sluice_compile::{ClassInput, compile};
+use sluice_plan::{Failsafe, FailsafeEntry, NodePlan};
 use sluice_policy::{Action, Filter, Hook, IcmpFamily, IcmpMatch, LaterFragments, Match, PortRange};
 
-use super::network::{CLOSED_PORT, MARKER_PORT, OPEN_PORTS, PUBLISHED_OFFSET};
+use super::network::{CLOSED_PORT, FAILSAFE_PORT, MARKER_PORT, NODE, OPEN_PORTS, PUBLISHED_OFFSET};
 use crate::plans::{filter, rule};
 
-const MAX_RULES: usize = 6;
+const MAX_FILTERS: usize = 3;
+const MAX_RULES: usize = 5;
 const REMOTE_PREFIXES: [&str; 6] = [
     "198.51.100.2/32",
     "198.51.100.3/32",
@@ -19,18 +22,27 @@ const REMOTE_PREFIXES: [&str; 6] = [
     "2001:db8::/64",
 ];
 
+/// The marks by which the nftables rules know a packet at the failsafe's port, and their own rejections.
+const FAILSAFE_MARK: u32 = 1;
+const REJECTION_MARK: u32 = 2;
+
 /// A direction without a chain is not filtered.
 pub struct Policy(Vec<Chain>);
 
+/// The filters of one hook, in the order in which they run.
 struct Chain {
     hook: Hook,
+    filters: Vec<RuleList>,
+}
+
+struct RuleList {
     allows_established: bool,
     rules: Vec<Rule>,
-    passes_by_default: bool,
+    default_action: Action,
 }
 
 struct Rule {
-    passes: bool,
+    action: Action,
     remote: Option<IpNet>,
     traffic: Traffic,
 }
@@ -51,10 +63,12 @@ enum Protocol {
 }
 
 impl Policy {
+    /// Without tcx, the policy has only incoming filters at XDP.
     pub fn random(random: &mut StdRng) -> Policy {
         let incoming = if random.random_bool(0.7) { Hook::Xdp } else { Hook::TcIngress };
+        let hooks = if sluice_datapath::tcx() { vec![incoming, Hook::TcEgress] } else { vec![Hook::Xdp] };
         let mut chains = Vec::new();
-        for hook in [incoming, Hook::TcEgress] {
+        for hook in hooks {
             if random.random_bool(0.85) {
                 chains.push(Chain::random(random, hook));
             }
@@ -62,8 +76,11 @@ impl Policy {
         Policy(chains)
     }
 
-    pub fn filters(&self) -> Vec<Filter> {
-        self.0.iter().map(Chain::filter).collect()
+    pub fn plan(&self) -> NodePlan {
+        let filters: Vec<Filter> = self.0.iter().flat_map(Chain::filters).collect();
+        let ports = vec![FailsafeEntry::open(FAILSAFE_PORT, Protocol::Tcp as u8)];
+        let failsafe = Failsafe { ports, ..Failsafe::default() };
+        compile(&ClassInput { filters: filters.iter().collect(), failsafe, ..ClassInput::default() }).unwrap()
     }
 
     /// Returns commands that replace the previous policy.
@@ -75,17 +92,41 @@ impl Policy {
 
 impl Chain {
     fn random(random: &mut StdRng, hook: Hook) -> Chain {
-        let count = random.random_range(0..=MAX_RULES);
-        Chain {
-            hook,
-            allows_established: random.random_bool(0.8),
-            rules: (0..count).map(|_| Rule::random(random)).collect(),
-            passes_by_default: random.random_bool(0.25),
+        let mut chain = Chain { hook, filters: Vec::new() };
+        let count = random.random_range(1..=MAX_FILTERS);
+        // nftables rejects outgoing packets only before source NAT, where the ports of the container's servers differ.
+        let rejects = !chain.is_outgoing() || random.random_bool(0.4);
+        let matches_source_ports = !(chain.is_outgoing() && rejects);
+        let drop_action = |random: &mut StdRng| {
+            if rejects && random.random_bool(0.4) { Action::Reject } else { Action::Drop }
+        };
+        for number in 1..=count {
+            let mut rules = Vec::new();
+            for _ in 0..random.random_range(0..=MAX_RULES) {
+                let action = if random.random_bool(0.65) { Action::Pass } else { drop_action(random) };
+                rules.push(Rule::random(random, action));
+            }
+            rules.retain(|rule| matches_source_ports || !matches!(rule.traffic, Traffic::From(..)));
+            let default_action = match random.random_range(0..4) {
+                1.. if number < count => Action::Next,
+                1 => Action::Pass,
+                _ => drop_action(random),
+            };
+            chain.filters.push(RuleList {
+                allows_established: random.random_bool(0.8),
+                rules,
+                default_action,
+            });
         }
+        chain
     }
 
     fn is_outgoing(&self) -> bool {
         self.hook == Hook::TcEgress
+    }
+
+    fn name(&self) -> &'static str {
+        if self.is_outgoing() { "outgoing" } else { "incoming" }
     }
 
     fn marker(&self) -> Rule {
@@ -95,51 +136,97 @@ impl Chain {
         } else {
             Traffic::From(Protocol::Udp, port)
         };
-        Rule { passes: true, remote: None, traffic }
+        Rule { action: Action::Pass, remote: None, traffic }
     }
 
-    fn filter(&self) -> Filter {
-        let mut rules = vec![rule("marker", Action::Pass, self.marker().matches(self.is_outgoing()))];
-        for (number, generated) in self.rules.iter().enumerate() {
-            // These are the API's defaults.
-            let later_fragments =
-                if generated.passes { LaterFragments::MatchL3 } else { LaterFragments::NoMatch };
-            let plain = rule(
-                &format!("rule-{number}"),
-                action(generated.passes),
-                generated.matches(self.is_outgoing()),
-            );
-            rules.push(sluice_policy::Rule { later_fragments, ..plain });
+    fn filters(&self) -> Vec<Filter> {
+        let mut filters = Vec::new();
+        for (number, list) in (0..).zip(&self.filters) {
+            let mut rules = vec![rule("marker", Action::Pass, self.marker().matches(self.is_outgoing()))];
+            for (number, generated) in list.rules.iter().enumerate() {
+                // These are the API's defaults.
+                let later_fragments = if generated.action == Action::Pass {
+                    LaterFragments::MatchL3
+                } else {
+                    LaterFragments::NoMatch
+                };
+                let plain =
+                    rule(&format!("rule-{number}"), generated.action, generated.matches(self.is_outgoing()));
+                rules.push(sluice_policy::Rule { later_fragments, ..plain });
+            }
+            filters.push(Filter {
+                hook: self.hook,
+                priority: -number,
+                allow_established: list.allows_established,
+                default_action: list.default_action,
+                ..filter(&format!("{}-{number}", self.name()), &["eth0"], rules)
+            });
         }
-        Filter {
-            hook: self.hook,
-            allow_established: self.allows_established,
-            default_action: action(self.passes_by_default),
-            ..filter(if self.is_outgoing() { "outgoing" } else { "incoming" }, &["eth0"], rules)
-        }
+        filters
     }
 
-    /// The priorities put the chains before destination NAT and after source NAT, where they see the same addresses as Sluice.
-    fn nftables(&self) -> String {
-        let (name, start) = if self.is_outgoing() {
-            ("outgoing", "type filter hook postrouting priority 200; oifname != eth0 accept")
-        } else {
-            ("incoming", "type filter hook prerouting priority -150; iifname != eth0 accept")
+    /// Returns the hooks at which nftables sees the same packets as Sluice: before destination NAT, and after source NAT if it can.
+    fn nftables_hooks(&self) -> &'static [&'static str] {
+        let rejects = |list: &RuleList| {
+            list.default_action == Action::Reject
+                || list.rules.iter().any(|rule| rule.action == Action::Reject)
         };
-        let failsafe = "icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } accept";
-        let mut lines =
-            vec![start.to_owned(), failsafe.to_owned(), self.marker().nftables(self.is_outgoing())];
+        if !self.is_outgoing() {
+            &["prerouting priority -150; iifname"]
+        } else if self.filters.iter().any(rejects) {
+            &["output priority 200; oifname", "forward priority 200; oifname"]
+        } else {
+            &["postrouting priority 200; oifname"]
+        }
+    }
+
+    fn nftables(&self) -> String {
+        let name = self.name();
+        let mut text = String::new();
+        let mut lines = vec![
+            "icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } accept".to_owned(),
+            format!("meta mark {REJECTION_MARK} accept"),
+            "meta mark set 0".to_owned(),
+            self.marker().nftables(self.is_outgoing()),
+        ];
+        let (address, port) = if self.is_outgoing() { ("saddr", "sport") } else { ("daddr", "dport") };
+        for (family, node) in ["ip", "ip6"].into_iter().zip(NODE) {
+            lines.push(format!(
+                "{family} {address} {node} tcp {port} {FAILSAFE_PORT} meta mark set {FAILSAFE_MARK}"
+            ));
+        }
+        for (number, list) in self.filters.iter().enumerate() {
+            text += &nftables_chain(&format!("{name}_{number}"), &list.nftables(self.is_outgoing()));
+            lines.push(format!("jump {name}_{number}"));
+        }
+        for (number, hook) in self.nftables_hooks().iter().enumerate() {
+            let start = format!("type filter hook {hook} != eth0 accept");
+            text += &nftables_chain(&format!("{name}_hook_{number}"), &[&[start], &lines[..]].concat());
+        }
+        text
+    }
+}
+
+fn nftables_chain(name: &str, lines: &[String]) -> String {
+    format!("  chain {name} {{\n    {}\n  }}\n", lines.join("\n    "))
+}
+
+impl RuleList {
+    fn nftables(&self, is_outgoing: bool) -> Vec<String> {
+        let mut lines = Vec::new();
         if self.allows_established {
             lines.push("ct state established,related accept".to_owned());
         }
-        lines.extend(self.rules.iter().map(|rule| rule.nftables(self.is_outgoing())));
-        lines.push(verdict(self.passes_by_default).to_owned());
-        format!("  chain {name} {{\n    {}\n  }}\n", lines.join("\n    "))
+        lines.extend(self.rules.iter().map(|rule| rule.nftables(is_outgoing)));
+        lines.push(
+            Rule { action: self.default_action, remote: None, traffic: Traffic::Any }.nftables(is_outgoing),
+        );
+        lines
     }
 }
 
 impl Rule {
-    fn random(random: &mut StdRng) -> Rule {
+    fn random(random: &mut StdRng, action: Action) -> Rule {
         let protocol = if random.random_bool(0.5) { Protocol::Tcp } else { Protocol::Udp };
         let traffic = match random.random_range(0..10) {
             0 => Traffic::Any,
@@ -149,8 +236,22 @@ impl Rule {
             _ => Traffic::To(protocol, random_ports(random)),
         };
         let remote = REMOTE_PREFIXES.choose(random).unwrap().parse().unwrap();
-        let has_remote = random.random_bool(0.4);
-        Rule { passes: random.random_bool(0.75), remote: has_remote.then_some(remote), traffic }
+        let remote = random.random_bool(0.4).then_some(remote);
+        let skips = remote.is_some()
+            && matches!(traffic, Traffic::Any | Traffic::Protocol(_))
+            && random.random_bool(0.5);
+        Rule { action: if skips { Action::Next } else { action }, remote, traffic }
+    }
+
+    /// Whether the rule would drop, and names neither the peer nor the failsafe's port.
+    fn spares_failsafe(&self, is_outgoing: bool) -> bool {
+        let local_ports = match self.traffic {
+            Traffic::To(_, ports) if !is_outgoing => Some(ports),
+            Traffic::From(_, ports) if is_outgoing => Some(ports),
+            _ => None,
+        };
+        let lists_port = local_ports == Some(PortRange { first: FAILSAFE_PORT, last: FAILSAFE_PORT });
+        self.action.drops() && self.remote.is_none() && !lists_port
     }
 
     fn matches(&self, is_outgoing: bool) -> Match {
@@ -201,8 +302,18 @@ impl Rule {
                 None => vec!["icmp type echo-request".to_owned(), "icmpv6 type echo-request".to_owned()],
             },
         };
-        let line = |condition: &String| format!("{remote} {condition} {}", verdict(self.passes));
-        conditions.iter().map(line).collect::<Vec<_>>().join("\n    ")
+        let exception = if self.spares_failsafe(is_outgoing) {
+            format!("meta mark != {FAILSAFE_MARK}")
+        } else {
+            String::new()
+        };
+        let mut lines = Vec::new();
+        for condition in conditions {
+            for verdict in verdicts(self.action, self.traffic) {
+                lines.push(format!("{exception} {remote} {condition} {verdict}"));
+            }
+        }
+        lines.join("\n    ")
     }
 }
 
@@ -215,10 +326,23 @@ fn random_ports(random: &mut StdRng) -> PortRange {
     PortRange { first: ports[first] + offset, last: ports[last] + offset }
 }
 
-fn action(passes: bool) -> Action {
-    if passes { Action::Pass } else { Action::Drop }
-}
-
-fn verdict(passes: bool) -> &'static str {
-    if passes { "accept" } else { "drop" }
+/// Returns the ends of the nftables rules for an action. A rejection inherits the mark, and so passes the other direction's rules.
+fn verdicts(action: Action, traffic: Traffic) -> Vec<String> {
+    let reset = format!("meta mark set {REJECTION_MARK} reject with tcp reset");
+    let error = format!("meta mark set {REJECTION_MARK} reject with icmpx port-unreachable");
+    match (action, traffic) {
+        (Action::Pass, _) => vec!["accept".to_owned()],
+        (Action::Next, _) => vec!["return".to_owned()],
+        (Action::Reject, Traffic::Any) => vec![format!("meta l4proto tcp {reset}"), error],
+        (
+            Action::Reject,
+            Traffic::Protocol(Protocol::Tcp)
+            | Traffic::To(Protocol::Tcp, _)
+            | Traffic::From(Protocol::Tcp, _),
+        ) => {
+            vec![reset]
+        }
+        (Action::Reject, _) => vec![error],
+        _ => vec!["drop".to_owned()],
+    }
 }
