@@ -207,7 +207,7 @@ spec:
                       nullable: true
                       type: integer
                     maxGrowth:
-                      description: "Holds back a download that covers this many percent more addresses than the last good one, in either address family. A smaller list counts as one IPv4 /16 and one IPv6 /24. Unlimited turns the guard off. Default: 400%."
+                      description: "Holds back a download that covers this many percent more addresses than the last good one, in either address family. A smaller list counts as one IPv4 /16 and one IPv6 /24. It also holds back a plain list that covers a large part of the Internet, even as the first download. Unlimited turns the guard off. Default: 400%."
                       maxLength: 9
                       nullable: true
                       type: string
@@ -280,8 +280,9 @@ spec:
                 x-kubernetes-list-type: set
               hosts:
                 description: >-
-                  Fully qualified host names. The operator resolves their IPv4 and IPv6
-                  addresses, follows their TTL, and keeps the last answer after a failure.
+                  Fully qualified host names. The operator resolves their IPv4 and IPv6 addresses
+                  and follows their TTL. An address stays for three TTLs after the last answer
+                  that had it, but for five minutes to two hours. A failed query ends no address.
                 items:
                   maxLength: 253
                   type: string

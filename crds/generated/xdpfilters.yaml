@@ -52,11 +52,12 @@ spec:
               in the NIC driver of the selected interfaces, before the node's network stack.
             properties:
               allowCluster:
-                description: "Passes the cluster's own traffic before any rule of this filter: packets from its nodes, its pod ranges and the API server, or with hook TcEgress packets to them. The operator keeps these addresses current, and adds the fleet's clusterNetworks. The counter `_cluster` counts the packets. Default: false."
+                description: "Passes the cluster's own traffic before any rule of this filter: packets from its nodes, its pod ranges and the API server, or with hook TcEgress packets to them. The operator keeps these addresses current, and adds the fleet's clusterNetworks. The counter `_cluster` counts the packets. Default: true in Kubernetes if the default action drops and skipCluster is false."
+                nullable: true
                 type: boolean
               allowEstablished:
-                default: false
-                description: "Passes replies before any rule. `_established` counts those that it spares. A reply belongs to a flow on which the node, a pod or a container has sent, or is an ICMP error about such a flow. With hook TcEgress, it belongs to a flow on which the node has received. An initial SYN is never a reply. Default: false."
+                description: "Passes replies before any rule. `_established` counts those that it spares. A reply belongs to a flow on which the node, a pod or a container has sent, or is an ICMP error about such a flow. With hook TcEgress, it belongs to a flow on which the node has received. An initial SYN is never a reply. Default: true if the default action drops."
+                nullable: true
                 type: boolean
               attach:
                 default:
@@ -87,11 +88,12 @@ spec:
                   rule: self.hook == 'Xdp' || self.mode == 'Auto'
               defaultAction:
                 default: Next
-                description: "The action for a packet that no rule decided. Next: continue with the next filter, then the load balancer and the network stack. Pass: skip the remaining filters. Drop: drop everything except failsafe traffic, such as ARP, neighbour discovery and the node's control connections. The field `malformed` decides malformed packets. Default: Next."
+                description: "The action for a packet that no rule decided. Next: continue with the next filter, then the load balancer and the network stack. Pass: skip the remaining filters. Drop: drop everything except failsafe traffic, such as ARP, neighbour discovery and the node's control connections. Reject: like Drop, but answer TCP with a reset and other protocols with an ICMP error. Default: Next."
                 enum:
                 - Next
                 - Pass
                 - Drop
+                - Reject
                 type: string
               expiresAt:
                 description: "When the filter expires (RFC 3339, 2027-01-31T00:00:00Z). Nodes then stop enforcing it, but the object remains. Default: never."
@@ -99,7 +101,8 @@ spec:
                 nullable: true
                 type: string
               interfaces:
-                description: The interfaces of a selected node that the filter is attached to.
+                description: "The interfaces of a selected node that the filter is attached to. Default: every outward interface, such as a NIC, a bond or a VPN device, including those that appear later. The devices of pods and containers are not outward."
+                nullable: true
                 properties:
                   defaultRoute:
                     default: false
@@ -139,7 +142,7 @@ spec:
                     self.patterns.size() > 0) || self.defaultRoute
               malformed:
                 default: Pass
-                description: "The action for a packet with an invalid or truncated header that no rule decided. Rules first match its intact layers. The packet is counted in either case. Default: Pass."
+                description: "The treatment of a packet with an invalid or truncated header that no rule decided. Rules first match its intact layers. Pass: the packet gets the default action. Drop: drop it. Default: Pass."
                 enum:
                 - Pass
                 - Drop
@@ -202,7 +205,7 @@ spec:
                 type: object
               priority:
                 default: 0
-                description: "Filters on one interface run in order of descending priority, then by name. Default: 0."
+                description: "Filters on one interface run in order of descending priority. Among equals, those that only drop run first, and allow-lists last. The name decides the rest. Default: 0."
                 format: int32
                 maximum: 32767.0
                 minimum: -32768.0
@@ -364,7 +367,7 @@ spec:
                   description: A match and the action for its packets.
                   properties:
                     action:
-                      description: "Drop: drop the packet. Pass: skip the remaining filters; the load balancer still sees the packet. Next: skip the rest of this filter, including its defaultAction. Count: count the packet and continue with the next rule. RateLimit: drop packets above rateLimit; the rest continue. Mark: set the mark for nftables, tc and routing rules, and continue. Redirect: send the packet to an interface or an AF_XDP socket; needs hook Xdp. Shape: queue the packet so that the rule keeps to a rate, and continue; needs hook TcEgress. Challenge: continue, and let a TCP SYN through only once its source has proved that it is not forged; needs hook Xdp."
+                      description: "Drop: drop the packet. Reject: drop it, and answer TCP with a reset and other protocols with an ICMP error. Pass: skip the remaining filters; the load balancer still sees the packet. Next: skip the rest of this filter, including its defaultAction. Count: count the packet and continue with the next rule. RateLimit: drop packets above rateLimit; the rest continue. Mark: set the mark for nftables, tc and routing rules, and continue. Redirect: send the packet to an interface or an AF_XDP socket; needs hook Xdp. Shape: queue the packet so that the rule keeps to a rate, and continue; needs hook TcEgress. Challenge: continue, and let a TCP SYN through only once its source has proved that it is not forged; needs hook Xdp."
                       enum:
                       - Drop
                       - Pass
@@ -375,6 +378,14 @@ spec:
                       - Redirect
                       - Shape
                       - Challenge
+                      - Reject
+                      type: string
+                    comment:
+                      description: >-
+                        A free-form note, which `explain` and `why` show. It has no effect on packets
+                        or on the filter's hash.
+                      maxLength: 256
+                      nullable: true
                       type: string
                     laterFragments:
                       description: "How a rule with ports, tcpFlags, icmp, dns, p0f or an L4 or Payload pattern treats later fragments, which lack those fields. MatchL3: match on the other fields. NoMatch: do not match. Drop: drop the fragment if the other fields match. Default: MatchL3 for Pass, otherwise NoMatch, because dropping the first fragment prevents reassembly."
@@ -383,6 +394,10 @@ spec:
                       - NoMatch
                       - Drop
                       type: string
+                    log:
+                      description: "With false, the agents' drop log leaves out the rule's packets. Its counters and `kubectl sluice drops` still show them. Default: true."
+                      nullable: true
+                      type: boolean
                     mark:
                       description: The mark of action Mark.
                       nullable: true
@@ -405,13 +420,15 @@ spec:
                       - message: "value has bits outside mask: write a mask that covers it"
                         rule: "!has(self.mask) || self.value <= self.mask"
                     match:
-                      description: The match conditions. An empty match selects every packet.
+                      description: "The match conditions. A field that is written needs a value. Default: every packet."
+                      nullable: true
                       properties:
                         connection:
                           description: "Unrequested: the node and its pods have sent nothing on the packet's flow. Unknown: the same, but a packet that a sender repeats after a pause does not match, so new clients get in with a retry. Needs hook Xdp."
                           enum:
                           - Unrequested
                           - Unknown
+                          nullable: true
                           type: string
                         destinationMacs:
                           description: Destination MAC addresses, in the same syntax as sourceMacs.
@@ -423,6 +440,8 @@ spec:
                               rule: >-
                                 self.matches('^([0-9a-fA-F]{2}:){5}[0-9a-fA-F]{2}(/([0-9a-fA-F]{2}:){5}[0-9a-fA-F]{2})?$')
                           maxItems: 16
+                          minItems: 1
+                          nullable: true
                           type: array
                           x-kubernetes-list-type: atomic
                         destinationPorts:
@@ -430,14 +449,16 @@ spec:
                           items:
                             maxLength: 11
                             pattern: >-
-                              ^([0-5]?[0-9]{1,4}|6[0-4][0-9]{3}|65[0-4][0-9]{2}|655[0-2][0-9]|6553[0-5])(-([0-5]?[0-9]{1,4}|6[0-4][0-9]{3}|65[0-4][0-9]{2}|655[0-2][0-9]|6553[0-5]))?$
+                              ^(ftp-data|ftp|ssh|telnet|smtp|whois|dns|domain|bootps|bootpc|tftp|http|kerberos|pop3|sunrpc|ntp|netbios-ns|netbios-dgm|netbios-ssn|imap|snmp|snmp-trap|bgp|ldap|https|smb|smtps|submissions|isakmp|syslog|submission|ldaps|domain-s|rsync|ftps|imaps|pop3s|socks|openvpn|ms-sql-s|l2tp|radius|mqtt|ssdp|nfs|mysql|rdp|stun|sieve|ipsec-nat-t|sip|sip-tls|xmpp-client|xmpp-server|mdns|postgresql|amqp|redis|http-alt|git|memcache|mongodb|wireguard|([0-5]?[0-9]{1,4}|6[0-4][0-9]{3}|65[0-4][0-9]{2}|655[0-2][0-9]|6553[0-5])(-([0-5]?[0-9]{1,4}|6[0-4][0-9]{3}|65[0-4][0-9]{2}|655[0-2][0-9]|6553[0-5]))?)$
                             x-kubernetes-int-or-string: true
                             x-kubernetes-validations:
-                            - messageExpression: "type(self) in [int] && self > 0 ? '\"%s\" exceeds the highest port: write at most 65535'.format([self]) : '\"%s\" is not a port or a range: write \"53\" or \"8000-8100\"'.format([self])"
-                              rule: "type(self) in [int] ? self >= 0 && self <= 65535 : self >= '0' && self < ':'"
+                            - messageExpression: "type(self) in [int] && self > 0 ? '\"%s\" exceeds the highest port: write at most 65535'.format([self]) : '\"%s\" is not a port or a range: write \"53\", \"8000-8100\" or a name (ssh, http, https, dns)'.format([self])"
+                              rule: "type(self) in [int] ? self >= 0 && self <= 65535 : true"
                             - messageExpression: "'\"%s\" is a reversed range: write %s-%s'.format([self, self.substring(self.indexOf('-') + 1), self.substring(0, self.indexOf('-'))])"
                               rule: "type(self) in [int] || self < '1' || self >= ':' || (size(self) <= 2 ? true : self.charAt(1) == '-' ? size(self) > 3 || size(self) == 3 && int(self.charAt(0)) <= int(self.charAt(2)) : size(self) <= 3 ? true : self.charAt(2) == '-' ? size(self) > 5 || size(self) == 5 && (int(self.charAt(0)) * 10 + int(self.charAt(1))) <= (int(self.charAt(3)) * 10 + int(self.charAt(4))) : size(self) <= 4 ? true : self.charAt(3) == '-' ? size(self) > 7 || size(self) == 7 && ((int(self.charAt(0)) * 10 + int(self.charAt(1))) * 10 + int(self.charAt(2))) <= ((int(self.charAt(4)) * 10 + int(self.charAt(5))) * 10 + int(self.charAt(6))) : size(self) <= 5 ? true : self.charAt(4) == '-' ? size(self) > 9 || size(self) == 9 && (((int(self.charAt(0)) * 10 + int(self.charAt(1))) * 10 + int(self.charAt(2))) * 10 + int(self.charAt(3))) <= (((int(self.charAt(5)) * 10 + int(self.charAt(6))) * 10 + int(self.charAt(7))) * 10 + int(self.charAt(8))) : size(self) <= 6 ? true : self.charAt(5) == '-' ? size(self) > 11 || size(self) == 11 && ((((int(self.charAt(0)) * 10 + int(self.charAt(1))) * 10 + int(self.charAt(2))) * 10 + int(self.charAt(3))) * 10 + int(self.charAt(4))) <= ((((int(self.charAt(6)) * 10 + int(self.charAt(7))) * 10 + int(self.charAt(8))) * 10 + int(self.charAt(9))) * 10 + int(self.charAt(10))) : true)"
                           maxItems: 64
+                          minItems: 1
+                          nullable: true
                           type: array
                           x-kubernetes-list-type: atomic
                         destinations:
@@ -455,6 +476,7 @@ spec:
                                 - messageExpression: "'\"%s\" has host bits set: write %s'.format([self, string(cidr(self).masked())])"
                                   rule: "!isCIDR(self) || cidr(self).masked() == cidr(self)"
                               maxItems: 64
+                              nullable: true
                               type: array
                               x-kubernetes-list-type: atomic
                             except:
@@ -479,6 +501,7 @@ spec:
                                 - messageExpression: "'\"' + self + '\" is not a valid XdpAddressSet name: use lower-case letters, digits, - and .'"
                                   rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
                               maxItems: 16
+                              nullable: true
                               type: array
                               x-kubernetes-list-type: atomic
                           type: object
@@ -510,6 +533,7 @@ spec:
                                 minLength: 1
                                 type: string
                               maxItems: 1024
+                              nullable: true
                               type: array
                               x-kubernetes-list-type: atomic
                             types:
@@ -518,6 +542,7 @@ spec:
                                 maxLength: 16
                                 x-kubernetes-int-or-string: true
                               maxItems: 16
+                              nullable: true
                               type: array
                               x-kubernetes-list-type: atomic
                           type: object
@@ -534,6 +559,8 @@ spec:
                             - messageExpression: "'\"' + self + '\" exceeds the highest code point: write at most 63'"
                               rule: "!self.matches('^[0-9]{1,2}(-[0-9]{1,2})?$') || (self.contains('-') ? int(self.substring(self.indexOf('-') + 1)) <= 63 && int(self.substring(0, self.indexOf('-'))) <= 63 : int(self) <= 63)"
                           maxItems: 16
+                          minItems: 1
+                          nullable: true
                           type: array
                           x-kubernetes-list-type: atomic
                         ecn:
@@ -549,6 +576,8 @@ spec:
                             - messageExpression: "'\"' + self + '\" exceeds the highest ECN code point: write at most 3'"
                               rule: "!self.matches('^[0-9]{1,1}(-[0-9]{1,1})?$') || (self.contains('-') ? int(self.substring(self.indexOf('-') + 1)) <= 3 && int(self.substring(0, self.indexOf('-'))) <= 3 : int(self) <= 3)"
                           maxItems: 16
+                          minItems: 1
+                          nullable: true
                           type: array
                           x-kubernetes-list-type: atomic
                         etherTypes:
@@ -563,6 +592,8 @@ spec:
                             - messageExpression: "'\"' + self + '\" is an 802.3 frame length, not an EtherType: write at least \"0x0600\"'"
                               rule: "!self.matches('^0x0[0-5]')"
                           maxItems: 16
+                          minItems: 1
+                          nullable: true
                           type: array
                           x-kubernetes-list-type: atomic
                         extensionHeaders:
@@ -583,6 +614,8 @@ spec:
                             - Shim6
                             type: string
                           maxItems: 9
+                          minItems: 1
+                          nullable: true
                           type: array
                           x-kubernetes-list-type: atomic
                         fragments:
@@ -597,6 +630,8 @@ spec:
                             - Any
                             type: string
                           maxItems: 5
+                          minItems: 1
+                          nullable: true
                           type: array
                           x-kubernetes-list-type: atomic
                         icmp:
@@ -604,7 +639,7 @@ spec:
                             ICMP types and codes (RFC 792, RFC 4443). A packet that is not ICMP of the
                             entry's family does not match.
                           items:
-                            description: ICMP messages of one family.
+                            description: A kind of ICMP messages.
                             properties:
                               code:
                                 description: "The message's code, 0 to 255. Default: any code."
@@ -613,22 +648,26 @@ spec:
                                 nullable: true
                                 type: integer
                               family:
-                                description: "IPv4 for ICMP (protocol 1), IPv6 for ICMPv6 (protocol 58). Default: IPv4."
+                                description: "IPv4 for ICMP (protocol 1), IPv6 for ICMPv6 (protocol 58). Default: for a named type, each family that has the name, and otherwise IPv4."
                                 enum:
                                 - IPv4
                                 - IPv6
                                 type: string
                               type:
-                                description: "The ICMP type, 0 to 255. An echo request is 8 in IPv4 and 128 in IPv6. Default: any type."
+                                description: "The ICMP type: a name as in nftables (echo-request, destination-unreachable, packet-too-big …), or a number from 0 to 255. Default: any type."
                                 maximum: 255.0
                                 minimum: 0.0
                                 nullable: true
-                                type: integer
+                                pattern: >-
+                                  ^(address-mask-reply|address-mask-request|destination-unreachable|echo-reply|echo-request|ind-neighbor-advert|ind-neighbor-solicit|info-reply|info-request|mld-listener-done|mld-listener-query|mld-listener-reduction|mld-listener-report|mld2-listener-report|nd-neighbor-advert|nd-neighbor-solicit|nd-redirect|nd-router-advert|nd-router-solicit|packet-too-big|parameter-problem|redirect|router-advertisement|router-renumbering|router-solicitation|source-quench|time-exceeded|timestamp-reply|timestamp-request)$
+                                x-kubernetes-int-or-string: true
                             type: object
                             x-kubernetes-validations:
                             - message: "code requires type: add type"
                               rule: "!has(self.code) || has(self.type)"
                           maxItems: 64
+                          minItems: 1
+                          nullable: true
                           type: array
                           x-kubernetes-list-type: atomic
                         ipId:
@@ -655,6 +694,8 @@ spec:
                             - Other
                             type: string
                           maxItems: 9
+                          minItems: 1
+                          nullable: true
                           type: array
                           x-kubernetes-list-type: atomic
                         length:
@@ -670,6 +711,8 @@ spec:
                             - messageExpression: "'\"' + self + '\" exceeds the highest length: write at most 65535'"
                               rule: "!self.matches('^[0-9]{1,5}(-([0-9]{1,5})?)?$') || (self.endsWith('-') ? int(self.substring(0, self.indexOf('-'))) <= 65535 : self.contains('-') ? int(self.substring(self.indexOf('-') + 1)) <= 65535 && int(self.substring(0, self.indexOf('-'))) <= 65535 : int(self) <= 65535)"
                           maxItems: 16
+                          minItems: 1
+                          nullable: true
                           type: array
                           x-kubernetes-list-type: atomic
                         p0f:
@@ -681,6 +724,8 @@ spec:
                             minLength: 1
                             type: string
                           maxItems: 128
+                          minItems: 1
+                          nullable: true
                           type: array
                           x-kubernetes-list-type: atomic
                         payload:
@@ -727,6 +772,8 @@ spec:
                             - message: "mask and value differ in length: give both the same number of bytes, or remove mask"
                               rule: "!has(self.mask) || self.mask.size() == self.value.size()"
                           maxItems: 8
+                          minItems: 1
+                          nullable: true
                           type: array
                           x-kubernetes-list-type: atomic
                         pcap:
@@ -746,6 +793,8 @@ spec:
                             - messageExpression: "'\"%s\" is not an IP protocol: write an IANA name (TCP, UDP, ICMP, IPv6-ICMP, GRE, ESP, SCTP) or a number from \"0\" to \"255\"'.format([self])"
                               rule: "type(self) in [int] ? self >= 0 && self <= 255 : self in {'0': 0, 'HOPOPT': 0, 'Hopopt': 0, 'hopopt': 0, '1': 0, 'ICMP': 0, 'Icmp': 0, 'icmp': 0, '2': 0, 'IGMP': 0, 'Igmp': 0, 'igmp': 0, '3': 0, 'GGP': 0, 'Ggp': 0, 'ggp': 0, '4': 0, 'IPV4': 0, 'IPv4': 0, 'Ipv4': 0, 'ipv4': 0, '5': 0, 'ST': 0, 'St': 0, 'st': 0, '6': 0, 'TCP': 0, 'Tcp': 0, 'tcp': 0, '7': 0, 'CBT': 0, 'Cbt': 0, 'cbt': 0, '8': 0, 'EGP': 0, 'Egp': 0, 'egp': 0, '9': 0, 'IGP': 0, 'Igp': 0, 'igp': 0, '10': 0, 'BBN-RCC-MON': 0, 'Bbn-rcc-mon': 0, 'bbn-rcc-mon': 0, '11': 0, 'NVP-II': 0, 'Nvp-ii': 0, 'nvp-ii': 0, '12': 0, 'PUP': 0, 'Pup': 0, 'pup': 0, '13': 0, 'ARGUS': 0, 'Argus': 0, 'argus': 0, '14': 0, 'EMCON': 0, 'Emcon': 0, 'emcon': 0, '15': 0, 'XNET': 0, 'Xnet': 0, 'xnet': 0, '16': 0, 'CHAOS': 0, 'Chaos': 0, 'chaos': 0, '17': 0, 'UDP': 0, 'Udp': 0, 'udp': 0, '18': 0, 'MUX': 0, 'Mux': 0, 'mux': 0, '19': 0, 'DCN-MEAS': 0, 'Dcn-meas': 0, 'dcn-meas': 0, '20': 0, 'HMP': 0, 'Hmp': 0, 'hmp': 0, '21': 0, 'PRM': 0, 'Prm': 0, 'prm': 0, '22': 0, 'XNS-IDP': 0, 'Xns-idp': 0, 'xns-idp': 0, '23': 0, 'TRUNK-1': 0, 'Trunk-1': 0, 'trunk-1': 0, '24': 0, 'TRUNK-2': 0, 'Trunk-2': 0, 'trunk-2': 0, '25': 0, 'LEAF-1': 0, 'Leaf-1': 0, 'leaf-1': 0, '26': 0, 'LEAF-2': 0, 'Leaf-2': 0, 'leaf-2': 0, '27': 0, 'RDP': 0, 'Rdp': 0, 'rdp': 0, '28': 0, 'IRTP': 0, 'Irtp': 0, 'irtp': 0, '29': 0, 'ISO-TP4': 0, 'Iso-tp4': 0, 'iso-tp4': 0, '30': 0, 'NETBLT': 0, 'Netblt': 0, 'netblt': 0, '31': 0, 'MFE-NSP': 0, 'Mfe-nsp': 0, 'mfe-nsp': 0, '32': 0, 'MERIT-INP': 0, 'Merit-inp': 0, 'merit-inp': 0, '33': 0, 'DCCP': 0, 'Dccp': 0, 'dccp': 0, '34': 0, '3PC': 0, '3pc': 0, '35': 0, 'IDPR': 0, 'Idpr': 0, 'idpr': 0, '36': 0, 'XTP': 0, 'Xtp': 0, 'xtp': 0, '37': 0, 'DDP': 0, 'Ddp': 0, 'ddp': 0, '38': 0, 'IDPR-CMTP': 0, 'Idpr-cmtp': 0, 'idpr-cmtp': 0, '39': 0, 'TP++': 0, 'Tp++': 0, 'tp++': 0, '40': 0, 'IL': 0, 'Il': 0, 'il': 0, '41': 0, 'IPV6': 0, 'IPv6': 0, 'Ipv6': 0, 'ipv6': 0, '42': 0, 'SDRP': 0, 'Sdrp': 0, 'sdrp': 0, '43': 0, 'IPV6-ROUTE': 0, 'IPv6-Route': 0, 'Ipv6-route': 0, 'ipv6-route': 0, '44': 0, 'IPV6-FRAG': 0, 'IPv6-Frag': 0, 'Ipv6-frag': 0, 'ipv6-frag': 0, '45': 0, 'IDRP': 0, 'Idrp': 0, 'idrp': 0, '46': 0, 'RSVP': 0, 'Rsvp': 0, 'rsvp': 0, '47': 0, 'GRE': 0, 'Gre': 0, 'gre': 0, '48': 0, 'DSR': 0, 'Dsr': 0, 'dsr': 0, '49': 0, 'BNA': 0, 'Bna': 0, 'bna': 0, '50': 0, 'ESP': 0, 'Esp': 0, 'esp': 0, '51': 0, 'AH': 0, 'Ah': 0, 'ah': 0, '52': 0, 'I-NLSP': 0, 'I-nlsp': 0, 'i-nlsp': 0, '53': 0, 'SWIPE': 0, 'Swipe': 0, 'swipe': 0, '54': 0, 'NARP': 0, 'Narp': 0, 'narp': 0, '55': 0, 'MIN-IPV4': 0, 'Min-IPv4': 0, 'Min-ipv4': 0, 'min-ipv4': 0, '56': 0, 'TLSP': 0, 'Tlsp': 0, 'tlsp': 0, '57': 0, 'SKIP': 0, 'Skip': 0, 'skip': 0, '58': 0, 'IPV6-ICMP': 0, 'IPv6-ICMP': 0, 'Ipv6-icmp': 0, 'ipv6-icmp': 0, '59': 0, 'IPV6-NONXT': 0, 'IPv6-NoNxt': 0, 'Ipv6-nonxt': 0, 'ipv6-nonxt': 0, '60': 0, 'IPV6-OPTS': 0, 'IPv6-Opts': 0, 'Ipv6-opts': 0, 'ipv6-opts': 0, '61': 0, '62': 0, 'CFTP': 0, 'Cftp': 0, 'cftp': 0, '63': 0, '64': 0, 'SAT-EXPAK': 0, 'Sat-expak': 0, 'sat-expak': 0, '65': 0, 'KRYPTOLAN': 0, 'Kryptolan': 0, 'kryptolan': 0, '66': 0, 'RVD': 0, 'Rvd': 0, 'rvd': 0, '67': 0, 'IPPC': 0, 'Ippc': 0, 'ippc': 0, '68': 0, '69': 0, 'SAT-MON': 0, 'Sat-mon': 0, 'sat-mon': 0, '70': 0, 'VISA': 0, 'Visa': 0, 'visa': 0, '71': 0, 'IPCV': 0, 'Ipcv': 0, 'ipcv': 0, '72': 0, 'CPNX': 0, 'Cpnx': 0, 'cpnx': 0, '73': 0, 'CPHB': 0, 'Cphb': 0, 'cphb': 0, '74': 0, 'WSN': 0, 'Wsn': 0, 'wsn': 0, '75': 0, 'PVP': 0, 'Pvp': 0, 'pvp': 0, '76': 0, 'BR-SAT-MON': 0, 'Br-sat-mon': 0, 'br-sat-mon': 0, '77': 0, 'SUN-ND': 0, 'Sun-nd': 0, 'sun-nd': 0, '78': 0, 'WB-MON': 0, 'Wb-mon': 0, 'wb-mon': 0, '79': 0, 'WB-EXPAK': 0, 'Wb-expak': 0, 'wb-expak': 0, '80': 0, 'ISO-IP': 0, 'Iso-ip': 0, 'iso-ip': 0, '81': 0, 'VMTP': 0, 'Vmtp': 0, 'vmtp': 0, '82': 0, 'SECURE-VMTP': 0, 'Secure-vmtp': 0, 'secure-vmtp': 0, '83': 0, 'VINES': 0, 'Vines': 0, 'vines': 0, '84': 0, 'IPTM': 0, 'Iptm': 0, 'iptm': 0, '85': 0, 'NSFNET-IGP': 0, 'Nsfnet-igp': 0, 'nsfnet-igp': 0, '86': 0, 'DGP': 0, 'Dgp': 0, 'dgp': 0, '87': 0, 'TCF': 0, 'Tcf': 0, 'tcf': 0, '88': 0, 'EIGRP': 0, 'Eigrp': 0, 'eigrp': 0, '89': 0, 'OSPFIGP': 0, 'Ospfigp': 0, 'ospfigp': 0, '90': 0, 'SPRITE-RPC': 0, 'Sprite-RPC': 0, 'Sprite-rpc': 0, 'sprite-rpc': 0, '91': 0, 'LARP': 0, 'Larp': 0, 'larp': 0, '92': 0, 'MTP': 0, 'Mtp': 0, 'mtp': 0, '93': 0, 'AX.25': 0, 'Ax.25': 0, 'ax.25': 0, '94': 0, 'IPIP': 0, 'Ipip': 0, 'ipip': 0, '95': 0, 'MICP': 0, 'Micp': 0, 'micp': 0, '96': 0, 'SCC-SP': 0, 'Scc-sp': 0, 'scc-sp': 0, '97': 0, 'ETHERIP': 0, 'Etherip': 0, 'etherip': 0, '98': 0, 'ENCAP': 0, 'Encap': 0, 'encap': 0, '99': 0, '100': 0, 'GMTP': 0, 'Gmtp': 0, 'gmtp': 0, '101': 0, 'IFMP': 0, 'Ifmp': 0, 'ifmp': 0, '102': 0, 'PNNI': 0, 'Pnni': 0, 'pnni': 0, '103': 0, 'PIM': 0, 'Pim': 0, 'pim': 0, '104': 0, 'ARIS': 0, 'Aris': 0, 'aris': 0, '105': 0, 'SCPS': 0, 'Scps': 0, 'scps': 0, '106': 0, 'QNX': 0, 'Qnx': 0, 'qnx': 0, '107': 0, 'A/N': 0, 'A/n': 0, 'a/n': 0, '108': 0, 'IPCOMP': 0, 'IPComp': 0, 'Ipcomp': 0, 'ipcomp': 0, '109': 0, 'SNP': 0, 'Snp': 0, 'snp': 0, '110': 0, 'COMPAQ-PEER': 0, 'Compaq-Peer': 0, 'Compaq-peer': 0, 'compaq-peer': 0, '111': 0, 'IPX-IN-IP': 0, 'IPX-in-IP': 0, 'Ipx-in-ip': 0, 'ipx-in-ip': 0, '112': 0, 'VRRP': 0, 'Vrrp': 0, 'vrrp': 0, '113': 0, 'PGM': 0, 'Pgm': 0, 'pgm': 0, '114': 0, '115': 0, 'L2TP': 0, 'L2tp': 0, 'l2tp': 0, '116': 0, 'DDX': 0, 'Ddx': 0, 'ddx': 0, '117': 0, 'IATP': 0, 'Iatp': 0, 'iatp': 0, '118': 0, 'STP': 0, 'Stp': 0, 'stp': 0, '119': 0, 'SRP': 0, 'Srp': 0, 'srp': 0, '120': 0, 'UTI': 0, 'Uti': 0, 'uti': 0, '121': 0, 'SMP': 0, 'Smp': 0, 'smp': 0, '122': 0, 'SM': 0, 'Sm': 0, 'sm': 0, '123': 0, 'PTP': 0, 'Ptp': 0, 'ptp': 0, '124': 0, 'ISIS OVER IPV4': 0, 'ISIS over IPv4': 0, 'Isis over ipv4': 0, 'isis over ipv4': 0, '125': 0, 'FIRE': 0, 'Fire': 0, 'fire': 0, '126': 0, 'CRTP': 0, 'Crtp': 0, 'crtp': 0, '127': 0, 'CRUDP': 0, 'Crudp': 0, 'crudp': 0, '128': 0, 'SSCOPMCE': 0, 'Sscopmce': 0, 'sscopmce': 0, '129': 0, 'IPLT': 0, 'Iplt': 0, 'iplt': 0, '130': 0, 'SPS': 0, 'Sps': 0, 'sps': 0, '131': 0, 'PIPE': 0, 'Pipe': 0, 'pipe': 0, '132': 0, 'SCTP': 0, 'Sctp': 0, 'sctp': 0, '133': 0, 'FC': 0, 'Fc': 0, 'fc': 0, '134': 0, 'RSVP-E2E-IGNORE': 0, 'Rsvp-e2e-ignore': 0, 'rsvp-e2e-ignore': 0, '135': 0, 'MOBILITY HEADER': 0, 'Mobility Header': 0, 'Mobility header': 0, 'mobility header': 0, '136': 0, 'UDPLITE': 0, 'UDPLite': 0, 'Udplite': 0, 'udplite': 0, '137': 0, 'MPLS-IN-IP': 0, 'MPLS-in-IP': 0, 'Mpls-in-ip': 0, 'mpls-in-ip': 0, '138': 0, 'MANET': 0, 'Manet': 0, 'manet': 0, '139': 0, 'HIP': 0, 'Hip': 0, 'hip': 0, '140': 0, 'SHIM6': 0, 'Shim6': 0, 'shim6': 0, '141': 0, 'WESP': 0, 'Wesp': 0, 'wesp': 0, '142': 0, 'ROHC': 0, 'Rohc': 0, 'rohc': 0, '143': 0, 'ETHERNET': 0, 'Ethernet': 0, 'ethernet': 0, '144': 0, 'AGGFRAG': 0, 'Aggfrag': 0, 'aggfrag': 0, '145': 0, 'NSH': 0, 'Nsh': 0, 'nsh': 0, '146': 0, 'HOMA': 0, 'Homa': 0, 'homa': 0, '147': 0, '148': 0, '149': 0, '150': 0, '151': 0, '152': 0, '153': 0, '154': 0, '155': 0, '156': 0, '157': 0, '158': 0, '159': 0, '160': 0, '161': 0, '162': 0, '163': 0, '164': 0, '165': 0, '166': 0, '167': 0, '168': 0, '169': 0, '170': 0, '171': 0, '172': 0, '173': 0, '174': 0, '175': 0, '176': 0, '177': 0, '178': 0, '179': 0, '180': 0, '181': 0, '182': 0, '183': 0, '184': 0, '185': 0, '186': 0, '187': 0, '188': 0, '189': 0, '190': 0, '191': 0, '192': 0, '193': 0, '194': 0, '195': 0, '196': 0, '197': 0, '198': 0, '199': 0, '200': 0, '201': 0, '202': 0, '203': 0, '204': 0, '205': 0, '206': 0, '207': 0, '208': 0, '209': 0, '210': 0, '211': 0, '212': 0, '213': 0, '214': 0, '215': 0, '216': 0, '217': 0, '218': 0, '219': 0, '220': 0, '221': 0, '222': 0, '223': 0, '224': 0, '225': 0, '226': 0, '227': 0, '228': 0, '229': 0, '230': 0, '231': 0, '232': 0, '233': 0, '234': 0, '235': 0, '236': 0, '237': 0, '238': 0, '239': 0, '240': 0, '241': 0, '242': 0, '243': 0, '244': 0, '245': 0, '246': 0, '247': 0, '248': 0, '249': 0, '250': 0, '251': 0, '252': 0, '253': 0, '254': 0, '255': 0}"
                           maxItems: 64
+                          minItems: 1
+                          nullable: true
                           type: array
                           x-kubernetes-list-type: atomic
                         queues:
@@ -763,6 +812,8 @@ spec:
                             - messageExpression: "'\"' + self + '\" exceeds the highest queue: write at most 4095'"
                               rule: "!self.matches('^[0-9]{1,4}(-([0-9]{1,4})?)?$') || (self.endsWith('-') ? int(self.substring(0, self.indexOf('-'))) <= 4095 : self.contains('-') ? int(self.substring(self.indexOf('-') + 1)) <= 4095 && int(self.substring(0, self.indexOf('-'))) <= 4095 : int(self) <= 4095)"
                           maxItems: 16
+                          minItems: 1
+                          nullable: true
                           type: array
                           x-kubernetes-list-type: atomic
                         sourceMacs:
@@ -775,21 +826,25 @@ spec:
                               rule: >-
                                 self.matches('^([0-9a-fA-F]{2}:){5}[0-9a-fA-F]{2}(/([0-9a-fA-F]{2}:){5}[0-9a-fA-F]{2})?$')
                           maxItems: 16
+                          minItems: 1
+                          nullable: true
                           type: array
                           x-kubernetes-list-type: atomic
                         sourcePorts:
-                          description: "Source ports of TCP, UDP, UDP-Lite, SCTP and DCCP: 53, or the inclusive range \"8000-8100\". Other protocols do not match. Later fragments have no ports (see laterFragments)."
+                          description: "Source ports of TCP, UDP, UDP-Lite, SCTP and DCCP: 53, the inclusive range \"8000-8100\", or a well-known name (ssh, http, https, dns …). A name does not imply a protocol. Other protocols do not match. Later fragments have no ports (see laterFragments)."
                           items:
                             maxLength: 11
                             pattern: >-
-                              ^([0-5]?[0-9]{1,4}|6[0-4][0-9]{3}|65[0-4][0-9]{2}|655[0-2][0-9]|6553[0-5])(-([0-5]?[0-9]{1,4}|6[0-4][0-9]{3}|65[0-4][0-9]{2}|655[0-2][0-9]|6553[0-5]))?$
+                              ^(ftp-data|ftp|ssh|telnet|smtp|whois|dns|domain|bootps|bootpc|tftp|http|kerberos|pop3|sunrpc|ntp|netbios-ns|netbios-dgm|netbios-ssn|imap|snmp|snmp-trap|bgp|ldap|https|smb|smtps|submissions|isakmp|syslog|submission|ldaps|domain-s|rsync|ftps|imaps|pop3s|socks|openvpn|ms-sql-s|l2tp|radius|mqtt|ssdp|nfs|mysql|rdp|stun|sieve|ipsec-nat-t|sip|sip-tls|xmpp-client|xmpp-server|mdns|postgresql|amqp|redis|http-alt|git|memcache|mongodb|wireguard|([0-5]?[0-9]{1,4}|6[0-4][0-9]{3}|65[0-4][0-9]{2}|655[0-2][0-9]|6553[0-5])(-([0-5]?[0-9]{1,4}|6[0-4][0-9]{3}|65[0-4][0-9]{2}|655[0-2][0-9]|6553[0-5]))?)$
                             x-kubernetes-int-or-string: true
                             x-kubernetes-validations:
-                            - messageExpression: "type(self) in [int] && self > 0 ? '\"%s\" exceeds the highest port: write at most 65535'.format([self]) : '\"%s\" is not a port or a range: write \"53\" or \"8000-8100\"'.format([self])"
-                              rule: "type(self) in [int] ? self >= 0 && self <= 65535 : self >= '0' && self < ':'"
+                            - messageExpression: "type(self) in [int] && self > 0 ? '\"%s\" exceeds the highest port: write at most 65535'.format([self]) : '\"%s\" is not a port or a range: write \"53\", \"8000-8100\" or a name (ssh, http, https, dns)'.format([self])"
+                              rule: "type(self) in [int] ? self >= 0 && self <= 65535 : true"
                             - messageExpression: "'\"%s\" is a reversed range: write %s-%s'.format([self, self.substring(self.indexOf('-') + 1), self.substring(0, self.indexOf('-'))])"
                               rule: "type(self) in [int] || self < '1' || self >= ':' || (size(self) <= 2 ? true : self.charAt(1) == '-' ? size(self) > 3 || size(self) == 3 && int(self.charAt(0)) <= int(self.charAt(2)) : size(self) <= 3 ? true : self.charAt(2) == '-' ? size(self) > 5 || size(self) == 5 && (int(self.charAt(0)) * 10 + int(self.charAt(1))) <= (int(self.charAt(3)) * 10 + int(self.charAt(4))) : size(self) <= 4 ? true : self.charAt(3) == '-' ? size(self) > 7 || size(self) == 7 && ((int(self.charAt(0)) * 10 + int(self.charAt(1))) * 10 + int(self.charAt(2))) <= ((int(self.charAt(4)) * 10 + int(self.charAt(5))) * 10 + int(self.charAt(6))) : size(self) <= 5 ? true : self.charAt(4) == '-' ? size(self) > 9 || size(self) == 9 && (((int(self.charAt(0)) * 10 + int(self.charAt(1))) * 10 + int(self.charAt(2))) * 10 + int(self.charAt(3))) <= (((int(self.charAt(5)) * 10 + int(self.charAt(6))) * 10 + int(self.charAt(7))) * 10 + int(self.charAt(8))) : size(self) <= 6 ? true : self.charAt(5) == '-' ? size(self) > 11 || size(self) == 11 && ((((int(self.charAt(0)) * 10 + int(self.charAt(1))) * 10 + int(self.charAt(2))) * 10 + int(self.charAt(3))) * 10 + int(self.charAt(4))) <= ((((int(self.charAt(6)) * 10 + int(self.charAt(7))) * 10 + int(self.charAt(8))) * 10 + int(self.charAt(9))) * 10 + int(self.charAt(10))) : true)"
                           maxItems: 64
+                          minItems: 1
+                          nullable: true
                           type: array
                           x-kubernetes-list-type: atomic
                         sources:
@@ -807,6 +862,7 @@ spec:
                                 - messageExpression: "'\"%s\" has host bits set: write %s'.format([self, string(cidr(self).masked())])"
                                   rule: "!isCIDR(self) || cidr(self).masked() == cidr(self)"
                               maxItems: 64
+                              nullable: true
                               type: array
                               x-kubernetes-list-type: atomic
                             except:
@@ -831,6 +887,7 @@ spec:
                                 - messageExpression: "'\"' + self + '\" is not a valid XdpAddressSet name: use lower-case letters, digits, - and .'"
                                   rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
                               maxItems: 16
+                              nullable: true
                               type: array
                               x-kubernetes-list-type: atomic
                           type: object
@@ -908,6 +965,8 @@ spec:
                             - messageExpression: "'\"' + self + '\" exceeds the highest TTL: write at most 255'"
                               rule: "!self.matches('^[0-9]{1,3}(-([0-9]{1,3})?)?$') || (self.endsWith('-') ? int(self.substring(0, self.indexOf('-'))) <= 255 : self.contains('-') ? int(self.substring(self.indexOf('-') + 1)) <= 255 && int(self.substring(0, self.indexOf('-'))) <= 255 : int(self) <= 255)"
                           maxItems: 16
+                          minItems: 1
+                          nullable: true
                           type: array
                           x-kubernetes-list-type: atomic
                         vlans:
@@ -929,6 +988,7 @@ spec:
                                 - messageExpression: "'\"' + self + '\" exceeds the highest VLAN id: write at most 4095'"
                                   rule: "!self.matches('^[0-9]{1,4}(-[0-9]{1,4})?$') || (self.contains('-') ? int(self.substring(self.indexOf('-') + 1)) <= 4095 && int(self.substring(0, self.indexOf('-'))) <= 4095 : int(self) <= 4095)"
                               maxItems: 16
+                              nullable: true
                               type: array
                               x-kubernetes-list-type: atomic
                             outer:
@@ -944,6 +1004,7 @@ spec:
                                 - messageExpression: "'\"' + self + '\" exceeds the highest VLAN id: write at most 4095'"
                                   rule: "!self.matches('^[0-9]{1,4}(-[0-9]{1,4})?$') || (self.contains('-') ? int(self.substring(self.indexOf('-') + 1)) <= 4095 && int(self.substring(0, self.indexOf('-'))) <= 4095 : int(self) <= 4095)"
                               maxItems: 16
+                              nullable: true
                               type: array
                               x-kubernetes-list-type: atomic
                           type: object
@@ -967,7 +1028,7 @@ spec:
                       - message: "IP fields never match, because etherTypes has neither IPv4 nor IPv6: add IPv4 or IPv6 to etherTypes, or remove the IP fields"
                         rule: "!has(self.etherTypes) || self.etherTypes.size() == 0 || self.etherTypes.exists(t, t.lowerAscii() in ['ipv4', 'ipv6', '0x0800', '0x86dd']) || !(has(self.sources) || has(self.destinations) || has(self.tcpFlags) || (has(self.icmp) && self.icmp.size() > 0) || [self.?protocols.orValue([]).size(), self.?sourcePorts.orValue([]).size(), self.?destinationPorts.orValue([]).size(), self.?length.orValue([]).size(), self.?ttl.orValue([]).size(), self.?dscp.orValue([]).size(), self.?ecn.orValue([]).size(), self.?ipOptions.orValue([]).size(), self.?extensionHeaders.orValue([]).size()] .exists(size, size > 0) || (has(self.payload) && self.payload.exists(p, p.from in ['L4', 'Payload'])))"
                       - message: "the fields are of different address families and never match the same packet: write one rule for IPv4 and one for IPv6"
-                        rule: "[[!has(self.sources) || has(self.sources.sets) || !has(self.sources.cidrs) || self.sources.cidrs.size() == 0 || self.sources.cidrs.exists(c, !c.contains(':')), !has(self.destinations) || has(self.destinations.sets) || !has(self.destinations.cidrs) || self.destinations.cidrs.size() == 0 || self.destinations.cidrs.exists(c, !c.contains(':')), !has(self.etherTypes) || self.etherTypes.size() == 0 || self.etherTypes.exists(t, t.lowerAscii() in ['ipv4', '0x0800']), !has(self.icmp) || self.icmp.size() == 0 || self.icmp.exists(i, !has(i.family) || i.family == 'IPv4'), !has(self.extensionHeaders) || self.extensionHeaders.size() == 0], [!has(self.sources) || has(self.sources.sets) || !has(self.sources.cidrs) || self.sources.cidrs.size() == 0 || self.sources.cidrs.exists(c, c.contains(':')), !has(self.destinations) || has(self.destinations.sets) || !has(self.destinations.cidrs) || self.destinations.cidrs.size() == 0 || self.destinations.cidrs.exists(c, c.contains(':')), !has(self.etherTypes) || self.etherTypes.size() == 0 || self.etherTypes.exists(t, t.lowerAscii() in ['ipv6', '0x86dd']), !has(self.icmp) || self.icmp.size() == 0 || self.icmp.exists(i, has(i.family) && i.family == 'IPv6'), !has(self.ipOptions) || self.ipOptions.size() == 0] ].exists(family, family.all(takes, takes)) || !(has(self.sources) || has(self.destinations) || has(self.icmp) || has(self.ipOptions) || has(self.extensionHeaders))"
+                        rule: "[[!has(self.sources) || has(self.sources.sets) || !has(self.sources.cidrs) || self.sources.cidrs.size() == 0 || self.sources.cidrs.exists(c, !c.contains(':')), !has(self.destinations) || has(self.destinations.sets) || !has(self.destinations.cidrs) || self.destinations.cidrs.size() == 0 || self.destinations.cidrs.exists(c, !c.contains(':')), !has(self.etherTypes) || self.etherTypes.size() == 0 || self.etherTypes.exists(t, t.lowerAscii() in ['ipv4', '0x0800']), !has(self.icmp) || self.icmp.size() == 0 || self.icmp.exists(i, !has(i.family) || i.family == 'IPv4'), !has(self.extensionHeaders) || self.extensionHeaders.size() == 0], [!has(self.sources) || has(self.sources.sets) || !has(self.sources.cidrs) || self.sources.cidrs.size() == 0 || self.sources.cidrs.exists(c, c.contains(':')), !has(self.destinations) || has(self.destinations.sets) || !has(self.destinations.cidrs) || self.destinations.cidrs.size() == 0 || self.destinations.cidrs.exists(c, c.contains(':')), !has(self.etherTypes) || self.etherTypes.size() == 0 || self.etherTypes.exists(t, t.lowerAscii() in ['ipv6', '0x86dd']), !has(self.icmp) || self.icmp.size() == 0 || self.icmp.exists(i, has(i.family) ? i.family == 'IPv6' : has(i.type) && type(i.type) in [string]), !has(self.ipOptions) || self.ipOptions.size() == 0] ].exists(family, family.all(takes, takes)) || !(has(self.sources) || has(self.destinations) || has(self.icmp) || has(self.ipOptions) || has(self.extensionHeaders))"
                     mode:
                       description: "Enforce or Audit. An audited Drop is only counted, and evaluation continues with the next rule. Default: the filter's mode. A filter in Audit mode audits all of its rules."
                       enum:
@@ -990,7 +1051,8 @@ spec:
                           description: >-
                             Bans a source that exceeds the rate for this time, from 1s to 720h. The node
                             then drops the source's packets that match this rule, except those of flows on
-                            which the node sends. The cluster and adminNetworks are never banned. Needs hook Xdp.
+                            which the node sends. The cluster, adminNetworks and IPv6 link-local addresses are
+                            never banned. Needs hook Xdp.
                           maxLength: 16
                           nullable: true
                           type: string
@@ -1002,7 +1064,8 @@ spec:
                         burst:
                           description: >-
                             The token bucket size in packets or bytes, at most one hour of traffic. In
-                            bytes, at least 1518; a frame larger than the burst never passes.
+                            bytes, at least 1518. A frame longer than the burst passes only at the tc hooks,
+                            where it leaves the bucket in debt.
                           minimum: 1.0
                           type: integer
                         bytesPerSecond:
@@ -1030,7 +1093,7 @@ spec:
                           nullable: true
                           type: integer
                         per:
-                          description: "The key that gets its own limit. Rule: all packets of the rule share one. SourcePrefix: each source network, as defined by prefix. Default: Rule. A rule tracks 65,536 keys on each node, and a key that finds no room passes. Non-IP packets share one limit, except with SourceMac."
+                          description: "The key that gets its own limit. Rule: all packets of the rule share one. Source: each IPv4 address and each IPv6 /64. SourcePrefix: each source network, as defined by prefix; ipv6: 128 selects single addresses. Default: Rule. A rule tracks 65,536 keys on each node, and then replaces the least busy ones. Non-IP packets share one limit, except with SourceMac."
                           enum:
                           - Rule
                           - Source
@@ -1238,8 +1301,6 @@ spec:
                 required:
                 - peers
                 type: object
-            required:
-            - interfaces
             type: object
           status:
             default:
@@ -1468,7 +1529,7 @@ spec:
                       maxLength: 1024
                       type: string
                     reason:
-                      description: "A machine-readable reason: Shadowed, PartlyShadowed, MatchesEverything, NeverMatches, ShadowedByFailsafe, OverlappingRateLimits, BurstTooSmall, AllowListIncomplete, ClusterTrafficDropped, SetGone, EmptyField, DnsWithoutPort, PatternInNames, ShadowedByFilter, InterfaceOpen, FamilyOpen, SourceMasqueraded, SetNotLoaded or InvalidName. CniConflict names a setting of the CNI. Nodes report MarkNotPossible, GenericFallback, GuestsNotCovered, VlanTagsStripped, NoFlowEvidence, CoarseFlowMatching, ChallengeUnanswered, SourcesTranslated and DnsTcpUnreachable. Paused means that a protection drops nothing. More counts omitted warnings."
+                      description: "A machine-readable reason: Shadowed, PartlyShadowed, MatchesEverything, NeverMatches, ShadowedByFailsafe, OverlappingRateLimits, AllowListIncomplete, ClusterTrafficDropped, SetGone, DnsWithoutPort, PatternInNames, ShadowedByFilter, InterfaceOpen, FamilyOpen, SourceMasqueraded or SetNotLoaded. CniConflict names a setting of the CNI. Nodes report MarkNotPossible, GenericFallback, GuestsNotCovered, NoEthernet, VlanTagsStripped, NoFlowEvidence, CoarseFlowMatching, ChallengeUnanswered, SourcesTranslated and DnsTcpUnreachable. Paused means that a protection drops nothing. More counts omitted warnings."
                       maxLength: 63
                       type: string
                     rule:

@@ -614,7 +614,7 @@ spec:
                       maxLength: 1024
                       type: string
                     reason:
-                      description: "A machine-readable reason: Shadowed, PartlyShadowed, MatchesEverything, NeverMatches, ShadowedByFailsafe, OverlappingRateLimits, BurstTooSmall, AllowListIncomplete, ClusterTrafficDropped, SetGone, EmptyField, DnsWithoutPort, PatternInNames, ShadowedByFilter, InterfaceOpen, FamilyOpen, SourceMasqueraded, SetNotLoaded or InvalidName. CniConflict names a setting of the CNI. Nodes report MarkNotPossible, GenericFallback, GuestsNotCovered, VlanTagsStripped, NoFlowEvidence, CoarseFlowMatching, ChallengeUnanswered, SourcesTranslated and DnsTcpUnreachable. Paused means that a protection drops nothing. More counts omitted warnings."
+                      description: "A machine-readable reason: Shadowed, PartlyShadowed, MatchesEverything, NeverMatches, ShadowedByFailsafe, OverlappingRateLimits, AllowListIncomplete, ClusterTrafficDropped, SetGone, DnsWithoutPort, PatternInNames, ShadowedByFilter, InterfaceOpen, FamilyOpen, SourceMasqueraded or SetNotLoaded. CniConflict names a setting of the CNI. Nodes report MarkNotPossible, GenericFallback, GuestsNotCovered, NoEthernet, VlanTagsStripped, NoFlowEvidence, CoarseFlowMatching, ChallengeUnanswered, SourcesTranslated and DnsTcpUnreachable. Paused means that a protection drops nothing. More counts omitted warnings."
                       maxLength: 63
                       type: string
                     rule:

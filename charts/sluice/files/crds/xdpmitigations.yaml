@@ -454,11 +454,11 @@ spec:
                           items:
                             maxLength: 11
                             pattern: >-
-                              ^([0-5]?[0-9]{1,4}|6[0-4][0-9]{3}|65[0-4][0-9]{2}|655[0-2][0-9]|6553[0-5])(-([0-5]?[0-9]{1,4}|6[0-4][0-9]{3}|65[0-4][0-9]{2}|655[0-2][0-9]|6553[0-5]))?$
+                              ^(ftp-data|ftp|ssh|telnet|smtp|whois|dns|domain|bootps|bootpc|tftp|http|kerberos|pop3|sunrpc|ntp|netbios-ns|netbios-dgm|netbios-ssn|imap|snmp|snmp-trap|bgp|ldap|https|smb|smtps|submissions|isakmp|syslog|submission|ldaps|domain-s|rsync|ftps|imaps|pop3s|socks|openvpn|ms-sql-s|l2tp|radius|mqtt|ssdp|nfs|mysql|rdp|stun|sieve|ipsec-nat-t|sip|sip-tls|xmpp-client|xmpp-server|mdns|postgresql|amqp|redis|http-alt|git|memcache|mongodb|wireguard|([0-5]?[0-9]{1,4}|6[0-4][0-9]{3}|65[0-4][0-9]{2}|655[0-2][0-9]|6553[0-5])(-([0-5]?[0-9]{1,4}|6[0-4][0-9]{3}|65[0-4][0-9]{2}|655[0-2][0-9]|6553[0-5]))?)$
                             x-kubernetes-int-or-string: true
                             x-kubernetes-validations:
-                            - messageExpression: "type(self) in [int] && self > 0 ? '\"%s\" exceeds the highest port: write at most 65535'.format([self]) : '\"%s\" is not a port or a range: write \"53\" or \"8000-8100\"'.format([self])"
-                              rule: "type(self) in [int] ? self >= 0 && self <= 65535 : self >= '0' && self < ':'"
+                            - messageExpression: "type(self) in [int] && self > 0 ? '\"%s\" exceeds the highest port: write at most 65535'.format([self]) : '\"%s\" is not a port or a range: write \"53\", \"8000-8100\" or a name (ssh, http, https, dns)'.format([self])"
+                              rule: "type(self) in [int] ? self >= 0 && self <= 65535 : true"
                             - messageExpression: "'\"%s\" is a reversed range: write %s-%s'.format([self, self.substring(self.indexOf('-') + 1), self.substring(0, self.indexOf('-'))])"
                               rule: "type(self) in [int] || self < '1' || self >= ':' || (size(self) <= 2 ? true : self.charAt(1) == '-' ? size(self) > 3 || size(self) == 3 && int(self.charAt(0)) <= int(self.charAt(2)) : size(self) <= 3 ? true : self.charAt(2) == '-' ? size(self) > 5 || size(self) == 5 && (int(self.charAt(0)) * 10 + int(self.charAt(1))) <= (int(self.charAt(3)) * 10 + int(self.charAt(4))) : size(self) <= 4 ? true : self.charAt(3) == '-' ? size(self) > 7 || size(self) == 7 && ((int(self.charAt(0)) * 10 + int(self.charAt(1))) * 10 + int(self.charAt(2))) <= ((int(self.charAt(4)) * 10 + int(self.charAt(5))) * 10 + int(self.charAt(6))) : size(self) <= 5 ? true : self.charAt(4) == '-' ? size(self) > 9 || size(self) == 9 && (((int(self.charAt(0)) * 10 + int(self.charAt(1))) * 10 + int(self.charAt(2))) * 10 + int(self.charAt(3))) <= (((int(self.charAt(5)) * 10 + int(self.charAt(6))) * 10 + int(self.charAt(7))) * 10 + int(self.charAt(8))) : size(self) <= 6 ? true : self.charAt(5) == '-' ? size(self) > 11 || size(self) == 11 && ((((int(self.charAt(0)) * 10 + int(self.charAt(1))) * 10 + int(self.charAt(2))) * 10 + int(self.charAt(3))) * 10 + int(self.charAt(4))) <= ((((int(self.charAt(6)) * 10 + int(self.charAt(7))) * 10 + int(self.charAt(8))) * 10 + int(self.charAt(9))) * 10 + int(self.charAt(10))) : true)"
                           maxItems: 64
@@ -628,7 +628,7 @@ spec:
                             ICMP types and codes (RFC 792, RFC 4443). A packet that is not ICMP of the
                             entry's family does not match.
                           items:
-                            description: ICMP messages of one family.
+                            description: A kind of ICMP messages.
                             properties:
                               code:
                                 description: "The message's code, 0 to 255. Default: any code."
@@ -637,17 +637,19 @@ spec:
                                 nullable: true
                                 type: integer
                               family:
-                                description: "IPv4 for ICMP (protocol 1), IPv6 for ICMPv6 (protocol 58). Default: IPv4."
+                                description: "IPv4 for ICMP (protocol 1), IPv6 for ICMPv6 (protocol 58). Default: for a named type, each family that has the name, and otherwise IPv4."
                                 enum:
                                 - IPv4
                                 - IPv6
                                 type: string
                               type:
-                                description: "The ICMP type, 0 to 255. An echo request is 8 in IPv4 and 128 in IPv6. Default: any type."
+                                description: "The ICMP type: a name as in nftables (echo-request, destination-unreachable, packet-too-big …), or a number from 0 to 255. Default: any type."
                                 maximum: 255.0
                                 minimum: 0.0
                                 nullable: true
-                                type: integer
+                                pattern: >-
+                                  ^(address-mask-reply|address-mask-request|destination-unreachable|echo-reply|echo-request|ind-neighbor-advert|ind-neighbor-solicit|info-reply|info-request|mld-listener-done|mld-listener-query|mld-listener-reduction|mld-listener-report|mld2-listener-report|nd-neighbor-advert|nd-neighbor-solicit|nd-redirect|nd-router-advert|nd-router-solicit|packet-too-big|parameter-problem|redirect|router-advertisement|router-renumbering|router-solicitation|source-quench|time-exceeded|timestamp-reply|timestamp-request)$
+                                x-kubernetes-int-or-string: true
                             type: object
                             x-kubernetes-validations:
                             - message: "code requires type: add type"
@@ -802,15 +804,15 @@ spec:
                           type: array
                           x-kubernetes-list-type: atomic
                         sourcePorts:
-                          description: "Source ports of TCP, UDP, UDP-Lite, SCTP and DCCP: 53, or the inclusive range \"8000-8100\". Other protocols do not match. Later fragments have no ports (see laterFragments)."
+                          description: "Source ports of TCP, UDP, UDP-Lite, SCTP and DCCP: 53, the inclusive range \"8000-8100\", or a well-known name (ssh, http, https, dns …). A name does not imply a protocol. Other protocols do not match. Later fragments have no ports (see laterFragments)."
                           items:
                             maxLength: 11
                             pattern: >-
-                              ^([0-5]?[0-9]{1,4}|6[0-4][0-9]{3}|65[0-4][0-9]{2}|655[0-2][0-9]|6553[0-5])(-([0-5]?[0-9]{1,4}|6[0-4][0-9]{3}|65[0-4][0-9]{2}|655[0-2][0-9]|6553[0-5]))?$
+                              ^(ftp-data|ftp|ssh|telnet|smtp|whois|dns|domain|bootps|bootpc|tftp|http|kerberos|pop3|sunrpc|ntp|netbios-ns|netbios-dgm|netbios-ssn|imap|snmp|snmp-trap|bgp|ldap|https|smb|smtps|submissions|isakmp|syslog|submission|ldaps|domain-s|rsync|ftps|imaps|pop3s|socks|openvpn|ms-sql-s|l2tp|radius|mqtt|ssdp|nfs|mysql|rdp|stun|sieve|ipsec-nat-t|sip|sip-tls|xmpp-client|xmpp-server|mdns|postgresql|amqp|redis|http-alt|git|memcache|mongodb|wireguard|([0-5]?[0-9]{1,4}|6[0-4][0-9]{3}|65[0-4][0-9]{2}|655[0-2][0-9]|6553[0-5])(-([0-5]?[0-9]{1,4}|6[0-4][0-9]{3}|65[0-4][0-9]{2}|655[0-2][0-9]|6553[0-5]))?)$
                             x-kubernetes-int-or-string: true
                             x-kubernetes-validations:
-                            - messageExpression: "type(self) in [int] && self > 0 ? '\"%s\" exceeds the highest port: write at most 65535'.format([self]) : '\"%s\" is not a port or a range: write \"53\" or \"8000-8100\"'.format([self])"
-                              rule: "type(self) in [int] ? self >= 0 && self <= 65535 : self >= '0' && self < ':'"
+                            - messageExpression: "type(self) in [int] && self > 0 ? '\"%s\" exceeds the highest port: write at most 65535'.format([self]) : '\"%s\" is not a port or a range: write \"53\", \"8000-8100\" or a name (ssh, http, https, dns)'.format([self])"
+                              rule: "type(self) in [int] ? self >= 0 && self <= 65535 : true"
                             - messageExpression: "'\"%s\" is a reversed range: write %s-%s'.format([self, self.substring(self.indexOf('-') + 1), self.substring(0, self.indexOf('-'))])"
                               rule: "type(self) in [int] || self < '1' || self >= ':' || (size(self) <= 2 ? true : self.charAt(1) == '-' ? size(self) > 3 || size(self) == 3 && int(self.charAt(0)) <= int(self.charAt(2)) : size(self) <= 3 ? true : self.charAt(2) == '-' ? size(self) > 5 || size(self) == 5 && (int(self.charAt(0)) * 10 + int(self.charAt(1))) <= (int(self.charAt(3)) * 10 + int(self.charAt(4))) : size(self) <= 4 ? true : self.charAt(3) == '-' ? size(self) > 7 || size(self) == 7 && ((int(self.charAt(0)) * 10 + int(self.charAt(1))) * 10 + int(self.charAt(2))) <= ((int(self.charAt(4)) * 10 + int(self.charAt(5))) * 10 + int(self.charAt(6))) : size(self) <= 5 ? true : self.charAt(4) == '-' ? size(self) > 9 || size(self) == 9 && (((int(self.charAt(0)) * 10 + int(self.charAt(1))) * 10 + int(self.charAt(2))) * 10 + int(self.charAt(3))) <= (((int(self.charAt(5)) * 10 + int(self.charAt(6))) * 10 + int(self.charAt(7))) * 10 + int(self.charAt(8))) : size(self) <= 6 ? true : self.charAt(5) == '-' ? size(self) > 11 || size(self) == 11 && ((((int(self.charAt(0)) * 10 + int(self.charAt(1))) * 10 + int(self.charAt(2))) * 10 + int(self.charAt(3))) * 10 + int(self.charAt(4))) <= ((((int(self.charAt(6)) * 10 + int(self.charAt(7))) * 10 + int(self.charAt(8))) * 10 + int(self.charAt(9))) * 10 + int(self.charAt(10))) : true)"
                           maxItems: 64
@@ -991,7 +993,7 @@ spec:
                       - message: "IP fields never match, because etherTypes has neither IPv4 nor IPv6: add IPv4 or IPv6 to etherTypes, or remove the IP fields"
                         rule: "!has(self.etherTypes) || self.etherTypes.size() == 0 || self.etherTypes.exists(t, t.lowerAscii() in ['ipv4', 'ipv6', '0x0800', '0x86dd']) || !(has(self.sources) || has(self.destinations) || has(self.tcpFlags) || (has(self.icmp) && self.icmp.size() > 0) || [self.?protocols.orValue([]).size(), self.?sourcePorts.orValue([]).size(), self.?destinationPorts.orValue([]).size(), self.?length.orValue([]).size(), self.?ttl.orValue([]).size(), self.?dscp.orValue([]).size(), self.?ecn.orValue([]).size(), self.?ipOptions.orValue([]).size(), self.?extensionHeaders.orValue([]).size()] .exists(size, size > 0) || (has(self.payload) && self.payload.exists(p, p.from in ['L4', 'Payload'])))"
                       - message: "the fields are of different address families and never match the same packet: write one rule for IPv4 and one for IPv6"
-                        rule: "[[!has(self.sources) || has(self.sources.sets) || !has(self.sources.cidrs) || self.sources.cidrs.size() == 0 || self.sources.cidrs.exists(c, !c.contains(':')), !has(self.destinations) || has(self.destinations.sets) || !has(self.destinations.cidrs) || self.destinations.cidrs.size() == 0 || self.destinations.cidrs.exists(c, !c.contains(':')), !has(self.etherTypes) || self.etherTypes.size() == 0 || self.etherTypes.exists(t, t.lowerAscii() in ['ipv4', '0x0800']), !has(self.icmp) || self.icmp.size() == 0 || self.icmp.exists(i, !has(i.family) || i.family == 'IPv4'), !has(self.extensionHeaders) || self.extensionHeaders.size() == 0], [!has(self.sources) || has(self.sources.sets) || !has(self.sources.cidrs) || self.sources.cidrs.size() == 0 || self.sources.cidrs.exists(c, c.contains(':')), !has(self.destinations) || has(self.destinations.sets) || !has(self.destinations.cidrs) || self.destinations.cidrs.size() == 0 || self.destinations.cidrs.exists(c, c.contains(':')), !has(self.etherTypes) || self.etherTypes.size() == 0 || self.etherTypes.exists(t, t.lowerAscii() in ['ipv6', '0x86dd']), !has(self.icmp) || self.icmp.size() == 0 || self.icmp.exists(i, has(i.family) && i.family == 'IPv6'), !has(self.ipOptions) || self.ipOptions.size() == 0] ].exists(family, family.all(takes, takes)) || !(has(self.sources) || has(self.destinations) || has(self.icmp) || has(self.ipOptions) || has(self.extensionHeaders))"
+                        rule: "[[!has(self.sources) || has(self.sources.sets) || !has(self.sources.cidrs) || self.sources.cidrs.size() == 0 || self.sources.cidrs.exists(c, !c.contains(':')), !has(self.destinations) || has(self.destinations.sets) || !has(self.destinations.cidrs) || self.destinations.cidrs.size() == 0 || self.destinations.cidrs.exists(c, !c.contains(':')), !has(self.etherTypes) || self.etherTypes.size() == 0 || self.etherTypes.exists(t, t.lowerAscii() in ['ipv4', '0x0800']), !has(self.icmp) || self.icmp.size() == 0 || self.icmp.exists(i, !has(i.family) || i.family == 'IPv4'), !has(self.extensionHeaders) || self.extensionHeaders.size() == 0], [!has(self.sources) || has(self.sources.sets) || !has(self.sources.cidrs) || self.sources.cidrs.size() == 0 || self.sources.cidrs.exists(c, c.contains(':')), !has(self.destinations) || has(self.destinations.sets) || !has(self.destinations.cidrs) || self.destinations.cidrs.size() == 0 || self.destinations.cidrs.exists(c, c.contains(':')), !has(self.etherTypes) || self.etherTypes.size() == 0 || self.etherTypes.exists(t, t.lowerAscii() in ['ipv6', '0x86dd']), !has(self.icmp) || self.icmp.size() == 0 || self.icmp.exists(i, has(i.family) ? i.family == 'IPv6' : has(i.type) && type(i.type) in [string]), !has(self.ipOptions) || self.ipOptions.size() == 0] ].exists(family, family.all(takes, takes)) || !(has(self.sources) || has(self.destinations) || has(self.icmp) || has(self.ipOptions) || has(self.extensionHeaders))"
                     name:
                       description: The name of the rule's counters.
                       maxLength: 63
