@@ -112,6 +112,8 @@ impl Network {
                 set("ipv6/icmp/ratemask", "\n");
             });
         }
+        // nftables rejects the node's own packets through loopback.
+        ip(&["link", "set", "lo", "up"]);
         set_up("pod", GATEWAY);
         set("ipv4/fwmark_reflect", "1");
         set("ipv6/fwmark_reflect", "1");
@@ -126,6 +128,8 @@ impl Network {
         self.peer.there(|| {
             // XDP on a veth needs complete checksums.
             command("ethtool", &["-K", "xeth0", "tx", "off"]);
+            // A veth takes frames from its peer's native XDP only with GRO.
+            command("ethtool", &["-K", "xeth0", "gro", "on"]);
             ip(&["addr", "add", &format!("{}/24", REMOTES[0][1]), "dev", "xeth0"]);
             ip(&["addr", "add", &format!("{}/64", REMOTES[1][1]), "dev", "xeth0", "nodad"]);
         });
