@@ -197,14 +197,7 @@ fn differs(reported: &v1::NodeFacts, now: &v1::NodeFacts) -> bool {
 fn without_loss_counters(facts: &v1::NodeFacts) -> v1::NodeFacts {
     let nics =
         facts.nics.iter().map(|nic| v1::Nic { rx_dropped: 0, rx_errors: 0, rx_fcs_errors: 0, ..nic.clone() });
-    v1::NodeFacts {
-        nics: nics.collect(),
-        addresses: facts.addresses.clone(),
-        subnets: facts.subnets.clone(),
-        gateways: facts.gateways.clone(),
-        resolvers: facts.resolvers.clone(),
-        ..v1::NodeFacts::default()
-    }
+    v1::NodeFacts { nics: nics.collect(), softnet_dropped: 0, softnet_time_squeeze: 0, ..facts.clone() }
 }
 
 #[cfg(test)]
@@ -233,6 +226,16 @@ mod tests {
         assert_eq!(deltas.report(&telemetry(15)), None);
         let again = deltas.report(&telemetry(3)).expect("a report");
         assert_eq!(again.counters[0].packets_delta, 3);
+    }
+
+    #[test]
+    fn a_changed_fact_is_reported_unless_it_is_a_loss_counter() {
+        let mut deltas = Deltas::after_hello(v1::NodeFacts::default());
+        let mut now = Telemetry::default();
+        now.facts.softnet_dropped = 7;
+        assert_eq!(deltas.record_facts(&now), None);
+        now.facts.ssh_ports = vec![2222];
+        assert_eq!(deltas.record_facts(&now), Some(now.facts));
     }
 
     #[test]
