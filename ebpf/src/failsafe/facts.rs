@@ -7,7 +7,7 @@ use sluice_abi::Feature;
 use super::protocols::is_too_big;
 use super::{matching_ports, remote};
 use crate::constants::{enabled, failsafe_subnet_ports, is_egress, never_banned, node_subnets};
-use crate::established::{Connection, icmp_error};
+use crate::established::{Connection, icmp_error, look_up_connection};
 use crate::flow_table::reply::note_reply;
 use crate::frame::{Context, Frame};
 use crate::packet::connection::{HAS_SOCKET, SUBNET_PEER, TRUSTED_PEER};
@@ -24,7 +24,10 @@ pub fn note_facts(context: *mut Context, packet: &mut Packet) {
     if enabled(Feature::Established) && !is_egress() && (is_segment || is_too_big(packet)) {
         note_reply(context, packet);
     }
-    if is_too_big(packet) {
+    if is_too_big(packet) && enabled(Feature::Established) {
+        // The program has this function anyway, so the kernel can often discard the other one.
+        look_up_connection(context, packet);
+    } else if is_too_big(packet) {
         note_socket(context, packet);
     } else if enabled(Feature::FailsafeSets) {
         note_peer(packet);
