@@ -160,7 +160,7 @@ fn report(plan: &NodePlan, with_instructions: bool) -> Report {
     let of_filter = |part: &sluice_plan::FilterPart| CompiledPolicy {
         kind: part.policy.kind.clone(),
         name: part.policy.name.clone(),
-        rules: part.rules.len(),
+        rules: part.rules.iter().filter(|name| *name != sluice_policy::CLUSTER).count(),
         hash: part.policy.hash.short(),
     };
 
