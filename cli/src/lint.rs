@@ -152,7 +152,7 @@ mod tests {
 
     #[test]
     fn filters_are_judged_together_if_they_share_a_node_and_an_interface() {
-        let web = "nodeSelector: {matchLabels: {role: web}}, interfaces: {names: [eth0]}, \
+        let web = "priority: 1, nodeSelector: {matchLabels: {role: web}}, interfaces: {names: [eth0]}, \
                    rules: [{name: web, action: Pass, match: {destinationPorts: [443]}}]";
         for (selection, expected) in [
             ("interfaces: {names: [eth0, eth1]}", "ShadowedByFilter"),

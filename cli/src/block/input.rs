@@ -120,7 +120,7 @@ mod tests {
             ("198.18.0.0;24\n", "line 1: "),
             ("host,attacker\n203.0.113.1,192.0.2.7\n", "--columns"),
             ("198.51.100.7/2\n", "--force"),
-            ("192.0.2.0/24,NL\n198.18.0.0/24,GB\n", "--force"),
+            ("198.18.0.0/16,NL\n198.19.0.0/16,GB\n", "--force"),
             ("# none\n", "has no address"),
             (long.as_str(), "has 100001 addresses"),
         ] {

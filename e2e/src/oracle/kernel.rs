@@ -119,7 +119,7 @@ impl Kernel {
         live.has_redirected |= is_redirected;
         // The copy's buckets differ once it has missed a packet that the rules have seen.
         let has_diverged = live.copy.is_some() && (limited != 0 || live.has_redirected);
-        if is_limited || is_redirected || has_diverged || stage == Stage::Failsafe {
+        if is_limited || is_redirected || has_diverged {
             return Ok(None);
         }
         live.copy.iter().try_for_each(|copy| copy.set_clock(time))?;

@@ -49,11 +49,10 @@ impl Node {
             let prefixes = prefixes.iter().map(|prefix| prefix.parse::<ipnet::IpNet>().expect("a prefix"));
             sets.entry(name.to_owned()).or_insert_with(|| prefixes.collect());
         }
-        let failsafe = failsafe(rate);
-        let world = NodeContext {
+        let mut world = NodeContext {
             queue: 0,
             hook: filters.first().map_or(Hook::Xdp, |filter| filter.hook),
-            failsafe: Some(for_interpreter(&failsafe)),
+            failsafe: None,
             filters,
             services,
             node_addresses: vec![place::NODE4.into(), place::NODE6.into()],
@@ -62,7 +61,8 @@ impl Node {
             connections: BTreeSet::new(),
             sets,
         };
-        let plan = plan(&world, failsafe).context("these policies do not compile")?;
+        let plan = plan(&world, failsafe(rate)).context("these policies do not compile")?;
+        world.failsafe = Some(for_interpreter(&plan.failsafe));
         Ok(Node { world, plan })
     }
 

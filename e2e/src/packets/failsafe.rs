@@ -238,8 +238,8 @@ fn peers_of_ports(corpus: &mut Corpus) {
     let neighbour6 = Ipv6Addr::new(0x2001, 0xdb8, 2, 0, 0, 0, 0, 0xf1);
     for (peer4, peer6) in [(CLIENT4, CLIENT6), (Ipv4Addr::new(192, 0, 2, 241), neighbour6), (PEER4, PEER6)] {
         for port in [22, 6443, TRUSTED_PORT, SUBNET_PORT] {
-            let request = tcp(40000, port, SYN);
-            let answer = tcp(port, 40000, SYN | ACK);
+            let request = tcp(40001, port, SYN);
+            let answer = tcp(port, 40001, SYN | ACK);
             let four = |source, destination| Ipv4 { source, destination, ..Ipv4::default() };
             let six = |source, destination| Ipv6 { source, destination, ..Ipv6::default() };
             corpus.add(format!("{peer4} to TCP {port}"), four(peer4, NODE4).frame(6, &request));

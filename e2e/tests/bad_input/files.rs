@@ -36,7 +36,7 @@ fn a_rejected_file_is_reported_with_location_and_fix() {
         ("duplicate name", "twice-b.yaml: XdpFilter/twice is already in "),
         (
             "fleet configuration",
-            "fleet.yaml:1:12: unknown field failsafe.rate: write one of ports, packetsPerSecond",
+            "fleet.yaml:1:12: unknown field failsafe.rate: write one of ports, extraPorts, packetsPerSecond",
         ),
     ] {
         let line = text.lines().find(|line| line.contains(wanted));

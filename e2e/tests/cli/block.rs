@@ -105,7 +105,7 @@ fn an_address_is_blocked_explained_and_unblocked() {
     assert_eq!(scene.run(&format!("why {CLIENT}")).code, 1);
     assert!(scene.run(&format!("unblock {CLIENT}")).succeeds().contains("was not in the block list"));
 
-    scene.run(&format!("block {CLIENT} --for 1s")).succeeds();
+    scene.run(&format!("block {CLIENT} --for 1s --force")).succeeds();
     scene.wait_until(WEB, true);
     assert!(scene.blocked().is_empty());
     std::fs::remove_file(scene.fleet.policies().join("sluice-blocked-filter.yaml")).unwrap();

@@ -46,7 +46,9 @@ fn assert_trace_supports_verdict(kernel: &Value, considered: &[Value]) {
         assert_eq!(rule["matches"], fits, "{rule}");
     }
     if kernel["stage"] == "Failsafe" {
-        assert!(considered.is_empty(), "{kernel}");
+        let drops =
+            |rule: &Value| rule["matches"] == true && rule["action"] == "Drop" && rule["mode"] == "Enforce";
+        assert!(!considered.iter().any(drops), "{kernel}: {considered:?}");
     }
     if kernel["stage"] == "Filter" && kernel["mode"] == "Enforce" {
         let last = considered.last().unwrap();

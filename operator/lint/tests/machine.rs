@@ -8,6 +8,7 @@ use sluice_policy::{Filter, SetDefinition, VipPort};
 
 const ALLOW: &str =
     "defaultAction: Drop, rules: [{name: web, action: Pass, match: {destinationPorts: [443]}}]";
+const STATELESS: &str = "allowEstablished: false, defaultAction: Drop, rules: [{name: web, action: Pass, match: {destinationPorts: [443]}}]";
 const WEB: &str = "rules: [{name: web, action: Pass, match: {destinationPorts: [443]}}]";
 const GEO: &str = "rules: [{name: geo, action: Drop, match: {sources: {sets: [geo]}}}]";
 const IPV4: &[&str] = &["192.0.2.2"];
@@ -63,19 +64,28 @@ fn a_rule_that_another_filter_defeats_is_reported() {
     let limit = rule("RateLimit, rateLimit: {packetsPerSecond: 100, burst: 100}", "protocols: [UDP]");
     let with = |setting: &str, spec: &str| format!("{setting}, {spec}");
     for (specs, expected) in [
-        ([ALLOW, GEO], "geo has no effect on eth0, because rule web of f0 passes"),
-        ([&with("skipCluster: true", ALLOW), GEO], "geo misses some packets"),
+        ([&with("priority: 5", ALLOW), GEO], "geo has no effect on eth0, because rule web of f0 passes"),
+        ([&with("priority: 5, skipCluster: true", ALLOW), GEO], "geo misses some packets"),
         ([&with("priority: 5", WEB), GEO], "geo misses some packets"),
-        ([WEB, &tcp], "r misses some packets"),
-        ([ALLOW, &mail], "r has no effect on eth0, because the default action of f0 drops"),
+        (
+            [&WEB.replace("[443]", "[443], protocols: [TCP]"), &tcp],
+            "web has no effect on eth0, because rule r of f1",
+        ),
+        (
+            [&with("priority: 5", ALLOW), &mail],
+            "r has no effect on eth0, because the default action of f0 drops",
+        ),
         ([ALLOW, &with("priority: 5, attach: {hook: TcIngress}", &mail)], "move the rule into f0"),
         (["defaultAction: Pass", ALLOW], "defaultAction has no effect"),
-        ([&with("allowEstablished: true", GEO), &limit], "allowEstablished of f0"),
+        ([&with("priority: 5, allowEstablished: true", GEO), &limit], "allowEstablished of f0"),
         (
             [&with("priority: 5", &rule("Pass", "sources: {cidrs: ['::/0']}")), ALLOW],
             "defaultAction misses some packets",
         ),
         ([GEO, ALLOW], ""),
+        ([ALLOW, GEO], ""),
+        ([ALLOW, &mail], ""),
+        ([&with("allowEstablished: true", GEO), &limit], ""),
         ([&mail, ALLOW], ""),
         ([ALLOW, &with("priority: 5", GEO)], ""),
         ([ALLOW, &with("attach: {hook: TcIngress}", GEO)], ""),
@@ -143,15 +153,12 @@ fn open_ports_name_their_sources() {
     let by_source_port = ALLOW.replace("[443]", "[443], sourcePorts: [53]");
     for (specs, expected) in [
         (&[][..], "[(1, 65535)] anywhere"),
-        (&[ALLOW, GEO], "[(22, 22), (443, 443)] anywhere"),
-        (&[GEO, ALLOW], "[(22, 22)] anywhere; [(443, 443)] anywhere except set geo"),
-        (
-            &[&friend, ALLOW],
-            "[(22, 22)] anywhere; [(443, 443)] anywhere except (set geo except 198.18.0.7/32)",
-        ),
+        (&[ALLOW], "[(22, 22), (443, 443)] anywhere"),
+        (&[ALLOW, GEO], "[(22, 22), (443, 443)] anywhere except set geo"),
+        (&[&friend, ALLOW], "[(22, 22), (443, 443)] anywhere except (set geo except 198.18.0.7/32)"),
         (
             &[GEO, &ALLOW.replace("[443]", "[443], sources: {cidrs: [10.0.0.0/8, 198.18.0.0/15]}")],
-            "[(22, 22)] anywhere; [(443, 443)] (10.0.0.0/8, 198.18.0.0/15) except set geo",
+            "[(22, 22)] anywhere except set geo; [(443, 443)] (10.0.0.0/8, 198.18.0.0/15) except set geo",
         ),
         (&[&private, ALLOW], "[(22, 22)] anywhere; [(443, 443)] 10.0.0.0/8"),
         (&[&by_source_port], "[(22, 22)] anywhere; [(443, 443)] anywhere?"),
@@ -173,7 +180,7 @@ fn a_filter_on_another_interface_or_node_does_not_complete_an_allow_list() {
     for (interface, role, is_warned) in
         [("eth0", "web", false), ("eth1", "web", true), ("eth0", "mail", true)]
     {
-        let mut all = filters(&["defaultAction: Pass", ALLOW]);
+        let mut all = filters(&["defaultAction: Pass", STATELESS]);
         all[0].interfaces.names = vec![interface.into()];
         all[0].nodes.match_labels.insert("role".into(), role.into());
         all[1].nodes.match_labels.insert("role".into(), "web".into());
@@ -186,7 +193,7 @@ fn a_filter_on_another_interface_or_node_does_not_complete_an_allow_list() {
 
 #[test]
 fn a_filter_without_interfaces_completes_an_allow_list_on_any_interface() {
-    let mut all = filters(&["defaultAction: Pass", ALLOW]);
+    let mut all = filters(&["defaultAction: Pass", STATELESS]);
     all[0].interfaces = sluice_policy::Interfaces::every_outward();
     let is_warned = |filters: &[&Filter]| {
         let warnings = sluice_lint::lint_all(filters, &Default::default(), &[]).concat();
@@ -204,7 +211,7 @@ fn the_warnings_about_needed_traffic_follow_the_chain_of_each_interface() {
         (["eth0", "bond*"], true, true),
         (["eth*", "bond*"], false, true),
     ] {
-        let mut all = filters(&["defaultAction: Pass", "defaultAction: Pass", ALLOW]);
+        let mut all = filters(&["defaultAction: Pass", "defaultAction: Pass", STATELESS]);
         for (filter, pattern) in all.iter_mut().zip(patterns) {
             (filter.interfaces.names, filter.interfaces.patterns) = (Vec::new(), vec![pattern.into()]);
             filter.nodes.match_labels.extend((!is_on_all_nodes).then(|| ("role".into(), "web".into())));
@@ -300,17 +307,16 @@ fn a_port_is_open_only_if_its_answers_pass() {
     let mut fleet = Fleet::default();
     fleet.failsafe.ports.truncate(1);
     let context = PortContext { fleet: &fleet, sets: [].into(), source: None };
-    let stateful = format!("allowEstablished: true, {ALLOW}");
     let answers = format!(
-        "defaultAction: Drop, {}",
+        "allowEstablished: false, defaultAction: Drop, {}",
         rule("Pass", "sourcePorts: [443], destinations: {cidrs: [10.0.0.0/8]}")
     );
     for (incoming, outgoing, open, reachable) in [
-        (ALLOW, ALLOW, "22 anywhere", ""),
-        (&stateful, ALLOW, "22 anywhere", "443 anywhere"),
-        (ALLOW, &stateful, "22,443 anywhere", ""),
-        (&stateful, &stateful, "22,443 anywhere", "443 anywhere"),
-        (ALLOW, &answers, "22 anywhere; 443 10.0.0.0/8", ""),
+        (STATELESS, STATELESS, "22 anywhere", ""),
+        (ALLOW, STATELESS, "22 anywhere", "443 anywhere"),
+        (STATELESS, ALLOW, "22,443 anywhere", ""),
+        (ALLOW, ALLOW, "22,443 anywhere", "443 anywhere"),
+        (STATELESS, &answers, "22 anywhere; 443 10.0.0.0/8", ""),
     ] {
         let filters = filters(&[incoming, &format!("{EGRESS}, {outgoing}")]);
         let machine = machine(&filters, IPV4);
@@ -338,7 +344,8 @@ fn a_port_is_open_only_if_its_answers_pass() {
 fn outgoing_filters_get_the_warnings_about_other_filters_and_families() {
     let outgoing = |spec: &str| format!("{EGRESS}, {spec}");
     let mail = outgoing(&rule("Pass", "destinationPorts: [25]"));
-    assert_warning(&machine(&filters(&[&outgoing(ALLOW), &mail]), IPV4), "the default action of f0 drops");
+    let first = outgoing(&format!("priority: 5, {ALLOW}"));
+    assert_warning(&machine(&filters(&[&first, &mail]), IPV4), "the default action of f0 drops");
     assert_warning(&machine(&filters(&[ALLOW, &mail]), IPV4), "");
     let country = outgoing(&GEO.replace("sources", "destinations"));
     assert_warning(&machine(&filters(&[&country]), DUAL_STACK), "FamilyOpen");
@@ -411,13 +418,16 @@ fn an_outgoing_allow_list_must_pass_answers_and_cover_dns_and_ntp() {
 }
 
 #[test]
-fn an_outgoing_rule_cannot_drop_the_answers_of_a_failsafe_port() {
-    for (field, is_warned) in [("sourcePorts", true), ("destinationPorts", false)] {
-        let all =
-            filters(&[&format!("{EGRESS}, {}", rule("Drop", &format!("protocols: [TCP], {field}: [22]")))]);
+fn an_outgoing_range_cannot_drop_the_answers_of_a_failsafe_port() {
+    for (ports, is_warned) in [
+        ("sourcePorts: ['20-25']", true),
+        ("sourcePorts: [22]", false),
+        ("destinationPorts: ['20-25']", false),
+    ] {
+        let all = filters(&[&format!("{EGRESS}, {}", rule("Drop", &format!("protocols: [TCP], {ports}")))]);
         let warnings = sluice_lint::lint_all(&[&all[0]], &Default::default(), &[]).concat();
         let is_named =
             warnings.iter().any(|warning| warning.message.contains("the nodes' answers from TCP port 22"));
-        assert_eq!(is_named, is_warned, "{field}: {warnings:?}");
+        assert_eq!(is_named, is_warned, "{ports}: {warnings:?}");
     }
 }

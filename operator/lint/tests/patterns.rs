@@ -96,7 +96,7 @@ fn a_dropping_dns_rule_needs_a_port() {
 #[test]
 fn a_passing_expression_does_not_hide_that_the_node_is_cut_off() {
     let text = "{apiVersion: sluice.dev/v1alpha1, kind: XdpFilter, metadata: {name: f}, spec: {interfaces: {names: [eth0]}, \
-                defaultAction: Drop, rules: [{name: web, action: Pass, match: {pcap: tcp dst port 443}}]}}";
+                defaultAction: Drop, allowEstablished: false, rules: [{name: web, action: Pass, match: {pcap: tcp dst port 443}}]}}";
     let filter = sluice_admit::filter_from_yaml(text);
     let found =
         lint(&filter, &LintContext { failsafe: &Default::default(), node_addresses: &[], before: &[] });

@@ -214,7 +214,7 @@ fn an_allow_list_without_the_nodes_own_traffic_says_what_is_missing() {
         let warnings = warnings_of(&filter("f", beside, rules), before, &[]);
         warnings.into_iter().find(|warning| warning.1 == Reason::AllowListIncomplete).map(|warning| warning.2)
     };
-    let drop = "defaultAction: Drop";
+    let drop = "defaultAction: Drop\n  allowEstablished: false";
     let web = "\n- {name: web, action: Pass, match: {protocols: [TCP], destinationPorts: [\"443\"]}}";
     let message = missing(drop, web, &[]).unwrap();
     for word in ["TCP connections", "DNS", "NTP", "fragmentation needed", "packet too big"] {
@@ -231,11 +231,10 @@ fn an_allow_list_without_the_nodes_own_traffic_says_what_is_missing() {
     let message = missing(drop, &only_the_nodes_ports, &[]).unwrap();
     assert!(message.contains("masqueraded pods") && !message.contains("TCP connections"), "{message}");
     assert_eq!(missing("defaultAction: Next", web, &[]), None);
-    assert_eq!(missing("defaultAction: Drop\n  mode: Audit", web, &[]), None, "drops nothing");
+    assert_eq!(missing(&format!("{drop}\n  mode: Audit"), web, &[]), None, "drops nothing");
     let v4 = "\n- {name: v4, action: Pass, match: {sources: {cidrs: [10.0.0.0/8]}, protocols: [TCP]}}";
     assert!(!missing(drop, v4, &[]).unwrap().contains("too big"), "nothing of IPv6 is wanted");
-    let established = "defaultAction: Drop\n  allowEstablished: true";
-    assert_eq!(missing(established, web, &[]), None);
+    assert_eq!(missing("defaultAction: Drop", web, &[]), None);
     let earlier = filter("e", "priority: 7", &own);
     assert_eq!(missing(drop, web, &[&earlier]), None, "an earlier filter passes it");
 }

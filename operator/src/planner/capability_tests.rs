@@ -247,7 +247,7 @@ fn a_set_that_outgrows_a_node_keeps_its_earlier_contents_there() {
     assert!(message.contains("to 22 prefixes") && message.contains("the limit is 20"), "{message}");
     operator.save(&[edge, set("bad", 7, 2)]);
     assert_eq!(contents(&operator, "small"), contents(&operator, "large"));
-    assert_eq!(operator.agreed.sets.len(), 1);
+    assert_eq!(super::set_tests::of_users(operator.agreed.sets.keys()), ["bad"]);
 }
 
 #[test]
@@ -288,7 +288,11 @@ fn a_set_that_a_node_never_had_room_for_is_left_out_with_its_filter() {
     let all = [uses_set("a", "few"), uses_set("b", "many"), set("few", 4, 0), set("many", 17, 0)];
     operator.save(&all);
     assert_eq!(operator.has("small"), names(&["a 1"]));
-    assert_eq!(operator.planned.set_hashes.keys().collect::<Vec<_>>(), ["few"], "the other is unused");
+    assert_eq!(
+        super::set_tests::of_users(operator.planned.set_hashes.keys()),
+        ["few"],
+        "the other is unused"
+    );
 }
 
 /// Returns more filters than any node can hold.

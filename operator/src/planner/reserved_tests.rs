@@ -43,7 +43,7 @@ fn defences_mitigations_bans_and_blocks_fit_on_a_full_node() {
     let plan = operator.plan_of("edge").expect("a plan");
     assert_eq!((plan.filters.parts.len(), plan.standby.len()), (64 + 2 + 32, 1));
     let inlined = operator.agreed.sets.keys().filter(|name| !plan.sets.contains(name));
-    assert_eq!(Vec::from_iter(inlined), ["list-28", "list-29", "list-30"]);
+    assert_eq!(Vec::from_iter(inlined), ["list-27", "list-28", "list-29", "list-30"]);
 }
 
 #[test]

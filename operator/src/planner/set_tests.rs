@@ -51,12 +51,20 @@ fn agree(index: &mut Index) -> FleetPlan {
     fleet_plan
 }
 
-/// Names of the sets in the one node's plan, and the prefixes of the named set.
+/// Leaves out the built-in sets, which the failsafe adds to every plan with a filter.
+pub(super) fn of_users<'a>(names: impl IntoIterator<Item = &'a String>) -> Vec<String> {
+    names.into_iter().filter(|name| !name.starts_with('_')).cloned().collect()
+}
+
+/// Names of the users' sets in the one node's plan, and the prefixes of the named set.
 fn in_plan(fleet_plan: &FleetPlan, name: &str) -> (Vec<String>, Vec<String>) {
     let [bytes] = &fleet_plan.classes.values().collect::<Vec<_>>()[..] else { panic!("one class") };
     let plan = NodePlan::decode(Schema::NEWEST, bytes).expect("a plan");
     let contents = fleet_plan.snapshot.sets.get(name).map(|contents| &*contents.addresses);
-    (plan.sets, contents.into_iter().flat_map(|set| set.iter()).map(|net| net.to_string()).collect())
+    (
+        of_users(&plan.sets),
+        contents.into_iter().flat_map(|set| set.iter()).map(|net| net.to_string()).collect(),
+    )
 }
 
 fn refused(fleet_plan: &FleetPlan) -> Vec<String> {
@@ -72,14 +80,18 @@ fn a_set_changes_without_its_plan() {
     assert_eq!(second.classes, first.classes, "no byte of the plan changes");
     assert_ne!(second.set_hashes, first.set_hashes);
     let (classes, sets) = second.fleet(&State::default());
-    assert!(classes.values().all(|class| class.sets == ["bad"]));
+    assert!(classes.values().all(|class| of_users(&class.sets) == ["bad"]));
     assert_eq!(Hash::of(&sets["bad"]), second.set_hashes["bad"]);
     let shards: Vec<String> =
         second.shards(&State::default()).into_iter().flat_map(|part| part.into_keys()).collect();
-    assert_eq!(shards, [shard_key(second.snapshot.sets["bad"].shards().1[0].hash)]);
+    let mut expected = Vec::new();
+    for contents in second.snapshot.sets.values() {
+        expected.extend(contents.shards().1.iter().map(|shard| shard_key(shard.hash)));
+    }
+    assert_eq!(std::collections::BTreeSet::from_iter(shards), expected.into_iter().collect());
     // An unused set is not committed.
     let unused = save(&mut index, [filter(&["bad"]), set("bad", of(&[])), set("more", of(&["10.0.0.0/8"]))]);
-    assert_eq!(unused.set_hashes.keys().collect::<Vec<_>>(), ["bad"]);
+    assert_eq!(of_users(unused.set_hashes.keys()), ["bad"]);
 }
 
 #[test]
@@ -135,7 +147,7 @@ fn a_new_allow_list_runs_before_its_set_has_loaded() {
     let mut index = Index::restore(stored).with_contents([("geo".to_owned(), Default::default())].into());
     let abroad = set("abroad", json!({"entries": [{"cidr": "0.0.0.0/0"}], "except": ["geo"]}));
     let restarted = save(&mut index, [allow_list(&["geo"], 995), unread("geo"), abroad]);
-    assert_eq!(Vec::from_iter(restarted.snapshot.sets.keys()), ["geo"]);
+    assert_eq!(of_users(restarted.snapshot.sets.keys()), ["geo"]);
 
     let loaded = save(&mut index, [allow_list(&["geo"], 995), set("geo", of(&["192.0.2.0/24"]))]);
     assert_eq!(in_plan(&loaded, "geo").1, ["192.0.2.0/24"]);
@@ -218,8 +230,8 @@ fn a_timetable_has_the_timed_entries_of_included_sets_without_the_lasting_addres
         [filter(&["bad"]), set("bad", outer), set("timed", timed), set("lasting", of(&["192.0.2.0/25"]))];
     let planned = save(&mut index, objects);
     let (classes, sets) = planned.fleet(&State::default());
-    assert!(classes.values().all(|class| class.sets == ["bad"]), "no plan names a timetable");
-    assert_eq!(sets.keys().collect::<Vec<_>>(), ["bad", "bad#timetable"]);
+    assert!(classes.values().all(|class| of_users(&class.sets) == ["bad"]), "no plan names a timetable");
+    assert_eq!(of_users(sets.keys()), ["bad", "bad#timetable"]);
     let shards: BTreeMap<_, _> = planned.shards(&State::default()).into_iter().flatten().collect();
     let hashes = Manifest::decode(&sets["bad#timetable"]).expect("a manifest").shards;
     let timetable = sluice_address_set::Timetable::from_shards(&hashes, |hash| shards.get(&shard_key(hash)));
@@ -227,5 +239,5 @@ fn a_timetable_has_the_timed_entries_of_included_sets_without_the_lasting_addres
     assert_eq!(expired.iter().map(|net| net.to_string()).collect::<Vec<_>>(), ["192.0.2.128/25"]);
 
     index.set_time(5_000);
-    assert_eq!(agree(&mut index).fleet(&State::default()).1.len(), 1);
+    assert_eq!(of_users(agree(&mut index).fleet(&State::default()).1.keys()), ["bad"]);
 }

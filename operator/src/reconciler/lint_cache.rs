@@ -197,7 +197,7 @@ mod tests {
     #[test]
     fn an_edit_updates_the_warnings_of_dependent_filters() {
         let (mut index, mut lints) = (Index::default(), LintCache::default());
-        let closed = filter("closed", json!({"defaultAction": "Drop"}), json!([]));
+        let closed = filter("closed", json!({"defaultAction": "Drop", "allowEstablished": false}), json!([]));
         let open = json!([{"name": "all", "action": "Pass"}]);
         let narrow = json!([{"name": "all", "action": "Pass", "match": {"protocols": ["GRE"]}}]);
         for (rules, warned) in [(&narrow, true), (&open, false), (&narrow, true)] {

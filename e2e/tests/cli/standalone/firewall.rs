@@ -123,7 +123,7 @@ fn a_block_covers_a_vpn_and_a_later_one() {
     let blocked = server.machine.run(&format!("block {STRANGER}"));
     assert!(!blocked.err.contains("does not cover"), "{blocked:?}");
     assert!(blocked.succeeds().contains("is blocked on 1 of 1 nodes"));
-    server.wait_for_ports(STRANGER, &[22]);
+    server.wait_for_ports(STRANGER, &[]);
     server.wait_for_output("why alone XdpFilter/sluice-blocked", "tun0 (");
 
     // Its address has no subnet, like Tailscale's.
@@ -168,7 +168,7 @@ fn every_command_shows_what_a_machine_leaves_open() {
     for command in ["status", &lint, &why] {
         server.wait_for_output(command, "has no effect on eth0, because rule web of allow passes");
     }
-    server.wait_for_output(&why, "ports open to it on eth0 of alone: TCP 443; UDP 443\n");
+    server.wait_for_output(&why, "ports open to it on eth0 of alone: TCP and UDP 443\n");
 
     server.apply("XdpFilter", "edge", edge);
     server.wait_for_ports(DUTCH, &[]);

@@ -240,7 +240,7 @@ fn later_rules_apply_first_and_count_once() {
 }
 
 #[test]
-fn only_a_mitigations_defence_applies_at_a_failsafe_port() {
+fn a_mitigations_defence_and_a_rule_that_lists_the_port_apply_at_a_failsafe_port() {
     world::run(|world| {
         let ingress = world.veth("eth0").ifindex;
         let verdicts = |first: Filter| {
@@ -257,15 +257,20 @@ fn only_a_mitigations_defence_applies_at_a_failsafe_port() {
             let seen = node.observe_both(&[SYN, ACK].map(|flags| V4.frame(&tcp(7, 22, flags))), ingress);
             [seen.verdicts[0].0, seen.verdicts[1].0]
         };
-        let rules = vec![
-            rule("challenge", Action::Challenge, to_port(22)),
-            rule("pattern", Action::Drop, to_port(22)),
-        ];
-        assert_eq!(verdicts(mitigation(rules.clone())), [XdpAction::Tx, XdpAction::Pass]);
-        assert_eq!(
-            verdicts(Filter { priority: 200, ..filter("user", &["eth0"], rules) }),
-            [XdpAction::Pass; 2]
-        );
+        let rules = |matches: Match| {
+            vec![
+                rule("challenge", Action::Challenge, matches.clone()),
+                rule("pattern", Action::Drop, matches),
+            ]
+        };
+        let of_user = |matches| Filter { priority: 200, ..filter("user", &["eth0"], rules(matches)) };
+        let range = Match {
+            destination_ports: vec![sluice_policy::PortRange { first: 20, last: 25 }],
+            ..to_port(22)
+        };
+        assert_eq!(verdicts(mitigation(rules(to_port(22)))), [XdpAction::Tx, XdpAction::Pass]);
+        assert_eq!(verdicts(of_user(range)), [XdpAction::Pass; 2]);
+        assert_eq!(verdicts(of_user(to_port(22))), [XdpAction::Drop; 2]);
     });
 }
 

@@ -29,7 +29,7 @@ const OBJECTS: [(&str, &str, &str); 7] = [
          {name: listed, action: Drop, match: {sources: {sets: [outer]}}}, \
          {name: net, action: Drop, mode: Audit, match: {sources: {cidrs: [192.0.2.0/24]}}}]",
     ),
-    ("XdpFilter", "last", "priority: -1, defaultAction: Drop"),
+    ("XdpFilter", "last", "defaultAction: Drop, allowEstablished: false"),
 ];
 
 fn status() -> FleetStatus {

@@ -1,6 +1,6 @@
 //! Tests that a new leader plans the same objects from each release's records as that release did.
 //!
-//! The tables may differ, because the compiler is free to change. `e2e/tests/filter/released_stores.rs` compares their verdicts.
+//! The tables and the order of equal priorities may differ, because the compiler is free to change. `e2e/tests/filter/released_stores.rs` compares their verdicts.
 
 use std::net::IpAddr;
 
@@ -15,7 +15,7 @@ use crate::reconciler::mitigations::Mitigations;
 /// The contents of a plan that do not depend on the compiler.
 #[derive(Debug, PartialEq)]
 struct Objects {
-    /// Each filter, protection and mitigation with the names of its rules, in the order of evaluation.
+    /// Each filter, protection and mitigation with the names of its rules, sorted by name.
     filters: Vec<(PolicyRef, Vec<String>)>,
     /// Each load balancer with its VIPs and backends.
     balancers: Vec<(PolicyRef, Vec<VipRef>, Vec<IpAddr>)>,
@@ -28,8 +28,11 @@ impl Objects {
             let backends = part.targets.iter().map(|target| target.backend).collect();
             (part.policy, part.vips, backends)
         });
+        let mut filters =
+            Vec::from_iter(plan.filters.parts.into_iter().map(|part| (part.policy, part.rules)));
+        filters.sort_by_key(|(policy, _)| policy.name.clone());
         Objects {
-            filters: plan.filters.parts.into_iter().map(|part| (part.policy, part.rules)).collect(),
+            filters,
             balancers: balancers.collect(),
             bgp_peers: plan.bgp_peers.into_iter().map(|peer| peer.uid).collect(),
         }

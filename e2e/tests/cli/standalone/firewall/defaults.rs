@@ -74,7 +74,7 @@ fn a_rule_closes_ssh_for_its_sources_and_only_a_block_ends_a_session() {
 
 #[test]
 fn a_limit_on_ssh_logins_holds_except_for_administrators() {
-    let limit = "{name: logins, action: RateLimit, rateLimit: {packetsPerHour: 1, burst: 3, per: Source}, \
+    let limit = "{name: logins, action: RateLimit, rateLimit: {packetsPerHour: 3, burst: 3, per: Source}, \
                  match: {protocols: [TCP], destinationPorts: [22], tcpFlags: {set: [SYN], unset: [ACK]}}}";
     let mut server = Server::with_firewall(limit);
     server.write("fleet.yaml", &format!("clusterNetworks: [{DUTCH}]"));
@@ -96,7 +96,7 @@ fn the_port_of_the_ssh_server_stays_open() {
         .machine
         .shell("mount -t tmpfs tmpfs /etc && mkdir /etc/ssh && echo 'Port 5432' > /etc/ssh/sshd_config");
     server.wait_for_ports(STRANGER, &[22, 443, 5432]);
-    server.wait_for_output("nodes alone", "22, 443, 5432");
+    server.wait_for_output("nodes alone", "22,443,5432");
 
     server.write(
         "fleet.yaml",

@@ -31,7 +31,7 @@ fn a_feed_blocks_strangers_but_not_the_lan_the_gateway_or_the_administrator() {
     let set = format!("feeds: [{{url: 'http://127.0.0.1:8000/'}}], entries: [{{cidr: {LISTED_BY_HAND}}}]");
     server.apply("XdpAddressSet", "bogons", &set);
     let rule = "{name: bogons, action: Drop, match: {sources: {sets: [bogons]}}}";
-    server.apply("XdpFilter", "bogons", &format!("interfaces: {{names: [eth0]}}, rules: [{rule}]"));
+    server.apply("XdpFilter", "edge", &format!("interfaces: {{names: [eth0]}}, rules: [{rule}]"));
     server.machine.start();
 
     for client in STRANGERS.into_iter().chain([LISTED_BY_HAND]) {

@@ -60,7 +60,8 @@ fn audit_mode_shows_what_both_allow_lists_lack() {
     };
     let summary = server.watch("drops --summary --mode audit -f -c 30 -o json", traffic);
     let rows = summary.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
-    let of_tcp = rows.filter(|row| row["protocol"] == 6);
+    // The repeated logins also exceed the guide's limit.
+    let of_tcp = rows.filter(|row| row["protocol"] == 6 && row["rule"] != "ssh-logins");
     let mut lacking =
         Vec::from_iter(of_tcp.map(|row| json!([row["direction"], row["port"], row["network"]]).to_string()));
     lacking.sort();
@@ -76,9 +77,11 @@ fn audit_mode_shows_what_both_allow_lists_lack() {
     let captured = server.watch("capture --policy firewall --rule _default -c 1", traffic);
     assert!(captured.contains("firewall would drop it by its default"), "{captured}");
 
+    let audited = server.machine.ready("");
     server.write("firewall.yaml", &guides_filters.replace("mode: Audit", "mode: Enforce"));
-    server.wait_for_ports(STRANGER, &[22, 443]);
+    server.machine.ready(&audited);
     server.machine.until("only HTTPS goes out", |_| server.connects_to(443) && !server.connects_to(25));
+    server.wait_for_ports(super::DUTCH, &[22, 443]);
     assert!(server.machine.run(&lint).succeeds().contains("no warnings"));
     server.wait_for_output("nodes alone", "Outgoing connections on eth0:\n");
 }

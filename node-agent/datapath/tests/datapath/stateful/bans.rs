@@ -124,6 +124,19 @@ fn a_ban_drops_the_rules_packets_until_it_expires_or_is_lifted() {
 }
 
 #[test]
+fn a_link_local_neighbour_is_limited_but_not_banned() {
+    world::run(|world| {
+        let plan = plan(banning(LimitKey::Source, 60));
+        let node = Node::of_plan(&plan, false, world.veth("eth0").ifindex);
+        let mut server = Server { node, plan, is_v6: true };
+        let of_neighbour = Packet { remote: "fe80::7".parse().unwrap(), ..server.datagram(1) };
+        assert_eq!(server.passed(of_neighbour, BURST + 1), BURST);
+        server.offend(1);
+        assert_eq!(server.bans(), [(server.source(1), 60)]);
+    });
+}
+
+#[test]
 fn a_ban_covers_the_other_addresses_of_an_ipv6_source() {
     world::run(|world| {
         let plan = plan(banning(LimitKey::Source, 60));
