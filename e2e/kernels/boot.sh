@@ -118,19 +118,21 @@ start_qemu() {
     qemu=$!
 }
 
-# Whether qemu still runs after two minutes, and the guest has not reached its first process. A boot takes about ten seconds.
-is_boot_stuck() {
+# Whether qemu has ended, or two minutes have passed, before the guest's first process. A boot takes about ten seconds.
+has_boot_failed() {
     for _ in $(seq 120); do
-        if [ -e "$job/booted" ] || [ ! -d "/proc/$qemu" ]; then return 1; fi
+        if [ -e "$job/booted" ] || [ ! -d "/proc/$qemu" ]; then break; fi
         sleep 1
     done
+    [ ! -e "$job/booted" ]
 }
 
 start_qemu
-# On a busy host, the kernel can fail to calibrate its timers and hang. The command has not started then, so a second boot hides no failure.
-if is_boot_stuck; then
-    echo "the guest hangs before its first process, so it boots again" >&2
-    kill "$qemu"
+# On a busy host, the kernel can fail to calibrate its timers and hang, and qemu can abort while the kernel maps the cards.
+# The command has not started then, so a second boot hides no failure.
+if has_boot_failed; then
+    echo "the guest did not reach its first process, so it boots again" >&2
+    kill "$qemu" 2>/dev/null || true
     wait "$qemu" || true
     start_qemu
 fi
