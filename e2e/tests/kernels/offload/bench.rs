@@ -63,5 +63,6 @@ pub fn drop_rules(matches: &str) -> Filter {
     let matches: Vec<serde_json::Value> = serde_saphyr::from_str(matches).unwrap();
     let rule =
         |(index, matches)| build::rule(&format!("rule-{index}"), Action::Drop, build::admitted(matches));
-    build::filter("offloaded", Action::Next, matches.into_iter().enumerate().map(rule).collect())
+    let rules = matches.into_iter().enumerate().map(rule).collect();
+    Filter { attach: sluice_policy::AttachMode::Offload, ..build::filter("offloaded", Action::Next, rules) }
 }
