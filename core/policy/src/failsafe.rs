@@ -9,7 +9,7 @@ use sluice_plan::{Failsafe, FailsafeEntry, MITIGATION_KIND};
 
 use crate::address_set::BLOCK_LIST;
 use crate::cluster::CLUSTER;
-use crate::filter::{Action, Filter, PortRange, Rule};
+use crate::filter::{Action, Filter, Mode, PortRange, Rule};
 use crate::selection::{AttachMode, Hook};
 
 impl Filter {
@@ -55,21 +55,54 @@ impl Rule {
     pub fn lists_port(&self, hook: Hook, port: u16) -> bool {
         self.local_ports(hook).contains(&PortRange { first: port, last: port })
     }
+
+    /// Whether this is an enforced Pass rule of an incoming filter that lists the port by itself.
+    pub fn opens(&self, protocol: u8, port: u16) -> bool {
+        self.action == Action::Pass && self.enforces_at(protocol, port)
+    }
+
+    /// Like [`Rule::opens`], for a Drop or Reject rule.
+    pub fn closes(&self, protocol: u8, port: u16) -> bool {
+        self.action.drops() && self.enforces_at(protocol, port)
+    }
+
+    fn enforces_at(&self, protocol: u8, port: u16) -> bool {
+        let protocols = &self.matches.protocols;
+        self.mode == Mode::Enforce
+            && (protocols.is_empty() || protocols.contains(&protocol))
+            && self.lists_port(Hook::Xdp, port)
+    }
 }
 
 /// Returns the failsafe of a node whose SSH server has these ports. They are open to the same sources as port 22.
 ///
-/// A port that a Pass rule lists is left to the filters, because the failsafe would open it to more sources than the rule.
+/// The failsafe opens no port to everybody that the filters open only to some sources or on some interfaces.
 pub fn with_ssh_ports(mut failsafe: Failsafe, ports: &BTreeSet<u16>, filters: &[&Filter]) -> Failsafe {
     let Some(ssh) = failsafe.port(FailsafeEntry::SSH_PORT, TCP).cloned() else { return failsafe };
     for &port in ports {
-        let passes = |filter: &&Filter| {
-            let lists_port = |rule: &Rule| rule.action == Action::Pass && rule.lists_port(filter.hook, port);
-            filter.hook != Hook::TcEgress && filter.rules.iter().any(lists_port)
-        };
-        if !filters.iter().any(passes) {
+        if !ssh.is_open_to_everybody() || !is_passed_only_for_some(port, filters) {
             failsafe.add_port(FailsafeEntry { port, ..ssh.clone() });
         }
     }
     failsafe
+}
+
+fn is_passed_only_for_some(port: u16, filters: &[&Filter]) -> bool {
+    let incoming =
+        || filters.iter().filter(|filter| filter.hook != Hook::TcEgress && filter.mode == Mode::Enforce);
+    let covers_every_allow_list = |filter: &Filter| {
+        let mut allow_lists = incoming().filter(|other| other.default_action.drops());
+        filter.interfaces.outward || allow_lists.all(|other| other.interfaces == filter.interfaces)
+    };
+
+    let mut is_passed = false;
+    for filter in incoming() {
+        for rule in filter.rules.iter().filter(|rule| rule.opens(TCP, port)) {
+            if !rule.names_peers(filter.hook) && covers_every_allow_list(filter) {
+                return false;
+            }
+            is_passed = true;
+        }
+    }
+    is_passed
 }

@@ -105,13 +105,34 @@ fn a_restricted_port_is_open_only_within_its_scope() {
 }
 
 #[test]
-fn another_ssh_port_joins_the_failsafe_unless_a_rule_passes_it() {
-    let mut failsafe = sluice_plan::Failsafe::default();
-    failsafe.ports[0].sources.push(CLIENT.parse().unwrap());
-    let firewall = allow_list(vec![to(Action::Pass, ports(2200, 2200)), to(Action::Drop, ports(2222, 2222))]);
-    let extended = with_ssh_ports(failsafe.clone(), &BTreeSet::from([2200, 2222]), &[&firewall]);
-    assert_eq!(
-        extended.ports[failsafe.ports.len()..],
-        [FailsafeEntry { port: 2222, ..failsafe.ports[0].clone() }]
-    );
+fn another_ssh_port_joins_the_failsafe_unless_the_filters_open_it_only_to_some() {
+    let for_all = to(Action::Pass, ports(2222, 2222));
+    let mut for_client = for_all.clone();
+    for_client.matches.sources = from(Action::Pass, &[CLIENT], &[]).matches.sources;
+    let mut for_udp = for_client.clone();
+    for_udp.matches.protocols = vec![17];
+    let mut on_vpn = filter("vpn", vec![for_all.clone()]);
+    on_vpn.interfaces.names = vec!["tun0".into()];
+    let audited = Filter { mode: sluice_policy::Mode::Audit, ..filter("new", vec![for_client.clone()]) };
+
+    let open = sluice_plan::Failsafe::default();
+    let mut for_administrators = open.clone();
+    for_administrators.ports[0].sources.push("203.0.113.0/24".parse().unwrap());
+    for (row, (failsafe, filters, joins)) in [
+        (&open, vec![allow_list(vec![])], true),
+        (&open, vec![allow_list(vec![to(Action::Drop, ports(2222, 2222))])], true),
+        (&open, vec![allow_list(vec![for_client.clone(), for_all])], true),
+        (&open, vec![allow_list(vec![for_udp])], true),
+        (&open, vec![allow_list(vec![]), audited], true),
+        (&for_administrators, vec![allow_list(vec![for_client.clone()])], true),
+        (&open, vec![allow_list(vec![for_client])], false),
+        (&open, vec![allow_list(vec![]), on_vpn], false),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let extended = with_ssh_ports(failsafe.clone(), &BTreeSet::from([2222]), &Vec::from_iter(&filters));
+        let like_port_22 = FailsafeEntry { port: 2222, ..failsafe.ports[0].clone() };
+        assert_eq!(extended.ports.contains(&like_port_22), joins, "row {row}");
+    }
 }
