@@ -11,10 +11,14 @@ enum Role {
     Restriction,
     /// It passes only replies and the cluster's traffic, like a country block.
     RestrictionOfStrangers,
+    /// It has rules that pass packets and rules that drop some, like a block list with an exception.
+    RestrictionWithExceptions,
     /// It has rules that pass packets.
     Permission,
-    /// It decides every packet, like an allow-list.
+    /// It decides every packet of the interfaces that it selects, like an allow-list or the filter of a trusted VPN.
     Final,
+    /// It decides every packet of every outward interface.
+    FinalEverywhere,
 }
 
 impl Filter {
@@ -37,7 +41,9 @@ impl Filter {
             && enforced().any(|rule| rule.action == Action::Next);
 
         if decides_the_rest && !only_admits {
-            Role::Final
+            if self.interfaces.outward { Role::FinalEverywhere } else { Role::Final }
+        } else if has_pass_rule && enforced().any(|rule| rule.action.drops()) {
+            Role::RestrictionWithExceptions
         } else if has_pass_rule {
             Role::Permission
         } else if self.allow_established || self.rules.first().is_some_and(passes) {

@@ -99,6 +99,20 @@ fn a_rule_that_another_filter_defeats_is_reported() {
 }
 
 #[test]
+fn a_trusted_interface_does_not_defeat_an_allow_list_for_all_interfaces() {
+    let block_list = format!("defaultAction: Pass, {GEO}");
+    for (spec, expected) in [
+        ("defaultAction: Pass", ""),
+        ("rules: [{name: all, action: Pass}]", ""),
+        (&block_list, "defaultAction has no effect"),
+    ] {
+        let mut all = filters(&[ALLOW, spec]);
+        all[0].interfaces = sluice_policy::Interfaces::every_outward();
+        assert_warning(&machine(&all, IPV4), expected);
+    }
+}
+
+#[test]
 fn a_family_that_stays_open_is_reported() {
     let database =
         |all: &str| rule("Drop", &format!("sources: {{cidrs: [{all}]}}, destinationPorts: [5432]"));
@@ -195,6 +209,7 @@ fn a_filter_on_another_interface_or_node_does_not_complete_an_allow_list() {
 fn a_filter_without_interfaces_completes_an_allow_list_on_any_interface() {
     let mut all = filters(&["defaultAction: Pass", STATELESS]);
     all[0].interfaces = sluice_policy::Interfaces::every_outward();
+    all[0].priority = 1;
     let is_warned = |filters: &[&Filter]| {
         let warnings = sluice_lint::lint_all(filters, &Default::default(), &[]).concat();
         warnings.iter().any(|warning| warning.reason == sluice_lint::Reason::AllowListIncomplete)

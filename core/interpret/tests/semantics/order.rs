@@ -1,6 +1,6 @@
 //! Tests the order of filters with equal priority.
 
-use sluice_policy::{Action, Filter, Match, Rule};
+use sluice_policy::{Action, Filter, Interfaces, Match, Rule};
 
 use crate::build::*;
 
@@ -17,10 +17,13 @@ fn filters_that_only_drop_run_first_and_allow_lists_last() {
         filter("y-block-list", [web(Action::Next), web(Action::Drop)].concat()),
         allow_list("w-only-our-country", web(Action::Next)),
         Filter { allow_established: true, ..filter("x-country-block", web(Action::Drop)) },
-        filter("v-open-port", web(Action::Pass)),
+        filter("v-block-list-with-exception", [web(Action::Pass), web(Action::Drop)].concat()),
+        filter("u-open-port", web(Action::Pass)),
         filter("a-final-rule", vec![rule("rest", Action::Drop, Match::default())]),
         allow_list("b-deny-all", vec![]),
         allow_list("firewall", web(Action::Pass)),
+        Filter { default_action: Action::Pass, ..filter("vpn", vec![]) },
+        Filter { interfaces: Interfaces::every_outward(), ..allow_list("everywhere", web(Action::Pass)) },
     ];
     let mut sorted: Vec<&Filter> = expected.iter().rev().collect();
     sorted.sort_by_key(|&filter| filter.run_order());

@@ -242,8 +242,20 @@ fn passes_in_spite_of(earlier: &Step, step: &Step) -> bool {
     if earlier.rule.name == CLUSTER && earlier.position == step.position {
         return false;
     }
+    if step.filter.interfaces.outward
+        && step.filter.default_action.drops()
+        && trusts_its_interfaces(earlier.filter)
+    {
+        return false;
+    }
     // Any filter may open single ports before an allow-list.
     !step.decides_everything() || earlier.matches_whole_family()
+}
+
+/// Whether the filter exists only to pass packets on the interfaces that it selects.
+fn trusts_its_interfaces(filter: &Filter) -> bool {
+    let only_passes = filter.rules.iter().all(|rule| rule.action == Action::Pass);
+    !filter.interfaces.outward && !filter.default_action.drops() && only_passes
 }
 
 /// Whether the step limits packets that `allowEstablished` passes once the node has answered their sender.
