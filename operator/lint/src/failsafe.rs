@@ -4,6 +4,7 @@ mod classes;
 
 use std::net::IpAddr;
 
+use sluice_plan::FailsafeEntry;
 use sluice_policy::match_space::{Field, MatchSpace, PacketKind};
 use sluice_policy::{Action, Filter, Mode, PrefixSet, Rule};
 
@@ -29,11 +30,35 @@ pub(crate) fn warnings(filter: &Filter, bounds: &[Bounds], context: &LintContext
             let missed = exempt.missed_by(filter, rule, bounds);
             warnings.extend(warning(rule, verb, &missed, &decided_earlier));
         }
+        warnings.extend(open_to_everybody(filter, rule, context));
         if !rule.continues() {
             decided_earlier.push(&bounds.at_least);
         }
     }
     warnings
+}
+
+/// Warns if an allow-list opens a port to some sources, and only its default action would close it to the others.
+fn open_to_everybody(filter: &Filter, rule: &Rule, context: &LintContext) -> Option<Warning> {
+    let is_allow_list = Direction::of(filter) == Direction::Incoming && filter.default_action.drops();
+    if !is_allow_list || !rule.names_peers(filter.hook) {
+        return None;
+    }
+    let decides_for_others = |other: &Rule, entry: &FailsafeEntry| {
+        !other.names_peers(filter.hook)
+            && (other.opens(entry.protocol, entry.port) || other.closes(entry.protocol, entry.port))
+    };
+    let entry = context.failsafe.ports.iter().find(|entry| {
+        entry.is_open_to_everybody()
+            && rule.opens(entry.protocol, entry.port)
+            && !filter.rules.iter().any(|other| decides_for_others(other, entry))
+    })?;
+    let message = format!(
+        "opens port {} to some sources, but the failsafe opens it to all: to close it to the others, add a Drop rule for the port \
+         after this rule",
+        entry.port
+    );
+    Some(Warning { rule: Some(rule.name.clone()), reason: Reason::ShadowedByFailsafe, message })
 }
 
 /// The traffic that the failsafe passes in one direction.

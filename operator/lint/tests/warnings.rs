@@ -240,6 +240,20 @@ fn an_allow_list_without_the_nodes_own_traffic_says_what_is_missing() {
 }
 
 #[test]
+fn an_allow_list_that_opens_ssh_to_an_office_needs_a_rule_for_the_others() {
+    let office = "\n- {name: office, action: Pass, match: {destinationPorts: [22], sources: {cidrs: [203.0.113.0/24]}}}";
+    let others = "\n- {name: others, action: Drop, match: {destinationPorts: [22]}}";
+    let is_warned = |beside: &str, rules: &str| {
+        let warnings = warnings_of(&filter("f", beside, rules), &[], &[]);
+        warnings.iter().any(|warning| warning.2.contains("the failsafe opens it to all"))
+    };
+    assert!(is_warned("defaultAction: Drop", office));
+    assert!(!is_warned("defaultAction: Drop", &format!("{office}{others}")));
+    assert!(!is_warned("defaultAction: Drop", &office.replace("[22]", "[5432]")));
+    assert!(!is_warned("defaultAction: Next", office));
+}
+
+#[test]
 fn drops_of_failsafe_traffic_are_named() {
     let failsafe_warnings = |beside: &str, rules: &str, addresses: &[&str]| -> Vec<(String, String)> {
         let warnings = warnings_of(&filter("f", beside, rules), &[], addresses).into_iter();
