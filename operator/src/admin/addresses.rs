@@ -129,6 +129,14 @@ fn describe_own_address(status: &FleetStatus, prefix: IpNet) -> Option<String> {
         return Some(format!("{net} of adminNetworks"));
     }
 
+    for (name, node) in &status.nodes {
+        for (role, addresses) in [("gateway", &node.facts.gateways), ("name server", &node.facts.resolvers)] {
+            if let Some(address) = addresses.iter().filter_map(|text| text.parse().ok()).find(is_within) {
+                return Some(format!("the {role} {address} of node {name}"));
+            }
+        }
+    }
+
     let vips = status.balancers.iter().flat_map(|balancer| balancer.addresses.iter().copied());
     let service_addresses = facts.desired.services.iter().flat_map(|services| services.keys().copied());
     if let Some(address) = vips.chain(service_addresses).find(is_within) {

@@ -45,6 +45,7 @@ fn a_feed_blocks_strangers_but_not_the_lan_the_gateway_or_the_administrator() {
         let why = server.machine.run(&format!("why {client}")).out;
         assert!(!why.contains("rule bogons"), "{why}");
     }
+    server.machine.run(&format!("block {GATEWAY}")).fails(1, &["the gateway 2001:db8:1::1 of node alone"]);
 
     for (client, is_dropped) in [(STRANGERS[0], true), (ADMINISTRATOR, false)] {
         let mut explain = server.machine.inside("kubectl-sluice");
