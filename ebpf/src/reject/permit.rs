@@ -22,6 +22,9 @@ const MIN_INTERVAL_NS: u64 = 1_000_000_000 / reject::PER_SECOND;
 #[inline(never)]
 pub extern "C" fn permit_rejection(context: *mut Context, packet: *const Packet) -> u32 {
     let Some(packet) = if_enabled(packet) else { return 0 };
+    if hook::is_from_node(context) {
+        return 1;
+    }
     let Some(row) = budget_row() else { return 0 };
     // SAFETY: an aligned word of the row.
     let interval_ns = unsafe { row.add(reply::INTERVAL).read_volatile() };

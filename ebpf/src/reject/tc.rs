@@ -26,6 +26,13 @@ pub fn has_own_mac(context: *mut Context) -> bool {
     is_egress() || unsafe { read_volatile(&raw const (*context).pkt_type) } == PACKET_HOST
 }
 
+/// Whether a program on this node has sent the packet, so that its answer reaches no network.
+#[inline(always)]
+pub fn is_from_node(context: *mut Context) -> bool {
+    // SAFETY: the kernel provides a valid context.
+    is_egress() && unsafe { read_volatile(&raw const (*context).ingress_ifindex) } == 0
+}
+
 /// Whether the program at the interface's other tc hook has made this packet. An allow-list here would otherwise drop it.
 #[inline(always)]
 pub fn is_own_rejection(context: *mut Context) -> bool {

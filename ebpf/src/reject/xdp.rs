@@ -14,6 +14,12 @@ pub fn has_own_mac(_context: *mut Context) -> bool {
     false
 }
 
+/// XDP sees only incoming packets.
+#[inline(always)]
+pub fn is_from_node(_context: *mut Context) -> bool {
+    false
+}
+
 /// A frame that has the length of its answer.
 pub struct Outgoing(Frame);
 

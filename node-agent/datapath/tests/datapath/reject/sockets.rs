@@ -109,6 +109,21 @@ fn at_tc_clients_are_refused_in_both_directions() {
     test_hook(Hook::TcEgress, AttachMode::Auto);
 }
 
+#[test]
+fn at_tc_the_nodes_own_programs_are_refused_beyond_the_budget() {
+    world::run(|world| {
+        let mut network = Network::new(world, Hook::TcEgress);
+        network.apply(&[network.rejecting()]);
+        network.assert_clients_are_refused();
+        // A SYN without an answer would be repeated only after a second.
+        for _ in 0..10 * sluice_abi::REPLIES_PER_NETWORK {
+            let error =
+                TcpStream::connect_timeout(&network.servers()[0], Duration::from_millis(900)).unwrap_err();
+            assert_eq!(error.kind(), ErrorKind::ConnectionRefused);
+        }
+    });
+}
+
 /// The peer leaves its checksums to the device, and the answers inherit that request. Without offload, the node's kernel fulfils it.
 #[test]
 fn at_tc_completing_an_offloaded_checksum_does_not_break_an_answer() {
