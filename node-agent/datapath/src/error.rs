@@ -101,7 +101,7 @@ pub enum Error {
          (securityContext.capabilities.add: [BPF, NET_ADMIN, PERFMON])", missing.join(", ")
     )]
     NoPrivilege { missing: Vec<&'static str> },
-    #[error("interface {interface} does not exist on this node: create it, or change spec.interfaces")]
+    #[error("interface {interface} {}", why_missing(interface))]
     InterfaceMissing { interface: String },
     #[error("no interface of this node matches {selection}: change spec.interfaces or spec.nodeSelector")]
     NothingSelected { selection: String },
@@ -311,6 +311,13 @@ fn removal_instructions(pins: Option<&Path>) -> String {
     match pins {
         Some(pins) => format!("run `rm -r {}`", pins.display()),
         None => "find the link with `bpftool link` and remove it with `bpftool link detach id ID`".into(),
+    }
+}
+
+fn why_missing(interface: &str) -> &'static str {
+    match interface {
+        "lo" => "needs no rule, because Sluice never filters loopback: remove it from spec.interfaces",
+        _ => "does not exist on this node: create it, or change spec.interfaces",
     }
 }
 
