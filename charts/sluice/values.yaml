@@ -252,6 +252,10 @@ tracing:
   # Approximate number of nodes that are traced for each change.
   nodes: 100
 
+upgrade:
+  # Start each new image in a Job first, so that a wrong one stops the upgrade before it changes anything.
+  checkImages: true
+
 uninstall:
   # Detach Sluice from every node during `helm uninstall`. If false, nodes keep enforcing their last policies.
   detach: true

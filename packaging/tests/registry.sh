@@ -31,9 +31,9 @@ expect_error() {
 images_in() { sed -n 's/^ *image: "\?\([^"]*\)"\?$/\1/p' "$1" | sort -u; }
 
 # pull_chart_images ARCHITECTURES HELM-ARGUMENT…: unpacks the three images that a chart names into pulled/ARCHITECTURE.
-# Its four kinds of pod must select the architecture if there is only one, and none otherwise.
+# Its six kinds of pod must select the architecture if there is only one, and none otherwise.
 pull_chart_images() {
-  local images image arch selected expected="$1 $1 $1 $1"
+  local images image arch selected expected="$1 $1 $1 $1 $1 $1"
   [[ $1 != *" "* ]] || expected=""
   run_helm template --kube-version 1.34.0 "${@:2}" >rendered.yaml
   selected=$(sed -n 's,^ *kubernetes.io/arch:,,p' rendered.yaml | xargs)

@@ -33,6 +33,11 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 {{- end }}
 
+{{- /* Not empty if `lookup` works. Under helm template and Argo CD it returns an empty map, instead of a list without items. */}}
+{{- define "sluice.seesCluster" -}}
+{{- if lookup "v1" "ServiceAccount" .Release.Namespace "" }}true{{ end }}
+{{- end }}
+
 {{- define "sluice.caSecret" -}}
 {{ .Values.ca.existingSecret | default "sluice-ca" }}
 {{- end }}

@@ -17,6 +17,7 @@ mod crds;
 mod distributions;
 mod fault_proxy;
 mod gitops;
+mod helm;
 mod import;
 mod labels;
 mod mitigations;

@@ -144,7 +144,9 @@ mod slow {
             }
         }
         for spec in objects.iter().filter_map(|object| object.pointer("/spec/template/spec")) {
-            find(&objects, "ServiceAccount", spec["serviceAccountName"].as_str().unwrap());
+            if spec["automountServiceAccountToken"] != false || spec["serviceAccountName"].is_string() {
+                find(&objects, "ServiceAccount", spec["serviceAccountName"].as_str().unwrap());
+            }
             let volumes = spec["volumes"].as_array().into_iter().flatten();
             for name in volumes.filter_map(|volume| volume["configMap"]["name"].as_str()) {
                 find(&objects, "ConfigMap", name);

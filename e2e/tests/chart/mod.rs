@@ -6,6 +6,7 @@ mod customization;
 mod distributions;
 mod fleet;
 mod gitops;
+mod image_check;
 mod monitoring;
 mod rbac;
 mod release;

@@ -166,8 +166,17 @@ mod slow {
         let cluster = Cluster::with_nodes("slw", &NODES, &[Release::this().unwrap()]).unwrap();
         let site = Site::install(&cluster, "charts/sluice --set operator.persistence.enabled=false");
         let upgrade = format!("helm upgrade sluice charts/sluice -n {NAMESPACE} --reset-then-reuse-values");
-        site.run(&format!("{upgrade} --set image.tag=wrong"));
-        // The upgrade also stops one agent, and only a running operator can report that.
+        let generations = format!(
+            "kubectl get deployments,daemonsets -n {NAMESPACE} -o 'jsonpath={{.items[*].metadata.generation}}'"
+        );
+        let before = site.run(&generations);
+        let stopped = site.terminal.run(&format!("{upgrade} --set image.tag=wrong --timeout=10s"));
+        let error = format!("{:#}", stopped.unwrap_err());
+        assert!(error.contains("pre-upgrade hooks failed"), "{error}");
+        assert_eq!(site.run(&generations), before);
+
+        site.run(&format!("{upgrade} --set image.tag=wrong --no-hooks"));
+        // Without the check, the upgrade stops one agent, and only a running operator can report that.
         site.run("kubectl wait xdpfilter/allowed --for=condition=Ready=False --timeout=90s");
 
         site.run(&format!("{upgrade} {HELM} --set image.tag=,operator.logLevel=debug"));

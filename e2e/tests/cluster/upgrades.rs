@@ -98,9 +98,9 @@ pub fn back_and_forth(cluster: &Cluster, floods: &Floods) {
     assert_enforced_by(env!("CARGO_PKG_VERSION"));
 }
 
-/// Upgrades to missing images. One replica and one agent are down until the rollback, and their nodes keep enforcing.
+/// Upgrades to missing images without their check. One replica and one agent are down until the rollback, and their nodes keep enforcing.
 pub fn rolled_back(cluster: &Cluster, floods: &Floods) {
-    let upgrade = ["upgrade", "sluice", &chart(), "--set", "image.tag=missing"];
+    let upgrade = ["upgrade", "sluice", &chart(), "--set", "image.tag=missing", "--no-hooks"];
     let mut values = values();
     let at = values.iter().position(|value| *value == PATIENT_HELM).unwrap();
     values[at] = "3s";

@@ -1,0 +1,44 @@
+//! Tests installs and upgrades of the chart against a real API server, where no pod starts.
+
+use serde_json::json;
+use sluice_e2e::harness::cluster::Cluster;
+
+use super::server::NAMESPACE;
+
+const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../charts/sluice");
+
+/// Installs or upgrades the release.
+fn deploy(cluster: &Cluster, namespace: &str, flags: &[&str]) -> anyhow::Result<String> {
+    let command = ["upgrade", "--install", "sluice", CHART, "--create-namespace", "--namespace", namespace];
+    cluster.helm(&[&command, &["--set=operator.persistence.enabled=false"][..], flags].concat())
+}
+
+/// Runs kubectl in Sluice's namespace.
+fn kubectl(cluster: &Cluster, line: &str) -> String {
+    cluster.kubectl(&Vec::from_iter(line.split(' ').chain(["-n", NAMESPACE]))).unwrap()
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_new_image_is_checked_where_a_pod_runs_and_a_quota_has_room() {
+        let cluster = &Cluster::api("slhi").unwrap();
+        deploy(cluster, NAMESPACE, &["--set=crds.install=false"]).unwrap();
+        let is_checked = |tag: &str| {
+            let flags = ["--set=crds.install=false", "--dry-run=server", &format!("--set=image.tag={tag}")];
+            deploy(cluster, NAMESPACE, &flags).unwrap().contains("sluice-check-agent-image")
+        };
+        assert!(!is_checked("new"), "no agent runs");
+
+        let status = json!({"status": {"currentNumberScheduled": 1}});
+        kubectl(cluster, &format!("patch daemonset/sluice-agent --subresource=status --patch={status}"));
+        assert!(is_checked("new"));
+        assert!(!is_checked(""), "the image is the same");
+
+        kubectl(cluster, "create quota wide --hard=pods=1G,requests.memory=1Gi");
+        assert!(is_checked("new"));
+        kubectl(cluster, "create quota narrow --hard=requests.cpu=5m");
+        assert!(!is_checked("new"), "the quota would reject the pod");
+    }
+}
