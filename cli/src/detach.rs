@@ -39,6 +39,13 @@ const SPREAD_SIXTHS_OF_TIMEOUT: u64 = 5;
 const POLL_BACKOFF_FACTOR: u32 = 5;
 
 pub async fn run(connection: &Connection, args: &Detach) -> anyhow::Result<ExitCode> {
+    if let Some(config_map) = &args.ignored_hooks {
+        print_line(format_args!(
+            "nothing was detached: the ConfigMap {config_map} shows that this Job was applied with the chart. \
+             To uninstall, run `kubectl sluice detach --all --uninstall`"
+        ))?;
+        return Ok(ExitCode::SUCCESS);
+    }
     if names_directory(connection) {
         bail!(
             "--data, --operator or --pki (or its environment variable) selects directory mode, where this command \

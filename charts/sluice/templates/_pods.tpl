@@ -108,7 +108,7 @@ annotations: {{- toYaml . | nindent 2 }}
 {{- end }}
 {{- end }}
 
-{{- /* The spec of a pod that runs kubectl-sluice once. Takes root, component and args. */}}
+{{- /* The spec of a pod that runs kubectl-sluice once. Takes root, component, args and an optional env. */}}
 {{- define "sluice.cliPod" -}}
 {{- $operator := .root.Values.operator }}
 {{- $cli := .root.Values.cli | default dict -}}
@@ -127,6 +127,9 @@ containers:
 - name: {{ .component }}
   {{- include "sluice.image" (dict "root" .root "program" "kubectl-sluice" "values" $cli) | nindent 2 }}
   args: {{- toYaml .args | nindent 2 }}
+  {{- with .env }}
+  env: {{- toYaml . | nindent 2 }}
+  {{- end }}
   securityContext: {{- include "sluice.securityContext" (list (include "sluice.restrictedContainer" .) $cli.securityContext) | nindent 4 }}
   {{- /* As a default in values.yaml, this would be merged with the user's limits and could exceed them. */}}
   {{- $resources := dict "requests" (dict "cpu" "50m" "memory" "64Mi") "limits" (dict "memory" "1Gi") }}

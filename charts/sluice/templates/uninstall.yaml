@@ -99,11 +99,18 @@ spec:
   backoffLimit: 0
   # Ends the Job even if its node is lost. A cluster creates about 20 pods per second, so thousands of nodes take minutes.
   activeDeadlineSeconds: {{ add .Values.uninstall.timeoutSeconds 600 }}
+  # A tool that ignores hooks could not apply another image to a Job that stays.
+  ttlSecondsAfterFinished: 300
   template:
     metadata:
       {{- include "sluice.cliMetadata" (dict "root" . "component" "uninstall") | nindent 6 }}
     spec:
       {{- $namespace := printf "--sluice-namespace=%s" .Release.Namespace }}
       {{- $args := list "detach" "--all" "--uninstall" "--ignore-unreached" $namespace (printf "--timeout=%ds" (int .Values.uninstall.timeoutSeconds)) }}
-      {{- include "sluice.cliPod" (dict "root" . "component" "uninstall" "args" $args) | nindent 6 }}
+      {{- $env := list }}
+      {{- if not (include "sluice.seesCluster" .) }}
+      {{- $marker := dict "name" (printf "%s-ignored-hooks" (include "sluice.fullname" .)) "key" "name" "optional" true }}
+      {{- $env = list (dict "name" "SLUICE_IGNORED_HOOKS" "valueFrom" (dict "configMapKeyRef" $marker)) }}
+      {{- end }}
+      {{- include "sluice.cliPod" (dict "root" . "component" "uninstall" "args" $args "env" $env) | nindent 6 }}
 {{- end }}

@@ -28,6 +28,9 @@ pub struct Detach {
     /// Then delete the operator and its checkpoint, and record the result in every object's status, as `helm uninstall` does
     #[arg(long)]
     pub uninstall: bool,
+    /// The chart's ConfigMap that exists only if the uninstall Job was applied as an ordinary object
+    #[arg(long, env = "SLUICE_IGNORED_HOOKS", hide = true)]
+    pub ignored_hooks: Option<String>,
 }
 
 const RECOVER_HELP: &str = "Examples:

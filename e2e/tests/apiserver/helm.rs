@@ -1,7 +1,10 @@
 //! Tests installs and upgrades of the chart against a real API server, where no pod starts.
 
+use std::process::Command;
+
 use serde_json::json;
-use sluice_e2e::harness::cluster::Cluster;
+use sluice_e2e::harness::cluster::{Cluster, output};
+use sluice_testkit::process::program;
 
 use super::server::NAMESPACE;
 
@@ -18,8 +21,36 @@ fn kubectl(cluster: &Cluster, line: &str) -> String {
     cluster.kubectl(&Vec::from_iter(line.split(' ').chain(["-n", NAMESPACE]))).unwrap()
 }
 
+/// The command of the uninstall Job.
+fn uninstall_command(cluster: &Cluster) -> Command {
+    let mut command = Command::new(program("kubectl-sluice").unwrap());
+    cluster.meant_by(&mut command).args(["detach", "--all", "--uninstall", "--ignore-unreached"]);
+    command
+}
+
 mod slow {
     use super::*;
+
+    #[test]
+    fn an_applied_uninstall_job_leaves_the_agents() {
+        let cluster = &Cluster::api("slha").unwrap();
+        kubectl(cluster, &format!("create namespace {NAMESPACE}"));
+        let render =
+            ["template", "sluice", CHART, "-n", NAMESPACE, "--skip-tests", "--set=crds.install=false"];
+        cluster.apply(&cluster.helm(&render).unwrap()).unwrap();
+
+        // This is the kubelet's part.
+        let variable = |field: &str| {
+            kubectl(cluster, &format!("get job/sluice-uninstall -o=jsonpath={{..env[0].{field}}}"))
+        };
+        let config_map = variable("valueFrom.configMapKeyRef.name");
+        let key = variable("valueFrom.configMapKeyRef.key");
+        let value = kubectl(cluster, &format!("get configmap/{config_map} -o=jsonpath={{.data.{key}}}"));
+        let printed = output(uninstall_command(cluster).env(variable("name"), value)).unwrap();
+
+        assert!(printed.contains("nothing was detached"), "{printed}");
+        assert_eq!(kubectl(cluster, "get daemonsets -o=name").trim(), "daemonset.apps/sluice-agent");
+    }
 
     #[test]
     fn a_new_image_is_checked_where_a_pod_runs_and_a_quota_has_room() {
