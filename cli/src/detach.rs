@@ -6,6 +6,7 @@ mod services;
 mod uninstall;
 
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use k8s_openapi::api::apps::v1::DaemonSet;
 use k8s_openapi::api::core::v1::{Container, EnvVar, Pod, PodSpec};
 use kube::Client;
 use kube::api::{Api, DeleteParams, ListParams, ObjectMeta, PostParams};
+use serde::de::DeserializeOwned;
 use sluice_crds::{Condition, XdpFilter, XdpLoadBalancer, condition_type};
 use tokio::time::{Instant, sleep};
 
@@ -247,19 +249,22 @@ async fn wait_for_status(client: &Client) -> anyhow::Result<()> {
 }
 
 async fn has_ready_policy(client: &Client) -> anyhow::Result<bool> {
-    let everything = ListParams::default();
-    let filters =
-        Api::<XdpFilter>::all(client.clone()).list(&everything).await.context("reading XdpFilters")?;
-    let balancers = Api::<XdpLoadBalancer>::all(client.clone())
-        .list(&everything)
-        .await
-        .context("reading XdpLoadBalancers")?;
+    let filters = list::<XdpFilter>(Api::all(client.clone())).await.context("reading XdpFilters")?;
+    let balancers =
+        list::<XdpLoadBalancer>(Api::all(client.clone())).await.context("reading XdpLoadBalancers")?;
 
-    let of_filters =
-        filters.items.iter().flat_map(|filter| &filter.status).flat_map(|status| &status.conditions);
+    let of_filters = filters.iter().flat_map(|filter| &filter.status).flat_map(|status| &status.conditions);
     let of_balancers =
-        balancers.items.iter().flat_map(|balancer| &balancer.status).flat_map(|status| &status.conditions);
+        balancers.iter().flat_map(|balancer| &balancer.status).flat_map(|status| &status.conditions);
     let is_ready =
         |condition: &Condition| condition.type_ == condition_type::READY && condition.status == "True";
     Ok(of_filters.chain(of_balancers).any(is_ready))
+}
+
+/// A kind whose CRD was deleted has no objects.
+async fn list<K: Clone + Debug + DeserializeOwned>(api: Api<K>) -> kube::Result<Vec<K>> {
+    match api.list(&ListParams::default()).await {
+        Err(kube::Error::Api(status)) if status.code == NOT_FOUND => Ok(Vec::new()),
+        listed => Ok(listed?.items),
+    }
 }

@@ -93,7 +93,9 @@ metadata:
   namespace: {{ .Release.Namespace }}
   labels: {{- include "sluice.labels" . | nindent 4 }}
   annotations:
-    {{- include "sluice.uninstallHook" . | nindent 4 }}
+    helm.sh/hook: pre-delete
+    # A Job that Helm has given up on would detach the nodes of the next installation, once its image can be pulled.
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded,hook-failed
     helm.sh/hook-output-log-policy: hook-succeeded,hook-failed
 spec:
   backoffLimit: 0

@@ -30,17 +30,10 @@ const CONCURRENT_WRITES: usize = 16;
 pub async fn finish(client: &Client, namespace: &str, nodes: &Nodes) -> anyhow::Result<()> {
     let detached = nodes.detached();
     stop_operator(client, namespace, &detached).await?;
-    let writer = &KubernetesWriter::new(client.clone());
-    let existing = writer.existing().await.context("reading the statuses")?;
-    let statuses = uninstalled(existing, &detached, jiff::Timestamp::now());
-    stream::iter(statuses.into_iter().map(Ok))
-        .try_for_each_concurrent(CONCURRENT_WRITES, |(key, object)| async move {
-            // The status is also true of an object that was recreated meanwhile.
-            let any_uid = "";
-            let result = writer.write(&key, any_uid, &object.status).await;
-            result.map(drop).with_context(|| format!("writing the status of {key}"))
-        })
-        .await?;
+    // The nodes are detached, so a status must not keep the release installed.
+    if let Err(error) = write_statuses(client, &detached).await {
+        eprintln!("warning: policies may still be shown as Ready: {error:#}");
+    }
     // The role of an earlier chart has no access to Services.
     if let Err(error) = services::mark_detached(client, CONCURRENT_WRITES).await {
         eprintln!("warning: Services may still be shown as Ready: {error:#}");
@@ -52,6 +45,20 @@ pub async fn finish(client: &Client, namespace: &str, nodes: &Nodes) -> anyhow::
         eprintln!("warning: the Secrets with the label {CHECKPOINT_LABEL} remain: {error}");
     }
     Ok(())
+}
+
+async fn write_statuses(client: &Client, detached: &BTreeMap<String, bool>) -> anyhow::Result<()> {
+    let writer = &KubernetesWriter::new(client.clone());
+    let existing = writer.existing().await.context("reading the statuses")?;
+    let statuses = uninstalled(existing, detached, jiff::Timestamp::now());
+    stream::iter(statuses.into_iter().map(Ok))
+        .try_for_each_concurrent(CONCURRENT_WRITES, |(key, object)| async move {
+            // The status is also true of an object that was recreated meanwhile.
+            let any_uid = "";
+            let result = writer.write(&key, any_uid, &object.status).await;
+            result.map(drop).with_context(|| format!("writing the status of {key}"))
+        })
+        .await
 }
 
 fn is_missing(result: &kube::Result<()>) -> bool {

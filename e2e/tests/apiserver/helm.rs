@@ -4,8 +4,9 @@ use std::process::Command;
 
 use serde_json::json;
 use sluice_e2e::harness::cluster::{Cluster, output};
-use sluice_testkit::process::program;
+use sluice_testkit::process::{eventually, program};
 
+use super::PATIENCE;
 use super::server::NAMESPACE;
 
 const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../charts/sluice");
@@ -30,6 +31,24 @@ fn uninstall_command(cluster: &Cluster) -> Command {
 
 mod slow {
     use super::*;
+
+    #[test]
+    fn the_uninstall_needs_no_crds() {
+        let cluster = &Cluster::api("slhu").unwrap();
+        deploy(cluster, NAMESPACE, &["--set=crds.install=false"]).unwrap();
+        let mut command = uninstall_command(cluster);
+        let job = std::thread::spawn(move || command.output().unwrap());
+
+        // This is the DaemonSet controller's part.
+        let patch = format!("--patch={}", json!({"status": {"observedGeneration": 1}}));
+        let observe = ["patch", "daemonset/sluice-detach", "-n", NAMESPACE, "--subresource=status", &patch];
+        eventually(PATIENCE, || Ok(cluster.kubectl(&observe).ok())).unwrap();
+
+        let ended = job.join().unwrap();
+        let warnings = String::from_utf8_lossy(&ended.stderr);
+        assert!(ended.status.success() && !warnings.contains("warning:"), "{warnings}");
+        assert_eq!(kubectl(cluster, "get daemonsets,deployments -o=name"), "");
+    }
 
     #[test]
     fn an_applied_uninstall_job_leaves_the_agents() {

@@ -56,7 +56,11 @@ impl KubernetesWriter {
             let api = self.api(&ObjectKey::new(kind, "", ""));
             let mut page = ListParams::default().limit(PAGE_SIZE);
             loop {
-                let list = timeout(CALL_TIMEOUT, api.list(&page)).await??;
+                let list = match timeout(CALL_TIMEOUT, api.list(&page)).await? {
+                    // The kind's CRD was deleted, and its objects with it.
+                    Err(kube::Error::Api(status)) if status.is_not_found() => break,
+                    listed => listed?,
+                };
                 for object in list.items {
                     let key =
                         ObjectKey::new(kind, &object.namespace().unwrap_or_default(), &object.name_any());
