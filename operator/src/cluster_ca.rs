@@ -18,9 +18,12 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::args::RunArgs;
+use crate::common_labels;
 use keeper::Keeper;
 
 const CONFIG_MAP: &str = "sluice-ca";
+/// The chart sets this label, and rejects it as a common label.
+const CHART_LABEL: &str = "app.kubernetes.io/instance";
 const FIELD_MANAGER: &str = "sluice-operator";
 const HTTP_CONFLICT: u16 = 409;
 const CHECK_INTERVAL: Duration = Duration::from_secs(15);
@@ -98,17 +101,20 @@ fn read_directory(directory: &Path) -> anyhow::Result<CertificateAuthority> {
     Ok(CertificateAuthority::from_pem(&read("ca.crt")?, &read("ca.key")?)?)
 }
 
-/// Reads or creates the CA in the Secret, and publishes its certificate.
+/// Reads or creates the CA in the Secret, and publishes its certificate. `client` must add no labels.
 async fn sync(client: &Client, args: &RunArgs, name: &str) -> anyhow::Result<CertificateAuthority> {
     let steps = async {
-        let secrets = Api::namespaced(client.clone(), &args.namespace);
+        let labels = args.state.common_labels.clone().unwrap_or_default();
+        let labelling = common_labels::add_to_writes(client.clone(), &labels);
+        let secrets = Api::namespaced(labelling.clone(), &args.namespace);
         let secret = if args.state.create_ca {
             get_or_create(&secrets, name).await?
         } else {
             secrets.get(name).await?
         };
         let authority = parse(&secret)?;
-        publish(&Api::namespaced(client.clone(), &args.namespace), authority.pem()).await?;
+        let maps = Api::namespaced(client.clone(), &args.namespace);
+        publish(&maps, &Api::namespaced(labelling, &args.namespace), authority.pem()).await?;
         Ok(authority)
     };
     let result = timeout(TIMEOUT, steps).await.context("the API server is not responding").flatten();
@@ -154,17 +160,22 @@ fn parse(secret: &Secret) -> anyhow::Result<CertificateAuthority> {
 /// Writes the CA's certificate to the ConfigMap.
 ///
 /// Also applies a certificate that only the chart has written, because the next upgrade removes the fields that Helm alone owns.
-async fn publish(maps: &Api<ConfigMap>, certificate: &str) -> kube::Result<()> {
-    let is_shared = |map: &ConfigMap| {
-        map.managed_fields().iter().any(|entry| entry.manager.as_deref() == Some(FIELD_MANAGER))
-    };
-    let published =
-        maps.get_opt(CONFIG_MAP).await?.filter(is_shared).and_then(|map| map.data?.remove("ca.crt"));
-    if published.as_deref() != Some(certificate) {
-        let metadata = json!({"name": CONFIG_MAP});
-        let data = json!({"ca.crt": certificate});
-        let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": data});
-        maps.patch(CONFIG_MAP, &PatchParams::apply(FIELD_MANAGER).force(), &Patch::Apply(map)).await?;
+/// The labels of the chart's ConfigMap stay the chart's alone, because Helm cannot change a field that it shares.
+async fn publish(maps: &Api<ConfigMap>, labelling: &Api<ConfigMap>, certificate: &str) -> kube::Result<()> {
+    let current = maps.get_opt(CONFIG_MAP).await?.unwrap_or_default();
+    let is_from_chart = current.labels().contains_key(CHART_LABEL);
+    let ours = current.managed_fields().iter().find(|entry| entry.manager.as_deref() == Some(FIELD_MANAGER));
+    let owned = ours.and_then(|entry| entry.fields_v1.as_ref());
+    let shares_labels = is_from_chart && owned.is_some_and(|fields| fields.0.get("f:metadata").is_some());
+    let published = current.data.as_ref().and_then(|data| data.get("ca.crt"));
+    if ours.is_some() && !shares_labels && published.is_some_and(|published| published == certificate) {
+        return Ok(());
     }
+
+    let metadata = json!({"name": CONFIG_MAP});
+    let data = json!({"ca.crt": certificate});
+    let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": data});
+    let writer = if is_from_chart { maps } else { labelling };
+    writer.patch(CONFIG_MAP, &PatchParams::apply(FIELD_MANAGER).force(), &Patch::Apply(map)).await?;
     Ok(())
 }

@@ -5,13 +5,48 @@ use sluice_testkit::process::eventually;
 
 use super::agent::Agent;
 use super::authority::an_agent_enrolls_with_the_published_certificate;
-use super::server::Server;
+use super::server::{NAMESPACE, Server};
 use super::{AUDIENCE, PATIENCE, services};
 
 const RESOURCES: [&str; 6] = ["secrets", "configmaps", "leases", "xdpnodes", "xdploadbalancers", "events"];
 
 mod slow {
     use super::*;
+
+    #[test]
+    fn the_chart_can_change_a_common_label() {
+        let server = Server::start("sllc");
+        let file = server.directory.path().join("ca.yaml");
+        let apply = |manager: &str, yaml: &str| {
+            std::fs::write(&file, yaml).unwrap();
+            server.kubectl(&[
+                "apply",
+                "--server-side",
+                "--field-manager",
+                manager,
+                "-f",
+                file.to_str().unwrap(),
+            ]);
+        };
+        let render = |team: &str| {
+            let chart = concat!(env!("CARGO_MANIFEST_DIR"), "/../charts/sluice");
+            let label = format!("--set=commonLabels.team={team}");
+            let command =
+                ["template", "sluice", chart, "-n", NAMESPACE, "--show-only=templates/ca.yaml", &label];
+            server.cluster.helm(&command).unwrap()
+        };
+        apply("helm", &render("network"));
+        // An earlier operator shares the label.
+        let metadata = format!("{{name: sluice-ca, namespace: {NAMESPACE}, labels: {{team: network}}}}");
+        apply("sluice-operator", &format!("apiVersion: v1\nkind: ConfigMap\nmetadata: {metadata}"));
+        let arguments = ["--common-labels=team=network", "--ca-secret=sluice-ca", "--create-ca"];
+        let mut operator = server.spawn_operator("operator", "", unused_address(), &arguments);
+        an_agent_enrolls_with_the_published_certificate(&server, &mut operator);
+
+        apply("helm", &render("platform"));
+        let labelled = server.kubectl(&["get", "configmaps", "-A", "--selector=team=platform", "-o=name"]);
+        assert_eq!(labelled.trim(), "configmap/sluice-ca");
+    }
 
     #[test]
     fn everything_that_the_operator_creates_has_the_common_labels() {

@@ -90,8 +90,8 @@ pub async fn cluster_parts(args: &RunArgs, stop: &CancellationToken) -> anyhow::
     let client = common_labels::add_to_writes(reviewing.clone(), &labels);
     let watching = kubernetes::watching_client(config)?;
 
-    let authority = Arc::new(cluster_ca::load(&client, args).await?);
-    tokio::spawn(cluster_ca::follow(client.clone(), args.clone(), authority.clone(), stop.clone()));
+    let authority = Arc::new(cluster_ca::load(&reviewing, args).await?);
+    tokio::spawn(cluster_ca::follow(reviewing.clone(), args.clone(), authority.clone(), stop.clone()));
     tokio::spawn(eviction::stop_when_replaced(client.clone(), args.clone(), stop.clone()));
 
     let succession = Succession::new(&client, args);
