@@ -176,6 +176,7 @@ agent:
     digest: ""
     pullPolicy: ""
   # Nodes that run an agent. Your labels are merged with these. Policies count a matching node without an agent as unreachable.
+  # They also count a node that differs only in its architecture.
   nodeSelector: {kubernetes.io/os: linux, kubernetes.io/arch: amd64}
   # Agents tolerate all taints, so that unhealthy nodes stay protected.
   tolerations:

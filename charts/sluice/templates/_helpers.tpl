@@ -82,8 +82,9 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- join "," $labels }}
 {{- end }}
 
+{{- /* The nodes that should run an agent. The architecture only describes the images, so a node of another one counts as unprotected. */}}
 {{- define "sluice.agentsOn" -}}
-{{- include "sluice.labelList" (include "sluice.nodeSelector" .Values.agent | fromYaml) }}
+{{- include "sluice.labelList" (omit (include "sluice.nodeSelector" .Values.agent | fromYaml) "kubernetes.io/arch") }}
 {{- end }}
 
 {{- /* The UDP port of the operator's sFlow listener. Empty if there is no listener. */}}

@@ -197,8 +197,8 @@ mod slow {
             let mut found = variables.filter(|variable| variable["name"] == "SLUICE_AGENTS_ON");
             found.next().map(|variable| variable["value"].clone())
         };
-        assert_eq!(told("small"), Some(json!("kubernetes.io/arch=amd64,kubernetes.io/os=linux")));
-        assert_eq!(told("edge"), Some(json!("kubernetes.io/arch=amd64,kubernetes.io/os=linux,role=edge")));
+        assert_eq!(told("small"), Some(json!("kubernetes.io/os=linux")));
+        assert_eq!(told("edge"), Some(json!("kubernetes.io/os=linux,role=edge")));
         assert_eq!(told("taint"), None);
     }
 
