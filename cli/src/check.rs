@@ -1,6 +1,6 @@
 //! `kubectl sluice check`.
 
-mod agent_pod;
+mod admission;
 mod cluster;
 mod facts;
 mod first_attach;
@@ -31,7 +31,8 @@ pub async fn run(connection: &Connection, args: &Check) -> anyhow::Result<ExitCo
     let client = cluster_client(connection).await.context("check needs a Kubernetes cluster")?;
     let facts = Facts::read(&client, &connection.namespace).await?;
     let mut outcomes = evaluate(&facts);
-    outcomes.push(Outcome::of("agent-pod", agent_pod::check(&client, &facts).await));
+    outcomes.push(Outcome::of("agent-pod", admission::agent_pod(&client, &facts).await));
+    outcomes.push(Outcome::of("operator-pod", admission::operator_pod(&client, &facts).await));
     outcomes.extend(installation::check(connection, &facts).await);
     match args.output {
         Output::Json | Output::Yaml => print_structured(&json!({"checks": outcomes}), args.output)?,

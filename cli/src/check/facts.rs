@@ -116,7 +116,7 @@ async fn kube_proxy_config(client: &Client) -> Fact<Option<Value>> {
     }
 }
 
-fn fact<T>(subject: &str, result: kube::Result<T>) -> Fact<T> {
+pub fn fact<T>(subject: &str, result: kube::Result<T>) -> Fact<T> {
     result.map_err(|error| match error {
         kube::Error::Api(status) if status.code == FORBIDDEN => format!("you may not read {subject}"),
         kube::Error::Api(status) => format!("cannot read {subject}: {}", status.message),

@@ -356,3 +356,19 @@ fn the_pod_that_check_submits_has_the_defaults_of_the_chart() {
         assert_eq!(submitted.pointer(pointer).unwrap(), agent.pointer(pointer).unwrap(), "{pointer}");
     }
 }
+
+#[test]
+fn the_operator_pod_that_check_submits_has_the_defaults_of_the_chart() {
+    let objects = render(&[]).unwrap();
+    let operator = &find(&objects, "StatefulSet", "sluice-operator")["spec"]["template"];
+    let submitted = &parse(include_str!("../../../cli/src/check/operator-pod.yaml")).unwrap()[0];
+    for pointer in [
+        "/spec/priorityClassName",
+        "/spec/hostNetwork",
+        "/spec/securityContext",
+        "/spec/containers/0/securityContext",
+        "/spec/containers/0/resources",
+    ] {
+        assert_eq!(submitted.pointer(pointer).unwrap(), operator.pointer(pointer).unwrap(), "{pointer}");
+    }
+}
