@@ -96,3 +96,23 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- define "sluice.port" -}}
 {{ .Values.operator.port | int }}
 {{- end }}
+
+{{- /* Not empty if an uninstalled release has left this CRD, and a hook can overwrite it. That takes Helm's server-side apply.
+       Takes a list of the root and the CRD. */}}
+{{- define "sluice.isAbandoned" -}}
+{{- $root := first . }}
+{{- $name := dig "metadata" "annotations" "meta.helm.sh/release-name" "" (last .) }}
+{{- $namespace := dig "metadata" "annotations" "meta.helm.sh/release-namespace" "" (last .) }}
+{{- $isOurs := and (eq $name $root.Release.Name) (eq $namespace $root.Release.Namespace) }}
+{{- if and $namespace (not $isOurs) (not (hasPrefix "v3" $root.Capabilities.HelmVersion.Version)) }}
+{{- range dig "metadata" "managedFields" list (last .) }}
+{{- if and (eq .manager "helm") (eq .operation "Apply") (not (lookup "v1" "ServiceAccount" $namespace "sluice-agent")) }}true{{ end }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- /* The operator's ClusterRole is named after its namespace, but the binding is not. A binding's role is immutable, so a release
+       that is applied to a second namespace cannot take the permissions of the first. */}}
+{{- define "sluice.operatorClusterRole" -}}
+{{ include "sluice.fullname" . }}-operator{{ if ne .Release.Namespace "sluice-system" }}-{{ .Release.Namespace }}{{ end }}
+{{- end }}

@@ -10,6 +10,12 @@
 {{- if $.Values.crds.keep }}
 {{- $_ := set $crd.metadata "annotations" (merge (dict "helm.sh/resource-policy" "keep") ($crd.metadata.annotations | default dict)) }}
 {{- end }}
+{{- if include "sluice.isAbandoned" (list $ (lookup "apiextensions.k8s.io/v1" "CustomResourceDefinition" "" $crd.metadata.name)) }}
+{{- /* Helm refuses an object of another release, but not as a hook. This one makes it ours, and Helm never deletes a CRD hook. */}}
+{{- $owner := dict "meta.helm.sh/release-name" $.Release.Name "meta.helm.sh/release-namespace" $.Release.Namespace }}
+{{- $_ := set $crd.metadata "annotations" (merge (dict "helm.sh/hook" "pre-install,pre-upgrade") $owner ($crd.metadata.annotations | default dict)) }}
+{{- $_ := set $crd.metadata "labels" (merge (dict "app.kubernetes.io/managed-by" "Helm") ($crd.metadata.labels | default dict)) }}
+{{- end }}
 ---
 {{ $crd | toYaml }}
 {{- end }}

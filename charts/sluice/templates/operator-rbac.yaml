@@ -8,7 +8,7 @@ metadata:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
-  name: {{ include "sluice.fullname" $ }}-operator
+  name: {{ include "sluice.operatorClusterRole" . }}
   labels: {{- include "sluice.labels" . | nindent 4 }}
 rules:
 # Read the policies.
@@ -92,9 +92,9 @@ rules:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
-  name: {{ include "sluice.fullname" $ }}-operator
+  name: {{ include "sluice.fullname" $ }}-only-operator
   labels: {{- include "sluice.labels" . | nindent 4 }}
-roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ include "sluice.fullname" $ }}-operator}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ include "sluice.operatorClusterRole" . }}}
 subjects:
 - {kind: ServiceAccount, name: {{ include "sluice.fullname" $ }}-operator, namespace: {{ .Release.Namespace }}}
 ---

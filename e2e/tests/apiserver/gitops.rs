@@ -151,10 +151,9 @@ pub fn the_chart_is_admitted(server: &Server) {
             ["template", "sluice", &chart, "--namespace", ELSEWHERE, "--kube-version=1.37.0", "-f", &values];
         // The pod of `helm test` is admitted only if its ServiceAccount exists, and a dry run creates none.
         let rendered = server.cluster.helm(&[&render[..], &["--skip-tests"]].concat()).unwrap();
-        // Skip the CRDs, which are large and already installed.
-        let admitted = |document: &&str| {
-            !document.contains(FOREIGN) && !document.contains("kind: CustomResourceDefinition")
-        };
+        // The CRDs are large and already installed. The operator's binding belongs to the installed release.
+        let skipped = [FOREIGN, "kind: CustomResourceDefinition", "name: sluice-only-operator"];
+        let admitted = |document: &&str| !skipped.iter().any(|text| document.contains(text));
         for document in rendered.split("\n---\n").filter(admitted) {
             all.push_str("---\n");
             all.push_str(document);

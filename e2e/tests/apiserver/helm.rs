@@ -33,6 +33,28 @@ mod slow {
     use super::*;
 
     #[test]
+    fn kept_crds_move_to_a_new_namespace_but_a_running_release_keeps_what_it_has() {
+        let cluster = &Cluster::api("slhn").unwrap();
+        deploy(cluster, "first", &[]).unwrap();
+        deploy(cluster, NAMESPACE, &["--set=fullnameOverride=second"]).expect_err("the CRDs are in use");
+        let render =
+            ["template", "sluice", CHART, "-n", "default", "--show-only=templates/operator-rbac.yaml"];
+        let error = format!("{:#}", cluster.apply(&cluster.helm(&render).unwrap()).unwrap_err());
+        assert!(error.contains("sluice-only-operator"), "{error}");
+        let bound = kubectl(cluster, "get clusterrolebinding/sluice-only-operator -o=jsonpath={..namespace}");
+        assert!(bound.contains("first") && !bound.contains("default"), "{bound}");
+
+        let uids = || kubectl(cluster, "get crds -o=jsonpath={.items[*].metadata.uid}");
+        let before = uids();
+        cluster.helm(&["uninstall", "sluice", "-n", "first", "--no-hooks"]).unwrap();
+        deploy(cluster, NAMESPACE, &[]).unwrap();
+        deploy(cluster, NAMESPACE, &[]).unwrap();
+        assert_eq!(uids(), before);
+        let manifest = cluster.helm(&["get", "manifest", "sluice", "-n", NAMESPACE]).unwrap();
+        assert!(manifest.contains("name: xdpfilters.sluice.dev"), "the upgrade has adopted the CRDs");
+    }
+
+    #[test]
     fn the_uninstall_needs_no_crds() {
         let cluster = &Cluster::api("slhu").unwrap();
         deploy(cluster, NAMESPACE, &["--set=crds.install=false"]).unwrap();
