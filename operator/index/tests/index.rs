@@ -328,13 +328,17 @@ fn a_prune_is_held_even_if_its_deletions_arrive_one_by_one() {
     }
 }
 
-/// Deletes the first `count` filters of a cluster, `batch` at a time, and returns the active ones. The filter `p` passes traffic.
+/// Deletes the first `count` filters of a cluster, `batch` at a time, and returns the active ones. The filter `p` only passes traffic,
+/// and `w` is an allow-list.
 fn prune_in_a_cluster(all: &str, count: usize, batch: usize) -> String {
     let mut index = Index::default();
     for deleted in (0..=count).step_by(batch) {
         let filters = all.chars().skip(deleted).map(|name| {
             let mut manifest = filter(&name.to_string(), "192.0.2.0/24");
-            manifest["spec"]["rules"][0]["action"] = json!(if name == 'p' { "Pass" } else { "Drop" });
+            manifest["spec"]["rules"][0]["action"] = json!(if "pw".contains(name) { "Pass" } else { "Drop" });
+            if name == 'w' {
+                manifest["spec"]["defaultAction"] = json!("Drop");
+            }
             manifest
         });
         index.set_time(deleted as i64 * 100);
@@ -348,6 +352,18 @@ fn prune_in_a_cluster(all: &str, count: usize, batch: usize) -> String {
 fn in_a_cluster_a_prune_with_a_pass_filter_takes_effect() {
     for all in ["pabcdefghz", "abcpdefghz", "abcdefghpz"] {
         assert_eq!([1, 3, 9].map(|batch| prune_in_a_cluster(all, 9, batch)), ["z"; 3], "{all}");
+    }
+}
+
+#[test]
+fn in_a_cluster_a_pruned_allow_list_is_held_and_a_pass_filter_is_not() {
+    for batch in [1, 5] {
+        for all in ["wabcdz", "abcdwz"] {
+            assert_eq!(prune_in_a_cluster(all, 5, batch), "abcdwz", "{all} in batches of {batch}");
+        }
+        for all in ["pwabcz", "wabcpz", "pabcwz"] {
+            assert_eq!(prune_in_a_cluster(all, 5, batch), "abcwz", "{all} in batches of {batch}");
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! Removes the objects that the source no longer has, and holds a mass deletion until a user confirms it.
 //!
-//! The guard keeps an empty source from leaving every node unfiltered. In a cluster it never holds an object that grants access.
+//! The guard keeps an empty source from leaving every node unfiltered. In a cluster it never holds an object that only grants access.
 //! It also needs a remaining object there, whose status reports the held deletion.
 
 use std::collections::BTreeSet;
@@ -153,9 +153,11 @@ impl Index {
         if !newly_absent.is_empty() {
             self.hold_or_add_to_burst(newly_absent, &mut held, desired);
         }
-        if desired.nodes.is_some() && !self.may_hold_in_cluster(&held, desired) {
-            // The burst remembers these, so that the guard does not hold the rest of the prune either.
-            self.add_to_burst(std::mem::take(&mut held));
+        if desired.nodes.is_some() {
+            let released = self.released_in_cluster(&held, desired);
+            held = &held - &released;
+            // The burst remembers these, so that they count together with the rest of the prune.
+            self.add_to_burst(released);
         }
         if held.is_empty() || held.len() > held_before {
             self.restoration = Restoration::default();
@@ -206,14 +208,23 @@ impl Index {
         }
     }
 
-    /// Whether the guard may hold these deletions in a cluster.
+    /// Returns those of the deletions that the guard may not hold in a cluster.
     ///
-    /// One filter that passes traffic releases all objects, because the held Drop rules would otherwise take that traffic.
-    fn may_hold_in_cluster(&self, held: &BTreeSet<ObjectKey>, desired: &Desired) -> bool {
+    /// A filter that only passes traffic is never held. The held Drop rules would then take that traffic, so the other objects go
+    /// with it, unless that would open the ports behind an allow-list.
+    fn released_in_cluster(&self, held: &BTreeSet<ObjectKey>, desired: &Desired) -> BTreeSet<ObjectKey> {
         let entries = &self.state.entries;
         let can_report = entries.iter().any(|(key, entry)| !entry.generated && desired.may_contain(key));
-        let mut held_filters = held.iter().filter_map(|key| entries.get(key)).flat_map(IndexEntry::filters);
-        can_report && !held_filters.any(passes_traffic)
+        if !can_report {
+            return held.clone();
+        }
+
+        let filters_of = |key: &ObjectKey| entries.get(key).into_iter().flat_map(IndexEntry::filters);
+        let (allow_lists, others): (BTreeSet<_>, BTreeSet<_>) =
+            held.iter().cloned().partition(|key| filters_of(key).any(is_allow_list));
+        let only_passing: BTreeSet<_> =
+            others.into_iter().filter(|key| filters_of(key).any(passes_traffic)).collect();
+        if allow_lists.is_empty() && !only_passing.is_empty() { held.clone() } else { only_passing }
     }
 
     /// Returns the deleted objects that stay active until a user acts: the guard holds them, or their removal is halted or paused.
@@ -286,4 +297,10 @@ fn is_guarded(guard: &DeletionGuard, desired: &Desired, key: &ObjectKey) -> bool
 fn passes_traffic(filter: &Filter) -> bool {
     let mut actions = filter.rules.iter().map(|rule| &rule.action).chain([&filter.default_action]);
     filter.allow_established || actions.any(|action| matches!(action, Action::Pass | Action::Redirect(_)))
+}
+
+/// Whether the filter drops packets by default, or has both Drop rules and exceptions to them.
+fn is_allow_list(filter: &Filter) -> bool {
+    let has_drop_rule = filter.rules.iter().any(|rule| rule.action.drops());
+    filter.default_action.drops() || (has_drop_rule && passes_traffic(filter))
 }
