@@ -56,6 +56,9 @@ pub struct IndexEntry {
     /// For a filter, the version in the last committed plans.
     #[serde(default, rename = "planned")]
     pub(crate) active_filter: ActiveVersion,
+    /// For a protection, the version that stays active while a `neverDrop` set of `last_valid` has no contents.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) earlier_protection: Option<Box<Protection>>,
     /// For a filter with a staged rollout, the state of the current or last rollout.
     #[serde(default, rename = "rolling")]
     pub rollout: Option<RolloutState>,
@@ -140,6 +143,7 @@ impl IndexEntry {
     }
 
     fn set_valid(&mut self, policy: Policy) {
+        self.earlier_protection = self.protection().cloned().map(Box::new);
         // `Newest` refers to `last_valid`, so the active version needs its own copy before that is replaced.
         if let Some(Policy::Filter(replaced)) = self.last_valid.take()
             && self.active_filter == ActiveVersion::Newest
@@ -151,8 +155,13 @@ impl IndexEntry {
         self.errors.clear();
     }
 
-    /// Returns the last valid version, if it is a protection.
+    /// Returns the active version, if it is a protection.
     pub fn protection(&self) -> Option<&Protection> {
+        self.earlier_protection.as_deref().or(self.newest_protection())
+    }
+
+    /// Returns the last valid version, if it is a protection.
+    pub(crate) fn newest_protection(&self) -> Option<&Protection> {
         match &self.last_valid {
             Some(Policy::Protection(protection)) => Some(protection),
             _ => None,

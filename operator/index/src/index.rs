@@ -134,6 +134,7 @@ impl Index {
         self.apply_deletions(&desired);
 
         let sets_changed = self.sets.update(&self.state.entries, &self.state.hosts, &desired.lists);
+        self.activate_protections();
         unloaded_sets::update(&mut self.state, &self.sets);
 
         if let Some(fleet) = &desired.fleet {
@@ -298,6 +299,7 @@ impl Index {
     fn resolve_sets(&mut self) -> bool {
         let lists = &self.desired.lists;
         let changed = self.sets.update(&self.state.entries, &self.state.hosts, lists);
+        self.activate_protections();
         unloaded_sets::update(&mut self.state, &self.sets);
         changed
     }

@@ -229,7 +229,8 @@ fn rule_references(filter: &Filter) -> Vec<(String, &String)> {
 /// Returns the names of the sets that active filters and protections use.
 pub(crate) fn in_use(entries: &BTreeMap<ObjectKey, IndexEntry>) -> BTreeSet<String> {
     let filter_sets = entries.values().flat_map(IndexEntry::filters).flat_map(Filter::sets);
-    let protections = entries.values().filter_map(IndexEntry::protection);
+    let protections =
+        entries.values().flat_map(|entry| [entry.protection(), entry.newest_protection()]).flatten();
     let never_drop_sets = protections.flat_map(|protection| &protection.never_drop_sets);
     filter_sets.chain(never_drop_sets).cloned().collect()
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 use sluice_crds::{Kind, reason};
-use sluice_index::{Capabilities, IndexEntry, Node, Platform, Policy};
+use sluice_index::{Capabilities, Index, IndexEntry, Node, Platform, Policy};
 use sluice_policy::Filter;
 
 use super::capability_tests::{ALL, Operator, filter, names, object, set};
@@ -124,6 +124,29 @@ fn a_protection_keeps_its_never_drop_set_and_reports_a_missing_one() {
     assert!(
         operator.planned.rejections.is_empty() && operator.planned.snapshot.sets.contains_key("partners")
     );
+}
+
+#[test]
+fn a_protection_keeps_its_previous_generation_until_a_new_never_drop_set_has_contents() {
+    let mut operator = Operator::with(&[("edge", ALL)]);
+    operator.save(&[protection(json!({}))]);
+
+    let edited = protection(json!({"sets": ["partners"]}));
+    let mut unread = set("partners", 0, 0);
+    unread["spec"] = json!({"files": ["partners.txt"]});
+    for _restart in 0..2 {
+        operator.save(&[edited.clone(), unread.clone()]);
+        assert_eq!(operator.has("edge"), names(&["guard 1"]));
+        assert_eq!(operator.plan_of("edge").unwrap().standby.len(), 1, "the defences stay on");
+        let (why, _) = operator.planned.rejections.values().next().unwrap();
+        assert_eq!(why, reason::UNKNOWN_SET);
+        let stored = crate::stored::index::decode(&operator.index.state().encode()).unwrap();
+        operator.index = Index::restore(stored);
+    }
+
+    operator.save(&[edited, set("partners", 1, 0)]);
+    assert_eq!(operator.has("edge"), names(&["guard 2"]));
+    assert!(operator.planned.rejections.is_empty());
 }
 
 #[test]

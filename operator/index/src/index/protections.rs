@@ -10,13 +10,24 @@ use sluice_policy::{Filter, Protection, StandbyDecisions};
 use super::Index;
 use crate::cluster_addresses;
 use crate::entry::IndexEntry;
+use crate::sets::Sets;
 use crate::upstream::UpstreamRequest;
 use crate::version_assignment::Versions;
 
 impl Index {
-    /// Returns the last valid version of each protection.
+    /// Returns the active version of each protection.
     pub fn protections(&self) -> impl Iterator<Item = &Protection> {
         self.state.entries.values().filter_map(IndexEntry::protection)
+    }
+
+    /// Activates the newest version of each protection, unless only the earlier one has the contents of its `neverDrop` sets.
+    pub(super) fn activate_protections(&mut self) {
+        let sets = &self.sets;
+        for entry in self.state.entries.values_mut() {
+            let must_wait =
+                entry.newest_protection().is_some_and(|newest| !has_never_drop_sets(newest, sets));
+            entry.earlier_protection.take_if(|earlier| !must_wait || !has_never_drop_sets(earlier, sets));
+        }
     }
 
     /// Replaces the filters of mitigations. They bypass rollouts and the mass-deletion guard.
@@ -47,8 +58,7 @@ impl Index {
 
     /// Returns the settings of a protection's defences. Returns `None` while a `neverDrop` set is missing, so that nodes drop nothing.
     pub(super) fn standby(&self, protection: &Protection) -> Option<Standby> {
-        let has_contents = |name: &String| self.sets.contents().any(|(loaded, _)| loaded == name);
-        if !protection.never_drop_sets.iter().all(has_contents) {
+        if !has_never_drop_sets(protection, &self.sets) {
             return None;
         }
         let decisions = self.standby_decisions.get(&protection.object.uid).cloned().unwrap_or_default();
@@ -75,4 +85,8 @@ impl Index {
         });
         sampling.map(Versions::One).chain(mitigations)
     }
+}
+
+fn has_never_drop_sets(protection: &Protection, sets: &Sets) -> bool {
+    protection.never_drop_sets.iter().all(|name| sets.contents().any(|(loaded, _)| loaded == name))
 }

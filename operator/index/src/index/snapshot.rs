@@ -127,7 +127,7 @@ impl Index {
         }
         filters.extend(self.derived_filters());
 
-        for protection in self.protections() {
+        for protection in self.state.entries.values().filter_map(IndexEntry::newest_protection) {
             if let Some(error) = sets::check_never_drop(protection, &self.sets, &known_sets) {
                 rejected.insert(protection.object.uid.clone(), Rejection::Set(error));
             }
