@@ -10,6 +10,7 @@ mod cluster;
 mod decide;
 mod external_ips;
 mod floods;
+mod former;
 mod ledger;
 mod ports;
 mod preferred;
@@ -33,6 +34,7 @@ use crate::args::ServiceArgs;
 use crate::fleet_status::FleetStatus;
 pub use capacity::PROTECTED;
 use cluster::{Assigned, Cluster};
+use former::FormerAddresses;
 use proxy_delay::ProxyDelay;
 pub use status::READY;
 use writer::Writer;
@@ -84,6 +86,7 @@ impl ServiceController {
             }
 
             sleep_until(next_pass.max(Instant::now() + PAUSE)).await;
+            let former = FormerAddresses::read(&fleet);
             let needs_pass = |new: &Arc<FleetStatus>| {
                 new.is_leader != fleet.is_leader
                     || new.balancers != fleet.balancers
@@ -92,6 +95,7 @@ impl ServiceController {
                     || !floods::have_same_phases(&floods::active(new), &floods)
                     || new.pools_version != fleet.pools_version
                     || new.pools != fleet.pools
+                    || FormerAddresses::read(new) != former
             };
             tokio::select! {
                 Ok(()) = desired.changed() => {}

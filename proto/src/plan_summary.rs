@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use sluice_plan::NodePlan;
 
-use crate::v1::PlanSummary;
+use crate::v1::{PlanSummary, VipOwner};
 
 impl PlanSummary {
     /// Summarizes the plan. The summary lacks the block list, because a plan has only the names of its address sets.
@@ -26,7 +26,16 @@ impl PlanSummary {
         summary.objects.extend(plan.bgp_peers.iter().map(|peer| format!("XdpBgpPeer/{}", peer.name)));
 
         let balancing = plan.balancers.parts.iter().filter(|part| part.balances);
-        let vips: BTreeSet<_> = balancing.flat_map(|part| &part.vips).map(|vip| vip.address).collect();
+        let mut vips = BTreeSet::new();
+        for part in balancing {
+            let addresses: BTreeSet<_> = part.vips.iter().map(|vip| vip.address).collect();
+            summary.vip_owners.extend(addresses.iter().map(|address| VipOwner {
+                address: address.to_string(),
+                namespace: part.policy.namespace.clone(),
+                balancer: part.policy.name.clone(),
+            }));
+            vips.extend(addresses);
+        }
         summary.vips = vips.iter().map(ToString::to_string).collect();
         summary
     }

@@ -28,6 +28,19 @@ impl ServiceKey {
         }
     }
 
+    /// Returns the [shortened](ServiceKey::shortened) key of the Service for which a balancer of this name is generated.
+    pub fn of_generated_name(namespace: &str, balancer: &str) -> Option<ServiceKey> {
+        let (prefix, hash) = balancer.rsplit_once('-')?;
+        let is_generated = hash.len() == HASH_CHARS && hash.chars().all(|digit| digit.is_ascii_hexdigit());
+        is_generated.then(|| ServiceKey::new(namespace, prefix))
+    }
+
+    /// Returns the key with as much of the name as a generated balancer's name contains.
+    #[must_use]
+    pub fn shortened(&self) -> ServiceKey {
+        ServiceKey { namespace: self.namespace.clone(), name: self.name.chars().take(NAME_CHARS).collect() }
+    }
+
     /// Returns the Service in a balancer's `backends.service`.
     pub fn named_by(balancer: &XdpLoadBalancer) -> Option<ServiceKey> {
         let namespace = balancer.metadata.namespace.as_deref().unwrap_or_default();
@@ -79,12 +92,10 @@ pub fn generated_for(balancer: &XdpLoadBalancer) -> Option<&OwnerReference> {
 pub fn restored_for(balancer: &XdpLoadBalancer) -> Option<ServiceKey> {
     let service = ServiceKey::named_by(balancer)?;
     let metadata = &balancer.metadata;
-    let (prefix, hash) = metadata.name.as_ref()?.rsplit_once('-')?;
+    let named = ServiceKey::of_generated_name(&service.namespace, metadata.name.as_ref()?)?;
     let is_copy = metadata.owner_references.as_ref().is_none_or(Vec::is_empty)
         && *metadata.labels.as_ref()?.get(SERVICE_LABEL)? == service.name
-        && prefix.chars().eq(service.name.chars().take(NAME_CHARS))
-        && hash.len() == HASH_CHARS
-        && hash.chars().all(|digit| digit.is_ascii_hexdigit())
+        && named == service.shortened()
         // Only users write health checks.
         && balancer.spec.health_check.is_none();
     is_copy.then_some(service)

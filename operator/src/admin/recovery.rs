@@ -100,7 +100,10 @@ fn removals(status: &FleetStatus) -> Vec<String> {
                 removals.push(format!("removes {path} from {nodes}: {}", cause(objects.get(path).copied())));
             }
             Loss::Vip(vip) => removals.push(format!("removes the VIP {vip}: no valid load balancer has it")),
-            Loss::LastValidVersion(_) | Loss::SetContents(_) | Loss::Blocks { .. } => {
+            Loss::LastValidVersion(_)
+            | Loss::SetContents(_)
+            | Loss::ServiceAddress { .. }
+            | Loss::Blocks { .. } => {
                 removals.push(format!("removes {loss} from {nodes}"));
             }
             // Other lines describe these.

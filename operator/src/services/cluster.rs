@@ -12,6 +12,7 @@ use sluice_index::{Desired, NodeObject, ServiceKey};
 use sluice_plan::Fleet;
 use sluice_policy::{AddressPool, Balancer, Protection};
 
+use super::former::FormerAddresses;
 use crate::args::ServiceArgs;
 use crate::fleet_status::FleetStatus;
 
@@ -28,6 +29,7 @@ pub struct Cluster<'a> {
     pub pools: &'a [AddressPool],
     /// The addresses in the pools that belong to nodes, control endpoints, pods or Services.
     pub taken: Taken,
+    pub former: FormerAddresses,
     /// Empty while automatic dropping is paused.
     pub protections: Vec<&'a Protection>,
     pub nodes: Option<&'a BTreeMap<String, NodeObject>>,
@@ -56,6 +58,7 @@ impl<'a> Cluster<'a> {
             pools: &status.pools,
             nodes: desired.nodes.as_ref(),
             taken: taken(fleet, desired, status),
+            former: FormerAddresses::read(status),
             protections: if status.is_paused { Vec::new() } else { status.protections.values().collect() },
         })
     }

@@ -201,7 +201,11 @@ fn release<'a>(service: &'a Service, cluster: &Cluster) -> Decision<'a> {
 impl<'a> Managed<'a> {
     /// Returns the addresses that the Service requests or prefers, or `None` if it is invalid.
     fn wanted(&self, cluster: &Cluster) -> Option<Vec<IpAddr>> {
-        let preferred = [preferred::restored(&self.restored), external_ips::preferred(self.service, cluster)];
+        let preferred = [
+            preferred::restored(&self.restored),
+            external_ips::preferred(self.service, cluster),
+            cluster.former.of(&self.key),
+        ];
         preferred::wanted(self.service, preferred.concat())
     }
 

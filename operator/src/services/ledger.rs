@@ -105,6 +105,7 @@ impl<'a> Ledger<'a> {
         !self.has_holder(address)
             && !self.mentioned.contains(&address)
             && !self.cluster.taken.contains_key(&address)
+            && !self.cluster.former.contains(address)
     }
 
     /// Checks that a Service's balancer may use all of its addresses.

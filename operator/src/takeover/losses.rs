@@ -6,10 +6,10 @@ use std::fmt;
 use ipnet::IpNet;
 use sluice_address_set::AddressSet;
 use sluice_index::rollout::Phase;
-use sluice_index::{Index, IndexEntry, ObjectKey, Snapshot};
+use sluice_index::{Index, IndexEntry, ObjectKey, ServiceKey, Snapshot};
 use sluice_plan::{Hash, decode};
 use sluice_policy::BLOCK_LIST;
-use sluice_proto::v1::{BlockList, PlanSummary};
+use sluice_proto::v1::{BlockList, PlanSummary, VipOwner};
 use sluice_raft::State;
 
 /// Something that a node enforces, and that the committed plan would take away. Policies are named as `KIND/NAME`.
@@ -23,6 +23,11 @@ pub enum Loss {
     /// The set has not loaded, so the plan has it empty.
     SetContents(String),
     Vip(String),
+    /// Another Service would answer on the address.
+    ServiceAddress {
+        service: ServiceKey,
+        address: String,
+    },
     /// Addresses that `kubectl sluice block` has blocked.
     Blocks {
         first: IpNet,
@@ -43,6 +48,9 @@ impl fmt::Display for Loss {
             Loss::LastValidVersion(path) => write!(f, "the last valid version of {path}"),
             Loss::SetContents(name) => write!(f, "the addresses of XdpAddressSet/{name}"),
             Loss::Vip(address) => write!(f, "the VIP {address}"),
+            Loss::ServiceAddress { service, address } => {
+                write!(f, "the address {address} of Service {service}")
+            }
             Loss::Blocks { first, count: 1 } => write!(f, "the block of {first}"),
             Loss::Blocks { first, count } => write!(f, "the blocks of {first} and {} more", count - 1),
             Loss::Pause => write!(f, "the pause of automatic dropping"),
@@ -61,6 +69,8 @@ pub struct Comparison<'a> {
     objects: BTreeMap<String, (&'a ObjectKey, &'a IndexEntry)>,
     /// The VIPs that any node balances. They move between nodes in normal operation.
     vips: BTreeSet<String>,
+    /// By VIP, the Services whose generated balancers have it.
+    services: BTreeMap<String, BTreeSet<ServiceKey>>,
     /// The summaries of the committed plans, by hash.
     summaries: BTreeMap<Hash, PlanSummary>,
 }
@@ -75,7 +85,8 @@ impl<'a> Comparison<'a> {
             summaries.entry(plan.hash).or_insert_with(summarize);
         }
         let vips = summaries.values().flat_map(|summary| summary.vips.iter().cloned()).collect();
-        Comparison { index, snapshot, committed, objects, vips, summaries }
+        let services = services_by_vip(summaries.values().flat_map(|summary| &summary.vip_owners));
+        Comparison { index, snapshot, committed, objects, vips, services, summaries }
     }
 
     /// Returns what the node would lose under its committed plan. `enforced` is `None` if its agent has not described its plan.
@@ -93,6 +104,7 @@ impl<'a> Comparison<'a> {
         }
         losses.extend(self.unloaded_sets(node, enforced));
         losses.extend(self.lost_vips(enforced));
+        losses.extend(self.reassigned_vips(enforced));
         if enforced.objects.contains(&filter_path(BLOCK_LIST)) {
             losses.extend(self.lost_blocks(enforced.blocks.as_ref()));
         }
@@ -153,6 +165,18 @@ impl<'a> Comparison<'a> {
         missing.cloned().map(Loss::Vip).collect()
     }
 
+    /// Returns the VIPs that only other Services than their former ones have.
+    fn reassigned_vips(&self, enforced: &PlanSummary) -> Vec<Loss> {
+        let mut losses = Vec::new();
+        for (address, former) in services_by_vip(&enforced.vip_owners) {
+            if self.services.get(&address).is_some_and(|planned| planned.is_disjoint(&former)) {
+                let loss = |service| Loss::ServiceAddress { service, address: address.clone() };
+                losses.extend(former.into_iter().map(loss));
+            }
+        }
+        losses
+    }
+
     /// Returns the blocked addresses that the node has and the committed block list lacks.
     fn lost_blocks(&self, enforced: Option<&BlockList>) -> Option<Loss> {
         let planned = self.snapshot.sets.get(BLOCK_LIST);
@@ -172,6 +196,18 @@ impl<'a> Comparison<'a> {
         let first = lost.iter().next()?;
         Some(Loss::Blocks { first, count: lost.len() })
     }
+}
+
+fn services_by_vip<'a>(
+    owners: impl IntoIterator<Item = &'a VipOwner>,
+) -> BTreeMap<String, BTreeSet<ServiceKey>> {
+    let mut services = BTreeMap::<String, BTreeSet<ServiceKey>>::new();
+    for owner in owners {
+        if let Some(service) = ServiceKey::of_generated_name(&owner.namespace, &owner.balancer) {
+            services.entry(owner.address.clone()).or_default().insert(service);
+        }
+    }
+    services
 }
 
 fn has_no_blocks(enforced: &PlanSummary) -> bool {

@@ -4,7 +4,7 @@ use ipnet::IpNet;
 use serde_json::Value;
 use sluice_distribute::may_serve;
 use sluice_plan::encode;
-use sluice_proto::v1::{BlockList, PlanSummary};
+use sluice_proto::v1::{BlockList, PlanSummary, VipOwner};
 use sluice_raft::PlanOrigin;
 
 use super::*;
@@ -174,6 +174,42 @@ async fn only_a_confirmation_removes_a_vip() {
     leader.reconciler.accept_losses().await.unwrap();
     leader.raft.raise(LOST_EPOCH.incarnation).await.unwrap();
     assert!(leader.serves("a"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_waits_while_another_service_has_its_vip() {
+    const VIP: &str = "203.0.113.9";
+    let objects = |service: &str| {
+        let name = sluice_index::generated_name(service, "a new uid");
+        let pool = json!({"metadata": {"name": "public"}, "spec": {"addresses": ["203.0.113.8/30"]}});
+        let balancer = json!({
+            "metadata": {"namespace": "web", "name": name},
+            "spec": {
+                "addresses": [VIP], "ports": [{"name": "http", "protocol": "TCP", "port": 80}],
+                "interfaces": {"names": ["eth0"]}, "backends": {"static": [{"address": "192.0.2.20"}]},
+            },
+        });
+        let pool = Object::AddressPool(serde_json::from_value(pool).unwrap());
+        let balancer = Object::Balancer(serde_json::from_value(balancer).unwrap());
+        [
+            (ObjectKey::new(Kind::XdpAddressPool, "", "public"), Arc::new(pool)),
+            (ObjectKey::new(Kind::XdpLoadBalancer, "web", &name), Arc::new(balancer)),
+        ]
+    };
+    let owner = VipOwner {
+        address: VIP.to_owned(),
+        namespace: "web".to_owned(),
+        balancer: sluice_index::generated_name("shop", "an earlier uid"),
+    };
+    let plan = PlanSummary { vips: vec![VIP.to_owned()], vip_owners: vec![owner], ..PlanSummary::default() };
+
+    for (service, losses) in [("shop", ""), ("admin", "the address 203.0.113.9 of Service web/shop")] {
+        let mut leader = Leader::start().await;
+        leader.report_all(&plan);
+        leader.apply(&objects(service)).await;
+        assert_eq!(String::from_iter(leader.losses("a").iter().map(ToString::to_string)), losses);
+        assert_eq!(leader.serves("a"), losses.is_empty());
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

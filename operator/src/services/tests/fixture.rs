@@ -14,6 +14,7 @@ use sluice_policy::{AddressPool, Balancer, Protection};
 use crate::args::ServiceArgs;
 use crate::services::cluster::{Assigned, Cluster};
 use crate::services::decide::decide;
+use crate::services::former::FormerAddresses;
 use crate::services::request::CLASS;
 
 #[derive(Default)]
@@ -24,6 +25,7 @@ pub struct World {
     pub enforced: Vec<Arc<Balancer>>,
     pub pools: Vec<AddressPool>,
     pub taken: Taken,
+    pub former: FormerAddresses,
     pub protections: Vec<Protection>,
     pub nodes: BTreeMap<String, NodeObject>,
     pub assigned: Assigned,
@@ -114,6 +116,7 @@ impl World {
             pools: &self.pools,
             nodes: Some(&self.nodes),
             taken: self.taken.clone(),
+            former: self.former.clone(),
             protections: self.protections.iter().collect(),
         };
         let decisions = decide(&cluster, &std::mem::take(&mut self.assigned));

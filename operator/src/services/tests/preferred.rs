@@ -4,9 +4,11 @@ use kube::ResourceExt;
 use serde_json::json;
 use sluice_crds::XdpLoadBalancer;
 use sluice_index::{generated_for, generated_name, restored_for};
+use sluice_proto::v1::VipOwner;
 
 use super::POOL;
 use super::fixture::World;
+use crate::services::former::FormerAddresses;
 
 /// Returns the balancers of these Services as a restore creates them. Their addresses ascend.
 fn backup(services: &[&str]) -> Vec<XdpLoadBalancer> {
@@ -44,6 +46,41 @@ fn restored_services_get_their_addresses_back_in_any_order() {
             assert_eq!(Vec::from_iter(found), [(true, 1), (true, 2)], "{order:?}");
         }
     }
+}
+
+/// Returns what a node reports that had `shop` on the pool's first address, and `admin` on its second.
+fn shop_before_admin() -> FormerAddresses {
+    let owners = [("shop", "203.0.113.1"), ("admin", "203.0.113.2")].map(|(service, address)| VipOwner {
+        address: address.to_owned(),
+        namespace: "web".to_owned(),
+        balancer: generated_name(service, "an earlier uid"),
+    });
+    FormerAddresses::new(&owners)
+}
+
+#[test]
+fn rebuilt_services_get_their_former_addresses_whenever_the_node_reports() {
+    for steps in [["node", "admin", "shop"], ["admin", "node", "shop"], ["admin", "shop", "node"]] {
+        let mut world = World::with_pool(&[POOL]);
+        for step in steps {
+            match step {
+                "node" => world.former = shop_before_admin(),
+                service => world.apply(service, json!({})),
+            }
+            assert!((0..4).any(|_| world.pass() == 0), "{steps:?}");
+            world.enforce();
+        }
+        world.expect("shop", "[203.0.113.1] Pending");
+        world.expect("admin", "[203.0.113.2] Pending");
+    }
+}
+
+#[test]
+fn a_new_service_takes_no_former_address_of_another() {
+    let mut world = World::with_pool(&[POOL]);
+    world.former = shop_before_admin();
+    world.apply("new", json!({}));
+    world.expect("new", "[203.0.113.3] Pending");
 }
 
 #[test]
