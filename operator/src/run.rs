@@ -154,7 +154,7 @@ async fn run_store(
             outcome => outcome,
         },
         Ok(reason) = &mut failure => Err(ProposeError::Stopped(reason).into()),
-        Some(superseded) = async { Some(succession.as_mut()?.run(&raft).await) } => Err(superseded.into()),
+        Some(reason) = async { Some(succession.as_mut()?.run(&raft).await) } => Err(reason),
     };
 
     if outcome.is_ok()

@@ -1,12 +1,14 @@
 //! Hands a single replica's state from one pod to the next, through the Lease and the checkpoint in the API server.
 
+pub mod restore_barrier;
+
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use anyhow::Context;
+use anyhow::{Context, anyhow};
 use kube::Client;
-use sluice_checkpoint::{Lease, Secrets, Superseded, Writer};
+use sluice_checkpoint::{History, Lease, Secrets, Superseded, Writer};
 use sluice_raft::{Backup, Command, Raft, is_new_cluster};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -15,8 +17,12 @@ use crate::args::{RunArgs, Storage};
 
 /// The file in the data directory with the name under which its store last held the Lease.
 const HOLDER_FILE: &str = "lease-holder";
+/// The file in the data directory with the time of the last renewal. It shows a restore of etcd while no operator ran.
+const RENEWAL_FILE: &str = "lease-renewal";
 /// The key in the store for the uid of the Lease under which it was written.
 const LEASE_UID: &str = "lease-uid";
+/// Replaces that uid after a restore of etcd, which keeps the Lease's own.
+const RESTORED_LEASE: &str = "restored";
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// The limit for each of the two last steps before the operator exits. A pod has 30 s in all.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(8);
@@ -43,6 +49,10 @@ impl Succession {
         let holder = std::fs::read_to_string(&holder_file)
             .unwrap_or_else(|_| format!("{address}_{:08x}", rand::random::<u32>()));
         let lease = Lease::new(client.clone(), &args.namespace, holder);
+        let last_renewal = std::fs::read_to_string(args.data.join(RENEWAL_FILE)).unwrap_or_default();
+        if let Ok(renewed_at) = last_renewal.parse() {
+            lease.resume_from(renewed_at);
+        }
         let writer = Writer::new(Secrets::new(lease.guard(client.clone()), &args.namespace), has_volume);
         Some(Succession {
             lease,
@@ -110,6 +120,8 @@ impl Succession {
         if let Some(backup) = newer.or(local.filter(|local| self.is_from_backup(local))) {
             self.restore(backup)?;
         }
+        // A new store knows none of the nodes' plans either.
+        self.lease.accept_restore();
         std::fs::create_dir_all(&self.args.data)
             .and_then(|()| {
                 sluice_atomic_file::write_durably(&self.holder_file, self.lease.holder.as_bytes(), 0o600)
@@ -117,9 +129,13 @@ impl Succession {
             .with_context(|| self.holder_file.display().to_string())
     }
 
-    /// Whether the state was written under another Lease. The namespace was then restored, and the policies may not be yet.
+    /// Whether etcd or the namespace was restored since the state was written. The policies may not be yet.
     fn is_from_backup(&self, backup: &Backup) -> bool {
+        if *self.lease.history().borrow() == History::Restored {
+            return true;
+        }
         match (backup.state.blobs.get(LEASE_UID), &*self.lease.uid().borrow()) {
+            (Some(recorded), _) if recorded == RESTORED_LEASE.as_bytes() => true,
             (Some(recorded), Some(current)) => recorded != current.as_bytes(),
             _ => false,
         }
@@ -133,12 +149,15 @@ impl Succession {
         };
         backup.restore(&self.args.raft_dir(), self.args.replica.as_deref().unwrap_or_default())?;
         self.is_restored = true;
+        self.lease.accept_restore();
         tracing::info!(epoch = %backup.state.epoch, "restored the store from a copy");
         Ok(())
     }
 
-    /// Keeps the Lease and the checkpoint current until another pod has taken over.
-    pub async fn run(&mut self, raft: &Raft) -> Superseded {
+    /// Keeps the Lease and the checkpoint current until another pod has taken over, or etcd is restored. Returns the reason.
+    pub async fn run(&mut self, raft: &Raft) -> anyhow::Error {
+        let mut history = self.lease.history();
+        let renewal_file = self.args.data.join(RENEWAL_FILE);
         // A predecessor that has lost only the API server would keep its agents.
         let stop_predecessor = async {
             while let Some(address) = &self.predecessor
@@ -153,11 +172,17 @@ impl Succession {
             _ = self.renewal.join_next() => {}
             () = raft.superseded() => {}
             () = stop_predecessor => {}
+            true = async { history.wait_for(|history| *history == History::Restored).await.is_ok() } => {}
             never = record_lease_uid(&self.lease, raft) => match never {},
+            never = record_renewals(&self.lease, &renewal_file) => match never {},
+        }
+        // A restored Lease can also name an earlier holder, so the renewal may have ended first.
+        if *history.borrow() == History::Restored {
+            return record_restore(raft).await;
         }
         // Without the file, the next start waits for the Lease.
         _ = std::fs::remove_file(&self.holder_file);
-        Superseded
+        Superseded.into()
     }
 
     /// Saves the last commit and releases the Lease.
@@ -197,5 +222,29 @@ async fn record_lease_uid(lease: &Lease, raft: &Raft) -> ! {
         }
         // The sender lives as long as `lease`.
         _ = uids.changed().await;
+    }
+}
+
+/// Makes the next process treat the nodes' plans as those of a lost store. Returns the reason to exit.
+async fn record_restore(raft: &Raft) -> anyhow::Error {
+    let command = Command::PutBlob { key: LEASE_UID.to_owned(), bytes: RESTORED_LEASE.into() };
+    match raft.propose(command).await {
+        Ok(_) => anyhow!(
+            "etcd was restored from a snapshot: restarting, so that the nodes keep the policies that it lacks"
+        ),
+        Err(error) => error.into(),
+    }
+}
+
+async fn record_renewals(lease: &Lease, file: &Path) -> ! {
+    let mut renewals = lease.renewed_at();
+    loop {
+        let renewed_at = *renewals.borrow_and_update();
+        if let Some(renewed_at) = renewed_at {
+            // An older time only hides a restore of a very recent snapshot, so a failed write is no reason to stop.
+            _ = sluice_atomic_file::write(file, renewed_at.to_string().as_bytes());
+        }
+        // The sender lives as long as `lease`.
+        _ = renewals.changed().await;
     }
 }

@@ -88,6 +88,26 @@ mod slow {
     }
 
     #[test]
+    fn an_operator_that_runs_through_a_restore_of_etcd_removes_no_filter() {
+        let mut world = World::start("slte");
+        world.apply(1, false);
+        world.converge();
+        let backup = world.back_up();
+        world.apply(2, false);
+        world.converge();
+        // Only a renewal after the snapshot can show the restore.
+        let renewal = || world.kubectl("get lease sluice-operator -o=jsonpath={.spec.renewTime}");
+        let before = renewal();
+        world.wait("the Lease is renewed", || renewal() != before);
+
+        world.restore_datastore(&backup);
+        world.restart_container_after_exit();
+        world.wait_for_loss("XdpFilter/filter-2");
+        world.apply(2, false);
+        world.converge();
+    }
+
+    #[test]
     fn a_node_that_was_offline_during_the_takeover_is_judged_when_it_returns() {
         let mut world = World::start("slto");
         world.apply(1, false);

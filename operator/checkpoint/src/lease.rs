@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::anyhow;
 use k8s_openapi::api::coordination::v1 as api;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
+use k8s_openapi::jiff::Timestamp;
 use kube::api::{Api, PostParams};
 use kube::client::Body;
 use kube::{Client, ResourceExt};
@@ -33,6 +34,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 #[error("another operator pod has taken over")]
 pub struct Superseded;
 
+/// What the Lease shows about the API server's data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum History {
+    Continuous,
+    /// The Lease is older than this holder's last renewal, so etcd was restored from a snapshot.
+    Restored,
+}
+
 #[derive(Clone)]
 pub struct Lease {
     leases: Api<api::Lease>,
@@ -40,6 +49,9 @@ pub struct Lease {
     valid_until: watch::Sender<Instant>,
     uid: watch::Sender<Option<String>>,
     has_waited: Arc<AtomicBool>,
+    /// The `renewTime` that this holder wrote last.
+    renewed_at: watch::Sender<Option<Timestamp>>,
+    history: watch::Sender<History>,
 }
 
 impl Lease {
@@ -50,6 +62,8 @@ impl Lease {
             valid_until: watch::Sender::new(Instant::now()),
             uid: watch::Sender::default(),
             has_waited: Arc::default(),
+            renewed_at: watch::Sender::default(),
+            history: watch::Sender::new(History::Continuous),
         }
     }
 
@@ -66,6 +80,38 @@ impl Lease {
     /// Returns the uid of the Lease, once this pod has written it. A Lease that was restored from a backup has a new one.
     pub fn uid(&self) -> watch::Receiver<Option<String>> {
         self.uid.subscribe()
+    }
+
+    /// Follows the time of this holder's last renewal.
+    pub fn renewed_at(&self) -> watch::Receiver<Option<Timestamp>> {
+        self.renewed_at.subscribe()
+    }
+
+    /// Continues from the last renewal of an earlier process.
+    pub fn resume_from(&self, renewed_at: Timestamp) {
+        self.renewed_at.send_replace(Some(renewed_at));
+    }
+
+    /// Follows the history. It stays [`History::Restored`] until [`Lease::accept_restore`].
+    pub fn history(&self) -> watch::Receiver<History> {
+        self.history.subscribe()
+    }
+
+    /// Reads the Lease, so that [`Lease::history`] covers every restore before this call.
+    pub async fn check_history(&self) -> anyhow::Result<()> {
+        let has_renewed = self.renewed_at.borrow().is_some();
+        if has_renewed {
+            self.read().await?;
+        }
+        Ok(())
+    }
+
+    /// Records that the store no longer trusts the API server to have all policies.
+    pub fn accept_restore(&self) {
+        if self.history.send_replace(History::Continuous) == History::Restored {
+            // While renewals fail, each read would otherwise show the same restore again.
+            self.renewed_at.send_replace(None);
+        }
     }
 
     /// Waits until the Lease is free or has expired, and takes it. Returns the previous holder if that did not release it.
@@ -176,7 +222,13 @@ impl Lease {
     }
 
     async fn read(&self) -> anyhow::Result<api::Lease> {
-        Ok(bounded(self.leases.get_opt(NAME)).await?.unwrap_or_default())
+        // A renewal that completes during the request is newer than the response, so it must not count.
+        let last_written = *self.renewed_at.borrow();
+        let lease = bounded(self.leases.get_opt(NAME)).await?.unwrap_or_default();
+        if renew_time(&lease).zip(last_written).is_some_and(|(stored, written)| stored < written) {
+            self.history.send_replace(History::Restored);
+        }
+        Ok(lease)
     }
 
     async fn write(&self, mut lease: api::Lease, seconds: i32) -> anyhow::Result<()> {
@@ -186,7 +238,7 @@ impl Lease {
         lease.spec = Some(api::LeaseSpec {
             holder_identity: Some(self.holder.clone()),
             lease_duration_seconds: Some(seconds),
-            renew_time: Some(MicroTime(k8s_openapi::jiff::Timestamp::now())),
+            renew_time: Some(MicroTime(Timestamp::now())),
             ..api::LeaseSpec::default()
         });
         let written = match lease.resource_version() {
@@ -196,10 +248,15 @@ impl Lease {
         if *self.uid.borrow() != written.uid() {
             self.uid.send_replace(written.uid());
         }
+        self.renewed_at.send_replace(renew_time(&written));
         let is_release = seconds != DURATION_SECONDS;
         self.valid_until.send_replace(if is_release { begun } else { begun + VALIDITY });
         Ok(())
     }
+}
+
+fn renew_time(lease: &api::Lease) -> Option<Timestamp> {
+    Some(lease.spec.as_ref()?.renew_time.as_ref()?.0)
 }
 
 /// Waits until the Lease is no longer valid.

@@ -8,6 +8,6 @@ mod request;
 mod secrets;
 mod writer;
 
-pub use lease::{Lease, Superseded};
+pub use lease::{History, Lease, Superseded};
 pub use secrets::{Secrets, Unreadable};
 pub use writer::{Risk, Writer};

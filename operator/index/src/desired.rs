@@ -18,6 +18,7 @@ use sluice_policy::ListRef;
 use sluice_sets::ListState;
 
 use crate::cni::CniSettings;
+use crate::entry::metadata;
 use crate::service::{Endpoints, ServiceKey};
 
 /// A snapshot of a source.
@@ -114,6 +115,16 @@ impl Desired {
         let pools: Vec<_> = self.pools().map(|pool| (&pool.metadata.uid, pool.metadata.generation)).collect();
         let fleet_pools = self.fleet.as_ref().map(|fleet| &fleet.address_pools);
         Hash::of(&encode(&(pools, fleet_pools, &self.namespaces)))
+    }
+
+    /// Whether this state lacks an object, a generation or a node label of `earlier`, as it would after a restore from a backup.
+    pub fn may_predate(&self, earlier: &Desired) -> bool {
+        let is_kept = |(key, old): (&ObjectKey, &Arc<Object>)| {
+            let old = metadata(old);
+            let new = self.objects.get(key).map(|object| metadata(object));
+            new.is_some_and(|new| new.uid == old.uid && new.generation >= old.generation)
+        };
+        !earlier.objects.iter().all(is_kept) || self.labels_hash() != earlier.labels_hash()
     }
 
     /// Hashes the cluster's node names and labels.

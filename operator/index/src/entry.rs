@@ -328,7 +328,7 @@ pub(crate) fn uid_by_name(key: &ObjectKey) -> String {
     Hash::of(key.to_string().as_bytes()).to_hex()[..UID_HEX_DIGITS].to_owned()
 }
 
-fn metadata(object: &Object) -> &ObjectMeta {
+pub(crate) fn metadata(object: &Object) -> &ObjectMeta {
     match object {
         Object::Filter(filter) => &filter.metadata,
         Object::Balancer(balancer) => &balancer.metadata,

@@ -25,7 +25,7 @@ use crate::enroll::token_review::ReviewedTokens;
 use crate::publish::StatusSink;
 use crate::publish::taint;
 use crate::services::ServiceController;
-use crate::succession::Succession;
+use crate::succession::{Succession, restore_barrier};
 use crate::takeover::Exclusivity;
 use crate::{cluster_ca, common_labels, eviction};
 
@@ -108,6 +108,10 @@ pub async fn cluster_parts(args: &RunArgs, stop: &CancellationToken) -> anyhow::
     let given = StaticConfig { fleet: fleet(args)?, agents_on: args.agents_on.clone() };
     let relist = watch::Sender::default();
     let desired = kubernetes::watch_cluster(watching.clone(), given, &relist.subscribe());
+    let desired = match lease {
+        Some(lease) => restore_barrier::spawn(desired, lease.clone()),
+        None => desired,
+    };
     Ok(ModeParts {
         own_address: OwnAddress::new(writing.clone(), args, desired.clone()),
         desired,

@@ -1,4 +1,4 @@
-//! Backs up the API server's contents, and loses or restores them while no operator runs.
+//! Backs up the API server's contents, and loses or restores them.
 
 use std::path::PathBuf;
 

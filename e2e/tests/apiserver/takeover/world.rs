@@ -62,9 +62,7 @@ impl World {
     /// Starts an operator with an empty directory, and gives its CA to the nodes as their kubelets would.
     pub fn start_pod(&mut self) {
         self.pods += 1;
-        let arguments = ["--storage=ephemeral", "--ca-secret=sluice-ca", "--create-ca"];
-        self.operator =
-            Some(self.server.spawn_operator(&format!("pod-{}", self.pods), "", OPERATOR, &arguments));
+        self.start_container();
         self.wait("the operator serves", || {
             self.operator.as_ref().is_some_and(|pod| pod.log().contains("serving"))
         });
@@ -79,6 +77,18 @@ impl World {
         let staged = self.server.directory.path().join("next-ca.crt");
         std::fs::copy(self.pki().join("ca.crt"), &staged).unwrap();
         std::fs::rename(staged, self.server.directory.path().join("ca.crt")).unwrap();
+    }
+
+    fn start_container(&mut self) {
+        let arguments = ["--storage=ephemeral", "--ca-secret=sluice-ca", "--create-ca"];
+        self.operator =
+            Some(self.server.spawn_operator(&format!("pod-{}", self.pods), "", OPERATOR, &arguments));
+    }
+
+    /// Waits until the operator exits, and starts it again with its directory, as a kubelet would.
+    pub fn restart_container_after_exit(&mut self) {
+        self.operator.take().unwrap().process.wait(PATIENCE).unwrap();
+        self.start_container();
     }
 
     pub fn stop_pod(&mut self, signal: Signal) {
