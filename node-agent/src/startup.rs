@@ -22,7 +22,7 @@ use crate::plan::manifests::Manifests;
 use crate::plan::schedule::now;
 use crate::plan::sets;
 use crate::plan::stored::{self, PersistedPlan};
-use crate::plan::unverified::UnverifiedPlan;
+use crate::plan::unverified::{Programs, UnverifiedPlan};
 use crate::storage::keys::{DATAPATH, DETOURS, OPERATORS};
 use crate::store::{SUCCESSORS, Store, open_or_replace};
 
@@ -75,8 +75,8 @@ pub async fn start(config: &Config) -> anyhow::Result<(Started, JoinHandle<()>)>
         Some(Confirmation::Pending { .. } | Confirmation::RolledBack { .. }) if restored.is_none() => None,
         other => other,
     };
-    // Without attached programs, the node has nothing to lose.
-    let unverified_plan = if restored.is_none() && !has_booted { UnverifiedPlan::read(&store) } else { None };
+    let programs = if has_booted { Programs::Gone } else { Programs::Attached };
+    let unverified_plan = if restored.is_none() { UnverifiedPlan::read(&store, programs) } else { None };
     let started = Started {
         datapath,
         store,

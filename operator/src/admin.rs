@@ -373,6 +373,14 @@ impl Admin for AdminService {
             0 => self.fleet_status.borrow().lost_incarnation(),
             given => Some(given),
         };
+        // A node that has lost policies in a reboot already follows this store, so its confirmation needs no new incarnation.
+        let has_unloaded_policies =
+            self.fleet_status.borrow().nodes.values().any(|node| !node.unloaded_policies.is_empty());
+        if lost_incarnation.is_none() && has_unloaded_policies {
+            recovery::confirm_losses(&self.confirm_losses, RECONCILER_TIMEOUT).await?;
+            let epoch = self.raft.state().borrow().epoch;
+            return Ok(Response::new(RecoverResponse { epoch: Some(epoch.into()) }));
+        }
         let lost_incarnation = lost_incarnation.ok_or_else(|| {
             Status::failed_precondition(
                 "nothing to recover: no node enforces a valid epoch that is ahead of this operator",

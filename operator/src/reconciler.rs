@@ -38,7 +38,7 @@ use sluice_feed::FeedStates;
 use sluice_index::rollout::NodeObservation;
 use sluice_index::{Desired, Index, IndexState};
 use sluice_plan::Epoch;
-use sluice_raft::{Bytes, Command, Leadership, ProposeError, State};
+use sluice_raft::{Blob, Bytes, Command, Leadership, ProposeError, State};
 use sluice_status::JOINING_MS;
 use sluice_telemetry::Watchdog;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -50,7 +50,7 @@ use crate::fleet_status::diagnose::DiagnoseRequest;
 use crate::fleet_status::{self, FleetStatus, StatusSources};
 use crate::hosts::HostResolver;
 use crate::stored;
-use crate::takeover::Exclusivity;
+use crate::takeover::{Exclusivity, UnloadedPolicies};
 use crate::{planner, revisions};
 use agents::Agents;
 use feeds::FeedManager;
@@ -71,6 +71,7 @@ pub struct Reconciler {
     is_synced: bool,
     agents: Agents,
     takeover: Takeover,
+    unloaded: UnloadedPolicies,
     feeds: FeedManager,
     mitigations: Mitigations,
     plans: Plans,
@@ -113,7 +114,9 @@ impl Reconciler {
         let mut index = Index::restore(state).with_contents(feeds::contents(&committed));
         index.set_held_backends(planner::held_backends(&committed));
         let mitigations = Mitigations::restore(&committed, &mut index, now());
-        let agents = Agents::new(registry, &index, &committed, leaderless_for);
+        let mut agents = Agents::new(registry, &index, &committed, leaderless_for);
+        let unloaded: UnloadedPolicies = Arc::unwrap_or_clone(committed.blob().unwrap_or_default());
+        agents.show_unloaded(&unloaded);
         let plans = Plans::restore(&index, &committed);
         let plan_facts = PlanFacts::new(&index, plans.current());
         Reconciler {
@@ -122,6 +125,7 @@ impl Reconciler {
             is_synced: false,
             agents,
             takeover: Takeover::new(exclusivity),
+            unloaded,
             feeds: FeedManager::default(),
             mitigations,
             plans,
@@ -301,6 +305,8 @@ impl Reconciler {
     fn compile(&mut self, committed: &State) {
         let snapshot = self.plans.next_snapshot(&mut self.index, self.agents.registry());
         self.mitigations.watch(&self.index, &snapshot);
+        self.unloaded.settle(&snapshot);
+        self.agents.show_unloaded(&self.unloaded);
         let _spans = self.changes.step("compile");
         self.plans.compile(snapshot, committed, self.agents.registry());
     }
@@ -325,6 +331,9 @@ impl Reconciler {
         blobs.extend(stored::surroundings::entry(self.index.state(), committed));
         blobs.extend(self.agents.turns_entry(committed));
         blobs.extend(trusted_networks::entry(&self.index, &fleet_plan.snapshot.fleet, committed));
+        if self.unloaded != *committed.blob::<UnloadedPolicies>().unwrap_or_default() {
+            blobs.extend([self.unloaded.entry()]);
+        }
         blobs.extend(mitigation_blobs);
         blobs.extend(self.changes.blob(fleet_plan, committed));
         let applied = self.leadership.propose(self.plans.to_command(committed, blobs)).await?;
@@ -356,6 +365,7 @@ impl Reconciler {
 
     /// Prepares for `recover`, after which every node gets the committed plan, whatever it loses.
     async fn accept_losses(&mut self) -> Result<(), ProposeError> {
+        self.unloaded.give_up();
         if self.takeover.is_automatic() && self.takeover.must_recovery_skip_waves(&self.agents) {
             takeover::skip_waves(&mut self.index, &self.agents);
             self.plan().await?;

@@ -3,12 +3,14 @@
 //! In a cluster, the leader admits each such node as soon as it would lose nothing. `docs/design/takeover.md` explains the rule.
 
 mod losses;
+mod unloaded;
 
 use sluice_checkpoint::Lease;
 use sluice_policy::short_list;
 use sluice_raft::{PlanOrigin, Raft};
 
 pub use losses::{Comparison, Loss};
+pub use unloaded::UnloadedPolicies;
 
 /// The number of losses that a node's status names.
 const MAX_NAMED_LOSSES: usize = 8;

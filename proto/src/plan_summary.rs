@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use sluice_plan::NodePlan;
+use sluice_plan::{NodePlan, encode};
 
 use crate::v1::{PlanSummary, VipOwner};
 
@@ -38,6 +38,12 @@ impl PlanSummary {
         }
         summary.vips = vips.iter().map(ToString::to_string).collect();
         summary
+    }
+
+    /// Whether the block list is known to be empty.
+    pub fn has_no_blocks(&self) -> bool {
+        let listed = self.blocks.as_ref().and_then(|blocks| blocks.prefixes.as_deref());
+        listed.is_some_and(|bytes| bytes == encode(&Vec::<String>::new()))
     }
 }
 

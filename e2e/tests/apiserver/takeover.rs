@@ -9,6 +9,7 @@ mod world;
 use nix::sys::signal::Signal;
 use serde_json::json;
 
+use crate::apiserver::server::ready;
 use history::History;
 use world::{STAGED, World};
 
@@ -105,6 +106,32 @@ mod slow {
         world.wait_for_loss("XdpFilter/filter-2");
         world.apply(2, false);
         world.converge();
+    }
+
+    #[test]
+    fn a_node_that_reboots_under_a_new_ca_is_not_ready_until_its_filter_is_back() {
+        let mut world = World::start("sltb");
+        world.apply(1, false);
+        world.converge();
+
+        world.stop_pod(Signal::SIGTERM);
+        world.lose_all_objects();
+        world.nodes[0].power_off();
+        world.wait("the port is open", || world.nodes[0].seen().closed.is_empty());
+        world.start_pod();
+        world.nodes[0].start_agent();
+        let condition = |world: &World| {
+            let node = world.server.cluster.object("xdpnode", "node-a").unwrap_or_default();
+            ready(&node).clone()
+        };
+        world.wait("the node names its filter", || {
+            let ready = condition(&world);
+            ready["reason"] == "PlanLost" && ready["message"].to_string().contains("XdpFilter/filter-1")
+        });
+
+        world.apply(1, false);
+        world.converge();
+        world.wait("the node is Ready", || condition(&world)["status"] == "True");
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Compares the plans of the nodes that are ahead with those that a recovery would give them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use sluice_policy::{Protection, StandbyDecisions};
@@ -55,11 +55,15 @@ pub fn was_paused(status: &FleetStatus) -> Option<bool> {
 
 /// Describes what a recovery would remove, apply or keep. Each line continues the word "recovery".
 pub fn effects(status: &FleetStatus) -> Vec<String> {
+    let unloaded: BTreeSet<&String> =
+        status.nodes.values().flat_map(|node| &node.unloaded_policies).collect();
+    let mut effects =
+        Vec::from_iter(unloaded.iter().map(|path| format!("gives up {path}, which a node lost in a reboot")));
     if status.ahead.values().all(|node| node.is_automatic && node.loses_nothing()) {
-        return Vec::new();
+        return effects;
     }
 
-    let mut effects = removals(status);
+    effects.extend(removals(status));
     let staged = status.objects.iter().filter(|(_, (input, _))| input.rollout().is_some());
     effects.extend(staged.map(|(key, _)| {
         format!("applies the current version of {key} to all its nodes, even if its rollout was stopped")

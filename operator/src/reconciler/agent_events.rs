@@ -58,7 +58,9 @@ impl Reconciler {
         self.takeover.forget(name);
         let had_rejected_edits = self.plans.retry_rejected_edits(name);
         let has_node_changed = self.index.set_node(name, node(hello));
-        had_rejected_edits || has_node_changed
+        let has_lost_policies =
+            hello.enforced.as_ref().is_some_and(|plan| self.unloaded.note(name, &plan.unloaded_objects));
+        had_rejected_edits || has_node_changed || has_lost_policies
     }
 
     fn on_disconnected(&mut self, name: &str, session: SessionId) -> bool {
@@ -143,6 +145,7 @@ impl Reconciler {
 
     fn forget_node(&mut self, name: &str) -> bool {
         self.takeover.forget(name);
+        self.unloaded.forget(name);
         self.agents.forget(name);
         self.index.remove_node(name)
     }

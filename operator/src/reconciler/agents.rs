@@ -17,6 +17,7 @@ use crate::clock::{self, monotonic_ms};
 use crate::fleet_status::backend_health;
 use crate::fleet_status::rollout_progress::cut_off;
 use crate::planner::FleetPlan;
+use crate::takeover::UnloadedPolicies;
 
 pub struct Agents {
     registry: NodeRegistry,
@@ -231,6 +232,12 @@ impl Agents {
 
     pub fn set_lost_plan(&mut self, name: &str, plan: Option<PlanSummary>) {
         self.registry.set_lost_plan(name, plan);
+    }
+
+    pub fn show_unloaded(&mut self, unloaded: &UnloadedPolicies) {
+        for (name, policies) in unloaded.missing() {
+            self.registry.set_unloaded_policies(name, policies);
+        }
     }
 
     /// Grants and ends the turns to reset a link. Returns true if the turns have changed.

@@ -98,7 +98,7 @@ impl<'a> Comparison<'a> {
 
         let mut losses = BTreeSet::new();
         // The block list's filter is in no repository, and stays after its last block.
-        let is_empty_list = |path: &String| *path == filter_path(BLOCK_LIST) && has_no_blocks(enforced);
+        let is_empty_list = |path: &String| *path == filter_path(BLOCK_LIST) && enforced.has_no_blocks();
         for path in enforced.objects.iter().filter(|path| !is_empty_list(path)) {
             losses.extend(self.lost_policy(node, path, enforced, planned));
         }
@@ -208,11 +208,6 @@ fn services_by_vip<'a>(
         }
     }
     services
-}
-
-fn has_no_blocks(enforced: &PlanSummary) -> bool {
-    let listed = enforced.blocks.as_ref().and_then(|blocks| blocks.prefixes.as_deref());
-    listed.is_some_and(|bytes| decode::<Vec<IpNet>>(bytes).is_ok_and(|prefixes| prefixes.is_empty()))
 }
 
 /// Whether a protection that arms no defence on the node would arm them.

@@ -71,6 +71,15 @@ impl Node {
         }
     }
 
+    /// Stops the agent, and removes its programs.
+    pub fn power_off(&mut self) {
+        self.stop_agent();
+        self.seen().guarded.clear();
+        // The probe's last guarded datagrams must have been dropped by then.
+        std::thread::sleep(std::time::Duration::from_millis(200));
+        std::fs::remove_dir_all(self.pins()).unwrap();
+    }
+
     fn pins(&self) -> PathBuf {
         Path::new("/sys/fs/bpf").join(self.netns.name())
     }

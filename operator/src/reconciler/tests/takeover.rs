@@ -164,6 +164,31 @@ async fn the_takeover_waits_for_the_other_nodes_and_replicas() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_rebooted_without_its_plan_is_served_and_names_what_it_still_lacks() {
+    let unloaded_objects = vec!["XdpFilter/first".to_owned(), "XdpFilter/second".to_owned()];
+    let rebooted =
+        Hello { enforced: Some(PlanSummary { unloaded_objects, ..PlanSummary::default() }), ..hello("a") };
+    let connect = |leader: &mut Leader| {
+        hear(&mut leader.reconciler, "a", AgentEventKind::Connected(Box::new(rebooted.clone())));
+    };
+    let lacks = |leader: &Leader| leader.reconciler.agents.registry().nodes()["a"].plan_lost();
+    let mut leader = Leader::start().await;
+    connect(&mut leader);
+
+    leader.apply(&[filter("first")]).await;
+    assert_eq!(leader.planned("a").objects, ["XdpFilter/first"]);
+    assert!(lacks(&leader).unwrap().contains("no longer enforces XdpFilter/second;"));
+
+    leader.reconciler = new_leader(&leader.raft).await;
+    assert!(lacks(&leader).is_some(), "the store remembers the loss");
+
+    leader.reconciler.accept_losses().await.unwrap();
+    connect(&mut leader);
+    leader.apply(&[filter("first")]).await;
+    assert_eq!(lacks(&leader), None);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_a_confirmation_removes_a_vip() {
     let mut leader = Leader::start().await;
     leader.report_all(&PlanSummary { vips: vec!["192.0.2.1".to_owned()], ..PlanSummary::default() });

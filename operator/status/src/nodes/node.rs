@@ -46,6 +46,8 @@ pub struct NodeState {
     pub ahead: Option<String>,
     /// The plan that the node had when it was last ahead.
     pub lost_plan: Option<Arc<v1::PlanSummary>>,
+    /// The policies of a stored plan that the node could not load after a reboot, and that have not returned. Each is `KIND/NAME`.
+    pub unloaded_policies: BTreeSet<String>,
     /// The boot id in the agent's last `Hello`.
     pub boot_id: String,
     /// The time at which the node joined, in milliseconds, or 0 for an existing member.
@@ -150,6 +152,19 @@ pub struct SetOnNode {
 }
 
 impl NodeState {
+    /// Describes the policies that the node has lost in a reboot, if there are any.
+    pub fn plan_lost(&self) -> Option<String> {
+        /// The number of policies that the message names.
+        const MAX_NAMED: usize = 8;
+        if self.unloaded_policies.is_empty() {
+            return None;
+        }
+        Some(format!(
+            "could not verify its stored plan after a reboot, and no longer enforces {}; restore that, or confirm the loss with `kubectl sluice recover`",
+            sluice_policy::short_list(&self.unloaded_policies, MAX_NAMED, ", ")
+        ))
+    }
+
     /// Returns the problem and its fix if the agent is too old to get updates.
     pub fn outdated_agent(&self) -> Option<String> {
         match self.support {

@@ -84,6 +84,15 @@ impl NodeRegistry {
         }
     }
 
+    pub fn set_unloaded_policies(&mut self, name: &str, policies: &BTreeSet<String>) {
+        // Avoid copying a node that a snapshot shares if nothing changes.
+        if let Some(node) = self.nodes.get_mut(name)
+            && node.unloaded_policies != *policies
+        {
+            Arc::make_mut(node).unloaded_policies.clone_from(policies);
+        }
+    }
+
     fn node_mut(&mut self, name: &str) -> Option<&mut NodeState> {
         self.nodes.get_mut(name).map(Arc::make_mut)
     }
