@@ -10,7 +10,6 @@ mod conflicts;
 #[cfg(test)]
 mod drain_tests;
 mod earlier_sets;
-mod earlier_versions;
 mod encoded_plan;
 mod expiry;
 #[cfg(test)]
@@ -18,11 +17,13 @@ mod expiry_tests;
 mod feed_exceptions;
 #[cfg(test)]
 mod feed_tests;
+mod fit;
+#[cfg(test)]
+mod fit_tests;
 #[cfg(test)]
 mod limit_tests;
 #[cfg(test)]
 mod mitigation_tests;
-mod mitigations;
 #[cfg(test)]
 mod off_link_tests;
 mod rejected_edits;
@@ -32,7 +33,6 @@ mod reserved_tests;
 mod rings;
 #[cfg(test)]
 mod set_tests;
-mod standby;
 #[cfg(test)]
 mod tests;
 
@@ -80,7 +80,7 @@ pub struct FleetPlan {
     pub kept_filters: BTreeMap<(String, i64), Arc<Filter>>,
     /// By node, the earlier contents of the sets that have outgrown it.
     pub earlier_sets: BTreeMap<String, EarlierSets>,
-    /// The objects that a class omits for lack of room, or because of the CNI or an older object: (reason, message) by class and uid.
+    /// The objects that a class omits because of the CNI or an older object: (reason, message) by class and uid.
     pub unfit: BTreeMap<(String, String), (String, String)>,
 }
 
@@ -183,7 +183,7 @@ impl FleetPlan {
         let is_active = move |filter: &&Filter| match self.rejections.get(&filter.object.uid) {
             // The rejection concerns a newer version with missing sets. This earlier version stays active.
             Some((reason, _)) if reason == reason::UNKNOWN_SET => true,
-            Some(_) => self.has_a_node(&filter.object, DegradedPlan::of_filter),
+            Some(_) => self.has_a_node(&filter.object),
             None => true,
         };
         self.snapshot.filters.iter().chain(&self.snapshot.expired).map(AsRef::as_ref).filter(is_active)
@@ -192,25 +192,20 @@ impl FleetPlan {
     /// Returns the balancers that these plans activate.
     pub fn active_balancers(&self) -> impl Iterator<Item = &Balancer> {
         let is_active = move |balancer: &&Balancer| {
-            !self.rejections.contains_key(&balancer.object.uid)
-                || self.has_a_node(&balancer.object, DegradedPlan::of_balancer)
+            !self.rejections.contains_key(&balancer.object.uid) || self.has_a_node(&balancer.object)
         };
         self.snapshot.balancers.iter().map(AsRef::as_ref).filter(is_active)
     }
 
-    /// Whether any node gets the object, although it may exceed the limits of others. `withheld` returns why a node lacks it.
-    fn has_a_node(
-        &self,
-        object: &ObjectRef,
-        withheld: fn(&DegradedPlan, &str) -> Option<(String, String)>,
-    ) -> bool {
+    /// Whether any node gets the object, although it may exceed the limits of others.
+    fn has_a_node(&self, object: &ObjectRef) -> bool {
         let has_object = |class: &&Class| {
             let balancers = class.balancers.iter().filter(|chosen| chosen.balances);
             let balancers = balancers.map(|chosen| &chosen.balancer.object);
             class.filters.iter().map(|filter| &filter.object).chain(balancers).any(|member| member == object)
         };
         let gets_object = |node: &String| {
-            self.degraded.get(node).is_none_or(|degraded| withheld(degraded, &object.uid).is_none())
+            self.degraded.get(node).is_none_or(|degraded| degraded.of_policy(&object.uid).is_none())
         };
         self.snapshot.classes.values().filter(has_object).flat_map(|class| &class.nodes).any(gets_object)
     }

@@ -322,8 +322,8 @@ impl Reconciler {
         for blobs in fleet_plan.shards(committed) {
             self.leadership.propose(Command::PutBlobs { blobs }).await?;
         }
-        self.index.set_active(fleet_plan.active_balancers(), fleet_plan.active_filters());
         self.index.set_kept_filters(fleet_plan.kept_filters.values());
+        self.index.set_active(fleet_plan.active_balancers(), fleet_plan.active_filters());
 
         let mut blobs = revisions::new(&self.index, committed, now());
         // The index is committed with the plans, so that a restart finds both at the same version.

@@ -320,7 +320,8 @@ impl Index {
         self.handovers = handovers;
     }
 
-    /// Records the earlier versions of filters that the committed plans contain.
+    /// Records the earlier versions of filters that the committed plans contain. Call it before [`Index::set_active`], so that
+    /// their deleted sets stay.
     pub fn set_kept_filters<'a>(&mut self, filters: impl IntoIterator<Item = &'a Arc<Filter>>) {
         self.state.kept_filters = filters.into_iter().map(|filter| Filter::clone(filter)).collect();
     }

@@ -5,7 +5,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use sluice_crds::Kind;
 use sluice_lint::Warning;
 use sluice_plan::Hash;
 use sluice_status::Expected;
@@ -74,13 +73,7 @@ fn policies(fleet_plan: &FleetPlan) -> BTreeMap<String, Arc<[Expected]>> {
         let peers = class.bgp_peers.iter().map(|peer| &peer.object);
 
         for object in filters.chain(balancers).chain(peers) {
-            let withheld = |degraded: &DegradedPlan| {
-                if object.kind == Kind::XdpLoadBalancer.name() {
-                    degraded.of_balancer(&object.uid)
-                } else {
-                    degraded.of_filter(&object.uid)
-                }
-            };
+            let withheld = |degraded: &DegradedPlan| degraded.of_policy(&object.uid);
             let unfit = fleet_plan.unfit.get(&(key.clone(), object.uid.clone()));
             let nodes = members.iter().map(|member| Expected {
                 node: member.node.clone(),

@@ -25,7 +25,7 @@ impl RolloutTargets {
             withheld: fleet_plan
                 .degraded
                 .get(node)
-                .and_then(|degraded: &DegradedPlan| degraded.of_filter(uid))
+                .and_then(|degraded: &DegradedPlan| degraded.of_policy(uid))
                 .map(Box::new),
         };
         let mut targets = BTreeMap::new();

@@ -15,11 +15,8 @@ use sluice_sets::Contents;
 pub struct DegradedPlan {
     /// The objects that the node cannot load. Never empty.
     pub missing: Arc<[MissingCapability]>,
-    /// The node keeps its previous filters, because they may include an earlier version of a missing object. Otherwise it
-    /// gets a plan without the missing objects.
+    /// The node cannot load even the policies that it runs, so it keeps its whole plan.
     pub keeps_previous: bool,
-    /// The node gets the current balancers, even if it keeps its previous filters.
-    pub updates_balancers: bool,
 }
 
 /// An object that a node cannot load.
@@ -31,21 +28,10 @@ pub struct MissingCapability {
 }
 
 impl DegradedPlan {
-    /// Returns the reason and the message if the newest version of a filter is withheld from the node.
-    pub fn of_filter(&self, uid: &str) -> Option<(String, String)> {
-        self.of_missing_object(uid).or_else(|| self.of_all())
-    }
-
-    /// Like `of_filter`, for a balancer. It also applies if the node runs the balancer but gets no backend updates.
-    pub fn of_balancer(&self, uid: &str) -> Option<(String, String)> {
-        match self.of_missing_object(uid) {
-            None if !self.updates_balancers => self.of_all(),
-            withheld => withheld,
-        }
-    }
-
-    fn of_missing_object(&self, uid: &str) -> Option<(String, String)> {
-        self.missing.iter().find(|missing| missing.uid == uid).map(MissingCapability::to_pair)
+    /// Returns the reason and the message if the newest version of a policy is withheld from the node.
+    pub fn of_policy(&self, uid: &str) -> Option<(String, String)> {
+        let own = self.missing.iter().find(|missing| missing.uid == uid);
+        own.map(MissingCapability::to_pair).or_else(|| self.of_all())
     }
 
     /// Returns the reason and the message that apply to every change if the node keeps its previous plan.

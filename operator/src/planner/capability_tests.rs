@@ -53,8 +53,8 @@ impl Operator {
             &self.agreed,
             &BackendStates { unhealthy: self.unhealthy.clone(), ..BackendStates::default() },
         );
-        self.index.set_active(fleet_plan.active_balancers(), fleet_plan.active_filters());
         self.index.set_kept_filters(fleet_plan.kept_filters.values());
+        self.index.set_active(fleet_plan.active_balancers(), fleet_plan.active_filters());
         let (classes, sets) = fleet_plan.fleet(&self.agreed);
         let plan = |plan: ClassPlan| Plan { sets: plan.sets, ..Plan::new(plan.plan) };
         self.agreed.classes = Arc::new(classes.into_iter().map(|(key, class)| (key, plan(class))).collect());
@@ -82,7 +82,7 @@ impl Operator {
     /// Returns the reason and the message if the filter's newest version is withheld from the node.
     pub(super) fn withheld(&self, node: &str, name: &str) -> Option<(String, String)> {
         let key = ObjectKey::new(Kind::XdpFilter, "", name);
-        self.planned.degraded.get(node)?.of_filter(&self.index.state().entries[&key].uid)
+        self.planned.degraded.get(node)?.of_policy(&self.index.state().entries[&key].uid)
     }
 }
 

@@ -1,6 +1,4 @@
-//! Compiles the plan of each class, with degraded variants for less capable nodes, and assigns a plan to each node.
-
-mod degraded;
+//! Compiles the plan of each class, and assigns a plan to each node.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,10 +11,11 @@ use sluice_plan::{NodePlan, NodeSampling};
 use sluice_policy::Balancer;
 use sluice_raft::{ClassKey, State};
 
-use super::capabilities::{MissingCapability, missing_capability};
+use super::capabilities::missing_capability;
 use super::encoded_plan::EncodedPlan;
 use super::expiry::expiries;
 use super::feed_exceptions::compile_with;
+use super::fit::Obstacle;
 use super::rings::has_agentless_backend;
 use super::{AllDrains, AllRings, BackendStates, FleetPlan};
 
@@ -32,23 +31,12 @@ pub struct Planner<'a> {
     pub fleet_plan: FleetPlan,
 }
 
-/// The part of a class that some nodes can load.
-#[derive(Default)]
-pub(super) struct Reduced {
-    plan: Option<(Class, NodePlan)>,
-    pub missing: Vec<MissingCapability>,
-    /// The policies that do not compile for any node, by uid, each with a reason and a message.
-    invalid: Vec<(String, (String, String))>,
-}
-
 impl Planner<'_> {
     /// Assigns a plan to each node of the class.
     pub fn class(&mut self, key: &str, class: &Class) {
         let class = &*self.without_reserved_hooks(key, class);
         let class = &*self.without_conflicts(key, class);
         self.find_earlier_sets(class);
-        let class = &*self.fit_standby(key, class);
-        let class = &*self.fit_mitigations(key, class);
         if self.snapshot.rejected_edits.is_empty() {
             self.plan_by_capabilities(key, class);
         } else {
@@ -56,22 +44,29 @@ impl Planner<'_> {
         }
     }
 
-    /// Compiles the class once, and once more for each kind of node that cannot load all of it.
+    /// Compiles the class once, and fits it to the nodes that cannot load all of it.
     pub(super) fn plan_by_capabilities(&mut self, key: &str, class: &Class) {
         let compiled = self.compile(class);
-        let mut nodes_by_kind = BTreeMap::<Capabilities, Vec<&String>>::new();
+        let mut groups = BTreeMap::<_, Vec<&String>>::new();
+        let committed = self.committed;
         for node in &class.nodes {
-            nodes_by_kind.entry(self.capabilities(node)).or_default().push(node);
+            groups.entry((self.capabilities(node), committed.node_class.get(node))).or_default().push(node);
         }
 
         let class_key = ClassKey(key.to_owned());
         let mut whole_plan = None;
-        for (capabilities, nodes) in nodes_by_kind {
-            // These nodes get the whole plan only if it has compiled and they lack nothing for it.
-            let (Some(plan), None) = self.first_missing(class, &compiled, &capabilities) else {
-                self.plan_degraded(key, class, &capabilities, &nodes);
-                continue;
+        for ((capabilities, _), nodes) in groups {
+            let plan = match &compiled {
+                Ok(plan) => plan,
+                Err(error) => {
+                    self.fit(key, class, &nodes, &Obstacle::Invalid(error.into()));
+                    continue;
+                }
             };
+            if let Some(missing) = missing_capability(class, plan, &self.snapshot.sets, &capabilities) {
+                self.fit(key, class, &nodes, &Obstacle::OfNode(missing));
+                continue;
+            }
             let encoded = whole_plan.get_or_insert_with(|| self.encode(class, plan));
             for node in nodes {
                 self.assign(node, &class_key, encoded);
@@ -79,47 +74,7 @@ impl Planner<'_> {
         }
     }
 
-    /// Removes policies from a class until nodes with these capabilities can load it.
-    pub(super) fn reduce(&self, class: &Class, capabilities: &Capabilities) -> Reduced {
-        let mut class = class.clone();
-        let mut reduced = Reduced::default();
-        loop {
-            let compiled = self.compile(&class);
-            let missing = match self.first_missing(&class, &compiled, capabilities) {
-                (plan, None) => {
-                    return Reduced { plan: plan.map(|plan| (class.clone(), plan.clone())), ..reduced };
-                }
-                (_, Some(missing)) => missing,
-            };
-            if compiled.is_err() {
-                reduced.invalid.push((missing.uid.clone(), missing.to_pair()));
-            }
-
-            let count_before = class.filters.len() + class.balancers.len();
-            class.filters.retain(|filter| filter.object.uid != missing.uid);
-            class.balancers.retain(|chosen| chosen.balancer.object.uid != missing.uid);
-            reduced.missing.push(missing);
-            let has_removed_policy = class.filters.len() + class.balancers.len() != count_before;
-            if !has_removed_policy {
-                return reduced;
-            }
-        }
-    }
-
-    /// Returns the plan if it compiled, and the first policy that the nodes cannot load.
-    pub(super) fn first_missing<'p>(
-        &self,
-        class: &Class,
-        compiled: &'p Result<NodePlan, CompileError>,
-        capabilities: &Capabilities,
-    ) -> (Option<&'p NodePlan>, Option<MissingCapability>) {
-        match compiled {
-            Ok(plan) => (Some(plan), missing_capability(class, plan, &self.snapshot.sets, capabilities)),
-            Err(error) => (None, Some(error.into())),
-        }
-    }
-
-    fn assign(&mut self, node: &str, key: &ClassKey, encoded: &EncodedPlan) {
+    pub(super) fn assign(&mut self, node: &str, key: &ClassKey, encoded: &EncodedPlan) {
         let with_earlier_sets =
             self.fleet_plan.earlier_sets.get(node).map(|earlier| earlier.apply(key, encoded));
         let (key, encoded) = match &with_earlier_sets {
@@ -132,7 +87,7 @@ impl Planner<'_> {
         }
     }
 
-    fn encode(&self, class: &Class, plan: &NodePlan) -> EncodedPlan {
+    pub(super) fn encode(&self, class: &Class, plan: &NodePlan) -> EncodedPlan {
         // The successors must inline the same sets, because a node gets only those of the first plan.
         let class = &*self.with_inlined_sets(class);
         let successors =

@@ -1,6 +1,6 @@
 //! A plan encoded for the raft log, together with the precompiled plans that replace it as filters expire.
 
-use sluice_plan::{Balancers, NodePlan, Schema};
+use sluice_plan::NodePlan;
 use sluice_raft::{Bytes, ClassKey, Plan};
 
 use super::FleetPlan;
@@ -20,22 +20,6 @@ impl EncodedPlan {
             |plan: &NodePlan| Plan { sets: plan.sets.clone(), ..Plan::new(Bytes::from(plan.encode())) };
         let successors = successors.map(|(at, plan)| (at, encode(&plan))).collect();
         EncodedPlan { schema: plan.schema.number(), plan: encode(plan), successors }
-    }
-
-    /// Returns the plan and its successors with other balancers, or `None` if this release cannot decode the plan.
-    pub fn with_balancers(&self, balancers: &Balancers) -> Option<EncodedPlan> {
-        let schema = Schema::numbered(self.schema)?;
-        let decode = |plan: &Plan| NodePlan::decode(schema, &plan.bytes).ok();
-        let plan = decode(&self.plan)?;
-        if plan.balancers == *balancers {
-            return Some(self.clone());
-        }
-        let replace_balancers =
-            |plan: NodePlan| NodePlan { schema: Schema::NEWEST, balancers: balancers.clone(), ..plan };
-        let successors =
-            self.successors.iter().map(|(at, plan)| Some((*at, replace_balancers(decode(plan)?))));
-        let successors: Vec<_> = successors.collect::<Option<_>>()?;
-        Some(EncodedPlan::new(&replace_balancers(plan), successors.into_iter()))
     }
 }
 

@@ -47,7 +47,7 @@ fn a_mitigation_without_room_is_left_out_and_displaces_nothing() {
     operator.index.set_mitigations(vec![large.clone(), small]);
     operator.plan();
     assert_eq!(operator.has("edge"), names(&["small 1", "guard 1", "users 1"]));
-    assert!(operator.planned.rejections.is_empty() && operator.planned.degraded.is_empty());
+    assert!(operator.planned.rejections.is_empty() && operator.planned.degraded["edge"].missing.len() == 1);
     let expected = ExpectedState::of(&operator.planned, Default::default()).policy(&large.object.uid);
     assert!(
         expected[0].withheld.as_ref().is_some_and(|why| why.1.contains("cannot be added")),
@@ -94,7 +94,6 @@ fn a_node_that_loses_the_room_for_a_mitigation_still_gets_other_policies() {
     operator.index.set_node("b", Node { capabilities: FEW_RULES, ..Node::default() });
     operator.save(&[filter("users", "Xdp", 2), protection(json!({}))]);
     assert_eq!(operator.has("b"), names(&["guard 1", "users 2"]));
-    operator.plan();
     assert_eq!(operator.has("a"), names(&["many 1", "guard 1", "users 2"]));
 }
 
@@ -106,7 +105,7 @@ fn a_mitigation_beyond_the_limit_on_patterns_displaces_nothing() {
     operator.index.set_mitigations(vec![dns.clone()]);
     operator.plan();
     assert_eq!(operator.has("edge"), names(&["guard 1", "users 1"]));
-    assert!(operator.planned.rejections.is_empty() && operator.planned.degraded.is_empty());
+    assert!(operator.planned.rejections.is_empty() && operator.planned.degraded["edge"].missing.len() == 1);
     assert!(reasons(&operator, &dns)[0].contains("cannot be added"));
 }
 

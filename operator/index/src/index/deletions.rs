@@ -281,6 +281,7 @@ impl Index {
     pub(super) fn remove_unused_sets(&mut self) {
         let mut used = sets::in_use(&self.state.entries);
         used.extend(self.burst.sets().cloned());
+        used.extend(self.state.kept_filters.iter().flat_map(Filter::sets).cloned());
         self.state.retain(|key, entry| {
             !entry.deleted || !key.kind.is_referenced_by_filters() || used.contains(&key.name)
         });
