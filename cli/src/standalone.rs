@@ -19,7 +19,6 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::args::Standalone;
-use crate::connect::ADDRESS_FILE;
 use crate::output::print_line;
 use state::State;
 
@@ -51,12 +50,7 @@ async fn serve(args: &Standalone, policies: &Path) -> anyhow::Result<()> {
     let data = state.path.join("operator");
     let token = state.path.join("join-token");
     write_secret(&token, &sluice_operator::token(&node, &data)?)?;
-    let listen = match args.listen {
-        Some(address) => address,
-        None => listen::default_address()?,
-    };
-    let address_file = data.join(ADDRESS_FILE);
-    fs::write(&address_file, listen.to_string()).with_context(|| address_file.display().to_string())?;
+    let listen = listen::choose(args.listen, &args.state.join("operator"))?;
 
     telemetry.open_control_socket(&data);
     let stop = stop_on_signal()?;
@@ -144,7 +138,7 @@ fn agent_config(
         state: state.join("agent"),
         bpffs: args.bpffs.clone(),
         labels: args.labels.iter().cloned().collect(),
-        metrics: Some(args.agent_metrics),
+        metrics: args.agent_metrics,
         metrics_sources: args.metrics_sources.clone(),
         set_prefixes: None,
         report_interval: Duration::from_secs(1),

@@ -35,15 +35,15 @@ pub struct Standalone {
     /// Directory on the BPF file system for pinned programs and maps
     #[arg(long, value_name = "DIR", default_value = "/sys/fs/bpf/sluice")]
     pub bpffs: PathBuf,
-    /// Listen address for the CLI [default: 127.0.0.1:9443, or a free port if that one is in use]
+    /// Listen address for the CLI [default: a free port on 127.0.0.1]
     #[arg(long, value_name = "ADDRESS:PORT")]
     pub listen: Option<SocketAddr>,
     /// Listen address for the operator's /metrics, /healthz and /readyz
     #[arg(long, env = "SLUICE_METRICS", value_name = "ADDRESS:PORT", default_value = "127.0.0.1:9090")]
     pub metrics: SocketAddr,
-    /// Listen address for the agent's /metrics, /healthz and /readyz
-    #[arg(long, env = "SLUICE_AGENT_METRICS", value_name = "ADDRESS:PORT", default_value = "127.0.0.1:9464")]
-    pub agent_metrics: SocketAddr,
+    /// Listen address for the agent's /metrics, /healthz and /readyz, such as 127.0.0.1:9464 [default: none]
+    #[arg(long, env = "SLUICE_AGENT_METRICS", value_name = "ADDRESS:PORT")]
+    pub agent_metrics: Option<SocketAddr>,
     /// Prefix that may read /metrics in addition to private networks, the cluster and adminNetworks; may be repeated
     #[arg(long, env = "SLUICE_METRICS_SOURCES", value_name = "PREFIX", value_delimiter = ',', value_parser = metrics_source)]
     pub metrics_sources: Vec<IpNet>,

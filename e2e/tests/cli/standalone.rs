@@ -206,7 +206,7 @@ fn one_machine_needs_no_flags_and_keeps_its_policies() {
     );
     assert!(machine.is_attached());
     machine.send(5354, 250);
-    machine.run("status").fails(1, &["no operator at 127.0.0.1:9443", "systemctl status"]);
+    machine.run("status").fails(1, &["no operator at 127.0.0.1:", "systemctl status"]);
 
     // After a restart, the counters include the packets that were dropped in between.
     machine.start();

@@ -51,6 +51,15 @@ fn busy_ports_do_not_stop_the_start() {
 }
 
 #[test]
+fn a_program_that_starts_later_gets_its_port() {
+    let (machine, _systemd) = machine();
+    machine.ready("");
+    let listen = || ["0.0.0.0:9443", "0.0.0.0:9464"].map(|address| TcpListener::bind(address).unwrap());
+    let _listeners = machine.machine.spawn(listen).join().unwrap();
+    follows_an_edit(&machine, 6000);
+}
+
+#[test]
 fn detach_needs_no_intact_state() {
     let (mut machine, systemd) = machine();
     for fault in ["truncate -s 30000 /var/lib/sluice/agent/agent.redb", "mount -o remount,ro /var/lib"] {

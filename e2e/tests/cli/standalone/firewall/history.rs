@@ -76,6 +76,7 @@ fn the_drop_log_names_every_client_beside_a_noisy_source() {
 fn the_agent_serves_its_metrics_beside_the_operators() {
     let mut server = Server::new();
     server.allow("");
+    server.machine.flags.extend(["--agent-metrics", "127.0.0.1:9464"]);
     server.machine.start();
     server.wait_for_ports(STRANGER, &[22, 443]);
     for (port, prefix) in [(9464, "sluice_agent_"), (9090, "sluice_nodes")] {
