@@ -1,12 +1,10 @@
 //! `kubectl sluice standalone`: operator and agent in a single process, for a machine without a cluster.
 
 mod listen;
+mod node_name;
 mod state;
 
-use std::fs::{self, OpenOptions};
-use std::io::Write;
 use std::net::SocketAddr;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -24,6 +22,7 @@ use state::State;
 
 const DEFAULT_STATE: &str = "/var/lib/sluice";
 const DEFAULT_BPFFS: &str = "/sys/fs/bpf/sluice";
+const TOKEN_FILE: &str = "join-token";
 /// How long a boot waits for the policy files to be enforced. It is below systemd's start timeout.
 const FIRST_PLAN_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -44,11 +43,11 @@ async fn serve(args: &Standalone, policies: &Path) -> anyhow::Result<()> {
     }
     let node = match &args.node {
         Some(node) => node.clone(),
-        None => host_name()?,
+        None => node_name::find(&args.state.join(TOKEN_FILE)),
     };
     let state = State::open(&args.state).await?;
     let data = state.path.join("operator");
-    let token = state.path.join("join-token");
+    let token = state.path.join(TOKEN_FILE);
     write_secret(&token, &sluice_operator::token(&node, &data)?)?;
     let listen = listen::choose(args.listen, &args.state.join("operator"))?;
 
@@ -159,11 +158,8 @@ fn flag_unless_default(name: &str, path: &Path, default: &Path) -> String {
 }
 
 fn write_secret(path: &Path, text: &str) -> anyhow::Result<()> {
-    let write = || {
-        let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
-        file.write_all(text.as_bytes())
-    };
-    write().with_context(|| path.display().to_string())
+    sluice_atomic_file::write_durably(path, text.as_bytes(), sluice_atomic_file::PRIVATE_MODE)
+        .with_context(|| path.display().to_string())
 }
 
 fn stop_on_signal() -> std::io::Result<CancellationToken> {
@@ -179,10 +175,4 @@ fn stop_on_signal() -> std::io::Result<CancellationToken> {
         trigger.cancel();
     });
     Ok(stop)
-}
-
-fn host_name() -> anyhow::Result<String> {
-    let name =
-        fs::read_to_string("/proc/sys/kernel/hostname").context("cannot read the host name: pass --node")?;
-    Ok(name.trim().to_lowercase())
 }

@@ -50,7 +50,7 @@ pub struct Standalone {
     /// Log dropped packets, and those that a rule in Audit mode would drop; at most 200 lines in 10 seconds
     #[arg(long, env = "SLUICE_LOG_DROPS", value_parser = BoolishValueParser::new())]
     pub log_drops: bool,
-    /// Name of this node [default: the host name]
+    /// Name of this node [default: its name at the last start, or else the host name]
     #[arg(long)]
     pub node: Option<String>,
     #[command(flatten)]
