@@ -75,7 +75,13 @@ write_policy /etc/sluice/policies
 test_standalone
 test_operator_and_agent
 
+start_service sluice-standalone &
+expect_drops
+stop $!
+dpkg --log /run/logs/dpkg --install /run/sluice.deb
+expect_replies $BLOCKED 0
 dpkg --log /run/logs/dpkg --purge sluice
+expect_replies $BLOCKED 5
 for file in /usr/bin/kubectl-sluice /etc/default/sluice-agent /etc/systemd/system/sluice-operator.service.d; do [ ! -e $file ] || fail "the purge left $file"; done
 [ -f /var/lib/sluice-operator/pki/ca.key ] || fail "the purge removed the CA"
 echo "ok: the Debian package drops packets with each service"

@@ -80,8 +80,6 @@ test_conflict_and_purge() {
   expect_state sluice-standalone inactive
   [ -z "$(find /etc/systemd/system -name 'sluice-*')" ] || fail "the purge left a service enabled"
   [ -f /var/lib/sluice-operator/pki/ca.key ] || fail "the purge removed the CA"
-  expect_replies $BLOCKED 0
-  rm -r /sys/fs/bpf/sluice
   await_output ' 1 received' ip netns exec "$CLIENT" ping -c 1 -W 1 -I $BLOCKED $MACHINE
 }
 
