@@ -86,7 +86,8 @@ fn delete_plan(store: &Store) -> Result<(), StoreError> {
         update.remove(&SEAL)?;
         update.remove(&CONFIRMATION)?;
         update.remove(&DATAPATH)
-    })
+    })?;
+    store.save()
 }
 
 async fn remove_routes() -> anyhow::Result<()> {

@@ -5,6 +5,7 @@
 pub mod apply;
 mod channels;
 mod confirm_timeout;
+mod disk_fault;
 mod drift;
 mod expiry;
 mod host_events;
@@ -93,8 +94,6 @@ pub struct Engine {
     entry_expiry: expiry::EntryExpiry,
     /// Heartbeats that arrive before this time do not confirm the active plan.
     settled_at: Instant,
-    /// The store still holds a plan that was rolled back. Its commit-confirm state must stay on disk as long as that plan does.
-    store_is_stale: bool,
     operators: Vec<SocketAddr>,
     /// The node's addresses, as last passed to the data plane.
     addresses: BTreeSet<IpAddr>,
@@ -149,7 +148,6 @@ impl Engine {
             expiry_retry_at: Instant::now(),
             entry_expiry: expiry::EntryExpiry::default(),
             settled_at: Instant::now(),
-            store_is_stale: false,
             operators,
             addresses,
             default_routes,
@@ -193,7 +191,7 @@ impl Engine {
             update_hold = update_hold.and_then(|hold| hold.next(Instant::now()));
             tokio::select! {
                 biased;
-                () = stop.cancelled() => return Ok(()),
+                () = stop.cancelled() => return self.save_state().await,
                 Some(dialling) = inputs.dialling.recv() => self.allow_operators(dialling).await?,
                 Some(update) = inputs.updates.recv(), if update_hold.is_none() => {
                     self.update(update).await?;
@@ -224,6 +222,7 @@ impl Engine {
                 _ = follow_up.tick(), if self.is_unsettled() => self.follow_up().await?,
                 _ = sample.tick() => self.sample().await?,
                 _ = refresh.tick() => {
+                    self.save_state().await?;
                     self.ssh_ports.reread_configuration();
                     self.refresh().await;
                     self.retry().await?;
@@ -345,6 +344,7 @@ impl Engine {
             gateways: self.gateways.iter().map(ToString::to_string).collect(),
             resolvers: self.resolvers.iter().map(ToString::to_string).collect(),
             ssh_ports: self.ssh_ports.iter().map(u32::from).collect(),
+            disk_fault: self.store.fault().unwrap_or_default(),
             ..node_facts::node_facts(&self.facts, &own_programs)
         };
         self.outputs.telemetry.send_if_modified(|telemetry| {

@@ -44,7 +44,7 @@ const SPEAKER_SHUTDOWN: std::time::Duration = std::time::Duration::from_secs(2);
 /// and the backends. Policies stay enforced after it returns, whatever the reason.
 ///
 /// # Errors
-/// The privileges, the BPF file system or the state directory are unusable, or an essential task has failed.
+/// The privileges or the BPF file system are unusable, another agent has the state directory, or an essential task has failed.
 #[inline(never)]
 pub fn run(config: Config, stop: CancellationToken) -> BoxFuture<'static, anyhow::Result<()>> {
     // The body of a public `async fn` is compiled again in each crate that calls it. A boxed future is compiled only here.

@@ -55,6 +55,14 @@ pub async fn start(config: &Config) -> anyhow::Result<(Started, JoinHandle<()>)>
 
     let (datapath, thread) = DatapathHandle::start(config.bpffs.clone(), state).await?;
     let has_booted = !datapath.call(|datapath| datapath.has_links()).await?;
+    let plan = if !has_booted && sluice_datapath::runs_unsaved_plan(&config.bpffs) {
+        tracing::warn!(
+            "the attached programs are newer than the stored plan, so they stay until the operator sends one"
+        );
+        None
+    } else {
+        plan
+    };
     let budget = config.challenges_per_second.unwrap_or(Config::FALLBACK_CHALLENGES_PER_SECOND);
     let take_turns = config.take_turns;
     datapath.call(move |datapath| datapath.set_take_turns(take_turns)).await?;

@@ -152,4 +152,11 @@ fn add_node(health: &mut Health, status: &FleetStatus, name: &str, now: i64) {
             health.add(&subject, State::Failed, &ready.reason, &ready.message);
         }
     }
+    if node.connected && !node.facts.disk_fault.is_empty() {
+        let message = format!(
+            "the node enforces its policies, but a reboot would lose their latest changes: {}",
+            node.facts.disk_fault
+        );
+        health.add(&subject, State::Warning, "StateNotKept", &message);
+    }
 }

@@ -80,7 +80,7 @@ async fn repair(state: &Path) -> anyhow::Result<()> {
     drop(probe);
     let is_ca_lost = repair::repair_pki(&data)?;
     if is_ca_lost {
-        for signed in [data.join("raft"), agent.join(store::FILE)] {
+        for signed in [data.join("raft"), agent.join(store::FILE), agent.join(store::IDENTITY_FILE)] {
             repair::set_aside(&signed, "its CA is lost")?;
         }
     }

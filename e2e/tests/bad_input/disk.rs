@@ -7,7 +7,9 @@ use sluice_e2e::traffic::{Route, Traffic};
 use sluice_testkit::disk::Disk;
 use sluice_testkit::process::tail;
 
-use super::{PATIENCE, assert_documented, fleet, policy, wait_message};
+use crate::alerts;
+
+use super::{PATIENCE, assert_documented, fleet, policy};
 
 /// Starts traffic through the filter `flood`, which the tests never edit.
 fn flood(fleet: &Fleet) -> Traffic {
@@ -87,7 +89,7 @@ mod slow {
     }
 
     #[test]
-    fn an_agent_reports_a_full_disk_and_recovers_once_space_is_free() {
+    fn an_agent_with_a_full_disk_applies_an_edit_and_alerts_until_space_is_free() {
         let (mut fleet, _directory) = fleet("slba", 1);
         let disk = Disk::at(fleet.state(0)).unwrap();
         fleet.write_policy("edge.yaml", &policy("edge", "eth0", 1)).unwrap();
@@ -97,20 +99,17 @@ mod slow {
         let traffic = flood(&fleet);
         disk.fill().unwrap();
         fleet.write_policy("edge.yaml", &policy("edge", "eth0", 250)).unwrap();
-        let message = wait_message(&fleet, "edge", "StateNotKept");
-        assert!(message.contains("agent.redb: free some on that file system"), "{message}");
-        assert_documented(&message);
-        assert!(fleet.is_attached(0).unwrap(), "the program stays attached");
-
-        // The agent must retry without another edit.
-        disk.make_room().unwrap();
         fleet.wait_ready("edge", 1, &ready.hash, PATIENCE).unwrap();
+        alerts::expect(&fleet, &["SluiceStateNotKept edge-1"]);
+
+        disk.make_room().unwrap();
+        alerts::expect(&fleet, &[]);
         no_verdict_was_wrong(traffic);
         fleet.edges[0].agent.as_mut().unwrap().stop(PATIENCE).unwrap();
     }
 
     #[test]
-    fn an_agent_with_a_full_disk_applies_a_set_once_space_is_free() {
+    fn an_agent_with_a_full_disk_applies_a_set() {
         let (mut fleet, _directory) = fleet("slbs", 1);
         let disk = Disk::at(fleet.state(0)).unwrap();
         let list = |addresses: u32| -> String {
@@ -122,14 +121,9 @@ mod slow {
         let ready = fleet.wait_ready("strangers", 1, "", PATIENCE).unwrap();
         disk.fill().unwrap();
         fleet.write_policy("strangers.txt", &list(ADDRESSES)).unwrap();
-        let message = wait_message(&fleet, "strangers", "StateNotKept");
-        assert!(message.contains("agent.redb: free some on that file system"), "{message}");
-        assert_documented(&message);
-
-        // The agent must retry without another edit.
-        disk.make_room().unwrap();
         let ready = fleet.wait_ready("strangers", 1, &ready.hash, PATIENCE).unwrap();
         assert_eq!(ready.set.map(|set| set.entries), Some(ADDRESSES.into()));
+        assert!(fleet.edges[0].agent.as_ref().unwrap().log().contains("keeping the state in memory"));
         fleet.edges[0].agent.as_mut().unwrap().stop(PATIENCE).unwrap();
     }
 }

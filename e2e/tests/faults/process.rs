@@ -6,7 +6,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 
 use nix::libc::SIGKILL;
-use sluice_testkit::process::{Process, tail};
+use sluice_testkit::process::Process;
 
 use super::probes;
 use super::{PATIENCE, enforcing, finish, flow, watch};
@@ -94,8 +94,8 @@ fn enforcement_survives_an_oom_kill_and_the_agent_recovers() {
 }
 
 #[test]
-fn an_agent_sets_a_corrupt_store_aside_and_recovers_with_a_new_token() {
-    let (mut fleet, directory, first, probes, traffic) = enforcing("slfd");
+fn an_agent_sets_a_corrupt_store_aside_and_keeps_its_certificate() {
+    let (mut fleet, _directory, first, probes, traffic) = enforcing("slfd");
     fleet.edges[0].agent.as_mut().unwrap().kill().unwrap();
     let file = fleet.state(0).join("agent.redb");
     let mut bytes = fs::read(&file).unwrap();
@@ -108,16 +108,11 @@ fn an_agent_sets_a_corrupt_store_aside_and_recovers_with_a_new_token() {
     let agent = fleet.edges[0].agent.as_mut().unwrap();
     let has_reported = || Ok(agent.log().contains("is corrupt").then_some(()));
     sluice_testkit::process::eventually(PATIENCE, has_reported).unwrap();
-    assert!(agent.log().contains("kubectl sluice join"), "{}", tail(&agent.log(), 5));
-    assert!(file.with_added_extension("damaged-1").exists());
     flow(&traffic);
-    probes.assert_newest(0);
 
-    fleet.edges[0].agent.as_mut().unwrap().stop(PATIENCE).unwrap();
-    // The store held the certificate. Without a token file, the harness creates a new token at the next start.
-    fs::remove_file(directory.path().join("edge-1.token")).unwrap();
-    fleet.start_agent(0).unwrap();
+    // The join token is used up, so the agent needs its certificate.
     fleet.wait_ready("edge", 1, &first, PATIENCE).unwrap();
+    assert!(file.with_added_extension("damaged-1").exists());
     probes.assert_newest(1);
     flow(&traffic);
     finish(traffic);

@@ -316,6 +316,13 @@ impl Datapath {
         }
     }
 
+    /// See [`runs_unsaved_plan`](crate::runs_unsaved_plan). A failure matters only if the agent restarts, so it is only logged.
+    pub fn note_unsaved_plan(&self, is_unsaved: bool) {
+        if let Err(error) = crate::unsaved_plan::note(&self.root, is_unsaved) {
+            tracing::warn!(%error, "cannot note beside the pins whether the plan is on disk");
+        }
+    }
+
     /// Uninstalls the data plane by detaching all programs and removing all pins. Returns the indexes of the
     /// affected interfaces.
     pub fn detach_all(mut self) -> Result<Vec<u32>> {
@@ -326,6 +333,7 @@ impl Datapath {
             "programs",
             "marks",
             "excluded",
+            crate::unsaved_plan::DIRECTORY,
             crate::verified_plan::DIRECTORY,
             flow_recorders::ROLE.directory,
             mss_clamp::ROLE.directory,

@@ -24,14 +24,12 @@ use crate::plan::schedule::{HashedPlan, PlanSchedule, now};
 use crate::plan::sets;
 use crate::plan::stored;
 use crate::steering::Node;
-use crate::storage::keys::{CLUSTER, DATAPATH, OFFERED};
+use crate::storage::keys::{CLUSTER, DATAPATH};
 use crate::store::{PLAN, SEAL, SETS, SUCCESSORS, Store, StoredPlan};
 
 const UPGRADE_ADVICE: &str = "upgrade the agent; the node keeps its previous plan";
 
-const STATE_NOT_KEPT: &str = "StateNotKept";
-
-/// A desired plan that the node cannot apply yet, because it cannot write to its disk or has no BPF file system.
+/// A desired plan that the node cannot apply yet, because it has no BPF file system.
 pub(super) struct DeferredPlan {
     provenance: Provenance,
     desired: DesiredPlan,
@@ -119,7 +117,7 @@ impl Engine {
     ) -> anyhow::Result<()> {
         let has_other_plan = self.applied.hash().is_some_and(|hash| hash != wanted.hash());
         let has_other_sets = self.applied.hash().is_some() && wanted.manifests != self.applied.manifests;
-        if is_offered || has_other_plan || has_other_sets || self.store_is_stale {
+        if is_offered || has_other_plan || has_other_sets {
             return self.check_and_apply(provenance, wanted).await;
         }
         self.applied.clear_rejection();
@@ -167,7 +165,6 @@ impl Engine {
             manifests: desired.manifests.clone(),
             previous_manifests: self.applied.manifests.clone(),
             interfaces: interfaces::interfaces(&self.facts, &plan),
-            previous: self.applied.epoch().map(|_| self.applied.plan.clone()),
             store: self.store.clone(),
             set_prefixes: self.set_prefixes,
             confirmation: confirmation.clone(),
@@ -177,7 +174,10 @@ impl Engine {
 
         let span = self.span.clone();
         match self.datapath.call(move |datapath| span.in_scope(|| job.run(datapath))).await? {
-            Ok(outcome) => self.on_applied(provenance, desired, confirmation, outcome),
+            Ok(applied) => {
+                self.on_applied(provenance, desired, confirmation, applied);
+                self.note_unsaved_plan().await?;
+            }
             Err(problem) => self.on_apply_failed(provenance, desired, problem).await?,
         }
         self.note_drift().await
@@ -201,14 +201,12 @@ impl Engine {
         provenance: Provenance,
         desired: DesiredPlan,
         confirmation: Option<Confirmation>,
-        outcome: JobOutcome,
+        applied: Applied,
     ) {
         let DesiredPlan { schedule, manifests } = desired;
         let HashedPlan { hash, plan } = schedule.current().clone();
-        let JobOutcome { applied, is_persisted } = outcome;
         let epoch = provenance.epoch;
 
-        self.store_is_stale = !is_persisted;
         let took_ms = applied.took.as_millis() as u64;
         tracing::info!(%epoch, %hash, took_ms, loaded = applied.loaded, "plan applied");
 
@@ -226,7 +224,7 @@ impl Engine {
         self.outputs.plan.send_replace(plan);
     }
 
-    /// Rejects the plan. If only the disk or the BPF file system has failed, it also keeps the plan for a retry.
+    /// Rejects the plan. If only the BPF file system is missing, it also keeps the plan for a retry.
     async fn on_apply_failed(
         &mut self,
         provenance: Provenance,
@@ -240,23 +238,15 @@ impl Engine {
         let epoch = provenance.epoch;
         let hash = desired.hash();
         let manifests = desired.manifests.clone();
-        let can_retry = [STATE_NOT_KEPT, reason::BPFFS_MISSING].contains(&problem.reason.as_str());
-        if can_retry {
+        if problem.reason == reason::BPFFS_MISSING {
             self.deferred = Some(DeferredPlan { provenance, desired });
         }
         self.reject(epoch, hash, &manifests, problem);
         Ok(())
     }
 
-    /// Retries the deferred plan. Does not touch the kernel until a test write shows that the plan fits on disk.
     pub(super) async fn retry_deferred(&mut self) -> anyhow::Result<()> {
         let Some(DeferredPlan { provenance, desired }) = self.deferred.take() else { return Ok(()) };
-        let test_write =
-            self.store.put(OFFERED, &StoredPlan::new(provenance.epoch, &desired.schedule.first().plan));
-        if test_write.and_then(|()| self.store.remove(OFFERED)).is_err() {
-            self.deferred = Some(DeferredPlan { provenance, desired });
-            return Ok(());
-        }
         self.check_and_apply(provenance, desired).await?;
         self.publish().await;
         Ok(())
@@ -270,7 +260,9 @@ impl Engine {
 
     /// Handles an unchanged plan with a new epoch or new successors. Reads the plan back again, and persists the changes.
     async fn confirm_again(&mut self, provenance: Provenance, wanted: DesiredPlan) -> anyhow::Result<()> {
-        let Some(hash) = self.applied.hash() else { return Ok(()) };
+        if self.applied.hash().is_none() {
+            return Ok(());
+        }
         self.reapply().await?;
         let Some(applied) = self.applied.applied().cloned() else { return Ok(()) };
         let DesiredPlan { schedule, manifests } = wanted;
@@ -284,8 +276,7 @@ impl Engine {
                 update.put(&CLUSTER, &provenance.cluster)
             });
             if let Err(error) = persist_result {
-                self.reject(epoch, hash, &manifests, Problem::new(STATE_NOT_KEPT, error.to_string()));
-                return Ok(());
+                tracing::error!(%error, "cannot store the plan");
             }
         }
         let digest = stored::digest(&provenance, &schedule, &manifests);
@@ -312,47 +303,23 @@ struct ApplyJob {
     manifests: Arc<Manifests>,
     previous_manifests: Arc<Manifests>,
     interfaces: Vec<LocalInterface>,
-    previous: Option<Arc<NodePlan>>,
     store: Arc<Store>,
     set_prefixes: u64,
     confirmation: Option<Confirmation>,
 }
 
-struct JobOutcome {
-    applied: Applied,
-    /// False only for a rollback that could not be written to disk.
-    is_persisted: bool,
-}
-
 impl ApplyJob {
-    /// Applies and persists the plan. A plan that cannot be persisted is rejected, because a restart would lose it. Only
-    /// a rollback succeeds without being persisted.
-    fn run(&self, datapath: &mut Datapath) -> Result<JobOutcome, Problem> {
+    fn run(&self, datapath: &mut Datapath) -> Result<Applied, Problem> {
         let plan = &self.schedule.current().plan;
         sets::check_capacity(plan, &self.manifests, self.set_prefixes)?;
-        let sets_before = datapath.sets().clone();
         sets::offer(datapath, &self.store, plan, &self.manifests, &self.previous_manifests)?;
         let applied = datapath.apply(plan, &self.interfaces).map_err(|error| Problem::from(&error))?;
 
-        let persist_result = tracing::info_span!("persist").in_scope(|| self.persist(datapath));
-        let Err(error) = persist_result else {
-            let digest = stored::digest(&self.provenance, &self.schedule, &self.manifests);
-            datapath.note_verified_plan(digest);
-            return Ok(JobOutcome { applied, is_persisted: true });
-        };
-        if matches!(self.confirmation, Some(Confirmation::RolledBack { .. })) {
-            // The store still has the pending confirmation, so a restarted agent rolls the plan back again.
-            tracing::warn!(%error, "cannot record the rollback on disk");
-            return Ok(JobOutcome { applied, is_persisted: false });
+        if let Err(error) = tracing::info_span!("persist").in_scope(|| self.persist(datapath)) {
+            tracing::error!(%error, "cannot store the plan");
         }
-        // Without a previous plan, this one stays active. An empty plan would remove the filters that an earlier agent left.
-        if let Some(previous_plan) = &self.previous {
-            datapath.offer_sets(sets_before);
-            if let Err(error) = datapath.apply(previous_plan, &self.interfaces) {
-                tracing::error!(%error, "cannot restore the previous plan");
-            }
-        }
-        Err(Problem::new(STATE_NOT_KEPT, error.to_string()))
+        datapath.note_verified_plan(stored::digest(&self.provenance, &self.schedule, &self.manifests));
+        Ok(applied)
     }
 
     fn persist(&self, datapath: &Datapath) -> crate::store::Result<()> {

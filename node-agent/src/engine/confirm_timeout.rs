@@ -117,6 +117,7 @@ impl Engine {
             }
             Some(Confirmation::Pending { .. }) => {
                 self.set_confirmation(None);
+                self.note_unsaved_plan().await?;
                 self.forget_shards().await?;
             }
             Some(Confirmation::RolledBack { undone, .. }) => {
@@ -212,9 +213,7 @@ impl Engine {
     }
 
     fn set_confirmation(&mut self, confirmation: Option<Confirmation>) {
-        if !self.store_is_stale
-            && let Err(error) = self.store.update(|update| persist(confirmation.as_ref(), update))
-        {
+        if let Err(error) = self.store.update(|update| persist(confirmation.as_ref(), update)) {
             tracing::warn!(%error, "cannot store the plan's confirmation state");
         }
         self.confirmation = confirmation;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use crate::balancer::backend_setup::overrides::StoredOverrides;
-use crate::store::{Key, StoredPlan};
+use crate::store::Key;
 
 /// Written in the same transaction as the plan, because the counter slots belong to that plan.
 pub const DATAPATH: Key<sluice_datapath::State> = Key::new("datapath");
@@ -12,8 +12,6 @@ pub const DATAPATH: Key<sluice_datapath::State> = Key::new("datapath");
 pub const CLUSTER: Key<String> = Key::new("cluster");
 /// The operator's last known addresses. At boot, the failsafe must pass its replies before its name is resolved.
 pub const OPERATORS: Key<Vec<SocketAddr>> = Key::new("operators");
-/// A temporary copy of a deferred plan, written to test whether the disk has space again.
-pub const OFFERED: Key<StoredPlan> = Key::new("offered");
 /// The original values of the sysctls that the agent changed for a backend.
 pub const SYSCTLS: Key<StoredOverrides> = Key::new("sysctls");
 /// The detours around failed backends, by balancer uid. A restarted agent keeps them until its own checks have results.

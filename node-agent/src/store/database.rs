@@ -1,24 +1,20 @@
 //! The database file, with typed records under fixed names and atomic updates.
 
-use std::fs;
+use std::fs::{File, TryLockError};
 use std::marker::PhantomData;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use redb::{
-    Builder, Database, ReadableDatabase, ReadableTable, TableDefinition, TableError, WriteTransaction,
-};
+use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition, TableError, WriteTransaction};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::store::backing::{Backing, create_directory};
 use crate::store::error::{Error, Result};
 
 /// The name of the database in the state directory.
 pub const FILE: &str = "agent.redb";
-const RECORDS: TableDefinition<&str, &[u8]> = TableDefinition::new("records");
-/// Plans take at most a few megabytes, so redb's default of 1 GiB is too large.
-const CACHE_BYTES: usize = 4 << 20;
+pub(super) const RECORDS: TableDefinition<&str, &[u8]> = TableDefinition::new("records");
 
 /// Name and type of one record.
 pub struct Key<T> {
@@ -32,25 +28,48 @@ impl<T> Key<T> {
     }
 }
 
-/// One agent's state. Every write is on disk when it returns.
+/// One agent's state. Every write is on disk when it returns, unless the store has a [fault](Store::fault).
 pub struct Store {
     path: PathBuf,
-    /// `None` while the database is being reopened, or after reopening failed.
-    database: Mutex<Option<Database>>,
+    backing: Mutex<Backing>,
+    /// Keeps other agents out while the file is closed.
+    _directory_lock: Option<File>,
 }
 
 impl Store {
-    /// Opens `agent.redb` in `dir`. If they are missing, creates them with modes 0600 and 0700, because the
-    /// file holds a private key. Verifies the whole file and rejects it if it is corrupt.
+    /// Opens `agent.redb` in `dir`, or creates it. Rejects a file that is corrupt or not writable.
     pub fn open(dir: &Path) -> Result<Store> {
-        fs::DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(dir)
-            .map_err(|source| Error::io(dir.to_owned(), source))?;
+        Store::open_with(dir, Backing::open)
+    }
+
+    pub(super) fn open_with(dir: &Path, open: impl FnOnce(&Path) -> Result<Backing>) -> Result<Store> {
         let path = dir.join(FILE);
-        let database = open(&path)?;
-        Ok(Store { path, database: Mutex::new(Some(database)) })
+        // Opening the file reports a directory that cannot be created.
+        let directory = create_directory(dir).and_then(|()| File::open(dir)).ok();
+        if let Some(directory) = &directory
+            && let Err(TryLockError::WouldBlock) = directory.try_lock()
+        {
+            return Err(Error::InUse { path });
+        }
+        let backing = Mutex::new(open(&path)?);
+        Ok(Store { path, backing, _directory_lock: directory })
+    }
+
+    /// Returns why the state is only in memory, or `None` if it is on disk.
+    pub fn fault(&self) -> Option<String> {
+        match &*self.lock() {
+            Backing::File(_) => None,
+            Backing::Memory { fault, .. } => Some(fault.clone()),
+        }
+    }
+
+    /// Writes the state to disk, if it is only in memory.
+    pub fn save(&self) -> Result<()> {
+        self.lock().save(&self.path)
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
     }
 
     /// Returns `None` if the record is missing, and [`Error::Corrupt`] if it does not decode.
@@ -90,25 +109,22 @@ impl Store {
         Ok(record.map(|bytes| bytes.value().to_vec()))
     }
 
-    /// Runs `work`, reopening the database if necessary. After an I/O error such as a full disk, redb fails
-    /// every operation until it is reopened.
+    /// Runs `work`. If the file fails, moves the database to memory and runs `work` there.
     pub(crate) fn with<T>(&self, work: impl Fn(&Database) -> Result<T>) -> Result<T> {
-        let mut slot = self.lock();
-        if let Some(database) = slot.as_ref() {
-            match work(database) {
-                Err(error) if error.is_stale() => {}
-                result => return result,
+        let mut backing = self.lock();
+        match work(backing.database()) {
+            Err(fault) if fault.is_of_disk() && matches!(*backing, Backing::File(_)) => {
+                *backing = Backing::in_memory(&self.path, &fault)?;
+                work(backing.database())
             }
+            result => result,
         }
-        *slot = None;
-        let database = slot.insert(open(&self.path)?);
-        work(database)
     }
 
     /// Ignores poisoning, because a panic discards the uncommitted transaction and leaves the database
     /// consistent.
-    fn lock(&self) -> MutexGuard<'_, Option<Database>> {
-        self.database.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, Backing> {
+        self.backing.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn error(&self, error: impl Into<redb::Error>) -> Error {
@@ -135,20 +151,4 @@ impl Update<'_> {
         table.remove(key.name).map_err(|error| Error::of(self.path, error))?;
         Ok(())
     }
-}
-
-fn open(path: &Path) -> Result<Database> {
-    // Create the file first, because redb would make it readable by other users.
-    fs::OpenOptions::new()
-        .write(true)
-        .create(true)
-        .truncate(false)
-        .mode(0o600)
-        .open(path)
-        .map_err(|source| Error::io(path.to_owned(), source))?;
-    let create = || Builder::new().set_cache_size(CACHE_BYTES).set_check_integrity_on_open(true).create(path);
-    // redb asserts on some kinds of damage instead of returning an error.
-    std::panic::catch_unwind(create)
-        .map_err(|_| Error::Corrupt { path: path.to_owned(), detail: "its structure is invalid".to_owned() })?
-        .map_err(|error| Error::of(path, error))
 }

@@ -7,8 +7,7 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("no space for {}: free some on that file system; the active plan stays enforced, but a restart would \
-         restore the last stored state", path.display())]
+    #[error("no space for {}: free some on that file system", path.display())]
     DiskFull { path: PathBuf },
     #[error("{} is corrupt ({detail})", path.display())]
     Corrupt { path: PathBuf, detail: String },
@@ -46,8 +45,13 @@ impl Error {
         }
     }
 
-    /// Whether the database must be reopened because of an earlier I/O error.
-    pub(crate) fn is_stale(&self) -> bool {
-        matches!(self, Error::Database { source, .. } if matches!(**source, redb::Error::PreviousIo))
+    /// Whether a database in memory avoids this error.
+    pub(crate) fn is_of_disk(&self) -> bool {
+        match self {
+            Error::DiskFull { .. } | Error::Corrupt { .. } | Error::Io { .. } | Error::Database { .. } => {
+                true
+            }
+            Error::InUse { .. } | Error::OtherVersion { .. } => false,
+        }
     }
 }

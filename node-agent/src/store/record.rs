@@ -17,6 +17,8 @@ pub const SETS: Key<BTreeMap<String, Vec<u8>>> = Key::new("sets");
 /// The plan's expiry schedule.
 pub const SUCCESSORS: Key<StoredSuccessors> = Key::new("successors");
 pub const IDENTITY: Key<Identity> = Key::new("identity");
+/// The file beside the database that has a copy of [`IDENTITY`].
+pub const IDENTITY_FILE: &str = "identity";
 
 /// A plan in its canonical encoding, with its epoch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

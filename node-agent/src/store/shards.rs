@@ -9,25 +9,19 @@ use sluice_plan::Hash;
 use crate::store::database::Store;
 use crate::store::error::Result;
 
-const SHARDS: TableDefinition<&[u8], &[u8]> = TableDefinition::new("shards");
+pub(super) const SHARDS: TableDefinition<&[u8], &[u8]> = TableDefinition::new("shards");
 
 impl Store {
     /// Returns the hashes of the shards that are not stored.
     pub fn missing_shards(&self, hashes: &[Hash]) -> Result<Vec<Hash>> {
-        let mut missing = Vec::new();
-        self.each_shard(hashes, |hash, bytes| {
-            if bytes.is_none() {
-                missing.push(hash);
-            }
-        })?;
-        Ok(missing)
+        let stored = self.read_shards(hashes, |_| ())?;
+        let missing = hashes.iter().zip(stored).filter(|(_, shard)| shard.is_none());
+        Ok(missing.map(|(hash, _)| *hash).collect())
     }
 
     /// Returns the shards in the order of `hashes`, with `None` for a missing one.
     pub fn shards(&self, hashes: &[Hash]) -> Result<Vec<Option<Bytes>>> {
-        let mut shards = Vec::with_capacity(hashes.len());
-        self.each_shard(hashes, |_, bytes| shards.push(bytes.map(Bytes::copy_from_slice)))?;
-        Ok(shards)
+        self.read_shards(hashes, Bytes::copy_from_slice)
     }
 
     pub fn put_shards(&self, shards: &[(Hash, Bytes)]) -> Result<()> {
@@ -56,16 +50,19 @@ impl Store {
         })
     }
 
-    fn each_shard(&self, hashes: &[Hash], mut visit: impl FnMut(Hash, Option<&[u8]>)) -> Result<()> {
-        let table = self.with(|database| self.open_shards(database))?;
-        for &hash in hashes {
-            let shard = match &table {
-                Some(table) => table.get(hash.0.as_slice()).map_err(|error| self.error(error))?,
-                None => None,
-            };
-            visit(hash, shard.as_ref().map(|bytes| bytes.value()));
-        }
-        Ok(())
+    fn read_shards<T>(&self, hashes: &[Hash], convert: impl Fn(&[u8]) -> T) -> Result<Vec<Option<T>>> {
+        self.with(|database| {
+            let table = self.open_shards(database)?;
+            let mut shards = Vec::with_capacity(hashes.len());
+            for hash in hashes {
+                let shard = match &table {
+                    Some(table) => table.get(hash.0.as_slice()).map_err(|error| self.error(error))?,
+                    None => None,
+                };
+                shards.push(shard.map(|bytes| convert(bytes.value())));
+            }
+            Ok(shards)
+        })
     }
 
     /// Returns `None` if the table has not been created yet.

@@ -7,13 +7,14 @@ use std::path::PathBuf;
 
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sys::signal::Signal;
+use sluice_plan::NodePlan;
 use sluice_proto::v1::VerdictStage;
 
 use crate::confirm_timeout::{plan_with_confirm_timeout, wait_for_rollback, wait_for_wan_ping};
 use crate::network::{CONTROL, Network, WAN, eventually};
 use crate::operator::Operator;
 use crate::plans::drops_ping;
-use crate::{Node, enforce_and_stop, fully_programmed, hello};
+use crate::{Node, hello};
 
 /// An 8 MiB tmpfs, which is unmounted on drop.
 struct Disk(PathBuf);
@@ -45,28 +46,42 @@ impl Drop for Disk {
     }
 }
 
+/// Makes a plan too large for the free pages inside the store's file.
+fn enlarged(mut plan: NodePlan) -> NodePlan {
+    plan.balancers.balancer_nodes = (0..100_000).map(|node| IpAddr::V4(Ipv4Addr::from_bits(node))).collect();
+    plan
+}
+
 #[test]
-fn node_that_lost_its_state_stays_filtered_while_the_disk_is_full() {
+fn plan_applies_on_a_full_disk_and_outlasts_a_restart() {
     let Some(network) = Network::new("full") else { return };
     let node = Node::new(&network);
-    enforce_and_stop(&network, &node);
-    let disk = Disk::mount_at(node.dir.path().join("state"));
+    let state = node.dir.path().join("state");
+    std::fs::create_dir_all(&state).expect("create the directory");
+    let disk = Disk::mount_at(state);
     network.in_hub(async {
         let mut operator = Operator::start(node.dir.path()).await;
-        let _agent = node.start();
-        operator.wait_for(hello).await;
-        disk.fill();
-        // The plan is too large for the free pages inside the store's file.
-        let mut large = drops_ping(2, "eth0");
-        large.balancers.balancer_nodes =
-            (0..100_000).map(|node| IpAddr::V4(Ipv4Addr::from_bits(node))).collect();
-        operator.plan(1, &large);
-        let verdict = operator.verdict(1).await;
-        assert_eq!((verdict.stage(), verdict.reason.as_str()), (VerdictStage::Rejected, "StateNotKept"));
-        assert!(!network.control_answers_ping());
+        let agent = node.start();
+        operator.plan(1, &drops_ping(1, "nothere0"));
+        assert_eq!(operator.verdict(1).await.stage(), VerdictStage::Programmed);
+        assert!(network.control_answers_ping());
 
-        disk.free_space();
-        assert_eq!(operator.wait_for(fully_programmed).await, large.hash());
+        disk.fill();
+        let newest = enlarged(drops_ping(2, "eth0"));
+        operator.plan(2, &newest);
+        assert_eq!(operator.verdict(2).await.stage(), VerdictStage::Programmed);
+        assert!(!network.control_answers_ping());
+        let stopped = operator.stop().await;
+        agent.end(Signal::SIGKILL);
+
+        // The disk has only the plan that leaves eth0 open.
+        let mut operator = stopped.start().await;
+        operator.plan(2, &newest);
+        let _agent = node.start();
+        assert_eq!(operator.wait_for(hello).await.last_epoch, None);
+        assert!(!node.log().contains("restored the stored plan"));
+        assert_eq!(operator.verdict(2).await.stage(), VerdictStage::Programmed);
+        assert!(!network.control_answers_ping());
         operator.stop().await;
     });
 }
@@ -86,9 +101,7 @@ mod slow {
             let agent = node.start();
             let previous = operator.plan(1, &drops_ping(1, "nothere0"));
             assert_eq!(operator.verdict(1).await.stage(), VerdictStage::Programmed);
-            let mut large = plan_with_confirm_timeout(10_000);
-            large.balancers.balancer_nodes =
-                (0..100_000).map(|node| IpAddr::V4(Ipv4Addr::from_bits(node))).collect();
+            let large = enlarged(plan_with_confirm_timeout(10_000));
             let newest = operator.plan(2, &large);
             assert_eq!(operator.verdict(2).await.stage(), VerdictStage::Programmed);
             network.unplug("eth0");
@@ -98,16 +111,14 @@ mod slow {
             wait_for_rollback(&mut operator, previous, newest).await;
             assert!(network.answers_ping(WAN));
 
-            // The agent does not report when a heartbeat makes the rollback final, so sleep instead.
             disk.free_space();
-            tokio::time::sleep(std::time::Duration::from_secs(3)).await;
-            assert!(agent.end(Signal::SIGKILL).code().is_none());
             operator.stop().await;
+            assert!(agent.end(Signal::SIGTERM).success(), "{}", node.log());
         });
         let _agent = node.start();
-        eventually("the restarted agent to roll back the stored plan", || {
-            node.log().matches("rolling back to the previous plan").count() == 2
+        eventually("the restarted agent to restore the previous plan", || {
+            node.log().contains("restored the stored plan")
         });
-        wait_for_wan_ping(&network, true);
+        assert!(network.answers_ping(WAN));
     }
 }

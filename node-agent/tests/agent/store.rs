@@ -123,28 +123,74 @@ fn shards_persist_until_they_are_pruned() {
     assert_eq!(store.shards(&all).unwrap(), [None, Some(second.1), None]);
 }
 
+/// Mounts an 8 MiB tmpfs that only this thread sees.
+fn mount_small_disk(dir: &Path) {
+    unshare(CloneFlags::CLONE_NEWNS)
+        .expect("a mount namespace needs root; SLUICE_SKIP_PRIVILEGED=1 skips this");
+    mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>).unwrap();
+    mount(Some("tmpfs"), dir, Some("tmpfs"), MsFlags::empty(), Some("size=8m")).unwrap();
+}
+
+fn remount(dir: &Path, flags: MsFlags) {
+    mount(None::<&str>, dir, None::<&str>, MsFlags::MS_REMOUNT | flags, None::<&str>).unwrap();
+}
+
 #[test]
-fn full_disk_is_reported_and_the_store_recovers() {
+fn store_works_in_memory_while_the_disk_is_full() {
     if sluice_testkit::skips_privileged() {
         return;
     }
     let dir = tempfile::tempdir().unwrap();
-    unshare(CloneFlags::CLONE_NEWNS)
-        .expect("a mount namespace needs root; SLUICE_SKIP_PRIVILEGED=1 skips this");
-    mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>).unwrap();
-    mount(Some("tmpfs"), dir.path(), Some("tmpfs"), MsFlags::empty(), Some("size=8m")).unwrap();
-
+    mount_small_disk(dir.path());
     let store = Store::open(dir.path()).unwrap();
     store.put(PLAN, &plan(1)).unwrap();
+    assert_eq!(store.fault(), None);
+
     let filler = dir.path().join("filler");
     fs::write(&filler, vec![0; 8 << 20]).expect_err("the file fills the disk");
-    let big = Key::<Vec<u8>>::new("big");
-    let error = store.put(big, &vec![1; 4 << 20]).expect_err("the record does not fit");
-    assert_matches!(error, Error::DiskFull { .. });
+    let shard = Bytes::from(vec![1; 3 << 19]);
+    let hash = Hash::of(&shard);
+    store.put_shards(&[(hash, shard.clone())]).unwrap();
+    assert!(store.fault().unwrap().contains("no space for"));
+    assert_eq!(store.get(PLAN).unwrap(), Some(plan(1)));
+    store.put(PLAN, &plan(2)).unwrap();
+    assert_matches!(store.save(), Err(Error::DiskFull { .. }));
+    assert_matches!(Store::open(dir.path()).err(), Some(Error::InUse { .. }));
+
     fs::remove_file(&filler).unwrap();
-    store.put(PLAN, &plan(2)).expect("there is space again");
+    store.save().unwrap();
+    assert_eq!(store.fault(), None);
     drop(store);
-    assert_eq!(Store::open(dir.path()).unwrap().get(PLAN).unwrap(), Some(plan(2)));
+    let store = Store::open(dir.path()).unwrap();
+    assert_eq!(store.get(PLAN).unwrap(), Some(plan(2)));
+    assert!(store.shards(&[hash]).unwrap() == [Some(shard)]);
+}
+
+#[test]
+fn store_opens_on_a_read_only_disk() {
+    if sluice_testkit::skips_privileged() {
+        return;
+    }
+    for (corruption, expected) in [(None, Some(plan(7))), (Some(Corruption::Garbage), None)] {
+        let dir = tempfile::tempdir().unwrap();
+        mount_small_disk(dir.path());
+        Store::open(dir.path()).unwrap().put(PLAN, &plan(7)).unwrap();
+        if let Some(corruption) = corruption {
+            corruption.apply(&dir.path().join("agent.redb"));
+        }
+        remount(dir.path(), MsFlags::MS_RDONLY);
+        let (store, stored) =
+            sluice_agent::store::open_or_replace(dir.path(), |store| store.get(PLAN)).unwrap();
+        assert_eq!(stored, expected);
+        assert!(store.fault().unwrap().contains("Read-only file system"));
+        store.put(PLAN, &plan(8)).unwrap();
+
+        remount(dir.path(), MsFlags::empty());
+        store.save().unwrap();
+        drop(store);
+        assert_eq!(Store::open(dir.path()).unwrap().get(PLAN).unwrap(), Some(plan(8)));
+        assert_eq!(dir.path().join("agent.redb.damaged-1").exists(), corruption.is_some());
+    }
 }
 
 #[derive(Clone, Copy, Debug)]

@@ -74,6 +74,15 @@ groups:
       summary: 'The agent on node {{ $labels.node }} is more than one release older than the operator'
       runbook_url: docs/operations/alerts.md#sluiceagentoutdated
       description: The node keeps enforcing its last policies, but gets no edits, blocks or backend changes. Upgrade its agent.
+  - alert: SluiceStateNotKept
+    expr: label_replace(max by (name) (sluice_problem{kind="XdpNode", reason="StateNotKept"}), "node", "$1", "name", "(.*)")
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: 'Node {{ $labels.node }} cannot write its policies to disk'
+      runbook_url: docs/operations/alerts.md#sluicestatenotkept
+      description: >-
+        The node enforces its policies and takes changes, but a reboot would lose them. "kubectl sluice status" shows the cause.
   - alert: SluiceNodesNotReached
     expr: label_replace(max by (name) (sluice_problem{kind="XdpNode", reason="Unreachable"}), "node", "$1", "name", "(.*)")
     for: 5m
