@@ -51,15 +51,12 @@ pub fn repair_store(data: &Path, enforced: Option<Epoch>) -> BoxFuture<'_, anyho
 
 async fn open_or_replace(data: &Path, enforced: Option<Epoch>) -> anyhow::Result<()> {
     let dir = data.join("raft");
-    let path = dir.clone();
-    // redb asserts on some kinds of damage, so a task of its own opens the store.
-    let raft = match tokio::spawn(async move { open(&path).await }).await {
-        Ok(Err(error)) => match damage(&error) {
+    let raft = match open(&dir).await {
+        Ok(raft) => raft,
+        Err(error) => match damage(&error) {
             Some(reason) => replace(&dir, &reason).await?,
             None => return Err(error.into()),
         },
-        Ok(Ok(raft)) => raft,
-        Err(_) => replace(&dir, "its structure is invalid").await?,
     };
     let store_epoch = raft.state().borrow().epoch;
     let raised = match enforced {

@@ -17,6 +17,7 @@ mod suite;
 use std::fs::{self, OpenOptions, Permissions};
 use std::io;
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -73,6 +74,13 @@ pub fn open(location: &Location, expected: Option<&Identity>) -> Result<Store, O
 }
 
 pub fn read(location: &Location, expected: Option<&Identity>) -> Result<(Database, Loaded), OpenError> {
+    // redb asserts on some kinds of damage instead of returning an error.
+    catch_unwind(AssertUnwindSafe(|| read_or_panic(location, expected))).unwrap_or_else(|_| {
+        Err(OpenError::Damaged { path: location.path(), reason: "its structure is invalid".to_owned() })
+    })
+}
+
+fn read_or_panic(location: &Location, expected: Option<&Identity>) -> Result<(Database, Loaded), OpenError> {
     let path = location.path();
     let db = location.open()?;
     let loaded = load(&db, expected).map_err(|error| unreadable(&path, &error))?;

@@ -25,6 +25,22 @@ fn replica_joins_the_existing_cluster_after_a_full_disk_is_freed() {
     on_a_small_disk(join_again);
 }
 
+#[tokio::test]
+async fn zeroed_pages_are_reported_as_damage() {
+    const PAGE_BYTES: usize = 4096;
+    let dir = tempfile::tempdir().unwrap();
+    let (raft, _) = open(dir.path()).await;
+    raft.propose(plan("kept")).await.unwrap();
+    raft.shutdown().await;
+    let file = dir.path().join("raft.redb");
+    let mut bytes = fs::read(&file).unwrap();
+    bytes[PAGE_BYTES..].fill(0);
+    fs::write(&file, bytes).unwrap();
+
+    let error = Raft::open(dir.path(), Options::new(drop)).await.err();
+    std::assert_matches!(error, Some(sluice_raft::OpenError::Damaged { .. }));
+}
+
 fn on_a_small_disk<F: Future<Output = ()>>(run: impl FnOnce(PathBuf) -> F + Send + 'static) {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().to_owned();
