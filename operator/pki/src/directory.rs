@@ -33,6 +33,19 @@ impl Directory {
         Ok(Directory { authority, tokens, path })
     }
 
+    /// Renews the administrator's certificate in the PKI directory `path`, if that is due. It never creates a CA.
+    pub fn renew_admin(
+        path: &Path,
+        authority: &CertificateAuthority,
+        now: SystemTime,
+    ) -> Result<(), PkiError> {
+        ensure_admin(path, authority, now)
+    }
+
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
     /// Returns the path of the CA certificate, which agents and the CLI need.
     pub fn ca_file(&self) -> PathBuf {
         self.path.join("ca.crt")

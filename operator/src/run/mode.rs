@@ -1,8 +1,8 @@
 //! Sets up the source, the CA and the writers, for a cluster or for a directory.
 
-use std::path::Path;
-use std::sync::Arc;
-use std::time::SystemTime;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Weak};
+use std::time::{Duration, SystemTime};
 
 use anyhow::Context;
 use kube::Client;
@@ -68,10 +68,13 @@ pub async fn directory_parts(path: &Path, args: &RunArgs) -> anyhow::Result<Mode
         writer.clear().context("status directory")?;
     }
     let remote_port = (!args.listen.ip().is_loopback()).then_some(args.listen.port());
+    let pki_path = pki.path().to_owned();
+    let authority = Arc::new(pki.authority);
+    tokio::spawn(keep_admin_certificate_valid(pki_path, Arc::downgrade(&authority)));
     Ok(ModeParts {
         desired: directory::watch(path, Some(args.data.join(POLICY_HISTORY_FILE)), remote_port).await?,
         relist: watch::Sender::default(),
-        authority: Arc::new(pki.authority),
+        authority,
         enrollment: EnrollmentMode::Tokens(pki.tokens),
         authorizer: Authorizer::Certificate,
         writer: StatusSink::Directory(writer),
@@ -81,6 +84,19 @@ pub async fn directory_parts(path: &Path, args: &RunArgs) -> anyhow::Result<Mode
         succession: None,
         exclusivity: None,
     })
+}
+
+/// Runs as long as the operator has its CA, which can be longer than the certificate's year.
+async fn keep_admin_certificate_valid(pki: PathBuf, authority: Weak<CertificateAuthority>) {
+    /// A renewal is due months before the certificate expires.
+    const CHECK_INTERVAL: Duration = Duration::from_hours(24);
+    loop {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        let Some(authority) = authority.upgrade() else { return };
+        if let Err(error) = Directory::renew_admin(&pki, &authority, SystemTime::now()) {
+            tracing::warn!(%error, "cannot renew the administrator's certificate");
+        }
+    }
 }
 
 pub async fn cluster_parts(args: &RunArgs, stop: &CancellationToken) -> anyhow::Result<ModeParts> {
