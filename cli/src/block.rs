@@ -11,6 +11,7 @@ mod offline;
 mod own;
 pub mod parts;
 mod progress;
+pub mod reserve;
 mod store;
 mod unblock;
 

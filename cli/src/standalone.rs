@@ -5,7 +5,9 @@ mod node_name;
 mod state;
 
 use std::net::SocketAddr;
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
@@ -17,6 +19,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::args::Standalone;
+use crate::block::reserve;
 use crate::output::print_line;
 use state::State;
 
@@ -26,15 +29,27 @@ const TOKEN_FILE: &str = "join-token";
 /// How long a boot waits for the policy files to be enforced. It is below systemd's start timeout.
 const FIRST_PLAN_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// Why the operator and the agent have stopped without an error.
+enum Ending {
+    Signal,
+    /// The disk has failed or works again, so the operator's data belongs in another place.
+    StateMoves,
+}
+
 pub fn run(args: &Standalone) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Runtime::new()?;
-    match &args.policies {
-        Some(policies) => runtime.block_on(serve(args, policies)),
-        None => runtime.block_on(detach(args)),
+    let Some(policies) = &args.policies else { return runtime.block_on(detach(args)) };
+    match runtime.block_on(serve(args, policies))? {
+        Ending::Signal => Ok(()),
+        Ending::StateMoves => {
+            // The process keeps its id, so this works with and without systemd. Policies stay enforced meanwhile.
+            let error = Command::new(std::env::current_exe()?).args(std::env::args_os().skip(1)).exec();
+            Err(error).context("cannot start again")
+        }
     }
 }
 
-async fn serve(args: &Standalone, policies: &Path) -> anyhow::Result<()> {
+async fn serve(args: &Standalone, policies: &Path) -> anyhow::Result<Ending> {
     ensure!(policies.is_dir(), "--policies {}: there is no such directory", policies.display());
     let service = Service { name: "sluice", instance: "", log_level: "info,openraft=off" };
     let mut telemetry = Telemetry::begin(&args.telemetry, &service)?;
@@ -46,13 +61,17 @@ async fn serve(args: &Standalone, policies: &Path) -> anyhow::Result<()> {
         None => node_name::find(&args.state.join(TOKEN_FILE)),
     };
     let state = State::open(&args.state).await?;
-    let data = state.path.join("operator");
-    let token = state.path.join(TOKEN_FILE);
+    let data = state.path().join("operator");
+    let token = state.path().join(TOKEN_FILE);
     write_secret(&token, &sluice_operator::token(&node, &data)?)?;
-    let listen = listen::choose(args.listen, &args.state.join("operator"))?;
+    // The CLI reads this directory, wherever the operator's data is.
+    let configured_data = args.state.join("operator");
+    let listen = listen::choose(args.listen, &configured_data)?;
+    reserve::fill(&configured_data);
 
     telemetry.open_control_socket(&data);
-    let stop = stop_on_signal()?;
+    let signalled = stop_on_signal()?;
+    let stop = signalled.child_token();
     let mut daemons = JoinSet::new();
     let operator = operator_args(args, listen, policies, &data);
     let stop_operator = stop.clone();
@@ -62,25 +81,46 @@ async fn serve(args: &Standalone, policies: &Path) -> anyhow::Result<()> {
             None => Ok(()),
         }
     });
-    let agent = sluice_agent::run(agent_config(args, listen, node.clone(), &state.path, token), stop.clone());
+    let agent = sluice_agent::run(agent_config(args, listen, node.clone(), &state, token), stop.clone());
     daemons.spawn(async move { agent.await.context("agent") });
     print_line(format_args!(
         "node {node} is loading {}; check it with: kubectl-sluice status{}",
         policies.display(),
         flag_unless_default("--data", &data, &Path::new(DEFAULT_STATE).join("operator"))
     ))?;
-    let mut outcome = Ok(());
-    while let Some(ended) = daemons.join_next().await {
-        // If the operator or the agent exits, stop the other too.
-        stop.cancel();
-        outcome = outcome.and(ended?);
-    }
+    let outcome = supervise(daemons, &state, &stop).await;
     telemetry.end();
+    if let Err(error) = state.write_back() {
+        tracing::warn!(%error, "cannot write the operator's data to disk");
+    }
+    if !signalled.is_cancelled() && (outcome.is_ok() || state.has_disk_failed()) {
+        if let Err(error) = outcome {
+            tracing::error!("starting again, because the disk has failed: {error:#}");
+        }
+        return Ok(Ending::StateMoves);
+    }
     print_line(format_args!(
         "policies stay enforced; to remove them: kubectl-sluice standalone --detach{}{}",
         flag_unless_default("--state", &args.state, Path::new(DEFAULT_STATE)),
         flag_unless_default("--bpffs", &args.bpffs, Path::new(DEFAULT_BPFFS))
     ))?;
+    outcome.map(|()| Ending::Signal)
+}
+
+/// Stops both daemons when one of them exits, or when a failed disk works again. Returns the first error.
+async fn supervise(
+    mut daemons: JoinSet<anyhow::Result<()>>,
+    state: &State,
+    stop: &CancellationToken,
+) -> anyhow::Result<()> {
+    let mut outcome = tokio::select! {
+        Some(ended) = daemons.join_next() => ended?,
+        () = state.wait_for_disk() => Ok(()),
+    };
+    stop.cancel();
+    while let Some(ended) = daemons.join_next().await {
+        outcome = outcome.and(ended?);
+    }
     outcome
 }
 
@@ -125,16 +165,16 @@ fn agent_config(
     args: &Standalone,
     operator: SocketAddr,
     node: String,
-    state: &Path,
+    state: &State,
     token: PathBuf,
 ) -> sluice_agent::Config {
     sluice_agent::Config {
         node,
         operator: operator.to_string(),
         operator_addresses: None,
-        ca: state.join("operator/pki/ca.crt"),
+        ca: state.path().join("operator/pki/ca.crt"),
         token,
-        state: state.join("agent"),
+        state: state.agent_directory(),
         bpffs: args.bpffs.clone(),
         labels: args.labels.iter().cloned().collect(),
         metrics: args.agent_metrics,

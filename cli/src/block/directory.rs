@@ -20,7 +20,7 @@ use sluice_source::directory::{
 
 use super::entries::{Ban, Editor, Outcome};
 use super::objects::{self, NAME};
-use super::parts;
+use super::{parts, reserve};
 use crate::args::Connection;
 use crate::connect::{data_directory, is_default_data};
 
@@ -32,6 +32,8 @@ const PACKAGE_POLICIES: &str = "/etc/sluice/policies";
 
 pub struct DirectoryStore {
     path: PathBuf,
+    /// The data directory of the local operator, which may have a reserve of disk space.
+    data: Option<PathBuf>,
 }
 
 impl DirectoryStore {
@@ -41,7 +43,7 @@ impl DirectoryStore {
             "the policy directory {} does not exist: name it with --policies",
             path.display()
         );
-        Ok(DirectoryStore { path })
+        Ok(DirectoryStore { path, data: None })
     }
 
     pub fn of_local_operator(connection: &Connection) -> anyhow::Result<DirectoryStore> {
@@ -68,7 +70,7 @@ impl DirectoryStore {
         let path = std::ffi::OsString::from_vec(path);
         #[cfg(windows)]
         let path = String::from_utf8(path)?;
-        DirectoryStore::at(path.into())
+        Ok(DirectoryStore { data: Some(data), ..DirectoryStore::at(path.into())? })
     }
 
     pub fn read(&self, name: &str) -> anyhow::Result<Option<XdpAddressSet>> {
@@ -131,7 +133,7 @@ impl DirectoryStore {
             bail!("{}: {}", path.display(), errors.join("; "));
         }
         let text = if name == NAME { yaml_text(SET_COMMENT, set)? } else { json_text(set)? };
-        write(&path, &text)
+        self.write(&path, &text)
     }
 
     /// Returns a symbolic link on the way to the directory, unless all files of the block list are links to another place.
@@ -181,7 +183,23 @@ impl DirectoryStore {
         if self.has_filter() {
             return Ok(());
         }
-        write(&self.filter_file(), &yaml_text(FILTER_COMMENT, filter)?)
+        self.write(&self.filter_file(), &yaml_text(FILTER_COMMENT, filter)?)
+    }
+
+    /// Writes through a symbolic link, so that the file can live outside a directory that deployments replace.
+    fn write(&self, path: &Path, text: &str) -> anyhow::Result<()> {
+        let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
+        let write = || sluice_atomic_file::write_durably(&path, text.as_bytes(), FILE_MODE);
+        let mut result = write();
+        if result.as_ref().is_err_and(|error| error.kind() == ErrorKind::StorageFull)
+            && let Some(data) = &self.data
+            && reserve::release(data, text.len()).is_ok()
+        {
+            result = write();
+        }
+        #[cfg(unix)]
+        let result = result.and_then(|()| fs::set_permissions(&path, fs::Permissions::from_mode(FILE_MODE)));
+        result.with_context(|| format!("cannot write {}", path.display()))
     }
 
     fn set_file(&self, name: &str) -> PathBuf {
@@ -225,15 +243,6 @@ fn yaml_text(comment: &str, object: &impl Serialize) -> anyhow::Result<String> {
 
 fn json_text(set: &XdpAddressSet) -> anyhow::Result<String> {
     Ok(serde_json::to_string_pretty(set)? + "\n")
-}
-
-/// Writes through a symbolic link, so that the file can live outside a directory that deployments replace.
-fn write(path: &Path, text: &str) -> anyhow::Result<()> {
-    let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
-    let result = sluice_atomic_file::write_durably(&path, text.as_bytes(), FILE_MODE);
-    #[cfg(unix)]
-    let result = result.and_then(|()| fs::set_permissions(&path, fs::Permissions::from_mode(FILE_MODE)));
-    result.with_context(|| format!("cannot write {}", path.display()))
 }
 
 #[cfg(test)]

@@ -1,9 +1,12 @@
 //! Provides a usable state directory, so that the policy files alone are enough to start.
+//!
+//! While the disk is full or read-only, the operator works on a copy in memory. The agent's store does that by itself.
 
 use std::fs::{self, File, Permissions, TryLockError};
 use std::io::{self, Read};
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context, bail};
 use sluice_agent::store::{self, PLAN};
@@ -12,44 +15,113 @@ use tempfile::TempDir;
 
 /// The free space that a start needs: two new stores and their first commits.
 const NEEDED_BYTES: u64 = 4 << 20;
+/// How often a failed disk is tried again.
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The state directory of this run.
 pub struct State {
-    pub path: PathBuf,
+    configured: PathBuf,
+    place: Place,
     _lock: Option<File>,
-    /// Removed at exit.
-    _temporary: Option<TempDir>,
+}
+
+/// A temporary directory is removed at exit.
+enum Place {
+    Disk,
+    /// The operator uses this copy until the disk works again.
+    Copy(TempDir),
+    /// The configured directory cannot be repaired, as when a later release wrote it.
+    Substitute(TempDir),
 }
 
 impl State {
-    /// Repairs `configured`. If that fails, as on a read-only or full disk, uses a copy in memory, or else an empty directory.
+    /// Repairs `configured`. If that fails, uses a copy in memory, or else an empty directory.
     ///
     /// # Errors
     /// Another process uses `configured`, or no directory is writable.
     pub async fn open(configured: &Path) -> anyhow::Result<State> {
-        // The repair reports a directory that cannot be created.
+        // The probe reports a directory that cannot be created.
         let _ = fs::create_dir_all(configured);
         let lock = lock(configured)?;
-        let Err(error) = repair(configured).await else {
-            return Ok(State { path: configured.to_owned(), _lock: lock, _temporary: None });
-        };
-
-        if matches!(error.downcast_ref(), Some(store::Error::InUse { .. })) {
-            return Err(error);
-        }
-        let mut temporary = temporary_directory()?;
-        if copy_and_repair(configured, temporary.path()).await.is_err() {
-            temporary = temporary_directory()?;
-            repair(temporary.path()).await?;
-        }
-        tracing::error!(
-            "cannot use the state directory {} ({error:#}): policies are enforced, but the state stays in {} and is \
-             lost at exit; fix the cause and restart",
-            configured.display(),
-            temporary.path().display()
-        );
-        Ok(State { path: temporary.path().to_owned(), _lock: lock, _temporary: Some(temporary) })
+        let place = find_place(configured).await?;
+        Ok(State { configured: configured.to_owned(), place, _lock: lock })
     }
+
+    /// Returns the writable directory for the operator's data and the join token.
+    pub fn path(&self) -> &Path {
+        match &self.place {
+            Place::Disk => &self.configured,
+            Place::Copy(temporary) | Place::Substitute(temporary) => temporary.path(),
+        }
+    }
+
+    pub fn agent_directory(&self) -> PathBuf {
+        match &self.place {
+            Place::Disk | Place::Copy(_) => self.configured.join("agent"),
+            Place::Substitute(temporary) => temporary.path().join("agent"),
+        }
+    }
+
+    /// Whether the disk has become full or read-only since the start.
+    pub fn has_disk_failed(&self) -> bool {
+        matches!(self.place, Place::Disk) && probe(&self.configured, NEEDED_BYTES).is_err()
+    }
+
+    /// Returns when the operator's copy fits on the disk again. The margin keeps an almost full disk from moving it back and forth.
+    pub async fn wait_for_disk(&self) {
+        let Place::Copy(temporary) = &self.place else { return std::future::pending().await };
+        loop {
+            tokio::time::sleep(RETRY_INTERVAL).await;
+            let needed = size(&temporary.path().join("operator")).map(|copied| copied + 2 * NEEDED_BYTES);
+            if needed.and_then(|bytes| probe(&self.configured, bytes)).is_ok() {
+                return;
+            }
+        }
+    }
+
+    /// Writes the operator's copy to the disk, if it has one. The operator must have stopped.
+    pub fn write_back(&self) -> io::Result<()> {
+        let Place::Copy(temporary) = &self.place else { return Ok(()) };
+        copy(&temporary.path().join("operator"), &self.configured.join("operator"))
+    }
+}
+
+async fn find_place(configured: &Path) -> anyhow::Result<Place> {
+    let disk = probe(configured, NEEDED_BYTES);
+    let is_writable = disk.is_ok();
+    let error = match disk {
+        Err(fault) => anyhow::Error::from(fault),
+        Ok(()) => match repair(configured).await {
+            Ok(()) => return Ok(Place::Disk),
+            Err(error) => error,
+        },
+    };
+    if matches!(error.downcast_ref(), Some(store::Error::InUse { .. })) {
+        return Err(error);
+    }
+    tracing::error!(
+        "cannot use the state directory {} ({error:#}): policies are enforced from a state in memory",
+        configured.display()
+    );
+
+    let temporary = temporary_directory()?;
+    match copy_and_repair(configured, temporary.path()).await {
+        Ok(()) if is_writable => Ok(Place::Substitute(temporary)),
+        Ok(()) => Ok(Place::Copy(temporary)),
+        Err(_) => {
+            let empty = temporary_directory()?;
+            repair(empty.path()).await?;
+            Ok(Place::Substitute(empty))
+        }
+    }
+}
+
+/// Fails if the disk is read-only, or has no room for this many bytes.
+fn probe(state: &Path, bytes: u64) -> io::Result<()> {
+    let data = state.join("operator");
+    fs::create_dir_all(&data)?;
+    io::copy(&mut io::repeat(0).take(bytes), &mut tempfile::tempfile_in(&data)?)?;
+    Ok(())
 }
 
 /// Locks the directory itself, which also works on a read-only disk. Returns `None` if it cannot be locked at all.
@@ -69,15 +141,11 @@ async fn copy_and_repair(from: &Path, to: &Path) -> anyhow::Result<()> {
     repair(to).await
 }
 
-/// Checks that the directory is writable, and replaces the damaged files of the operator and the agent.
+/// Replaces the damaged files of the operator and the agent.
 async fn repair(state: &Path) -> anyhow::Result<()> {
     let data = state.join("operator");
     let agent = state.join("agent");
     fs::create_dir_all(&data)?;
-    // Writing a temporary file fails if the disk is read-only or too full.
-    let mut probe = tempfile::tempfile_in(&data)?;
-    io::copy(&mut io::repeat(0).take(NEEDED_BYTES), &mut probe)?;
-    drop(probe);
     let is_ca_lost = repair::repair_pki(&data)?;
     if is_ca_lost {
         for signed in [data.join("raft"), agent.join(store::FILE), agent.join(store::IDENTITY_FILE)] {
@@ -102,18 +170,32 @@ fn temporary_directory() -> anyhow::Result<TempDir> {
         .context("neither the state directory, /run nor the temporary directory is writable")
 }
 
-/// Copies files and directories, and skips sockets.
+/// Copies files and directories with their modes, and skips sockets. It replaces each file atomically.
 fn copy(from: &Path, to: &Path) -> io::Result<()> {
+    fs::DirBuilder::new().recursive(true).mode(mode(from)?).create(to)?;
     for entry in fs::read_dir(from)? {
         let entry = entry?;
         let source = entry.path();
         let target = to.join(entry.file_name());
         if entry.file_type()?.is_dir() {
-            fs::create_dir(&target)?;
             copy(&source, &target)?;
         } else if source.is_file() {
-            fs::copy(&source, &target)?;
+            sluice_atomic_file::write_durably(&target, &fs::read(&source)?, mode(&source)?)?;
         }
     }
     Ok(())
+}
+
+fn mode(path: &Path) -> io::Result<u32> {
+    Ok(fs::metadata(path)?.permissions().mode() & 0o777)
+}
+
+/// Returns the bytes of all files below `dir`.
+fn size(dir: &Path) -> io::Result<u64> {
+    let mut bytes = 0;
+    for entry in fs::read_dir(dir)? {
+        let entry = entry?;
+        bytes += if entry.file_type()?.is_dir() { size(&entry.path())? } else { entry.metadata()?.len() };
+    }
+    Ok(bytes)
 }

@@ -100,6 +100,35 @@ mod slow {
     }
 
     #[test]
+    fn a_block_takes_effect_when_the_disk_fills_up() {
+        let (mut machine, systemd) = machine();
+        // One disk holds the state and the policies.
+        let policies = machine.policies().display().to_string();
+        shut_down(
+            &mut machine,
+            &format!("cp -r {policies} ../policies; mount --bind ../policies {policies}"),
+        );
+        machine.shell("mount -o remount,size=64m /var/lib; ip route add default via 10.81.0.1");
+        boot(&mut machine, &systemd, "one disk");
+        machine.ready("");
+
+        machine.shell("cat /dev/zero > /var/lib/fill || true");
+        // The operator may restart while the command waits for it, so the status gives the result.
+        let blocked = machine.run("block 198.51.100.7 --timeout 5s");
+        let is_enforced = |machine: &Machine| {
+            let status = machine.run("status").out;
+            status.lines().any(|line| line.contains("sluice-blocked") && line.contains("True"))
+        };
+        machine.until(&format!("{blocked:?}"), is_enforced);
+
+        machine.shell("rm /var/lib/fill");
+        machine.until("the operator's data is on disk", |machine| {
+            machine.shell("ls /var/lib/sluice/operator/status").contains("sluice-blocked")
+        });
+        machine.until("the block is still enforced", is_enforced);
+    }
+
+    #[test]
     fn a_read_only_or_full_disk_is_left_alone() {
         let (mut machine, systemd) = machine();
         let faults = [
