@@ -64,7 +64,7 @@ pub trait ShardStore: Send + Sync {
     /// Returns the encoded manifest of the active address set with this hash.
     fn manifest(&self, set: Hash) -> Result<Option<Vec<u8>>, String>;
 
-    /// Returns once the shards are on disk.
+    /// Returns once the shards are stored.
     fn put(&self, shards: &[(Hash, Bytes)]) -> Result<(), String>;
 }
 

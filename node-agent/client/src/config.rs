@@ -33,7 +33,7 @@ pub struct Intervals {
     pub report: Duration,
     /// The heartbeat interval. Heartbeats only need to detect a hung process, because TCP keepalives detect a lost host.
     pub heartbeat: Duration,
-    /// The heartbeat interval while the node waits for the confirmation of a plan or for disk space.
+    /// The heartbeat interval while the node waits for the confirmation of a plan.
     pub waiting: Duration,
     /// The minimum and maximum delay between connection attempts.
     pub backoff: (Duration, Duration),

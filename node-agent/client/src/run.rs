@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::backoff::Backoff;
 use crate::cert_renewal::CertManager;
-use crate::session::{CloseReason, Session};
+use crate::session::Session;
 use crate::timeout::AdaptiveTimeout;
 use crate::{ClientChannels, ClientError, Config, Dialling, IdentityStore, LinkState, dial};
 
@@ -67,8 +67,7 @@ pub async fn run(
         }
 
         match outcome {
-            Ok(CloseReason::DiskSpaceFreed) => {}
-            Ok(CloseReason::GoAway(go_away)) => sleep(client.on_go_away(go_away)).await,
+            Ok(go_away) => sleep(client.on_go_away(go_away)).await,
             Err(ClientError::Ended) => return Err(ClientError::Ended),
             Err(error) => {
                 // Reconnect at once after losing a host. Detection already took a while, and its timing differs between agents.
@@ -124,7 +123,7 @@ impl Client {
         pause
     }
 
-    async fn attempt(&mut self, has_heard_operator: &mut bool) -> Result<CloseReason, ClientError> {
+    async fn attempt(&mut self, has_heard_operator: &mut bool) -> Result<GoAway, ClientError> {
         self.channels.link.send_replace(LinkState::Connecting);
         self.candidates = if self.known_failed {
             dial::candidates(self.config.published.as_deref()).await

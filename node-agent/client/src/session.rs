@@ -20,17 +20,9 @@ use tonic::transport::Channel;
 
 use crate::heartbeat::until_next;
 use crate::report_deltas::Deltas;
-use crate::shard_fetch::{self, PendingUpdate, ShardFetch, Shards};
+use crate::shard_fetch::{self, PendingUpdate, ShardFetch};
 use crate::verify::{UpdateError, UpdateVerifier};
 use crate::{ClientChannels, ClientError, Config, previous_release};
-
-/// The reason why a stream closed without an error.
-#[derive(Debug)]
-pub(crate) enum CloseReason {
-    GoAway(v1::GoAway),
-    /// Shards that did not fit on the disk fit now. A new stream delivers the update again.
-    DiskSpaceFreed,
-}
 
 /// The size limit of a received message. A plan is far smaller, but can exceed tonic's default of 4 MiB.
 const MAX_MESSAGE_BYTES: usize = 256 << 20;
@@ -55,8 +47,6 @@ pub(crate) struct Session<'a> {
     lost_samples: u64,
     /// The update whose shards are being fetched.
     fetching: Option<(PendingUpdate, v1::Update)>,
-    /// The shards of the last update that could not be stored, if storing failed.
-    unsaved_shards: Option<Shards>,
 }
 
 impl<'a> Session<'a> {
@@ -67,7 +57,7 @@ impl<'a> Session<'a> {
         config: &'a Config,
         channels: &'a mut ClientChannels,
         has_heard_operator: &'a mut bool,
-    ) -> Result<CloseReason, ClientError> {
+    ) -> Result<v1::GoAway, ClientError> {
         let (outgoing, queue) = mpsc::channel(OUTGOING_CAPACITY);
         let hello = previous_release::add_fields(hello(config, channels));
         let signer = channels.applied.borrow().signer.clone();
@@ -84,7 +74,6 @@ impl<'a> Session<'a> {
             has_unreported_telemetry: false,
             lost_samples: 0,
             fetching: None,
-            unsaved_shards: None,
         };
 
         session.send(Out::Hello(hello)).await?;
@@ -102,7 +91,7 @@ impl<'a> Session<'a> {
     async fn follow(
         &mut self,
         mut incoming: tonic::Streaming<ServerMessage>,
-    ) -> Result<CloseReason, ClientError> {
+    ) -> Result<v1::GoAway, ClientError> {
         let mut report = ticks(self.config.intervals.report);
         let mut last_beat = Instant::now();
         let mut last_beat_unix_ms = now_ms();
@@ -115,8 +104,8 @@ impl<'a> Session<'a> {
             tokio::select! {
                 message = incoming.message() => {
                     let message = message.map_err(ClientError::Stream)?.ok_or(ClientError::Closed)?;
-                    if let Some(reason) = self.on_message(message).await? {
-                        return Ok(reason);
+                    if let Some(go_away) = self.on_message(message).await? {
+                        return Ok(go_away);
                     }
                 }
                 changed = self.channels.verdicts.changed() => {
@@ -153,22 +142,18 @@ impl<'a> Session<'a> {
                     let trusted_version = Some(self.channels.trusted_networks.borrow().version);
                     let heartbeat = v1::Heartbeat { at: now_ms(), trusted_version, ..Default::default() };
                     self.send(Out::Heartbeat(heartbeat)).await?;
-                    let has_disk_space = self.retry_unsaved_shards().await;
-                    if has_disk_space {
-                        return Ok(CloseReason::DiskSpaceFreed);
-                    }
                 }
             }
         }
     }
 
-    /// Returns the reason if the message closes the stream.
-    async fn on_message(&mut self, message: ServerMessage) -> Result<Option<CloseReason>, ClientError> {
+    /// Returns the operator's request to close the stream, if the message is one.
+    async fn on_message(&mut self, message: ServerMessage) -> Result<Option<v1::GoAway>, ClientError> {
         *self.has_heard_operator = true;
         self.channels.received.fetch_add(message.encoded_len() as u64, Ordering::Relaxed);
         match message.kind {
             Some(In::Update(update)) => self.on_update(update).await?,
-            Some(In::GoAway(go_away)) => return Ok(Some(CloseReason::GoAway(go_away))),
+            Some(In::GoAway(go_away)) => return Ok(Some(go_away)),
             Some(In::AskHave(_)) => {
                 self.send(Out::Have(v1::Have { resources: have(self.channels) })).await?;
             }
@@ -197,7 +182,7 @@ impl<'a> Session<'a> {
     }
 
     fn heartbeat_interval(&self) -> Duration {
-        let is_waiting = self.unsaved_shards.is_some() || self.channels.applied.borrow().awaits_confirmation;
+        let is_waiting = self.channels.applied.borrow().awaits_confirmation;
         if is_waiting { self.config.intervals.waiting } else { self.config.intervals.heartbeat }
     }
 
@@ -229,11 +214,6 @@ impl<'a> Session<'a> {
             Err(rejection) => Err(rejection),
         };
 
-        // The empty list makes the heartbeats test whether the disk is writable again.
-        self.unsaved_shards = match fetch {
-            Err(UpdateError::NotPersisted(_)) => Some(Shards::new()),
-            _ => None,
-        };
         self.advance(fetch, update).await
     }
 
@@ -250,24 +230,12 @@ impl<'a> Session<'a> {
         // Ignore late shards of an update that has been rejected.
         let Some((mut pending, update)) = self.fetching.take() else { return Ok(()) };
         let fetch = match pending.receive(shards) {
-            Ok(received) => self.persist(received).await.map(|()| pending.settle()),
+            Ok(received) => {
+                shard_fetch::persist(received, &self.channels.shards).await.map(|()| pending.settle())
+            }
             Err(rejection) => Err(rejection),
         };
         self.advance(fetch, update).await
-    }
-
-    async fn persist(&mut self, shards: Shards) -> Result<(), UpdateError> {
-        let result = shard_fetch::persist(shards.clone(), &self.channels.shards).await;
-        self.unsaved_shards = if result.is_err() { Some(shards) } else { None };
-        result
-    }
-
-    /// Retries storing the shards that did not fit on the disk. Returns true if that succeeds.
-    async fn retry_unsaved_shards(&mut self) -> bool {
-        match self.unsaved_shards.take() {
-            Some(shards) => self.persist(shards).await.is_ok(),
-            None => false,
-        }
     }
 
     /// Passes an update to the engine once its shards are stored. Until then, requests the missing shards.

@@ -73,7 +73,7 @@ impl PendingUpdate {
             PendingUpdate { update, missing: missing.into_iter().collect(), has_requested: false };
         // Keep only the included shards that the store lacks. They need no request.
         included.retain(|(hash, _)| pending.missing.remove(hash));
-        // If the disk is full, request these shards like any other missing ones, so that the usual retry applies.
+        // If storing fails, request these shards like any other missing ones.
         if !included.is_empty() && shard_store.put(&included).is_err() {
             pending.missing.extend(included.iter().map(|(hash, _)| *hash));
         }

@@ -66,31 +66,19 @@ async fn shard_transfer_resumes_on_a_new_stream() {
     assert_eq!(agent.update().await.set.len(), 2);
 }
 
-/// The client recovers without a new update from the user.
 #[tokio::test]
-async fn shards_are_requested_again_when_disk_space_is_freed() {
+async fn shards_that_cannot_be_stored_reject_the_update() {
     let dir = TempDir::new().expect("a directory");
     let mut operator = Operator::start(dir.path()).await;
-    let mut agent = Agent::start(dir.path(), &operator, AppliedVersion::default(), Arc::default());
+    let agent = Agent::start(dir.path(), &operator, AppliedVersion::default(), Arc::default());
     agent.shelf.is_full.store(true, Ordering::Relaxed);
     let mut conversation = operator.conversation().await;
     let (with_set, shards) = with_set(1, set(0..9_000));
-    conversation.update(with_set.clone()).await;
+    conversation.update(with_set).await;
     conversation.next(want).await;
     conversation.send(message(&shards[..1])).await;
     let refused = conversation.next(verdicts).await;
     assert_eq!((refused.nonce, refused.resources[1].reason.as_str()), (1, "StateNotKept"));
-    let beat = |kind| matches!(kind, Kind::Heartbeat(_)).then_some(());
-    for _ in 0..2 {
-        conversation.next(beat).await;
-    }
-
-    agent.shelf.is_full.store(false, Ordering::Relaxed);
-    let mut conversation = operator.conversation().await;
-    conversation.update(with_set).await;
-    assert_eq!(conversation.next(want).await.hashes.len(), shards.len() - 1, "the first has its room");
-    conversation.send(message(&shards)).await;
-    assert_eq!(agent.update().await.set.len(), 2);
 }
 
 #[tokio::test]
@@ -151,26 +139,6 @@ async fn stored_set_is_updated_from_a_delta() {
     conversation.update(changed(&whole, &first)).await;
     let have = conversation.next(|kind| if let Kind::Have(have) = kind { Some(have) } else { None }).await;
     assert_eq!(have.resources["set/bad"], Hash::default().0, "the set is to come as a whole");
-}
-
-#[tokio::test]
-async fn delta_is_applied_when_disk_space_is_freed() {
-    let dir = TempDir::new().expect("a directory");
-    let mut operator = Operator::start(dir.path()).await;
-    let (first, _) = with_set(1, set(0..9_000));
-    let mut agent = agent_with(&first, dir.path(), &operator);
-    agent.shelf.is_full.store(true, Ordering::Relaxed);
-    let (whole, shards) = with_set(2, set(0..9_001));
-    let mut conversation = operator.conversation().await;
-    conversation.update(changed(&whole, &first)).await;
-    conversation.next(want).await;
-    conversation.send(message(&shards)).await;
-    assert_eq!(conversation.next(verdicts).await.resources[1].reason, "StateNotKept");
-
-    agent.shelf.is_full.store(false, Ordering::Relaxed);
-    let conversation = operator.conversation().await;
-    conversation.update(changed(&whole, &first)).await;
-    assert_eq!(agent.update().await.set.len(), 2);
 }
 
 /// Starts an agent that has applied `brought`. Its store has the manifest but no shards.
