@@ -37,6 +37,7 @@ use tracing::Span;
 use self::update_hold::UpdateHold;
 use crate::balancer::NodeView;
 use crate::datapath_thread::{CHECK_INTERVAL, DatapathHandle};
+use crate::host::known_devices::KnownDevices;
 use crate::host::resolvers::resolvers;
 use crate::host::ssh_ports::SshPorts;
 use crate::host::{interfaces, node_facts, pods};
@@ -68,6 +69,7 @@ pub struct Engine {
     shards: Arc<DiskShardStore>,
     netlink: Netlink,
     facts: Facts,
+    devices: KnownDevices,
     /// The last attempt to read the facts failed, so they may be outdated.
     facts_are_stale: bool,
     /// The programs or the relevant interfaces may have changed since the last check for drift.
@@ -132,6 +134,7 @@ impl Engine {
             shards,
             netlink,
             facts,
+            devices: started.devices,
             facts_are_stale: false,
             needs_follow_up: false,
             seen_programs: Vec::new(),
@@ -321,7 +324,10 @@ impl Engine {
         self.replies.fdb = None;
         self.resolvers = resolvers();
         match read {
-            Ok(facts) => self.take_facts(facts),
+            Ok(mut facts) => {
+                self.devices.complete(&mut facts, &self.applied.plan, &self.store);
+                self.take_facts(facts);
+            }
             Err(error) => tracing::warn!(%error, "cannot read the node's kernel and NIC information"),
         }
         self.publish_facts();

@@ -2,6 +2,7 @@
 
 pub mod capabilities;
 pub mod interfaces;
+pub mod known_devices;
 mod memory;
 pub mod nic_roles;
 pub mod node_facts;

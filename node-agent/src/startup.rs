@@ -17,6 +17,7 @@ use crate::balancer::next_hops;
 use crate::datapath_thread::DatapathHandle;
 use crate::engine::{RestoredPlan, Started, endpoints};
 use crate::host::interfaces;
+use crate::host::known_devices::KnownDevices;
 use crate::plan::commit_confirm::{self, Confirmation};
 use crate::plan::manifests::Manifests;
 use crate::plan::schedule::now;
@@ -72,7 +73,13 @@ pub async fn start(config: &Config) -> anyhow::Result<(Started, JoinHandle<()>)>
         .context("setting the budget of challenges")?;
 
     let netlink = Netlink::open()?;
-    let facts = netlink.facts().await.context("reading this node's interfaces")?;
+    let mut facts = netlink.facts().await.context("reading this node's interfaces")?;
+    let mut devices = KnownDevices::read(&store);
+    if has_booted {
+        devices.note_boot();
+    }
+    let stored_plan = plan.as_ref().map_or_default(|stored| stored.schedule.current().plan.clone());
+    devices.complete(&mut facts, &stored_plan, &store);
     let restored = restore(plan, &store, &datapath, &netlink, &facts, &operators).await?;
     if let Some(restored) = &restored {
         log_restored(restored, begun.elapsed());
@@ -90,6 +97,7 @@ pub async fn start(config: &Config) -> anyhow::Result<(Started, JoinHandle<()>)>
         store,
         netlink,
         facts,
+        devices,
         operators,
         restored,
         unverified_plan,

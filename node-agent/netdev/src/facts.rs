@@ -25,6 +25,14 @@ impl Facts {
     pub fn nic(&self, index: u32) -> Option<&Nic> {
         self.nics.binary_search_by_key(&index, |nic| nic.index).ok().map(|position| &self.nics[position])
     }
+
+    /// Treats these interfaces as if they had a default route.
+    pub fn add_uplinks(&mut self, indexes: &BTreeSet<u32>) {
+        for nic in &mut self.nics {
+            nic.default_route |= indexes.contains(&nic.index);
+        }
+        open_vswitch::resolve_uplinks(&mut self.nics);
+    }
 }
 
 impl Netlink {

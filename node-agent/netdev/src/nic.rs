@@ -10,6 +10,8 @@ pub struct Nic {
     pub name: String,
     /// The names that `ip link` lists as `altname`.
     pub alt_names: Vec<String>,
+    /// Earlier names of the device by which policies select it. The agent adds them from its memory.
+    pub former_names: Vec<String>,
     pub index: u32,
     pub mac: Option<[u8; 6]>,
     /// The bound driver, or the kind of a virtual device (veth, bridge …).
@@ -34,6 +36,8 @@ pub struct Nic {
     /// The link carries no IP packets, as with a CAN bus or a radio in monitor mode.
     pub without_ip: bool,
     pub default_route: bool,
+    /// The device was outward before the boot, and is not in use yet. The agent sets this from its memory.
+    pub was_outward: bool,
     /// The interface is the parent of a VLAN device, so tagged frames are expected.
     pub vlan_devices: bool,
     pub xdp: Option<AttachedXdp>,

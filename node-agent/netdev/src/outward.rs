@@ -68,6 +68,9 @@ impl<'a> Node<'a> {
         if nic.default_route {
             return !is_resolved_bridge(nic, &self.facts.nics);
         }
+        if nic.was_outward {
+            return true;
+        }
         // A NIC is down when it joins a bond or gets its MTU. An XDP program could make either step fail.
         let is_in_use = nic.details.admin_up || self.addressed.contains(&nic.index);
         if !is_in_use || nic.without_ip || has_driver_in(nic, &LOCAL_DEVICES) || is_pod_overlay(nic) {
@@ -103,6 +106,7 @@ impl<'a> Node<'a> {
     fn may_join_bond(&self, nic: &Nic) -> bool {
         self.has_bond
             && nic.details.device.is_some()
+            && !nic.was_outward
             && !self.is_configured(nic)
             && self.vlans(nic).count() == 0
     }

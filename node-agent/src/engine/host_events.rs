@@ -1,9 +1,7 @@
 //! Handles changes to the host's interfaces, addresses and attached programs, and reapplies the plan as needed.
 
-use std::collections::BTreeSet;
-
 use sluice_datapath::{Applied, Problem};
-use sluice_netdev::{Changes, Event, Snapshot, outward_interfaces};
+use sluice_netdev::{Changes, Event, outward_interfaces};
 use sluice_plan::NodePlan;
 
 use super::Engine;
@@ -19,7 +17,7 @@ impl Engine {
             return Ok(());
         }
 
-        self.default_routes = uplinks(&self.default_routes, &changes.now);
+        self.default_routes.clone_from(&changes.now.default_routes);
         self.gateways.clone_from(&changes.now.gateways);
         self.outputs.paths.send_replace(());
         if changes.events.iter().any(may_restore_connectivity) {
@@ -152,35 +150,4 @@ impl Engine {
 
 fn may_restore_connectivity(event: &Event) -> bool {
     matches!(event, Event::Up { .. } | Event::AddressesChanged | Event::DefaultRoutesChanged)
-}
-
-/// Returns the interfaces that have or had a default route. A flood or a link failure removes a route only temporarily,
-/// and packets arrive again before it returns. This holds even if other interfaces have a default route.
-fn uplinks(before: &BTreeSet<u32>, now: &Snapshot) -> BTreeSet<u32> {
-    let still_there = before.iter().copied().filter(|index| now.links.contains_key(index));
-    still_there.chain(now.default_routes.iter().copied()).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use sluice_netdev::LinkState;
-
-    use super::*;
-
-    #[test]
-    fn an_interface_stays_an_uplink_after_losing_its_default_route() {
-        let now = |links: &[u32], routes: &[u32]| Snapshot {
-            links: links.iter().map(|index| (*index, LinkState::default())).collect(),
-            default_routes: routes.iter().copied().collect(),
-            ..Snapshot::default()
-        };
-        for (before, now, expected) in [
-            (vec![2, 5], now(&[2, 3, 5], &[5]), vec![2, 5]),
-            (vec![2, 5], now(&[2, 3, 5], &[]), vec![2, 5]),
-            (vec![2, 5], now(&[3, 5], &[3, 5]), vec![3, 5]),
-            (vec![], now(&[2, 3, 5], &[2]), vec![2]),
-        ] {
-            assert_eq!(uplinks(&BTreeSet::from_iter(before), &now), BTreeSet::from_iter(expected), "{now:?}");
-        }
-    }
 }

@@ -9,6 +9,7 @@ use sluice_netdev::{Facts, Netlink};
 use sluice_plan::ControlEndpoint;
 
 use crate::datapath_thread::DatapathHandle;
+use crate::host::known_devices::KnownDevices;
 use crate::plan::Provenance;
 use crate::plan::commit_confirm::Confirmation;
 use crate::plan::manifests::Manifests;
@@ -22,6 +23,7 @@ pub struct Started {
     pub store: Arc<Store>,
     pub netlink: Netlink,
     pub facts: Facts,
+    pub devices: KnownDevices,
     pub operators: Vec<SocketAddr>,
     pub restored: Option<RestoredPlan>,
     pub unverified_plan: Option<UnverifiedPlan>,

@@ -132,6 +132,7 @@ fn interface(nic: &Nic, nics: &[Nic], plan: &NodePlan) -> LocalInterface {
     let interface = LocalInterface {
         name: nic.name.clone(),
         alt_names: nic.alt_names.clone(),
+        former_names: nic.former_names.clone(),
         ifindex: nic.index,
         default_route: nic.default_route && !is_resolved_bridge(nic, nics),
         without_ethernet: nic.without_ethernet,

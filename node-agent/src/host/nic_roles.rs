@@ -20,5 +20,5 @@ pub fn is_of_pod(nic: &Nic, addresses: &BTreeSet<NodeAddr>) -> bool {
 
 /// Whether the interface is a pod's, provided that it has no subnet.
 pub fn may_be_of_pod(nic: &Nic) -> bool {
-    matches!(nic.driver.as_deref(), Some("veth" | "netkit")) && !nic.default_route
+    matches!(nic.driver.as_deref(), Some("veth" | "netkit")) && !nic.default_route && !nic.was_outward
 }

@@ -44,6 +44,7 @@ fn is_in_use(nic: &Nic, plan: &NodePlan) -> bool {
     let interface = LocalInterface {
         name: nic.name.clone(),
         alt_names: nic.alt_names.clone(),
+        former_names: nic.former_names.clone(),
         ..LocalInterface::default()
     };
     let filters = plan.filters.parts.iter().map(|part| &part.interfaces);

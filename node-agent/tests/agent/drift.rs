@@ -208,31 +208,16 @@ mod alone {
     }
 
     #[test]
-    fn renamed_interface_is_detached_and_reattached_when_renamed_back() {
+    fn renamed_interface_keeps_its_filter() {
         let Some(network) = Network::new("rename") else { return };
         let node = Node::new(&network);
-        let rename = |from: &str, to: &str| {
-            for change in [&["down"][..], &["name", to], &["up"]] {
-                let name = if change == ["up"] { to } else { from };
-                run("ip", &[&["-n", network.edge.name(), "link", "set", name], change].concat());
-            }
-        };
         network.in_hub(async {
             let (mut operator, _agent) = start_enforcing(&node).await;
-            let start_time = Instant::now();
-            rename("wan", "lan");
-            assert_repaired_in_time("the program to be detached from lan", start_time, || {
-                network.xdp_on("lan").is_none()
-            });
-            let reason =
-                wait_for_drift_and_rejection(&network, &mut operator, "interface_renamed", "lan", true);
-            assert_eq!(reason.await, "InterfaceMissing");
-            let start_time = Instant::now();
-            rename("lan", "wan");
-            assert_repaired_in_time("the agent's program to be attached", start_time, || {
-                network.xdp_on("wan").is_some()
-            });
-            operator.wait_for(fully_programmed).await;
+            let rename = "ip link set wan down; ip link set wan name lan; ip link set lan up";
+            network.edge.run("sh", &["-ec", rename]).expect("rename the interface");
+            assert_reported_once(&network, &mut operator, "interface_renamed", "lan", true).await;
+            assert!(network.xdp_on("lan").is_some());
+            assert!(!network.answers_ping(WAN));
             operator.stop().await;
         });
     }

@@ -1,5 +1,6 @@
 //! Integration tests of the agent binary on a real kernel, against the operator's real distribution server.
 
+mod boots;
 mod confirm_timeout;
 mod disk_full;
 mod drift;

@@ -15,6 +15,8 @@ pub struct LocalInterface {
     pub name: String,
     /// `interfaces.names` matches these too. Patterns do not: udev gives most NICs several, such as `enp…` and `enx…`.
     pub alt_names: Vec<String>,
+    /// Names and patterns match these too, so that a renamed device keeps its policies.
+    pub former_names: Vec<String>,
     pub ifindex: u32,
     /// A default route uses this interface.
     pub default_route: bool,
@@ -75,7 +77,11 @@ impl LocalInterface {
     }
 
     pub(super) fn has_name(&self, name: &str) -> bool {
-        self.name == name || self.alt_names.iter().any(|alt_name| alt_name == name)
+        self.primary_names().chain(&self.alt_names).any(|own| own == name)
+    }
+
+    fn primary_names(&self) -> impl Iterator<Item = &String> {
+        std::iter::once(&self.name).chain(&self.former_names)
     }
 }
 
@@ -91,7 +97,7 @@ pub fn selects(wanted: &Interfaces, interface: &LocalInterface) -> bool {
     (wanted.default_route && interface.default_route)
         || (wanted.outward && interface.is_outward && !interface.is_dispensable())
         || wanted.names.iter().any(|name| interface.has_name(name))
-        || wanted.patterns.iter().any(|pattern| matches(pattern, &interface.name))
+        || wanted.patterns.iter().any(|pattern| interface.primary_names().any(|name| matches(pattern, name)))
 }
 
 /// Matches the whole name with fnmatch(3), which knows `*`, `?`, `[a-z]` and `[!a-z]`.

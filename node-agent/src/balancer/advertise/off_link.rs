@@ -40,6 +40,7 @@ fn is_selected(part: &BalancerPart, nic: &Nic) -> bool {
     let interface = LocalInterface {
         name: nic.name.clone(),
         alt_names: nic.alt_names.clone(),
+        former_names: nic.former_names.clone(),
         default_route: nic.default_route,
         ..LocalInterface::default()
     };

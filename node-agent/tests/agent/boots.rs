@@ -1,0 +1,74 @@
+//! Tests that an uplink is filtered across boots and restarts.
+
+use nix::sys::signal::Signal;
+use sluice_plan::{Interfaces, NodePlan};
+use sluice_proto::v1::VerdictStage;
+
+use crate::Node;
+use crate::network::{Network, WAN, eventually};
+use crate::operator::Operator;
+use crate::plans::drops_ping;
+
+fn configure(network: &Network, script: &str) {
+    network.edge.run("sh", &["-ec", script]).expect("the commands succeed");
+}
+
+fn with_selector(mut plan: NodePlan, selector: &Interfaces) -> NodePlan {
+    plan.filters.parts.iter_mut().for_each(|part| part.interfaces = selector.clone());
+    plan
+}
+
+fn default_route() -> Interfaces {
+    Interfaces { default_route: true, ..Interfaces::default() }
+}
+
+/// Applies the plan, and then stops the operator and the agent.
+fn store_plan(node: &Node<'_>, plan: &NodePlan) {
+    node.network.in_hub(async {
+        let mut operator = Operator::start(node.dir.path()).await;
+        let agent = node.start();
+        operator.plan(1, plan);
+        assert_eq!(operator.verdict(1).await.stage(), VerdictStage::Programmed);
+        operator.stop().await;
+        assert!(agent.end(Signal::SIGTERM).success());
+    });
+}
+
+/// Loses the pins, and creates `wan` anew: down, without an address, and with another index.
+fn reboot(node: &Node<'_>) {
+    std::fs::remove_dir_all(&node.bpffs).expect("remove the pins");
+    node.network.unplug("wan");
+    let hub = node.network.hub.name();
+    configure(node.network, &format!("ip link add wan type veth peer name wan netns {hub}"));
+}
+
+#[test]
+fn after_a_boot_an_interface_is_filtered_before_it_is_up() {
+    let outward = Interfaces { outward: true, ..Interfaces::default() };
+    for (name, selector, setup) in
+        [("uplink", default_route(), "ip route add default via 10.94.0.1"), ("outward", outward, "true")]
+    {
+        let Some(network) = Network::new(name) else { return };
+        let node = Node::new(&network);
+        configure(&network, setup);
+        store_plan(&node, &with_selector(drops_ping(1, "wan"), &selector));
+
+        reboot(&node);
+        let _agent = node.start();
+        eventually("the filter to be attached", || network.xdp_on("wan").is_some());
+    }
+}
+
+#[test]
+fn an_uplink_stays_filtered_when_the_agent_restarts_after_the_route_has_moved() {
+    let Some(network) = Network::new("moved") else { return };
+    let node = Node::new(&network);
+    configure(&network, "ip route add default via 10.94.0.1");
+    store_plan(&node, &with_selector(drops_ping(1, "wan"), &default_route()));
+
+    configure(&network, "ip route replace default via 10.93.0.1");
+    let _agent = node.start();
+    eventually("the stored plan to be restored", || node.log().contains("restored the stored plan"));
+    assert!(network.xdp_on("eth0").is_some(), "the new uplink is filtered too");
+    assert!(!network.answers_ping(WAN));
+}
