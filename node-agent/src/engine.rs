@@ -12,6 +12,7 @@ mod host_events;
 mod initial_state;
 mod link_resets;
 mod replies;
+mod slipped_connections;
 mod state;
 mod update_hold;
 
@@ -38,6 +39,7 @@ use self::update_hold::UpdateHold;
 use crate::balancer::NodeView;
 use crate::datapath_thread::{CHECK_INTERVAL, DatapathHandle};
 use crate::host::known_devices::KnownDevices;
+use crate::host::late_interfaces::LateInterfaces;
 use crate::host::resolvers::resolvers;
 use crate::host::ssh_ports::SshPorts;
 use crate::host::{interfaces, node_facts, pods};
@@ -70,6 +72,7 @@ pub struct Engine {
     netlink: Netlink,
     facts: Facts,
     devices: KnownDevices,
+    late_interfaces: LateInterfaces,
     /// The last attempt to read the facts failed, so they may be outdated.
     facts_are_stale: bool,
     /// The programs or the relevant interfaces may have changed since the last check for drift.
@@ -127,6 +130,11 @@ impl Engine {
         let Started { datapath, store, netlink, facts, operators, restored, confirmation, .. } = started;
         let applied = AppliedState::at_startup(restored);
         let addresses = interfaces::addresses(&facts, &applied.plan);
+        let late_interfaces = if started.has_booted {
+            LateInterfaces::after_boot(applied.plan.filters.parts.iter().map(|part| part.policy.clone()))
+        } else {
+            LateInterfaces::default()
+        };
         let default_routes = snapshot.default_routes.clone();
         let mut engine = Engine {
             datapath,
@@ -135,6 +143,7 @@ impl Engine {
             netlink,
             facts,
             devices: started.devices,
+            late_interfaces,
             facts_are_stale: false,
             needs_follow_up: false,
             seen_programs: Vec::new(),
@@ -362,6 +371,7 @@ impl Engine {
 
     async fn publish(&mut self) {
         self.needs_follow_up = true;
+        self.reset_slipped_connections().await;
         self.update_turn_request().await;
         let awaits_confirmation = self.turn_request.is_some()
             || self.confirmation.as_ref().is_some_and(|confirmation| confirmation.until().is_some());

@@ -3,6 +3,7 @@
 pub mod capabilities;
 pub mod interfaces;
 pub mod known_devices;
+pub mod late_interfaces;
 mod memory;
 pub mod nic_roles;
 pub mod node_facts;

@@ -4,6 +4,7 @@
 
 mod active_plan;
 mod address_sets;
+mod admission;
 mod adopt;
 mod allocator;
 mod attachments;

@@ -26,7 +26,7 @@ use classify::Expected;
 use packet::Packet;
 use tables::Tables;
 
-pub use packet::unmatched_packets;
+pub use packet::{syn_frame, unmatched_packets};
 
 /// The value of a trace's entry fields if no entry has matched.
 const NO_ENTRY: u16 = u16::MAX;

@@ -98,6 +98,11 @@ impl Netlink {
         Ok(Ok(Hop { index, tag, source: route.source, source_mac, destination_mac, mtu }))
     }
 
+    /// Returns the interface of the route to an address. Returns `None` without a route, and for the node's own addresses.
+    pub async fn interface_towards(&self, address: IpAddr) -> Result<Option<u32>, NetdevError> {
+        Ok(self.route_to(address).await?.ok().map(|route| route.index))
+    }
+
     async fn route_to(&self, backend: IpAddr) -> Result<Result<Route, Unresolved>, NetdevError> {
         let mut request = RouteMessage::default();
         request.header.address_family = family(backend);

@@ -1,13 +1,16 @@
 //! Tests that an uplink is filtered across boots and restarts.
 
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
+
 use nix::sys::signal::Signal;
 use sluice_plan::{Interfaces, NodePlan};
 use sluice_proto::v1::VerdictStage;
 
 use crate::Node;
-use crate::network::{Network, WAN, eventually};
+use crate::network::{Network, TIMEOUT, WAN, eventually};
 use crate::operator::Operator;
-use crate::plans::drops_ping;
+use crate::plans::{closes_port, drops_ping};
 
 fn configure(network: &Network, script: &str) {
     network.edge.run("sh", &["-ec", script]).expect("the commands succeed");
@@ -71,4 +74,51 @@ fn an_uplink_stays_filtered_when_the_agent_restarts_after_the_route_has_moved() 
     eventually("the stored plan to be restored", || node.log().contains("restored the stored plan"));
     assert!(network.xdp_on("eth0").is_some(), "the new uplink is filtered too");
     assert!(!network.answers_ping(WAN));
+}
+
+/// Both ends of a connection from the hub to a port of the edge.
+struct Connection {
+    client: TcpStream,
+    server: TcpStream,
+    _listener: TcpListener,
+}
+
+impl Connection {
+    fn open(network: &Network, port: u16) -> Connection {
+        let listener = network.listen_in_edge(port);
+        let connect = || Ok(TcpStream::connect((format!("{WAN}.2"), port))?);
+        let client = network.hub.inside(connect).expect("the port is open");
+        let (server, _) = listener.accept().expect("the connection arrives");
+        server.set_read_timeout(Some(TIMEOUT)).expect("set the timeout");
+        Connection { client, server, _listener: listener }
+    }
+
+    fn carries_data(&mut self) -> bool {
+        self.client.write_all(b"x").is_ok() && self.server.read_exact(&mut [0]).is_ok()
+    }
+
+    fn is_reset(&self) -> bool {
+        self.server.peer_addr().is_err()
+    }
+}
+
+#[test]
+fn a_connection_to_a_closed_port_is_spared_only_if_it_is_older_than_the_filter() {
+    const CLOSED: u16 = 5432;
+    const OPEN: u16 = 8080;
+    let Some(network) = Network::new("slip") else { return };
+    let node = Node::new(&network);
+    let mut older = Connection::open(&network, CLOSED);
+    store_plan(&node, &closes_port("wan", CLOSED));
+    assert!(older.carries_data());
+    drop(older);
+
+    // The network comes up before the agent, as it does in Kubernetes.
+    std::fs::remove_dir_all(&node.bpffs).expect("remove the pins");
+    eventually("the filter to be detached", || network.xdp_on("wan").is_none());
+    let slipped = Connection::open(&network, CLOSED);
+    let mut allowed = Connection::open(&network, OPEN);
+    let _agent = node.start();
+    eventually("the connection to be reset", || slipped.is_reset());
+    assert!(allowed.carries_data());
 }

@@ -8,7 +8,7 @@ use sluice_compile::{BalancerInput, ClassInput, compile};
 use sluice_plan::NodePlan;
 use sluice_policy::{
     Action, AttachMode, Backend, Balancer, Filter, HealthCheck, Hook, Interfaces, LaterFragments, Malformed,
-    Mark, Match, Mode, NodeSelector, ObjectRef, PrefixSet, Rule, Sparing, VipPort,
+    Mark, Match, Mode, NodeSelector, ObjectRef, PortRange, PrefixSet, Rule, Sparing, VipPort,
 };
 
 pub const VIP: &str = "203.0.113.10";
@@ -30,16 +30,29 @@ pub fn drops_set(interface: &str, set: &str) -> NodePlan {
 }
 
 fn drops(generation: i64, interface: &str, matches: Match) -> NodePlan {
-    filter(generation, interface, "no-ping", Action::Drop, matches)
+    compile_filter(&filter(generation, interface, "no-ping", Action::Drop, matches))
+}
+
+/// Drops TCP to the port, except for established connections.
+pub fn closes_port(interface: &str, port: u16) -> NodePlan {
+    let matches = Match {
+        protocols: vec![6],
+        destination_ports: vec![PortRange { first: port, last: port }],
+        ..Match::default()
+    };
+    compile_filter(&Filter {
+        allow_established: true,
+        ..filter(1, interface, "closed", Action::Drop, matches)
+    })
 }
 
 /// Marks ICMP on the interface.
 pub fn marks_ping(interface: &str) -> NodePlan {
     let mark = Action::Mark(Mark { value: 1, mask: 1 });
-    filter(1, interface, "mark-ping", mark, Match { protocols: vec![1], ..Match::default() })
+    compile_filter(&filter(1, interface, "mark-ping", mark, Match { protocols: vec![1], ..Match::default() }))
 }
 
-fn filter(generation: i64, interface: &str, rule: &str, action: Action, matches: Match) -> NodePlan {
+fn filter(generation: i64, interface: &str, rule: &str, action: Action, matches: Match) -> Filter {
     let rule = Rule {
         name: rule.into(),
         action,
@@ -49,7 +62,7 @@ fn filter(generation: i64, interface: &str, rule: &str, action: Action, matches:
         later_fragments: LaterFragments::NoMatch,
         matches,
     };
-    let filter = Filter {
+    Filter {
         object: ObjectRef {
             kind: "XdpFilter".into(),
             namespace: String::new(),
@@ -72,8 +85,11 @@ fn filter(generation: i64, interface: &str, rule: &str, action: Action, matches:
         upstream: None,
         standby: None,
         rules: vec![rule],
-    };
-    compile(&ClassInput { filters: vec![&filter], ..ClassInput::default() }).expect("the plan compiles")
+    }
+}
+
+fn compile_filter(filter: &Filter) -> NodePlan {
+    compile(&ClassInput { filters: vec![filter], ..ClassInput::default() }).expect("the plan compiles")
 }
 
 /// Balances port 80 of [`VIP`] to one backend, with a health check on port 8080. If `balances` is false, the node is
