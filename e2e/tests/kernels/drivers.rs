@@ -118,7 +118,7 @@ fn every_driver_filters_real_frames_or_reports_why_not() {
     assert!(warnings.contains("GRO_HW"), "virtio's own reason for generic mode is missing: {warnings}");
 
     let mut scenarios = Scenarios::from_env();
-    scenarios.run("vlan", || vlan_rules_wait_for_the_offload_to_be_turned_off(&fleet));
+    scenarios.run("vlan", || vlan_rules_work_on_a_nic_that_strips_tags(&fleet));
     scenarios.run("merged-segments", || a_balancer_warns_if_the_hypervisor_merges_segments(&fleet));
 }
 
@@ -130,7 +130,17 @@ fn a_balancer_warns_if_the_hypervisor_merges_segments(fleet: &Fleet) {
     assert!(!plain.message.contains("PacketsMerged"), "{plain:?}");
 }
 
-fn vlan_rules_wait_for_the_offload_to_be_turned_off(fleet: &Fleet) {
+fn vlan_rules_work_on_a_nic_that_strips_tags(fleet: &Fleet) {
+    if sluice_datapath::tcx() {
+        wait_for_status(fleet, "tags", |status| status.ready == "True");
+    } else {
+        turn_the_offload_off_as_advised(fleet);
+    }
+    send(fleet, datagram(fleet, "e1000.100", INTERFACES.len() as u8, OPEN));
+    wait_for_drops(fleet, "guests", FRAMES);
+}
+
+fn turn_the_offload_off_as_advised(fleet: &Fleet) {
     let tags = wait_for_status(fleet, "tags", |status| status.rejected == 1);
     let failing = &tags.failing[0];
     assert_eq!(failing.reason, "VlanTagsStripped");
@@ -138,8 +148,6 @@ fn vlan_rules_wait_for_the_offload_to_be_turned_off(fleet: &Fleet) {
 
     output(fleet.edges[0].netns.command("ethtool").args(["-K", "e1000", "rxvlan", "off"])).unwrap();
     wait_for_status(fleet, "tags", |status| status.ready == "True");
-    send(fleet, datagram(fleet, "e1000.100", INTERFACES.len() as u8, OPEN));
-    wait_for_drops(fleet, "guests", FRAMES);
 }
 
 /// A veth passes a VLAN device's tag beside the frame, as a stripping NIC does, and offers it as metadata from Linux 6.8 on.

@@ -3,6 +3,7 @@
 mod balancers;
 mod incoming_flows;
 mod interface;
+mod stripped_tags;
 mod without_ethernet;
 
 use sluice_abi::{Feature, WORDS};
@@ -15,6 +16,7 @@ use without_ethernet::hook_on;
 
 pub use incoming_flows::filters_needing_incoming_flows;
 pub use interface::{InterfaceRejection, LocalInterface, selects};
+pub use stripped_tags::matches_on_tags;
 pub use without_ethernet::has_optional_xdp_parts;
 
 /// The policies to run at one hook of an interface.
@@ -157,8 +159,17 @@ pub fn select(
     let mut selections = Vec::new();
     // The program recognises test runs by the loopback's index, so it must never be attached there.
     for interface in interfaces.iter().filter(|interface| !interface.is_loopback()) {
+        // A load balancer forwards its packets in XDP, so they would never meet a filter at tc.
+        let has_balancer = balancer_interfaces.iter().any(|indexes| indexes.contains(&interface.ifindex));
+        let moved =
+            if has_balancer { Vec::new() } else { stripped_tags::filters_moving_to_tc(plan, interface) };
         for hook in HOOKS {
-            let filters = filters_at(plan, interface, hook);
+            let mut filters = filters_at(plan, interface, hook);
+            match hook {
+                Hook::Xdp => filters.retain(|filter| !moved.contains(filter)),
+                Hook::TcIngress => filters.extend(&moved),
+                Hook::TcEgress => {}
+            }
             let needs_interface =
                 |position: &usize| balancer_interfaces[*position].contains(&interface.ifindex);
             let balancers: Vec<usize> = if hook == Hook::Xdp {

@@ -3,15 +3,13 @@
 //! A filter that is not active on the interface yet is left out of the program. An active filter is never left out, because that
 //! would stop enforcing it: the interface keeps its previous program instead.
 
-use sluice_abi::dimension::{INNER_VLAN, OUTER_VLAN};
 use sluice_plan::{AttachMode, FilterPart, Hook, NodePlan};
 
 use super::attachments::Attachments;
 use crate::bpf::LinkMode;
 use crate::error::{Error, Problem, Result, reason};
-use crate::load::{matches_on_field, vlan_metadata};
-use crate::select::{Exclusion, InterfaceRejection, Selection, selects};
-use crate::validate::mask;
+use crate::load::vlan_metadata;
+use crate::select::{Exclusion, InterfaceRejection, Selection, matches_on_tags, selects};
 
 /// The filters that the node enforces before the next plan.
 #[derive(Clone, Copy)]
@@ -113,11 +111,6 @@ pub fn find_rejected(
 /// Whether a load failed because of the program itself.
 pub fn is_rejection(error: &Error) -> bool {
     matches!(error, Error::VerifierRefused { .. } | Error::ProgramTooLarge { .. })
-}
-
-fn matches_on_tags(plan: &NodePlan, filter: usize) -> bool {
-    let entries = mask(plan, |position| position == filter);
-    [OUTER_VLAN, INNER_VLAN].into_iter().any(|field| matches_on_field(&plan.filters.tables, &entries, field))
 }
 
 /// Whether the program could read stripped VLAN tags from XDP metadata.

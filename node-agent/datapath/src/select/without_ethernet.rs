@@ -26,7 +26,7 @@ pub fn has_optional_xdp_parts(plan: &NodePlan, position: usize) -> bool {
 }
 
 /// Whether the filter cannot run at tc. One that takes every outward interface does without its optional parts there.
-fn needs_xdp(plan: &NodePlan, position: usize) -> bool {
+pub fn needs_xdp(plan: &NodePlan, position: usize) -> bool {
     let part = &plan.filters.parts[position];
     let is_defence = part.is_sampled() || part.spares_flows;
     let prefers_xdp = part.attach == AttachMode::Native || has_optional_xdp_parts(plan, position);

@@ -1,7 +1,7 @@
 //! A filter that cannot run on an interface does not block the other policies.
 #![expect(clippy::single_range_in_vec_init, reason = "a rule matches a list of ranges")]
 
-use sluice_datapath::{Applied, Datapath, LocalInterface, Problem, ProgramLimits, reason};
+use sluice_datapath::{Applied, Datapath, LocalInterface, Problem, ProgramLimits, attached, reason};
 use sluice_plan::{AttachMode, NodePlan};
 use sluice_policy::{Action, ExtensionHeader, Filter, Hook, Match};
 
@@ -38,11 +38,34 @@ fn stripping(interface: &LocalInterface) -> [LocalInterface; 1] {
     [LocalInterface { vlan_stripping_fix: Some("run the fix".into()), ..interface.clone() }]
 }
 
+/// A filter that asks for native XDP cannot fall back to tc.
+fn native(filters: &[Filter]) -> NodePlan {
+    with_attach(compile(filters), AttachMode::Native)
+}
+
+#[test]
+fn filters_fall_back_to_tc_while_the_nic_strips_the_tags_that_one_matches_on() {
+    world::run(|world| {
+        let eth0 = world.veth("eth0");
+        let plan = compile(&[dropping("plain", 7), dropping_also("tags", 8, guests())]);
+        let mut datapath = world.open();
+        let applied = datapath.apply(&plan, &stripping(&eth0)).unwrap();
+        assert!(applied.policies.iter().all(|policy| policy.problems.is_empty()), "{applied:?}");
+        assert_eq!(attached(eth0.ifindex).unwrap(), None);
+        assert_eq!(applied.interfaces.len(), 1, "both filters share a program");
+        assert!(applied.policies.iter().all(|policy| policy.interfaces.len() == 1), "{applied:?}");
+
+        datapath.interfaces_changed(std::slice::from_ref(&eth0)).unwrap();
+        assert!(attached(eth0.ifindex).unwrap().is_some());
+        assert_eq!(dropped_ports(), [7, 8]);
+    });
+}
+
 #[test]
 fn a_new_vlan_filter_is_rejected_alone_on_a_nic_that_strips_tags() {
     world::run(|world| {
         let eth0 = world.veth("eth0");
-        let plan = |port| compile(&[dropping("plain", port), dropping_also("tags", 8, guests())]);
+        let plan = |port| native(&[dropping("plain", port), dropping_also("tags", 8, guests())]);
         let mut datapath = world.open();
         let applied = datapath.apply(&plan(7), &stripping(&eth0)).unwrap();
         let [problem] = problems(&applied, "tags") else { panic!("{applied:?}") };
@@ -72,8 +95,8 @@ fn an_active_filter_stays_enforced_when_it_gains_a_vlan_rule() {
     world::run(|world| {
         let eth = stripping(&world.veth("eth0"));
         let mut datapath = world.open();
-        datapath.apply(&compile(&[dropping("tags", 7)]), &eth).unwrap();
-        let applied = datapath.apply(&compile(&[dropping_also("tags", 8, guests())]), &eth).unwrap();
+        datapath.apply(&native(&[dropping("tags", 7)]), &eth).unwrap();
+        let applied = datapath.apply(&native(&[dropping_also("tags", 8, guests())]), &eth).unwrap();
         assert_eq!(problems(&applied, "tags")[0].reason, reason::VLAN_TAGS_STRIPPED);
         assert_eq!(dropped_ports(), [7]);
     });
