@@ -4,6 +4,7 @@
 
 mod cache;
 mod round_robin;
+mod selected_nodes;
 mod sink;
 pub mod taint;
 
@@ -23,6 +24,7 @@ use crate::clock::monotonic_ms;
 use crate::fleet_status::FleetStatus;
 use cache::{StatusCache, StatusUpdate};
 use round_robin::{interleave, starting_after};
+use selected_nodes::SelectedNodes;
 
 const MIN_ROUND_INTERVAL: Duration = Duration::from_millis(200);
 /// The maximum number of writes per second, which is a negligible load for an API server.
@@ -50,6 +52,7 @@ pub struct Publisher {
     last_node: Option<String>,
     /// By node name, the count of each kind of drift that Events have reported.
     reported_drift: BTreeMap<String, BTreeMap<String, u64>>,
+    selected_nodes: SelectedNodes,
     problems: Vec<String>,
 }
 
@@ -73,6 +76,7 @@ impl Publisher {
             last_policy: None,
             last_node: None,
             reported_drift: BTreeMap::new(),
+            selected_nodes: SelectedNodes::default(),
             problems: Vec::new(),
         }
     }
@@ -114,6 +118,9 @@ impl Publisher {
             fleet_status.end_traces(is_written);
             self.write_due(interleave(self.due(policies), self.due(nodes)), &fleet_status).await;
             self.note_drift(&fleet_status);
+            for event in self.selected_nodes.follow(&fleet_status) {
+                self.events.add(event, Instant::now().into_std());
+            }
             self.remove_gone(&fleet_status).await;
             self.write_problems(&fleet_status);
         }

@@ -93,6 +93,16 @@ impl<'a> EventBuilder<'a> {
         self.events
     }
 
+    /// Returns the event for nodes whose labels no longer match the filter's `nodeSelector`.
+    pub fn of_deselection(mut self, nodes: &[&str]) -> Vec<Event> {
+        let note = format!(
+            "the filter no longer protects these nodes, because their labels have changed: {}",
+            nodes.join(", ")
+        );
+        self.add_warning("NodeDeselected", "Select", note);
+        self.events
+    }
+
     /// Reports a new cause of Stalled, and changes of Ready.
     fn add_for_conditions(&mut self, before: &Value, after: &Value) {
         let ready = Condition::of(after, condition_type::READY);
