@@ -8,6 +8,8 @@ self=$(readlink -f "$0")
 . "$(dirname "$self")/sandbox.sh"
 package=$(readlink -f "$1")
 PATIENCE=300
+# The address of the client that keeps knocking during the boot.
+KNOCKER=192.0.2.4
 
 property() { systemctl show --value --property "$2" "$1"; }
 
@@ -34,6 +36,50 @@ connect_client() {
   ip link set eth1 netns "$CLIENT"
   ip -n "$CLIENT" link set eth1 name eth0
   configure_links
+}
+
+# Lets Sluice see the uplink once, and leaves the machine as a reboot would.
+run_earlier_boot() {
+  cat >/etc/sluice/policies/uplink.yaml <<YAML
+apiVersion: sluice.dev/v1alpha1
+kind: XdpFilter
+metadata: {name: uplink}
+spec:
+  interfaces: {defaultRoute: true}
+  rules:
+  - {name: knocker, action: Drop, match: {sources: {cidrs: [$KNOCKER/32]}}}
+YAML
+  ip route add default via $ALLOWED
+  mount -t bpf bpf /sys/fs/bpf
+  kubectl-sluice standalone --policies /etc/sluice/policies &>/run/earlier-boot.log &
+  local standalone=$!
+  await_output '^uplink .* 1/1 .* True' kubectl-sluice status
+  stop $standalone
+  rm -r /sys/fs/bpf/sluice
+  umount /sys/fs/bpf
+  ip address flush dev eth0
+  ip link set eth0 down
+}
+
+start_knocking() {
+  ip -n "$CLIENT" address add $KNOCKER/24 dev eth0
+  # The client must not wait for ARP when the machine's address appears.
+  ip -n "$CLIENT" neighbour replace $MACHINE lladdr "$(cat /sys/class/net/eth0/address)" dev eth0
+  ip netns exec "$CLIENT" ping -q -i 0.05 -I $KNOCKER $MACHINE &>/run/knocks &
+  echo $! >/run/knocks.pid
+}
+
+test_boot_under_knocking() {
+  ip link set eth0 up
+  ip address add $MACHINE/24 dev eth0
+  # DHCP can deliver the route later than the address.
+  sleep 2
+  ip route add default via $ALLOWED
+  await_output 'uplink +knocker +drop +[1-9]' kubectl-sluice get counters
+  kill -INT "$(cat /run/knocks.pid)"
+  await_output 'packets transmitted' cat /run/knocks
+  grep -q ' 0 received' /run/knocks || fail "the machine answered during the boot"
+  echo "the uplink is filtered from the first packet of a boot"
 }
 
 test_boot_and_crash() {
@@ -95,10 +141,16 @@ start_guest() {
 
 if [ $# = 1 ]; then start_guest; exit; fi
 [[ $HOSTNAME = guest && -d /run/job ]] || fail "the step $2 changes the system, so it runs only in the guest"
-if [ "$2" = install ]; then install_package; exit; fi
+if [ "$2" = install ]; then
+  install_package
+  connect_client
+  run_earlier_boot
+  start_knocking
+  exit
+fi
 
 trap '[ $? = 0 ] || journalctl --no-pager --lines 60 --unit "sluice-*"' EXIT
-connect_client
+test_boot_under_knocking
 test_boot_and_crash
 test_operator_and_agent
 test_upgrade
