@@ -30,7 +30,7 @@ fn no_pod_writes_where_the_default_profile_denies_it() {
     let objects = render(&["agent.readinessTaint=true", "operator.replicas=3"]).unwrap();
     let pods: Vec<&Value> =
         objects.iter().filter_map(|object| object.pointer("/spec/template/spec")).collect();
-    assert_eq!(pods.len(), 3, "agent, operator and uninstall hook");
+    assert_eq!(pods.len(), 5, "agent, operator, their image checks and the uninstall hook");
     for pod in pods {
         for container in items(&pod["containers"]).chain(items(&pod["initContainers"])) {
             let denied: Vec<&Path> =
