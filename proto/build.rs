@@ -6,6 +6,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     // Plans and shards are shared by the streams of many agents, so they must clone without a copy.
     tonic_prost_build::configure()
         .bytes(".sluice.v1.Resource.bytes")
+        .bytes(".sluice.v1.SignedPolicies.documents")
         .bytes(".sluice.v1.Shard.bytes")
         .bytes(".sluice.v1.SetChange.shards")
         .bytes(".sluice.v1.Part.bytes")

@@ -44,6 +44,7 @@ use crate::host::resolvers::resolvers;
 use crate::host::ssh_ports::SshPorts;
 use crate::host::{interfaces, node_facts, pods};
 use crate::plan::commit_confirm::Confirmation;
+use crate::plan::policies::Policies;
 use crate::plan::schedule;
 use crate::plan::unverified::UnverifiedPlan;
 use crate::report::counters;
@@ -89,6 +90,7 @@ pub struct Engine {
     /// Interfaces that were removed with their pods. `note_drift` clears the set.
     removed_pod_interfaces: BTreeSet<String>,
     applied: AppliedState,
+    policies: Policies,
     /// The plan that the attached programs run until the operator sends one.
     unverified_plan: Option<UnverifiedPlan>,
     deferred: Option<apply::DeferredPlan>,
@@ -138,6 +140,7 @@ impl Engine {
         let default_routes = snapshot.default_routes.clone();
         let mut engine = Engine {
             datapath,
+            policies: Policies::read(&store),
             store,
             shards,
             netlink,
@@ -385,7 +388,11 @@ impl Engine {
     fn plan_summary(&self) -> PlanSummary {
         match &self.unverified_plan {
             Some(unverified) if self.applied.epoch().is_none() => unverified.summary(&self.store),
-            _ => plan_summary::of(&self.applied.plan, &self.applied.manifests, &self.store),
+            _ => {
+                let AppliedState { plan, schedule, manifests, .. } = &self.applied;
+                let belongings = self.policies.belongings(schedule.first().hash, manifests, &self.store);
+                PlanSummary { belongings, ..plan_summary::of(plan, manifests, &self.store) }
+            }
         }
     }
 

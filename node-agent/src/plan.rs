@@ -3,6 +3,7 @@
 pub mod commit_confirm;
 pub mod lost_interfaces;
 pub mod manifests;
+pub mod policies;
 pub mod schedule;
 pub mod sets;
 pub mod stored;

@@ -23,6 +23,11 @@ pub const IMPERSONATE_HEADER: &str = "sluice-impersonate-bin";
 /// The largest response that the CLI and the followers accept from the leader. A large fleet has many counters.
 pub const MAX_ANSWER_BYTES: usize = 256 << 20;
 
+/// The most bytes of policies that travel with one plan. With the sets, they must fit a `Hello`.
+pub const MAX_POLICY_BYTES: usize = 1 << 20;
+/// The most bytes of shards in a `Hello`, which is about 100,000 IPv4 addresses.
+pub const MAX_BROUGHT_SET_BYTES: usize = 512 << 10;
+
 /// Key of a node's plan among the resources.
 pub const PLAN: &str = "plan";
 /// The prefix of an address set's key. The set's name follows.

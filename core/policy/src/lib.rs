@@ -12,6 +12,7 @@ mod block_filter;
 pub mod cluster;
 mod failsafe;
 pub mod filter;
+mod kept_set;
 pub mod limits;
 pub mod mac;
 pub mod match_space;
@@ -42,6 +43,7 @@ pub use filter::{
     Action, ExtensionHeader, Filter, FragmentKind, IcmpFamily, IcmpMatch, IpOption, LaterFragments, LimitKey,
     Logging, Malformed, Mark, Match, Mode, NO_VLAN, PortRange, PrefixSet, Rate, RateLimit, Rule, TcpFlags,
 };
+pub use kept_set::{kept_set_name, original_set_name};
 pub use mac::MacMatch;
 pub use origin::{Origin, parse_asn};
 pub use pattern::Patterns;

@@ -30,6 +30,8 @@ pub struct Update {
     pub step: usize,
     /// The trace contexts of the edits in this update.
     pub traces: Vec<String>,
+    /// The policies from which the plan was compiled, unless the node already has them.
+    pub policies: Option<Vec<Bytes>>,
 }
 
 /// The reason why an update is rejected.
@@ -144,6 +146,7 @@ impl UpdateVerifier<'_> {
             removed: update.removed.clone(),
             step,
             traces: update.traces.clone(),
+            policies: update.policies.as_ref().map(|policies| policies.documents.clone()),
         })
     }
 
@@ -160,6 +163,14 @@ impl UpdateVerifier<'_> {
         let cluster_id = &update.cluster_id;
         let payload = SignedPayload { cluster_id, node: self.node, epoch, fleet_hash, schema };
         self.trust.verify(&payload, &signature, self.now).map_err(UpdateError::Signature)?;
+
+        if let Some(policies) = &update.policies {
+            let hashes = Vec::from_iter(policies.documents.iter().map(|document| Hash::of(document)));
+            let of_policies =
+                PlanSignature { certificate: certificate.to_vec(), signature: policies.signature.clone() };
+            let payload = payload.for_policies(&hashes);
+            self.trust.verify(&payload, &of_policies, self.now).map_err(UpdateError::Signature)?;
+        }
         Ok(signature)
     }
 }

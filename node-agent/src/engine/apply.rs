@@ -20,6 +20,7 @@ use crate::plan::Provenance;
 use crate::plan::commit_confirm::{self, Confirmation, policies_of};
 use crate::plan::lost_interfaces;
 use crate::plan::manifests::{self, Manifests};
+use crate::plan::policies::Policies;
 use crate::plan::schedule::{HashedPlan, PlanSchedule, now};
 use crate::plan::sets;
 use crate::plan::stored;
@@ -70,15 +71,30 @@ impl Engine {
         self.span.record("epoch", display(update.epoch));
         self.decode_and_apply(&update, manifests).await?;
         self.span = Span::none();
+        let has_new_policies = self.take_policies(&update);
 
         self.publish().await;
         // Answer every update, even if the result is unchanged.
         self.outputs.verdicts.send_modify(|_| ());
-        // Delete unused shards last, so that the answer is not delayed.
+        // These writes come last, so that the answer is not delayed.
+        if has_new_policies {
+            self.policies.persist(&self.store);
+        }
         if self.applied.manifests != previous_manifests {
             self.forget_shards().await?;
         }
         Ok(())
+    }
+
+    /// Takes the policies of an update that was applied. Returns true if they are new.
+    fn take_policies(&mut self, update: &Update) -> bool {
+        let Some(documents) = &update.policies else { return false };
+        let policies = Policies::new(self.applied.schedule.first().hash, documents);
+        let is_new = self.applied.epoch() == Some(update.epoch) && policies != self.policies;
+        if is_new {
+            self.policies = policies;
+        }
+        is_new
     }
 
     /// Rejects an update that this agent cannot decode.

@@ -176,6 +176,7 @@ mod tests {
             removed: removed.iter().map(|key| (*key).to_owned()).collect(),
             step,
             traces: Vec::new(),
+            policies: None,
         }
     }
 

@@ -137,7 +137,7 @@ async fn greet(
 ) -> Result<(Session, SyncState, OwnedSemaphorePermit), End> {
     // A node occupies at most one place in the admission queue, however many streams it opens.
     let arrival = shared.arrivals.enter(node);
-    let (permit, hello) = tokio::select! {
+    let (permit, mut hello) = tokio::select! {
         biased;
         () = arrival.superseded.cancelled() => return Err(End::Redirect(SUPERSEDED)),
         arrived = arrive(shared, node, incoming) => arrived?,
@@ -157,6 +157,10 @@ async fn greet(
             drop(permit);
             return Err(report_ahead(shared, &session, origin, hello).await);
         }
+    }
+    // Only a takeover needs them, and a replica holds each `Hello` for as long as its stream.
+    if let Some(summary) = &mut hello.enforced {
+        summary.belongings = None;
     }
     let sync = SyncState::new(node.to_owned(), shared.cluster_id.clone(), &hello).with_origin(origin);
     send_event(shared, node, session.id, AgentEventKind::Connected(Box::new(hello))).await?;

@@ -6,10 +6,11 @@ use std::sync::Arc;
 use sluice_plan::{Epoch, Hash, fleet_hash};
 use sluice_proto::v1::server_message::Kind;
 use sluice_proto::v1::{
-    AskHave, Have, Hello, Resource, ResourceVerdict, Shards, Update, VerdictStage, Verdicts, Want,
+    AskHave, Have, Hello, Resource, ResourceVerdict, Shards, SignedPolicies, Update, VerdictStage, Verdicts,
+    Want,
 };
 use sluice_proto::{PLAN, SET, Support, TIMETABLE, moment_of, set_key, successor_key, timetable_of};
-use sluice_raft::{Bytes, Plan, PlanOrigin, SetManifest, State, Step};
+use sluice_raft::{Bytes, Plan, PlanOrigin, PlanPolicies, SetManifest, State, Step};
 use sluice_seal::{SignedPayload, Signer};
 
 use crate::fence::{may_serve, to_wire};
@@ -36,6 +37,8 @@ pub struct SyncState {
     now: i64,
     /// The hash of the signer's certificate that the agent has.
     signer_hash: Option<Hash>,
+    /// The hash of the last plan whose policies were sent.
+    policies_of: Option<Hash>,
     /// The last state that was sent, or that was skipped because it did not affect this node.
     last_sent: Option<SentUpdate>,
     in_flight: Option<InFlight>,
@@ -88,6 +91,7 @@ impl SyncState {
             accepts_deltas: true,
             now: 0,
             signer_hash: Hash::from_slice(&hello.signer),
+            policies_of: None,
             last_sent: None,
             in_flight: None,
             rejected: false,
@@ -127,10 +131,16 @@ impl SyncState {
         let current = SentUpdate::of(state, signer);
         let is_same_epoch = self.last_sent.is_some_and(|sent| sent.epoch == current.epoch);
         let is_same_signer = self.last_sent.is_some_and(|sent| sent.signer == current.signer);
-        if self.waits_for_answer() || (is_same_epoch && is_same_signer) {
+        if self.waits_for_answer() {
             return false;
         }
         let Some((_, plan)) = state.plan_of(&self.node) else { return false };
+        if self.lacks_policies(state, plan) {
+            return true;
+        }
+        if is_same_epoch && is_same_signer {
+            return false;
+        }
 
         let is_next_epoch = self.signer_hash == Some(current.signer)
             && self.last_sent.is_some_and(|sent| current.step.follows(sent.step));
@@ -139,6 +149,30 @@ impl SyncState {
             return false;
         }
         true
+    }
+
+    /// A store can get the policies of a plan without a new epoch.
+    fn lacks_policies(&self, state: &State, plan: &Plan) -> bool {
+        self.policies_of != Some(plan.hash)
+            && state.blob::<PlanPolicies>().is_some_and(|policies| !policies.hashes_of(plan.hash).is_empty())
+    }
+
+    /// Returns the policies of the node's plan, unless it has them. A node stores none with an update that it rejects.
+    fn missing_policies(
+        &self,
+        state: &State,
+        signer: &Signer,
+        update: SignedPayload,
+    ) -> Option<SignedPolicies> {
+        let (_, plan) = state.plan_of(&self.node)?;
+        let were_stored = self.policies_of == Some(plan.hash) && !self.rejected;
+        let policies = state.blob::<PlanPolicies>()?;
+        let hashes = policies.hashes_of(plan.hash);
+        if were_stored || hashes.is_empty() {
+            return None;
+        }
+        let signature = signer.signature(&update.for_policies(hashes));
+        Some(SignedPolicies { documents: policies.documents_of(plan.hash), signature })
     }
 
     /// Whether the node has exactly this plan, its successors and its sets.
@@ -196,6 +230,10 @@ impl SyncState {
             fleet_hash: fleet,
             schema,
         };
+        let policies = self.missing_policies(state, signer, payload);
+        if policies.is_some() {
+            self.policies_of = state.plan_of(&self.node).map(|(_, plan)| plan.hash);
+        }
         let traces = if set.is_empty() { Vec::new() } else { state.traces(&self.node) };
         Some(Kind::Update(Update {
             epoch: Some(to_wire(state.epoch)),
@@ -207,6 +245,7 @@ impl SyncState {
             signer: if is_new_signer { signer.certificate().to_vec() } else { Vec::new() },
             cluster_id: self.cluster_id.clone(),
             traces,
+            policies,
         }))
     }
 
@@ -288,6 +327,7 @@ impl SyncState {
         } else if self.in_flight.as_ref().is_some_and(|current| current.has_delta) {
             self.in_flight = None;
             self.last_sent = None;
+            self.policies_of = None;
             // If one delta failed, others may fail too, so disable them on this stream.
             self.accepts_deltas = false;
         } else {

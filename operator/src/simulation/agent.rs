@@ -117,6 +117,7 @@ fn apply_update(world: &World, index: usize, update: &Update) {
         removed: update.removed.clone(),
         step: 0,
         traces: Vec::new(),
+        policies: None,
     };
     node.apply(&unverified, plan.map(|plan| policies_of(schema, &plan.bytes)));
     if node.applied.fleet_hash().0.as_slice() != update.fleet_hash {

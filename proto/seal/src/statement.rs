@@ -13,7 +13,17 @@ pub struct SignedPayload<'a> {
     pub schema: u32,
 }
 
+/// No plan has this schema, so a signature of policies is valid for no plan.
+const POLICIES_SCHEMA: u32 = 0;
+
 impl SignedPayload<'_> {
+    /// Returns the statement that the update's plan was compiled from the documents with these hashes.
+    #[must_use]
+    pub fn for_policies(self, documents: &[Hash]) -> Self {
+        let fleet_hash = Hash::of(&encode(&(self.fleet_hash, documents)));
+        SignedPayload { fleet_hash, schema: POLICIES_SCHEMA, ..self }
+    }
+
     /// Returns the canonical encoding.
     pub fn bytes(&self) -> Vec<u8> {
         let SignedPayload { cluster_id, node, epoch, fleet_hash, schema } = self;

@@ -59,6 +59,7 @@ fn update(epoch: Epoch) -> v1::Update {
         cluster_id: "a".into(),
         signer: Vec::new(),
         traces: Vec::new(),
+        policies: None,
     };
     signed(&SIGNER, NODE, update)
 }
@@ -94,6 +95,27 @@ fn complete_newer_update_is_accepted() {
     assert!(verify(&update(at(0, 0)), &virgin).is_ok(), "a node without an epoch takes any");
     let short = v1::Update { signer: Vec::new(), ..update(at(1, 6)) };
     assert_eq!(verify(&short, &held(at(1, 5))), Ok(taken), "by the certificate that came before");
+}
+
+#[test]
+fn policies_need_a_signature_of_their_own() {
+    let plain = update(at(1, 6));
+    let payload = SignedPayload {
+        cluster_id: "a",
+        node: NODE,
+        epoch: at(1, 6),
+        fleet_hash: Hash::from_slice(&plain.fleet_hash).unwrap(),
+        schema: plain.set[0].schema,
+    };
+    let signature = SIGNER.signature(&payload.for_policies(&[Hash::of(b"policy")]));
+    let verified = |document: &'static [u8], signature: &[u8]| {
+        let documents = vec![Bytes::from_static(document)];
+        let policies = Some(v1::SignedPolicies { documents, signature: signature.to_vec() });
+        verify(&v1::Update { policies, ..plain.clone() }, &held(at(1, 5)))
+    };
+    assert_eq!(verified(b"policy", &signature).unwrap().policies.unwrap(), ["policy"]);
+    assert_eq!(verified(b"altered", &signature).unwrap_err().reason(), "BadSignature");
+    assert_eq!(verified(b"policy", &plain.signature).unwrap_err().reason(), "BadSignature");
 }
 
 #[test]

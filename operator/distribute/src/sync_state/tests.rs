@@ -7,7 +7,7 @@ use sluice_pki::CertificateAuthority;
 use sluice_plan::{Epoch, Hash, Schema, fleet_hash};
 use sluice_proto::PLAN;
 use sluice_proto::v1::{AskHave, Have, Hello, ResourceVerdict, Update, VerdictStage, Verdicts, Want};
-use sluice_raft::{Blob, Bytes, Lineage, Plan, SetManifest, State, Step, shard_key};
+use sluice_raft::{Blob, Bytes, Lineage, Plan, PlanPolicies, SetManifest, State, Step, shard_key};
 use sluice_seal::{PlanSignature, SignedPayload, Signer};
 
 use super::{Kind, SetDeltaCache, SyncState};
@@ -33,6 +33,32 @@ fn node_with_the_right_plan_gets_only_the_epoch() {
     assert_eq!(offer.next(&state(7, "one"), signer()), None, "once per stream");
     offer.on_results(&verdict(1, VerdictStage::Programmed, "one"));
     assert_eq!(sent(offer.next(&state(8, "two"), signer())), "8 two");
+}
+
+#[test]
+fn policies_are_sent_until_the_node_has_accepted_them() {
+    let with_policies = |index, plan: &'static str| {
+        let mut policies = PlanPolicies::default();
+        policies.set(Hash::of(plan.as_bytes()), &[Bytes::from_static(b"policy")]);
+        Arc::new(State {
+            blobs: [policies.entry()].into_iter().collect(),
+            ..State::clone(&state(index, plan))
+        })
+    };
+    let mut offer = offer(&[]);
+    assert_eq!(update(offer.next(&state(1, "one"), signer())).policies, None);
+    offer.on_results(&verdict(1, VerdictStage::Programmed, "one"));
+
+    let same_epoch = update(offer.next(&with_policies(1, "one"), signer()));
+    assert_eq!(same_epoch.policies.unwrap().documents, ["policy"]);
+    offer.on_results(&verdict(2, VerdictStage::Programmed, "one"));
+    assert_eq!(offer.next(&with_policies(1, "one"), signer()), None);
+
+    for (epoch, stage) in [(2, VerdictStage::Rejected), (3, VerdictStage::Programmed)] {
+        assert!(update(offer.next(&with_policies(epoch, "two"), signer())).policies.is_some());
+        offer.on_results(&verdict(epoch + 1, stage, "two"));
+    }
+    assert_eq!(update(offer.next(&with_policies(9, "two"), signer())).policies, None);
 }
 
 #[test]
