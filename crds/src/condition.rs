@@ -109,6 +109,8 @@ pub mod reason {
     pub const NO_AGENT: &str = "NoAgent";
     /// For one node: it enforces an epoch that the operator's store has never committed.
     pub const EPOCH_AHEAD: &str = "EpochAhead";
+    /// For one node: it keeps objects from a lost store that have not returned.
+    pub const OBJECTS_KEPT: &str = "ObjectsKept";
     /// For one node: it could not load its stored plan after a reboot, and some of those policies have not returned.
     pub const PLAN_LOST: &str = "PlanLost";
     /// Stalled is True, or a node rejects: hardware takes VLAN tags off before XDP sees the frame.

@@ -373,25 +373,25 @@ impl Admin for AdminService {
             0 => self.fleet_status.borrow().lost_incarnation(),
             given => Some(given),
         };
-        // A node that has lost policies in a reboot already follows this store, so its confirmation needs no new incarnation.
         let has_unloaded_policies =
             self.fleet_status.borrow().nodes.values().any(|node| !node.unloaded_policies.is_empty());
-        if lost_incarnation.is_none() && has_unloaded_policies {
-            recovery::confirm_losses(&self.confirm_losses, RECONCILER_TIMEOUT).await?;
-            let epoch = self.raft.state().borrow().epoch;
-            return Ok(Response::new(RecoverResponse { epoch: Some(epoch.into()) }));
-        }
-        let lost_incarnation = lost_incarnation.ok_or_else(|| {
-            Status::failed_precondition(
+        let has_kept_objects = !self.fleet_status.borrow().kept.is_empty();
+        if lost_incarnation.is_none() && !has_unloaded_policies && !has_kept_objects {
+            return Err(Status::failed_precondition(
                 "nothing to recover: no node enforces a valid epoch that is ahead of this operator",
-            )
-        })?;
+            ));
+        }
 
         // The pause is committed first, so that no node gets a plan without it.
         if recovery::was_paused(&self.fleet_status.borrow()) == Some(true) {
             mitigations::pause(&self.decide, true, RECONCILER_TIMEOUT).await?;
         }
         recovery::confirm_losses(&self.confirm_losses, RECONCILER_TIMEOUT).await?;
+        // Nodes that already follow this store need no new incarnation.
+        let Some(lost_incarnation) = lost_incarnation else {
+            let epoch = self.raft.state().borrow().epoch;
+            return Ok(Response::new(RecoverResponse { epoch: Some(epoch.into()) }));
+        };
         let applied = self
             .raft
             .raise(lost_incarnation)

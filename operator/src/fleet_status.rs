@@ -35,7 +35,7 @@ use crate::fleet_status::object_input::InputBuilder;
 use crate::fleet_status::service_reports::ServiceReports;
 use crate::planner::BackendStates;
 use crate::protection::counters::ProtectionCounters;
-use crate::takeover::AheadNode;
+use crate::takeover::{AheadNode, KeptByNode};
 use counter_names::CounterName;
 pub use object_input::{ProtectionState, StatusSources};
 
@@ -76,6 +76,8 @@ pub struct FleetStatus {
     pub problems: Vec<Problem>,
     /// Nodes that enforce an epoch that this store never committed.
     pub ahead: BTreeMap<String, AheadNode>,
+    /// The objects that nodes keep from a lost store.
+    pub kept: KeptByNode,
     counter_names: BTreeMap<ObjectKey, Vec<CounterName>>,
     /// The plans must change if they were made from other states.
     pub backends: BackendStates,
@@ -181,6 +183,7 @@ pub fn build(
             .chain(ahead.iter().map(ahead_problem))
             .collect(),
         ahead: ahead.clone(),
+        kept: sources.kept.clone(),
         counter_names,
         backends: BackendStates { services: services.backends(&votes), unhealthy: votes.unhealthy },
         changes: Vec::new(),

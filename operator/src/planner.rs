@@ -5,6 +5,7 @@
 mod capabilities;
 #[cfg(test)]
 mod capability_tests;
+mod carried;
 mod classes;
 mod conflicts;
 #[cfg(test)]
@@ -20,6 +21,7 @@ mod feed_tests;
 mod fit;
 #[cfg(test)]
 mod fit_tests;
+mod kept;
 #[cfg(test)]
 mod limit_tests;
 #[cfg(test)]
@@ -46,11 +48,15 @@ use sluice_index::{Class, Rejection, Snapshot};
 use sluice_plan::{Hash, NodeSampling};
 use sluice_policy::{Balancer, Filter, ObjectRef};
 use sluice_proto::timetable_of;
-use sluice_raft::{Bytes, ClassKey, ClassPlan, Command, Schemas, State, Successors, set_name, shard_key};
+use sluice_raft::{
+    Bytes, ClassKey, ClassPlan, Command, PlanPolicies, Schemas, State, Successors, set_name, shard_key,
+};
 
 pub use capabilities::DegradedPlan;
+pub use carried::{Carried, CarriedFilter};
 use classes::Planner;
 use earlier_sets::EarlierSets;
+pub use kept::{KeptBalancer, KeptClass, LOST_GENERATION, kept_uid};
 use rings::rings_of;
 pub use rings::{AllDrains, AllRings, BackendStates, held_backends, placement};
 
@@ -65,6 +71,8 @@ pub struct FleetPlan {
     pub schemas: Schemas,
     /// The precompiled plans that replace each plan as filters expire. They are in `classes`, but are assigned to no node.
     pub successors: Successors,
+    /// The policies that travel with each plan.
+    pub policies: PlanPolicies,
     pub node_class: BTreeMap<String, ClassKey>,
     /// Address sets that each class uses.
     pub class_sets: BTreeMap<ClassKey, Vec<String>>,
@@ -211,8 +219,22 @@ impl FleetPlan {
     }
 }
 
+/// How nodes come to follow a store that has not issued their plans.
+#[derive(Clone, Copy)]
+pub enum Recovery<'a> {
+    /// Only by `recover`, so no policies travel with the plans.
+    Manual,
+    /// The leader takes them over, and these nodes keep objects from a lost store.
+    Automatic(&'a [KeptClass]),
+}
+
 /// Advances the rings, and compiles the plans of all classes.
-pub fn plan(snapshot: Snapshot, committed: &State, backends: &BackendStates) -> FleetPlan {
+pub fn plan(
+    snapshot: Snapshot,
+    committed: &State,
+    backends: &BackendStates,
+    recovery: Recovery,
+) -> FleetPlan {
     let committed_drains = AllDrains::of(committed);
     let (rings, drains) = rings::advance_all(&snapshot, committed, backends, &committed_drains);
 
@@ -226,10 +248,25 @@ pub fn plan(snapshot: Snapshot, committed: &State, backends: &BackendStates) -> 
         drains: &drains,
         committed_drains: &committed_drains,
         sampling,
+        recovery,
+        kept: None,
         fleet_plan,
     };
+    let kept_classes = match recovery {
+        Recovery::Automatic(classes) => classes,
+        Recovery::Manual => &[],
+    };
+    let keepers: BTreeSet<&String> = kept_classes.iter().flat_map(|kept| &kept.class.nodes).collect();
     for (key, class) in &snapshot.classes {
-        planner.class(key, class);
+        if keepers.is_empty() {
+            planner.class(key, class);
+        } else {
+            let nodes = class.nodes.iter().filter(|node| !keepers.contains(node)).cloned().collect();
+            planner.class(key, &Class { nodes, ..class.clone() });
+        }
+    }
+    for (position, kept) in kept_classes.iter().enumerate() {
+        planner.kept_class(&format!("keeps-{position}"), kept);
     }
 
     let mut fleet_plan = planner.fleet_plan;

@@ -49,6 +49,7 @@ use crate::clock::{Timestamps, monotonic_ms, now};
 use crate::fleet_status::diagnose::DiagnoseRequest;
 use crate::fleet_status::{self, FleetStatus, StatusSources};
 use crate::hosts::HostResolver;
+use crate::planner::Recovery;
 use crate::stored;
 use crate::takeover::{Exclusivity, UnloadedPolicies};
 use crate::{planner, revisions};
@@ -117,6 +118,7 @@ impl Reconciler {
         let mut agents = Agents::new(registry, &index, &committed, leaderless_for);
         let unloaded: UnloadedPolicies = Arc::unwrap_or_clone(committed.blob().unwrap_or_default());
         agents.show_unloaded(&unloaded);
+        let takeover = Takeover::new(exclusivity, &committed, &index, &mut agents);
         let plans = Plans::restore(&index, &committed);
         let plan_facts = PlanFacts::new(&index, plans.current());
         Reconciler {
@@ -124,7 +126,7 @@ impl Reconciler {
             index,
             is_synced: false,
             agents,
-            takeover: Takeover::new(exclusivity),
+            takeover,
             unloaded,
             feeds: FeedManager::default(),
             mitigations,
@@ -181,6 +183,10 @@ impl Reconciler {
                 () = sleep_until_wall_time(self.plans.drain_deadline()) => {
                     // A deadline that stayed set would be ready again at once, and starve the plan below.
                     self.plans.clear_drain_deadline();
+                    true
+                }
+                () = sleep_until_wall_time(self.takeover.next_expiry()) => {
+                    self.takeover.clear_expiry();
                     true
                 }
                 Some(nodes) = inputs.known_nodes.recv() => {
@@ -297,18 +303,24 @@ impl Reconciler {
     fn prepare_index(&mut self, committed: &State) {
         self.index.set_time(now());
         self.index.set_held_backends(planner::held_backends(committed));
+        self.index.set_has_kept_objects(self.takeover.keeps_objects());
         self.takeover.complete_past_deletions(&mut self.index, &self.agents);
         self.index.begin_rollouts(monotonic_ms());
         self.takeover.keep_filters_of_lost_store(&mut self.index, &self.agents, committed);
     }
 
     fn compile(&mut self, committed: &State) {
-        let snapshot = self.plans.next_snapshot(&mut self.index, self.agents.registry());
+        let mut snapshot = self.plans.next_snapshot(&mut self.index, self.agents.registry());
         self.mitigations.watch(&self.index, &snapshot);
         self.unloaded.settle(&snapshot);
         self.agents.show_unloaded(&self.unloaded);
         let _spans = self.changes.step("compile");
-        self.plans.compile(snapshot, committed, self.agents.registry());
+        let is_paused = self.mitigations.state().is_paused;
+        let kept = self.takeover.kept_classes(&self.index, &mut snapshot, &mut self.agents, is_paused);
+        let recovery =
+            if self.takeover.is_automatic() { Recovery::Automatic(&kept) } else { Recovery::Manual };
+        self.plans.compile(snapshot, committed, self.agents.registry(), recovery);
+        self.takeover.forget_returned(&self.index, self.plans.current());
     }
 
     /// Commits the new shards of sets, and then the plans with all state that belongs to them. Returns the new epoch.
@@ -334,6 +346,7 @@ impl Reconciler {
         if self.unloaded != *committed.blob::<UnloadedPolicies>().unwrap_or_default() {
             blobs.extend([self.unloaded.entry()]);
         }
+        blobs.extend(self.takeover.kept_entry(committed));
         blobs.extend(mitigation_blobs);
         blobs.extend(self.changes.blob(fleet_plan, committed));
         let applied = self.leadership.propose(self.plans.to_command(committed, blobs)).await?;
@@ -351,12 +364,7 @@ impl Reconciler {
     /// Admits the nodes of a lost store that lose nothing under the plans that were just committed.
     async fn take_over(&mut self) -> Result<(), ProposeError> {
         let raft = self.leadership.raft();
-        self.takeover.compare_with_lost_plans(
-            raft,
-            &self.index,
-            &self.plans.current().snapshot,
-            &mut self.agents,
-        );
+        self.takeover.compare_with_lost_plans(raft, &self.index, self.plans.current(), &mut self.agents);
         if self.takeover.is_due(raft, &self.index, &self.agents, monotonic_ms()) {
             self.takeover.admit_waiting_nodes(&self.leadership).await?;
         }
@@ -366,9 +374,15 @@ impl Reconciler {
     /// Prepares for `recover`, after which every node gets the committed plan, whatever it loses.
     async fn accept_losses(&mut self) -> Result<(), ProposeError> {
         self.unloaded.give_up();
-        if self.takeover.is_automatic() && self.takeover.must_recovery_skip_waves(&self.agents) {
-            takeover::skip_waves(&mut self.index, &self.agents);
-            self.plan().await?;
+        let had_kept_objects = self.takeover.give_up();
+        if self.takeover.is_automatic() {
+            let skips_waves = self.takeover.must_recovery_skip_waves(&self.agents);
+            if skips_waves {
+                takeover::skip_waves(&mut self.index, &self.agents);
+            }
+            if skips_waves || had_kept_objects {
+                self.plan().await?;
+            }
         }
         takeover::clear_lineage(&self.leadership).await
     }
@@ -388,6 +402,7 @@ impl Reconciler {
             registry: self.agents.registry(),
             pod_losses: self.plans.pod_losses(),
             ahead: self.takeover.ahead(),
+            kept: self.takeover.kept(),
             protection: self.mitigations.state(),
         }
     }

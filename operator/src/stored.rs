@@ -4,6 +4,8 @@
 
 pub mod drains;
 pub mod index;
+pub mod json;
+pub mod kept;
 pub mod mitigations;
 pub mod surroundings;
 #[cfg(test)]

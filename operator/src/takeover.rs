@@ -1,14 +1,21 @@
 //! Decides when the operator may replace a plan that its store did not issue.
 //!
-//! In a cluster, the leader admits each such node as soon as it would lose nothing. `docs/design/takeover.md` explains the rule.
+//! In a cluster, the leader admits each such node at once, and keeps its missing objects for it. `docs/design/takeover.md` explains the rule.
 
+mod brought;
+mod kept;
+mod kept_class;
+mod kept_set;
 mod losses;
+mod returns;
 mod unloaded;
 
 use sluice_checkpoint::Lease;
 use sluice_policy::short_list;
 use sluice_raft::{PlanOrigin, Raft};
 
+pub use kept::{Kept, KeptByNode};
+pub use kept_class::KeptObjects;
 pub use losses::{Comparison, Loss};
 pub use unloaded::UnloadedPolicies;
 
@@ -63,5 +70,14 @@ impl AheadNode {
             ),
         };
         format!("enforces epoch {}, which this operator never committed: {fix}", self.origin.epoch)
+    }
+}
+
+impl KeptObjects {
+    pub fn message(&self) -> String {
+        format!(
+            "keeps what the operator has lost: {}; restore that, or give it up with `kubectl sluice recover`",
+            short_list(&self.losses, MAX_NAMED_LOSSES, ", ")
+        )
     }
 }

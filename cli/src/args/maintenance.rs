@@ -37,8 +37,8 @@ const RECOVER_HELP: &str = "Examples:
   kubectl sluice recover
   kubectl sluice recover --lost op-2:9443,op-3:9443       (restore quorum from the last of three replicas)
 
-After the operator loses its data, nodes keep their last plan. In a cluster, the operator takes over each node that would lose nothing. \
-`kubectl sluice status` lists the others. This command prints what they will lose, and then makes them accept updates. \
+After the operator loses its data, nodes keep the objects that it lacks, and `kubectl sluice status` lists them. \
+This command prints what the nodes will lose, gives that up, and makes every node accept updates. \
 If you can restore what is missing, do that instead.";
 
 #[derive(Clone, Debug, Args)]

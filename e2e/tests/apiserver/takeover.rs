@@ -66,7 +66,7 @@ mod slow {
         world.hold = "1h";
         world.apply(STAGED, false);
         block(&world, &["192.0.2.7/32"]);
-        world.wait_for_loss("would lose the block of 192.0.2.9/32;");
+        world.wait_for_loss("has lost: the block of 192.0.2.9/32;");
         block(&world, &["192.0.2.0/24"]);
         world.apply(1, false);
         world.converge();
@@ -150,7 +150,7 @@ mod slow {
         world.apply(2, false);
         world.wait("the first node is taken over", || !world.nodes[0].seen().closed.is_empty());
         world.nodes[1].start_agent();
-        world.wait("the second node keeps its plan", || {
+        world.wait("the second node keeps its filter", || {
             world
                 .sluice("status")
                 .is_ok_and(|status| status.contains("removes XdpFilter/filter-1 from 1 of 2"))

@@ -54,6 +54,8 @@ pub struct Index {
     held_backends: BTreeMap<String, BTreeSet<IpAddr>>,
     /// By node, the uids of the load balancers that it keeps for a moment after it is deselected.
     handovers: BTreeMap<String, BTreeSet<String>>,
+    /// Some nodes keep objects from a lost store, which may need the built-in sets.
+    has_kept_objects: bool,
     burst: Burst,
     restoration: Restoration,
     stand_ins: StandIns,
@@ -318,6 +320,10 @@ impl Index {
 
     pub fn set_handovers(&mut self, handovers: BTreeMap<String, BTreeSet<String>>) {
         self.handovers = handovers;
+    }
+
+    pub fn set_has_kept_objects(&mut self, has_kept_objects: bool) {
+        self.has_kept_objects = has_kept_objects;
     }
 
     /// Records the earlier versions of filters that the committed plans contain. Call it before [`Index::set_active`], so that

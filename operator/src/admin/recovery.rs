@@ -1,4 +1,4 @@
-//! Compares the plans of the nodes that are ahead with those that a recovery would give them.
+//! Describes what a recovery would take from the nodes that are ahead or keep objects.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -34,10 +34,25 @@ fn lost_plans(status: &FleetStatus) -> impl Iterator<Item = (&str, &PlanSummary)
     })
 }
 
+/// Returns what each node would lose in a recovery, whether it waits or keeps objects.
+fn losses(status: &FleetStatus) -> BTreeSet<(&Loss, &String)> {
+    let mut losses = BTreeSet::new();
+    for (name, node) in &status.ahead {
+        losses.extend(node.losses.iter().flatten().map(|loss| (loss, name)));
+    }
+    for (name, kept) in &status.kept {
+        losses.extend(kept.losses.iter().map(|loss| (loss, name)));
+    }
+    losses
+}
+
 /// Whether the lost store had paused automatic dropping.
 ///
 /// Only a protection that would arm defences can show that. Returns `None` if no lost plan has one.
 pub fn was_paused(status: &FleetStatus) -> Option<bool> {
+    if status.kept.values().any(|kept| kept.losses.contains(&Loss::Pause)) {
+        return Some(true);
+    }
     let arms_defences =
         |protection: &&Protection| !protection.standby(0, StandbyDecisions::default()).defences.is_empty();
     let mut was_paused = None;
@@ -59,16 +74,18 @@ pub fn effects(status: &FleetStatus) -> Vec<String> {
         status.nodes.values().flat_map(|node| &node.unloaded_policies).collect();
     let mut effects =
         Vec::from_iter(unloaded.iter().map(|path| format!("gives up {path}, which a node lost in a reboot")));
-    if status.ahead.values().all(|node| node.is_automatic && node.loses_nothing()) {
-        return effects;
-    }
-
     effects.extend(removals(status));
-    let staged = status.objects.iter().filter(|(_, (input, _))| input.rollout().is_some());
-    effects.extend(staged.map(|(key, _)| {
-        format!("applies the current version of {key} to all its nodes, even if its rollout was stopped")
-    }));
-    effects.extend(effect_on_pause(status).map(str::to_owned));
+
+    let has_waiting_nodes = status.ahead.values().any(|node| !node.is_automatic || !node.loses_nothing());
+    if has_waiting_nodes || losses(status).iter().any(|(loss, _)| matches!(loss, Loss::UntilWave(_))) {
+        let staged = status.objects.iter().filter(|(_, (input, _))| input.rollout().is_some());
+        effects.extend(staged.map(|(key, _)| {
+            format!("applies the current version of {key} to all its nodes, even if its rollout was stopped")
+        }));
+    }
+    if has_waiting_nodes || was_paused(status) == Some(true) {
+        effects.extend(effect_on_pause(status).map(str::to_owned));
+    }
     effects
 }
 
@@ -88,11 +105,14 @@ fn effect_on_pause(status: &FleetStatus) -> Option<&'static str> {
 }
 
 fn removals(status: &FleetStatus) -> Vec<String> {
+    if status.ahead.is_empty() && status.kept.is_empty() {
+        return Vec::new();
+    }
     let existing = status.objects.iter().filter(|(key, _)| status.source.objects.contains_key(key));
     let objects: BTreeMap<String, &StatusInput> =
         existing.map(|(key, (input, _))| (key.to_string(), input)).collect();
     let mut node_counts = BTreeMap::<&Loss, usize>::new();
-    for loss in status.ahead.values().flat_map(|node| node.losses.iter().flatten()) {
+    for (loss, _) in losses(status) {
         *node_counts.entry(loss).or_default() += 1;
     }
 

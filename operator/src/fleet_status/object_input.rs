@@ -24,7 +24,7 @@ use super::pool_info::pool_info;
 use super::service_reports::ServiceReports;
 use crate::planner::FleetPlan;
 use crate::protection::counters::ProtectionCounters;
-use crate::takeover::AheadNode;
+use crate::takeover::{AheadNode, KeptByNode};
 
 /// The reconciler's state for protections that is not in the index.
 #[derive(Clone, Copy)]
@@ -46,6 +46,7 @@ pub struct StatusSources<'a> {
     pub pod_losses: &'a PodLosses,
     /// Nodes whose epoch is ahead of this store.
     pub ahead: &'a BTreeMap<String, AheadNode>,
+    pub kept: &'a KeptByNode,
     pub protection: ProtectionState<'a>,
 }
 

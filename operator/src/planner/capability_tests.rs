@@ -52,6 +52,7 @@ impl Operator {
             snapshot,
             &self.agreed,
             &BackendStates { unhealthy: self.unhealthy.clone(), ..BackendStates::default() },
+            Recovery::Manual,
         );
         self.index.set_kept_filters(fleet_plan.kept_filters.values());
         self.index.set_active(fleet_plan.active_balancers(), fleet_plan.active_filters());

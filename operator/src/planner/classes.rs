@@ -6,18 +6,19 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use sluice_compile::{BalancerInput, ClassInput, CompileError, inline_sets};
-use sluice_index::{Capabilities, Class, ClassBalancer, Snapshot};
+use sluice_index::{Capabilities, Class, ClassBalancer, ServiceFacts, Snapshot};
 use sluice_plan::{NodePlan, NodeSampling};
 use sluice_policy::Balancer;
 use sluice_raft::{ClassKey, State};
 
-use super::capabilities::missing_capability;
+use super::capabilities::{DegradedPlan, MissingCapability, missing_capability};
 use super::encoded_plan::EncodedPlan;
 use super::expiry::expiries;
 use super::feed_exceptions::compile_with;
 use super::fit::Obstacle;
+use super::kept::KeptClass;
 use super::rings::has_agentless_backend;
-use super::{AllDrains, AllRings, BackendStates, FleetPlan};
+use super::{AllDrains, AllRings, BackendStates, FleetPlan, Recovery};
 
 pub struct Planner<'a> {
     pub snapshot: &'a Snapshot,
@@ -28,6 +29,9 @@ pub struct Planner<'a> {
     /// The drains before this plan.
     pub committed_drains: &'a AllDrains,
     pub sampling: NodeSampling,
+    pub recovery: Recovery<'a>,
+    /// Set while the planner works on nodes that keep objects from a lost store.
+    pub kept: Option<&'a KeptClass>,
     pub fleet_plan: FleetPlan,
 }
 
@@ -87,12 +91,23 @@ impl Planner<'_> {
         }
     }
 
+    /// Records that the node does not get the newest version of an object.
+    pub(super) fn withhold(&mut self, node: &str, missing: MissingCapability) {
+        let nothing_missing = DegradedPlan { missing: Arc::default(), keeps_previous: false };
+        let degraded = self.fleet_plan.degraded.entry(node.to_owned()).or_insert(nothing_missing);
+        degraded.missing = degraded.missing.iter().cloned().chain([missing]).collect();
+    }
+
     pub(super) fn encode(&self, class: &Class, plan: &NodePlan) -> EncodedPlan {
+        let policies = match self.recovery {
+            Recovery::Automatic(_) => self.carried_policies(class, plan),
+            Recovery::Manual => Vec::new(),
+        };
         // The successors must inline the same sets, because a node gets only those of the first plan.
         let class = &*self.with_inlined_sets(class);
         let successors =
             expiries(class, self.snapshot.now).map_while(|(at, rest)| Some((at, self.compile(&rest).ok()?)));
-        EncodedPlan::new(plan, successors)
+        EncodedPlan::new(plan, successors, policies)
     }
 
     pub(super) fn capabilities(&self, node: &str) -> Capabilities {
@@ -125,9 +140,7 @@ impl Planner<'_> {
         let class = &*self.with_inlined_sets(class);
         // Only backends decapsulate, so a node that joins or leaves does not change the plans of all others.
         let decapsulated = if class.has_backends { &class.balancers[..] } else { &[] };
-        let nodes = decapsulated
-            .iter()
-            .filter_map(|chosen| self.snapshot.balancer_nodes.get(&chosen.balancer.object.uid));
+        let nodes = decapsulated.iter().filter_map(|chosen| self.balancing_nodes(&chosen.balancer));
         let input = ClassInput {
             filters: class.filters.iter().map(AsRef::as_ref).collect(),
             balancers: class.balancers.iter().map(|chosen| self.balancer_input(chosen)).collect(),
@@ -144,17 +157,42 @@ impl Planner<'_> {
         for part in plan.balancers.parts.iter_mut().filter(|part| leaving.contains(&part.policy.uid)) {
             part.advertising.withdrawn = part.addresses().into_iter().collect();
         }
+        // The pools of a kept load balancer may be missing too.
+        for part in &mut plan.balancers.parts {
+            if let Some(kept) = self.kept_balancer(&part.policy.uid) {
+                part.advertising = kept.carried.advertising.clone();
+            }
+        }
         Ok(plan)
+    }
+
+    /// Returns the addresses of the nodes that balance. Any node may still run a kept load balancer.
+    fn balancing_nodes(&self, balancer: &Balancer) -> Option<&BTreeSet<IpAddr>> {
+        match self.kept_balancer(&balancer.object.uid) {
+            Some(_) => Some(&self.snapshot.node_addresses),
+            None => self.snapshot.balancer_nodes.get(&balancer.object.uid),
+        }
+    }
+
+    pub(super) fn facts_of(&self, balancer: &Balancer) -> ServiceFacts {
+        match self.kept_balancer(&balancer.object.uid) {
+            Some(kept) => kept.carried.facts.clone(),
+            None => self.snapshot.facts_of(balancer),
+        }
     }
 
     fn balancer_input<'c>(&'c self, chosen: &'c ClassBalancer) -> BalancerInput<'c> {
         let uid = &chosen.balancer.object.uid;
         let drains = self.drains.get(uid);
-        let facts = self.snapshot.facts_of(&chosen.balancer);
+        let facts = self.facts_of(&chosen.balancer);
+        let rings = match self.kept_balancer(uid) {
+            Some(kept) => kept.rings(),
+            None => self.rings.get(uid).expect("rings were made for every balancer of the snapshot"),
+        };
         BalancerInput {
             balancer: chosen.balancer.as_ref(),
             balances: chosen.balances,
-            rings: self.rings.get(uid).expect("rings were made for every balancer of the snapshot"),
+            rings,
             drains,
             unhealthy: self.backends.unusable(uid),
             holds_udp_slots: has_agentless_backend(self.snapshot, &chosen.balancer, self.committed_drains),
@@ -168,7 +206,10 @@ impl Planner<'_> {
 
     /// Returns the backends whose agent can return the packets of connections that they do not have.
     fn agents(&self, balancer: &Balancer) -> BTreeSet<IpAddr> {
-        let has_agent = |backend: &IpAddr| self.snapshot.backend_nodes.contains_key(backend);
+        let has_agent = |backend: &IpAddr| match self.kept_balancer(&balancer.object.uid) {
+            Some(_) => self.snapshot.node_addresses.contains(backend),
+            None => self.snapshot.backend_nodes.contains_key(backend),
+        };
         let backends = balancer.backends.iter().map(|backend| backend.address);
         backends.chain(self.drains.backends(&balancer.object.uid)).filter(has_agent).collect()
     }

@@ -8,6 +8,7 @@ use sluice_index::Class;
 use sluice_policy::{AttachMode, BgpPeer, Filter, Hook, Interfaces, ObjectRef};
 
 use super::classes::Planner;
+use super::kept::is_kept;
 
 /// A reason and a message.
 type Conflict = Option<(&'static str, String)>;
@@ -35,7 +36,7 @@ impl Planner<'_> {
         Cow::Owned(class)
     }
 
-    /// Admits the objects from the oldest on, and returns the uid of each one that conflicts with an admitted one.
+    /// Admits the kept objects and then the others from the oldest on, and returns the uid of each one that conflicts with an admitted one.
     fn losers<'o, T: 'o>(
         &self,
         objects: impl Iterator<Item = &'o Arc<T>>,
@@ -46,7 +47,7 @@ impl Planner<'_> {
         objects.sort_by_key(|candidate| {
             let ObjectRef { uid, name, .. } = object(candidate);
             let arrived_at = self.snapshot.arrivals.get(uid).copied().unwrap_or(i64::MAX);
-            (arrived_at, name)
+            (!is_kept(object(candidate)), arrived_at, name)
         });
 
         let mut admitted = Vec::new();

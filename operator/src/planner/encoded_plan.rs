@@ -11,23 +11,30 @@ pub struct EncodedPlan {
     pub schema: u32,
     pub plan: Plan,
     pub successors: Vec<(i64, Plan)>,
+    /// The documents that travel with the plan.
+    pub policies: Vec<Bytes>,
 }
 
 impl EncodedPlan {
     /// The successors must have the plan's schema.
-    pub fn new(plan: &NodePlan, successors: impl Iterator<Item = (i64, NodePlan)>) -> EncodedPlan {
+    pub fn new(
+        plan: &NodePlan,
+        successors: impl Iterator<Item = (i64, NodePlan)>,
+        policies: Vec<Bytes>,
+    ) -> EncodedPlan {
         let encode =
             |plan: &NodePlan| Plan { sets: plan.sets.clone(), ..Plan::new(Bytes::from(plan.encode())) };
         let successors = successors.map(|(at, plan)| (at, encode(&plan))).collect();
-        EncodedPlan { schema: plan.schema.number(), plan: encode(plan), successors }
+        EncodedPlan { schema: plan.schema.number(), plan: encode(plan), successors, policies }
     }
 }
 
 impl FleetPlan {
     /// Adds a plan and its successors. Each successor gets a class of its own, without nodes.
     pub(super) fn put(&mut self, key: &ClassKey, encoded: &EncodedPlan) {
-        let EncodedPlan { schema, plan, successors } = encoded;
+        let EncodedPlan { schema, plan, successors, policies } = encoded;
         self.put_plan(key.clone(), plan, *schema);
+        self.policies.set(plan.hash, policies);
 
         let mut successor_keys = Vec::new();
         for (at, successor) in successors {

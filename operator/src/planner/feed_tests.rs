@@ -13,7 +13,7 @@ use sluice_plan::{AdminNetwork, Fleet, NodePlan, Schema};
 use sluice_raft::State;
 use sluice_sets::{ListState, read_download};
 
-use super::{BackendStates, FleetPlan, plan};
+use super::{BackendStates, FleetPlan, Recovery, plan};
 use crate::reconciler::lint_cache::LintCache;
 
 const PRIVATE_RANGES: &str = "10.0.0.0/8\n192.168.0.0/16\n";
@@ -73,7 +73,7 @@ fn download(index: &mut Index, text: &str) {
 }
 
 fn planned(index: &mut Index) -> FleetPlan {
-    let fleet_plan = plan(index.snapshot(), &State::default(), &BackendStates::default());
+    let fleet_plan = plan(index.snapshot(), &State::default(), &BackendStates::default(), Recovery::Manual);
     index.set_active(fleet_plan.active_balancers(), fleet_plan.active_filters());
     fleet_plan
 }

@@ -8,11 +8,12 @@ use sluice_abi::MAX_SETS;
 use sluice_crds::reason;
 use sluice_index::{Capabilities, Class};
 use sluice_plan::NodePlan;
-use sluice_raft::{ClassKey, Plan, set_name};
+use sluice_raft::{ClassKey, Plan, PlanPolicies, set_name};
 
 use super::capabilities::{DegradedPlan, MissingCapability, missing_capability, weight};
 use super::classes::Planner;
 use super::encoded_plan::EncodedPlan;
+use super::kept::{LOST_GENERATION, is_kept};
 use changes::{Change, Generations, Selection};
 
 /// The class key of nodes that get no update. No plan has this key.
@@ -53,7 +54,8 @@ impl Search<'_> {
     /// Returns the plan and the changes that it lacks, or `None` if the node cannot load even the policies that it runs.
     fn run(&self, running: &Generations) -> Option<(Fitted, Vec<(Change, Obstacle)>)> {
         let newest = Selection::newest_of(running, self.class);
-        let current = newest.with_running_filters(running, self.planner.snapshot);
+        let lost_versions = self.planner.kept.map_or(&[][..], |kept| &kept.lost_versions);
+        let current = newest.with_running_filters(running, self.planner.snapshot, lost_versions);
         // After a node's limit was lowered, the edits may be what makes its policies fit again.
         let mut fitted = self.load(current).or_else(|_| self.load(newest)).ok()?;
 
@@ -125,7 +127,11 @@ impl Planner<'_> {
             missing.push(described);
         }
         for (selected, wanted) in fitted.selection.filters.iter().zip(&class.filters) {
-            if let Some(earlier) = selected.as_ref().filter(|filter| filter.object != wanted.object) {
+            // The index offers its earlier versions to every node, so it must not get one that a node has brought.
+            if let Some(earlier) = selected
+                && earlier.object != wanted.object
+                && earlier.object.generation != LOST_GENERATION
+            {
                 let version = (earlier.object.uid.clone(), earlier.object.generation);
                 self.fleet_plan.kept_filters.insert(version, earlier.clone());
             }
@@ -142,6 +148,18 @@ impl Planner<'_> {
 
     /// Returns `None` if the node keeps a plan that the store no longer has, or cannot decode.
     fn running(&self, node: &str) -> Option<Generations> {
+        let Some(kept) = self.kept else { return self.committed_generations(node) };
+        let mut running = if kept.is_ahead { Generations::new() } else { self.committed_generations(node)? };
+        for object in kept.class.objects().filter(|object| is_kept(object)) {
+            running.insert(object.uid.clone(), LOST_GENERATION);
+        }
+        for filter in &kept.lost_versions {
+            running.entry(filter.object.uid.clone()).or_insert(LOST_GENERATION);
+        }
+        Some(running)
+    }
+
+    fn committed_generations(&self, node: &str) -> Option<Generations> {
         let Some(key) = self.committed.node_class.get(node) else { return Some(Generations::new()) };
         let plan = self.committed.decode_plan(self.committed.classes.get(key)?)?;
         let filters = plan.filters.parts.into_iter().map(|part| part.policy);
@@ -150,7 +168,7 @@ impl Planner<'_> {
     }
 
     /// Leaves the nodes on their committed plan, because any plan that they could load would take a policy from them.
-    fn leave_unchanged(&mut self, nodes: &[&String], obstacle: &Obstacle) {
+    pub(super) fn leave_unchanged(&mut self, nodes: &[&String], obstacle: &Obstacle) {
         let missing = obstacle.missing();
         if let Obstacle::Invalid(_) = obstacle {
             self.fleet_plan.rejections.insert(missing.uid.clone(), missing.to_pair());
@@ -174,6 +192,7 @@ impl Planner<'_> {
             schema: self.committed.schema_of(plan),
             plan: with_newest_sets(plan),
             successors: successors.into_iter().map(|(at, plan)| (at, with_newest_sets(plan))).collect(),
+            policies: self.committed.blob::<PlanPolicies>().unwrap_or_default().documents_of(committed.hash),
         };
         let has_room =
             weight(&encoded.plan.sets, &self.snapshot.sets) <= self.capabilities(node).set_prefixes;

@@ -7,7 +7,7 @@ use sluice_crds::Kind;
 use sluice_index::{Class, RejectedEdit, Running};
 use sluice_policy::Interfaces;
 
-use super::capabilities::{DegradedPlan, MissingCapability};
+use super::capabilities::MissingCapability;
 use super::classes::Planner;
 
 impl Planner<'_> {
@@ -47,10 +47,7 @@ impl Planner<'_> {
         if let Running::Filter(filter) = running {
             self.fleet_plan.kept_filters.insert((uid.clone(), filter.object.generation), filter.clone());
         }
-        let nothing_missing = DegradedPlan { missing: Arc::default(), keeps_previous: false };
-        let degraded = self.fleet_plan.degraded.entry(node.to_owned()).or_insert(nothing_missing);
-        let missing = MissingCapability { uid, reason, message: message.clone() };
-        degraded.missing = degraded.missing.iter().cloned().chain([missing]).collect();
+        self.withhold(node, MissingCapability { uid, reason, message: message.clone() });
     }
 }
 

@@ -46,7 +46,7 @@ fn save<const N: usize>(index: &mut Index, objects: [(ObjectKey, Arc<Object>); N
 }
 
 fn agree(index: &mut Index) -> FleetPlan {
-    let fleet_plan = plan(index.snapshot(), &State::default(), &BackendStates::default());
+    let fleet_plan = plan(index.snapshot(), &State::default(), &BackendStates::default(), Recovery::Manual);
     index.set_active(fleet_plan.active_balancers(), fleet_plan.active_filters());
     fleet_plan
 }

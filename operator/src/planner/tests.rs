@@ -58,7 +58,7 @@ fn save(index: &mut Index, balancers: &[Value]) {
 }
 
 fn planned(index: &Index) -> FleetPlan {
-    plan(index.snapshot(), &State::default(), &BackendStates::default())
+    plan(index.snapshot(), &State::default(), &BackendStates::default(), Recovery::Manual)
 }
 
 /// Names of the balancers that the one node balances for.

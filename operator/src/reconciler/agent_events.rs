@@ -55,12 +55,12 @@ impl Reconciler {
         if !is_newest {
             return false;
         }
-        self.takeover.forget(name);
+        let has_brought_objects = self.takeover.note_connected(name);
         let had_rejected_edits = self.plans.retry_rejected_edits(name);
         let has_node_changed = self.index.set_node(name, node(hello));
         let has_lost_policies =
             hello.enforced.as_ref().is_some_and(|plan| self.unloaded.note(name, &plan.unloaded_objects));
-        had_rejected_edits || has_node_changed || has_lost_policies
+        has_brought_objects || had_rejected_edits || has_node_changed || has_lost_policies
     }
 
     fn on_disconnected(&mut self, name: &str, session: SessionId) -> bool {

@@ -17,7 +17,7 @@ use crate::clock::{self, monotonic_ms};
 use crate::fleet_status::backend_health;
 use crate::fleet_status::rollout_progress::cut_off;
 use crate::planner::FleetPlan;
-use crate::takeover::UnloadedPolicies;
+use crate::takeover::{KeptByNode, UnloadedPolicies};
 
 pub struct Agents {
     registry: NodeRegistry,
@@ -232,6 +232,10 @@ impl Agents {
 
     pub fn set_lost_plan(&mut self, name: &str, plan: Option<PlanSummary>) {
         self.registry.set_lost_plan(name, plan);
+    }
+
+    pub fn show_kept(&mut self, kept: &KeptByNode) {
+        self.registry.set_kept(|name| kept.get(name).map(|objects| objects.message()));
     }
 
     pub fn show_unloaded(&mut self, unloaded: &UnloadedPolicies) {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use sluice_balance::leader::PodLosses;
 use sluice_index::{Index, Snapshot};
 use sluice_plan::encode;
-use sluice_raft::{Blob, Bytes, Command, State, Successors};
+use sluice_raft::{Blob, Bytes, Command, PlanPolicies, State, Successors};
 use sluice_status::NodeRegistry;
 
 use super::handovers::Handovers;
@@ -13,7 +13,7 @@ use super::rejected_edits::RejectedEdits;
 use crate::clock::monotonic_ms;
 use crate::fleet_status::backend_health::HealthVotes;
 use crate::fleet_status::service_reports::{ServiceReports, local_services};
-use crate::planner::{self, AllDrains, BackendStates, FleetPlan};
+use crate::planner::{self, AllDrains, BackendStates, FleetPlan, Recovery};
 use crate::stored::drains::DrainRulesMarker;
 
 pub struct Plans {
@@ -81,14 +81,20 @@ impl Plans {
     }
 
     /// Replaces the current plans.
-    pub fn compile(&mut self, snapshot: Snapshot, committed: &State, registry: &NodeRegistry) {
+    pub fn compile(
+        &mut self,
+        snapshot: Snapshot,
+        committed: &State,
+        registry: &NodeRegistry,
+        recovery: Recovery,
+    ) {
         self.pod_losses.update(
             &local_services(&self.current.snapshot),
             &local_services(&snapshot),
             monotonic_ms(),
         );
         self.backends = self.backend_states(&snapshot, registry);
-        self.current = planner::plan(snapshot, committed, &self.backends);
+        self.current = planner::plan(snapshot, committed, &self.backends, recovery);
     }
 
     /// Returns the command that commits the current plans together with `blobs`.
@@ -98,6 +104,9 @@ impl Plans {
         // An empty value is written only to replace a stored one.
         if !plan.successors.is_empty() || committed.blobs.contains_key(Successors::KEY) {
             blobs.extend([plan.successors.entry()]);
+        }
+        if !plan.policies.is_empty() || committed.blobs.contains_key(PlanPolicies::KEY) {
+            blobs.extend([plan.policies.entry()]);
         }
         if !plan.drains.is_empty() || committed.blobs.contains_key(AllDrains::KEY) {
             blobs.extend([plan.drains.entry(), DrainRulesMarker.entry()]);

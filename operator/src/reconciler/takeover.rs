@@ -1,4 +1,4 @@
-//! Compares the plans of the nodes that are ahead with the committed ones, and admits the nodes that would lose nothing.
+//! Keeps the missing objects of the nodes that are ahead, and admits those nodes once their plans would take nothing away.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,13 +9,15 @@ use sluice_index::{Index, Snapshot};
 use sluice_plan::Epoch;
 use sluice_policy::Filter;
 use sluice_proto::v1::{Hello, PlanSummary};
-use sluice_raft::{Blob, Command, Leadership, Lineage, PlanOrigin, ProposeError, Raft, State};
+use sluice_raft::{Blob, Bytes, Command, Leadership, Lineage, PlanOrigin, ProposeError, Raft, State};
 use sluice_status::{NodeState, RECONNECT_MS};
 
 use super::agents::Agents;
 use crate::clock::monotonic_ms;
+use crate::planner::{FleetPlan, KeptClass};
+use crate::stored;
 use crate::stored::index::INDEX;
-use crate::takeover::{AheadNode, Comparison, Exclusivity, Loss};
+use crate::takeover::{AheadNode, Comparison, Exclusivity, Kept, KeptByNode, Loss};
 
 /// Only `recover` goes above this incarnation. A faulty agent could otherwise use up the numbers that `recover` accepts.
 const MAX_AUTOMATIC_INCARNATION: u64 = 1 << 16;
@@ -29,11 +31,36 @@ pub struct Takeover {
     first_ahead_at: Option<i64>,
     /// `None` if only `recover` admits those nodes.
     exclusivity: Option<Exclusivity>,
+    kept: Kept,
+    /// What the nodes keep in the newest plans.
+    kept_by_node: KeptByNode,
+    /// The time at which a kept object next ends, in Unix milliseconds.
+    next_expiry: Option<i64>,
 }
 
 impl Takeover {
-    pub fn new(exclusivity: Option<Exclusivity>) -> Takeover {
-        Takeover { ahead: BTreeMap::new(), first_ahead_at: None, exclusivity }
+    /// `index` must be the committed one.
+    pub fn new(
+        exclusivity: Option<Exclusivity>,
+        committed: &State,
+        index: &Index,
+        agents: &mut Agents,
+    ) -> Takeover {
+        let mut takeover = Takeover {
+            ahead: BTreeMap::new(),
+            first_ahead_at: None,
+            exclusivity,
+            // An unreadable record has made every plan unknown, so the nodes bring their objects again.
+            kept: stored::kept::read(committed).unwrap_or_default(),
+            kept_by_node: KeptByNode::new(),
+            next_expiry: None,
+        };
+        // The kept addresses must be reserved before the first plan.
+        if !takeover.kept.is_empty() {
+            let is_paused = false;
+            takeover.kept_classes(index, &mut index.snapshot(), agents, is_paused);
+        }
+        takeover
     }
 
     #[cfg(test)]
@@ -50,8 +77,60 @@ impl Takeover {
         &self.ahead
     }
 
+    pub fn kept(&self) -> &KeptByNode {
+        &self.kept_by_node
+    }
+
+    /// Records that the node follows this store. Returns true if the plans must change.
+    pub fn note_connected(&mut self, name: &str) -> bool {
+        self.ahead.remove(name).is_some() && self.kept.brought_by(name).is_some()
+    }
+
     pub fn forget(&mut self, name: &str) {
         self.ahead.remove(name);
+        self.kept.forget(name);
+    }
+
+    /// Gives up all kept objects. Returns true if there were any.
+    pub fn give_up(&mut self) -> bool {
+        !std::mem::take(&mut self.kept).is_empty()
+    }
+
+    pub fn keeps_objects(&self) -> bool {
+        !self.kept.is_empty()
+    }
+
+    pub fn next_expiry(&self) -> Option<i64> {
+        self.next_expiry
+    }
+
+    pub fn clear_expiry(&mut self) {
+        self.next_expiry = None;
+    }
+
+    /// Returns the classes of the nodes that keep objects, and names those in the nodes' statuses. Adds their sets to the snapshot.
+    pub fn kept_classes(
+        &mut self,
+        index: &Index,
+        snapshot: &mut Snapshot,
+        agents: &mut Agents,
+        is_paused: bool,
+    ) -> Vec<KeptClass> {
+        let (classes, by_node) = self.kept.classes(index, snapshot, &self.ahead, is_paused);
+        agents.show_kept(&by_node);
+        self.kept_by_node = by_node;
+        classes
+    }
+
+    /// Call it with the plans of those classes, before they are committed.
+    pub fn forget_returned(&mut self, index: &Index, plans: &FleetPlan) {
+        self.kept.forget_returned(index, plans, &self.ahead);
+        self.next_expiry = self.kept.next_expiry(plans.snapshot.now);
+    }
+
+    /// Returns the kept objects to commit with the plans, if they have changed.
+    pub fn kept_entry(&self, committed: &State) -> Option<(String, Bytes)> {
+        stored::kept::entry(&self.kept, committed)
     }
 
     /// Records a node whose plan this store did not issue. Returns true if that is news.
@@ -66,14 +145,20 @@ impl Takeover {
         let origin = running_origin(hello)
             .unwrap_or_else(|| PlanOrigin { cluster_id: hello.cluster_id.clone(), epoch });
         let has_same_origin = self.ahead.get(name).is_some_and(|node| node.origin == origin);
-        if has_same_origin && agents.lost_plan(name) == hello.enforced.as_ref() {
+        let mut summary = hello.enforced.clone();
+        let belongings = summary.as_mut().and_then(|summary| summary.belongings.take());
+        if has_same_origin && agents.lost_plan(name) == summary.as_ref() {
             return false;
+        }
+        match belongings.as_ref().zip(summary.as_ref()) {
+            Some((belongings, summary)) if self.is_automatic() => self.kept.note(name, belongings, summary),
+            _ => self.kept.forget(name),
         }
 
         tracing::warn!(node = name, %epoch, cluster = origin.cluster_id, "this node enforces an epoch that this store never committed");
         let node = AheadNode { origin, losses: None, is_automatic: self.is_automatic() };
         agents.mark_ahead(name, node.message(), now);
-        agents.set_lost_plan(name, hello.enforced.clone());
+        agents.set_lost_plan(name, summary);
         self.ahead.insert(name.to_owned(), node);
         self.first_ahead_at.get_or_insert(now);
         true
@@ -89,6 +174,7 @@ impl Takeover {
                     index.inherit_filters(name, |filter| enforces(plan, filter));
                 }
             }
+            self.kept.inherit_filters(index);
         }
         index.settle_inherited_filters();
     }
@@ -111,7 +197,9 @@ impl Takeover {
 
     /// Whether the waves of a rollout would take a filter off the nodes that `recover` admits.
     pub fn must_recovery_skip_waves(&self, agents: &Agents) -> bool {
-        self.most_nodes_are_ahead(agents) || self.ahead.values().any(awaits_wave)
+        let of_waiting_nodes = self.ahead.values().flat_map(|node| node.losses.iter().flatten());
+        let mut losses = of_waiting_nodes.chain(self.kept_by_node.values().flat_map(|kept| &kept.losses));
+        self.most_nodes_are_ahead(agents) || losses.any(|loss| matches!(loss, Loss::UntilWave(_)))
     }
 
     /// Confirms the pending deletions if no node enforces any of the deleted policies.
@@ -133,21 +221,24 @@ impl Takeover {
         }
     }
 
-    /// Updates the losses of each node that is ahead. Call it after each commit of the plans. `snapshot` is their input.
+    /// Updates the losses of each node that is ahead. Call it after each commit of the plans.
     pub fn compare_with_lost_plans(
         &mut self,
         raft: &Raft,
         index: &Index,
-        snapshot: &Snapshot,
+        plans: &FleetPlan,
         agents: &mut Agents,
     ) {
         if self.ahead.is_empty() {
             return;
         }
         let committed = committed_state(raft);
-        let comparison = Comparison::new(index, snapshot, &committed);
+        let comparison = Comparison::new(index, &plans.snapshot, &committed);
         for (name, node) in &mut self.ahead {
-            let mut losses = comparison.losses(name, agents.lost_plan(name));
+            // A node that cannot load its objects has no plan with them.
+            let has_no_plan = plans.degraded.get(name).is_some_and(|degraded| degraded.keeps_previous);
+            let brought = if has_no_plan { None } else { self.kept.brought_by(name) };
+            let mut losses = comparison.losses(name, agents.lost_plan(name), brought);
             if node.origin.epoch.incarnation >= MAX_AUTOMATIC_INCARNATION {
                 losses.push(Loss::ImplausibleEpoch);
             }
@@ -245,10 +336,6 @@ fn committed_state(raft: &Raft) -> Arc<State> {
 fn pending_deletions(index: &Index) -> Vec<String> {
     let policies = index.state().entries.keys().filter(|key| !key.kind.is_referenced_by_filters());
     policies.filter(|key| index.object(key).is_none()).map(ToString::to_string).collect()
-}
-
-fn awaits_wave(node: &AheadNode) -> bool {
-    node.losses.iter().flatten().any(|loss| matches!(loss, Loss::UntilWave(_)))
 }
 
 /// Whether the plan has this version of the filter.

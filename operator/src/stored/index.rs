@@ -7,20 +7,13 @@ use serde_json::{Map, Value};
 use sluice_index::IndexState;
 use sluice_raft::{Blob, Bytes, Command, Leadership, Lineage, ProposeError, State};
 
+use super::json::{Unreadable, read_whole};
+
 pub const INDEX: &str = "index";
 /// The key of the last index that a leader could not read.
 pub const SET_ASIDE: &str = "index-set-aside";
 
 type Fields = Map<String, Value>;
-
-#[derive(Debug, thiserror::Error)]
-pub enum Unreadable {
-    #[error(transparent)]
-    Json(#[from] serde_json::Error),
-    /// A rule that is read without one of its conditions would match too much.
-    #[error("unknown field {0}")]
-    UnknownField(String),
-}
 
 pub fn entry(state: &IndexState) -> (String, Bytes) {
     (INDEX.to_owned(), state.encode().into())
@@ -57,6 +50,8 @@ async fn set_aside(leadership: &Leadership, committed: &State) -> Result<(), Pro
 pub fn read(committed: &State) -> Result<IndexState, Unreadable> {
     let Some(bytes) = committed.blobs.get(INDEX) else { return Ok(IndexState::default()) };
     let mut state = decode(bytes)?;
+    // Plans from this index alone would take the kept objects off their nodes.
+    super::kept::read(committed)?;
     super::surroundings::restore(&mut state, committed);
     Ok(state)
 }
@@ -70,14 +65,7 @@ pub fn decode(bytes: &[u8]) -> Result<IndexState, Unreadable> {
     mark_local_services(&mut fields);
     remove_plan_formats(&mut fields);
 
-    let mut unknown_field = None;
-    let state = serde_ignored::deserialize(Value::Object(fields), |path| {
-        unknown_field.get_or_insert_with(|| path.to_string());
-    })?;
-    match unknown_field {
-        Some(path) => Err(Unreadable::UnknownField(path)),
-        None => Ok(state),
-    }
+    read_whole(Value::Object(fields))
 }
 
 /// Releases 0.3.0 to 0.8.0 list the objects of the kinds that 0.2.0 lacks under `newer`.

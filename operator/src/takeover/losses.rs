@@ -5,14 +5,17 @@ use std::fmt;
 
 use ipnet::IpNet;
 use sluice_address_set::AddressSet;
-use sluice_index::rollout::Phase;
-use sluice_index::{Index, IndexEntry, ObjectKey, ServiceKey, Snapshot};
+use sluice_crds::Kind;
+use sluice_index::{Index, ServiceKey, Snapshot};
 use sluice_plan::{Hash, decode};
 use sluice_policy::BLOCK_LIST;
 use sluice_proto::v1::{BlockList, PlanSummary, VipOwner};
 use sluice_raft::State;
 
-/// Something that a node enforces, and that the committed plan would take away. Policies are named as `KIND/NAME`.
+use super::brought::Brought;
+use super::returns::{Defences, Enforced, Returns};
+
+/// Something that a node enforces, and that the source's objects do not replace. Policies are named as `KIND/NAME`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Loss {
     Policy(String),
@@ -62,11 +65,8 @@ impl fmt::Display for Loss {
 
 /// The committed plans, with the index and the snapshot from which they were made.
 pub struct Comparison<'a> {
-    index: &'a Index,
-    snapshot: &'a Snapshot,
+    returns: Returns<'a>,
     committed: &'a State,
-    /// The objects that the source has, by `KIND/NAME`. A deleted object stays in the plans only for a while.
-    objects: BTreeMap<String, (&'a ObjectKey, &'a IndexEntry)>,
     /// The VIPs that any node balances. They move between nodes in normal operation.
     vips: BTreeSet<String>,
     /// By VIP, the Services whose generated balancers have it.
@@ -77,99 +77,76 @@ pub struct Comparison<'a> {
 
 impl<'a> Comparison<'a> {
     pub fn new(index: &'a Index, snapshot: &'a Snapshot, committed: &'a State) -> Comparison<'a> {
-        let existing = index.state().entries.iter().filter(|(key, _)| index.object(key).is_some());
-        let objects = existing.map(|(key, entry)| (key.to_string(), (key, entry))).collect();
         let mut summaries = BTreeMap::new();
         for plan in committed.node_class.values().filter_map(|class| committed.classes.get(class)) {
             let summarize = || committed.decode_plan(plan).as_ref().map_or_default(PlanSummary::of);
             summaries.entry(plan.hash).or_insert_with(summarize);
         }
-        let vips = summaries.values().flat_map(|summary| summary.vips.iter().cloned()).collect();
-        let services = services_by_vip(summaries.values().flat_map(|summary| &summary.vip_owners));
-        Comparison { index, snapshot, committed, objects, vips, services, summaries }
+        // What one node keeps has not returned for another.
+        let of_fleet: BTreeSet<(&str, &str)> = snapshot
+            .balancers
+            .iter()
+            .map(|balancer| (balancer.object.namespace.as_str(), balancer.object.name.as_str()))
+            .collect();
+        let owners = summaries.values().flat_map(|summary| &summary.vip_owners);
+        let owners =
+            owners.filter(|owner| of_fleet.contains(&(owner.namespace.as_str(), owner.balancer.as_str())));
+        let vips = owners.clone().map(|owner| owner.address.clone()).collect();
+        let services = services_by_vip(owners);
+        Comparison { returns: Returns::new(index, snapshot), committed, vips, services, summaries }
     }
 
     /// Returns what the node would lose under its committed plan. `enforced` is `None` if its agent has not described its plan.
-    pub fn losses(&self, node: &str, enforced: Option<&PlanSummary>) -> Vec<Loss> {
+    ///
+    /// The plan has everything that the node has `brought`, either kept or from the source.
+    pub fn losses(&self, node: &str, enforced: Option<&PlanSummary>, brought: Option<&Brought>) -> Vec<Loss> {
         let Some(enforced) = enforced else { return vec![Loss::Unlisted("policies")] };
-        let nothing = PlanSummary::default();
-        let plan = self.committed.plan_of(node).and_then(|(_, plan)| self.summaries.get(&plan.hash));
-        let planned = plan.unwrap_or(&nothing);
+        let nothing = Brought::default();
+        let brought = brought.unwrap_or(&nothing);
 
         let mut losses = BTreeSet::new();
-        // The block list's filter is in no repository, and stays after its last block.
-        let is_empty_list = |path: &String| *path == filter_path(BLOCK_LIST) && enforced.has_no_blocks();
-        for path in enforced.objects.iter().filter(|path| !is_empty_list(path)) {
-            losses.extend(self.lost_policy(node, path, enforced, planned));
+        for (kind, name) in enforced.objects.iter().filter_map(|path| path.split_once('/')) {
+            let is_block_filter = kind == Kind::XdpFilter.name() && name == BLOCK_LIST;
+            let is_brought = brought.has_policy(kind, name);
+            if is_block_filter && !(is_brought && brought.sets.contains_key(BLOCK_LIST)) {
+                losses.extend(self.lost_blocks(enforced.blocks.as_ref()));
+            }
+            // The block list's filter is in no repository, and stays after its last block.
+            let is_empty_list = is_block_filter && enforced.has_no_blocks();
+            if !is_brought && !is_empty_list {
+                losses.extend(self.lost_policy(node, kind, name, enforced));
+            }
         }
-        losses.extend(self.unloaded_sets(node, enforced));
-        losses.extend(self.lost_vips(enforced));
-        losses.extend(self.reassigned_vips(enforced));
-        if enforced.objects.contains(&filter_path(BLOCK_LIST)) {
-            losses.extend(self.lost_blocks(enforced.blocks.as_ref()));
-        }
-        if ends_pause(enforced, planned) {
-            losses.insert(Loss::Pause);
-        }
+        losses.extend(self.lost_vips(enforced, brought));
         losses.into_iter().collect()
     }
 
-    /// Returns what the node would lose of the policy `path`, if anything.
-    fn lost_policy(
-        &self,
-        node: &str,
-        path: &String,
-        enforced: &PlanSummary,
-        planned: &PlanSummary,
-    ) -> Option<Loss> {
-        let Some((key, entry)) = self.objects.get(path) else { return Some(Loss::Policy(path.clone())) };
-        if !planned.objects.contains(path) {
-            if self.awaits_wave(node, entry) {
-                return Some(Loss::UntilWave(path.clone()));
-            }
-            return Some(Loss::Policy(path.clone()));
+    fn lost_policy(&self, node: &str, kind: &str, name: &str, enforced: &PlanSummary) -> Option<Loss> {
+        let is_disarmed =
+            kind == Kind::XdpProtection.name() && enforced.disarmed.iter().any(|other| other == name);
+        let defences = if is_disarmed { Defences::Disarmed } else { Defences::NoneKnown };
+        let hash = enforced.filter_hashes.get(name).and_then(|hash| Hash::from_slice(hash));
+        if let Some(loss) = self.returns.loss(node, &Enforced { kind, name, hash, defences }) {
+            return Some(loss);
         }
-        let is_rejected = !entry.errors.is_empty() || self.snapshot.rejected.contains_key(&entry.uid);
-        let is_filter = *path == filter_path(&key.name);
-        let has_other_version = enforced.filter_hashes.get(&key.name) != planned.filter_hashes.get(&key.name);
-        if is_rejected && is_filter && has_other_version {
-            return Some(Loss::LastValidVersion(path.clone()));
+        // The policy is back, but it may not fit the node.
+        let path = format!("{kind}/{name}");
+        let planned = self.committed.plan_of(node).and_then(|(_, plan)| self.summaries.get(&plan.hash));
+        if planned.is_some_and(|planned| planned.objects.contains(&path)) {
+            None
+        } else {
+            Some(Loss::Policy(path))
         }
-        None
     }
 
-    /// Whether the filter is rolling out, and no wave has reached the node.
-    fn awaits_wave(&self, node: &str, entry: &IndexEntry) -> bool {
-        let is_rolled_back = entry
-            .rollout
-            .as_ref()
-            .is_some_and(|rollout| matches!(rollout.progress.phase, Phase::RolledBack(_)));
-        let assigned = self.snapshot.rolling.get(&entry.uid).and_then(|nodes| nodes.get(node));
-        !is_rolled_back && assigned.is_some_and(|assigned| assigned.newest.is_none())
-    }
-
-    /// Returns the empty sets of the filters that the node enforces.
-    fn unloaded_sets(&self, node: &str, enforced: &PlanSummary) -> Vec<Loss> {
-        let Some(class) = self.snapshot.class_of(node) else { return Vec::new() };
-        let kept = class
-            .filters
-            .iter()
-            .filter(|filter| enforced.objects.contains(&filter_path(&filter.object.name)));
-        let sets = kept.flat_map(|filter| filter.sets());
-        let unloaded = sets.filter(|name| self.index.state().unloaded_sets.contains(*name));
-        unloaded.cloned().map(Loss::SetContents).collect()
-    }
-
-    fn lost_vips(&self, enforced: &PlanSummary) -> Vec<Loss> {
-        let missing = enforced.vips.iter().filter(|vip| !self.vips.contains(*vip));
-        missing.cloned().map(Loss::Vip).collect()
-    }
-
-    /// Returns the VIPs that only other Services than their former ones have.
-    fn reassigned_vips(&self, enforced: &PlanSummary) -> Vec<Loss> {
-        let mut losses = Vec::new();
+    /// Returns the VIPs that no node has, or that only other Services than their former ones have.
+    fn lost_vips(&self, enforced: &PlanSummary, brought: &Brought) -> Vec<Loss> {
+        let kept: BTreeSet<String> = brought.vips().map(ToString::to_string).collect();
+        let missing = enforced.vips.iter().filter(|vip| !self.vips.contains(*vip) && !kept.contains(*vip));
+        let mut losses = Vec::from_iter(missing.cloned().map(Loss::Vip));
         for (address, former) in services_by_vip(&enforced.vip_owners) {
-            if self.services.get(&address).is_some_and(|planned| planned.is_disjoint(&former)) {
+            let is_taken = self.services.get(&address).is_some_and(|planned| planned.is_disjoint(&former));
+            if is_taken && !kept.contains(&address) {
                 let loss = |service| Loss::ServiceAddress { service, address: address.clone() };
                 losses.extend(former.into_iter().map(loss));
             }
@@ -179,7 +156,7 @@ impl<'a> Comparison<'a> {
 
     /// Returns the blocked addresses that the node has and the committed block list lacks.
     fn lost_blocks(&self, enforced: Option<&BlockList>) -> Option<Loss> {
-        let planned = self.snapshot.sets.get(BLOCK_LIST);
+        let planned = self.returns.snapshot.sets.get(BLOCK_LIST);
         if let Some((enforced, planned)) = enforced.zip(planned)
             && enforced.hash == planned.hash().0
         {
@@ -208,15 +185,4 @@ fn services_by_vip<'a>(
         }
     }
     services
-}
-
-/// Whether a protection that arms no defence on the node would arm them.
-fn ends_pause(enforced: &PlanSummary, planned: &PlanSummary) -> bool {
-    enforced.disarmed.iter().any(|name| {
-        planned.objects.contains(&format!("XdpProtection/{name}")) && !planned.disarmed.contains(name)
-    })
-}
-
-fn filter_path(name: &str) -> String {
-    format!("XdpFilter/{name}")
 }

@@ -39,14 +39,14 @@ groups:
       description: >-
         Nodes keep their policies, but edits are not applied and Services do not follow their pods. The leader's log has the error.
   - alert: SluiceStoreLost
-    expr: count(sluice_problem{kind="XdpNode", reason="EpochAhead"})
+    expr: count(sluice_problem{kind="XdpNode", reason=~"EpochAhead|ObjectsKept"})
     for: 1m
     labels: {severity: critical}
     annotations:
-      summary: 'The Sluice operator has lost its data, and {{ $value }} nodes reject its updates'
+      summary: 'The Sluice operator has lost its data, and {{ $value }} nodes have something that it lacks'
       runbook_url: docs/operations/alerts.md#sluicestorelost
       description: >-
-        The nodes keep their last policies. "kubectl sluice status" lists what they would lose. Restore that, or run "kubectl sluice recover".
+        The nodes keep their last policies. "kubectl sluice status" lists what is missing. Restore that, or run "kubectl sluice recover".
   - alert: SluiceCheckpointAtRisk
     expr: max by (reason) (sluice_problem{kind="Checkpoint", state!="secondary"})
     for: 2m

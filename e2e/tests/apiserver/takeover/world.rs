@@ -140,6 +140,10 @@ impl World {
             });
             node.seen().guarded.extend(&main_ports);
         }
+        // A kept filter closes the same ports as the one that returns.
+        self.wait("no node keeps an object", || {
+            self.sluice("status").is_ok_and(|status| !status.contains("ObjectsKept"))
+        });
     }
 
     /// Whether the node has confirmed a plan of the current pod.
@@ -150,17 +154,18 @@ impl World {
         nodes.any(|found| found["name"] == node.name && found["connected"] == true && found["plan"] != "")
     }
 
-    /// Waits until the status of each node says that it would lose this.
+    /// Waits until each node follows the current pod, and its status says that it keeps this.
     pub fn wait_for_loss(&self, loss: &str) {
         for node in &self.nodes {
-            self.wait(&format!("{} would lose {loss}", node.name), || {
+            self.wait(&format!("{} keeps {loss}", node.name), || {
                 let object = self.server.cluster.object("xdpnode", &node.name).unwrap_or_default();
-                let is_shown = ready(&object)["reason"] == "EpochAhead"
+                let is_shown = ready(&object)["reason"] == "ObjectsKept"
                     && ready(&object)["message"].to_string().contains(loss);
                 // The status may be that of an earlier pod.
                 let is_about_node = |line: &str| line.contains(&node.name) && line.contains(loss);
                 is_shown
-                    && self.sluice("status -o json").is_ok_and(|status| status.lines().any(is_about_node))
+                    && self.follows(node)
+                    && self.sluice("status").is_ok_and(|status| status.lines().any(is_about_node))
             });
         }
     }

@@ -170,7 +170,8 @@ impl Index {
     /// contents stay: without the Node objects a set would lose its pod ranges.
     fn built_in_sets(&self, nodes: &[KnownNode]) -> Vec<(String, Arc<Contents>)> {
         let filters = || self.state.entries.values().flat_map(IndexEntry::filters);
-        let uses_cluster = !self.mitigations.is_empty()
+        let uses_cluster = self.has_kept_objects
+            || !self.mitigations.is_empty()
             || self.protections().any(|protection| self.standby(protection).is_some())
             || filters().any(Filter::allows_cluster);
         let built_in_set = |name: &str, current: &dyn Fn() -> AddressSet| {

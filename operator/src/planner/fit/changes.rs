@@ -59,7 +59,12 @@ impl Selection {
     ///
     /// The others stay at their newest version. A protection's edit needs no room without its defences, and the index holds back a
     /// load balancer's growth on all nodes, because they share its rings.
-    pub fn with_running_filters(&self, running: &Generations, snapshot: &Snapshot) -> Selection {
+    pub fn with_running_filters(
+        &self,
+        running: &Generations,
+        snapshot: &Snapshot,
+        lost_versions: &[Arc<Filter>],
+    ) -> Selection {
         let mut selection = self.clone();
         for slot in &mut selection.filters {
             let Some(newest) = slot.as_deref() else { continue };
@@ -70,7 +75,7 @@ impl Selection {
             let is_running = |version: &&Arc<Filter>| {
                 version.object.uid == newest.object.uid && Some(&version.object.generation) == generation
             };
-            if let Some(earlier) = snapshot.earlier_filters.iter().find(is_running) {
+            if let Some(earlier) = snapshot.earlier_filters.iter().chain(lost_versions).find(is_running) {
                 *slot = if earlier.has_ended(snapshot.now) { None } else { Some(earlier.clone()) };
             }
         }

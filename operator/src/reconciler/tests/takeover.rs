@@ -1,4 +1,6 @@
-//! Tests which nodes a leader admits after its store was lost.
+//! Tests which nodes a leader admits after its store was lost. These nodes bring no policies, so they wait instead of keeping them.
+
+mod kept;
 
 use ipnet::IpNet;
 use serde_json::Value;
@@ -18,6 +20,8 @@ fn object(kind: Kind, name: &str, spec: &Value) -> (ObjectKey, Arc<Object>) {
     let object = match kind {
         Kind::XdpAddressSet => Object::Set(serde_json::from_value(text).unwrap()),
         Kind::XdpProtection => Object::Protection(serde_json::from_value(text).unwrap()),
+        Kind::XdpAddressPool => Object::AddressPool(serde_json::from_value(text).unwrap()),
+        Kind::XdpBgpPeer => Object::BgpPeer(serde_json::from_value(text).unwrap()),
         _ => Object::Filter(serde_json::from_value(text).unwrap()),
     };
     (ObjectKey::new(kind, "", name), Arc::new(object))

@@ -49,7 +49,8 @@ async fn the_records_of_each_release_give_the_nodes_the_same_objects() {
         index.set_time(now);
         index.set_held_backends(planner::held_backends(&store));
         Mitigations::restore(&store, &mut index, now);
-        let planned = planner::plan(index.snapshot(), &store, &BackendStates::default());
+        let planned =
+            planner::plan(index.snapshot(), &store, &BackendStates::default(), planner::Recovery::Manual);
 
         for node in ["edge-1", "edge-2"] {
             // A node that merely keeps its previous plan would prove nothing.

@@ -46,6 +46,8 @@ pub struct NodeState {
     pub ahead: Option<String>,
     /// The plan that the node had when it was last ahead.
     pub lost_plan: Option<Arc<v1::PlanSummary>>,
+    /// Names the objects that the node keeps from a lost store, if there are any.
+    pub kept: Option<String>,
     /// The policies of a stored plan that the node could not load after a reboot, and that have not returned. Each is `KIND/NAME`.
     pub unloaded_policies: BTreeSet<String>,
     /// The boot id in the agent's last `Hello`.

@@ -84,6 +84,17 @@ impl NodeRegistry {
         }
     }
 
+    /// Sets each node's message about the objects that it keeps from a lost store.
+    pub fn set_kept(&mut self, message_of: impl Fn(&str) -> Option<String>) {
+        for (name, node) in &mut self.nodes {
+            let message = message_of(name);
+            // Avoid copying a node that a snapshot shares if nothing changes.
+            if node.kept != message {
+                Arc::make_mut(node).kept = message;
+            }
+        }
+    }
+
     pub fn set_unloaded_policies(&mut self, name: &str, policies: &BTreeSet<String>) {
         // Avoid copying a node that a snapshot shares if nothing changes.
         if let Some(node) = self.nodes.get_mut(name)

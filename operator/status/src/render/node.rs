@@ -29,6 +29,8 @@ pub fn node_status(
         conditions.set(condition_type::READY, false, reason::AGENT_OUTDATED, message);
     } else if let Some((_, reason, detail)) = &node.rejected {
         conditions.set(condition_type::READY, false, reason, detail.clone());
+    } else if let Some(message) = &node.kept {
+        conditions.set(condition_type::READY, false, reason::OBJECTS_KEPT, message.clone());
     } else if let Some(message) = node.plan_lost() {
         conditions.set(condition_type::READY, false, reason::PLAN_LOST, message);
     } else {
