@@ -4,6 +4,7 @@ mod backup;
 mod history;
 mod node;
 mod probe;
+mod services;
 mod world;
 
 use nix::sys::signal::Signal;

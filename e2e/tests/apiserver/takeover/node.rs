@@ -17,7 +17,7 @@ pub struct Node {
     pub name: String,
     pub agent: Option<Process>,
     observations: Arc<Mutex<Observations>>,
-    netns: Netns,
+    pub netns: Netns,
     directory: PathBuf,
 }
 
