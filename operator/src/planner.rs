@@ -21,6 +21,7 @@ mod feed_tests;
 mod fit;
 #[cfg(test)]
 mod fit_tests;
+mod frozen;
 mod kept;
 #[cfg(test)]
 mod limit_tests;
@@ -52,7 +53,7 @@ use sluice_raft::{
     Bytes, ClassKey, ClassPlan, Command, PlanPolicies, Schemas, State, Successors, set_name, shard_key,
 };
 
-pub use capabilities::DegradedPlan;
+pub use capabilities::{DegradedPlan, Frozen};
 pub use carried::{Carried, CarriedFilter};
 use classes::Planner;
 use earlier_sets::EarlierSets;

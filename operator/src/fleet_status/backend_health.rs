@@ -18,7 +18,7 @@ use sluice_proto::v1::BackendHealth;
 use sluice_raft::State;
 use sluice_status::{NodeRegistry, NodeState};
 
-use crate::planner::{AllDrains, AllRings, FleetPlan};
+use crate::planner::{AllDrains, AllRings, FleetPlan, Frozen};
 pub use exchanges::Exchange;
 use exchanges::Exchanges;
 use node_refusals::refusals;
@@ -60,7 +60,7 @@ fn implied_votes(plan: &NodePlan, drains: &AllDrains) -> Vec<BackendHealth> {
 pub fn forget_removed_checks(registry: &mut NodeRegistry, fleet_plan: &FleetPlan, name: &str) {
     let Some(node) = registry.nodes().get(name).filter(|node| !node.backends.is_empty()) else { return };
     let confirmed_hash = node.plan.map(|(hash, _)| hash);
-    let has_current_balancers = fleet_plan.degraded.get(name).is_none_or(|degraded| !degraded.keeps_previous);
+    let has_current_balancers = fleet_plan.degraded.get(name).is_none_or(|degraded| degraded.frozen != Frozen::Everything);
     // A node with an earlier plan or with earlier balancers may still run the checks that its class has lost.
     if confirmed_hash.is_none() || confirmed_hash != fleet_plan.hash_of(name) || !has_current_balancers {
         return;

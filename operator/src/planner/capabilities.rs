@@ -15,8 +15,16 @@ use sluice_sets::Contents;
 pub struct DegradedPlan {
     /// The objects that the node cannot load. Never empty.
     pub missing: Arc<[MissingCapability]>,
-    /// The node cannot load even the policies that it runs, so it keeps its whole plan.
-    pub keeps_previous: bool,
+    pub frozen: Frozen,
+}
+
+/// The part of its plan that a node keeps as it is, because it cannot load even the policies that it runs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Frozen {
+    Nothing,
+    /// Everything but the load balancers, which have these uids.
+    Filters { balancers: Arc<BTreeSet<String>> },
+    Everything,
 }
 
 /// An object that a node cannot load.
@@ -30,13 +38,18 @@ pub struct MissingCapability {
 impl DegradedPlan {
     /// Returns the reason and the message if the newest version of a policy is withheld from the node.
     pub fn of_policy(&self, uid: &str) -> Option<(String, String)> {
+        if let Frozen::Filters { balancers } = &self.frozen
+            && balancers.contains(uid)
+        {
+            return None;
+        }
         let own = self.missing.iter().find(|missing| missing.uid == uid);
         own.map(MissingCapability::to_pair).or_else(|| self.of_all())
     }
 
-    /// Returns the reason and the message that apply to every change if the node keeps its previous plan.
+    /// Returns the reason and the message that apply to every change of the frozen part.
     pub fn of_all(&self) -> Option<(String, String)> {
-        if !self.keeps_previous {
+        if self.frozen == Frozen::Nothing {
             return None;
         }
         self.missing.first().map(MissingCapability::to_pair)

@@ -212,6 +212,24 @@ fn a_dead_backend_is_removed_on_nodes_that_keep_an_earlier_filter() {
 }
 
 #[test]
+fn a_node_that_cannot_load_its_own_filter_still_gets_backend_updates() {
+    let mut operator = Operator::with(&[("large", ALL), ("small", ALL)]);
+    let fleet = Some(fleet());
+    operator.index.update(Arc::new(Desired { synced: true, partial: true, fleet, ..Desired::default() }));
+    let mut web = balancer("web", "shop", "203.0.113.10");
+    operator.save(&[filter("edge", "Xdp", 5), web.clone()]);
+    operator.greet("small", Capabilities { entries: 4, ..ALL });
+    web["spec"]["backends"]["static"] = json!([{"address": "192.0.2.12"}]);
+    operator.save(&[filter("edge", "Xdp", 6), web]);
+
+    assert_eq!(operator.has("small"), names(&["edge 1"]));
+    assert_eq!(operator.withheld("small", "edge").expect("refused").0, "TooManyRules");
+    let balancers = operator.plan_of("large").expect("a plan").balancers;
+    assert_eq!(operator.plan_of("small").expect("a plan").balancers, balancers);
+    assert_eq!(operator.planned.degraded["small"].of_policy(&balancers.parts[0].policy.uid), None);
+}
+
+#[test]
 fn too_many_rules_are_rejected_with_the_count_and_the_limit() {
     let small = Capabilities { entries: 8, ..ALL };
     let mut operator = Operator::with(&[("large", ALL), ("small", small)]);

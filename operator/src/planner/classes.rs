@@ -11,7 +11,7 @@ use sluice_plan::{NodePlan, NodeSampling};
 use sluice_policy::Balancer;
 use sluice_raft::{ClassKey, State};
 
-use super::capabilities::{DegradedPlan, MissingCapability, missing_capability};
+use super::capabilities::{DegradedPlan, Frozen, MissingCapability, missing_capability};
 use super::encoded_plan::EncodedPlan;
 use super::expiry::expiries;
 use super::feed_exceptions::compile_with;
@@ -93,7 +93,7 @@ impl Planner<'_> {
 
     /// Records that the node does not get the newest version of an object.
     pub(super) fn withhold(&mut self, node: &str, missing: MissingCapability) {
-        let nothing_missing = DegradedPlan { missing: Arc::default(), keeps_previous: false };
+        let nothing_missing = DegradedPlan { missing: Arc::default(), frozen: Frozen::Nothing };
         let degraded = self.fleet_plan.degraded.entry(node.to_owned()).or_insert(nothing_missing);
         degraded.missing = degraded.missing.iter().cloned().chain([missing]).collect();
     }

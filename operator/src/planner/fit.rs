@@ -8,16 +8,13 @@ use sluice_abi::MAX_SETS;
 use sluice_crds::reason;
 use sluice_index::{Capabilities, Class};
 use sluice_plan::NodePlan;
-use sluice_raft::{ClassKey, Plan, PlanPolicies, set_name};
+use sluice_raft::ClassKey;
 
-use super::capabilities::{DegradedPlan, MissingCapability, missing_capability, weight};
+use super::capabilities::{DegradedPlan, Frozen, MissingCapability, missing_capability};
 use super::classes::Planner;
-use super::encoded_plan::EncodedPlan;
 use super::kept::{LOST_GENERATION, is_kept};
 use changes::{Change, Generations, Selection};
 
-/// The class key of nodes that get no update. No plan has this key.
-const UNCHANGED: &str = "as-they-are";
 /// The reason that an agent reports for the same limit.
 const SET_PLACES_EXHAUSTED: &str = "SetPlacesExhausted";
 
@@ -110,7 +107,7 @@ impl Planner<'_> {
         let Some(first) = nodes.first() else { return };
         let search = Search { planner: self, class, node: &self.capabilities(first) };
         let Some((fitted, refused)) = self.running(first).and_then(|running| search.run(&running)) else {
-            return self.leave_unchanged(nodes, obstacle);
+            return self.freeze_filters(class, nodes, obstacle);
         };
 
         let mut missing = Vec::new();
@@ -139,7 +136,7 @@ impl Planner<'_> {
 
         let encoded = self.encode(&fitted.selection.apply_to(class), &fitted.plan);
         let key = ClassKey(format!("{key}-as-{}", encoded.plan.hash.short()));
-        let degraded = DegradedPlan { missing: missing.into(), keeps_previous: false };
+        let degraded = DegradedPlan { missing: missing.into(), frozen: Frozen::Nothing };
         for &node in nodes {
             self.assign(node, &key, &encoded);
             self.fleet_plan.degraded.insert(node.clone(), degraded.clone());
@@ -167,36 +164,14 @@ impl Planner<'_> {
         Some(filters.chain(balancers).map(|policy| (policy.uid, policy.generation)).collect())
     }
 
-    /// Leaves the nodes on their committed plan, because any plan that they could load would take a policy from them.
-    pub(super) fn leave_unchanged(&mut self, nodes: &[&String], obstacle: &Obstacle) {
+    /// Handles nodes that cannot load even the policies that they run.
+    fn freeze_filters(&mut self, class: &Class, nodes: &[&String], obstacle: &Obstacle) {
         let missing = obstacle.missing();
         if let Obstacle::Invalid(_) = obstacle {
             self.fleet_plan.rejections.insert(missing.uid.clone(), missing.to_pair());
         }
-        let degraded = DegradedPlan { missing: [missing.clone()].into(), keeps_previous: true };
-        for &node in nodes {
-            if let Some(kept) = self.committed_plan(node) {
-                self.assign(node, &ClassKey(format!("kept-{}", kept.plan.hash.short())), &kept);
-            } else if self.committed.node_class.contains_key(node) {
-                self.fleet_plan.node_class.insert(node.clone(), UNCHANGED.into());
-            }
-            self.fleet_plan.degraded.insert(node.clone(), degraded.clone());
-        }
-    }
-
-    /// Returns the node's committed plan, if the node has room for the newest contents of its sets.
-    fn committed_plan(&self, node: &str) -> Option<EncodedPlan> {
-        let (_, committed) = self.committed.plan_of(node)?;
-        let (plan, successors) = self.committed.succession(committed, self.snapshot.now);
-        let encoded = EncodedPlan {
-            schema: self.committed.schema_of(plan),
-            plan: with_newest_sets(plan),
-            successors: successors.into_iter().map(|(at, plan)| (at, with_newest_sets(plan))).collect(),
-            policies: self.committed.blob::<PlanPolicies>().unwrap_or_default().documents_of(committed.hash),
-        };
-        let has_room =
-            weight(&encoded.plan.sets, &self.snapshot.sets) <= self.capabilities(node).set_prefixes;
-        has_room.then_some(encoded)
+        let without_filters = self.compile(&Class { filters: Vec::new(), ..class.clone() });
+        self.freeze(nodes, missing, without_filters.ok().as_ref().map(|plan| &plan.balancers));
     }
 }
 
@@ -227,9 +202,4 @@ fn describe_defences(uid: String, cause: &MissingCapability, class: &Class) -> M
     let message =
         format!("its standby defences are off, because the node has no room for them: {}", cause.message);
     MissingCapability { uid, reason, message }
-}
-
-/// Returns the plan with each reference to a set's earlier contents replaced by the set's name.
-fn with_newest_sets(plan: &Plan) -> Plan {
-    Plan { sets: plan.sets.iter().map(|key| set_name(key).to_owned()).collect(), ..plan.clone() }
 }

@@ -13,7 +13,6 @@ use sluice_policy::{Filter, ObjectRef};
 use super::capabilities::MissingCapability;
 use super::carried::CarriedBalancer;
 use super::classes::Planner;
-use super::fit::Obstacle;
 
 /// The start of each kept object's uid, which no object of the source has.
 const KEPT_UID: &str = "kept-";
@@ -72,7 +71,8 @@ impl<'a> Planner<'a> {
         if catch_unwind(AssertUnwindSafe(|| self.class(key, &kept.class))).is_err() {
             let message = "the objects that the node keeps from a lost store do not compile".to_owned();
             let cause = MissingCapability { uid: String::new(), reason: reason::OBJECTS_KEPT, message };
-            self.leave_unchanged(&Vec::from_iter(&kept.class.nodes), &Obstacle::OfNode(cause));
+            let balancers = None;
+            self.freeze(&Vec::from_iter(&kept.class.nodes), &cause, balancers);
         }
         self.kept = None;
         // An object that does not fit beside the kept ones is still valid for the fleet.
