@@ -93,7 +93,7 @@ pub async fn run(connection: &Connection, args: &Detach) -> anyhow::Result<ExitC
         print_line("every node has detached")?;
         return Ok(ExitCode::SUCCESS);
     };
-    print_line(format_args!("unreachable nodes that still enforce their last plan: {unreached}"))?;
+    print_line(format_args!("unreachable nodes that may still enforce their last plan: {unreached}"))?;
     print_line(
         "run this on each of them after its Sluice pods have stopped: rm -r /sys/fs/bpf/sluice /var/lib/sluice-agent",
     )?;

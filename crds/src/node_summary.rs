@@ -16,7 +16,7 @@ pub struct NodeSummary {
     pub programmed: u32,
     /// Nodes that rejected this generation. They keep the last valid one.
     pub rejected: u32,
-    /// Nodes whose agent is not responding. They keep enforcing their last plan.
+    /// Nodes whose agent is not responding.
     pub unreachable: u32,
     /// Programmed and desired nodes, such as `3/3`.
     #[schemars(length(max = 32))]

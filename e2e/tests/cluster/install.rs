@@ -165,7 +165,7 @@ pub fn uninstall_with_a_node_lost(cluster: &Cluster) {
     let said = cluster.helm(&["uninstall", "sluice", "--namespace", NAMESPACE, "--wait"]).unwrap();
     assert!(begun.elapsed() < MAX_UNINSTALL_TIME, "{:?}", begun.elapsed());
     assert!(
-        said.contains(&format!("unreachable nodes that still enforce their last plan: {LOST}")),
+        said.contains(&format!("unreachable nodes that may still enforce their last plan: {LOST}")),
         "{said}"
     );
     for node in NODES.into_iter().filter(|node| *node != LOST) {

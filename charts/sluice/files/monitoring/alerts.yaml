@@ -91,7 +91,7 @@ groups:
       summary: 'Node {{ $labels.node }} has no connected agent'
       runbook_url: docs/operations/alerts.md#sluicenodesnotreached
       description: >-
-        If the node is running, it keeps enforcing its last policies but receives no updates. Check the node and its agent pod.
+        The node receives no updates, and the operator cannot tell what it enforces. Check the node and its agent pod.
   - alert: SluiceNodesWithoutAgent
     expr: label_replace(max by (name) (sluice_problem{kind="XdpNode", reason="NoAgent"}), "node", "$1", "name", "(.*)")
     for: 10m

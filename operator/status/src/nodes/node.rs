@@ -185,6 +185,11 @@ impl NodeState {
         !self.connected && now > self.reconnect_deadline
     }
 
+    /// Describes an unreachable node. The message has no duration, because that would cause a status write every second.
+    pub fn unreachable_message(&self) -> String {
+        "its agent is not responding, so the operator cannot tell what the node enforces".to_owned()
+    }
+
     /// Returns the time of its return, while it may still be catching up.
     pub fn recent_return(&self, now: i64) -> Option<i64> {
         self.returned.filter(|at| now - at < JOINING_MS)

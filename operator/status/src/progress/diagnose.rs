@@ -151,9 +151,7 @@ fn unreachable_agent(node: &NodeState, now: i64) -> Option<Finding> {
         return None;
     }
     let seconds = (now - node.last_seen) / 1000;
-    let message = format!(
-        "its agent has not responded for {seconds} s; the node keeps enforcing its last plan unless it was detached"
-    );
+    let message = format!("its agent has not responded for {seconds} s");
     Some(Finding::by_operator(reason::UNREACHABLE, message))
 }
 

@@ -62,10 +62,7 @@ fn unserved(node: &NodeState, now: i64) -> Option<NodeProgress> {
     if !node.is_unreachable(now) {
         return None;
     }
-    // The message has no duration, because that would cause a status write every second. The XdpNode has the time.
-    let message =
-        "its agent is not responding; the node keeps enforcing its last plan unless it was detached";
-    Some(NodeProgress::Unreachable(message.to_owned()))
+    Some(NodeProgress::Unreachable(node.unreachable_message()))
 }
 
 /// Returns the reason why the operator does not send the newest version to a connected node, if there is one.

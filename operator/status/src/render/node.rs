@@ -22,9 +22,7 @@ pub fn node_status(
     if let Some(why) = &node.ahead {
         conditions.set(condition_type::READY, false, reason::EPOCH_AHEAD, why.clone());
     } else if node.is_unreachable(monotonic_now) {
-        let message =
-            "its agent is not responding; the node keeps enforcing its last plan unless it was detached";
-        conditions.set_unknown(condition_type::READY, reason::UNREACHABLE, message.to_owned());
+        conditions.set_unknown(condition_type::READY, reason::UNREACHABLE, node.unreachable_message());
     } else if let Some(message) = node.outdated_agent() {
         conditions.set(condition_type::READY, false, reason::AGENT_OUTDATED, message);
     } else if let Some((_, reason, detail)) = &node.rejected {
