@@ -42,7 +42,7 @@ impl Agent<'_> {
     pub fn enroll(&self, token: &str) -> Result<Admitted, Status> {
         let key = KeyPair::generate().unwrap();
         let csr = CertificateParams::default().serialize_request(&key).unwrap().der().to_vec();
-        let request = EnrollRequest { token: token.to_owned(), csr };
+        let request = EnrollRequest { token: token.to_owned(), csr, ..EnrollRequest::default() };
         let answer = self.runtime.block_on(async {
             EnrollmentClient::new(self.operator.channel(None).await)
                 .enroll(request)

@@ -245,7 +245,7 @@ fn messages() -> [Target; 6] {
     let labels = HashMap::from([("role".to_owned(), "edge".to_owned())]);
     let hello = v1::Hello { node: "edge-1".into(), facts: Some(facts), labels, ..v1::Hello::default() };
     let to_operator = v1::AgentMessage { kind: Some(v1::agent_message::Kind::Hello(hello.clone())) };
-    let enroll = v1::EnrollRequest { token: "edge-1.00".into(), csr: vec![3; 200] };
+    let enroll = v1::EnrollRequest { token: "edge-1.00".into(), csr: vec![3; 200], node: "edge-1".into() };
     let enrolled = v1::EnrollResponse { node: "edge-1".into(), chain: vec![vec![3; 300]; 2], not_after: 9 };
     let kind = Some(v1::relayed::Kind::Connected(hello));
     let relayed = v1::Relayed { node: "edge-1".into(), session: 3, kind };

@@ -1,4 +1,4 @@
-//! Tests a node whose certificate expires while no operator is available to renew it.
+//! Tests a node whose certificate has expired or is lost.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -42,6 +42,63 @@ fn a_node_with_an_expired_certificate_keeps_enforcing_and_rejoins_with_a_token()
     probes.assert_newest(1);
     flow(&traffic);
     finish(traffic);
+}
+
+mod slow {
+    use sluice_e2e::harness::cluster::output;
+    use sluice_testkit::process::Process;
+
+    use super::*;
+
+    /// The agent's backoff grows to 30 s.
+    const RETRY_PATIENCE: Duration = Duration::from_secs(60);
+
+    #[derive(Clone, Copy, Debug, PartialEq)]
+    enum Token {
+        Used,
+        Missing,
+    }
+
+    fn wait_for_status(fleet: &Fleet, words: &str) -> String {
+        let mut status = String::new();
+        let shown = eventually(RETRY_PATIENCE, || {
+            status = String::from_utf8(fleet.cli()?.arg("status").output()?.stdout)?;
+            Ok(status.find(words))
+        });
+        assert!(shown.is_ok(), "no {words:?} in\n{status}\n{}", fleet.log_tails());
+        status
+    }
+
+    #[test]
+    fn the_status_names_the_fix_for_a_refused_agent() {
+        let (mut fleet, directory) = crate::faults::fleet("slfj", 1);
+        probes::write_objects(&fleet);
+        fleet.write_policy("edge.yaml", &probes::policy(0)).unwrap();
+        fleet.start().unwrap();
+        let token_file = directory.path().join("edge-1.token");
+
+        for token in [Token::Used, Token::Missing] {
+            println!("{token:?}");
+            fleet.wait_ready("edge", 1, "", RETRY_PATIENCE).unwrap();
+            fleet.edges[0].agent.as_mut().unwrap().kill().unwrap();
+            let silent = wait_for_status(&fleet, "its agent is not responding");
+            assert!(!silent.contains("keeps enforcing") && !silent.contains("sluice join"), "{silent}");
+
+            certify(&fleet, Duration::ZERO);
+            let command = fleet.agent_command(0, &[]).unwrap();
+            if token == Token::Missing {
+                std::fs::remove_file(&token_file).unwrap();
+            }
+            // The certificate is valid until the end of its second.
+            std::thread::sleep(Duration::from_secs(1));
+            fleet.edges[0].agent = Some(Process::start("edge-1", directory.path(), command).unwrap());
+            wait_for_status(&fleet, "run `kubectl sluice join edge-1`");
+
+            let new_token = output(fleet.cli().unwrap().args(["join", "edge-1"])).unwrap();
+            std::fs::write(&token_file, new_token).unwrap();
+        }
+        fleet.wait_ready("edge", 1, "", RETRY_PATIENCE).unwrap();
+    }
 }
 
 /// Replaces the agent's certificate with a new one from the operator's CA, and returns its expiry time.

@@ -61,7 +61,7 @@ impl CertManager {
 
         let issued = if is_usable {
             // A renewal needs neither a token nor the API server.
-            match renew(endpoints, config, self.identity.as_ref()).await {
+            match enroll_without_token(endpoints, config, self.identity.as_ref()).await {
                 Err(error) if error.is_unauthenticated() => self.join(endpoints, config).await,
                 other => other,
             }
@@ -105,7 +105,14 @@ impl CertManager {
     }
 
     async fn join(&mut self, endpoints: &[SocketAddr], config: &Config) -> Result<Identity, ClientError> {
-        let token = token(config).await?;
+        let token = match token(config).await {
+            Ok(token) => token,
+            Err(error) => {
+                // The operator refuses this request, and then shows in the node's status that it needs a token.
+                _ = enroll_without_token(endpoints, config, None).await;
+                return Err(error);
+            }
+        };
         let request = match self.request.take() {
             Some(request) => request,
             None => Request::new(&config.node)?,
@@ -127,14 +134,14 @@ fn min_renewal_interval(lifetime: Duration) -> Duration {
     (lifetime / 8).clamp(MIN_RENEWAL_INTERVAL, RETRY_DELAY)
 }
 
-async fn renew(
+/// Requests a certificate with `identity` as the only credential.
+async fn enroll_without_token(
     endpoints: &[SocketAddr],
     config: &Config,
     identity: Option<&Identity>,
 ) -> Result<Identity, ClientError> {
     let request = Request::new(&config.node)?;
     let (_, channel) = connect_any(endpoints, config, identity).await?;
-    // The channel's client certificate authenticates the request.
     let no_token = String::new();
     enroll(channel, config, &request, no_token).await
 }

@@ -64,7 +64,7 @@ pub(crate) async fn enroll(
     request: &Request,
     token: String,
 ) -> Result<Identity, ClientError> {
-    let message = EnrollRequest { token, csr: request.csr.clone() };
+    let message = EnrollRequest { token, csr: request.csr.clone(), node: config.node.clone() };
     let response = EnrollmentClient::new(channel).enroll(message).await;
     let response = response.map_err(ClientError::Enroll)?.into_inner();
     if response.node != config.node {

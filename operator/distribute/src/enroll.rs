@@ -9,8 +9,9 @@ use sluice_proto::v1::{EnrollRequest, EnrollResponse};
 use sluice_raft::State;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
-use tonic::{Request, Response, Status};
+use tonic::{Code, Request, Response, Status};
 
+use crate::refusals::Refusals;
 use crate::shared::admits;
 
 /// Maps a token to its node, by checking a join token in directory mode or with a TokenReview in Kubernetes.
@@ -42,6 +43,7 @@ pub struct Enroller {
     pub admission_timeout: Duration,
     /// The lifetime of issued certificates.
     pub validity: Duration,
+    pub refusals: Refusals,
 }
 
 impl Enroller {
@@ -69,17 +71,25 @@ impl Enroller {
             TokenRefused::Unavailable(_) => Status::unavailable(refused.to_string()),
         })
     }
+
+    fn on_rejected(&self, request: &Request<EnrollRequest>, status: &Status) {
+        let EnrollRequest { token, node, .. } = request.get_ref();
+        // A ServiceAccount token has dots too, and must stay out of the log.
+        let mut names = sluice_pki::node_claimed_by(token).into_iter().chain([node.as_str()]);
+        let claimed = names.find(|name| NodeName::parse(name).is_ok()).unwrap_or("?");
+        tracing::warn!(claimed, peer = ?request.remote_addr(), reason = status.message(), "enrollment rejected");
+        // After any other error, the same credentials can still succeed.
+        if status.code() == Code::Unauthenticated {
+            self.refusals.report(node, &self.state.borrow());
+        }
+    }
 }
 
 #[tonic::async_trait]
 impl Enrollment for Enroller {
     async fn enroll(&self, request: Request<EnrollRequest>) -> Result<Response<EnrollResponse>, Status> {
-        let node = self.authenticate(&request).await.inspect_err(|status| {
-            let claimed = sluice_pki::node_claimed_by(&request.get_ref().token);
-            // A ServiceAccount token has dots too, and must stay out of the log.
-            let claimed = claimed.filter(|name| NodeName::parse(name).is_ok()).unwrap_or("?");
-            tracing::warn!(claimed, peer = ?request.remote_addr(), reason = status.message(), "enrollment rejected");
-        })?;
+        let node =
+            self.authenticate(&request).await.inspect_err(|status| self.on_rejected(&request, status))?;
         let csr = &request.get_ref().csr;
         let series = self.state.borrow().series(node.as_str());
         let signed = self.authority.sign_node(csr, &node, series, (self.clock)(), self.validity);

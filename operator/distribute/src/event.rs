@@ -1,10 +1,13 @@
 use sluice_plan::Epoch;
 use sluice_proto::v1::{Hello, Report, Verdicts};
 
+/// The session number of a message that is no event of an agent's stream.
+pub(crate) const NO_SESSION: u64 = 0;
+
 /// A message from an agent, or a change of its connection.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AgentEvent {
-    /// The node's name, taken from the client certificate.
+    /// The node's name, taken from the client certificate. That of [`AgentEventKind::Refused`] is only a claim.
     pub node: String,
     /// Increases with each stream of this process. Ignore a node's `Disconnected` if a later session has connected, because a
     /// restarted agent can reconnect before its old stream is seen to close.
@@ -24,4 +27,6 @@ pub enum AgentEventKind {
         hello: Box<Hello>,
     },
     Disconnected,
+    /// A caller without valid credentials has asked to enroll under the node's name. Anyone can cause this event.
+    Refused,
 }

@@ -15,6 +15,7 @@ use tonic::service::Routes;
 use tonic::transport::Server;
 
 use crate::enroll::Enroller;
+use crate::refusals::Refusals;
 use crate::service::Streams;
 use crate::sessions::Sessions;
 use crate::set_deltas::SetDeltaCache;
@@ -89,6 +90,7 @@ impl Distributor {
             admission: Semaphore::new(self.limits.enrolling),
             admission_timeout: self.limits.turn,
             validity: self.limits.certificate,
+            refusals: Refusals::new(self.events.clone()),
         };
         let enrollment = EnrollmentServer::new(enroller).max_decoding_message_size(LARGEST_REQUEST);
         let others = others.add_service(enrollment).into_axum_router();

@@ -46,6 +46,7 @@ impl Reconciler {
             }
             AgentEventKind::Verdicts(verdicts) => self.on_verdicts(&name, &verdicts),
             AgentEventKind::Report(report) => self.on_report(&name, &report),
+            AgentEventKind::Refused => self.on_refused(&name),
         }
     }
 
@@ -76,6 +77,14 @@ impl Reconciler {
         let is_news = self.takeover.note_ahead(name, epoch, hello, &mut self.agents, monotonic_ms());
         let has_node_changed = self.index.set_node(name, node(hello));
         has_node_changed || is_news
+    }
+
+    fn on_refused(&mut self, name: &str) -> bool {
+        // The fix depends on whether the source is a cluster.
+        if self.is_synced {
+            self.agents.record_refusal(name);
+        }
+        false
     }
 
     fn on_verdicts(&mut self, name: &str, verdicts: &Verdicts) -> bool {

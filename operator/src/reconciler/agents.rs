@@ -176,6 +176,21 @@ impl Agents {
         }
     }
 
+    /// Records that an enrollment under this name was refused.
+    pub fn record_refusal(&mut self, name: &str) {
+        let fix = if self.cluster_nodes.is_some() {
+            format!(
+                "replace its pod with `kubectl delete pod -A --field-selector=spec.nodeName={name} \
+                 -l app.kubernetes.io/name=sluice,app.kubernetes.io/component=agent`"
+            )
+        } else {
+            format!("run `kubectl sluice join {name}`, and put the token into the agent's token file")
+        };
+        let problem =
+            "the operator has refused its agent, which has neither a valid certificate nor a valid token";
+        self.registry.refused(name, format!("{problem}: {fix}"));
+    }
+
     pub fn is_current_session(&self, name: &str, session: SessionId) -> bool {
         self.sessions.is_current(name, session)
     }

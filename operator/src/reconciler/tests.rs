@@ -176,6 +176,26 @@ async fn a_node_from_a_lost_store_gets_no_plan_until_its_labels_are_known() {
     raft.shutdown().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_refused_agent_gets_the_fix_for_its_source_and_adds_no_node() {
+    let dir = tempfile::tempdir().unwrap();
+    let raft = open(&dir).await;
+    let directory = Arc::new(Desired { nodes: None, ..Desired::clone(&desired()) });
+    for (source, fix) in [(directory, "`kubectl sluice join a`"), (desired(), "spec.nodeName=a ")] {
+        let mut operator = new_leader(&raft).await;
+        operator.await_known_nodes(&["a".to_owned()].into());
+        read(&mut operator, source);
+        for claimed in ["a", "b", "stranger"] {
+            assert!(!hear(&mut operator, claimed, AgentEventKind::Refused), "{claimed} caused a plan");
+        }
+        let nodes = operator.agents.registry().nodes();
+        assert_eq!(Vec::from_iter(nodes.keys()), ["a"]);
+        let message = nodes["a"].unreachable_message();
+        assert!(message.contains(fix), "{message}");
+    }
+    raft.shutdown().await;
+}
+
 /// Such a node may be the first to connect after a restart.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_node_from_another_fleet_does_not_complete_a_rollout() {

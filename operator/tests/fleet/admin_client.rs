@@ -72,7 +72,10 @@ impl Port<'_> {
     /// Has a key certified for a token.
     pub async fn enroll(&self, token: &str, csr: Vec<u8>) -> Result<EnrollResponse, Status> {
         let mut client = EnrollmentClient::new(self.channel(None).await);
-        client.enroll(EnrollRequest { token: token.into(), csr }).await.map(tonic::Response::into_inner)
+        client
+            .enroll(EnrollRequest { token: token.into(), csr, ..EnrollRequest::default() })
+            .await
+            .map(tonic::Response::into_inner)
     }
 
     /// What a node is given for a token.
@@ -85,7 +88,8 @@ impl Port<'_> {
     pub async fn renew(&self, identity: &Identity) -> Result<Identity, Status> {
         let mut client = EnrollmentClient::new(self.channel(Some(identity)).await);
         let (key, csr) = request();
-        let answer = client.enroll(EnrollRequest { token: String::new(), csr }).await?;
+        let answer =
+            client.enroll(EnrollRequest { token: String::new(), csr, ..EnrollRequest::default() }).await?;
         Ok(certified(answer.into_inner(), &key))
     }
 

@@ -100,7 +100,10 @@ impl EventForwarder {
                     self.streams.remove(&event.node);
                 }
             }
-            AgentEventKind::Ahead { .. } | AgentEventKind::Verdicts(_) | AgentEventKind::Report(_) => {}
+            AgentEventKind::Ahead { .. }
+            | AgentEventKind::Verdicts(_)
+            | AgentEventKind::Report(_)
+            | AgentEventKind::Refused => {}
         }
     }
 

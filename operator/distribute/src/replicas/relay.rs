@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use sluice_proto::v1::relayed::Kind;
-use sluice_proto::v1::{Addressee, Ahead, CaptureBatch, Gone, Relayed};
+use sluice_proto::v1::{Addressee, Ahead, CaptureBatch, Gone, Refused, Relayed};
 use sluice_raft::Raft;
 use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 use tonic::Status;
 
+use crate::event::NO_SESSION;
 use crate::replicas::samples::{Wanted, Watched};
 use crate::replicas::{AgentEventRouter, RelayTransport};
 use crate::{AgentEvent, AgentEventKind, Captures, CheckSteps, Drops, Flows};
@@ -17,8 +18,6 @@ use crate::{AgentEvent, AgentEventKind, Captures, CheckSteps, Drops, Flows};
 const QUEUE_CAPACITY: usize = 256;
 /// Captured packets are discarded while more messages than this are queued, so that they do not delay agents' reports.
 const CAPTURE_BACKLOG: usize = 32;
-/// The session number of a message that is no event of an agent's stream.
-const NO_SESSION: u64 = 0;
 const RECONNECT_DELAY: Duration = Duration::from_millis(50);
 
 /// Relays to the current leader, unless that is this replica, for as long as it is polled.
@@ -133,6 +132,7 @@ fn to_wire(event: AgentEvent) -> Relayed {
         }
         AgentEventKind::Verdicts(verdicts) => Kind::Verdicts(verdicts),
         AgentEventKind::Report(report) => Kind::Report(*report),
+        AgentEventKind::Refused => Kind::Refused(Refused {}),
     };
     Relayed { node, session, kind: Some(kind) }
 }

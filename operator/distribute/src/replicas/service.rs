@@ -176,6 +176,7 @@ async fn pass_on(replica: u64, leader: &LeaderInbox, message: Relayed) -> bool {
         },
         Some(Kind::Verdicts(verdicts)) => AgentEventKind::Verdicts(verdicts),
         Some(Kind::Report(report)) => AgentEventKind::Report(Box::new(report)),
+        Some(Kind::Refused(_)) => AgentEventKind::Refused,
         Some(Kind::Samples(samples)) => {
             leader.drops.publish(&node, samples);
             return true;

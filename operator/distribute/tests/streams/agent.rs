@@ -43,7 +43,7 @@ pub async fn enroll(
     key: &KeyPair,
 ) -> Result<EnrollResponse, Status> {
     let csr = CertificateParams::default().serialize_request(key).unwrap().der().to_vec();
-    let request = EnrollRequest { token: token.into(), csr };
+    let request = EnrollRequest { token: token.into(), csr, ..EnrollRequest::default() };
     let mut client = EnrollmentClient::new(channel(operator, identity).await);
     client.enroll(request).await.map(tonic::Response::into_inner)
 }

@@ -34,7 +34,7 @@ async fn unfinished(mut channel: Channel, length: u32) -> Code {
 
 async fn renewal(channel: Channel) -> Code {
     let csr = CertificateParams::default().serialize_request(&KeyPair::generate().unwrap()).unwrap();
-    let request = EnrollRequest { token: String::new(), csr: csr.der().to_vec() };
+    let request = EnrollRequest { csr: csr.der().to_vec(), ..EnrollRequest::default() };
     EnrollmentClient::new(channel).enroll(request).await.map_or_else(|status| status.code(), |_| Code::Ok)
 }
 

@@ -50,6 +50,8 @@ pub struct NodeState {
     pub kept: Option<String>,
     /// The policies of a stored plan that the node could not load after a reboot, and that have not returned. Each is `KIND/NAME`.
     pub unloaded_policies: BTreeSet<String>,
+    /// The problem and its fix, if an enrollment was refused since its last connection.
+    pub refusal: Option<String>,
     /// The boot id in the agent's last `Hello`.
     pub boot_id: String,
     /// The time at which the node joined, in milliseconds, or 0 for an existing member.
@@ -187,7 +189,12 @@ impl NodeState {
 
     /// Describes an unreachable node. The message has no duration, because that would cause a status write every second.
     pub fn unreachable_message(&self) -> String {
-        "its agent is not responding, so the operator cannot tell what the node enforces".to_owned()
+        match &self.refusal {
+            Some(refusal) => refusal.clone(),
+            None => {
+                "its agent is not responding, so the operator cannot tell what the node enforces".to_owned()
+            }
+        }
     }
 
     /// Returns the time of its return, while it may still be catching up.

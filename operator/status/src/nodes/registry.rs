@@ -171,6 +171,7 @@ impl NodeRegistry {
         node.greeted = true;
         node.cut_off_by = None;
         node.ahead = None;
+        node.refusal = None;
         // An agent without a plan has nothing to report.
         node.reported |= hello.last_epoch.is_none();
         node.last_seen = now;
@@ -203,6 +204,15 @@ impl NodeRegistry {
             node.connected = false;
             node.last_seen = now;
             node.reconnect_deadline = now + UNREACHABLE_MS;
+        }
+    }
+
+    /// Records a refused enrollment. Anyone can cause one, so it only changes the message of a known node that is disconnected.
+    pub fn refused(&mut self, name: &str, message: String) {
+        if let Some(node) = self.nodes.get_mut(name)
+            && !node.connected
+        {
+            Arc::make_mut(node).refusal = Some(message);
         }
     }
 

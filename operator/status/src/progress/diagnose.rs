@@ -151,7 +151,8 @@ fn unreachable_agent(node: &NodeState, now: i64) -> Option<Finding> {
         return None;
     }
     let seconds = (now - node.last_seen) / 1000;
-    let message = format!("its agent has not responded for {seconds} s");
+    let message =
+        node.refusal.clone().unwrap_or_else(|| format!("its agent has not responded for {seconds} s"));
     Some(Finding::by_operator(reason::UNREACHABLE, message))
 }
 

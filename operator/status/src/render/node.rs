@@ -103,6 +103,34 @@ mod tests {
     }
 
     #[test]
+    fn a_refusal_changes_only_the_message_of_an_unreachable_node() {
+        const REFUSAL: &str = "it needs a token";
+        let message = |registry: &NodeRegistry, now| {
+            let status = node_status(&registry.nodes()["a"], &[], jiff::Timestamp::UNIX_EPOCH, now);
+            status.conditions[0].message.clone()
+        };
+        let unreachable_at = UNREACHABLE_MS + 1;
+        let mut registry = NodeRegistry::default();
+        registry.refused("a", REFUSAL.to_owned());
+        assert!(registry.nodes().is_empty());
+
+        registry.connected("a", &Hello::default(), 0);
+        registry.refused("a", REFUSAL.to_owned());
+        registry.disconnected("a", 0);
+        let silent = message(&registry, unreachable_at);
+        assert!(silent.contains("not responding"), "{silent}");
+
+        registry.refused("a", REFUSAL.to_owned());
+        assert_eq!(ready(&registry, UNREACHABLE_MS).0, "True", "the node keeps its time to reconnect");
+        assert_eq!(ready(&registry, unreachable_at).1, reason::UNREACHABLE);
+        assert_eq!(message(&registry, unreachable_at), REFUSAL);
+
+        registry.connected("a", &Hello::default(), 0);
+        registry.disconnected("a", 0);
+        assert_eq!(message(&registry, unreachable_at), silent);
+    }
+
+    #[test]
     fn unreachable_node_has_ready_unknown() {
         let unknown = ("Unknown".to_owned(), "Unreachable".to_owned());
         let mut registry = NodeRegistry::default();
