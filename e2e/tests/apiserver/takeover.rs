@@ -1,7 +1,10 @@
 //! Tests with real agents and packets that an operator takes over after a restore, and that no node loses a filter by it.
 
+mod addresses;
 mod backup;
+mod conditions;
 mod history;
+mod network;
 mod node;
 mod probe;
 mod services;
@@ -97,13 +100,8 @@ mod slow {
         let backup = world.back_up();
         world.apply(2, false);
         world.converge();
-        // Only a renewal after the snapshot can show the restore.
-        let renewal = || world.kubectl("get lease sluice-operator -o=jsonpath={.spec.renewTime}");
-        let before = renewal();
-        world.wait("the Lease is renewed", || renewal() != before);
 
-        world.restore_datastore(&backup);
-        world.restart_container_after_exit();
+        world.restore_live_datastore(&backup);
         world.wait_for_loss("XdpFilter/filter-2");
         world.apply(2, false);
         world.converge();

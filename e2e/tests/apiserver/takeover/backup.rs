@@ -36,9 +36,19 @@ impl World {
         self.shorten_lease();
     }
 
+    /// Restores etcd under the running operator, which then restarts.
+    pub fn restore_live_datastore(&mut self, backup: &Backup) {
+        // Only a renewal after the snapshot can show the restore.
+        let renewal = || self.kubectl("get lease sluice-operator -o=jsonpath={.spec.renewTime}");
+        let before = renewal();
+        self.wait("the Lease is renewed", || renewal() != before);
+        self.restore_datastore(backup);
+        self.restart_container_after_exit();
+    }
+
     /// Leaves what a new cluster has after the chart's install.
     pub fn lose_all_objects(&mut self) {
-        self.kubectl("delete secrets,leases,configmaps,xdpfilters,xdpnodes --all");
+        self.kubectl("delete secrets,leases,configmaps,xdpfilters,xdpnodes,services,xdploadbalancers --all");
         self.applied.clear();
     }
 

@@ -1,135 +1,130 @@
-//! Runs a random history of edits, backups and disasters.
+//! Runs a random history of edits, backups, disasters in the cluster and faults on the nodes.
+//!
+//! It judges only packets, Ready conditions and the addresses of Services:
+//!
+//! * A closed port never answers. If a boot cannot load the node's plan, the port may answer, but not while the node is Ready.
+//! * Each Service keeps its first address.
+//! * No change waits for an unrelated one.
+
+mod disasters;
+mod node_faults;
+
+use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{RngExt, SeedableRng};
 
+use super::addresses::Services;
 use super::backup::Backup;
-use super::world::{FILTERS, Filters, World};
+use super::world::{FILTERS, World, main_port};
+use disasters::{DISASTERS, Disaster};
+use node_faults::{NODE_FAULTS, NodeFault};
 
-/// An event between two operator pods.
+/// No random edit draws this filter. It exists only during an event, to show that a change does not wait for the event's end.
+const UNRELATED: u16 = FILTERS - 1;
+/// Two deletions within this time could trip the deletion guard.
+const DELETION_GAP: Duration = Duration::from_secs(2);
+
 #[derive(Clone, Copy, Debug)]
-enum Disaster {
-    OnlyANewPod,
-    LostCheckpoint,
-    LostCa,
-    LostSecrets,
-    RestoredSecrets,
-    RestoredDatastore,
-    /// A new cluster gets the Secrets of a backup before its policies.
-    RestoredNamespace,
-    RebuiltCluster,
+enum Event {
+    NewPod(Disaster),
+    /// etcd is restored while the operator runs.
+    LiveRestore,
+    OnNode(NodeFault),
 }
-
-const DISASTERS: [Disaster; 8] = [
-    Disaster::OnlyANewPod,
-    Disaster::LostCheckpoint,
-    Disaster::LostCa,
-    Disaster::LostSecrets,
-    Disaster::RestoredSecrets,
-    Disaster::RestoredDatastore,
-    Disaster::RestoredNamespace,
-    Disaster::RebuiltCluster,
-];
 
 pub struct History {
     pub world: World,
     random: StdRng,
     backups: Vec<Backup>,
+    services: Services,
 }
 
 impl History {
     pub fn new(world: World, seed: u64) -> History {
-        History { world, random: StdRng::seed_from_u64(seed), backups: Vec::new() }
+        let mut services = Services::default();
+        services.add(&world);
+        History { world, random: StdRng::seed_from_u64(seed), backups: Vec::new(), services }
     }
 
-    /// Goes through every kind of disaster once, in a random order.
+    /// Goes through every kind of event once, in a random order.
     pub fn run_round(&mut self) {
-        let mut disasters = DISASTERS;
-        disasters.shuffle(&mut self.random);
-        for disaster in disasters {
+        let mut events = vec![Event::LiveRestore];
+        events.extend(DISASTERS.map(Event::NewPod));
+        events.extend(NODE_FAULTS.map(Event::OnNode));
+        events.shuffle(&mut self.random);
+        for event in events {
             self.edit();
             if self.backups.is_empty() || self.random.random_bool(0.3) {
                 println!("backup of {:?}", self.world.applied);
                 self.backups.push(self.world.back_up());
+                self.services.add(&self.world);
                 self.edit();
             }
             self.edit();
-            self.survive(disaster);
+            self.survive(event);
+        }
+    }
+
+    fn survive(&mut self, event: Event) {
+        let begun = Instant::now();
+        match event {
+            Event::NewPod(disaster) => self.replace_pod(disaster),
+            Event::LiveRestore => self.restore_under_operator(),
+            Event::OnNode(fault) => self.strike_node(fault),
+        }
+        self.converge();
+        println!("{event:?} is over after {:.1?}", begun.elapsed());
+        if self.world.applied.contains_key(&UNRELATED) {
+            self.delete(UNRELATED);
+            self.converge();
         }
     }
 
     fn edit(&mut self) {
-        let filter = self.random.random_range(0..FILTERS);
+        let filter = self.random.random_range(0..UNRELATED);
         let closes_second_port = self.world.applied.get(&filter).copied();
         if closes_second_port.is_some() && self.random.random_bool(0.5) {
-            println!("delete filter {filter}");
-            self.world.give_up(filter);
-            self.world.kubectl(&format!("delete xdpfilter filter-{filter}"));
-            self.world.applied.remove(&filter);
-            // Two deletions within two seconds could trip the deletion guard.
-            std::thread::sleep(std::time::Duration::from_secs(2));
+            self.delete(filter);
         } else {
             println!("apply filter {filter}");
             self.world.apply(filter, closes_second_port == Some(false));
         }
+        self.converge();
+    }
+
+    fn delete(&mut self, filter: u16) {
+        println!("delete filter {filter}");
+        self.world.give_up(filter);
+        self.world.kubectl(&format!("delete xdpfilter filter-{filter}"));
+        self.world.applied.remove(&filter);
+        std::thread::sleep(DELETION_GAP);
+    }
+
+    /// Creates a filter, and waits until every running node enforces it.
+    fn make_unrelated_change(&mut self) {
+        println!("apply the unrelated filter");
+        self.world.apply(UNRELATED, false);
+        for node in self.world.nodes.iter().filter(|node| node.agent.is_some()) {
+            self.world.wait(&format!("{} takes an unrelated change", node.name), || {
+                node.seen().closed.contains(&main_port(UNRELATED))
+            });
+        }
+    }
+
+    fn converge(&self) {
         self.world.converge();
+        self.world.wait_until_ready();
+        self.services.wait_for_addresses(&self.world);
     }
 
-    fn survive(&mut self, disaster: Disaster) {
-        let enforced = self.world.applied.clone();
-        let signal = *[Signal::SIGTERM, Signal::SIGKILL].choose(&mut self.random).unwrap();
-        let restarts = [self.random.random_bool(0.5), self.random.random_bool(0.5)];
-        println!("{disaster:?} after {signal}; agents restart: {restarts:?}");
-        self.world.stop_pod(signal);
-        for (node, _) in self.world.nodes.iter_mut().zip(restarts).filter(|(_, restarts)| *restarts) {
-            node.stop_agent();
-        }
-        self.strike(disaster);
-        self.world.start_pod();
-        for node in self.world.nodes.iter_mut().filter(|node| node.agent.is_none()) {
-            node.start_agent();
-        }
-        self.settle_losses(enforced);
-        self.world.converge();
+    fn draw_node(&mut self) -> usize {
+        self.random.random_range(0..self.world.nodes.len())
     }
 
-    fn strike(&mut self, disaster: Disaster) {
-        let world = &mut self.world;
-        let backup = self.backups.choose(&mut self.random).unwrap();
-        match disaster {
-            Disaster::OnlyANewPod => {}
-            Disaster::LostCheckpoint => _ = world.kubectl("delete secrets --selector=sluice.dev/checkpoint"),
-            Disaster::LostCa => _ = world.kubectl("delete secret sluice-ca"),
-            Disaster::LostSecrets => _ = world.kubectl("delete secrets --all"),
-            Disaster::RestoredSecrets => world.restore_secrets(backup),
-            Disaster::RestoredDatastore => world.restore_datastore(backup),
-            Disaster::RestoredNamespace => {
-                world.lose_all_objects();
-                world.restore_secrets(backup);
-            }
-            Disaster::RebuiltCluster => world.lose_all_objects(),
-        }
-    }
-
-    /// Applies each missing filter again. Sometimes the user gives the last one up instead, which is the only use of `recover`.
-    fn settle_losses(&mut self, mut missing: Filters) {
-        missing.retain(|filter, _| !self.world.applied.contains_key(filter));
-        while let Some((filter, closes_second_port)) = missing.pop_first() {
-            self.world.wait_for_loss(&format!("XdpFilter/filter-{filter}"));
-            if missing.is_empty() && self.random.random_bool(0.3) {
-                println!("give up filter {filter}");
-                self.world.give_up(filter);
-                let printed = self.world.sluice("recover --yes").unwrap();
-                assert!(
-                    printed.contains(&format!("removes XdpFilter/filter-{filter} from 2 of 2")),
-                    "{printed}"
-                );
-            } else {
-                println!("restore filter {filter}");
-                self.world.apply(filter, closes_second_port);
-            }
-        }
+    fn draw_signal(&mut self) -> Signal {
+        *[Signal::SIGTERM, Signal::SIGKILL].choose(&mut self.random).unwrap()
     }
 }

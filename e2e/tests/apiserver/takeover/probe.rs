@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, UdpSocket};
 use std::sync::{Arc, Mutex, Weak};
 use std::thread::sleep;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use sluice_testkit::netns::Netns;
 
@@ -18,6 +18,10 @@ const GUARDED: u8 = 1;
 pub struct Observations {
     /// The ports that must stay closed.
     pub guarded: BTreeSet<u16>,
+    /// The ports that a boot may have opened. They must be closed while the node is Ready.
+    pub lost: BTreeSet<u16>,
+    /// Since when the node has been Ready although a lost port answers.
+    pub open_and_ready_since: Option<Instant>,
     /// The ports that were closed in the last round in which the node received anything.
     pub closed: BTreeSet<u16>,
     pub guarded_datagrams: u64,

@@ -18,9 +18,10 @@ use crate::apiserver::server::{NAMESPACE, Operator, Server, ready};
 /// An address in the test's own namespace.
 pub const OPERATOR: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(10, 81, 0, 1)), 9443);
 /// The number of different filters.
-pub const FILTERS: u16 = 5;
+pub const FILTERS: u16 = 6;
 /// This filter has a staged rollout.
 pub const STAGED: u16 = 0;
+const SETTINGS: &str = "addressPools: [{name: own, prefixes: [198.19.0.0/24], namespaces: [sluice-system]}]";
 const PATIENCE: Duration = Duration::from_secs(180);
 
 /// The existing filters by number. A filter always closes its main port, and its second port if the value is true.
@@ -59,14 +60,20 @@ impl World {
         world
     }
 
-    /// Starts an operator with an empty directory, and gives its CA to the nodes as their kubelets would.
+    /// Starts an operator with an empty directory.
     pub fn start_pod(&mut self) {
         self.pods += 1;
         self.start_container();
         self.wait("the operator serves", || {
             self.operator.as_ref().is_some_and(|pod| pod.log().contains("serving"))
         });
+        self.publish_ca();
+    }
 
+    /// Gives the CA in the Secret to the CLI, and to the nodes as their kubelets would.
+    fn publish_ca(&self) {
+        // A restarted container has the directory of its pod.
+        _ = std::fs::remove_dir_all(self.pki());
         std::fs::create_dir(self.pki()).unwrap();
         for file in ["ca.crt", "ca.key"] {
             let template = format!(r#"-o=go-template={{{{index .data "{file}" | base64decode}}}}"#);
@@ -79,16 +86,22 @@ impl World {
         std::fs::rename(staged, self.server.directory.path().join("ca.crt")).unwrap();
     }
 
+    /// Returns the CA that the nodes trust.
+    pub fn ca(&self) -> String {
+        std::fs::read_to_string(self.server.directory.path().join("ca.crt")).unwrap()
+    }
+
     fn start_container(&mut self) {
         let arguments = ["--storage=ephemeral", "--ca-secret=sluice-ca", "--create-ca"];
         self.operator =
-            Some(self.server.spawn_operator(&format!("pod-{}", self.pods), "", OPERATOR, &arguments));
+            Some(self.server.spawn_operator(&format!("pod-{}", self.pods), SETTINGS, OPERATOR, &arguments));
     }
 
     /// Waits until the operator exits, and starts it again with its directory, as a kubelet would.
     pub fn restart_container_after_exit(&mut self) {
         self.operator.take().unwrap().process.wait(PATIENCE).unwrap();
         self.start_container();
+        self.publish_ca();
     }
 
     pub fn stop_pod(&mut self, signal: Signal) {
@@ -111,7 +124,9 @@ impl World {
             ports.push(second_port(filter).to_string());
         }
         let rule = json!({"name": "closed", "action": "Drop", "match": {"protocols": ["UDP"], "destinationPorts": ports}});
-        let mut spec = json!({"interfaces": {"names": ["eth0"]}, "rules": [rule]});
+        let interfaces =
+            if filter.is_multiple_of(2) { json!({"names": ["eth0"]}) } else { json!({"defaultRoute": true}) };
+        let mut spec = json!({"interfaces": interfaces, "rules": [rule]});
         if filter == STAGED {
             spec["rollout"] = json!({"steps": [{"nodes": "1", "hold": self.hold}]});
         }
@@ -125,6 +140,7 @@ impl World {
     pub fn give_up(&self, filter: u16) {
         for node in &self.nodes {
             node.seen().guarded.remove(&main_port(filter));
+            node.seen().lost.remove(&main_port(filter));
         }
     }
 
@@ -139,6 +155,7 @@ impl World {
                 node.seen().closed == expected && self.follows(node)
             });
             node.seen().guarded.extend(&main_ports);
+            node.seen().lost.clear();
         }
         // A kept filter closes the same ports as the one that returns.
         self.wait("no node keeps an object", || {
@@ -184,11 +201,12 @@ impl World {
         )
     }
 
-    /// Fails as soon as a guarded port is open.
+    /// Fails as soon as a guarded port is open, or a node stays Ready with a lost port.
     #[track_caller]
     pub fn wait(&self, what: &str, mut holds: impl FnMut() -> bool) {
         let leaks = || Vec::from_iter(self.nodes.iter().flat_map(|node| node.seen().leaks.clone()));
         let result = eventually(PATIENCE, || {
+            self.check_lost_ports();
             let is_over = holds() || !leaks().is_empty();
             std::thread::sleep(Duration::from_millis(100));
             Ok(is_over.then_some(()))
@@ -197,11 +215,11 @@ impl World {
         assert!(result.is_ok(), "waited in vain: {what}\n{}", self.describe());
     }
 
-    fn describe(&self) -> String {
+    pub fn describe(&self) -> String {
         let mut text = format!("applied: {:?}\n{}", self.applied, self.sluice("status").unwrap_or_default());
         text += &self.operator.as_ref().map_or_default(|operator| tail(&operator.log(), 30));
         for node in &self.nodes {
-            let log = node.agent.as_ref().map_or_default(|agent| tail(&agent.log(), 15));
+            let log = node.log_tail();
             text += &format!("\n--- {} closes {:?}\n{log}", node.name, node.seen().closed);
         }
         text
