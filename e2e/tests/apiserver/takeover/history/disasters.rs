@@ -105,6 +105,7 @@ impl History {
                 self.world.wait_until_not_ready(node);
             }
         }
+        self.make_unrelated_change();
 
         for name in missing_services {
             println!("restore {name}");
