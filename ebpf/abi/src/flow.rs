@@ -1,6 +1,6 @@
 //! The flow table, which records the flows on which the node has sent. `docs/design/flow-table.md` explains its use.
 //!
-//! Only outgoing packets add to the table. A flow is the remote address, the protocol, and the two ports of TCP or UDP. The local
+//! Only outgoing packets and the agent add to the table. A flow is the remote address, the protocol, and the two ports of TCP or UDP. The local
 //! address is left out, because a CNI may translate it after the packet has been recorded.
 //!
 //! A second part of the table records each remote address that the node has sent UDP to, with the last destination port. It covers
@@ -71,9 +71,11 @@ pub mod flow_state {
     pub const NO_SUCH_NAME: u64 = 8;
     /// The same flag beside [`FORWARDED`]: the last packet was a SYN, so the client has not completed its handshake.
     pub const HALF_OPEN: u64 = 8;
+    /// The same flag beside [`REJECTED`]: the agent has found that the filters would not have let the flow begin.
+    pub const REFUSED: u64 = 8;
 }
 
-use flow_state::{ACKNOWLEDGED, CLOSING, CONNECTED, CONVERSING, EMPTY, FORWARDED, REJECTED, SENT};
+use flow_state::{ACKNOWLEDGED, CLOSING, CONNECTED, CONVERSING, EMPTY, FORWARDED, REFUSED, REJECTED, SENT};
 
 /// The binary logarithm of each state's lifetime in seconds, four bits each. A connection outlives TCP's default keepalive interval.
 const LIFETIMES: u64 = 3 << (4 * REJECTED)
@@ -161,6 +163,16 @@ impl FlowEntry {
     #[inline(always)]
     pub const fn new(key: FlowKey, port: u16, now: u64, state: u64) -> FlowEntry {
         FlowEntry(key.tag().0 | (port as u64) << PORT_SHIFT | (now & TIME_MASK) << TIME_SHIFT | state)
+    }
+
+    /// Returns an entry that wants no packet, and that lasts until the node sends a SYN, a SYN-ACK or a datagram on the flow.
+    pub const fn refused(key: FlowKey) -> FlowEntry {
+        FlowEntry(key.tag().0 | REJECTED | REFUSED)
+    }
+
+    #[inline(always)]
+    pub const fn is_refused(self) -> bool {
+        self.0 & (STATE_MASK | REFUSED) == REJECTED | REFUSED
     }
 
     #[inline(always)]
@@ -260,6 +272,9 @@ impl FlowEntry {
     /// close the entry for the others.
     #[inline(always)]
     pub const fn after(self, packet: FlowEntry) -> FlowEntry {
+        if self.is_refused() && !matches!(packet.state(), ACKNOWLEDGED | SENT) {
+            return self;
+        }
         let is_shared = self.port() != packet.port();
         match (self.state_at(packet.time()), packet.state()) {
             (CONNECTED, CONNECTED) if is_shared => FlowEntry(packet.0 & !(0xffff << PORT_SHIFT)),
@@ -295,6 +310,7 @@ impl FlowEntry {
     #[inline(always)]
     pub const fn retention(self, new: FlowEntry) -> u64 {
         let rank = match self.state_at(new.time()) {
+            _ if self.is_refused() => 4,
             EMPTY => return 0,
             REJECTED => 1,
             SENT if self.port() != new.port() => 3,

@@ -30,6 +30,24 @@ fn outgoing_packets_advance_the_state() {
 }
 
 #[test]
+fn a_refusal_outlasts_answers_and_floods_but_not_a_new_flow() {
+    let refused = FlowEntry::refused(KEY);
+    assert!(!refused.wants(0, 0));
+    let after = |state| refused.after(FlowEntry::new(KEY, 53, 100_000, state));
+    for state in [CONNECTED, CLOSING, REJECTED, FORWARDED] {
+        assert_eq!(after(state), refused, "{state}");
+    }
+    for state in [SENT, ACKNOWLEDGED] {
+        assert_eq!(after(state).state(), state);
+    }
+
+    let answer = FlowEntry::new(KEY, 80, 100_000, ACKNOWLEDGED);
+    let connection = FlowEntry::new(KEY, 443, 100_000, CONNECTED);
+    assert!(answer.retention(answer) < refused.retention(answer));
+    assert!(refused.retention(answer) < connection.retention(answer));
+}
+
+#[test]
 fn an_incoming_segment_gets_a_long_lifetime_only_after_a_handshake() {
     for (packets, is_long_lived) in [
         (&[(7, CONNECTED)][..], false),
