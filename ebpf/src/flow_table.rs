@@ -101,7 +101,7 @@ impl Flow {
 }
 
 /// Returns the key of a flow's remote end. `peer` is the key of its remote address, and only the low byte of `protocol` is used.
-/// `node-agent/datapath/src/flow_recorders/audit.rs` has a copy.
+/// `node-agent/datapath/src/flow_recorders/table.rs` has a copy.
 #[inline(always)]
 fn remote_end(peer: FlowKey, protocol: u32, ports: u32) -> FlowKey {
     let remote_port = (ports >> 16) as u64;

@@ -374,7 +374,7 @@ impl Engine {
 
     async fn publish(&mut self) {
         self.needs_follow_up = true;
-        self.reset_slipped_connections().await;
+        self.cut_slipped_connections().await;
         self.update_turn_request().await;
         let awaits_confirmation = self.turn_request.is_some()
             || self.confirmation.as_ref().is_some_and(|confirmation| confirmation.until().is_some());

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use netlink_packet_sock_diag::constants::{AF_INET, AF_INET6, IPPROTO_TCP};
 use netlink_packet_sock_diag::inet::{ExtensionFlags, InetRequest, SocketId, StateFlags};
@@ -16,12 +16,17 @@ pub struct AcceptedConnection {
 }
 
 impl AcceptedConnection {
-    /// Returns the connections whose local port has a listener. The node has opened the others itself.
+    /// Returns the connections whose local address and port have a listener. The node has opened the others itself.
     pub fn all() -> io::Result<Vec<AcceptedConnection>> {
         let listeners = sockets(StateFlags::LISTEN)?;
-        let ports: BTreeSet<u16> = listeners.iter().map(|listener| listener.id.source_port).collect();
+        let listening: BTreeSet<SocketAddr> = listeners.iter().map(AcceptedConnection::server).collect();
+        let has_listener = |server: SocketAddr| {
+            let addresses: [IpAddr; 3] =
+                [server.ip(), Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()];
+            addresses.into_iter().any(|address| listening.contains(&SocketAddr::new(address, server.port())))
+        };
         let mut connections = sockets(StateFlags::ESTABLISHED)?;
-        connections.retain(|connection| ports.contains(&connection.id.source_port));
+        connections.retain(|connection| has_listener(connection.server()));
         Ok(connections)
     }
 

@@ -6,8 +6,10 @@ mod audit;
 mod completeness;
 pub mod open_connections;
 mod seed;
+mod table;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,6 +20,8 @@ use sluice_abi::{Config, Feature, SharedMap};
 
 use self::audit::Audit;
 use self::completeness::Completeness;
+use self::open_connections::Connection;
+use self::table::FlowTable;
 use crate::bpf::{self, Kind};
 use crate::egress_hook::{Damage, EgressHook, Role};
 use crate::error::{Context, Problem, Result, reason};
@@ -52,7 +56,7 @@ struct Recorder {
     /// The variant for interfaces without Ethernet. It is loaded for the first of them.
     ip_program: Option<RecorderProgram>,
     summariser: OwnedFd,
-    table: Arc<OwnedFd>,
+    table: Arc<FlowTable>,
     completeness: Arc<Completeness>,
     records_remote_ends: bool,
 }
@@ -107,7 +111,7 @@ impl FlowRecorders {
         }
 
         self.is_complete = !interfaces.is_empty() && self.failures.is_empty();
-        self.update_audits(audited, seed);
+        self.update_audits(audited);
         if let Some(recorder) = &self.recorder {
             let with_ethernet =
                 self.hook.interfaces().filter(|ifindex| !self.without_ethernet.contains(ifindex));
@@ -121,12 +125,12 @@ impl FlowRecorders {
     }
 
     /// Runs an audit on each of these interfaces that has the recorder, and ends the other audits.
-    fn update_audits(&mut self, audited: &[u32], seed: u64) {
+    fn update_audits(&mut self, audited: &[u32]) {
         let attached: Vec<u32> = self.hook.interfaces().filter(|ifindex| audited.contains(ifindex)).collect();
         self.audits.retain(|ifindex, _| attached.contains(ifindex));
         let Some(recorder) = &self.recorder else { return };
         for ifindex in attached {
-            self.audits.entry(ifindex).or_insert_with(|| Audit::start(ifindex, recorder.table.clone(), seed));
+            self.audits.entry(ifindex).or_insert_with(|| Audit::start(ifindex, recorder.table.clone()));
         }
     }
 
@@ -154,7 +158,12 @@ impl FlowRecorders {
     }
 
     pub fn table(&self) -> Option<Arc<OwnedFd>> {
-        Some(self.recorder.as_ref()?.table.clone())
+        Some(self.recorder.as_ref()?.table.map())
+    }
+
+    /// See [`FlowTable::refuse`]. Without a recorder, the table spares no connection.
+    pub fn refuse(&self, connection: &Connection) -> io::Result<()> {
+        self.recorder.as_ref().map_or(Ok(()), |recorder| recorder.table.refuse(connection))
     }
 
     /// Starts a thread that rebuilds the summary and adds the open connections to the table, if that is due.
@@ -168,12 +177,13 @@ impl FlowRecorders {
         let recorder = self.recorder.as_ref()?;
         let program = recorder.program.fd.try_clone().ok()?;
         let completeness = recorder.completeness.clone();
+        let table = recorder.table.clone();
         let summariser = recorder.summariser.try_clone().ok()?;
         let work = move || {
             if let Err(error) = flow_summary::rebuild(summariser.as_fd()) {
                 tracing::warn!(%error, "cannot summarise the flow table, so lookups of unknown flows are slower");
             }
-            seed::seed(&program, &completeness);
+            seed::seed(&program, &table, &completeness);
             completeness.set_seeded();
         };
         let thread = std::thread::Builder::new().name("seed".into()).spawn(work).ok()?;
@@ -221,7 +231,7 @@ impl Recorder {
             program: RecorderProgram::load(root, seed, features)?,
             ip_program: None,
             summariser: load_program(root, FLOW_SUMMARISER, seed, features)?,
-            table: Arc::new(open_shared(root, SharedMap::Flows)?),
+            table: Arc::new(FlowTable::new(open_shared(root, SharedMap::Flows)?, seed)),
             completeness: Arc::new(Completeness::new(open_shared(root, SharedMap::Defence)?)),
             records_remote_ends,
         })

@@ -5,6 +5,7 @@
 //! count only in the staged half of the counters.
 
 mod classify;
+mod first_packet;
 mod inline;
 mod packet;
 mod payload;
@@ -26,7 +27,8 @@ use classify::Expected;
 use packet::Packet;
 use tables::Tables;
 
-pub use packet::{syn_frame, unmatched_packets};
+pub use first_packet::Rules;
+pub use packet::unmatched_packets;
 
 /// The value of a trace's entry fields if no entry has matched.
 const NO_ENTRY: u16 = u16::MAX;

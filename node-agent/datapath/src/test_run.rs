@@ -28,7 +28,7 @@ const NO_TIMESTAMP: u64 = 0;
 
 /// Return values of a tcx program.
 const TCX_NEXT: u32 = -1i32 as u32;
-pub(crate) const TCX_DROP: u32 = 2;
+const TCX_DROP: u32 = 2;
 
 /// Key of the only element.
 const ONLY_KEY: [u8; 4] = [0; 4];

@@ -1,16 +1,18 @@
-//! Resets the connections that reached a closed port before an interface had its filter. `allowEstablished` would spare them.
+//! Cuts the connections that reached a closed port before an interface had its filter. `allowEstablished` would spare them.
 
 use std::collections::BTreeSet;
 
-use sluice_datapath::{AcceptedConnection, PolicyOutcome};
+use sluice_datapath::{IncomingConnection, PolicyOutcome};
+use sluice_plan::FailsafeEntry;
+use sluice_plan::protocol::TCP;
 
 use super::Engine;
 use crate::host::stacking::with_upper_devices;
 
 impl Engine {
-    pub(super) async fn reset_slipped_connections(&mut self) {
+    pub(super) async fn cut_slipped_connections(&mut self) {
         for index in self.take_late_interfaces() {
-            if let Err(error) = self.reset_refused_on(index).await {
+            if let Err(error) = self.cut_refused_on(index).await {
                 tracing::warn!(%error, index, "cannot check the connections that preceded an interface's filter");
             }
         }
@@ -31,35 +33,42 @@ impl Engine {
         self.late_interfaces.take(filters.map(running).collect(), &addressed)
     }
 
-    async fn reset_refused_on(&self, index: u32) -> anyhow::Result<()> {
+    async fn cut_refused_on(&self, index: u32) -> anyhow::Result<()> {
         let stack = self.stack_of(index);
-        let own = self.facts.addresses.iter().filter(|local| stack.contains(&local.index));
+        let own = self.facts.addresses.iter().filter(|local| local.global && stack.contains(&local.index));
         let addresses: BTreeSet<_> = own.map(|local| local.address).collect();
         if addresses.is_empty() {
             return Ok(());
         }
 
-        let refused = self.datapath.call(move |datapath| {
-            let mut connections = AcceptedConnection::all()?;
-            connections.retain(|connection| addresses.contains(&connection.server().ip()));
-            Ok::<_, std::io::Error>(datapath.refused_on(index, &connections))
-        });
-        for connection in refused.await?? {
-            let client = connection.client();
+        let refused = self.datapath.call(move |datapath| datapath.refused_on(index, &addresses)).await??;
+        for connection in refused {
+            if self.is_ssh(&connection) {
+                continue;
+            }
+            let IncomingConnection { protocol, client, server, .. } = connection;
             // Local programs, pods and the clients of other networks reach the same address without meeting this filter.
             let route = self.netlink.interface_towards(client.ip()).await?;
             if !route.is_some_and(|egress| stack.contains(&egress)) {
                 continue;
             }
-            let server = connection.server();
-            match connection.reset() {
-                Ok(()) => tracing::info!(%client, %server, "reset a connection that preceded the filter"),
+            match self.datapath.call(move |datapath| datapath.cut(&connection)).await? {
+                Ok(()) => {
+                    tracing::info!(protocol, %client, %server, "cut a connection that preceded the filter")
+                }
                 Err(error) => {
-                    tracing::warn!(%error, %client, %server, "cannot reset a connection that preceded the filter");
+                    tracing::warn!(%error, protocol, %client, %server, "cannot cut a connection that preceded the filter");
                 }
             }
         }
         Ok(())
+    }
+
+    /// An open session may be the only way to repair a filter, even where the failsafe does not cover its port or its client.
+    fn is_ssh(&self, connection: &IncomingConnection) -> bool {
+        let port = connection.server.port();
+        let is_ssh_port = port == FailsafeEntry::SSH_PORT || self.ssh_ports.iter().any(|other| other == port);
+        connection.protocol == TCP && is_ssh_port
     }
 
     /// Returns the interface and the devices above it.

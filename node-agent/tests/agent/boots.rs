@@ -4,13 +4,15 @@ use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 
 use nix::sys::signal::Signal;
-use sluice_plan::{Interfaces, NodePlan};
+use sluice_plan::{FailsafeEntry, Interfaces, NodePlan};
 use sluice_proto::v1::VerdictStage;
 
 use crate::Node;
 use crate::network::{Network, TIMEOUT, WAN, eventually};
 use crate::operator::Operator;
-use crate::plans::{closes_port, drops_ping};
+use crate::plans::{closes_ports, drops_ping};
+
+const CLOSED: u16 = 5432;
 
 fn configure(network: &Network, script: &str) {
     network.edge.run("sh", &["-ec", script]).expect("the commands succeed");
@@ -104,12 +106,11 @@ impl Connection {
 
 #[test]
 fn a_connection_to_a_closed_port_is_spared_only_if_it_is_older_than_the_filter() {
-    const CLOSED: u16 = 5432;
     const OPEN: u16 = 8080;
     let Some(network) = Network::new("slip") else { return };
     let node = Node::new(&network);
     let mut older = Connection::open(&network, CLOSED);
-    store_plan(&node, &closes_port("wan", CLOSED));
+    store_plan(&node, &closes_ports("wan", &[CLOSED]));
     assert!(older.carries_data());
     drop(older);
 
@@ -121,4 +122,21 @@ fn a_connection_to_a_closed_port_is_spared_only_if_it_is_older_than_the_filter()
     let _agent = node.start();
     eventually("the connection to be reset", || slipped.is_reset());
     assert!(allowed.carries_data());
+}
+
+#[test]
+fn an_ssh_session_survives_a_boot_although_the_failsafe_does_not_cover_it() {
+    let Some(network) = Network::new("session") else { return };
+    let node = Node::new(&network);
+    let mut plan = closes_ports("wan", &[FailsafeEntry::SSH_PORT, CLOSED]);
+    plan.failsafe.ports.retain(|port| !port.is_ssh());
+    store_plan(&node, &plan);
+
+    std::fs::remove_dir_all(&node.bpffs).expect("remove the pins");
+    eventually("the filter to be detached", || network.xdp_on("wan").is_none());
+    let mut session = Connection::open(&network, FailsafeEntry::SSH_PORT);
+    let slipped = Connection::open(&network, CLOSED);
+    let _agent = node.start();
+    eventually("the other connection to be reset", || slipped.is_reset());
+    assert!(session.carries_data());
 }

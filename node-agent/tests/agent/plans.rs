@@ -33,11 +33,11 @@ fn drops(generation: i64, interface: &str, matches: Match) -> NodePlan {
     compile_filter(&filter(generation, interface, "no-ping", Action::Drop, matches))
 }
 
-/// Drops TCP to the port, except for established connections.
-pub fn closes_port(interface: &str, port: u16) -> NodePlan {
+/// Drops TCP to the ports, except for established connections.
+pub fn closes_ports(interface: &str, ports: &[u16]) -> NodePlan {
     let matches = Match {
         protocols: vec![6],
-        destination_ports: vec![PortRange { first: port, last: port }],
+        destination_ports: ports.iter().map(|&port| PortRange { first: port, last: port }).collect(),
         ..Match::default()
     };
     compile_filter(&Filter {

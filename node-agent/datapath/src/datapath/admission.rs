@@ -1,52 +1,79 @@
-//! Asks the running programs whether they would have let a client open its connection.
+//! Finds and ends the connections that the running filters would not have let a client open.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use sluice_abi::ESTABLISHED_ENTRY;
-use sluice_plan::Hook;
+use sluice_plan::{Hook, NEVER_BANNED, NODE_SUBNETS, NodePlan, PortScope};
 
 use super::Datapath;
-use super::flow_recording::matches_connection;
-use super::loaded_program::LoadedProgram;
-use crate::accepted::AcceptedConnection;
-use crate::load::{entries, test_run};
-use crate::self_test::syn_frame;
-use crate::test_run::{STAGED, TCX_DROP};
-
-const XDP_DROP: u32 = 1;
+use crate::error::{Context, Result};
+use crate::flow_recorders::open_connections::Connection;
+use crate::incoming::IncomingConnection;
+use crate::load::entries;
+use crate::self_test::Rules;
 
 impl Datapath {
-    /// Returns the connections whose SYN the interface's filters would drop, if `allowEstablished` could spare them.
-    ///
-    /// Returns none if a rule matches on `connection`, because a test run cannot decide that.
-    pub fn refused_on(&self, ifindex: u32, connections: &[AcceptedConnection]) -> Vec<AcceptedConnection> {
-        let Some(plan) = self.plan() else { return Vec::new() };
-        let allows_established = entries(plan).any(|entry| entry.rule == ESTABLISHED_ENTRY);
-        if !allows_established || entries(plan).any(|entry| matches_connection(&entry)) {
-            return Vec::new();
+    /// Returns the connections to these addresses whose first packet the interface's filters would certainly drop.
+    /// Returns none if no filter has `allowEstablished`, because the rules then decide every packet anyway.
+    pub fn refused_on(&self, ifindex: u32, addresses: &BTreeSet<IpAddr>) -> Result<Vec<IncomingConnection>> {
+        let Some(plan) = self.plan() else { return Ok(Vec::new()) };
+        if !entries(plan).any(|entry| entry.rule == ESTABLISHED_ENTRY) {
+            return Ok(Vec::new());
         }
 
-        let runs_here = |program: &&LoadedProgram| {
+        let programs = self.incoming_rules(plan, ifindex)?;
+        let is_refused = |connection: &IncomingConnection| {
+            let IncomingConnection { protocol, client, server, .. } = *connection;
+            programs.iter().any(|rules| rules.refuse(protocol, client, server))
+        };
+        let mut connections =
+            IncomingConnection::to(addresses).context(|| "listing the connections".into())?;
+        connections.retain(|connection| !self.is_at_failsafe(plan, connection) && is_refused(connection));
+        Ok(connections)
+    }
+
+    /// Keeps `allowEstablished` from sparing the connection.
+    pub fn cut(&self, connection: &IncomingConnection) -> Result<()> {
+        if let Some(socket) = &connection.socket {
+            return socket.reset().context(|| "resetting the socket".into());
+        }
+        let flow = Connection {
+            remote: connection.client.ip(),
+            remote_port: connection.client.port(),
+            local_port: connection.server.port(),
+            protocol: connection.protocol,
+        };
+        self.egress.refuse_flow(&flow).context(|| "writing the flow table".into())
+    }
+
+    /// Returns the rules of the plan's programs that see the interface's incoming packets.
+    fn incoming_rules<'a>(&self, plan: &'a NodePlan, ifindex: u32) -> Result<Vec<Rules<'a>>> {
+        let mut rules = Vec::new();
+        for program in self.programs.all().iter().filter(|program| program.plan_hash() == self.plan_hash()) {
             let interfaces =
                 self.attachments.interfaces_running(|hook, id| hook != Hook::TcEgress && id == program.id());
-            interfaces.contains(&ifindex)
-        };
-        let programs: Vec<&LoadedProgram> =
-            self.programs.all().iter().map(|program| &**program).filter(runs_here).collect();
-        let is_refused = |connection: &&AcceptedConnection| {
-            let frame = syn_frame(connection.client(), connection.server());
-            programs.iter().any(|program| drops(program, &frame))
-        };
-        connections.iter().filter(is_refused).cloned().collect()
+            if let Some(params) = &program.params
+                && interfaces.contains(&ifindex)
+            {
+                rules.push(Rules::new(plan, self.sets(), &params.config)?);
+            }
+        }
+        Ok(rules)
     }
-}
 
-/// Returns false if the program cannot run the frame.
-fn drops(program: &LoadedProgram, frame: &[u8]) -> bool {
-    let Some(params) = program.params.as_ref().filter(|params| params.spec.is_testable()) else {
-        return false;
-    };
-    let run = |ingress| test_run(program.fd(), frame, &mut [], 1, ingress);
-    match params.spec.hook {
-        Hook::Xdp => run(Some(STAGED)).is_ok_and(|run| run.action == XDP_DROP),
-        Hook::TcIngress | Hook::TcEgress => run(None).is_ok_and(|run| run.action == TCX_DROP),
+    /// Whether the failsafe keeps the port open for this client. Only a block then applies to an open connection.
+    fn is_at_failsafe(&self, plan: &NodePlan, connection: &IncomingConnection) -> bool {
+        let Some(port) = plan.failsafe.port(connection.server.port(), connection.protocol) else {
+            return false;
+        };
+        let client = connection.client.ip();
+        let is_in = |name: &str| self.sets().get(name).is_some_and(|set| set.contents().contains(client));
+        port.is_open_to(client)
+            || match port.scope {
+                PortScope::Sources => false,
+                PortScope::Trusted => is_in(NEVER_BANNED),
+                PortScope::Subnets => is_in(NEVER_BANNED) || is_in(NODE_SUBNETS),
+            }
     }
 }

@@ -1,5 +1,6 @@
 //! Keeps the helper programs at tc egress attached where the active plan needs them: the flow recorder, and a backend's MSS clamp.
 
+use std::io;
 use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::sync::Arc;
@@ -21,6 +22,7 @@ use crate::balancer::Site;
 use crate::egress_hook::{Damage, has_other_program};
 use crate::error::{Problem, Result, reason};
 use crate::flow_recorders::FlowRecorders;
+use crate::flow_recorders::open_connections::Connection;
 use crate::mss_clamp::{MssClamp, Needs};
 use crate::outcome::PolicyOutcome;
 use crate::select::{LocalInterface, selects};
@@ -46,6 +48,10 @@ impl EgressPrograms {
 
     pub fn flow_table(&self) -> Option<Arc<OwnedFd>> {
         self.recorders.table()
+    }
+
+    pub fn refuse_flow(&self, connection: &Connection) -> io::Result<()> {
+        self.recorders.refuse(connection)
     }
 
     /// Whether the flow table has every flow that the node sends on.

@@ -3,18 +3,14 @@
 //! A packet socket sees packets after all egress programs. It costs a clone of each one, so it is open only for a moment each second.
 
 use std::io;
-use std::os::fd::{AsFd, OwnedFd};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
-use sluice_abi::{FLOW_WAYS, FlowBucket, FlowEntry, FlowKey};
 use sluice_plan::protocol::{TCP, UDP};
 
-use crate::bpf;
-use crate::load::node_config;
+use super::table::{FlowTable, RemoteEnd};
 use crate::packet_socket::PacketSocket;
-use crate::proofs::{address_hash, mix};
 
 /// A new recorder needs more than a second to add the remote ends of busy flows.
 const START_DELAY: Duration = Duration::from_millis(1_500);
@@ -49,10 +45,9 @@ struct Findings {
 }
 
 impl Audit {
-    pub fn start(ifindex: u32, table: Arc<OwnedFd>, seed: u64) -> Audit {
+    pub fn start(ifindex: u32, table: Arc<FlowTable>) -> Audit {
         let audit = Audit(Arc::default());
         let findings = Arc::downgrade(&audit.0);
-        let table = Table { map: table, multipliers: node_config(seed).multipliers };
         let spawned =
             thread::Builder::new().name("flow-audit".into()).spawn(move || run(ifindex, &table, &findings));
         if let Err(error) = spawned {
@@ -72,7 +67,7 @@ impl Audit {
     }
 }
 
-fn run(ifindex: u32, table: &Table, findings: &Weak<Mutex<Findings>>) {
+fn run(ifindex: u32, table: &FlowTable, findings: &Weak<Mutex<Findings>>) {
     sleep(START_DELAY);
     while findings.strong_count() > 0 {
         let passed = round(ifindex, table);
@@ -89,7 +84,7 @@ fn run(ifindex: u32, table: &Table, findings: &Weak<Mutex<Findings>>) {
 }
 
 /// Returns whether the table has the remote ends of enough outgoing packets.
-fn round(ifindex: u32, table: &Table) -> io::Result<bool> {
+fn round(ifindex: u32, table: &FlowTable) -> io::Result<bool> {
     let socket = PacketSocket::outgoing(ifindex)?;
     let begun = Instant::now();
     let mut frame = [0; 128];
@@ -103,19 +98,12 @@ fn round(ifindex: u32, table: &Table) -> io::Result<bool> {
         };
         if let Some(end) = RemoteEnd::of(&frame[..received.length.min(frame.len())]) {
             seen += 1;
-            if !table.has(&end)? {
+            if !table.has_remote_end(&end)? {
                 missing += 1;
             }
         }
     }
     Ok(missing == 0 || missing * TOLERANCE < seen)
-}
-
-struct RemoteEnd {
-    /// An IPv4 address is in the low 32 bits.
-    address: u128,
-    protocol: u8,
-    port: u16,
 }
 
 impl RemoteEnd {
@@ -145,26 +133,6 @@ impl RemoteEnd {
         }
         let port = u16::from_be_bytes(*transport.get(DESTINATION_PORT_OFFSET..)?.first_chunk()?);
         Some(RemoteEnd { address, protocol, port })
-    }
-}
-
-struct Table {
-    map: Arc<OwnedFd>,
-    multipliers: [u64; 4],
-}
-
-impl Table {
-    fn has(&self, end: &RemoteEnd) -> io::Result<bool> {
-        let key = self.key(end);
-        let mut bucket: FlowBucket = [0; FLOW_WAYS];
-        bpf::lookup(self.map.as_fd(), &key.flow_bucket().to_ne_bytes(), bytemuck::bytes_of_mut(&mut bucket))?;
-        Ok(bucket.iter().any(|word| FlowEntry(*word).has_tag_of(key.tag())))
-    }
-
-    /// Repeats `remote_end` of `ebpf/src/flow_table.rs`.
-    fn key(&self, end: &RemoteEnd) -> FlowKey {
-        let peer = FlowKey::from_hash(address_hash(end.address, self.multipliers));
-        FlowKey::from_hash(mix(peer.bits(), u64::from(end.protocol) << 56 | u64::from(end.port) << 40))
     }
 }
 

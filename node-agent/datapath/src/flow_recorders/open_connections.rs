@@ -79,21 +79,45 @@ pub fn of_conntrack(mut visit: impl FnMut(Connection)) -> io::Result<()> {
     })
 }
 
+/// Visits the TCP connections and UDP flows that have had an answer, with their original tuple and that of their answers.
+pub fn answered(mut visit: impl FnMut(TrackedConnection, TrackedConnection)) -> io::Result<()> {
+    conntrack_entries(|entry| {
+        let mut original = None;
+        let mut reply = None;
+        for attribute in entry {
+            match attribute {
+                ConntrackAttribute::CtaTupleOrig(tuple) => original = ends(tuple),
+                ConntrackAttribute::CtaTupleReply(tuple) => reply = ends(tuple),
+                _ => {}
+            }
+        }
+        if let Some(original) = original
+            && let Some(reply) = reply
+            && matches!(original.protocol, IPPROTO_TCP | IPPROTO_UDP)
+            && has_status(entry, Status::SeenReply)
+        {
+            visit(original, reply);
+        }
+    })
+}
+
 /// Visits the established and assured entries. An entry that is not assured may come from a single forged packet.
 fn established_entries(mut visit: impl FnMut(&[ConntrackAttribute])) -> io::Result<()> {
+    conntrack_entries(|entry| {
+        if entry.iter().all(is_established) && has_status(entry, Status::Assured) {
+            visit(entry);
+        }
+    })
+}
+
+fn conntrack_entries(mut visit: impl FnMut(&[ConntrackAttribute])) -> io::Result<()> {
     let header = NetfilterHeader::new(NetfilterProtoFamily::Unspec, 0, 0);
-    sluice_netlink::dump(
-        NETLINK_NETFILTER,
-        NetfilterMessage::new(header, ConntrackMessage::Get(Vec::new())),
-        |reply| {
-            if let NetfilterMessageInner::Conntrack(ConntrackMessage::New(entry)) = reply.inner
-                && entry.iter().all(is_established)
-                && has_status(&entry, Status::Assured)
-            {
-                visit(&entry);
-            }
-        },
-    )
+    let request = NetfilterMessage::new(header, ConntrackMessage::Get(Vec::new()));
+    sluice_netlink::dump(NETLINK_NETFILTER, request, |reply| {
+        if let NetfilterMessageInner::Conntrack(ConntrackMessage::New(entry)) = reply.inner {
+            visit(&entry);
+        }
+    })
 }
 
 /// Returns false only for the attribute that has another TCP state.

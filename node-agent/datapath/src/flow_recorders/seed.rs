@@ -1,7 +1,7 @@
 //! Adds idle TCP connections and UDP sessions to the flow table. The recorder has never seen those that are older than it, and forgets the others
 //! after some hours.
 //!
-//! Each connection becomes an ACK or a datagram that the recorder gets in a test run, so the table keeps one writer.
+//! Each connection becomes an ACK or a datagram that the recorder gets in a test run.
 
 use std::net::IpAddr;
 use std::os::fd::{AsFd, OwnedFd};
@@ -11,6 +11,7 @@ use sluice_plan::protocol::{TCP, UDP};
 
 use super::completeness::Completeness;
 use super::open_connections::{self, Connection};
+use super::table::FlowTable;
 use crate::load::test_run;
 
 /// The time between two seedings, which is well within the lifetime of a connection's entry.
@@ -20,12 +21,15 @@ const ETHERNET_LENGTH: usize = 14;
 const ACK: u8 = 0x10;
 
 /// Runs the recorder on a packet of each open connection. That takes several microseconds for each.
-pub fn seed(recorder: &OwnedFd, completeness: &Completeness) {
+pub fn seed(recorder: &OwnedFd, table: &FlowTable, completeness: &Completeness) {
     let mut recorded = 0u64;
     let mut record = |connection: Connection| {
-        if test_run(recorder.as_fd(), &outgoing_packet(&connection), &mut [], 1, None).is_ok() {
-            recorded += 1;
-        }
+        // The recorder would take a datagram for the start of a new flow, which ends a refusal.
+        table.unless_refused(&connection, || {
+            if test_run(recorder.as_fd(), &outgoing_packet(&connection), &mut [], 1, None).is_ok() {
+                recorded += 1;
+            }
+        });
     };
     if let Err(error) = open_connections::of_sockets(TCP, &mut record) {
         tracing::warn!(%error, "cannot list the node's sockets, so mitigations do not spare their idle connections");

@@ -21,20 +21,20 @@ pub struct Expected {
 
 impl Tables {
     pub fn evaluate(&self, packet: &Packet) -> Expected {
-        let mut matched = match self.straight() {
-            Some(comparisons) => inline::matched(comparisons, &self.sets, packet),
-            None => self.matched(packet),
-        };
-        if !self.config.has(Feature::Entries) {
-            matched = [0; WORDS];
-        }
-        self.first_match(packet, &matched)
+        self.first_match(packet, &self.matched(packet, &[]))
     }
 
-    /// Returns the bits that are set in the interface's mask and in all of the packet's rows.
-    fn matched(&self, packet: &Packet) -> Row {
+    /// Returns the bits that are set in the interface's mask and in the packet's rows, except for those of the `skipped` dimensions.
+    pub fn matched(&self, packet: &Packet, skipped: &[usize]) -> Row {
+        if !self.config.has(Feature::Entries) {
+            return [0; WORDS];
+        }
+        if let Some(comparisons) = self.straight() {
+            return inline::matched(comparisons, &self.sets, packet);
+        }
+
         let mut matched = self.config.mask;
-        for row in self.rows_of(packet) {
+        for row in self.rows_of(packet, skipped) {
             for (word, other) in matched.iter_mut().zip(row) {
                 *word &= other;
             }
@@ -43,7 +43,7 @@ impl Tables {
     }
 
     /// Returns the first entry from `from` on whose fields match. Its checks may still fail.
-    fn next_candidate(&self, packet: &Packet, matched: &Row, from: usize) -> Option<usize> {
+    pub fn next_candidate(&self, packet: &Packet, matched: &Row, from: usize) -> Option<usize> {
         match &self.trees {
             Some(trees) => trees.first_match(packet, matched, from),
             None => (from..self.entries.len()).find(|entry| bit(matched, *entry)),
@@ -76,15 +76,17 @@ impl Tables {
         Expected { drops: false, entry: None, audited }
     }
 
-    /// Returns the packet's row in each dimension that the program uses.
-    fn rows_of(&self, packet: &Packet) -> Vec<Row> {
+    /// Returns the packet's row in each dimension that the program uses. `PAYLOADS` skips all groups of patterns.
+    fn rows_of(&self, packet: &Packet, skipped: &[usize]) -> Vec<Row> {
         let mut rows = Vec::new();
         for (dimension, lookup) in header_lookups(packet) {
-            if self.uses(dimension) {
+            if self.uses(dimension) && !skipped.contains(&dimension) {
                 rows.push(self.look_up(dimension, lookup));
             }
         }
-        rows.extend(payload::rows(self, packet));
+        if !skipped.contains(&dimension::PAYLOADS) {
+            rows.extend(payload::rows(self, packet));
+        }
         rows.extend(self.set_rows(packet.source, packet.destination));
         rows
     }
@@ -152,7 +154,7 @@ fn header_lookups(packet: &Packet) -> Vec<(usize, Lookup)> {
 }
 
 /// Whether evaluation continues after this entry. A test run without a timestamp never exceeds a rate limit.
-fn is_non_terminal(entry: &Entry) -> bool {
+pub fn is_non_terminal(entry: &Entry) -> bool {
     let actions = [
         EntryAction::Count,
         EntryAction::RateLimit,

@@ -1,6 +1,6 @@
 //! Describes test packets and encodes them as frames.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use sluice_abi::kind;
 use sluice_plan::protocol::{ICMP, ICMPV6, SCTP, TCP, UDP};
@@ -39,23 +39,6 @@ pub struct Packet {
     pub destination_mac: u64,
     pub hop_limit: u8,
     pub traffic_class: u8,
-}
-
-/// Returns the frame with which a client opens a TCP connection.
-pub fn syn_frame(client: SocketAddr, server: SocketAddr) -> Vec<u8> {
-    let packet = Packet {
-        source: client.ip(),
-        destination: server.ip(),
-        protocol: TCP,
-        ports: Some(Ports { source: client.port(), destination: server.port() }),
-        flags: Some(SYN),
-        icmp: None,
-        source_mac: DEFAULT_SOURCE_MAC,
-        destination_mac: DEFAULT_DESTINATION_MAC,
-        hop_limit: HOP_LIMIT,
-        traffic_class: 0,
-    };
-    packet.frame()
 }
 
 impl Packet {

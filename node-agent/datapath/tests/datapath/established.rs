@@ -5,6 +5,7 @@ mod nftables;
 mod outgoing;
 pub mod peer;
 mod replies;
+mod slipped;
 mod udp_sockets;
 
 use std::io::{Read, Write};
