@@ -52,6 +52,8 @@ pub mod reason {
     pub const INVALID_PLAN: &str = "InvalidPlan";
     /// A warning: mode Auto fell back to generic XDP. The message gives the cause.
     pub const GENERIC_FALLBACK: &str = "GenericFallback";
+    /// A warning: mode Auto fell back to tc ingress. The message gives the cause.
+    pub const TC_FALLBACK: &str = "TcFallback";
     pub const PACKETS_MERGED: &str = "PacketsMerged";
     /// A warning: a backend cannot attach the program that lowers its MSS and holds back wrong resets.
     pub const NO_EGRESS_PROGRAM: &str = "NoEgressProgram";
@@ -124,7 +126,7 @@ pub enum Error {
     #[error(
         "interface {interface} already runs libxdp's dispatcher ({program}) for the programs of another tool, which \
          Sluice does not replace: list them with `xdp-loader status {interface}` and remove them with `xdp-loader \
-         unload {interface} --all`, or exclude this interface, or filter after them with attach.hook TcIngress"
+         unload {interface} --all`, or exclude this interface"
     )]
     Dispatcher { interface: String, program: Attached },
     #[error(
@@ -347,6 +349,7 @@ mod tests {
             reason::HOOK_REFUSED,
             reason::EGRESS_CLOSED,
             reason::GENERIC_FALLBACK,
+            reason::TC_FALLBACK,
             reason::PACKETS_MERGED,
             reason::NO_EGRESS_PROGRAM,
             reason::MARK_NOT_POSSIBLE,

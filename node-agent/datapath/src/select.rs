@@ -3,8 +3,11 @@
 mod balancers;
 mod incoming_flows;
 mod interface;
+mod stand_ins;
 mod stripped_tags;
 mod without_ethernet;
+
+use std::collections::BTreeSet;
 
 use sluice_abi::{Feature, WORDS};
 use sluice_plan::{AttachMode, Hook, Interfaces, NodePlan};
@@ -16,6 +19,7 @@ use without_ethernet::hook_on;
 
 pub use incoming_flows::filters_needing_incoming_flows;
 pub use interface::{InterfaceRejection, LocalInterface, selects};
+pub use stand_ins::{lost_stand_in, stand_ins};
 pub use stripped_tags::matches_on_tags;
 pub use without_ethernet::has_optional_xdp_parts;
 
@@ -143,11 +147,13 @@ pub fn router_links(plan: &NodePlan, site: &Site) -> Vec<(String, u32)> {
         .collect()
 }
 
-/// Returns the policies to run on each interface and hook that at least one policy needs.
+/// Returns the policies to run on each interface and hook that at least one policy needs. `without_xdp` has the indexes of the
+/// interfaces whose XDP filters also run at tc ingress.
 pub fn select(
     plan: &NodePlan,
     interfaces: &[LocalInterface],
     site: &Site,
+    without_xdp: &BTreeSet<u32>,
 ) -> Vec<std::result::Result<Selection, Box<Conflict>>> {
     let balancer_interfaces: Vec<_> = plan
         .balancers
@@ -167,7 +173,14 @@ pub fn select(
             let mut filters = filters_at(plan, interface, hook);
             match hook {
                 Hook::Xdp => filters.retain(|filter| !moved.contains(filter)),
-                Hook::TcIngress => filters.extend(&moved),
+                Hook::TcIngress => {
+                    filters.extend(&moved);
+                    if without_xdp.contains(&interface.ifindex) {
+                        filters.extend(stand_ins(plan, interface));
+                    }
+                    filters.sort_unstable();
+                    filters.dedup();
+                }
                 Hook::TcEgress => {}
             }
             let needs_interface =
@@ -311,8 +324,10 @@ mod tests {
             part("c", 3..66, default_route, AttachMode::Auto),
         ]);
         let all = [interface("eth0", 2, false), interface("eth1", 3, true), interface("wlan0", 4, false)];
-        let selected: Vec<_> =
-            select(&plan, &all, &Site::default()).into_iter().map(|s| s.expect("no conflict")).collect();
+        let selected: Vec<_> = select(&plan, &all, &Site::default(), &BTreeSet::new())
+            .into_iter()
+            .map(|s| s.expect("no conflict"))
+            .collect();
         assert_eq!(selected.len(), 2);
         assert_eq!((selected[0].interface.name.as_str(), selected[0].variant.entries[0]), ("eth0", 0b111));
         assert_eq!(selected[1].variant.entries[..2], [!0b11, 0b11]);
@@ -338,7 +353,13 @@ mod tests {
         let wanted = named(&["uplink-to-the-first-provider", "enp0s31f6"]);
         assert!(missing(&wanted, &all).is_empty());
         assert_eq!(
-            select(&plan(vec![part("a", 0..1, wanted, AttachMode::Auto)]), &all, &Site::default()).len(),
+            select(
+                &plan(vec![part("a", 0..1, wanted, AttachMode::Auto)]),
+                &all,
+                &Site::default(),
+                &BTreeSet::new()
+            )
+            .len(),
             1
         );
         assert!(!selects(&patterns(&["enp*"]), &all[0]));
@@ -347,7 +368,7 @@ mod tests {
     #[test]
     fn the_loopback_is_never_selected() {
         let plan = plan(vec![part("all", 0..1, patterns(&["*"]), AttachMode::Auto)]);
-        assert!(select(&plan, &[interface("lo", 1, false)], &Site::default()).is_empty());
+        assert!(select(&plan, &[interface("lo", 1, false)], &Site::default(), &BTreeSet::new()).is_empty());
     }
 
     #[test]
@@ -356,7 +377,7 @@ mod tests {
             part("a", 0..1, named(&["eth0"]), AttachMode::Native),
             part("b", 1..2, named(&["eth0"]), AttachMode::Generic),
         ]);
-        let conflict = select(&plan, &[interface("eth0", 2, false)], &Site::default())
+        let conflict = select(&plan, &[interface("eth0", 2, false)], &Site::default(), &BTreeSet::new())
             .remove(0)
             .expect_err("a conflict");
         let text = conflict.error().to_string();

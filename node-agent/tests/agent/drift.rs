@@ -8,14 +8,14 @@ use aya::programs::{ProgramError, Xdp};
 use aya_obj::programs::XdpAttachType;
 use nix::sys::signal::Signal;
 use sluice_distribute::AgentEventKind;
-use sluice_plan::Interfaces;
+use sluice_plan::{Interfaces, NodePlan};
 use sluice_proto::v1::{Drift, VerdictStage};
 use sluice_testkit::process::Process;
 
 use crate::foreign_programs::ForeignProgram;
 use crate::network::{CONTROL, Network, WAN, eventually, run};
 use crate::operator::Operator;
-use crate::plans::drops_ping;
+use crate::plans::{drops_ping, drops_ping_natively};
 use crate::{Node, fully_programmed, rejected_policy};
 
 /// The maximum time from an external change to its repair.
@@ -23,9 +23,13 @@ const REPAIR_LIMIT: Duration = Duration::from_secs(1);
 
 /// Starts an operator and an agent, and applies a plan that drops pings on `wan`.
 async fn start_enforcing(node: &Node<'_>) -> (Operator, Process) {
+    start_with(node, &drops_ping(1, "wan")).await
+}
+
+async fn start_with(node: &Node<'_>, plan: &NodePlan) -> (Operator, Process) {
     let mut operator = Operator::start(node.dir.path()).await;
     let agent = node.start();
-    operator.plan(1, &drops_ping(1, "wan"));
+    operator.plan(1, plan);
     assert_eq!(operator.verdict(1).await.stage(), VerdictStage::Programmed);
     assert!(!node.network.answers_ping(WAN) && node.network.answers_ping(CONTROL));
     (operator, agent)
@@ -185,7 +189,7 @@ mod alone {
         let Some(network) = Network::new("usurp") else { return };
         let node = Node::new(&network);
         network.in_hub(async {
-            let (mut operator, agent) = start_enforcing(&node).await;
+            let (mut operator, agent) = start_with(&node, &drops_ping_natively("wan")).await;
             let foreign = ForeignProgram::load(&network, "xsk_def_xdp_prog.o");
             // Pause the agent, so that it sees both changes at once.
             agent.signal(Signal::SIGSTOP).unwrap();

@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use nix::sys::signal::Signal;
 use sluice_proto::v1::{PolicyVerdict, VerdictStage};
 
-use crate::network::{Network, WAN, run};
+use crate::network::{Network, WAN, eventually, run};
 use crate::operator::Operator;
-use crate::plans::drops_ping;
+use crate::plans::{drops_ping, drops_ping_natively};
 use crate::{Node, fully_programmed, hello};
 
 /// An XDP program from libxdp. It stays pinned until this value is dropped.
@@ -50,7 +50,7 @@ fn rejection_for_foreign_program(network: &Network, mode: &str, object: &str) ->
     let policy = network.in_hub(async {
         let mut operator = Operator::start(node.dir.path()).await;
         let _agent = node.start();
-        operator.plan(1, &drops_ping(1, "wan"));
+        operator.plan(1, &drops_ping_natively("wan"));
         let policy = operator.verdict(1).await.policies.remove(0);
         assert_eq!((policy.stage(), policy.reason.as_str()), (VerdictStage::Rejected, "ForeignProgram"));
         assert_eq!(network.xdp_on("wan"), Some(id), "the foreign program stays attached");
@@ -75,6 +75,30 @@ fn foreign_program_is_reported_with_its_mode_and_a_removal_command() {
         assert!(policy.detail.contains(&expected), "{}", policy.detail);
         assert!(policy.detail.contains("`ip link set dev wan xdp off`"), "{}", policy.detail);
     }
+}
+
+#[test]
+fn a_filter_falls_back_to_tc_while_a_foreign_program_has_the_hook() {
+    let Some(network) = Network::new("attc") else { return };
+    let node = Node::new(&network);
+    let foreign = ForeignProgram::load(&network, "xsk_def_xdp_prog.o");
+    let id = foreign.attach(&network, "xdpdrv", "wan");
+    network.in_hub(async {
+        let mut operator = Operator::start(node.dir.path()).await;
+        let _agent = node.start();
+        operator.plan(1, &drops_ping(1, "wan"));
+        let policy = operator.verdict(1).await.policies.remove(0);
+        assert_eq!(policy.stage(), VerdictStage::Programmed);
+        assert_eq!(policy.interfaces[0].mode, "tcIngress");
+        assert_eq!(policy.notes[0].reason, "TcFallback");
+        assert_eq!(network.xdp_on("wan"), Some(id), "the foreign program stays attached");
+        assert!(!network.answers_ping(WAN));
+
+        run("ip", &["-n", network.edge.name(), "link", "set", "dev", "wan", "xdpdrv", "off"]);
+        eventually("the filter to return to XDP", || network.xdp_on("wan").is_some());
+        assert!(!network.answers_ping(WAN));
+        operator.stop().await;
+    });
 }
 
 #[test]
@@ -108,7 +132,7 @@ fn program_of_another_agent_is_reported_and_not_replaced() {
             .clone()
             .expect("a foreign program");
         assert_eq!((foreign.mode.as_str(), foreign.name.as_str()), ("native", "sluice_xdp"));
-        operator.plan(1, &drops_ping(1, "eth0"));
+        operator.plan(1, &drops_ping_natively("eth0"));
         let policy = operator.verdict(1).await.policies.remove(0);
         assert_eq!((policy.stage(), policy.reason.as_str()), (VerdictStage::Rejected, "ForeignProgram"));
         assert!(policy.detail.contains(&foreign.id.to_string()), "{}", policy.detail);

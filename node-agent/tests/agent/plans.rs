@@ -18,6 +18,15 @@ pub fn drops_ping(generation: i64, interface: &str) -> NodePlan {
     drops(generation, interface, Match { protocols: vec![1], ..Match::default() })
 }
 
+/// Drops ICMP in native XDP, so it cannot fall back to tc.
+pub fn drops_ping_natively(interface: &str) -> NodePlan {
+    let icmp = Match { protocols: vec![1], ..Match::default() };
+    compile_filter(&Filter {
+        attach: AttachMode::Native,
+        ..filter(1, interface, "no-ping", Action::Drop, icmp)
+    })
+}
+
 /// Drops every packet that the failsafe does not match.
 pub fn drops_all(interface: &str) -> NodePlan {
     drops(1, interface, Match::default())

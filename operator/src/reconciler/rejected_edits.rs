@@ -14,7 +14,7 @@ use crate::planner::FleetPlan;
 
 const INTERFACE_MISSING: &str = "InterfaceMissing";
 /// The reasons with which an agent names the policy that it rejects. The others come from its kernel.
-const REASONS: [&str; 3] = [INTERFACE_MISSING, "VerifierRefused", "ProgramTooLarge"];
+const REASONS: [&str; 4] = [INTERFACE_MISSING, "VerifierRefused", "ProgramTooLarge", "AttachRefused"];
 
 #[derive(Default)]
 pub struct RejectedEdits {

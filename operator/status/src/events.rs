@@ -176,8 +176,8 @@ impl<'a> EventBuilder<'a> {
             let mode = foreign["mode"].as_str().unwrap_or_default();
             let program_name = foreign["name"].as_str().unwrap_or("name not readable");
             let note = format!(
-                "interface {name} has a foreign XDP program (id {id}, mode {mode}, {program_name}), so policies with hook \
-                 Xdp are not enforced on it: remove the program, or exclude the interface"
+                "interface {name} has a foreign XDP program (id {id}, mode {mode}, {program_name}), so Sluice cannot use \
+                 XDP on it, and filters fall back to tc where they can: remove the program, or exclude the interface"
             );
             self.add_warning("ForeignProgram", &format!("{name} {id}"), note);
         }

@@ -21,8 +21,7 @@ pub(super) fn check(subject: &Subject<'_>) -> Vec<Finding> {
 fn foreign_program(subject: &Subject<'_>) -> Option<Finding> {
     let id = subject.nic.foreign.as_ref()?.id;
     let message = format!("another tool's XDP program (id {id}) is attached, so Sluice cannot use XDP here");
-    let fix =
-        format!("identify it with `bpftool prog show id {id}`; remove it, or use `attach.hook: TcIngress`");
+    let fix = format!("identify it with `bpftool prog show id {id}`; remove it if a policy is not Ready");
     Some(Finding::new(Severity::Note, "ForeignProgram", message, fix))
 }
 

@@ -41,7 +41,8 @@ impl Datapath {
         // Check each variant once, even if several interfaces share it.
         let mut variants: BTreeMap<Variant, String> = BTreeMap::new();
         let evidence = self.egress.evidence(plan, interfaces, &self.attachments);
-        for mut selection in select(plan, interfaces, self.node.site()).into_iter().flatten() {
+        let selections = select(plan, interfaces, self.node.site(), self.attachments.without_xdp());
+        for mut selection in selections.into_iter().flatten() {
             evidence.adapt(plan, &mut selection);
             handle_stripped_tags(self.enforcement(), plan, &mut selection);
             variants.insert(selection.variant, selection.interface.name);

@@ -3,6 +3,7 @@
 mod link_drift;
 mod link_resets;
 mod swap;
+mod without_xdp;
 
 pub use link_resets::TakeTurns;
 
@@ -28,6 +29,7 @@ pub struct Attachments {
     root: PathBuf,
     links: Links,
     rejected_modes: BTreeMap<AttachPoint, RejectedMode>,
+    without_xdp: BTreeSet<u32>,
     resets: LinkResets,
     excluded: ExcludedFilters,
     marks: Marks,
@@ -37,9 +39,11 @@ pub struct Attachments {
 impl Attachments {
     /// Takes over the links of an earlier process, and opens its marks and exclusions below `root`.
     pub fn open(root: &Path, links: Vec<Link>, stats: BorrowedFd<'_>) -> Result<Attachments> {
+        let links: Links = links.into_iter().map(|link| (link.attach_point(), link)).collect();
         Ok(Attachments {
             root: root.to_owned(),
-            links: links.into_iter().map(|link| (link.attach_point(), link)).collect(),
+            without_xdp: without_xdp::inherited(&links),
+            links,
             rejected_modes: BTreeMap::new(),
             resets: LinkResets::default(),
             marks: Marks::open(root.join("marks"))?,

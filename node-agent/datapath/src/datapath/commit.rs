@@ -14,12 +14,45 @@ use crate::error::{Error, Mismatch, Result};
 use crate::mss_clamp;
 use crate::outcome::{Applied, InterfaceOutcome};
 use crate::readback::ReadBack;
+use crate::select::{LocalInterface, stand_ins};
 use crate::slots::SlotKey;
 
 impl Datapath {
     /// Freezes the tables, reads every element back, and then swaps each interface's program in one
     /// step. After an error, the previous plan stays active on all interfaces.
+    ///
+    /// Only an attach shows whether an interface takes an XDP program. If that moves filters to or from tc, the plan is applied again.
     pub fn commit(&mut self, staged: Staged) -> Result<Applied> {
+        let without_xdp = self.attachments.without_xdp().clone();
+        let applied = self.commit_once(staged)?;
+        let Some(plan) = self.plan() else { return Ok(applied) };
+        let moves_filters = |interface: &LocalInterface| {
+            let ifindex = &interface.ifindex;
+            let has_changed =
+                without_xdp.contains(ifindex) != self.attachments.without_xdp().contains(ifindex);
+            has_changed && !stand_ins(plan, interface).is_empty()
+        };
+        if !self.applied_interfaces().iter().any(moves_filters) {
+            return Ok(applied);
+        }
+
+        let plan = plan.clone();
+        let interfaces = self.applied_interfaces().to_vec();
+        match self.stage(&plan, &interfaces).and_then(|staged| self.commit_once(staged)) {
+            Ok(moved) => Ok(Applied {
+                loaded: applied.loaded + moved.loaded,
+                took: applied.took + moved.took,
+                ..moved
+            }),
+            // The plan is active, so the caller must not take it for rejected.
+            Err(error) => {
+                tracing::error!(%error, "cannot move filters between XDP and tc");
+                Ok(applied)
+            }
+        }
+    }
+
+    fn commit_once(&mut self, staged: Staged) -> Result<Applied> {
         self.attachments.set_is_new_plan(self.plan_hash() != Some(staged.hash));
         // Attribute the unmarked packets so far to the running programs, before they are replaced.
         let polled = self.detect_unmarked();
@@ -116,7 +149,8 @@ impl Datapath {
         let selected_points = staged.selected_points();
         let marking_interfaces = staged.marking_interfaces(&outcomes)?;
         let selections = staged.selections.iter().map(|(selection, _)| selection);
-        self.attachments.record_exclusions(&staged.plan, selections)?;
+        self.attachments.record_exclusions(&staged.plan, selections.clone())?;
+        self.attachments.note_xdp_refusals(selections.zip(&outcomes), &selected_points);
 
         let active = ActivePlan::new(
             staged.plan,

@@ -9,7 +9,9 @@ use super::attachments::Attachments;
 use crate::bpf::LinkMode;
 use crate::error::{Error, Problem, Result, reason};
 use crate::load::vlan_metadata;
-use crate::select::{Exclusion, InterfaceRejection, Selection, matches_on_tags, selects};
+use crate::select::{
+    Exclusion, InterfaceRejection, LocalInterface, Selection, lost_stand_in, matches_on_tags, selects,
+};
 
 /// The filters that the node enforces before the next plan.
 #[derive(Clone, Copy)]
@@ -77,6 +79,29 @@ pub fn handle_stripped_tags(enforcement: Enforcement<'_>, plan: &NodePlan, selec
             selection.exclude(plan, Exclusion { filter, problem: Problem::from(&error) });
         }
     }
+}
+
+/// Rejects an edit that makes a filter need XDP, on an interface where only tc can enforce it.
+pub fn keep_stand_ins(
+    enforcement: Enforcement<'_>,
+    plan: &NodePlan,
+    interfaces: &[LocalInterface],
+) -> Result<()> {
+    let Some(active) = enforcement.active_plan else { return Ok(()) };
+    let without_xdp = enforcement.attachments.without_xdp();
+    for interface in interfaces.iter().filter(|interface| without_xdp.contains(&interface.ifindex)) {
+        let Some(filter) = lost_stand_in(active, plan, interface) else { continue };
+        let policy = &plan.filters.parts[filter].policy;
+        let detail = format!(
+            "interface {} cannot use XDP, and XdpFilter/{} now needs it for Redirect, connection, queues or attach.mode: undo \
+             that edit, or free the hook",
+            interface.name, policy.name
+        );
+        let problem =
+            Problem { policy: Some(policy.uid.clone()), ..Problem::new(reason::ATTACH_REFUSED, detail) };
+        return Err(Error::FilterRejected { problem });
+    }
+    Ok(())
 }
 
 /// Bisects for the first of `filters` whose addition makes the load fail. Fails if no filter is the cause.

@@ -1,14 +1,14 @@
 //! Derives the outcome of each policy from the outcomes of its interfaces.
 
-use sluice_plan::{BalancerPart, FilterPart, Hook, Interfaces};
+use sluice_plan::{BalancerPart, FilterPart, Hook, Interfaces, NodePlan};
 
 use super::attachments::Attachments;
 use super::staged::Staged;
 use crate::balancer::Site;
-use crate::error::{Problem, Result};
+use crate::error::{Problem, Result, reason};
 use crate::marks::filter_marks;
 use crate::outcome::{InterfaceOutcome, PolicyOutcome};
-use crate::select::{Conflict, Selection, filters_needing_incoming_flows, missing};
+use crate::select::{Conflict, Selection, filters_needing_incoming_flows, has_optional_xdp_parts, missing};
 use crate::{interface_warnings, redirect_targets};
 
 /// Returns the outcomes of the plan's filters, followed by those of its balancers. `outcomes` has the outcome of each staged selection.
@@ -53,20 +53,41 @@ impl SwapResults<'_> {
         part: &FilterPart,
         attachments: &Attachments,
     ) -> Result<PolicyOutcome> {
-        let mut outcomes = self.selected(|selection| selection.runs_completely(position));
+        let (mut outcomes, fallbacks) = self.at_one_hook(position);
         outcomes.extend(self.conflicting(part.hook, &part.interfaces));
         let missing = missing(&part.interfaces, &self.staged.interfaces);
 
         let exclusions = self.staged.selections.iter().flat_map(|(selection, _)| &selection.excluded);
         let problems =
             exclusions.filter(|exclusion| exclusion.filter == position).map(|exclusion| &exclusion.problem);
-        let policy = PolicyOutcome::new(&part.policy, &missing, &outcomes).with_exclusions(problems);
+        let mut policy = PolicyOutcome::new(&part.policy, &missing, &outcomes).with_exclusions(problems);
+        policy.notes.extend(fallbacks);
         if !filter_marks(&self.staged.plan, part)? {
             return Ok(policy);
         }
         let unmarked =
             outcomes.into_iter().filter(|outcome| attachments.lacks_mark_headroom(outcome.ifindex));
         Ok(policy.without_marks(unmarked))
+    }
+
+    /// Returns one outcome of the filter for each interface, and a warning for each on which tc runs it in place of XDP.
+    fn at_one_hook(&self, position: usize) -> (Vec<&InterfaceOutcome>, Vec<Problem>) {
+        let mut outcomes = Vec::new();
+        let mut fallbacks = Vec::new();
+        let selected = self.selected(|selection| selection.runs_completely(position));
+        // The selections of an interface are adjacent, and XDP comes first.
+        for hooks in selected.chunk_by(|first, second| first.ifindex == second.ifindex) {
+            if let [xdp, tc] = hooks
+                && let Some(cause) = &xdp.problem
+                && tc.problem.is_none()
+            {
+                outcomes.push(*tc);
+                fallbacks.push(tc_fallback(&self.staged.plan, position, cause));
+            } else {
+                outcomes.push(hooks[0]);
+            }
+        }
+        (outcomes, fallbacks)
     }
 
     fn of_balancer(&self, position: usize, part: &BalancerPart, site: &Site) -> PolicyOutcome {
@@ -113,4 +134,10 @@ fn conflict_outcome(conflict: &Conflict) -> InterfaceOutcome {
         attachment: None,
         problem: Some(Problem::from(&conflict.error())),
     }
+}
+
+fn tc_fallback(plan: &NodePlan, filter: usize, cause: &Problem) -> Problem {
+    let lacking = if has_optional_xdp_parts(plan, filter) { ", without Challenge and banFor" } else { "" };
+    let detail = format!("the filter runs at TcIngress{lacking}, because {}", cause.detail);
+    Problem::new(reason::TC_FALLBACK, detail)
 }

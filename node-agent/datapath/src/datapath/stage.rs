@@ -7,7 +7,7 @@ use sluice_plan::NodePlan;
 
 use super::Datapath;
 use super::allocator::Allocations;
-use super::exclusion::{self, Enforcement, handle_stripped_tags, is_rejection};
+use super::exclusion::{self, Enforcement, handle_stripped_tags, is_rejection, keep_stand_ins};
 use super::loaded_program::{LoadedProgram, code_hash};
 use super::programs::LoadRequest;
 use super::staged::Staged;
@@ -29,6 +29,7 @@ impl Datapath {
         self.restore_shared_pins()?;
         let begun = Instant::now();
         validate::check(plan)?;
+        keep_stand_ins(self.enforcement(), plan, interfaces)?;
         let names = CounterNames::of(plan)?;
 
         let slot_owners = names.all();
@@ -55,7 +56,7 @@ impl Datapath {
             loaded: 0,
             begun,
         };
-        for selected in select(plan, interfaces, self.node.site()) {
+        for selected in select(plan, interfaces, self.node.site(), self.attachments.without_xdp()) {
             match selected {
                 Ok(mut selection) => {
                     self.defences.exclude_paused(plan, &mut selection);

@@ -34,7 +34,7 @@ pub fn needs_xdp(plan: &NodePlan, position: usize) -> bool {
 }
 
 /// Whether the verdict of a rule depends on something that the tc program lacks.
-fn has_xdp_rule(plan: &NodePlan, part: &FilterPart) -> bool {
+pub fn has_xdp_rule(plan: &NodePlan, part: &FilterPart) -> bool {
     let own_entries = part.first..part.end;
     let programs = &plan.filters.tables.programs;
     let checked = programs.entries.iter().filter(|checked| own_entries.contains(&checked.entry));

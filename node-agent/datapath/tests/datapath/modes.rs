@@ -1,6 +1,6 @@
 //! Tests changes of the attach mode, which briefly leave an interface without a program.
 
-use sluice_datapath::LinkMode;
+use sluice_datapath::{LinkMode, tcx};
 use sluice_plan::AttachMode;
 use sluice_policy::Filter;
 
@@ -39,7 +39,11 @@ fn a_program_is_not_detached_if_it_could_not_be_reattached() {
 
         apply(&["br0"], AttachMode::Auto);
         let late = apply(&["eth0", "br0"], AttachMode::Auto);
-        assert!(late.policies[0].problems[0].detail.contains("an upper interface"), "{:?}", late.policies);
+        let policy = &late.policies[0];
+        let reports = if tcx() { &policy.notes } else { &policy.problems };
+        assert!(reports.iter().any(|report| report.detail.contains("an upper interface")), "{policy:?}");
+        // With tcx, the port runs the filter at tc.
+        assert_eq!(policy.interfaces.len(), if tcx() { 2 } else { 1 });
     });
 }
 
