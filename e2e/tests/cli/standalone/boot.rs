@@ -1,18 +1,26 @@
 //! Tests that a boot with intact policy files ends with a firewall, whatever has happened to the state.
 
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::unix::net::UnixDatagram;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use super::{Machine, PATIENCE};
 
 /// A running machine with one filter, and the socket on which systemd would wait for it.
 fn machine() -> (Machine, UnixDatagram) {
     let mut machine = Machine::new();
-    let systemd = UnixDatagram::bind(machine.directory.path().join("notify")).unwrap();
-    systemd.set_read_timeout(Some(PATIENCE)).unwrap();
+    let systemd = systemd_of(&machine);
     machine.write(5353);
     boot(&mut machine, &systemd, "the first boot");
     (machine, systemd)
+}
+
+fn systemd_of(machine: &Machine) -> UnixDatagram {
+    let systemd = UnixDatagram::bind(machine.directory.path().join("notify")).unwrap();
+    systemd.set_read_timeout(Some(PATIENCE)).unwrap();
+    systemd
 }
 
 /// Starts the service, and checks that the filter is attached as soon as systemd may continue.
@@ -73,6 +81,97 @@ fn detach_needs_no_intact_state() {
 
 mod slow {
     use super::*;
+
+    const OPEN: u16 = 443;
+    const CLOSED: u16 = 5432;
+    const ALLOW_LIST: &str = "{apiVersion: sluice.dev/v1alpha1, kind: XdpFilter, metadata: {name: firewall}, spec: {\
+        interfaces: {defaultRoute: true}, defaultAction: Drop, allowEstablished: true, \
+        rules: [{name: web, action: Pass, match: {protocols: [TCP], destinationPorts: [443]}}]}}";
+
+    /// A client on the wire that keeps connecting to a port of the machine until it is dropped.
+    struct Knocker {
+        connections: Arc<AtomicUsize>,
+    }
+
+    impl Knocker {
+        fn start(machine: &Machine, port: u16) -> Knocker {
+            let listen = move || TcpListener::bind(("0.0.0.0", port)).unwrap();
+            let listener = machine.machine.spawn(listen).join().unwrap();
+            listener.set_nonblocking(true).unwrap();
+            let connections = Arc::new(AtomicUsize::new(0));
+            let counter = Arc::downgrade(&connections);
+            machine.wire.spawn(move || {
+                let server = SocketAddr::from(([10, 81, 0, 2], port));
+                while let Some(counter) = counter.upgrade() {
+                    if TcpStream::connect_timeout(&server, Duration::from_millis(5)).is_ok() {
+                        counter.fetch_add(1, Ordering::Relaxed);
+                    }
+                    // A full accept queue would look like a closed port.
+                    while listener.accept().is_ok() {}
+                    std::thread::sleep(Duration::from_millis(2));
+                }
+            });
+            Knocker { connections }
+        }
+
+        fn connections(&self) -> usize {
+            self.connections.load(Ordering::Relaxed)
+        }
+
+        /// Waits for further connections, which show that the knocks arrive.
+        fn gets_in(&self, machine: &Machine) {
+            let wanted = self.connections() + 50;
+            machine.until("the client connects", |_| self.connections() >= wanted);
+        }
+    }
+
+    #[test]
+    fn a_closed_port_never_answers_during_a_boot_or_a_restart_beside_a_vpn() {
+        let mut machine = Machine::new();
+        let systemd = systemd_of(&machine);
+        std::fs::write(machine.policies().join("firewall.yaml"), ALLOW_LIST).unwrap();
+        machine.machine.ip(&["route", "add", "default", "via", "10.81.0.1"]).unwrap();
+        boot(&mut machine, &systemd, "the first boot");
+        machine.ready("");
+
+        // After a boot, the NIC is down and has no address. The client knows its MAC address, so no knock waits for ARP.
+        let mac = "02:00:00:00:00:02";
+        let wire = machine.wire.name().to_owned();
+        shut_down(
+            &mut machine,
+            &format!(
+                "ip link del eth0; ip link add eth0 address {mac} type veth peer name eth0 netns {wire}
+                 ip -n {wire} addr add 10.81.0.1/24 dev eth0; ip -n {wire} link set eth0 up"
+            ),
+        );
+        let customer = Knocker::start(&machine, OPEN);
+        let stranger = Knocker::start(&machine, CLOSED);
+        boot(&mut machine, &systemd, "the boot");
+        machine.shell("ip link set eth0 up");
+        machine.wire.ip(&["neigh", "replace", "10.81.0.2", "lladdr", mac, "dev", "eth0"]).unwrap();
+        machine.shell("ip addr add 10.81.0.2/24 dev eth0");
+        customer.gets_in(&machine);
+        machine.shell("ip route add default via 10.81.0.1");
+        machine.ready("");
+        customer.gets_in(&machine);
+        assert_eq!(stranger.connections(), 0, "the boot\n{}", machine.log());
+
+        machine.shell(
+            "ip tuntap add tun0 mode tun; ip addr add 10.8.0.2/24 dev tun0; ip link set tun0 up
+             ip route replace default dev tun0",
+        );
+        machine.until("the agent knows the VPN", |machine| machine.run("nodes").out.contains("tun0"));
+        machine.process.as_mut().unwrap().stop(PATIENCE).unwrap();
+        boot(&mut machine, &systemd, "the restart");
+        machine.ready("");
+        customer.gets_in(&machine);
+        assert_eq!(stranger.connections(), 0, "the restart\n{}", machine.log());
+
+        // Only the filter has kept the stranger out.
+        machine.process.as_mut().unwrap().stop(PATIENCE).unwrap();
+        machine.run("standalone --detach").succeeds();
+        stranger.gets_in(&machine);
+    }
 
     #[test]
     fn damaged_files_are_set_aside() {
