@@ -246,7 +246,7 @@ pub struct FilterWarning {
     /// A machine-readable reason: Shadowed, PartlyShadowed, MatchesEverything, NeverMatches, ShadowedByFailsafe, OverlappingRateLimits,
     /// AllowListIncomplete, ClusterTrafficDropped, SetGone, DnsWithoutPort, PatternInNames,
     /// ShadowedByFilter, InterfaceOpen, FamilyOpen, SourceMasqueraded or SetNotLoaded.
-    /// CniConflict names a setting of the CNI. Nodes report MarkNotPossible, GenericFallback, GuestsNotCovered, NoEthernet, VlanTagsStripped, NoFlowEvidence,
+    /// CniConflict names a setting of the CNI. Nodes report MarkNotPossible, GenericFallback, TcFallback, GuestsNotCovered, NoEthernet, VlanTagsStripped, NoFlowEvidence,
     /// CoarseFlowMatching, ChallengeUnanswered, SourcesTranslated and DnsTcpUnreachable.
     /// Paused means that a protection drops nothing. More counts omitted warnings.
     #[schemars(length(max = 63))]
