@@ -78,6 +78,8 @@ pub struct FleetStatus {
     pub ahead: BTreeMap<String, AheadNode>,
     /// The objects that nodes keep from a lost store.
     pub kept: KeptByNode,
+    /// The VIPs that nodes have lost in a reboot, while their load balancers are missing.
+    pub unloaded_vips: Vec<sluice_proto::v1::VipOwner>,
     counter_names: BTreeMap<ObjectKey, Vec<CounterName>>,
     /// The plans must change if they were made from other states.
     pub backends: BackendStates,
@@ -184,6 +186,7 @@ pub fn build(
             .collect(),
         ahead: ahead.clone(),
         kept: sources.kept.clone(),
+        unloaded_vips: sources.unloaded.vips(),
         counter_names,
         backends: BackendStates { services: services.backends(&votes), unhealthy: votes.unhealthy },
         changes: Vec::new(),

@@ -403,6 +403,7 @@ impl Reconciler {
             pod_losses: self.plans.pod_losses(),
             ahead: self.takeover.ahead(),
             kept: self.takeover.kept(),
+            unloaded: &self.unloaded,
             protection: self.mitigations.state(),
         }
     }

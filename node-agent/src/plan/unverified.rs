@@ -58,7 +58,11 @@ impl UnverifiedPlan {
                 if summary.has_no_blocks() {
                     summary.objects.retain(|path| path.strip_prefix("XdpFilter/") != Some(BLOCK_LIST));
                 }
-                PlanSummary { unloaded_objects: summary.objects, ..PlanSummary::default() }
+                PlanSummary {
+                    unloaded_objects: summary.objects,
+                    unloaded_vips: summary.vip_owners,
+                    ..PlanSummary::default()
+                }
             }
         }
     }

@@ -24,7 +24,7 @@ use super::pool_info::pool_info;
 use super::service_reports::ServiceReports;
 use crate::planner::FleetPlan;
 use crate::protection::counters::ProtectionCounters;
-use crate::takeover::{AheadNode, KeptByNode};
+use crate::takeover::{AheadNode, KeptByNode, UnloadedPolicies};
 
 /// The reconciler's state for protections that is not in the index.
 #[derive(Clone, Copy)]
@@ -47,6 +47,7 @@ pub struct StatusSources<'a> {
     /// Nodes whose epoch is ahead of this store.
     pub ahead: &'a BTreeMap<String, AheadNode>,
     pub kept: &'a KeptByNode,
+    pub unloaded: &'a UnloadedPolicies,
     pub protection: ProtectionState<'a>,
 }
 

@@ -17,16 +17,17 @@ pub struct FormerAddresses {
 }
 
 impl FormerAddresses {
-    /// Reads the plans of the nodes that wait for a takeover, and the load balancers that nodes keep since one.
+    /// Reads the plans of the nodes that wait for a takeover, and the load balancers that nodes keep or have lost in a reboot.
     ///
     /// It leaves out the Services that any node already serves for this store, so that one outdated node cannot move them.
     pub fn read(status: &FleetStatus) -> FormerAddresses {
-        if status.ahead.is_empty() && status.kept.is_empty() {
+        if status.ahead.is_empty() && status.kept.is_empty() && status.unloaded_vips.is_empty() {
             return FormerAddresses::default();
         }
         let plans = status.ahead.keys().filter_map(|name| status.nodes.get(name)?.lost_plan.as_deref());
         let kept = status.kept.values().flat_map(|kept| &kept.vips);
-        let mut former = FormerAddresses::new(plans.flat_map(|plan| &plan.vip_owners).chain(kept));
+        let waiting = plans.flat_map(|plan| &plan.vip_owners);
+        let mut former = FormerAddresses::new(waiting.chain(kept).chain(&status.unloaded_vips));
         for (key, (_, counts)) in &status.objects {
             if key.kind == Kind::XdpLoadBalancer
                 && counts.programmed > 0

@@ -193,6 +193,28 @@ async fn a_node_that_rebooted_without_its_plan_is_served_and_names_what_it_still
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_vips_that_a_node_lost_in_a_reboot_wait_for_their_load_balancers() {
+    let unloaded_vips = vec![sluice_proto::v1::VipOwner {
+        address: "192.0.2.1".to_owned(),
+        namespace: "web".to_owned(),
+        balancer: "shop".to_owned(),
+    }];
+    let summary = PlanSummary { unloaded_vips: unloaded_vips.clone(), ..PlanSummary::default() };
+    let mut leader = Leader::start().await;
+    let rebooted = Hello { enforced: Some(summary), ..hello("a") };
+    hear(&mut leader.reconciler, "a", AgentEventKind::Connected(Box::new(rebooted)));
+    leader.apply(&[]).await;
+
+    leader.reconciler = new_leader(&leader.raft).await;
+    assert_eq!(leader.reconciler.unloaded.vips(), unloaded_vips);
+    let lost = leader.reconciler.agents.registry().nodes()["a"].plan_lost().unwrap();
+    assert!(lost.contains("XdpLoadBalancer/web/shop"), "{lost}");
+
+    leader.reconciler.accept_losses().await.unwrap();
+    assert_eq!(leader.reconciler.unloaded.vips(), []);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_a_confirmation_removes_a_vip() {
     let mut leader = Leader::start().await;
     leader.report_all(&PlanSummary { vips: vec!["192.0.2.1".to_owned()], ..PlanSummary::default() });

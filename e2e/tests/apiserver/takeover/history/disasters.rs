@@ -38,14 +38,13 @@ impl History {
         let former_ca = self.world.ca();
         let signal = self.draw_signal();
         let restarts = [self.random.random_bool(0.5), self.random.random_bool(0.5)];
-        // One node stays up, because only a running plan records the addresses of the Services under a new CA.
-        let rebooted = if self.random.random_bool(0.5) { Some(self.draw_node()) } else { None };
+        let rebooted = Vec::from_iter((0..self.world.nodes.len()).filter(|_| self.random.random_bool(0.4)));
         println!(
-            "{disaster:?} after {signal}; agents restart: {restarts:?}; node that reboots: {rebooted:?}"
+            "{disaster:?} after {signal}; agents restart: {restarts:?}; nodes that reboot: {rebooted:?}"
         );
 
         self.world.stop_pod(signal);
-        if let Some(index) = rebooted {
+        for &index in &rebooted {
             self.world.nodes[index].shut_down(signal);
         }
         for (node, _) in self.world.nodes.iter_mut().zip(restarts).filter(|(_, restarts)| *restarts) {
@@ -53,7 +52,7 @@ impl History {
         }
         self.strike(disaster);
         self.world.start_pod();
-        if let Some(index) = rebooted {
+        for &index in &rebooted {
             if self.world.ca() != former_ca {
                 println!("the node boots under another CA");
                 self.world.nodes[index].expect_lost_plan();
@@ -63,7 +62,7 @@ impl History {
         for node in self.world.nodes.iter_mut().filter(|node| node.agent.is_none()) {
             node.start_agent();
         }
-        self.settle_losses(enforced, rebooted);
+        self.settle_losses(enforced);
     }
 
     pub(super) fn restore_under_operator(&mut self) {
@@ -71,7 +70,7 @@ impl History {
         let enforced = self.world.applied.clone();
         let backup = self.backups.choose(&mut self.random).unwrap();
         self.world.restore_live_datastore(backup);
-        self.settle_losses(enforced, None);
+        self.settle_losses(enforced);
     }
 
     fn strike(&mut self, disaster: Disaster) {
@@ -93,17 +92,14 @@ impl History {
     }
 
     /// `filters` are those from before the disaster.
-    fn settle_losses(&mut self, mut filters: Filters, rebooted: Option<usize>) {
+    fn settle_losses(&mut self, mut filters: Filters) {
         filters.retain(|filter, _| !self.world.applied.contains_key(filter));
         let missing_services = self.services.missing(&self.world);
         if filters.is_empty() && missing_services.is_empty() {
             return;
         }
-        // A node that has lost its plan has no addresses to report.
-        for (index, node) in self.world.nodes.iter().enumerate() {
-            if rebooted != Some(index) {
-                self.world.wait_until_not_ready(node);
-            }
+        for node in &self.world.nodes {
+            self.world.wait_until_not_ready(node);
         }
         self.make_unrelated_change();
 
