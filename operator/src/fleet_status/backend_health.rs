@@ -60,7 +60,8 @@ fn implied_votes(plan: &NodePlan, drains: &AllDrains) -> Vec<BackendHealth> {
 pub fn forget_removed_checks(registry: &mut NodeRegistry, fleet_plan: &FleetPlan, name: &str) {
     let Some(node) = registry.nodes().get(name).filter(|node| !node.backends.is_empty()) else { return };
     let confirmed_hash = node.plan.map(|(hash, _)| hash);
-    let has_current_balancers = fleet_plan.degraded.get(name).is_none_or(|degraded| degraded.frozen != Frozen::Everything);
+    let has_current_balancers =
+        fleet_plan.degraded.get(name).is_none_or(|degraded| degraded.frozen != Frozen::Everything);
     // A node with an earlier plan or with earlier balancers may still run the checks that its class has lost.
     if confirmed_hash.is_none() || confirmed_hash != fleet_plan.hash_of(name) || !has_current_balancers {
         return;

@@ -23,7 +23,9 @@ pub struct DegradedPlan {
 pub enum Frozen {
     Nothing,
     /// Everything but the load balancers, which have these uids.
-    Filters { balancers: Arc<BTreeSet<String>> },
+    Filters {
+        balancers: Arc<BTreeSet<String>>,
+    },
     Everything,
 }
 

@@ -16,15 +16,26 @@ const UNCHANGED: &str = "as-they-are";
 
 impl Planner<'_> {
     /// The nodes still get `balancers`, so that their Services follow their pods.
-    pub(super) fn freeze(&mut self, nodes: &[&String], cause: &MissingCapability, balancers: Option<&Balancers>) {
+    pub(super) fn freeze(
+        &mut self,
+        nodes: &[&String],
+        cause: &MissingCapability,
+        balancers: Option<&Balancers>,
+    ) {
         let mut groups = BTreeMap::<_, Vec<&String>>::new();
         for &node in nodes {
-            groups.entry((self.capabilities(node), self.committed.node_class.get(node))).or_default().push(node);
+            groups
+                .entry((self.capabilities(node), self.committed.node_class.get(node)))
+                .or_default()
+                .push(node);
         }
         for same_plan in groups.into_values() {
             let Some(first) = same_plan.first() else { continue };
             let committed = self.committed_plan(first);
-            let updated = committed.as_ref().zip(balancers).and_then(|(plan, balancers)| with_balancers(plan, balancers));
+            let updated = committed
+                .as_ref()
+                .zip(balancers)
+                .and_then(|(plan, balancers)| with_balancers(plan, balancers));
             let frozen = match balancers {
                 Some(balancers) if updated.is_some() => {
                     let uids = balancers.parts.iter().map(|part| part.policy.uid.clone());
@@ -79,6 +90,7 @@ fn with_balancers(encoded: &EncodedPlan, balancers: &Balancers) -> Option<Encode
     if entries + balancers.parts.iter().map(counters).sum::<usize>() > MAX_SLOTS as usize {
         return None;
     }
-    let successors: Option<Vec<_>> = encoded.successors.iter().map(|(at, plan)| Some((*at, replace(plan)?))).collect();
+    let successors: Option<Vec<_>> =
+        encoded.successors.iter().map(|(at, plan)| Some((*at, replace(plan)?))).collect();
     Some(EncodedPlan::new(&plan, successors?.into_iter(), encoded.policies.clone()))
 }

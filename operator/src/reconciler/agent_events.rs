@@ -59,8 +59,7 @@ impl Reconciler {
         let has_brought_objects = self.takeover.note_connected(name);
         let had_rejected_edits = self.plans.retry_rejected_edits(name);
         let has_node_changed = self.index.set_node(name, node(hello));
-        let has_lost_policies =
-            hello.enforced.as_ref().is_some_and(|plan| self.unloaded.note(name, plan));
+        let has_lost_policies = hello.enforced.as_ref().is_some_and(|plan| self.unloaded.note(name, plan));
         has_brought_objects || had_rejected_edits || has_node_changed || has_lost_policies
     }
 

@@ -236,7 +236,8 @@ impl Takeover {
         let comparison = Comparison::new(index, &plans.snapshot, &committed);
         for (name, node) in &mut self.ahead {
             // A node that cannot load its objects has no plan with them.
-            let has_no_plan = plans.degraded.get(name).is_some_and(|degraded| degraded.frozen != Frozen::Nothing);
+            let has_no_plan =
+                plans.degraded.get(name).is_some_and(|degraded| degraded.frozen != Frozen::Nothing);
             let brought = if has_no_plan { None } else { self.kept.brought_by(name) };
             let mut losses = comparison.losses(name, agents.lost_plan(name), brought);
             if node.origin.epoch.incarnation >= MAX_AUTOMATIC_INCARNATION {

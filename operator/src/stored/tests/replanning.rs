@@ -54,7 +54,10 @@ async fn the_records_of_each_release_give_the_nodes_the_same_objects() {
 
         for node in ["edge-1", "edge-2"] {
             // A node that merely keeps its previous plan would prove nothing.
-            let keeps_previous = planned.degraded.get(node).is_some_and(|degraded| degraded.frozen != planner::Frozen::Nothing);
+            let keeps_previous = planned
+                .degraded
+                .get(node)
+                .is_some_and(|degraded| degraded.frozen != planner::Frozen::Nothing);
             assert!(!keeps_previous, "{release} {node}");
             let bytes = &planned.classes[&planned.node_class[node]];
             let compiled = NodePlan::decode(sluice_plan::Schema::NEWEST, bytes).unwrap();

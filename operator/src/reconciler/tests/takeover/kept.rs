@@ -195,7 +195,8 @@ async fn a_missing_block_holds_up_neither_backends_nor_new_blocks() {
 /// After a restore of etcd, the store has objects that the source lacks, and the deletion guard holds them for a while.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_object_that_only_the_store_still_has_is_not_back() {
-    let mut objects = vec![filter("first"), filter("second"), pool(), balancer_of("shop", SHOP, "192.0.2.20")];
+    let mut objects =
+        vec![filter("first"), filter("second"), pool(), balancer_of("shop", SHOP, "192.0.2.20")];
     objects.extend(block_list(&json!([{"cidr": "198.18.0.7/32"}])));
     let mut leader = Leader::with_nodes(&objects).await;
     leader.report_all(&leader.brought_by("a"));
@@ -210,7 +211,8 @@ async fn an_object_that_only_the_store_still_has_is_not_back() {
 async fn a_kept_block_ends_at_its_time() {
     let expiry = jiff::Timestamp::from_second(now() / 1000 + 3600).unwrap();
     let lost =
-        Leader::with_nodes(&block_list(&json!([{"cidr": "198.18.0.7/32", "expiresAt": expiry.to_string()}]))).await;
+        Leader::with_nodes(&block_list(&json!([{"cidr": "198.18.0.7/32", "expiresAt": expiry.to_string()}])))
+            .await;
     let mut leader = Leader::after(&lost, &[]).await;
     let sets = leader.plan_of("a").sets;
     let kept = sets.iter().find(|name| original_set_name(name) == BLOCK_LIST).unwrap();
