@@ -246,7 +246,9 @@ fn an_unsuitable_nic_is_rejected_with_the_preflight_message() {
             detail: "turn it off: ethtool -K eth0 lro off".into(),
         };
         let eth = [LocalInterface { rejection: Some(refusal), ..world.veth("eth0") }];
-        let applied = world.open().apply(&drop_ports(&["eth0"], &[7]), &eth).unwrap();
+        // Mode Auto would fall back to tc.
+        let plan = with_attach(drop_ports(&["eth0"], &[7]), AttachMode::Native);
+        let applied = world.open().apply(&plan, &eth).unwrap();
         let problem = &applied.policies[0].problems[0];
         assert_eq!(problem.reason, "LroOn");
         assert!(problem.detail.contains("ethtool -K eth0 lro off"));
