@@ -517,7 +517,7 @@ spec:
                     maxLength: 32
                     type: string
                   unreachable:
-                    description: Nodes whose agent is not responding. They keep enforcing their last plan.
+                    description: Nodes whose agent is not responding.
                     minimum: 0.0
                     type: integer
                 required:

@@ -586,7 +586,7 @@ spec:
                     maxLength: 32
                     type: string
                   unreachable:
-                    description: Nodes whose agent is not responding. They keep enforcing their last plan.
+                    description: Nodes whose agent is not responding.
                     minimum: 0.0
                     type: integer
                 required:
@@ -614,7 +614,7 @@ spec:
                       maxLength: 1024
                       type: string
                     reason:
-                      description: "A machine-readable reason: Shadowed, PartlyShadowed, MatchesEverything, NeverMatches, ShadowedByFailsafe, OverlappingRateLimits, AllowListIncomplete, ClusterTrafficDropped, SetGone, DnsWithoutPort, PatternInNames, ShadowedByFilter, InterfaceOpen, FamilyOpen, SourceMasqueraded or SetNotLoaded. CniConflict names a setting of the CNI. Nodes report MarkNotPossible, GenericFallback, GuestsNotCovered, NoEthernet, VlanTagsStripped, NoFlowEvidence, CoarseFlowMatching, ChallengeUnanswered, SourcesTranslated and DnsTcpUnreachable. Paused means that a protection drops nothing. More counts omitted warnings."
+                      description: "A machine-readable reason: Shadowed, PartlyShadowed, MatchesEverything, NeverMatches, ShadowedByFailsafe, OverlappingRateLimits, AllowListIncomplete, ClusterTrafficDropped, SetGone, DnsWithoutPort, PatternInNames, ShadowedByFilter, InterfaceOpen, FamilyOpen, SourceMasqueraded or SetNotLoaded. CniConflict names a setting of the CNI. Nodes report MarkNotPossible, GenericFallback, TcFallback, GuestsNotCovered, NoEthernet, VlanTagsStripped, NoFlowEvidence, CoarseFlowMatching, ChallengeUnanswered, SourcesTranslated and DnsTcpUnreachable. Paused means that a protection drops nothing. More counts omitted warnings."
                       maxLength: 63
                       type: string
                     rule:
