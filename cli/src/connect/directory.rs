@@ -12,7 +12,9 @@ use super::{Credentials, Operator, admin_client, keep_alive, tls};
 /// An optional file in the operator's data directory that holds its listen address.
 pub const ADDRESS_FILE: &str = "address";
 const DEFAULT_ADDRESS: &str = "127.0.0.1:9443";
-const TIMEOUT: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The operator itself waits up to ten seconds for a busy agent or for its reconciler, and then answers without them.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub async fn connect(address: Option<&str>, pki: &Path, data: Option<&Path>) -> anyhow::Result<Operator> {
     let is_local = address.is_none();
@@ -22,8 +24,8 @@ pub async fn connect(address: Option<&str>, pki: &Path, data: Option<&Path>) -> 
     let identity = Identity::from_pem(read(pki, "admin.crt")?, read(pki, "admin.key")?);
     let endpoint = Endpoint::from_shared(format!("https://{address}"))
         .with_context(|| format!("--operator {address}: write HOST:PORT"))?
-        .connect_timeout(TIMEOUT)
-        .timeout(TIMEOUT)
+        .connect_timeout(CONNECT_TIMEOUT)
+        .timeout(REQUEST_TIMEOUT)
         .tls_config(tls(&ca).identity(identity))
         .with_context(|| {
             format!("{}: admin.crt and admin.key: copy both from the operator", pki.display())
