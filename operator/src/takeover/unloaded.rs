@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 use sluice_crds::Kind;
-use sluice_index::Snapshot;
+use sluice_index::{ServiceKey, Snapshot};
 use sluice_proto::v1::{PlanSummary, VipOwner};
 use sluice_raft::Blob;
 
@@ -56,8 +56,12 @@ impl Vip {
     }
 }
 
+/// Names a generated load balancer by its Service, because a new Service of that name gets another one.
 fn balancer_path(namespace: &str, name: &str) -> String {
-    format!("{}/{namespace}/{name}", Kind::XdpLoadBalancer.name())
+    match ServiceKey::of_generated_name(namespace, name) {
+        Some(service) => format!("Service/{namespace}/{}", service.name),
+        None => format!("{}/{namespace}/{name}", Kind::XdpLoadBalancer.name()),
+    }
 }
 
 impl Blob for UnloadedPolicies {

@@ -197,7 +197,7 @@ async fn the_vips_that_a_node_lost_in_a_reboot_wait_for_their_load_balancers() {
     let unloaded_vips = vec![sluice_proto::v1::VipOwner {
         address: "192.0.2.1".to_owned(),
         namespace: "web".to_owned(),
-        balancer: "shop".to_owned(),
+        balancer: "shop-5be01ae3".to_owned(),
     }];
     let summary = PlanSummary { unloaded_vips: unloaded_vips.clone(), ..PlanSummary::default() };
     let mut leader = Leader::start().await;
@@ -208,7 +208,7 @@ async fn the_vips_that_a_node_lost_in_a_reboot_wait_for_their_load_balancers() {
     leader.reconciler = new_leader(&leader.raft).await;
     assert_eq!(leader.reconciler.unloaded.vips(), unloaded_vips);
     let lost = leader.reconciler.agents.registry().nodes()["a"].plan_lost().unwrap();
-    assert!(lost.contains("XdpLoadBalancer/web/shop"), "{lost}");
+    assert!(lost.contains("Service/web/shop;"), "{lost}");
 
     leader.reconciler.accept_losses().await.unwrap();
     assert_eq!(leader.reconciler.unloaded.vips(), []);
