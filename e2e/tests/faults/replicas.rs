@@ -46,7 +46,9 @@ mod slow {
         let second = edit(&fleet, &first, 1, 30_000);
         probes.assert_newest(1);
         let replica = hosts.0[full].replica.as_mut().unwrap();
-        let (status, said) = (replica.wait(PATIENCE).unwrap(), tail(&replica.log(), 1));
+        let status = replica.wait(PATIENCE).unwrap();
+        // Other tasks can still log while the process exits.
+        let said = tail(&replica.log(), 5);
         assert!(!status.success() && said.contains("No space left on device"), "{status}: {said}");
 
         // The next edit needs the old leader's vote, which shows that its store is intact.

@@ -51,7 +51,11 @@ fn rebuild(world: &mut World, services: &[&str]) {
 
 /// Waits until both nodes have read the Service's load balancer back from their kernels.
 fn wait_until_programmed(world: &World, service: &str) {
-    expect_generated(&world.server, service, ".status.nodes.programmed", "2");
+    let label = format!("-l=sluice.dev/service={service}");
+    world.wait(&format!("both nodes run {service}"), || {
+        world.server.kubectl(&["get", "xlb", &label, "-o=jsonpath={.items[*].status.nodes.programmed}"])
+            == "2"
+    });
 }
 
 fn plan_of_first_node(world: &World) -> Value {
@@ -99,7 +103,7 @@ mod slow {
 
         let before = plan_of_first_node(&world);
         set_endpoints(&world.server, "shop", &["node-b"]);
-        expect_generated(&world.server, "shop", ".status.backends[*].address", "10.81.2.2");
+        expect_generated(&world.server, "shop", ".status.backends[0].address", "10.81.2.2");
         world.wait("the node follows the pod", || plan_of_first_node(&world) != before);
 
         block(&world, &["198.18.0.9/32"]);

@@ -14,8 +14,11 @@ const IN_POOL: &str = "2001:db8:b::60";
 /// Serves the zone `example`, in which `admin` is an alias of `home`. It forwards no query.
 fn name_server(server: &Server, home: &[&str]) -> Process {
     let directory = server.machine.directory.path();
-    let mut zone =
-        "$ORIGIN example.\n$TTL 1\n@ SOA ns root 1 60 60 60 1\n@ NS ns\nadmin CNAME home\n".to_owned();
+    let mut zone = "$ORIGIN example.\n$TTL 1\n@ SOA ns root 1 60 60 60 1\n@ NS ns\n".to_owned();
+    // Without `home`, neither name exists.
+    if !home.is_empty() {
+        zone += "admin CNAME home\n";
+    }
     zone.extend(home.iter().map(|ip| format!("home {} {ip}\n", if ip.contains(':') { "AAAA" } else { "A" })));
     zone.extend((1..=60).map(|host| format!("pool 3600 AAAA 2001:db8:b::{host}\n")));
     std::fs::write(directory.join("zone"), zone).unwrap();
