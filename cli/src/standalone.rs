@@ -33,7 +33,9 @@ const FIRST_PLAN_TIMEOUT: Duration = Duration::from_secs(30);
 enum Ending {
     Signal,
     /// The disk has failed or works again, so the operator's data belongs in another place.
-    StateMoves,
+    StateMoves {
+        listen: SocketAddr,
+    },
 }
 
 pub fn run(args: &Standalone) -> anyhow::Result<()> {
@@ -41,10 +43,15 @@ pub fn run(args: &Standalone) -> anyhow::Result<()> {
     let Some(policies) = &args.policies else { return runtime.block_on(detach(args)) };
     match runtime.block_on(serve(args, policies))? {
         Ending::Signal => Ok(()),
-        Ending::StateMoves => {
+        Ending::StateMoves { listen } => {
+            let mut command = Command::new(std::env::current_exe()?);
+            command.args(std::env::args_os().skip(1));
+            // A command that waits for its result keeps dialling this address.
+            if args.listen.is_none() {
+                command.args(["--listen", &listen.to_string()]);
+            }
             // The process keeps its id, so this works with and without systemd. Policies stay enforced meanwhile.
-            let error = Command::new(std::env::current_exe()?).args(std::env::args_os().skip(1)).exec();
-            Err(error).context("cannot start again")
+            Err(command.exec()).context("cannot start again")
         }
     }
 }
@@ -97,7 +104,7 @@ async fn serve(args: &Standalone, policies: &Path) -> anyhow::Result<Ending> {
         if let Err(error) = outcome {
             tracing::error!("starting again, because the disk has failed: {error:#}");
         }
-        return Ok(Ending::StateMoves);
+        return Ok(Ending::StateMoves { listen });
     }
     print_line(format_args!(
         "policies stay enforced; to remove them: kubectl-sluice standalone --detach{}{}",

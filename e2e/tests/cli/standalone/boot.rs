@@ -212,8 +212,8 @@ mod slow {
         machine.ready("");
 
         machine.shell("cat /dev/zero > /var/lib/fill || true");
-        // The operator may restart while the command waits for it, so the status gives the result.
-        let blocked = machine.run("block 198.51.100.7 --timeout 5s");
+        // The operator restarts while the command waits for it.
+        let blocked = machine.run("block 198.51.100.7").succeeds();
         let is_enforced = |machine: &Machine| {
             let status = machine.run("status").out;
             status.lines().any(|line| line.contains("sluice-blocked") && line.contains("True"))
