@@ -86,11 +86,17 @@ impl UnloadedPolicies {
 
     /// Forgets the policies that select their node again, and the load balancers that any node has again.
     pub fn settle(&mut self, snapshot: &Snapshot) {
-        for (node, unloaded) in self.0.iter_mut().filter(|(_, unloaded)| !unloaded.missing.is_empty()) {
-            for chosen in snapshot.classes.values().flat_map(|class| &class.balancers) {
-                let object = &chosen.balancer.object;
-                unloaded.missing.remove(&balancer_path(&object.namespace, &object.name));
-            }
+        if self.0.values().all(|unloaded| unloaded.missing.is_empty()) {
+            return;
+        }
+        let mut balancers = BTreeSet::new();
+        for chosen in snapshot.classes.values().flat_map(|class| &class.balancers) {
+            let object = &chosen.balancer.object;
+            balancers.insert(balancer_path(&object.namespace, &object.name));
+        }
+
+        for (node, unloaded) in &mut self.0 {
+            unloaded.missing.retain(|path| !balancers.contains(path));
             unloaded.vips.retain(|vip| unloaded.missing.contains(&vip.path()));
 
             let Some(class) = snapshot.class_of(node) else { continue };
