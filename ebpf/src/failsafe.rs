@@ -6,7 +6,8 @@ mod protocols;
 mod rate;
 
 use sluice_abi::{
-    ControlPeer, Feature, MAX_FAILSAFE_PORTS, MAX_FAILSAFE_SOURCES, NodeAddress, Stat, exempt, failsafe_bit,
+    ControlPeer, Feature, MAX_FAILSAFE_PORTS, MAX_FAILSAFE_SOURCES, NodeAddress, PROTOCOL_PORTS, Stat,
+    exempt, failsafe_bit,
 };
 
 use crate::barrier::opaque;
@@ -27,20 +28,24 @@ pub use protocols::is_link_local;
 const SYN: u32 = 0x02;
 const ACK: u32 = 0x10;
 /// The argument with which `rate::has_token` also takes the token.
-#[cfg(not(feature = "tc"))]
 const TAKES_TOKEN: bool = true;
 
 /// A cheap prefilter that excludes most TCP and UDP packets by their ports and flags.
 #[inline(always)]
 pub fn may_be_failsafe(packet: &Packet) -> bool {
     match packet.protocol {
-        protocol::TCP | protocol::UDP => {
-            constants::may_be_failsafe(packet.destination_port)
-                || (enabled(Feature::Egress) && constants::may_be_failsafe(packet.source_port))
-                || may_be_from_peer(packet)
-        }
+        protocol::TCP | protocol::UDP => has_failsafe_port(packet) || may_be_from_peer(packet),
         _ => true,
     }
+}
+
+/// Whether the packet has a failsafe port or that of a built-in exception. One bit test excludes most packets.
+#[inline(always)]
+fn has_failsafe_port(packet: &Packet) -> bool {
+    let has_bit = constants::may_be_failsafe(packet.destination_port)
+        || (enabled(Feature::Egress) && constants::may_be_failsafe(packet.source_port));
+    let is_of_exception = || PROTOCOL_PORTS.iter().any(|port| *port as u32 == packet.destination_port);
+    has_bit && (matching_ports(packet) != 0 || is_of_exception())
 }
 
 /// A cheap prefilter that excludes most replies, because no control peer uses their port.
@@ -191,7 +196,7 @@ fn claim_at_node(packet: &Packet) -> Claim {
     } else {
         Claim::Yielding
     };
-    if passes_rate_limit(packet) { claim } else { Claim::None }
+    if passes_rate_limit_at_port(packet) { claim } else { Claim::None }
 }
 
 /// Whether the packet is a SYN.
@@ -215,13 +220,24 @@ pub extern "C" fn charge_at_open_port(packet: *const Packet) -> u32 {
     is_charged as u32
 }
 
-/// Checks the rate limit of the packet's source, and charges it unless `charge_at_open_port` will. Egress packets are not limited.
+/// Checks the rate limit of a packet without ports, and charges it.
 #[inline(always)]
 fn passes_rate_limit(packet: &Packet) -> bool {
+    is_within_rate(packet, TAKES_TOKEN)
+}
+
+/// The same for a packet at a failsafe port. It is not charged here if `charge_at_open_port` will do that.
+#[inline(always)]
+fn passes_rate_limit_at_port(packet: &Packet) -> bool {
+    is_within_rate(packet, cfg!(feature = "tc") || !is_at_open_port(packet))
+}
+
+/// Egress packets are not limited.
+#[inline(always)]
+fn is_within_rate(packet: &Packet, is_charged: bool) -> bool {
     if enabled(Feature::Egress) {
         return true;
     }
-    let is_charged = cfg!(feature = "tc") || !is_at_open_port(packet);
     let is_within = rate::has_token(packet, is_charged);
     if !is_within {
         count_stat(packet, Stat::FailsafeLimited);
