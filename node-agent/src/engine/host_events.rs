@@ -11,7 +11,9 @@ use crate::storage::keys::DATAPATH;
 
 impl Engine {
     pub(super) async fn on_host_event(&mut self, changes: Changes) -> anyhow::Result<()> {
-        if pods::are_ignored(&changes.pods, &self.facts, &self.applied.plan) {
+        // The uplink of a container is a veth, which looks like a pod's until it has an address.
+        let is_expected = self.devices.expects_any(&changes.pods);
+        if !is_expected && pods::are_ignored(&changes.pods, &self.facts, &self.applied.plan) {
             self.has_unread_pods = true;
             self.outputs.paths.send_replace(());
             return Ok(());

@@ -35,6 +35,12 @@ impl KnownDevices {
         self.0.iter_mut().for_each(Device::expect_again);
     }
 
+    /// Whether one of the interfaces is a remembered device that has not had its role since the boot or its removal.
+    pub fn expects_any(&self, nics: &[Nic]) -> bool {
+        let nics = Vec::from_iter(nics);
+        self.0.iter().any(|device| device.is_expected() && device.position_in(&nics).is_some())
+    }
+
     /// Learns from freshly read facts, and adds the memory to them. `plan` is the active plan.
     pub fn complete(&mut self, facts: &mut Facts, plan: &NodePlan, store: &Store) {
         let before = self.clone();
