@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use sluice_agent::args::{DetachArgs, StateDirs};
-use sluice_operator::args::{RunArgs, Source, TRACED_NODES};
+use sluice_operator::args::{Reach, RunArgs, Source, TRACED_NODES};
 use sluice_telemetry::{Service, Telemetry};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
@@ -165,6 +165,7 @@ fn operator_args(args: &Standalone, listen: SocketAddr, policies: &Path, data: &
         agents_on: None,
         namespace: String::new(),
         traced_nodes: TRACED_NODES,
+        reach: Reach::OwnMachine,
     }
 }
 

@@ -116,6 +116,8 @@ pub struct RunArgs {
     /// Approximate number of nodes that are traced for each change; always the same nodes (see --otlp-endpoint)
     #[arg(long, env = "SLUICE_TRACED_NODES", default_value_t = TRACED_NODES)]
     pub traced_nodes: usize,
+    #[arg(skip)]
+    pub reach: Reach,
     /// Remove the taint sluice.dev/agent-not-ready from a node once its policies are programmed, and restore it when the node
     /// is lost or reboots (source kubernetes)
     #[arg(long, env = "SLUICE_READINESS_TAINT")]
@@ -235,6 +237,15 @@ fn labels(text: &str) -> Result<BTreeMap<String, String>, String> {
         _ => Err(format!("`{label}` is not a label: write KEY=VALUE, as in role=edge")),
     };
     text.split(',').filter(|label| !label.is_empty()).map(label).collect()
+}
+
+/// The nodes that an operator serves.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Reach {
+    #[default]
+    Fleet,
+    /// The operator and the only agent are one process, so no other operator can serve that agent.
+    OwnMachine,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

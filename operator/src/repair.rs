@@ -9,7 +9,6 @@ use std::time::SystemTime;
 use anyhow::Context;
 use futures::future::BoxFuture;
 use sluice_pki::{Directory, PkiError};
-use sluice_plan::Epoch;
 use sluice_raft::{OpenError, Options, Raft};
 use sluice_status::writer::directory::DirectoryWriter;
 
@@ -42,14 +41,14 @@ pub fn repair_pki(data: &Path) -> anyhow::Result<bool> {
     Ok(std::fs::read(&key).ok() != before)
 }
 
-/// Replaces a damaged raft store, and raises the store's epoch above `enforced` if the node is ahead of it.
+/// Replaces a damaged raft store. The operator then takes the node over, as after any lost store.
 #[inline(never)]
-pub fn repair_store(data: &Path, enforced: Option<Epoch>) -> BoxFuture<'_, anyhow::Result<()>> {
+pub fn repair_store(data: &Path) -> BoxFuture<'_, anyhow::Result<()>> {
     // Without the box, the CLI would compile openraft's generic code again.
-    Box::pin(open_or_replace(data, enforced))
+    Box::pin(open_or_replace(data))
 }
 
-async fn open_or_replace(data: &Path, enforced: Option<Epoch>) -> anyhow::Result<()> {
+async fn open_or_replace(data: &Path) -> anyhow::Result<()> {
     let dir = data.join("raft");
     let raft = match open(&dir).await {
         Ok(raft) => raft,
@@ -58,13 +57,8 @@ async fn open_or_replace(data: &Path, enforced: Option<Epoch>) -> anyhow::Result
             None => return Err(error.into()),
         },
     };
-    let store_epoch = raft.state().borrow().epoch;
-    let raised = match enforced {
-        Some(enforced) if enforced > store_epoch => raft.raise(enforced.incarnation).await.map(drop),
-        _ => Ok(()),
-    };
     raft.shutdown().await;
-    Ok(raised?)
+    Ok(())
 }
 
 /// Renames a file or directory, if it exists, and logs the reason.

@@ -87,6 +87,7 @@ impl Operator {
             agents_on: None,
             namespace: String::new(),
             traced_nodes: TRACED_NODES,
+            reach: Default::default(),
         };
         let task = tokio::spawn(run(args, stop.clone()));
         Operator { stop, task }

@@ -156,7 +156,7 @@ async fn repair(state: &Path) -> anyhow::Result<()> {
     if plan.is_none() {
         repair::clear_statuses(&data)?;
     }
-    repair::repair_store(&data, plan.map(|plan| plan.epoch)).await
+    repair::repair_store(&data).await
 }
 
 /// Prefers the directory that systemd provides and cleans up.

@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::admin::auth::Authorizer;
 use crate::advertise_address::OwnAddress;
-use crate::args::RunArgs;
+use crate::args::{Reach, RunArgs};
 use crate::enroll::join_token::EnrollmentMode;
 use crate::enroll::token_review::ReviewedTokens;
 use crate::publish::StatusSink;
@@ -82,7 +82,10 @@ pub async fn directory_parts(path: &Path, args: &RunArgs) -> anyhow::Result<Mode
         services: None,
         own_address: None,
         succession: None,
-        exclusivity: None,
+        exclusivity: match args.reach {
+            Reach::Fleet => None,
+            Reach::OwnMachine => Some(Exclusivity::AllReplicas(1)),
+        },
     })
 }
 

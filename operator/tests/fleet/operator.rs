@@ -60,6 +60,7 @@ impl Operator {
             agents_on: None,
             namespace: String::new(),
             traced_nodes: TRACED_NODES,
+            reach: Default::default(),
         };
         let stop = CancellationToken::new();
         let task = tokio::spawn(run(args, stop.clone()));

@@ -77,6 +77,7 @@ impl Trio {
             agents_on: None,
             namespace: String::new(),
             traced_nodes: TRACED_NODES,
+            reach: Default::default(),
         };
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
         let runtime = runtime.expect("a runtime");

@@ -174,6 +174,52 @@ mod slow {
     }
 
     #[test]
+    fn an_uplink_that_appears_after_the_start_is_filtered_at_once() {
+        let mut machine = Machine::new();
+        let systemd = systemd_of(&machine);
+        std::fs::write(machine.policies().join("firewall.yaml"), ALLOW_LIST).unwrap();
+        machine.machine.ip(&["route", "add", "default", "via", "10.81.0.1"]).unwrap();
+        boot(&mut machine, &systemd, "the first boot");
+        machine.ready("");
+        machine.process.as_mut().unwrap().stop(PATIENCE).unwrap();
+        machine.shell("rm -r /sys/fs/bpf/sluice; ip link del eth0");
+        machine.start();
+        machine.until("the agent is connected", |machine| machine.log().contains(r#""message":"connected""#));
+
+        machine.shell(&format!("ip link add eth0 type veth peer name eth0 netns {}", machine.wire.name()));
+        // The periodic check would attach the filter too, but seconds later.
+        machine.until("the agent handles the event", |machine| machine.log().contains("interfaces changed"));
+        machine.until("the filter is attached while the link is down", Machine::is_attached);
+    }
+
+    #[test]
+    fn a_lost_store_and_an_invalid_file_open_no_port() {
+        let mut machine = Machine::new();
+        let systemd = systemd_of(&machine);
+        let firewall = machine.policies().join("firewall.yaml");
+        std::fs::write(&firewall, ALLOW_LIST).unwrap();
+        machine.machine.ip(&["route", "add", "default", "via", "10.81.0.1"]).unwrap();
+        boot(&mut machine, &systemd, "the first boot");
+        machine.ready("");
+        let stranger = Knocker::start(&machine, CLOSED);
+
+        machine.process.as_mut().unwrap().stop(PATIENCE).unwrap();
+        std::fs::write(&firewall, ALLOW_LIST.replace("defaultAction", "defaultActoin")).unwrap();
+        machine.shell("truncate -s 100 /var/lib/sluice/operator/raft/raft.redb");
+        boot(&mut machine, &systemd, "the lost store");
+        machine.until("the status names the kept filter", |machine| {
+            let status = machine.run("status").out;
+            status.lines().any(|line| line.contains("ObjectsKept") && line.contains("XdpFilter/firewall"))
+        });
+        machine.run("block 198.51.100.7").succeeds();
+        assert_eq!(stranger.connections(), 0, "{}", machine.log());
+
+        std::fs::write(&firewall, ALLOW_LIST.replace(&OPEN.to_string(), &CLOSED.to_string())).unwrap();
+        stranger.gets_in(&machine);
+        machine.until("nothing is kept", |machine| !machine.run("status").out.contains("ObjectsKept"));
+    }
+
+    #[test]
     fn damaged_files_are_set_aside() {
         let (mut machine, systemd) = machine();
         let faults = [
