@@ -53,6 +53,9 @@ enum State {
     Expected {
         #[serde(skip)]
         doubted_since: Option<Instant>,
+        /// The index of the interface that was last taken for the device. It finds a software device after a rename.
+        #[serde(skip)]
+        candidate: Option<u32>,
     },
 }
 
@@ -92,7 +95,7 @@ impl Device {
     }
 
     pub fn expect_again(&mut self) {
-        self.state = State::Expected { doubted_since: None };
+        self.state = State::Expected { doubted_since: None, candidate: None };
     }
 
     /// Withdraws the confirmation if the interface is gone, or if it has joined a bond or bridge that is now the uplink.
@@ -110,7 +113,10 @@ impl Device {
     pub fn position_in(&self, nics: &[&Nic]) -> Option<usize> {
         match self.state {
             State::Confirmed { index } => nics.iter().position(|nic| nic.index == index),
-            State::Expected { .. } => self.identity.position_in(nics),
+            State::Expected { candidate, .. } => {
+                let is_renamed = |nic: &&Nic| Some(nic.index) == candidate && self.identity.may_be(nic);
+                self.identity.position_in(nics).or_else(|| nics.iter().position(is_renamed))
+            }
         }
     }
 
@@ -127,13 +133,15 @@ impl Device {
                 self.identity.name.clone_from(&nic.name);
                 self.former_names = former_names;
             }
-            State::Expected { .. } if !self.is_doubtful(nic, observation.facts) => self.expect_again(),
-            State::Expected { doubted_since } => {
+            State::Expected { .. } if !self.is_doubtful(nic, observation.facts) => {
+                self.state = State::Expected { doubted_since: None, candidate: Some(nic.index) };
+            }
+            State::Expected { doubted_since, .. } => {
                 let since = doubted_since.unwrap_or(observation.now);
                 if observation.now - since >= GRACE_PERIOD {
                     return Some(Device { former_names, ..Device::of(nic, observation)? });
                 }
-                self.state = State::Expected { doubted_since: Some(since) };
+                self.state = State::Expected { doubted_since: Some(since), candidate: Some(nic.index) };
             }
         }
         Some(self)

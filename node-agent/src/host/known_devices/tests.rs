@@ -114,6 +114,14 @@ fn after_a_boot_an_uplink_is_found_under_another_index_name_and_slot() {
 }
 
 #[test]
+fn a_software_device_that_is_renamed_while_down_stays_an_uplink() {
+    let mut node = Node::new(default_route(), &["eth0 veth route"]);
+    node.boot();
+    assert_eq!(node.selected(&["eth0 veth down"]), ["eth0"]);
+    assert_eq!(node.selected(&["wan veth down"]), ["wan"]);
+}
+
+#[test]
 fn a_cloned_disk_finds_the_uplink_by_its_slot() {
     let mut node = Node::new(default_route(), &["ens3 ice slot=1 mac=1 route"]);
     node.boot();
