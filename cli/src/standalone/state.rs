@@ -148,12 +148,11 @@ async fn repair(state: &Path) -> anyhow::Result<()> {
     fs::create_dir_all(&data)?;
     let is_ca_lost = repair::repair_pki(&data)?;
     if is_ca_lost {
-        for signed in [data.join("raft"), agent.join(store::FILE), agent.join(store::IDENTITY_FILE)] {
-            repair::set_aside(&signed, "its CA is lost")?;
-        }
+        // The agent's store stays, because it names the policies that the machine must not lose.
+        repair::set_aside(&data.join("raft"), "its CA is lost")?;
     }
     let (_, plan) = store::open_or_replace(&agent, |store| store.get(PLAN))?;
-    if plan.is_none() {
+    if plan.is_none() || is_ca_lost {
         repair::clear_statuses(&data)?;
     }
     repair::repair_store(&data).await
