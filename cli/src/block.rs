@@ -227,8 +227,10 @@ pub async fn list(connection: &Connection, args: &Blocked) -> anyhow::Result<Exi
         Ok(mut operator) => rate_bans::list(&mut operator, &rate_bans::everything()).await,
         Err(error) => Err(error),
     };
+    let response = rate_bans::ok_or_warn(response);
+    bans.extend(response.iter().flat_map(|response| &response.kept_blocks).filter_map(Ban::of_kept));
     // `None` if the bans of rate limits are unknown.
-    let rate_limit_bans = rate_bans::ok_or_warn(response).map(|response| response.bans);
+    let rate_limit_bans = response.map(|response| response.bans);
     if is_structured(args.output) {
         let rate_limit_bans = rate_limit_bans.as_deref().map(rate_bans::structured);
         print_structured(&json!({"blocked": structured(&bans), "rateBans": rate_limit_bans}), args.output)?;

@@ -1,4 +1,6 @@
-//! Lists and lifts the bans of rules with `banFor`, for `blocked`, `why` and `unblock`.
+//! Lists and lifts the bans that are not in the block list, for `blocked`, `why` and `unblock`.
+//!
+//! Those are the bans of rules with `banFor`, and the blocks that nodes keep from a lost store.
 
 use std::net::IpAddr;
 
@@ -7,7 +9,7 @@ use ipnet::IpNet;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use sluice_crds::printable;
-use sluice_proto::v1::{RateBan, RateBansRequest, RateBansResponse};
+use sluice_proto::v1::{KeptBlock, RateBan, RateBansRequest, RateBansResponse};
 
 use crate::connect::{ADDRESSES_PER_REQUEST, Operator, answer};
 
@@ -51,7 +53,7 @@ pub async fn lift(
     let Some(mut operator) = ok_or_warn(operator) else { return Ok(RateBansResponse::default()) };
     let mut response =
         ok_or_warn(query_bans(&mut operator, prefixes, Query::Running).await).unwrap_or_default();
-    if !response.bans.is_empty() {
+    if !response.bans.is_empty() || !response.kept_blocks.is_empty() {
         response = query_bans(&mut operator, prefixes, Query::Lift)
             .await
             .context("cannot lift the bans of rate limits")?;
@@ -84,6 +86,7 @@ async fn query_bans(
         };
         let response = answer(operator.rate_bans(request).await)?;
         merged.bans.extend(response.bans);
+        merged.kept_blocks.extend(response.kept_blocks);
         merged.ended.extend(response.ended);
         merged.omitted += response.omitted;
         merged.silent_nodes.extend(response.silent_nodes);
@@ -112,6 +115,10 @@ pub fn reason(ban: &RateBan) -> String {
     let nodes = describe_nodes(&ban.nodes);
     let mode = if ban.audited { " (Audit: only counted)" } else { "" };
     printable(&format!("exceeded the rate of XdpFilter/{filter}, rule {rule}, on {nodes}{mode}")).into_owned()
+}
+
+pub fn kept_reason(block: &KeptBlock) -> String {
+    printable(&format!("kept from a lost store on {}", describe_nodes(&block.nodes))).into_owned()
 }
 
 fn describe_nodes(names: &[String]) -> String {

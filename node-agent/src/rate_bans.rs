@@ -35,8 +35,8 @@ pub async fn answer(
     Ok(RateBansResponse {
         bans: bans.into_iter().take(limit).map(message).collect(),
         omitted,
-        silent_nodes: Vec::new(),
         ended,
+        ..RateBansResponse::default()
     })
 }
 

@@ -8,6 +8,7 @@ pub mod block_history;
 mod capture;
 mod drop_watch;
 pub mod force_new_cluster;
+mod kept_blocks;
 mod leader_proxy;
 mod mitigations;
 mod node_stats;
@@ -25,6 +26,8 @@ mod visibility;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use ipnet::IpNet;
+use sluice_address_set::AddressSet;
 use sluice_crds::Kind;
 use sluice_distribute::replicas::{LeaderInbox, RelayedEvent};
 use sluice_distribute::{Captures, Drops};
@@ -56,6 +59,7 @@ use crate::fleet_status::FleetStatus;
 use crate::fleet_status::diagnose::DiagnoseRequest;
 use crate::reconciler::mitigations::Decision;
 use crate::revisions::{self, Revision};
+use crate::takeover::{Confirmation, GivenUp};
 
 /// The reconciler answers late while it commits a large fleet's plans.
 const RECONCILER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -67,7 +71,7 @@ pub struct AdminService {
     /// Confirms a held mass deletion.
     pub confirm_deletion: mpsc::Sender<()>,
     /// Confirms what the nodes lose in a recovery.
-    pub confirm_losses: mpsc::Sender<oneshot::Sender<()>>,
+    pub confirm_losses: mpsc::Sender<Confirmation>,
     /// Sends the requests of `why` to the leader's reconciler.
     pub diagnose: mpsc::Sender<DiagnoseRequest>,
     pub decide: mpsc::Sender<Decision>,
@@ -219,7 +223,18 @@ impl Admin for AdminService {
             principal.require("patch", Kind::XdpAddressSet).await?;
             tracing::info!(user = %principal, prefixes = ?request.prefixes, "lifting bans");
         }
-        rate_bans::ask(&self.traffic_checks.steps, &fleet_status, &request).await.map(Response::new)
+        let mut response = rate_bans::ask(&self.traffic_checks.steps, &fleet_status, &request).await?;
+
+        let selected: AddressSet =
+            request.prefixes.iter().filter_map(|text| text.parse::<IpNet>().ok()).collect();
+        response.kept_blocks = kept_blocks::overlapping(&fleet_status.kept, &selected);
+        response.omitted += response.kept_blocks.len().saturating_sub(rate_bans::MAX_LISTED) as u64;
+        response.kept_blocks.truncate(rate_bans::MAX_LISTED);
+        if request.lift && !response.kept_blocks.is_empty() {
+            recovery::confirm_losses(&self.confirm_losses, GivenUp::Blocks(selected), RECONCILER_TIMEOUT)
+                .await?;
+        }
+        Ok(Response::new(response))
     }
 
     async fn list_revisions(
@@ -386,7 +401,7 @@ impl Admin for AdminService {
         if recovery::was_paused(&self.fleet_status.borrow()) == Some(true) {
             mitigations::pause(&self.decide, true, RECONCILER_TIMEOUT).await?;
         }
-        recovery::confirm_losses(&self.confirm_losses, RECONCILER_TIMEOUT).await?;
+        recovery::confirm_losses(&self.confirm_losses, GivenUp::Everything, RECONCILER_TIMEOUT).await?;
         // Nodes that already follow this store need no new incarnation.
         let Some(lost_incarnation) = lost_incarnation else {
             let epoch = self.raft.state().borrow().epoch;

@@ -16,7 +16,7 @@ use sluice_index::Desired;
 use sluice_pki::CertificateAuthority;
 use sluice_raft::{Leadership, ProposeError, Raft};
 use sluice_telemetry::Watchdog;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, watch};
 
 use crate::change_trace::ChangeTracker;
 use crate::leader::relist::RelistBarrier;
@@ -29,7 +29,7 @@ use crate::fleet_status::diagnose::DiagnoseRequest;
 use crate::publish::taint;
 use crate::services::ServiceController;
 use crate::stored;
-use crate::takeover::Exclusivity;
+use crate::takeover::{Confirmation, Exclusivity};
 
 /// The number of agent events that can wait for the reconciler.
 const EVENT_QUEUE: usize = 1024;
@@ -48,7 +48,7 @@ pub struct LeaderLoop {
     /// Requests a relist from the source.
     pub relist: watch::Sender<u64>,
     pub confirm_deletion: mpsc::Receiver<()>,
-    pub confirm_losses: mpsc::Receiver<oneshot::Sender<()>>,
+    pub confirm_losses: mpsc::Receiver<Confirmation>,
     /// `None` in directory mode, where only `recover` replaces the plans of a lost store.
     pub exclusivity: Option<Exclusivity>,
     pub diagnose_requests: mpsc::Receiver<DiagnoseRequest>,

@@ -31,6 +31,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use sluice_address_set::AddressSet;
 use sluice_checkpoint::Risk;
 use sluice_distribute::Flows;
 use sluice_distribute::replicas::RelayedEvent;
@@ -41,7 +42,7 @@ use sluice_plan::Epoch;
 use sluice_raft::{Blob, Bytes, Command, Leadership, ProposeError, State};
 use sluice_status::JOINING_MS;
 use sluice_telemetry::Watchdog;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 
 use crate::change_trace::{ChangeTracker, versions};
@@ -51,7 +52,7 @@ use crate::fleet_status::{self, FleetStatus, StatusSources};
 use crate::hosts::HostResolver;
 use crate::planner::Recovery;
 use crate::stored;
-use crate::takeover::{Exclusivity, UnloadedPolicies};
+use crate::takeover::{Confirmation, Exclusivity, GivenUp, UnloadedPolicies};
 use crate::{planner, revisions};
 use agents::Agents;
 use feeds::FeedManager;
@@ -91,8 +92,7 @@ pub struct Inputs<'a> {
     pub agents: mpsc::Receiver<RelayedEvent>,
     /// Users' confirmations of a mass deletion.
     pub confirm_deletion: &'a mut mpsc::Receiver<()>,
-    /// Users' confirmations of what the nodes lose in a recovery. The reply follows the commit.
-    pub confirm_losses: &'a mut mpsc::Receiver<oneshot::Sender<()>>,
+    pub confirm_losses: &'a mut mpsc::Receiver<Confirmation>,
     pub diagnose_requests: &'a mut mpsc::Receiver<DiagnoseRequest>,
     pub decisions: &'a mut mpsc::Receiver<Decision>,
     pub checkpoint_risk: watch::Receiver<Option<Risk>>,
@@ -196,8 +196,11 @@ impl Reconciler {
                 Some(()) = inputs.confirm_deletion.recv(), if self.is_synced => {
                     deletions::logged(&mut self.index, Index::confirm_mass_deletion)
                 }
-                Some(reply) = inputs.confirm_losses.recv(), if self.is_synced || !self.takeover.is_automatic() => {
-                    self.accept_losses().await?;
+                Some(Confirmation { given_up, reply }) = inputs.confirm_losses.recv(), if self.is_synced || !self.takeover.is_automatic() => {
+                    match given_up {
+                        GivenUp::Everything => self.accept_losses().await?,
+                        GivenUp::Blocks(addresses) => self.unblock_kept(&addresses).await?,
+                    }
                     // The caller may have disconnected.
                     _ = reply.send(());
                     true
@@ -385,6 +388,12 @@ impl Reconciler {
             }
         }
         takeover::clear_lineage(&self.leadership).await
+    }
+
+    async fn unblock_kept(&mut self, addresses: &AddressSet) -> Result<(), ProposeError> {
+        self.takeover.unblock(addresses);
+        self.plan().await?;
+        Ok(())
     }
 
     /// Answers from the last published status, because no node has a result for an unplanned change.

@@ -10,6 +10,7 @@ mod losses;
 mod returns;
 mod unloaded;
 
+use sluice_address_set::AddressSet;
 use sluice_checkpoint::Lease;
 use sluice_policy::short_list;
 use sluice_raft::{PlanOrigin, Raft};
@@ -21,6 +22,21 @@ pub use unloaded::UnloadedPolicies;
 
 /// The number of losses that a node's status names.
 const MAX_NAMED_LOSSES: usize = 8;
+
+/// A user's confirmation of a loss.
+pub struct Confirmation {
+    pub given_up: GivenUp,
+    /// The reply follows the commit.
+    pub reply: tokio::sync::oneshot::Sender<()>,
+}
+
+/// What a user lets the nodes lose.
+pub enum GivenUp {
+    /// `recover`
+    Everything,
+    /// `unblock`
+    Blocks(AddressSet),
+}
 
 /// The evidence that no other operator is running, which would take the nodes back.
 #[derive(Clone)]

@@ -6,6 +6,9 @@ use anyhow::ensure;
 use ipnet::IpNet;
 use jiff::Timestamp;
 use sluice_crds::{MAX_SET_ENTRIES, SetEntry};
+use sluice_proto::v1::KeptBlock;
+
+use crate::rate_bans;
 
 /// One entry of the block list.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -22,6 +25,15 @@ impl Ban {
             prefix: sluice_admit::parse_prefix(entry.cidr.as_str()).ok()?,
             expires: entry.expires_at.as_ref().and_then(|expires| expires.as_str().parse().ok()),
             reason: entry.comment.clone(),
+        })
+    }
+
+    /// Returns `None` if the operator has sent an invalid prefix.
+    pub fn of_kept(block: &KeptBlock) -> Option<Ban> {
+        Some(Ban {
+            prefix: block.prefix.parse().ok()?,
+            expires: block.expires.and_then(|expires| Timestamp::from_millisecond(expires).ok()),
+            reason: Some(rate_bans::kept_reason(block)),
         })
     }
 

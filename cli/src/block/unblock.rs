@@ -78,8 +78,9 @@ struct Effects<'a> {
 
 impl Effects<'_> {
     fn structured(&self) -> Value {
+        let kept: Vec<Ban> = self.lifted.kept_blocks.iter().filter_map(Ban::of_kept).collect();
         json!({
-            "unblocked": structured(self.removed.iter().copied()),
+            "unblocked": structured(self.removed.iter().copied().chain(&kept)),
             "remaining": structured(self.remaining.bans.iter().copied()),
             "nodes": self.enforcement.as_ref().map(Enforcement::structured),
             "rateBans": rate_bans::structured(&self.lifted.bans),
@@ -89,8 +90,9 @@ impl Effects<'_> {
     /// Prints the state of each address. For many addresses, it only counts those that are simply unblocked.
     fn print(&self, addresses: &[IpNet], args: &Unblock) -> std::io::Result<()> {
         let removed: HashSet<IpNet> = self.removed.iter().map(|ban| ban.prefix).collect();
-        let lifted: AddressSet =
-            self.lifted.bans.iter().filter_map(|ban| ban.prefix.parse::<IpNet>().ok()).collect();
+        let of_rate_limits = self.lifted.bans.iter().map(|ban| &ban.prefix);
+        let lifted = of_rate_limits.chain(self.lifted.kept_blocks.iter().map(|block| &block.prefix));
+        let lifted: AddressSet = lifted.filter_map(|prefix| prefix.parse::<IpNet>().ok()).collect();
         let reports = self.enforcement.as_ref().map_or(&[][..], |enforcement| &enforcement.reports);
         let on_nodes = progress::describe(self.enforcement.as_ref());
 
@@ -136,14 +138,14 @@ impl Effects<'_> {
                 addresses.len()
             ))?;
         }
-        if addresses.is_empty() && self.lifted.bans.is_empty() && !self.is_list_deleted {
+        if addresses.is_empty() && lifted.is_empty() && !self.is_list_deleted {
             print_line("No blocks to remove.")?;
         }
         Ok(())
     }
 }
 
-/// Lifts the bans of rate limits, and prints them. With `--reason` it lifts none, because that caller removes only its own blocks.
+/// Lifts the bans of rate limits and the kept blocks, and prints them. With `--reason` it lifts none, because that caller removes only its own blocks.
 async fn lift_rate_bans(
     connection: &Connection,
     args: &Unblock,
@@ -159,6 +161,17 @@ async fn lift_rate_bans(
         return Ok(lifted);
     }
 
+    match &lifted.kept_blocks[..] {
+        [] => {}
+        [block] if named.iter().all(|prefix| prefix.to_string() == block.prefix) => {
+            print_line(format_args!(
+                "{} is unblocked; it was {}",
+                block.prefix,
+                rate_bans::kept_reason(block)
+            ))?;
+        }
+        _ => print_line("The addresses are removed from the blocks that nodes keep from a lost store.")?,
+    }
     if lifted.omitted > 0 || is_summarized(output, &lifted.bans) {
         print_line(format_args!(
             "{} bans of rate limits are lifted",

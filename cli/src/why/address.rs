@@ -40,7 +40,8 @@ pub async fn run(operator: &mut Operator, address: IpAddr, output: Output) -> an
         .addresses
         .pop()
         .context("the operator sent no answer")?;
-    let RateBansResponse { bans, ended, .. } = rate_bans::with_history(operator, address).await?;
+    let RateBansResponse { bans, ended, kept_blocks, .. } =
+        rate_bans::with_history(operator, address).await?;
     let history = super::history::merge(ended, std::mem::take(&mut report.ended_blocks));
     // A rate limit's ban matters only if no rule blocks the address anyway.
     let is_banned = bans.iter().any(|ban| !ban.audited) && Verdict::of(&report) != Verdict::Blocked;
@@ -48,7 +49,14 @@ pub async fn run(operator: &mut Operator, address: IpAddr, output: Output) -> an
         // The operator derives the reachable ports from the rules alone, so the list is wrong during a ban.
         report.reachable.clear();
     }
-    let verdict = if is_banned { Verdict::PartlyBlocked } else { Verdict::of(&report) };
+    let verdict = if !kept_blocks.is_empty() {
+        report.reachable.clear();
+        Verdict::Blocked
+    } else if is_banned {
+        Verdict::PartlyBlocked
+    } else {
+        Verdict::of(&report)
+    };
     let policies = answer(operator.list_policies(ListRequest::default()).await)?.policies;
     let nodes = answer(operator.list_nodes(ListRequest::default()).await)?.nodes;
     let is_confirmed = all_nodes_confirm(&policies, &nodes);
@@ -65,6 +73,13 @@ pub async fn run(operator: &mut Operator, address: IpAddr, output: Output) -> an
                 if is_banned { ("is banned", Tone::Bad) } else { verdict.describe(is_confirmed) };
             let style = style(Some(tone));
             print_line(format_args!("{address} {style}{state}{style:#}"))?;
+            for block in &kept_blocks {
+                print_line(format_args!(
+                    "  the block of {} is {}",
+                    block.prefix,
+                    rate_bans::kept_reason(block)
+                ))?;
+            }
             for ban in &bans {
                 print_line(format_args!("  {}", describe_ban(ban, Timestamp::now())))?;
             }

@@ -17,7 +17,7 @@ use crate::fleet_status::FleetStatus;
 /// An agent answers only after it has loaded a pending program.
 const TIME_LIMIT: Duration = Duration::from_secs(8);
 /// The nodes share this many bans in one response. With the longest names, they stay below gRPC's limit of 4 MiB.
-const MAX_LISTED: usize = 10_000;
+pub const MAX_LISTED: usize = 10_000;
 /// In a fleet up to this size, nodes without a rule that bans are asked for their history too. Their rule may just have been removed.
 const MAX_NODES_FOR_HISTORY: usize = 64;
 
@@ -105,7 +105,12 @@ mod tests {
         let bans = vec![RateBan { nodes: vec!["a".into(), "b".into()], ..ban(9) }];
         assert_eq!(
             merged,
-            RateBansResponse { bans, omitted: 2, silent_nodes: vec!["c".into()], ended: Vec::new() }
+            RateBansResponse {
+                bans,
+                omitted: 2,
+                silent_nodes: vec!["c".into()],
+                ..RateBansResponse::default()
+            }
         );
     }
 }

@@ -11,16 +11,17 @@ use tokio::time::timeout;
 use tonic::Status;
 
 use crate::fleet_status::FleetStatus;
-use crate::takeover::Loss;
+use crate::takeover::{Confirmation, GivenUp, Loss};
 
 /// Returns once the reconciler has stopped protecting the nodes from losses.
 pub async fn confirm_losses(
-    reconciler: &mpsc::Sender<oneshot::Sender<()>>,
+    reconciler: &mpsc::Sender<Confirmation>,
+    given_up: GivenUp,
     within: Duration,
 ) -> Result<(), Status> {
     let (reply, answer) = oneshot::channel();
     let committed = async {
-        reconciler.send(reply).await.ok()?;
+        reconciler.send(Confirmation { given_up, reply }).await.ok()?;
         answer.await.ok()
     };
     let committed = timeout(within, committed).await.ok().flatten();

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use sluice_address_set::AddressSet;
 use sluice_compile::filter_hash;
 use sluice_distribute::{is_behind, may_serve, running_origin};
 use sluice_index::{Index, Snapshot};
@@ -94,6 +95,10 @@ impl Takeover {
     /// Gives up all kept objects. Returns true if there were any.
     pub fn give_up(&mut self) -> bool {
         !std::mem::take(&mut self.kept).is_empty()
+    }
+
+    pub fn unblock(&mut self, addresses: &AddressSet) {
+        self.kept.unblock(addresses);
     }
 
     pub fn keeps_objects(&self) -> bool {

@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use sluice_address_set::AddressSet;
 use sluice_compile::filter_hash;
 use sluice_index::{Class, Index, Snapshot};
-use sluice_policy::Filter;
+use sluice_policy::{BLOCK_LIST, Filter};
 use sluice_proto::v1::{Belongings, PlanSummary};
 
 use super::AheadNode;
@@ -83,6 +84,12 @@ impl Kept {
     fn remove_unused(&mut self) {
         let used: BTreeSet<&String> = self.nodes.values().map(|holder| &holder.brought).collect();
         self.brought.retain(|id, _| used.contains(id));
+    }
+
+    pub fn unblock(&mut self, addresses: &AddressSet) {
+        for blocks in self.brought.values_mut().filter_map(|brought| brought.sets.get_mut(BLOCK_LIST)) {
+            blocks.remove(addresses);
+        }
     }
 
     pub fn brought_by(&self, node: &str) -> Option<&Brought> {

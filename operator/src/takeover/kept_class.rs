@@ -21,6 +21,7 @@ pub struct KeptObjects {
     /// What the node would lose without them.
     pub losses: Vec<Loss>,
     pub vips: Vec<VipOwner>,
+    pub blocks: KeptSet,
 }
 
 /// The kept sets that plans may use, by their names in those plans.
@@ -103,8 +104,10 @@ impl<'a, 'b> KeptClassBuilder<'a, 'b> {
 
     /// Lets the block filter look up the kept blocks beside the fleet's, so that new blocks take effect too.
     fn add_blocks(&mut self) {
-        let Some(addresses) = self.brought.blocks().map(KeptSet::addresses) else { return };
+        let Some(blocks) = self.brought.blocks() else { return };
         let Some(kept_name) = self.set_names.get(BLOCK_LIST) else { return };
+        let addresses = blocks.addresses();
+        self.objects.blocks = blocks.clone();
         self.objects
             .losses
             .extend(addresses.iter().next().map(|first| Loss::Blocks { first, count: addresses.len() }));

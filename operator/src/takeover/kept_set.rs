@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use sluice_address_set::{AddressSet, Timetable};
 use sluice_plan::{Hash, encode};
 
-#[derive(Clone, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeptSet {
     lasting: Vec<IpNet>,
     /// The other prefixes, each with its expiry time in Unix milliseconds.
@@ -52,6 +52,12 @@ impl KeptSet {
 
     pub fn addresses(&self) -> AddressSet {
         self.lasting.iter().copied().chain(self.timed.iter().map(|(_, prefix)| *prefix)).collect()
+    }
+
+    /// Returns each prefix with its expiry time, if it has one.
+    pub fn entries(&self) -> impl Iterator<Item = (IpNet, Option<i64>)> {
+        let lasting = self.lasting.iter().map(|prefix| (*prefix, None));
+        lasting.chain(self.timed.iter().map(|(expiry, prefix)| (*prefix, Some(*expiry))))
     }
 
     pub fn timetable(&self) -> Timetable {

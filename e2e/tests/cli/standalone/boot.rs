@@ -194,6 +194,15 @@ mod slow {
 
     #[test]
     fn a_lost_store_and_an_invalid_file_open_no_port() {
+        keeps_filter_and_block_after("truncate -s 100 /var/lib/sluice/operator/raft/raft.redb");
+    }
+
+    #[test]
+    fn a_lost_ca_and_an_invalid_file_open_no_port() {
+        keeps_filter_and_block_after("rm -r /var/lib/sluice/operator/pki");
+    }
+
+    fn keeps_filter_and_block_after(fault: &str) {
         let mut machine = Machine::new();
         let systemd = systemd_of(&machine);
         let firewall = machine.policies().join("firewall.yaml");
@@ -201,18 +210,26 @@ mod slow {
         machine.machine.ip(&["route", "add", "default", "via", "10.81.0.1"]).unwrap();
         boot(&mut machine, &systemd, "the first boot");
         machine.ready("");
+        machine.run("block 198.51.100.9").succeeds();
         let stranger = Knocker::start(&machine, CLOSED);
 
         machine.process.as_mut().unwrap().stop(PATIENCE).unwrap();
+        std::fs::remove_file(machine.policies().join("sluice-blocked.yaml")).unwrap();
         std::fs::write(&firewall, ALLOW_LIST.replace("defaultAction", "defaultActoin")).unwrap();
-        machine.shell("truncate -s 100 /var/lib/sluice/operator/raft/raft.redb");
-        boot(&mut machine, &systemd, "the lost store");
+        machine.shell(fault);
+        boot(&mut machine, &systemd, fault);
         machine.until("the status names the kept filter", |machine| {
             let status = machine.run("status").out;
             status.lines().any(|line| line.contains("ObjectsKept") && line.contains("XdpFilter/firewall"))
         });
         machine.run("block 198.51.100.7").succeeds();
         assert_eq!(stranger.connections(), 0, "{}", machine.log());
+
+        for command in ["blocked", "why 198.51.100.9", "unblock 198.51.100.9"] {
+            let output = machine.run(command).succeeds();
+            assert!(output.contains("198.51.100.9") && output.contains("kept from a lost store"), "{output}");
+        }
+        machine.until("the block has ended", |machine| !machine.run("blocked").out.contains("198.51.100.9"));
 
         std::fs::write(&firewall, ALLOW_LIST.replace(&OPEN.to_string(), &CLOSED.to_string())).unwrap();
         stranger.gets_in(&machine);
@@ -234,7 +251,7 @@ mod slow {
             ),
             ("truncate -s 99 operator/pki/ca.crt", "operator/pki/ca.crt.damaged-1"),
             ("printf '\\377' > operator/pki/ca.key", "operator/pki/ca.key.damaged-1"),
-            ("rm -r operator/pki", "agent/agent.redb.damaged-3"),
+            ("rm -r operator/pki", "operator/raft.damaged-5"),
         ];
         for (port, (fault, kept)) in (6000..).zip(faults) {
             shut_down(&mut machine, fault);

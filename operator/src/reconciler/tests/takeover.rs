@@ -313,7 +313,10 @@ async fn a_node_keeps_its_pause() {
     leader.apply(&protection).await;
     assert_eq!(leader.losses("a"), [Loss::Pause]);
 
-    leader.reconciler.mitigations.decide(Decision::Pause { is_paused: true, reply: oneshot::channel().0 });
+    leader
+        .reconciler
+        .mitigations
+        .decide(Decision::Pause { is_paused: true, reply: tokio::sync::oneshot::channel().0 });
     leader.plan().await;
     assert!(leader.serves("a"));
 }

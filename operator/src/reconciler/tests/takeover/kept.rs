@@ -84,7 +84,9 @@ impl Leader {
     }
 
     async fn pause(&mut self) {
-        self.reconciler.mitigations.decide(Decision::Pause { is_paused: true, reply: oneshot::channel().0 });
+        self.reconciler
+            .mitigations
+            .decide(Decision::Pause { is_paused: true, reply: tokio::sync::oneshot::channel().0 });
         self.plan().await;
     }
 
