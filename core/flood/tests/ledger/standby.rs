@@ -191,6 +191,21 @@ fn a_rejection_covers_the_mined_rule_whichever_comes_first() {
 }
 
 #[test]
+fn an_approval_of_either_record_undoes_a_rejection_of_either() {
+    let (protection, mined) = (protection(json!({})), finding(Flood::Ntp));
+    let report = Report { evidence: mined.evidence.clone().into(), ..report(NTP_REPLIES, 0, None) };
+    for (rejected, approved) in [(0, 0), (0, 1), (1, 0), (1, 1)] {
+        let mut ledger = Ledger::default();
+        ledger.adopt(&protection, "a", &report, 0);
+        ledger.add(&protection, mined.clone(), 1_000);
+        ledger.decide(&ledger.records()[rejected].name.clone(), false).unwrap();
+        assert_eq!(phases(&ledger), [Rejected; 2]);
+        ledger.decide(&ledger.records()[approved].name.clone(), true).unwrap();
+        assert_eq!((phases(&ledger), decisions(&ledger).rejections), (vec![Enforced; 2], vec![]));
+    }
+}
+
+#[test]
 fn a_further_pattern_of_a_flood_joins_its_record_unless_a_user_decides() {
     for (mode, expected) in [("Auto", &[2][..]), ("Approve", &[1, 1])] {
         let (protection, mut further) = (protection(json!({"mode": mode})), finding(Flood::Ntp));

@@ -1,5 +1,7 @@
 //! Applies the approvals and rejections of users.
 
+use std::sync::Arc;
+
 use sluice_plan::FlowLimit;
 
 use super::{Ledger, standby};
@@ -78,9 +80,13 @@ impl Ledger {
             Enforced | Announced => {}
             AwaitingApproval | Rejected if is_active_escalation => self.decide_escalation(position, true),
             AwaitingApproval | Rejected | Doubtful if has_active_rules => {
-                self.edit(position).is_approved = true;
-                self.last_seen.insert(name, self.now);
-                self.set_phase(position, Enforced);
+                let mut approved = self.records_of_flood(position);
+                approved.retain(|other| *other == position || self.records[*other].phase == Rejected);
+                for position in approved {
+                    self.edit(position).is_approved = true;
+                    self.last_seen.insert(self.records[position].name.clone(), self.now);
+                    self.set_phase(position, Enforced);
+                }
             }
             _ => return Err(DecisionError::NotAwaiting { name, phase }),
         }
@@ -104,20 +110,31 @@ impl Ledger {
         self.reject_rules(position)
     }
 
-    /// Rejects the record, and the mined rules for the same flood.
     fn reject_rules(&mut self, position: usize) -> Result<MitigationPhase, DecisionError> {
-        let record = &self.records[position];
-        let is_itself_with_rules =
-            |other: &Mitigation| other.name == record.name && !other.patterns.is_empty();
-        let rejected =
-            self.active_positions(|other| is_itself_with_rules(other) || standby::replaces(other, record));
+        let rejected = self.records_of_flood(position);
         if rejected.is_empty() {
-            return Err(DecisionError::NothingToReject(record.name.clone()));
+            return Err(DecisionError::NothingToReject(self.records[position].name.clone()));
         }
         for position in rejected {
-            self.set_phase(position, MitigationPhase::Rejected);
+            if self.records[position].phase != MitigationPhase::Rejected {
+                self.set_phase(position, MitigationPhase::Rejected);
+            }
         }
         Ok(MitigationPhase::Rejected)
+    }
+
+    /// Returns the active records with rules that a decision on this record covers: itself, the nodes' defences against its flood, and
+    /// the mined rules for their floods.
+    fn records_of_flood(&self, position: usize) -> Vec<usize> {
+        let record = &self.records[position];
+        let defences = self.active_positions(|other| !other.is_limit() && standby::replaces(record, other));
+        let of_nodes =
+            Vec::from_iter(defences.iter().map(|position| &self.records[*position]).chain([record]));
+        self.active_positions(|other| {
+            let is_covered =
+                |of_node: &&Arc<Mitigation>| other.name == of_node.name || standby::replaces(other, of_node);
+            !other.patterns.is_empty() && of_nodes.iter().any(is_covered)
+        })
     }
 
     fn position_of(&self, name: &str) -> Result<usize, DecisionError> {
