@@ -2,8 +2,9 @@
 
 use sluice_flood::detect::{Capacity, Detector, Reaction, Sample, Sender, Settings, Witness};
 use sluice_frames::floods::Flood;
+use sluice_frames::{Ipv4, clients, udp_of};
 
-use super::world::{SERVER, Sampled, World};
+use super::world::{CLIENTS, SERVER, Sampled, TICK_MS, World, scattered};
 
 fn from(sender: &'static str, frame: Vec<u8>) -> Sampled {
     Sampled { sender, ..Sampled::of(frame, Reaction::Unanswered) }
@@ -34,6 +35,41 @@ fn the_first_traffic_of_an_idle_node_can_be_a_flood() {
     introduce(&mut world, &["idle"]);
     world.run_with(500, 500, |number, server| from("idle", Flood::RandomUdp.frame(number, server)));
     assert_eq!(world.settings.known.len(), 1);
+}
+
+#[test]
+fn an_idle_past_hides_no_flood() {
+    let mut world = World::new(SERVER, Settings::default());
+    let server = world.server;
+    let mut number = 0;
+    let mut run = |ticks: u32, samples_per_tick: u32, sampled: &dyn Fn(u64) -> Sampled| {
+        let mut findings = Vec::new();
+        for _ in 0..ticks {
+            world.detector.observe(&Sender { name: "edge".into(), is_switch: false }, &[], world.now);
+            for _ in 0..samples_per_tick {
+                number += 1;
+                sampled(scattered(number)).send(&mut world.detector, world.now);
+            }
+            world.now += TICK_MS;
+            findings
+                .extend(world.detector.tick(world.now).into_iter().filter_map(|suspect| suspect.analyse()));
+        }
+        findings
+    };
+    let junk = |number: u64| {
+        let source = (0x6440_0000 + (number % (1 << 22)) as u32).into();
+        let datagram = udp_of(1_024 + (number % 60_000) as u16, 4444, 204);
+        from(
+            "edge",
+            Ipv4 { source, destination: SERVER.parse().unwrap(), ..Ipv4::default() }.frame(17, &datagram),
+        )
+    };
+
+    run(200, 0, &junk);
+    run(90, 40, &|number| Sampled::of(clients::frame(number, CLIENTS, server), Reaction::Answered));
+    let findings = run(30, 400, &junk);
+    let remainder = findings.last().map(|last| &last.remainder);
+    assert!(findings.iter().any(|finding| !finding.patterns.is_empty()), "{remainder:?}");
 }
 
 #[test]

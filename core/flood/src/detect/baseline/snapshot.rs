@@ -10,7 +10,7 @@ use rand::rngs::SmallRng;
 use rand::seq::IteratorRandom;
 use sluice_plan::protocol::TCP;
 
-use crate::mine::{Analysis, Options, Packet, Pattern, Reaction, mine};
+use crate::mine::{Analysis, MIN_BASELINE_SAMPLES, Options, Packet, Pattern, Reaction, mine};
 
 /// The miner gets at most this many samples, which bounds its time.
 const MAX_MINED_SAMPLES: usize = 8_000;
@@ -66,6 +66,14 @@ impl Snapshot {
         self.samples.iter().filter(|sample| !sample.is_doubtful).map(|sample| &sample.packet)
     }
 
+    /// Returns the samples that no pattern may match.
+    ///
+    /// After an idle time, all traffic has grown fast and is doubtful. It then stands in, because it can only rule patterns out.
+    fn contrast(&self) -> impl Iterator<Item = &Packet> {
+        let is_thin = self.ordinary().count() < MIN_BASELINE_SAMPLES;
+        self.samples.iter().filter(move |sample| is_thin || !sample.is_doubtful).map(|sample| &sample.packet)
+    }
+
     pub fn one_way_senders(&self) -> OneWaySenders {
         OneWaySenders(self.ordinary().filter_map(one_way_use).collect())
     }
@@ -79,9 +87,9 @@ impl Snapshot {
     /// their senders.
     pub fn mine(&self, target: &IpNet, attack: &[Packet], options: &Options) -> Analysis {
         let mine_against = |samples| Miner { samples, target, seed: self.seed }.mine(attack, options);
-        let strict = mine_against(self.ordinary().collect());
+        let strict = mine_against(self.contrast().collect());
         let (mut ignored, others): (Vec<_>, Vec<_>) =
-            self.ordinary().partition(|packet| packet.reaction().is_ignored_or_rejected());
+            self.contrast().partition(|packet| packet.reaction().is_ignored_or_rejected());
         if !strict.patterns.is_empty() || ignored.is_empty() {
             return strict;
         }
