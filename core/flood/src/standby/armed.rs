@@ -11,6 +11,7 @@ use super::limit::Limit;
 use super::node::{Node, NodeSample, Treatment};
 use super::proposal::Proposal;
 use super::rule::Rule;
+use super::senders::Senders;
 use super::signs::Warning;
 use super::trickle::Trickle;
 use super::waiting::SECOND;
@@ -359,8 +360,9 @@ impl Armed {
         self.trickle.is_accepted().then_some(Ending::Lifted)
     }
 
-    /// Spares the real senders that it has held back, until the flood forges their addresses. A capacity or a ban is meant to hold them back.
-    pub(super) fn spare_regulars(&mut self) {
+    /// Spares the real senders that it has held back, until they surge or the flood forges their addresses. A capacity or a ban is meant
+    /// to hold them back.
+    pub(super) fn update_spared(&mut self, senders: &Senders) {
         if self.rule.is_capacity() || !self.banned.is_empty() {
             return;
         }
@@ -378,6 +380,10 @@ impl Armed {
         }
         let room = MAX_SPARED - self.spared.len();
         self.spared.extend(new_regulars.into_iter().take(room));
+        if !self.spared.is_empty() {
+            let surging = senders.surging(&self.rule);
+            self.spared.retain(|source| !surging.contains(source));
+        }
         self.busy.retain(|source| self.spared.contains(source));
     }
 

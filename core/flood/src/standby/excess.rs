@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use super::node::NodeSample;
 use super::proposal::Proposal;
 use super::rule::Rule;
+use super::senders::Senders;
 use super::waiting::Wait;
 use crate::detect::Rate;
 
@@ -51,6 +52,14 @@ impl Excesses {
     pub fn make_room(&mut self) {
         if self.0.len() >= MAX_EXCESSES {
             self.0.retain(|_, excess| excess.is_positive());
+        }
+    }
+
+    /// Lets the known senders that have surged add to their excesses again.
+    pub fn end_exemptions(&mut self, senders: &Senders) {
+        for ((wide, _), excess) in self.0.iter_mut().filter(|(_, excess)| !excess.known_senders.is_empty()) {
+            let surging = senders.surging(wide);
+            excess.known_senders.retain(|source| !surging.contains(source));
         }
     }
 

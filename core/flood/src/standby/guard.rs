@@ -242,9 +242,12 @@ impl Guard {
             defence.tidy(&mut self.knowledge, node, now);
         }
         self.excesses.forget_idle(now);
+        self.excesses.end_exemptions(&self.knowledge.senders);
         self.knowledge.mistakes.retain(|_, lifted_at| now - *lifted_at < TUNING.probation_ms);
         self.find_open_ports(node, now);
-        self.armed.iter_mut().for_each(Armed::spare_regulars);
+        for armed in &mut self.armed {
+            armed.update_spared(&self.knowledge.senders);
+        }
         self.has_changed |= !self.armed.is_empty();
     }
 }

@@ -17,6 +17,9 @@ const SHORT_SILENCE_MS: i64 = 3_000;
 const MEDIUM_SILENCE_MS: i64 = 30_000;
 const LONG_SILENCE_MS: i64 = 600_000;
 
+/// A one-way sender is exempt up to the threshold, or up to a multiple of its rate in this first time.
+const FIRST_RATE_MS: i64 = 2_500;
+
 /// A source, with the service to which it sends.
 #[derive(PartialEq, Eq, Hash)]
 struct Key {
@@ -36,6 +39,41 @@ struct Sender {
     /// Estimates of its new flows that the node has served, and of its other packets.
     served: f64,
     ignored: f64,
+    /// `None` until the node ignores a packet.
+    stream: Option<Stream>,
+}
+
+/// The packets of a sender that the node ignores.
+struct Stream {
+    began: i64,
+    /// Its packets in the first [`FIRST_RATE_MS`].
+    first_packets: f64,
+    /// The start of the second that is being counted, and its packets.
+    second_began: i64,
+    packets_in_second: f64,
+    surged_at: Option<i64>,
+}
+
+impl Stream {
+    fn new(now: i64) -> Stream {
+        Stream { began: now, first_packets: 0.0, second_began: now, packets_in_second: 0.0, surged_at: None }
+    }
+
+    fn add(&mut self, packets: f64, threshold: f64, now: i64) {
+        if now - self.began < FIRST_RATE_MS {
+            self.first_packets += packets;
+            return;
+        }
+        if now - self.second_began >= SECOND {
+            self.second_began = now;
+            self.packets_in_second = 0.0;
+        }
+        self.packets_in_second += packets;
+        let first_rate = self.first_packets * 1e3 / FIRST_RATE_MS as f64;
+        if self.packets_in_second > threshold.max(TUNING.baseline_factor * first_rate) {
+            self.surged_at = Some(now);
+        }
+    }
 }
 
 impl Sender {
@@ -47,15 +85,24 @@ impl Sender {
         self.served * 1e3 >= TUNING.busy_source_per_second * (self.last_seen - self.first_seen) as f64
     }
 
-    /// Whether the node ignores nearly all of its packets. A few answers do not count, because another client may share its address.
+    /// Whether the node has ignored nearly all of its packets for a while. A few answers do not count, because another client may
+    /// share its address.
     fn is_one_way(&self) -> bool {
-        self.served < TUNING.overload_answer_share * self.ignored
+        let is_lasting = |stream: &Stream| self.last_seen - stream.began >= TUNING.known_after_ms;
+        self.stream.as_ref().is_some_and(is_lasting)
+            && self.served < TUNING.overload_answer_share * self.ignored
+    }
+
+    /// Whether its ignored packets have lately exceeded the bound of its exemption.
+    fn has_surged(&self) -> bool {
+        let surged_at = self.stream.as_ref().and_then(|stream| stream.surged_at);
+        surged_at.is_some_and(|surged_at| self.last_seen - surged_at < TUNING.rearm_delay_ms)
     }
 }
 
 impl Senders {
-    /// Takes a SYN, an echo request or a datagram of a new flow.
-    pub fn add(&mut self, sample: &NodeSample, reaction: Reaction, now: i64) {
+    /// Takes a SYN, an echo request or a datagram of a new flow. `threshold` is in packets per second.
+    pub fn add(&mut self, sample: &NodeSample, reaction: Reaction, threshold: u64, now: i64) {
         let packet = &sample.packet;
         let port = packet.destination_port().unwrap_or_default();
         let key = Key {
@@ -72,21 +119,31 @@ impl Senders {
             last_seen: now,
             served: 0.0,
             ignored: 0.0,
+            stream: None,
         });
         sender.last_seen = sender.last_seen.max(now);
         match (packet.protocol(), reaction) {
             (ICMP | ICMPV6, _) | (_, Reaction::Accepted) | (UDP, Reaction::Answered) => {
                 sender.served += f64::from(sample.rate)
             }
-            (UDP, Reaction::Unanswered) => sender.ignored += f64::from(sample.rate),
+            (UDP, Reaction::Unanswered) => {
+                sender.ignored += f64::from(sample.rate);
+                let stream = sender.stream.get_or_insert_with(|| Stream::new(now));
+                stream.add(sample.rate.into(), threshold as f64, now);
+            }
             _ => {}
         }
     }
 
     /// Returns the known one-way senders whose packets the rule could drop. Too many of them are no exception but the flood.
     pub fn one_way(&self, rule: &Rule) -> BTreeSet<IpAddr> {
-        let sources = self.known(rule, Sender::is_one_way);
+        let sources = self.known(rule, |sender| sender.is_one_way() && !sender.has_surged());
         if sources.len() <= MAX_SPARED { sources } else { BTreeSet::new() }
+    }
+
+    /// Returns the senders of the rule's traffic that have lost their exemption.
+    pub fn surging(&self, rule: &Rule) -> BTreeSet<IpAddr> {
+        self.known(rule, Sender::has_surged)
     }
 
     /// Returns the known proxies and resolvers that the rule could hold back.

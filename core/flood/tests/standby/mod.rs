@@ -104,14 +104,32 @@ fn traffic_that_resembles_a_flood_arms_nothing() {
 }
 
 #[test]
-fn a_known_one_way_sender_is_no_flood_and_is_spared_during_one() {
-    let (mut world, sender) = (World::new(), Stream { sources: 1, per_second: 1_000, ..DATAGRAMS });
+fn a_known_one_way_sender_is_spared_up_to_four_times_its_rate() {
+    let sender = Stream { sources: 1, per_second: 3 * THRESHOLD / 4, ..DATAGRAMS };
+    let burst = Stream { per_second: 3 * sender.per_second, ..sender };
+    let flood = Stream { per_second: 20 * sender.per_second, ..sender };
+    for is_beside_flood in [false, true] {
+        let mut world = World::new();
+        world.facts.sockets.insert(7777);
+        world.run(&[PLAYERS, sender], 7_000);
+        assert_eq!(world.run(&[PLAYERS, burst], 3_000), None);
+        if is_beside_flood {
+            world.run(&[PLAYERS, burst, DATAGRAMS], 1_500);
+            assert_eq!(Vec::from_iter(world.guard.rules().map(|armed| armed.spared.len())), [1]);
+        }
+        world.run(&[PLAYERS, flood], 3_000);
+        assert_eq!(Vec::from_iter(world.guard.rules().map(|armed| armed.spared.len())), [0]);
+    }
+}
+
+#[test]
+fn one_answered_query_does_not_make_a_flood_a_known_stream() {
+    let mut world = World::new();
     world.facts.sockets.insert(7777);
-    world.run(&[PLAYERS, sender], 7_000);
-    let burst = Stream { per_second: 3 * THRESHOLD, ..sender };
-    assert_eq!(world.run(&[PLAYERS, burst], 3_000), None);
-    world.run(&[PLAYERS, burst, DATAGRAMS], 1_500);
-    assert_eq!(Vec::from_iter(world.guard.rules().map(|armed| armed.spared.len())), [1]);
+    world.run(&[PLAYERS, Stream { sources: 1, ..PLAYERS }], 50);
+    world.run(&[PLAYERS], 8_000);
+    world.run(&[PLAYERS, Stream { sources: 1, ..DATAGRAMS }], 1_500);
+    assert_eq!(Vec::from_iter(world.guard.rules().map(|armed| armed.spared.len())), [0]);
 }
 
 #[test]

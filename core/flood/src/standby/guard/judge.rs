@@ -73,18 +73,22 @@ impl Guard {
             self.limits.note_listener(&sample, &self.knowledge.settings, arrived);
         }
 
+        let threshold = self.knowledge.settings.packets_per_second;
         // A sample that an armed rule has admitted only tells about that rule, and adds to no excess.
         if let Some(position) = testing_rule {
             let armed = &mut self.armed[position];
             let is_new = !self.knowledge.senders.is_client(sample.packet.source(), &armed.rule, armed.began);
             armed.add_admitted(&sample, is_served, is_new);
+            if is_datagram && armed.spared.contains(&sample.packet.source()) {
+                self.knowledge.senders.add(&sample, reaction, threshold, arrived);
+            }
             return;
         }
 
         let opens_flow =
             matches!(class_of(&sample.packet), Some(packet_class::SYN | packet_class::ECHO_REQUEST));
         if sample.packet.protocol() == UDP || (opens_flow && wide.is_some()) {
-            self.knowledge.senders.add(&sample, reaction, arrived);
+            self.knowledge.senders.add(&sample, reaction, threshold, arrived);
         }
         self.add_to_excess(Waiter { sample, wide, sent_at }, wait, arrived, now);
     }
