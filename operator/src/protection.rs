@@ -11,6 +11,7 @@ pub mod node_warnings;
 pub mod pause;
 mod sample_limit;
 mod sender_clock;
+pub mod surges;
 pub mod switches;
 pub mod upstream;
 pub mod usual_rates;

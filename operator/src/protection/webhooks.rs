@@ -122,6 +122,8 @@ fn body(format: WebhookFormat, record: &Mitigation) -> Value {
     let is_first_revision = record.revision == 1;
     let event = match record.ended {
         Some(_) => "ended",
+        // Receivers that page someone on `started` must not do that for a crowd.
+        None if record.is_in_doubt() => "surge",
         None if is_first_revision && record.load_failure.is_none() && !record.is_overridden => "started",
         None => "changed",
     };

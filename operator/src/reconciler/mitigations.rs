@@ -24,6 +24,7 @@ use crate::fleet_status::{FleetStatus, ProtectionState};
 use crate::protection::counters::ProtectionCounters;
 use crate::protection::monitor::{self, MonitorEvent};
 use crate::protection::pause::Pause;
+use crate::protection::surges::Surges;
 use crate::protection::upstream::IndexedNetwork;
 use crate::protection::usual_rates::KeptRates;
 use crate::protection::webhooks::Webhooks;
@@ -48,6 +49,7 @@ pub struct Mitigations {
     watched: watch::Sender<Watched>,
     sflow: watch::Sender<Sflow>,
     webhooks: Webhooks,
+    surges: Surges,
     counters: Arc<ProtectionCounters>,
     baseline_samples: BTreeMap<String, u64>,
     /// The lowered thresholds, by protection uid.
@@ -69,6 +71,7 @@ impl Mitigations {
             watched: watch::Sender::default(),
             sflow: watch::Sender::default(),
             webhooks: Webhooks::new(counters.clone()),
+            surges: Surges::default(),
             counters,
             baseline_samples: BTreeMap::new(),
             lowered: BTreeMap::new(),
@@ -288,8 +291,7 @@ impl Mitigations {
 
         let fleet = &index.state().fleet;
         for record in transitions {
-            if record.is_in_doubt() {
-                // A webhook may page someone, so a doubtful record is only logged.
+            if record.is_in_doubt() && !self.surges.is_news(&record, now()) {
                 tracing::info!(mitigation = record.name, phase = %record.shown_phase(), "{}", record.summary());
                 continue;
             }
