@@ -2,6 +2,7 @@
 //!
 //! `index` or `table` finds a packet's rule. `shortcut` decides most packets, and `rule` the others. `capacity` then limits those that pass.
 
+mod allowance;
 mod buckets;
 pub mod capacity;
 mod check;

@@ -73,9 +73,13 @@ pub mod flow_state {
     pub const HALF_OPEN: u64 = 8;
     /// The same flag beside [`REJECTED`]: the agent has found that the filters would not have let the flow begin.
     pub const REFUSED: u64 = 8;
+    /// Another flag: in the entry's second, the node has sent a full datagram, as it does during a download.
+    pub const DOWNLOAD: u64 = 1 << 41;
 }
 
-use flow_state::{ACKNOWLEDGED, CLOSING, CONNECTED, CONVERSING, EMPTY, FORWARDED, REFUSED, REJECTED, SENT};
+use flow_state::{
+    ACKNOWLEDGED, CLOSING, CONNECTED, CONVERSING, DOWNLOAD, EMPTY, FORWARDED, REFUSED, REJECTED, SENT,
+};
 
 /// The binary logarithm of each state's lifetime in seconds, four bits each. A connection outlives TCP's default keepalive interval.
 const LIFETIMES: u64 = 3 << (4 * REJECTED)
@@ -107,8 +111,8 @@ pub mod flow_request {
     pub const OR_FORWARDED: u32 = 1 << 17;
     /// The rule admits retries. Only the fast path reads this flag.
     pub const ADMITS_RETRIES: u32 = 1 << 18;
-    /// A flow on which the node has stopped sending does not count as wanted.
-    pub const TWO_SIDED: u32 = 1 << 19;
+    /// A flow with the flag [`DOWNLOAD`](super::flow_state::DOWNLOAD) does not count as wanted.
+    pub const NO_DOWNLOAD: u32 = 1 << 19;
 }
 
 /// The keyed hash of a flow or a peer. It selects a bucket, and a tag within the bucket.
@@ -228,11 +232,11 @@ impl FlowEntry {
         // The divisions move single flags to the lowest bit, which avoids branches. `FORWARDED` is one below `ACKNOWLEDGED`.
         let accepts_forwarded = (request / flow_request::OR_FORWARDED) & 1;
         let least_without_syn = ACKNOWLEDGED - accepts_forwarded as u64;
-        let is_too_one_sided = (self.0 / ONE_SIDED) & (request / flow_request::TWO_SIDED) as u64 & 1 != 0;
+        let is_left_out = (self.0 / DOWNLOAD) & (request / flow_request::NO_DOWNLOAD) as u64 & 1 != 0;
 
         let state = self.state_at(now);
         let least_state = if request & flow_request::SYN != 0 { SENT } else { least_without_syn };
-        state >= least_state && !is_too_one_sided
+        state >= least_state && !is_left_out
     }
 
     /// Whether the flow belongs to this node, when a load balancer searches for it. `or_forwarded` also accepts a flow whose answers
@@ -328,8 +332,8 @@ pub enum Reaction {
     Wanted,
     /// The node had sent on the flow, but not for a second or two.
     Ignored,
-    /// The node had sent on the flow, but only incoming packets keep the entry alive.
-    Tolerated,
+    /// The node had sent on the flow, and sends full datagrams on it.
+    Downloading,
     /// The packet began a connection or a conversation.
     Accepted,
     /// The node answered once.
@@ -407,11 +411,10 @@ impl SampledFlow {
         let has_flag = |flag: u64| entry.is_some_and(|entry| entry.0 & flag != 0);
 
         if self.was_wanted() {
-            if has_flag(ONE_SIDED) {
-                return Some(Reaction::Tolerated);
+            if entry.is_some_and(|entry| entry.is_ignored(now)) {
+                return Some(Reaction::Ignored);
             }
-            let is_ignored = entry.is_some_and(|entry| entry.is_ignored(now));
-            return Some(if is_ignored { Reaction::Ignored } else { Reaction::Wanted });
+            return Some(if has_flag(DOWNLOAD) { Reaction::Downloading } else { Reaction::Wanted });
         }
 
         let reaction = match entry.map_or(EMPTY, |entry| entry.state_at(now)) {

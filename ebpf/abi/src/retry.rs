@@ -36,8 +36,10 @@ pub mod flow_rank {
     pub const FOURTH: u32 = 4;
     /// The first retry, if it is prompt and comes from the same port.
     pub const RETRY: u32 = 5;
-    /// The node has sent UDP to the source in different seconds.
-    pub const KNOWN: u32 = 6;
+    /// The third and fourth attempts from one port. They get in beside a flood that sends each packet twice.
+    pub const PERSISTENT: u32 = 6;
+    /// The node has sent UDP to the source in different seconds, or the source has completed a TCP handshake.
+    pub const KNOWN: u32 = 7;
 }
 
 impl Retry {
@@ -159,6 +161,7 @@ impl Retry {
             0 if age < Retry::SOONEST => return (flow_rank::FIRST, None),
             _ if age < Retry::SOONEST => return (flow_rank::REPEAT, None),
             0 if self.tag() == tag && age <= Retry::PROMPT => (flow_rank::RETRY, 1),
+            1 | 2 if self.tag() == tag => (flow_rank::PERSISTENT, retries + 1),
             // The sum is `REPEAT`, `THIRD` or `FOURTH`.
             0..=2 => (flow_rank::REPEAT + retries, retries + 1),
             _ => (flow_rank::REPEAT, retries),
@@ -225,7 +228,7 @@ mod tests {
                 rank
             })
         };
-        assert_eq!(ranks([7; 5], 15), [FIRST, RETRY, THIRD, FOURTH, REPEAT]);
+        assert_eq!(ranks([7; 5], 15), [FIRST, RETRY, PERSISTENT, PERSISTENT, REPEAT]);
         assert_eq!(ranks([1, 2, 3, 4, 5], 6), [FIRST, REPEAT, THIRD, FOURTH, REPEAT]);
         assert_eq!(ranks([1, 2, 3, 4, 5], 33), [FIRST; 5]);
         assert_eq!(ranks([7; 5], 0), [FIRST; 5]);

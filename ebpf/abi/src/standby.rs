@@ -84,7 +84,7 @@ pub mod armed_flags {
     /// The trickle is slow enough for the agent to stop it before it fills a server's slots.
     pub const SLOW_TRICKLE: u32 = 1 << 6;
     /// The rule passes the sources that the node has served before the flood, at its [`interval`](super::ArmedRule::interval).
-    /// A capacity prefers those sources, and the new flows that retry.
+    /// A capacity for new flows prefers those sources, and the flows that retry.
     pub const SPARES_REGULARS: u32 = 1 << 7;
     /// A DNS query gets a truncated answer instead of the retry test.
     pub const TRUNCATES: u32 = 1 << 8;

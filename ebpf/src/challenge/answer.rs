@@ -67,7 +67,7 @@ pub fn may_complete_handshake(context: *mut xdp_md, packet: &Packet) -> bool {
 
 /// Returns the number in network byte order.
 #[inline(always)]
-fn acknowledgment(context: *mut xdp_md, packet: &Packet) -> Option<u32> {
+pub fn acknowledgment(context: *mut xdp_md, packet: &Packet) -> Option<u32> {
     Frame::new(context).read((packet.transport as usize + TCP_ACKNOWLEDGMENT) & OFFSET_MASK)
 }
 

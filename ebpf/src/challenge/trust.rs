@@ -9,6 +9,7 @@ use sluice_abi::{
 
 use super::segment::Segment;
 use crate::clock::jiffies_ns;
+use crate::constants::may_challenge;
 use crate::maps::TRUSTED;
 use crate::packet::Packet;
 use crate::proofs;
@@ -18,10 +19,13 @@ use crate::source_bucket::SourceBucket;
 const SECOND_SHIFT: u32 = 30;
 const CONFIRMED: u64 = 1;
 
-/// Whether the packet's source has proved that it receives packets at its address.
-#[inline(always)]
-pub fn is_trusted(packet: &Packet) -> bool {
-    Trust::of(packet).is_some_and(|trust| trust.is_confirmed())
+/// Returns 1 if the packet's source has proved that it receives packets at its address.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn is_trusted(packet: *const Packet) -> u32 {
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
+    let Some(packet) = (unsafe { packet.as_ref() }) else { return 0 };
+    (may_challenge() && Trust::of(packet).is_some_and(|trust| trust.is_confirmed())) as u32
 }
 
 /// Makes the packet's source answer a challenge again.

@@ -1,14 +1,16 @@
 //! Exempts packets from a mitigation's Drop rules: those of wanted flows, those that a backend must judge, and a trickle of the others.
-//! A rule with the retry test also spares the sources that the node has served, as the node's own rule does.
+//! A rule with the retry test also spares the sources that the node has served or trusts, within the same allowance as the node's own rule.
 
 use aya_ebpf::helpers::generated::bpf_ktime_get_coarse_ns;
 use sluice_abi::{TRICKLE_BUCKETS, TRICKLE_PER_SECOND, entry_flags, flow_request};
 
+use crate::challenge::trust::is_trusted;
 use crate::flow_table::served::find_served;
+use crate::flow_table::unknown::source_has_room;
 use crate::flow_table::wanted::is_wanted;
 use crate::maps::TRICKLE;
-use crate::packet::Packet;
 use crate::packet::connection::{FORWARDED, TRICKLED};
+use crate::packet::{Packet, protocol};
 use crate::tap::flows::was_chosen;
 use crate::token_bucket::take_packet;
 
@@ -37,7 +39,7 @@ pub extern "C" fn is_spared(packet: *mut Packet, filter: u32, flags: u32) -> u32
     if is_wanted(packet, needs_flow * flow_request::OR_FORWARDED) {
         return 1;
     }
-    if flags & entry_flags::UNKNOWN as u32 != 0 && find_served(packet) != 0 {
+    if flags & entry_flags::UNKNOWN as u32 != 0 && is_of_client(packet) && source_has_room(packet) != 0 {
         return 1;
     }
 
@@ -45,6 +47,11 @@ pub extern "C" fn is_spared(packet: *mut Packet, filter: u32, flags: u32) -> u32
     // The product takes fewer instructions than an `if`.
     packet.connection |= is_trickle as u32 * TRICKLED;
     is_trickle as u32
+}
+
+#[inline(always)]
+fn is_of_client(packet: &Packet) -> bool {
+    packet.protocol == protocol::UDP && (find_served(packet) != 0 || is_trusted(packet) != 0)
 }
 
 #[inline(always)]

@@ -164,6 +164,7 @@ fn connection(context: *mut Context, headers: Headers, request: u32) -> u32 {
         || Some(service()),
         is_complete,
         || sparing_entries() != 0,
+        || headers.packet().source,
     )
 }
 

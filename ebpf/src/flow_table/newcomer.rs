@@ -1,6 +1,6 @@
 //! Ranks the new flows of a service that is at its capacity.
 
-use sluice_abi::flow_request::{OR_FORWARDED, TWO_SIDED};
+use sluice_abi::flow_request::OR_FORWARDED;
 use sluice_abi::flow_state::CONVERSING;
 use sluice_abi::{Feature, flow_rank};
 
@@ -19,7 +19,7 @@ use crate::packet::{Packet, protocol};
 pub fn is_new_flow(packet: &Packet) -> bool {
     packet.connection & FORWARDED == 0
         && is_complete()
-        && (packet.protocol == protocol::TCP || !is_wanted(packet, OR_FORWARDED | TWO_SIDED))
+        && (packet.protocol == protocol::TCP || !is_wanted(packet, OR_FORWARDED))
 }
 
 /// Returns the packet's [`flow_rank`], and remembers the attempt.

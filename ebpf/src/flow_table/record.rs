@@ -6,8 +6,10 @@ use aya_ebpf::macros::classifier;
 use aya_ebpf::programs::TcContext;
 use sluice_abi::defence_word::RECORDED_INTERFACES;
 use sluice_abi::flow_state::{
-    ACKNOWLEDGED, CLOSING, CONNECTED, CONVERSING, FORWARDED, HALF_OPEN, NO_SUCH_NAME, REJECTED, SENT,
+    ACKNOWLEDGED, CLOSING, CONNECTED, CONVERSING, DOWNLOAD, FORWARDED, HALF_OPEN, NO_SUCH_NAME, REJECTED,
+    SENT,
 };
+use sluice_abi::limiter::FULL_DATAGRAM_BYTES;
 use sluice_abi::{FLOW_WAYS, Feature, FlowEntry, REJECTION_REPLACES, kind};
 
 use super::closing::note_fin;
@@ -29,6 +31,8 @@ use crate::parse::{Ipv4, Ipv6, parse};
 const CONTINUE: i32 = -1;
 const NETWORK: usize = 14;
 const TCP_FLAGS: usize = 13;
+const UDP_LENGTH: usize = 4;
+const UDP_PAYLOAD: usize = 8;
 const DNS_PORT: u16 = 53;
 /// Counted from the UDP header.
 const DNS_FLAGS: usize = 10;
@@ -131,10 +135,20 @@ fn read_transport<Network>(frame: Frame, remote: [u64; 2], protocol: u8) -> Opti
     let state = match protocol {
         protocol::TCP => state_of_segment(frame.read::<u8>(offset + TCP_FLAGS)? as u32),
         protocol::UDP if ports as u16 == DNS_PORT && is_nxdomain(frame, offset) => SENT | NO_SUCH_NAME,
+        protocol::UDP if ports as u16 != DNS_PORT && is_of_download(frame, offset) => SENT | DOWNLOAD,
         protocol::UDP => SENT,
         _ => return None,
     };
     Some((Flow { remote, ports, protocol }, state))
+}
+
+/// Whether the datagram whose header begins at `offset` is full, and begins with a clear bit. The data packets of QUIC, WireGuard and
+/// OpenVPN do, and the long answers to the queries of games do not.
+#[inline(always)]
+fn is_of_download(frame: Frame, offset: usize) -> bool {
+    let is_full = |length: u16| u32::from(u16::from_be(length)) >= FULL_DATAGRAM_BYTES;
+    frame.read(offset + UDP_LENGTH).is_some_and(is_full)
+        && frame.by(Access::Helper).read::<u8>(offset + UDP_PAYLOAD).is_some_and(|first| first & 0x80 == 0)
 }
 
 /// Whether the datagram whose header begins at `offset` is a DNS response with the code 3.
@@ -236,7 +250,7 @@ fn record(flow: Flow, state: u64) {
     let keys = flow.keys();
     let now = now();
     let was_stale = refresh_flow(flow, keys, now, state);
-    if flow.protocol == protocol::UDP && state & !NO_SUCH_NAME == SENT {
+    if flow.protocol == protocol::UDP && state & !(NO_SUCH_NAME | DOWNLOAD) == SENT {
         let peer = keys.peer;
         let remote_port = (flow.ports >> 16) as u16;
         refresh(peer.peer_bucket(), FlowEntry::new(peer, remote_port, now, SENT));
@@ -264,7 +278,9 @@ fn refresh_flow(flow: Flow, Keys { flow: key, peer }: Keys, now: u64, state: u64
 fn refresh(index: u32, packet: FlowEntry) -> bool {
     // A datagram changes neither of these two states, which differ in one bit.
     let ignored_bit = if packet.state() == SENT { SENT ^ CONVERSING } else { 0 };
-    let is_current = |entry: FlowEntry| entry.0 | ignored_bit == packet.0 | ignored_bit;
+    // A short datagram does not end a download within the same second.
+    let ignored_bits = ignored_bit | !packet.0 & DOWNLOAD;
+    let is_current = |entry: FlowEntry| entry.0 | ignored_bits == packet.0 | ignored_bits;
     let is_stale = Bucket::at(index).is_some_and(|bucket| bucket.find(is_current).is_none());
     if is_stale {
         update_flow(index, packet.0);

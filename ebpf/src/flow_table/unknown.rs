@@ -10,8 +10,9 @@ use super::lookup::{has_flow, has_remote_end, live_peer};
 use super::wanted::{covers, is_wanted};
 use super::{Flow, Keys, is_complete, served};
 use crate::barrier::computed;
+use crate::challenge::trust::Trust;
 use crate::constants::may_test_connection;
-use crate::hash::mix;
+use crate::hash::{address_hash, mix};
 use crate::packet::connection::{FORWARDED, OF_PEER, RETRY_TESTED, UNKNOWN, UNREQUESTED};
 use crate::packet::{Packet, protocol};
 use crate::retry::{Attempt, EarlyDrop, Service, fold};
@@ -53,17 +54,30 @@ pub extern "C" fn test_retry(packet: *mut Packet) -> u32 {
     }
 
     packet.connection |= RETRY_TESTED;
-    let attempt = attempt_of(packet);
-    let is_new_flow = packet.connection & OF_PEER != 0
-        && SourceBucket::of_client(attempt.hash).is_some_and(SourceBucket::take::<NEW_FLOWS_PER_PEER>);
-    if is_new_flow || attempt.try_admit() {
+    let is_new_flow = packet.connection & OF_PEER != 0 && source_has_room(packet) != 0;
+    if is_new_flow || attempt_of(packet).try_admit() {
         packet.connection &= !UNKNOWN;
     }
     1
 }
 
-/// Returns a `defence_result` for the fast path. The closures give the service for the retry test, whether the table has every flow, and whether
-/// the rule spares the sources that the node has served.
+/// Returns 1 if the source may open another flow. That bounds a former client's flood, and one that forges a client's address.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn source_has_room(packet: *const Packet) -> u32 {
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
+    let Some(packet) = (unsafe { packet.as_ref() }) else { return 0 };
+    // Older kernels verify this function whether it is called or not.
+    if !may_test_connection() {
+        return 0;
+    }
+
+    SourceBucket::of_client(attempt_of(packet).hash).is_some_and(SourceBucket::take::<NEW_FLOWS_PER_PEER>)
+        as u32
+}
+
+/// Returns a `defence_result` for the fast path. The closures give the service for the retry test, whether the table has every flow, whether
+/// the rule spares the sources that the node has served or trusts, and the source. Reading that again takes less stack than keeping it.
 #[inline(always)]
 pub fn test_connection<Step: EarlyDrop>(
     flow: Flow,
@@ -71,6 +85,7 @@ pub fn test_connection<Step: EarlyDrop>(
     service: impl Fn() -> Option<Service>,
     has_all_flows: impl FnOnce() -> bool,
     spares_served: impl FnOnce() -> bool,
+    source: impl FnOnce() -> [u64; 2],
 ) -> u32 {
     let keys = flow.keys();
     let ports = flow.ports;
@@ -94,7 +109,8 @@ pub fn test_connection<Step: EarlyDrop>(
 
     let Some(service) = service() else { return UNDECIDED };
     let attempt = Step::begin(Attempt { hash: sender_hash(keys, ports, flow.protocol), service });
-    let is_spared = service.is_udp() && spares_served() && served::has_tag(keys.peer.bits());
+    let may_be_known = || served::has_tag(keys.peer.bits()) || Trust::may_exist(address_hash(source()));
+    let is_spared = service.is_udp() && spares_served() && may_be_known();
     if !is_spared && attempt.try_drop() { defence_result::UNKNOWN } else { UNDECIDED }
 }
 

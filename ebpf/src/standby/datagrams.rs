@@ -1,9 +1,9 @@
-//! Lets the clients of a UDP service in without a retry: regulars, usual requests, and resolvers that have come back over TCP.
+//! Lets the clients of a UDP service in without a retry: regulars, sources with a TCP handshake, and usual requests.
 
 use aya_ebpf::bindings::xdp_md;
 use aya_ebpf::helpers::generated::bpf_get_prandom_u32;
+use sluice_abi::Feature;
 use sluice_abi::armed_flags::{GENERIC, PASSES_STUBS, PROBES, SILENT};
-use sluice_abi::{Feature, NEW_FLOWS_PER_PEER};
 
 use super::buckets::{take_limit_token, take_trickle_token};
 use super::table::rule;
@@ -12,11 +12,10 @@ use crate::challenge::trust::is_trusted;
 use crate::constants::enabled;
 use crate::established::{Connection, udp_ports};
 use crate::flow_table::served::is_regular;
-use crate::flow_table::unknown::attempt_of;
+use crate::flow_table::unknown::{attempt_of, source_has_room};
 use crate::frame::{Access, Frame};
-use crate::packet::Packet;
 use crate::packet::connection::{GETS_TRUNCATED, MAY_BE_OFFLOADED, RETRY_TESTED, UNKNOWN, UNREQUESTED};
-use crate::source_bucket::SourceBucket;
+use crate::packet::{Packet, protocol};
 use crate::tap::flows::is_sampled_if_dropped;
 
 /// A trial considers one in this many queries.
@@ -43,7 +42,21 @@ pub extern "C" fn spares_datagram(packet: *const Packet, number: u32) -> u32 {
     if usual_lengths.contains(&(packet.end - packet.network)) {
         return 1;
     }
-    (is_regular(packet, rule.flags) && source_has_room(packet) != 0 && take_limit_token(rule, number)) as u32
+    (is_known(packet, rule.flags) != 0 && source_has_room(packet) != 0 && take_limit_token(rule, number))
+        as u32
+}
+
+/// Returns 1 if a datagram's source has completed a TCP handshake, or is a regular for a rule with these flags.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn is_known(packet: *const Packet, flags: u32) -> u32 {
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
+    let Some(packet) = (unsafe { packet.as_ref() }) else { return 0 };
+    // Older kernels verify this function whether it is called or not.
+    if !enabled(Feature::Standby) || packet.protocol != protocol::UDP {
+        return 0;
+    }
+    (is_trusted(packet) != 0 || is_regular(packet, flags)) as u32
 }
 
 /// Returns 1 if a truncation passes the packet untested. An answer alone proves nothing, because the node answers forged queries too.
@@ -74,13 +87,11 @@ pub extern "C" fn spares_query(context: *mut xdp_md, packet: *const Packet, numb
         return 1;
     }
 
-    let is_known = if is_trusted(packet) {
-        is_unlimited || source_has_room(packet) != 0
-    } else {
-        is_regular(packet, rule.flags)
-            && (is_unlimited || (source_has_room(packet) != 0 && take_limit_token(rule, number)))
-    };
-    (is_known || (is_trial && !take_trickle_token(rule, number))) as u32
+    // A trusted source has proved its address, so it does not share the regulars' budget.
+    let has_room =
+        || source_has_room(packet) != 0 && (is_trusted(packet) != 0 || take_limit_token(rule, number));
+    let is_spared = is_known(packet, rule.flags) != 0 && (is_unlimited || has_room());
+    (is_spared || (is_trial && !take_trickle_token(rule, number))) as u32
 }
 
 /// Applies the retry test to a packet that a truncation does not spare. A query that fails gets a truncated answer, unless the rule is
@@ -122,19 +133,4 @@ pub extern "C" fn has_socket(context: *mut xdp_md, packet: *const Packet) -> u32
         udp_ports::note_miss();
     }
     has_socket as u32
-}
-
-/// Returns 1 if the source may open another flow. That bounds a flood that forges a client's address.
-#[unsafe(no_mangle)]
-#[inline(never)]
-pub extern "C" fn source_has_room(packet: *const Packet) -> u32 {
-    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
-    let Some(packet) = (unsafe { packet.as_ref() }) else { return 0 };
-    // Older kernels verify this function whether it is called or not.
-    if !enabled(Feature::Standby) {
-        return 0;
-    }
-
-    SourceBucket::of_client(attempt_of(packet).hash).is_some_and(SourceBucket::take::<NEW_FLOWS_PER_PEER>)
-        as u32
 }

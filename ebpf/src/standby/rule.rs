@@ -106,7 +106,7 @@ pub extern "C" fn is_of_monitor(packet: *const Packet) -> u32 {
     }
 
     let bucket = || SourceBucket::of_client(attempt_of(packet).hash);
-    (is_trusted(packet) && bucket().is_some_and(SourceBucket::take::<PINGS_PER_TRUSTED_SOURCE>)) as u32
+    (is_trusted(packet) != 0 && bucket().is_some_and(SourceBucket::take::<PINGS_PER_TRUSTED_SOURCE>)) as u32
 }
 
 /// Applies the rule's test, which may charge a budget. Returns true if the packet must be dropped.

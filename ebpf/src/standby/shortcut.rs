@@ -54,6 +54,7 @@ pub fn next_step<Step: EarlyDrop>(rule: &IndexedRule, fields: impl Fields) -> u3
         || service(fields),
         || index().has_all_flows != 0 || !needs_flow,
         || rule.flags as u32 & SPARES_REGULARS != 0,
+        || fields.packet().source,
     ) {
         defence_result::KNOWN => rule.wanted.into(),
         defence_result::UNKNOWN => rule.unwanted,

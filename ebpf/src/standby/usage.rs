@@ -1,4 +1,4 @@
-//! Remembers how much of a service's capacity each source and network has lately got. `ebpf/abi/src/limiter.rs` describes the table.
+//! Remembers how much of a service's capacity each source and network has got. `ebpf/abi/src/limiter.rs` describes the table.
 //!
 //! The words have no lock. Two CPUs that race for a word count one packet less.
 
@@ -82,13 +82,13 @@ fn second_index(part: u32, hash: u64) -> u32 {
 }
 
 #[inline(always)]
-fn read(index: u32) -> u64 {
+pub(super) fn read(index: u32) -> u64 {
     // SAFETY: an aligned word of the map, which other CPUs may overwrite.
     USAGE.get_ptr(index).map_or(0, |word| unsafe { word.read_volatile() })
 }
 
 #[inline(always)]
-fn write(index: u32, value: u64) {
+pub(super) fn write(index: u32, value: u64) {
     if let Some(word) = USAGE.get_ptr_mut(index) {
         // SAFETY: an aligned word of the map.
         unsafe { word.write_volatile(value) };

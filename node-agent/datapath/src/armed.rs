@@ -1,5 +1,6 @@
 //! Writes the armed rules and their exemptions to the kernel. `ebpf/abi/src/standby.rs` describes the maps.
 
+mod allowances;
 mod index;
 
 use std::collections::BTreeSet;
@@ -12,6 +13,7 @@ use sluice_abi::{ArmedRule, ArmedRules, Exemption, FullAt, MAX_ARMED, SharedMap,
 
 use crate::bpf;
 use crate::exempt_networks::ExemptNetworks;
+pub use allowances::ClientRate;
 
 /// A rule in the program's terms, with the prefixes that it exempts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -22,6 +24,7 @@ pub struct KernelRule {
     pub listed: Vec<(IpNet, u16)>,
     /// The state in which the bucket of a new capacity starts.
     pub full_at: FullAt,
+    pub client_rates: Vec<ClientRate>,
 }
 
 impl KernelRule {
@@ -49,15 +52,20 @@ pub struct ArmedMaps {
     index: OwnedFd,
     exemptions: OwnedFd,
     tokens: OwnedFd,
+    usage: OwnedFd,
+    /// The secrets of the program's hashes.
+    multipliers: [u64; 4],
 }
 
 impl ArmedMaps {
-    pub fn open(map: impl Fn(SharedMap) -> Option<OwnedFd>) -> Option<ArmedMaps> {
+    pub fn open(map: impl Fn(SharedMap) -> Option<OwnedFd>, multipliers: [u64; 4]) -> Option<ArmedMaps> {
         Some(ArmedMaps {
             rules: map(SharedMap::Armed)?,
             index: map(SharedMap::ArmedIndex)?,
             exemptions: map(SharedMap::Exemptions)?,
             tokens: map(SharedMap::ArmedTokens)?,
+            usage: map(SharedMap::Usage)?,
+            multipliers,
         })
     }
 
@@ -91,7 +99,7 @@ impl ArmedMaps {
             write(&table)?;
         }
         table.open_ports = port_bits(open_ports);
-        table.capacities = 0;
+        let had_capacities = std::mem::take(&mut table.capacities) != 0;
         let mut exemptions = BTreeSet::new();
         for (&position, kernel_rule) in positions.iter().zip(rules) {
             if kernel_rule.rule.action == armed_action::CAPACITY {
@@ -106,6 +114,11 @@ impl ArmedMaps {
         }
         write(&table)?;
         self.replace_exemptions(&exemptions)?;
+        // An agent that restarts in an overload knows no clients, so it keeps its predecessor's allowances until the limits end.
+        let has_clients = rules.iter().any(|rule| !rule.client_rates.is_empty());
+        if has_clients || (had_capacities && table.capacities == 0) {
+            allowances::write(self.usage.as_fd(), rules, self.multipliers)?;
+        }
 
         table.armed = positions.iter().fold(0, |armed, position| armed | 1 << position);
         write(&table)?;

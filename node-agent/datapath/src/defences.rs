@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use sluice_abi::SamplingRate;
 
+pub use crate::armed::ClientRate;
 use crate::error::Result;
 use crate::tap::{FlowSamples, Tap};
 pub use protection::{Protection, StandbyRule};

@@ -1,12 +1,13 @@
 //! Translates a guard's rules into those of the data plane.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use ipnet::IpNet;
 use sluice_abi::armed_flags::*;
 use sluice_abi::{MAX_ARMED, MAX_EXEMPTIONS, armed_action, packet_class};
-use sluice_datapath::StandbyRule;
+use sluice_datapath::{ClientRate, StandbyRule};
 use sluice_flood::standby::{Armed, Guard, Limit, Truncated, echo_limit};
 use sluice_plan::protocol;
 
@@ -52,13 +53,16 @@ pub fn of(guard: &Guard, origin: Instant) -> Vec<StandbyRule> {
 /// Makes one rule of all capacities with the same limits. It is slower, but the data plane has room for only a few rules.
 fn merged(capacities: Vec<StandbyRule>) -> Vec<StandbyRule> {
     let mut groups = BTreeMap::<_, StandbyRule>::new();
-    for rule in capacities {
+    for mut rule in capacities {
         let service = (rule.target, rule.destination_port.unwrap_or_default());
         let whole_family = IpNet::new_assert(rule.target.addr(), 0).trunc();
         let key = (whole_family, rule.protocol, rule.class, rule.flags, rule.limit, rule.source_limit);
         let flags = rule.flags | LISTED_SERVICES;
+        let client_rates = std::mem::take(&mut rule.client_rates);
         let shared = StandbyRule { target: whole_family, destination_port: None, flags, ..rule };
-        groups.entry(key).or_insert(shared).listed.push(service);
+        let shared = groups.entry(key).or_insert(shared);
+        shared.listed.push(service);
+        shared.client_rates.extend(client_rates);
     }
     groups.into_values().collect()
 }
@@ -90,11 +94,22 @@ fn translate(armed: &Armed, guard: &Guard, origin: Instant) -> StandbyRule {
         limit,
         source_limit: capacity.and_then(|limit| limit.rate.per_source).map(u64::from),
         starts_exhausted: capacity.is_some_and(|limit| limit.starts_exhausted),
+        client_rates: client_rates(armed),
         spared,
         listed: armed.banned.iter().map(|source| ((*source).into(), 0)).collect(),
         began: origin + Duration::from_millis((armed.began - READ_DELAY_MS).max(0).unsigned_abs()),
         passed_lengths: armed.passed_lengths.clone(),
     }
+}
+
+fn client_rates(armed: &Armed) -> Vec<ClientRate> {
+    let Some((limit, port)) = armed.limit.as_ref().zip(armed.rule.traffic.port()) else { return Vec::new() };
+    let service = SocketAddr::new(armed.rule.target.addr(), port);
+    limit
+        .allowances
+        .iter()
+        .map(|(source, per_second)| ClientRate::new(service, source.addr(), *per_second))
+        .collect()
 }
 
 /// Returns the flags that depend on the rule's state.

@@ -38,7 +38,7 @@ impl Node for Facts<'_> {
         use sluice_abi::Reaction as Recorded;
         match self.recorded(flow, age) {
             None => Reaction::Unknown,
-            Some(Recorded::Wanted | Recorded::Ignored | Recorded::Tolerated) => Reaction::Wanted,
+            Some(Recorded::Wanted | Recorded::Ignored | Recorded::Downloading) => Reaction::Wanted,
             Some(Recorded::Accepted) => Reaction::Accepted,
             Some(Recorded::Answered | Recorded::NoSuchName) => Reaction::Answered,
             Some(Recorded::Unanswered) => Reaction::Unanswered,
@@ -50,15 +50,12 @@ impl Node for Facts<'_> {
         self.recorded(flow, age) == Some(sluice_abi::Reaction::NoSuchName)
     }
 
-    fn is_one_sided(&self, flow: u64) -> bool {
-        self.recorded(flow, 0) == Some(sluice_abi::Reaction::Tolerated)
+    fn is_downloading(&self, flow: u64) -> bool {
+        self.recorded(flow, 0) == Some(sluice_abi::Reaction::Downloading)
     }
 
     fn is_ignored(&self, flow: u64) -> bool {
-        matches!(
-            self.recorded(flow, 0),
-            Some(sluice_abi::Reaction::Ignored | sluice_abi::Reaction::Tolerated)
-        )
+        self.recorded(flow, 0) == Some(sluice_abi::Reaction::Ignored)
     }
 
     fn has_leader(&self) -> bool {

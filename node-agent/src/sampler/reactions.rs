@@ -120,7 +120,7 @@ fn note(sample: &FlowSample, reaction: Option<Reaction>, late: Duration) -> Samp
     let no_such_name = Some(reaction == Some(Reaction::NoSuchName));
     let reaction = match reaction {
         None => v1::Reaction::Unspecified,
-        Some(Reaction::Wanted | Reaction::Tolerated | Reaction::Ignored) => v1::Reaction::Wanted,
+        Some(Reaction::Wanted | Reaction::Downloading | Reaction::Ignored) => v1::Reaction::Wanted,
         Some(Reaction::Accepted) => v1::Reaction::Accepted,
         Some(Reaction::Answered | Reaction::NoSuchName) => v1::Reaction::Answered,
         Some(Reaction::Unanswered) => v1::Reaction::Unanswered,

@@ -184,7 +184,9 @@ impl Guard {
     }
 
     fn arm_limits(&mut self, elapsed_ms: i64, now: i64) {
-        for armed in self.limits.tick(&mut self.armed, &self.knowledge.settings, elapsed_ms, now) {
+        let needs = self.limits.tick(&mut self.armed, &self.knowledge.settings, elapsed_ms, now);
+        self.has_changed |= needs.has_new_allowances;
+        for armed in needs.rules {
             let is_guess = armed
                 .limit
                 .as_ref()

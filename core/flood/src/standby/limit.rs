@@ -3,6 +3,7 @@
 mod breakdown;
 mod planned;
 
+use ipnet::IpNet;
 use sluice_plan::{FlowLimit, Standby};
 
 use super::rule::Rule;
@@ -23,6 +24,8 @@ pub struct Limit {
     pub starts_exhausted: bool,
     /// New sources alone use up the capacity, so their usage cannot tell them apart. Retries and regulars then get in first.
     pub uses_ranks: bool,
+    /// The sources that get in before any other, each with its packets per second.
+    pub allowances: Vec<(IpNet, f64)>,
     pub(crate) breakdown: Breakdown,
     pub(crate) estimate: Estimate,
 }
@@ -49,16 +52,9 @@ pub struct Estimate {
 }
 
 impl Limit {
-    /// Returns `None` if the service gets no limit for this load.
-    pub(super) fn new(
-        rule: &Rule,
-        planned: Planned,
-        estimate: Estimate,
-        settings: &Standby,
-    ) -> Option<Limit> {
+    pub(super) fn new(rule: &Rule, planned: Planned, estimate: Estimate, settings: &Standby) -> Limit {
         let total = |per_second| FlowLimit { per_second, per_source: None };
         let (rate, origin) = match planned {
-            Planned::Unlimited => return None,
             Planned::Enforced(rate) => (rate, Origin::User),
             Planned::Unapproved(rate) => (rate, Origin::Unapproved),
             // The node that armed it may usually get less traffic than this one.
@@ -68,8 +64,15 @@ impl Limit {
             }
             Planned::Nothing => (total(estimate.per_second), Origin::Proposed),
         };
-        let breakdown = Breakdown::default();
-        Some(Limit { rate, origin, starts_exhausted: false, uses_ranks: false, breakdown, estimate })
+        Limit {
+            rate,
+            origin,
+            starts_exhausted: false,
+            uses_ranks: false,
+            allowances: Vec::new(),
+            breakdown: Breakdown::default(),
+            estimate,
+        }
     }
 
     pub fn is_enforced(&self) -> bool {
@@ -83,9 +86,7 @@ impl Limit {
 
     /// Follows new settings. Returns false if the limit must end: an enforced one keeps its origin, on which its record depends.
     pub(crate) fn adapt(&mut self, rule: &Rule, settings: &Standby) -> bool {
-        let Some(new) = Limit::new(rule, Planned::of(rule, settings), self.estimate, settings) else {
-            return false;
-        };
+        let new = Limit::new(rule, Planned::of(rule, settings), self.estimate, settings);
         if self.is_enforced() && new.origin != self.origin {
             return false;
         }

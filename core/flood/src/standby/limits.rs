@@ -2,16 +2,21 @@
 //!
 //! ```text
 //! sample ─► Service ─┬─ Window: the last 1.5 s ─► above the capacity ─► Limit
+//!                    ├─ Clients: the sources that keep their rate under a limit
+//!                    ├─ Starvation: new sources that the server has stopped answering
 //!                    └─ Usual: the rate in quiet times, which stands in for a missing capacity
 //! ```
 
+mod clients;
 mod service;
+mod starvation;
+mod uploads;
 mod usual;
 mod window;
 
 use std::collections::BTreeMap;
 
-use sluice_abi::limiter::{FULL_DATAGRAM_BYTES, FULL_SEGMENT_BYTES};
+use sluice_abi::limiter::{ACKNOWLEDGMENT_BYTES, FULL_DATAGRAM_BYTES};
 use sluice_plan::protocol::{TCP, UDP};
 use sluice_plan::{Load, Standby};
 
@@ -21,6 +26,7 @@ use super::node::{Node, NodeSample, Treatment};
 use super::rule::Rule;
 use crate::mine::{Field, Fragment, PSH, RST, Reaction, SYN};
 use service::Service;
+use uploads::Uploads;
 use usual::Usual;
 
 /// The number of limits that one protection can have on a node.
@@ -34,9 +40,19 @@ pub(super) struct Limits {
     age_ms: i64,
     /// The start of the interval whose samples are being added.
     interval_start: i64,
+    pub uploads: Uploads,
 }
 
-/// Returns the rule whose limit would count the sample. A packet of full size belongs to a transfer, and is no request.
+/// The outcome of an interval.
+#[derive(Default)]
+pub(super) struct Needs {
+    /// The rules that are new, and the proposals that still hold.
+    pub rules: Vec<Armed>,
+    /// The data plane needs the enforced limits again.
+    pub has_new_allowances: bool,
+}
+
+/// Returns the rule whose limit would count the sample. A full datagram belongs to an upload, and is no request.
 pub(super) fn rule_for(sample: &NodeSample, node: &dyn Node) -> Option<Rule> {
     let packet = &sample.packet;
     let has_reached_limit =
@@ -47,23 +63,23 @@ pub(super) fn rule_for(sample: &NodeSample, node: &dyn Node) -> Option<Rule> {
     let length = u32::from(packet.length);
     let load = match packet.protocol() {
         TCP if packet.is_syn() => Load::NewFlows,
-        TCP if sample.treatment == Treatment::Passed || length >= FULL_SEGMENT_BYTES => return None,
+        TCP if sample.treatment == Treatment::Passed => return None,
         TCP if Field::TcpFlags(SYN | RST | PSH).read(packet) == Some(PSH.into()) => Load::Requests,
         UDP if !is_answered_flow(sample, node) => Load::NewFlows,
+        UDP if length < ACKNOWLEDGMENT_BYTES && sample.flow.is_some_and(|flow| node.is_downloading(flow)) => {
+            return None;
+        }
         UDP if length < FULL_DATAGRAM_BYTES => Load::Requests,
         _ => return None,
     };
     Rule::for_service(packet, load)
 }
 
-/// Whether the node had sent on a datagram's flow before it arrived, and has not stopped.
+/// Whether the node had sent on a datagram's flow before it arrived.
 fn is_answered_flow(sample: &NodeSample, node: &dyn Node) -> bool {
-    sample.flow.is_some_and(|flow| {
-        let was_wanted = match sample.treatment {
-            Treatment::OverCapacity => node.reaction(flow, 0) == Reaction::Wanted,
-            treatment => treatment == Treatment::Wanted,
-        };
-        was_wanted && !node.is_one_sided(flow)
+    sample.flow.is_some_and(|flow| match sample.treatment {
+        Treatment::OverCapacity => node.reaction(flow, 0) == Reaction::Wanted,
+        treatment => treatment == Treatment::Wanted,
     })
 }
 
@@ -83,7 +99,6 @@ impl Limits {
     /// Whether a sample counts as soon as it arrives. Without a limit, a new flow counts only once the node has served it.
     pub fn counts_on_arrival(&self, rule: &Rule, sample: &NodeSample, settings: &Standby) -> bool {
         match self.planned(rule, settings) {
-            Planned::Unlimited => false,
             // A port that has served no new flow may be the node's own end of a download.
             Planned::Nothing => {
                 let is_service =
@@ -105,6 +120,17 @@ impl Limits {
         }
     }
 
+    /// Takes the first datagram of a flow, once the node has reacted to it.
+    pub fn note_first_datagram(&mut self, sample: &NodeSample, arrived: i64) {
+        let rule = Rule::for_service(&sample.packet, Load::NewFlows);
+        let Some(service) = rule.and_then(|rule| self.services.get_mut(&rule)) else { return };
+        match sample.packet.reaction() {
+            Reaction::Unanswered => service.starvation.add_ignored(sample, self.interval_start, arrived),
+            reaction if reaction.is_reply() => service.starvation.add_answered(sample),
+            _ => {}
+        }
+    }
+
     /// Takes a SYN that the node has answered. Its port is a service, even if the client is too far away for its handshake to count.
     pub fn note_listener(&mut self, syn: &NodeSample, settings: &Standby, arrived: i64) {
         if let Some(rule) = Rule::for_service(&syn.packet, Load::NewFlows) {
@@ -112,19 +138,21 @@ impl Limits {
         }
     }
 
-    /// Ends an interval, and updates the limits among `armed`. Returns the rules that are new, and the proposals that still hold.
-    pub fn tick(&mut self, armed: &mut [Armed], settings: &Standby, elapsed_ms: i64, now: i64) -> Vec<Armed> {
+    /// Ends an interval, and updates the limits among `armed`.
+    pub fn tick(&mut self, armed: &mut [Armed], settings: &Standby, elapsed_ms: i64, now: i64) -> Needs {
         let enforced = armed.iter_mut().filter(|armed| armed.limit.is_some() && !armed.is_proposed);
         let mut enforced: BTreeMap<Rule, &mut Armed> = enforced.map(|armed| (armed.rule, armed)).collect();
-        let mut needed = Vec::new();
+        let mut needs = Needs::default();
         self.services.retain(|rule, service| {
             match enforced.get_mut(rule) {
-                Some(armed) => service.follow_limit(armed, elapsed_ms, now),
-                None => needed.extend(service.watch(*rule, settings, elapsed_ms, now)),
+                Some(armed) => {
+                    needs.has_new_allowances |= service.follow_limit(armed, settings, elapsed_ms, now)
+                }
+                None => needs.rules.extend(service.watch(*rule, settings, elapsed_ms, now)),
             }
             !service.is_idle(now)
         });
-        needed
+        needs
     }
 
     /// Returns the new flows per second that a service's regulars may open during a flood.

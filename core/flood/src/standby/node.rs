@@ -13,8 +13,8 @@ pub trait Node {
     /// Whether that reaction was the DNS answer NXDOMAIN.
     fn lacks_name(&self, flow: u64, age_ms: i64) -> bool;
 
-    /// Whether only incoming packets keep this wanted flow alive.
-    fn is_one_sided(&self, flow: u64) -> bool;
+    /// Whether the node sends full datagrams on this wanted flow.
+    fn is_downloading(&self, flow: u64) -> bool;
 
     /// Whether the node has not sent on this wanted flow for a second or two.
     fn is_ignored(&self, flow: u64) -> bool;

@@ -7,6 +7,7 @@ use sluice_plan::{Capacity, FlowLimit, Standby};
 use super::world::*;
 
 const LIMITED: Traffic = Traffic::NewFlows { protocol: 17, port: 7777 };
+const REQUESTS: Traffic = Traffic::Requests { protocol: 17, port: 7777 };
 
 fn with_capacity(per_second: u32, per_source: Option<u32>) -> World {
     let limit = FlowLimit { per_second, per_source };
@@ -62,14 +63,50 @@ fn a_limit_lasts_while_it_drops_and_ends_with_its_capacity() {
 fn without_a_capacity_a_surge_is_only_reported() {
     let answered = Stream { per_second: 3 * THRESHOLD, ..PLAYERS };
     let ignored_after_one_answer = Stream { treatment: Treatment::Wanted, ..DATAGRAMS };
-    for surge in [answered, ignored_after_one_answer] {
+    for (surge, traffic) in [(answered, LIMITED), (ignored_after_one_answer, REQUESTS)] {
         let mut world = World::new();
         world.facts.sockets.insert(7777);
         world.run(&[PLAYERS], 60_000);
         assert_eq!(world.run(&[PLAYERS, surge], 3_000), None);
         let [report] = &world.guard.take_reports(4, world.now)[..] else { panic!("not one report") };
-        assert!(report.is_doubtful() && report.rule.traffic == LIMITED);
-        assert!((4_000..6_000).contains(&report.limit.unwrap().per_second), "{:?}", report.limit);
+        assert!(report.is_doubtful() && report.rule.traffic == traffic);
+        let expected = if traffic == LIMITED { 4_000..6_000 } else { 1_000..1_001 };
+        assert!(expected.contains(&report.limit.unwrap().per_second), "{:?}", report.limit);
+    }
+}
+
+#[test]
+fn the_acknowledgments_of_a_download_are_no_requests() {
+    for (is_download, reports) in [(true, 0), (false, 1)] {
+        let mut world = World::new();
+        world.facts.sockets.insert(7777);
+        world.facts.sends_full_datagrams = is_download;
+        world.run(&[PLAYERS], 10_000);
+        world.run(&[Stream { treatment: Treatment::Wanted, per_second: THRESHOLD, ..PLAYERS }], 4_000);
+        assert_eq!(world.guard.take_reports(4, world.now).len(), reports);
+    }
+}
+
+#[test]
+fn a_server_that_rations_its_answers_gets_a_proposal_and_one_that_ignores_junk_does_not() {
+    let ignored = Stream { per_second: 2_000, ..DATAGRAMS };
+    for is_rationed in [true, false] {
+        let mut world = World::new();
+        world.facts.sockets.insert(7777);
+        // Fifty clients come in each second, and the server answers up to 200.
+        let answered_ms = if is_rationed { 200 } else { 50 };
+        for _ in 0..20 {
+            world.run(&[PLAYERS], 50);
+            world.run(&[], 950);
+        }
+        for _ in 0..15 {
+            world.run(&[PLAYERS, ignored], answered_ms);
+            world.run(&[ignored], 1_000 - answered_ms);
+        }
+        let limits = Vec::from_iter(
+            world.guard.take_reports(4, world.now).iter().map(|report| report.limit.unwrap().per_second),
+        );
+        assert_eq!((limits, world.armed()), (Vec::from_iter(is_rationed.then_some(100)), vec![]));
     }
 }
 

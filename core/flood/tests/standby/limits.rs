@@ -6,6 +6,7 @@ use sluice_flood::mitigation::MitigationPhase::{Doubtful, Enforced, Rejected};
 use sluice_flood::mitigation::{Ledger, Mitigation};
 use sluice_flood::standby::{Guard, Report, Traffic, Treatment};
 use sluice_frames::tcp;
+use sluice_plan::Load;
 use sluice_policy::Protection;
 
 use super::world::*;
@@ -183,18 +184,27 @@ fn a_rejection_ends_an_automatic_limit_and_leaves_the_defences_on() {
 }
 
 #[test]
-fn a_port_with_a_stated_capacity_gets_no_other_limit() {
-    for (field, limited, other) in
-        [("newFlowsPerSecond", NEW_FLOWS, ASKING_BOTS), ("requestsPerSecond", REQUESTS, CONNECTING_BOTS)]
-    {
-        let mut spec = automatic();
-        spec["services"] = json!([{"protocol": "TCP", "port": 443, "capacity": {field: 10_000}}]);
-        let mut site = Site::new(spec);
+fn a_stated_rate_does_not_hide_the_other_load() {
+    for (field, other, load) in [
+        ("newFlowsPerSecond", ASKING_BOTS, Load::Requests),
+        ("requestsPerSecond", CONNECTING_BOTS, Load::NewFlows),
+    ] {
+        let mut site =
+            Site::new(json!({"services": [{"protocol": "TCP", "port": 443, "capacity": {field: 10_000}}]}));
         site.run(&[VISITORS, other], 4_000);
-        assert!(site.limits().is_empty() && site.ledger.records().is_empty(), "{field}");
-        site.run(&[ASKING_BOTS, CONNECTING_BOTS], 1_000);
-        assert_eq!(site.limits(), [(limited, 10_000)]);
+        assert_eq!(
+            (site.limits(), site.only_record().phase, site.only_record().load()),
+            (vec![], Doubtful, load)
+        );
     }
+}
+
+#[test]
+fn large_requests_are_noticed() {
+    let header = |number: u32| sluice_frames::patched(segment(number, 0x18, 1_430), 8, &number.to_be_bytes());
+    let mut site = Site::new(json!({}));
+    site.run(&[VISITORS, Stream { header, ..ASKING_BOTS }], 4_000);
+    assert_eq!(site.only_record().load(), Load::Requests);
 }
 
 #[test]

@@ -67,6 +67,7 @@ pub struct Facts {
     pub host_ports: BTreeSet<u16>,
     pub has_cni_program: bool,
     pub has_leader: bool,
+    pub sends_full_datagrams: bool,
     pub serves_dns_over_tcp: bool,
     pub has_dns_over_tcp_clients: bool,
     /// Whether a source whose packet was dropped then connects over TCP.
@@ -91,12 +92,12 @@ impl Node for Facts {
         false
     }
 
-    fn is_one_sided(&self, flow: u64) -> bool {
-        self.reactions[flow as usize].0 == Reaction::Unanswered
+    fn is_downloading(&self, _: u64) -> bool {
+        self.sends_full_datagrams
     }
 
     fn is_ignored(&self, flow: u64) -> bool {
-        self.is_one_sided(flow)
+        self.reactions[flow as usize].0 == Reaction::Unanswered
     }
 
     fn has_leader(&self) -> bool {

@@ -82,8 +82,8 @@ fn a_requested_stream_stays_wanted_while_it_lasts() {
         entry = entry.renewed(now).unwrap_or(entry);
     }
     assert!(entry.state() == SENT && !entry.wants(0, 330));
-    assert!(entry.wants(0, 300) && !entry.wants(flow_request::TWO_SIDED, 300));
-    assert!(entry.after(sent(&[(300, SENT)])).wants(flow_request::TWO_SIDED, 300));
+    assert!(entry.wants(0, 300) && entry.is_ignored(300));
+    assert!(!entry.after(sent(&[(300, SENT)])).is_ignored(300));
 }
 
 #[test]

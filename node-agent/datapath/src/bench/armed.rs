@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use ipnet::IpNet;
 use sluice_address_set::AddressSet;
@@ -36,7 +36,10 @@ impl Arming {
             sets: sets.clone().into_iter().map(make).collect::<crate::Result<_>>()?,
             protections: plan.standby.iter().map(protection).collect(),
             has_flow_evidence: true,
-            maps: ArmedMaps::open(|map| loaded.shared(map).ok()?.try_clone_to_owned().ok()),
+            maps: ArmedMaps::open(
+                |map| loaded.shared(map).ok()?.try_clone_to_owned().ok(),
+                loaded.config().multipliers,
+            ),
             ..DefenceView::default()
         }))
     }
@@ -48,6 +51,11 @@ impl Arming {
             open_ports: open_ports.clone(),
             check: Vec::new(),
         })
+    }
+
+    /// Arms the rules in a program whose test clock has this time.
+    pub fn arm_at(&self, rules: &[StandbyRule], now: Duration) -> crate::Result<()> {
+        self.0.write_at(&WantedRules { rules: rules.to_vec(), ..WantedRules::default() }, now)
     }
 }
 
@@ -77,6 +85,7 @@ impl StandbyRule {
             limit: 1,
             source_limit: None,
             starts_exhausted: false,
+            client_rates: Vec::new(),
             spared: Vec::new(),
             listed: Vec::new(),
             began: Instant::now(),

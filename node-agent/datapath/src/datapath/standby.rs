@@ -142,7 +142,10 @@ impl Datapath {
                 .is_some_and(|active| self.egress.has_flow_evidence(active)),
             flow_table: self.egress.flow_table(),
             maps: if self.active.is_some() {
-                ArmedMaps::open(|map| self.pinned.on_demand(map))
+                ArmedMaps::open(
+                    |map| self.pinned.on_demand(map),
+                    node_config(self.state().limit_seed).multipliers,
+                )
             } else {
                 None
             },

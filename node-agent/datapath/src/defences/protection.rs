@@ -11,8 +11,7 @@ use sluice_abi::proof::Served;
 use sluice_abi::{ArmedRule, UNITS_PER_NS, armed_action, armed_flags, kind, packet_signature};
 use sluice_plan::{Standby, StandbyDefence};
 
-use crate::armed::{KernelRule, halves, interface_bits, widened};
-use crate::tap::drops::since_boot;
+use crate::armed::{ClientRate, KernelRule, halves, interface_bits, widened};
 
 /// A rule to arm. Its protection's settings in the active plan give its interfaces and exemptions.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,6 +34,8 @@ pub struct StandbyRule {
     pub source_limit: Option<u64>,
     /// The service has already had more than a capacity's burst, so the rule starts without one.
     pub starts_exhausted: bool,
+    /// The rates that a capacity passes before any other packet.
+    pub client_rates: Vec<ClientRate>,
     /// Further sources that the rule exempts.
     pub spared: Vec<IpAddr>,
     /// The prefixes and ports of a rule with one of the flags `LISTED_*`.
@@ -83,8 +84,8 @@ pub struct Protection {
 }
 
 impl Protection {
-    /// Returns `None` if the protection does not allow the rule.
-    pub fn kernel_rule(&self, rule: &StandbyRule) -> Option<KernelRule> {
+    /// Returns `None` if the protection does not allow the rule. `now` is the time of CLOCK_MONOTONIC.
+    pub fn kernel_rule(&self, rule: &StandbyRule, now: Duration) -> Option<KernelRule> {
         let (address, prefix_length) = widened(rule.target);
         let (signature, signature_mask) = rule.signature();
         let (share_interval, ceiling_interval) = if rule.action == armed_action::CAPACITY {
@@ -97,7 +98,6 @@ impl Protection {
 
         let max_age = Duration::from_nanos(Served::MAX_FLOOD << Served::TIME_SHIFT);
         let age = rule.began.elapsed().min(max_age);
-        let now = since_boot().ok()?;
         let began_ticks = (now.saturating_sub(age).as_nanos() >> Served::TIME_SHIFT) as u32;
         let mut flags = rule.flags | began_ticks << armed_flags::BEGAN_SHIFT;
         if self.has_generic_link {
@@ -122,6 +122,7 @@ impl Protection {
             },
             exemptions: self.exemptions(rule),
             listed: rule.listed.clone(),
+            client_rates: rule.client_rates.clone(),
             full_at: if rule.starts_exhausted {
                 (now.as_nanos() as u64 + INITIAL_DEBT_NS) * UNITS_PER_NS
             } else {

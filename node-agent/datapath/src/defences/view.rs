@@ -62,7 +62,13 @@ impl DefenceView {
     }
 
     /// Writes the rules that the plan allows. The last ones are left out of a full table.
-    pub(crate) fn write(&self, WantedRules { rules, open_ports, check }: &WantedRules) -> Result<()> {
+    pub(crate) fn write(&self, wanted: &WantedRules) -> Result<()> {
+        self.write_at(wanted, since_boot()?)
+    }
+
+    /// `now` is the time of the rules' clock, which a test may set. The lease always follows the real one.
+    pub(crate) fn write_at(&self, wanted: &WantedRules, now: Duration) -> Result<()> {
+        let WantedRules { rules, open_ports, check } = wanted;
         let Some(maps) = &self.maps else { return Ok(()) };
         // The other actions depend on the flow table.
         let can_apply = |rule: &&StandbyRule| {
@@ -71,7 +77,7 @@ impl DefenceView {
         let defences = rules
             .iter()
             .filter(can_apply)
-            .filter_map(|rule| self.protection(&rule.protection)?.kernel_rule(rule));
+            .filter_map(|rule| self.protection(&rule.protection)?.kernel_rule(rule, now));
         let rules = Vec::from_iter(defences.chain(check.iter().cloned()));
         let set_names = self.protections.iter().flat_map(|protection| &protection.settings.exempt_sets);
         let sets = set_names.filter_map(|name| Some(self.sets.get(name)?.networks()));

@@ -49,6 +49,7 @@ pub fn node(world: &World, more: &[Filter]) -> (Datapath, StandbyRule) {
         limit: 1,
         source_limit: None,
         starts_exhausted: false,
+        client_rates: Vec::new(),
         spared: vec![Ipv4Addr::new(192, 0, 2, 2).into()],
         listed: Vec::new(),
         began: Instant::now(),

@@ -6,6 +6,7 @@ mod floods;
 mod limits;
 mod model;
 mod node;
+mod overloads;
 mod sequence;
 
 use std::collections::BTreeMap;

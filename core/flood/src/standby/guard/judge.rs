@@ -69,6 +69,10 @@ impl Guard {
         if is_served && !is_under_truncation {
             self.count_served(&judged, node);
         }
+        // A datagram that waits for a slow answer is judged twice, and suspected only the first time.
+        if is_datagram && testing_rule.is_none() && (is_served || suspected.is_some()) {
+            self.limits.note_first_datagram(&sample, arrived);
+        }
         if sample.packet.is_syn() && reaction == Reaction::Answered {
             self.limits.note_listener(&sample, &self.knowledge.settings, arrived);
         }
@@ -161,7 +165,10 @@ impl Guard {
         let enforced = self.position_if_enforced(&rule);
         let counts =
             enforced.is_some() || self.limits.counts_on_arrival(&rule, sample, &self.knowledge.settings);
-        if !counts || self.knowledge.is_never_dropped(&sample.packet, node) {
+        if !counts
+            || self.knowledge.is_never_dropped(&sample.packet, node)
+            || self.limits.uploads.is_continued_by(sample)
+        {
             return;
         }
         if let Some(position) = enforced {

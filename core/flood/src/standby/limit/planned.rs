@@ -12,20 +12,16 @@ pub enum Planned {
     Unapproved(FlowLimit),
     /// A node has armed this rate under `fairShare: Auto`.
     Automatic(u32),
-    /// The port has a capacity for the other kind of load, and so gets no further limit.
-    Unlimited,
     Nothing,
 }
 
 impl Planned {
     /// Returns the plan's limit for a rule on new flows or requests. A stated one comes first, then an approved one, then an automatic one.
     pub fn of(rule: &Rule, settings: &Standby) -> Planned {
-        let Some(load) = rule.load() else { return Planned::Unlimited };
-        let (stated, approved, of_other_load) = match load {
-            Load::NewFlows => (&settings.capacities, &settings.approved, &settings.limits.requests),
-            Load::Requests => {
-                (&settings.limits.requests, &settings.limits.approved_requests, &settings.capacities)
-            }
+        let Some(load) = rule.load() else { return Planned::Nothing };
+        let (stated, approved) = match load {
+            Load::NewFlows => (&settings.capacities, &settings.approved),
+            Load::Requests => (&settings.limits.requests, &settings.limits.approved_requests),
         };
         let may_enforce = settings.defences.contains(&StandbyDefence::Capacity);
         let approved = if may_enforce { lowest(rule, approved) } else { None };
@@ -37,9 +33,6 @@ impl Planned {
                 Some(approved) => Planned::Enforced(stated.lowest(approved)),
                 None => Planned::Unapproved(stated),
             };
-        }
-        if lowest(rule, of_other_load).is_some() {
-            return Planned::Unlimited;
         }
         if let Some(approved) = approved {
             return Planned::Enforced(approved);
@@ -56,7 +49,7 @@ impl Planned {
         match self {
             Planned::Enforced(limit) => Some(limit.per_second),
             Planned::Automatic(per_second) => Some(per_second),
-            Planned::Unapproved(_) | Planned::Unlimited | Planned::Nothing => None,
+            Planned::Unapproved(_) | Planned::Nothing => None,
         }
     }
 }

@@ -4,11 +4,13 @@ use std::collections::VecDeque;
 
 use sluice_plan::{Load, Standby};
 
+use super::clients::{Clients, Sighting};
+use super::starvation::Starvation;
 use super::usual::Usual;
 use super::window::{Overload, WINDOW_MS, Window};
 use crate::detect::MAX_EVIDENCE;
 use crate::standby::armed::Armed;
-use crate::standby::limit::{Breakdown, Limit, Planned};
+use crate::standby::limit::{Breakdown, Estimate, Limit, Planned, source_of};
 use crate::standby::node::NodeSample;
 use crate::standby::proposal::Proposal;
 use crate::standby::rule::Rule;
@@ -26,7 +28,9 @@ pub struct Service {
     pub planned: Planned,
     pub usual: Usual,
     pub used_at: i64,
+    pub starvation: Starvation,
     window: Window,
+    clients: Clients,
     /// The last samples, kept only while the load is near its limit.
     evidence: VecDeque<NodeSample>,
     age_ms: i64,
@@ -43,7 +47,9 @@ impl Service {
         Service {
             planned,
             usual,
+            starvation: Starvation::default(),
             window: Window::default(),
+            clients: Clients::default(),
             evidence: VecDeque::new(),
             age_ms: 0,
             used_at: 0,
@@ -55,6 +61,9 @@ impl Service {
 
     pub fn add(&mut self, sample: &NodeSample, settings: &Standby, counted_at: i64, arrived: i64) {
         self.window.add(sample, counted_at, arrived);
+        let sighting =
+            Sighting { source: source_of(sample.packet.source()), packets: sample.rate, at: counted_at };
+        self.clients.add(sighting, self.total_rate(settings));
         let lowest_rate = self.source_rate().unwrap_or_else(|| self.total_rate(settings));
         if self.window.packets_per_second() < lowest_rate * EVIDENCE_SHARE {
             self.evidence = VecDeque::new();
@@ -73,13 +82,13 @@ impl Service {
     /// Ends an interval in which the service had no limit. Returns the rule that it needs.
     pub fn watch(&mut self, rule: Rule, settings: &Standby, elapsed_ms: i64, now: i64) -> Option<Armed> {
         let learns = true;
-        self.advance(learns, elapsed_ms, now);
+        self.advance(learns, settings, elapsed_ms, now);
         let total_overload = self.window.overload(self.total_rate(settings));
         let source_overload = self.source_rate().map(|rate| self.window.overload_by_one_source(rate));
         let overload = total_overload.max(source_overload.unwrap_or(Overload::None));
         if overload == Overload::None {
             self.overloaded_since = None;
-            return None;
+            return self.limit_against_starvation(rule, settings, now);
         }
         let overloaded_since = *self.overloaded_since.get_or_insert(now);
         let has_waited =
@@ -95,32 +104,50 @@ impl Service {
             return None;
         }
         self.doubted_at = Some(now);
-        let mut limit = Limit::new(&rule, self.planned, self.usual.estimate(settings), settings)?;
+        let mut limit = Limit::new(&rule, self.planned, self.usual.estimate(settings), settings);
         // A steep overload uses up the burst by itself, and separate bursts are entitled to it.
         limit.starts_exhausted = total_overload == Overload::Certain
             && self.window.is_steadily_above(limit.rate.per_second.into(), now);
-        self.describe_sources(&mut limit);
+        self.describe_sources(&rule, &mut limit);
+        limit.allowances = self.clients.allowances();
         let samples = self.evidence.iter().cloned().collect();
         let proposal = Proposal { rule, samples, began: self.window.began()?, rate: self.window.rate() };
         Some(Armed::of_limit(&proposal, limit, now))
     }
 
-    /// Ends an interval in which the data plane had the service's limit.
-    pub fn follow_limit(&mut self, armed: &mut Armed, elapsed_ms: i64, now: i64) {
+    /// Proposes a limit for a server that rations its answers. The node cannot be sure of that, so it never enforces the limit by itself.
+    fn limit_against_starvation(&mut self, rule: Rule, settings: &Standby, now: i64) -> Option<Armed> {
+        if self.planned != Planned::Nothing || !self.is_examination_due(now) {
+            return None;
+        }
+        let per_second = self.starvation.safe_rate()?;
+        self.examined_at = Some(now);
+        self.doubted_at = Some(now);
+        let estimate = Estimate { per_second, is_established: false, ..self.usual.estimate(settings) };
+        let limit = Limit { uses_ranks: true, ..Limit::new(&rule, self.planned, estimate, settings) };
+        Some(Armed::of_limit(&self.starvation.proposal(rule)?, limit, now))
+    }
+
+    /// Ends an interval in which the data plane had the service's limit. Returns true if its allowances have changed.
+    pub fn follow_limit(&mut self, armed: &mut Armed, settings: &Standby, elapsed_ms: i64, now: i64) -> bool {
         self.doubted_at = Some(armed.flooded_at);
         // The traffic that a limit drops must never become usual.
-        self.advance(!self.is_doubtful(now), elapsed_ms, now);
-        if let Some(limit) = &mut armed.limit
-            && self.is_examination_due(now)
-        {
+        self.advance(!self.is_doubtful(now), settings, elapsed_ms, now);
+        let Some(limit) = &mut armed.limit else { return false };
+        if self.is_examination_due(now) {
             self.examined_at = Some(now);
-            self.describe_sources(limit);
+            self.describe_sources(&armed.rule, limit);
         }
+        let has_changed = self.clients.take_change();
+        if has_changed {
+            limit.allowances = self.clients.allowances();
+        }
+        has_changed
     }
 
     /// Moves the window on.
     /// If it `learns`, the usual rate takes the samples that leave the window. By then, a surge has shown whether it is doubtful.
-    fn advance(&mut self, learns: bool, elapsed_ms: i64, now: i64) {
+    fn advance(&mut self, learns: bool, settings: &Standby, elapsed_ms: i64, now: i64) {
         let starts_second = self.age_ms / SECOND != (self.age_ms + elapsed_ms) / SECOND;
         self.age_ms += elapsed_ms;
         let volume = self.window.expire(now);
@@ -130,6 +157,11 @@ impl Service {
         if starts_second {
             self.window.forget_old_sources(now);
         }
+        self.starvation.advance(starts_second, now);
+        let is_calm = self.window.packets_per_second() <= self.total_rate(settings)
+            && !self.is_doubtful(now)
+            && !self.starvation.is_surging();
+        self.clients.advance(is_calm, starts_second, now);
     }
 
     fn is_doubtful(&self, now: i64) -> bool {
@@ -142,9 +174,10 @@ impl Service {
         self.examined_at.is_none_or(|examined_at| now - examined_at >= SECOND)
     }
 
-    fn describe_sources(&self, limit: &mut Limit) {
-        limit.uses_ranks =
-            self.window.rate_of_new_sources() > CROWDED_SHARE * f64::from(limit.rate.per_second);
+    fn describe_sources(&self, rule: &Rule, limit: &mut Limit) {
+        // A request needs an answered flow, so its source has a usage.
+        limit.uses_ranks = rule.load() == Some(Load::NewFlows)
+            && self.window.rate_of_new_sources() > CROWDED_SHARE * f64::from(limit.rate.per_second);
         let breakdown = Breakdown::of(self.window.sources(), limit.rate.per_second);
         // The record of a flood keeps naming its sources after it has stopped.
         if !breakdown.is_empty() {
@@ -158,7 +191,6 @@ impl Service {
             Planned::Enforced(limit) | Planned::Unapproved(limit) => limit.per_second.into(),
             Planned::Automatic(per_second) => self.usual.unusual_rate().max(per_second.into()),
             Planned::Nothing => self.usual.notice_rate(settings),
-            Planned::Unlimited => f64::INFINITY,
         }
     }
 

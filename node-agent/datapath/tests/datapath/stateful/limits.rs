@@ -1,16 +1,15 @@
 //! Tests how a capacity shares a service among its sources, under a clock that the test sets.
 
-use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
 use sluice_abi::armed_action::CAPACITY;
 use sluice_abi::armed_flags::SPARES_REGULARS;
 use sluice_abi::packet_class::{OTHER, REQUEST, SYN};
-use sluice_datapath::StandbyRule;
 use sluice_datapath::bench::Arming;
 use sluice_datapath::test_run::XdpAction;
-use sluice_frames::{Ipv4, tcp};
+use sluice_datapath::{ClientRate, StandbyRule};
+use sluice_frames::{Ipv4, patched, tcp};
 
 use super::armed::load;
 use super::node::Node;
@@ -49,14 +48,12 @@ impl Service {
         Service { node, arming, sent: 0 }
     }
 
-    /// Arms new rules for both families. A rule that starts exhausted refers to the real clock, so the test's clock moves there.
+    /// Arms new rules for both families.
     fn limit(&mut self, rule: &StandbyRule) {
-        self.arming.arm(&[], &BTreeSet::new()).unwrap();
+        self.arming.arm_at(&[], self.node.now).unwrap();
         let rules = [IpAddr::from(SERVER), IpAddr::from(SERVER6)]
             .map(|address| StandbyRule { target: address.into(), ..rule.clone() });
-        self.arming.arm(&rules, &BTreeSet::new()).unwrap();
-        self.node.now = nix::time::clock_gettime(nix::time::ClockId::CLOCK_MONOTONIC).unwrap().into();
-        self.node.wait(Duration::ZERO);
+        self.arming.arm_at(&rules, self.node.now).unwrap();
     }
 
     fn admits(&mut self, packet: Packet) -> bool {
@@ -202,6 +199,30 @@ fn bursts_below_the_capacity_lose_no_packets_after_a_flood() {
 }
 
 #[test]
+fn a_client_keeps_its_allowance_and_leaves_a_tenth_to_newcomers() {
+    type Source = fn(u32) -> IpAddr;
+    let ipv4: (IpAddr, Source) = (SERVER.into(), OFFICE.source);
+    let ipv6: (IpAddr, Source) =
+        (SERVER6.into(), |number| [0x2001, 0xdb8, 1, 2, 0, 0, 0, number as u16].into());
+    for ((server, source), others) in [
+        (ipv4, TWENTY_BOTS.source),
+        (ipv6, |number| [0x2001, 0xdb8, 9 + number as u16 % 20, 0, 0, 0, 0, 1].into()),
+    ] {
+        world::run(move |world| {
+            let mut service = Service::new(world);
+            for (allowance, expected) in [(60.0, 60.0..66.0), (500.0, 88.0..93.0)] {
+                let client_rates = vec![ClientRate::new((server, PORT).into(), source(0), allowance)];
+                service.limit(&StandbyRule { client_rates, ..capacity(100) });
+                let groups = [Group { source, per_second: 500 }, Group { source: others, per_second: 500 }];
+                service.run(groups, 5);
+                let [client, _] = service.run(groups, 10);
+                assert!(expected.contains(&client), "{client} of {allowance} at {server}");
+            }
+        });
+    }
+}
+
+#[test]
 fn among_forged_sources_a_retry_gets_in() {
     world::run(|world| {
         let mut service = Service::new(world);
@@ -234,30 +255,36 @@ fn the_datagrams_of_answered_flows_count_only_as_requests() {
 }
 
 #[test]
-fn only_short_pushed_segments_of_established_connections_are_requests() {
+fn pushed_segments_of_established_connections_are_requests_unless_they_continue_an_upload() {
     const ACK: u8 = 0x10;
     const PSH_ACK: u8 = 0x18;
     world::run(|world| {
         let mut service = Service::new(world);
         let [forged, client] = [1, 2].map(|host| datagram([192, 0, 2, host].into(), 40_000));
-        for (class, from, flags, payload, is_limited) in [
-            (REQUEST, client, PSH_ACK, 100, true),
-            (REQUEST, client, PSH_ACK, 1_370, true),
-            (REQUEST, client, PSH_ACK, 1_460, false),
-            (REQUEST, client, ACK, 0, false),
-            (REQUEST, client, 0x02, 0, false),
-            (REQUEST, forged, PSH_ACK, 100, false),
-            (SYN, client, PSH_ACK, 100, false),
+        // The fifth value says whether each segment acknowledges new data.
+        for (class, from, flags, payload, follows_answer, is_limited) in [
+            (REQUEST, client, PSH_ACK, 100, false, true),
+            (REQUEST, client, PSH_ACK, 1_370, false, true),
+            (REQUEST, client, PSH_ACK, 1_460, false, false),
+            (REQUEST, client, PSH_ACK, 1_460, true, true),
+            (REQUEST, client, ACK, 0, true, false),
+            (REQUEST, client, 0x02, 0, false, false),
+            (REQUEST, forged, PSH_ACK, 100, false, false),
+            (SYN, client, PSH_ACK, 100, false, false),
         ] {
             service.limit(&StandbyRule { class, protocol: 6, ..capacity(10) });
+            service.node.wait(Duration::from_secs(3));
             service.node.send(Packet { kind: Kind::SynAck, ..forged });
             service.node.send(Packet { kind: Kind::Segment, ..client });
             let IpAddr::V4(source) = from.remote else { unreachable!() };
-            let segment = [tcp(from.remote_port, PORT, flags), vec![0; payload]].concat();
-            let frame = Ipv4 { source, destination: SERVER.into(), ..Ipv4::default() }.frame(6, &segment);
-            let passes =
-                || service.node.loaded.run_live(&frame, service.node.ingress).unwrap().0 == XdpAction::Pass;
-            let passed = (0..100).filter(|_| passes()).count();
+            let passes = |number: &u32| {
+                let acknowledged = 7 + number * u32::from(follows_answer);
+                let header = patched(tcp(from.remote_port, PORT, flags), 8, &acknowledged.to_be_bytes());
+                let segment = [header, vec![0; payload]].concat();
+                let frame = Ipv4 { source, destination: SERVER.into(), ..Ipv4::default() }.frame(6, &segment);
+                service.node.loaded.run_live(&frame, service.node.ingress).unwrap().0 == XdpAction::Pass
+            };
+            let passed = (0..100).filter(passes).count();
             assert_eq!(
                 passed < 100,
                 is_limited,

@@ -176,8 +176,12 @@ impl Model {
                 self.because(Reason::OfPeer, false)
             }
             Rule::DropUnknown => {
-                let is_regular = self.policy.is_mitigation && self.flows.is_of_regular(packet, second);
-                !self.passes_retry_test(packet, false) && !is_regular
+                let is_trusted = packet.kind == Kind::Datagram && self.trust(packet.remote) == Some(true);
+                let is_known =
+                    self.policy.is_mitigation && (is_trusted || self.flows.is_of_regular(packet, second));
+                let is_admitted = self.passes_retry_test(packet, false)
+                    || (is_known && self.take(Budget::Peer(sender(packet, false)), 300, 300));
+                !is_admitted
             }
         }
     }

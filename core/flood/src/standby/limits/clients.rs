@@ -1,0 +1,306 @@
+//! Decides which sources of one service keep their rate in an overload.
+//!
+//! A **regular** was served before the overload, and keeps its earlier rate. A **newcomer** has begun to send like a typical regular while
+//! few others did, so it is probably no bot. It gets that rate while there is room. A source has one such chance, and is then **refused**.
+
+use std::collections::{HashMap, VecDeque};
+
+use ipnet::IpNet;
+use sluice_abi::limiter::ALLOWED_TENTHS;
+
+use crate::standby::waiting::SECOND;
+use crate::tuning::TUNING;
+
+const MAX_REGULARS: usize = 4_096;
+/// The size of each table of other sources.
+const MAX_STRANGERS: usize = 8_192;
+/// A sample counts towards its source's earlier rate after this time without an overload. An overload shows sooner.
+const QUARANTINE_MS: i64 = 3_000;
+/// The time constants of a regular's mean and of its peak, in seconds.
+const MEAN_SECONDS: f64 = 60.0;
+const PEAK_SECONDS: f64 = 300.0;
+/// A regular is forgotten after one of these silences. The shorter one keeps room in a crowded table.
+const SILENCE_MS: i64 = 60_000;
+const CROWDED_SILENCE_MS: i64 = 5_000;
+/// TCP can wait two minutes before it repeats a dropped request. A refused source must not return as a newcomer.
+const REFUSED_SILENCE_MS: i64 = 300_000;
+/// An allowance is this multiple of the source's busiest second, which covers jitter and the noise of sampling.
+const PEAK_HEADROOM: f64 = 1.5;
+/// A source below this many packets per second needs no allowance, because it is lighter than any flood.
+const MIN_ALLOWANCE: f64 = 0.5;
+/// Arrivals are counted over this time. A newcomer is on probation for as long.
+const PROBATION_MS: i64 = 2_000;
+/// This many arrivals in that time are usual even at a quiet service.
+const FEW_ARRIVALS: f64 = 3.0;
+/// A source sends like a typical regular from this share of that rate on.
+const TYPICAL_SHARE: f64 = 0.5;
+/// A newcomer has left after this silence, plus the time in which sampling may have missed it.
+const NEWCOMER_SILENCE_MS: f64 = 1_500.0;
+/// Newcomers get at most this share of the rate that the regulars leave. The rest goes to whoever has had least.
+const NEWCOMER_SHARE: f64 = 0.5;
+
+#[derive(Default)]
+pub struct Clients {
+    quarantine: VecDeque<Sighting>,
+    regulars: HashMap<IpNet, Regular>,
+    newcomers: HashMap<IpNet, Newcomer>,
+    candidates: HashMap<IpNet, Candidate>,
+    /// When each was last seen.
+    refused: HashMap<IpNet, i64>,
+    /// The times at which candidates have lately shown a typical rate.
+    arrivals: VecDeque<i64>,
+    /// The sources per second that become regulars.
+    usual_arrivals: Mean,
+    /// See [`typical_rate`].
+    typical_rate: Option<f64>,
+    /// The packets per second of the regulars that are present.
+    regulars_rate: f64,
+    has_changed: bool,
+}
+
+#[derive(Clone, Copy)]
+pub struct Sighting {
+    pub source: IpNet,
+    pub packets: u32,
+    pub at: i64,
+}
+
+#[derive(Default)]
+struct Regular {
+    seen_at: i64,
+    mean: Mean,
+    /// The most packets in one second.
+    peak: f64,
+    second_began: i64,
+    packets_in_second: f64,
+}
+
+/// An unknown source, which shows a typical rate if it has enough samples by the deadline.
+struct Candidate {
+    deadline: i64,
+    samples: usize,
+}
+
+struct Newcomer {
+    arrived: i64,
+    seen_at: i64,
+    packets: f64,
+    /// The packets for which its last sample stood.
+    sampling_rate: u32,
+}
+
+/// A rate over the last [`MEAN_SECONDS`], or over its whole life if that is shorter.
+#[derive(Default)]
+struct Mean {
+    count: f64,
+    seconds: f64,
+}
+
+impl Mean {
+    fn end_second(&mut self) {
+        let kept = 1.0 - 1.0 / MEAN_SECONDS;
+        self.count *= kept;
+        self.seconds = self.seconds * kept + 1.0;
+    }
+
+    fn per_second(&self) -> f64 {
+        self.count / self.seconds.max(1.0)
+    }
+}
+
+impl Regular {
+    fn add(&mut self, sighting: Sighting) {
+        if sighting.at - self.second_began >= SECOND {
+            self.second_began = sighting.at;
+            self.packets_in_second = 0.0;
+        }
+        self.packets_in_second += f64::from(sighting.packets);
+        self.peak = self.peak.max(self.packets_in_second);
+        self.mean.count += f64::from(sighting.packets);
+        self.seen_at = self.seen_at.max(sighting.at);
+    }
+
+    /// The mean bounds the allowance, because bots could each earn a high peak with one cheap burst.
+    fn allowance(&self) -> f64 {
+        (PEAK_HEADROOM * self.peak).min(TUNING.baseline_factor * self.mean.per_second())
+    }
+}
+
+impl Newcomer {
+    fn is_on_probation(&self, now: i64) -> bool {
+        now - self.arrived < PROBATION_MS
+    }
+
+    /// Returns the packets per second that it takes. During its probation, it is expected to be typical.
+    fn rate(&self, typical_rate: f64, now: i64) -> f64 {
+        if self.is_on_probation(now) {
+            typical_rate
+        } else {
+            self.packets * 1e3 / (now - self.arrived) as f64
+        }
+    }
+
+    fn has_left(&self, typical_rate: f64, now: i64) -> bool {
+        let unsampled = f64::from(self.sampling_rate - 1) * TUNING.min_samples as f64;
+        (now - self.seen_at) as f64 > NEWCOMER_SILENCE_MS + 1e3 * unsampled / typical_rate
+    }
+}
+
+impl Clients {
+    /// Takes a sample of a service that can take `limit` packets per second.
+    pub fn add(&mut self, sighting: Sighting, limit: f64) {
+        self.quarantine.push_back(sighting);
+        let Sighting { source, packets, at } = sighting;
+        if let Some(regular) = self.regulars.get_mut(&source) {
+            regular.seen_at = at;
+        } else if let Some(newcomer) = self.newcomers.get_mut(&source) {
+            newcomer.packets += f64::from(packets);
+            newcomer.seen_at = at;
+            newcomer.sampling_rate = packets.max(1);
+        } else if let Some(seen_at) = self.refused.get_mut(&source) {
+            *seen_at = at;
+        } else if self.shows_typical_rate(sighting) {
+            self.receive_arrival(sighting, limit);
+        }
+    }
+
+    /// Ends an interval. Only a service that `is_calm` learns its regulars.
+    pub fn advance(&mut self, is_calm: bool, starts_second: bool, now: i64) {
+        if !is_calm {
+            self.quarantine.clear();
+        }
+        while let Some(sighting) = self.quarantine.pop_front_if(|sighting| now - sighting.at >= QUARANTINE_MS)
+        {
+            self.learn(sighting);
+        }
+        if starts_second {
+            if is_calm {
+                self.age_regulars(now);
+            }
+            self.review(now);
+        }
+    }
+
+    /// Returns true if the allowances have changed since the last call.
+    pub fn take_change(&mut self) -> bool {
+        std::mem::take(&mut self.has_changed)
+    }
+
+    /// Returns the packets per second that each source keeps, in the order of the sources.
+    pub fn allowances(&self) -> Vec<(IpNet, f64)> {
+        let of_newcomer = PEAK_HEADROOM * self.typical_rate.unwrap_or_default();
+        let regulars = self.regulars.iter().map(|(source, regular)| (*source, regular.allowance()));
+        let newcomers = self.newcomers.keys().map(|source| (*source, of_newcomer));
+        let mut allowances =
+            Vec::from_iter(regulars.chain(newcomers).filter(|(_, rate)| *rate >= MIN_ALLOWANCE));
+        allowances.sort_by_key(|(source, _)| *source);
+        allowances
+    }
+
+    /// Counts a sample of an unknown source. Returns true if that ends its time as a candidate.
+    fn shows_typical_rate(&mut self, Sighting { source, packets, at }: Sighting) -> bool {
+        let Some(typical_rate) = self.typical_rate else { return false };
+        if self.candidates.len() >= MAX_STRANGERS && !self.candidates.contains_key(&source) {
+            return false;
+        }
+        let candidate = self.candidates.entry(source).or_insert(Candidate { deadline: at, samples: 0 });
+        if candidate.deadline <= at {
+            let needed_packets = TUNING.min_samples as f64 * f64::from(packets);
+            let allowed_ms = 1e3 * needed_packets / (TYPICAL_SHARE * typical_rate);
+            *candidate = Candidate { deadline: at + allowed_ms as i64, samples: 0 };
+        }
+        candidate.samples += 1;
+        candidate.samples >= TUNING.min_samples && self.candidates.remove(&source).is_some()
+    }
+
+    fn receive_arrival(&mut self, Sighting { source, packets, at }: Sighting, limit: f64) {
+        while self.arrivals.pop_front_if(|arrived| at - *arrived >= PROBATION_MS).is_some() {}
+        self.arrivals.push_back(at);
+        let usual = self.usual_arrivals.per_second() * PROBATION_MS as f64 / 1e3;
+        let is_crowd = self.arrivals.len() as f64 > FEW_ARRIVALS + TUNING.baseline_factor * usual;
+        if is_crowd {
+            self.demote(|newcomer| newcomer.is_on_probation(at), at);
+        }
+        if is_crowd || !self.has_room_for_newcomer(limit, at) {
+            return self.refuse(source, at);
+        }
+        let newcomer =
+            Newcomer { arrived: at, seen_at: at, packets: packets.into(), sampling_rate: packets.max(1) };
+        self.newcomers.insert(source, newcomer);
+        self.has_changed = true;
+    }
+
+    fn has_room_for_newcomer(&self, limit: f64, now: i64) -> bool {
+        let Some(typical_rate) = self.typical_rate else { return false };
+        let room = NEWCOMER_SHARE * (limit * ALLOWED_TENTHS as f64 / 10.0 - self.regulars_rate);
+        let taken: f64 = self.newcomers.values().map(|newcomer| newcomer.rate(typical_rate, now)).sum();
+        taken + typical_rate <= room && self.newcomers.len() < MAX_REGULARS
+    }
+
+    fn demote(&mut self, is_suspect: impl Fn(&Newcomer) -> bool, now: i64) {
+        let demoted = Vec::from_iter(self.newcomers.extract_if(|_, newcomer| is_suspect(newcomer)));
+        for (source, _) in demoted {
+            self.refuse(source, now);
+            self.has_changed = true;
+        }
+    }
+
+    /// A source that finds no room keeps counting as an arrival.
+    fn refuse(&mut self, source: IpNet, now: i64) {
+        if self.refused.len() < MAX_STRANGERS {
+            self.refused.insert(source, now);
+        }
+    }
+
+    fn learn(&mut self, sighting: Sighting) {
+        if !self.regulars.contains_key(&sighting.source) {
+            self.usual_arrivals.count += 1.0;
+            self.refused.remove(&sighting.source);
+            self.newcomers.remove(&sighting.source);
+            if self.regulars.len() >= MAX_REGULARS {
+                return;
+            }
+        }
+        let new = || Regular { second_began: sighting.at, ..Regular::default() };
+        self.regulars.entry(sighting.source).or_insert_with(new).add(sighting);
+    }
+
+    fn age_regulars(&mut self, now: i64) {
+        let max_silence_ms =
+            if self.regulars.len() > MAX_REGULARS / 2 { CROWDED_SILENCE_MS } else { SILENCE_MS };
+        self.regulars.retain(|_, regular| now - regular.seen_at < max_silence_ms);
+        for regular in self.regulars.values_mut() {
+            regular.mean.end_second();
+            regular.peak *= 1.0 - 1.0 / PEAK_SECONDS;
+        }
+        self.usual_arrivals.end_second();
+        self.typical_rate = typical_rate(self.regulars.values());
+        self.has_changed = true;
+    }
+
+    /// Forgets the sources that have left, and demotes the newcomers that ask for more than their allowance.
+    fn review(&mut self, now: i64) {
+        let present = self.regulars.values().filter(|regular| now - regular.seen_at < PROBATION_MS);
+        self.regulars_rate = present.map(|regular| regular.mean.per_second()).sum();
+        self.candidates.retain(|_, candidate| now < candidate.deadline);
+        self.refused.retain(|_, seen_at| now - *seen_at < REFUSED_SILENCE_MS);
+
+        let Some(typical_rate) = self.typical_rate else { return self.newcomers.clear() };
+        let count_before = self.newcomers.len();
+        self.newcomers.retain(|_, newcomer| !newcomer.has_left(typical_rate, now));
+        self.has_changed |= self.newcomers.len() != count_before;
+        self.demote(|newcomer| newcomer.rate(typical_rate, now) > PEAK_HEADROOM * typical_rate, now);
+    }
+}
+
+/// Returns the peak of the regular in the middle of all packets. Many single queries beside a few players then do not lower it.
+fn typical_rate<'a>(regulars: impl Iterator<Item = &'a Regular>) -> Option<f64> {
+    let mut regulars = Vec::from_iter(regulars);
+    regulars.sort_by(|left, right| left.peak.total_cmp(&right.peak));
+    let mut remaining = regulars.iter().map(|regular| regular.mean.count).sum::<f64>() / 2.0;
+    let middle = regulars.into_iter().find(|regular| {
+        remaining -= regular.mean.count;
+        remaining <= 0.0
+    })?;
+    Some(middle.peak)
+}
