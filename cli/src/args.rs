@@ -45,7 +45,7 @@ pub use output::Output;
 pub use pattern::{Pattern, PatternOutput};
 pub use rollout::{History, Rollout, RolloutStatus};
 pub use standalone::Standalone;
-pub use status::{Counters, Get, Replicas, Status};
+pub use status::{Counters, Get, Rates, Replicas, Status};
 pub use why::{PolicyName, Why};
 
 const HELP: &str = "Examples:

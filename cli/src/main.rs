@@ -29,6 +29,7 @@ mod pattern;
 mod pcap;
 mod policies;
 mod rate_bans;
+mod rates;
 mod recover;
 mod replicas;
 mod revoke;
@@ -113,6 +114,7 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             Command::Nodes(args) => nodes::run(&cli.connection, &args).await,
             Command::Replicas(args) => replicas::run(&cli.connection, args.output).await,
             Command::Get { what: Get::Counters(args) } => counters::run(&cli.connection, &args).await,
+            Command::Get { what: Get::Rates(args) } => rates::run(&cli.connection, &args).await,
             Command::Rollout { what } => rollout::run(&cli.connection, &what).await,
             Command::Mitigations(args) => mitigations::run(&cli.connection, &args).await,
             Command::Drops(args) => drops::run(&cli.connection, &args).await,

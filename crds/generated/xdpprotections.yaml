@@ -263,7 +263,7 @@ spec:
                           nullable: true
                           type: integer
                         requestsPerSecond:
-                          description: "The requests per second of all sources: the small packets with data on open connections and answered UDP flows."
+                          description: "The requests per second of all sources: the packets with data on open connections and answered UDP flows, except those of uploads and downloads."
                           maximum: 10000000.0
                           minimum: 1.0
                           nullable: true
@@ -287,6 +287,12 @@ spec:
                       maxItems: 16
                       type: array
                       x-kubernetes-list-type: atomic
+                    endPort:
+                      description: "The last port of a range that starts at port. Each port has the capacity for itself. Default: a single port."
+                      maximum: 65535.0
+                      minimum: 1.0
+                      nullable: true
+                      type: integer
                     port:
                       description: The port number, 1 to 65535.
                       maximum: 65535.0
@@ -307,6 +313,9 @@ spec:
                   - port
                   - protocol
                   type: object
+                  x-kubernetes-validations:
+                  - message: "endPort is below port: write the first port of the range in port and the last in endPort"
+                    rule: "!has(self.endPort) || self.endPort >= self.port"
                 maxItems: 64
                 type: array
                 x-kubernetes-list-type: atomic

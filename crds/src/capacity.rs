@@ -8,7 +8,7 @@ use crate::{Cidr, MAX_FEW_ENTRIES, ServiceProtocol};
 /// The highest capacity, for requests too.
 pub const MAX_NEW_FLOWS: u32 = 10_000_000;
 
-/// The rates that each address and port can take. Above one of them, the heaviest sources lose first.
+/// The rates that each address and port can take. Above one of them, earlier clients keep their rate, and the heaviest other sources lose first.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[x_kube(validation = Rule::new("has(self.newFlowsPerSecond) || has(self.requestsPerSecond)")
     .message("states no rate: write newFlowsPerSecond, requestsPerSecond or both"))]
@@ -24,7 +24,7 @@ pub struct Capacity {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = "MAX_NEW_FLOWS"))]
     pub new_flows_per_second_per_source: Option<u32>,
-    /// The requests per second of all sources: the small packets with data on open connections and answered UDP flows.
+    /// The requests per second of all sources: the packets with data on open connections and answered UDP flows, except those of uploads and downloads.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = "MAX_NEW_FLOWS"))]
     pub requests_per_second: Option<u32>,
@@ -33,6 +33,8 @@ pub struct Capacity {
 /// A service on the nodes or their pods.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
+#[x_kube(validation = Rule::new("!has(self.endPort) || self.endPort >= self.port")
+    .message("endPort is below port: write the first port of the range in port and the last in endPort"))]
 pub struct ProtectedService {
     /// The service's addresses. Default: every target of the protection.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -44,6 +46,10 @@ pub struct ProtectedService {
     /// The port number, 1 to 65535.
     #[schemars(range(min = 1, max = 65535))]
     pub port: u16,
+    /// The last port of a range that starts at port. Each port has the capacity for itself. Default: a single port.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 65535))]
+    pub end_port: Option<u16>,
     /// The load that the service can take on one node.
     pub capacity: Capacity,
 }

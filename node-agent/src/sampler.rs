@@ -340,7 +340,8 @@ impl Sampler {
         let errors = self.collectors.send(&datagrams);
         let notes = std::mem::take(&mut self.notes);
         let samples = notes.len() as u64;
-        let batch = FlowBatch { datagrams, lost: self.unreported_losses, notes, armed };
+        let loads = self.defences.take_load_reports();
+        let batch = FlowBatch { datagrams, lost: self.unreported_losses, notes, armed, loads };
 
         let mut unsent = 0;
         if self.channels.batches.try_send(batch).is_ok() {

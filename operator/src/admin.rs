@@ -19,6 +19,7 @@ mod rate_bans;
 mod recovery;
 mod responses;
 mod revoke;
+pub mod service_rates;
 mod traffic_check;
 pub mod traffic_history;
 mod visibility;
@@ -81,6 +82,7 @@ pub struct AdminService {
     pub captures: Captures,
     pub traffic_checks: TrafficChecks,
     pub history: traffic_history::TrafficHistory,
+    pub service_rates: service_rates::ServiceRates,
     pub block_history: block_history::BlockHistory,
     /// Issues join tokens. It is `None` in a cluster, whose agents use ServiceAccount tokens.
     pub join: Option<Tokens>,
@@ -176,6 +178,17 @@ impl Admin for AdminService {
             principal.require("list", kind).await?;
         }
         Ok(Response::new(v1::ListTrafficHistoryResponse { points: self.history.points() }))
+    }
+
+    async fn list_service_rates(
+        &self,
+        request: Request<ListRequest>,
+    ) -> Result<Response<v1::ListServiceRatesResponse>, Status> {
+        let principal = self.authenticate(&request).await?;
+        for kind in [Kind::XdpNode, Kind::XdpProtection] {
+            principal.require("list", kind).await?;
+        }
+        Ok(Response::new(v1::ListServiceRatesResponse { rates: self.service_rates.list() }))
     }
 
     async fn watch_drops(&self, request: Request<WatchDropsRequest>) -> Result<Response<DropStream>, Status> {

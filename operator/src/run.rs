@@ -30,6 +30,7 @@ use tonic::service::Routes;
 
 use crate::admin::block_history::BlockHistory;
 use crate::admin::force_new_cluster::ForceNewCluster;
+use crate::admin::service_rates::ServiceRates;
 use crate::admin::traffic_history::TrafficHistory;
 use crate::admin::{AdminService, LeaderProxy};
 use crate::advertise_address::OwnAddress;
@@ -282,6 +283,7 @@ async fn serve(
         captures: captures.clone(),
         traffic_checks: crate::admin::TrafficChecks::new(check_steps.clone()),
         history: TrafficHistory::record(fleet_status.subscribe()),
+        service_rates: ServiceRates::record(&flows),
         block_history: BlockHistory::record(dir, fleet_status.subscribe()),
         join,
         inbox: inbox.clone(),

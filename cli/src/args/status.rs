@@ -41,6 +41,22 @@ pub struct Replicas {
 pub enum Get {
     /// Print the packet and byte counters of every rule on every node
     Counters(Counters),
+    /// Print each port's usual and highest rates, and a capacity to start from
+    Rates(Rates),
+}
+
+const RATES_HELP: &str = "Examples:
+  kubectl sluice get rates
+  kubectl sluice get rates -o wide        (each node and address)
+
+The nodes measure the rates while an XdpProtection selects them. The highest rate leaves out overloads and doubtful surges. An agent \
+forgets it when it restarts.";
+
+#[derive(Clone, Debug, Args)]
+#[command(after_help = RATES_HELP)]
+pub struct Rates {
+    #[arg(short, long, value_enum, default_value_t)]
+    pub output: Output,
 }
 
 const COUNTERS_HELP: &str = "Examples:

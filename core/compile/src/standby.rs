@@ -29,7 +29,7 @@ pub(crate) fn settings(input: &ClassInput) -> Vec<Standby> {
     settings
 }
 
-/// Shares a load balancer's capacity among its healthy backends, by their weights.
+/// Returns a load balancer's capacity for each address and port, with the shares of its healthy backends by their weights.
 fn capacities(input: &BalancerInput, total: FlowLimit) -> Vec<Capacity> {
     let backends = input.balancer.backends.iter();
     let serving =
@@ -40,18 +40,15 @@ fn capacities(input: &BalancerInput, total: FlowLimit) -> Vec<Capacity> {
         let total_weight: u64 = of_family.clone().map(|backend| u64::from(backend.weight)).sum();
         let share =
             |weight: u16| (u64::from(total.per_second) * u64::from(weight)).div_ceil(total_weight) as u32;
-        // The largest share becomes the limit. The plan lists only the backends with a smaller one.
-        let mut smaller_shares =
-            Vec::from_iter(of_family.map(|backend| (backend.address, share(backend.weight))));
-        let largest = smaller_shares.iter().map(|(_, share)| *share).max().unwrap_or(total.per_second);
-        smaller_shares.retain(|(_, share)| *share < largest);
-        smaller_shares.sort_unstable();
+        let mut shares = Vec::from_iter(of_family.map(|backend| (backend.address, share(backend.weight))));
+        shares.retain(|(_, share)| *share < total.per_second);
+        shares.sort_unstable();
         capacities.extend(input.balancer.ports.iter().map(|port| Capacity {
             target: address.into(),
             protocol: port.protocol,
             ports: port.range(),
-            limit: FlowLimit { per_second: largest, ..total },
-            smaller_shares: smaller_shares.clone(),
+            limit: total,
+            shares: shares.clone(),
         }));
     }
     capacities

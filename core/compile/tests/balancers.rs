@@ -287,11 +287,11 @@ fn a_capacity_is_shared_among_the_healthy_backends_of_each_family() {
             plan.standby[0].capacities.iter().find(|capacity| capacity.covers(ip(address), protocol, port));
         covering.map(|capacity| (capacity.limit.per_second, capacity.limit.per_source))
     };
-    assert_eq!(limit("203.0.113.1", 6, 80), Some((750, Some(7))));
+    assert_eq!(limit("203.0.113.1", 6, 80), Some((1_000, Some(7))));
     let lighter = plan.standby[0].clone().for_node(|address| address == ip("10.0.0.1"));
     for (capacities, expected) in [(lighter.capacities, 250), (lighter.limits.requests, 1_000)] {
         let covering = capacities.iter().find(|capacity| capacity.covers(ip("203.0.113.1"), 6, 80));
-        assert_eq!(covering.unwrap().limit.per_second, expected);
+        assert_eq!(covering.unwrap().shares, [(ip("10.0.0.1"), expected)]);
     }
     assert_eq!(limit("2001:db8::1", 17, 443), Some((1_000, Some(7))));
     assert_eq!([limit("203.0.113.1", 17, 80), limit("203.0.113.2", 6, 80)], [None; 2]);

@@ -11,5 +11,6 @@ pub mod detect;
 pub mod mine;
 pub mod mitigation;
 pub mod monitor;
+pub mod shares;
 pub mod standby;
 pub mod tuning;

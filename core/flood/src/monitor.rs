@@ -4,8 +4,11 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use ipnet::IpNet;
+use sluice_plan::Load;
 
 use crate::detect::{Capacity, Detector, FloodReport, Sample, Sender, Settings, Suspect, UsualRates};
+use crate::shares::Shares;
+use crate::standby::LoadReport;
 
 /// The protections that a monitor watches, by uid.
 pub type Watched = BTreeMap<String, Arc<WatchedProtection>>;
@@ -28,11 +31,14 @@ pub struct Report {
     pub usual: BTreeMap<String, Vec<UsualRates>>,
     /// The [lowered thresholds](Detector::lowered) by protection uid, for those that have any.
     pub lowered: BTreeMap<String, Vec<(IpNet, u32)>>,
+    /// The [divided capacities](Shares::divided) by protection uid.
+    pub divided: BTreeMap<String, Vec<(Load, sluice_plan::Capacity)>>,
 }
 
 pub struct Monitor {
     /// By protection uid.
     detectors: BTreeMap<String, ProtectionDetector>,
+    shares: Shares,
     capacity: Capacity,
 }
 
@@ -44,7 +50,7 @@ struct ProtectionDetector {
 impl Monitor {
     /// `capacity` applies to each protection.
     pub fn new(capacity: Capacity) -> Monitor {
-        Monitor { detectors: BTreeMap::new(), capacity }
+        Monitor { detectors: BTreeMap::new(), shares: Shares::default(), capacity }
     }
 
     /// Replaces the protections. One that remains keeps its rates and its baseline.
@@ -78,8 +84,15 @@ impl Monitor {
         }
     }
 
+    pub fn observe_loads(&mut self, node: &str, report: &LoadReport, now: i64) {
+        if self.selects(&report.protection, node) {
+            self.shares.observe(node, report, now);
+        }
+    }
+
     /// Returns each suspect with the uid of its protection. [`Suspect::analyse`] is slow, so call it on another thread.
     pub fn tick(&mut self, now: i64) -> Vec<(String, Suspect)> {
+        self.shares.tick(now);
         let mut suspects = Vec::new();
         for (uid, watched) in &mut self.detectors {
             for suspect in watched.detector.tick(now) {
@@ -90,7 +103,7 @@ impl Monitor {
     }
 
     pub fn report(&self) -> Report {
-        let mut report = Report::default();
+        let mut report = Report { divided: self.shares.divided(), ..Report::default() };
         for (uid, ProtectionDetector { detector, .. }) in &self.detectors {
             for (name, flood) in detector.known_floods() {
                 report.floods.insert(name.to_owned(), flood);

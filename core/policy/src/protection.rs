@@ -46,6 +46,8 @@ pub struct StandbyDecisions {
     pub rejections: Vec<Rejection>,
     pub approved_limits: Vec<(Load, Capacity)>,
     pub automatic_limits: Vec<(Load, Capacity)>,
+    /// The load balancers' capacities that their backends exceed together.
+    pub divided_capacities: Vec<(Load, Capacity)>,
     pub rejected_limits: Vec<Rejection>,
     pub approvals: Vec<Approval>,
     /// See [`GuardSettings::lowered`].
@@ -148,6 +150,8 @@ impl Protection {
             approvals.push(fair_share_approval(IpNet::V4(Ipv4Net::default())));
             approvals.push(fair_share_approval(IpNet::V6(Ipv6Net::default())));
         }
+
+        limits.automatic.extend(decisions.divided_capacities);
 
         Standby {
             protection: self.object.uid.clone(),

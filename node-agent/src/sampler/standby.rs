@@ -172,6 +172,15 @@ impl Defences {
             .collect()
     }
 
+    pub fn take_load_reports(&mut self) -> Vec<String> {
+        let now = self.now_ms();
+        self.guards
+            .iter_mut()
+            .filter_map(|guard| guard.take_load_report(now))
+            .map(|report| report.encode())
+            .collect()
+    }
+
     /// Returns the guards' warnings, each with its protection's uid.
     pub fn warnings(&self) -> Vec<(String, Problem)> {
         self.guards.iter().flat_map(warnings::of_guard).collect()

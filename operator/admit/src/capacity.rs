@@ -54,10 +54,17 @@ pub(crate) fn services(services: &[ProtectedService], validator: &mut Validator)
     validator.at_most(services.len(), MAX_ENTRIES, "spec.services");
     let mut capacities = Capacities::default();
     for (index, service) in services.iter().take(MAX_ENTRIES).enumerate() {
-        let ProtectedService { cidrs, protocol, port, capacity } = service;
+        let ProtectedService { cidrs, protocol, port, end_port, capacity } = service;
         let path = format!("spec.services[{index}]");
         validator.at_most(cidrs.len(), MAX_FEW_ENTRIES, &format!("{path}.cidrs"));
         validator.within((*port).into(), 1..=u16::MAX.into(), &format!("{path}.port"));
+        let last_port = end_port.unwrap_or(*port);
+        if last_port < *port {
+            validator.reject(
+                format!("{path}.endPort"),
+                format!("{last_port} is below port: write {port} to 65535"),
+            );
+        }
         let rates = rates(*capacity, &format!("{path}.capacity"), validator);
         let requests = rates.requests.map(|per_second| FlowLimit { per_second, per_source: None });
         let protocol = if *protocol == ServiceProtocol::Tcp { TCP } else { UDP };
@@ -66,13 +73,8 @@ pub(crate) fn services(services: &[ProtectedService], validator: &mut Validator)
             cidrs => prefixes(cidrs, &format!("{path}.cidrs"), validator),
         };
         for target in targets {
-            let capacity_with = |limit| Capacity {
-                target,
-                protocol,
-                ports: *port..=*port,
-                limit,
-                smaller_shares: Vec::new(),
-            };
+            let capacity_with =
+                |limit| Capacity { target, protocol, ports: *port..=last_port, limit, shares: Vec::new() };
             capacities.new_flows.extend(rates.new_flows.map(capacity_with));
             capacities.requests.extend(requests.map(capacity_with));
         }

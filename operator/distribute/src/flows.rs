@@ -15,6 +15,8 @@ const QUEUE_BYTES: usize = 64 << 20;
 const MAX_BATCH_BYTES: usize = 192 << 10;
 /// Room for the reports of armed defences beside a full batch.
 const MAX_REPORT_BYTES: usize = 96 << 10;
+/// Room for the rates of services. One protection's take up to 24 KiB.
+const MAX_LOAD_BYTES: usize = 48 << 10;
 /// Each sample has at most one note, and takes more than 64 bytes.
 const MAX_NOTES: usize = MAX_BATCH_BYTES / 64;
 /// Memory that an empty datagram takes.
@@ -68,9 +70,10 @@ impl Flows {
 fn cut_to_size(batch: &mut FlowBatch) -> usize {
     let sample_bytes = keep_within(&mut batch.datagrams, MAX_BATCH_BYTES);
     let report_bytes = keep_within(&mut batch.armed, MAX_BATCH_BYTES + MAX_REPORT_BYTES - sample_bytes);
+    let load_bytes = keep_within(&mut batch.loads, MAX_LOAD_BYTES);
     batch.notes.truncate(MAX_NOTES);
     batch.notes.shrink_to_fit();
-    sample_bytes + report_bytes + size_of_val(batch.notes.as_slice())
+    sample_bytes + report_bytes + load_bytes + size_of_val(batch.notes.as_slice())
 }
 
 /// Keeps the first messages that fit into `limit` bytes, and returns their size.

@@ -8,10 +8,10 @@ use sluice_proto::v1::admin_server::Admin;
 use sluice_proto::v1::{
     CaptureRequest, CheckTrafficRequest, DecideMitigationRequest, DecideMitigationResponse, JoinRequest,
     JoinResponse, ListCountersResponse, ListMitigationsResponse, ListNodesResponse, ListPoliciesResponse,
-    ListReplicasResponse, ListRequest, ListRevisionsResponse, ListTrafficHistoryResponse,
-    LookUpAddressesRequest, LookUpAddressesResponse, PauseMitigationsRequest, PauseMitigationsResponse,
-    RateBansRequest, RateBansResponse, RecoverRequest, RecoverResponse, RevokeRequest, RevokeResponse,
-    VersionResponse, WatchDropsRequest, WhyRequest, WhyResponse,
+    ListReplicasResponse, ListRequest, ListRevisionsResponse, ListServiceRatesResponse,
+    ListTrafficHistoryResponse, LookUpAddressesRequest, LookUpAddressesResponse, PauseMitigationsRequest,
+    PauseMitigationsResponse, RateBansRequest, RateBansResponse, RecoverRequest, RecoverResponse,
+    RevokeRequest, RevokeResponse, VersionResponse, WatchDropsRequest, WhyRequest, WhyResponse,
 };
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
@@ -123,6 +123,16 @@ impl Admin for LeaderProxy {
         match self.route(&mut request).await? {
             Target::Local => self.local.list_traffic_history(request).await,
             Target::Leader(mut leader) => leader.list_traffic_history(request).await,
+        }
+    }
+
+    async fn list_service_rates(
+        &self,
+        mut request: Request<ListRequest>,
+    ) -> Result<Response<ListServiceRatesResponse>, Status> {
+        match self.route(&mut request).await? {
+            Target::Local => self.local.list_service_rates(request).await,
+            Target::Leader(mut leader) => leader.list_service_rates(request).await,
         }
     }
 

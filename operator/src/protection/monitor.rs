@@ -95,6 +95,9 @@ pub async fn run(
                     let now = monotonic_ms();
                     intake.read(&batch, now, |sender, samples| observe(&mut monitor, &mut sources, sender, samples, now));
                     pass_on_armed(&batch, &monitor, &events);
+                    for report in batch.batch.loads.iter().filter_map(|text| standby::LoadReport::decode(text)) {
+                        monitor.observe_loads(&batch.sender, &report, now);
+                    }
                 }
                 Err(RecvError::Lagged(batches)) => counters.batches_skipped.add(batches),
                 Err(RecvError::Closed) => return,

@@ -12,7 +12,7 @@ use sluice_flood::detect::{Rate, Settings};
 use sluice_flood::mitigation::{Changes, DecisionError, Ledger, Mitigation, MitigationPhase, Observation};
 use sluice_flood::monitor::{Report, Watched, WatchedProtection};
 use sluice_index::{Index, ObjectKey, Snapshot};
-use sluice_plan::Sflow;
+use sluice_plan::{Capacity, Load, Sflow};
 use sluice_policy::{Protection, StandbyDecisions};
 use sluice_raft::{Bytes, Command, Leadership, ProposeError, State};
 use sluice_status::NodeCounts;
@@ -54,6 +54,8 @@ pub struct Mitigations {
     baseline_samples: BTreeMap<String, u64>,
     /// The lowered thresholds, by protection uid.
     lowered: BTreeMap<String, Vec<(IpNet, u32)>>,
+    /// The load balancers' capacities that their backends exceed together, by protection uid.
+    divided: BTreeMap<String, Vec<(Load, Capacity)>>,
     usual_rates: KeptRates,
     pause: Pause,
     /// The changes in the plan that is being committed.
@@ -75,6 +77,7 @@ impl Mitigations {
             counters,
             baseline_samples: BTreeMap::new(),
             lowered: BTreeMap::new(),
+            divided: BTreeMap::new(),
             usual_rates: KeptRates::read(committed, now),
             pause: Pause::read(committed),
             committing: Changes::default(),
@@ -142,7 +145,7 @@ impl Mitigations {
         self.ledger.has_changes() || self.usual_rates.has_changed()
     }
 
-    /// Returns true if the lowered thresholds have changed.
+    /// Returns true if the lowered thresholds or the divided capacities have changed.
     fn apply_report(
         &mut self,
         report: Report,
@@ -166,8 +169,9 @@ impl Mitigations {
         }
         self.ledger.advance(protections, now());
 
-        let have_thresholds_changed = self.lowered != report.lowered;
+        let have_thresholds_changed = self.lowered != report.lowered || self.divided != report.divided;
         self.lowered = report.lowered;
+        self.divided = report.divided;
         have_thresholds_changed
     }
 
@@ -328,6 +332,9 @@ impl Mitigations {
         }
         for (uid, lowered) in &self.lowered {
             decisions.entry(uid.clone()).or_default().lowered.clone_from(lowered);
+        }
+        for (uid, divided) in &self.divided {
+            decisions.entry(uid.clone()).or_default().divided_capacities.clone_from(divided);
         }
         index.steer_standby(decisions, self.pause.is_on());
 

@@ -45,6 +45,8 @@ pub struct LimitSettings {
     pub requests: Vec<Capacity>,
     pub approved_requests: Vec<Capacity>,
     /// The limits that nodes have armed under `fairShare: Auto`. They apply to a restarted agent and to other nodes too.
+    ///
+    /// For a capacity with [`Capacity::shares`], an entry says that the backends exceed it. Each then gets its share of the entry's rate.
     pub automatic: Vec<(Load, Capacity)>,
     /// The services whose automatic limit a user has rejected.
     pub rejected: Vec<Rejection>,
@@ -121,15 +123,12 @@ impl Standby {
             || (defence == StandbyDefence::DnsTruncation && !self.approved.is_empty())
     }
 
-    /// Gives each capacity the share of the backend that has this node's address.
+    /// Leaves each capacity with only this node's share. A node with none of the backends' addresses takes the largest.
     #[must_use]
     pub fn for_node(mut self, is_own: impl Fn(IpAddr) -> bool) -> Standby {
-        let stated = self.capacities.iter_mut().chain(&mut self.limits.requests);
-        for Capacity { limit, smaller_shares, .. } in stated {
-            let shares = std::mem::take(smaller_shares);
-            if let Some((_, share)) = shares.into_iter().find(|(backend, _)| is_own(*backend)) {
-                limit.per_second = share;
-            }
+        for Capacity { shares, .. } in self.capacities.iter_mut().chain(&mut self.limits.requests) {
+            let own = shares.iter().copied().max_by_key(|(backend, share)| (is_own(*backend), *share));
+            *shares = Vec::from_iter(own);
         }
         self
     }
@@ -142,8 +141,9 @@ pub struct Capacity {
     pub protocol: u8,
     pub ports: RangeInclusive<u16>,
     pub limit: FlowLimit,
-    /// The backends of a load balancer that get fewer flows per second than `limit`, because their weight is lower.
-    pub smaller_shares: Vec<(IpAddr, u32)>,
+    /// If a load balancer has several backends, the part of `limit` that each gets while they exceed it together.
+    #[serde(rename = "smaller_shares")]
+    pub shares: Vec<(IpAddr, u32)>,
 }
 
 impl Capacity {

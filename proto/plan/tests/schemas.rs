@@ -428,7 +428,7 @@ fn the_standby_section_has_these_bytes() {
             protocol: 17,
             ports: 53..=54,
             limit,
-            smaller_shares: vec![([192, 0, 2, 1].into(), 5)],
+            shares: vec![([192, 0, 2, 1].into(), 5)],
         }],
         needs_approval: true,
         approved: Vec::new(),
@@ -484,7 +484,7 @@ fn limit_settings_have_a_fixed_encoding() {
         protocol: 6,
         ports: 80..=80,
         limit: FlowLimit { per_second, per_source: None },
-        smaller_shares: Vec::new(),
+        shares: Vec::new(),
     };
     let limits = LimitSettings {
         requests: vec![capacity(1)],

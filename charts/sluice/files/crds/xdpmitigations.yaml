@@ -251,7 +251,7 @@ spec:
                     nullable: true
                     type: integer
                   requestsPerSecond:
-                    description: "The requests per second of all sources: the small packets with data on open connections and answered UDP flows."
+                    description: "The requests per second of all sources: the packets with data on open connections and answered UDP flows, except those of uploads and downloads."
                     maximum: 10000000.0
                     minimum: 1.0
                     nullable: true

@@ -14,6 +14,7 @@ use super::excess::Excesses;
 use super::knowledge::Knowledge;
 use super::limit::Origin;
 use super::limits::{Limits, MAX_LIMITS};
+use super::load::LoadReport;
 use super::node::{Node, NodeSample};
 use super::report::Report;
 use super::signs::{Sign, Warning};
@@ -123,6 +124,11 @@ impl Guard {
         let reports = Vec::from_iter(due.take(limit));
         self.ended.retain(|armed| armed.final_reports < FINAL_REPORTS);
         reports
+    }
+
+    /// Returns the rates of the services, if a report on them is due.
+    pub fn take_load_report(&mut self, now: i64) -> Option<LoadReport> {
+        self.limits.take_load_report(&self.knowledge.settings, now)
     }
 
     /// Yields the reasons why recent floods had no defence, and why a defence may drop clients.

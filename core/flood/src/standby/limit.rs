@@ -10,11 +10,11 @@ use super::rule::Rule;
 use crate::detect::Rate;
 pub(super) use breakdown::network_of;
 pub use breakdown::{Breakdown, HeavySource, source_of};
-pub(super) use planned::Planned;
 use planned::allows_automatic_limit;
+pub(super) use planned::{Planned, share_of};
 
 /// The data plane passes this much more than the limit, so that a service never gets less while the limiter settles.
-const HEADROOM: f64 = 1.05;
+pub(super) const HEADROOM: f64 = 1.05;
 
 #[derive(Clone, Debug)]
 pub struct Limit {

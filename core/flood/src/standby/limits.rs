@@ -8,6 +8,7 @@
 //! ```
 
 mod clients;
+mod load_reports;
 mod service;
 mod starvation;
 mod uploads;
@@ -22,9 +23,11 @@ use sluice_plan::{Load, Standby};
 
 use super::armed::Armed;
 use super::limit::Planned;
+use super::load::LoadReport;
 use super::node::{Node, NodeSample, Treatment};
 use super::rule::Rule;
 use crate::mine::{Field, Fragment, PSH, RST, Reaction, SYN};
+use load_reports::LoadReports;
 use service::Service;
 use uploads::Uploads;
 use usual::Usual;
@@ -41,6 +44,7 @@ pub(super) struct Limits {
     /// The start of the interval whose samples are being added.
     interval_start: i64,
     pub uploads: Uploads,
+    load_reports: LoadReports,
 }
 
 /// The outcome of an interval.
@@ -153,6 +157,10 @@ impl Limits {
             !service.is_idle(now)
         });
         needs
+    }
+
+    pub fn take_load_report(&mut self, settings: &Standby, now: i64) -> Option<LoadReport> {
+        self.load_reports.take(&self.services, settings, now)
     }
 
     /// Returns the new flows per second that a service's regulars may open during a flood.

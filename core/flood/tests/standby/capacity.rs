@@ -16,7 +16,7 @@ fn with_capacity(per_second: u32, per_source: Option<u32>) -> World {
         protocol: 17,
         ports: 7777..=7777,
         limit,
-        smaller_shares: Vec::new(),
+        shares: Vec::new(),
     };
     World::with(&Standby { capacities: vec![capacity], ..settings() })
 }

@@ -4,10 +4,11 @@ use serde_json::{Value, json};
 use sluice_flood::mine::Reaction::{Accepted, Answered};
 use sluice_flood::mitigation::MitigationPhase::{Doubtful, Enforced, Rejected};
 use sluice_flood::mitigation::{Ledger, Mitigation};
-use sluice_flood::standby::{Guard, Report, Traffic, Treatment};
+use sluice_flood::shares::Shares;
+use sluice_flood::standby::{Guard, LoadReport, Report, Traffic, Treatment};
 use sluice_frames::tcp;
 use sluice_plan::Load;
-use sluice_policy::Protection;
+use sluice_policy::{Protection, StandbyDecisions};
 
 use super::world::*;
 use crate::ledger::{decisions, protection};
@@ -205,6 +206,67 @@ fn large_requests_are_noticed() {
     let mut site = Site::new(json!({}));
     site.run(&[VISITORS, Stream { header, ..ASKING_BOTS }], 4_000);
     assert_eq!(site.only_record().load(), Load::Requests);
+}
+
+#[test]
+fn each_port_of_a_range_has_the_capacity() {
+    let service =
+        json!({"protocol": "TCP", "port": 400, "endPort": 1_400, "capacity": {"requestsPerSecond": 5_000}});
+    let mut site = Site::new(json!({"services": [service]}));
+    site.run(&[ASKING_BOTS], 1_000);
+    assert_eq!(site.limits(), [(REQUESTS, 5_000)]);
+}
+
+#[test]
+fn the_highest_rate_leaves_out_a_surge_and_outlasts_an_idle_night() {
+    let mut site = Site::new(json!({}));
+    site.run(&[Stream { per_second: 2_000, ..VISITORS }], 3_000);
+    site.run(&[VISITORS], 4_000);
+    site.run(&[VISITORS, CONNECTING_BOTS], 10_000);
+    for idle_ms in [0, 400_000] {
+        site.run(&[], idle_ms);
+        let report = site.world.guard.take_load_report(site.world.now).unwrap();
+        assert_eq!(
+            Vec::from_iter(report.loads.iter().map(|load| (load.rule.traffic, load.highest))),
+            [(NEW_FLOWS, 2_000)]
+        );
+    }
+}
+
+#[test]
+fn backends_share_a_capacity_only_while_they_exceed_it_together() {
+    let capacity = json!({"protocol": "TCP", "port": 443, "capacity": {"requestsPerSecond": 10_000}});
+    let protection = protection(json!({"services": [capacity]}));
+    for (rates, expected) in [
+        ([8_000, 1_000], [None, None]),
+        ([9_000, 3_000], [Some(7_000), None]),
+        ([30_000, 30_000], [Some(5_000); 2]),
+    ] {
+        let mut shares = Shares::default();
+        let mut nodes = [World::new(), World::new()];
+        for _ in 0..24 {
+            let divided_capacities = shares.divided().into_values().flatten().collect();
+            let mut settings =
+                protection.standby(0, StandbyDecisions { divided_capacities, ..StandbyDecisions::default() });
+            for capacity in &mut settings.limits.requests {
+                capacity.shares = vec![(NODE.into(), 5_000)];
+            }
+            for (node, per_second) in nodes.iter_mut().zip(rates) {
+                node.guard.configure(&settings, node.now);
+                node.run(&[Stream { per_second, ..ASKING_BOTS }], 250);
+            }
+            for (name, node) in ["a", "b"].into_iter().zip(&mut nodes) {
+                if let Some(report) = node.guard.take_load_report(node.now) {
+                    shares.observe(name, &LoadReport::decode(&report.encode()).unwrap(), node.now);
+                }
+            }
+            shares.tick(nodes[0].now);
+        }
+        let limits = nodes
+            .each_ref()
+            .map(|node| node.guard.rules().next().map(|armed| armed.limit.as_ref().unwrap().rate.per_second));
+        assert_eq!(limits, expected, "{rates:?}");
+    }
 }
 
 #[test]

@@ -95,10 +95,10 @@ async fn the_standby_section_opens_whole() {
         protocol: UDP,
         ports,
         limit,
-        smaller_shares: Vec::new(),
+        shares: Vec::new(),
     };
     let of_balancer = Capacity {
-        smaller_shares: vec![([10, 80, 2, 2].into(), 100)],
+        shares: vec![([10, 80, 2, 2].into(), 100)],
         ..capacity("203.0.113.128/32", 6000..=6009, FlowLimit { per_second: 300, per_source: Some(20) })
     };
     let approved =

@@ -65,7 +65,7 @@ impl Mitigation {
             protocol: protocol?,
             ports: port?..=port?,
             limit: self.limit?,
-            smaller_shares: Vec::new(),
+            shares: Vec::new(),
         })
     }
 }

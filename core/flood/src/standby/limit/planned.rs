@@ -2,6 +2,7 @@
 
 use sluice_plan::{Capacity, FlowLimit, Load, Standby, StandbyDefence};
 
+use crate::standby::load::Share;
 use crate::standby::rule::Rule;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,13 +20,18 @@ impl Planned {
     /// Returns the plan's limit for a rule on new flows or requests. A stated one comes first, then an approved one, then an automatic one.
     pub fn of(rule: &Rule, settings: &Standby) -> Planned {
         let Some(load) = rule.load() else { return Planned::Nothing };
-        let (stated, approved) = match load {
-            Load::NewFlows => (&settings.capacities, &settings.approved),
-            Load::Requests => (&settings.limits.requests, &settings.limits.approved_requests),
+        let approved = match load {
+            Load::NewFlows => &settings.approved,
+            Load::Requests => &settings.limits.approved_requests,
         };
+        let automatic = settings.limits.automatic.iter().filter(|(limited_load, _)| *limited_load == load);
+        let automatic = lowest(rule, automatic.map(|(_, capacity)| capacity));
+        let stated = stated(rule, settings)
+            .map(|capacity| limit_on_node(capacity, automatic))
+            .reduce(FlowLimit::lowest);
         let may_enforce = settings.defences.contains(&StandbyDefence::Capacity);
         let approved = if may_enforce { lowest(rule, approved) } else { None };
-        if let Some(stated) = lowest(rule, stated) {
+        if let Some(stated) = stated {
             if may_enforce && !settings.needs_approval {
                 return Planned::Enforced(stated);
             }
@@ -37,8 +43,7 @@ impl Planned {
         if let Some(approved) = approved {
             return Planned::Enforced(approved);
         }
-        let automatic = settings.limits.automatic.iter().filter(|(limited_load, _)| *limited_load == load);
-        match lowest(rule, automatic.map(|(_, capacity)| capacity)) {
+        match automatic {
             Some(limit) if allows_automatic_limit(rule, settings) => Planned::Automatic(limit.per_second),
             _ => Planned::Nothing,
         }
@@ -69,10 +74,37 @@ pub fn allows_automatic_limit(rule: &Rule, settings: &Standby) -> bool {
         && !rejections.any(|rejection| rejection.covers(address, rule.protocol(), rule.traffic.port()))
 }
 
+/// Returns this node's share of the rule's capacity, if several backends have one.
+pub fn share_of(rule: &Rule, settings: &Standby) -> Option<Share> {
+    stated(rule, settings).find_map(share_in)
+}
+
+/// Yields the stated capacities for the rule's service and load.
+fn stated<'a>(rule: &Rule, settings: &'a Standby) -> impl Iterator<Item = &'a Capacity> {
+    let of_load =
+        if rule.load() == Some(Load::Requests) { &settings.limits.requests } else { &settings.capacities };
+    of_load.iter().filter(|capacity| covers(capacity, rule))
+}
+
+fn share_in(capacity: &Capacity) -> Option<Share> {
+    capacity.shares.first().map(|(_, own)| Share { total: capacity.limit.per_second, own: *own })
+}
+
+/// A backend has the whole capacity, unless the leader has `divided` it.
+fn limit_on_node(capacity: &Capacity, divided: Option<FlowLimit>) -> FlowLimit {
+    let Some((Share { total, own }, divided)) = share_in(capacity).zip(divided) else {
+        return capacity.limit;
+    };
+    let scaled = u64::from(own) * u64::from(divided.per_second) / u64::from(total.max(1));
+    FlowLimit { per_second: scaled.max(own.into()).min(total.into()) as u32, ..capacity.limit }
+}
+
 /// Returns the lowest limits of the capacities that cover the rule's service.
 fn lowest<'a>(rule: &Rule, capacities: impl IntoIterator<Item = &'a Capacity>) -> Option<FlowLimit> {
-    let port = rule.traffic.port()?;
-    let covering =
-        capacities.into_iter().filter(|capacity| capacity.covers(rule.target.addr(), rule.protocol(), port));
+    let covering = capacities.into_iter().filter(|capacity| covers(capacity, rule));
     covering.map(|capacity| capacity.limit).reduce(FlowLimit::lowest)
+}
+
+fn covers(capacity: &Capacity, rule: &Rule) -> bool {
+    rule.traffic.port().is_some_and(|port| capacity.covers(rule.target.addr(), rule.protocol(), port))
 }

@@ -55,6 +55,9 @@ pub struct Clients {
     typical_rate: Option<f64>,
     /// The packets per second of the regulars that are present.
     regulars_rate: f64,
+    /// The packets that have left the quarantine in this second, and the most in any second.
+    learned_in_second: u32,
+    highest_rate: u32,
     has_changed: bool,
 }
 
@@ -174,11 +177,17 @@ impl Clients {
             self.learn(sighting);
         }
         if starts_second {
+            self.highest_rate = self.highest_rate.max(std::mem::take(&mut self.learned_in_second));
             if is_calm {
                 self.age_regulars(now);
             }
             self.review(now);
         }
+    }
+
+    /// Returns the packets of the busiest calm second.
+    pub fn highest_rate(&self) -> u32 {
+        self.highest_rate
     }
 
     /// Returns true if the allowances have changed since the last call.
@@ -253,6 +262,7 @@ impl Clients {
     }
 
     fn learn(&mut self, sighting: Sighting) {
+        self.learned_in_second = self.learned_in_second.saturating_add(sighting.packets);
         if !self.regulars.contains_key(&sighting.source) {
             self.usual_arrivals.count += 1.0;
             self.refused.remove(&sighting.source);

@@ -10,7 +10,8 @@ use super::usual::Usual;
 use super::window::{Overload, WINDOW_MS, Window};
 use crate::detect::MAX_EVIDENCE;
 use crate::standby::armed::Armed;
-use crate::standby::limit::{Breakdown, Estimate, Limit, Planned, source_of};
+use crate::standby::limit::{Breakdown, Estimate, HEADROOM, Limit, Planned, source_of};
+use crate::standby::load::ServiceLoad;
 use crate::standby::node::NodeSample;
 use crate::standby::proposal::Proposal;
 use crate::standby::rule::Rule;
@@ -19,6 +20,8 @@ use crate::tuning::TUNING;
 
 /// A limit waits this long for a possible overload to become certain. The data plane counts exactly, so it may then arm in vain.
 const UNCERTAIN_WAIT_MS: i64 = 300;
+/// Any excess over the limit is an overload after this time.
+const LASTING_MS: i64 = 2_000;
 /// Ranks apply while new sources ask for this share of the limit.
 const CROWDED_SHARE: f64 = 0.75;
 /// Samples are kept as evidence from this share of the limit on.
@@ -36,6 +39,8 @@ pub struct Service {
     age_ms: i64,
     /// Since when the window has been overloaded without a pause.
     overloaded_since: Option<i64>,
+    /// Since when the window has had more than the limit would pass.
+    above_limit_since: Option<i64>,
     /// When the node last asked for a limit, or the limit last dropped a packet.
     doubted_at: Option<i64>,
     /// The work that reads the whole window is done once per second.
@@ -54,6 +59,7 @@ impl Service {
             age_ms: 0,
             used_at: 0,
             overloaded_since: None,
+            above_limit_since: None,
             doubted_at: None,
             examined_at: None,
         }
@@ -75,6 +81,16 @@ impl Service {
         }
     }
 
+    pub fn load(&self, rule: Rule, settings: &Standby) -> ServiceLoad {
+        ServiceLoad {
+            rule,
+            current: self.window.packets_per_second().round() as u32,
+            usual: self.usual.estimate(settings).usual.packets_per_second.round() as u32,
+            highest: self.clients.highest_rate(),
+            share: None,
+        }
+    }
+
     pub fn is_idle(&self, now: i64) -> bool {
         now - self.used_at > TUNING.baseline_ms
     }
@@ -83,7 +99,7 @@ impl Service {
     pub fn watch(&mut self, rule: Rule, settings: &Standby, elapsed_ms: i64, now: i64) -> Option<Armed> {
         let learns = true;
         self.advance(learns, settings, elapsed_ms, now);
-        let total_overload = self.window.overload(self.total_rate(settings));
+        let total_overload = self.window.overload(self.total_rate(settings)).max(self.lasting_overload(now));
         let source_overload = self.source_rate().map(|rate| self.window.overload_by_one_source(rate));
         let overload = total_overload.max(source_overload.unwrap_or(Overload::None));
         if overload == Overload::None {
@@ -113,6 +129,17 @@ impl Service {
         let samples = self.evidence.iter().cloned().collect();
         let proposal = Proposal { rule, samples, began: self.window.began()?, rate: self.window.rate() };
         Some(Armed::of_limit(&proposal, limit, now))
+    }
+
+    /// Finds a slight overload that lasts. Bots that wait for each answer cannot exceed the server's speed, but they fill its queue.
+    fn lasting_overload(&mut self, now: i64) -> Overload {
+        let is_above = |limit: u32| self.window.packets_per_second() > HEADROOM * f64::from(limit);
+        if !self.planned.enforced_rate().is_some_and(is_above) {
+            self.above_limit_since = None;
+            return Overload::None;
+        }
+        let since = *self.above_limit_since.get_or_insert(now);
+        if now - since >= LASTING_MS { Overload::Certain } else { Overload::None }
     }
 
     /// Proposes a limit for a server that rations its answers. The node cannot be sure of that, so it never enforces the limit by itself.

@@ -146,7 +146,7 @@ fn settings(scenario: &Scenario, mode: Mode) -> Standby {
         protocol: scenario.protocol,
         ports: PORT..=PORT,
         limit: FlowLimit { per_second, per_source: None },
-        smaller_shares: Vec::new(),
+        shares: Vec::new(),
     };
     let mut settings = Standby {
         defences: if mode == Mode::Auto { StandbyDefence::LISTED.into() } else { Vec::new() },
