@@ -236,6 +236,14 @@ spec:
                   approval enforces it.
                 nullable: true
                 properties:
+                  connectionsPerSource:
+                    description: >-
+                      The TCP connections that one IPv4 address or IPv6 /64 may keep open, on each
+                      node. The node drops further SYNs, and resets the excess at its own sockets.
+                    maximum: 10000000.0
+                    minimum: 1.0
+                    nullable: true
+                    type: integer
                   newFlowsPerSecond:
                     description: "The new flows per second of all sources: TCP connections, and the datagrams of UDP flows that the node does not answer yet."
                     maximum: 10000000.0
@@ -258,8 +266,10 @@ spec:
                     type: integer
                 type: object
                 x-kubernetes-validations:
-                - message: "states no rate: write newFlowsPerSecond, requestsPerSecond or both"
-                  rule: has(self.newFlowsPerSecond) || has(self.requestsPerSecond)
+                - message: "states no limit: write newFlowsPerSecond, requestsPerSecond or connectionsPerSource"
+                  rule: >-
+                    has(self.newFlowsPerSecond) || has(self.requestsPerSecond) ||
+                    has(self.connectionsPerSource)
                 - message: "newFlowsPerSecondPerSource needs a total: add newFlowsPerSecond"
                   rule: "!has(self.newFlowsPerSecondPerSource) || has(self.newFlowsPerSecond)"
               message:

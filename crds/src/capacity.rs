@@ -10,8 +10,8 @@ pub const MAX_NEW_FLOWS: u32 = 10_000_000;
 
 /// The rates that each address and port can take. Above one of them, earlier clients keep their rate, and the heaviest other sources lose first.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[x_kube(validation = Rule::new("has(self.newFlowsPerSecond) || has(self.requestsPerSecond)")
-    .message("states no rate: write newFlowsPerSecond, requestsPerSecond or both"))]
+#[x_kube(validation = Rule::new("has(self.newFlowsPerSecond) || has(self.requestsPerSecond) || has(self.connectionsPerSource)")
+    .message("states no limit: write newFlowsPerSecond, requestsPerSecond or connectionsPerSource"))]
 #[x_kube(validation = Rule::new("!has(self.newFlowsPerSecondPerSource) || has(self.newFlowsPerSecond)")
     .message("newFlowsPerSecondPerSource needs a total: add newFlowsPerSecond"))]
 #[serde(rename_all = "camelCase")]
@@ -28,6 +28,10 @@ pub struct Capacity {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = "MAX_NEW_FLOWS"))]
     pub requests_per_second: Option<u32>,
+    /// The TCP connections that one IPv4 address or IPv6 /64 may keep open, on each node. The node drops further SYNs, and resets the excess at its own sockets.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = "MAX_NEW_FLOWS"))]
+    pub connections_per_source: Option<u32>,
 }
 
 /// A service on the nodes or their pods.
@@ -35,6 +39,8 @@ pub struct Capacity {
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new("!has(self.endPort) || self.endPort >= self.port")
     .message("endPort is below port: write the first port of the range in port and the last in endPort"))]
+#[x_kube(validation = Rule::new("!has(self.capacity.connectionsPerSource) || self.protocol == 'TCP'")
+    .message("connectionsPerSource needs the protocol TCP: for UDP, write newFlowsPerSecondPerSource"))]
 pub struct ProtectedService {
     /// The service's addresses. Default: every target of the protection.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

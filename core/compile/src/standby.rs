@@ -1,6 +1,6 @@
 //! Collects the settings of a class's standby defences, and adds the capacities of its load balancers.
 
-use sluice_plan::{Capacity, FlowLimit, Standby};
+use sluice_plan::{Capacity, ConnectionLimit, FlowLimit, Standby, protocol};
 
 use crate::flatten::ordered;
 use crate::input::{BalancerInput, ClassInput};
@@ -10,6 +10,7 @@ pub(crate) fn settings(input: &ClassInput) -> Vec<Standby> {
     balancers.sort_by_key(|input| &input.balancer.object.uid);
     let mut of_new_flows = Vec::new();
     let mut of_requests = Vec::new();
+    let mut of_connections = Vec::new();
     for input in balancers {
         let options = &input.balancer.options;
         if let Some(total) = options.capacity {
@@ -18,6 +19,9 @@ pub(crate) fn settings(input: &ClassInput) -> Vec<Standby> {
         if let Some(per_second) = options.request_capacity {
             of_requests.extend(capacities(input, FlowLimit { per_second, per_source: None }));
         }
+        if let Some(per_source) = options.connections_per_source {
+            of_connections.extend(connection_limits(input, per_source));
+        }
     }
     let filters = ordered(&input.filters);
     let mut settings: Vec<Standby> =
@@ -25,8 +29,22 @@ pub(crate) fn settings(input: &ClassInput) -> Vec<Standby> {
     for standby in &mut settings {
         standby.capacities.extend_from_slice(&of_new_flows);
         standby.limits.requests.extend_from_slice(&of_requests);
+        standby.connection_limits.extend_from_slice(&of_connections);
     }
     settings
+}
+
+fn connection_limits(input: &BalancerInput, per_source: u32) -> Vec<ConnectionLimit> {
+    let mut limits = Vec::new();
+    for &address in &input.balancer.addresses {
+        let ports = input.balancer.ports.iter().filter(|port| port.protocol == protocol::TCP);
+        limits.extend(ports.map(|port| ConnectionLimit {
+            target: address.into(),
+            ports: port.range(),
+            per_source,
+        }));
+    }
+    limits
 }
 
 /// Returns a load balancer's capacity for each address and port, with the shares of its healthy backends by their weights.

@@ -12,6 +12,7 @@
 //! `StandbyDefence` and a field in the CRD.
 
 mod armed;
+mod connections;
 mod defence;
 mod defences;
 mod excess;
@@ -37,9 +38,9 @@ pub use guard::Guard;
 pub use leader_rules::LeaderRules;
 pub use limit::{Breakdown, HeavySource, Limit, Origin};
 pub use load::{LoadReport, ServiceLoad, Share};
-pub use node::{Node, NodeSample, Treatment};
+pub use node::{Connection, Node, NodeSample, Treatment};
 pub use report::Report;
 pub use rule::{Rule, echo_limit};
 pub use signs::Warning;
-pub(crate) use traffic::REQUESTS_VECTOR;
+pub(crate) use traffic::{CONNECTIONS_VECTOR, REQUESTS_VECTOR};
 pub use traffic::{Description, Traffic};

@@ -41,6 +41,9 @@ pub struct BalancerOptions {
     /// The requests per second of all backends together.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub request_capacity: Option<u32>,
+    /// The open TCP connections of one source on each backend.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub connections_per_source: Option<u32>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

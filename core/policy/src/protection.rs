@@ -5,7 +5,8 @@ use std::time::Duration;
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use serde::{Deserialize, Serialize};
 use sluice_plan::{
-    Approval, Capacity, GuardSettings, LimitSettings, Load, Rejection, Standby, StandbyDefence,
+    Approval, Capacity, ConnectionLimit, GuardSettings, LimitSettings, Load, Rejection, Standby,
+    StandbyDefence,
 };
 
 use crate::cluster::CLUSTER;
@@ -38,6 +39,8 @@ pub struct Protection {
     pub capacities: Vec<Capacity>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub request_capacities: Vec<Capacity>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub connection_limits: Vec<ConnectionLimit>,
 }
 
 /// The effects of the users' and the leader's decisions on the standby defences of one protection.
@@ -168,6 +171,7 @@ impl Protection {
             needs_approval: self.mode != ProtectionMode::Auto,
             approved,
             limits,
+            connection_limits: self.connection_limits.clone(),
             guard: GuardSettings {
                 disabled: self.disabled_in_guard(is_automatic),
                 lowered: decisions.lowered,

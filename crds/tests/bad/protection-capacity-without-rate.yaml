@@ -1,4 +1,4 @@
-# expect: states no rate: write newFlowsPerSecond, requestsPerSecond or both
+# expect: states no limit: write newFlowsPerSecond, requestsPerSecond or connectionsPerSource
 apiVersion: sluice.dev/v1alpha1
 kind: XdpProtection
 metadata:

@@ -9,9 +9,10 @@ use netlink_packet_netfilter::{
     NetfilterHeader, NetfilterMessage, NetfilterMessageInner, NetfilterProtoFamily,
 };
 use sluice_netlink::NETLINK_NETFILTER;
-use sluice_plan::protocol::UDP;
+use sluice_plan::protocol::{TCP, UDP};
 
-use crate::flow_recorders::open_connections::ends;
+use crate::accepted::AcceptedConnection;
+use crate::flow_recorders::open_connections::{self, ends};
 
 /// Returns the ports of the UDP sockets, including those of the kernel's tunnel devices.
 pub fn udp_ports() -> io::Result<BTreeSet<u16>> {
@@ -54,6 +55,33 @@ pub fn is_translated(source: SocketAddr, destination: SocketAddr) -> io::Result<
         _ => None,
     });
     Ok(reply.is_none_or(|reply| reply.client != destination))
+}
+
+/// Returns the client and the server of each established TCP connection that a socket has accepted, or that conntrack has.
+pub fn tcp_connections() -> io::Result<BTreeSet<(SocketAddr, SocketAddr)>> {
+    let accepted = AcceptedConnection::all()?;
+    let mut connections: BTreeSet<_> =
+        accepted.iter().map(|socket| (socket.client(), socket.server())).collect();
+    // A node without conntrack translates no connections.
+    _ = open_connections::established(|tracked| {
+        if tracked.protocol == TCP {
+            connections.insert((tracked.client, tracked.server));
+        }
+    });
+    Ok(connections)
+}
+
+/// Resets those of the connections that have a socket in this namespace. Each is a client and a server.
+pub fn reset_tcp_connections(connections: &BTreeSet<(SocketAddr, SocketAddr)>) -> io::Result<()> {
+    for socket in AcceptedConnection::all()? {
+        if connections.contains(&(socket.client(), socket.server()))
+            && let Err(error) = socket.reset()
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            return Err(error);
+        }
+    }
+    Ok(())
 }
 
 /// Reads a socket table of procfs in both families. Unlike sock_diag, it needs no kernel module.

@@ -96,7 +96,7 @@ fn translate(armed: &Armed, guard: &Guard, origin: Instant) -> StandbyRule {
         starts_exhausted: capacity.is_some_and(|limit| limit.starts_exhausted),
         client_rates: client_rates(armed),
         spared,
-        listed: armed.banned.iter().map(|source| ((*source).into(), 0)).collect(),
+        listed: armed.banned.iter().map(|source| (armed.rule.listed_prefix(*source), 0)).collect(),
         began: origin + Duration::from_millis((armed.began - READ_DELAY_MS).max(0).unsigned_abs()),
         passed_lengths: armed.passed_lengths.clone(),
     }

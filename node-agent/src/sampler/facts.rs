@@ -7,7 +7,7 @@ use std::time::Duration;
 use sluice_abi::SampledFlow;
 use sluice_datapath::{DefenceView, Proofs, receivers};
 use sluice_flood::mine::{Packet, Reaction};
-use sluice_flood::standby::{Node, NodeSample};
+use sluice_flood::standby::{Connection, Node, NodeSample};
 
 pub const DNS_PORT: u16 = 53;
 /// Long enough for a pod, or for a server on the node's own network.
@@ -107,6 +107,12 @@ impl Node for Facts<'_> {
         }
         self.has_dns_over_tcp_clients(address)
             || TcpStream::connect_timeout(&(address, DNS_PORT).into(), CONNECT_TIMEOUT).is_ok()
+    }
+
+    fn open_connections(&self) -> Vec<Connection> {
+        let open = receivers::tcp_connections()
+            .inspect_err(|error| tracing::warn!(%error, "cannot list the node's connections"));
+        open.into_iter().flatten().map(|(client, server)| Connection { client, server }).collect()
     }
 
     fn has_dns_over_tcp_clients(&self, address: IpAddr) -> bool {

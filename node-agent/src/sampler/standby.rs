@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::ops::Range;
 use std::time::Instant;
 
-use sluice_datapath::{DefenceHandle, DefenceView, FlowSample, Problem, SampleVerdict};
+use sluice_datapath::{DefenceHandle, DefenceView, FlowSample, Problem, SampleVerdict, receivers};
 use sluice_flood::detect::{CapturedPacket, Rate};
 use sluice_flood::mine::Packet;
 use sluice_flood::standby::{Guard, LeaderRules, NodeSample, Rule, Treatment};
@@ -140,6 +140,17 @@ impl Defences {
             self.is_write_due = false;
             self.takeover_ends_at = Some(now_ms);
             self.arm(kernel);
+        }
+        self.reset_excess_connections();
+    }
+
+    fn reset_excess_connections(&mut self) {
+        let excess = self.guards.iter_mut().flat_map(Guard::take_excess_connections);
+        let excess: BTreeSet<_> = excess.map(|connection| (connection.client, connection.server)).collect();
+        if !excess.is_empty()
+            && let Err(error) = receivers::reset_tcp_connections(&excess)
+        {
+            tracing::debug!(%error, "cannot reset the connections beyond a source's limit");
         }
     }
 

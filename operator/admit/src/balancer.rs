@@ -64,6 +64,7 @@ pub fn admit_balancer(api_balancer: &XdpLoadBalancer) -> Result<Balancer, Vec<Va
         draining: draining.as_ref().map_or_default(|draining| admit_draining(draining, &mut validator)),
         capacity: rates.new_flows,
         request_capacity: rates.requests,
+        connections_per_source: rates.connections_per_source,
     };
     validator.require(
         options.tunnel != Tunnel::None || options.service.is_some(),

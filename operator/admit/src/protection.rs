@@ -77,6 +77,7 @@ pub fn admit_protection(api_protection: &XdpProtection) -> Result<Protection, Ve
         upstream: upstream.as_ref().map(|upstream| upstream::admit(upstream, &mut validator)),
         capacities: capacities.new_flows,
         request_capacities: capacities.requests,
+        connection_limits: capacities.connections,
     };
     validator.finish(protection)
 }

@@ -61,7 +61,8 @@ fn options_and_ranges_reach_the_policy() {
             client_affinity: true,
             draining,
             capacity: None,
-            request_capacity: None
+            request_capacity: None,
+            connections_per_source: None
         }
     );
     assert_eq!(balancer.ports.iter().map(|port| port.end_port).collect::<Vec<_>>(), [Some(20), None]);

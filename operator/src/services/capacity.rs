@@ -17,6 +17,7 @@ use super::status::{Problem, StatusUpdate, changed_condition, condition, event, 
 const TOTAL_ANNOTATION: &str = "sluice.dev/new-flows-per-second";
 const SOURCE_ANNOTATION: &str = "sluice.dev/new-flows-per-second-per-source";
 const REQUESTS_ANNOTATION: &str = "sluice.dev/requests-per-second";
+const CONNECTIONS_ANNOTATION: &str = "sluice.dev/connections-per-source";
 /// An error message quotes at most this much of an invalid annotation.
 const MAX_QUOTED_CHARS: usize = 32;
 /// The type of the condition. Only a Service with one of the annotations has it.
@@ -44,6 +45,7 @@ pub fn stated(service: &Service) -> Result<Option<Capacity>, Problem> {
         new_flows_per_second: total,
         new_flows_per_second_per_source: read(SOURCE_ANNOTATION, total.unwrap_or(MAX_NEW_FLOWS))?,
         requests_per_second: read(REQUESTS_ANNOTATION, MAX_NEW_FLOWS)?,
+        connections_per_source: read(CONNECTIONS_ANNOTATION, MAX_NEW_FLOWS)?,
     };
     if total.is_none() && capacity.new_flows_per_second_per_source.is_some() {
         return Err(invalid(format!(
@@ -66,8 +68,11 @@ pub fn protected(
     let capacity = match stated(service).transpose()? {
         Ok(capacity) if is_generated => capacity,
         Ok(capacity) => {
-            let annotation =
-                if capacity.new_flows_per_second.is_some() { TOTAL_ANNOTATION } else { REQUESTS_ANNOTATION };
+            let annotation = match capacity {
+                Capacity { new_flows_per_second: Some(_), .. } => TOTAL_ANNOTATION,
+                Capacity { requests_per_second: Some(_), .. } => REQUESTS_ANNOTATION,
+                _ => CONNECTIONS_ANNOTATION,
+            };
             let message = format!(
                 "annotation {annotation}: the Service has its own XdpLoadBalancer: write spec.capacity there"
             );
@@ -106,13 +111,17 @@ pub fn protected(
         return Some(Err(Problem::new(reason::PENDING, "waiting for an address".to_owned())));
     }
     let unit = if has_range(ports) { "port or range of consecutive ports" } else { "port" };
-    Some(Ok(format!("protected nodes limit each {unit} to {} per second", describe(capacity))))
+    Some(Ok(format!("protected nodes limit each {unit} to {}", describe(capacity))))
 }
 
 fn describe(capacity: Capacity) -> String {
     let new_flows = capacity.new_flows_per_second.map(|rate| format!("{rate} new flows"));
     let requests = capacity.requests_per_second.map(|rate| format!("{rate} requests"));
-    Vec::from_iter(new_flows.into_iter().chain(requests)).join(" and ")
+    let rates = Vec::from_iter(new_flows.into_iter().chain(requests));
+    let rates = (!rates.is_empty()).then(|| format!("{} per second", rates.join(" and ")));
+    let connections =
+        capacity.connections_per_source.map(|count| format!("{count} connections of each source"));
+    Vec::from_iter(rates.into_iter().chain(connections)).join(", and ")
 }
 
 fn covers(protection: &Protection, address: IpAddr) -> bool {

@@ -37,7 +37,7 @@ pub fn record_status(record: &Mitigation) -> XdpMitigationStatus {
         limit: limit_for(Load::NewFlows).map(|limit| Capacity {
             new_flows_per_second: Some(limit.per_second),
             new_flows_per_second_per_source: limit.per_source,
-            requests_per_second: None,
+            ..Capacity::default()
         }),
         request_limit: limit_for(Load::Requests).map(|limit| limit.per_second),
         fair_share: record.breakdown.equal_share,

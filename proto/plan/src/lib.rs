@@ -58,7 +58,8 @@ pub use schema::Schema;
 pub use section::Section;
 pub use slots::{SlotSet, substitute};
 pub use standby::{
-    Approval, Capacity, FlowLimit, GuardSettings, LimitSettings, Load, Rejection, Standby, StandbyDefence,
+    Approval, Capacity, ConnectionLimit, FlowLimit, GuardSettings, LimitSettings, Load, Rejection, Standby,
+    StandbyDefence,
 };
 
 /// Everything for one class of nodes.

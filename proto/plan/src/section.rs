@@ -53,6 +53,8 @@ pub enum Section {
     StandbyLimits,
     /// Each [`Interfaces::outward`](crate::Interfaces::outward) that is set, with the filter's position.
     Outward,
+    /// Each [`Standby::connection_limits`](crate::Standby::connection_limits) that is not empty, with the protection's position.
+    StandbyConnections,
 }
 
 impl Section {
@@ -79,6 +81,7 @@ impl Section {
             Section::Fallback => ("fallback", 1),
             Section::StandbyLimits => ("standby-limits", 1),
             Section::Outward => ("outward", 1),
+            Section::StandbyConnections => ("standby-connections", 1),
         }
     }
 
@@ -111,6 +114,9 @@ impl Section {
             Section::StandbyLimits => encode_non_default(plan.standby.iter().map(|standby| &standby.limits)),
             Section::Outward => {
                 encode_non_default(plan.filters.parts.iter().map(|part| &part.interfaces.outward))
+            }
+            Section::StandbyConnections => {
+                encode_non_default(plan.standby.iter().map(|standby| &standby.connection_limits))
             }
             Section::Bgp => (!plan.bgp_peers.is_empty()).then(|| encode(&plan.bgp_peers)),
             Section::BgpOptions => encode_non_default(plan.bgp_peers.iter().map(|peer| &peer.options)),
@@ -148,6 +154,9 @@ impl Section {
             }
             Section::Outward => {
                 decode_non_default(bytes, &mut plan.filters.parts, |part| &mut part.interfaces.outward)?
+            }
+            Section::StandbyConnections => {
+                decode_non_default(bytes, &mut plan.standby, |standby| &mut standby.connection_limits)?
             }
             Section::Bgp => plan.bgp_peers = decode(bytes)?,
             Section::BgpOptions => decode_non_default(bytes, &mut plan.bgp_peers, |peer| &mut peer.options)?,

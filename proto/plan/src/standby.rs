@@ -36,6 +36,17 @@ pub struct Standby {
     /// Encoded in the section `standby-limits/1`.
     #[serde(skip)]
     pub limits: LimitSettings,
+    /// Encoded in the section `standby-connections/1`.
+    #[serde(skip)]
+    pub connection_limits: Vec<ConnectionLimit>,
+}
+
+/// The TCP connections that one source may keep open at each of these addresses and ports.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConnectionLimit {
+    pub target: IpNet,
+    pub ports: RangeInclusive<u16>,
+    pub per_source: u32,
 }
 
 /// The entry of a protection in the `standby-limits` section. A default protection has none, unless a user has approved a limit for requests.

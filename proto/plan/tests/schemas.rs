@@ -423,6 +423,7 @@ fn the_standby_section_has_these_bytes() {
     let standby = Standby {
         guard: Default::default(),
         limits: Default::default(),
+        connection_limits: Vec::new(),
         capacities: vec![sluice_plan::Capacity {
             target: "203.0.113.10/32".parse().unwrap(),
             protocol: 17,
@@ -498,6 +499,17 @@ fn limit_settings_have_a_fixed_encoding() {
     let rejected = [1, 0, 203, 0, 113, 0, 24, 1, 6, 1, 80];
     let contents = [&[1, 0, 1][..], &encoded(1), &[1], &encoded(2), &[1, 1], &encoded(3), &rejected].concat();
     assert!(with.encode().ends_with(&[&b"standby-limits"[..], &[1, 53], &contents].concat()));
+    assert_eq!(NodePlan::decode(Schema::V4, &with.encode()).unwrap(), with);
+}
+
+#[test]
+fn connection_limits_have_a_fixed_encoding() {
+    use sluice_plan::{ConnectionLimit, Standby};
+    let limit = ConnectionLimit { target: "203.0.113.0/24".parse().unwrap(), ports: 80..=81, per_source: 20 };
+    let standby = vec![Standby { connection_limits: vec![limit], ..Standby::default() }];
+    let with = NodePlan { schema: Schema::V4, standby, ..plan() };
+    let contents = [1, 0, 1, 0, 203, 0, 113, 0, 24, 80, 81, 20];
+    assert!(with.encode().ends_with(&[&b"standby-connections"[..], &[1, 12], &contents].concat()));
     assert_eq!(NodePlan::decode(Schema::V4, &with.encode()).unwrap(), with);
 }
 

@@ -248,6 +248,14 @@ spec:
                     capacity:
                       description: The load that the service can take on one node.
                       properties:
+                        connectionsPerSource:
+                          description: >-
+                            The TCP connections that one IPv4 address or IPv6 /64 may keep open, on each
+                            node. The node drops further SYNs, and resets the excess at its own sockets.
+                          maximum: 10000000.0
+                          minimum: 1.0
+                          nullable: true
+                          type: integer
                         newFlowsPerSecond:
                           description: "The new flows per second of all sources: TCP connections, and the datagrams of UDP flows that the node does not answer yet."
                           maximum: 10000000.0
@@ -270,8 +278,10 @@ spec:
                           type: integer
                       type: object
                       x-kubernetes-validations:
-                      - message: "states no rate: write newFlowsPerSecond, requestsPerSecond or both"
-                        rule: has(self.newFlowsPerSecond) || has(self.requestsPerSecond)
+                      - message: "states no limit: write newFlowsPerSecond, requestsPerSecond or connectionsPerSource"
+                        rule: >-
+                          has(self.newFlowsPerSecond) || has(self.requestsPerSecond) ||
+                          has(self.connectionsPerSource)
                       - message: "newFlowsPerSecondPerSource needs a total: add newFlowsPerSecond"
                         rule: "!has(self.newFlowsPerSecondPerSource) || has(self.newFlowsPerSecond)"
                     cidrs:
@@ -316,6 +326,8 @@ spec:
                   x-kubernetes-validations:
                   - message: "endPort is below port: write the first port of the range in port and the last in endPort"
                     rule: "!has(self.endPort) || self.endPort >= self.port"
+                  - message: "connectionsPerSource needs the protocol TCP: for UDP, write newFlowsPerSecondPerSource"
+                    rule: "!has(self.capacity.connectionsPerSource) || self.protocol == 'TCP'"
                 maxItems: 64
                 type: array
                 x-kubernetes-list-type: atomic

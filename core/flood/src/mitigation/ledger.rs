@@ -17,6 +17,7 @@ use sluice_policy::{Protection, ProtectionMode};
 use crate::detect::{Peak, Rate, Sources};
 use crate::mine::Pattern;
 use crate::mitigation::record::{Mitigation, MitigationPhase};
+use crate::standby::CONNECTIONS_VECTOR;
 use crate::tuning::TUNING;
 pub use decisions::DecisionError;
 pub use escalate::Network;
@@ -169,7 +170,9 @@ impl Ledger {
     /// Whether the protection still allows the record, and its flood has been seen recently or may be hidden by a router.
     fn may_continue(&self, position: usize, protection: &Protection, now: i64) -> bool {
         let record = &self.records[position];
-        let mut defences = record.patterns.iter().filter_map(Pattern::defence);
+        // A limit for connections is recorded as a ban, but no switch turns it off.
+        let patterns = record.patterns.iter().filter(|pattern| pattern.vector() != CONNECTIONS_VECTOR);
+        let mut defences = patterns.filter_map(Pattern::defence);
         let has_disabled_defence = defences.any(|defence| protection.disabled_defences.contains(&defence));
         if has_disabled_defence || !is_target(protection, record) {
             return false;

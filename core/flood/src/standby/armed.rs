@@ -7,6 +7,9 @@ use std::net::IpAddr;
 use std::ops::Range;
 use std::sync::Arc;
 
+use sluice_abi::armed_flags::LISTED_SOURCES;
+use sluice_plan::StandbyDefence;
+
 use super::limit::Limit;
 use super::node::{Node, NodeSample, Treatment};
 use super::proposal::Proposal;
@@ -80,7 +83,7 @@ type EndCheck = Box<dyn FnMut(&mut Armed, &Tested) -> Option<Ending> + Send>;
 pub struct Armed {
     pub rule: Rule,
     pub spared: BTreeSet<IpAddr>,
-    /// If there are any, the rule applies only to these sources.
+    /// The sources to which a ban applies.
     pub banned: BTreeSet<IpAddr>,
     /// When the flood began. The sources that the node has served earlier are regulars.
     pub began: i64,
@@ -223,7 +226,17 @@ impl Armed {
         !self.is_proposed
             && !self.is_trial()
             && self.rule.matches(packet)
-            && (self.banned.is_empty() || self.banned.contains(&packet.source()))
+            && (!self.is_ban() || self.banned.contains(&self.rule.listed_prefix(packet.source()).addr()))
+    }
+
+    /// Whether the rule applies only to the sources in [`Armed::banned`].
+    fn is_ban(&self) -> bool {
+        self.rule.traffic.description().has(LISTED_SOURCES)
+    }
+
+    /// Counts the connections that the node resets as dropped packets.
+    pub(super) fn count_resets(&mut self, connections: usize) {
+        self.total_dropped += connections as u64;
     }
 
     /// Whether it is a limit that the node only proposes.
@@ -246,7 +259,8 @@ impl Armed {
             self.open_reading.volume = self.open_reading.volume.plus(Rate::of(packets, length));
         }
         match sample.treatment {
-            Treatment::OverCapacity if !self.rule.is_capacity() => {}
+            Treatment::OverCapacity if self.rule.traffic.description().switch != StandbyDefence::Capacity => {
+            }
             Treatment::DroppedByStandby | Treatment::OverCapacity => {
                 self.dropped.add(packets, length);
                 self.flood.add(packets, length);
@@ -363,7 +377,7 @@ impl Armed {
     /// Spares the real senders that it has held back, until they surge or the flood forges their addresses. A capacity or a ban is meant
     /// to hold them back.
     pub(super) fn update_spared(&mut self, senders: &Senders) {
-        if self.rule.is_capacity() || !self.banned.is_empty() {
+        if self.rule.is_capacity() || self.is_ban() {
             return;
         }
         for (source, load) in std::mem::take(&mut self.ignored_load) {

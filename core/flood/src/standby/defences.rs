@@ -51,7 +51,7 @@ impl Defences {
             Traffic::HeavySources { .. } => &mut self.heavy_sources,
             Traffic::ClosedPorts { .. } | Traffic::Protocol(_) => &mut self.no_receiver,
             Traffic::EchoRequests => &mut self.echo_limit,
-            Traffic::NewFlows { .. } | Traffic::Requests { .. } => return None,
+            Traffic::NewFlows { .. } | Traffic::Requests { .. } | Traffic::Connections { .. } => return None,
         })
     }
 

@@ -9,13 +9,14 @@ use std::net::IpAddr;
 use sluice_plan::Standby;
 
 use super::armed::{Armed, Ending};
+use super::connections::{Connections, Verdict};
 use super::defences::Defences;
 use super::excess::Excesses;
 use super::knowledge::Knowledge;
 use super::limit::Origin;
 use super::limits::{Limits, MAX_LIMITS};
 use super::load::LoadReport;
-use super::node::{Node, NodeSample};
+use super::node::{Connection, Node, NodeSample};
 use super::report::Report;
 use super::signs::{Sign, Warning};
 use super::waiting::{SECOND, Wait, Waiting};
@@ -34,6 +35,9 @@ pub struct Guard {
     armed: Vec<Armed>,
     ended: Vec<Armed>,
     limits: Limits,
+    connections: Connections,
+    /// The connections that the node must reset.
+    excess_connections: Vec<Connection>,
     defences: Defences,
     /// When the node last got a new mitigation.
     mitigation_at: Option<i64>,
@@ -90,6 +94,9 @@ impl Guard {
             self.arm_tripped(wait, covered_ms, elapsed_ms, node, now);
         }
         self.arm_limits(elapsed_ms, now);
+        for verdict in self.connections.tick(&self.knowledge, node, now) {
+            self.limit_connections(verdict, now);
+        }
         if now - self.tidied_at >= SECOND {
             self.tidy(node, now);
         }
@@ -104,6 +111,11 @@ impl Guard {
     /// Yields the rules for the data plane.
     pub fn rules(&self) -> impl Iterator<Item = &Armed> {
         self.armed.iter().filter(|armed| !armed.is_proposed)
+    }
+
+    /// Returns the connections beyond their source's limit. Reset them once the data plane has the rules.
+    pub fn take_excess_connections(&mut self) -> Vec<Connection> {
+        std::mem::take(&mut self.excess_connections)
     }
 
     /// Returns the UDP ports that a rule for closed ports leaves out.
@@ -206,6 +218,22 @@ impl Guard {
             if !(is_guess && is_truncated) {
                 self.arm(armed, now);
             }
+        }
+    }
+
+    /// Lists the sources that are at their limit in the service's rule, which it arms if necessary.
+    fn limit_connections(&mut self, Verdict { proposal, full, excess }: Verdict, now: i64) {
+        if !full.is_empty() {
+            let mut armed = Armed::new(&proposal, now).ended_by(|_, _| None);
+            armed.has_trickle = false;
+            self.arm(armed, now);
+        }
+        let Some(armed) = self.armed.iter_mut().find(|armed| armed.rule == proposal.rule) else { return };
+        self.has_changed |= armed.banned != full;
+        armed.banned = full;
+        if !armed.is_proposed {
+            armed.count_resets(excess.len());
+            self.excess_connections.extend(excess);
         }
     }
 

@@ -9,6 +9,7 @@ use sluice_abi::armed_flags::{CLOSED_PORTS, TRUNCATES};
 use sluice_plan::protocol::{TCP, UDP};
 use sluice_plan::{Standby, StandbyDefence};
 
+use super::connections::limit_at;
 use super::limit::Planned;
 use super::node::{Node, NodeSample};
 use super::requests::Requests;
@@ -63,9 +64,16 @@ impl Knowledge {
         // A rule for all closed ports relies on the retry test.
         let needs_retries = description.has(CLOSED_PORTS);
         self.settings.uses(description.switch)
+            && (!rule.limits_connections() || self.limits_connections_at(rule))
             && (!needs_retries || self.settings.uses(StandbyDefence::UnrequestedUdp))
             && (targets.is_empty() || targets.iter().any(|net| net.contains(&rule.target)))
             && (rule.is_capacity() || !rejections.iter().any(|rejection| rule.is_rejected(rejection)))
+    }
+
+    fn limits_connections_at(&self, rule: &Rule) -> bool {
+        rule.traffic
+            .port()
+            .is_some_and(|port| limit_at((rule.target.addr(), port).into(), &self.settings).is_some())
     }
 
     /// Whether the node may arm this defence, and not only propose it.
@@ -95,15 +103,14 @@ impl Knowledge {
         Planned::of(&rule.new_flows(), &self.settings).enforced_rate()
     }
 
-    pub fn is_never_dropped(&self, packet: &Packet, node: &dyn Node) -> bool {
-        let source = packet.source();
+    pub fn is_never_dropped(&self, source: IpAddr, node: &dyn Node) -> bool {
         self.settings.never_drop.iter().any(|net| net.contains(&source))
             || self.settings.exempt_sets.iter().any(|set| node.is_in_set(set, source))
     }
 
     /// Whether no rule drops the packet's source, or a user has rejected the mitigation of its traffic.
     pub fn is_exempt(&self, packet: &Packet, node: &dyn Node) -> bool {
-        self.is_never_dropped(packet, node)
+        self.is_never_dropped(packet.source(), node)
             || self.settings.rejections.iter().any(|rejection| {
                 rejection.covers(packet.destination(), packet.protocol(), packet.destination_port())
             })

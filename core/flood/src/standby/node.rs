@@ -1,7 +1,7 @@
 //! The guard's input: samples, and the facts that only the node has.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use crate::detect::{CapturedPacket, Rate};
 use crate::mine::{Packet, Reaction};
@@ -46,6 +46,16 @@ pub trait Node {
 
     /// Whether a client has connected to TCP port 53 of the address in the last few seconds.
     fn has_dns_over_tcp_clients(&self, address: IpAddr) -> bool;
+
+    /// Returns the established TCP connections that end at the node or pass its conntrack, each once. It is slow.
+    fn open_connections(&self) -> Vec<Connection>;
+}
+
+/// A TCP connection, as its SYN arrived.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Connection {
+    pub client: SocketAddr,
+    pub server: SocketAddr,
 }
 
 #[derive(Clone, Debug)]

@@ -4,11 +4,14 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
+use sluice_abi::armed_flags::LISTED_SOURCES;
 use sluice_abi::{armed_action, packet_class};
 use sluice_plan::protocol::{ICMP, ICMPV6, TCP};
 use sluice_plan::{Approval, Load, Rejection, Standby};
+use sluice_policy::Defence;
 use sluice_policy::pattern::Connection;
 
+use super::limit::source_of;
 use super::traffic::{Traffic, class_of};
 use crate::mine::{
     ACK, Condition, Conditions, ECHO_REQUEST, ECHO_REQUEST_V6, Field, Fragment, PSH, Packet, Pattern, RST,
@@ -103,6 +106,15 @@ impl Rule {
                 .is_none_or(|rule_port| source_port == Some(rule_port) && port != source_port)
     }
 
+    /// Returns the addresses that the rule's list covers with an entry for this source.
+    pub fn listed_prefix(&self, source: IpAddr) -> IpNet {
+        if self.limits_connections() { source_of(source) } else { source.into() }
+    }
+
+    pub(super) fn limits_connections(&self) -> bool {
+        matches!(self.traffic, Traffic::Connections { .. })
+    }
+
     pub(super) fn overlaps(&self, net: &IpNet) -> bool {
         self.target.contains(net) || net.contains(&self.target)
     }
@@ -119,7 +131,9 @@ impl Rule {
             description.port.map(|port| Condition::equal(Field::DestinationPort, port)),
         ];
         let conditions: Conditions = conditions.into_iter().flatten().collect();
-        let defence = description.switch.into();
+        // A record shows every rule for listed sources as a ban.
+        let defence =
+            if description.has(LISTED_SOURCES) { Defence::HeavySources } else { description.switch.into() };
         Pattern::of_standby(
             description.vector,
             conditions,

@@ -16,6 +16,8 @@ use crate::mine::{self, DNS_PORT, Field, Fragment, Packet, icmp_type_of};
 
 /// The vector of a limit for requests.
 pub const REQUESTS_VECTOR: &str = "requests";
+/// The vector of a limit for each source's connections.
+pub const CONNECTIONS_VECTOR: &str = "open-connections";
 
 /// A `port` is a destination port, and `None` means any. Reports contain the names of the variants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -54,6 +56,10 @@ pub enum Traffic {
     /// SYNs or datagrams beyond a service's capacity.
     NewFlows {
         protocol: u8,
+        port: u16,
+    },
+    /// The SYNs of the sources that have as many connections as a capacity allows.
+    Connections {
         port: u16,
     },
     /// Requests on open flows beyond a service's capacity.
@@ -125,6 +131,9 @@ impl Traffic {
                 let class = if protocol == TCP { SYN } else { OTHER };
                 Description::new("new-flows", Capacity, protocol, class, CAPACITY).at_port(port)
             }
+            Traffic::Connections { port } => tcp(CONNECTIONS_VECTOR, Capacity, SYN, DROP_UNREQUESTED)
+                .at_port(port)
+                .with_flags(LISTED_SOURCES),
             Traffic::Requests { protocol, port } => {
                 Description::new(REQUESTS_VECTOR, Capacity, protocol, REQUEST, CAPACITY).at_port(port)
             }

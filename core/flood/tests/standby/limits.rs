@@ -5,7 +5,7 @@ use sluice_flood::mine::Reaction::{Accepted, Answered};
 use sluice_flood::mitigation::MitigationPhase::{Doubtful, Enforced, Rejected};
 use sluice_flood::mitigation::{Ledger, Mitigation};
 use sluice_flood::shares::Shares;
-use sluice_flood::standby::{Guard, LoadReport, Report, Traffic, Treatment};
+use sluice_flood::standby::{Connection, Guard, LoadReport, Report, Traffic, Treatment};
 use sluice_frames::tcp;
 use sluice_plan::Load;
 use sluice_policy::{Protection, StandbyDecisions};
@@ -215,6 +215,34 @@ fn each_port_of_a_range_has_the_capacity() {
     let mut site = Site::new(json!({"services": [service]}));
     site.run(&[ASKING_BOTS], 1_000);
     assert_eq!(site.limits(), [(REQUESTS, 5_000)]);
+}
+
+#[test]
+fn a_source_keeps_its_older_connections_up_to_its_limit() {
+    let connection =
+        |host: u8, port| Connection { client: ([198, 0, 0, host], port).into(), server: (NODE, 443).into() };
+    let syns = Stream { sources: 1, ..VISITORS };
+    for (mode, is_enforced) in [("Auto", true), ("Observe", false)] {
+        let service = json!({"protocol": "TCP", "port": 443, "capacity": {"connectionsPerSource": 3}});
+        let mut site = Site::new(json!({"mode": mode, "services": [service]}));
+        site.world.facts.connections = vec![connection(0, 8), connection(0, 9), connection(1, 1)];
+        site.run(&[syns], 500);
+        assert!(site.world.armed().is_empty() && site.ledger.records().is_empty());
+
+        site.world.facts.connections.extend([connection(0, 1), connection(0, 2)]);
+        site.world.run(&[syns], 100);
+        let excess = site.world.guard.take_excess_connections();
+        assert_eq!(excess, Vec::from_iter(is_enforced.then_some(connection(0, 2))));
+        site.run(&[], 1_500);
+        assert_eq!(
+            (site.world.locks_out(&syns), site.only_record().vector().as_str()),
+            (is_enforced, "open-connections")
+        );
+
+        site.world.facts.connections.clear();
+        site.run(&[], 750);
+        assert!(!site.world.locks_out(&syns));
+    }
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use sluice_flood::detect::CapturedPacket;
 use sluice_flood::mine::{Packet, Reaction};
-use sluice_flood::standby::{Armed, Guard, Node, NodeSample, Traffic, Treatment, Truncated};
+use sluice_flood::standby::{Armed, Connection, Guard, Node, NodeSample, Traffic, Treatment, Truncated};
 use sluice_frames::{Ipv4, tcp, udp_of};
 use sluice_plan::{Standby, StandbyDefence};
 
@@ -67,6 +67,7 @@ pub struct Facts {
     pub host_ports: BTreeSet<u16>,
     pub has_cni_program: bool,
     pub has_leader: bool,
+    pub connections: Vec<Connection>,
     pub sends_full_datagrams: bool,
     pub serves_dns_over_tcp: bool,
     pub has_dns_over_tcp_clients: bool,
@@ -134,6 +135,10 @@ impl Node for Facts {
 
     fn has_dns_over_tcp_clients(&self, _: IpAddr) -> bool {
         self.has_dns_over_tcp_clients
+    }
+
+    fn open_connections(&self) -> Vec<Connection> {
+        self.connections.clone()
     }
 
     fn is_translated(&self, packet: &Packet) -> Option<bool> {

@@ -79,6 +79,19 @@ pub fn of_conntrack(mut visit: impl FnMut(Connection)) -> io::Result<()> {
     })
 }
 
+/// Visits the established connections with their original tuple.
+pub fn established(mut visit: impl FnMut(TrackedConnection)) -> io::Result<()> {
+    established_entries(|entry| {
+        for attribute in entry {
+            if let ConntrackAttribute::CtaTupleOrig(tuple) = attribute
+                && let Some(connection) = ends(tuple)
+            {
+                visit(connection);
+            }
+        }
+    })
+}
+
 /// Visits the TCP connections and UDP flows that have had an answer, with their original tuple and that of their answers.
 pub fn answered(mut visit: impl FnMut(TrackedConnection, TrackedConnection)) -> io::Result<()> {
     conntrack_entries(|entry| {

@@ -104,6 +104,7 @@ async fn the_standby_section_opens_whole() {
     let approved =
         whole_mitigations(&store).into_iter().find(|one| one.is_doubtful && one.is_approved).unwrap();
     let expected = Standby {
+        connection_limits: Vec::new(),
         guard: Default::default(),
         limits: Default::default(),
         protection: approved.protection_uid,

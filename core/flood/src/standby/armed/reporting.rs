@@ -20,6 +20,8 @@ impl Armed {
             // Another rule may yet describe the traffic.
             Some(Origin::Proposed) => lasted_ms >= TUNING.report_delay_ms,
             None if self.is_proposed => settings.defences.is_empty() || lasted_ms >= SECOND,
+            // A source may reach its limit, and never exceed it.
+            None if self.rule.limits_connections() => self.total_dropped > 0,
             None => !self.is_trial(),
         }
     }

@@ -103,7 +103,7 @@ fn counts_as_flood(
         && !knowledge.senders.is_client(sample.packet.source(), rule, began)
         && knowledge.allows(rule)
         && !knowledge.signs.has(Sign::NeedsNoTruncation(rule.target.addr()))
-        && !knowledge.is_never_dropped(&sample.packet, node)
+        && !knowledge.is_never_dropped(sample.packet.source(), node)
         && node.trust_age(sample).is_none()
 }
 

@@ -25,6 +25,9 @@ impl Guard {
             return;
         }
         self.count_arrival(sample, node, now);
+        if packet.is_syn() && matches!(sample.treatment, Treatment::Passed | Treatment::Wanted) {
+            self.connections.add(sample, &self.knowledge.settings, now);
+        }
 
         let is_wanted = sample.treatment == Treatment::Wanted;
         let testing_rule = if is_wanted { None } else { self.rule_of(packet) };
@@ -166,7 +169,7 @@ impl Guard {
         let counts =
             enforced.is_some() || self.limits.counts_on_arrival(&rule, sample, &self.knowledge.settings);
         if !counts
-            || self.knowledge.is_never_dropped(&sample.packet, node)
+            || self.knowledge.is_never_dropped(sample.packet.source(), node)
             || self.limits.uploads.is_continued_by(sample)
         {
             return;

@@ -99,12 +99,17 @@ impl Service {
     pub fn watch(&mut self, rule: Rule, settings: &Standby, elapsed_ms: i64, now: i64) -> Option<Armed> {
         let learns = true;
         self.advance(learns, settings, elapsed_ms, now);
+        if self.planned == Planned::Nothing
+            && let Some(per_second) = self.starvation.safe_rate()
+        {
+            return self.limit_against_starvation(rule, per_second, settings, now);
+        }
         let total_overload = self.window.overload(self.total_rate(settings)).max(self.lasting_overload(now));
         let source_overload = self.source_rate().map(|rate| self.window.overload_by_one_source(rate));
         let overload = total_overload.max(source_overload.unwrap_or(Overload::None));
         if overload == Overload::None {
             self.overloaded_since = None;
-            return self.limit_against_starvation(rule, settings, now);
+            return None;
         }
         let overloaded_since = *self.overloaded_since.get_or_insert(now);
         let has_waited =
@@ -143,11 +148,16 @@ impl Service {
     }
 
     /// Proposes a limit for a server that rations its answers. The node cannot be sure of that, so it never enforces the limit by itself.
-    fn limit_against_starvation(&mut self, rule: Rule, settings: &Standby, now: i64) -> Option<Armed> {
-        if self.planned != Planned::Nothing || !self.is_examination_due(now) {
+    fn limit_against_starvation(
+        &mut self,
+        rule: Rule,
+        per_second: u32,
+        settings: &Standby,
+        now: i64,
+    ) -> Option<Armed> {
+        if !self.is_examination_due(now) {
             return None;
         }
-        let per_second = self.starvation.safe_rate()?;
         self.examined_at = Some(now);
         self.doubted_at = Some(now);
         let estimate = Estimate { per_second, is_established: false, ..self.usual.estimate(settings) };

@@ -485,6 +485,10 @@ impl standby::Node for Flows {
         Some(0)
     }
 
+    fn open_connections(&self) -> Vec<standby::Connection> {
+        Vec::new()
+    }
+
     fn serves_dns_over_tcp(&self, _: IpAddr) -> bool {
         false
     }
