@@ -2,8 +2,9 @@
 //!
 //! A **regular** was served before the overload, and keeps its earlier rate. A **newcomer** has begun to send like a typical regular while
 //! few others did, so it is probably no bot. It gets that rate while there is room. A source has one such chance, and is then **refused**.
+//! A quiet regular that begins to send like that, as a listener who begins to talk, also becomes a newcomer, whoever else arrives.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 
 use ipnet::IpNet;
 use sluice_abi::limiter::ALLOWED_TENTHS;
@@ -90,6 +91,7 @@ struct Newcomer {
     packets: f64,
     /// The packets for which its last sample stood.
     sampling_rate: u32,
+    is_regular: bool,
 }
 
 /// A rate over the last [`MEAN_SECONDS`], or over its whole life if that is shorter.
@@ -154,12 +156,23 @@ impl Clients {
     pub fn add(&mut self, sighting: Sighting, limit: f64) {
         self.quarantine.push_back(sighting);
         let Sighting { source, packets, at } = sighting;
-        if let Some(regular) = self.regulars.get_mut(&source) {
+        let own_allowance = self.regulars.get_mut(&source).map(|regular| {
             regular.seen_at = at;
-        } else if let Some(newcomer) = self.newcomers.get_mut(&source) {
+            regular.allowance()
+        });
+        if let Some(newcomer) = self.newcomers.get_mut(&source) {
             newcomer.packets += f64::from(packets);
             newcomer.seen_at = at;
             newcomer.sampling_rate = packets.max(1);
+        } else if let Some(own_allowance) = own_allowance {
+            let is_quiet = self.typical_rate.is_some_and(|typical_rate| own_allowance < typical_rate);
+            if is_quiet
+                && !self.refused.contains_key(&source)
+                && self.shows_typical_rate(sighting)
+                && self.has_room_for_newcomer(limit, at)
+            {
+                self.admit(sighting);
+            }
         } else if let Some(seen_at) = self.refused.get_mut(&source) {
             *seen_at = at;
         } else if self.shows_typical_rate(sighting) {
@@ -199,11 +212,12 @@ impl Clients {
     pub fn allowances(&self) -> Vec<(IpNet, f64)> {
         let of_newcomer = PEAK_HEADROOM * self.typical_rate.unwrap_or_default();
         let regulars = self.regulars.iter().map(|(source, regular)| (*source, regular.allowance()));
-        let newcomers = self.newcomers.keys().map(|source| (*source, of_newcomer));
-        let mut allowances =
-            Vec::from_iter(regulars.chain(newcomers).filter(|(_, rate)| *rate >= MIN_ALLOWANCE));
-        allowances.sort_by_key(|(source, _)| *source);
-        allowances
+        let mut allowances = BTreeMap::from_iter(regulars);
+        for source in self.newcomers.keys() {
+            let allowance = allowances.entry(*source).or_default();
+            *allowance = allowance.max(of_newcomer);
+        }
+        allowances.into_iter().filter(|(_, rate)| *rate >= MIN_ALLOWANCE).collect()
     }
 
     /// Counts a sample of an unknown source. Returns true if that ends its time as a candidate.
@@ -222,19 +236,29 @@ impl Clients {
         candidate.samples >= TUNING.min_samples && self.candidates.remove(&source).is_some()
     }
 
-    fn receive_arrival(&mut self, Sighting { source, packets, at }: Sighting, limit: f64) {
+    fn receive_arrival(&mut self, sighting: Sighting, limit: f64) {
+        let Sighting { source, at, .. } = sighting;
         while self.arrivals.pop_front_if(|arrived| at - *arrived >= PROBATION_MS).is_some() {}
         self.arrivals.push_back(at);
         let usual = self.usual_arrivals.per_second() * PROBATION_MS as f64 / 1e3;
         let is_crowd = self.arrivals.len() as f64 > FEW_ARRIVALS + TUNING.baseline_factor * usual;
         if is_crowd {
-            self.demote(|newcomer| newcomer.is_on_probation(at), at);
+            self.demote(|newcomer| !newcomer.is_regular && newcomer.is_on_probation(at), at);
         }
         if is_crowd || !self.has_room_for_newcomer(limit, at) {
             return self.refuse(source, at);
         }
-        let newcomer =
-            Newcomer { arrived: at, seen_at: at, packets: packets.into(), sampling_rate: packets.max(1) };
+        self.admit(sighting);
+    }
+
+    fn admit(&mut self, Sighting { source, packets, at }: Sighting) {
+        let newcomer = Newcomer {
+            arrived: at,
+            seen_at: at,
+            packets: packets.into(),
+            sampling_rate: packets.max(1),
+            is_regular: self.regulars.contains_key(&source),
+        };
         self.newcomers.insert(source, newcomer);
         self.has_changed = true;
     }
@@ -313,4 +337,53 @@ fn typical_rate<'a>(regulars: impl Iterator<Item = &'a Regular>) -> Option<f64> 
         remaining <= 0.0
     })?;
     Some(middle.peak)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{IpAddr, Ipv4Addr};
+    use std::ops::Range;
+
+    use super::*;
+
+    const TICK_MS: i64 = 20;
+
+    fn source(number: u32) -> IpNet {
+        IpAddr::from(Ipv4Addr::from(number)).into()
+    }
+
+    /// Each group of sources sends a packet per interval.
+    fn run(clients: &mut Clients, seconds: Range<i64>, is_calm: bool, groups: &[(Range<u32>, i64)]) {
+        for at in (seconds.start * SECOND..seconds.end * SECOND).step_by(TICK_MS as usize) {
+            let due = groups.iter().filter(|(_, interval_ms)| at % interval_ms == 0);
+            for number in due.flat_map(|(numbers, _)| numbers.clone()) {
+                clients.add(Sighting { source: source(number), packets: 1, at }, 1_000.0);
+            }
+            clients.advance(is_calm, at % SECOND == 0, at);
+        }
+    }
+
+    fn count_at_full_rate(clients: &Clients, numbers: Range<u32>) -> usize {
+        let allowances = BTreeMap::from_iter(clients.allowances());
+        numbers.filter(|number| allowances.get(&source(*number)).is_some_and(|rate| *rate >= 50.0)).count()
+    }
+
+    #[test]
+    fn listeners_who_begin_to_talk_get_a_talkers_rate_while_there_is_room() {
+        for (listeners, allowed) in [(6, 6), (100, 7)] {
+            let mut clients = Clients::default();
+            let (talkers, listeners, bots) = (0..2, 10..10 + listeners, 1_000..1_030);
+            run(&mut clients, 0..20, true, &[(talkers.clone(), TICK_MS), (listeners.clone(), 5_000)]);
+            run(
+                &mut clients,
+                20..25,
+                false,
+                &[talkers.clone(), listeners.clone(), bots.clone()].map(|all| (all, TICK_MS)),
+            );
+            assert_eq!(
+                [talkers, listeners, bots].map(|all| count_at_full_rate(&clients, all)),
+                [2, allowed, 0]
+            );
+        }
+    }
 }
