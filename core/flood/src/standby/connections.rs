@@ -137,10 +137,10 @@ impl Service {
     }
 }
 
-/// Returns the lowest limit that covers the service.
+/// Returns the lowest limit among those for the fewest ports that cover the service.
 pub(super) fn limit_at(server: SocketAddr, settings: &Standby) -> Option<u32> {
     let covering = settings.connection_limits.iter();
     let covering =
         covering.filter(|limit| limit.target.contains(&server.ip()) && limit.ports.contains(&server.port()));
-    covering.map(|limit| limit.per_source).min()
+    covering.min_by_key(|limit| (limit.ports.len(), limit.per_source)).map(|limit| limit.per_source)
 }

@@ -218,6 +218,16 @@ fn each_port_of_a_range_has_the_capacity() {
 }
 
 #[test]
+fn a_ports_own_capacity_overrides_that_of_its_range() {
+    let range =
+        json!({"protocol": "TCP", "port": 400, "endPort": 1_400, "capacity": {"requestsPerSecond": 1_000}});
+    let port = json!({"protocol": "TCP", "port": 443, "capacity": {"requestsPerSecond": 5_000}});
+    let mut site = Site::new(json!({"services": [range, port]}));
+    site.run(&[ASKING_BOTS], 1_000);
+    assert_eq!(site.limits(), [(REQUESTS, 5_000)]);
+}
+
+#[test]
 fn a_source_keeps_its_older_connections_up_to_its_limit() {
     let connection =
         |host: u8, port| Connection { client: ([198, 0, 0, host], port).into(), server: (NODE, 443).into() };

@@ -79,11 +79,13 @@ pub fn share_of(rule: &Rule, settings: &Standby) -> Option<Share> {
     stated(rule, settings).find_map(share_in)
 }
 
-/// Yields the stated capacities for the rule's service and load.
+/// Yields the stated capacities for the rule's service and load. One for fewer ports overrides one for a wider range.
 fn stated<'a>(rule: &Rule, settings: &'a Standby) -> impl Iterator<Item = &'a Capacity> {
     let of_load =
         if rule.load() == Some(Load::Requests) { &settings.limits.requests } else { &settings.capacities };
-    of_load.iter().filter(|capacity| covers(capacity, rule))
+    let covering = of_load.iter().filter(|capacity| covers(capacity, rule));
+    let fewest_ports = covering.clone().map(|capacity| capacity.ports.len()).min();
+    covering.filter(move |capacity| Some(capacity.ports.len()) == fewest_ports)
 }
 
 fn share_in(capacity: &Capacity) -> Option<Share> {
