@@ -130,7 +130,7 @@ impl Limits {
         let Some(service) = rule.and_then(|rule| self.services.get_mut(&rule)) else { return };
         match sample.packet.reaction() {
             Reaction::Unanswered => service.starvation.add_ignored(sample, self.interval_start, arrived),
-            reaction if reaction.is_reply() => service.starvation.add_answered(sample),
+            reaction if reaction.is_reply() => service.starvation.add_answered(sample, arrived),
             _ => {}
         }
     }

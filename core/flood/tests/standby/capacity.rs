@@ -106,7 +106,7 @@ fn a_server_that_rations_its_answers_gets_a_proposal_and_one_that_ignores_junk_d
         let limits = Vec::from_iter(
             world.guard.take_reports(4, world.now).iter().map(|report| report.limit.unwrap().per_second),
         );
-        assert_eq!((limits, world.armed()), (Vec::from_iter(is_rationed.then_some(100)), vec![]));
+        assert_eq!((limits, world.armed()), (Vec::from_iter(is_rationed.then_some(80)), vec![]));
     }
 }
 

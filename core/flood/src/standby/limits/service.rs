@@ -188,7 +188,7 @@ impl Service {
         let starts_second = self.age_ms / SECOND != (self.age_ms + elapsed_ms) / SECOND;
         self.age_ms += elapsed_ms;
         let volume = self.window.expire(now);
-        if learns && self.age_ms > WINDOW_MS {
+        if learns && self.age_ms > WINDOW_MS && !self.starvation.is_surging() {
             self.usual.learn(volume, self.is_doubtful(now), elapsed_ms);
         }
         if starts_second {

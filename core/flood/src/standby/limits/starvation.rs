@@ -2,7 +2,8 @@
 //!
 //! OpenVPN answers 100 first packets in 10 s, and some games ten per second. Real clients then lose at rates far below any threshold.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
+use std::net::IpAddr;
 
 use super::window::Window;
 use crate::detect::MAX_EVIDENCE;
@@ -16,17 +17,21 @@ const HISTORY_SECONDS: usize = 60;
 /// Fewer ignored new sources per second are no surge. Scanners stay below that.
 const MIN_IGNORED_PER_SECOND: f64 = 20.0;
 /// A surge is judged after this time, which covers a server's period for rations.
-const MIN_SECONDS: f64 = 10.0;
+const MIN_SURGE_MS: i64 = 9_000;
+/// A surge ends after this time without new sources. A flood may spend such a pause on repeating its packets.
+const MAX_PAUSE_MS: i64 = 6_000;
 /// A server that has answered fewer sources during the surge just ignores junk.
 const MIN_ANSWERS: f64 = 20.0;
 /// The proposal is this share of the rate that the server has answered. A short surge overestimates that rate up to twofold.
-const PROPOSED_SHARE: f64 = 0.5;
+const PROPOSED_SHARE: f64 = 0.4;
 
 #[derive(Default)]
 pub struct Starvation {
     /// The new flows that the node has answered in each of the last seconds before a surge, and in the current second.
     history: VecDeque<f64>,
     answered_in_second: f64,
+    /// When each of the last flows was answered. Its repeated packets share that reaction, and must not count again.
+    answered_at: HashMap<(IpAddr, Option<u16>), i64>,
     ignored: Window,
     /// The last ignored samples of a surge.
     evidence: VecDeque<NodeSample>,
@@ -36,13 +41,17 @@ pub struct Starvation {
 #[derive(Default)]
 struct Surge {
     began: i64,
+    /// When new sources last surged.
+    seen_at: i64,
     seconds: f64,
     answered: f64,
 }
 
 impl Starvation {
-    pub fn add_answered(&mut self, sample: &NodeSample) {
-        self.answered_in_second += f64::from(sample.rate);
+    pub fn add_answered(&mut self, sample: &NodeSample, arrived: i64) {
+        if self.answered_at.insert((sample.packet.source(), sample.packet.source_port()), arrived).is_none() {
+            self.answered_in_second += f64::from(sample.rate);
+        }
     }
 
     pub fn add_ignored(&mut self, sample: &NodeSample, counted_at: i64, arrived: i64) {
@@ -60,11 +69,15 @@ impl Starvation {
             return;
         }
         self.ignored.forget_old_sources(now);
+        self.answered_at.retain(|_, answered_at| now - *answered_at <= MAX_PAUSE_MS);
+        self.answered_at.shrink_to_fit();
         let answered = std::mem::take(&mut self.answered_in_second);
         let is_surge = self.ignored.rate_of_new_sources()
             > MIN_IGNORED_PER_SECOND.max(TUNING.baseline_factor * self.usual());
         if is_surge {
-            let surge = self.surge.get_or_insert(Surge { began: now, ..Surge::default() });
+            self.surge.get_or_insert(Surge { began: now, ..Surge::default() }).seen_at = now;
+        }
+        if let Some(surge) = self.surge.as_mut().filter(|surge| now - surge.seen_at <= MAX_PAUSE_MS) {
             surge.seconds += 1.0;
             surge.answered += answered;
         } else {
@@ -84,7 +97,7 @@ impl Starvation {
         let surge = self
             .surge
             .as_ref()
-            .filter(|surge| surge.seconds >= MIN_SECONDS && surge.answered >= MIN_ANSWERS)?;
+            .filter(|surge| surge.seen_at - surge.began >= MIN_SURGE_MS && surge.answered >= MIN_ANSWERS)?;
         let answered = surge.answered / surge.seconds;
         let needed = TUNING.surge_factor * self.usual();
         // A server that answers no more than usual has recognised the flood, and still serves its clients.
