@@ -48,7 +48,7 @@ TEST_PACKAGES=(xdp-tools tshark p0f iperf3 xz-utils libfaketime)
 KERNELS_PACKAGES=(qemu-system-x86 busybox-static kmod apparmor p0f ipset wireguard-tools)
 BENCH_PACKAGES=(ethtool iptables nftables xdp-tools openssl iperf3 unbound dnsperf nginx-light wrk ngtcp2-client ngtcp2-server)
 SYNPROXY_PACKAGES=(clang-19 libbpf-dev bpftool xz-utils)
-APP_PACKAGES=(bind9 bind9-dnsutils nsd knot pdns-recursor dnsdist chrony rsyslog wireguard-go wireguard-tools libenet7 busybox haproxy openvpn crowdsec)
+APP_PACKAGES=(bind9 bind9-dnsutils nsd knot pdns-recursor dnsdist chrony rsyslog wireguard-go wireguard-tools libenet7 busybox haproxy openvpn crowdsec coturn mumble-server slowhttptest)
 FUZZ_PACKAGES=(g++)
 
 step() { printf '==> [%3d s] %s\n' "$SECONDS" "$*"; }

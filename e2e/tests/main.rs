@@ -20,4 +20,5 @@ mod patterns;
 mod protection;
 mod releases;
 mod telemetry;
+mod webhook;
 mod workspace;

@@ -7,7 +7,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use sluice_frames::clients::dns_query_for;
 
-pub const NETWORKS: [&str; 2] = ["198.18.0.0/15", "2001:db8:8000::/33"];
+pub const NETWORKS: [&str; 3] = ["198.18.0.0/15", "100.64.0.0/11", "2001:db8:8000::/33"];
 
 fn header(number: u64, server: IpAddr) -> PacketBuilderStep<IpHeaders> {
     // The high half of the number is the node's.
@@ -68,8 +68,30 @@ pub fn time_requests(number: u64, server: IpAddr) -> Vec<u8> {
 
 /// ENet's CONNECT command, with the library's default settings.
 pub fn game_requests(number: u64, server: IpAddr) -> Vec<u8> {
+    datagram(number, server, 7777, &enet_connect(number))
+}
+
+pub fn enet_connect(number: u64) -> Vec<u8> {
     let words = [0x8fff_0001, 0x82ff_0001, 0xffff, 1_400, 65_536, 2, 0, 0, 5_000, 2, 2, number as u32, 0];
-    datagram(number, server, 7777, words.map(u32::to_be_bytes).as_flattened())
+    words.map(u32::to_be_bytes).as_flattened().to_vec()
+}
+
+pub fn stun_binding_request(number: u64) -> Vec<u8> {
+    [&[0, 1, 0, 0, 0x21, 0x12, 0xa4, 0x42, 0, 0, 0, 0][..], &number.to_be_bytes()].concat()
+}
+
+/// The first packet of an OpenVPN client without `tls-auth`.
+pub fn vpn_requests(number: u64, server: IpAddr) -> Vec<u8> {
+    datagram(number, server, 1194, &[&[0x38][..], &(!number).to_be_bytes(), &[0; 5]].concat())
+}
+
+pub fn mumble_pings(number: u64, server: IpAddr) -> Vec<u8> {
+    datagram(number, server, 64738, &[&[0; 4][..], &number.to_be_bytes()].concat())
+}
+
+/// Returns the number of the frame that a flood sends if it repeats each frame after `gap` others, as a client would retry.
+pub fn twice(number: u64, gap: u64) -> u64 {
+    number / (2 * gap) * gap + number % gap
 }
 
 fn syn(header: PacketBuilderStep<IpHeaders>, number: u64) -> Vec<u8> {

@@ -7,11 +7,12 @@ use std::time::{Duration, Instant};
 
 use sluice_crds::{MitigationPhase, XdpMitigationStatus};
 use sluice_e2e::protection::{PATIENCE, SERVER, SERVER6, mitigations};
-use sluice_testkit::process::{eventually, program};
+use sluice_testkit::process::eventually;
 use socket2::{Domain, Socket, Type};
 
 use super::scenario::Scenario;
 use super::stage::Stage;
+use crate::webhook::webhook;
 
 /// The stage's threshold makes 50 per second the lowest limit.
 const AUTOMATIC: Scenario =
@@ -178,12 +179,6 @@ fn assert_gets_capacity(arrived: u32, capacity: u32, stage: &Stage) {
     );
 }
 
-fn cli(stage: &Stage, line: &str) -> String {
-    let mut command = stage.fleet.hub.command(program("kubectl-sluice").unwrap());
-    let output = command.args(line.split(' ')).arg("--data").arg(stage.fleet.data()).output().unwrap();
-    String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
-}
-
 mod slow {
     use super::*;
 
@@ -324,6 +319,9 @@ mod slow {
     #[test]
     fn a_surge_passes_until_an_approval_whose_limit_survives_a_restart() {
         let mut stage = Stage::start(&Scenario { spec: "", ..AUTOMATIC }, "Auto").unwrap();
+        let messages = webhook(&stage.fleet.hub);
+        let fleet = "{feedTargets: [{prefix: 127.0.0.1/32, ports: [8080]}], notifications: {webhooks: [{url: 'http://127.0.0.1:8080/hook'}]}}";
+        stage.fleet.write_policy("fleet.yaml", fleet).unwrap();
         let began = Instant::now();
         let proxy = Client { source: |_| [100, 100, 0, 1].into(), connections: 150, ..BOTS };
         for client in [VISITORS, proxy] {
@@ -338,17 +336,21 @@ mod slow {
         );
         assert!(doubt.message.unwrap().contains(&format!("approve {name} --limit RATE")));
         assert!(count_arrivals(&stage, 2).new_flows >= 140);
-        println!("{}", cli(&stage, &format!("mitigations describe {name}")));
-        assert!(cli(&stage, "why 100.100.0.1").contains("new-flows: RateLimit (Audit"));
+        println!("{}", stage.cli(&format!("mitigations describe {name}")));
+        let [message] = &Vec::from_iter(messages.try_iter())[..] else { panic!("not one message") };
+        assert_eq!(message["event"], "surge");
+        assert!(message["text"].as_str().unwrap().contains("mitigations approve edge-"), "{message}");
+        assert!(stage.cli("why 100.100.0.1").contains("new-flows: RateLimit (Audit"));
 
         assert!(
-            cli(&stage, &format!("mitigations approve {name} --limit 51"))
+            stage
+                .cli(&format!("mitigations approve {name} --limit 51"))
                 .contains("write a limit from 1 to 50")
         );
-        assert!(cli(&stage, &format!("mitigations approve {name} --limit 30")).contains("Enforced"));
+        assert!(stage.cli(&format!("mitigations approve {name} --limit 30")).contains("Enforced"));
         sleep(Duration::from_secs(2));
         assert_gets_capacity(count_arrivals(&stage, 3).new_flows, 30, &stage);
-        let is_blocked = |address| cli(&stage, &format!("why {address}")).contains("is partly blocked");
+        let is_blocked = |address| stage.cli(&format!("why {address}")).contains("is partly blocked");
         assert!(is_blocked("100.100.0.1") && !is_blocked("100.98.1.1"));
 
         stage.fleet.edges[0].agent = None;

@@ -4,8 +4,11 @@
 mod crowd;
 mod crowdsec;
 mod floods;
+mod game_guide;
 mod limits;
 mod mixes;
+mod overloads;
+mod rations;
 mod scenario;
 mod stage;
 

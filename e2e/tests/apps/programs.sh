@@ -58,12 +58,15 @@ ask_resolver() { wait_for_port "$port"; sleep 1; look_up -p "$port" @127.0.0.1; 
 ask_dig() { look_up -b "$SOURCE" "@$SERVER"; }
 ask_dig_without_edns() { look_up -b "$SOURCE" +noedns "@$SERVER"; }
 
-# It has no TCP, and takes a truncated answer for an empty one. It cannot bind a source, so a route for its user chooses one.
-ask_busybox() {
+# Runs a program that cannot bind a source. A route for its user chooses one.
+run_at_source() {
   ip route replace "$SERVER" via 10.81.0.1 src "$SOURCE" table "$port"
   ip rule add uidrange "$port-$port" table "$port"
-  setpriv --reuid "$port" --{inh,ambient}-caps=+dac_override "$(command -v busybox)" nslookup -type=a www.shop "$SERVER" | grep 192.0.2.80
+  setpriv --reuid "$port" --{inh,ambient}-caps=+dac_override "$(command -v "$1")" "${@:2}"
 }
+
+# It has no TCP, and takes a truncated answer for an empty one.
+ask_busybox() { run_at_source busybox nslookup -type=a www.shop "$SERVER" | grep 192.0.2.80; }
 
 ask_busybox_twice() { ask_busybox || { sleep 1; ask_busybox; }; }
 
@@ -134,6 +137,22 @@ serve_nginx() {
   exec nginx -e stderr -c "$PWD/nginx.conf"
 }
 
+# It delays the requests beyond $1 per second.
+serve_slow_nginx() {
+  truncate --size 2M large
+  echo "daemon off; master_process off; pid $PWD/pid; events { worker_connections 16000; }
+    http { access_log off; keepalive_requests 1000000; limit_req_zone \$server_port zone=all:1m rate=$1r/s;
+      server { listen 80 backlog=4096; limit_req zone=all burst=20000; root $PWD; location /asset { empty_gif; } }
+    $(printf "%s_temp_path $PWD; " client_body proxy fastcgi uwsgi scgi) }" >nginx.conf
+  ulimit -n 16384
+  exec nginx -e stderr -c "$PWD/nginx.conf"
+}
+
+# These clients print their score.
+fetch() { timeout 10 curl -qsSf --noproxy '*' --interface "$SOURCE" "$@" >/dev/null && echo 1; }
+ask_page() { fetch --parallel --parallel-immediate --parallel-max 6 "http://$SERVER/asset[1-42]"; }
+ask_download() { fetch "http://$SERVER/large"; }
+
 serve_nginx_with_log() { serve_nginx "$PWD/../access.log"; }
 
 # Its configuration has no central API and no hub to update from, so it contacts only its own local API.
@@ -171,6 +190,9 @@ serve_haproxy() {
     'http-request return status 200 content-type text/plain string ok' >haproxy.conf
   exec haproxy -db -f haproxy.conf
 }
+
+# It holds more connections than HAProxy has, and never ends a request.
+ask_slowly() { ulimit -n 4096; run_at_source slowhttptest -H -c 700 -r 200 -i 5 -l 40 -p 30 -u "http://$SERVER/"; }
 
 ask_busybox_wget() { timeout 3 busybox wget -Y off -qO- "http://$SERVER/"; }
 ask_curl_behind_nat() { curl -qsSf --noproxy '*' --max-time 3 "$@" "http://$SERVER/"; }
@@ -240,6 +262,26 @@ ask_wireguard() {
 
 serve_game() { exec python3 "${0%/*}/game.py" "$libraries/libenet.so.7" "$SERVER" "$@"; }
 ask_game() { serve_game "$SOURCE"; }
+ask_player() { serve_game "$SOURCE" "$1"; }
+
+serve_coturn() { exec turnserver -n -L "$SERVER" --no-{tls,dtls,cli,auth} -m 0 --pidfile pid --db db -l stdout; }
+
+# Two people talk through the relay for $1 seconds. The score is the share of their packets that arrive.
+ask_call() {
+  turnutils_uclient -y -c -L "$SOURCE" -l 160 -z 40 -n $((25 * $1)) "$SERVER" |
+    awk -v sent=$((50 * $1)) -F 'tot_recv_msgs=' 'NF > 1 { received = $2 + 0 } END { print received / sent }'
+}
+
+serve_mumble() {
+  printf '%s\n' database=db.sqlite logfile= "host=$SERVER" bonjour=false kdfIterations=1000 >murmur.ini
+  exec murmurd -fg -ini murmur.ini
+}
+
+# As a Mumble client does, it connects by TLS and then checks with pings whether UDP works.
+ask_mumble() {
+  openssl s_client -bind "$SOURCE:0" -connect "$SERVER:64738" </dev/null >/dev/null
+  python3 "${0%/*}/mumble_ping.py" "$SERVER" "$SOURCE"
+}
 
 # Sends the signal $2 to the server $1 once the file `outage` exists. The server is back five seconds later.
 serve_with_outage() {

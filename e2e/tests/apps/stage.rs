@@ -11,7 +11,7 @@ use sluice_e2e::protection::{PATIENCE, PROTECTION, protection_above};
 use sluice_testkit::delay_line::Path;
 use sluice_testkit::frame_sender::Pacing;
 use sluice_testkit::netns::{End, Netns, connect};
-use sluice_testkit::process::{Process, eventually, tail};
+use sluice_testkit::process::{Process, eventually, program, tail};
 use tempfile::TempDir;
 
 use super::floods::NETWORKS;
@@ -35,16 +35,23 @@ pub struct Stage {
 
 impl Stage {
     pub fn start(scenario: &Scenario, mode: &str) -> anyhow::Result<Stage> {
+        let spec = [&format!("mode: {mode}"), scenario.spec];
+        Stage::with_policies(
+            scenario,
+            &protection_above(&format!("{{packetsPerSecond: {THRESHOLD}}}"), &spec),
+        )
+    }
+
+    /// The policies replace the scenario's `spec`. They must have a protection with the name [`PROTECTION`].
+    pub fn with_policies(scenario: &Scenario, policies: &str) -> anyhow::Result<Stage> {
+        static STARTED: AtomicU8 = AtomicU8::new(0);
+        let name = format!("ap{}-", STARTED.fetch_add(1, Ordering::Relaxed));
         let (directory, edges) = (tempfile::tempdir()?, if scenario.place == Place::Vip { 2 } else { 1 });
-        let mut fleet = Fleet::build(Options::unique(&format!("ap{}", &mode[..1]), edges, directory.path()))?;
+        let mut fleet = Fleet::build(Options::unique(&name, edges, directory.path()))?;
         fleet.programs = std::env::var_os("SLUICE_PROGRAMS").map(Into::into);
         fleet.route_between_edges()?;
         let clients = fleet.distant_host(Path::lossless(Duration::from_millis(80)))?;
-        let spec = [&format!("mode: {mode}"), scenario.spec];
-        fleet.write_policy(
-            "protection.yaml",
-            &protection_above(&format!("{{packetsPerSecond: {THRESHOLD}}}"), &spec),
-        )?;
+        fleet.write_policy("protection.yaml", policies)?;
         let (address, attempts) = (scenario.address, AtomicU8::new(0));
         let mut stage = Stage { server: None, pod: None, clients, fleet, directory, address, attempts };
         stage.route(scenario.firewall)?;
@@ -56,18 +63,39 @@ impl Stage {
         Ok(stage)
     }
 
-    pub fn flood(&self, per_second: u64, frame: fn(u64, IpAddr) -> Vec<u8>) -> Flooding {
+    pub fn flood(
+        &self,
+        per_second: u64,
+        frame: impl Fn(u64, IpAddr) -> Vec<u8> + Clone + Send + 'static,
+    ) -> Flooding {
         let (address, total) = (self.address, per_second * self.fleet.edges.len() as u64);
         Flooding::paced(Pacing::Even, &self.fleet, total, move |number| frame(number, address)).unwrap()
     }
 
     /// Runs a client at the address with this number. Returns the end of its output unless it is served.
     pub fn ask(&self, client: &str, host: usize) -> Result<(), String> {
+        self.output_of(client, host).map(drop)
+    }
+
+    /// Returns the number from 0 to 1 that a client prints last. A client that fails scores 0.
+    pub fn score(&self, client: &str, host: usize) -> f64 {
+        let output = self.output_of(client, host);
+        output.map_or(0.0, |output| output.lines().last().unwrap().parse().expect(&output))
+    }
+
+    /// Runs `kubectl-sluice`, and returns both of its outputs.
+    pub fn cli(&self, line: &str) -> String {
+        let mut command = self.fleet.hub.command(program("kubectl-sluice").unwrap());
+        let output = command.args(line.split(' ')).arg("--data").arg(self.fleet.data()).output().unwrap();
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+    }
+
+    fn output_of(&self, client: &str, host: usize) -> Result<String, String> {
         let source =
             if self.address.is_ipv4() { format!("100.96.{host}.1") } else { format!("2001:db8:c:{host}::1") };
         let mut process = self.run(&self.clients.netns, &format!("ask_{client}"), &source).unwrap();
-        let is_served = process.wait(Duration::from_secs(30)).is_ok_and(|status| status.success());
-        if is_served { Ok(()) } else { Err(tail(&process.log(), 8)) }
+        let is_served = process.wait(Duration::from_secs(45)).is_ok_and(|status| status.success());
+        if is_served { Ok(process.log()) } else { Err(tail(&process.log(), 8)) }
     }
 
     /// A client that names no source gets a new address for each flow.
@@ -126,7 +154,7 @@ impl Stage {
         self.pod.as_ref().unwrap_or(&self.fleet.edges.last().unwrap().netns)
     }
 
-    fn serve(&mut self, (program, port): (&str, u16)) -> anyhow::Result<()> {
+    fn serve(&mut self, (name, port): (&str, u16)) -> anyhow::Result<()> {
         eventually(PATIENCE, || {
             Ok(self
                 .host()
@@ -134,7 +162,7 @@ impl Stage {
                 .starts_with("local")
                 .then_some(()))
         })?;
-        let server = self.run(self.host(), &format!("serve_{program}"), "")?;
+        let server = self.run(self.host(), &format!("serve_{name}"), "")?;
         let sockets = || self.host().run("ss", &["-Hlntu", "sport", "=", &port.to_string()]);
         eventually(PATIENCE / 3, || Ok((!sockets()?.is_empty()).then_some(())))
             .map_err(|error| error.context(server.log()))?;

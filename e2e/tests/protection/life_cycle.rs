@@ -1,20 +1,17 @@
 //! Follows one mitigation through the CLI and a webhook, and through an operator that restarts or stays away.
 
 use std::assert_matches;
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::TcpListener;
 use std::process::Command;
-use std::sync::mpsc;
 
-use serde_json::Value;
 use sluice_crds::MitigationPhase;
 use sluice_e2e::harness::cluster::output;
 use sluice_e2e::protection::flood::Flooding;
-use sluice_e2e::protection::{PATIENCE, SERVER, Site, protection};
+use sluice_e2e::protection::{PATIENCE, SERVER, protection};
 use sluice_frames::floods::Flood;
 use sluice_testkit::process::eventually;
 
 use super::{SECOND, assert_mitigated, cli, site};
+use crate::webhook::webhook;
 
 /// Nothing listens on the second port. The third webhook's address is not among the feedTargets.
 const FLEET: &str = "feedTargets: [{prefix: 127.0.0.1/32, ports: [8080, 8081]}]
@@ -22,35 +19,12 @@ notifications:
   webhooks: [{url: 'http://127.0.0.1:8080/hook'}, {url: 'http://127.0.0.1:8081/secret'}, {url: 'http://127.0.0.1:8082/secret', format: Slack}]
 ";
 
-/// Returns the bodies of the POSTs to port 8080 of the hub.
-fn webhook(site: &Site) -> mpsc::Receiver<Value> {
-    let listener = site.fleet.hub.spawn(|| TcpListener::bind("127.0.0.1:8080")).join().unwrap().unwrap();
-    let (sender, bodies) = mpsc::channel();
-    std::thread::spawn(move || {
-        for stream in listener.incoming() {
-            let mut reader = BufReader::new(stream.unwrap());
-            let head: Vec<String> =
-                (&mut reader).lines().map(Result::unwrap).take_while(|line| !line.is_empty()).collect();
-            assert_eq!(head[0], "POST /hook HTTP/1.1");
-            let mut body =
-                vec![
-                    0;
-                    head.iter().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok()).unwrap()
-                ];
-            reader.read_exact(&mut body).unwrap();
-            reader.get_mut().write_all(b"HTTP/1.1 204 No Content\r\n\r\n").unwrap();
-            _ = sender.send(serde_json::from_slice(&body).unwrap());
-        }
-    });
-    bodies
-}
-
 #[test]
 fn a_flood_is_detected_approved_explained_dropped_and_forgotten() {
     let files =
         [("protection.yaml", &*protection(&["mode: Approve", "holdDown: 2s"])), ("fleet.yaml", FLEET)];
     let Some((site, directory)) = site("pl", 1, &files) else { return };
-    let messages = webhook(&site);
+    let messages = webhook(&site.fleet.hub);
     assert_eq!(cli(&site, "mitigations").unwrap().trim(), "No mitigations.");
 
     let mut flooding = Flooding::of(&site.fleet, Flood::Ntp, SERVER).unwrap();
