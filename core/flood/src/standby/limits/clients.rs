@@ -1,10 +1,10 @@
 //! Decides which sources of one service keep their rate in an overload.
 //!
-//! A **regular** was served before the overload, and keeps its earlier rate. A **newcomer** has begun to send like a typical regular while
-//! few others did, so it is probably no bot. It gets that rate while there is room. A source has one such chance, and is then **refused**.
-//! A quiet regular that begins to send like that, as a listener who begins to talk, also becomes a newcomer, whoever else arrives.
+//! A **regular** was served before the overload, and keeps its earlier rate. A **newcomer** has begun to send while few others did, so it
+//! is probably no bot. It keeps its rate while there is room. A source has one such chance, and is then **refused**.
+//! A regular that exceeds its earlier rate, as a listener who begins to talk, also becomes a newcomer, whoever else arrives.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 
 use ipnet::IpNet;
 use sluice_abi::limiter::ALLOWED_TENTHS;
@@ -33,10 +33,12 @@ const MIN_ALLOWANCE: f64 = 0.5;
 const PROBATION_MS: i64 = 2_000;
 /// This many arrivals in that time are usual even at a quiet service.
 const FEW_ARRIVALS: f64 = 3.0;
-/// A source sends like a typical regular from this share of that rate on.
-const TYPICAL_SHARE: f64 = 0.5;
+/// A source must send this many packets per second to become a newcomer. A slower one gets what it needs as a light source.
+const MIN_NEWCOMER_RATE: f64 = 5.0;
+/// A newcomer is first expected to need at most this share of the room, because a page begins with a burst.
+const MAX_EXPECTED_SHARE: f64 = 0.25;
 /// A newcomer has left after this silence, plus the time in which sampling may have missed it.
-const NEWCOMER_SILENCE_MS: f64 = 1_500.0;
+const NEWCOMER_SILENCE_MS: i64 = 1_500;
 /// Newcomers get at most this share of the rate that the regulars leave. The rest goes to whoever has had least.
 const NEWCOMER_SHARE: f64 = 0.5;
 
@@ -48,12 +50,13 @@ pub struct Clients {
     candidates: HashMap<IpNet, Candidate>,
     /// When each was last seen.
     refused: HashMap<IpNet, i64>,
-    /// The times at which candidates have lately shown a typical rate.
+    /// The times at which candidates have lately shown their rate.
     arrivals: VecDeque<i64>,
     /// The sources per second that become regulars.
     usual_arrivals: Mean,
-    /// See [`typical_rate`].
-    typical_rate: Option<f64>,
+    /// The packets per second that the service can take.
+    limit: f64,
+    is_calm: bool,
     /// The packets per second of the regulars that are present.
     regulars_rate: f64,
     /// The packets that have left the quarantine in this second, and the most in any second.
@@ -79,19 +82,22 @@ struct Regular {
     packets_in_second: f64,
 }
 
-/// An unknown source, which shows a typical rate if it has enough samples by the deadline.
+/// A source that shows its rate if it has enough samples by the deadline.
 struct Candidate {
+    began: i64,
     deadline: i64,
     samples: usize,
 }
 
 struct Newcomer {
     arrived: i64,
-    seen_at: i64,
-    packets: f64,
-    /// The packets for which its last sample stood.
-    sampling_rate: u32,
-    is_regular: bool,
+    /// It has left if it has no further sample by this time.
+    leaves_at: i64,
+    /// In packets per second. Each second halves the weight of the earlier ones.
+    rate: f64,
+    packets_in_second: f64,
+    /// The allowance that it has as a regular.
+    own_allowance: Option<f64>,
 }
 
 /// A rate over the last [`MEAN_SECONDS`], or over its whole life if that is shorter.
@@ -132,22 +138,19 @@ impl Regular {
 }
 
 impl Newcomer {
+    /// Returns the packets per second that it takes of the newcomers' room.
+    fn demand(&self) -> f64 {
+        (self.rate - self.own_allowance.unwrap_or_default()).max(0.0)
+    }
+
     fn is_on_probation(&self, now: i64) -> bool {
-        now - self.arrived < PROBATION_MS
+        self.own_allowance.is_none() && now - self.arrived < PROBATION_MS
     }
+}
 
-    /// Returns the packets per second that it takes. During its probation, it is expected to be typical.
-    fn rate(&self, typical_rate: f64, now: i64) -> f64 {
-        if self.is_on_probation(now) {
-            typical_rate
-        } else {
-            self.packets * 1e3 / (now - self.arrived) as f64
-        }
-    }
-
-    fn has_left(&self, typical_rate: f64, now: i64) -> bool {
-        let unsampled = f64::from(self.sampling_rate - 1) * TUNING.min_samples as f64;
-        (now - self.seen_at) as f64 > NEWCOMER_SILENCE_MS + 1e3 * unsampled / typical_rate
+impl Sighting {
+    fn leaves_at(self) -> i64 {
+        self.at + NEWCOMER_SILENCE_MS + ms_for_enough_samples(self.packets.saturating_sub(1))
     }
 }
 
@@ -155,33 +158,32 @@ impl Clients {
     /// Takes a sample of a service that can take `limit` packets per second.
     pub fn add(&mut self, sighting: Sighting, limit: f64) {
         self.quarantine.push_back(sighting);
+        self.limit = limit;
         let Sighting { source, packets, at } = sighting;
         let own_allowance = self.regulars.get_mut(&source).map(|regular| {
             regular.seen_at = at;
             regular.allowance()
         });
         if let Some(newcomer) = self.newcomers.get_mut(&source) {
-            newcomer.packets += f64::from(packets);
-            newcomer.seen_at = at;
-            newcomer.sampling_rate = packets.max(1);
+            newcomer.packets_in_second += f64::from(packets);
+            newcomer.leaves_at = sighting.leaves_at();
         } else if let Some(own_allowance) = own_allowance {
-            let is_quiet = self.typical_rate.is_some_and(|typical_rate| own_allowance < typical_rate);
-            if is_quiet
+            if !self.is_calm
                 && !self.refused.contains_key(&source)
-                && self.shows_typical_rate(sighting)
-                && self.has_room_for_newcomer(limit, at)
+                && let Some(rate) = self.measure(sighting).filter(|rate| *rate > own_allowance)
             {
-                self.admit(sighting);
+                self.admit(sighting, rate);
             }
         } else if let Some(seen_at) = self.refused.get_mut(&source) {
             *seen_at = at;
-        } else if self.shows_typical_rate(sighting) {
-            self.receive_arrival(sighting, limit);
+        } else if let Some(rate) = self.measure(sighting) {
+            self.receive_arrival(sighting, rate);
         }
     }
 
     /// Ends an interval. Only a service that `is_calm` learns its regulars.
     pub fn advance(&mut self, is_calm: bool, starts_second: bool, now: i64) {
+        self.is_calm = is_calm;
         if !is_calm {
             self.quarantine.clear();
         }
@@ -210,68 +212,69 @@ impl Clients {
 
     /// Returns the packets per second that each source keeps, in the order of the sources.
     pub fn allowances(&self) -> Vec<(IpNet, f64)> {
-        let of_newcomer = PEAK_HEADROOM * self.typical_rate.unwrap_or_default();
         let regulars = self.regulars.iter().map(|(source, regular)| (*source, regular.allowance()));
         let mut allowances = BTreeMap::from_iter(regulars);
         for source in self.newcomers.keys() {
             let allowance = allowances.entry(*source).or_default();
-            *allowance = allowance.max(of_newcomer);
+            *allowance = allowance.max(self.room());
         }
         allowances.into_iter().filter(|(_, rate)| *rate >= MIN_ALLOWANCE).collect()
     }
 
-    /// Counts a sample of an unknown source. Returns true if that ends its time as a candidate.
-    fn shows_typical_rate(&mut self, Sighting { source, packets, at }: Sighting) -> bool {
-        let Some(typical_rate) = self.typical_rate else { return false };
+    /// Counts a sample of a candidate. Returns its packets per second once it has enough samples.
+    fn measure(&mut self, Sighting { source, packets, at }: Sighting) -> Option<f64> {
         if self.candidates.len() >= MAX_STRANGERS && !self.candidates.contains_key(&source) {
-            return false;
+            return None;
         }
-        let candidate = self.candidates.entry(source).or_insert(Candidate { deadline: at, samples: 0 });
-        if candidate.deadline <= at {
-            let needed_packets = TUNING.min_samples as f64 * f64::from(packets);
-            let allowed_ms = 1e3 * needed_packets / (TYPICAL_SHARE * typical_rate);
-            *candidate = Candidate { deadline: at + allowed_ms as i64, samples: 0 };
-        }
+        let first = Candidate { began: at, deadline: at + ms_for_enough_samples(packets), samples: 0 };
+        let candidate = self.candidates.entry(source).or_insert(first);
         candidate.samples += 1;
-        candidate.samples >= TUNING.min_samples && self.candidates.remove(&source).is_some()
+        if candidate.samples < TUNING.min_samples || at > candidate.deadline {
+            return None;
+        }
+        let Candidate { began, samples, .. } = self.candidates.remove(&source)?;
+        Some(1e3 * (samples - 1) as f64 * f64::from(packets) / (at - began).max(1) as f64)
     }
 
-    fn receive_arrival(&mut self, sighting: Sighting, limit: f64) {
+    fn receive_arrival(&mut self, sighting: Sighting, rate: f64) {
         let Sighting { source, at, .. } = sighting;
         while self.arrivals.pop_front_if(|arrived| at - *arrived >= PROBATION_MS).is_some() {}
         self.arrivals.push_back(at);
         let usual = self.usual_arrivals.per_second() * PROBATION_MS as f64 / 1e3;
-        let is_crowd = self.arrivals.len() as f64 > FEW_ARRIVALS + TUNING.baseline_factor * usual;
-        if is_crowd {
-            self.demote(|newcomer| !newcomer.is_regular && newcomer.is_on_probation(at), at);
+        if self.arrivals.len() as f64 > FEW_ARRIVALS + TUNING.baseline_factor * usual {
+            self.demote(|_, newcomer| newcomer.is_on_probation(at), at);
+        } else {
+            self.admit(sighting, rate);
         }
-        if is_crowd || !self.has_room_for_newcomer(limit, at) {
-            return self.refuse(source, at);
+        if !self.newcomers.contains_key(&source) {
+            self.refuse(source, at);
         }
-        self.admit(sighting);
     }
 
-    fn admit(&mut self, Sighting { source, packets, at }: Sighting) {
+    /// Makes the source a newcomer if there is room for it.
+    fn admit(&mut self, sighting: Sighting, measured_rate: f64) {
         let newcomer = Newcomer {
-            arrived: at,
-            seen_at: at,
-            packets: packets.into(),
-            sampling_rate: packets.max(1),
-            is_regular: self.regulars.contains_key(&source),
+            arrived: sighting.at,
+            leaves_at: sighting.leaves_at(),
+            rate: measured_rate.min(MAX_EXPECTED_SHARE * self.room()),
+            packets_in_second: 0.0,
+            own_allowance: self.regulars.get(&sighting.source).map(Regular::allowance),
         };
-        self.newcomers.insert(source, newcomer);
-        self.has_changed = true;
+        let taken: f64 = self.newcomers.values().map(Newcomer::demand).sum();
+        if taken + newcomer.demand() < self.room() && self.newcomers.len() < MAX_REGULARS {
+            self.newcomers.insert(sighting.source, newcomer);
+            self.has_changed = true;
+        }
     }
 
-    fn has_room_for_newcomer(&self, limit: f64, now: i64) -> bool {
-        let Some(typical_rate) = self.typical_rate else { return false };
-        let room = NEWCOMER_SHARE * (limit * ALLOWED_TENTHS as f64 / 10.0 - self.regulars_rate);
-        let taken: f64 = self.newcomers.values().map(|newcomer| newcomer.rate(typical_rate, now)).sum();
-        taken + typical_rate <= room && self.newcomers.len() < MAX_REGULARS
+    /// Returns the packets per second that all newcomers may take together.
+    fn room(&self) -> f64 {
+        NEWCOMER_SHARE * (self.limit * ALLOWED_TENTHS as f64 / 10.0 - self.regulars_rate).max(0.0)
     }
 
-    fn demote(&mut self, is_suspect: impl Fn(&Newcomer) -> bool, now: i64) {
-        let demoted = Vec::from_iter(self.newcomers.extract_if(|_, newcomer| is_suspect(newcomer)));
+    fn demote(&mut self, is_suspect: impl Fn(&IpNet, &Newcomer) -> bool, now: i64) {
+        let demoted =
+            Vec::from_iter(self.newcomers.extract_if(|source, newcomer| is_suspect(source, newcomer)));
         for (source, _) in demoted {
             self.refuse(source, now);
             self.has_changed = true;
@@ -308,35 +311,53 @@ impl Clients {
             regular.peak *= 1.0 - 1.0 / PEAK_SECONDS;
         }
         self.usual_arrivals.end_second();
-        self.typical_rate = typical_rate(self.regulars.values());
         self.has_changed = true;
     }
 
-    /// Forgets the sources that have left, and demotes the newcomers that ask for more than their allowance.
+    /// Ends a second.
     fn review(&mut self, now: i64) {
         let present = self.regulars.values().filter(|regular| now - regular.seen_at < PROBATION_MS);
         self.regulars_rate = present.map(|regular| regular.mean.per_second()).sum();
-        self.candidates.retain(|_, candidate| now < candidate.deadline);
-        self.refused.retain(|_, seen_at| now - *seen_at < REFUSED_SILENCE_MS);
 
-        let Some(typical_rate) = self.typical_rate else { return self.newcomers.clear() };
+        self.refused.retain(|_, seen_at| now - *seen_at < REFUSED_SILENCE_MS);
+        // A slow bot would otherwise arrive with each later burst, and keep up a crowd.
+        for (source, _) in Vec::from_iter(self.candidates.extract_if(|_, candidate| candidate.deadline < now))
+        {
+            if !self.regulars.contains_key(&source) {
+                self.refuse(source, now);
+            }
+        }
+
         let count_before = self.newcomers.len();
-        self.newcomers.retain(|_, newcomer| !newcomer.has_left(typical_rate, now));
+        self.newcomers.retain(|_, newcomer| now <= newcomer.leaves_at);
         self.has_changed |= self.newcomers.len() != count_before;
-        self.demote(|newcomer| newcomer.rate(typical_rate, now) > PEAK_HEADROOM * typical_rate, now);
+        for newcomer in self.newcomers.values_mut() {
+            newcomer.rate = newcomer.rate.midpoint(std::mem::take(&mut newcomer.packets_in_second));
+        }
+        let without_room = self.newcomers_without_room();
+        self.demote(|source, _| without_room.contains(source), now);
+    }
+
+    /// The room goes to the newcomers in the order of their arrival.
+    fn newcomers_without_room(&self) -> HashSet<IpNet> {
+        let mut in_order = Vec::from_iter(&self.newcomers);
+        in_order.sort_by_key(|(source, newcomer)| (newcomer.arrived, **source));
+        let mut free = self.room();
+        let mut without_room = HashSet::new();
+        for (source, newcomer) in in_order {
+            if newcomer.demand() <= free {
+                free -= newcomer.demand();
+            } else {
+                without_room.insert(*source);
+            }
+        }
+        without_room
     }
 }
 
-/// Returns the peak of the regular in the middle of all packets. Many single queries beside a few players then do not lower it.
-fn typical_rate<'a>(regulars: impl Iterator<Item = &'a Regular>) -> Option<f64> {
-    let mut regulars = Vec::from_iter(regulars);
-    regulars.sort_by(|left, right| left.peak.total_cmp(&right.peak));
-    let mut remaining = regulars.iter().map(|regular| regular.mean.count).sum::<f64>() / 2.0;
-    let middle = regulars.into_iter().find(|regular| {
-        remaining -= regular.mean.count;
-        remaining <= 0.0
-    })?;
-    Some(middle.peak)
+/// Returns the time in which the slowest newcomer gets enough samples, if each stands for this many packets.
+fn ms_for_enough_samples(packets: u32) -> i64 {
+    (1e3 * TUNING.min_samples as f64 * f64::from(packets) / MIN_NEWCOMER_RATE) as i64
 }
 
 #[cfg(test)]
@@ -369,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn listeners_who_begin_to_talk_get_a_talkers_rate_while_there_is_room() {
+    fn listeners_who_begin_to_talk_keep_their_rate_while_there_is_room() {
         for (listeners, allowed) in [(6, 6), (100, 7)] {
             let mut clients = Clients::default();
             let (talkers, listeners, bots) = (0..2, 10..10 + listeners, 1_000..1_030);

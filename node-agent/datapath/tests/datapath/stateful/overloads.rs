@@ -13,6 +13,8 @@ use simulation::{Mode, Scores, simulate};
 
 /// Two runs differ by chance, because the clients' timing depends on their losses.
 const TOLERANCE: f64 = 0.03;
+/// This is one of a run's pages. The page that is loading when the limit begins has had as much as each bot, and may lose a packet.
+const QUICK_PAGE_TOLERANCE: f64 = 0.09;
 
 /// Returns no scores if privileged tests are skipped.
 fn scores(scenario: Scenario, mode: Mode) -> Scores {
@@ -27,7 +29,14 @@ fn compare_with_control(seed: u64) -> Vec<String> {
     let control = scores(scenario, Mode::Observe);
     let limited = scores(scenario, Mode::Auto);
     println!("{scenario:?}\n  control {control:.2?}\n  limited {limited:.2?}");
-    let worse = control.iter().filter(|(client, score)| limited[client] < **score - TOLERANCE);
+    // A few bots cannot overload a large server, and then the limit has nothing to improve.
+    let is_overload = control.values().any(|score| *score < 0.9);
+    assert!(
+        !is_overload || limited.values().sum::<f64>() > control.values().sum(),
+        "the limit has not helped"
+    );
+    let tolerance = |client| if client == Client::QuickPage { QUICK_PAGE_TOLERANCE } else { TOLERANCE };
+    let worse = control.iter().filter(|(client, score)| limited[client] < **score - tolerance(**client));
     worse
         .map(|(client, score)| format!("{client:?} {:.2} < {score:.2} in {scenario:?}", limited[client]))
         .collect()
@@ -58,6 +67,15 @@ fn beside_two_hundred_bots_a_new_visitors_page_loads_within_twice_its_usual_time
     let scores = scores(scenario, Mode::Auto);
     println!("{scores:?}");
     assert!(scores.is_empty() || scores[&Client::QuickPage] >= 0.95, "{scores:?}");
+}
+
+#[test]
+fn beside_two_hundred_bots_pages_load_before_the_bots_have_had_as_much_as_a_page() {
+    let attack = Attack { senders: 200, per_second: 0, networks: Networks::Many };
+    let scenario =
+        Scenario { seed: 1, protocol: TCP, capacity: 300, usual_share: 0.1, attack, measured: (10, 26) };
+    let scores = scores(scenario, Mode::Auto);
+    assert!(scores.is_empty() || scores[&Client::Page] >= 0.95, "{scores:?}");
 }
 
 mod slow {

@@ -136,7 +136,7 @@ pub fn simulate(scenario: &Scenario, mode: Mode, ingress: u32) -> Scores {
     }
     simulation.add_attack();
     simulation.run();
-    assert_eq!(simulation.dropped > 0, mode == Mode::Auto, "only the capacity drops packets");
+    assert!(mode == Mode::Auto || simulation.dropped == 0, "only the capacity drops packets");
     simulation.scores()
 }
 
