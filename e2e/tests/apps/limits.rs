@@ -169,6 +169,11 @@ fn records(stage: &Stage) -> Vec<XdpMitigationStatus> {
     mitigations(&stage.fleet).unwrap().into_iter().map(|(_, status)| status).collect()
 }
 
+/// Leaves out the proposals, which a port with one stated rate gets for a surge of the other load.
+fn limits(stage: &Stage) -> Vec<XdpMitigationStatus> {
+    records(stage).into_iter().filter(|record| record.phase != MitigationPhase::Doubtful).collect()
+}
+
 fn assert_gets_capacity(arrived: u32, capacity: u32, stage: &Stage) {
     let percent = 100 * arrived / capacity;
     assert!(
@@ -197,7 +202,7 @@ mod slow {
             play(Scenario { spec, ..STATED }, [VISITORS, OFFICE, bots]);
         assert_eq!([visitors.failed, office.failed], [0, 0], "{}", stage.fleet.log_tails());
         assert_gets_capacity(arrivals.requests, 60, &stage);
-        let [record] = &records(&stage)[..] else { panic!("{:#?}", records(&stage)) };
+        let [record] = &limits(&stage)[..] else { panic!("{:#?}", records(&stage)) };
         assert_eq!((record.phase, record.request_limit), (MitigationPhase::Enforced, Some(60)));
         assert!(
             record.heaviest_sources.iter().all(|source| source.prefix.starts_with("100.100.")),
@@ -239,7 +244,7 @@ mod slow {
             play(Scenario { spec, ..AUTOMATIC }, [VISITORS, cdn, school, sync_client, players]);
         assert_eq!(outcomes.map(|outcome| outcome.failed), [0; 5], "{}", stage.fleet.log_tails());
         assert_eq!(lost_by_udp_players(&stage, 10), 0);
-        assert_eq!(records(&stage), []);
+        assert_eq!(limits(&stage), []);
     }
 
     #[test]

@@ -185,13 +185,13 @@ fn a_rejection_ends_an_automatic_limit_and_leaves_the_defences_on() {
 }
 
 #[test]
-fn a_stated_rate_does_not_hide_the_other_load() {
+fn beside_a_stated_rate_the_other_load_gets_only_a_proposal() {
     for (field, other, load) in [
         ("newFlowsPerSecond", ASKING_BOTS, Load::Requests),
         ("requestsPerSecond", CONNECTING_BOTS, Load::NewFlows),
     ] {
-        let mut site =
-            Site::new(json!({"services": [{"protocol": "TCP", "port": 443, "capacity": {field: 10_000}}]}));
+        let service = json!({"protocol": "TCP", "port": 443, "capacity": {field: 10_000}});
+        let mut site = Site::new(json!({"services": [service], "defences": {"fairShare": "Auto"}}));
         site.run(&[VISITORS, other], 4_000);
         assert_eq!(
             (site.limits(), site.only_record().phase, site.only_record().load()),

@@ -60,6 +60,8 @@ impl Planned {
 }
 
 /// Whether the protection has `fairShare: Auto`, and no user has rejected a mitigation at the service.
+///
+/// A service with one stated rate gets only a proposal for the other load, because a crowd within that rate raises both.
 pub fn allows_automatic_limit(rule: &Rule, settings: &Standby) -> bool {
     let address = rule.target.addr();
     // The plan expresses `fairShare: Auto` as an approval of this defence for all ports.
@@ -69,7 +71,9 @@ pub fn allows_automatic_limit(rule: &Rule, settings: &Standby) -> bool {
             && approval.target.contains(&address)
     });
     let mut rejections = settings.rejections.iter().chain(&settings.limits.rejected);
+    let mut stated = settings.capacities.iter().chain(&settings.limits.requests);
     has_standing_approval
+        && !stated.any(|capacity| covers(capacity, rule))
         && settings.uses(StandbyDefence::HeavySources)
         && !rejections.any(|rejection| rejection.covers(address, rule.protocol(), rule.traffic.port()))
 }
