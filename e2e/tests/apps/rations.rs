@@ -36,7 +36,7 @@ fn served_around_an_approval(flood: fn(u64, IpAddr) -> Vec<u8>) -> (usize, usize
 
     let find_proposal =
         || Ok(mitigations(&stage.fleet)?.into_iter().find(|(_, status)| status.limit.is_some()));
-    let (name, proposal) = eventually(PATIENCE / 2, find_proposal).expect(&stage.fleet.log_tails());
+    let (name, proposal) = eventually(PATIENCE / 2, find_proposal).unwrap();
     assert_eq!(proposal.phase, MitigationPhase::Doubtful);
     println!("{}", stage.cli(&format!("mitigations describe {name}")));
     assert!(stage.cli(&format!("mitigations approve {name}")).contains("Enforced"));
