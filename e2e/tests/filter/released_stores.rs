@@ -179,7 +179,8 @@ fn resume_with_attacks(prefix: &str, release: &str, ntp_attack: &str) -> (Fleet,
 fn assert_pins_of_the_previous_release_are_valid(fleet: &Fleet) {
     let pins = run(&fixture("recorder", "list-pins.py"), &[fleet.bpffs(1).to_str().unwrap()]).unwrap();
     let released = std::fs::read_to_string(fixture(PREVIOUS_RELEASE, "pins.txt")).unwrap();
-    for pin in released.lines() {
+    // The limiter's map has grown by the allowances. Its old contents had a half-life of two seconds.
+    for pin in released.lines().filter(|pin| !pin.starts_with("usage ")) {
         assert!(pins.lines().any(|line| line == pin), "{pin} is not among:\n{pins}");
     }
 }

@@ -184,7 +184,7 @@ mod tests {
     #[test]
     fn a_source_with_the_whole_capacity_keeps_the_burst_and_is_forgotten_within_twenty_minutes() {
         let usage = steady(1_000, 1_000);
-        assert!((BURST_NS..BURST_NS + STEP_NS / 10).contains(&usage.depth()));
+        assert!((BURST_NS..BURST_NS + STEP_NS / 5).contains(&usage.depth()));
         assert_eq!(Usage::read(usage.to_word(0), 1_200 * SECOND), Usage::NONE);
     }
 

@@ -250,10 +250,10 @@ fn each_service_of_a_shared_rule_has_its_own_capacity() {
             .arm(&[StandbyRule { action, flags, listed, destination_port: None, ..rule }], &BTreeSet::new())
             .unwrap();
         for port in [100, 101, 299, 300] {
-            // A burst of two flows uses up a capacity of one per second.
+            // A burst of three flows uses up a capacity of one per second.
             assert_eq!(
-                [3, 4, 5].map(|host| arrives([192, 0, 2, host], NODE, port)),
-                [true, true, port == 300]
+                [3, 4, 5, 6].map(|host| arrives([192, 0, 2, host], NODE, port)),
+                [true, true, true, port == 300]
             );
         }
     });
