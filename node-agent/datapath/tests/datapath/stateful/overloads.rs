@@ -13,8 +13,6 @@ use simulation::{Mode, Scores, simulate};
 
 /// Two runs differ by chance, because the clients' timing depends on their losses.
 const TOLERANCE: f64 = 0.03;
-/// This is one of a run's pages. The page that is loading when the limit begins has had as much as each bot, and may lose a packet.
-const QUICK_PAGE_TOLERANCE: f64 = 0.09;
 
 /// Returns no scores if privileged tests are skipped.
 fn scores(scenario: Scenario, mode: Mode) -> Scores {
@@ -35,8 +33,7 @@ fn compare_with_control(seed: u64) -> Vec<String> {
         !is_overload || limited.values().sum::<f64>() > control.values().sum(),
         "the limit has not helped"
     );
-    let tolerance = |client| if client == Client::QuickPage { QUICK_PAGE_TOLERANCE } else { TOLERANCE };
-    let worse = control.iter().filter(|(client, score)| limited[client] < **score - tolerance(**client));
+    let worse = control.iter().filter(|(client, score)| limited[client] < **score - TOLERANCE);
     worse
         .map(|(client, score)| format!("{client:?} {:.2} < {score:.2} in {scenario:?}", limited[client]))
         .collect()
