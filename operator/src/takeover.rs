@@ -30,7 +30,7 @@ pub struct Confirmation {
     pub reply: tokio::sync::oneshot::Sender<()>,
 }
 
-/// What a user lets the nodes lose.
+/// The objects that the nodes may remove, because a user has confirmed it.
 pub enum GivenUp {
     /// `recover`
     Everything,
