@@ -72,6 +72,8 @@ fleet:
   # Virtual IPs for Services and XdpLoadBalancers. Without a pool, none of them gets an address.
   # - {name: public, prefixes: [203.0.113.0/24], namespaces: [web]}      (without namespaces: all namespaces)
   addressPools: []
+  # Webhooks that ask a provider to move the addresses of the XdpAddressPools that name them. See docs/guides/floating-ips.md.
+  # addressWebhooks: [{name: hetzner, url: "http://127.0.0.1:9480/"}]
   # Private or internal destinations that XdpAddressSet feeds and webhooks may use. Public addresses are always allowed.
   # - {prefix: 10.1.0.0/16, ports: [443]}      (without ports: all ports)
   # - {host: lists.example.com}                (a host name that a proxy resolves)
@@ -142,6 +144,8 @@ operator:
   extraEnv: []
   extraVolumes: []
   extraVolumeMounts: []
+  # Further containers in the operator's pod, such as the receiver of an address webhook.
+  extraContainers: []
   persistence:
     # Set this to false for a single replica. The operator then keeps its state in Secrets, and can move to any node.
     # The default is true so that an upgrade never drops a volume. See docs/operations/high-availability.md.

@@ -10,6 +10,7 @@ use crate::{Condition, InterfaceSelector, LabelSelector, MAX_PEER_NAMES};
 
 /// Upper limit of `addresses` and of `namespaces`.
 pub const MAX_POOL_ENTRIES: usize = 256;
+pub const MAX_SHARING_GROUPS: usize = 64;
 
 /// An XdpAddressPool has the addresses that Services and XdpLoadBalancers may use.
 #[derive(CustomResource, KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
@@ -81,6 +82,24 @@ pub struct XdpAddressPoolSpec {
     /// announcing it, so that another site can take over. Default: Refuse.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub without_endpoints: Option<WithoutEndpoints>,
+    /// Groups of namespaces that may share an address. Default: only load balancers of one namespace share an address.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = "MAX_SHARING_GROUPS"))]
+    #[x_kube(merge_strategy = ListMerge::Atomic)]
+    pub sharing: Vec<SharingGroup>,
+    /// The entry of the fleet configuration's addressWebhooks that asks a provider to move each address to a node. It changes the
+    /// default of layer2 to off, and that of the Services' forwarding mode to None.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 63))]
+    pub webhook: Option<String>,
+}
+
+#[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
+pub struct SharingGroup {
+    /// Each of these namespaces may use the free ports of the others' addresses.
+    #[schemars(length(min = 2, max = "MAX_POOL_ENTRIES"), inner(length(max = 63)))]
+    #[x_kube(merge_strategy = ListMerge::Atomic)]
+    pub namespaces: Vec<String>,
 }
 
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]

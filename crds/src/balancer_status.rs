@@ -32,7 +32,7 @@ pub struct XdpLoadBalancerStatus {
     /// The number of selected interfaces, and of those that enforce this generation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub interfaces: Option<InterfaceSummary>,
-    /// The node that answers ARP or NDP for each VIP. A VIP that no reachable node announces on a LAN has no entry.
+    /// The node that answers ARP or NDP for each VIP, or to which the pool's webhook has moved it. Other VIPs have no entry.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = "MAX_ADDRESSES"))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["address".into()]))]
@@ -88,7 +88,7 @@ pub struct BackendStatus {
     pub address: String,
     /// Healthy or Unhealthy. Unknown before the first check, or if no node runs the load balancer.
     pub health: BackendHealth,
-    /// Why the backend is not healthy.
+    /// Why the backend is not healthy, or how many connections it still has while it drains.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 256))]
     pub message: Option<String>,

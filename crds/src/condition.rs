@@ -99,6 +99,8 @@ pub mod reason {
     pub const SESSION_DOWN: &str = "SessionDown";
     /// A route or a FlowSpec rule is meant for a BGP peer, and no node announces it.
     pub const NOT_ANNOUNCED: &str = "NotAnnounced";
+    /// A Service does not have the address of the others with its sharing key.
+    pub const NOT_SHARED: &str = "NotShared";
     /// Routers are asked to drop all traffic to a VIP.
     pub const BLACKHOLED: &str = "Blackholed";
     /// A node rejects: its agent is older than the previous release, so it gets no updates.

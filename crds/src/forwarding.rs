@@ -73,10 +73,10 @@ pub enum Affinity {
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
 pub struct Draining {
-    /// The time for which established TCP connections stay on their backend, 0s to 24h. 0s moves them at once. With any other value, a Service's connections stay until they end. Default: 15m.
+    /// The time for which established TCP connections stay on their backend, 0s to 24h. 0s moves them at once. With any other value, a Service's connections stay until they end. Default: until they end, or 15m unless all static backends have an agent and a health check.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tcp_timeout: Option<DrainTimeout>,
-    /// The time for which UDP flows stay on their backend, 0s to 24h. 0s moves them at once. With any other value, a Service's answered sessions stay until they end. Default: 30s.
+    /// The time for which UDP flows stay on their backend, 0s to 24h. 0s moves them at once. With any other value, a Service's answered sessions stay until they end. Default: until they end, or 30s unless all static backends have an agent and a health check.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub udp_timeout: Option<DrainTimeout>,
 }

@@ -21,9 +21,13 @@ const MAX_PROBE_HEX: usize = 2 * MAX_PROBE_BYTES + 2;
         self.timeout.matches('^([0-9]{1,5}(ms|s|m|h)){1,3}$')) \
      || duration(self.timeout) <= duration(self.interval)",
 ).message("timeout is longer than interval, so checks would overlap: lower timeout or raise interval"))]
-#[x_kube(validation = Rule::new("[has(self.tcp), has(self.http), has(self.grpc), has(self.udp)].exists_one(set, set)")
-    .message("needs exactly one kind of check: write tcp, http, grpc or udp"))]
+#[x_kube(validation = Rule::new(
+    "(has(self.enabled) && !self.enabled) || [has(self.tcp), has(self.http), has(self.grpc), has(self.udp)].exists_one(set, set)",
+).message("needs exactly one kind of check: write tcp, http, grpc or udp"))]
 pub struct HealthCheck {
+    /// If false, static backends are not checked, and always count as healthy. Default: true.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub enabled: Option<bool>,
     /// A TCP check, which passes if the backend accepts a connection.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tcp: Option<TcpProbe>,

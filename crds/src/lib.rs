@@ -57,8 +57,8 @@ mod unknown;
 mod upstream;
 
 pub use address_pool::{
-    MAX_POOL_ENTRIES, PoolBgp, PoolLayer2, PoolUsage, WithoutEndpoints, XdpAddressPool, XdpAddressPoolSpec,
-    XdpAddressPoolStatus,
+    MAX_POOL_ENTRIES, MAX_SHARING_GROUPS, PoolBgp, PoolLayer2, PoolUsage, SharingGroup, WithoutEndpoints,
+    XdpAddressPool, XdpAddressPoolSpec, XdpAddressPoolStatus,
 };
 pub use address_set::{
     AsNumber, ColumnName, ConfigMapList, CountryCode, ListFile, MAX_HOST_ADDRESSES, MAX_SET_ASNS,

@@ -23,6 +23,7 @@ use crate::{
     doc = "An XdpLoadBalancer distributes connections to virtual IPs across backends, in the NIC driver of the \
          selected interfaces.",
     printcolumn(name = "Addresses", type_ = "string", json_path = ".spec.addresses[*]"),
+    printcolumn(name = "Announcer", type_ = "string", json_path = ".status.announcements[*].node"),
     printcolumn(name = "Healthy", type_ = "string", json_path = ".status.healthy"),
     printcolumn(name = "Nodes", type_ = "string", json_path = ".status.nodes.summary"),
     printcolumn(
@@ -46,8 +47,8 @@ use crate::{
     "!has(self.backends.static) || !self.backends.static.exists(b, b.address in self.addresses)",
 ).message("a virtual IP cannot be its own backend: write the server's own address"))]
 pub struct XdpLoadBalancerSpec {
-    /// The IPv4 and IPv6 virtual IPs (VIPs). They must be in an address pool of this namespace. Load balancers of one namespace
-    /// can share a VIP if their ports do not overlap and their nodeSelector and interfaces are equal.
+    /// The IPv4 and IPv6 virtual IPs (VIPs). They must be in an address pool of this namespace. Load balancers of one namespace,
+    /// or of a pool's sharing group, can share a VIP if their ports do not overlap and their nodeSelector and interfaces are equal.
     #[schemars(length(min = 1, max = "MAX_ADDRESSES"))]
     #[x_kube(merge_strategy = ListMerge::Set)]
     pub addresses: Vec<IpAddress>,
@@ -79,8 +80,8 @@ pub struct XdpLoadBalancerSpec {
     /// How long a backend keeps its flows after a change has moved their ring slots to another backend.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub draining: Option<Draining>,
-    /// The backend health check. Default: static backends always count as healthy, and the nodes of a Service get a
-    /// tunnel probe.
+    /// The backend health check. Default: static backends get a TCP check at the first TCP port that is no range, and the nodes of
+    /// a Service get a tunnel probe.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health_check: Option<HealthCheck>,
     /// The load that all backends together can take. Backends that have an XdpProtection in the mode Auto limit the new flows and

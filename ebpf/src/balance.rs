@@ -5,6 +5,7 @@
 pub mod agentless;
 pub mod choice;
 pub mod claims;
+mod clients;
 mod delivery;
 pub mod forwarded;
 pub mod hash;
@@ -30,8 +31,8 @@ use crate::scratch;
 use crate::tunnel::encapsulate::encapsulate;
 use choice::Choice;
 use hash::Flow;
-use own_flows::has_own_flow;
 use search::Receiver;
+use segment::is_syn;
 
 /// Balances a packet if it goes to a VIP. Returns a [`Choice`].
 #[unsafe(no_mangle)]
@@ -119,8 +120,13 @@ fn handle_without_flow(context: *mut xdp_md, packet: &Packet, vip: &AddressEntry
 /// Keeps the packet, or returns it to a balancer that asked about a flow that this node does not have.
 #[inline(always)]
 fn handle_as_backend(context: *mut xdp_md, packet: &Packet, service: &Service) -> Option<Choice> {
-    if signal::without_flag(packet.decapsulated) != signal::ASK || has_own_flow(context, packet) != 0 {
-        delivery::record(context, packet, packet.decapsulated);
+    let is_kept = match signal::without_flag(packet.decapsulated) {
+        signal::ASK => search::claims(context, packet, service),
+        signal::ASK_CLIENT if is_syn(packet) => clients::knows_client(packet) != 0,
+        _ => true,
+    };
+    if is_kept {
+        delivery::record(context, packet, service, packet.decapsulated);
         return None;
     }
 
@@ -144,7 +150,7 @@ fn forward(
     signal: u32,
 ) -> (u32, Counted) {
     if target.hop.state == HopState::Local as u8 {
-        delivery::record(context, packet, signal);
+        delivery::record(context, packet, service, signal);
         return (XDP_PASS, Counted::Pass);
     }
     if target.hop.state != HopState::Resolved as u8 {

@@ -11,7 +11,7 @@ use sluice_abi::{
     MAX_SLOTS, MAX_SOCKETS, MAX_TARGETS, MAX_VIP_SYNS, Mark, Node, NodeAddress, PEER_BUCKETS, Pattern,
     ProbeKey, RETRY_SLOTS, RecordV4, RecordV6, Redirect, Row, SAMPLE_RING, SEGMENT_BUCKETS, SENDER_BUCKETS,
     SET_BLOCK, SET_PLACES, STAGED_OFFSET, STATS, SUMMARY_WORDS, Sample, TRICKLE_BUCKETS, TRUSTED_SLOTS,
-    TapState, TargetKey, Trace, TrustedSource, ban, defence_word, handshake, reply, strays, table,
+    TapState, TargetKey, Trace, TrustedSource, ban, clients, defence_word, handshake, reply, strays, table,
 };
 
 use crate::table::Table;
@@ -188,6 +188,9 @@ pub static CLAIMS: Array<Claim, { MAX_CLAIMS as usize }> = Array::new();
 /// The times until which this node may have flows in ring slots that it does not own.
 #[btf_map]
 pub static STRAYS: Array<strays::Deadlines, 1> = Array::new();
+/// The clients with affinity that this node has served.
+#[btf_map]
+pub static CLIENTS: Array<clients::Group, { clients::GROUPS as usize }> = Array::new();
 /// The VIP of each recent SYN that was delivered to this node.
 #[btf_map]
 pub static VIP_SYNS: LruHashMap<ClientEnd, Address, { MAX_VIP_SYNS as usize }> = LruHashMap::new();

@@ -60,8 +60,10 @@ async fn run_until_stopped(config: Config, stop: CancellationToken) -> anyhow::R
     result
 }
 
-/// Starts the engine and all other tasks. Returns when `stop` is cancelled or any of them ends.
-async fn run_tasks(config: Config, started: Started, stop: CancellationToken) -> anyhow::Result<()> {
+/// Starts the engine and all other tasks. Returns when `signalled` is cancelled or any of them ends.
+async fn run_tasks(config: Config, started: Started, signalled: CancellationToken) -> anyhow::Result<()> {
+    // The tasks go on while the node hands its VIPs over.
+    let stop = CancellationToken::new();
     let (snapshot, changes) = watch_interfaces().await.context("watching this node's interfaces")?;
     let shard_store = Arc::new(DiskShardStore::new(started.store.clone()));
     let channels = create_channels(&config, changes, shard_store.clone());
@@ -97,12 +99,19 @@ async fn run_tasks(config: Config, started: Started, stop: CancellationToken) ->
 
     let bans = BanHistory::open(store.clone());
     tasks.spawn(bans.clone().follow(datapath.clone(), plan.clone()));
+    let departure = channels.balancer.departure()?;
     let mut speaker = channels.balancer.spawn(&mut tasks, &config, &datapath, store, has_booted)?;
     tasks.spawn(channels.checker.run(datapath.clone(), bans));
     tasks.spawn(channels.capturer.run(datapath.clone()));
 
     spawn_sampling_tasks(&mut tasks, &config, datapath, plan, channels.sampling).await?;
     tasks.spawn(async move { Ok(sluice_client::run(client, identity_store, channels.client).await?) });
+
+    let stopping = stop.clone();
+    let _departure = AbortOnDropHandle::new(tokio::spawn(async move {
+        departure.run(signalled).await;
+        stopping.cancel();
+    }));
 
     let result = tokio::select! {
         result = engine.run(channels.inputs, stop.clone()) => result,
@@ -264,6 +273,7 @@ fn balancer_channels(outputs: &Outputs, client: &ClientChannels) -> BalancerTask
         announced: watch::Sender::new(BTreeSet::new()),
         routed: watch::Sender::new(BTreeSet::new()),
         tunnels: watch::Sender::default(),
+        exit: watch::Sender::default(),
     }
 }
 

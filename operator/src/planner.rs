@@ -59,7 +59,7 @@ use classes::Planner;
 use earlier_sets::EarlierSets;
 pub use kept::{KeptBalancer, KeptClass, LOST_GENERATION, kept_uid};
 use rings::rings_of;
-pub use rings::{AllDrains, AllRings, BackendStates, held_backends, placement};
+pub use rings::{AllDrains, AllRings, BackendStates, has_agentless_backend, held_backends, placement};
 
 /// The plans to commit, and the objects that were left out of them.
 #[derive(Debug, Default)]

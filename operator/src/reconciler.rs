@@ -45,6 +45,7 @@ use sluice_telemetry::Watchdog;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 
+use crate::address_owners::AddressOwners;
 use crate::change_trace::{ChangeTracker, versions};
 use crate::clock::{Timestamps, monotonic_ms, now};
 use crate::fleet_status::diagnose::DiagnoseRequest;
@@ -78,6 +79,7 @@ pub struct Reconciler {
     mitigations: Mitigations,
     plans: Plans,
     plan_facts: PlanFacts,
+    owners: AddressOwners,
     status: StatusBoard,
     schedule: Schedule,
     changes: ChangeTracker,
@@ -132,6 +134,7 @@ impl Reconciler {
             mitigations,
             plans,
             plan_facts,
+            owners: AddressOwners::restore(&committed),
             status: StatusBoard::new(fleet_status),
             schedule: Schedule::new(),
             changes,
@@ -210,6 +213,7 @@ impl Reconciler {
                     self.mitigations.on_event(event, &self.index, &self.status.current())
                 }
                 Some(decision) = inputs.decisions.recv(), if self.is_synced => self.mitigations.decide(decision),
+                Some(outcome) = self.owners.next_outcome() => self.owners.record(outcome),
                 Ok(()) = inputs.checkpoint_risk.changed() => {
                     self.status.set_checkpoint_risk(inputs.checkpoint_risk.borrow().clone());
                     false
@@ -286,6 +290,7 @@ impl Reconciler {
         let epoch = self.commit(&committed, mitigation_blobs).await?;
 
         self.plans.mark_committed();
+        self.owners.call_webhooks(&self.plans.current().snapshot, self.index.desired(), epoch);
         self.changes.committed(epoch);
         self.mitigations.committed(&self.leadership, &self.index).await?;
         self.remove_outdated_revisions().await?;
@@ -350,6 +355,7 @@ impl Reconciler {
             blobs.extend([self.unloaded.entry()]);
         }
         blobs.extend(self.takeover.kept_entry(committed));
+        blobs.extend(self.owners.entry(committed));
         blobs.extend(mitigation_blobs);
         blobs.extend(self.changes.blob(fleet_plan, committed));
         let applied = self.leadership.propose(self.plans.to_command(committed, blobs)).await?;
@@ -410,6 +416,7 @@ impl Reconciler {
             expected: self.plan_facts.expected(),
             registry: self.agents.registry(),
             pod_losses: self.plans.pod_losses(),
+            owners: &self.owners,
             ahead: self.takeover.ahead(),
             kept: self.takeover.kept(),
             unloaded: &self.unloaded,
@@ -425,6 +432,10 @@ impl Reconciler {
         self.agents.extend_deadlines(self.leadership.lapses(), now);
         let epoch = self.leadership.raft().state().borrow().epoch;
         let mut needs_plan = self.agents.advance_turns();
+        if self.plans.has_planned() {
+            let snapshot = &self.plans.current().snapshot;
+            needs_plan |= self.owners.update(snapshot, self.index.desired(), self.agents.registry(), now);
+        }
 
         let observations = self.plan_facts.expected().rollouts.observations(self.agents.registry(), now);
         let mut status = self.build_status(&observations, epoch, at);
@@ -470,6 +481,7 @@ impl Reconciler {
             joining_ends.filter(|end| *end > now).min(),
             self.agents.next_deadline(now),
             self.plans.next_deadline(now),
+            self.owners.next_deadline(now),
             self.takeover.next_check(self.leadership.raft(), now),
         ];
         deadlines.into_iter().flatten().min()

@@ -4,6 +4,7 @@
 //! `decide` is a pure function from the cluster's state to the wanted state, and `writer` sends the difference to the API server.
 
 mod allocate;
+mod announcers;
 mod backoff;
 mod capacity;
 mod cluster;
@@ -16,6 +17,7 @@ mod ports;
 mod preferred;
 mod proxy_delay;
 mod request;
+mod sharing;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -32,6 +34,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::args::ServiceArgs;
 use crate::fleet_status::FleetStatus;
+use announcers::Announcers;
 pub use capacity::PROTECTED;
 use cluster::{Assigned, Cluster};
 use former::FormerAddresses;
@@ -61,6 +64,7 @@ impl ServiceController {
         let mut assigned = Assigned::new();
         let mut proxy_delay = ProxyDelay::default();
         let mut announced = floods::Announced::default();
+        let mut announcers = Announcers::default();
         loop {
             let state = desired.borrow_and_update().clone();
             let fleet = fleet_status.borrow().clone();
@@ -76,7 +80,8 @@ impl ServiceController {
                     proxy_delay.apply(decision.service, &mut decision.status, decided_at);
                     assigned.insert(decision.service.uid().unwrap_or_default(), decision.reserved.clone());
                 }
-                let events = announced.update(&decisions.services, &floods);
+                let mut events = announced.update(&decisions.services, &floods);
+                events.extend(announcers.update(&cluster));
                 next_pass += next_pass.elapsed() * PAUSE_FACTOR;
 
                 let write_retry_at = writer.write(decisions).await;

@@ -40,6 +40,18 @@ The rules follow operator/admit/src/fleet.rs and must never be stricter. Helm re
   {{- with (.sflow).listen }}
     {{- include "sluice.fleet.socket" (dict "field" "fleet.sflow.listen" "text" .) }}
   {{- end }}
+  {{- $webhooks := list }}
+  {{- range $i, $webhook := .addressWebhooks }}
+    {{- $field := printf "fleet.addressWebhooks[%d]" $i }}
+    {{- include "sluice.fleet.name" (dict "field" (print $field ".name") "text" .name) }}
+    {{- if has .name $webhooks }}
+      {{- fail (printf "%s.name: an earlier webhook has this name: rename one" $field) }}
+    {{- end }}
+    {{- $webhooks = append $webhooks .name }}
+    {{- with .url }}
+      {{- include "sluice.fleet.url" (dict "field" (print $field ".url") "text" .) }}
+    {{- end }}
+  {{- end }}
   {{- range $i, $webhook := (.notifications).webhooks }}
     {{- with .url }}
       {{- include "sluice.fleet.url" (dict "field" (printf "fleet.notifications.webhooks[%d].url" $i) "text" .) }}

@@ -29,10 +29,10 @@ pub use report::{Error, Import, Note};
 /// The first invalid field, or an input without pools and peers.
 pub fn convert(input: Input, namespace: &str) -> Result<Import> {
     input.check()?;
-    let pools = pool::read_all(&input)?;
+    let mut pools = pool::read_all(&input)?;
     let peers = peer::read_all(&input)?;
     let advertisements = advertisement::read_all(&input, &pools)?;
-    service::check_all(&input, &pools)?;
+    service::check_all(&input, &mut pools)?;
 
     let mut objects = Vec::new();
     for (pool, pool_advertisements) in pools.iter().zip(advertisement::by_pool(&advertisements, &pools)) {

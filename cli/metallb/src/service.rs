@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use serde_json::json;
+
 use crate::Input;
 use crate::addresses::address;
 use crate::field::Field;
@@ -12,6 +14,7 @@ use crate::report::Result;
 
 const CLASS: &str = "sluice.dev/xdp";
 const MAX_PORTS: usize = 64;
+const MAX_SHARING_GROUPS: usize = 64;
 const PREFIXES: [&str; 2] = ["metallb.io/", "metallb.universe.tf/"];
 const ANNOTATIONS: [&str; 4] =
     ["loadBalancerIPs", "address-pool", "allow-shared-ip", "ip-allocated-from-pool"];
@@ -31,8 +34,17 @@ struct Claim<'a> {
     ports: PortCount,
 }
 
-pub fn check_all(input: &Input, pools: &[Pool]) -> Result<()> {
-    let mut claims: BTreeMap<String, Vec<Claim>> = BTreeMap::new();
+/// Services use these together.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Shared {
+    Address(IpAddr),
+    /// The key of Services that have no address yet.
+    Key(String),
+}
+
+/// Adds notes to the Services, and lets the namespaces that share an address go on doing so.
+pub fn check_all(input: &Input, pools: &mut [Pool]) -> Result<()> {
+    let mut claims: BTreeMap<Shared, Vec<Claim>> = BTreeMap::new();
     let pool_names: BTreeSet<String> = pools.iter().map(|pool| pool.object.new_name()).collect();
     // The last address of each range, by its first address.
     let ranges: BTreeMap<IpAddr, IpAddr> =
@@ -43,7 +55,7 @@ pub fn check_all(input: &Input, pools: &[Pool]) -> Result<()> {
         let addresses = addresses(service)?;
         let sharing_key = annotation(service, "allow-shared-ip")?;
         if addresses.is_empty() && sharing_key.is_set() {
-            let shared = format!("the key {}", sharing_key.value);
+            let shared = Shared::Key(sharing_key.value.to_string());
             claims.entry(shared).or_default().push(Claim { field: sharing_key, ports });
         }
         for (address, field) in addresses {
@@ -53,29 +65,50 @@ pub fn check_all(input: &Input, pools: &[Pool]) -> Result<()> {
                     format!("no imported pool has {address}, so Sluice would report AddressNotGranted");
                 field.note(&difference, "add the address to a pool");
             }
-            claims.entry(address.to_string()).or_default().push(Claim { field, ports });
+            claims.entry(Shared::Address(address)).or_default().push(Claim { field, ports });
         }
     }
     for (shared, users) in &claims {
-        check_sharing(shared, users);
+        check_port_count(shared, users);
+    }
+    for pool in pools {
+        add_sharing_groups(pool, &claims);
     }
     Ok(())
 }
 
-/// Adds a note to each Service if they cannot all use `shared`, which describes an address or a sharing key.
-fn check_sharing(shared: &str, users: &[Claim]) {
-    let namespaces = users.iter().map(|claim| claim.field.object.namespace.as_deref().unwrap_or("default"));
-    let difference = if BTreeSet::from_iter(namespaces).len() > 1 {
-        format!(
-            "several namespaces share {shared}, and Sluice shares an address only within one, so the newer Services would lose it"
-        )
-    } else if users.len() > 1 && shared_entries(users) > MAX_PORTS {
-        format!(
-            "the Services that share {shared} have more than Sluice's {MAX_PORTS} ports or ranges in total"
-        )
-    } else {
+fn add_sharing_groups(pool: &mut Pool, claims: &BTreeMap<Shared, Vec<Claim>>) {
+    let mut groups = BTreeSet::new();
+    for (shared, users) in claims {
+        let may_use_pool = match shared {
+            Shared::Address(address) => {
+                pool.addresses.iter().any(|entry| (entry.first..=entry.last).contains(address))
+            }
+            Shared::Key(_) => true,
+        };
+        let namespaces =
+            users.iter().map(|claim| claim.field.object.namespace.as_deref().unwrap_or("default"));
+        let namespaces = BTreeSet::from_iter(namespaces);
+        if may_use_pool && namespaces.len() > 1 {
+            groups.insert(namespaces);
+        }
+    }
+    let groups = groups.into_iter().map(|namespaces| json!({"namespaces": namespaces}));
+    pool.spec["sharing"] = json!(pool.object.at_most(MAX_SHARING_GROUPS, "spec.addresses", groups));
+}
+
+/// Adds a note to each Service if their ports do not fit one address.
+fn check_port_count(shared: &Shared, users: &[Claim]) {
+    if users.len() == 1 || shared_entries(users) <= MAX_PORTS {
         return;
+    }
+    let shared = match shared {
+        Shared::Address(address) => address.to_string(),
+        Shared::Key(key) => format!("the key {key}"),
     };
+    let difference = format!(
+        "the Services that share {shared} have more than Sluice's {MAX_PORTS} ports or ranges in total"
+    );
     for Claim { field, .. } in users {
         field.note(&difference, "give the Services separate addresses");
     }

@@ -1,5 +1,7 @@
 //! Notes about Services.
 
+use serde_json::json;
+
 use crate::{assert_note, import, pool};
 
 fn service(namespace: &str, name: &str, annotations: &str, spec: &str) -> String {
@@ -33,12 +35,14 @@ fn rejected_settings_get_notes() {
 }
 
 #[test]
-fn sharing_gets_notes_only_across_namespaces() {
+fn namespaces_that_share_an_address_become_a_group_of_its_pool() {
     for status in ["", "status: {loadBalancer: {ingress: [{ip: 192.0.2.1}]}}\n"] {
         let sharer = |namespace, name| service(namespace, name, "metallb.io/allow-shared-ip: k", "") + status;
-        for (namespace, count) in [("web", 0), ("mail", 2)] {
+        for (namespace, groups) in [("web", json!(null)), ("mail", json!([{"namespaces": ["mail", "web"]}]))]
+        {
             let import = import(&[pool(1, ""), sharer("web", "a"), sharer(namespace, "b")]);
-            assert_eq!(import.notes.iter().filter(|note| note.object.starts_with("Service/")).count(), count);
+            assert_eq!(import.objects[0]["spec"]["sharing"], groups);
+            assert!(import.notes.iter().all(|note| !note.object.starts_with("Service/")));
         }
     }
 }

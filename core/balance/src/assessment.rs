@@ -36,6 +36,7 @@ pub struct BalancerState {
     /// A backend without an entry is not checked.
     pub backends: BTreeMap<IpAddr, BackendState>,
     pub proxy: Proxy,
+    pub rules: ProxyRules,
     /// kube-proxy has answered on this node, and has not been removed since.
     pub has_kube_proxy: bool,
     /// Cilium's agent and its programs run on this node.
@@ -81,6 +82,17 @@ pub enum Proxy {
     Absent(String),
 }
 
+/// Whether this node's kube-proxy has written the rules for a Service's address.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ProxyRules {
+    /// It has, or the node cannot tell.
+    #[default]
+    Present,
+    /// A working kube-proxy may still be about to write them.
+    Awaited,
+    Missing,
+}
+
 /// The conclusions from one set of results.
 #[derive(Default)]
 pub struct Findings {
@@ -101,6 +113,8 @@ pub struct Assessor {
     pub is_connected: bool,
     /// The [strays](crate::strays) of this node.
     pub own_strays: u64,
+    /// The uids of the Services whose address kube-proxy does not translate.
+    pub untranslated: BTreeSet<String>,
     /// The node has booted, and has not assessed its stored plan yet.
     pub has_booted: bool,
     /// The checks that have ever passed.
@@ -192,7 +206,10 @@ impl Assessor {
 
     /// Whether the findings can change without a new result.
     pub fn has_timers(&self) -> bool {
-        !self.troubles.is_empty() || self.proxy_closed_at.is_some() || !self.awaited.is_empty()
+        !self.troubles.is_empty()
+            || self.proxy_closed_at.is_some()
+            || !self.awaited.is_empty()
+            || !self.outages.is_empty()
     }
 
     /// Draws the conclusions from the current results of the checks.
@@ -209,6 +226,7 @@ impl Assessor {
         results.retain(|id, _| checks.contains_key(id));
         self.note_passed_checks(checks, &results);
         self.forget_removed_proxy(&results, now);
+        self.outages.expire(|ping| checks.contains_key(ping), now);
 
         let working_tunnels = self.working_tunnels(own_addresses);
         let is_remote_ping = |id: &CheckId| {
@@ -242,7 +260,6 @@ impl Assessor {
         for part in &plan.balancers.parts {
             self.assess_balancer(part, &round, &mut findings);
         }
-        self.outages.retain(|ping| checks.contains_key(ping));
         findings
     }
 

@@ -1,5 +1,6 @@
 //! Decides for which VIPs this node attracts traffic, and how it ranks among the other nodes.
 
+mod mobility;
 mod preference;
 mod readiness;
 mod standing;
@@ -13,10 +14,11 @@ use sluice_plan::{BalancerPart, Hash};
 use crate::assessment::Assessment;
 use crate::checks::Paths;
 use crate::view::View;
+use mobility::Mobility;
 use preference::{pinned_vips, preferred_vips};
 use readiness::Backends;
 pub use readiness::Readiness;
-use standing::{Standing, has_working_tunnel, tunnelled_vips};
+use standing::Standing;
 
 /// For this long after the agent starts, an unusable path may only be waiting for its neighbour.
 const STARTUP_GRACE: Duration = Duration::from_secs(1);
@@ -34,19 +36,34 @@ pub struct Attraction {
     pub preferred: BTreeSet<IpAddr>,
     /// The VIPs with connections that only this node can find. A preferred node leaves them here.
     pub pinned: BTreeSet<IpAddr>,
+    /// The VIPs that this node hands over to any node that can serve them.
+    pub leaving: BTreeSet<IpAddr>,
+    /// The VIPs that this node may take from a node that announces more.
+    pub spreadable: BTreeSet<IpAddr>,
     /// Other nodes have probably taken over this node's VIPs, and should keep them.
     pub was_cut_off: bool,
     /// The BGP routes. While this is `None`, the router keeps the previous agent's routes.
     pub routes: Option<BTreeMap<IpAddr, Rank>>,
     /// The VIPs whose connections survive a move to another node. An exiting agent lowers their rank.
     pub movable: BTreeSet<IpAddr>,
+    /// Set once the agent is about to exit.
+    pub exit: Option<Exit>,
+}
+
+/// The reason why an agent exits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Exit {
+    /// Only the agent stops, as far as it knows.
+    Restart,
+    /// The machine shuts down.
+    Shutdown,
 }
 
 /// The preference of a route, from the best to the worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rank {
     Normal,
-    /// The node can serve the VIP, but its plan may be outdated.
+    /// The node can serve the VIP, but its plan may be outdated, or it is out of service.
     HeldBack,
     LastResort,
     /// The node is a last resort, and its plan may be outdated.
@@ -57,6 +74,7 @@ pub(crate) struct Attractor {
     pub is_connected: bool,
     /// A neighbour has newer load balancers.
     pub is_behind: bool,
+    pub exit: Option<Exit>,
     started: Instant,
     /// The last time at which the agent had a connection to the operator, or else its start.
     connected_at: Instant,
@@ -72,6 +90,7 @@ impl Attractor {
         Attractor {
             is_connected: false,
             is_behind: false,
+            exit: None,
             started: now,
             connected_at: now,
             standing: Standing::new(stored, now),
@@ -107,25 +126,51 @@ impl Attractor {
         let serving = readiness.serving(self.served.as_ref().unwrap_or(&readiness.unknown));
         self.served = Some(serving.clone());
         let held_back = self.standing.held_back(view, assessment, self.is_connected, now);
-        let routes = held_back.as_ref().map(|held_back| {
-            serving.iter().map(|vip| (*vip, self.rank(vip, held_back, &readiness))).collect()
-        });
-        let has_tunnel = has_working_tunnel(&view.plan, assessment);
+        let Mobility { movable, leaving, mut spreadable } = Mobility::of(view, assessment);
+        let mut pinned = pinned_vips(&view.plan.balancers, assessment);
+        let mut leaving = &leaving - &pinned;
+        let mut preferred = preferred_vips(&view.plan.balancers, assessment);
+        let is_going_dark = self.is_going_dark(view);
+        if is_going_dark {
+            leaving.clone_from(&serving);
+            pinned.clear();
+        }
         // A node with an outdated plan could take a VIP whose slots it has lost.
-        let preferred = if self.is_connected && self.standing.has_current_plan() {
-            preferred_vips(&view.plan.balancers, assessment)
-        } else {
-            BTreeSet::new()
-        };
+        if is_going_dark || !self.is_connected || !self.standing.has_current_plan() {
+            preferred.clear();
+            spreadable.clear();
+        }
+
+        let routes = held_back.as_ref().map(|held_back| {
+            let rank = |vip: &IpAddr| {
+                let best = if leaving.contains(vip) { Rank::HeldBack } else { Rank::Normal };
+                self.rank(vip, held_back, &readiness).max(best)
+            };
+            serving.iter().map(|vip| (*vip, rank(vip))).collect()
+        });
+        // Graceful restart would keep the routes of a machine that is off.
+        let routes = if self.exit == Some(Exit::Shutdown) { Some(BTreeMap::new()) } else { routes };
         Attraction {
             preferred,
-            pinned: pinned_vips(&view.plan.balancers, assessment),
-            movable: if has_tunnel { tunnelled_vips(&view.plan) } else { BTreeSet::new() },
+            pinned,
+            leaving,
+            spreadable,
+            movable,
             held_back: held_back.unwrap_or_default(),
             was_cut_off: self.standing.was_cut_off(),
+            exit: self.exit,
             readiness,
             serving,
             routes,
+        }
+    }
+
+    /// An agent in a container cannot see that its machine shuts down. It assumes so if it exits on a node that is out of service.
+    fn is_going_dark(&self, view: &View) -> bool {
+        match self.exit {
+            None => false,
+            Some(Exit::Restart) => view.is_out_of_service(),
+            Some(Exit::Shutdown) => true,
         }
     }
 

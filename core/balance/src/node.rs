@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
 use crate::assessment::{Assessment, Assessor};
-use crate::attraction::{Attraction, Attractor};
+use crate::attraction::{Attraction, Attractor, Exit};
 use crate::checks::{Checks, Health, Paths, kube_proxy, routes};
 use crate::forwarding::Detours;
 use crate::report::Report;
@@ -30,6 +30,10 @@ pub enum Input {
     Router(bool),
     /// The [`strays`](crate::strays) of this node's own program. The driver reads them before each poll.
     Strays(u64),
+    /// The uids of the Services whose address this node's kube-proxy does not translate.
+    Untranslated(BTreeSet<String>),
+    /// The agent is about to exit.
+    Exit(Exit),
 }
 
 /// The programs that are attached to the node's interfaces.
@@ -50,7 +54,7 @@ pub enum Output {
     /// The health of each load balancer's backends, for the leader.
     Votes(Vec<Health>),
     Report(Report),
-    Attraction(Attraction),
+    Attraction(Box<Attraction>),
 }
 
 /// The steps of a decision, from the last to the first. An input repeats one step and all that follow it.
@@ -113,8 +117,8 @@ impl Node {
             Input::Programs(programs) if *programs == self.programs => None,
             Input::Strays(strays) if *strays == self.assessor.own_strays => None,
             Input::View(_) | Input::Paths(_) | Input::Programs(_) => Some(Step::DeriveChecks),
-            Input::Results(_) | Input::Strays(_) => Some(Step::Assess),
-            Input::Connected(_) | Input::Behind(_) | Input::Router(_) => Some(Step::Attract),
+            Input::Results(_) | Input::Strays(_) | Input::Untranslated(_) => Some(Step::Assess),
+            Input::Connected(_) | Input::Behind(_) | Input::Router(_) | Input::Exit(_) => Some(Step::Attract),
         };
         self.outdated = self.outdated.max(step);
         match input {
@@ -126,6 +130,8 @@ impl Node {
             Input::Behind(is_behind) => self.attractor.is_behind = is_behind,
             Input::Router(is_established) => self.attractor.set_router(is_established),
             Input::Strays(strays) => self.assessor.own_strays = strays,
+            Input::Untranslated(uids) => self.assessor.untranslated = uids,
+            Input::Exit(exit) => self.attractor.exit = Some(exit),
         }
     }
 
@@ -161,11 +167,11 @@ impl Node {
         if has_released {
             self.assess(now);
         }
-        let report = Report::of(&self.assessment);
-        self.outputs.extend(store_if_changed(&mut self.published.report, report).map(Output::Report));
         let attraction = self.attractor.decide(&self.view, &self.paths, &self.assessment, now);
-        self.outputs
-            .extend(store_if_changed(&mut self.published.attraction, attraction).map(Output::Attraction));
+        let report = Report::of(&self.view, &self.assessment, &attraction);
+        self.outputs.extend(store_if_changed(&mut self.published.report, report).map(Output::Report));
+        let changed = store_if_changed(&mut self.published.attraction, attraction);
+        self.outputs.extend(changed.map(Box::new).map(Output::Attraction));
     }
 
     /// Hands ended detours over to the leader, and returns true if there were any.

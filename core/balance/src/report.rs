@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use crate::assessment::{Assessment, BackendState, BalancerState, Proxy};
+use crate::assessment::{Assessment, BackendState, BalancerState, Proxy, ProxyRules};
+use crate::attraction::{Attraction, Rank};
+use crate::view::View;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Report {
@@ -11,6 +13,8 @@ pub struct Report {
     pub balancers: BTreeMap<String, BalancerReport>,
     pub has_kube_proxy: bool,
     pub has_cilium: bool,
+    /// The VIPs that this node serves, among those without ARP and NDP. `None` until the node knows them.
+    pub offers: Option<BTreeMap<IpAddr, Rank>>,
 }
 
 /// The message `ServiceState` describes these fields.
@@ -18,6 +22,7 @@ pub struct Report {
 pub struct BalancerReport {
     pub proxy_failure: String,
     pub proxy_is_absent: bool,
+    pub rules: ProxyRules,
     pub has_tcp_strays: bool,
     pub has_udp_strays: bool,
     pub is_checking: bool,
@@ -26,15 +31,22 @@ pub struct BalancerReport {
 }
 
 impl Report {
-    pub(crate) fn of(states: &Assessment) -> Report {
+    pub(crate) fn of(view: &View, states: &Assessment, attraction: &Attraction) -> Report {
         let reports = states.iter().map(|(uid, state)| (uid, BalancerReport::of(state)));
         let reports = reports.filter(|(_, report)| *report != BalancerReport::default());
         Report {
             balancers: reports.map(|(uid, report)| (uid.clone(), report)).collect(),
             has_kube_proxy: states.values().any(|state| state.has_kube_proxy),
             has_cilium: states.values().any(|state| state.has_cilium),
+            offers: attraction.routes.as_ref().map(|routes| offers(view, routes)),
         }
     }
+}
+
+fn offers(view: &View, routes: &BTreeMap<IpAddr, Rank>) -> BTreeMap<IpAddr, Rank> {
+    let settings = view.balanced().flat_map(|part| &part.advertising.layer2);
+    let without_layer2 = settings.filter(|(_, is_on)| !is_on);
+    without_layer2.filter_map(|(vip, _)| Some((*vip, *routes.get(vip)?))).collect()
 }
 
 impl BalancerReport {
@@ -47,6 +59,7 @@ impl BalancerReport {
         BalancerReport {
             proxy_failure,
             proxy_is_absent,
+            rules: state.rules,
             has_tcp_strays: state.has_tcp_strays,
             has_udp_strays: state.has_udp_strays,
             is_checking: state.backends.values().any(|backend| *backend == BackendState::Unknown),

@@ -17,6 +17,7 @@ mod vip;
 mod weights;
 
 pub use balancer::{Rings, advance, advance_with, held_backends, repair_all, vips};
+pub use drain_rules::follows_flows;
 pub use drains::{
     Drain, Drains, LiveBackends, MAX_PREVIOUS, Previous, draining_backends, next_deadline, restart_drains,
 };

@@ -20,6 +20,11 @@ pub struct View {
 }
 
 impl View {
+    /// Whether the node is cordoned or not Ready.
+    pub fn is_out_of_service(&self) -> bool {
+        self.plan.balancers.parts.iter().any(|part| part.maintenance.is_out_of_service)
+    }
+
     /// Returns the load balancers whose packets this node can forward.
     pub(crate) fn balanced(&self) -> impl Iterator<Item = &BalancerPart> {
         let parts = self.plan.balancers.parts.iter().enumerate();

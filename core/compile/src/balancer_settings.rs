@@ -11,8 +11,8 @@ use sluice_policy::{self as policy, AddressPool, Balancer, Tunnel};
 
 use crate::input::BalancerInput;
 
-/// The check of a Service's nodes, unless the balancer has its own.
-const TUNNEL_CHECK: HealthCheck =
+/// The timing of the check of a balancer without its own. A Service's check needs no port.
+const DEFAULT_CHECK: HealthCheck =
     HealthCheck { port: 0, interval_ms: 2000, timeout_ms: 1000, rise: 2, fall: 3 };
 
 pub fn health_check(balancer: &Balancer) -> Option<HealthCheck> {
@@ -24,8 +24,8 @@ pub fn health_check(balancer: &Balancer) -> Option<HealthCheck> {
             rise: check.rise,
             fall: check.fall,
         }),
-        None if balancer.is_checked() => Some(TUNNEL_CHECK),
-        None => None,
+        None if balancer.options.service.is_some() => Some(DEFAULT_CHECK),
+        None => balancer.default_check_port().map(|port| HealthCheck { port, ..DEFAULT_CHECK }),
     }
 }
 
@@ -108,7 +108,7 @@ pub fn fallback(input: &BalancerInput) -> Fallback {
 
 fn probe(balancer: &Balancer) -> Probe {
     match balancer.health_check.as_ref().map(|check| check.probe.clone()) {
-        None if balancer.is_checked() => Probe::Tunnel,
+        None if balancer.options.service.is_some() => Probe::Tunnel,
         None | Some(policy::Probe::Tcp) => Probe::Tcp,
         Some(policy::Probe::Http { path, host, tls }) => Probe::Http { path, host, tls },
         Some(policy::Probe::Grpc { service, tls }) => Probe::Grpc { service, tls },

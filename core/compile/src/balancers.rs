@@ -84,6 +84,8 @@ impl Tables {
             service: service_settings(input),
             advertising: advertising(input),
             fallback: fallback(input),
+            maintenance: input.maintenance.clone(),
+            has_default_check: balancer.default_check_port().is_some(),
             vips,
             targets,
         }

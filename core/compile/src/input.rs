@@ -2,7 +2,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use sluice_balance::rings::{Drain, Drains, Rings, Vip};
-use sluice_plan::{Failsafe, NodeSampling};
+use sluice_plan::{Failsafe, Maintenance, NodeSampling};
 use sluice_policy::{AddressPool, Balancer, BgpPeer, Filter};
 
 /// Everything that the nodes of one class have to enforce, in any order.
@@ -44,6 +44,7 @@ pub struct BalancerInput<'a> {
     pub cluster_ip: Option<IpAddr>,
     /// All pools, in the order in which they assign addresses.
     pub pools: &'a [AddressPool],
+    pub maintenance: Maintenance,
 }
 
 impl<'a> BalancerInput<'a> {
@@ -64,6 +65,7 @@ impl<'a> BalancerInput<'a> {
             is_empty: false,
             cluster_ip: None,
             pools: &[],
+            maintenance: Maintenance::default(),
         }
     }
 

@@ -179,7 +179,10 @@ fn link_settings(wanted: &Announcements) -> BTreeMap<(u32, Mac), Settings> {
         let is_fit = !gives_way && !wanted.last_resort.contains(&address);
         let is_preferred = is_fit && !holds_back && wanted.preferred.contains(&address);
         let is_pinned = wanted.pinned.contains(&address);
-        let candidacy = Candidacy { is_fit, holds_back, is_preferred, is_pinned, revision };
+        let is_leaving = wanted.leaving.contains(&address);
+        let may_spread = is_fit && !holds_back && wanted.spreadable.contains(&address);
+        let candidacy =
+            Candidacy { is_fit, holds_back, is_preferred, is_pinned, is_leaving, may_spread, revision };
         links.entry((ifindex, mac)).or_default().vips.insert(address, candidacy);
     }
     links

@@ -29,6 +29,10 @@ pub struct Announcements {
     pub preferred: BTreeSet<IpAddr>,
     /// The addresses that a preferred node must not take from this one.
     pub pinned: BTreeSet<IpAddr>,
+    /// The addresses that this node hands over to any fit candidate.
+    pub leaving: BTreeSet<IpAddr>,
+    /// The addresses that this node may take from an owner that has more.
+    pub spreadable: BTreeSet<IpAddr>,
     /// This node is cut off or has just returned. Its claims to the addresses in `held_back` lose to all others.
     pub was_cut_off: bool,
     /// A hash of each VIP's configuration. Nodes that have the same configuration must have the same hash.

@@ -7,6 +7,11 @@ use std::net::IpAddr;
 
 use crate::{Epoch, Mac};
 
+/// An owner that must keep its VIP gives its claim this date, which no other claim can precede.
+pub const PINNED_DATE: u32 = 0;
+/// An owner that wants to hand its VIP over gives its claim this date, which every other claim precedes.
+pub const LEAVING_DATE: u32 = u32::MAX;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Stage {
     /// The node has just lost the VIP. Neighbours may still have its MAC address, so the winner must broadcast again.
@@ -23,7 +28,7 @@ pub struct Claim {
     pub is_fit: bool,
     /// A neighbour has asked for the VIP recently. A successor broadcasts such VIPs first.
     pub is_in_demand: bool,
-    /// The Unix time of the claim, in seconds. A [preference](crate::preference) can make it earlier.
+    /// The Unix time of the claim, in seconds. A claim that displaces a healthy owner has an earlier one.
     pub since: u32,
     /// The hash of the VIP's configuration on the node.
     pub revision: u32,
@@ -59,6 +64,19 @@ impl Contender {
     /// A later epoch alone proves nothing, because the operator skips nodes that an epoch does not affect.
     pub fn has_newer_plan_than(&self, other: &Contender) -> bool {
         self.claim.revision != other.claim.revision && self.epoch > other.epoch
+    }
+
+    /// Returns the date of an active claim that displaces a healthy owner, if this node may make one.
+    ///
+    /// Every node ranks the older claim higher, so heartbeats need no field for the reason.
+    pub fn winning_date(&self, owner: &Contender, unix_time: u32) -> Option<u32> {
+        // A pending owner may still find that another host uses the address.
+        if owner.claim.stage != Stage::Active || owner.has_newer_plan_than(self) {
+            return None;
+        }
+        // No date precedes that of a pinned owner, and this node must not look pinned itself.
+        let earlier = owner.claim.since.checked_sub(1).filter(|date| *date > PINNED_DATE)?;
+        Some(earlier.min(unix_time))
     }
 
     /// Whether this claim wins against the other. A node that can serve the VIP beats a last resort, even one with a newer plan.

@@ -1,14 +1,15 @@
 //! Elects the owner of one VIP on one link.
 //!
 //! Only the owner makes a claim. A candidate claims the VIP when it has no owner, when the owner is a last resort and the candidate is
-//! not, when the owner's plan is stale, or when the candidate has all of the VIP's traffic. Of two claims, the lower one yields.
+//! not, when the owner's plan is stale, when the owner is leaving, or when the candidate has all of the VIP's traffic. Of two claims, the
+//! lower one yields.
 
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use crate::claim::{Claim, Contender, Stage, priority};
+use crate::claim::{Claim, Contender, LEAVING_DATE, PINNED_DATE, Stage, priority};
 use crate::peers::Peers;
-use crate::preference::{PINNED_DATE, Preference};
+use crate::preference::Preference;
 use crate::tenure::Tenure;
 use crate::{Epoch, Mac};
 
@@ -26,6 +27,8 @@ const REJOIN_WAIT: Duration = Duration::from_millis(2500);
 const STALE_AFTER: Duration = Duration::from_secs(5);
 /// A lost claim stays visible for this long.
 const YIELD_NOTICE: Duration = Duration::from_millis(1500);
+/// A candidate takes VIPs from busier owners once it has been fit for this long, so that a node that keeps failing gets none.
+const SPREAD_AFTER: Duration = Duration::from_secs(30);
 /// A VIP is in demand for this long after a request.
 const DEMAND: Duration = Duration::from_secs(600);
 
@@ -39,6 +42,10 @@ pub struct Candidacy {
     pub is_preferred: bool,
     /// A preferred node must not take the VIP from this one.
     pub is_pinned: bool,
+    /// The node hands the VIP over to any fit candidate, and lets those claim first.
+    pub is_leaving: bool,
+    /// The node may take the VIP from an owner that has more. It is fit and does not hold back.
+    pub may_spread: bool,
     pub revision: u32,
 }
 
@@ -59,6 +66,7 @@ pub struct Election {
     candidacy: Candidacy,
     preference: Preference,
     candidate_since: Instant,
+    may_spread_since: Option<Instant>,
     role: Role,
     asked_at: Option<Instant>,
 }
@@ -85,6 +93,8 @@ struct Candidate {
     notice_until: Option<Instant>,
     vacant_since: Option<Instant>,
     unfit_since: Option<Instant>,
+    /// The time since which this node could take the VIP from an owner that is leaving.
+    invited_since: Option<Instant>,
     behind: Option<Lag>,
 }
 
@@ -99,12 +109,25 @@ impl Election {
     pub fn new(vip: IpAddr, candidacy: Candidacy, now: Instant) -> Election {
         let role = Role::Candidate(Candidate::default());
         let preference = Preference::None;
-        Election { vip, candidacy, preference, candidate_since: now, role, asked_at: None }
+        Election {
+            vip,
+            candidacy,
+            preference,
+            candidate_since: now,
+            may_spread_since: None,
+            role,
+            asked_at: None,
+        }
     }
 
     pub fn set_candidacy(&mut self, candidacy: Candidacy, now: Instant) {
         self.candidacy = candidacy;
         self.preference.update(candidacy.is_preferred, now);
+        if candidacy.may_spread {
+            self.may_spread_since.get_or_insert(now);
+        } else {
+            self.may_spread_since = None;
+        }
     }
 
     pub fn tenure(&self) -> Option<&Tenure> {
@@ -155,7 +178,9 @@ impl Election {
         match &self.role {
             Role::Owner { tenure, rejoined_at, .. } => rejoined_at.is_some() || tenure.has_work_by(time),
             Role::Candidate(candidate) => {
-                let is_waiting = candidate.vacant_since.is_some() || candidate.unfit_since.is_some();
+                let is_waiting = candidate.vacant_since.is_some()
+                    || candidate.unfit_since.is_some()
+                    || candidate.invited_since.is_some();
                 let is_owner_stale = candidate.behind.is_some_and(|lag| lag.since + STALE_AFTER <= time);
                 is_waiting || is_owner_stale
             }
@@ -164,12 +189,13 @@ impl Election {
 
     /// Advances the election, and returns this node's claim.
     pub fn poll(&mut self, context: &Context) -> Option<Claim> {
-        let this_node = Contender { mac: context.mac, epoch: context.epoch, claim: self.claim(context.now) };
+        let this_node = self.this_node(context);
         if self.tenure().is_some() {
             self.poll_owner(&this_node, context);
         } else {
             self.poll_candidate(&this_node, context);
-            self.use_preference(&this_node, context);
+            self.use_preference(context);
+            self.accept_handover(&this_node, context);
         }
         let has_claim = match &self.role {
             Role::Owner { .. } => true,
@@ -178,14 +204,24 @@ impl Election {
         has_claim.then(|| self.claim(context.now))
     }
 
+    fn this_node(&self, context: &Context) -> Contender {
+        Contender { mac: context.mac, epoch: context.epoch, claim: self.claim(context.now) }
+    }
+
     fn claim(&self, now: Instant) -> Claim {
         let (stage, since) = match &self.role {
             Role::Owner { tenure, since, .. } if tenure.is_active() => (Stage::Active, *since),
             Role::Owner { since, .. } => (Stage::Pending, *since),
             Role::Candidate(_) => (Stage::Yielded, 0),
         };
-        let Candidacy { is_fit, is_pinned, revision, .. } = self.candidacy;
-        let since = if is_pinned { PINNED_DATE } else { since };
+        let Candidacy { is_fit, is_pinned, is_leaving, revision, .. } = self.candidacy;
+        let since = if is_pinned {
+            PINNED_DATE
+        } else if is_leaving {
+            LEAVING_DATE
+        } else {
+            since
+        };
         Claim { stage, is_fit, is_in_demand: self.demand(now).is_some(), since, revision }
     }
 
@@ -256,7 +292,7 @@ impl Election {
         let has_older_plan = previous_owner.is_some_and(|owner| owner.has_newer_plan_than(this_node));
         let handicap = if self.candidacy.holds_back {
             2 * MAX_SKEW
-        } else if !this_node.claim.is_fit || has_older_plan {
+        } else if !this_node.claim.is_fit || has_older_plan || self.candidacy.is_leaving {
             MAX_SKEW
         } else {
             Duration::ZERO
@@ -265,20 +301,60 @@ impl Election {
         handicap + skew
     }
 
-    /// Takes the VIP from its owner if this node is preferred. The former owner forwards the packets that still reach it.
-    fn use_preference(&mut self, this_node: &Contender, &Context { peers, now, .. }: &Context) {
+    fn use_preference(&mut self, context: &Context) {
+        if self.preference.is_due(context.now) && self.displaceable_owner(context).is_some() {
+            self.displace_owner(context);
+            self.preference = Preference::Used;
+        }
+    }
+
+    /// Takes the VIP from an owner that is leaving, once the better candidates have had their turn.
+    fn accept_handover(&mut self, this_node: &Contender, context: &Context) {
+        let Candidacy { is_fit, holds_back, is_leaving, is_preferred, .. } = self.candidacy;
+        let is_invited = is_fit
+            && !holds_back
+            && !is_leaving
+            && self.displaceable_owner(context).is_some_and(|owner| owner.claim.since == LEAVING_DATE);
+        let delay = if is_preferred { Duration::ZERO } else { self.claim_delay(this_node, None) };
+        let Role::Candidate(candidate) = &mut self.role else { return };
+        if !is_invited {
+            candidate.invited_since = None;
+            return;
+        }
+        let invited_since = *candidate.invited_since.get_or_insert(context.now);
+        if context.now >= invited_since + delay {
+            self.displace_owner(context);
+        }
+    }
+
+    /// Returns the owner from which this node may take the VIP to spread the load.
+    pub fn owner_to_relieve(&self, context: &Context) -> Option<Mac> {
+        let is_steady = self.may_spread_since.is_some_and(|since| context.now >= since + SPREAD_AFTER);
+        if !is_steady {
+            return None;
+        }
+        let owner = self.displaceable_owner(context)?;
+        (owner.claim.revision == self.candidacy.revision).then_some(owner.mac)
+    }
+
+    /// Returns the owner, if this node can make a claim that wins at once.
+    fn displaceable_owner(&self, context: &Context) -> Option<Contender> {
         let Role::Candidate(Candidate { owner: Some(owner), vacant_since: None, .. }) = self.role else {
-            return;
+            return None;
         };
-        let Some(since) = self.preference.winning_date(this_node, &owner, now) else { return };
-        if !peers.has_all_claims_of(owner.mac) {
-            return;
-        }
+        self.this_node(context).winning_date(&owner, context.unix_time)?;
+        context.peers.has_all_claims_of(owner.mac).then_some(owner)
+    }
+
+    /// Takes the VIP from a healthy owner, which forwards the packets that still reach it.
+    pub fn displace_owner(&mut self, context: &Context) {
+        let Some(owner) = self.displaceable_owner(context) else { return };
+        let Some(since) = self.this_node(context).winning_date(&owner, context.unix_time) else { return };
         if owner.claim.is_in_demand {
-            self.inherit_demand(now);
+            self.inherit_demand(context.now);
         }
-        self.preference = Preference::Used;
-        self.role = Role::Owner { tenure: Tenure::active(now), since, rival: None, rejoined_at: None };
+        self.role =
+            Role::Owner { tenure: Tenure::active(context.now), since, rival: None, rejoined_at: None };
     }
 
     /// Marks the VIP as in demand, because its previous owner got requests. The date is in the past, so that the VIPs whose requests this

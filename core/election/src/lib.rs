@@ -15,6 +15,7 @@ mod own_claims;
 mod pacer;
 mod peers;
 mod preference;
+mod spread;
 mod tenure;
 
 pub use announcer::Announcer;

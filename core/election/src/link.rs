@@ -10,6 +10,7 @@ use crate::frames::heartbeat::{EVERY_NODE, Heartbeat, MAX_NAMED_NODES};
 use crate::frames::{self, Message, Request};
 use crate::own_claims::OwnClaims;
 use crate::peers::{Peers, STARTUP};
+use crate::spread::{self, SPREAD_INTERVAL};
 use crate::tenure::Task;
 use crate::{Conflict, Epoch, Mac, Outcome};
 
@@ -64,6 +65,7 @@ pub struct Link {
     /// Silent peers whose kernel has answered since the last heartbeat.
     alive: Vec<Mac>,
     next_check: Instant,
+    next_spread: Instant,
     elected_at: Option<Instant>,
     /// The next poll must run the elections.
     has_work: bool,
@@ -85,6 +87,7 @@ impl Link {
             is_heartbeat_urgent: false,
             alive: Vec::new(),
             next_check: now,
+            next_spread: now,
             elected_at: None,
             has_work: true,
         }
@@ -248,6 +251,10 @@ impl Link {
         let context = Context { mac: self.mac, epoch: self.epoch, peers, has_all_claims, now, unix_time };
         self.elected_at = Some(now);
         self.has_work = false;
+        if now >= self.next_spread {
+            self.next_spread = now + SPREAD_INTERVAL;
+            spread::take_one(&mut self.elections, &context);
+        }
         for (vip, election) in &mut self.elections {
             self.own_claims.set(*vip, election.poll(&context));
             self.has_work |= election.has_work_by(now + IDLE_INTERVAL);

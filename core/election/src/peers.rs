@@ -157,7 +157,7 @@ impl Peers {
     ///
     /// The two nodes with the lowest MAC addresses answer, because the first may be no candidate for the VIP.
     pub fn owner_without_agent(&self, vip: IpAddr, own_mac: Mac, now: Instant) -> Option<Mac> {
-        let is_down = |peer: &Peer| peer.steady_at.is_none_or(|steady_at| now >= steady_at + OVERDUE);
+        let is_down = |peer: &Peer| peer.lacks_agent(now);
         let mut owners = self.contenders(vip).filter(|other| other.claim.stage == Stage::Active);
         let owner = owners.next()?;
         let has_rival = owners.next().is_some();
@@ -167,6 +167,13 @@ impl Peers {
         let mut lower_nodes = self.live.range(..own_mac).filter(|(_, peer)| !is_down(peer));
         let is_among_lowest_two = lower_nodes.nth(1).is_none();
         is_among_lowest_two.then_some(owner.mac)
+    }
+
+    /// Returns the number of VIPs that each peer with a running agent announces.
+    pub fn vip_counts(&self, now: Instant) -> BTreeMap<Mac, usize> {
+        let count = |peer: &Peer| peer.claims.values().filter(|claim| claim.stage == Stage::Active).count();
+        let running = self.live.iter().filter(|(_, peer)| !peer.lacks_agent(now));
+        running.map(|(mac, peer)| (*mac, count(peer))).collect()
     }
 
     /// Yields the claims of all live peers to the VIP.
@@ -216,6 +223,11 @@ impl Peer {
             checked_at: None,
             expires_at: now,
         }
+    }
+
+    /// Whether the agent is down or still starting.
+    fn lacks_agent(&self, now: Instant) -> bool {
+        self.steady_at.is_none_or(|steady_at| now >= steady_at + OVERDUE)
     }
 
     fn note_heartbeat(&mut self, heartbeat: &Heartbeat, now: Instant) {

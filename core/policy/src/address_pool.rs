@@ -35,6 +35,12 @@ pub struct AddressPool {
     /// Nodes stop announcing the address of a Service without endpoints.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub withdraws_empty: bool,
+    /// The groups of namespaces whose load balancers may share an address.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub sharing: Vec<Vec<String>>,
+    /// The name of the fleet's webhook that moves its addresses.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub webhook: Option<String>,
     /// The object no longer grants these addresses. They stay only while they are in use.
     pub is_retired: bool,
 }
@@ -60,6 +66,19 @@ impl AddressPool {
     /// Returns the layer 2 setting of the first pool that has one and holds the address.
     pub fn layer2_of(pools: &[AddressPool], address: IpAddr) -> Option<bool> {
         pools.iter().filter(|pool| pool.holds(address)).find_map(|pool| pool.layer2)
+    }
+
+    /// Returns the name of the webhook that moves the address, if its pool has one.
+    pub fn webhook_of(pools: &[AddressPool], address: IpAddr) -> Option<&str> {
+        pools.iter().filter(|pool| pool.holds(address)).find_map(|pool| pool.webhook.as_deref())
+    }
+
+    /// Whether load balancers of these two namespaces may both use the address.
+    pub fn may_share(pools: &[AddressPool], address: IpAddr, own: &str, other: &str) -> bool {
+        let has_both = |group: &Vec<String>| {
+            [own, other].iter().all(|namespace| group.iter().any(|listed| listed == namespace))
+        };
+        own == other || pools.iter().any(|pool| pool.sharing.iter().any(has_both) && pool.holds(address))
     }
 
     pub fn is_granted_to(&self, namespace: &str) -> bool {

@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use sluice_plan::protocol::TCP;
 
 use crate::selection::{Interfaces, NodeSelector, ObjectRef};
 
@@ -44,6 +45,9 @@ pub struct BalancerOptions {
     /// The open TCP connections of one source on each backend.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub connections_per_source: Option<u32>,
+    /// The user has turned the default check of static backends off.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_unchecked: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,6 +60,8 @@ pub enum Tunnel {
 }
 
 /// How long a backend keeps its flows after their ring slot has moved. Zero moves them at once.
+///
+/// The defaults stand for timeouts that the user has not set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Draining {
     pub tcp: Duration,
@@ -71,7 +77,18 @@ impl Default for Draining {
 impl Balancer {
     /// Whether nodes check its backends. The nodes of a Service get a tunnel check by default.
     pub fn is_checked(&self) -> bool {
-        self.health_check.is_some() || self.options.service.is_some()
+        self.health_check.is_some() || self.options.service.is_some() || self.default_check_port().is_some()
+    }
+
+    /// Returns the TCP port at which nodes check static backends without a `health_check`.
+    ///
+    /// A range does not count, because a server often opens its ports only on demand.
+    pub fn default_check_port(&self) -> Option<u16> {
+        if self.health_check.is_some() || self.options.service.is_some() || self.options.is_unchecked {
+            return None;
+        }
+        let single = self.ports.iter().find(|port| port.protocol == TCP && port.end_port.is_none())?;
+        Some(single.port)
     }
 
     /// Returns the backends that serve a VIP: those of its IP family, and those of a family without a VIP. If there is no

@@ -172,6 +172,8 @@ impl Agent {
             held_back: self.attraction.held_back.clone(),
             preferred: self.attraction.preferred.clone(),
             pinned: self.attraction.pinned.clone(),
+            leaving: self.attraction.leaving.clone(),
+            spreadable: self.attraction.spreadable.clone(),
             was_cut_off: self.attraction.was_cut_off,
             revisions: [(VIP, revision)].into(),
             epoch: [1, 1, view.epoch.index],

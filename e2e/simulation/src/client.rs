@@ -9,7 +9,7 @@ use crate::faults::Pod;
 use crate::network::{Flag, HostId, SECOND, Segment, Time};
 
 /// The clients with higher ports use UDP.
-const TCP_CLIENTS: u16 = 64;
+pub const TCP_CLIENTS: u16 = 64;
 /// The clients with higher ports get no answers, like the senders of syslog.
 const ANSWERED_CLIENTS: u16 = 80;
 pub const CLIENTS: u16 = 84;
@@ -31,17 +31,20 @@ pub struct Client {
     /// The segment that the client sends next.
     pub segment: Segment,
     pub opening: Option<Opening>,
+    /// With affinity, the client keeps one address, and expects the pod of its last connection.
+    has_affinity: bool,
+    pub last_opening: Option<Opening>,
     closes_at: Time,
     has_sent_fin: bool,
     retries: u32,
 }
 
 impl Client {
-    pub fn new(port: u16, seed: u64) -> Client {
+    pub fn new(port: u16, seed: u64, has_affinity: bool) -> Client {
         let mut random = StdRng::seed_from_u64(seed ^ u64::from(port) << 48);
         let sequence: u32 = random.random();
         let (client, flag) = if port < TCP_CLIENTS {
-            (Ipv4Addr::new(198, 51, 100, 2), Flag::Syn)
+            (Ipv4Addr::new(198, 51, 100, if has_affinity { 2 + port as u8 } else { 2 }), Flag::Syn)
         } else {
             (sequence.into(), Flag::Datagram)
         };
@@ -49,6 +52,8 @@ impl Client {
             random,
             segment: Segment { client, port, flag, sequence },
             opening: None,
+            has_affinity,
+            last_opening: None,
             closes_at: 0,
             has_sent_fin: false,
             retries: 0,
@@ -57,7 +62,11 @@ impl Client {
 
     /// Returns the pause before the next connection.
     pub fn reopen(&mut self) -> Time {
-        *self = Client::new(self.segment.port, self.random.random());
+        let last_opening = self.opening.filter(|_| self.has_affinity && self.segment.port < TCP_CLIENTS);
+        *self = Client {
+            last_opening,
+            ..Client::new(self.segment.port, self.random.random(), self.has_affinity)
+        };
         self.random.random_range(0..SECOND)
     }
 
@@ -83,6 +92,11 @@ impl Client {
             Flag::Ack | Flag::Datagram => {}
         }
         Some(self.random.random_range(0..if self.has_sent_fin { SECOND / 2 } else { 2 * SECOND }))
+    }
+
+    /// Whether three retransmissions, which take 1.4 s, have got no answer.
+    pub fn is_stalled(&self) -> bool {
+        self.retries >= 3
     }
 
     /// Returns the pause before the retransmission. The backoff ends early, so that a stalled connection still tests many states.

@@ -3,6 +3,7 @@
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use sluice_balance::Input;
+use sluice_balance::attraction::Exit;
 use sluice_balance::checks::{Cause, Pong, Route};
 use sluice_election::frames::{self, Message};
 
@@ -59,9 +60,17 @@ impl Cluster {
                 (host.agent, host.program) = (None, None);
                 host.stack = Stack::starting_at(clock.now + self.random.random_range(0..8 * SECOND));
             }
-            let can_move = host.agent.as_ref().is_some_and(|agent| !agent.attraction.movable.is_empty());
-            if can_move && self.faults.has(Event::StopAgent(host.id)) {
-                self.router.lower_route(host.id);
+            if let Some(agent) = &mut host.agent {
+                if self.faults.has(Event::SignalAgent(host.id)) {
+                    agent.node.handle(Input::Exit(Exit::Restart));
+                }
+                if self.faults.has(Event::StopAgent(host.id)) {
+                    if host.view.is_out_of_service() {
+                        self.router.end_session(host.id, clock.now + clock.skipped);
+                    } else if !agent.attraction.movable.is_empty() {
+                        self.router.lower_route(host.id);
+                    }
+                }
             }
             if !self.faults.has_agent(host.id) {
                 host.agent = None;
@@ -143,7 +152,7 @@ impl Cluster {
         let epoch = self.leader.epoch;
         if is_flowing && host.update.is_none() && host.view.epoch.index < epoch {
             host.update =
-                Some((self.clock.now + self.random.random_range(0..300), epoch, self.leader.plan.clone()));
+                Some((self.clock.now + self.random.random_range(0..300), epoch, self.leader.plan_of(id)));
         }
     }
 
@@ -164,7 +173,7 @@ impl Cluster {
             && is_for(ROUTER_MAC)
             && sender.is_some_and(|sender| self.faults.is_online(sender))
         {
-            self.router.neighbour = Some(owner[5].into());
+            self.router.learn(owner[5].into());
         }
         for id in (0..self.faults.setup.nodes).filter(|id| is_for(mac(*id)) && Some(*id) != sender) {
             if !sender.map_or(self.faults.is_online(id), |sender| self.faults.reaches(sender, id))

@@ -1,6 +1,7 @@
 //! The two promises that a load balancer makes to its clients. They depend only on the injected events, never on a decision of Sluice's.
 
-use crate::faults::{Faults, Pod};
+use crate::client::Opening;
+use crate::faults::Faults;
 use crate::history::{Event, History, Step};
 use crate::network::{HostId, SECOND, Time};
 
@@ -10,8 +11,11 @@ const RECOVERY_TIME: Time = 15 * SECOND;
 /// The first rule: whether a new connection must succeed at this time.
 ///
 /// The start and the end of each step are events. A step that destroys packets or freezes kube-proxy is one long event. A pod is reachable if
-/// its node is on the network and runs its agent and kube-proxy.
+/// its node is on the network and runs its agent and kube-proxy. Planned work excuses nothing.
 pub fn must_answer(history: &History, now: Time) -> bool {
+    if history.setup.is_planned {
+        return true;
+    }
     let is_recent = |at: Time| at <= now && now - at < RECOVERY_TIME;
     if history.steps.iter().any(|step| is_recent(step.from) || is_recent(step.until)) {
         return false;
@@ -39,10 +43,16 @@ pub fn lacks_agent(history: &History, now: Time) -> bool {
         .any(|event| matches!(event, Event::StopAgent(_) | Event::CrashAgent(_)))
 }
 
-/// The second rule: whether a connection to this pod must have survived from `opened_at` until now.
+/// The second rule: whether a connection must have survived until now.
 ///
 /// It must, unless its pod has gone, or a host that has or had a pod has failed since then. A failure that began earlier is no excuse.
-pub fn protects(history: &History, pod: Pod, opened_at: Time, now: Time) -> bool {
+/// Planned work excuses only a connection that passes through a drained node.
+pub fn protects(history: &History, Opening { at: opened_at, pod, holder }: Opening, now: Time) -> bool {
+    if history.setup.is_planned {
+        let is_drained =
+            |step: &Step| step.event == Event::Evict(holder) && step.from <= now && opened_at < step.until;
+        return Faults::at(history, now).pods.contains(&pod) && !history.steps.iter().any(is_drained);
+    }
     let has_had_pod = |host: HostId, until: Time| {
         let times = history.steps.iter().flat_map(|step| [step.from, step.until]).filter(|at| *at <= until);
         times.chain([0]).any(|at| Faults::at(history, at).weight(host) > 0)

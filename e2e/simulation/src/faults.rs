@@ -5,6 +5,8 @@ use crate::network::{HostId, SECOND, Time};
 
 /// Kubernetes marks a node's pods as not ready this long after it has lost the node.
 pub const NODE_TIMEOUT: Time = 50 * SECOND;
+/// An evicted pod serves for this long.
+pub const TERMINATION_TIME: Time = 5 * SECOND;
 
 /// A pod, or the server of a static backend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,6 +20,8 @@ pub struct Faults {
     pub setup: Setup,
     pub running: Vec<Event>,
     pub pods: Vec<Pod>,
+    /// The evicted pods that still serve.
+    pub terminating: Vec<Pod>,
     /// One bit for each host.
     offline: u32,
     unready: u32,
@@ -38,6 +42,7 @@ impl Faults {
             setup: history.setup,
             running: running_since(now).collect(),
             pods: pods(history, now),
+            terminating: terminating(history, now),
             offline: offline_since(now),
             unready: offline_since(now.saturating_sub(NODE_TIMEOUT)),
         }
@@ -87,12 +92,20 @@ fn effects(event: Event, setup: &Setup) -> Vec<Event> {
     }
 }
 
+fn terminating(history: &History, now: Time) -> Vec<Pod> {
+    let recent = history.steps.iter().filter(|step| (step.from..step.from + TERMINATION_TIME).contains(&now));
+    let evicted = recent.filter_map(|step| {
+        let Event::Evict(host) = step.event else { return None };
+        pods(history, step.from - 1).into_iter().find(|pod| pod.host == host)
+    });
+    evicted.collect()
+}
+
 /// Replays the steps that create and delete pods.
 fn pods(history: &History, now: Time) -> Vec<Pod> {
-    let steps = history
-        .steps
-        .iter()
-        .filter(|step| matches!(step.event, Event::Scale(_) | Event::MoveTo(_) | Event::Roll));
+    let steps = history.steps.iter().filter(|step| {
+        matches!(step.event, Event::Scale(_) | Event::Evict(_) | Event::MoveTo(_) | Event::Roll)
+    });
     let mut times = Vec::from_iter(
         steps.clone().flat_map(|step| [step.from, step.until]).chain([0]).filter(|at| *at <= now),
     );
@@ -107,7 +120,12 @@ fn pods(history: &History, now: Time) -> Vec<Pod> {
             Event::MoveTo(host) => 1 << host,
             _ => hosts,
         };
-        let hosts = running.clone().fold(setup.pods, apply);
+        let mut hosts = running.clone().fold(setup.pods, apply);
+        for step in running.clone() {
+            if let Event::Evict(host) = step.event {
+                hosts &= !(1 << host);
+            }
+        }
         let rolls = running.into_iter().any(|step| step.event == Event::Roll && step.from == at);
         let pod = |host| {
             pods.iter().copied().find(|pod| pod.host == host && !rolls).unwrap_or(Pod { host, created: at })

@@ -1,6 +1,8 @@
 //! Draws a cluster and its events from a seed, and shrinks a history that fails.
 //!
-//! The steps do not depend on each other, so any subset of a history is a history.
+//! Steps with different numbers do not depend on each other, so any subset of the numbers is a history.
+
+mod planned;
 
 use std::fmt;
 
@@ -57,6 +59,10 @@ pub struct Setup {
     pub has_small_tables: bool,
     /// A new node with an empty disk takes the place of one that reboots. It needs the operator, which therefore never stops.
     pub replaces_nodes: bool,
+    pub has_affinity: bool,
+    pub has_udp_port: bool,
+    /// All events are planned work, which must cost nothing.
+    pub is_planned: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,6 +75,8 @@ pub enum Event {
     PowerCut,
     StopAgent(HostId),
     CrashAgent(HostId),
+    /// The agent has been told to stop, and hands its VIPs over if it should.
+    SignalAgent(HostId),
     /// Stops kube-proxy, or makes a static backend's server refuse new connections.
     StopProxy(HostId),
     /// kube-proxy's watch backs off after a partition.
@@ -76,6 +84,8 @@ pub enum Event {
     Cordon(HostId),
     /// Removes the host's pod or static backend, or adds one.
     Scale(HostId),
+    /// Removes the host's pod, which serves while it terminates. A new one replaces it afterwards.
+    Evict(HostId),
     /// Leaves a single pod, on this node.
     MoveTo(HostId),
     Reweight(HostId),
@@ -96,7 +106,7 @@ pub enum Event {
 
 #[derive(Clone, Copy, Debug)]
 pub struct Step {
-    /// The position in the full history, from 1.
+    /// The position in the full history, from 1. The steps of one drain share it.
     pub number: usize,
     pub from: Time,
     pub until: Time,
@@ -136,6 +146,9 @@ impl Setup {
             lan_delay: random.random_range(1..=5),
             has_small_tables: random.random_ratio(1, 10),
             replaces_nodes: false,
+            has_affinity: false,
+            has_udp_port: true,
+            is_planned: false,
         };
         // The published seeds draw one more number here.
         pick(random, &[(8, ()), (1, ())]);
@@ -236,14 +249,20 @@ impl History {
         History { seed, setup, steps, end }
     }
 
+    fn numbers(&self) -> Vec<usize> {
+        let mut numbers = Vec::from_iter(self.steps.iter().map(|step| step.number));
+        numbers.dedup();
+        numbers
+    }
+
     /// Removes steps until the history no longer `fails` without any of the remaining ones.
     #[must_use]
     pub fn shrink(mut self, fails: impl Fn(&History) -> bool) -> History {
         loop {
             let length = self.steps.len();
-            for position in (0..length).rev() {
+            for number in self.numbers().into_iter().rev() {
                 let mut shorter = self.clone();
-                shorter.steps.remove(position);
+                shorter.steps.retain(|step| step.number != number);
                 self = if fails(&shorter) { shorter } else { self };
             }
             if self.steps.len() == length {
@@ -279,8 +298,9 @@ impl fmt::Display for History {
             let until = if *until == NEVER { "the end".to_owned() } else { until.to_string() };
             writeln!(f, "  {from:>7} to {until:>7} ms: {event:?}")?;
         }
-        let numbers: Vec<_> = self.steps.iter().map(|step| step.number.to_string()).collect();
+        let numbers: Vec<_> = self.numbers().iter().map(ToString::to_string).collect();
         let only = if numbers.is_empty() { "0".to_owned() } else { numbers.join(",") };
-        write!(f, "  make test-simulation SIMULATION='--seed {} --only {only} --trace'", self.seed)
+        let kind = if self.setup.is_planned { "--planned " } else { "" };
+        write!(f, "  make test-simulation SIMULATION='{kind}--seed {} --only {only} --trace'", self.seed)
     }
 }

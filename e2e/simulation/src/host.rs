@@ -91,7 +91,7 @@ impl Host {
                 Output::Report(report) => (agent.report, agent.has_news) = (report, true),
                 Output::Attraction(attraction) => {
                     trace.note(now, format_args!("host {id} offers {:?}", attraction.routes));
-                    (agent.attraction, must_announce) = (attraction, true);
+                    (agent.attraction, must_announce) = (*attraction, true);
                 }
             }
         }

@@ -15,14 +15,14 @@ use sluice_balance::rings::{
     Drains, LiveBackends, Rings, advance_with, draining_backends, held_backends, next_deadline,
 };
 use sluice_compile::{BalancerInput, ClassInput, compile};
-use sluice_plan::NodePlan;
 use sluice_plan::protocol::{TCP, UDP};
+use sluice_plan::{Maintenance, NodePlan};
 use sluice_policy::{AddressPool, AddressRange, Balancer};
 
 use crate::faults::Faults;
 use crate::history::{Backends, Event, Setup};
 use crate::host::Host;
-use crate::network::{CLUSTER_IP, Clock, HEALTH_PORT, UID, VIP, address, host_at};
+use crate::network::{CLUSTER_IP, Clock, HEALTH_PORT, HostId, UID, VIP, address, host_at};
 use crate::outcome::Trace;
 
 /// The registry's waits for an agent whose stream has ended, and for one that has yet to find a new leader.
@@ -54,7 +54,9 @@ pub struct Leader {
     pub drains: Drains,
     /// The backends that have slots or drain.
     held: BTreeSet<IpAddr>,
-    pub plan: Arc<NodePlan>,
+    plan: Arc<NodePlan>,
+    /// The nodes whose plan says that they are out of service.
+    cordoned: BTreeSet<HostId>,
     pub epoch: u64,
     nodes: Vec<Known>,
     spec: Option<Balancer>,
@@ -81,6 +83,14 @@ impl Leader {
         self.nodes =
             vec![Known { deadline: clock.leader() + RECONNECT_MS, votes, ..Known::default() }; setup.nodes];
         (self.pod_losses, self.due) = Default::default();
+    }
+
+    pub fn plan_of(&self, host: HostId) -> Arc<NodePlan> {
+        let mut plan = self.plan.clone();
+        if self.cordoned.contains(&host) {
+            Arc::make_mut(&mut plan).balancers.parts[0].maintenance.is_out_of_service = true;
+        }
+        plan
     }
 
     pub fn wake(&mut self) {
@@ -143,6 +153,10 @@ impl Leader {
             is_empty: setup.is_service() && faults.ready_pods().next().is_none(),
             cluster_ip: Some(CLUSTER_IP),
             pools: &pools,
+            maintenance: Maintenance {
+                departed: Vec::from_iter(backends.departed),
+                ..Maintenance::default()
+            },
             ..BalancerInput::steady(&balancer, true, &self.rings)
         };
         let plan = compile(&ClassInput { balancers: vec![input], ..ClassInput::default() })
@@ -153,8 +167,10 @@ impl Leader {
             .chain(self.pod_losses.next_expiry(now))
             .min()
             .unwrap_or(i64::MAX);
-        if plan != *self.plan {
+        let cordoned = (0..setup.nodes).filter(|node| faults.has(Event::Cordon(*node))).collect();
+        if plan != *self.plan || cordoned != self.cordoned {
             self.epoch += 1;
+            self.cordoned = cordoned;
             (self.plan, self.due) = (plan.into(), 0);
             let hosts = |set: &BTreeSet<IpAddr>| Vec::from_iter(set.iter().copied().map(host_at));
             let [held, closed, unhealthy] = [&self.held, &backends.closed, &unhealthy].map(hosts);
@@ -232,19 +248,26 @@ impl Leader {
             Backends::Local => weighted.contains(backend),
             Backends::Static | Backends::External => false,
         };
-        let evidence = listed.filter(reaches_pods).map(|backend| {
+        let evidence = listed.clone().filter(reaches_pods).map(|backend| {
             let (is_silent, is_spare) = (sightings.is_silent(backend), !weighted.contains(&backend));
             let is_leaving = !balancer.backends.iter().any(|listed| listed.address == backend);
             let mut evidence = self.evidence(backend, faults, now);
-            evidence.is_avoidable &=
-                spec::placement(balancer, &faults.setup).heeds_cordon(evidence.is_in_use);
+            evidence.is_avoidable &= faults.setup.backends == Backends::Cluster
+                && spec::placement(balancer, &faults.setup).heeds_cordon(evidence.is_in_use);
             (backend, Evidence { is_silent, is_spare, is_leaving, ..evidence })
         });
         let has_agentless_backend = faults.setup.backends == Backends::External;
-        LiveBackends {
-            has_agentless_backend,
-            ..LiveBackends::of(evidence.collect(), unhealthy, disputed, &sightings, without_strays)
+        let mut live = LiveBackends::of(evidence.collect(), unhealthy, disputed, &sightings, without_strays);
+        if faults.setup.backends == Backends::Local {
+            live.serving.extend(faults.terminating.iter().map(|pod| address(pod.host)));
         }
+        let departed = listed.filter(|backend| self.is_shutting_down(*backend, faults, now)).collect();
+        LiveBackends { departed, has_agentless_backend, ..live }
+    }
+
+    fn is_shutting_down(&self, backend: IpAddr, faults: &Faults, now: i64) -> bool {
+        let has_left = |node: &Known| !node.is_connected && !node.is_expected(now);
+        faults.has(Event::Cordon(host_at(backend))) && self.nodes.get(host_at(backend)).is_some_and(has_left)
     }
 
     fn evidence(&self, backend: IpAddr, faults: &Faults, now: i64) -> Evidence {
@@ -259,6 +282,7 @@ impl Leader {
             is_in_use: !holds_no_slot(backend, &self.rings),
             is_new_service: self.rings.is_empty(),
             is_agent_unreachable,
+            is_shutting_down: self.is_shutting_down(backend, faults, now),
             has_confirmed: (node.has_confirmed || is_agent_unreachable).then_some(node.has_confirmed),
             proxy: failure
                 .map(|_| Err(String::new()))

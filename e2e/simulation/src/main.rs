@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 use clap::Parser;
-use sluice_simulation::ceilings::RELEASE;
+use sluice_simulation::ceilings::{PLANNED, RELEASE};
 use sluice_simulation::history::{Backends, History, Setup};
+use sluice_simulation::suite::Suite;
 use sluice_simulation::{Failure, Symptom, Totals, run};
 
 /// The histories that the contract covers.
@@ -14,7 +15,7 @@ const MAX_NODES: u8 = 20;
 
 #[derive(Parser)]
 #[command(
-    about = "Runs random histories of the load balancer. Without arguments, runs the release suite and checks its ceilings",
+    about = "Runs random histories of the load balancer. Without arguments, runs the release suites and checks their ceilings",
     after_help = "Examples:\n  sluice-simulation --count 10000\n  sluice-simulation --seed 7 --only 2,9 --trace"
 )]
 struct Arguments {
@@ -30,6 +31,9 @@ struct Arguments {
     /// Skip the seeds that draw static backends or small tables
     #[arg(long)]
     services: bool,
+    /// Draw planned work instead of failures
+    #[arg(long)]
+    planned: bool,
     /// Keep only the events with these numbers
     #[arg(long, value_delimiter = ',')]
     only: Vec<usize>,
@@ -44,15 +48,19 @@ struct Arguments {
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let has_arguments = std::env::args_os().len() > 1;
-    let has_passed = if has_arguments { explore(&arguments) } else { run_release_suite(&arguments) };
+    let has_passed = if has_arguments {
+        explore(&arguments)
+    } else {
+        !([PLANNED, RELEASE].map(|suite| run_suite(&suite, &arguments)).contains(&false))
+    };
     if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 /// Returns whether all ceilings hold and every history settles.
-fn run_release_suite(arguments: &Arguments) -> bool {
-    let count = RELEASE.first_seeds.len() * RELEASE.histories_per_seed;
-    let groups = run_all(RELEASE.histories(), count, arguments);
-    let verdict = RELEASE.ceilings.judge(&groups[SERVICES]);
+fn run_suite(suite: &Suite, arguments: &Arguments) -> bool {
+    let count = suite.first_seeds.len() * suite.histories_per_seed;
+    let groups = run_all(suite.histories(), count, arguments);
+    let verdict = suite.ceilings.judge(&groups[SERVICES]);
     for improvement in &verdict.improvements {
         println!("improved: {improvement}");
     }
@@ -71,7 +79,8 @@ fn explore(arguments: &Arguments) -> bool {
         setup.nodes <= arguments.max_nodes.into() && (!arguments.services || setup.has_contract())
     };
     println!("first seed: {first_seed}");
-    let histories = (first_seed..).map(History::generate).filter(|history| is_wanted(&history.setup));
+    let draw = if arguments.planned { History::planned } else { History::generate };
+    let histories = (first_seed..).map(draw).filter(|history| is_wanted(&history.setup));
     let groups = run_all(histories, count, arguments);
     groups.get(SERVICES).is_none_or(|totals| {
         totals.histories_with(Symptom::Unanswered) == 0 && totals.histories_with(Symptom::Unsettled) == 0

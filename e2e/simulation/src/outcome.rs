@@ -15,6 +15,8 @@ pub enum Symptom {
     BrokenTcp,
     /// A UDP session that the second rule protects has reached another pod, or has reached its pod from another node.
     BrokenUdp,
+    /// A client with affinity has reached another pod, although the second rule protects its last connection.
+    MovedClient,
     /// A slot is still unsettled long after the last connection.
     Unsettled,
 }

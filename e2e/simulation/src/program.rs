@@ -114,6 +114,13 @@ impl Program {
             {
                 Action::Send(sender, signal::RETURNED)
             }
+            Some((sender, signal))
+                if signal::without_flag(signal) == signal::ASK_CLIENT
+                    && segment.flag == Flag::Syn
+                    && !self.flows.knows_client(segment, now) =>
+            {
+                Action::Send(sender, signal::RETURNED)
+            }
             Some((_, signal)) => Action::Send(self.host, signal),
         };
         match action {
@@ -134,7 +141,12 @@ impl Program {
         let port = u32::from(segment.flag == Flag::Datagram);
         let (table, targets) =
             (self.table(part, port as usize), || part.targets.iter().filter(|target| target.vip == port));
-        let slot = table.slots[segment.flow().slot(table.slots.len() as u32) as usize];
+        let flow = if part.settings.has_client_affinity {
+            segment.flow().with_client_affinity()
+        } else {
+            segment.flow()
+        };
+        let slot = table.slots[flow.slot(table.slots.len() as u32) as usize];
         let host = |number: u16| {
             (number != NO_BACKEND)
                 .then(|| targets().nth(number.into()).map_or(own, |target| host_at(target.backend)))
@@ -151,13 +163,24 @@ impl Program {
         }
         let holders = &table.holders;
         let this_node = holders.first().map_or(NO_BACKEND, |header| Header(*header).own());
-        let named = [slot.first(), (list >> 16) as u16, (list >> 32) as u16, (list >> 48) as u16, this_node]
-            .map(host);
-        for (place, receiver) in named.into_iter().enumerate() {
-            let Some(receiver) = receiver else { continue };
-            let flag = if place > 0 || slot.has_substitute() { signal::STRAY } else { 0 };
+        let mut numbers =
+            [slot.first(), (list >> 16) as u16, (list >> 32) as u16, (list >> 48) as u16, this_node];
+        let seeks_client = part.follows_clients() && segment.flag == Flag::Syn;
+        if seeks_client || table.asks_earlier_first {
+            numbers[..search::NAMED].reverse();
+        }
+        let named = numbers.map(host);
+        let first_flag = if slot.has_substitute() { signal::STRAY } else { 0 };
+        for number in numbers {
+            let Some(receiver) = host(number) else { continue };
+            let flag = if number == slot.first() { first_flag } else { signal::STRAY };
             if sender.is_some() {
                 sender.take_if(|sender| *sender == receiver);
+            } else if seeks_client {
+                let may_know = receiver != own || self.flows.knows_client(segment, now);
+                if table.keeping_clients.contains(&number) && may_know {
+                    return Action::Send(receiver, signal::ASK_CLIENT | flag);
+                }
             } else if receiver == own {
                 if self.has_flow(segment, socket, now) {
                     return Action::Send(own, flag);
@@ -170,19 +193,26 @@ impl Program {
                 return Action::Drop;
             }
         }
-        let others = || holders.iter().skip(1).filter_map(|entry| host(*entry as u16));
+        let span = holders.first().map_or(0, |header| Header(*header).span() as usize);
+        let entries = holders.iter().skip(if seeks_client { span + 2 } else { 1 }).take(span);
+        let others = || entries.clone().filter_map(|entry| host(*entry as u16));
         let is_next = |other: &HostId| {
             !named.contains(&Some(*other)) && sender.is_none_or(|sender| rank(sender) < rank(*other))
         };
         let is_complete = match others().find(is_next) {
             Some(next) if sender.is_some() || self.take_budget(others().count(), now) => {
-                return Action::Send(next, signal::ASK | signal::STRAY);
+                let question = if seeks_client { signal::ASK_CLIENT } else { signal::ASK };
+                return Action::Send(next, question | signal::STRAY);
             }
             Some(_) => false,
             None if holders.is_empty() => !table.is_incomplete,
             None => now > *self.unclaimed_at.get_or_insert(now) + CHANGE_TIME && !table.is_incomplete,
         };
-        if let (Flag::Datagram, Some(first)) = (segment.flag, named[0]) {
+        if seeks_client {
+            return host(slot.first())
+                .map_or(Action::Drop, |first| Action::Send(first, signal::ASK | first_flag));
+        }
+        if let (Flag::Datagram, Some(first)) = (segment.flag, host(slot.first())) {
             let signal = if slot.has_substitute() { signal::QUIET | signal::STRAY } else { signal::NONE };
             return Action::Send(first, signal);
         }
@@ -203,7 +233,15 @@ impl Program {
     }
 
     fn has_flow(&mut self, segment: &Segment, socket: Socket, now: Time) -> bool {
-        segment.flag == Flag::Syn || self.flows.claims(segment, now) || socket == Socket::Connected
+        let follows_client = self.follows_clients() && segment.flag == Flag::Datagram;
+        segment.flag == Flag::Syn
+            || self.flows.claims(segment, now)
+            || socket == Socket::Connected
+            || (follows_client && self.flows.knows_client(segment, now))
+    }
+
+    fn follows_clients(&self) -> bool {
+        self.part().is_some_and(BalancerPart::follows_clients)
     }
 
     fn take_budget(&mut self, asks: usize, now: Time) -> bool {
@@ -217,6 +255,9 @@ impl Program {
         }
         if signal & signal::STRAY != 0 {
             self.flows.note_stray(segment, now);
+        }
+        if self.follows_clients() && matches!(segment.flag, Flag::Syn | Flag::Datagram) {
+            self.flows.note_client(segment, now);
         }
         Action::Deliver
     }

@@ -15,12 +15,15 @@ const BFD_TIME: Time = 900;
 const CONNECT_TIME: Time = SECOND;
 const RESTART_TIME: Time = 120 * SECOND;
 const ARP_LIFETIME: Time = 30 * SECOND;
+/// Like Linux, the router uses an entry until this many requests have gone unanswered.
+const ARP_PROBES: u32 = 3;
 
 #[derive(Default)]
 pub struct Router {
     /// The ARP entry of the VIP.
-    pub neighbour: Option<HostId>,
+    neighbour: Option<HostId>,
     asked_at: Time,
+    unanswered_requests: u32,
     sessions: BTreeMap<HostId, Session>,
     pub next_hops: Vec<HostId>,
 }
@@ -62,14 +65,31 @@ impl Router {
         }
     }
 
+    /// Ends the session of an agent that exits on a cordoned node.
+    pub fn end_session(&mut self, host: HostId, now: Time) {
+        self.sessions.insert(host, Session { connects_at: now + CONNECT_TIME, ..Session::default() });
+    }
+
+    pub fn learn(&mut self, owner: HostId) {
+        self.neighbour = Some(owner);
+        self.unanswered_requests = 0;
+    }
+
     /// Returns an ARP request for the VIP, if one is due. The entry ends unless a node answers.
     pub fn request(&mut self, now: Time) -> Option<Vec<u8>> {
-        (now >= self.asked_at + if self.neighbour.is_some() { ARP_LIFETIME } else { SECOND }).then(|| {
-            (self.asked_at, self.neighbour) = (now, None);
-            let mut frame = frames::probe(VIP, ROUTER_MAC);
-            frame[28..32].copy_from_slice(&[10, 0, 1, 1]);
-            frame
-        })
+        let is_confirmed = self.neighbour.is_some() && self.unanswered_requests == 0;
+        let pause = if is_confirmed { ARP_LIFETIME } else { SECOND };
+        if now < self.asked_at + pause {
+            return None;
+        }
+        if self.unanswered_requests >= ARP_PROBES {
+            self.neighbour = None;
+        }
+        self.asked_at = now;
+        self.unanswered_requests += 1;
+        let mut frame = frames::probe(VIP, ROUTER_MAC);
+        frame[28..32].copy_from_slice(&[10, 0, 1, 1]);
+        Some(frame)
     }
 
     /// The hash is not resilient, so most flows move whenever the next hops change.

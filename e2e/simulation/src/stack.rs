@@ -1,6 +1,7 @@
 //! Models what lies behind a host's eBPF program: kube-proxy with conntrack and the pods, or a server with its sockets.
 
 use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
 
 use crate::faults::{Faults, Pod};
 use crate::history::{Backends, Event, Setup};
@@ -34,6 +35,8 @@ pub struct Stack {
     connections: BTreeMap<u16, Tracked>,
     /// By sequence number.
     sessions: BTreeMap<u32, Tracked>,
+    /// The pod of each client with affinity.
+    affinities: BTreeMap<Ipv4Addr, Pod>,
     /// kube-proxy or the server starts at this time after a boot.
     starts_at: Time,
     pub is_running: bool,
@@ -98,7 +101,11 @@ impl Stack {
     }
 
     pub fn receive(&mut self, host: HostId, segment: &Segment, faults: &Faults, now: Time) -> Reply {
-        let pick = || self.pick(host, segment.sequence, faults, now);
+        let is_listed = |pod: &Pod| self.rules.iter().flatten().any(|listed| listed == pod);
+        let bound = self.affinities.get(&segment.client).copied().filter(is_listed);
+        // kube-proxy falls back to a terminating pod.
+        let terminating = faults.terminating.iter().copied().find(|pod| pod.host == host);
+        let pick = || bound.or_else(|| self.pick(host, segment.sequence, faults, now)).or(terminating);
         let pod = match segment.flag {
             Flag::Syn => pick(),
             Flag::Datagram => self.sessions.get(&segment.sequence).map(|known| known.pod).or_else(pick),
@@ -107,6 +114,9 @@ impl Stack {
             _ => return Reply::RoutedBack,
         };
         let Some(pod) = pod else { return Reply::None };
+        if faults.setup.has_affinity && matches!(segment.flag, Flag::Syn | Flag::Datagram) {
+            self.affinities.insert(segment.client, pod);
+        }
         let tracked = Tracked { segment: *segment, pod, at: now };
         match segment.flag {
             Flag::Datagram => self.sessions.insert(segment.sequence, tracked),

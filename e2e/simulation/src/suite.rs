@@ -9,6 +9,8 @@ const CEILINGS_FILE: &str = "e2e/simulation/src/ceilings.rs";
 const SLACK_PERCENT: u64 = 5;
 
 pub struct Suite {
+    /// Draws the history of a seed.
+    pub draw: fn(u64) -> History,
     /// A series of histories starts at each of these seeds.
     pub first_seeds: &'static [u64],
     pub histories_per_seed: usize,
@@ -36,7 +38,7 @@ pub struct Verdict {
 impl Suite {
     pub fn histories(&self) -> impl Iterator<Item = History> {
         self.first_seeds.iter().flat_map(|first_seed| {
-            let drawn = (*first_seed..).map(History::generate);
+            let drawn = (*first_seed..).map(self.draw);
             drawn.filter(|history| history.setup.has_contract()).take(self.histories_per_seed)
         })
     }
@@ -53,6 +55,7 @@ impl Ceilings {
         );
         verdict.compare("broken_tcp", totals.tcp.broken, self.broken_tcp);
         verdict.compare("broken_udp", totals.udp.broken, self.broken_udp);
+        verdict.compare("moved clients", totals.histories_with(Symptom::MovedClient), 0);
         let unsettled = totals.histories_with(Symptom::Unsettled);
         if unsettled > 0 {
             verdict.regressions.push(format!("every history must settle, but {unsettled} did not"));

@@ -44,6 +44,11 @@ impl fmt::Display for Totals {
         let mut both = self.tcp;
         both.add(self.udp);
         writeln!(f, "  rule 2: {both}\n     TCP: {}\n     UDP: {}", self.tcp, self.udp)?;
+        writeln!(
+            f,
+            "  histories that moved a client with affinity: {}",
+            self.histories_with(Symptom::MovedClient)
+        )?;
         write!(f, "  UDP without answers: {}", self.one_way)
     }
 }

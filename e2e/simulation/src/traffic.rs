@@ -6,7 +6,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use sluice_abi::signal;
 
-use crate::client::{CLIENTS, Client, Opening, is_one_way};
+use crate::client::{CLIENTS, Client, Opening, TCP_CLIENTS, is_one_way};
 use crate::cluster::Cluster;
 use crate::contract;
 use crate::history::{Event, History, START};
@@ -35,7 +35,9 @@ pub struct Traffic<'a> {
 
 impl<'a> Traffic<'a> {
     pub fn new(history: &'a History) -> Traffic<'a> {
-        let clients = (0..CLIENTS).map(|port| Client::new(port, history.seed)).collect();
+        let ports = if history.setup.has_udp_port { 0..CLIENTS } else { 0..TCP_CLIENTS };
+        let clients =
+            ports.clone().map(|port| Client::new(port, history.seed, history.setup.has_affinity)).collect();
         let random = StdRng::seed_from_u64(!history.seed);
         let mut traffic = Traffic {
             history,
@@ -45,9 +47,9 @@ impl<'a> Traffic<'a> {
             random,
             outcome: Outcome::default(),
         };
-        (0..CLIENTS).for_each(|port| {
-            traffic.send(traffic.clients[usize::from(port)].segment, START + 50 * Time::from(port))
-        });
+        for port in ports {
+            traffic.send(traffic.clients[usize::from(port)].segment, START + 50 * Time::from(port));
+        }
         traffic
     }
 
@@ -139,8 +141,10 @@ impl<'a> Traffic<'a> {
         let is_answered = matches!(reply, Reply::Answer(_));
         let is_due = (opening.is_none() || !is_answered) && contract::must_answer(self.history, now);
         self.outcome.judged_attempts += u64::from(is_due && opening.is_none());
-        // Any datagram could begin a session.
-        if is_due && !is_answered && matches!(segment.flag, Flag::Syn | Flag::Datagram) {
+        // Any datagram could begin a session. Planned work may end the sessions that pass through a drained node.
+        let may_end = self.history.setup.is_planned
+            && opening.is_some_and(|opening| !contract::protects(self.history, opening, now));
+        if is_due && !is_answered && !may_end && matches!(segment.flag, Flag::Syn | Flag::Datagram) {
             let symptom = if contract::lacks_agent(self.history, now) {
                 Symptom::UnansweredWithoutAgent
             } else {
@@ -153,6 +157,12 @@ impl<'a> Traffic<'a> {
                 segment.flag == Flag::Datagram && (pod, path.last()) != (opening.pod, Some(&opening.holder))
             }
             Reply::Reset => true,
+            // Planned work may cost an open TCP connection a few retransmissions.
+            Reply::None | Reply::RoutedBack
+                if self.history.setup.is_planned && segment.flag != Flag::Datagram =>
+            {
+                self.clients[port].is_stalled()
+            }
             Reply::None | Reply::RoutedBack => is_due,
         });
         let holder = opening.map(|opening| &mut cluster.hosts[opening.holder].stack);
@@ -161,6 +171,12 @@ impl<'a> Traffic<'a> {
         }
         let client = &mut self.clients[port];
         if let (None, Reply::Answer(pod), Some(&holder)) = (opening, reply, path.last()) {
+            if let Some(last) = client.last_opening
+                && last.pod != pod
+                && contract::protects(self.history, last, now)
+            {
+                self.outcome.fail(Symptom::MovedClient, format!("{}, after {last:?}", describe()));
+            }
             client.open(Opening { at: now, pod, holder });
         }
         let pause = match reply {
@@ -178,7 +194,7 @@ impl<'a> Traffic<'a> {
 
     /// Counts a connection that has ended. A broken one has a description.
     fn count(&mut self, port: usize, breakage: Option<String>, now: Time) {
-        let Client { opening: Some(Opening { at, pod, .. }), segment, .. } = self.clients[port] else {
+        let Client { opening: Some(opening), segment, .. } = self.clients[port] else {
             return;
         };
         let (counts, symptom) = match segment.flag {
@@ -186,7 +202,7 @@ impl<'a> Traffic<'a> {
             Flag::Datagram => (&mut self.outcome.udp, Some(Symptom::BrokenUdp)),
             _ => (&mut self.outcome.tcp, Some(Symptom::BrokenTcp)),
         };
-        let is_protected = contract::protects(self.history, pod, at, now);
+        let is_protected = contract::protects(self.history, opening, now);
         counts.opened += 1;
         counts.protected += u64::from(is_protected);
         match breakage {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Instant;
 
 use crate::cluster::Cluster;
-use crate::faults::{Faults, NODE_TIMEOUT};
+use crate::faults::{Faults, NODE_TIMEOUT, TERMINATION_TIME};
 use crate::history::{Event, History, NEVER, PAUSE_LENGTH};
 use crate::network::{Clock, SECOND, Time};
 use crate::outcome::{Outcome, Symptom, Trace};
@@ -24,6 +24,8 @@ pub fn run(history: &History, wants_trace: bool) -> Outcome {
     while cluster.clock.now < history.end {
         let (before, now) = (cluster.clock.now, cluster.clock.now + TICK);
         let changes = history.steps.iter().flat_map(|step| [step.from, step.from + NODE_TIMEOUT, step.until]);
+        let evictions = history.steps.iter().filter(|step| matches!(step.event, Event::Evict(_)));
+        let changes = changes.chain(evictions.map(|step| step.from + TERMINATION_TIME));
         // A host must not answer between the loss of its power and the next tick.
         for at in BTreeSet::from_iter(changes.filter(|at| before < *at && *at <= now)) {
             traffic.advance(&mut cluster, at);

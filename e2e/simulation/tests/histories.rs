@@ -1,6 +1,6 @@
 //! Runs the short suite, and the shortest histories of faults that Sluice has had.
 
-use sluice_simulation::ceilings::SHORT;
+use sluice_simulation::ceilings::{SHORT, SHORT_PLANNED};
 use sluice_simulation::history::Event::*;
 use sluice_simulation::history::{Backends, Event, History, NEVER, Routing, Setup, Step};
 use sluice_simulation::suite::Verdict;
@@ -17,6 +17,9 @@ const SETUP: Setup = Setup {
     lan_delay: 2,
     has_small_tables: false,
     replaces_nodes: false,
+    has_affinity: false,
+    has_udp_port: true,
+    is_planned: false,
 };
 /// Two nodes and one pod.
 const HOME: Setup = Setup { nodes: 2, pods: 1, ..SETUP };
@@ -73,6 +76,13 @@ fn the_short_suite_matches_its_ceilings() {
         SHORT.first_seeds[0],
         SHORT.histories_per_seed
     );
+}
+
+#[test]
+fn planned_work_costs_nothing() {
+    for history in SHORT_PLANNED.histories() {
+        assert_eq!(run(&history, false).failures, [], "\n{history}");
+    }
 }
 
 #[test]
@@ -161,6 +171,15 @@ fn udp_sessions_keep_their_node_while_its_agent_is_down() {
         [Backends::Cluster, Backends::Local].into_iter().flat_map(|one| [(one, 0), (one, 1)])
     {
         assert_nothing_breaks(Setup { backends, pods: 0b11, ..HOME }, &[(20, 28, StopAgent(node))]);
+    }
+}
+
+#[test]
+fn an_agent_may_be_away_for_a_minute() {
+    for (backends, node) in [(Backends::Cluster, 0), (Backends::Cluster, 1), (Backends::Local, 0)] {
+        let setup = Setup { backends, pods: 0b11, has_affinity: true, is_planned: true, ..HOME };
+        let outcome = served(setup, &[(20, 80, StopAgent(node))]);
+        assert!(outcome.failures.is_empty() && outcome.one_way.broken == 0, "{outcome:?}");
     }
 }
 

@@ -148,6 +148,15 @@ mod slow {
     use super::*;
 
     #[test]
+    fn a_machine_that_shuts_down_withdraws_its_routes() {
+        let site = Site::start("slbs", "");
+        site.peer(json!({}));
+        site.wait_until_served();
+        site.lan.fleet.edges[0].agent.as_ref().unwrap().signal(nix::sys::signal::Signal::SIGUSR2).unwrap();
+        site.wait(|| site.routes() == [[2, 3]; 2]);
+    }
+
+    #[test]
     fn an_agent_restart_keeps_the_routes_without_the_operator() {
         let mut site = Site::start("slbr", "");
         site.peer(json!({"gracefulRestart": {"time": "8s"}}));

@@ -105,6 +105,13 @@ impl Lan {
         object["status"].clone()
     }
 
+    /// Returns the Ready condition.
+    pub fn ready(&self, name: &str) -> Value {
+        let status = self.status(name);
+        let mut conditions = status["conditions"].as_array().into_iter().flatten();
+        conditions.find(|condition| condition["type"] == "Ready").cloned().unwrap_or_default()
+    }
+
     /// Sends a line of `bytes` bytes on a new connection, and returns the node that answers.
     pub fn ask(&self, vip: &str, port: u16, bytes: usize) -> std::io::Result<usize> {
         let to = SocketAddr::new(vip.parse().unwrap(), port);

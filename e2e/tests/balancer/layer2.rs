@@ -3,7 +3,7 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use serde_json::{Value, json};
+use serde_json::json;
 use sluice_e2e::traffic::capture::Capture;
 use sluice_testkit::netns::mac;
 
@@ -24,12 +24,6 @@ impl Lan {
         let own = [v4(number), v6(number)].into_iter();
         let used = own.filter(|own| addresses.iter().any(|vip| vip.contains(':') == own.is_ipv6()));
         self.write(name, json!({"addresses": addresses, "backends": backends(used.map(|own| (own, 1)))}));
-    }
-
-    fn ready(&self, name: &str) -> Value {
-        let status = self.status(name);
-        let mut conditions = status["conditions"].as_array().into_iter().flatten();
-        conditions.find(|one| one["type"] == "Ready").cloned().unwrap_or_default()
     }
 
     /// Whether the status names this node for both VIPs, and the router sends them there.

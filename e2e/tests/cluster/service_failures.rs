@@ -7,6 +7,7 @@ mod chaos;
 mod cni;
 mod floods;
 mod flows;
+mod maintenance;
 mod outdated_endpoints;
 mod partition;
 mod placement;
@@ -147,6 +148,22 @@ impl Lan {
                 describe(&self.cluster)
             );
         }
+    }
+
+    /// The node's network namespace outlives the power-off, so its NAT rules and its pods' interfaces are removed by hand.
+    fn power_cycle(&self, node: &str, while_off: impl FnOnce()) {
+        self.cluster.unplug(node).unwrap();
+        self.cluster.script("node.sh", &["stop", node]).unwrap();
+        self.remove_nat_rules(node);
+        let remove = "for link in $(ip -brief link | grep -Eo '^(veth|lxc)[^@ ]*'); do ip link delete $link || true; done";
+        output(self.cluster.netns(node).command("sh").args(["-c", remove])).unwrap();
+        while_off();
+        self.cluster.plug_in(node).unwrap();
+        self.cluster.script("node.sh", &["start", node]).unwrap();
+    }
+
+    fn remove_nat_rules(&self, node: &str) {
+        output(self.cluster.netns(node).command("iptables").args(["--table=nat", "--flush"])).unwrap();
     }
 
     fn operator_node(&self) -> String {

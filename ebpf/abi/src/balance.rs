@@ -107,6 +107,11 @@ pub mod role {
     pub const AFFINITY: u32 = 32;
     /// A port at which a search for a flow cannot be complete, because a backend may hold connections and cannot be asked.
     pub const INCOMPLETE: u32 = 64;
+    /// A port at which a client's new flows stay on the backend that has [served it](crate::clients), even if its slot has moved.
+    pub const FOLLOWS_CLIENTS: u32 = 128;
+    /// A port whose searches ask a slot's backends from the oldest to the first. A change then keeps their order, so that an outdated
+    /// claim of the new first backend moves no flow. The price is a detour for that backend's own flows.
+    pub const EARLIER_FIRST: u32 = 256;
 }
 
 /// One port or port range of a VIP.
@@ -203,6 +208,8 @@ pub mod target {
     pub const GUE: u32 = 2;
     /// The backend returns the packets of flows that it does not have.
     pub const RETURNS: u32 = 4;
+    /// The backend takes new connections, so a SYN asks it whether it knows the client.
+    pub const KEEPS_CLIENTS: u32 = 8;
 }
 
 impl Target {

@@ -66,7 +66,7 @@ features! {
     /// The failsafe looks a peer up in the built-in address sets.
     FailsafeSets: Node 1 << 25, Handled, [Sets, SetFronts, SetLargeFronts];
     /// The program has a balancer image: it balances, or its node is a backend.
-    Balancer: Node 1 << 1, Handled, [Connections, Handshakes, Claims, Fragments, Probes, Strays, Flows, FlowSummary, Proofs, Defence];
+    Balancer: Node 1 << 1, Handled, [Connections, Handshakes, Claims, Fragments, Probes, Strays, Clients, Flows, FlowSummary, Proofs, Defence];
     /// The program is loaded for a packet capture.
     Capture: Node 1 << 2, Handled, [];
     /// Packets leave by the interface, so this node's end is their source.

@@ -10,6 +10,7 @@ pub mod ban;
 mod capture;
 mod checks;
 mod classify;
+pub mod clients;
 mod config;
 mod count;
 mod defence;

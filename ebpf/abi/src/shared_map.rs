@@ -20,7 +20,7 @@ use crate::steering::{MAX_SOCKETS, MAX_TARGETS, TargetKey};
 use crate::tunnel::{
     Claim, ClientEnd, MAX_CLAIMS, MAX_CONNECTIONS, MAX_FRAGMENTED, MAX_PROBES, MAX_VIP_SYNS, ProbeKey,
 };
-use crate::{ban, limiter, proof, reply, strays};
+use crate::{ban, clients, limiter, proof, reply, strays};
 
 macro_rules! shared_maps {
     ($($(#[$doc:meta])* $map:ident: $name:literal, $pin:literal, $pinning:ident, $shape:expr, $private:expr;)*) => {
@@ -79,12 +79,13 @@ shared_maps! {
     SetLargeFronts: "LARGE_FRONTS", "set_large_fronts", Always, of_maps(2 * SET_PLACES, &SET_LARGE_FRONT_MAP), Full;
     Probes: "PROBES", "probes", Always, hash::<ProbeKey, u8>(MAX_PROBES), Entries(4096);
     Replies: "REPLIES", "replies", Always, array::<reply::Row>(reply::ROWS), Full;
-    /// The balancer's own maps take about 15 MiB.
+    /// The balancer's own maps take about 16 MiB.
     Connections: "CONNECTIONS", "connections", OnDemand, lru::<u64, u8>(MAX_CONNECTIONS), Entries(4096);
     Handshakes: "HANDSHAKES", "handshake_groups", OnDemand, array::<handshake::Group>(handshake::GROUPS), Full;
     Claims: "CLAIMS", "claims", OnDemand, array::<Claim>(MAX_CLAIMS), Full;
     Fragments: "FRAGMENTS", "fragments", OnDemand, array::<u64>(MAX_FRAGMENTED), Full;
     Strays: "STRAYS", "strays", OnDemand, array::<strays::Deadlines>(1), Full;
+    Clients: "CLIENTS", "clients", OnDemand, array::<clients::Group>(clients::GROUPS), Full;
     VipSyns: "VIP_SYNS", "vip_syns", OnDemand, lru::<ClientEnd, Address>(MAX_VIP_SYNS), Entries(4096);
     RedirectTargets: "TARGETS", "redirect_targets", OnDemand, hash::<TargetKey, u32>(MAX_TARGETS), Full;
     /// A kernel without AF_XDP cannot create this map.

@@ -21,6 +21,9 @@ pub mod signal {
     pub const PONG: u32 = 0x5c13;
     /// To a backend: keep the packet, but send no reset, because a backend that was not asked may have the connection.
     pub const QUIET: u32 = 0x5c20;
+    /// To a backend: return the SYN unless you have [served its client](crate::clients). [`QUIET`] has no other meaning for a SYN,
+    /// and a backend that lacks this one keeps the packet.
+    pub const ASK_CLIENT: u32 = QUIET;
     /// A flag beside [`ASK`] or [`QUIET`]: the slot is not yours, so a flow that you keep is a [stray](crate::strays). Only the outer
     /// TTL or hop limit carries it.
     pub const STRAY: u32 = 1 << 16;

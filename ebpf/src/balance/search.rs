@@ -9,6 +9,7 @@ use sluice_abi::search::{self, ASKS_PER_SECOND, BURST, Header, MAX_BITS, NAMED};
 use sluice_abi::{Feature, HopState, NO_BACKEND, Service, Slot, Target, role, signal, target};
 
 use super::agentless::{self, Answer};
+use super::clients::knows_client;
 use super::own_flows::has_own_flow;
 use super::segment::is_syn;
 use crate::balancer_scratch::{Rate, SearchedImage, Step};
@@ -22,6 +23,10 @@ use crate::scratch;
 use crate::tunnel::headers::words;
 
 const SEARCH_RATE: Rate = Rate { per_second: ASKS_PER_SECOND, burst: BURST };
+/// Flags of [`among_all`]. One of the further backends has returned the packet, so the search continues behind that backend.
+const RESUMED: u32 = 1;
+/// The search is for the client of a SYN, and uses the port's second list of backends.
+const FOR_CLIENT: u32 = 2;
 
 /// The target that gets a packet next.
 #[derive(Clone, Copy)]
@@ -53,14 +58,30 @@ pub fn next_receiver(
     let mut number = slot.first();
     // The targets to ask next, 16 bits each from the lowest: the three that the slot names, and then this node.
     let mut waiting = fallbacks >> 16 | (this_node as u64) << 48;
-    let mut stray_flag = if slot.has_substitute() { signal::STRAY } else { 0 };
+    let seeks_client = service.roles & role::FOLLOWS_CLIENTS != 0 && is_syn(packet);
+    if seeks_client || service.roles & role::EARLIER_FIRST != 0 {
+        number = (fallbacks >> 48) as u16;
+        waiting = fallbacks >> 32 & 0xffff
+            | fallbacks & 0xffff_0000
+            | (slot.first() as u64) << 32
+            | (this_node as u64) << 48;
+    }
     for _ in 0..=NAMED {
+        // No other target than the first owns the slot.
+        let stray_flag = if number == slot.first() { first_flag(slot) } else { signal::STRAY };
         let target = image.target(service, number);
         match number {
             NO_BACKEND => {}
             _ if is_skipping => is_skipping = !is_sender(target),
+            _ if seeks_client => {
+                if target.flags & target::KEEPS_CLIENTS != 0
+                    && (target.hop.state != HopState::Local as u8 || knows_client(packet) != 0)
+                {
+                    return Receiver { number, signal: signal::ASK_CLIENT | stray_flag };
+                }
+            }
             _ if target.hop.state == HopState::Local as u8 => {
-                if has_own_flow(context, packet) != 0 {
+                if claims(context, packet, service) {
                     return Receiver { number, signal: stray_flag };
                 }
             }
@@ -76,14 +97,17 @@ pub fn next_receiver(
         }
         number = waiting as u16;
         waiting >>= 16;
-        // No later target owns the slot.
-        stray_flag = signal::STRAY;
     }
 
-    let packed =
-        among_all(service, image.header().version, fallbacks, slot.first() as u32, is_skipping as u32);
+    let mode = (is_skipping as u32 * RESUMED) | (seeks_client as u32 * FOR_CLIENT);
+    let packed = among_all(service, image.header().version, fallbacks, slot.first() as u32, mode);
 
     match packed >> 16 {
+        signal::ASK if seeks_client => {
+            Receiver { number: packed as u16, signal: signal::ASK_CLIENT | signal::STRAY }
+        }
+        // The client is new. A backend keeps any SYN that comes with `ASK`.
+        _ if seeks_client => Receiver { number: slot.first(), signal: signal::ASK | first_flag(slot) },
         signal::ASK => Receiver { number: packed as u16, signal: signal::ASK | signal::STRAY },
         // A datagram that no backend claims begins a new flow.
         _ if packet.protocol == protocol::UDP && slot.has_substitute() => {
@@ -92,6 +116,19 @@ pub fn next_receiver(
         _ if packet.protocol == protocol::UDP => Receiver { number: slot.first(), signal: signal::NONE },
         signal => Receiver { number: packed as u16, signal },
     }
+}
+
+/// Whether this node keeps a packet about which it is asked.
+#[inline(always)]
+pub fn claims(context: *mut xdp_md, packet: &Packet, service: &Service) -> bool {
+    let follows_client = service.roles & role::FOLLOWS_CLIENTS != 0 && packet.protocol == protocol::UDP;
+    has_own_flow(context, packet) != 0 || (follows_client && knows_client(packet) != 0)
+}
+
+/// Returns the flag for a packet to the slot's first target.
+#[inline(always)]
+fn first_flag(slot: Slot) -> u32 {
+    if slot.has_substitute() { signal::STRAY } else { 0 }
 }
 
 /// Stores the result of a search that ran before the rules, so that the packet is not searched for twice.
@@ -128,7 +165,7 @@ fn is_sender(target: &Target) -> bool {
 /// Continues the search beyond the backends that the slot names. Returns a [`Receiver`] in one word: the signal in the high
 /// half, and the target's number in the low half.
 ///
-/// `is_resumed` is 1 if one of those further backends has returned the packet. The search then continues behind that backend.
+/// `mode` has the flags [`RESUMED`] and [`FOR_CLIENT`].
 ///
 /// The slot's last receiver takes a packet that no backend claims. It may reset the connection only if the search was complete.
 #[unsafe(no_mangle)]
@@ -138,7 +175,7 @@ pub extern "C" fn among_all(
     version: u64,
     fallbacks: u64,
     first: u32,
-    is_resumed: u32,
+    mode: u32,
 ) -> u32 {
     let last_receiver = fallbacks as u16 as u32;
     let last_receiver_without_reset = signal::QUIET << 16 | last_receiver;
@@ -157,14 +194,15 @@ pub extern "C" fn among_all(
     };
 
     if service.holders != 0 {
-        let after =
-            if is_resumed != 0 { search::entry(words(&scratch.sender.address), NO_BACKEND) } else { 0 };
+        let is_resumed = mode & RESUMED != 0;
+        let list = if mode & FOR_CLIENT == 0 { 0 } else { Header(image.holder(service, 0)).span() + 1 };
+        let after = if is_resumed { search::entry(words(&scratch.sender.address), NO_BACKEND) } else { 0 };
         // The slot's first target replaces the last receiver in the lowest 16 bits.
         let already_asked = fallbacks & !0xffff | first as u64;
-        let next = next_holder(image, service, after, already_asked);
+        let next = next_holder(image, service, list, after, already_asked);
         if next != NO_BACKEND {
-            let holder_count = Header(image.holder(service, 0)).count() as u64;
-            let may_ask = is_resumed != 0 || scratch.searching.take_many(holder_count, SEARCH_RATE);
+            let holder_count = Header(image.holder(service, list)).count() as u64;
+            let may_ask = is_resumed || scratch.searching.take_many(holder_count, SEARCH_RATE);
             return if may_ask { signal::ASK << 16 | next as u32 } else { last_receiver_without_reset };
         }
 
@@ -181,11 +219,12 @@ pub extern "C" fn among_all(
     if service.roles & role::INCOMPLETE != 0 { last_receiver_without_reset } else { last_receiver }
 }
 
-/// Returns the first target whose entry is above `after` and that is not among the `named` ones, or `NO_BACKEND`.
+/// Returns the first target whose entry is above `after` and that is not among the `named` ones, or `NO_BACKEND`. `list` is the
+/// position of the list's header.
 #[inline(always)]
-fn next_holder(image: Image, service: &Service, after: u64, named: u64) -> u16 {
-    let mut position = 0;
-    let mut step = Header(image.holder(service, 0)).span();
+fn next_holder(image: Image, service: &Service, list: u32, after: u64, named: u64) -> u16 {
+    let mut position = list;
+    let mut step = Header(image.holder(service, list)).span();
     // The binary search has no branches for the verifier to walk.
     for _ in range_without_unrolling(MAX_BITS) {
         step >>= 1;

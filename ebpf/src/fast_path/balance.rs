@@ -58,7 +58,8 @@ fn forward(frame: Frame, image: Image, packet: Headers) -> Option<u32> {
         .map(|port| u16::from_be(packet.read(port.offset)) as u32);
     let protocol = packet.last_byte(shape.protocol()) as u32;
     let service = image.service(vip, protocol, destination_port)?;
-    if service.roles & role::BALANCED == 0 {
+    // Only the pipeline records clients, and asks the backends in another order.
+    if service.roles & (role::BALANCED | role::FOLLOWS_CLIENTS | role::EARLIER_FIRST) != role::BALANCED {
         return None;
     }
 

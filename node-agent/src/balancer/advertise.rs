@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sluice_announce::Announcements;
-use sluice_balance::attraction::{Attraction, Rank};
+use sluice_balance::attraction::{Attraction, Exit, Rank, Readiness};
 use sluice_bgp::Preference;
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -45,7 +45,9 @@ impl Advertiser {
             let attraction = self.attraction.borrow_and_update().clone();
             self.announce(&view, &attraction);
             self.offer_to_bgp(&attraction);
-            last_failure.note(self.routes.converge(&attraction.readiness).await);
+            let is_shutting_down = attraction.exit == Some(Exit::Shutdown);
+            let readiness = if is_shutting_down { &Readiness::default() } else { &attraction.readiness };
+            last_failure.note(self.routes.converge(readiness).await);
             self.routed.send_replace(self.routes.routed().clone());
             changed = tokio::select! {
                 changed = self.view.changed() => changed,
@@ -61,6 +63,8 @@ impl Advertiser {
             held_back: attraction.held_back.clone(),
             preferred: attraction.preferred.clone(),
             pinned: attraction.pinned.clone(),
+            leaving: attraction.leaving.clone(),
+            spreadable: attraction.spreadable.clone(),
             was_cut_off: attraction.was_cut_off,
             allows_bursts: self.arp_bursts,
             ..layer2::announcements(view, &attraction.serving, &attraction.readiness.last_resort)

@@ -1,6 +1,8 @@
 //! Drives the load balancer's state machine: feeds it the plan and the results of checks, and carries out its outputs.
 
+mod connection_counts;
 mod exchanges;
+mod proxy_rules;
 mod report;
 mod tunnels;
 
@@ -8,10 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
 
-use sluice_balance::attraction::Attraction;
+use sluice_balance::attraction::{Attraction, Exit};
 use sluice_balance::checks::{Checks, Health, Paths};
 use sluice_balance::forwarding::Detours;
-use sluice_balance::{Input, Node, Output, Programs};
+use sluice_balance::{Input, Node, Output, Programs, Report};
 use sluice_client::{LinkState, Telemetry};
 use sluice_tunnel::ProbeSocket;
 use tokio::sync::watch;
@@ -23,6 +25,7 @@ use crate::datapath_thread::DatapathHandle;
 use crate::storage::keys::DETOURS;
 use crate::store::Store;
 use crate::watched::send_if_changed;
+use connection_counts::Counts;
 pub use tunnels::Tunnels;
 
 pub struct Driver {
@@ -37,6 +40,7 @@ pub struct Driver {
     pub is_behind: watch::Receiver<bool>,
     /// Some BGP session is established.
     pub has_router: watch::Receiver<bool>,
+    pub exit: watch::Receiver<Option<Exit>>,
     /// The health of each load balancer's backends, for the operator.
     pub votes: watch::Sender<Vec<Health>>,
     pub telemetry: watch::Sender<Telemetry>,
@@ -44,10 +48,31 @@ pub struct Driver {
     pub tunnels: watch::Sender<Tunnels>,
 }
 
+/// The program that gives a Service's packets to its pods on this node.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum ServiceProxy {
+    #[default]
+    Unknown,
+    KubeProxy,
+    /// A CNI has programs on the interfaces, which may replace kube-proxy.
+    Cni,
+}
+
+/// The results of the driver's own tasks.
+struct Observations {
+    results: watch::Receiver<Vec<Health>>,
+    untranslated: watch::Receiver<BTreeSet<String>>,
+    counts: watch::Receiver<Counts>,
+}
+
 /// The driver's state between two events.
 #[derive(Default)]
 struct DriverState {
     checks: watch::Sender<Checks>,
+    proxy: watch::Sender<ServiceProxy>,
+    report: Report,
+    /// The telemetry lacks the latest report or counts.
+    has_news: bool,
     strays_failure: LastFailure,
     votes: Vec<Health>,
     /// The number of load balancers with a detour.
@@ -68,9 +93,15 @@ impl Driver {
         self.tunnels.send_modify(|tunnels| tunnels.sessions.clone_from(&sessions));
         let state = DriverState::default();
         let (results_sender, results) = watch::channel(Vec::new());
+        let (untranslated_sender, untranslated) = watch::channel(BTreeSet::new());
+        let (counts_sender, counts) = watch::channel(Counts::new());
         let checks = state.checks.subscribe();
+        let rules = proxy_rules::watch(self.view.clone(), state.proxy.subscribe(), untranslated_sender);
+        let connections = connection_counts::watch(self.view.clone(), state.proxy.subscribe(), counts_sender);
         tokio::select! {
-            result = self.drive(state, results) => result,
+            result = self.drive(state, Observations { results, untranslated, counts }) => result,
+            result = rules => result,
+            result = connections => result,
             () = sluice_health::watch(checks, results_sender, sessions) => Ok(()),
             never = receive(socket) => match never {},
         }
@@ -79,7 +110,7 @@ impl Driver {
     async fn drive(
         mut self,
         mut state: DriverState,
-        mut results: watch::Receiver<Vec<Health>>,
+        Observations { mut results, mut untranslated, mut counts }: Observations,
     ) -> anyhow::Result<()> {
         let view = self.view.borrow_and_update().summary();
         let stored = self.store.get(DETOURS).unwrap_or_default().unwrap_or_default();
@@ -106,6 +137,11 @@ impl Driver {
             let mut votes = state.votes.clone();
             votes.extend(exchanges::votes(&results.borrow()));
             send_if_changed(&self.votes, votes);
+            send_if_changed(&state.proxy, service_proxy(&programs, &state.report));
+            if std::mem::take(&mut state.has_news) {
+                let services = report::encode(state.report.clone(), &counts.borrow());
+                self.telemetry.send_modify(|telemetry| telemetry.services = services);
+            }
 
             let timeout = node.next_timeout();
             let input = tokio::select! {
@@ -117,6 +153,15 @@ impl Driver {
                 }
                 Ok(()) = self.is_behind.changed() => Ok(Input::Behind(*self.is_behind.borrow())),
                 Ok(()) = self.has_router.changed() => Ok(Input::Router(*self.has_router.borrow())),
+                Ok(()) = untranslated.changed() => Ok(Input::Untranslated(untranslated.borrow().clone())),
+                Ok(()) = self.exit.changed() => {
+                    let Some(exit) = *self.exit.borrow() else { continue };
+                    Ok(Input::Exit(exit))
+                }
+                Ok(()) = counts.changed() => {
+                    state.has_news = true;
+                    continue;
+                }
                 () = sleep_until(timeout.unwrap_or(now).into()), if timeout.is_some() => continue,
             };
             let Ok(input) = input else { return Ok(()) };
@@ -158,11 +203,12 @@ impl Driver {
             Output::Proxies(proxies) => state.proxies = Some(proxies),
             Output::Detours(detours) => state.detours = Some(detours),
             Output::Votes(votes) => state.votes = votes,
-            Output::Report(states) => {
-                self.telemetry.send_modify(|telemetry| telemetry.services = report::encode(states))
+            Output::Report(report) => {
+                state.report = report;
+                state.has_news = true;
             }
             Output::Attraction(attraction) => {
-                self.attraction.send_replace(Arc::new(attraction));
+                self.attraction.send_replace(Arc::from(attraction));
             }
         }
         self.install(state).await
@@ -196,6 +242,16 @@ impl Driver {
             Err(error) => tracing::error!(%error, "cannot set the detours around failed backends"),
         }
         Ok(())
+    }
+}
+
+fn service_proxy(programs: &Programs, report: &Report) -> ServiceProxy {
+    if programs.has_cni_program {
+        ServiceProxy::Cni
+    } else if report.has_kube_proxy {
+        ServiceProxy::KubeProxy
+    } else {
+        ServiceProxy::Unknown
     }
 }
 

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use sluice_announce::Announcements;
+use sluice_balance::attraction::Exit;
 use sluice_client::{LinkState, Telemetry};
 use sluice_health::Health;
 use sluice_netdev::{Netlink, VipRoutes};
@@ -18,7 +19,7 @@ use super::advertise::{Advertiser, RouteKeeper};
 use super::bgp::Bgp;
 use super::driver::{Driver, Tunnels};
 use super::next_hops::Paths;
-use super::{NodeView, backend_setup, empty_services, fragments, next_hops};
+use super::{Departure, NodeView, backend_setup, empty_services, fragments, next_hops};
 use crate::Config;
 use crate::datapath_thread::DatapathHandle;
 use crate::report::layer2;
@@ -36,9 +37,14 @@ pub struct BalancerTasks {
     pub announced: watch::Sender<BTreeSet<IpAddr>>,
     pub routed: watch::Sender<BTreeSet<IpAddr>>,
     pub tunnels: watch::Sender<Tunnels>,
+    pub exit: watch::Sender<Option<Exit>>,
 }
 
 impl BalancerTasks {
+    pub fn departure(&self) -> anyhow::Result<Departure> {
+        Departure::new(self.view.clone(), self.announced.subscribe(), self.exit.clone())
+    }
+
     /// The plan and the view must already describe the restored plan.
     ///
     /// Returns the BGP speaker, which prepares its routers for a restart once the other tasks have ended.
@@ -50,8 +56,18 @@ impl BalancerTasks {
         store: Arc<Store>,
         has_booted: bool,
     ) -> anyhow::Result<AbortOnDropHandle<()>> {
-        let BalancerTasks { plan, view, path_changes, link, health, telemetry, announced, routed, tunnels } =
-            self;
+        let BalancerTasks {
+            plan,
+            view,
+            path_changes,
+            link,
+            health,
+            telemetry,
+            announced,
+            routed,
+            tunnels,
+            exit,
+        } = self;
         let (paths_sender, paths) = watch::channel(Paths::default());
         let (announcements, wanted_announcements) = watch::channel(Announcements::default());
         let (attraction_sender, attraction) = watch::channel(Arc::default());
@@ -100,6 +116,7 @@ impl BalancerTasks {
                 tunnels,
                 is_behind,
                 has_router,
+                exit: exit.subscribe(),
                 telemetry: telemetry.clone(),
                 attraction: attraction_sender,
             }

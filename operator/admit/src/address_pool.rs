@@ -3,7 +3,8 @@
 use std::net::IpAddr;
 
 use sluice_crds::{
-    Kind, LabelSelector, MAX_POOL_ENTRIES, MAX_SELECTORS, PoolBgp, WithoutEndpoints, XdpAddressPool,
+    Kind, LabelSelector, MAX_POOL_ENTRIES, MAX_SELECTORS, MAX_SHARING_GROUPS, PoolBgp, SharingGroup,
+    WithoutEndpoints, XdpAddressPool,
 };
 use sluice_policy::{AddressPool, AddressRange, NodeSelector, ObjectRef};
 
@@ -26,10 +27,11 @@ pub fn admit_address_pool(pool: &XdpAddressPool) -> Result<AddressPool, Vec<Vali
     };
     let mut validator = Validator::new(object.clone());
     check_name(&object.name, &mut validator);
-    validator.at_most(spec.namespaces.len(), MAX_POOL_ENTRIES, "spec.namespaces");
-    for (index, namespace) in spec.namespaces.iter().enumerate() {
-        validator.label(namespace, &format!("spec.namespaces[{index}]"));
+    check_namespaces(&spec.namespaces, "spec.namespaces", &mut validator);
+    if let Some(name) = &spec.webhook {
+        validator.label(name, "spec.webhook");
     }
+    let default_layer2 = if spec.webhook.is_some() { Some(false) } else { None };
     let pool = AddressPool {
         object,
         ranges: ranges(&spec.addresses, &mut validator),
@@ -45,11 +47,31 @@ pub fn admit_address_pool(pool: &XdpAddressPool) -> Result<AddressPool, Vec<Vali
             .map(|selector| selection::nodes(Some(selector), "spec.nodeSelector", &mut validator)),
         interfaces: spec.interfaces.as_ref().map(|selector| selection::interfaces(selector, &mut validator)),
         peers: spec.bgp.as_ref().and_then(|bgp| peers(bgp, &mut validator)),
-        layer2: spec.layer2.as_ref().map(|layer2| layer2.enabled),
+        layer2: spec.layer2.as_ref().map(|layer2| layer2.enabled).or(default_layer2),
+        sharing: sharing(&spec.sharing, &mut validator),
+        webhook: spec.webhook.clone(),
         withdraws_empty: spec.without_endpoints == Some(WithoutEndpoints::Withdraw),
         ..AddressPool::default()
     };
     validator.finish(pool)
+}
+
+fn check_namespaces(namespaces: &[String], path: &str, validator: &mut Validator) {
+    validator.at_most(namespaces.len(), MAX_POOL_ENTRIES, path);
+    for (index, namespace) in namespaces.iter().enumerate() {
+        validator.label(namespace, &format!("{path}[{index}]"));
+    }
+}
+
+fn sharing(groups: &[SharingGroup], validator: &mut Validator) -> Vec<Vec<String>> {
+    validator.at_most(groups.len(), MAX_SHARING_GROUPS, "spec.sharing");
+    for (index, SharingGroup { namespaces }) in groups.iter().enumerate() {
+        let path = format!("spec.sharing[{index}].namespaces");
+        let message = "needs at least two namespaces: list all that share an address in one group";
+        validator.require(namespaces.len() >= 2, &path, message);
+        check_namespaces(namespaces, &path, validator);
+    }
+    groups.iter().map(|group| group.namespaces.clone()).collect()
 }
 
 fn ranges(texts: &[String], validator: &mut Validator) -> Vec<AddressRange> {

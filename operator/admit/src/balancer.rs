@@ -53,6 +53,8 @@ pub fn admit_balancer(api_balancer: &XdpLoadBalancer) -> Result<Balancer, Vec<Va
     check_slots(hashing.slots, &mut validator);
     let rates =
         capacity.map_or_default(|capacity| crate::capacity::rates(capacity, "spec.capacity", &mut validator));
+    let is_unchecked = health_check.as_ref().is_some_and(|check| check.enabled == Some(false));
+    let health_check = if is_unchecked { &None } else { health_check };
     let options = BalancerOptions {
         service: backends.service.as_ref().map(|service| service.name.clone()),
         tunnel: match forwarding.mode {
@@ -65,6 +67,7 @@ pub fn admit_balancer(api_balancer: &XdpLoadBalancer) -> Result<Balancer, Vec<Va
         capacity: rates.new_flows,
         request_capacity: rates.requests,
         connections_per_source: rates.connections_per_source,
+        is_unchecked,
     };
     validator.require(
         options.tunnel != Tunnel::None || options.service.is_some(),
@@ -217,7 +220,16 @@ fn admit_draining(draining: &ApiDraining, validator: &mut Validator) -> Draining
     };
     let default = Draining::default();
     Draining {
-        tcp: timeout(draining.tcp_timeout.as_ref(), "tcpTimeout").unwrap_or(default.tcp),
-        udp: timeout(draining.udp_timeout.as_ref(), "udpTimeout").unwrap_or(default.udp),
+        tcp: stated_or(timeout(draining.tcp_timeout.as_ref(), "tcpTimeout"), default.tcp),
+        udp: stated_or(timeout(draining.udp_timeout.as_ref(), "udpTimeout"), default.udp),
+    }
+}
+
+/// The stored default stands for a timeout that is not set, so a stated one must differ from it.
+fn stated_or(stated: Option<Duration>, default: Duration) -> Duration {
+    match stated {
+        None => default,
+        Some(timeout) if timeout == default => timeout + Duration::from_millis(1),
+        Some(timeout) => timeout,
     }
 }

@@ -43,6 +43,7 @@ pub fn admit_fleet(mut fleet: Fleet) -> Result<Fleet, Vec<ValidationError>> {
         );
     }
     fleet_sampling::check(&fleet, &mut validator);
+    crate::fleet_webhooks::check(&fleet, &mut validator);
     add_prefix_lengths(&mut fleet);
     validator.finish(fleet)
 }

@@ -1,6 +1,6 @@
-//! Validates `sampling`, `sflow` and `notifications` of the fleet configuration.
+//! Validates `sampling` and `sflow` of the fleet configuration.
 
-use sluice_plan::{Fleet, SamplingBudget, Sflow, Webhook};
+use sluice_plan::{Fleet, SamplingBudget, Sflow};
 
 use crate::error::Validator;
 
@@ -9,7 +9,6 @@ const MAX_NODE_SAMPLES: u32 = 10_000;
 const MAX_FLEET_SAMPLES: u32 = 1_000_000;
 const MAX_COLLECTORS: usize = 4;
 const MAX_SENDERS: usize = 256;
-const MAX_WEBHOOKS: usize = 8;
 
 pub(crate) fn check(fleet: &Fleet, validator: &mut Validator) {
     let SamplingBudget { max_samples_per_second: per_node, max_fleet_samples_per_second: per_fleet } =
@@ -17,10 +16,6 @@ pub(crate) fn check(fleet: &Fleet, validator: &mut Validator) {
     validator.within(per_node, 1..=MAX_NODE_SAMPLES, "sampling.maxSamplesPerSecond");
     validator.within(per_fleet, 1..=MAX_FLEET_SAMPLES, "sampling.maxFleetSamplesPerSecond");
     check_sflow(&fleet.sflow, validator);
-    validator.at_most(fleet.notifications.webhooks.len(), MAX_WEBHOOKS, "notifications.webhooks");
-    for (index, webhook) in fleet.notifications.webhooks.iter().enumerate() {
-        check_webhook(webhook, &format!("notifications.webhooks[{index}]"), validator);
-    }
 }
 
 fn check_sflow(Sflow { collectors, listen, senders }: &Sflow, validator: &mut Validator) {
@@ -41,21 +36,10 @@ fn check_sflow(Sflow { collectors, listen, senders }: &Sflow, validator: &mut Va
     validator.require(listen.is_some() || senders.is_empty(), "sflow.listen", message);
 }
 
-fn check_webhook(Webhook { url, url_from_env, format: _ }: &Webhook, path: &str, validator: &mut Validator) {
-    validator.require(
-        url.is_some() != url_from_env.is_some(),
-        path,
-        "write exactly one of url and urlFromEnv",
-    );
-    // The message omits the URL, which often contains a secret.
-    let is_http =
-        |text: &String| url::Url::parse(text).is_ok_and(|url| matches!(url.scheme(), "http" | "https"));
-    let message = "is not an HTTP or HTTPS URL: write one such as https://hooks.example/sluice";
-    validator.require(url.as_ref().is_none_or(is_http), &format!("{path}.url"), message);
-}
-
 #[cfg(test)]
 mod tests {
+    use sluice_plan::Webhook;
+
     use crate::admit_fleet;
 
     use super::*;

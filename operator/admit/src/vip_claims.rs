@@ -97,7 +97,7 @@ pub fn grant_claims<'a>(
         let uid = newest.object.uid.as_str();
         let mut granted = Some(newest);
         let younger = &order[position + 1..];
-        let outcome = owners.check(newest).and_then(|()| check_edit(newest, active, younger));
+        let outcome = owners.check(newest).and_then(|()| check_edit(newest, active, younger, pools));
         if let Err(error) = outcome {
             grants.rejected.insert(uid, error);
             granted = active.filter(|earlier| owners.check(earlier).is_ok());
@@ -113,7 +113,12 @@ pub fn grant_claims<'a>(
 }
 
 /// Checks that each younger balancer that shares an address with `active` has a version that can share it with `newest`.
-fn check_edit(newest: &Balancer, active: Option<&Balancer>, younger: &[Claim]) -> Result<(), ClaimError> {
+fn check_edit(
+    newest: &Balancer,
+    active: Option<&Balancer>,
+    younger: &[Claim],
+    pools: &[AddressPool],
+) -> Result<(), ClaimError> {
     // Without an active version that differs from the newest, there is no edit.
     let Some(active) = active.filter(|active| active.object != newest.object) else { return Ok(()) };
     for &address in newest.addresses.iter().filter(|address| active.addresses.contains(address)) {
@@ -121,9 +126,9 @@ fn check_edit(newest: &Balancer, active: Option<&Balancer>, younger: &[Claim]) -
             let shares = |version: &&Balancer| version.addresses.contains(&address);
             let Some(running) = other.active.filter(shares) else { continue };
             let conflicts_with_newest =
-                shares(&other.newest) && check_sharing(newest, address, [other.newest]).is_err();
+                shares(&other.newest) && check_sharing(newest, address, [other.newest], pools).is_err();
             if conflicts_with_newest {
-                check_sharing(newest, address, [running])?;
+                check_sharing(newest, address, [running], pools)?;
             }
         }
     }
@@ -175,11 +180,16 @@ impl Owners<'_> {
         if !self.is_in_pool_of(namespace, address) {
             return Err(ClaimError::NotGranted { address, namespace: namespace.to_owned() });
         }
-        check_sharing(balancer, address, self.balancers.get(&address).into_iter().flatten().copied())?;
+        check_sharing(
+            balancer,
+            address,
+            self.balancers.get(&address).into_iter().flatten().copied(),
+            self.pools,
+        )?;
 
         // A balancer that runs in another namespace keeps the address while a pool grants it, even if it is younger.
         if let Some(Balancer { object, .. }) = self.running.get(&address)
-            && object.namespace != namespace
+            && !AddressPool::may_share(self.pools, address, &object.namespace, namespace)
             && self.is_in_pool_of(&object.namespace, address)
         {
             let owner = format!("{}/{}/{}", object.kind, object.namespace, object.name);
@@ -191,8 +201,8 @@ impl Owners<'_> {
     /// Whether a balancer of `namespace` may use an address that `owner` has.
     fn gives_way(&self, owner: &Owner, address: IpAddr, namespace: &str) -> bool {
         let Owner::Service { namespace: service_namespace, is_external, .. } = owner else { return false };
-        let leads_to_service =
-            service_namespace == namespace && self.of_services.contains(&(namespace, address));
+        let leads_to_service = AddressPool::may_share(self.pools, address, service_namespace, namespace)
+            && self.of_services.contains(&(service_namespace, address));
         let is_running =
             self.running.get(&address).is_some_and(|running| running.object.namespace == namespace);
         leads_to_service || (is_running && *is_external)
@@ -211,12 +221,13 @@ pub fn check_sharing<'a>(
     balancer: &Balancer,
     address: IpAddr,
     owners: impl IntoIterator<Item = &'a Balancer>,
+    pools: &[AddressPool],
 ) -> Result<(), ClaimError> {
     let mut ports = balancer.ports.len();
     for owner in owners {
         let object = &owner.object;
         let winner = format!("{}/{}/{}", object.kind, object.namespace, object.name);
-        if object.namespace != balancer.object.namespace {
+        if !AddressPool::may_share(pools, address, &object.namespace, &balancer.object.namespace) {
             return Err(ClaimError::Conflict { address, winner });
         }
         let shared = |port| owner.ports.iter().find_map(|other| overlap(port, other));

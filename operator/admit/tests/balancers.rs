@@ -62,7 +62,8 @@ fn options_and_ranges_reach_the_policy() {
             draining,
             capacity: None,
             request_capacity: None,
-            connections_per_source: None
+            connections_per_source: None,
+            is_unchecked: false,
         }
     );
     assert_eq!(balancer.ports.iter().map(|port| port.end_port).collect::<Vec<_>>(), [Some(20), None]);

@@ -35,6 +35,17 @@ fn refused(
 }
 
 #[test]
+fn namespaces_share_an_address_only_within_a_group_of_its_pool() {
+    let mut claims =
+        [("web", 10), ("git", 20), ("zoo", 30)].map(|(name, age)| balancer(name, name, age, "203.0.113.10"));
+    claims[1].ports[0].port = 22;
+    claims[2].ports[0].port = 25;
+    let sharing = [["web", "git"], ["git", "zoo"]].map(|group| group.map(str::to_owned).into()).into();
+    let pools = [AddressPool { sharing, ..pool("203.0.113.0/24", &[]) }];
+    assert_eq!(Vec::from_iter(refused(&claims, &pools, &Taken::new()).into_keys()), ["zoo"]);
+}
+
+#[test]
 fn the_older_claim_wins_and_the_error_names_it() {
     let claims = [balancer("web", "a-new", 20, "203.0.113.10"), balancer("web", "z-old", 10, "203.0.113.10")];
     let refused = refused(&claims, &[pool("203.0.113.0/24", &[])], &Taken::new());

@@ -106,6 +106,10 @@ impl Snapshot {
         with_ssh_ports(self.fleet.node_failsafe(), &class.ssh_ports, &filters)
     }
 
+    pub fn is_out_of_service(&self, node: &str) -> bool {
+        self.cordoned_nodes.contains(node) || self.unready_nodes.contains(node)
+    }
+
     pub fn class_of(&self, node: &str) -> Option<&Class> {
         self.classes.get(self.node_class.get(node)?)
     }
@@ -175,6 +179,8 @@ pub struct Class {
     pub bgp_peers: Vec<Arc<BgpPeer>>,
     /// Whether the nodes are backends of any of `balancers`.
     pub has_backends: bool,
+    /// The nodes have load balancers, and are cordoned or not Ready.
+    pub is_out_of_service: bool,
     /// The ports of the nodes' SSH servers, other than 22.
     pub ssh_ports: BTreeSet<u16>,
     pub nodes: BTreeSet<String>,
@@ -312,6 +318,10 @@ fn class_for_node(
             class.balancers.push(ClassBalancer { balancer: Arc::clone(balancer), balances, hands_over });
             class.has_backends |= has_backend;
         }
+    }
+    if known.is_out_of_service() && !class.balancers.is_empty() {
+        key_text.push_str("out of service\n");
+        class.is_out_of_service = true;
     }
     for peer in bgp_peers.iter().filter(|peer| peer.nodes.matches(known.labels)) {
         key_text.extend(["peer ", &peer.object.uid, "\n"]);

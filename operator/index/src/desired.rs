@@ -152,6 +152,8 @@ pub struct NodeObject {
     pub internal_address: Option<IpAddr>,
     /// `spec.podCIDRs`. Empty if the CNI assigns pod addresses from its own pools.
     pub pod_ranges: Vec<IpNet>,
+    /// `spec.providerID`, which a cloud's controller sets.
+    pub provider_id: Option<String>,
     pub is_cordoned: bool,
     /// The node is not Ready, or its pod network is unavailable.
     pub is_unready: bool,

@@ -242,6 +242,7 @@ impl StaticConfig {
             addresses,
             internal_address: node.internal_address(),
             pod_ranges: node.pod_ranges(),
+            provider_id: node.provider_id(),
             is_cordoned: node.is_cordoned(),
             is_unready: node.is_unready(),
             lacks_pod_network: node.lacks_pod_network(),

@@ -4,17 +4,19 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use sluice_balance::leader::{Evidence, Objection, holds_no_slot};
-use sluice_balance::rings::Drains;
+use sluice_balance::rings::{Drains, follows_flows, vips};
 use sluice_crds::BackendHealth;
 use sluice_index::{NodeObject, Snapshot};
 use sluice_plan::Discard;
 use sluice_policy::{Balancer, NodeSelector, Tunnel};
+use sluice_proto::v1::ProxyRules;
 use sluice_status::{Announcers, BackendInfo, BalancerInfo};
 
 use super::backend_health::{Exchange, HealthVotes, unserved};
 use super::service_reports::ServiceReports;
+use crate::address_owners::AddressOwners;
 use crate::args::EXCLUSION_LABEL;
-use crate::planner::FleetPlan;
+use crate::planner::{FleetPlan, has_agentless_backend};
 
 pub fn balancer_info(
     balancer: &Balancer,
@@ -22,6 +24,7 @@ pub fn balancer_info(
     votes: &HealthVotes,
     services: &ServiceReports,
     announcers: &Announcers,
+    owners: &AddressOwners,
 ) -> BalancerInfo {
     let uid = &balancer.object.uid;
     let snapshot = &fleet_plan.snapshot;
@@ -29,11 +32,22 @@ pub fn balancer_info(
     let rings = fleet_plan.rings.get(uid);
     let is_service = balancer.options.service.is_some();
     let evidence = services.evidence(balancer);
-    let describe = |address: IpAddr, drains_until: Option<i64>| {
-        backend_info(balancer, votes, evidence.get(&address), address, drains_until)
+    let connections = |address: IpAddr| services.report(address, uid)?.open_connections;
+    let has_agentless_backend = has_agentless_backend(snapshot, balancer, &fleet_plan.drains);
+    let has_deadline = !vips(balancer).all(|vip| follows_flows(balancer, vip, has_agentless_backend));
+    let describe = |address: IpAddr, deadline: Option<i64>| {
+        let remaining = Remaining {
+            connections: connections(address),
+            is_cordoned: is_service && services.is_cordoned(address),
+            is_draining: deadline.is_some(),
+            deadline: deadline.filter(|_| has_deadline),
+        };
+        backend_info(checked_backend(balancer, votes, address), evidence.get(&address), &remaining)
     };
 
     let mut deadlines = last_deadlines(fleet_plan.drains.get(uid));
+    // The drain of a backend without connections only costs a search.
+    deadlines.retain(|backend, _| connections(*backend) != Some(0));
     let has_no_slot = |backend: &IpAddr| rings.is_none_or(|rings| holds_no_slot(*backend, rings));
     let draining = deadlines.keys().copied().filter(has_no_slot).collect();
     let mut backends = Vec::new();
@@ -59,7 +73,14 @@ pub fn balancer_info(
 
     // A load balancer whose address claim was rejected must not show the announcements of the addresses' owner.
     let vips = if rings.is_some() { &balancer.addresses[..] } else { &[] };
-    let announcing = announcers.nodes(vips);
+    let mut announcing = owners.confirmed(vips);
+    if announcing.is_empty() {
+        announcing = announcers.nodes(vips);
+    }
+    let weighted =
+        || balancer.backends.iter().filter(|backend| backend.weight > 0).map(|backend| backend.address);
+    let awaits_default_check =
+        balancer.default_check_port().is_some() && weighted().all(|backend| votes.of(uid, backend).is_none());
     let is_local_policy = facts.health_port != 0;
     let needs_local_pod =
         is_local_policy && (lacks_tunnel.is_some() || balancer.options.tunnel == Tunnel::None);
@@ -76,7 +97,12 @@ pub fn balancer_info(
         unserved: rings.map_or_default(unserved),
         empty_service: if facts.is_empty { balancer.options.service.clone() } else { None },
         failing,
+        awaits_rules: weighted().any(|backend| {
+            services.report(backend, uid).is_some_and(|report| report.rules() == ProxyRules::Awaited)
+        }),
+        has_default_check: balancer.default_check_port().is_some(),
         awaits_tunnel_check: (!needs_tunnel && votes.awaits_first_check(uid))
+            || awaits_default_check
             || exchanges().any(|exchange| *exchange == Exchange::Awaited),
         failed_exchange: exchanges().find_map(|exchange| match exchange {
             Exchange::Failed(message) => Some(message.clone()),
@@ -91,37 +117,61 @@ pub fn balancer_info(
         exclusion: None,
         unannounced: vips.iter().find_map(|&vip| {
             let outdated = || announcers.outdated(vip, &balancer.object, snapshot);
-            announcers.unannounced(vip, snapshot).or_else(outdated)
+            owners.unconfirmed(vip).or_else(|| announcers.unannounced(vip, snapshot)).or_else(outdated)
         }),
     }
 }
 
-/// Describes a backend by its checks, by any objection to its node, and by its drain.
-fn backend_info(
-    balancer: &Balancer,
-    votes: &HealthVotes,
-    evidence: Option<&Evidence>,
-    address: IpAddr,
-    drains_until: Option<i64>,
-) -> BackendInfo {
-    let mut backend = checked_backend(balancer, votes, address);
-    if backend.health != BackendHealth::Unhealthy
-        && let Some(evidence) = evidence
-        && let Some(objection) = evidence.objection()
-        && let Some(message) = explain(evidence)
-    {
-        backend.message = message;
-        // Objections are ordered by their severity. A cordoned node is still healthy.
-        if objection > Objection::Cordoned {
-            backend.health = BackendHealth::Unhealthy;
+/// The connections that remain on a backend which is on its way out.
+struct Remaining {
+    /// `None` if the node has not counted them.
+    connections: Option<u32>,
+    is_cordoned: bool,
+    is_draining: bool,
+    /// The time at which the drain ends them, in Unix milliseconds.
+    deadline: Option<i64>,
+}
+
+impl Remaining {
+    fn describe(&self) -> Option<String> {
+        let connections = match self.connections {
+            None => "its existing connections".to_owned(),
+            Some(1) => "1 connection".to_owned(),
+            Some(count) => format!("{count} connections"),
+        };
+        if self.is_cordoned {
+            return Some(match self.connections {
+                Some(0) => "the node is cordoned, and has no connections".to_owned(),
+                _ => format!("the node is cordoned, and switching it off ends {connections}"),
+            });
         }
-        return backend;
+        if !self.is_draining {
+            return None;
+        }
+        let deadline = self.deadline.and_then(|deadline| jiff::Timestamp::from_second(deadline / 1000).ok());
+        Some(match deadline {
+            Some(deadline) => format!("draining: it keeps {connections} until {deadline}"),
+            None if self.connections == Some(1) => format!("draining: it keeps {connections} until it ends"),
+            None => format!("draining: it keeps {connections} until they end"),
+        })
     }
-    match drains_until {
-        Some(_) if balancer.options.service.is_some() => backend.draining_until_idle(),
-        Some(deadline) => backend.draining(deadline),
-        None => backend,
+}
+
+/// Adds any objection to the backend's node, or else its remaining connections. An unhealthy backend keeps its reason.
+fn backend_info(checked: BackendInfo, evidence: Option<&Evidence>, remaining: &Remaining) -> BackendInfo {
+    if checked.health == BackendHealth::Unhealthy {
+        return checked;
     }
+    let objection = evidence.and_then(explain);
+    // Objections are ordered by their severity. A cordoned node is still healthy.
+    if evidence.and_then(Evidence::objection) > Some(Objection::Cordoned) {
+        return BackendInfo {
+            health: BackendHealth::Unhealthy,
+            message: objection.unwrap_or_default(),
+            ..checked
+        };
+    }
+    BackendInfo { message: remaining.describe().or(objection).unwrap_or(checked.message), ..checked }
 }
 
 /// Describes a backend by its health checks and its tunnel exchanges.
@@ -179,8 +229,9 @@ fn explain(evidence: &Evidence) -> Option<String> {
         (Objection::ProxyFailed, Some(Err(failure))) => failure,
         (Objection::ProxyFailed | Objection::ProxyUnknown, _) => "kube-proxy or Cilium has not answered yet",
         (Objection::PodsReplaced, _) => "kube-proxy or Cilium may not have loaded the node's new pod yet",
-        (Objection::Cordoned, _) => {
-            "the node is cordoned, and switching it off ends any connections that still pass through it"
+        (Objection::Cordoned, _) => "the node is cordoned",
+        (Objection::NoRules, _) => {
+            "kube-proxy has not loaded the Service: check that it reaches the API server"
         }
         (Objection::AgentUnreachable, _) => "the node's agent is not responding",
         (Objection::Unready, _) => "the node is not Ready",

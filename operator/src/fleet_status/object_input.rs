@@ -22,6 +22,7 @@ use super::counter_names::{self, CounterName};
 use super::expected::ExpectedState;
 use super::pool_info::pool_info;
 use super::service_reports::ServiceReports;
+use crate::address_owners::AddressOwners;
 use crate::planner::FleetPlan;
 use crate::protection::counters::ProtectionCounters;
 use crate::takeover::{AheadNode, KeptByNode, UnloadedPolicies};
@@ -44,6 +45,7 @@ pub struct StatusSources<'a> {
     pub expected: &'a ExpectedState,
     pub registry: &'a NodeRegistry,
     pub pod_losses: &'a PodLosses,
+    pub owners: &'a AddressOwners,
     /// Nodes whose epoch is ahead of this store.
     pub ahead: &'a BTreeMap<String, AheadNode>,
     pub kept: &'a KeptByNode,
@@ -59,6 +61,7 @@ pub struct InputBuilder<'a> {
     votes: &'a HealthVotes,
     services: &'a ServiceReports<'a>,
     announcers: &'a Announcers<'a>,
+    owners: &'a AddressOwners,
     protection: ProtectionState<'a>,
     /// The versions that the plans contain, by uid.
     filters: BTreeMap<&'a str, &'a Filter>,
@@ -74,7 +77,7 @@ impl<'a> InputBuilder<'a> {
         services: &'a ServiceReports<'a>,
         announcers: &'a Announcers<'a>,
     ) -> InputBuilder<'a> {
-        let StatusSources { index, fleet_plan, expected, registry, protection, .. } = *sources;
+        let StatusSources { index, fleet_plan, expected, registry, owners, protection, .. } = *sources;
         let Snapshot { balancers, filters, .. } = &fleet_plan.snapshot;
         let filters = filters.iter().map(|filter| (filter.object.uid.as_str(), filter.as_ref())).collect();
         let balancers =
@@ -88,6 +91,7 @@ impl<'a> InputBuilder<'a> {
             votes,
             services,
             announcers,
+            owners,
             protection,
             filters,
             balancers,
@@ -288,7 +292,14 @@ impl<'a> InputBuilder<'a> {
                 .filter(|active| *active != entry.generation);
             let balancer = active.unwrap_or(newest);
             input.hash = Some(balancer_hash(balancer));
-            info = balancer_info(balancer, self.fleet_plan, self.votes, self.services, self.announcers);
+            info = balancer_info(
+                balancer,
+                self.fleet_plan,
+                self.votes,
+                self.services,
+                self.announcers,
+                self.owners,
+            );
             if input.nodes.is_empty()
                 && let Some(nodes) = &self.index.desired().nodes
             {

@@ -69,6 +69,14 @@ fn problem(pool: &AddressPool, snapshot: &Snapshot) -> Option<(&'static str, Str
         return Some((reason::NOT_ANNOUNCED, message));
     }
 
+    if let Some(name) = &pool.webhook
+        && snapshot.fleet.address_webhooks.iter().all(|webhook| webhook.name != *name)
+    {
+        let message =
+            format!("spec.webhook: the fleet configuration has no webhook {name}: add it to addressWebhooks");
+        return Some((reason::NOT_ANNOUNCED, message));
+    }
+
     if pool.selected_namespaces.is_some() {
         return None;
     }

@@ -8,6 +8,7 @@ use sluice_balance::rings::LiveBackends;
 use sluice_index::Snapshot;
 use sluice_plan::protocol::{TCP, UDP};
 use sluice_policy::{Balancer, Tunnel};
+use sluice_proto::v1::{ProxyRules, ServiceState};
 use sluice_status::{NodeRegistry, NodeState};
 
 use super::backend_health::{HealthVotes, all_backends};
@@ -67,6 +68,7 @@ impl<'a> ServiceReports<'a> {
                 self.without_strays(balancer),
             );
             live.serving.extend(self.snapshot.facts_of(balancer).terminating_nodes.difference(unhealthy));
+            live.departed = self.departed(balancer);
             (uid.to_owned(), live)
         });
         states.filter(|(_, state)| *state != LiveBackends::default()).collect()
@@ -99,6 +101,9 @@ impl<'a> ServiceReports<'a> {
             };
             if let Some((name, node)) = self.node(backend) {
                 evidence.is_agent_unreachable = node.is_unreachable(self.now);
+                evidence.is_shutting_down = self.is_shutting_down(name, node);
+                evidence.lacks_rules =
+                    node.services.get(uid).is_some_and(|state| state.rules() == ProxyRules::Missing);
                 evidence.has_confirmed = has_confirmed(node, balancer, self.now);
                 evidence.proxy = self.proxy(node, uid);
                 evidence.is_unready = self.snapshot.unready_nodes.contains(name);
@@ -114,6 +119,37 @@ impl<'a> ServiceReports<'a> {
         backends.filter(|backend| !is_local || weighted.contains(backend)).map(of_backend).collect()
     }
 
+    /// Whether the agent has exited on a node that is out of service.
+    fn is_shutting_down(&self, name: &str, node: &NodeState) -> bool {
+        let has_left = !node.connected && (node.greeted || node.is_unreachable(self.now));
+        has_left && self.snapshot.is_out_of_service(name)
+    }
+
+    /// Returns the backends of a Service that are shutting down after a drain.
+    ///
+    /// A node that has failed is not Ready either, and it may return from a partition with an outdated kube-proxy.
+    fn departed(&self, balancer: &Balancer) -> BTreeSet<IpAddr> {
+        if balancer.options.service.is_none() || self.snapshot.cordoned_nodes.is_empty() {
+            return BTreeSet::new();
+        }
+        let has_departed = |backend: &IpAddr| {
+            self.node(*backend).is_some_and(|(name, node)| {
+                self.snapshot.cordoned_nodes.contains(name) && self.is_shutting_down(name, node)
+            })
+        };
+        all_backends(self.snapshot, balancer).filter(has_departed).collect()
+    }
+
+    pub fn is_cordoned(&self, backend: IpAddr) -> bool {
+        self.node(backend).is_some_and(|(name, _)| self.snapshot.cordoned_nodes.contains(name))
+    }
+
+    /// Returns a connected backend's own report on the load balancer.
+    pub fn report(&self, backend: IpAddr, uid: &str) -> Option<&ServiceState> {
+        let (_, node) = self.node(backend).filter(|(_, node)| node.connected)?;
+        node.services.get(uid)
+    }
+
     /// Returns the node with this address. While an address moves, a connected node goes first.
     fn node(&self, backend: IpAddr) -> Option<(&'a String, &'a NodeState)> {
         let names = self.snapshot.backend_nodes.get(&backend)?.iter();
@@ -122,12 +158,9 @@ impl<'a> ServiceReports<'a> {
             .max_by_key(|(_, node)| node.connected)
     }
 
-    /// Returns the backends of a Service whose node reports no flows outside its own slots, each with a protocol.
+    /// Returns the backends whose node reports no flows outside its own slots, each with a protocol.
     fn without_strays(&self, balancer: &Balancer) -> BTreeSet<(IpAddr, u8)> {
         let mut backends = BTreeSet::new();
-        if balancer.options.service.is_none() {
-            return backends;
-        }
         for backend in all_backends(self.snapshot, balancer) {
             let has_reported = |node: &NodeState| node.connected && node.has_kube_proxy.is_some();
             let Some((_, node)) = self.node(backend).filter(|(_, node)| has_reported(node)) else { continue };
@@ -333,7 +366,7 @@ mod tests {
         for (node, services, has_kube_proxy, expected) in
             [("a", vec![absent], false, 0), ("b", vec![], true, 1)]
         {
-            let services = Some(ServiceStates { services, has_kube_proxy, has_cilium: false });
+            let services = Some(ServiceStates { services, has_kube_proxy, ..ServiceStates::default() });
             registry.report(node, &Report { services, ..Report::default() }, 0);
             let states = ServiceReports::of(&snapshot, &AllRings::new(), &registry, &PodLosses::default(), 0)
                 .backends(&HealthVotes::default());

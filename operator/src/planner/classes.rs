@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use sluice_compile::{BalancerInput, ClassInput, CompileError, inline_sets};
 use sluice_index::{Capabilities, Class, ClassBalancer, ServiceFacts, Snapshot};
-use sluice_plan::{NodePlan, NodeSampling};
+use sluice_plan::{Maintenance, NodePlan, NodeSampling};
 use sluice_policy::Balancer;
 use sluice_raft::{ClassKey, State};
 
@@ -143,7 +143,7 @@ impl Planner<'_> {
         let nodes = decapsulated.iter().filter_map(|chosen| self.balancing_nodes(&chosen.balancer));
         let input = ClassInput {
             filters: class.filters.iter().map(AsRef::as_ref).collect(),
-            balancers: class.balancers.iter().map(|chosen| self.balancer_input(chosen)).collect(),
+            balancers: class.balancers.iter().map(|chosen| self.balancer_input(class, chosen)).collect(),
             bgp_peers: class.bgp_peers.iter().map(AsRef::as_ref).collect(),
             failsafe: self.snapshot.failsafe_of(class),
             has_built_in_sets: true,
@@ -181,7 +181,7 @@ impl Planner<'_> {
         }
     }
 
-    fn balancer_input<'c>(&'c self, chosen: &'c ClassBalancer) -> BalancerInput<'c> {
+    fn balancer_input<'c>(&'c self, class: &Class, chosen: &'c ClassBalancer) -> BalancerInput<'c> {
         let uid = &chosen.balancer.object.uid;
         let drains = self.drains.get(uid);
         let facts = self.facts_of(&chosen.balancer);
@@ -200,6 +200,10 @@ impl Planner<'_> {
             is_empty: facts.is_empty,
             cluster_ip: facts.cluster_ip,
             pools: &self.snapshot.pools,
+            maintenance: Maintenance {
+                is_out_of_service: class.is_out_of_service,
+                departed: self.backends.departed(uid),
+            },
             agents: if chosen.balances { self.agents(&chosen.balancer) } else { BTreeSet::new() },
         }
     }

@@ -25,6 +25,10 @@ pub struct BackendStates {
 }
 
 impl BackendStates {
+    pub(super) fn departed(&self, uid: &str) -> Vec<IpAddr> {
+        self.services.get(uid).map_or_default(|live| live.departed.iter().copied().collect())
+    }
+
     /// Returns the backends that get no new connections.
     pub(super) fn unusable(&self, uid: &str) -> BTreeSet<IpAddr> {
         let closed = self.services.get(uid).map(|service| &service.closed);
@@ -97,7 +101,7 @@ pub fn placement(snapshot: &Snapshot, balancer: &Balancer) -> Placement {
 }
 
 /// Whether a listed or draining backend has no agent. No node can ask such a backend for its UDP sessions.
-pub(super) fn has_agentless_backend(snapshot: &Snapshot, balancer: &Balancer, drains: &AllDrains) -> bool {
+pub fn has_agentless_backend(snapshot: &Snapshot, balancer: &Balancer, drains: &AllDrains) -> bool {
     if balancer.options.service.is_some() {
         return false;
     }

@@ -11,9 +11,9 @@ use sluice_status::record_status;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
-use url::Url;
 
 use super::counters::ProtectionCounters;
+use crate::webhook_url::webhook_url;
 
 /// The number of messages that can wait for each webhook.
 const QUEUE_LENGTH: usize = 64;
@@ -86,7 +86,7 @@ async fn post(
     record: &Mitigation,
     targets: &Targets,
 ) -> Result<(), String> {
-    let url = url_of(webhook)?;
+    let url = webhook_url(webhook.url.as_deref(), webhook.url_from_env.as_deref())?;
     let body = body(webhook.format, record).to_string();
     let mut pauses = RETRIES.into_iter();
     loop {
@@ -105,17 +105,6 @@ async fn post(
             (_, Some(pause)) => sleep(pause).await,
         }
     }
-}
-
-fn url_of(webhook: &Webhook) -> Result<Url, String> {
-    let text = match &webhook.url_from_env {
-        Some(name) => {
-            std::env::var(name).map_err(|_| format!("the operator has no environment variable {name}"))?
-        }
-        None => webhook.url.clone().unwrap_or_default(),
-    };
-    let url = Url::parse(text.trim()).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
-    url.ok_or_else(|| "its URL is not an HTTP or HTTPS URL".to_owned())
 }
 
 fn body(format: WebhookFormat, record: &Mitigation) -> Value {

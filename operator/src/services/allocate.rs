@@ -12,7 +12,7 @@ use sluice_policy::{AddressPool, AddressRange};
 
 use super::cluster::Cluster;
 use super::ledger::Ledger;
-use super::request::{Family, Request, families};
+use super::request::{Family, Request, families, sharing_key};
 use super::status::{Problem, invalid};
 
 pub struct Allocation<'a> {
@@ -124,21 +124,20 @@ impl Allocation<'_> {
             .ok_or_else(|| self.shortage(family, &Vec::from_iter(ranges.map(|(range, _)| range))))
     }
 
-    /// Returns the addresses of the namespace's Services with the same sharing key, if none of them uses a port of this one there.
+    /// Returns the addresses of the Services with the same sharing key, if the pool allows that and none of them uses a port of this
+    /// one there.
     fn shareable(&self) -> impl Iterator<Item = IpAddr> {
-        let request = self.request;
         let mut has_conflict = BTreeMap::<IpAddr, bool>::new();
-        if request.sharing_key.is_some() {
-            for (key, service) in
-                self.cluster.services.iter().filter(|(key, _)| key.namespace == self.key.namespace)
-            {
-                let Ok(other) = Request::of(service) else { continue };
-                if other.sharing_key != request.sharing_key {
-                    continue;
-                }
-                let overlaps = request.ports.overlaps(&other.ports);
-                for address in self.ledger.held(key) {
-                    *has_conflict.entry(*address).or_default() |= overlaps;
+        let wanted = sharing_key(self.service);
+        let services = self.cluster.services.iter();
+        for (key, service) in
+            services.filter(|(_, service)| wanted.is_some() && sharing_key(service) == wanted)
+        {
+            let Ok(other) = Request::of(service) else { continue };
+            let overlaps = self.request.ports.overlaps(&other.ports);
+            for &address in self.ledger.held(key) {
+                if self.ledger.may_share(self.key, address, &key.namespace) {
+                    *has_conflict.entry(address).or_default() |= overlaps;
                 }
             }
         }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::Service;
 use kube::ResourceExt;
 use sluice_admit::{Owner, Taken, interface_selector, label_selector, pools_of};
-use sluice_crds::XdpLoadBalancer;
+use sluice_crds::{ForwardingMode, XdpLoadBalancer};
 use sluice_index::{Desired, NodeObject, ServiceKey};
 use sluice_plan::Fleet;
 use sluice_policy::{AddressPool, Balancer, Protection};
@@ -75,6 +75,14 @@ impl<'a> Cluster<'a> {
         nodes
             .filter(|(_, node)| node.internal_address.is_some_and(|address| backends.contains(&address)))
             .collect()
+    }
+
+    /// A provider that moves an address by API usually drops the packets that other machines send from it, so a tunnel is no use.
+    pub fn default_forwarding(&self, addresses: &[IpAddr]) -> ForwardingMode {
+        if addresses.iter().any(|address| AddressPool::webhook_of(self.pools, *address).is_some()) {
+            return ForwardingMode::None;
+        }
+        self.settings.service_forwarding.unwrap_or_default()
     }
 
     /// Sets the nodes and interfaces of a generated balancer. The pool of its first address has precedence.

@@ -20,6 +20,7 @@ use super::external_ips;
 use super::ledger::{Ledger, Moves};
 use super::preferred;
 use super::request::{Request, check_family, generate, is_managed};
+use super::sharing;
 use super::status::{Problem, Status, StatusUpdate, has_condition, invalid, is_ready, readiness};
 use crate::stored::LARGE_GENERATED_RING;
 
@@ -134,6 +135,11 @@ fn attempt<'a>(
         services.push(decision);
     }
 
+    sharing::report(
+        services.iter_mut().map(|decision| (decision.service, &mut decision.status)),
+        cluster.pools,
+    );
+
     let others = cluster.services.values().filter(|service| !is_managed(service, cluster.settings));
     services.extend(others.filter(|service| has_condition(service)).map(|service| release(service, cluster)));
 
@@ -239,7 +245,8 @@ impl<'a> Managed<'a> {
             Allocation { cluster, ledger, key, service, request: &request, foreign }.addresses()?;
 
         let ports = request.ports.entries(self.generated_ports(), ledger.free_port_entries(key, &addresses));
-        let mut wanted = generate(self.service, &request, &addresses, ports, cluster.settings);
+        let mut wanted =
+            generate(self.service, &request, &addresses, ports, cluster.default_forwarding(&addresses));
         cluster.place(&mut wanted);
         wanted.spec.capacity =
             capacity::stated(service).unwrap_or_else(|_| self.generated.and_then(|old| old.spec.capacity));

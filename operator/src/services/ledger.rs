@@ -7,7 +7,7 @@ use std::sync::Arc;
 use sluice_admit::{ClaimError, Owner, admit_balancer, check_sharing, pools_of};
 use sluice_crds::MAX_PORTS;
 use sluice_index::{ServiceKey, generated_for};
-use sluice_policy::Balancer;
+use sluice_policy::{AddressPool, Balancer};
 
 use super::cluster::{Cluster, addresses_of};
 use super::request::Family;
@@ -75,7 +75,7 @@ impl<'a> Ledger<'a> {
         wanted.any(|wanted| Family::of(*wanted) == Family::of(address) && *wanted != address)
     }
 
-    /// Reserves addresses for a Service, except those outside its pools and those that another namespace holds.
+    /// Reserves addresses for a Service, except those outside its pools and those of a namespace with which it may not share.
     pub fn hold(&mut self, service: &ServiceKey, addresses: &[IpAddr]) {
         for &address in addresses {
             let is_eligible = self.is_granted(service, address) && !self.leaves(service, address);
@@ -83,7 +83,7 @@ impl<'a> Ledger<'a> {
                 continue;
             }
             let holder = self.holders.entry(address).or_insert_with(|| service.clone());
-            if holder.namespace == service.namespace {
+            if AddressPool::may_share(self.cluster.pools, address, &holder.namespace, &service.namespace) {
                 self.held.entry(service.clone()).or_default().push(address);
             }
         }
@@ -95,6 +95,11 @@ impl<'a> Ledger<'a> {
 
     fn is_granted(&self, service: &ServiceKey, address: IpAddr) -> bool {
         pools_of(self.cluster.pools, &service.namespace).any(|pool| pool.holds(address))
+    }
+
+    /// Whether the pools let a Service share an address with a load balancer of this namespace.
+    pub fn may_share(&self, service: &ServiceKey, address: IpAddr, namespace: &str) -> bool {
+        AddressPool::may_share(self.cluster.pools, address, &service.namespace, namespace)
     }
 
     pub fn has_holder(&self, address: IpAddr) -> bool {
@@ -118,7 +123,7 @@ impl<'a> Ledger<'a> {
             if !is_held && let Some(owner) = self.other_owner(service, address) {
                 return Err(ClaimError::InUse { address, owner });
             }
-            check_sharing(balancer, address, self.other_balancers(service, address))?;
+            check_sharing(balancer, address, self.other_balancers(service, address), self.cluster.pools)?;
         }
         Ok(())
     }
@@ -131,7 +136,8 @@ impl<'a> Ledger<'a> {
         MAX_PORTS.saturating_sub(addresses.iter().map(used).max().unwrap_or_default())
     }
 
-    /// Returns the balancers with which a Service would share an address. One that holds the address outranks other namespaces.
+    /// Returns the balancers with which a Service would share an address. One that holds the address outranks the namespaces
+    /// with which it may not share.
     fn other_balancers(&self, service: &ServiceKey, address: IpAddr) -> impl Iterator<Item = &Balancer> {
         let is_held = self.held(service).contains(&address);
         let all = self.balancers.get(&address).into_iter().flat_map(BTreeMap::values).map(AsRef::as_ref);
@@ -139,7 +145,7 @@ impl<'a> Ledger<'a> {
             if other.object.namespace == service.namespace {
                 other.options.service.as_ref() != Some(&service.name)
             } else {
-                !is_held
+                !is_held || self.may_share(service, address, &other.object.namespace)
             }
         })
     }
@@ -147,7 +153,8 @@ impl<'a> Ledger<'a> {
     /// Returns the owner of an address, unless the Service may share the address with it.
     fn other_owner(&self, service: &ServiceKey, address: IpAddr) -> Option<String> {
         if let Some(holder) = self.holders.get(&address) {
-            return (holder.namespace != service.namespace).then(|| format!("Service {holder}"));
+            return (!self.may_share(service, address, &holder.namespace))
+                .then(|| format!("Service {holder}"));
         }
         let owner = self.cluster.taken.get(&address)?;
         let Owner::Service { namespace, name, .. } = owner else { return Some(owner.to_string()) };

@@ -28,7 +28,7 @@ const ADDRESSES_ANNOTATIONS: &[&str] = &[
 ];
 const POOL_ANNOTATIONS: &[&str] =
     &["sluice.dev/pool", "metallb.io/address-pool", "metallb.universe.tf/address-pool"];
-/// Services of one namespace with the same value get the same address.
+/// Services with the same value get the same address.
 const SHARING_ANNOTATIONS: &[&str] = &[
     "sluice.dev/sharing-key",
     "metallb.io/allow-shared-ip",
@@ -100,7 +100,6 @@ pub struct Request {
     pub field: String,
     /// The field that names a pool, and that name.
     pub pool: Option<(String, String)>,
-    pub sharing_key: Option<String>,
     /// Whether one family is enough if the other has no address.
     pub prefers_dual_stack: bool,
     pub forwarding: Option<ForwardingMode>,
@@ -120,13 +119,16 @@ impl Request {
             addresses: parse_addresses(service, &text).map_err(|problem| problem.within(&field))?,
             field,
             pool: annotation(service, POOL_ANNOTATIONS),
-            sharing_key: annotation(service, SHARING_ANNOTATIONS).map(|(_, key)| key),
             forwarding: forwarding
                 .transpose()
                 .map_err(|error| invalid(format!("annotation {FORWARDING_ANNOTATION}: {error}")))?,
             prefers_dual_stack: spec.ip_family_policy.as_deref() == Some("PreferDualStack"),
         })
     }
+}
+
+pub fn sharing_key(service: &Service) -> Option<String> {
+    annotation(service, SHARING_ANNOTATIONS).map(|(_, key)| key)
 }
 
 fn check_source_ranges(service: &Service, spec: &ServiceSpec) -> Result<(), Problem> {
@@ -212,14 +214,12 @@ pub fn generate(
     request: &Request,
     addresses: &[IpAddr],
     ports: Vec<ServicePort>,
-    settings: &ServiceArgs,
+    default_mode: ForwardingMode,
 ) -> XdpLoadBalancer {
     let spec = XdpLoadBalancerSpec {
         addresses: addresses.iter().map(|address| address.to_string().as_str().into()).collect(),
         ports,
-        forwarding: Forwarding {
-            mode: request.forwarding.or(settings.service_forwarding).unwrap_or_default(),
-        },
+        forwarding: Forwarding { mode: request.forwarding.unwrap_or(default_mode) },
         backends: Backends { listed: None, service: Some(ServiceBackends { name: service.name_any() }) },
         hashing: Hashing { slots: SLOTS, affinity: None },
         ..XdpLoadBalancerSpec::default()

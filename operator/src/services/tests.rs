@@ -2,6 +2,7 @@ mod fixture;
 mod pools;
 mod ports;
 mod preferred;
+mod sharing;
 
 use serde_json::json;
 use sluice_index::generated_for;

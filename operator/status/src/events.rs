@@ -4,7 +4,7 @@ pub(crate) mod queue;
 
 use serde_json::Value;
 use sluice_crds::{Kind, condition_type, reason};
-use sluice_index::ObjectKey;
+use sluice_index::{ObjectKey, ServiceKey};
 
 use crate::nodes::node::{DriftOnNode, NodeState};
 
@@ -45,6 +45,10 @@ impl<'a> EventBuilder<'a> {
             Kind::XdpNode => {
                 self.add_for_conditions(before, after);
                 self.add_for_foreign_programs(before, after);
+            }
+            Kind::XdpLoadBalancer => {
+                self.add_for_conditions(before, after);
+                self.add_for_announcements(before, after);
             }
             _ => {
                 self.add_for_conditions(before, after);
@@ -160,6 +164,20 @@ impl<'a> EventBuilder<'a> {
         } else if string_field(after, "phase") == "Done" && is_running(before) {
             let note = format!("rollout finished: {} of {} nodes updated", after["updated"], after["total"]);
             self.add_normal("RolledOut", "Done", note);
+        }
+    }
+
+    /// Reports each VIP's new node. A Service gets these Events in place of its generated load balancer.
+    fn add_for_announcements(&mut self, before: &Value, after: &Value) {
+        if ServiceKey::of_generated_name(&self.object.namespace, &self.object.name).is_some() {
+            return;
+        }
+        let announcements = |status: &Value| status["announcements"].as_array().cloned().unwrap_or_default();
+        let earlier = announcements(before);
+        for announcement in announcements(after).iter().filter(|current| !earlier.contains(current)) {
+            let address = string_field(announcement, "address");
+            let note = format!("node {} announces {address}", string_field(announcement, "node"));
+            self.add_normal("NodeAssigned", address, note);
         }
     }
 

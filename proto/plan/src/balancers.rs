@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Advertising, BalancerSettings, Fallback, Interfaces, PolicyRef, ServiceSettings};
+use crate::{Advertising, BalancerSettings, Fallback, Interfaces, Maintenance, PolicyRef, ServiceSettings};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Balancers {
@@ -36,6 +36,12 @@ pub struct BalancerPart {
     /// Encoded in a section.
     #[serde(skip)]
     pub fallback: Fallback,
+    /// Encoded in a section.
+    #[serde(skip)]
+    pub maintenance: Maintenance,
+    /// The user has not asked for `check`, so its failure on every backend stops no traffic. Encoded in a section.
+    #[serde(skip)]
+    pub has_default_check: bool,
 }
 
 /// One port of a VIP. Its `Vip::slot` is its position among the VIPs of all parts.
@@ -96,6 +102,12 @@ impl BalancerPart {
         // Only a Service with the policy Local has a health port.
         let is_cluster_service = self.settings.is_service && self.service.health_port == 0;
         target.healthy || (is_cluster_service && !self.fallback.excludes(target.backend))
+    }
+
+    /// Whether a client's new flows stay on the backend that has served it. With the policy Cluster, the whole slot stays instead.
+    pub fn follows_clients(&self) -> bool {
+        let is_local_service = self.settings.is_service && self.service.health_port != 0;
+        is_local_service && self.settings.has_client_affinity && !self.service.without_tunnel
     }
 
     /// Returns the distinct addresses of its VIPs.

@@ -12,12 +12,24 @@ use crate::{
 /// The TCP ports of etcd and the kubelet, which no outsider needs.
 const INTERNAL_PORTS: [u16; 3] = [2379, 2380, 10250];
 
+/// Asks a provider to move the addresses of the pools that name it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+pub struct AddressWebhook {
+    pub name: String,
+    pub url: Option<String>,
+    /// An environment variable of the operator that holds the URL, for example from a Secret.
+    pub url_from_env: Option<String>,
+}
+
 /// Read from the chart's values or, in directory mode, from `fleet.yaml`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct Fleet {
     pub failsafe: Failsafe,
     pub address_pools: Vec<AddressPool>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub address_webhooks: Vec<AddressWebhook>,
     /// The private addresses from which the operator may download feeds. Public addresses are always allowed.
     pub feed_targets: Vec<FeedTarget>,
     #[serde(skip_serializing_if = "Vec::is_empty")]

@@ -21,6 +21,7 @@ mod flow_parts;
 mod flow_rule;
 pub mod flower;
 mod lenient_prefix;
+mod maintenance;
 pub mod match_program;
 mod programs;
 pub mod protocol;
@@ -47,10 +48,11 @@ pub use filters::{
     AttachMode, FilterPart, FilterTables, Filters, Hook, Interfaces, LargeTables, MITIGATION_KIND,
     NEVER_BANNED, PolicyRef,
 };
-pub use fleet::{AddressPool, DeletionGuard, FeedTarget, Fleet};
+pub use fleet::{AddressPool, AddressWebhook, DeletionGuard, FeedTarget, Fleet};
 pub use flow_parts::MAX_FLOW_PARTS;
 pub use flow_rule::{FlowFragment, FlowRanges, FlowRule, flow_allows};
 pub use lenient_prefix::lenient_prefix;
+pub use maintenance::Maintenance;
 pub use programs::{Check, EntryChecks, MatchProgram, MatchPrograms, ProgramKind};
 pub use queue_rule::QueueRule;
 pub use sampling::{NodeSampling, Notifications, SamplingBudget, Sflow, Webhook, WebhookFormat};

@@ -55,6 +55,10 @@ pub enum Section {
     Outward,
     /// Each [`Standby::connection_limits`](crate::Standby::connection_limits) that is not empty, with the protection's position.
     StandbyConnections,
+    /// Each [`BalancerPart::maintenance`](crate::BalancerPart::maintenance) that is not the default, with the part's position.
+    Maintenance,
+    /// Each [`BalancerPart::has_default_check`](crate::BalancerPart::has_default_check) that is set, with the part's position.
+    DefaultChecks,
 }
 
 impl Section {
@@ -82,6 +86,8 @@ impl Section {
             Section::StandbyLimits => ("standby-limits", 1),
             Section::Outward => ("outward", 1),
             Section::StandbyConnections => ("standby-connections", 1),
+            Section::Maintenance => ("maintenance", 1),
+            Section::DefaultChecks => ("default-checks", 1),
         }
     }
 
@@ -125,6 +131,12 @@ impl Section {
                 encode_non_default(plan.balancers.parts.iter().map(|part| &part.advertising))
             }
             Section::Fallback => encode_non_default(plan.balancers.parts.iter().map(|part| &part.fallback)),
+            Section::Maintenance => {
+                encode_non_default(plan.balancers.parts.iter().map(|part| &part.maintenance))
+            }
+            Section::DefaultChecks => {
+                encode_non_default(plan.balancers.parts.iter().map(|part| &part.has_default_check))
+            }
             Section::Patterns => {
                 let programs = &plan.filters.tables.programs;
                 (!programs.entries.is_empty()).then(|| encode(programs))
@@ -168,6 +180,12 @@ impl Section {
             }
             Section::Fallback => {
                 decode_non_default(bytes, &mut plan.balancers.parts, |part| &mut part.fallback)?
+            }
+            Section::Maintenance => {
+                decode_non_default(bytes, &mut plan.balancers.parts, |part| &mut part.maintenance)?
+            }
+            Section::DefaultChecks => {
+                decode_non_default(bytes, &mut plan.balancers.parts, |part| &mut part.has_default_check)?
             }
             Section::Patterns => plan.filters.tables.programs = decode(bytes)?,
             Section::Steering => plan.filters.tables.steering = decode(bytes)?,

@@ -201,6 +201,8 @@ fn plan() -> NodePlan {
         service: Default::default(),
         advertising: Default::default(),
         fallback: Default::default(),
+        maintenance: Default::default(),
+        has_default_check: false,
         interfaces,
         vips: vec![VipRef {
             address: "203.0.113.10".parse().unwrap(),
@@ -510,6 +512,25 @@ fn connection_limits_have_a_fixed_encoding() {
     let with = NodePlan { schema: Schema::V4, standby, ..plan() };
     let contents = [1, 0, 1, 0, 203, 0, 113, 0, 24, 80, 81, 20];
     assert!(with.encode().ends_with(&[&b"standby-connections"[..], &[1, 12], &contents].concat()));
+    assert_eq!(NodePlan::decode(Schema::V4, &with.encode()).unwrap(), with);
+}
+
+#[test]
+fn maintenance_has_a_fixed_encoding() {
+    let mut with = NodePlan { schema: Schema::V4, ..plan() };
+    let departed = vec!["192.0.2.7".parse().unwrap()];
+    with.balancers.parts[0].maintenance = sluice_plan::Maintenance { is_out_of_service: true, departed };
+    assert!(
+        with.encode().ends_with(&[&b"maintenance"[..], &[1, 9], &[1, 0, 1, 1, 0, 192, 0, 2, 7]].concat())
+    );
+    assert_eq!(NodePlan::decode(Schema::V4, &with.encode()).unwrap(), with);
+}
+
+#[test]
+fn default_checks_have_a_fixed_encoding() {
+    let mut with = NodePlan { schema: Schema::V4, ..plan() };
+    with.balancers.parts[0].has_default_check = true;
+    assert!(with.encode().ends_with(&[&b"default-checks"[..], &[1, 3], &[1, 0, 1]].concat()));
     assert_eq!(NodePlan::decode(Schema::V4, &with.encode()).unwrap(), with);
 }
 

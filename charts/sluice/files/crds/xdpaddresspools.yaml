@@ -304,6 +304,34 @@ spec:
                 maxItems: 16
                 type: array
                 x-kubernetes-list-type: atomic
+              sharing:
+                description: "Groups of namespaces that may share an address. Default: only load balancers of one namespace share an address."
+                items:
+                  properties:
+                    namespaces:
+                      description: Each of these namespaces may use the free ports of the others' addresses.
+                      items:
+                        maxLength: 63
+                        type: string
+                      maxItems: 256
+                      minItems: 2
+                      type: array
+                      x-kubernetes-list-type: atomic
+                  required:
+                  - namespaces
+                  type: object
+                maxItems: 64
+                type: array
+                x-kubernetes-list-type: atomic
+              webhook:
+                description: >-
+                  The entry of the fleet configuration's addressWebhooks that asks a provider to
+                  move each address to a node. It changes the default of layer2 to off, and that of
+                  the Services' forwarding mode to None.
+                maxLength: 63
+                minLength: 1
+                nullable: true
+                type: string
               withoutEndpoints:
                 description: "The handling of a Service without serving pods. Refuse keeps announcing its address and refuses connections. Withdraw stops announcing it, so that another site can take over. Default: Refuse."
                 enum:

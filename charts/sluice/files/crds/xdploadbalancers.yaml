@@ -19,6 +19,9 @@ spec:
     - jsonPath: .spec.addresses[*]
       name: Addresses
       type: string
+    - jsonPath: .status.announcements[*].node
+      name: Announcer
+      type: string
     - jsonPath: .status.healthy
       name: Healthy
       type: string
@@ -54,8 +57,9 @@ spec:
               addresses:
                 description: >-
                   The IPv4 and IPv6 virtual IPs (VIPs). They must be in an address pool of this
-                  namespace. Load balancers of one namespace can share a VIP if their ports do not
-                  overlap and their nodeSelector and interfaces are equal.
+                  namespace. Load balancers of one namespace, or of a pool's sharing group, can
+                  share a VIP if their ports do not overlap and their nodeSelector and interfaces are
+                  equal.
                 items:
                   maxLength: 39
                   type: string
@@ -178,7 +182,7 @@ spec:
                 nullable: true
                 properties:
                   tcpTimeout:
-                    description: "The time for which established TCP connections stay on their backend, 0s to 24h. 0s moves them at once. With any other value, a Service's connections stay until they end. Default: 15m."
+                    description: "The time for which established TCP connections stay on their backend, 0s to 24h. 0s moves them at once. With any other value, a Service's connections stay until they end. Default: until they end, or 15m unless all static backends have an agent and a health check."
                     maxLength: 16
                     nullable: true
                     type: string
@@ -188,7 +192,7 @@ spec:
                         self.matches('^([0-9]{1,5}(ms|s|m|h)){1,3}$') && duration(self) <=
                         duration('24h')
                   udpTimeout:
-                    description: "The time for which UDP flows stay on their backend, 0s to 24h. 0s moves them at once. With any other value, a Service's answered sessions stay until they end. Default: 30s."
+                    description: "The time for which UDP flows stay on their backend, 0s to 24h. 0s moves them at once. With any other value, a Service's answered sessions stay until they end. Default: until they end, or 30s unless all static backends have an agent and a health check."
                     maxLength: 16
                     nullable: true
                     type: string
@@ -234,9 +238,13 @@ spec:
                       rule: self in [256, 512, 1024, 2048, 4096, 8192, 16384, 32768, 65536, 131072]
                 type: object
               healthCheck:
-                description: "The backend health check. Default: static backends always count as healthy, and the nodes of a Service get a tunnel probe."
+                description: "The backend health check. Default: static backends get a TCP check at the first TCP port that is no range, and the nodes of a Service get a tunnel probe."
                 nullable: true
                 properties:
+                  enabled:
+                    description: "If false, static backends are not checked, and always count as healthy. Default: true."
+                    nullable: true
+                    type: boolean
                   fall:
                     default: 3
                     description: "Consecutive failures that make a backend unhealthy, 1 to 32. Default: 3."
@@ -388,7 +396,9 @@ spec:
                 - message: "timeout is longer than interval, so checks would overlap: lower timeout or raise interval"
                   rule: "!(self.interval.matches('^([0-9]{1,5}(ms|s|m|h)){1,3}$') && self.timeout.matches('^([0-9]{1,5}(ms|s|m|h)){1,3}$')) || duration(self.timeout) <= duration(self.interval)"
                 - message: "needs exactly one kind of check: write tcp, http, grpc or udp"
-                  rule: "[has(self.tcp), has(self.http), has(self.grpc), has(self.udp)].exists_one(set, set)"
+                  rule: >-
+                    (has(self.enabled) && !self.enabled) || [has(self.tcp), has(self.http),
+                    has(self.grpc), has(self.udp)].exists_one(set, set)
               interfaces:
                 description: The interfaces on which packets to the VIPs arrive.
                 properties:
@@ -552,8 +562,8 @@ spec:
             properties:
               announcements:
                 description: >-
-                  The node that answers ARP or NDP for each VIP. A VIP that no reachable node
-                  announces on a LAN has no entry.
+                  The node that answers ARP or NDP for each VIP, or to which the pool's webhook
+                  has moved it. Other VIPs have no entry.
                 items:
                   description: A VIP and the node that announces it.
                   properties:
@@ -595,7 +605,9 @@ spec:
                       - Unknown
                       type: string
                     message:
-                      description: Why the backend is not healthy.
+                      description: >-
+                        Why the backend is not healthy, or how many connections it still has while it
+                        drains.
                       maxLength: 256
                       nullable: true
                       type: string

@@ -164,7 +164,10 @@ impl Assessor {
             None if is_returning => Some(Trouble::recovered(now)),
             before => before.copied(),
         };
-        if planned.part.settings.is_service && planned.sends_pings() && backend.has_connections {
+        if planned.part.maintenance.departed.contains(&address) {
+            // The node has shut down, so its Service proxy starts afresh.
+            self.outages.forget(&backend.check);
+        } else if planned.part.settings.is_service && planned.sends_pings() && backend.has_connections {
             let is_cut_off =
                 if backend.is_own { round.is_cut_off } else { backend.is_silent && !round.was_absent };
             self.outages.note(&backend.check, is_cut_off, now);

@@ -1,6 +1,7 @@
 //! Assesses one load balancer: this node's Service proxy, the state of each backend, and the detours that follow.
 
 use std::net::IpAddr;
+use std::time::Duration;
 
 use sluice_abi::proxy::{CILIUM, KUBE_PROXY};
 use sluice_plan::BalancerPart;
@@ -9,11 +10,16 @@ use sluice_plan::protocol::{TCP, UDP};
 use super::backend::{Observed, Planned};
 use super::troubles::Trouble;
 use super::{
-    Assessor, BackendState, BalancerState, Findings, Proxy, Round, has_refused, may_hand_off, strays,
+    Assessor, BackendState, BalancerState, Findings, Proxy, ProxyRules, Round, has_refused, may_hand_off,
+    strays,
 };
-use crate::checks::Health;
 use crate::checks::kube_proxy::{THIS_NODE, has_local_policy, healthz_id, pod_check_id};
+use crate::checks::{CheckId, Health};
 use crate::forwarding::Detours;
+use crate::strays::bits_of;
+
+/// A working kube-proxy writes a new Service's rules within this time. By default, it writes at most once per second.
+const RULES_WAIT: Duration = Duration::from_secs(4);
 
 impl Assessor {
     pub(super) fn assess_balancer(&mut self, part: &BalancerPart, round: &Round, findings: &mut Findings) {
@@ -21,12 +27,14 @@ impl Assessor {
         let mut state = self.own_state(part, &planned, round);
         let mut detours = Detours { may_hand_off: may_hand_off(part, &state.proxy), ..Detours::default() };
         detours.strays.insert(THIS_NODE, self.own_strays_in(part, TCP) | self.own_strays_in(part, UDP));
+        let has_udp_port = part.vips.iter().any(|vip| vip.protocol == UDP);
 
         for &address in &planned.backends {
             let Some(backend) = self.observe(&planned, address, &state.proxy, round) else { continue };
             state.add_backend(part, address, &backend, round);
 
             let trouble = self.update_trouble(&planned, &backend, round);
+            detours.has_stale_claims |= has_udp_port && self.outages.is_recent(&backend.check);
             let may_return =
                 backend.is_silent && trouble.is_some_and(|trouble| trouble.may_return(round.now));
             if may_return {
@@ -51,7 +59,11 @@ impl Assessor {
 
         let uid = &part.policy.uid;
         let has_fallback = planned.with_slots.is_empty() && !state.recovered.is_empty();
-        if !detours.backends.is_empty() || !detours.strays.is_empty() || has_fallback {
+        if !detours.backends.is_empty()
+            || !detours.strays.is_empty()
+            || has_fallback
+            || detours.has_stale_claims
+        {
             detours.recovered = state.recovered.clone();
             detours.vips = part.vips.clone();
             findings.detours.insert(uid.clone(), detours);
@@ -60,16 +72,25 @@ impl Assessor {
     }
 
     /// Returns the part of the load balancer's state that describes this node.
-    fn own_state(&self, part: &BalancerPart, planned: &Planned, round: &Round) -> BalancerState {
+    fn own_state(&mut self, part: &BalancerPart, planned: &Planned, round: &Round) -> BalancerState {
         let mut own_targets =
             part.targets.iter().filter(|target| round.own_addresses.contains(&target.backend));
+        let rules = self.rules(part, round);
+        let proxy = match rules {
+            ProxyRules::Missing => {
+                let reason = "kube-proxy has not loaded the Service: check that it reaches the API server";
+                Proxy::Closed(reason.to_owned())
+            }
+            ProxyRules::Present | ProxyRules::Awaited => self.proxy(part, round),
+        };
         BalancerState {
-            proxy: self.proxy(part, round),
+            proxy,
+            rules,
             has_kube_proxy: self.passed.contains(&healthz_id()),
             has_cilium: round.proxies.own & CILIUM != 0,
             has_pod: round.has_pod(part, THIS_NODE),
-            has_tcp_strays: self.own_strays_in(part, TCP) != 0,
-            has_udp_strays: self.own_strays_in(part, UDP) != 0,
+            has_tcp_strays: self.own_strays & bits_of(part, TCP) != 0,
+            has_udp_strays: self.own_strays & bits_of(part, UDP) != 0,
             is_admitted: own_targets.any(|target| part.is_admitted(target)),
             own_backend: planned
                 .backends
@@ -78,6 +99,15 @@ impl Assessor {
                 .find(|backend| round.own_addresses.contains(backend)),
             ..BalancerState::default()
         }
+    }
+
+    fn rules(&mut self, part: &BalancerPart, round: &Round) -> ProxyRules {
+        if !self.untranslated.contains(&part.policy.uid) {
+            return ProxyRules::Present;
+        }
+        let wait = CheckId { policy: format!("rules {}", part.policy.uid), backend: THIS_NODE };
+        let has_waited = self.continue_wait(&wait, RULES_WAIT, round);
+        if has_waited { ProxyRules::Missing } else { ProxyRules::Awaited }
     }
 
     /// Returns the state of this node's Service proxy. The Service's health check port takes precedence over kube-proxy's own health.

@@ -1,7 +1,7 @@
 //! Estimates when the Service proxy of a node that was cut off has caught up.
 //!
 //! The proxy passes its health check while it still has the endpoints from before the outage. Its watch backs off, so
-//! catching up may take as long as the outage lasted.
+//! catching up may take as long as the outage lasted. An outage also leaves claims to the UDP sessions that have moved.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -10,6 +10,8 @@ use crate::checks::CheckId;
 
 /// The longest backoff of a Kubernetes watch, without jitter.
 const MAX_WAIT: Duration = Duration::from_secs(30);
+/// A node's claim to a UDP session has ended this long after its last answer.
+const CLAIM_LIFETIME: Duration = Duration::from_secs(140);
 
 /// Keyed by the ping check, which all Services share.
 #[derive(Default)]
@@ -48,7 +50,21 @@ impl Outages {
         (now < outage.caught_up_at).then_some(outage.returned_at)
     }
 
-    pub fn retain(&mut self, is_needed: impl Fn(&CheckId) -> bool) {
-        self.0.retain(|ping, _| is_needed(ping));
+    /// Whether the node has had an outage whose claims may remain.
+    pub fn is_recent(&self, ping: &CheckId) -> bool {
+        self.0.contains_key(ping)
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub fn forget(&mut self, ping: &CheckId) {
+        self.0.remove(ping);
+    }
+
+    /// Forgets the outages that have no effect any more, and those of the pings that are not needed.
+    pub fn expire(&mut self, is_needed: impl Fn(&CheckId) -> bool, now: Instant) {
+        self.0.retain(|ping, outage| is_needed(ping) && now < outage.returned_at + CLAIM_LIFETIME);
     }
 }

@@ -1,6 +1,6 @@
 //! Finds the VIPs whose traffic all ends on this node. If this node announces them, their packets need no tunnel.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use sluice_abi::{Address, Vip};
@@ -13,26 +13,36 @@ use crate::forwarding::planned_rings;
 
 /// Returns the VIPs for which this node has every slot of every Service with a pod, and that can move here without harm.
 pub fn preferred_vips(plan: &Balancers, assessment: &Assessment) -> BTreeSet<IpAddr> {
+    let mut preferred = sole_backends(plan);
+    for part in plan.parts.iter().filter(|part| part.balances) {
+        let state = assessment.get(&part.policy.uid).filter(|state| can_move(part, state));
+        for vip in &part.vips {
+            let sole_backend = preferred.get(&vip.address).copied();
+            if !state.is_some_and(|state| part.service.is_empty || serving_backend(state) == sole_backend) {
+                preferred.remove(&vip.address);
+            }
+        }
+    }
+    preferred.into_keys().collect()
+}
+
+/// Returns each VIP whose Services with a pod have all their slots on one backend, with that backend.
+pub fn sole_backends(plan: &Balancers) -> BTreeMap<IpAddr, IpAddr> {
     let addresses = Vec::from_iter(plan.parts.iter().flat_map(|part| &part.vips).map(|vip| vip.address));
-    let mut held_here = BTreeSet::new();
-    let mut ruled_out = BTreeSet::new();
+    let mut owners = BTreeMap::new();
     for ring in planned_rings(plan) {
         let Some(part) = plan.parts.get(ring.balancer as usize) else { continue };
         let Some(&vip) = addresses.get(ring.slot as usize) else { continue };
-        let Some(state) = assessment.get(&part.policy.uid).filter(|state| can_move(part, state)) else {
-            ruled_out.insert(vip);
-            continue;
-        };
         if part.service.is_empty {
             continue;
         }
-        if serving_backend(state).is_some_and(|backend| sole_owner(plan, &ring) == Some(backend)) {
-            held_here.insert(vip);
-        } else {
-            ruled_out.insert(vip);
+        let owner = if part.settings.is_service { sole_owner(plan, &ring) } else { None };
+        let common_owner = owners.entry(vip).or_insert(owner);
+        if *common_owner != owner {
+            *common_owner = None;
         }
     }
-    &held_here - &ruled_out
+    owners.into_iter().filter_map(|(vip, owner)| Some((vip, owner?))).collect()
 }
 
 /// Returns the VIPs that a preferred node must leave to this one.

@@ -66,6 +66,10 @@ impl Backends<'_> {
                 BackendState::Open => Fitness::Fit,
                 BackendState::Unknown => Fitness::Unknown,
                 BackendState::Closed => Fitness::LastResort,
+                // The default check may be the only thing that fails, as behind a firewall.
+                BackendState::Dead if part.has_default_check && (self.has_path)(*backend) == Some(true) => {
+                    Fitness::LastResort
+                }
                 BackendState::Dead => Fitness::Unfit,
             }
         });

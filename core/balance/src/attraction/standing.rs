@@ -240,7 +240,10 @@ impl Standing {
 
 /// Yields the load balancers for which a node may hold back.
 fn relevant_parts(plan: &NodePlan) -> impl Iterator<Item = &BalancerPart> {
-    plan.balancers.parts.iter().filter(|part| part.balances && (part.settings.is_service || is_movable(part)))
+    plan.balancers
+        .parts
+        .iter()
+        .filter(|part| part.balances && (part.settings.is_service || is_searchable(part)))
 }
 
 /// Whether another backend answers through a tunnel.
@@ -248,7 +251,7 @@ fn relevant_parts(plan: &NodePlan) -> impl Iterator<Item = &BalancerPart> {
 /// All Services share the path to a node, so one working tunnel also counts for a Service whose only backend is this node.
 pub fn has_working_tunnel(plan: &NodePlan, assessment: &Assessment) -> bool {
     let mut states =
-        plan.balancers.parts.iter().filter(is_movable).filter_map(|part| assessment.get(&part.policy.uid));
+        plan.balancers.parts.iter().filter(is_searchable).filter_map(|part| assessment.get(&part.policy.uid));
     states.any(|state| {
         let mut others = state.backends.iter().filter(|(backend, _)| Some(**backend) != state.own_backend);
         others.any(|(_, state)| matches!(state, BackendState::Open | BackendState::Closed))
@@ -256,7 +259,7 @@ pub fn has_working_tunnel(plan: &NodePlan, assessment: &Assessment) -> bool {
 }
 
 /// Whether every node can find the load balancer's connections.
-fn is_movable(part: &&BalancerPart) -> bool {
+pub fn is_searchable(part: &&BalancerPart) -> bool {
     let has_agent = |target: &TargetRef| part.settings.agents.binary_search(&target.backend).is_ok();
     if part.settings.is_service {
         !part.service.without_tunnel
@@ -266,8 +269,8 @@ fn is_movable(part: &&BalancerPart) -> bool {
 }
 
 /// Returns the VIPs whose connections survive a move to another node if the tunnel works.
-pub fn tunnelled_vips(plan: &NodePlan) -> BTreeSet<IpAddr> {
-    let (movable, fixed): (Vec<_>, Vec<_>) = plan.balancers.parts.iter().partition(is_movable);
+fn tunnelled_vips(plan: &NodePlan) -> BTreeSet<IpAddr> {
+    let (movable, fixed): (Vec<_>, Vec<_>) = plan.balancers.parts.iter().partition(is_searchable);
     let vips =
         |parts: Vec<&BalancerPart>| BTreeSet::from_iter(parts.into_iter().flat_map(BalancerPart::addresses));
     &vips(movable) - &vips(fixed)

@@ -29,6 +29,9 @@ pub struct Detours {
     /// The nodes whose last pod has stopped without the leader noticing. Their UDP sessions must move.
     #[serde(skip)]
     pub without_pods: BTreeSet<IpAddr>,
+    /// A backend has been silent recently, so two backends may claim the UDP sessions that moved.
+    #[serde(skip)]
+    pub has_stale_claims: bool,
     /// They identify the load balancer after it has been created again under another name.
     #[serde(skip)]
     pub vips: Vec<VipRef>,

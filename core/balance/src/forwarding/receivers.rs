@@ -76,12 +76,24 @@ impl<'a> Receivers<'a> {
 
     /// Returns the targets without a pod for a UDP port.
     /// Under the policy Local, a node that has lost its pods would claim its UDP sessions and then drop them.
+    /// Under the policy Cluster, only a drained node that is about to go dark counts.
     fn find_without_pods(&self) -> BTreeSet<u16> {
         let part = self.port.part;
-        if !self.port.is_udp() || !has_local_policy(part) {
+        if !self.port.is_udp() {
             return BTreeSet::new();
         }
         let draining: BTreeSet<&IpAddr> = self.port.drains().flat_map(|drain| &drain.previous).collect();
+        if !has_local_policy(part) {
+            let mut departed = BTreeSet::new();
+            for (number, (target, _)) in (0..).zip(&self.port.targets) {
+                let is_used =
+                    target.healthy || draining.contains(&target.backend) || Some(number) == self.own;
+                if !is_used && part.maintenance.departed.contains(&target.backend) {
+                    departed.insert(number);
+                }
+            }
+            return departed;
+        }
         let mut without_pods = BTreeSet::from([self.port.kube_proxy_number()]);
         for (number, (target, _)) in (0..).zip(&self.port.targets) {
             let is_planned = has_weight(part, target) || draining.contains(&target.backend);
@@ -137,6 +149,16 @@ impl<'a> Receivers<'a> {
     /// Whether the target may keep the packets of a flow that it has. A balancer records no UDP sessions for a backend without an agent.
     pub fn may_claim(&self, number: u16) -> bool {
         !self.port.is_udp() || (self.runs_sluice(number) && !self.without_pods.contains(&number))
+    }
+
+    /// Returns the targets that take new flows.
+    pub fn usable_numbers(&self) -> BTreeSet<u16> {
+        self.usable.iter().map(|backend| self.numbers[backend]).collect()
+    }
+
+    /// Whether a datagram asks the earlier backends before the first one, whose claim may be left from a detour.
+    pub fn asks_earlier_first(&self) -> bool {
+        self.port.is_udp() && (self.detours.has_stale_claims || self.port.part.follows_clients())
     }
 
     pub fn runs_sluice(&self, number: u16) -> bool {

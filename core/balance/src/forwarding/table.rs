@@ -1,6 +1,6 @@
 //! Encodes the ring of one port for the eBPF program.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use sluice_abi::search::{self, Header};
@@ -19,9 +19,13 @@ pub struct SlotTable {
     pub previous: Vec<u64>,
     /// The position of each list in `previous`.
     positions: BTreeMap<u64, u16>,
-    /// Empty if no slot has other backends to ask.
+    /// Empty if no slot has other backends to ask. If the port follows its clients, a second list has the backends that a SYN asks.
     pub holders: Vec<u64>,
     pub is_incomplete: bool,
+    /// The targets that a SYN asks whether they know its client. Empty unless the port follows its clients.
+    pub keeping_clients: BTreeSet<u16>,
+    /// See [`role::EARLIER_FIRST`](sluice_abi::role::EARLIER_FIRST).
+    pub asks_earlier_first: bool,
     /// The table may refer to an extra target after the port's backends, which is this node's kube-proxy.
     pub hands_off: bool,
 }
@@ -94,8 +98,19 @@ impl SlotTable {
         self.hands_off |= receivers.own == Some(port.kube_proxy_number());
         self.is_incomplete = receivers.is_incomplete;
         let has_unsettled_slots = self.previous.len() > 1;
-        if has_unsettled_slots && (receivers.own.is_some() || !receivers.holders.is_empty()) {
-            self.holders = holders(receivers);
+        if !has_unsettled_slots {
+            return;
+        }
+        self.asks_earlier_first = receivers.asks_earlier_first();
+        let seeks_clients = port.part.follows_clients() && !port.is_udp();
+        if seeks_clients {
+            self.keeping_clients = receivers.usable_numbers();
+        }
+        if receivers.own.is_some() || !receivers.holders.is_empty() {
+            self.holders = holders(receivers, |_| true);
+            if seeks_clients {
+                self.holders.extend(holders(receivers, |number| self.keeping_clients.contains(&number)));
+            }
         }
     }
 
@@ -115,11 +130,13 @@ impl SlotTable {
 }
 
 /// Encodes the backends that a search asks: a header, their sorted entries, and end markers up to the header's span.
-fn holders(receivers: &Receivers) -> Vec<u64> {
+fn holders(receivers: &Receivers, is_asked: impl Fn(u16) -> bool) -> Vec<u64> {
+    let asked =
+        Vec::from_iter(receivers.holders.iter().filter(|backend| is_asked(receivers.numbers[*backend])));
     let own_number = receivers.own.filter(|number| receivers.may_claim(*number));
-    let header = Header::new(receivers.holders.len() as u16, own_number.unwrap_or(NO_BACKEND));
+    let header = Header::new(asked.len() as u16, own_number.unwrap_or(NO_BACKEND));
     let mut list = vec![header.0];
-    for backend in &receivers.holders {
+    for backend in asked {
         list.push(search::entry(bytemuck::cast(to_abi(*backend)), receivers.numbers[backend]));
     }
     list[1..].sort_unstable();

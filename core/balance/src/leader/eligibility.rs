@@ -17,10 +17,14 @@ pub struct Evidence {
     /// Half of the nodes get no answer to their pings.
     pub is_silent: bool,
     pub is_agent_unreachable: bool,
+    /// The node is cordoned or not Ready, and its agent has exited.
+    pub is_shutting_down: bool,
     /// Whether the node has loaded the Service's current VIPs and ports. `None` while its report is pending.
     pub has_confirmed: Option<bool>,
     /// The result of the node's check of its Service proxy. `None` while it has none.
     pub proxy: Option<Result<(), String>>,
+    /// The node's kube-proxy has no rule for the Service's address.
+    pub lacks_rules: bool,
     /// The node has just lost its last ready pod, and `proxy` may be older than that.
     pub has_lost_pods: bool,
     pub is_unready: bool,
@@ -38,15 +42,17 @@ pub enum Objection {
     Unready,
     ProxyUnknown,
     ProxyFailed,
+    NoRules,
     Unconfirmed,
     NoPodNetwork,
     Silent,
 }
 
 impl Evidence {
-    /// Whether the node keeps its UDP sessions despite any objection. Without a pod and an agent, it would keep its slots for good.
+    /// Whether the node keeps its UDP sessions despite any objection. New sessions would pass a drained node when it goes dark.
     pub fn may_hold_sessions(&self) -> bool {
-        !(self.lacks_pod_network || (self.is_spare && self.is_agent_unreachable))
+        let is_drained = self.is_shutting_down && self.is_spare && !self.is_in_use;
+        !self.lacks_pod_network && !is_drained
     }
 
     /// Whether the node lacks the Service's current ports. While its report is pending, a node in use and a new Service are trusted.
@@ -62,13 +68,16 @@ impl Evidence {
             Some(Objection::NoPodNetwork)
         } else if self.is_unconfirmed() {
             Some(Objection::Unconfirmed)
+        } else if self.lacks_rules {
+            Some(Objection::NoRules)
         } else if matches!(self.proxy, Some(Err(_))) {
             Some(Objection::ProxyFailed)
         } else if self.proxy.is_none() && !self.is_in_use {
             Some(Objection::ProxyUnknown)
         } else if self.is_unready {
             Some(Objection::Unready)
-        } else if self.is_agent_unreachable {
+        } else if self.is_shutting_down || (self.is_agent_unreachable && !self.is_in_use) {
+            // A node in use needs no agent while its program answers the pings.
             Some(Objection::AgentUnreachable)
         } else if self.is_avoidable {
             Some(Objection::Cordoned)
@@ -83,7 +92,8 @@ impl Evidence {
 /// Returns the backends that get no new connections. If none qualifies, those with the mildest objection keep serving.
 /// Spares count only if no other node has loaded the Service's current ports, which the nodes' own checks cannot see.
 pub fn excluded(backends: &BTreeMap<IpAddr, Evidence>) -> impl Iterator<Item = IpAddr> {
-    let needs_spares = backends.values().all(|backend| backend.is_spare || backend.is_unconfirmed());
+    let needs_spares =
+        backends.values().all(|backend| backend.is_spare || backend.lacks_rules || backend.is_unconfirmed());
     let serving =
         backends.values().filter(|backend| !backend.is_spare || (needs_spares && !backend.is_leaving));
     let mildest = serving.map(Evidence::objection).min().flatten();
@@ -113,7 +123,9 @@ mod tests {
             Evidence { has_lost_pods: true, ..qualified() },
             Evidence { is_in_use: true, has_confirmed: Some(false), ..qualified() },
             Evidence { is_in_use: true, proxy: Some(Err(String::new())), ..qualified() },
-            Evidence { is_in_use: true, is_agent_unreachable: true, ..qualified() },
+            Evidence { is_agent_unreachable: true, ..qualified() },
+            Evidence { is_in_use: true, is_shutting_down: true, ..qualified() },
+            Evidence { is_in_use: true, lacks_rules: true, ..qualified() },
             Evidence { is_in_use: true, is_unready: true, ..qualified() },
             Evidence { is_in_use: true, is_avoidable: true, ..qualified() },
             Evidence { is_in_use: true, is_silent: true, ..qualified() },
@@ -144,7 +156,9 @@ mod tests {
 
     #[test]
     fn an_edit_or_an_agent_restart_moves_no_slots() {
-        assert!(positions([qualified(), Evidence { is_in_use: true, ..Evidence::default() }]).is_empty());
+        let restarting = Evidence { is_in_use: true, ..Evidence::default() };
+        assert!(positions([qualified(), restarting.clone()]).is_empty());
+        assert!(positions([qualified(), Evidence { is_agent_unreachable: true, ..restarting }]).is_empty());
     }
 
     #[test]

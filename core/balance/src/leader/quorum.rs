@@ -104,6 +104,10 @@ pub fn unhealthy<'a>(
         let Some(vip) = balancer.addresses.iter().find(|vip| vip.is_ipv4() == is_ipv4) else { continue };
         let quorum = Quorum::of(balancer, *vip, votes);
         needs_all |= quorum.needs_all;
+        // A check that nobody has asked for may be the only thing that fails, as behind a firewall.
+        if quorum.needs_all && balancer.default_check_port().is_some() {
+            continue;
+        }
         for backend in balancer.backends_of(*vip) {
             let vote = votes.get(&backend.address);
             let is_down = vote.is_some_and(|vote| vote.is_down(quorum.needs_all));

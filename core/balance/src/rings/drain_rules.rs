@@ -3,8 +3,8 @@
 //! A slot is unsettled once it moves. Balancers then ask the backends for its flows, so the slot's list only names the backends to ask first.
 //! Its last entry owned the slot when it was last settled, and takes the TCP segments that no backend claims.
 //!
-//! A drain ends at its deadline. That of a Service lasts until even an idle flow must have sent a packet, and then while any backend
-//! reports strays.
+//! A drain ends at its deadline. One that [follows its flows](follows_flows) lasts until even an idle flow must have sent a packet, and
+//! then while any backend reports strays.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -58,7 +58,12 @@ impl<'a> DrainRules<'a> {
     ) -> DrainRules<'a> {
         let RingChange { before, drains, after } = change;
         let is_service = balancer.options.service.is_some();
-        let timeout = timeout(balancer, vip);
+        let waits_for_strays = follows_flows(balancer, vip, live.has_agentless_backend);
+        let timeout = if waits_for_strays {
+            stated_timeout(balancer.options.draining, vip).max(idle_time(balancer, vip))
+        } else {
+            stated_timeout(balancer.options.draining, vip)
+        };
         let mut holders = draining_backends(drains);
         holders.extend(before.backends());
         // New UDP flows pass a draining backend too, and no reset ends its claims. It must therefore be known to serve.
@@ -69,7 +74,7 @@ impl<'a> DrainRules<'a> {
             } else if is_service {
                 live.serving.contains(backend)
             } else {
-                !unhealthy.contains(backend) && (balancer.health_check.is_some() || is_listed(*backend))
+                !unhealthy.contains(backend) && (balancer.is_checked() || is_listed(*backend))
             }
         });
         let spares = balancer.backends_of(vip.address).filter(|backend| backend.weight == 0);
@@ -84,7 +89,7 @@ impl<'a> DrainRules<'a> {
             vip,
             holders,
             spares,
-            waits_for_strays: is_service && !timeout.is_zero(),
+            waits_for_strays,
             has_pongs: is_service && balancer.health_check.is_none(),
             timeout,
             now,
@@ -306,17 +311,31 @@ impl<'a> DrainRules<'a> {
     }
 }
 
-/// Returns the duration of a drain.
+/// Whether the VIP's drains last until their flows have ended.
 ///
-/// A backend notices a stray only by its next packet, so a Service's drain lasts at least as long as a flow may be idle.
-/// The lifetimes count as seconds here. The kernel's ticks are 7 % longer, so its records outlast that time.
-fn timeout(balancer: &Balancer, vip: Vip) -> Duration {
-    let Draining { tcp, udp } = balancer.options.draining;
-    let (timeout, lifetime) = if vip.is_udp() { (udp, UDP_LIFETIME) } else { (tcp, TCP_LIFETIME) };
-    if balancer.options.service.is_none() || timeout.is_zero() {
-        return timeout;
+/// Static backends need an agent that reports those flows, and a check that notices when a removed backend is switched off. A timeout
+/// that the user has set limits their drains.
+pub fn follows_flows(balancer: &Balancer, vip: Vip, has_agentless_backend: bool) -> bool {
+    let timeout = stated_timeout(balancer.options.draining, vip);
+    if balancer.options.service.is_some() {
+        return !timeout.is_zero();
     }
-    timeout.max(Duration::from_secs(lifetime.into()))
+    let is_unset = timeout == stated_timeout(Draining::default(), vip);
+    is_unset && balancer.is_checked() && !has_agentless_backend
+}
+
+fn stated_timeout(draining: Draining, vip: Vip) -> Duration {
+    if vip.is_udp() { draining.udp } else { draining.tcp }
+}
+
+/// Returns the time for which a flow may be idle. A backend notices a stray only by its next packet.
+///
+/// The lifetimes count as seconds here. The kernel's ticks are 7 % longer, so its records outlast that time.
+fn idle_time(balancer: &Balancer, vip: Vip) -> Duration {
+    // A client with affinity may return long after its last UDP session.
+    let is_short = vip.is_udp() && !balancer.options.client_affinity;
+    let lifetime = if is_short { UDP_LIFETIME } else { TCP_LIFETIME };
+    Duration::from_secs(lifetime.into())
 }
 
 /// Returns the one backend that holds a UDP slot, or `None` if that is its owner.

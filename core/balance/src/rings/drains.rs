@@ -26,7 +26,9 @@ pub struct LiveBackends {
     pub disputed: BTreeSet<IpAddr>,
     /// The backends of a Service that can reach its pods. Only they keep their UDP sessions.
     pub serving: BTreeSet<IpAddr>,
-    /// The backends of a Service that report no flows outside their own slots, each with a protocol.
+    /// See [`Maintenance::departed`](sluice_plan::Maintenance::departed).
+    pub departed: BTreeSet<IpAddr>,
+    /// The backends that report no flows outside their own slots, each with a protocol.
     pub without_strays: BTreeSet<(IpAddr, u8)>,
     /// A backend has no agent, so no node can ask it about a UDP session. A draining UDP slot then stays with its previous
     /// backend as a whole, also for new sessions.

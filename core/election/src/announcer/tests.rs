@@ -1,3 +1,4 @@
+mod maintenance;
 mod preference;
 
 use super::simulation::{Lan, ipv4_vips, mac, own_address};

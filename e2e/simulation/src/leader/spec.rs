@@ -30,6 +30,9 @@ fn backends(faults: &Faults, previous: &[Backend]) -> Vec<Backend> {
         hosts.sort_by_key(|host| (weight(*host) == 0, faults.has(Event::Cordon(*host))));
         hosts.truncate(CLUSTER_NODES.max(faults.ready_pods().count().next_power_of_two()));
         hosts.sort_unstable();
+    } else if !faults.terminating.is_empty() {
+        hosts.extend(faults.terminating.iter().map(|pod| pod.host));
+        hosts.sort_unstable();
     }
     hosts.into_iter().map(|host| Backend { address: address(host), weight: weight(host) }).collect()
 }
@@ -40,15 +43,17 @@ pub fn placement(balancer: &Balancer, setup: &Setup) -> Placement {
 
 pub fn balancer(faults: &Faults, previous: &[Backend]) -> Balancer {
     let (is_service, second) = (faults.setup.is_service(), Duration::from_secs(1));
+    let protocols: &[u8] = if faults.setup.has_udp_port { &[TCP, UDP] } else { &[TCP] };
     Balancer {
         object: ObjectRef { uid: UID.to_owned(), ..ObjectRef::default() },
         created: 0,
         nodes: Default::default(),
         interfaces: Default::default(),
         addresses: vec![VIP],
-        ports: [TCP, UDP]
-            .map(|protocol| VipPort { name: String::new(), protocol, port: 80, end_port: None })
-            .into(),
+        ports: protocols
+            .iter()
+            .map(|&protocol| VipPort { name: String::new(), protocol, port: 80, end_port: None })
+            .collect(),
         backends: backends(faults, previous),
         slots: SLOTS,
         health_check: (!is_service).then_some(HealthCheck {
@@ -61,6 +66,7 @@ pub fn balancer(faults: &Faults, previous: &[Backend]) -> Balancer {
         }),
         options: BalancerOptions {
             service: is_service.then(|| UID.to_owned()),
+            client_affinity: faults.setup.has_affinity,
             ..BalancerOptions::default()
         },
     }

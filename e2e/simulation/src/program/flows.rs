@@ -1,6 +1,7 @@
-//! Models the flow table, and the deadlines of the node's strays.
+//! Models the flow table, the record of clients, and the deadlines of the node's strays.
 
 use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
 
 use sluice_abi::flow_state::{ACKNOWLEDGED, CLOSING, CONNECTED, REJECTED, SENT};
 use sluice_abi::strays::{self, Deadlines};
@@ -11,6 +12,8 @@ use crate::network::{Flag, Segment, Time, VIP};
 pub struct Flows {
     capacity: usize,
     entries: BTreeMap<u64, FlowEntry>,
+    /// The deadline of each client with affinity.
+    clients: BTreeMap<Ipv4Addr, u32>,
     deadlines: Deadlines,
     /// The key of the entry that has kept the current segment, or 0 after an incomplete search.
     pub(super) claim: Option<u64>,
@@ -18,7 +21,13 @@ pub struct Flows {
 
 impl Flows {
     pub fn new(capacity: usize) -> Flows {
-        Flows { capacity, entries: BTreeMap::new(), deadlines: [0; strays::GROUPS], claim: None }
+        Flows {
+            capacity,
+            entries: BTreeMap::new(),
+            clients: BTreeMap::new(),
+            deadlines: [0; strays::GROUPS],
+            claim: None,
+        }
     }
 
     /// Records the node's answer to this packet, as the program at egress does.
@@ -61,6 +70,14 @@ impl Flows {
         let Some(key) = self.claim.take() else { return false };
         self.entries.remove(&key);
         true
+    }
+
+    pub(super) fn knows_client(&self, segment: &Segment, now: Time) -> bool {
+        self.clients.get(&segment.client).is_some_and(|deadline| *deadline > seconds(now) as u32)
+    }
+
+    pub(super) fn note_client(&mut self, segment: &Segment, now: Time) {
+        self.clients.insert(segment.client, seconds(now) as u32 + strays::TCP_LIFETIME);
     }
 
     pub(super) fn note_stray(&mut self, segment: &Segment, now: Time) {

@@ -1,4 +1,4 @@
-//! Tests Services with the policy Local while kube-proxy or the EndpointSlice controller is behind.
+//! Tests Services while kube-proxy or the EndpointSlice controller is behind.
 
 use std::thread::sleep;
 use std::time::Duration;
@@ -24,8 +24,12 @@ pub(super) fn a_node_whose_endpoints_are_outdated_gets_no_new_connections(lan: &
     let vip = lan.expose("web", "Local", json!({}));
     let backends =
         || lan.kubectl("get xlb -l sluice.dev/service=web -o=jsonpath={.items[0].status.backends}");
-    lan.wait("the status explains", || backends().contains("has not opened the Service's health check port"));
-    lan.open(&[vip], 30);
+    lan.wait("the status explains", || backends().contains("kube-proxy has not loaded the Service"));
+    lan.open(&[vip, lan.expose("cluster", "Cluster", json!({}))], 30);
+    lan.set_ready("kept", false);
+    let reason = || lan.kubectl("get service web -o=jsonpath={.status.conditions[0].reason}");
+    lan.wait("a Service without another backend is not Ready", || reason() == "ChecksFailing");
+    lan.set_ready("kept", true);
     block_api_server("-D");
     lan.wait("both pods answer", || {
         lan.client.open(vip, 30).is_ok_and(|all| all.iter().any(|one| one.pod == "deleted"))

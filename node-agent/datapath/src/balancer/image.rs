@@ -123,7 +123,9 @@ impl<'a> Image<'a> {
             first: u32::from(vip.protocol) << 16 | u32::from(vip.port),
             span: settings.end_port(index_in_part).map_or(0, |last| last.saturating_sub(vip.port)),
             slot: self.slots.vips[index_in_plan] as u16,
-            roles: roles | flag(settings.has_client_affinity, role::AFFINITY),
+            roles: roles
+                | flag(settings.has_client_affinity, role::AFFINITY)
+                | flag(port.part.follows_clients(), role::FOLLOWS_CLIENTS),
             ..Service::default()
         };
         if let Some(ring) = ring {
@@ -139,21 +141,33 @@ impl<'a> Image<'a> {
     fn add_ring(&mut self, service: &mut Service, port: &Port, ring: &Vip, local_backend: Option<IpAddr>) {
         let (planned, _) = self.plan.tables.ring[ring.ring as usize * size_of::<u32>()..].as_chunks();
         let detours = Detours::find(&self.site.detours, port.part);
-        let SlotTable { slots, previous, holders, is_incomplete, hands_off, .. } =
-            SlotTable::new(port, &planned[..=ring.mask as usize], detours, local_backend);
+        let SlotTable {
+            slots,
+            previous,
+            holders,
+            is_incomplete,
+            keeping_clients,
+            asks_earlier_first,
+            hands_off,
+            ..
+        } = SlotTable::new(port, &planned[..=ring.mask as usize], detours, local_backend);
 
         let mut targets: Vec<Target> = port
             .targets
             .iter()
             .map(|(target, index)| self.target(port.part, target.backend, *index))
             .collect();
+        for number in keeping_clients {
+            targets[usize::from(number)].flags |= target::KEEPS_CLIENTS;
+        }
         if hands_off {
             let this_node =
                 Target { hop: local_hop(), slot: service.slot, index: NO_BACKEND, ..Target::default() };
             targets.push(this_node);
         }
 
-        service.roles |= flag(is_incomplete, role::INCOMPLETE);
+        service.roles |=
+            flag(is_incomplete, role::INCOMPLETE) | flag(asks_earlier_first, role::EARLIER_FIRST);
         service.holders = if holders.is_empty() { 0 } else { self.append_shared(&holders) };
         service.mask = slots.len() as u32 - 1;
         service.ring = self.append_shared(&slots);

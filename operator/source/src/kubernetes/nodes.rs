@@ -22,6 +22,8 @@ pub struct Node {
 struct Spec {
     #[serde(rename = "podCIDRs")]
     pod_cidrs: Vec<String>,
+    #[serde(rename = "providerID")]
+    provider_id: Option<String>,
     unschedulable: bool,
     taints: Vec<Taint>,
 }
@@ -71,6 +73,10 @@ impl Node {
     pub fn internal_address(&self) -> Option<IpAddr> {
         let internal = self.status.addresses.iter().filter(|entry| entry.kind == "InternalIP");
         internal.map(|entry| &entry.address).find_map(|address| address.parse().ok())
+    }
+
+    pub fn provider_id(&self) -> Option<String> {
+        self.spec.provider_id.clone()
     }
 
     pub fn pod_ranges(&self) -> Vec<IpNet> {

@@ -23,6 +23,10 @@ pub struct BalancerInfo {
     pub empty_service: Option<String>,
     /// Describes a backend that keeps its connections although at least half of the nodes cannot reach it.
     pub failing: Option<String>,
+    /// A backend's kube-proxy has yet to write the Service's rules.
+    pub awaits_rules: bool,
+    /// The user has not asked for the health check.
+    pub has_default_check: bool,
     /// The first check of the tunnel is running. Nodes do not announce a Service meanwhile.
     pub awaits_tunnel_check: bool,
     /// Describes a backend in use whose tunnel carries no exchange.
@@ -33,7 +37,7 @@ pub struct BalancerInfo {
     pub lacks_tunnel: Option<String>,
     /// The reason why the best backend of a Service cannot serve it, such as a failure of its kube-proxy.
     pub proxy_failure: Option<String>,
-    /// The VIPs that a node announces on a LAN, each with that node.
+    /// The VIPs that a node announces on a LAN or has got from a webhook, each with that node.
     pub announcers: Vec<(IpAddr, String)>,
     /// Describes a VIP that is not free on the LAN.
     pub conflict: Option<String>,
@@ -53,31 +57,4 @@ pub struct BackendInfo {
     pub health: BackendHealth,
     /// The reason why the backend is unhealthy, or the end of its drain. Otherwise empty.
     pub message: String,
-}
-
-impl BackendInfo {
-    /// Sets the message of a Service's draining backend. An unhealthy backend keeps its reason.
-    #[must_use]
-    pub fn draining_until_idle(self) -> BackendInfo {
-        if self.health == BackendHealth::Unhealthy {
-            return self;
-        }
-        BackendInfo {
-            message: "draining: it keeps its existing connections until they end".to_owned(),
-            ..self
-        }
-    }
-
-    /// Sets the message of a backend that drains until `deadline`, in Unix milliseconds. An unhealthy backend keeps its reason.
-    #[must_use]
-    pub fn draining(self, deadline: i64) -> BackendInfo {
-        if self.health == BackendHealth::Unhealthy {
-            return self;
-        }
-        let until = jiff::Timestamp::from_second(deadline / 1000).map(|at| format!(" until {at}"));
-        BackendInfo {
-            message: format!("draining: it keeps its existing connections{}", until.unwrap_or_default()),
-            ..self
-        }
-    }
 }

@@ -100,6 +100,8 @@ pub struct NodeState {
     pub services: Arc<BTreeMap<String, v1::ServiceState>>,
     /// kube-proxy has answered on the node. `None` until the agent's first report on its current stream.
     pub has_kube_proxy: Option<bool>,
+    /// The VIPs without ARP and NDP that the node serves. `None` until the agent knows them.
+    pub offers: Option<Arc<v1::Offers>>,
     /// Cilium's agent runs on the node.
     pub has_cilium: bool,
     /// The VIPs that the node announces on a LAN, and those that it found in use there.

@@ -163,6 +163,7 @@ impl NodeRegistry {
         node.services = Arc::default();
         node.has_kube_proxy = None;
         node.has_cilium = false;
+        node.offers = None;
 
         if has_returned {
             node.returned = Some(now);
@@ -277,6 +278,7 @@ impl NodeRegistry {
         if let Some(states) = &report.services {
             node.has_kube_proxy = Some(states.has_kube_proxy);
             node.has_cilium = states.has_cilium;
+            node.offers = states.offers.clone().map(Arc::new);
             let by_uid = states.services.iter().map(|state| (state.policy_uid.clone(), state.clone()));
             node.services = Arc::new(by_uid.collect());
             health_changed = true;

@@ -168,6 +168,10 @@ fn check_balancer(balancer: &BalancerInfo, progress: &str) -> Option<Readiness> 
             format!("{progress}; the nodes are checking the tunnel"),
         ));
     }
+    if balancer.awaits_rules {
+        let message = format!("{progress}; waiting for kube-proxy to load the Service");
+        return Some(Readiness::not_ready(reason::PENDING, message));
+    }
     if let Some((vip, node)) = &balancer.stranded {
         let message = format!(
             "node {node} announces {vip} and has neither a ready pod nor a tunnel to one: if Services share this address, run their \
@@ -181,6 +185,12 @@ fn check_balancer(balancer: &BalancerInfo, progress: &str) -> Option<Readiness> 
 
 fn failing_check(balancer: &BalancerInfo) -> Option<String> {
     if let Some(failing) = &balancer.failing {
+        if balancer.has_default_check {
+            return Some(format!(
+                "{failing}; no backend passes the default check, so all keep their traffic: if they serve clients, let them answer \
+                 the nodes, or set spec.healthCheck.enabled to false"
+            ));
+        }
         return Some(format!(
             "{failing}; no backend does better, so connections through those nodes fail: check the routes and firewalls \
              between the nodes, and on veth pairs turn GRO on at the host's end and checksum offload off"

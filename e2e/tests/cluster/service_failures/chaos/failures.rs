@@ -92,25 +92,9 @@ impl World {
         self.lan.cluster.plug_in(node).unwrap();
     }
 
-    /// The node's network namespace outlives the power-off, so its NAT rules and its pods' interfaces are removed by hand.
-    fn power_cycle(&self, node: Node, while_off: impl FnOnce()) {
-        self.unplugged(node, || {
-            self.lan.cluster.script("node.sh", &["stop", node]).unwrap();
-            self.remove_nat_rules(node);
-            let remove = "for link in $(ip -brief link | grep -Eo '^(veth|lxc)[^@ ]*'); do ip link delete $link || true; done";
-            output(self.lan.cluster.netns(node).command("sh").args(["-c", remove])).unwrap();
-            while_off();
-        });
-        self.lan.cluster.script("node.sh", &["start", node]).unwrap();
-    }
-
-    fn remove_nat_rules(&self, node: Node) {
-        output(self.lan.cluster.netns(node).command("iptables").args(["--table=nat", "--flush"])).unwrap();
-    }
-
     fn reboot(&self, node: Node, wait: impl FnOnce()) {
         self.journal.during(State::Off(node), || {
-            self.power_cycle(node, wait);
+            self.lan.power_cycle(node, wait);
             self.wait_for_agent(node);
         });
         self.wait_for_operator_on(node);
@@ -120,7 +104,7 @@ impl World {
         let disk = self.lan.cluster.state().join(format!("nodes/{node}/root"));
         std::thread::scope(|threads| {
             self.journal.during(State::Replaced(node), || {
-                self.power_cycle(node, || {
+                self.lan.power_cycle(node, || {
                     self.kubectl(&format!("delete node {node}"));
                     _ = std::fs::remove_dir_all(disk.join("var/lib/sluice-agent"));
                     // A new node is not Ready until Cilium has written this file.
@@ -133,7 +117,7 @@ impl World {
                     self.kubectl(&format!("patch node {node} --patch={range}"));
                 } else {
                     self.hold_proxy(node);
-                    self.remove_nat_rules(node);
+                    self.lan.remove_nat_rules(node);
                     threads.spawn(|| {
                         self.wait_for_agent(node);
                         sleep(PROXY_DELAY);

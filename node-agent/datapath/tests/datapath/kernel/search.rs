@@ -2,7 +2,7 @@
 
 use std::assert_matches;
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use rand::rngs::StdRng;
@@ -27,6 +27,14 @@ use crate::world;
 
 /// Host 0 is no backend. Two backends without an agent follow the nodes.
 const NODES: usize = 8;
+
+/// The clients come and go with their ports, so that the backends meet new ones.
+static CLIENTS: LazyLock<Vec<&str>> =
+    LazyLock::new(|| (0..=u8::MAX).map(|host| &*format!("198.51.100.{host}").leak()).collect());
+
+fn client_number(port: u16) -> usize {
+    usize::from(port / 2 % 256)
+}
 
 struct Kernel {
     host: HostId,
@@ -78,7 +86,12 @@ impl Kernel {
 
     /// Records the node's answer to the segment.
     fn answer(&self, segment: &Segment) {
-        let header = |protocol| V4 { source: VIP_V4, destination: V4.source, protocol, ..V4 };
+        let header = |protocol| V4 {
+            source: VIP_V4,
+            destination: CLIENTS[client_number(segment.port)],
+            protocol,
+            ..V4
+        };
         let frame = match segment.flag {
             Flag::Syn => header(6).frame(&tcp(80, segment.port, SYN | ACK)),
             Flag::Ack => header(6).frame(&tcp(80, segment.port, ACK)),
@@ -125,12 +138,18 @@ fn random_plan(random: &mut StdRng) -> NodePlan {
     let mut plan = service((1..NODES + 2).map(|_| random.random_range(0..3)), agents, drains);
     (plan.balancers.balancer_nodes, plan.balancers.parts[0].settings.is_service) =
         ((0..NODES).map(address).collect(), random.random());
+    let part = &mut plan.balancers.parts[0];
+    if part.settings.is_service && agents > 0 && random.random_ratio(1, 2) {
+        part.settings.has_client_affinity = true;
+        part.service.health_port = 30_000;
+    }
     plan
 }
 
 fn random_detours(random: &mut StdRng, plan: &NodePlan) -> Option<Detours> {
     let mut detours =
         Detours { may_hand_off: plan.balancers.parts[0].settings.is_service, ..Detours::default() };
+    detours.has_stale_claims = random.random_ratio(1, 3);
     for _ in 0..*[0, 0, 1, 2, 30].choose(random).unwrap() {
         let backend = address(random.random_range(1..NODES + 2));
         detours.backends.insert(
@@ -146,6 +165,7 @@ fn random_detours(random: &mut StdRng, plan: &NodePlan) -> Option<Detours> {
 }
 
 fn frame_of(segment: &Segment) -> Vec<u8> {
+    let to_vip = || V4 { source: CLIENTS[client_number(segment.port)], ..to_vip() };
     if segment.flag == Flag::Datagram {
         return V4 { protocol: 17, ..to_vip() }.frame(&udp(segment.port, 80, b"question"));
     }
@@ -184,9 +204,10 @@ fn the_simulations_model_forwards_as_the_program_does() {
                     let sequence = if random.random_ratio(3, 4) { 1 << 30 } else { 1 << 31 };
                     let flags = [Flag::Syn, Flag::Ack, Flag::Ack, Flag::Fin, Flag::Datagram, Flag::Datagram];
                     let flag = *flags.choose(random).unwrap();
+                    let port = 1_000 + 8 * round + random.random_range(0..40);
                     let segment = Segment {
-                        client: V4.source.parse().unwrap(),
-                        port: 1_000 + 8 * round + random.random_range(0..40),
+                        client: CLIENTS[client_number(port)].parse().unwrap(),
+                        port,
                         flag,
                         sequence,
                     };
