@@ -69,7 +69,7 @@ fn choose(context: *mut xdp_md, packet: &mut Packet) -> Option<Choice> {
         return handle_as_backend(context, packet, service);
     }
 
-    let hash = Flow::of(packet).ring_hash(service);
+    let mut hash = Flow::of(packet).ring_hash(service);
     let slot = image.slot(service, hash);
     if slot.first() == NO_BACKEND {
         count_stat(packet, Stat::NoBackend);
@@ -79,7 +79,10 @@ fn choose(context: *mut xdp_md, packet: &mut Packet) -> Option<Choice> {
     } else if let Some(receiver) = search::remembered(packet, image) {
         receiver
     } else {
-        search::next_receiver(context, packet, image, service, slot)
+        let receiver = search::next_receiver(context, packet, image, service, slot);
+        // The frame has no room to keep the hash during the search.
+        hash = Flow::of(packet).ring_hash(service);
+        receiver
     };
     if number == NO_BACKEND {
         return Some(count_without_backend(packet, service.slot as u32, XDP_DROP));
@@ -122,7 +125,7 @@ fn handle_without_flow(context: *mut xdp_md, packet: &Packet, vip: &AddressEntry
 fn handle_as_backend(context: *mut xdp_md, packet: &Packet, service: &Service) -> Option<Choice> {
     let is_kept = match signal::without_flag(packet.decapsulated) {
         signal::ASK => search::claims(context, packet, service),
-        signal::ASK_CLIENT if is_syn(packet) => clients::knows_client(packet) != 0,
+        signal::ASK_CLIENT if is_syn(packet) => clients::knows_client(packet),
         _ => true,
     };
     if is_kept {

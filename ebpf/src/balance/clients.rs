@@ -9,10 +9,25 @@ use crate::constants::enabled;
 use crate::maps::CLIENTS;
 use crate::packet::Packet;
 
-/// Returns 1 if this node has served the packet's client at its VIP.
+const LOOK_UP: u32 = 0;
+const RENEW: u32 = 1;
+
+/// Whether this node has served the packet's client at its VIP.
+#[inline(always)]
+pub fn knows_client(packet: &Packet) -> bool {
+    use_client_entry(packet, LOOK_UP) != 0
+}
+
+/// Records the packet's client.
+#[inline(always)]
+pub fn note_client(packet: &Packet) {
+    use_client_entry(packet, RENEW);
+}
+
+/// Returns 1 if the client has an entry. One function for both operations keeps the program small.
 #[unsafe(no_mangle)]
 #[inline(never)]
-pub extern "C" fn knows_client(packet: *const Packet) -> u32 {
+pub extern "C" fn use_client_entry(packet: *const Packet, operation: u32) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_ref() }) else { return 0 };
     // Older kernels verify this function whether it is called or not.
@@ -21,28 +36,12 @@ pub extern "C" fn knows_client(packet: *const Packet) -> u32 {
     }
 
     let hash = Flow::of(packet).hash(0);
-    CLIENTS.get(clients::position(hash)).is_some_and(|group| clients::has(group, hash, now())) as u32
-}
-
-/// Records the packet's client. The result is unused.
-#[unsafe(no_mangle)]
-#[inline(never)]
-pub extern "C" fn note_client(packet: *const Packet) -> u32 {
-    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
-    let Some(packet) = (unsafe { packet.as_ref() }) else { return 0 };
-    // Older kernels verify this function whether it is called or not.
-    if !enabled(Feature::Balancer) || packet.test_run != 0 {
-        return 0;
-    }
-
-    let hash = Flow::of(packet).hash(0);
+    let now = (coarse_ns() >> TIME_SHIFT) as u32;
     let Some(group) = CLIENTS.get_ptr_mut(clients::position(hash)) else { return 0 };
     // SAFETY: aligned words. A race with another CPU loses one entry, which the client's next flow writes again.
-    clients::renew(unsafe { &mut *group }, hash, now());
-    1
-}
-
-#[inline(always)]
-fn now() -> u32 {
-    (coarse_ns() >> TIME_SHIFT) as u32
+    let group = unsafe { &mut *group };
+    if operation == RENEW && packet.test_run == 0 {
+        clients::renew(group, hash, now);
+    }
+    clients::has(group, hash, now) as u32
 }

@@ -5,6 +5,7 @@
 use aya_ebpf::bindings::xdp_md;
 use sluice_abi::{Feature, HopState, NO_BACKEND, Service, Slot, kind, role, signal, target};
 
+use super::clients::knows_client;
 use super::hash::Flow;
 use super::segment::is_syn;
 use super::{is_delivered, search};
@@ -17,6 +18,8 @@ use crate::packet::{Packet, SPECIAL};
 pub enum Route {
     Stays,
     Forwarded,
+    /// The packet stays if this node has served its client. It may begin a new flow, so the defences then judge it.
+    ByClient,
     /// The slot is unsettled, and this node takes the next step of its search.
     Searched {
         image: Image,
@@ -39,7 +42,8 @@ pub extern "C" fn note_forwarding(context: *mut xdp_md, packet: *mut Packet) -> 
     packet.connection |= LOCATED;
     match route_of(packet) {
         Route::Stays => {}
-        Route::Forwarded => packet.connection |= FORWARDED,
+        Route::ByClient if knows_client(packet) => {}
+        Route::Forwarded | Route::ByClient => packet.connection |= FORWARDED,
         Route::Searched { image, service, slot } => {
             let receiver = search::next_receiver(context, packet, image, service, slot);
             search::remember(image, receiver);
@@ -56,33 +60,47 @@ pub extern "C" fn note_forwarding(context: *mut xdp_md, packet: *mut Packet) -> 
 pub fn route_of(packet: &Packet) -> Route {
     let Some(image) = Image::current() else { return Route::Stays };
     let Some(vip) = image.vip(packet.destination) else { return Route::Stays };
-    if is_delivered(packet) {
-        // The backend returns such a packet if another one has its flow.
-        return Route::forwarded_if(
-            signal::without_flag(packet.decapsulated) == signal::ASK && !is_syn(packet),
-        );
-    }
     // The stage sends a later fragment or an ICMP error to the backend of its flow, and drops it if it finds no flow.
     if packet.fragment >= kind::LATER || packet.destination_port & SPECIAL != 0 {
-        return Route::forwarded_if(vip.roles & role::BALANCED != 0);
+        let is_asked = signal::without_flag(packet.decapsulated) == signal::ASK;
+        return Route::forwarded_if(if is_delivered(packet) {
+            is_asked
+        } else {
+            vip.roles & role::BALANCED != 0
+        });
     }
 
     let Some(service) = image.service(vip, packet.protocol, packet.destination_port) else {
         return Route::Stays;
     };
+    if is_delivered(packet) {
+        return route_on_backend(packet, service);
+    }
     if service.roles & role::BALANCED == 0 {
         return Route::Stays;
     }
 
     let slot = image.slot(service, Flow::of(packet).ring_hash(service));
+    let begins_at_first = service.roles & (role::FOLLOWS_CLIENTS | role::EARLIER_FIRST) == 0;
     // A SYN opens a new flow, so it goes to the first target without a search.
-    if slot.is_settled() || is_syn(packet) {
+    if slot.is_settled() || (begins_at_first && is_syn(packet)) {
         return Route::forwarded_if(is_remote(image, service, slot.first()));
     }
-    if packet.decapsulated == 0 && can_be_asked(image, service, slot.first()) {
+    if begins_at_first && packet.decapsulated == 0 && can_be_asked(image, service, slot.first()) {
         return Route::Forwarded;
     }
     Route::Searched { image, service, slot }
+}
+
+/// A backend that is asked about a packet returns it if another one has its flow or its client.
+#[inline(always)]
+fn route_on_backend(packet: &Packet, service: &Service) -> Route {
+    match (signal::without_flag(packet.decapsulated), is_syn(packet)) {
+        (signal::ASK_CLIENT, true) => Route::ByClient,
+        (signal::ASK, false) if search::follows_datagrams(packet, service) => Route::ByClient,
+        (signal::ASK, false) => Route::Forwarded,
+        _ => Route::Stays,
+    }
 }
 
 impl Route {

@@ -23,7 +23,7 @@ use crate::scratch;
 use crate::tunnel::headers::words;
 
 const SEARCH_RATE: Rate = Rate { per_second: ASKS_PER_SECOND, burst: BURST };
-/// Flags of [`among_all`]. One of the further backends has returned the packet, so the search continues behind that backend.
+/// The search has yet to reach the backend that has returned the packet, and continues behind it.
 const RESUMED: u32 = 1;
 /// The search is for the client of a SYN, and uses the port's second list of backends.
 const FOR_CLIENT: u32 = 2;
@@ -53,13 +53,15 @@ pub fn next_receiver(
     }
 
     // A returned packet skips all targets up to the one that returned it.
-    let mut is_skipping = packet.decapsulated == signal::RETURNED;
+    let mut mode = if packet.decapsulated == signal::RETURNED { RESUMED } else { 0 };
+    if service.roles & role::FOLLOWS_CLIENTS != 0 && is_syn(packet) {
+        mode |= FOR_CLIENT;
+    }
     let this_node = if service.holders == 0 { NO_BACKEND } else { Header(image.holder(service, 0)).own() };
     let mut number = slot.first();
     // The targets to ask next, 16 bits each from the lowest: the three that the slot names, and then this node.
     let mut waiting = fallbacks >> 16 | (this_node as u64) << 48;
-    let seeks_client = service.roles & role::FOLLOWS_CLIENTS != 0 && is_syn(packet);
-    if seeks_client || service.roles & role::EARLIER_FIRST != 0 {
+    if mode & FOR_CLIENT != 0 || service.roles & role::EARLIER_FIRST != 0 {
         number = (fallbacks >> 48) as u16;
         waiting = fallbacks >> 32 & 0xffff
             | fallbacks & 0xffff_0000
@@ -72,10 +74,14 @@ pub fn next_receiver(
         let target = image.target(service, number);
         match number {
             NO_BACKEND => {}
-            _ if is_skipping => is_skipping = !is_sender(target),
-            _ if seeks_client => {
+            _ if mode & RESUMED != 0 => {
+                if is_sender(target) {
+                    mode &= !RESUMED;
+                }
+            }
+            _ if mode & FOR_CLIENT != 0 => {
                 if target.flags & target::KEEPS_CLIENTS != 0
-                    && (target.hop.state != HopState::Local as u8 || knows_client(packet) != 0)
+                    && (target.hop.state != HopState::Local as u8 || knows_client(packet))
                 {
                     return Receiver { number, signal: signal::ASK_CLIENT | stray_flag };
                 }
@@ -99,9 +105,9 @@ pub fn next_receiver(
         waiting >>= 16;
     }
 
-    let mode = (is_skipping as u32 * RESUMED) | (seeks_client as u32 * FOR_CLIENT);
     let packed = among_all(service, image.header().version, fallbacks, slot.first() as u32, mode);
 
+    let seeks_client = mode & FOR_CLIENT != 0;
     match packed >> 16 {
         signal::ASK if seeks_client => {
             Receiver { number: packed as u16, signal: signal::ASK_CLIENT | signal::STRAY }
@@ -121,8 +127,13 @@ pub fn next_receiver(
 /// Whether this node keeps a packet about which it is asked.
 #[inline(always)]
 pub fn claims(context: *mut xdp_md, packet: &Packet, service: &Service) -> bool {
-    let follows_client = service.roles & role::FOLLOWS_CLIENTS != 0 && packet.protocol == protocol::UDP;
-    has_own_flow(context, packet) != 0 || (follows_client && knows_client(packet) != 0)
+    has_own_flow(context, packet) != 0 || (follows_datagrams(packet, service) && knows_client(packet))
+}
+
+/// Whether the packet is a datagram that begins a new session on the node that has served its client.
+#[inline(always)]
+pub fn follows_datagrams(packet: &Packet, service: &Service) -> bool {
+    service.roles & role::FOLLOWS_CLIENTS != 0 && packet.protocol == protocol::UDP
 }
 
 /// Returns the flag for a packet to the slot's first target.

@@ -43,7 +43,7 @@ pub fn next_step<Step: EarlyDrop>(rule: &IndexedRule, fields: impl Fields) -> u3
         match route_of(&fields.packet()) {
             Route::Stays => {}
             Route::Forwarded => return rule.wanted.into(),
-            Route::Searched { .. } => return step::DEFER,
+            Route::ByClient | Route::Searched { .. } => return step::DEFER,
         }
     }
     let packet = fields.packet();

@@ -30,7 +30,7 @@ fn loaded_with(plan: &NodePlan, spec: LoadSpec) -> Loaded {
     load(plan, &spec).unwrap_or_else(|error| panic!("{error}"))
 }
 
-fn run(loaded: &Loaded, frame: &[u8]) -> Outcome {
+pub fn run(loaded: &Loaded, frame: &[u8]) -> Outcome {
     loaded.run(frame).expect("a test run")
 }
 
