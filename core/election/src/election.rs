@@ -147,8 +147,13 @@ impl Election {
         self.asked_at.filter(|asked_at| now < *asked_at + DEMAND)
     }
 
-    pub fn on_request(&mut self, now: Instant) {
+    /// A rival that cannot hear this owner answers the request too. The owner therefore follows its reply with a broadcast.
+    /// Returns true in that case.
+    pub fn on_request(&mut self, now: Instant) -> bool {
         self.asked_at = Some(now);
+        let Role::Owner { tenure, rival: Some(Stage::Active), .. } = &mut self.role else { return false };
+        tenure.broadcast_once();
+        true
     }
 
     /// An owner that has heard no peer may have been cut off. Another node may then have redirected the neighbours and failed since, so
@@ -161,8 +166,11 @@ impl Election {
 
     /// Handles a frame in which `sender` uses the VIP as its own address. Returns true if this node is the owner.
     pub fn on_use(&mut self, sender: Mac, peers: &Peers, now: Instant) -> bool {
-        let Role::Owner { tenure, .. } = &mut self.role else { return false };
-        if peers.is_sluice_node(sender) {
+        let Role::Owner { tenure, rival, .. } = &mut self.role else { return false };
+        if *rival == Some(Stage::Active) && peers.is_sluice_node(sender) {
+            // The rival has lost, and cannot hear this owner.
+            tenure.broadcast_once();
+        } else if peers.is_sluice_node(sender) {
             // After a partition, the winner's broadcast can arrive before its claim.
             if !self.candidacy.holds_back {
                 tenure.defend(now);

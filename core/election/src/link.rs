@@ -163,7 +163,7 @@ impl Link {
         let election = self.elections.get_mut(&request.target)?;
         let is_probe = request.sender_address.is_unspecified();
         if !is_probe {
-            election.on_request(now);
+            self.has_work |= election.on_request(now);
         } else if self.peers.is_sluice_node(request.sender) {
             // Heartbeats settle a peer's claim. Answers to its probes would only add ARP frames.
             return None;

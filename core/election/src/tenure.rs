@@ -116,8 +116,12 @@ impl Tenure {
     /// Corrects the neighbours after another Sluice node has used the address.
     pub fn defend(&mut self, now: Instant) {
         if self.broadcast_at.is_some_and(|broadcast_at| now >= broadcast_at + DEFEND_GAP) {
-            self.broadcasts_left = self.broadcasts_left.max(1);
+            self.broadcast_once();
         }
+    }
+
+    pub fn broadcast_once(&mut self) {
+        self.broadcasts_left = self.broadcasts_left.max(1);
     }
 
     /// Activates the tenure and starts its broadcasts once the last probe has gone unanswered.

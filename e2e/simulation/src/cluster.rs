@@ -94,7 +94,7 @@ impl Cluster {
             self.announce(id);
         }
         self.leader.tick(&self.faults, &clock, &mut self.trace);
-        if let Some(request) = self.router.request(clock.now) {
+        if let Some(request) = self.router.request(&self.faults.setup, clock.now) {
             self.broadcast(None, &request);
         }
         if self.router.tick(&self.hosts, &self.faults, &clock) {

@@ -6,7 +6,7 @@ use sluice_balance::attraction::Rank;
 use sluice_election::{Mac, frames};
 
 use crate::faults::Faults;
-use crate::history::{Event, Routing};
+use crate::history::{Event, Routing, Setup};
 use crate::host::Host;
 use crate::network::{Clock, HostId, SECOND, Segment, Time, VIP};
 
@@ -15,7 +15,8 @@ const BFD_TIME: Time = 900;
 const CONNECT_TIME: Time = SECOND;
 const RESTART_TIME: Time = 120 * SECOND;
 const ARP_LIFETIME: Time = 30 * SECOND;
-/// Like Linux, the router uses an entry until this many requests have gone unanswered.
+/// During planned work, the router uses an entry until this many requests have gone unanswered, as Linux does. The histories of failures
+/// have a router that drops it at once.
 const ARP_PROBES: u32 = 3;
 
 #[derive(Default)]
@@ -76,13 +77,13 @@ impl Router {
     }
 
     /// Returns an ARP request for the VIP, if one is due. The entry ends unless a node answers.
-    pub fn request(&mut self, now: Time) -> Option<Vec<u8>> {
+    pub fn request(&mut self, setup: &Setup, now: Time) -> Option<Vec<u8>> {
         let is_confirmed = self.neighbour.is_some() && self.unanswered_requests == 0;
         let pause = if is_confirmed { ARP_LIFETIME } else { SECOND };
         if now < self.asked_at + pause {
             return None;
         }
-        if self.unanswered_requests >= ARP_PROBES {
+        if !setup.is_planned || self.unanswered_requests >= ARP_PROBES {
             self.neighbour = None;
         }
         self.asked_at = now;

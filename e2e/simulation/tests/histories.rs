@@ -86,6 +86,18 @@ fn planned_work_costs_nothing() {
 }
 
 #[test]
+fn a_claim_from_a_past_detour_moves_no_session() {
+    for backends in [Backends::Cluster, Backends::Local] {
+        let moved_sessions = |later: Event| {
+            let events = [(20, 23, Partition(1)), (43, 58, later)];
+            let Outcome { udp, .. } = served(Setup { nodes: 3, backends, ..SETUP }, &events);
+            udp.broken + udp.unprotected_broken
+        };
+        assert!(moved_sessions(StopAgent(1)) <= moved_sessions(LoseOperator(2)), "{backends:?}");
+    }
+}
+
+#[test]
 fn services_with_small_tables_meet_the_first_rule_and_settle() {
     let is_wanted = |history: &History| history.setup.is_service() && history.setup.has_small_tables;
     for history in (1..=40).map(History::generate).filter(is_wanted) {

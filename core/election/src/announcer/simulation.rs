@@ -15,6 +15,7 @@ pub struct Node {
     pub wanted: Announcements,
     /// Nodes hear each other if their sides are equal. The router and the hosts are on side 0.
     pub side: u8,
+    pub is_deaf_to_heartbeats: bool,
     /// The times of the node's ARP frames.
     pub arp: Vec<Instant>,
     pub heartbeat_bytes: usize,
@@ -95,7 +96,15 @@ impl Lan {
             interfaces: [bind(own_address(node))].into(),
             ..Announcements::default()
         };
-        self.nodes.push(Node { agent: None, wanted, side: 0, arp: vec![], heartbeat_bytes: 0, polls: 0 });
+        self.nodes.push(Node {
+            agent: None,
+            wanted,
+            side: 0,
+            is_deaf_to_heartbeats: false,
+            arp: vec![],
+            heartbeat_bytes: 0,
+            polls: 0,
+        });
         self.start(node);
     }
 
@@ -155,7 +164,11 @@ impl Lan {
 
     pub fn deliver(&mut self, side: u8, frame: &[u8]) {
         let reaches = |mac: Mac| frame[0] & 1 == 1 || frame[..6] == mac;
+        let is_heartbeat = frame[12..14] == frames::ETHER_TYPE_HEARTBEAT.to_be_bytes();
         for node in (0..self.nodes.len()).filter(|node| reaches(mac(*node))) {
+            if is_heartbeat && self.nodes[node].is_deaf_to_heartbeats {
+                continue;
+            }
             let Node { agent: Some(agent), side: own_side, .. } = &mut self.nodes[node] else { continue };
             if *own_side == side
                 && let Some(reply) = agent.receive(IFINDEX, frame, self.now)

@@ -133,6 +133,18 @@ fn the_senior_owner_wins_after_a_partition_and_corrects_the_router() {
     }
 }
 
+#[test]
+fn an_owner_corrects_the_router_after_a_rival_that_cannot_hear_it_has_answered() {
+    let mut lan = with_candidates(1);
+    let vip = lan.vips[0];
+    lan.nodes[1].is_deaf_to_heartbeats = true;
+    lan.run(25_000);
+    lan.ask(vip);
+    assert_eq!(lan.cache[&vip], mac(1));
+    lan.run(600);
+    assert_eq!(lan.cache[&vip], mac(0));
+}
+
 /// Cuts node 0 off until node 1 has taken its VIPs over. Node 2 is no candidate, and only sends heartbeats.
 fn with_isolated_owner() -> Lan {
     let mut lan = with_candidates(2);
