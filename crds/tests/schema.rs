@@ -154,7 +154,7 @@ fn kinds_have_their_names_and_columns() {
     assert_eq!(columns(Kind::XdpFilter), ["Mode", "Rules", "Nodes", "Ready", "Reason", "Hash", "Age"]);
     assert_eq!(
         columns(Kind::XdpLoadBalancer),
-        ["Addresses", "Healthy", "Nodes", "Ready", "Reason", "Hash", "Age"]
+        ["Addresses", "Announcer", "Healthy", "Nodes", "Ready", "Reason", "Hash", "Age"]
     );
     assert_eq!(
         columns(Kind::XdpAddressSet),

@@ -38,7 +38,7 @@ fn balancer(name: &str, vips: &[&str], backends: &[(&str, u16)]) -> Balancer {
         backends: backends.iter().map(backend).collect(),
         slots: 256,
         health_check: None,
-        options: Default::default(),
+        options: sluice_policy::BalancerOptions { is_unchecked: true, ..Default::default() },
     }
 }
 
@@ -110,6 +110,20 @@ fn targets_and_counters_are_numbered_over_all_parts() {
     let vip = &self::vips(&plan.balancers)[&(ip("203.0.113.2"), 443, 17)];
     assert_eq!((vip.balancer, vip.slot), (1, 3));
     assert_eq!(shares(&plan.balancers, vip), BTreeMap::from([(Some(ip("192.0.2.9")), 256)]));
+}
+
+#[test]
+fn static_backends_are_checked_at_the_first_single_tcp_port() {
+    let mut web = balancer("web", &["203.0.113.10"], &[("192.0.2.1", 1)]);
+    web.options.is_unchecked = false;
+    web.ports.insert(0, VipPort { name: "ftp".to_owned(), protocol: 6, port: 20, end_port: Some(21) });
+    let checked_port = |web: &Balancer| {
+        let plan = plan_of(&[(web, true, &[])]).unwrap();
+        plan.balancers.parts[0].check.as_ref().map(|check| check.port)
+    };
+    assert_eq!(checked_port(&web), Some(80));
+    web.ports.remove(1);
+    assert_eq!(checked_port(&web), None);
 }
 
 #[test]

@@ -15,3 +15,5 @@ spec:
   bgp: {enabled: true, peers: [border]}
   layer2: {enabled: false}
   withoutEndpoints: Withdraw
+  sharing: [{namespaces: [web, mail]}]
+  webhook: hetzner

@@ -10,7 +10,7 @@ fn balancer(namespace: &str, name: &str, address: &str) -> String {
     format!(
         "apiVersion: sluice.dev/v1alpha1\nkind: XdpLoadBalancer\nmetadata: {{namespace: {namespace}, name: {name}}}\n\
          spec:\n  addresses: [{address}]\n  ports: [{{name: http, protocol: TCP, port: 80}}]\n  \
-         interfaces: {{names: [eth0]}}\n  backends: {{static: [{{address: 192.0.2.11}}]}}\n"
+         interfaces: {{names: [eth0]}}\n  backends: {{static: [{{address: 192.0.2.11}}]}}\n  healthCheck: {{enabled: false}}\n"
     )
 }
 

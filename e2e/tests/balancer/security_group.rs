@@ -1,9 +1,13 @@
 //! Tests the status of load balancers whose health check does not show that the network drops their traffic.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::fixture::PATIENCE;
 use super::lan::{Lan, VIPS, backends, check, v4, v6};
+
+fn no_check() -> Value {
+    json!({"enabled": false})
+}
 
 /// Returns the status and the message of the condition Ready.
 fn ready(lan: &Lan, name: &str) -> String {
@@ -22,9 +26,9 @@ fn unready(lan: &Lan) -> String {
 fn an_edit_needs_an_exchange_on_every_vip() {
     let lan = Lan::open("slsv", &["edge", "backend"]);
     lan.set_firewall("ip saddr 192.0.2.201 drop");
-    lan.write("web", json!({"backends": backends([(v4(2), 1)])}));
+    lan.write("web", json!({"backends": backends([(v4(2), 1)]), "healthCheck": no_check()}));
     let before = lan.fleet.wait_ready("web", 1, "", PATIENCE).unwrap().hash;
-    lan.write("web", json!({"addresses": [VIPS[0], "192.0.2.201"], "backends": backends([(v4(2), 1)])}));
+    lan.write("web", json!({"addresses": [VIPS[0], "192.0.2.201"], "backends": backends([(v4(2), 1)]), "healthCheck": no_check()}));
     lan.wait_until("the edit is read", || lan.fleet.statuses().unwrap()[0].hash != before);
     lan.wait_until("the status names the VIP", || unready(&lan).contains("replies from the VIP 192.0.2.201"));
     let problems = lan.fleet.check_traffic(&[]).unwrap().problems().concat();
@@ -44,7 +48,10 @@ mod slow {
             });
         };
         lan.set_firewall("ct state invalid drop");
-        lan.write("web", json!({"addresses": [VIPS[0]], "backends": backends([(v4(2), 1)])}));
+        lan.write(
+            "web",
+            json!({"addresses": [VIPS[0]], "backends": backends([(v4(2), 1)]), "healthCheck": no_check()}),
+        );
         let on_another_port = check("tcp", json!({"port": 81}));
         lan.write(
             "checked",
@@ -53,9 +60,9 @@ mod slow {
         let udp = json!([{"name": "dns", "protocol": "UDP", "port": 53}]);
         lan.write(
             "dns",
-            json!({"addresses": ["192.0.2.201"], "ports": udp, "backends": backends([(v4(2), 1)])}),
+            json!({"addresses": ["192.0.2.201"], "ports": udp, "backends": backends([(v4(2), 1)]), "healthCheck": no_check()}),
         );
-        lan.write("foreign", json!({"addresses": ["192.0.2.202"], "backends": backends([(v4(3), 1)])}));
+        lan.write("foreign", json!({"addresses": ["192.0.2.202"], "backends": backends([(v4(3), 1)]), "healthCheck": no_check()}));
         lan.wait_until("the status names the firewall", || unready(&lan).contains("stateful security group"));
         wait("checked", "False", "stateful security group");
         wait("dns", "True", "");

@@ -202,6 +202,7 @@ spec:
   addresses: [203.0.113.20]
   ports: [{name: http, protocol: TCP, port: 80}]
   backends: {static: [{address: 192.0.2.11}]}
+  healthCheck: {enabled: false}
 ";
 
 /// The reason of a condition.

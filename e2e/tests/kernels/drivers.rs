@@ -42,11 +42,11 @@ const BALANCERS: &str = "
 ---
 {apiVersion: sluice.dev/v1alpha1, kind: XdpLoadBalancer, metadata: {name: fixed, namespace: web}, spec: {
     addresses: [203.0.113.1], ports: [{name: http, protocol: TCP, port: 80}], interfaces: {names: [fixed]},
-    backends: {static: [{address: 10.4.0.1}]}}}
+    backends: {static: [{address: 10.4.0.1}]}, healthCheck: {enabled: false}}}
 ---
 {apiVersion: sluice.dev/v1alpha1, kind: XdpLoadBalancer, metadata: {name: plain, namespace: web}, spec: {
     addresses: [203.0.113.2], ports: [{name: http, protocol: TCP, port: 80}], interfaces: {names: [plain]},
-    backends: {static: [{address: 10.0.0.1}]}}}
+    backends: {static: [{address: 10.0.0.1}]}, healthCheck: {enabled: false}}}
 ";
 
 fn add_interfaces(fleet: &Fleet) {

@@ -14,7 +14,7 @@ fn balancer(backend: &str) -> String {
     format!(
         "{{apiVersion: sluice.dev/v1alpha1, kind: XdpLoadBalancer, metadata: {{name: shop}}, spec: {{interfaces: {{defaultRoute: \
          true}}, addresses: [10.80.1.200], ports: [{{name: https, protocol: TCP, port: 443}}], backends: {{static: [{{address: \
-         {backend}}}]}}}}}}"
+         {backend}}}]}}, healthCheck: {{enabled: false}}}}}}"
     )
 }
 

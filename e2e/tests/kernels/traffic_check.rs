@@ -25,6 +25,7 @@ spec:
   ports: [{name: http, protocol: TCP, port: 80}]
   hashing: {slots: 4096}
   backends: {static: [{address: 10.9.0.1}, {address: 10.9.0.2}, {address: 10.9.0.3}]}
+  healthCheck: {enabled: false}
 ";
 
 #[test]

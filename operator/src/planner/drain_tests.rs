@@ -15,7 +15,7 @@ use crate::fleet_status::backend_health;
 
 const ONE: &str = "192.0.2.11";
 const TWO: &str = "192.0.2.12";
-const DRAIN_MS: i64 = 15 * 60 * 1000;
+const DRAIN_MS: i64 = 10 * 60 * 1000;
 
 fn ip(text: &str) -> IpAddr {
     text.parse().expect("an address")
@@ -42,6 +42,7 @@ fn web(backend: &str) -> Value {
     let mut web = balancer("web", "shop", "203.0.113.10");
     web["spec"]["nodeSelector"] = json!({"matchLabels": {"role": "edge"}});
     web["spec"]["backends"] = json!({"static": [{"address": backend}]});
+    web["spec"]["draining"] = json!({"tcpTimeout": "10m"});
     web
 }
 

@@ -113,7 +113,7 @@ mod tests {
             let backends = [BACKEND, OTHER_BACKEND].map(ip);
             node.plan.tables.targets = backends.map(to_abi).concat();
             for (position, owners) in (0..).zip(rings) {
-                let mut part = BalancerPart::default();
+                let mut part = BalancerPart { balances: true, ..BalancerPart::default() };
                 part.policy.uid = position.to_string();
                 part.settings.is_service = true;
                 part.vips.push(VipRef { address: ip(VIP), port: 80, protocol: 6, name: String::new() });

@@ -42,7 +42,7 @@ pub fn balancer(checked: bool) -> Balancer {
         backends: [ONE, OTHER, V6].map(|address| Backend { address: ip(address), weight: 1 }).into(),
         slots: 256,
         health_check: checked.then_some(check),
-        options: Default::default(),
+        options: sluice_policy::BalancerOptions { is_unchecked: !checked, ..Default::default() },
     }
 }
 

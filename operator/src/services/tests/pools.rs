@@ -77,7 +77,8 @@ fn a_key_shares_an_address_within_a_namespace_if_the_ports_differ() {
         );
     }
     for (name, _, _, host) in services {
-        world.expect(name, &format!("[203.0.113.{host}] Pending"));
+        let reason = if matches!(name, "c" | "zoo/e") { "NotShared" } else { "Pending" };
+        world.expect(name, &format!("[203.0.113.{host}] {reason}"));
     }
 }
 

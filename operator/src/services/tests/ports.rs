@@ -97,7 +97,7 @@ fn a_service_on_a_shared_address_merges_its_ports_and_leaves_the_others_alone() 
     assert_eq!(entries(&mut world, "older"), single_entries(1..=50));
 
     world.apply("overlapping", sharing(70..=70));
-    world.expect("overlapping", "[203.0.113.2] Pending");
+    world.expect("overlapping", "[203.0.113.2] NotShared");
 }
 
 #[test]
