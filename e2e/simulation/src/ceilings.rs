@@ -21,7 +21,7 @@ pub const RELEASE: Suite = Suite {
     draw: History::generate,
     first_seeds: &[7_000_000, 8_000_000],
     histories_per_seed: 5_000,
-    ceilings: Ceilings { unanswered: 4, unanswered_without_agent: 4, broken_tcp: 3_734, broken_udp: 3_004 },
+    ceilings: Ceilings { unanswered: 4, unanswered_without_agent: 4, broken_tcp: 3_577, broken_udp: 2_799 },
 };
 
 /// `make test` runs this suite of planned work.

@@ -27,18 +27,6 @@ pub fn raw_protocols() -> io::Result<BTreeSet<u16>> {
 
 /// Whether conntrack has this UDP flow with another destination, as it does for a node port or a host port.
 pub fn is_translated(source: SocketAddr, destination: SocketAddr) -> io::Result<bool> {
-    Ok(translation(UDP, source, destination)? == Translation::Translated)
-}
-
-/// What conntrack says about a flow's destination.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Translation {
-    Untracked,
-    Unchanged,
-    Translated,
-}
-
-pub fn translation(protocol: u8, source: SocketAddr, destination: SocketAddr) -> io::Result<Translation> {
     let family = match source.ip() {
         IpAddr::V4(_) => NetfilterProtoFamily::IPv4,
         IpAddr::V6(_) => NetfilterProtoFamily::IPv6,
@@ -46,7 +34,7 @@ pub fn translation(protocol: u8, source: SocketAddr, destination: SocketAddr) ->
     let tuple = vec![
         Tuple::Ip(vec![IPTuple::SourceAddress(source.ip()), IPTuple::DestinationAddress(destination.ip())]),
         Tuple::Proto(vec![
-            ProtoTuple::Protocol(protocol.into()),
+            ProtoTuple::Protocol(UDP.into()),
             ProtoTuple::SourcePort(source.port()),
             ProtoTuple::DestinationPort(destination.port()),
         ]),
@@ -55,7 +43,7 @@ pub fn translation(protocol: u8, source: SocketAddr, destination: SocketAddr) ->
     let request = NetfilterMessage::new(NetfilterHeader::new(family, 0, 0), request);
     let response = match sluice_netlink::get(NETLINK_NETFILTER, request) {
         Ok(response) => response,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Translation::Untracked),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
         Err(error) => return Err(error),
     };
     let NetfilterMessageInner::Conntrack(ConntrackMessage::New(entry)) = response.inner else {
@@ -66,8 +54,7 @@ pub fn translation(protocol: u8, source: SocketAddr, destination: SocketAddr) ->
         ConntrackAttribute::CtaTupleReply(tuple) => ends(tuple),
         _ => None,
     });
-    let is_unchanged = reply.is_some_and(|reply| reply.client == destination);
-    Ok(if is_unchanged { Translation::Unchanged } else { Translation::Translated })
+    Ok(reply.is_none_or(|reply| reply.client != destination))
 }
 
 /// Visits the protocol and the server of each established TCP connection and each UDP conversation that conntrack has.

@@ -1,17 +1,16 @@
 //! Finds the Services whose rules kube-proxy has not written. Its health checks pass while its watch of the API server lags.
 //!
-//! The node sends one packet to the VIP, and asks conntrack whether the destination has changed. The packet is bound to `lo`, so it
-//! reaches no other host and no pod with a network of its own.
+//! The node sends one packet to the VIP over `lo`, so that it reaches no other host and no pod with a network of its own. If the packet
+//! comes back with the same destination, no rule has translated it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
+use std::io::{self, Read};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use sluice_datapath::receivers::{Translation, translation};
 use sluice_plan::protocol::TCP;
-use socket2::{Domain, Socket, Type};
+use socket2::{Domain, Protocol, Socket, Type};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
@@ -51,7 +50,11 @@ pub async fn watch(
         let mut missing = BTreeSet::new();
         if !pending.is_empty() {
             let probes = move || {
-                pending.into_iter().filter(|(_, port)| lacks_rule(*port)).map(|(uid, _)| uid).collect()
+                pending
+                    .into_iter()
+                    .filter(|(_, port)| lacks_rule(*port).unwrap_or(false))
+                    .map(|(uid, _)| uid)
+                    .collect()
             };
             missing = spawn_blocking(probes).await?;
         }
@@ -92,19 +95,53 @@ fn ports(view: &NodeView) -> BTreeMap<String, Port> {
 }
 
 /// Only an unchanged destination counts. A packet that a rule has dropped, as for `loadBalancerSourceRanges`, proves nothing.
-fn lacks_rule(port: Port) -> bool {
-    probe(port).is_ok_and(|result| result == Translation::Unchanged)
+fn lacks_rule(Port { protocol, address }: Port) -> io::Result<bool> {
+    // A raw socket gets a copy of each packet to its address.
+    let mut witness = on_loopback(Type::RAW, protocol)?;
+    witness.set_freebind_v4(true)?;
+    witness.bind(&address.into())?;
+
+    let sender = on_loopback(if protocol == TCP { Type::STREAM } else { Type::DGRAM }, protocol)?;
+    // A TCP socket reports that its handshake is in progress.
+    _ = sender.connect(&address.into());
+    if protocol != TCP {
+        sender.send(&[])?;
+    }
+    // The kernel has delivered the packet before the call returns.
+    Ok(witness.read(&mut [0]).is_ok())
 }
 
-fn probe(Port { protocol, address }: Port) -> io::Result<Translation> {
-    let socket = Socket::new(Domain::IPV4, if protocol == TCP { Type::STREAM } else { Type::DGRAM }, None)?;
+fn on_loopback(kind: Type, protocol: u8) -> io::Result<Socket> {
+    let socket = Socket::new(Domain::IPV4, kind, Some(Protocol::from(i32::from(protocol))))?;
     socket.bind_device(Some(b"lo"))?;
     socket.set_nonblocking(true)?;
-    // A TCP socket reports that its handshake is in progress.
-    _ = socket.connect(&address.into());
-    if protocol != TCP {
-        socket.send(&[])?;
+    Ok(socket)
+}
+
+#[cfg(test)]
+mod tests {
+    use sluice_plan::protocol::UDP;
+    use sluice_testkit::netns::Netns;
+
+    use super::*;
+
+    #[test]
+    fn only_a_port_that_no_rule_translates_or_drops_lacks_its_rule() {
+        let node = Netns::unnamed().unwrap();
+        for command in ["link set lo up", "link add eth0 up type veth", "address add 192.0.2.11/24 dev eth0"]
+        {
+            node.ip(&Vec::from_iter(command.split(' '))).unwrap();
+        }
+        let rules = "table ip proxy { chain output { type nat hook output priority -100; \
+            meta l4proto { tcp, udp } th dport 80 dnat to 10.244.1.2:8080; th dport 81 drop; }; }";
+        node.run("nft", &[rules]).unwrap();
+
+        for protocol in [TCP, UDP] {
+            let lacks = |port: u16| {
+                let address = SocketAddr::from(([192, 0, 2, 200], port));
+                node.inside(|| Ok(lacks_rule(Port { protocol, address }).unwrap_or(false))).unwrap()
+            };
+            assert_eq!([80, 81, 82].map(lacks), [false, false, true], "{protocol}");
+        }
     }
-    let source = socket.local_addr()?.as_socket().ok_or(io::ErrorKind::InvalidData)?;
-    translation(protocol, source, address)
 }
