@@ -30,7 +30,7 @@ use crate::packet::{Packet, SPECIAL};
 use crate::scratch;
 use crate::tunnel::encapsulate::encapsulate;
 use choice::Choice;
-use hash::Flow;
+use hash::hash_flow;
 use search::Receiver;
 use segment::is_syn;
 
@@ -69,7 +69,7 @@ fn choose(context: *mut xdp_md, packet: &mut Packet) -> Option<Choice> {
         return handle_as_backend(context, packet, service);
     }
 
-    let mut hash = Flow::of(packet).ring_hash(service);
+    let mut hash = hash_flow(packet, service.roles);
     let slot = image.slot(service, hash);
     if slot.first() == NO_BACKEND {
         count_stat(packet, Stat::NoBackend);
@@ -81,7 +81,7 @@ fn choose(context: *mut xdp_md, packet: &mut Packet) -> Option<Choice> {
     } else {
         let receiver = search::next_receiver(context, packet, image, service, slot);
         // The frame has no room to keep the hash during the search.
-        hash = Flow::of(packet).ring_hash(service);
+        hash = hash_flow(packet, service.roles);
         receiver
     };
     if number == NO_BACKEND {
@@ -90,7 +90,7 @@ fn choose(context: *mut xdp_md, packet: &mut Packet) -> Option<Choice> {
 
     let target = image.target(service, number);
     let (verdict, counted) = forward(context, packet, service, target, hash as u32, signal);
-    count(packet, target.slot as u32, counted);
+    count_pass_or_drop(packet, target.slot as u32, matches!(counted, Counted::Drop).into());
     Some(Choice::new(verdict, target.slot as u32, target.index))
 }
 
@@ -133,7 +133,7 @@ fn handle_as_backend(context: *mut xdp_md, packet: &Packet, service: &Service) -
         return None;
     }
 
-    let entropy = Flow::of(packet).ring_hash(service) as u32;
+    let entropy = hash_flow(packet, service.roles) as u32;
     let verdict = encapsulate(context, packet, scratch::tunnel_sender()?, entropy, signal::RETURNED);
     // The counter `Next` records a packet that was returned to its balancer.
     let (verdict, counted) =
@@ -191,9 +191,24 @@ fn forward(
 /// Counts a packet for which no backend was chosen.
 #[inline(always)]
 fn count_without_backend(packet: &Packet, slot: u32, verdict: u32) -> Choice {
-    let counted = if verdict == XDP_DROP { Counted::Drop } else { Counted::Pass };
-    count(packet, slot, counted);
+    count_pass_or_drop(packet, slot, (verdict == XDP_DROP).into());
     Choice::new(verdict, slot, NO_BACKEND)
+}
+
+/// Counts a drop if `is_dropped` is 1. The stage's paths share this copy of [`count`], which keeps the program small.
+/// The result is unused.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn count_pass_or_drop(packet: *const Packet, slot: u32, is_dropped: u32) -> u32 {
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
+    let Some(packet) = (unsafe { packet.as_ref() }) else { return 0 };
+    // Older kernels verify this function whether it is called or not.
+    if !enabled(Feature::Balancer) {
+        return 0;
+    }
+
+    count(packet, slot, if is_dropped != 0 { Counted::Drop } else { Counted::Pass });
+    1
 }
 
 #[inline(always)]

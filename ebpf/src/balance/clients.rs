@@ -1,9 +1,9 @@
 //! Remembers the clients with affinity that this node has served, so that a new backend takes none of them away.
 
 use sluice_abi::strays::TIME_SHIFT;
-use sluice_abi::{Feature, clients};
+use sluice_abi::{Feature, clients, role};
 
-use super::hash::Flow;
+use super::hash::hash_flow;
 use crate::clock::coarse_ns;
 use crate::constants::enabled;
 use crate::maps::CLIENTS;
@@ -35,13 +35,13 @@ pub extern "C" fn use_client_entry(packet: *const Packet, operation: u32) -> u32
         return 0;
     }
 
-    let hash = Flow::of(packet).hash(0);
+    let hash = hash_flow(packet, role::AFFINITY);
     let now = (coarse_ns() >> TIME_SHIFT) as u32;
     let Some(group) = CLIENTS.get_ptr_mut(clients::position(hash)) else { return 0 };
     // SAFETY: aligned words. A race with another CPU loses one entry, which the client's next flow writes again.
-    let group = unsafe { &mut *group };
+    let entry = clients::entry(unsafe { &mut *group }, hash);
     if operation == RENEW && packet.test_run == 0 {
-        clients::renew(group, hash, now);
+        clients::renew(entry, hash, now);
     }
-    clients::has(group, hash, now) as u32
+    clients::has(*entry, hash, now) as u32
 }

@@ -1,8 +1,9 @@
 //! The hash of a flow. It must be the same on every node, also during an upgrade, so that a flow that moves to another node keeps its backend.
 //! `core/balance/src/rings/flow.rs` has a copy.
 
-use sluice_abi::{Service, role};
+use sluice_abi::{Feature, Service, role};
 
+use crate::constants::enabled;
 use crate::hash::mix;
 use crate::packet::Packet;
 
@@ -28,7 +29,12 @@ impl Flow {
     /// Returns the hash that selects the ring slot with its high half.
     #[inline(always)]
     pub fn ring_hash(&self, service: &Service) -> u64 {
-        let has_client_affinity = service.roles & role::AFFINITY != 0;
+        self.hash_for_roles(service.roles)
+    }
+
+    #[inline(always)]
+    fn hash_for_roles(&self, roles: u32) -> u64 {
+        let has_client_affinity = roles & role::AFFINITY != 0;
         let ports = if has_client_affinity { 0 } else { self.ports() };
         self.hash(ports)
     }
@@ -50,4 +56,18 @@ impl Flow {
         hash = hash.wrapping_mul(MURMUR_MULTIPLIER);
         hash ^ hash >> 33
     }
+}
+
+/// Like [`Flow::ring_hash`] for a port with these roles. The pipeline's paths share this copy, which keeps the program small.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn hash_flow(packet: *const Packet, roles: u32) -> u64 {
+    // SAFETY: the caller passes a valid packet. The verifier requires the null check.
+    let Some(packet) = (unsafe { packet.as_ref() }) else { return 0 };
+    // Older kernels verify this function whether it is called or not.
+    if !enabled(Feature::Balancer) {
+        return 0;
+    }
+
+    Flow::of(packet).hash_for_roles(roles)
 }
