@@ -80,6 +80,18 @@ fn wait_for_edge(fleet: &Fleet) {
     found.unwrap_or_else(|error| panic!("{error}{}", fleet.log_tails()));
 }
 
+/// Waits until both nodes run `web`, which was stored without a check. No server passes the default check, so all backends stay.
+fn wait_for_unchecked_balancer(fleet: &Fleet) {
+    let keeps_its_backends = |status: &PolicyStatus| {
+        (status.name.as_str(), status.programmed, status.reason.as_str()) == ("web", 2, "ChecksFailing")
+            && status.backends_healthy == status.backends_total
+    };
+    let found = eventually(PATIENCE, || {
+        Ok(fleet.statuses().unwrap_or_default().into_iter().find(keeps_its_backends))
+    });
+    found.unwrap_or_else(|error| panic!("{error}{}", fleet.log_tails()));
+}
+
 fn assert_rollout_is_paused(fleet: &Fleet) {
     let statuses = fleet.statuses().unwrap();
     let rollout = statuses.iter().find(|status| status.name == "staged").unwrap().rollout.as_ref().unwrap();
@@ -98,9 +110,10 @@ fn agents_and_operator_resume_from_the_stores_of_release_0_2_0() {
         let (mut fleet, _directory, traffic) = agents_without_operator("slrs", "0.2.0");
         // The source holds an invalid `edge`, a paused rollout and a feed that nothing serves any more.
         fleet.start_operator().unwrap();
-        for policy in ["fields", "web", "scanners"] {
+        for policy in ["fields", "scanners"] {
             fleet.wait_ready(policy, 2, "", PATIENCE).unwrap();
         }
+        wait_for_unchecked_balancer(&fleet);
         let statuses = fleet.statuses().unwrap();
         let status = |name: &str| statuses.iter().find(|status| status.name == name).unwrap();
         assert!(status("edge").message.ends_with("generation 1 stays active"), "{:?}", status("edge"));
@@ -115,13 +128,14 @@ fn agents_and_operator_resume_from_the_stores_of_release_0_2_0() {
 fn agents_and_operator_resume_from_the_stores_of_release_0_3_0() {
     at_date("2026-12-26T21:40:00Z", || {
         let (mut fleet, _directory, traffic) = agents_without_operator("slrt", "0.3.0");
-        // The load balancer is Ready only if its tunnel reaches the second node.
+        // The load balancer's tunnel reaches the second node through the hub.
         fleet.hub.sysctl("net.ipv4.ip_forward", "1").unwrap();
         fleet.start_operator().unwrap();
         wait_for_edge(&fleet);
-        for policy in ["egress", "web", "ddos", "scanners"] {
+        for policy in ["egress", "ddos", "scanners"] {
             fleet.wait_ready(policy, 2, "", PATIENCE).unwrap();
         }
+        wait_for_unchecked_balancer(&fleet);
         assert_rollout_is_paused(&fleet);
 
         let rules = mitigations(&fleet).into_iter().flat_map(|mitigation| mitigation.status.unwrap().rules);
