@@ -122,7 +122,7 @@ pub fn balancer_info(
     }
 }
 
-/// The connections that remain on a backend which is on its way out.
+/// The connections that remain on a backend that drains or is out of service.
 struct Remaining {
     /// `None` if the node has not counted them.
     connections: Option<u32>,

@@ -64,7 +64,7 @@ pub async fn watch(
     }
 }
 
-/// Whether this node is a backend on its way out. A node that does not balance has no list of the drains.
+/// Whether this node is a backend that drains or is out of service. A node that does not balance has no list of the drains.
 fn is_emptying(view: &NodeView, part: &BalancerPart) -> bool {
     let is_own = |backend: IpAddr| view.facts.addresses.iter().any(|local| local.address == backend);
     let Some(target) = part.targets.iter().find(|target| is_own(target.backend)) else { return false };

@@ -393,7 +393,9 @@ mod tests {
     fn listeners_who_begin_to_talk_keep_their_rate_while_there_is_room() {
         for (listeners, allowed) in [(6, 6), (100, 8)] {
             let mut clients = Clients::default();
-            let (talkers, listeners, bots) = (0..2, 10..10 + listeners, 1_000..1_300);
+            let talkers = 0..2;
+            let listeners = 10..10 + listeners;
+            let bots = 1_000..1_300;
             run(&mut clients, 0..20, true, &[(talkers.clone(), TICK_MS), (listeners.clone(), 5_000)]);
             run(
                 &mut clients,
