@@ -90,7 +90,7 @@ fn choose(context: *mut xdp_md, packet: &mut Packet) -> Option<Choice> {
 
     let target = image.target(service, number);
     let (verdict, counted) = forward(context, packet, service, target, hash as u32, signal);
-    count_pass_or_drop(packet, target.slot as u32, matches!(counted, Counted::Drop).into());
+    count_outcome(packet, target.slot as u32, counted);
     Some(Choice::new(verdict, target.slot as u32, target.index))
 }
 
@@ -138,7 +138,7 @@ fn handle_as_backend(context: *mut xdp_md, packet: &Packet, service: &Service) -
     // The counter `Next` records a packet that was returned to its balancer.
     let (verdict, counted) =
         if verdict == XDP_TX { (XDP_TX, Counted::Next) } else { (XDP_DROP, Counted::Drop) };
-    count(packet, service.slot as u32, counted);
+    count_outcome(packet, service.slot as u32, counted);
     Some(Choice::new(verdict, service.slot as u32, NO_BACKEND))
 }
 
@@ -174,7 +174,7 @@ fn forward(
         if verdict == XDP_PASS {
             return (verdict, Counted::Pass);
         }
-        count(packet, service.slot as u32, Counted::Oversize);
+        count_outcome(packet, service.slot as u32, Counted::Oversize);
         count_stat(packet, Stat::Oversize);
         return (verdict, Counted::Drop);
     }
@@ -191,15 +191,14 @@ fn forward(
 /// Counts a packet for which no backend was chosen.
 #[inline(always)]
 fn count_without_backend(packet: &Packet, slot: u32, verdict: u32) -> Choice {
-    count_pass_or_drop(packet, slot, (verdict == XDP_DROP).into());
+    count_outcome(packet, slot, if verdict == XDP_DROP { Counted::Drop } else { Counted::Pass });
     Choice::new(verdict, slot, NO_BACKEND)
 }
 
-/// Counts a drop if `is_dropped` is 1. The stage's paths share this copy of [`count`], which keeps the program small.
-/// The result is unused.
+/// The stage's paths share this copy of [`count`], which keeps the program small. The result is unused.
 #[unsafe(no_mangle)]
 #[inline(never)]
-pub extern "C" fn count_pass_or_drop(packet: *const Packet, slot: u32, is_dropped: u32) -> u32 {
+pub extern "C" fn count_outcome(packet: *const Packet, slot: u32, counted: Counted) -> u32 {
     // SAFETY: the caller passes a valid packet. The verifier requires the null check.
     let Some(packet) = (unsafe { packet.as_ref() }) else { return 0 };
     // Older kernels verify this function whether it is called or not.
@@ -207,7 +206,7 @@ pub extern "C" fn count_pass_or_drop(packet: *const Packet, slot: u32, is_droppe
         return 0;
     }
 
-    count(packet, slot, if is_dropped != 0 { Counted::Drop } else { Counted::Pass });
+    count(packet, slot, counted);
     1
 }
 

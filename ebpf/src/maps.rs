@@ -11,7 +11,8 @@ use sluice_abi::{
     MAX_SLOTS, MAX_SOCKETS, MAX_TARGETS, MAX_VIP_SYNS, Mark, Node, NodeAddress, PEER_BUCKETS, Pattern,
     ProbeKey, RETRY_SLOTS, RecordV4, RecordV6, Redirect, Row, SAMPLE_RING, SEGMENT_BUCKETS, SENDER_BUCKETS,
     SET_BLOCK, SET_PLACES, STAGED_OFFSET, STATS, SUMMARY_WORDS, Sample, TRICKLE_BUCKETS, TRUSTED_SLOTS,
-    TapState, TargetKey, Trace, TrustedSource, ban, clients, defence_word, handshake, reply, strays, table,
+    TapState, TargetKey, Trace, TrustedSource, ban, clients, defence_word, handshake, reply, search, strays,
+    table,
 };
 
 use crate::table::Table;
@@ -176,6 +177,9 @@ pub static BUCKETS: Array<Bucket, SHARED_BUCKETS> = Array::new();
 pub type ImageMap = Array<u64, 1>;
 #[btf_map]
 pub static IMAGE: ArrayOfMaps<ImageMap, 1> = ArrayOfMaps::new();
+/// The marks of searches. Each program has its own, as it has its own image.
+#[btf_map]
+pub static SEARCHES: Array<u64, { search::MARKS as usize }> = Array::new();
 /// Fingerprints of the connections in unsettled ring slots.
 #[btf_map]
 pub static CONNECTIONS: LruHashMap<u64, u8, { MAX_CONNECTIONS as usize }> = LruHashMap::new();

@@ -13,7 +13,7 @@ pub const SHORT: Suite = Suite {
     draw: History::generate,
     first_seeds: &[1],
     histories_per_seed: 34,
-    ceilings: Ceilings { unanswered: 0, unanswered_without_agent: 0, broken_tcp: 0, broken_udp: 5 },
+    ceilings: Ceilings { unanswered: 0, unanswered_without_agent: 0, broken_tcp: 0, broken_udp: 4 },
 };
 
 /// `make test-simulation` runs this suite.

@@ -4,6 +4,7 @@ mod flows;
 mod records;
 
 use std::cell::OnceCell;
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -51,6 +52,8 @@ pub struct Program {
     pub(crate) proxies: u16,
     /// The time of the first search that found nothing with the current table.
     unclaimed_at: Option<Time>,
+    /// The positions of the marks that searches have set with the current table.
+    marks: BTreeSet<u32>,
     /// The time at which the budget for searches is full again, in microseconds.
     budget_full_at: u64,
 }
@@ -67,17 +70,26 @@ impl Program {
             flows,
             proxies: 0,
             unclaimed_at: None,
+            marks: BTreeSet::new(),
             budget_full_at: 0,
         }
     }
 
     /// The plan has one load balancer with a TCP port, and may have a UDP port after it.
     pub fn set_plan(&mut self, plan: Arc<NodePlan>) {
-        (self.plan, self.tables, self.unclaimed_at) = (plan, Default::default(), None);
+        self.plan = plan;
+        self.replace_image();
     }
 
     pub fn set_detours(&mut self, detours: Option<Detours>) {
-        (self.detours, self.tables, self.unclaimed_at) = (detours, Default::default(), None);
+        self.detours = detours;
+        self.replace_image();
+    }
+
+    fn replace_image(&mut self) {
+        self.tables = Default::default();
+        self.unclaimed_at = None;
+        self.marks.clear();
     }
 
     pub(crate) fn part(&self) -> Option<&BalancerPart> {
@@ -161,6 +173,8 @@ impl Program {
         {
             self.records.forget(segment, backend);
         }
+        let source = segment.client.to_ipv6_mapped().to_bits() as u64;
+        let has_same_image = !self.marks.insert(search::mark_position(source, segment.port.into()));
         let holders = &table.holders;
         let this_node = holders.first().map_or(NO_BACKEND, |header| Header(*header).own());
         let mut numbers =
@@ -174,8 +188,10 @@ impl Program {
         for number in numbers {
             let Some(receiver) = host(number) else { continue };
             let flag = if number == slot.first() { first_flag } else { signal::STRAY };
-            if sender.is_some() {
-                sender.take_if(|sender| *sender == receiver);
+            if sender == Some(receiver) {
+                sender = None;
+            } else if sender.is_some() && has_same_image {
+                continue;
             } else if seeks_client {
                 let may_know = receiver != own || self.flows.knows_client(segment, now);
                 if table.keeping_clients.contains(&number) && may_know {
@@ -193,6 +209,7 @@ impl Program {
                 return Action::Drop;
             }
         }
+        let sender = sender.filter(|_| has_same_image);
         let span = holders.first().map_or(0, |header| Header(*header).span() as usize);
         let entries = holders.iter().skip(if seeks_client { span + 2 } else { 1 }).take(span);
         let others = || entries.clone().filter_map(|entry| host(*entry as u16));

@@ -86,6 +86,13 @@ fn planned_work_costs_nothing() {
 }
 
 #[test]
+fn a_search_skips_no_backend_when_its_order_changes() {
+    for seed in [319, 410] {
+        assert_eq!(run(&History::planned(seed), false).failures, [], "seed {seed}");
+    }
+}
+
+#[test]
 fn a_claim_from_a_past_detour_moves_no_session() {
     for backends in [Backends::Cluster, Backends::Local] {
         let moved_sessions = |later: Event| {

@@ -73,18 +73,9 @@ pub fn is_recorded(flow: &Flow, flags: u32, backend: u64) -> Option<bool> {
 }
 
 /// Removes the records of an earlier connection with the SYN's ports, for the listed backends. `list` holds 16-bit target numbers.
-/// The result is unused.
-#[unsafe(no_mangle)]
-#[inline(never)]
-pub extern "C" fn forget_earlier(packet: *const Packet, service: *const Service, list: u64) -> u32 {
-    // SAFETY: the caller passes valid pointers. The verifier requires the null checks.
-    let (Some(packet), Some(service)) = (unsafe { (packet.as_ref(), service.as_ref()) }) else { return 0 };
-    // Older kernels verify this function whether it is called or not.
-    if !enabled(Feature::Balancer) {
-        return 0;
-    }
-
-    let Some(image) = Image::current() else { return 0 };
+#[inline(always)]
+pub fn forget_earlier(packet: &Packet, service: &Service, list: u64) {
+    let Some(image) = Image::current() else { return };
 
     for position in range_without_unrolling(NAMED as u32) {
         let number = (list >> (16 * position)) as u16;
@@ -97,7 +88,6 @@ pub extern "C" fn forget_earlier(packet: *const Packet, service: *const Service,
             forget(packet_key(packet, id(target)));
         }
     }
-    1
 }
 
 #[inline(always)]

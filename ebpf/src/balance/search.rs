@@ -1,7 +1,7 @@
 //! Searches the backends for the flow of a packet in an unsettled ring slot.
 //!
-//! The balancer asks the backends that the slot names, then itself, and then all others. It keeps no state: a returned packet continues
-//! behind the backend that returned it.
+//! The balancer asks the backends that the slot names, then itself, and then all others. A returned packet continues
+//! behind the backend that returned it, unless the image has changed meanwhile. A new image can have another order, so the search then restarts.
 
 use aya_ebpf::bindings::xdp_md;
 use sluice_abi::handshake::TICK_SHIFT;
@@ -17,6 +17,7 @@ use crate::barrier::{opaque, range_without_unrolling};
 use crate::clock::coarse_ns;
 use crate::constants::enabled;
 use crate::image::Image;
+use crate::maps::SEARCHES;
 use crate::packet::connection::SEARCHED;
 use crate::packet::{Packet, protocol};
 use crate::scratch;
@@ -27,6 +28,8 @@ const SEARCH_RATE: Rate = Rate { per_second: ASKS_PER_SECOND, burst: BURST };
 const RESUMED: u32 = 1;
 /// The search is for the client of a SYN, and uses the port's second list of backends.
 const FOR_CLIENT: u32 = 2;
+/// A backend has returned the packet, and need not get it again at once. The fast path's searches have no mark, and rely on that.
+const RETURNED: u32 = 4;
 
 /// The target that gets a packet next.
 #[derive(Clone, Copy)]
@@ -48,15 +51,7 @@ pub fn next_receiver(
 ) -> Receiver {
     // Four 16-bit target numbers. The lowest takes the packets that no backend claims, and the other three are asked in turn.
     let fallbacks = image.previous(service, slot.position());
-    if is_syn(packet) {
-        agentless::forget_earlier(packet, service, fallbacks);
-    }
-
-    // A returned packet skips all targets up to the one that returned it.
-    let mut mode = if packet.decapsulated == signal::RETURNED { RESUMED } else { 0 };
-    if service.roles & role::FOLLOWS_CLIENTS != 0 && is_syn(packet) {
-        mode |= FOR_CLIENT;
-    }
+    let mut mode = begin_step(packet, service, fallbacks, image.header().version);
     let this_node = if service.holders == 0 { NO_BACKEND } else { Header(image.holder(service, 0)).own() };
     let mut number = slot.first();
     // The targets to ask next, 16 bits each from the lowest: the three that the slot names, and then this node.
@@ -74,11 +69,8 @@ pub fn next_receiver(
         let target = image.target(service, number);
         match number {
             NO_BACKEND => {}
-            _ if mode & RESUMED != 0 => {
-                if is_sender(target) {
-                    mode &= !RESUMED;
-                }
-            }
+            _ if mode & RETURNED != 0 && is_sender(target) => mode &= FOR_CLIENT,
+            _ if mode & RESUMED != 0 => {}
             _ if mode & FOR_CLIENT != 0 => {
                 if target.flags & target::KEEPS_CLIENTS != 0
                     && (target.hop.state != HopState::Local as u8 || knows_client(packet))
@@ -122,6 +114,51 @@ pub fn next_receiver(
         _ if packet.protocol == protocol::UDP => Receiver { number: slot.first(), signal: signal::NONE },
         signal => Receiver { number: packed as u16, signal },
     }
+}
+
+/// Updates the records that a step of the search needs. Returns the step's flags: [`RESUMED`], [`FOR_CLIENT`] and [`RETURNED`].
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn begin_step(
+    packet: *const Packet,
+    service: *const Service,
+    fallbacks: u64,
+    version: u64,
+) -> u32 {
+    // SAFETY: the caller passes valid pointers. The verifier requires the null checks.
+    let (Some(packet), Some(service)) = (unsafe { (packet.as_ref(), service.as_ref()) }) else { return 0 };
+    // Older kernels verify this function whether it is called or not.
+    if !enabled(Feature::Balancer) {
+        return 0;
+    }
+
+    let mut mode = 0;
+    let has_same_image = renew_mark(packet, version);
+    if packet.decapsulated == signal::RETURNED {
+        mode = if has_same_image { RETURNED | RESUMED } else { RETURNED };
+    }
+    if is_syn(packet) {
+        agentless::forget_earlier(packet, service, fallbacks);
+        if service.roles & role::FOLLOWS_CLIENTS != 0 {
+            mode |= FOR_CLIENT;
+        }
+    }
+    mode
+}
+
+/// Marks the packet's flow with the image's version. Returns whether it had that mark already.
+#[inline(always)]
+fn renew_mark(packet: &Packet, version: u64) -> bool {
+    let position = search::mark_position(packet.source[1], packet.source_port);
+    let Some(mark) = SEARCHES.get_ptr_mut(position) else { return true };
+    // SAFETY: an aligned word, which other CPUs may overwrite.
+    let is_current = unsafe { mark.read_volatile() } == version;
+    // A write would take the cache line from the other CPUs.
+    if !is_current {
+        // SAFETY: as above.
+        unsafe { mark.write_volatile(version) };
+    }
+    is_current
 }
 
 /// Whether this node keeps a packet about which it is asked.
@@ -217,7 +254,7 @@ pub extern "C" fn among_all(
             return if may_ask { signal::ASK << 16 | next as u32 } else { last_receiver_without_reset };
         }
 
-        // A packet that was on its way when the order changed may have skipped a backend.
+        // A packet that shares its mark may have skipped a backend when the order changed.
         let now = coarse_ns();
         if scratch.searched_image.version != version {
             scratch.searched_image = SearchedImage { version, since_ns: now };

@@ -21,7 +21,7 @@ use crate::pin;
 /// The tables that the program accesses by map lookup.
 pub const LOOKED_UP: [&str; 5] = ["PATTERNS", "LIMITS", "MARKS", "REDIRECTS", "REGIONS"];
 /// The program's scratch maps, including the trace that a test run reads.
-const SCRATCH_MAPS: [&str; 2] = ["SCRATCH", "TRACE"];
+const SCRATCH_MAPS: [&str; 3] = ["SCRATCH", "SEARCHES", "TRACE"];
 pub const PROGRAM_PIN: &str = "program";
 
 #[derive(Debug)]

@@ -73,7 +73,11 @@ impl Fleet {
     }
 
     fn deliver_packet(&self, protocol: u8, segment: &[u8]) -> usize {
-        let mut frame = V4 { protocol, ..to_vip() }.frame(segment);
+        self.follow(V4 { protocol, ..to_vip() }.frame(segment), segment)
+    }
+
+    /// Gives a frame to the balancer. Returns the backend that keeps its segment.
+    fn follow(&self, mut frame: Vec<u8>, segment: &[u8]) -> usize {
         for _ in 0..5 {
             let sent = run(&self.balancer.loaded, &frame);
             let backend = self.balancer.backend_of(sent.trace.target);
@@ -171,6 +175,21 @@ fn answered_udp_sessions_keep_their_backend_while_new_and_unanswered_ones_follow
             }
         }
     }
+}
+
+#[test]
+fn a_datagram_finds_its_backend_although_the_order_changes_during_its_search() {
+    let mut fleet = Fleet::new(V4_BACKENDS, Tunnel::Ipip, true, None);
+    fleet.set(&[0]);
+    fleet.answer(0, 17, &udp(53, 999, b"answer"));
+    fleet.set(&[1, 0]);
+    let datagram = V4 { protocol: 17, ..to_vip() }.frame(&udp(999, 53, b"question"));
+    let asked = run(&fleet.balancer.loaded, &datagram);
+    let returned = run(&fleet.backends[1].loaded, &asked.frame_out);
+    assert_eq!(returned.verdict, XdpAction::Tx);
+
+    fleet.set(&[2, 0, 1]);
+    assert_eq!(fleet.follow(returned.frame_out, &datagram[34..]), 0);
 }
 
 #[test]
