@@ -67,8 +67,8 @@ fn sharing(groups: &[SharingGroup], validator: &mut Validator) -> Vec<Vec<String
     validator.at_most(groups.len(), MAX_SHARING_GROUPS, "spec.sharing");
     for (index, SharingGroup { namespaces }) in groups.iter().enumerate() {
         let path = format!("spec.sharing[{index}].namespaces");
-        let message = "needs at least two namespaces: list all that share an address in one group";
-        validator.require(namespaces.len() >= 2, &path, message);
+        let message = "needs at least two different namespaces: list all that share an address in one group";
+        validator.require(namespaces.iter().any(|namespace| *namespace != namespaces[0]), &path, message);
         check_namespaces(namespaces, &path, validator);
     }
     groups.iter().map(|group| group.namespaces.clone()).collect()
@@ -136,6 +136,15 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_sharing_group_needs_two_different_namespaces() {
+        for (namespaces, is_valid) in [(&["web", "mail"][..], true), (&["web", "web"], false), (&[], false)] {
+            let spec = json!({"addresses": ["192.0.2.1"], "sharing": [{"namespaces": namespaces}]});
+            let pool = XdpAddressPool::new("lan", serde_json::from_value(spec).unwrap());
+            assert_eq!(admit_address_pool(&pool).is_ok(), is_valid, "{namespaces:?}");
+        }
+    }
 
     #[test]
     fn a_bad_entry_is_named_with_its_fix() {

@@ -15,7 +15,10 @@ pub type Taken = BTreeMap<IpAddr, Owner>;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClaimError {
-    #[error("{address}: claimed by the older {winner}: use another address, or remove it there")]
+    #[error(
+        "{address}: claimed by the older {winner}: use another address, or ask an administrator to list both namespaces in \
+         spec.sharing of the XdpAddressPool"
+    )]
     Conflict { address: IpAddr, winner: String },
     #[error("spec.ports: {port} of {address} is used by {winner}: use another port or another address")]
     PortConflict { address: IpAddr, port: String, winner: String },

@@ -50,7 +50,7 @@ impl IndexState {
     /// Recomputes the effective pools. A pool gets no address that an older pool has.
     ///
     /// An address stays granted while a load balancer uses it. Deleting, renaming, shrinking or restricting an XdpAddressPool
-    /// therefore interrupts no Service.
+    /// therefore interrupts no Service, and neither does the removal of a sharing group.
     pub(crate) fn update_pools(&mut self, desired: &Desired) {
         let previous = std::mem::take(&mut self.pools);
         let mut pools = Vec::new();
@@ -71,43 +71,70 @@ impl IndexState {
         self.pools.extend(retired);
     }
 
-    /// Reduces the previous pools to the VIPs that are in use, and that no current pool grants.
+    /// Reduces the previous pools to the grants that are in use, and that no current pool has.
     fn retired_pools(&self, previous: Vec<AddressPool>) -> Vec<AddressPool> {
-        let grants = |pool: &AddressPool, vip: IpAddr, namespace: &String| {
-            pool.holds(vip) && pool.is_granted_to(namespace)
-        };
-
         let current = self.address_pools();
-        let mut orphans = BTreeSet::new();
-        for claim in self.entries.values().filter_map(IndexEntry::claim) {
-            // A load balancer that is not active yet may be the new name of one that was deleted in the same update.
-            let balancer = claim.active.unwrap_or(claim.newest);
-            let namespace = &balancer.object.namespace;
-            for &vip in &balancer.addresses {
-                if !current.iter().any(|pool| grants(pool, vip, namespace)) {
-                    orphans.insert((vip, namespace));
-                }
-            }
-        }
+        let mut orphans = self.grants_in_use();
+        orphans.retain(|grant| !current.iter().any(|pool| grant.is_given_by(pool)));
 
         let mut retired = Vec::new();
         for pool in previous {
-            let granted = orphans.iter().filter(|(vip, namespace)| grants(&pool, *vip, namespace));
-            let (ranges, namespaces): (Vec<AddressRange>, _) = granted
-                .map(|(vip, namespace)| (AddressRange::from(IpNet::from(*vip)), (*namespace).clone()))
-                .unzip();
-            if !ranges.is_empty() {
-                retired.push(AddressPool {
-                    ranges,
-                    namespaces,
-                    selected_namespaces: None,
-                    auto_assign: false,
-                    is_retired: true,
-                    ..pool
-                });
+            let kept = Vec::from_iter(orphans.iter().filter(|grant| grant.is_given_by(&pool)));
+            if kept.is_empty() {
+                continue;
             }
+            let vips = BTreeSet::from_iter(kept.iter().map(|grant| grant.vip));
+            let namespaces = BTreeSet::from_iter(kept.iter().map(|grant| grant.namespace));
+            let mut sharing = pool.sharing.clone();
+            for group in &mut sharing {
+                group.retain(|namespace| namespaces.contains(namespace.as_str()));
+            }
+            sharing.retain(|group| group.len() > 1);
+            retired.push(AddressPool {
+                ranges: vips.into_iter().map(|vip| AddressRange::from(IpNet::from(vip))).collect(),
+                namespaces: namespaces.into_iter().map(str::to_owned).collect(),
+                sharing,
+                selected_namespaces: None,
+                auto_assign: false,
+                is_retired: true,
+                ..pool
+            });
         }
         retired
+    }
+
+    fn grants_in_use(&self) -> Vec<Grant<'_>> {
+        let mut users = BTreeMap::<IpAddr, BTreeSet<&str>>::new();
+        for claim in self.entries.values().filter_map(IndexEntry::claim) {
+            // A load balancer that is not active yet may be the new name of one that was deleted in the same update.
+            let balancer = claim.active.unwrap_or(claim.newest);
+            for &vip in &balancer.addresses {
+                users.entry(vip).or_default().insert(&balancer.object.namespace);
+            }
+        }
+
+        let mut grants = Vec::new();
+        for (vip, namespaces) in users {
+            for &namespace in &namespaces {
+                grants.extend(namespaces.iter().map(|&partner| Grant { vip, namespace, partner }));
+            }
+        }
+        grants
+    }
+}
+
+/// The permission of a namespace to use a VIP beside a partner, which may be that namespace itself.
+struct Grant<'a> {
+    vip: IpAddr,
+    namespace: &'a str,
+    partner: &'a str,
+}
+
+impl Grant<'_> {
+    fn is_given_by(&self, pool: &AddressPool) -> bool {
+        pool.holds(self.vip)
+            && pool.is_granted_to(self.namespace)
+            && AddressPool::may_share(std::slice::from_ref(pool), self.vip, self.namespace, self.partner)
     }
 }
 

@@ -714,3 +714,41 @@ fn a_load_balancer_that_is_renamed_while_its_pool_is_mistyped_keeps_its_address(
         );
     }
 }
+
+#[test]
+fn a_removed_sharing_group_keeps_its_load_balancers_and_admits_no_other() {
+    let with = |sharing: Value, generation: i64, namespaces: &[&str]| {
+        let mut desired = Desired::clone(&desired([]));
+        let pool = json!({
+            "metadata": {"name": "public", "uid": "public", "generation": generation},
+            "spec": {"addresses": ["203.0.113.9"], "sharing": sharing}
+        });
+        let pool = Object::AddressPool(serde_json::from_value(pool).unwrap());
+        desired.objects.insert(ObjectKey::new(Kind::XdpAddressPool, "", "public"), Arc::new(pool));
+        for (port, namespace) in (80..).zip(namespaces) {
+            let balancer = json!({
+                "metadata": {"namespace": namespace, "name": "web", "uid": namespace, "generation": 1},
+                "spec": {
+                    "addresses": ["203.0.113.9"], "ports": [{"name": "http", "protocol": "TCP", "port": port}],
+                    "interfaces": {"names": ["eth0"]}, "backends": {"static": [{"address": "192.0.2.20"}]}
+                }
+            });
+            let balancer = Object::Balancer(serde_json::from_value(balancer).unwrap());
+            desired
+                .objects
+                .insert(ObjectKey::new(Kind::XdpLoadBalancer, namespace, "web"), Arc::new(balancer));
+        }
+        Arc::new(desired)
+    };
+    let mut index = Index::default();
+    index.update(with(json!([{"namespaces": ["a", "b", "c"]}]), 1, &["a", "b"]));
+    for (namespaces, running, pools) in
+        [(&["a", "b"][..], "ab", 2), (&["a", "b", "c"], "ab", 2), (&["a", "b"], "ab", 2), (&["a"], "a", 1)]
+    {
+        index.update(with(json!([]), 2, namespaces));
+        let snapshot = index.snapshot();
+        let granted =
+            String::from_iter(snapshot.balancers.iter().map(|balancer| &*balancer.object.namespace));
+        assert_eq!((granted.as_str(), snapshot.pools.len()), (running, pools), "{namespaces:?}");
+    }
+}
