@@ -103,12 +103,18 @@ class Handler(BaseHTTPRequestHandler):
         try:
             move(json.loads(self.rfile.read(int(self.headers["Content-Length"]))))
         except Refusal as refusal:
-            self.send_error(refusal.status, ascii(str(refusal)))
+            self.answer(refusal.status, str(refusal))
         except OSError as error:
-            self.send_error(HTTPStatus.BAD_GATEWAY, ascii(f"Hetzner's API has failed: {error}"))
+            self.answer(HTTPStatus.BAD_GATEWAY, f"Hetzner's API has failed: {error}")
         else:
-            self.send_response(HTTPStatus.NO_CONTENT)
-            self.end_headers()
+            self.answer(HTTPStatus.OK, "")
+
+    def answer(self, status: HTTPStatus, reason: str) -> None:
+        """The operator shows the body of an error in the status."""
+        self.send_response(status)
+        self.send_header("Content-Type", "text/plain; charset=utf-8")
+        self.end_headers()
+        self.wfile.write(reason.encode())
 
 
 if __name__ == "__main__":

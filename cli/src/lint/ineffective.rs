@@ -2,7 +2,7 @@
 
 use ipnet::IpNet;
 use sluice_lint::{Reason, Warning};
-use sluice_plan::{Capacity, FailsafeEntry};
+use sluice_plan::{Capacity, FailsafeEntry, Fleet};
 use sluice_policy::AddressPool;
 
 use crate::policies::Policies;
@@ -15,6 +15,9 @@ pub fn warnings(policies: &Policies) -> Vec<(String, Warning)> {
         for warning in earlier_pools.iter().filter_map(|other| overlap(pool, other)) {
             warnings.push((pool.object.name.clone(), warning));
         }
+        warnings.extend(
+            unknown_webhook(pool, &policies.fleet).map(|warning| (pool.object.name.clone(), warning)),
+        );
         earlier_pools.push(pool.clone());
     }
     let failsafe = policies.fleet.node_failsafe();
@@ -38,6 +41,18 @@ fn overlap(pool: &AddressPool, other: &AddressPool) -> Option<Warning> {
         "spec.addresses[{index}]: overlaps the pool {}: remove these addresses from one",
         other.object.name
     );
+    Some(Warning { rule: None, reason: Reason::AddressRejected, message })
+}
+
+/// Returns `None` if the fleet has no webhook at all, because lint often runs without the fleet configuration.
+fn unknown_webhook(pool: &AddressPool, fleet: &Fleet) -> Option<Warning> {
+    let name = pool.webhook.as_ref()?;
+    let known = Vec::from_iter(fleet.address_webhooks.iter().map(|webhook| &webhook.name));
+    if known.is_empty() || known.contains(&name) {
+        return None;
+    }
+    let message =
+        format!("spec.webhook: the fleet configuration has no webhook {name}: write one of {known:?}");
     Some(Warning { rule: None, reason: Reason::AddressRejected, message })
 }
 

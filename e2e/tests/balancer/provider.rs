@@ -99,7 +99,7 @@ impl Site {
 #[test]
 fn an_address_is_ready_only_once_its_webhook_has_moved_it() {
     let site = Site::start("slwh", "failing");
-    site.wait_for_message("the server returned 502");
+    site.wait_for_message("the server returned 502 Bad Gateway: \"Hetzner's API has failed");
     site.end_mode("failing");
     let node = site.wait_until_ready();
     assert!(site.call_with_old_epoch(3 - node).contains(" 409 "));

@@ -26,6 +26,10 @@ pub enum FetchError {
     Http(#[from] hyper::Error),
     #[error("the server returned {0}")]
     Status(StatusCode),
+    #[error("the server returned {status}: {reason:?}")]
+    Refused { status: StatusCode, reason: String },
+    #[error("the server has not answered within {0:?}")]
+    NoAnswer(Duration),
     #[error("the server returned {status} with Retry-After: the next attempt waits at least {} s", .delay.as_secs())]
     RetryAfter { status: StatusCode, delay: Duration },
     #[error("{0} is not an HTTP or HTTPS proxy URL: write one such as http://proxy.example:3128")]

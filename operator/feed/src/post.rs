@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use http_body_util::Full;
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::body::Incoming;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::{Method, Request};
 use tokio::time::timeout;
@@ -12,6 +13,9 @@ use url::Url;
 use crate::error::FetchError;
 use crate::fetch::{Fetcher, Validators};
 use crate::ssrf::Targets;
+
+/// A longer body is a web page, and not a reason.
+const MAX_REASON_BYTES: usize = 256;
 
 impl Fetcher {
     /// Posts a JSON document. Redirects are not followed.
@@ -32,8 +36,24 @@ impl Fetcher {
             request
         };
         let validators = Validators::default();
-        let sent = timeout(within, self.send(url, &validators, targets, as_post)).await;
-        let status = sent.unwrap_or(Err(FetchError::Timeout(within)))?.status();
-        if status.is_success() { Ok(()) } else { Err(FetchError::Status(status)) }
+        let exchange = async {
+            let response = self.send(url, &validators, targets, as_post).await?;
+            let status = response.status();
+            if status.is_success() {
+                return Ok(());
+            }
+            Err(match reason(response.into_body()).await {
+                Some(reason) => FetchError::Refused { status, reason },
+                None => FetchError::Status(status),
+            })
+        };
+        timeout(within, exchange).await.unwrap_or(Err(FetchError::NoAnswer(within)))
     }
+}
+
+/// Returns the text of a short body.
+async fn reason(body: Incoming) -> Option<String> {
+    let bytes = Limited::new(body, MAX_REASON_BYTES).collect().await.ok()?.to_bytes();
+    let text = String::from_utf8_lossy(bytes.trim_ascii());
+    (!text.is_empty()).then(|| text.into_owned())
 }

@@ -7,7 +7,7 @@ use sluice_plan::Hash;
 use crate::attraction::Rank;
 
 /// Another node must be better for this long before it takes an address from one that still serves. A move ends the connections of a
-/// Service without a tunnel.
+/// Service without a tunnel. A new address waits as long, or the node that reports first would get all of them.
 const STEADY_MS: i64 = 2_000;
 
 /// A node's ability to serve an address, from the worst to the best.
@@ -65,6 +65,7 @@ impl Assignment {
     pub fn update(&mut self, nodes: &BTreeMap<&str, Option<Suitability>>, seed: &str, now: i64) {
         let waited_until = self.moves_at.take();
         let current = match self.node().and_then(|node| nodes.get(node)) {
+            None if self.node.is_none() => Suitability::Unfit,
             None => Suitability::Failed,
             Some(Some(suitability)) if *suitability < Suitability::Joining => *suitability,
             Some(_) => return,
@@ -117,6 +118,19 @@ mod tests {
         {
             assert_eq!(nodes_after(&[(0, Some(Leaving), other), (2, Some(Leaving), other)]), expected);
         }
+    }
+
+    #[test]
+    fn new_addresses_spread_although_one_node_reports_first() {
+        let node_of = |seed: u32| {
+            let mut assignment = Assignment::default();
+            for (now, of_b) in [(0, Unfit), (100, Fit), (STEADY_MS, Fit)] {
+                assignment.update(&[("a", Some(Fit)), ("b", Some(of_b))].into(), &seed.to_string(), now);
+            }
+            assignment.node().unwrap().to_owned()
+        };
+        let on_b = (0..100).filter(|seed| node_of(*seed) == "b").count();
+        assert!((30..70).contains(&on_b), "{on_b}");
     }
 
     #[test]
