@@ -6,6 +6,7 @@ use k8s_openapi::api::core::v1::Service;
 use kube::ResourceExt;
 use kube::runtime::events::{Event, EventType};
 use sluice_index::{ServiceKey, generated_for};
+use sluice_status::node_assigned;
 
 use super::cluster::Cluster;
 use super::status::{event, is_ready};
@@ -32,8 +33,8 @@ impl Announcers {
             for announcement in balancer.status.iter().flat_map(|status| &status.announcements) {
                 let previous = nodes.insert(announcement.address.clone(), announcement.node.clone());
                 if !is_reported && previous.as_ref() != Some(&announcement.node) {
-                    let note = format!("node {} announces {}", announcement.node, announcement.address);
-                    events.push((&**service, event(EventType::Normal, "NodeAssigned", note)));
+                    let (reason, note) = node_assigned(&announcement.node, &announcement.address);
+                    events.push((&**service, event(EventType::Normal, reason, note)));
                 }
             }
             self.0.insert(uid, nodes);

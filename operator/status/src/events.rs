@@ -176,8 +176,8 @@ impl<'a> EventBuilder<'a> {
         let earlier = announcements(before);
         for announcement in announcements(after).iter().filter(|current| !earlier.contains(current)) {
             let address = string_field(announcement, "address");
-            let note = format!("node {} announces {address}", string_field(announcement, "node"));
-            self.add_normal("NodeAssigned", address, note);
+            let (reason, note) = node_assigned(string_field(announcement, "node"), address);
+            self.add_normal(reason, address, note);
         }
     }
 
@@ -269,6 +269,11 @@ impl Cause<'_> {
         };
         Cause { reason: stalled.reason, generation: status["observedGeneration"].as_i64(), detail }
     }
+}
+
+/// Returns the reason and the note of the Event for a VIP's new node.
+pub fn node_assigned(node: &str, address: &str) -> (&'static str, String) {
+    ("NodeAssigned", format!("node {node} announces {address}"))
 }
 
 /// Returns a string field of a JSON object, or an empty string if there is none.
