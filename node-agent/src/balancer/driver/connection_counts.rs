@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use anyhow::Context;
 use sluice_datapath::receivers;
 use sluice_plan::BalancerPart;
 use sluice_plan::protocol::TCP;
@@ -15,6 +16,7 @@ use tokio::time::sleep;
 
 use super::ServiceProxy;
 use crate::balancer::NodeView;
+use crate::balancer::last_failure::LastFailure;
 use crate::watched::send_if_changed;
 
 /// Each new count causes a status write.
@@ -31,6 +33,7 @@ pub async fn watch(
     proxy: watch::Receiver<ServiceProxy>,
     counts: watch::Sender<Counts>,
 ) -> anyhow::Result<()> {
+    let mut failure = LastFailure::default();
     loop {
         let current = view.borrow_and_update().clone();
         // Conntrack lacks the connections that a CNI's program forwards.
@@ -48,7 +51,8 @@ pub async fn watch(
         let mut result = Counts::new();
         if !uids.is_empty() {
             let uids = uids.clone();
-            result = spawn_blocking(move || count(&current, &uids)).await?.unwrap_or_default();
+            let counted = spawn_blocking(move || count(&current, &uids)).await?;
+            failure.note(counted.map(|counts| result = counts).context("cannot count the open connections"));
         }
         send_if_changed(&counts, result);
 
