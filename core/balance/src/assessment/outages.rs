@@ -6,12 +6,15 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use sluice_abi::FLOW_TIME_SHIFT;
+use sluice_abi::strays::UDP_LIFETIME;
+
 use crate::checks::CheckId;
 
 /// The longest backoff of a Kubernetes watch, without jitter.
 const MAX_WAIT: Duration = Duration::from_secs(30);
-/// A node's claim to a UDP session has ended this long after its last answer.
-const CLAIM_LIFETIME: Duration = Duration::from_secs(140);
+/// A node's claim to a UDP session has ended this long after its last answer. The flow table's clock advances in whole ticks.
+const CLAIM_LIFETIME: Duration = Duration::from_nanos((UDP_LIFETIME as u64 + 2) << FLOW_TIME_SHIFT);
 
 /// Keyed by the ping check, which all Services share.
 #[derive(Default)]
