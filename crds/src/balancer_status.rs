@@ -86,7 +86,7 @@ pub struct BackendStatus {
     /// The backend's address. For a Service, the address of a node.
     #[schemars(length(max = 39))]
     pub address: String,
-    /// Healthy or Unhealthy. Unknown before the first check, or if no node runs the load balancer.
+    /// Healthy or Unhealthy. Unknown without a check, before the first one, or if no node runs the load balancer.
     pub health: BackendHealth,
     /// Why the backend is not healthy, or how many connections it still has while it drains.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -28,6 +28,9 @@ use troubles::Trouble;
 /// A kube-proxy whose port has been closed for this long counts as removed. A restart takes less time.
 const PROXY_REMOVAL_TIME: Duration = Duration::from_secs(30);
 
+/// The description of [`ProxyRules::Missing`].
+pub const MISSING_RULES: &str = "kube-proxy has not loaded the Service: check that it reaches the API server";
+
 /// The state of each load balancer, by uid.
 pub type Assessment = BTreeMap<String, BalancerState>;
 

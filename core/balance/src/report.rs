@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use crate::assessment::{Assessment, BackendState, BalancerState, Proxy, ProxyRules};
-use crate::attraction::{Attraction, Rank};
+use crate::attraction::{Attraction, Exit, Rank};
 use crate::view::View;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -13,6 +13,7 @@ pub struct Report {
     pub balancers: BTreeMap<String, BalancerReport>,
     pub has_kube_proxy: bool,
     pub has_cilium: bool,
+    pub is_shutting_down: bool,
     /// The VIPs that this node serves, among those without ARP and NDP. `None` until the node knows them.
     pub offers: Option<BTreeMap<IpAddr, Rank>>,
 }
@@ -38,6 +39,7 @@ impl Report {
             balancers: reports.map(|(uid, report)| (uid.clone(), report)).collect(),
             has_kube_proxy: states.values().any(|state| state.has_kube_proxy),
             has_cilium: states.values().any(|state| state.has_cilium),
+            is_shutting_down: attraction.exit == Some(Exit::Shutdown),
             offers: attraction.routes.as_ref().map(|routes| offers(view, routes)),
         }
     }

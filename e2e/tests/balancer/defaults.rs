@@ -66,6 +66,7 @@ fn a_default_check_that_fails_everywhere_stops_no_traffic() {
     lan.write_with_weights([1, 1]);
     lan.wait_until("the status explains", || lan.ready("web")["reason"] == "ChecksFailing");
     assert!(lan.ready("web")["message"].as_str().unwrap().contains("spec.healthCheck.enabled"));
+    lan.wait_until("no backend counts as healthy", || lan.status("web")["healthy"] == "0/2");
     lan.wait_for_nodes(&[2, 3]);
 
     let unchecked = json!({"enabled": false});
@@ -74,6 +75,30 @@ fn a_default_check_that_fails_everywhere_stops_no_traffic() {
         json!({"addresses": [VIP], "backends": backends([(v4(2), 1), (v4(3), 1)]), "healthCheck": unchecked}),
     );
     lan.wait_until("Ready", || lan.ready("web")["status"] == "True");
+    lan.wait_for_nodes(&[2, 3]);
+    assert_eq!(lan.status("web")["backends"][0]["health"], "Unknown");
+}
+
+#[test]
+fn a_backend_that_shuts_down_drains_unless_it_is_the_last() {
+    let mut lan = Lan::open("slds", &["edge", "web", "web"]);
+    let _first_server = lan.serve(2, "::", 80);
+    lan.write_with_weights([1, 1]);
+    lan.wait_for_nodes(&[2]);
+    let vip = SocketAddr::new(VIP.parse().unwrap(), 80);
+    let mut held = lan.client.inside(move || Ok(Connection::open(vip, PATIENCE)?)).unwrap();
+
+    lan.fleet.edges[1].agent.as_ref().unwrap().signal(Signal::SIGUSR2).unwrap();
+    let message = || lan.status("web")["backends"][0]["message"].clone();
+    lan.wait_until("the status explains", || message() == "the machine is shutting down");
+    lan.wait_for_nodes(&[2]);
+
+    let _second_server = lan.serve(3, "::", 80);
+    lan.wait_for_nodes(&[3]);
+    assert_eq!(held.exchange("x").unwrap(), 2);
+
+    lan.fleet.edges[1].agent.take().unwrap().stop(PATIENCE).unwrap();
+    lan.fleet.start_agent(1).unwrap();
     lan.wait_for_nodes(&[2, 3]);
 }
 

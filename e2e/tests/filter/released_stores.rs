@@ -84,7 +84,8 @@ fn wait_for_edge(fleet: &Fleet) {
 fn wait_for_unchecked_balancer(fleet: &Fleet) {
     let keeps_its_backends = |status: &PolicyStatus| {
         (status.name.as_str(), status.programmed, status.reason.as_str()) == ("web", 2, "ChecksFailing")
-            && status.backends_healthy == status.backends_total
+            && status.backends_healthy == 0
+            && status.backends_total > 0
     };
     let found = eventually(PATIENCE, || {
         Ok(fleet.statuses().unwrap_or_default().into_iter().find(keeps_its_backends))

@@ -178,6 +178,11 @@ impl HealthVotes {
         }
     }
 
+    pub fn fails_everywhere(&self, uid: &str, backend: IpAddr) -> bool {
+        let vote = self.reports.get(uid).and_then(|votes| votes.get(&backend));
+        vote.is_some_and(|vote| vote.down == vote.all)
+    }
+
     /// Describes the first backend that takes new connections although it fails the checks of half of the nodes.
     pub fn failing_in_use(&self, balancer: &Balancer) -> Option<String> {
         let uid = &balancer.object.uid;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use sluice_balance::assessment::MISSING_RULES;
 use sluice_balance::leader::{Evidence, Objection, holds_no_slot};
 use sluice_balance::rings::{Drains, follows_flows, vips};
 use sluice_crds::BackendHealth;
@@ -36,13 +37,15 @@ pub fn balancer_info(
     let has_agentless_backend = has_agentless_backend(snapshot, balancer, &fleet_plan.drains);
     let has_deadline = !vips(balancer).all(|vip| follows_flows(balancer, vip, has_agentless_backend));
     let describe = |address: IpAddr, deadline: Option<i64>| {
-        let remaining = Remaining {
-            connections: connections(address),
-            is_cordoned: is_service && services.is_cordoned(address),
-            is_draining: deadline.is_some(),
-            deadline: deadline.filter(|_| has_deadline),
+        let cause = if services.has_announced_shutdown(address) {
+            Some(Emptying::Shutdown)
+        } else if is_service && services.is_cordoned(address) {
+            Some(Emptying::Cordon)
+        } else {
+            deadline.map(|end| if has_deadline { Emptying::DrainUntil(end) } else { Emptying::Drain })
         };
-        backend_info(checked_backend(balancer, votes, address), evidence.get(&address), &remaining)
+        let remaining = cause.map(|cause| cause.describe(connections(address)));
+        backend_info(checked_backend(balancer, votes, address), evidence.get(&address), remaining)
     };
 
     let mut deadlines = last_deadlines(fleet_plan.drains.get(uid));
@@ -122,43 +125,41 @@ pub fn balancer_info(
     }
 }
 
-/// The connections that remain on a backend that drains or is out of service.
-struct Remaining {
-    /// `None` if the node has not counted them.
-    connections: Option<u32>,
-    is_cordoned: bool,
-    is_draining: bool,
-    /// The time at which the drain ends them, in Unix milliseconds.
-    deadline: Option<i64>,
+/// The reason why a backend only finishes its connections.
+#[derive(Clone, Copy)]
+enum Emptying {
+    Shutdown,
+    Cordon,
+    /// The drain lasts until the connections have ended.
+    Drain,
+    /// The drain ends them at this time, in Unix milliseconds.
+    DrainUntil(i64),
 }
 
-impl Remaining {
-    fn describe(&self) -> Option<String> {
-        let connections = match self.connections {
+impl Emptying {
+    /// `count` is `None` if the node has not counted its connections.
+    fn describe(self, count: Option<u32>) -> String {
+        let connections = match count {
             None => "its existing connections".to_owned(),
             Some(1) => "1 connection".to_owned(),
             Some(count) => format!("{count} connections"),
         };
-        if self.is_cordoned {
-            return Some(match self.connections {
-                Some(0) => "the node is cordoned, and has no connections".to_owned(),
-                _ => format!("the node is cordoned, and switching it off ends {connections}"),
-            });
+        match (self, count) {
+            (Emptying::Shutdown, _) => "the machine is shutting down".to_owned(),
+            (Emptying::Cordon, Some(0)) => "the node is cordoned, and has no connections".to_owned(),
+            (Emptying::Cordon, _) => format!("the node is cordoned, and switching it off ends {connections}"),
+            (Emptying::Drain, Some(1)) => format!("draining: it keeps {connections} until it ends"),
+            (Emptying::Drain, _) => format!("draining: it keeps {connections} until they end"),
+            (Emptying::DrainUntil(end), _) => {
+                let end = jiff::Timestamp::from_second(end / 1000).unwrap_or(jiff::Timestamp::MAX);
+                format!("draining: it keeps {connections} until {end}")
+            }
         }
-        if !self.is_draining {
-            return None;
-        }
-        let deadline = self.deadline.and_then(|deadline| jiff::Timestamp::from_second(deadline / 1000).ok());
-        Some(match deadline {
-            Some(deadline) => format!("draining: it keeps {connections} until {deadline}"),
-            None if self.connections == Some(1) => format!("draining: it keeps {connections} until it ends"),
-            None => format!("draining: it keeps {connections} until they end"),
-        })
     }
 }
 
 /// Adds any objection to the backend's node, or else its remaining connections. An unhealthy backend keeps its reason.
-fn backend_info(checked: BackendInfo, evidence: Option<&Evidence>, remaining: &Remaining) -> BackendInfo {
+fn backend_info(checked: BackendInfo, evidence: Option<&Evidence>, remaining: Option<String>) -> BackendInfo {
     if checked.health == BackendHealth::Unhealthy {
         return checked;
     }
@@ -171,17 +172,25 @@ fn backend_info(checked: BackendInfo, evidence: Option<&Evidence>, remaining: &R
             ..checked
         };
     }
-    BackendInfo { message: remaining.describe().or(objection).unwrap_or(checked.message), ..checked }
+    BackendInfo { message: remaining.or(objection).unwrap_or(checked.message), ..checked }
 }
 
 /// Describes a backend by its health checks and its tunnel exchanges.
 fn checked_backend(balancer: &Balancer, votes: &HealthVotes, address: IpAddr) -> BackendInfo {
     let uid = &balancer.object.uid;
     let (health, message) = match votes.of(uid, address) {
+        Some((true, message))
+            if balancer.default_check_port().is_some() && votes.fails_everywhere(uid, address) =>
+        {
+            (
+                BackendHealth::Unhealthy,
+                format!("stays in use, because no backend passes the default check: {message}"),
+            )
+        }
         Some((true, message)) => (BackendHealth::Healthy, message),
         Some((false, message)) => (BackendHealth::Unhealthy, message),
         None if balancer.is_checked() => (BackendHealth::Unknown, String::new()),
-        None => (BackendHealth::Healthy, String::new()),
+        None => (BackendHealth::Unknown, "not checked".to_owned()),
     };
     match votes.exchange(uid, address) {
         Some(Exchange::Failed(message)) => {
@@ -230,9 +239,7 @@ fn explain(evidence: &Evidence) -> Option<String> {
         (Objection::ProxyFailed | Objection::ProxyUnknown, _) => "kube-proxy or Cilium has not answered yet",
         (Objection::PodsReplaced, _) => "kube-proxy or Cilium may not have loaded the node's new pod yet",
         (Objection::Cordoned, _) => "the node is cordoned",
-        (Objection::NoRules, _) => {
-            "kube-proxy has not loaded the Service: check that it reaches the API server"
-        }
+        (Objection::NoRules, _) => MISSING_RULES,
         (Objection::AgentUnreachable, _) => "the node's agent is not responding",
         (Objection::Unready, _) => "the node is not Ready",
         (Objection::NoPodNetwork, _) => "the node's pod network is unavailable",

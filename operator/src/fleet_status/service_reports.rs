@@ -68,6 +68,7 @@ impl<'a> ServiceReports<'a> {
                 self.without_strays(balancer),
             );
             live.serving.extend(self.snapshot.facts_of(balancer).terminating_nodes.difference(unhealthy));
+            live.closed.extend(self.shutting_down(balancer, unhealthy));
             live.departed = self.departed(balancer);
             (uid.to_owned(), live)
         });
@@ -138,6 +139,25 @@ impl<'a> ServiceReports<'a> {
             })
         };
         all_backends(self.snapshot, balancer).filter(has_departed).collect()
+    }
+
+    /// Returns the static backends that drain because their machine shuts down. They keep serving if a VIP has no other.
+    fn shutting_down(&self, balancer: &Balancer, unhealthy: &BTreeSet<IpAddr>) -> BTreeSet<IpAddr> {
+        if balancer.options.service.is_some() {
+            return BTreeSet::new();
+        }
+        let addresses = balancer.backends.iter().map(|backend| backend.address);
+        let leaving = BTreeSet::from_iter(addresses.filter(|backend| self.has_announced_shutdown(*backend)));
+        let has_other_backend = |vip: &IpAddr| {
+            balancer.backends_of(*vip).any(|other| {
+                other.weight > 0 && !leaving.contains(&other.address) && !unhealthy.contains(&other.address)
+            })
+        };
+        if balancer.addresses.iter().all(has_other_backend) { leaving } else { BTreeSet::new() }
+    }
+
+    pub fn has_announced_shutdown(&self, backend: IpAddr) -> bool {
+        self.node(backend).is_some_and(|(_, node)| node.is_shutting_down)
     }
 
     pub fn is_cordoned(&self, backend: IpAddr) -> bool {

@@ -597,8 +597,8 @@ spec:
                       type: string
                     health:
                       description: >-
-                        Healthy or Unhealthy. Unknown before the first check, or if no node runs the
-                        load balancer.
+                        Healthy or Unhealthy. Unknown without a check, before the first one, or if no
+                        node runs the load balancer.
                       enum:
                       - Healthy
                       - Unhealthy

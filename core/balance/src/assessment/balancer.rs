@@ -10,8 +10,8 @@ use sluice_plan::protocol::{TCP, UDP};
 use super::backend::{Observed, Planned};
 use super::troubles::Trouble;
 use super::{
-    Assessor, BackendState, BalancerState, Findings, Proxy, ProxyRules, Round, has_refused, may_hand_off,
-    strays,
+    Assessor, BackendState, BalancerState, Findings, MISSING_RULES, Proxy, ProxyRules, Round, has_refused,
+    may_hand_off, strays,
 };
 use crate::checks::kube_proxy::{THIS_NODE, has_local_policy, healthz_id, pod_check_id};
 use crate::checks::{CheckId, Health};
@@ -77,10 +77,7 @@ impl Assessor {
             part.targets.iter().filter(|target| round.own_addresses.contains(&target.backend));
         let rules = self.rules(part, round);
         let proxy = match rules {
-            ProxyRules::Missing => {
-                let reason = "kube-proxy has not loaded the Service: check that it reaches the API server";
-                Proxy::Closed(reason.to_owned())
-            }
+            ProxyRules::Missing => Proxy::Closed(MISSING_RULES.to_owned()),
             ProxyRules::Present | ProxyRules::Awaited => self.proxy(part, round),
         };
         BalancerState {

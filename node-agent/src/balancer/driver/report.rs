@@ -11,7 +11,7 @@ use sluice_proto::v1::{self, OfferRank, Offers, ServiceState, ServiceStates};
 use super::connection_counts::Counts;
 
 pub fn encode(
-    Report { mut balancers, has_kube_proxy, has_cilium, offers }: Report,
+    Report { mut balancers, has_kube_proxy, has_cilium, is_shutting_down, offers }: Report,
     counts: &Counts,
 ) -> ServiceStates {
     for uid in counts.keys() {
@@ -21,6 +21,7 @@ pub fn encode(
         services: balancers.into_iter().map(|(uid, report)| encode_balancer(uid, report, counts)).collect(),
         has_kube_proxy,
         has_cilium,
+        is_shutting_down,
         offers: offers.map(encode_offers),
     }
 }

@@ -104,6 +104,8 @@ pub struct NodeState {
     pub offers: Option<Arc<v1::Offers>>,
     /// Cilium's agent runs on the node.
     pub has_cilium: bool,
+    /// The machine has announced its shutdown, and its agent has not connected since.
+    pub is_shutting_down: bool,
     /// The VIPs that the node announces on a LAN, and those that it found in use there.
     pub layer2: Arc<Layer2State>,
     pub bgp: Arc<[sluice_proto::v1::BgpSession]>,

@@ -163,6 +163,7 @@ impl NodeRegistry {
         node.services = Arc::default();
         node.has_kube_proxy = None;
         node.has_cilium = false;
+        node.is_shutting_down = false;
         node.offers = None;
 
         if has_returned {
@@ -278,6 +279,7 @@ impl NodeRegistry {
         if let Some(states) = &report.services {
             node.has_kube_proxy = Some(states.has_kube_proxy);
             node.has_cilium = states.has_cilium;
+            node.is_shutting_down = states.is_shutting_down;
             node.offers = states.offers.clone().map(Arc::new);
             let by_uid = states.services.iter().map(|state| (state.policy_uid.clone(), state.clone()));
             node.services = Arc::new(by_uid.collect());
