@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use sluice_abi::{Entry, EntryAction, Feature, Row, WORDS, dimension, entry_flags, ip_options};
 
 use super::packet::Packet;
-use super::row::{bit, row_containing};
+use super::row::bit;
 use super::tables::Tables;
 use super::{inline, payload};
 
@@ -97,7 +97,7 @@ impl Tables {
             Lookup::Direct(index) => self.direct_row(index),
             Lookup::Interval(value) => self.interval_row(dimension, value),
             Lookup::Address(address) => self.address_row(dimension, address),
-            Lookup::Mac(mac) => row_containing(self.intervals_mac(dimension), mac),
+            Lookup::Mac(mac) => self.interval_row(dimension, mac),
         }
     }
 }

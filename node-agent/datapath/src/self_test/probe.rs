@@ -195,9 +195,9 @@ impl Search<'_> {
         let starts: Vec<IpAddr> = if !tables.uses(prefixes) {
             vec![default]
         } else if default.is_ipv4() {
-            tables.intervals(prefixes).into_iter().map(|(start, _)| IpAddr::V4(start.into())).collect()
+            self.accepted_starts(prefixes).map(|start| IpAddr::V4((start as u32).into())).collect()
         } else {
-            tables.intervals_v6(prefixes).into_iter().map(|(start, _)| IpAddr::V6(start.into())).collect()
+            self.accepted_starts(prefixes).map(|start| IpAddr::V6(start.into())).collect()
         };
         let used_sets = if tables.uses(sets) { tables.used_sets(sets) } else { 0 };
 
@@ -212,9 +212,15 @@ impl Search<'_> {
         if !self.tables.uses(dimension) {
             return Some(default);
         }
-        let (start, _) =
-            self.tables.intervals_mac(dimension).into_iter().find(|(_, row)| self.has_entry_bit(row))?;
-        Some(start)
+        self.accepted_starts(dimension).next().map(|start| start as u64)
+    }
+
+    /// Yields the first value of each interval that the entry accepts.
+    fn accepted_starts(&self, dimension: usize) -> impl Iterator<Item = u128> {
+        let intervals = self.tables.intervals(dimension).iter();
+        intervals
+            .filter(|interval| self.tables.accepts(interval, self.entry_bit))
+            .map(|interval| interval.start)
     }
 
     /// Returns the lowest value in `range` whose row has the entry's bit.
@@ -223,10 +229,10 @@ impl Search<'_> {
             return Some(default);
         }
         let intervals = self.tables.intervals(dimension);
-        let ends = intervals.iter().skip(1).map(|(start, _)| *start).chain([u32::MAX]);
-        for ((start, row), end) in intervals.iter().zip(ends) {
-            let overlap = range.start.max(*start)..range.end.min(end);
-            if self.has_entry_bit(row) && !overlap.is_empty() {
+        let ends = intervals.iter().skip(1).map(|next| next.start as u32).chain([u32::MAX]);
+        for (interval, end) in intervals.iter().zip(ends) {
+            let overlap = range.start.max(interval.start as u32)..range.end.min(end);
+            if self.tables.accepts(interval, self.entry_bit) && !overlap.is_empty() {
                 return Some(overlap.start);
             }
         }

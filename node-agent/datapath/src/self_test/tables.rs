@@ -5,17 +5,14 @@
 
 use std::net::IpAddr;
 
-use bytemuck::Pod;
-use sluice_abi::{
-    ABSENT, Bound32, Bound64, Bound128, Config, Entry, Feature, Pattern, Row, Straight, WORDS, dimension,
-    features,
-};
+use sluice_abi::{ABSENT, Config, Entry, Feature, Pattern, Row, Straight, WORDS, dimension, features};
 use sluice_plan::{MatchPrograms, NodePlan};
 
-use super::row::{bit, row_containing};
+use super::row::bit;
 use super::sets::Sets;
 use super::trees::Trees;
 use crate::error::Result;
+use crate::intervals::{self, Interval};
 use crate::sets::KernelSets;
 use crate::validate::elements;
 
@@ -25,8 +22,8 @@ pub struct Tables {
     pub rows: Vec<Row>,
     /// The direct table, whose elements are indexes into `rows`.
     pub direct: Vec<u32>,
-    /// The encoded intervals of each dimension.
-    pub bounds: Vec<Vec<u8>>,
+    /// By dimension.
+    intervals: Vec<Vec<Interval>>,
     pub patterns: Vec<Pattern>,
     pub programs: MatchPrograms,
     pub sets: Sets,
@@ -45,7 +42,9 @@ impl Tables {
             entries,
             rows: elements("rows", &tables.rows)?,
             direct: elements("direct", &tables.direct)?,
-            bounds: tables.bounds.clone(),
+            intervals: (0..tables.bounds.len())
+                .map(|dimension| intervals::of(tables, dimension).collect())
+                .collect(),
             patterns: elements("patterns", &tables.patterns)?,
             programs: tables.programs.clone(),
             sets: Sets(sets.values().cloned().collect()),
@@ -81,38 +80,28 @@ impl Tables {
         self.direct.get(index as usize).map_or([0; WORDS], |row| self.row(*row))
     }
 
-    /// Returns the start and the row of every interval of a dimension with values of up to 32 bits.
-    pub fn intervals(&self, dimension: usize) -> Vec<(u32, Row)> {
-        self.bounds_of::<Bound32>(dimension)
-            .into_iter()
-            .map(|bound| (bound.start, self.row(bound.row)))
-            .collect()
-    }
-
-    pub fn intervals_mac(&self, dimension: usize) -> Vec<(u64, Row)> {
-        self.bounds_of::<Bound64>(dimension)
-            .into_iter()
-            .map(|bound| (bound.start, self.row(bound.row)))
-            .collect()
-    }
-
-    pub fn intervals_v6(&self, dimension: usize) -> Vec<(u128, Row)> {
-        let bounds = self.bounds_of::<Bound128>(dimension).into_iter();
-        bounds
-            .map(|bound| (u128::from(bound.high) << 64 | u128::from(bound.low), self.row(bound.row)))
-            .collect()
+    pub fn intervals(&self, dimension: usize) -> &[Interval] {
+        self.intervals.get(dimension).map_or(&[], Vec::as_slice)
     }
 
     pub fn address_row(&self, dimension: usize, address: IpAddr) -> Row {
         match address {
-            IpAddr::V4(v4) => self.interval_row(dimension, u32::from(v4)),
-            IpAddr::V6(v6) => row_containing(self.intervals_v6(dimension), u128::from(v6)),
+            IpAddr::V4(v4) => self.interval_row(dimension, v4.to_bits()),
+            IpAddr::V6(v6) => self.interval_row(dimension, v6.to_bits()),
         }
     }
 
     /// Returns the row of the interval that holds `value`.
-    pub fn interval_row(&self, dimension: usize, value: u32) -> Row {
-        row_containing(self.intervals(dimension), value)
+    pub fn interval_row(&self, dimension: usize, value: impl Into<u128>) -> Row {
+        let value = value.into();
+        let intervals = self.intervals(dimension);
+        let begun = intervals.partition_point(|interval| interval.start <= value);
+        intervals[..begun].last().map_or([0; WORDS], |interval| self.row(interval.row))
+    }
+
+    /// Whether the entry with this bit accepts the interval's values.
+    pub fn accepts(&self, interval: &Interval, entry_bit: usize) -> bool {
+        self.rows.get(interval.row as usize).is_some_and(|row| bit(row, entry_bit))
     }
 
     /// Yields the rows for the set memberships of a packet's source and destination.
@@ -143,11 +132,6 @@ impl Tables {
     /// Returns a bit for each set that an entry uses in this dimension. A dimension of sets keeps that mask in `intervals`.
     pub fn used_sets(&self, dimension: usize) -> u32 {
         self.config.dimensions[dimension].intervals
-    }
-
-    fn bounds_of<T: Pod>(&self, dimension: usize) -> Vec<T> {
-        let bytes = self.bounds.get(dimension).map_or(&[][..], Vec::as_slice);
-        bytes.chunks_exact(size_of::<T>()).map(bytemuck::pod_read_unaligned).collect()
     }
 
     fn row(&self, index: u32) -> Row {

@@ -6,16 +6,16 @@
 use sluice_abi::dimension::{self, payload_group};
 use sluice_abi::shape::{Field, Shape, Transport, protocol_has_ports};
 use sluice_abi::{
-    ABSENT, Bound32, Bound128, Config, LATER, PATTERNS_OF_GROUP, Pattern, PatternLayer, WORDS,
-    extension_headers, features, ip_options, kind,
+    ABSENT, Config, LATER, PATTERNS_OF_GROUP, Pattern, PatternLayer, WORDS, extension_headers, features,
+    ip_options, kind,
 };
 use sluice_plan::protocol::TCP;
 use sluice_plan::{FilterTables, ProgramKind};
 
 use super::from_entry;
 use super::rule::{Action, Established, Rule, Test, ranges};
+use crate::intervals;
 use crate::load::elements::element;
-use crate::records::records;
 
 /// Entries that are examined before giving up, which bounds the time that a load takes.
 const MAX_EXAMINED: usize = 96;
@@ -267,16 +267,9 @@ impl Reader<'_> {
     }
 
     /// Yields the start of each interval of a dimension, and whether the entry accepts it.
-    fn intervals(&self, dimension: usize) -> Box<dyn Iterator<Item = (u128, bool)> + '_> {
-        let bytes = self.tables.bounds.get(dimension).map_or(&[][..], Vec::as_slice);
-        if [dimension::SOURCE_V6, dimension::DESTINATION_V6].contains(&dimension) {
-            let start = |bound: &Bound128| u128::from(bound.high) << 64 | u128::from(bound.low);
-            Box::new(
-                records(bytes).map(move |bound: Bound128| (start(&bound), self.row_has_entry(bound.row))),
-            )
-        } else {
-            Box::new(records(bytes).map(|bound: Bound32| (bound.start.into(), self.row_has_entry(bound.row))))
-        }
+    fn intervals(&self, dimension: usize) -> impl Iterator<Item = (u128, bool)> {
+        intervals::of(self.tables, dimension)
+            .map(|interval| (interval.start, self.row_has_entry(interval.row)))
     }
 
     fn uses(&self, dimension: usize) -> bool {
