@@ -4,7 +4,7 @@ mod errors;
 mod positions;
 
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -23,6 +23,8 @@ const NO_BREAK_SPACES: [char; 3] = ['\u{a0}', '\u{2007}', '\u{202f}'];
 pub struct YamlFile {
     name: String,
     positions: Positions,
+    /// The number of the first line with a no-break space. Only an error needs it.
+    no_break_line: OnceLock<Option<usize>>,
 }
 
 /// The position of a document, or of an item of a list in it.
@@ -36,7 +38,11 @@ pub struct Origin {
 
 impl YamlFile {
     pub fn new(name: &Path, text: &str) -> Arc<YamlFile> {
-        Arc::new(YamlFile { name: name.display().to_string(), positions: Positions::new(text.to_owned()) })
+        Arc::new(YamlFile {
+            name: name.display().to_string(),
+            positions: Positions::new(text.to_owned()),
+            no_break_line: OnceLock::new(),
+        })
     }
 
     /// Returns the documents of the stream, without the empty ones.
@@ -102,9 +108,10 @@ impl YamlFile {
     /// Adds the first no-break space to a message. Text copied from a web page has them, and the error that they cause may be elsewhere.
     pub fn with_hint(&self, message: String) -> String {
         let has_space = |line: &str| line.split('#').next().unwrap_or_default().contains(NO_BREAK_SPACES);
-        match self.positions.text().lines().position(has_space) {
-            Some(index) if !message.contains("no-break space") => {
-                format!("{message}; line {} has a no-break space: write an ordinary space", index + 1)
+        let find_line = || self.positions.text().lines().position(has_space).map(|index| index + 1);
+        match self.no_break_line.get_or_init(find_line) {
+            Some(line) if !message.contains("no-break space") => {
+                format!("{message}; line {line} has a no-break space: write an ordinary space")
             }
             _ => message,
         }
