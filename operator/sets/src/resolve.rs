@@ -1,5 +1,6 @@
 //! Computes the contents of all address sets from their definitions and lists.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -78,7 +79,15 @@ pub fn resolve(
     before: &BTreeMap<String, Resolution>,
     now: i64,
 ) -> BTreeMap<String, Resolution> {
-    let mut resolver = Resolver { definitions, list, before, now, done: BTreeMap::new(), path: Vec::new() };
+    let mut resolver = Resolver {
+        definitions,
+        list,
+        before,
+        now,
+        done: BTreeMap::new(),
+        visiting: BTreeSet::new(),
+        has_cycle: false,
+    };
     for name in definitions.keys() {
         resolver.visit(name);
     }
@@ -91,22 +100,26 @@ struct Resolver<'a> {
     before: &'a BTreeMap<String, Resolution>,
     now: i64,
     done: BTreeMap<String, Resolution>,
-    /// The sets that are being visited. Each refers to the next.
-    path: Vec<String>,
+    visiting: BTreeSet<&'a str>,
+    /// A visit has returned to a set that is being visited. That happens before any set of a cycle is resolved.
+    has_cycle: bool,
 }
 
 impl Resolver<'_> {
     /// Resolves a set after the sets that it refers to.
     fn visit(&mut self, name: &str) {
-        let Some(definition) = self.definitions.get(name) else { return };
-        if self.done.contains_key(name) || self.path.iter().any(|visiting| visiting == name) {
+        let Some((&name, definition)) = self.definitions.get_key_value(name) else { return };
+        if self.done.contains_key(name) {
             return;
         }
-        self.path.push(name.to_owned());
+        if !self.visiting.insert(name) {
+            self.has_cycle = true;
+            return;
+        }
         for inner in definition.named_sets() {
             self.visit(inner);
         }
-        self.path.pop();
+        self.visiting.remove(name);
         let resolution = self.resolve_set(name, definition);
         self.done.insert(name.to_owned(), resolution);
     }
@@ -150,7 +163,9 @@ impl Resolver<'_> {
         parts: &mut Parts,
         resolution: &mut Resolution,
     ) -> Result<(), Unresolved> {
-        if let Some(cycle) = self.cycle(name) {
+        if self.has_cycle
+            && let Some(cycle) = self.cycle(name)
+        {
             return Err(Unresolved::Cycle(cycle));
         }
         // All selected codes start as absent, and each list removes those that it has.
@@ -235,19 +250,20 @@ impl Resolver<'_> {
 
     /// Returns a path of references that leads from the set back to itself.
     fn cycle(&self, name: &str) -> Option<Vec<String>> {
-        let mut seen = BTreeSet::new();
-        let mut paths = vec![vec![name.to_owned()]];
-        while let Some(path) = paths.pop() {
-            let last = path.last().expect("a path begins with a set");
-            let Some(definition) = self.definitions.get(last.as_str()) else { continue };
+        let mut referrers = BTreeMap::<&str, &str>::new();
+        let mut pending = vec![name];
+        while let Some(outer) = pending.pop() {
+            let Some(definition) = self.definitions.get(outer) else { continue };
             for inner in definition.named_sets() {
-                let mut longer = path.clone();
-                longer.push(inner.clone());
                 if inner == name {
-                    return Some(longer);
+                    let way_back = std::iter::successors(Some(outer), |set| referrers.get(set).copied());
+                    let mut path = Vec::from_iter([name].into_iter().chain(way_back).map(str::to_owned));
+                    path.reverse();
+                    return Some(path);
                 }
-                if seen.insert(inner.clone()) {
-                    paths.push(longer);
+                if let Entry::Vacant(unseen) = referrers.entry(inner) {
+                    unseen.insert(outer);
+                    pending.push(inner);
                 }
             }
         }
