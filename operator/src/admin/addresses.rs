@@ -34,10 +34,14 @@ pub fn look_up(
     let machines = status.attached_machines();
     let facts = &status.addresses;
 
+    let parse = |text: &String| {
+        text.parse().map_err(|_| Status::invalid_argument(format!("{text:?} is not a prefix")))
+    };
+    let prefixes: Vec<IpNet> = request.prefixes.iter().map(parse).collect::<Result<_, _>>()?;
+    let listings = listings::of(facts, prefixes.iter().map(IpNet::addr));
+
     let mut reports = Vec::new();
-    for text in &request.prefixes {
-        let prefix: IpNet =
-            text.parse().map_err(|_| Status::invalid_argument(format!("{text:?} is not a prefix")))?;
+    for prefix in prefixes {
         let address = prefix.addr();
 
         let filter_rules = rules::of(facts, &machines, address, request.all_rules);
@@ -52,7 +56,7 @@ pub fn look_up(
             open_ports: exempt_ports(facts, address),
             reachable: if has_ports { super::open_ports::of_source(status, address) } else { Vec::new() },
             ended_blocks: Vec::new(),
-            listings: listings::of(facts, address),
+            listings: listings[&address].clone(),
             origin: origins::of(facts, address),
             rules: filter_rules.chain(defences).collect(),
         });

@@ -1,5 +1,6 @@
 //! Finds the entries and lists that put an address into a set.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use sluice_policy::SetDefinition;
@@ -12,24 +13,34 @@ pub fn contains(facts: &AddressFacts, set: &str, address: IpAddr) -> bool {
     facts.contents.get(set).is_some_and(|contents| contents.addresses.contains(address))
 }
 
-pub fn of(facts: &AddressFacts, address: IpAddr) -> Vec<AddressListing> {
-    let sets = facts.definitions.iter().filter(|(name, _)| contains(facts, name, address));
-    sets.flat_map(|(_, set)| entries(facts, set, address).chain(lists(facts, set, address))).collect()
-}
+/// By address, in the order of the sets.
+pub type Listings = BTreeMap<IpAddr, Vec<AddressListing>>;
 
-fn entries<'a>(
-    facts: &'a AddressFacts,
-    set: &'a SetDefinition,
-    address: IpAddr,
-) -> impl Iterator<Item = AddressListing> {
-    let containing = facts.live_entries(set).filter(move |(entry, _)| entry.prefix.contains(&address));
-    containing.map(|(entry, comment)| AddressListing {
-        set: set.object.name.clone(),
-        list: String::new(),
-        prefix: entry.prefix.to_string(),
-        expires: entry.expires.unwrap_or_default(),
-        comment: comment.unwrap_or_default().to_owned(),
-    })
+/// Reads the entries of each set once, however many addresses there are.
+pub fn of(facts: &AddressFacts, addresses: impl IntoIterator<Item = IpAddr>) -> Listings {
+    let mut listings = Listings::from_iter(addresses.into_iter().map(|address| (address, Vec::new())));
+    for (name, set) in &facts.definitions {
+        let members = listings.iter_mut().filter(|(address, _)| contains(facts, name, **address));
+        let mut members = BTreeMap::from_iter(members.map(|(address, found)| (*address, found)));
+        if members.is_empty() {
+            continue;
+        }
+        for (entry, comment) in facts.live_entries(set) {
+            for (_, found) in members.range_mut(entry.prefix.network()..=entry.prefix.broadcast()) {
+                found.push(AddressListing {
+                    set: set.object.name.clone(),
+                    list: String::new(),
+                    prefix: entry.prefix.to_string(),
+                    expires: entry.expires.unwrap_or_default(),
+                    comment: comment.unwrap_or_default().to_owned(),
+                });
+            }
+        }
+        for (address, found) in members {
+            found.extend(lists(facts, set, address));
+        }
+    }
+    listings
 }
 
 fn lists(facts: &AddressFacts, set: &SetDefinition, address: IpAddr) -> impl Iterator<Item = AddressListing> {

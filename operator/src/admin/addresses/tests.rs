@@ -99,9 +99,13 @@ fn a_pass_hides_a_later_filter_only_where_the_nodes_run_both() {
 
 #[test]
 fn a_listing_names_its_entry_or_list() {
-    let found = listings::of(&status().addresses, "192.0.2.7".parse().unwrap());
-    let found: Vec<_> =
-        found.iter().map(|one| (&*one.set, &*one.list, &*one.prefix, &*one.comment, one.expires)).collect();
+    let addresses = ["192.0.2.7", "192.0.2.99", "2001:db8::7"].map(|text| text.parse().unwrap());
+    let found = listings::of(&status().addresses, addresses);
+    assert_eq!(addresses.map(|address| found[&address].len()), [2, 0, 0]);
+    let found: Vec<_> = found[&addresses[0]]
+        .iter()
+        .map(|one| (&*one.set, &*one.list, &*one.prefix, &*one.comment, one.expires))
+        .collect();
     assert_eq!(
         found,
         [
@@ -124,7 +128,7 @@ fn databases_name_the_origin_of_an_address_whether_or_not_a_set_selects_it() {
             |one: &sluice_proto::v1::AddressListing| format!("{} {} {}", one.set, one.prefix, one.comment);
         assert_eq!(facts.origin(address).to_string(), origin);
         assert_eq!(origins::of(&facts, address).is_some(), !origin.is_empty());
-        assert_eq!(listings::of(&facts, address).iter().map(words).collect::<String>(), listed);
+        assert_eq!(listings::of(&facts, [address])[&address].iter().map(words).collect::<String>(), listed);
     }
 }
 
