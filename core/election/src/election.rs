@@ -55,6 +55,8 @@ pub struct Context<'a> {
     pub epoch: Epoch,
     pub peers: &'a Peers,
     pub has_all_claims: bool,
+    /// Until this time, any VIP may have an owner whose agent has been away since before this node's start.
+    pub unknown_claims_until: Instant,
     pub now: Instant,
     /// In seconds.
     pub unix_time: u32,
@@ -280,8 +282,11 @@ impl Election {
             return;
         }
         let listen_time = if context.has_all_claims { LISTEN } else { MAX_LISTEN };
-        let listens_until = self.candidate_since + listen_time;
+        let mut listens_until = self.candidate_since + listen_time;
         let previous_owner = candidate.owner;
+        if self.candidacy.holds_back && previous_owner.is_none() {
+            listens_until = listens_until.max(context.unknown_claims_until);
+        }
         if now < due.max(listens_until) + self.claim_delay(this_node, previous_owner) {
             return;
         }

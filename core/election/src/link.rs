@@ -9,7 +9,7 @@ use crate::election::{Candidacy, Context, Election};
 use crate::frames::heartbeat::{EVERY_NODE, Heartbeat, MAX_NAMED_NODES};
 use crate::frames::{self, Message, Request};
 use crate::own_claims::OwnClaims;
-use crate::peers::{Peers, STARTUP};
+use crate::peers::{Peers, SILENCE, STARTUP};
 use crate::spread::{self, SPREAD_INTERVAL};
 use crate::tenure::Task;
 use crate::{Conflict, Epoch, Mac, Outcome};
@@ -64,6 +64,8 @@ pub struct Link {
     is_heartbeat_urgent: bool,
     /// Silent peers whose kernel has answered since the last heartbeat.
     alive: Vec<Mac>,
+    /// Until this time, the peers keep the claims of a node without an agent, from which this node has never heard.
+    unknown_claims_until: Instant,
     next_check: Instant,
     next_spread: Instant,
     elected_at: Option<Instant>,
@@ -86,6 +88,7 @@ impl Link {
             heartbeat_at: None,
             is_heartbeat_urgent: false,
             alive: Vec::new(),
+            unknown_claims_until: now,
             next_check: now,
             next_spread: now,
             elected_at: None,
@@ -145,6 +148,9 @@ impl Link {
             for election in self.elections.values_mut() {
                 election.on_first_peer(now);
             }
+        }
+        if heartbeat.alive.iter().any(|node| *node != self.mac && !self.peers.is_sluice_node(*node)) {
+            self.unknown_claims_until = now + SILENCE;
         }
         let effects = self.peers.on_heartbeat(sender, heartbeat, now);
         self.has_work |= effects.affects_elections;
@@ -248,7 +254,15 @@ impl Link {
     fn run_elections(&mut self, now: Instant, unix_time: u32) {
         let peers = &self.peers;
         let has_all_claims = peers.incomplete().is_empty();
-        let context = Context { mac: self.mac, epoch: self.epoch, peers, has_all_claims, now, unix_time };
+        let context = Context {
+            mac: self.mac,
+            epoch: self.epoch,
+            peers,
+            has_all_claims,
+            unknown_claims_until: self.unknown_claims_until,
+            now,
+            unix_time,
+        };
         self.elected_at = Some(now);
         self.has_work = false;
         if now >= self.next_spread {

@@ -135,9 +135,10 @@ impl Peers {
     /// Chooses an overdue owner whose kernel must be checked now, and notes the check. Returns it with its address of this family.
     ///
     /// Only the node with the lowest MAC address checks. Answers to all nodes could exceed the ARP limit of the owner's port.
+    /// A node that is starting does not count, because it may not know the owner.
     pub fn start_check(&mut self, own_mac: Mac, is_ipv4: bool, now: Instant) -> Option<(Mac, IpAddr)> {
         let is_overdue = |peer: &Peer| now >= peer.heard_at + OVERDUE;
-        let is_lowest_node = self.live.range(..own_mac).all(|(_, peer)| is_overdue(peer));
+        let is_lowest_node = self.live.range(..own_mac).all(|(_, peer)| peer.lacks_agent(now));
         if !is_lowest_node {
             return None;
         }

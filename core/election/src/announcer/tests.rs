@@ -91,6 +91,25 @@ fn a_node_without_an_agent_loses_its_vips_after_ten_seconds_or_when_it_dies() {
 }
 
 #[test]
+fn a_node_that_boots_takes_no_vip_from_an_owner_whose_agent_is_away() {
+    for (booting, other) in [(1, 2), (2, 1)] {
+        let mut lan = with_candidates(2);
+        lan.power_off(booting);
+        lan.run(3000);
+        lan.nodes[0].agent = None;
+        lan.run(1500);
+        lan.start(booting);
+        let vips = BTreeSet::from_iter(lan.vips.iter().copied());
+        lan.edit(booting, |wanted| wanted.held_back = vips);
+        for _ in 0..150 {
+            lan.run(100);
+            assert_eq!(lan.nodes[booting].agent.as_ref().unwrap().outcome().announced, BTreeSet::new());
+        }
+        assert_owner(&lan, other);
+    }
+}
+
+#[test]
 fn a_restarted_agent_releases_the_vips_that_it_no_longer_serves() {
     let mut lan = with_candidates(1);
     lan.start(0);
