@@ -21,13 +21,13 @@ pub fn of(facts: &AddressFacts, addresses: impl IntoIterator<Item = IpAddr>) -> 
     let mut listings = Listings::from_iter(addresses.into_iter().map(|address| (address, Vec::new())));
     for (name, set) in &facts.definitions {
         let members = listings.iter_mut().filter(|(address, _)| contains(facts, name, **address));
-        let mut members = BTreeMap::from_iter(members.map(|(address, found)| (*address, found)));
+        let mut members = BTreeMap::from_iter(members.map(|(address, of_address)| (*address, of_address)));
         if members.is_empty() {
             continue;
         }
         for (entry, comment) in facts.live_entries(set) {
-            for (_, found) in members.range_mut(entry.prefix.network()..=entry.prefix.broadcast()) {
-                found.push(AddressListing {
+            for (_, of_address) in members.range_mut(entry.prefix.network()..=entry.prefix.broadcast()) {
+                of_address.push(AddressListing {
                     set: set.object.name.clone(),
                     list: String::new(),
                     prefix: entry.prefix.to_string(),
@@ -36,8 +36,8 @@ pub fn of(facts: &AddressFacts, addresses: impl IntoIterator<Item = IpAddr>) -> 
                 });
             }
         }
-        for (address, found) in members {
-            found.extend(lists(facts, set, address));
+        for (address, of_address) in members {
+            of_address.extend(lists(facts, set, address));
         }
     }
     listings
