@@ -1,7 +1,7 @@
 # Thin names for commands that can be run by hand just as well.
 # CARGO_TARGET_DIR, SLUICE_CACHE (see setup.sh) and the usual cargo variables are respected.
 .DEFAULT_GOAL := help
-.PHONY: help setup build build-demo demo demo-up demo-down demo-cluster demo-cluster-down build-tests test test-full test-dist test-kernels test-upgrade verify docs fix generate fuzz fuzz-decoders soak bench bench-agent bench-bans bench-bgp bench-checkpoint bench-clients bench-defences bench-import bench-latency bench-protection bench-scale bench-services static image push dist clean
+.PHONY: help setup build build-demo demo demo-up demo-down demo-cluster demo-cluster-down build-tests test test-full test-dist test-kernels test-upgrade verify docs fix generate fuzz fuzz-decoders soak bench bench-agent bench-bans bench-bgp bench-checkpoint bench-clients bench-defences bench-edits bench-import bench-latency bench-protection bench-scale bench-services static image push dist clean
 .PHONY: check-release release release-arm64 test-dist-arm64 check-workflows test-conformance test-apps test-cni test-chaos test-simulation test-release
 .PHONY: test-dockerfile test-fresh-system screenshot test-ipvs test-cgroup-v2 check-client test-client clients release-clients test-dist-clients
 
@@ -220,12 +220,17 @@ bench-defences: ## measure the cost of a lasting flood beside the kernel's SYN p
 	cargo build --release
 	cargo run -q --release --bin bench -- defences $(or $(DEFENCES),--write docs/performance/benchmarks.md)
 
+bench-edits: ## measure starts, edits and commands at three sizes beside `nft -f`, and update the docs (EDITS='--only blocks')
+	./setup.sh bench
+	cargo build --release
+	e2e/bench/edits/measure.py $(TARGET_DIR)/release $(or $(EDITS),--write docs/performance/edits.md)
+
 bench-protection: ## measure how soon floods are dropped, and the detector, and update the docs (PROTECTION=--json)
 	./setup.sh bench
 	cargo build --release
 	ulimit -n 20000 && cargo run -q --release --bin bench -- protection $(or $(PROTECTION),--write docs/performance)
 
-bench: $(if $(BENCH),,bench-agent bench-bans bench-bgp bench-clients bench-defences bench-latency bench-protection bench-scale) ## also measure per-packet cost and update latency, and update the docs (BENCH='-o json' compares with the previous release instead)
+bench: $(if $(BENCH),,bench-agent bench-bans bench-bgp bench-clients bench-defences bench-edits bench-latency bench-protection bench-scale) ## also measure per-packet cost and update latency, and update the docs (BENCH='-o json' compares with the previous release instead)
 	./setup.sh bench
 	cargo build --release
 	$(if $(BENCH),$(call WITH_FORMER,bench)) cargo run -q --release --bin bench -- packets $(or $(BENCH),--write docs/performance)
