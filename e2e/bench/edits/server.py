@@ -59,12 +59,20 @@ def arrives(source: str) -> bool:
         return True
 
 
-def wait_for_drop(source: str) -> None:
+def wait_until(what: str, holds: Callable[[], bool]) -> None:
     deadline = time.monotonic() + PATIENCE_SECONDS
-    while arrives(source):
+    while not holds():
         if time.monotonic() > deadline:
-            raise SystemExit(f"the server does not drop {source}")
+            raise SystemExit(f"timed out waiting until {what}")
         time.sleep(0.02)
+
+
+def wait_for_drop(source: str) -> None:
+    wait_until(f"the server drops {source}", lambda: not arrives(source))
+
+
+def has_program() -> bool:
+    return "xdp" in subprocess.check_output(["ip", "link", "show", "eth0"], text=True)
 
 
 def run(*command: str | Path, exit_codes: tuple[int, ...] = (0,)) -> Cost:
@@ -85,11 +93,13 @@ class Process:
 
     def cost_when_idle(self) -> Cost:
         """Waits until the process is idle. Returns its cost since its start."""
-        while True:
-            before = self.cost()
-            time.sleep(IDLE_WINDOW_SECONDS)
-            if self.cost().cpu_seconds - before.cpu_seconds <= IDLE_SHARE * IDLE_WINDOW_SECONDS:
-                return self.cost()
+        wait_until("the process is idle", self.stays_idle)
+        return self.cost()
+
+    def stays_idle(self) -> bool:
+        before = self.cost()
+        time.sleep(IDLE_WINDOW_SECONDS)
+        return self.cost().cpu_seconds - before.cpu_seconds <= IDLE_SHARE * IDLE_WINDOW_SECONDS
 
     def cost(self) -> Cost:
         counters = dict(line.split(": ") for line in Path(f"/proc/{self.pid}/io").read_text().splitlines())
@@ -130,8 +140,7 @@ class Server:
             yield
         finally:
             run("umount", self.bpffs)
-            while "xdp" in subprocess.check_output(["ip", "link", "show", "eth0"], text=True):
-                time.sleep(0.05)
+            wait_until("the program is detached", lambda: not has_program())
 
     @contextmanager
     def started(self) -> Iterator[Process]:
