@@ -81,3 +81,21 @@ fn outside_targets(Capacity { target, .. }: &Capacity, targets: &[IpNet]) -> Opt
     );
     Some(Warning { rule: None, reason: Reason::NeverMatches, message })
 }
+
+#[cfg(test)]
+mod tests {
+    use sluice_plan::AddressWebhook;
+
+    use super::*;
+
+    #[test]
+    fn a_webhook_is_unknown_only_if_the_fleet_has_others() {
+        let pool = AddressPool { webhook: Some("hetzner".to_owned()), ..AddressPool::default() };
+        for (names, is_unknown) in [(&["hetznr"][..], true), (&["ovh", "hetzner"], false), (&[], false)] {
+            let webhook =
+                |name: &&str| AddressWebhook { name: (*name).to_owned(), ..AddressWebhook::default() };
+            let fleet = Fleet { address_webhooks: names.iter().map(webhook).collect(), ..Fleet::default() };
+            assert_eq!(unknown_webhook(&pool, &fleet).is_some(), is_unknown, "{names:?}");
+        }
+    }
+}
