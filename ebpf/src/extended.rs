@@ -84,7 +84,8 @@ impl Details {
             // SAFETY: the word is within the row, which is this CPU's own while the program runs.
             unsafe {
                 let bits_in_row = self.0.cast::<u64>().add(word);
-                *bits_in_row = change(word, *bits_in_row);
+                // The compiler would turn a plain store of a constant into `memset`, which writes single bytes.
+                bits_in_row.write_volatile(change(word, *bits_in_row));
             }
             word += 1;
         }

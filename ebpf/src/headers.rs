@@ -12,6 +12,7 @@ pub const NETWORK: usize = 14;
 const TAGS: [u32; 2] = [0x8100, 0x88a8];
 const TAG_LENGTH: usize = 4;
 /// Offsets from the transport header.
+const TCP_SEQUENCE: i16 = 4;
 const TCP_DATA_OFFSET: i16 = 12;
 const TCP_FLAGS: i16 = 13;
 const UDP_LENGTH: i16 = 4;
@@ -164,6 +165,12 @@ impl Headers {
     #[inline(always)]
     pub fn ports(self) -> u32 {
         if self.shape.has_ports() { u32::from_be(self.read(self.shape.transport())) } else { 0 }
+    }
+
+    /// Returns the sequence number of a TCP segment.
+    #[inline(always)]
+    pub fn sequence(self) -> u32 {
+        u32::from_be(self.read(self.shape.transport() + TCP_SEQUENCE))
     }
 
     /// Whether the packet is TCP and has these values of these flags.

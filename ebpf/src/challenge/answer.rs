@@ -3,7 +3,7 @@
 use aya_ebpf::bindings::xdp_md;
 use sluice_abi::proof;
 
-use super::segment::{ACK, RST, SYN, Segment, WaitedWord, period, sequence};
+use super::segment::{ACK, RST, SYN, Segment, WaitedWord, sequence};
 use super::truncation;
 use super::trust::Trust;
 use crate::clock::coarse_ns;
@@ -37,12 +37,7 @@ pub extern "C" fn accept_answer(context: *mut xdp_md, packet: *const Packet) -> 
         return 0;
     }
 
-    let Some(answer) = sequence(context, packet) else { return 0 };
-    let segment = Segment::of(packet);
-    let period = period();
-    // The cookie's lowest bit is that of its period, which is the current one or the one before.
-    let periods_ago = (period ^ answer) & 1;
-    if segment.cookie(period.wrapping_sub(periods_ago)) != answer {
+    if !sequence(context, packet).is_some_and(|number| Segment::of(packet).is_answer(number)) {
         return 0;
     }
 

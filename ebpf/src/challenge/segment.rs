@@ -51,16 +51,22 @@ impl Segment {
         }
     }
 
-    /// Returns the number that a challenge acknowledges, and that the client's RST repeats. A keyed sum reduces both addresses to
-    /// one word, which saves two rounds.
+    /// Returns the number that a challenge acknowledges, and that the client's RST repeats.
     #[inline(always)]
     pub fn cookie(&self, period: u32) -> u32 {
-        let addresses = sum_of_words(self.source) ^ sum_of_words(self.destination).rotate_left(32);
-        let hasher = SipHash::<1, 3>::new([limit_seed(), multiplier::<0>()]).with(addresses);
-        let port_and_period = (self.ports as u16 as u64) << 32 | period as u64;
-        let hash = hasher.finish(port_and_period, COOKIE_INPUT_BYTES) as u32;
-        // The lowest bit tells the receiver of an answer which period to check.
-        hash & !1 | period & 1
+        cookie(self.address_sum(), self.ports, period)
+    }
+
+    /// Whether a RST with this sequence number answers a challenge.
+    #[inline(always)]
+    pub fn is_answer(&self, sequence: u32) -> bool {
+        is_cookie(self.address_sum(), self.ports, sequence) != 0
+    }
+
+    /// A keyed sum reduces both addresses to one word, which saves two rounds of the cookie's hash.
+    #[inline(always)]
+    fn address_sum(&self) -> u64 {
+        sum_of_words(self.source) ^ sum_of_words(self.destination).rotate_left(32)
     }
 
     /// Returns the SYN as an attempt for the retry test.
@@ -101,6 +107,25 @@ impl Segment {
         let hash = self.source_hash();
         WaitedWord { index: proof::WAITED + (hash >> 32) as u32 % proof::WAITED_SLOTS, hash }
     }
+}
+
+#[inline(always)]
+fn cookie(address_sum: u64, ports: u32, period: u32) -> u32 {
+    let hasher = SipHash::<1, 3>::new([limit_seed(), multiplier::<0>()]).with(address_sum);
+    let port_and_period = (ports as u16 as u64) << 32 | period as u64;
+    let hash = hasher.finish(port_and_period, COOKIE_INPUT_BYTES) as u32;
+    // The lowest bit tells the receiver of an answer which period to check.
+    hash & !1 | period & 1
+}
+
+/// Returns 1 if the number is a valid cookie. The fast path and the pipeline share this copy of the hash.
+#[unsafe(no_mangle)]
+#[inline(never)]
+pub extern "C" fn is_cookie(address_sum: u64, ports: u32, number: u32) -> u32 {
+    let period = period();
+    // The cookie's lowest bit is that of its period, which is the current one or the one before.
+    let periods_ago = (period ^ number) & 1;
+    (cookie(address_sum, ports, period.wrapping_sub(periods_ago)) == number) as u32
 }
 
 #[inline(always)]

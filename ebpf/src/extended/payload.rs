@@ -124,7 +124,8 @@ unsafe extern "C" fn step(number: u64, walk: *mut Walk) -> i64 {
 #[inline(always)]
 fn matches_pattern(frame: Frame, pattern: &Pattern, offset: u32) -> bool {
     const { assert!(PATTERN_BYTES == 16) };
-    let mut bytes = [0u64; 2];
+    // The barrier keeps the compiler from calling `memset`.
+    let mut bytes = [opaque(0); 2];
     // The mask shows the verifier that the length is between 1 and `PATTERN_BYTES`.
     let length = (opaque(pattern.length as u64 - 1) & (PATTERN_BYTES as u64 - 1)) as u32 + 1;
     if !frame.load(offset, (&raw mut bytes).cast(), length) {

@@ -13,9 +13,6 @@ use crate::headers::NETWORK;
 use crate::retry::queue::FastAttempt;
 use crate::standby::index::any_rule_has;
 
-/// The offset of the sequence number in a TCP header.
-const TCP_SEQUENCE: i16 = 4;
-
 /// Drops a SYN or a query of a flood, and sends its challenge or its truncated answer.
 ///
 /// `rule` has the slot that counts the packet, and the entry of a Challenge rule. An armed rule has [`handover::END`] instead.
@@ -23,8 +20,7 @@ const TCP_SEQUENCE: i16 = 4;
 pub fn reply(passage: Passage, rule: Decision) -> u32 {
     let Passage { context, headers, .. } = passage;
     let is_dropped = if headers.shape.is_tcp() {
-        let sequence = u32::from_be(headers.read(headers.shape.transport() + TCP_SEQUENCE));
-        syn::try_drop_at_once::<FastAttempt>(headers, sequence)
+        syn::try_drop_at_once::<FastAttempt>(headers, headers.sequence())
     } else {
         truncation::try_drop_at_once::<FastAttempt>(headers, any_rule_has(PASSES_STUBS), || {
             headers.frame::<{ truncation::QUESTION }>(context)

@@ -5,7 +5,7 @@ use sluice_abi::fast_path::{Decision, Stage};
 use sluice_abi::{Counted, Feature, Stat, failsafe_bit, handover};
 
 use super::passage::{Passage, defer, is_test_run};
-use crate::challenge::segment::{ACK, RST, SYN};
+use crate::challenge::segment::{ACK, RST, SYN, Segment};
 use crate::constants::{defends_failsafe, enabled, may_be_failsafe, slots};
 use crate::count::count_live;
 use crate::direct_value::direct_value;
@@ -76,10 +76,10 @@ fn excluded_at_open_port(Passage { context, headers, .. }: Passage) -> Option<u6
     excluded_rules(headers)
 }
 
-/// Whether a segment may be a control peer's reply, which the failsafe passes, or the answer to a challenge.
+/// Whether a segment may be a control peer's reply, which the failsafe passes, or is the answer to a challenge.
 #[inline(always)]
 fn needs_pipeline(headers: Headers) -> bool {
-    may_be_control_reply(headers) || may_be_challenge_answer(headers)
+    may_be_control_reply(headers) || answers_challenge(headers)
 }
 
 #[inline(always)]
@@ -94,8 +94,10 @@ fn may_be_control_reply(headers: Headers) -> bool {
 }
 
 #[inline(always)]
-fn may_be_challenge_answer(headers: Headers) -> bool {
-    headers.has_flags(RST, RST) && (enabled(Feature::Challenge) || may_answer_challenge())
+fn answers_challenge(headers: Headers) -> bool {
+    headers.has_flags(RST, RST)
+        && (enabled(Feature::Challenge) || may_answer_challenge())
+        && Segment::of(headers).is_answer(headers.sequence())
 }
 
 /// Continues with a packet that the rules have passed. `chosen` is the decision of a Challenge rule that has chosen it.
