@@ -8,6 +8,7 @@ mod signing_key;
 use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use sluice_checkpoint::Risk;
 use sluice_distribute::replicas::{AgentEventRouter, LeaderInbox, RelayTransport, RelayedEvent, relay};
@@ -17,6 +18,8 @@ use sluice_pki::CertificateAuthority;
 use sluice_raft::{Leadership, ProposeError, Raft};
 use sluice_telemetry::Watchdog;
 use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+use tokio::time::sleep;
 
 use crate::change_trace::ChangeTracker;
 use crate::leader::relist::RelistBarrier;
@@ -35,6 +38,8 @@ use crate::takeover::{Confirmation, Exclusivity};
 const EVENT_QUEUE: usize = 1024;
 /// Marks the events of this replica's own agents. The relays of other replicas are numbered from 1.
 const OWN_REPLICA: u64 = 0;
+/// A paused task checks this often whether the lease has been renewed.
+const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 pub struct LeaderLoop {
     pub raft: Raft,
@@ -160,16 +165,12 @@ impl LeaderLoop {
         );
 
         let (relist_barrier, mut desired) = RelistBarrier::request(self.desired.clone(), &self.relist);
-        let controller = self
-            .services
-            .clone()
-            .map(|services| services.run(desired.clone(), self.fleet_status.subscribe()));
-        let services = async {
-            match controller {
-                Some(controller) => controller.await,
-                None => std::future::pending().await,
-            }
-        };
+        // The controller has its own task, because its requests would otherwise wait for each plan.
+        let mut services = JoinSet::new();
+        if let Some(controller) = self.services.clone() {
+            let controlling = controller.run(desired.clone(), self.fleet_status.subscribe());
+            services.spawn(while_leading(leadership.clone(), controlling));
+        }
 
         let inputs = Inputs {
             desired: &mut desired,
@@ -205,7 +206,19 @@ impl LeaderLoop {
             rotated = signing_key::rotate(leadership, &self.authority) => match rotated? {},
             never = forwarding => never,
             never = tainting => match never {},
-            never = services => match never {},
+            Some(ended) = services.join_next() => match ended? {},
+        }
+    }
+}
+
+/// Runs `work` until it is dropped, and pauses it while the lease is expired.
+async fn while_leading(leadership: Leadership, work: impl Future<Output = !>) -> ! {
+    let mut work = pin!(work);
+    loop {
+        tokio::select! {
+            biased;
+            () = leadership.lapsed() => sleep(LEASE_CHECK_INTERVAL).await,
+            never = &mut work => match never {},
         }
     }
 }

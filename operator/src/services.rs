@@ -44,7 +44,7 @@ use writer::Writer;
 
 /// The pause after each pass, which combines a burst of changes into one pass.
 const PAUSE: Duration = Duration::from_millis(50);
-/// The controller shares a thread with the reconciler, so it also pauses for this multiple of the time that its decisions took.
+/// The controller also pauses for this multiple of the time that its decisions took, which limits its share of a core.
 const PAUSE_FACTOR: u32 = 8;
 
 #[derive(Clone)]

@@ -53,9 +53,14 @@ impl Writer {
 
     /// Writes the Services and deletes the obsolete balancers. Returns the time at which a write should be retried.
     pub async fn write(&self, decisions: Decisions<'_>) -> Option<Instant> {
-        iter(decisions.services)
-            .for_each_concurrent(CONCURRENCY, |decision| self.write_service(decision))
-            .await;
+        // Nodes serve a Service once it has a balancer, and no address may be published without one.
+        let (with_balancer, mut services): (Vec<_>, Vec<_>) =
+            decisions.services.into_iter().partition(|decision| decision.write.is_some());
+        let writes =
+            Vec::from_iter(with_balancer.into_iter().map(|decision| self.write_balancer_of(decision)));
+        let written: Vec<_> = iter(writes).buffer_unordered(CONCURRENCY).collect().await;
+        services.extend(written.into_iter().flatten());
+        iter(services).for_each_concurrent(CONCURRENCY, |decision| self.write_status_of(decision)).await;
         iter(decisions.obsolete).for_each_concurrent(CONCURRENCY, |balancer| self.delete(balancer)).await;
         self.backoff().end_pass()
     }
@@ -74,13 +79,13 @@ impl Writer {
         }
     }
 
-    /// Writes the balancer first, so that no address is published without one.
-    async fn write_service(&self, mut decision: Decision<'_>) {
+    /// Returns the decision with the status to write, or `None` if a later pass must try again.
+    async fn write_balancer_of<'a>(&self, mut decision: Decision<'a>) -> Option<Decision<'a>> {
         let service = decision.service;
         if let Some(balancer) = decision.write.take() {
             match self.write_balancer(&balancer).await {
                 Outcome::Written => {}
-                Outcome::Deferred => return,
+                Outcome::Deferred => return None,
                 Outcome::Rejected(error) => {
                     let message = format!(
                         "cannot write XdpLoadBalancer {}; check that the CRDs and RBAC rules are those of this \
@@ -92,6 +97,11 @@ impl Writer {
                 }
             }
         }
+        Some(decision)
+    }
+
+    async fn write_status_of(&self, decision: Decision<'_>) {
+        let service = decision.service;
         if let Some(update) = decision.update(jiff::Timestamp::now()) {
             self.write_status(service, update).await;
         }
