@@ -47,12 +47,14 @@ impl Advertiser {
             self.offer_to_bgp(&attraction);
             let is_shutting_down = attraction.exit == Some(Exit::Shutdown);
             let readiness = if is_shutting_down { &Readiness::default() } else { &attraction.readiness };
-            last_failure.note(self.routes.converge(readiness).await);
-            self.routed.send_replace(self.routes.routed().clone());
-            changed = tokio::select! {
-                changed = self.view.changed() => changed,
-                changed = self.attraction.changed() => changed,
-                () = sleep(RECHECK_INTERVAL), if !view.plan.balancers.parts.is_empty() => Ok(()),
+            changed = loop {
+                last_failure.note(self.routes.converge(readiness).await);
+                self.routed.send_replace(self.routes.routed().clone());
+                tokio::select! {
+                    changed = self.view.changed() => break changed,
+                    changed = self.attraction.changed() => break changed,
+                    () = sleep(RECHECK_INTERVAL), if !view.plan.balancers.parts.is_empty() => {}
+                }
             };
         }
         Ok(())
