@@ -3,9 +3,12 @@
 //! Real agents arm the rules. They are then stopped, so that they neither take CPU time nor defend the port of the innocent packets.
 //! Their rules last for another minute, so each pass of a few rounds starts new nodes.
 
+mod firewall;
 mod node;
 mod packets;
 mod peer;
+pub mod search;
+mod site;
 mod timing;
 pub mod worst_case;
 
@@ -13,7 +16,6 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::ensure;
 use serde::Serialize;
 use sluice_datapath::bench::{Flows, Repeatable};
 
@@ -126,7 +128,7 @@ impl Samples {
             reference_ns: median(self.0[&(Subject::Reference, v4)].iter().copied()),
             alone: of_reference(alone),
             with_firewall: of_reference(firewall),
-            target: if kind.has_peer() { 0.4 } else { 2.5 },
+            target: if kind.has_peer() { 0.33 } else { 2.5 },
             ipv6_to_ipv4: of_v4(alone).max(of_v4(firewall)),
             to_copy: self.ratio((firewall, v4), (copy, v4)).median,
         }
@@ -138,13 +140,11 @@ impl Samples {
 }
 
 fn reference(peer: &Peer, packet: Packet, ingress: u32) -> anyhow::Result<f64> {
-    let frame = packet.frame();
-    if !packet.kind.has_peer() {
-        return time(&Repeatable::wrapped_empty(&frame, &Flows::Valid)?, &frame, ingress, TIMED, || ());
+    if packet.kind.has_peer() {
+        return peer.cost(packet, ingress, TIMED);
     }
-    let program = Repeatable::wrapped(peer.program.program_fd(), &frame, &Flows::Valid)?;
-    ensure!(packet.has_verdict(&program, ingress)?, "xdp_synproxy does not handle {packet:?}");
-    time(&program, &frame, ingress, TIMED, || ())
+    let frame = packet.frame();
+    time(&Repeatable::wrapped_empty(&frame, &Flows::Valid)?, &frame, ingress, TIMED, || ())
 }
 
 impl Results {

@@ -10,13 +10,15 @@ use sluice_e2e::harness::fleet::Options;
 use sluice_e2e::protection::flood::Flooding;
 use sluice_e2e::protection::surge::{SURGE_RATE, SURGES, Surge};
 use sluice_e2e::protection::workload::{WORKLOADS, Workload};
-use sluice_e2e::protection::{FLOODS, PATIENCE, SERVER, Site, protection};
+use sluice_e2e::protection::{FLOOD_RATE, FLOODS, PATIENCE, SERVER, Site, protection};
 use sluice_frames::floods::Flood;
 use sluice_testkit::process::eventually;
 
 use super::median;
 use super::report::Table;
 
+/// Each of the three nodes gets ten times the threshold. At [`FLOOD_RATE`], it gets twice the threshold.
+pub const LARGE_RATE: u64 = 5 * FLOOD_RATE;
 /// How long a flood and the clients are checked once every node drops the flood.
 const OBSERVED: Duration = Duration::from_secs(4);
 /// The changing flood keeps each of these for ten seconds.
@@ -111,7 +113,8 @@ pub fn surge_table(surges: &[SurgeFigures]) -> Table {
     Table { heads, rows: surges.iter().map(row).collect() }
 }
 
-pub fn measure() -> anyhow::Result<Vec<FloodFigures>> {
+/// `rate` is the number of packets per second over all three nodes.
+pub fn measure(rate: u64) -> anyhow::Result<Vec<FloodFigures>> {
     let directory = tempfile::tempdir()?;
     let files = [("protection.yaml", &*protection(&["holdDown: 1s"]))];
     let site = Site::start(Options::unique("bf", 3, directory.path()), &files)?;
@@ -119,12 +122,12 @@ pub fn measure() -> anyhow::Result<Vec<FloodFigures>> {
     site.fleet.route_between_edges()?;
     let mut figures = Vec::new();
     for (name, flood, target) in FLOODS {
-        figures.push(one(&site, name, flood, target, |_| OBSERVED)?);
+        figures.push(one(&site, name, flood, target, rate, |_| OBSERVED)?);
         site.wait_until_all_ended()?;
     }
     for (name, flood) in PHASES {
         let rest = |elapsed| PHASE.saturating_sub(elapsed);
-        figures.push(one(&site, &format!("changing every 10 s: {name}"), flood, SERVER, rest)?);
+        figures.push(one(&site, &format!("changing every 10 s: {name}"), flood, SERVER, rate, rest)?);
     }
     Ok(figures)
 }
@@ -139,7 +142,7 @@ pub fn measure_without_operator() -> anyhow::Result<Vec<FloodFigures>> {
     // These floods have a pattern that only the leader finds.
     let has_defence = |flood: &Flood| !matches!(flood, Flood::RandomSubdomains | Flood::ThreeAtOnce);
     let measure = |(name, flood, target)| {
-        let figures = one(&site, name, flood, target, |_| OBSERVED);
+        let figures = one(&site, name, flood, target, FLOOD_RATE, |_| OBSERVED);
         // The rule outlasts `holdDown` while its measured rate decays.
         std::thread::sleep(OBSERVED);
         figures
@@ -153,11 +156,12 @@ fn one(
     name: &str,
     flood: Flood,
     target: IpAddr,
+    rate: u64,
     rest: impl Fn(Duration) -> Duration,
 ) -> anyhow::Result<FloodFigures> {
     eprintln!("flood: {name}");
     let started = Instant::now();
-    let mut flooding = Flooding::of(&site.fleet, flood, target)?;
+    let mut flooding = Flooding::of_rate(&site.fleet, flood, target, rate)?;
     let outcome =
         eventually(PATIENCE, || Ok(flooding.outcome())).with_context(|| format!("{name} is not dropped"))?;
     std::thread::sleep(rest(started.elapsed()));

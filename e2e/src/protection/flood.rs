@@ -51,11 +51,15 @@ pub struct Outcome {
 }
 
 impl Flooding {
-    /// Each call sends other frames. A node would take repeated ones for the retries of an earlier flood, and admit some.
     pub fn of(fleet: &Fleet, flood: Flood, target: IpAddr) -> anyhow::Result<Flooding> {
+        Flooding::of_rate(fleet, flood, target, FLOOD_RATE)
+    }
+
+    /// Each call sends other frames. A node would take repeated ones for the retries of an earlier flood, and admit some.
+    pub fn of_rate(fleet: &Fleet, flood: Flood, target: IpAddr, per_second: u64) -> anyhow::Result<Flooding> {
         static STARTED: AtomicU64 = AtomicU64::new(0);
         let first = STARTED.fetch_add(1, Ordering::Relaxed) << 40;
-        Flooding::start(fleet, move |number| flood.frame(first | number, target))
+        Flooding::at_rate(fleet, per_second, move |number| flood.frame(first | number, target))
     }
 
     /// Sends the frames that `frame` makes from their numbers, at [`FLOOD_RATE`] over all edges.

@@ -55,9 +55,10 @@ kind: XdpLoadBalancer
 metadata: {name: web, namespace: default}
 spec:
   interfaces: {defaultRoute: true}
-  addresses: [203.0.113.10]
+  addresses: [203.0.113.12]
   ports:
   - {name: http, protocol: TCP, port: 80}
+  healthCheck: {enabled: false}
   backends:
     static:
     - {address: 10.80.1.2}

@@ -1,12 +1,10 @@
 //! Starts the nodes that `bench defences` measures, and floods them until their agents have armed the defences.
 
-use std::fmt::Write;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpListener, TcpStream};
+use std::net::{IpAddr, Ipv6Addr, TcpListener, TcpStream};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{anyhow, ensure};
-use aya::maps::{Map, MapData, RingBuf};
 use sluice_datapath::bench::{Flows, Repeatable};
 use sluice_e2e::harness::fleet::{Fleet, Options};
 use sluice_e2e::packets::typical::MAC;
@@ -14,16 +12,12 @@ use sluice_e2e::protection::{PATIENCE, PROTECTION, protection_above};
 use sluice_testkit::netns::index;
 use tempfile::TempDir;
 
+use super::firewall;
 use super::packets::{FLOODED_PORT, Kind, NODE4, NODE6, OTHER_PORT, Packet};
-use super::timing::{time, wrap_attached};
+use super::timing::{sample_reader, time, wrap_attached};
 use crate::uninterrupted;
 
-/// The policies of the guides on firewalls, blocking addresses and countries, and a load balancer.
-const FIREWALL: &str = include_str!("firewall.yaml");
 const FLEET: &str = "addressPools:\n- {name: public, prefixes: [203.0.113.0/24], namespaces: [default]}\n";
-const BLOCKED: u32 = 10_000;
-/// The country has this many /21 networks, which are 3 % of the flood's sources, and a quarter as many IPv6 networks.
-const COUNTRY: u32 = 8_000;
 /// The agents have adapted their sampling rates after this time.
 const LEAD: Duration = Duration::from_secs(6);
 const BURST: u32 = 200_000;
@@ -56,13 +50,8 @@ impl Node {
         fleet.write_policy("protection.yaml", &protection_above("{}", &[]))?;
         let mut policies = vec![PROTECTION];
         if setup != Setup::Alone {
-            std::fs::create_dir(fleet.policies().join("lists"))?;
-            let (blocked, networks) = lists()?;
-            std::fs::write(fleet.policies().join("lists/blocked.txt"), blocked)?;
-            std::fs::write(fleet.policies().join("lists/networks.csv"), networks)?;
             fleet.write_policy("fleet.yaml", FLEET)?;
-            fleet.write_policy("firewall.yaml", FIREWALL)?;
-            policies.extend(["block-list", "mail", "countries", "firewall", "web"]);
+            policies.extend(firewall::write_policies(&fleet)?);
         }
         // The node challenges only the frames for its own MAC address.
         let mac = MAC.map(|byte| format!("{byte:02x}")).join(":");
@@ -88,13 +77,11 @@ impl Node {
 
     /// Returns the nanoseconds for one packet. The agent must have been stopped.
     pub fn cost(&self, packet: Packet) -> anyhow::Result<f64> {
-        let (program, samples) = (self.wrapped(packet)?, self.fleet.bpffs(0).join("samples"));
+        let program = self.wrapped(packet)?;
+        let read_samples = sample_reader(&self.fleet)?;
         let setup = self.setup;
         self.inside(|ingress| {
-            // A full ring would lower the sampling rate, and with it the cost.
-            let mut ring = RingBuf::try_from(Map::from_map_data(MapData::from_pin(samples)?)?)?;
-            let drain_ring = || while ring.next().is_some() {};
-            let cost = time(&program, &packet.frame(), ingress, super::TIMED, drain_ring)?;
+            let cost = time(&program, &packet.frame(), ingress, super::TIMED, read_samples)?;
             ensure!(packet.has_verdict(&program, ingress)?, "{setup:?} does not handle {packet:?}");
             Ok(cost)
         })
@@ -135,32 +122,4 @@ pub fn arm(nodes: &mut [Node]) -> anyhow::Result<()> {
     })?;
     nodes.iter_mut().for_each(|node| (node.fleet.edges[0].agent, node.fleet.operator) = (None, None));
     Ok(())
-}
-
-/// Returns a block list and a country database. Their networks are spread over the sources of the floods.
-fn lists() -> anyhow::Result<(String, String)> {
-    let (mut blocked, mut networks) = (String::new(), "start_ip,end_ip,country\n".to_owned());
-    let spread = |number: u32| 0x4000_0000 | number.wrapping_mul(0x9e37_79b1) >> 3;
-    let v6 = |number| Ipv6Addr::from_bits(0x2a00 << 112 | u128::from(spread(number)) << 80);
-    for number in 0..BLOCKED {
-        let address = if number % 10 == 0 {
-            IpAddr::from(v6(!number))
-        } else {
-            Ipv4Addr::from_bits(spread(!number)).into()
-        };
-        writeln!(blocked, "{address}")?;
-    }
-    for number in 0..COUNTRY {
-        let [first, last] = [spread(number) & !0x7ff, spread(number) | 0x7ff].map(Ipv4Addr::from_bits);
-        writeln!(networks, "{first},{last},NL")?;
-    }
-    for first in (0..COUNTRY / 4).map(|number| v6(number).to_bits() >> 92 << 92) {
-        writeln!(
-            networks,
-            "{},{},NL",
-            Ipv6Addr::from_bits(first),
-            Ipv6Addr::from_bits(first | ((1 << 92) - 1))
-        )?;
-    }
-    Ok((blocked, networks))
 }

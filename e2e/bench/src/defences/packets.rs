@@ -12,7 +12,7 @@ pub const NODE4: Ipv4Addr = Ipv4Addr::new(10, 80, 1, 2);
 pub const NODE6: Ipv6Addr = Ipv6Addr::new(0xfd80, 1, 0, 0, 0, 0, 0, 2);
 pub const FLOODED_PORT: u16 = 80;
 pub const OTHER_PORT: u16 = 443;
-const CLOSED_PORT: u16 = 9999;
+pub const CLOSED_PORT: u16 = 9999;
 /// The options of a Linux client's SYN.
 const OPTIONS: [u8; 20] = [2, 4, 5, 0xb4, 4, 2, 8, 10, 1, 2, 3, 4, 0, 0, 0, 0, 1, 3, 3, 7];
 const SINGLE_RUNS: usize = 200;
@@ -23,6 +23,8 @@ const EXPECTED_RUNS: usize = 170;
 pub enum Kind {
     Syn,
     Ack,
+    /// Only the peer gets it. The search generates the RSTs of the nodes.
+    Rst,
     ClosedUdp,
     Innocent,
 }
@@ -40,13 +42,14 @@ impl Kind {
         match self {
             Kind::Syn => "challenged SYN",
             Kind::Ack => "unknown ACK",
+            Kind::Rst => "RST",
             Kind::ClosedUdp => "UDP at a closed port",
             Kind::Innocent => "TCP to another, open port",
         }
     }
 
     pub fn has_peer(self) -> bool {
-        matches!(self, Kind::Syn | Kind::Ack)
+        matches!(self, Kind::Syn | Kind::Ack | Kind::Rst)
     }
 }
 
@@ -71,6 +74,7 @@ impl Packet {
                 Err(_) => Ok(()),
             },
             Kind::Ack => ip.tcp(0, FLOODED_PORT, 0, 502).ack(0).write(&mut frame, &[0; 20]),
+            Kind::Rst => ip.tcp(0, FLOODED_PORT, 0, 0).rst().write(&mut frame, &[0; 20]),
             Kind::Innocent => ip.tcp(0, OTHER_PORT, 0, 502).ack(0).write(&mut frame, &[0; 20]),
             Kind::ClosedUdp => ip.udp(0, CLOSED_PORT).write(&mut frame, &[0; 32]),
         };
@@ -82,7 +86,7 @@ impl Packet {
         let (frame, mut matching) = (self.frame(), 0);
         let expected = match self.kind {
             Kind::Syn => XdpAction::Tx,
-            Kind::Ack | Kind::ClosedUdp => XdpAction::Drop,
+            Kind::Ack | Kind::Rst | Kind::ClosedUdp => XdpAction::Drop,
             Kind::Innocent => XdpAction::Pass,
         };
         for _ in 0..SINGLE_RUNS {

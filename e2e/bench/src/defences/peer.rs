@@ -4,13 +4,14 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 use aya::maps::{Array, Map, MapData};
-use sluice_datapath::bench::Foreign;
+use sluice_datapath::bench::{Flows, Foreign, Repeatable};
 use sluice_testkit::process::run;
 
-use super::packets::FLOODED_PORT;
+use super::packets::{FLOODED_PORT, Packet};
+use super::timing::time;
 
 pub struct Peer {
-    pub program: Foreign,
+    program: Foreign,
 }
 
 impl Peer {
@@ -24,6 +25,14 @@ impl Peer {
         let ports = Map::from_map_data(MapData::from_pin(pins.path().join("allowed_ports"))?)?;
         Array::<_, u16>::try_from(ports)?.set(0, &FLOODED_PORT, 0)?;
         Ok(Peer { program: Foreign::pinned(&pins.path().join("syncookie_xdp"))? })
+    }
+
+    /// Returns the nanoseconds for one of `count` packets.
+    pub fn cost(&self, packet: Packet, ingress: u32, count: u32) -> anyhow::Result<f64> {
+        let frame = packet.frame();
+        let program = Repeatable::wrapped(self.program.program_fd(), &frame, &Flows::Valid)?;
+        ensure!(packet.has_verdict(&program, ingress)?, "xdp_synproxy does not handle {packet:?}");
+        time(&program, &frame, ingress, count, || ())
     }
 }
 

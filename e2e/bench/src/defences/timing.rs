@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Context;
+use aya::maps::{Map, MapData, RingBuf};
 use nix::time::{ClockId, clock_gettime};
 use serde::Serialize;
 use sluice_datapath::bench::{Flows, Foreign, Repeatable};
@@ -50,6 +51,15 @@ pub fn wrap_attached(fleet: &Fleet, frame: &[u8], flows: &Flows) -> anyhow::Resu
     let pins = std::fs::read_dir(fleet.bpffs(0).join("programs"))?;
     let root = pins.filter_map(|pin| Some(pin.ok()?.path())).find(is_root).context("no root program")?;
     Ok(Repeatable::wrapped(Foreign::pinned(&root.join("program"))?.program_fd(), frame, flows)?)
+}
+
+/// Returns a function that empties the first node's ring of samples, in place of its stopped agent.
+///
+/// A full ring would lower the sampling rate, and with it the cost.
+pub fn sample_reader(fleet: &Fleet) -> anyhow::Result<impl FnMut() + Send + use<>> {
+    let pinned = MapData::from_pin(fleet.bpffs(0).join("samples"))?;
+    let mut ring = RingBuf::try_from(Map::from_map_data(pinned)?)?;
+    Ok(move || while ring.next().is_some() {})
 }
 
 /// Returns the thread's CPU time for one of `packets`, in nanoseconds. Half as many warm the caches up. `prepare` runs before each run.

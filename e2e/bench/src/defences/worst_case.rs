@@ -3,7 +3,6 @@
 //! Each row is a multiple of a plain challenged SYN in the same round. The floods of the measurement keep the rules armed.
 
 mod cases;
-mod site;
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -11,11 +10,11 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use serde::Serialize;
 
+use super::site::{Leader, MANY_RULES, Site, VERY_MANY_RULES, Variant};
 use super::timing::Ratio;
 use crate::median;
 use crate::report::Table;
 use cases::Case;
-use site::{Site, Variant};
 
 pub const ROUNDS: usize = 7;
 /// The multiple of a plain challenged SYN that no TCP segment should exceed.
@@ -49,7 +48,8 @@ struct Measurement<'a> {
 /// Measures the first case, and those whose name has this word. `other_build` is a directory with programs to compare with.
 pub fn measure(rounds: usize, word: &str, other_build: Option<&Path>) -> anyhow::Result<Vec<Row>> {
     let mut sites = Vec::new();
-    for variant in Variant::ALL {
+    for (rules, is_watched) in [(0, false), (0, true), (MANY_RULES, false), (VERY_MANY_RULES, false)] {
+        let variant = Variant { rules, has_firewall: false, leader: Leader::Starved, is_watched };
         sites.push(Site::start(variant, None)?);
         if other_build.is_some() {
             sites.push(Site::start(variant, other_build)?);
@@ -86,7 +86,7 @@ impl<'a> Measurement<'a> {
     fn arm(&self) -> anyhow::Result<()> {
         for (site, _) in &self.sites {
             let began = Instant::now();
-            while let Some(problem) = site.flood(self.case)? {
+            while let Some(problem) = self.case.flood(site)? {
                 ensure!(began.elapsed() < ARMING_TIME, problem);
             }
         }
@@ -95,7 +95,7 @@ impl<'a> Measurement<'a> {
 
     fn add_round(&mut self) -> anyhow::Result<()> {
         for (site, costs) in &mut self.sites {
-            costs.push(site.cost(self.case)?);
+            costs.push(self.case.cost(site)?);
         }
         Ok(())
     }

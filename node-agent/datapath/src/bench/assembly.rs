@@ -28,6 +28,10 @@ const IDENTIFICATION: i16 = 14 + 4;
 const SOURCE: i16 = 14 + 12;
 const SOURCE_V6: i16 = 14 + 8;
 const SOURCE_PORT: i16 = 14 + 20;
+/// No program changes the bytes behind these.
+const LONGEST_HEADERS: usize = 160;
+/// IPv6 extension headers that may have eight bytes: a fragment header and destination options.
+const SHORT_EXTENSIONS: [u8; 2] = [44, 60];
 const VLAN_TAG: [u8; 2] = [0x81, 0x00];
 /// Offsets in the TCP header.
 const SEQUENCE: i16 = 4;
@@ -90,7 +94,7 @@ pub fn generator(frame: &[u8], number: BorrowedFd<'_>, sends: bool) -> Assembler
 pub fn wrapper(frame: &[u8], flows: &Flows, chain: RawFd, table: RawFd) -> Assembler {
     // The flags of TCP and DNS lie behind the usual bytes in IPv6. These flows keep no counter there.
     let length = match flows {
-        Flows::Valid | Flows::Chosen { .. } => frame.len(),
+        Flows::Valid | Flows::Chosen { .. } => frame.len().min(LONGEST_HEADERS),
         Flows::Forged if is_v6(frame) => RESTORED + 4,
         _ => RESTORED,
     };
@@ -156,20 +160,32 @@ fn restore_length(code: &mut Assembler, frame: &[u8]) {
 
 /// Returns the offset of the IP header.
 fn network(frame: &[u8]) -> usize {
-    if frame[12..14] == VLAN_TAG { 18 } else { 14 }
+    let tags = frame[12..].chunks(4).take_while(|word| word.starts_with(&VLAN_TAG)).count();
+    14 + 4 * tags
 }
 
 fn is_v6(frame: &[u8]) -> bool {
     frame[network(frame)] >> 4 == 6
 }
 
-fn protocol(frame: &[u8]) -> u8 {
-    let offset = if is_v6(frame) { 6 } else { 9 };
-    frame[network(frame) + offset]
+/// Returns the protocol and the offset of the transport header. Each extension header must have eight bytes.
+fn transport(frame: &[u8]) -> (u8, usize) {
+    let network = network(frame);
+    if !is_v6(frame) {
+        return (frame[network + 9], network + usize::from(frame[network] & 0x0f) * 4);
+    }
+    let mut protocol = frame[network + 6];
+    let mut offset = network + 40;
+    while SHORT_EXTENSIONS.contains(&protocol) {
+        protocol = frame[offset];
+        offset += 8;
+    }
+    (protocol, offset)
 }
 
 fn is_tcp(frame: &[u8]) -> bool {
-    protocol(frame) == TCP
+    let (protocol, _) = transport(frame);
+    protocol == TCP
 }
 
 /// Writes these bytes to the start of the frame. Their number must be even.
@@ -259,12 +275,12 @@ fn vary(code: &mut Assembler, frame: &[u8], flows: &Flows, table: RawFd) {
             vary_sequence(code);
         }
         Flows::Valid => vary_with_checksums(code, frame, table, source, port),
-        Flows::Chosen { source_bytes, is_repeated } => {
+        Flows::Chosen { source_bytes, keeps_port, is_repeated } => {
             code.load_map_value(SPARE, table);
             count(code, 8, SPARE, 0);
             code.compute(op::RSH, NUMBER, Constant(u32::from(*is_repeated)));
             hash_number(code, 2);
-            vary_chosen(code, frame, *source_bytes);
+            vary_chosen(code, frame, *source_bytes, *keeps_port);
         }
         Flows::Some(flows) => copy_flow(code, flows.len(), table, [source, port]),
         Flows::SomeV6(sources) => {
@@ -273,13 +289,9 @@ fn vary(code: &mut Assembler, frame: &[u8], flows: &Flows, table: RawFd) {
     }
 }
 
-fn vary_chosen(code: &mut Assembler, frame: &[u8], source_bytes: usize) {
-    let network = network(frame);
-    let (source_end, transport) = if is_v6(frame) {
-        (network + 14, network + 40)
-    } else {
-        (network + 16, network + usize::from(frame[network] & 0x0f) * 4)
-    };
+fn vary_chosen(code: &mut Assembler, frame: &[u8], source_bytes: usize, keeps_port: bool) {
+    let source_end = network(frame) + if is_v6(frame) { 14 } else { 16 };
+    let (protocol, transport) = transport(frame);
     if source_bytes == 4 {
         make_unicast(code);
     }
@@ -287,7 +299,7 @@ fn vary_chosen(code: &mut Assembler, frame: &[u8], source_bytes: usize) {
         code.store(source_bytes, FRAME, (source_end - source_bytes) as i16, Register(NUMBER));
     }
     code.compute(op::RSH, NUMBER, Constant(32));
-    if matches!(protocol(frame), TCP | UDP) {
+    if matches!(protocol, TCP | UDP) && !keeps_port {
         code.store(2, FRAME, transport as i16, Register(NUMBER));
     }
     if is_tcp(frame) {

@@ -23,10 +23,12 @@ pub enum Flows {
         /// Otherwise the source port is random too.
         keeps_port: bool,
     },
-    /// An attacker's choice. The frame may be IPv6, and may have a VLAN tag or IPv4 options.
+    /// An attacker's choice. The frame may be IPv6, and may have VLAN tags, IPv4 options or extension headers.
     Chosen {
-        /// This many bytes at the end of the source address are random: 0, 1, 2 or 4. So are the source port and the sequence number.
+        /// This many bytes at the end of the source address are random: 0, 1, 2 or 4. So is the sequence number.
         source_bytes: usize,
+        /// Otherwise the source port is random too.
+        keeps_port: bool,
         /// Each packet is sent twice.
         is_repeated: bool,
     },

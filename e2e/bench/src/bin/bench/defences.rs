@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use serde_json::json;
-use sluice_bench::defences::{self, worst_case};
+use sluice_bench::defences::{self, search, worst_case};
 
 use crate::page;
 
@@ -22,8 +22,14 @@ pub struct Arguments {
     /// Measure only the rows of the worst case whose name has this word.
     #[arg(long, conflicts_with = "write", default_value = "")]
     rows: String,
+    /// States of a node in which to search for the costliest packet. 0 skips the search.
+    #[arg(long, conflicts_with = "write", default_value_t = search::STATES)]
+    states: usize,
+    /// The seed of the search's states and packets.
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
     /// Also run the programs in this directory, and compare each row with them in the same rounds. They take the place of the
-    /// node's copy. `e2e/scripts/former.sh COMMIT` builds such a directory. Its debug programs are slow, so choose some `--rows`.
+    /// node's copy, and the search runs only on them. `e2e/scripts/former.sh COMMIT` builds such a directory. Its debug programs are slow, so choose some `--rows`.
     #[arg(long, value_name = "DIRECTORY", conflicts_with = "write", requires = "passes")]
     compare: Option<PathBuf>,
     #[command(flatten)]
@@ -46,6 +52,12 @@ pub fn run(arguments: &Arguments) -> anyhow::Result<()> {
             tables.push(worst_case::comparison_table(&rows));
         }
         report["worst_case"] = serde_json::to_value(&rows)?;
+    }
+    if arguments.states != 0 {
+        let results = search::run(arguments.states, arguments.seed, other_build)?;
+        eprintln!("search: {} packets tried", results.tried);
+        tables.extend(results.tables());
+        report["search"] = serde_json::to_value(&results)?;
     }
     arguments.page.publish("bench-defences", &tables, report)
 }

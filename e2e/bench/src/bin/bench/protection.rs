@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use clap::Args;
 use sluice_bench::report::{Table, conditions, replace_measured};
 use sluice_bench::{detector, floods, overload, scale};
+use sluice_e2e::protection::FLOOD_RATE;
 
 const MARKS: (&str, &str) =
     ("<!-- measured: from here on written by `make bench-protection` -->\n", "<!-- measured: to here -->\n");
@@ -33,11 +34,15 @@ pub struct Arguments {
     /// Measure only the sample traffic of the simulated agents.
     #[arg(long, conflicts_with_all = ["write", "json", "only_overload", "only_standby"])]
     only_samples: bool,
+    /// Measure only the floods at ten times the threshold.
+    #[arg(long, conflicts_with_all = ["write", "json", "only_overload", "only_standby", "only_samples"])]
+    only_large: bool,
     /// Write the results into protection.md in this directory.
     #[arg(long)]
     write: Option<PathBuf>,
 }
 
+const LARGE: &str = "flood at ten times the threshold";
 const STANDBY: &str = "flood without an operator";
 
 /// Removes a last column of targets. They are for developers, who see them in the terminal.
@@ -56,6 +61,10 @@ fn sample_traffic(agents: usize) -> anyhow::Result<scale::samples::SampleTraffic
 pub fn run(arguments: Arguments) -> anyhow::Result<()> {
     if arguments.only_standby {
         println!("{}", floods::table(STANDBY, &floods::measure_without_operator()?).aligned());
+        return Ok(());
+    }
+    if arguments.only_large {
+        println!("{}", floods::table(LARGE, &floods::measure(floods::LARGE_RATE)?).aligned());
         return Ok(());
     }
     if arguments.only_samples {
@@ -83,11 +92,14 @@ pub fn run(arguments: Arguments) -> anyhow::Result<()> {
     }
     eprintln!("detector");
     let detector = detector::measure()?;
-    let (floods, surges) = (floods::measure()?, floods::measure_surges()?);
+    let large = floods::measure(floods::LARGE_RATE)?;
+    let floods = floods::measure(FLOOD_RATE)?;
+    let surges = floods::measure_surges()?;
     let standby = floods::measure_without_operator()?;
     let traffic = sample_traffic(arguments.agents)?;
     let tables = [
-        floods::table("flood", &floods),
+        floods::table(LARGE, &large),
+        floods::table("flood at twice the threshold", &floods),
         floods::table(STANDBY, &standby),
         floods::surge_table(&surges),
         detector.table(),
@@ -95,7 +107,7 @@ pub fn run(arguments: Arguments) -> anyhow::Result<()> {
     ];
     write(MARKS, &tables)?;
     if arguments.json {
-        let report = serde_json::json!({"conditions": conditions, "overload": overload, "floods": floods, "standby": standby, "surges": surges, "detector": detector, "traffic": traffic});
+        let report = serde_json::json!({"conditions": conditions, "overload": overload, "large": large, "floods": floods, "standby": standby, "surges": surges, "detector": detector, "traffic": traffic});
         println!("{report:#}");
     } else {
         println!("{conditions}");

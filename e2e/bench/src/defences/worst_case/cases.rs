@@ -2,31 +2,21 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-use sluice_datapath::bench::Flows;
+use anyhow::bail;
+use sluice_datapath::bench::{Flows, Repeatable};
 use sluice_datapath::test_run::XdpAction::{self, Drop, Tx};
 use sluice_e2e::packets::typical::MAC;
 use sluice_frames::{Extension, Ipv4, Ipv6, icmp, patched, tag, tcp_with, udp_of, udp_with};
 use sluice_plan::protocol::{TCP, UDP};
 
-use crate::defences::packets::{FLOODED_PORT, NODE4, NODE6};
+use crate::defences::packets::{CLOSED_PORT, FLOODED_PORT, NODE4, NODE6};
+use crate::defences::site::{
+    CLIENT, CLIENT_PORT, DRAINING_VIP, LIMITED_PORT, MANY_RULES, SETTLED_VIP, SSH_PORT, Site, UDP_PORTS,
+    VERY_MANY_RULES,
+};
+use crate::defences::timing::time;
 
-pub const SSH_PORT: u16 = 22;
-/// The protection states a capacity for this TCP port.
-pub const LIMITED_PORT: u16 = 8080;
-/// A UDP server answers its clients at these two ports.
-pub const UDP_PORTS: [u16; 2] = [5060, 5061];
-const CLOSED_PORT: u16 = 9999;
 const DNS_PORT: u16 = 53;
-/// This client has completed a handshake, keeps a connection from this port, and uses the UDP server.
-pub const CLIENT: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 7);
-pub const CLIENT_PORT: u16 = 40_000;
-pub const SETTLED_VIP: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 10);
-/// The node has taken all slots of this VIP from another node.
-pub const DRAINING_VIP: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 11);
-/// The fast path holds fewer rules than the first number, and the bitmaps fewer than the second.
-pub const MANY_RULES: u16 = 100;
-pub const VERY_MANY_RULES: u16 = 2_000;
-
 const ICMP: u8 = 1;
 /// A protocol number for experiments (RFC 3692).
 const UNUSED_PROTOCOL: u8 = 253;
@@ -37,6 +27,11 @@ const PSH: u8 = 0x08;
 const ACK: u8 = 0x10;
 /// Three options "no operation", and the end of the list.
 const IP_OPTIONS: [u8; 4] = [1, 1, 1, 0];
+/// Half as many must make the program queue its attempts.
+const TIMED: u32 = 1_200_000;
+const SINGLE_RUNS: usize = 200;
+/// A defence lets a trickle through, and a capacity or a regular gets its rate.
+const MAX_WRONG_RUNS: usize = 80;
 
 pub struct Case {
     pub name: &'static str,
@@ -59,7 +54,7 @@ fn syns() -> Vec<Case> {
     let plain = |name| syn(name, to(NODE4), FLOODED_PORT);
     // One network gets few challenges.
     let from_few = |name, source, source_bytes| Case {
-        flows: Flows::Chosen { source_bytes, is_repeated: false },
+        flows: Flows::Chosen { source_bytes, keeps_port: false, is_repeated: false },
         verdicts: &[Drop, Tx],
         ..syn(name, Ipv4 { source, ..to(NODE4) }, FLOODED_PORT)
     };
@@ -71,7 +66,10 @@ fn syns() -> Vec<Case> {
         syn("SYN at a draining slot", to(DRAINING_VIP), FLOODED_PORT),
         plain("SYN with a VLAN tag").tagged(),
         syn("SYN with IP options", Ipv4 { options: IP_OPTIONS.into(), ..to(NODE4) }, FLOODED_PORT),
-        Case { flows: Flows::Chosen { source_bytes: 4, is_repeated: true }, ..plain("SYN, each sent twice") },
+        Case {
+            flows: Flows::Chosen { source_bytes: 4, keeps_port: false, is_repeated: true },
+            ..plain("SYN, each sent twice")
+        },
         from_few("SYN from a trusted source", CLIENT, 0),
         from_few("SYN from the cluster's /16", NODE4, 2),
         Case { rules: MANY_RULES, ..plain("SYN beside 100 rules") },
@@ -99,7 +97,10 @@ fn other_packets() -> Vec<Case> {
     let datagram = |name, source, port| {
         Case::new(name, Ipv4 { source, ..to(NODE4) }.frame(UDP, &udp_of(CLIENT_PORT, port, 32)))
     };
-    let from_one = |case| Case { flows: Flows::Chosen { source_bytes: 0, is_repeated: false }, ..case };
+    let from_one = |case| Case {
+        flows: Flows::Chosen { source_bytes: 0, keeps_port: false, is_repeated: false },
+        ..case
+    };
     let [open_port, other_open_port] = UDP_PORTS;
     let fragment = |offset, has_more| Ipv6 {
         source: Ipv6Addr::new(0x2a00, 0, 0, 0, 0, 0, 0, 1),
@@ -124,12 +125,56 @@ fn to(destination: Ipv4Addr) -> Ipv4 {
 }
 
 impl Case {
+    /// Sends a burst. Returns what is wrong if the node does not defend itself against it yet.
+    pub fn flood(&self, site: &Site) -> anyhow::Result<Option<String>> {
+        site.send_burst(&self.frame, &self.flows)?;
+        site.with_program(&self.frame, &self.flows, |program, ingress| {
+            self.wrong_verdicts(site, program, ingress)
+        })
+    }
+
+    /// Returns the nanoseconds for one packet.
+    pub fn cost(&self, site: &Site) -> anyhow::Result<f64> {
+        site.with_program(&self.frame, &self.flows, |program, ingress| {
+            let cost = time(program, &self.frame, ingress, TIMED, || ())?;
+            if let Some(problem) = self.wrong_verdicts(site, program, ingress)? {
+                bail!(problem);
+            }
+            Ok(cost)
+        })
+    }
+
+    /// Runs single packets, and describes the result if too few get a verdict of the case.
+    fn wrong_verdicts(
+        &self,
+        site: &Site,
+        program: &Repeatable,
+        ingress: u32,
+    ) -> anyhow::Result<Option<String>> {
+        let mut wrong = Vec::new();
+        for _ in 0..SINGLE_RUNS {
+            let verdict = program.run(&self.frame, 1, ingress)?;
+            if !self.verdicts.contains(&verdict) {
+                wrong.push(verdict);
+            }
+        }
+        if wrong.len() <= MAX_WRONG_RUNS {
+            return Ok(None);
+        }
+        let count = wrong.len();
+        let example = wrong[0];
+        Ok(Some(format!(
+            "{}, {:?}: {count} of {SINGLE_RUNS} packets get a verdict like {example:?}",
+            self.name, site.variant
+        )))
+    }
+
     /// Returns the case of a frame with random sources, which the node drops.
     fn new(name: &'static str, frame: Vec<u8>) -> Case {
         Case {
             name,
             frame: patched(frame, 0, &MAC),
-            flows: Flows::Chosen { source_bytes: 4, is_repeated: false },
+            flows: Flows::Chosen { source_bytes: 4, keeps_port: false, is_repeated: false },
             verdicts: &[Drop],
             is_tcp: false,
             rules: 0,

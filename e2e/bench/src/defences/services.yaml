@@ -6,6 +6,7 @@ spec:
   addresses: [203.0.113.10]
   ports:
   - {name: http, protocol: TCP, port: 80}
+  healthCheck: {enabled: false}
   backends:
     static:
     - {address: 10.80.1.2}
@@ -18,6 +19,7 @@ spec:
   addresses: [203.0.113.11]
   ports:
   - {name: http, protocol: TCP, port: 80}
+  healthCheck: {enabled: false}
   backends:
     static:
     - {address: 10.80.1.2, weight: OWN_WEIGHT}

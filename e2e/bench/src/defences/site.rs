@@ -1,62 +1,68 @@
-//! Starts an operator with two nodes, whose first has servers and a client, and sends the packets of a case to that node.
+//! Starts an operator with two nodes, whose first has servers and a client, and sends packets to that node.
 
 use std::fmt::Write;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::path::Path;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use anyhow::{bail, ensure};
+use anyhow::ensure;
 use serde_json::Value;
-use sluice_datapath::bench::Repeatable;
+use sluice_crds::XdpMitigationStatus;
+use sluice_datapath::bench::{Flows, Repeatable};
 use sluice_e2e::harness::fleet::{Fleet, Options};
 use sluice_e2e::packets::typical::MAC;
-use sluice_e2e::protection::{PATIENCE, PROTECTION, protection_above};
+use sluice_e2e::protection::{PATIENCE, PROTECTION, mitigations, protection_above};
 use sluice_testkit::netns::index;
 use sluice_testkit::process::{Process, eventually};
 use socket2::{Domain, Socket, Type};
 use tempfile::TempDir;
 
-use super::cases::{
-    CLIENT, CLIENT_PORT, Case, DRAINING_VIP, LIMITED_PORT, MANY_RULES, SETTLED_VIP, SSH_PORT, UDP_PORTS,
-    VERY_MANY_RULES,
-};
-use crate::defences::packets::{FLOODED_PORT, NODE4};
-use crate::defences::timing::{time, wrap_attached};
+use super::firewall;
+use super::packets::{FLOODED_PORT, NODE4, NODE6};
+use super::timing::{sample_reader, time, wrap_attached};
 use crate::uninterrupted;
 
+pub const SSH_PORT: u16 = 22;
+/// The protection states a capacity for this TCP port, which the firewall allows.
+pub const LIMITED_PORT: u16 = 443;
+/// A UDP server answers its clients at these two ports.
+pub const UDP_PORTS: [u16; 2] = [5060, 5061];
+/// This client has completed a handshake, keeps a connection from this port, and uses the UDP server.
+pub const CLIENT: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 7);
+pub const CLIENT_PORT: u16 = 40_000;
+pub const SETTLED_VIP: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 10);
+/// The node has taken all slots of this VIP from another node.
+pub const DRAINING_VIP: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 11);
+/// The fast path holds fewer rules than the first number, and the bitmaps fewer than the second.
+pub const MANY_RULES: u16 = 100;
+pub const VERY_MANY_RULES: u16 = 2_000;
+
 const SERVICES: &str = include_str!("services.yaml");
-/// The frames of a case are all alike, unlike an attacker's. The leader gets too few samples to mine a pattern from them.
-const FLEET: &str = "addressPools:\n- {name: public, prefixes: [203.0.113.0/24], namespaces: [default]}\n\
-                     sampling: {maxFleetSamplesPerSecond: 2}\n";
-/// The rules outlast the other cases of a round.
+const POOLS: &str = "addressPools:\n- {name: public, prefixes: [203.0.113.0/24], namespaces: [default]}\n";
+/// The rules outlast the other floods of a round.
 const HOLD_DOWN: &str = "holdDown: 10m";
 const RULES_PER_FILTER: u16 = 1_000;
 const BURST: u32 = 300_000;
-/// Half as many must make the program queue its attempts.
-const TIMED: u32 = 1_200_000;
 /// The agent must sample several of them.
 const CONNECTIONS: usize = 30;
-const SINGLE_RUNS: usize = 200;
-/// A defence lets a trickle through, and a capacity or a regular gets its rate.
-const MAX_WRONG_RUNS: usize = 80;
 const REQUEST_INTERVAL: Duration = Duration::from_millis(100);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Leader {
+    Mines,
+    /// The leader gets too few samples to mine a pattern.
+    Starved,
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Variant {
     /// The number of filter rules.
     pub rules: u16,
+    pub has_firewall: bool,
+    pub leader: Leader,
     /// `kubectl sluice top` runs.
     pub is_watched: bool,
-}
-
-impl Variant {
-    pub const ALL: [Variant; 4] = [
-        Variant { rules: 0, is_watched: false },
-        Variant { rules: 0, is_watched: true },
-        Variant { rules: MANY_RULES, is_watched: false },
-        Variant { rules: VERY_MANY_RULES, is_watched: false },
-    ];
 }
 
 pub struct Site {
@@ -84,7 +90,7 @@ impl Site {
         let mac = MAC.map(|byte| format!("{byte:02x}")).join(":");
         fleet.edges[0].netns.ip(&["link", "set", "eth0", "address", &mac])?;
         fleet.route_between_edges()?;
-        enforce_policies(&mut fleet, variant.rules)?;
+        enforce_policies(&mut fleet, variant)?;
 
         let listen = |port| Ok(TcpListener::bind((Ipv6Addr::UNSPECIFIED, port))?);
         let ports = [FLOODED_PORT, SSH_PORT, LIMITED_PORT];
@@ -111,22 +117,32 @@ impl Site {
         })
     }
 
-    /// Sends a burst. Returns what is wrong if the node does not defend itself against it yet.
-    pub fn flood(&self, case: &Case) -> anyhow::Result<Option<String>> {
-        self.with_program(case, |program, ingress| {
-            uninterrupted(|| Ok(program.run(&case.frame, BURST, ingress)?))?;
-            self.wrong_verdicts(case, program, ingress)
+    pub fn send_burst(&self, frame: &[u8], flows: &Flows) -> anyhow::Result<()> {
+        self.with_program(frame, flows, |program, ingress| {
+            uninterrupted(|| Ok(program.run(frame, BURST, ingress)?))?;
+            Ok(())
         })
     }
 
-    /// Returns the nanoseconds for one packet.
-    pub fn cost(&self, case: &Case) -> anyhow::Result<f64> {
-        self.with_program(case, |program, ingress| {
-            let cost = time(program, &case.frame, ingress, TIMED, || ())?;
-            if let Some(problem) = self.wrong_verdicts(case, program, ingress)? {
-                bail!(problem);
+    pub fn mitigations(&self) -> anyhow::Result<Vec<XdpMitigationStatus>> {
+        Ok(mitigations(&self.fleet)?.into_iter().map(|(_, status)| status).collect())
+    }
+
+    /// Stops the operator and the first node's agent, so that the node's rules no longer change.
+    pub fn freeze(&mut self) {
+        self.fleet.edges[0].agent = None;
+        self.fleet.operator = None;
+    }
+
+    /// Returns the nanoseconds for one packet in the fastest of these runs, after [`Site::freeze`]. Each has its number of packets.
+    pub fn frozen_cost(&self, frame: &[u8], flows: &Flows, runs: &[u32]) -> anyhow::Result<f64> {
+        let mut read_samples = sample_reader(&self.fleet)?;
+        self.with_program(frame, flows, |program, ingress| {
+            let mut fastest = f64::INFINITY;
+            for &packets in runs {
+                fastest = fastest.min(time(program, frame, ingress, packets, &mut read_samples)?);
             }
-            Ok(cost)
+            Ok(fastest)
         })
     }
 
@@ -141,52 +157,42 @@ impl Site {
         Ok(())
     }
 
-    fn with_program<T: Send>(
+    /// Runs `work` with the first node's wrapped program, and with the index of its interface.
+    pub fn with_program<T: Send>(
         &self,
-        case: &Case,
+        frame: &[u8],
+        flows: &Flows,
         work: impl FnOnce(&Repeatable, u32) -> anyhow::Result<T> + Send,
     ) -> anyhow::Result<T> {
-        let program = wrap_attached(&self.fleet, &case.frame, &case.flows)?;
-        self.fleet.edges[0].netns.inside(|| work(&program, index("eth0")?))
+        let program = wrap_attached(&self.fleet, frame, flows)?;
+        self.inside(|ingress| work(&program, ingress))
     }
 
-    /// Runs single packets, and describes the result if too few get a verdict of the case.
-    fn wrong_verdicts(
-        &self,
-        case: &Case,
-        program: &Repeatable,
-        ingress: u32,
-    ) -> anyhow::Result<Option<String>> {
-        let mut wrong = Vec::new();
-        for _ in 0..SINGLE_RUNS {
-            let verdict = program.run(&case.frame, 1, ingress)?;
-            if !case.verdicts.contains(&verdict) {
-                wrong.push(verdict);
-            }
-        }
-        if wrong.len() <= MAX_WRONG_RUNS {
-            return Ok(None);
-        }
-        let count = wrong.len();
-        let example = wrong[0];
-        Ok(Some(format!(
-            "{}, {:?}: {count} of {SINGLE_RUNS} packets get a verdict like {example:?}",
-            case.name, self.variant
-        )))
+    /// Runs `work` in the first node's network namespace, with the index of its interface.
+    pub fn inside<T: Send>(&self, work: impl FnOnce(u32) -> anyhow::Result<T> + Send) -> anyhow::Result<T> {
+        self.fleet.edges[0].netns.inside(|| work(index("eth0")?))
     }
 }
 
 /// Starts the fleet, and then moves the slots of [`DRAINING_VIP`] to the first node.
-fn enforce_policies(fleet: &mut Fleet, rules: u16) -> anyhow::Result<()> {
+fn enforce_policies(fleet: &mut Fleet, variant: Variant) -> anyhow::Result<()> {
+    let rules = variant.rules;
     let services =
         |own: &str, other: &str| SERVICES.replace("OWN_WEIGHT", own).replace("OTHER_WEIGHT", other);
     let capacity = format!(
         "services: [{{protocol: TCP, port: {LIMITED_PORT}, capacity: {{newFlowsPerSecond: 2000, requestsPerSecond: 2000}}}}]"
     );
-    fleet.write_policy("fleet.yaml", FLEET)?;
+    let sampling = match variant.leader {
+        Leader::Mines => "",
+        Leader::Starved => "sampling: {maxFleetSamplesPerSecond: 2}\n",
+    };
+    fleet.write_policy("fleet.yaml", &format!("{POOLS}{sampling}"))?;
     fleet.write_policy("protection.yaml", &protection_above("{}", &[&capacity, HOLD_DOWN]))?;
     fleet.write_policy("services.yaml", &services("0", "1"))?;
     let mut names = Vec::from([PROTECTION, "settled", "draining"].map(str::to_owned));
+    if variant.has_firewall {
+        names.extend(firewall::write_policies(fleet)?.map(str::to_owned));
+    }
     for first in (0..rules).step_by(RULES_PER_FILTER.into()) {
         let name = format!("rules-{first}");
         fleet.write_policy(
@@ -205,7 +211,7 @@ fn enforce_policies(fleet: &mut Fleet, rules: u16) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Each rule drops TCP from its own /24 to its own port, so none matches a case.
+/// Each rule drops TCP from its own /24 to its own port, so none matches a flood.
 fn filter(name: &str, numbers: std::ops::Range<u16>) -> anyhow::Result<String> {
     let mut text = format!(
         "apiVersion: sluice.dev/v1alpha1\nkind: XdpFilter\nmetadata: {{name: {name}}}\nspec:\n  interfaces: {{defaultRoute: true}}\n  rules:\n"
@@ -238,7 +244,8 @@ fn connect_client(fleet: &Fleet) -> anyhow::Result<Vec<TcpStream>> {
     }
     fleet.hub.inside(|| {
         let mut connections = Vec::new();
-        for address in [NODE4, SETTLED_VIP, DRAINING_VIP].repeat(CONNECTIONS) {
+        let addresses: [IpAddr; 4] = [NODE4.into(), NODE6.into(), SETTLED_VIP.into(), DRAINING_VIP.into()];
+        for address in addresses.repeat(CONNECTIONS) {
             // The slots move a moment after the policy is Ready.
             let connect = || Ok(TcpStream::connect_timeout(&(address, FLOODED_PORT).into(), PATIENCE).ok());
             connections.push(eventually(PATIENCE, connect)?);
