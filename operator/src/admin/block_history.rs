@@ -1,16 +1,19 @@
 //! Logs the changes of the block list, and remembers for a day the blocks that have ended.
 //!
-//! The history is a file beside the leader's raft store. It is not replicated, because each of fail2ban's calls would rewrite it.
+//! The history is stored beside the leader's raft store, and is not replicated.
 
-use std::fs::File;
+mod files;
+
+use std::collections::BTreeSet;
 use std::net::IpAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use jiff::Timestamp;
 use sluice_address_set::history::{Ban, Changes, History};
-use sluice_atomic_file::{PRIVATE_MODE, make_private, write_durably};
+use sluice_crds::Kind;
+use sluice_index::ObjectKey;
 use sluice_policy::BLOCK_LIST;
 use sluice_proto::v1::EndedBan;
 use tokio::sync::watch;
@@ -18,8 +21,8 @@ use tokio::sync::watch;
 use crate::clock;
 use crate::fleet_status::FleetStatus;
 use crate::fleet_status::address_facts::AddressFacts;
+use files::Files;
 
-const FILE: &str = "block-history.json";
 /// The shortest time between two comparisons of the block list, which may have 100,000 entries.
 const MIN_INTERVAL: Duration = Duration::from_millis(250);
 /// One comparison logs at most this many new blocks, and as many ends.
@@ -31,29 +34,19 @@ const MAX_LISTED: usize = 100;
 type Reason = String;
 
 #[derive(Clone)]
-pub struct BlockHistory {
-    path: PathBuf,
-    history: Arc<Mutex<History<Reason>>>,
-}
+pub struct BlockHistory(Arc<Mutex<(Files, History<Reason>)>>);
 
 impl BlockHistory {
     /// Records until the fleet status is dropped.
     pub fn record(data: &Path, fleet_status: watch::Receiver<Arc<FleetStatus>>) -> BlockHistory {
-        let path = data.join(FILE);
-        // The file is replaced only when a block begins or ends, which may take long.
-        if let Ok(file) = File::open(&path)
-            && let Err(error) = make_private(&file)
-        {
-            tracing::warn!(%error, path = %path.display(), "cannot hide the history of blocks from other users");
-        }
-        let history = BlockHistory { history: Arc::new(Mutex::new(read(&path))), path };
+        let history = BlockHistory(Arc::new(Mutex::new(Files::open(data))));
         tokio::spawn(history.clone().follow(fleet_status));
         history
     }
 
     /// Returns the ended blocks that contain the address, the newest first.
     pub fn ended(&self, address: IpAddr) -> Vec<EndedBan> {
-        let history = self.lock();
+        let (_, history) = &*self.lock();
         let selected = history.ended(clock::now()).filter(|ended| ended.ban.prefix.contains(&address));
         let messages = selected.take(MAX_LISTED).map(|ended| EndedBan {
             prefix: ended.ban.prefix.to_string(),
@@ -75,50 +68,57 @@ impl BlockHistory {
             if !status.is_leader || !has_planned || Arc::ptr_eq(&last_compared, &status.addresses) {
                 continue;
             }
-            last_compared = status.addresses.clone();
+            let earlier = std::mem::replace(&mut last_compared, status.addresses.clone());
             let history = self.clone();
-            _ = tokio::task::spawn_blocking(move || history.update(&status.addresses)).await;
+            _ = tokio::task::spawn_blocking(move || history.update(&earlier, &status.addresses)).await;
             tokio::time::sleep(MIN_INTERVAL).await;
         }
     }
 
-    fn update(&self, facts: &AddressFacts) {
-        let current = blocks(facts);
-        let mut history = self.lock();
-        let changes = history.update(current, facts.now);
-        if changes.is_empty() {
+    fn update(&self, earlier: &AddressFacts, facts: &AddressFacts) {
+        let (files, history) = &mut *self.lock();
+        let changes = compare(history, earlier, facts);
+        if changes.is_empty() && !changes.has_new_expiries() {
             return;
         }
-        let encoded = serde_json::to_vec(&*history);
-        drop(history);
-
         log(&changes);
-        let written = encoded
-            .map_err(std::io::Error::from)
-            .and_then(|bytes| write_durably(&self.path, &bytes, PRIVATE_MODE));
-        if let Err(error) = written {
-            tracing::warn!(%error, path = %self.path.display(), "cannot store the history of blocks");
+        if let Err(error) = files.store(history, &changes) {
+            tracing::warn!(%error, "cannot store the history of blocks");
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, History<Reason>> {
-        self.history.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, (Files, History<Reason>)> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-fn read(path: &Path) -> History<Reason> {
-    let Ok(bytes) = std::fs::read(path) else { return History::default() };
-    serde_json::from_slice(&bytes).unwrap_or_else(|error| {
-        tracing::warn!(%error, path = %path.display(), "cannot read the history of blocks, so a new one begins");
-        History::default()
-    })
+/// Updates a history that has the blocks of `earlier`. It reads only the parts of the block list that have changed since then.
+fn compare(history: &mut History<Reason>, earlier: &AddressFacts, facts: &AddressFacts) -> Changes<Reason> {
+    let names = earlier.definitions.keys().chain(facts.definitions.keys());
+    // The names of the parts begin with that of the main set.
+    let mut parts: BTreeSet<&str> =
+        names.map(String::as_str).filter(|name| name.starts_with(BLOCK_LIST)).collect();
+    // The main set can have the entries of any part. It also counts as changed in the first comparison.
+    if !is_unchanged(BLOCK_LIST, earlier, facts) {
+        return history.update(blocks(facts, &parts), facts.now);
+    }
+    parts.retain(|name| !is_unchanged(name, earlier, facts));
+    history.replace(blocks(earlier, &parts), blocks(facts, &parts), facts.now)
 }
 
-/// Returns the entries of the block list. The names of its parts begin with that of the main set.
-fn blocks(facts: &AddressFacts) -> Vec<Ban<Reason>> {
-    let sets = facts.definitions.iter().filter(|(name, _)| name.starts_with(BLOCK_LIST));
-    let entries = sets.flat_map(|(_, set)| facts.live_entries(set));
-    let blocks = entries.map(|(entry, comment)| Ban {
+/// Whether both have the set with the same entries and comments, and no entry has expired in between.
+fn is_unchanged(name: &str, earlier: &AddressFacts, facts: &AddressFacts) -> bool {
+    let Some(set) = earlier.definitions.get(name) else { return false };
+    let key = ObjectKey::new(Kind::XdpAddressSet, "", name);
+    let has_expired = |expiry: i64| (expiry > earlier.now) != (expiry > facts.now);
+    facts.definitions.get(name) == Some(set)
+        && earlier.desired.objects.get(&key) == facts.desired.objects.get(&key)
+        && !set.entries.iter().filter_map(|entry| entry.expires).any(has_expired)
+}
+
+fn blocks(facts: &AddressFacts, parts: &BTreeSet<&str>) -> Vec<Ban<Reason>> {
+    let sets = parts.iter().filter_map(|name| facts.definitions.get(*name));
+    let blocks = sets.flat_map(|set| facts.live_entries(set)).map(|(entry, comment)| Ban {
         prefix: entry.prefix,
         cause: comment.unwrap_or_default().to_owned(),
         began: facts.now,
@@ -148,18 +148,39 @@ fn log(changes: &Changes<Reason>) {
 
 #[cfg(test)]
 mod tests {
-    use std::fs::{self, Permissions};
-    use std::os::unix::fs::PermissionsExt;
+    use std::net::Ipv4Addr;
+
+    use rand::rngs::StdRng;
+    use rand::{RngExt, SeedableRng};
+    use sluice_policy::{SetDefinition, SetEntry};
 
     use super::*;
 
-    #[tokio::test]
-    async fn an_existing_history_becomes_private_at_the_start() {
-        let data = tempfile::tempdir().unwrap();
-        let path = data.path().join(FILE);
-        fs::write(&path, serde_json::to_vec(&History::<Reason>::default()).unwrap()).unwrap();
-        fs::set_permissions(&path, Permissions::from_mode(0o644)).unwrap();
-        BlockHistory::record(data.path(), watch::channel(Arc::default()).1);
-        assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
+    #[test]
+    fn comparing_the_changed_parts_equals_comparing_all() {
+        let mut random = StdRng::seed_from_u64(1);
+        let mut earlier = AddressFacts::default();
+        let [mut by_parts, mut whole] = [History::default(), History::default()];
+        for now in 1..500 {
+            let mut facts =
+                AddressFacts { now, definitions: earlier.definitions.clone(), ..AddressFacts::default() };
+            facts.definitions.entry(BLOCK_LIST.to_owned()).or_default();
+            let part = random.random_range(0..4);
+            let name = format!("{BLOCK_LIST}-{part:02}");
+            let entry = |host| SetEntry {
+                prefix: IpAddr::from(Ipv4Addr::new(192, 0, part, host)).into(),
+                expires: Some(now + random.random_range(1..12)),
+            };
+            let entries = (0..(now % 5) as u8).map(entry).collect();
+            facts.definitions.insert(name.clone(), SetDefinition { entries, ..SetDefinition::default() });
+            if now % 7 == 0 {
+                facts.definitions.remove(&name);
+            }
+
+            let all = blocks(&facts, &facts.definitions.keys().map(String::as_str).collect());
+            assert_eq!(compare(&mut by_parts, &earlier, &facts), whole.update(all, now), "at {now}");
+            earlier = facts;
+        }
+        assert_eq!(by_parts, whole);
     }
 }

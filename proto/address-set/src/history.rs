@@ -2,7 +2,7 @@
 //!
 //! The caller reports the current bans, and the history works out which have begun and ended. Times are Unix milliseconds.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
@@ -28,17 +28,38 @@ pub struct EndedBan<Cause> {
     pub ended: i64,
 }
 
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Changes<Cause> {
     pub begun: Vec<Ban<Cause>>,
     pub ended: Vec<EndedBan<Cause>>,
+    /// The known bans that have a new expiry.
+    rescheduled: Vec<Ban<Cause>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct History<Cause> {
-    active: Vec<Ban<Cause>>,
+#[serde(from = "Stored<Cause>", into = "Stored<Cause>")]
+pub struct History<Cause: Clone + Ord> {
+    active: BTreeMap<(IpNet, Cause), Ban<Cause>>,
     /// The oldest comes first.
     ended: VecDeque<EndedBan<Cause>>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Stored<Cause> {
+    active: Vec<Ban<Cause>>,
+    ended: VecDeque<EndedBan<Cause>>,
+}
+
+impl<Cause: Clone + Ord> From<Stored<Cause>> for History<Cause> {
+    fn from(Stored { active, ended }: Stored<Cause>) -> History<Cause> {
+        History { active: active.into_iter().map(|ban| (ban.key(), ban)).collect(), ended }
+    }
+}
+
+impl<Cause: Clone + Ord> From<History<Cause>> for Stored<Cause> {
+    fn from(History { active, ended }: History<Cause>) -> Stored<Cause> {
+        Stored { active: active.into_values().collect(), ended }
+    }
 }
 
 impl<Cause> EndedBan<Cause> {
@@ -49,42 +70,70 @@ impl<Cause> EndedBan<Cause> {
 }
 
 impl<Cause> Changes<Cause> {
+    /// Whether no ban has begun or ended.
     pub fn is_empty(&self) -> bool {
         self.begun.is_empty() && self.ended.is_empty()
     }
+
+    pub fn has_new_expiries(&self) -> bool {
+        !self.rescheduled.is_empty()
+    }
 }
 
-impl<Cause> Default for History<Cause> {
+impl<Cause: Clone + Ord> Default for History<Cause> {
     fn default() -> Self {
-        History { active: Vec::new(), ended: VecDeque::new() }
+        History { active: BTreeMap::new(), ended: VecDeque::new() }
     }
 }
 
 impl<Cause: Clone + Ord> History<Cause> {
     /// Replaces the active bans. A ban that was already known keeps its beginning, and takes the new expiry.
     pub fn update(&mut self, current: Vec<Ban<Cause>>, now: i64) -> Changes<Cause> {
-        let mut known: BTreeMap<_, _> = self.active.drain(..).map(|ban| (ban.key(), ban)).collect();
+        let all = self.active.values().cloned().collect();
+        self.replace(all, current, now)
+    }
+
+    /// Like [`History::update`], but only the bans in `replaced` can end by their absence.
+    pub fn replace(
+        &mut self,
+        replaced: Vec<Ban<Cause>>,
+        current: Vec<Ban<Cause>>,
+        now: i64,
+    ) -> Changes<Cause> {
         let current: BTreeMap<_, _> = current.into_iter().map(|ban| (ban.key(), ban)).collect();
-        let mut changes = Changes { begun: Vec::new(), ended: Vec::new() };
-        for (key, mut ban) in current {
-            match known.remove(&key) {
+        let absent: BTreeSet<_> =
+            replaced.iter().map(Ban::key).filter(|key| !current.contains_key(key)).collect();
+        let mut changes = Changes { begun: Vec::new(), ended: Vec::new(), rescheduled: Vec::new() };
+        for (key, ban) in current {
+            match self.active.get(&key) {
                 // The earlier ban had not expired when this one began, so both are the same ban.
                 Some(earlier) if earlier.expires.is_none_or(|expires| expires > ban.began) => {
-                    ban.began = earlier.began
+                    if earlier.expires != ban.expires {
+                        changes.rescheduled.push(Ban { began: earlier.began, ..ban });
+                    }
                 }
                 earlier => {
                     changes.ended.extend(earlier.map(|earlier| earlier.end(now)));
-                    changes.begun.push(ban.clone());
+                    changes.begun.push(ban);
                 }
             }
-            self.active.push(ban);
         }
-        changes.ended.extend(known.into_values().map(|ban| ban.end(now)));
+        changes.ended.extend(absent.iter().filter_map(|key| self.active.get(key)).map(|ban| ban.end(now)));
         changes.ended.sort_by_key(|ended| ended.ended);
-        self.ended.extend(changes.ended.iter().cloned());
+        self.apply(&changes);
         self.ended.retain(|ended| ended.ended > now - RETENTION_MS);
-        self.ended.drain(..self.ended.len().saturating_sub(MAX_ENDED));
         changes
+    }
+
+    /// Repeats the changes of an update.
+    pub fn apply(&mut self, changes: &Changes<Cause>) {
+        for ended in &changes.ended {
+            self.active.remove(&ended.ban.key());
+        }
+        self.active
+            .extend(changes.begun.iter().chain(&changes.rescheduled).map(|ban| (ban.key(), ban.clone())));
+        self.ended.extend(changes.ended.iter().cloned());
+        self.ended.drain(..self.ended.len().saturating_sub(MAX_ENDED));
     }
 
     pub fn has_active(&self) -> bool {
@@ -102,8 +151,8 @@ impl<Cause: Clone> Ban<Cause> {
         (self.prefix, self.cause.clone())
     }
 
-    fn end(self, now: i64) -> EndedBan<Cause> {
-        EndedBan { ended: self.expires.map_or(now, |expires| expires.min(now)), ban: self }
+    fn end(&self, now: i64) -> EndedBan<Cause> {
+        EndedBan { ended: self.expires.map_or(now, |expires| expires.min(now)), ban: self.clone() }
     }
 }
 
