@@ -53,6 +53,7 @@ use crate::fleet_status::{self, FleetStatus, StatusSources};
 use crate::hosts::HostResolver;
 use crate::planner::Recovery;
 use crate::stored;
+use crate::stored::index_edits::IndexWriter;
 use crate::takeover::{Confirmation, Exclusivity, GivenUp, UnloadedPolicies};
 use crate::{planner, revisions};
 use agents::Agents;
@@ -70,6 +71,7 @@ const MANY_OBJECTS: usize = 500;
 pub struct Reconciler {
     leadership: Leadership,
     index: Index,
+    index_writer: IndexWriter,
     /// The index has the source's state. Until then, the committed plans stay unchanged.
     is_synced: bool,
     agents: Agents,
@@ -126,6 +128,7 @@ impl Reconciler {
         Reconciler {
             leadership,
             index,
+            index_writer: IndexWriter::default(),
             is_synced: false,
             agents,
             takeover,
@@ -339,15 +342,19 @@ impl Reconciler {
     ) -> Result<Epoch, ProposeError> {
         let _spans = self.changes.step("commit");
         let fleet_plan = self.plans.current();
-        for blobs in fleet_plan.shards(committed) {
+        let mut shard_batches = fleet_plan.shards(committed);
+        // The last batch is committed with the plans, which saves a round of writes.
+        let last_shards = shard_batches.pop().unwrap_or_default();
+        for blobs in shard_batches {
             self.leadership.propose(Command::PutBlobs { blobs }).await?;
         }
         self.index.set_kept_filters(fleet_plan.kept_filters.values());
         self.index.set_active(fleet_plan.active_balancers(), fleet_plan.active_filters());
 
         let mut blobs = revisions::new(&self.index, committed, now());
+        blobs.extend(last_shards);
         // The index is committed with the plans, so that a restart finds both at the same version.
-        blobs.extend([stored::index::entry(self.index.state())]);
+        blobs.extend(self.index_writer.entries(self.index.state(), committed));
         blobs.extend(stored::surroundings::entry(self.index.state(), committed));
         blobs.extend(self.agents.turns_entry(committed));
         blobs.extend(trusted_networks::entry(&self.index, &fleet_plan.snapshot.fleet, committed));

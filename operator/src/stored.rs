@@ -4,6 +4,7 @@
 
 pub mod drains;
 pub mod index;
+pub mod index_edits;
 pub mod json;
 pub mod kept;
 pub mod mitigations;

@@ -25,7 +25,8 @@ pub fn filter_hash(filter: &Filter) -> Hash {
         steering,
     } = filter;
     let placement = (nodes, interfaces, attach, hook, mode, priority);
-    let mut bytes = encode(&(placement, default_action, malformed, allow_established, rules));
+    let mut bytes = encode(&(placement, default_action, malformed, allow_established));
+    bytes.extend(rules.encoded());
     if !steering.is_empty() {
         bytes.extend(encode(steering));
     }

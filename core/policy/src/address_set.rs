@@ -1,6 +1,7 @@
 //! A validated XdpAddressSet and the sources of its addresses.
 
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use ipnet::IpNet;
@@ -16,7 +17,8 @@ pub const BLOCK_LIST: &str = "sluice-blocked";
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetDefinition {
     pub object: ObjectRef,
-    pub entries: Vec<SetEntry>,
+    /// The copies of a definition share them.
+    pub entries: Arc<[SetEntry]>,
     pub lists: Vec<ListRef>,
     /// Names of the sets whose addresses are included.
     pub sets: Vec<String>,

@@ -10,6 +10,7 @@ use crate::mac::MacMatch;
 use crate::pattern::Patterns;
 use crate::payload::PayloadMatch;
 use crate::rollout::Rollout;
+use crate::rules::Rules;
 use crate::selection::{AttachMode, Hook, Interfaces, NodeSelector, ObjectRef};
 use crate::sparing::Sparing;
 use crate::steering::{Redirect, Shape, SteeringRule};
@@ -31,7 +32,7 @@ pub struct Filter {
     /// Passes packets that belong to the node's own connections before any rule is evaluated.
     #[serde(default)]
     pub allow_established: bool,
-    pub rules: Vec<Rule>,
+    pub rules: Rules,
     /// Expiry time in Unix milliseconds.
     #[serde(default)]
     pub expires: Option<i64>,

@@ -24,6 +24,7 @@ pub mod protection;
 mod ranges;
 mod redact;
 pub mod rollout;
+mod rules;
 pub mod selection;
 mod short_list;
 pub mod sparing;
@@ -52,6 +53,7 @@ pub use protection::{Defence, Protection, ProtectionMode, StandbyDecisions, Thre
 pub use ranges::Ranges;
 pub use redact::redact_url;
 pub use rollout::{Gates, Rollout, Share, Step};
+pub use rules::Rules;
 pub use selection::{AttachMode, Hook, Interfaces, NodeSelector, ObjectRef, Requirement};
 pub use short_list::short_list;
 pub use sparing::Sparing;

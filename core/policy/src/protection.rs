@@ -126,7 +126,7 @@ impl Protection {
             default_action: Action::Next,
             malformed: Malformed::Pass,
             allow_established: false,
-            rules: Vec::new(),
+            rules: Vec::new().into(),
             expires: None,
             rollout: None,
             steering: Vec::new(),

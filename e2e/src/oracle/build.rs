@@ -40,7 +40,7 @@ pub fn filter(name: &str, default_action: Action, rules: Vec<Rule>) -> Filter {
         steering: Vec::new(),
         upstream: None,
         standby: None,
-        rules,
+        rules: rules.into(),
     }
 }
 

@@ -138,7 +138,7 @@ fn exempt_sources_are_found_in_sets_of_every_size() {
         let set = of_v4.chain(of_v6).map(IpNet::from).collect();
         let mut filters = ports_alone().expect("the policies compile").world.filters;
         let exempt = Rule { action: Action::Next, ..Rule::allow_cluster(Hook::Xdp) };
-        filters[0].rules = vec![exempt];
+        filters[0].rules = vec![exempt].into();
         let node =
             Node::with_sets(filters, Vec::new(), [(CLUSTER.to_owned(), set)].into()).expect("it compiles");
         assert!(has_fast_path(&node));

@@ -120,7 +120,7 @@ fn alone(filter: Filter, sets: &Sets) -> NodeContext {
 }
 
 fn matches_one(rule: &Rule, filter: &Filter, sets: &Sets, frames: &[Vec<u8>]) -> bool {
-    let world = alone(Filter { rules: vec![rule.clone()], ..filter.clone() }, sets);
+    let world = alone(Filter { rules: vec![rule.clone()].into(), ..filter.clone() }, sets);
     frames
         .iter()
         .any(|frame| evaluate(&world, INTERFACE, frame).matched.iter().any(|met| met.entry.name == rule.name))

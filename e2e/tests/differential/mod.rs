@@ -89,7 +89,8 @@ fn an_agent_accepts_a_plan_without_failsafe_exceptions() {
         return;
     }
     let filters = one_of_each().expect("the policies compile").world.filters.into_iter();
-    let closed = filters.map(|filter| Filter { rules: Vec::new(), default_action: Action::Drop, ..filter });
+    let closed =
+        filters.map(|filter| Filter { rules: Vec::new().into(), default_action: Action::Drop, ..filter });
     let mut node = Node::new(closed.collect(), Vec::new()).expect("the policies compile");
     node.plan.failsafe.disabled = Exception::ALL.into();
     AppliedPlans::open().expect("the datapath opens").put(&node).expect("the plan is accepted");

@@ -125,7 +125,7 @@ fn follow(filters: &mut Vec<Filter>, at: usize, Warning { rule, message, .. }: &
     if message.contains("a filter of its own") {
         filters.push(Filter {
             priority,
-            rules,
+            rules: rules.into(),
             allow_established: false,
             default_action: Action::Next,
             ..filters[at].clone()

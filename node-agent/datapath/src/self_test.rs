@@ -176,7 +176,7 @@ mod tests {
             steering: Vec::new(),
             upstream: None,
             standby: None,
-            rules: vec![Rule { action: Action::Drop, ..Rule::allow_cluster(Hook::Xdp) }],
+            rules: vec![Rule { action: Action::Drop, ..Rule::allow_cluster(Hook::Xdp) }].into(),
         };
         let plan = sluice_compile::compile(&sluice_compile::ClassInput {
             filters: vec![&filter],

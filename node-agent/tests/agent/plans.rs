@@ -93,7 +93,7 @@ fn filter(generation: i64, interface: &str, rule: &str, action: Action, matches:
         steering: Vec::new(),
         upstream: None,
         standby: None,
-        rules: vec![rule],
+        rules: vec![rule].into(),
     }
 }
 

@@ -155,6 +155,20 @@ impl IndexEntry {
         self.errors.clear();
     }
 
+    /// Takes the version of `earlier`, if both are valid versions of a set or of a filter without a staged rollout.
+    pub(crate) fn revert_edit(&mut self, earlier: &IndexEntry) {
+        let is_plain = |entry: &IndexEntry| {
+            matches!(entry.last_valid, Some(Policy::Filter(_) | Policy::Set(_)))
+                && entry.errors.is_empty()
+                && entry.rollout.is_none()
+        };
+        if is_plain(self) && is_plain(earlier) {
+            self.generation = earlier.generation;
+            self.spec = earlier.spec;
+            self.last_valid.clone_from(&earlier.last_valid);
+        }
+    }
+
     /// Returns the active version, if it is a protection.
     pub fn protection(&self) -> Option<&Protection> {
         self.earlier_protection.as_deref().or(self.newest_protection())

@@ -136,8 +136,7 @@ impl Index {
         self.apply_deletions(&desired);
 
         let sets_changed = self.sets.update(&self.state.entries, &self.state.hosts, &desired.lists);
-        self.activate_protections();
-        unloaded_sets::update(&mut self.state, &self.sets);
+        self.follow_sets();
 
         if let Some(fleet) = &desired.fleet {
             self.state.fleet = discovery::complete(fleet, &desired, &before.fleet);
@@ -231,6 +230,9 @@ impl Index {
 
     /// Stores the results of the feeds. Returns true if any set changed.
     pub fn set_feeds(&mut self, feeds: Arc<Feeds>) -> bool {
+        if self.sets.feeds == feeds {
+            return false;
+        }
         self.sets.feeds = feeds;
         self.resolve_sets()
     }
@@ -301,9 +303,14 @@ impl Index {
     fn resolve_sets(&mut self) -> bool {
         let lists = &self.desired.lists;
         let changed = self.sets.update(&self.state.entries, &self.state.hosts, lists);
+        self.follow_sets();
+        changed
+    }
+
+    /// Updates the state that depends on which sets have contents.
+    fn follow_sets(&mut self) {
         self.activate_protections();
         unloaded_sets::update(&mut self.state, &self.sets);
-        changed
     }
 
     /// Records a node from its agent's `Hello` or updated facts. Returns true if the record changed.
@@ -349,6 +356,8 @@ impl Index {
             balancers.into_iter().map(|balancer| (balancer.object.uid.as_str(), balancer)).collect();
         let filters: BTreeMap<&str, &Filter> =
             filters.into_iter().map(|filter| (filter.object.uid.as_str(), filter)).collect();
+        let used_sets = sets::in_use(&self.state.entries);
+        let entry_count = self.state.entries.len();
         for entry in self.state.entries.values_mut() {
             if let Some(balancer) = balancers.get(entry.uid.as_str()) {
                 entry.active_balancer = Some((*balancer).clone());
@@ -360,7 +369,11 @@ impl Index {
             }
         }
         self.remove_unused_sets();
-        self.resolve_sets();
+        if self.state.entries.len() == entry_count && sets::in_use(&self.state.entries) == used_sets {
+            self.follow_sets();
+        } else {
+            self.resolve_sets();
+        }
     }
 
     /// Returns the Kubernetes cluster's node addresses and pod ranges. `None` in directory mode.

@@ -119,7 +119,7 @@ fn entries_beside_feeds(name: &str, definitions: &Definitions<'_>) -> Option<Add
     if !has_feed {
         return None;
     }
-    Some(included.values().flat_map(|set| &set.entries).map(|entry| entry.prefix).collect())
+    Some(included.values().flat_map(|set| set.entries.iter()).map(|entry| entry.prefix).collect())
 }
 
 fn is_same(old: &Resolution, new: &Resolution) -> bool {

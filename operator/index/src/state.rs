@@ -6,15 +6,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use sluice_plan::{Fleet, Hash};
 use sluice_policy::{AddressPool, Filter};
 
 use crate::desired::ObjectKey;
+use crate::encoder::Encoder;
 use crate::entry::{IndexEntry, uid_by_name};
 use crate::hosts::HostState;
 use crate::node::Node;
-use crate::previous_release;
 use crate::service::ServiceFacts;
 
 /// The maximum number of deleted objects whose generation is remembered.
@@ -24,7 +24,8 @@ const MAX_REMEMBERED_DELETIONS: usize = 1_000;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct IndexState {
-    #[serde(rename = "held", with = "pairs")]
+    /// [`Encoder`] writes them.
+    #[serde(rename = "held", deserialize_with = "from_pairs", skip_serializing)]
     pub entries: BTreeMap<ObjectKey, IndexEntry>,
     pub nodes: BTreeMap<String, Node>,
     /// The hash of the cluster's node names and labels.
@@ -65,8 +66,20 @@ pub struct IndexState {
 impl IndexState {
     /// Returns the stored form, which is JSON.
     pub fn encode(&self) -> Vec<u8> {
-        let stored = previous_release::Index::new(self, self.mass_deletion());
-        serde_json::to_vec(&stored).expect("the index has string keys only")
+        Encoder::default().encode(self)
+    }
+
+    /// Whether the only changes since `earlier` are valid edits of sets, and of filters without a staged rollout.
+    ///
+    /// An operator that starts from `earlier` reaches the same plans by reading the source.
+    pub fn only_edits(&self, earlier: &IndexState) -> bool {
+        let mut reverted = self.clone();
+        for (key, entry) in &mut reverted.entries {
+            if let Some(earlier) = earlier.entries.get(key) {
+                entry.revert_edit(earlier);
+            }
+        }
+        reverted == *earlier
     }
 
     /// Returns the number of objects in an unconfirmed mass deletion, if there is one.
@@ -90,22 +103,10 @@ impl IndexState {
     }
 }
 
-/// Stores a map as a list of pairs, because JSON has only strings as keys.
-mod pairs {
-    use std::collections::BTreeMap;
-
-    use serde::{Deserialize, Deserializer, Serializer};
-
-    use super::{IndexEntry, ObjectKey};
-
-    type Entries = BTreeMap<ObjectKey, IndexEntry>;
-
-    pub fn serialize<S: Serializer>(entries: &Entries, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq(entries)
-    }
-
-    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Entries, D::Error> {
-        let pairs = Vec::<(ObjectKey, IndexEntry)>::deserialize(deserializer)?;
-        Ok(pairs.into_iter().collect())
-    }
+/// The entries are stored as a list of pairs, because JSON has only strings as keys.
+fn from_pairs<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<BTreeMap<ObjectKey, IndexEntry>, D::Error> {
+    let pairs = Vec::<(ObjectKey, IndexEntry)>::deserialize(deserializer)?;
+    Ok(pairs.into_iter().collect())
 }

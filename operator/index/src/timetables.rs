@@ -95,7 +95,7 @@ impl Timetables {
 fn timed_entries(name: &str, definitions: &Definitions<'_>, list: Lists<'_>, now: i64) -> Vec<(i64, IpNet)> {
     let mut timed = Vec::new();
     for set in included_sets(name, definitions).into_values() {
-        for entry in &set.entries {
+        for entry in set.entries.iter() {
             if let Some(expiry) = entry.expires
                 && expiry > now
             {

@@ -133,7 +133,7 @@ fn set_warning_for_rule(
     let mut rules: Vec<Rule> =
         filter.rules[..position].iter().filter(|earlier| !drops_or_redirects(earlier)).cloned().collect();
     rules.push(with_set_contents(rule, cluster));
-    let isolated = Filter { rules, default_action: Action::Next, ..filter.clone() };
+    let isolated = Filter { rules: rules.into(), default_action: Action::Next, ..filter.clone() };
     let warning = rule_warning(&isolated, before, cluster)?;
 
     let message = format!(

@@ -38,7 +38,7 @@ pub fn lint(filter: &Filter, context: &LintContext) -> Vec<Warning> {
     warnings.extend(rates::warnings(filter, &bounds));
     warnings.extend(dns_ports::warnings(filter));
     warnings.extend(failsafe::warnings(filter, &bounds, context));
-    warnings.sort_by_key(|warning| rule_position(filter, warning).unwrap_or(filter.rules.len()));
+    warnings.sort_by_cached_key(|warning| rule_position(filter, warning).unwrap_or(filter.rules.len()));
 
     warnings.extend(allow_list::warning(filter, context.before));
     warnings.extend(interface_name_warnings(&filter.interfaces));

@@ -115,7 +115,9 @@ fn an_unread_list_blocks_the_contents_and_a_broken_one_keeps_them() {
 #[test]
 fn an_entry_is_removed_when_it_expires() {
     let mut set = set(&["192.0.2.0/24", "198.51.100.0/24", "203.0.113.0/24"], &[], &[]);
-    (set.entries[1].expires, set.entries[2].expires) = (Some(2000), Some(1000));
+    let entries = Arc::make_mut(&mut set.entries);
+    entries[1].expires = Some(2000);
+    entries[2].expires = Some(1000);
     let sets = [("set", &set)];
     let at = |now| resolved(&sets, &BTreeMap::new(), &All::new(), now);
     assert_eq!((prefixes(&at(999), "set").len(), at(999)["set"].next_expiry), (3, Some(1000)));

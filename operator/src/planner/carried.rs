@@ -1,6 +1,7 @@
 //! Encodes the policies that travel with a plan, so that a node can hand them back after the store is lost.
 
 use std::collections::BTreeMap;
+use std::io::Cursor;
 
 use serde::{Deserialize, Serialize};
 use sluice_index::{Class, ServiceFacts};
@@ -58,12 +59,6 @@ impl CarriedFilter {
     }
 }
 
-impl Carried {
-    pub fn encode(&self) -> Bytes {
-        serde_json::to_vec(self).expect("a policy has string keys only").into()
-    }
-}
-
 impl Planner<'_> {
     /// Returns as many policies of the class as fit the limit. It leaves out mitigations, which a new leader finds again.
     pub(super) fn carried_policies(&self, class: &Class, plan: &NodePlan) -> Vec<Bytes> {
@@ -89,11 +84,14 @@ impl Planner<'_> {
         });
 
         let mut documents = Vec::new();
-        let mut room = MAX_POLICY_BYTES;
-        for document in filters.chain(peers).chain(balancers).map(|policy| policy.encode()) {
-            if let Some(rest) = room.checked_sub(document.len()) {
-                room = rest;
-                documents.push(document);
+        let mut room = vec![0; MAX_POLICY_BYTES];
+        for policy in filters.chain(peers).chain(balancers) {
+            // The encoding stops as soon as a policy turns out not to fit.
+            let mut cursor = Cursor::new(&mut room[..]);
+            if serde_json::to_writer(&mut cursor, &policy).is_ok() {
+                let length = cursor.position() as usize;
+                documents.push(Bytes::copy_from_slice(&room[..length]));
+                room.truncate(room.len() - length);
             }
         }
         documents

@@ -111,6 +111,7 @@ impl Plans {
         if !plan.drains.is_empty() || committed.blobs.contains_key(AllDrains::KEY) {
             blobs.extend([plan.drains.entry(), DrainRulesMarker.entry()]);
         }
+        blobs.retain(|key, bytes| committed.blobs.get(key) != Some(bytes));
 
         let (classes, sets) = plan.fleet(committed);
         let rings = Bytes::from(encode(&plan.rings));

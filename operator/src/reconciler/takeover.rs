@@ -17,7 +17,7 @@ use super::agents::Agents;
 use crate::clock::monotonic_ms;
 use crate::planner::{FleetPlan, Frozen, KeptClass};
 use crate::stored;
-use crate::stored::index::INDEX;
+use crate::stored::index_edits::INDEX;
 use crate::takeover::{AheadNode, Comparison, Exclusivity, Kept, KeptByNode, Loss};
 
 /// Only `recover` goes above this incarnation. A faulty agent could otherwise use up the numbers that `recover` accepts.

@@ -87,7 +87,7 @@ async fn begin(raft: &Raft) {
     index.begin_rollouts(monotonic_ms());
     let filters = index.snapshot().filters;
     index.set_active([], filters.iter().map(AsRef::as_ref));
-    let blobs = [stored::index::entry(index.state())].into();
+    let blobs = IndexWriter::default().entries(index.state(), &State::default()).into_iter().collect();
     raft.propose(Command::PutBlobs { blobs }).await.unwrap();
 }
 

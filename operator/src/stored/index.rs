@@ -5,19 +5,15 @@ use std::sync::Arc;
 
 use serde_json::{Map, Value};
 use sluice_index::IndexState;
-use sluice_raft::{Blob, Bytes, Command, Leadership, Lineage, ProposeError, State};
+use sluice_raft::{Blob, Command, Leadership, Lineage, ProposeError, State};
 
+use super::index_edits::{self, INDEX};
 use super::json::{Unreadable, read_whole};
 
-pub const INDEX: &str = "index";
 /// The key of the last index that a leader could not read.
 pub const SET_ASIDE: &str = "index-set-aside";
 
 type Fields = Map<String, Value>;
-
-pub fn entry(state: &IndexState) -> (String, Bytes) {
-    (INDEX.to_owned(), state.encode().into())
-}
 
 /// Returns the index with which a new leader starts. An unreadable one, as from a later release, counts as lost.
 ///
@@ -48,8 +44,8 @@ async fn set_aside(leadership: &Leadership, committed: &State) -> Result<(), Pro
 /// # Errors
 /// The index is damaged, or a later release has written it.
 pub fn read(committed: &State) -> Result<IndexState, Unreadable> {
-    let Some(bytes) = committed.blobs.get(INDEX) else { return Ok(IndexState::default()) };
-    let mut state = decode(bytes)?;
+    let Some(bytes) = index_edits::read(committed)? else { return Ok(IndexState::default()) };
+    let mut state = decode(&bytes)?;
     // Plans from this index alone would take the kept objects off their nodes.
     super::kept::read(committed)?;
     super::surroundings::restore(&mut state, committed);

@@ -9,6 +9,8 @@ pub enum Unreadable {
     Json(#[from] serde_json::Error),
     #[error("unknown field {0}")]
     UnknownField(String),
+    #[error("{0} is missing or damaged")]
+    Damaged(String),
 }
 
 /// # Errors

@@ -54,12 +54,13 @@ mod tests {
 
     use super::*;
     use crate::stored::index;
+    use crate::stored::index_edits::INDEX;
 
     #[test]
     fn they_survive_a_restart_outside_the_index() {
         let mut state = IndexState::default();
         state.nodes.insert("edge-1".to_owned(), Node::default());
-        let plain_index = index::entry(&state);
+        let plain_index = state.encode();
         assert_eq!(entry(&state, &State::default()), None);
 
         let node = Node {
@@ -68,10 +69,11 @@ mod tests {
             ..Node::default()
         };
         state.nodes.insert("edge-1".to_owned(), node);
-        assert_eq!(index::entry(&state), plain_index);
+        assert_eq!(state.encode(), plain_index);
 
         let mut committed = State::default();
-        committed.blobs = entry(&state, &committed).into_iter().chain([plain_index]).collect();
+        committed.blobs =
+            entry(&state, &committed).into_iter().chain([(INDEX.to_owned(), plain_index.into())]).collect();
         assert_eq!(index::read(&committed).expect("an index").nodes, state.nodes);
         assert_eq!(entry(&state, &committed), None);
     }

@@ -19,7 +19,8 @@ use sluice_index::{IndexState, ObjectKey};
 use sluice_plan::{Discard, NodePlan, Schema, ServiceSettings};
 use sluice_raft::{Blob, Options, Raft, State, Successors};
 
-use super::index::{self, INDEX};
+use super::index;
+use super::index_edits::INDEX;
 use super::mitigations;
 use crate::planner::{AllDrains, AllRings};
 use crate::protection::usual_rates::KeptRates;

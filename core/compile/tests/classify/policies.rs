@@ -31,7 +31,15 @@ fn filter() -> impl Strategy<Value = Filter> {
         }
         let (mode, priority, default_action, malformed, established) = settings;
         let allow_established = established.is_some();
-        Filter { mode, priority, default_action, malformed, allow_established, rules, ..empty("filter") }
+        Filter {
+            mode,
+            priority,
+            default_action,
+            malformed,
+            allow_established,
+            rules: rules.into(),
+            ..empty("filter")
+        }
     })
 }
 
@@ -263,12 +271,12 @@ pub fn empty(name: &str) -> Filter {
         steering: Vec::new(),
         upstream: None,
         standby: None,
-        rules: Vec::new(),
+        rules: Vec::new().into(),
     }
 }
 
 pub fn everything_dropped() -> Vec<Filter> {
-    vec![Filter { rules: vec![drop("all", Match::default())], ..empty("closed") }]
+    vec![Filter { rules: vec![drop("all", Match::default())].into(), ..empty("closed") }]
 }
 
 fn in_set(name: &str) -> Option<PrefixSet> {
@@ -348,7 +356,12 @@ pub fn sample() -> Vec<Filter> {
         bytes(7),
         drop("tiny", Match { fragments: vec![FragmentKind::Tiny], protocols: vec![47], ..Match::default() }),
     ];
-    vec![Filter { rules, malformed: Malformed::Drop, allow_established: true, ..empty("sample") }]
+    vec![Filter {
+        rules: rules.into(),
+        malformed: Malformed::Drop,
+        allow_established: true,
+        ..empty("sample")
+    }]
 }
 
 /// Uses layer 3, which later fragments have, so that every element of the table is reachable.
@@ -392,7 +405,7 @@ pub fn simple() -> impl Strategy<Value = Vec<Filter>> {
         for (index, rule) in rules.iter_mut().enumerate() {
             rule.name = format!("rule-{index}");
         }
-        vec![Filter { default_action, malformed, allow_established, rules, ..empty("simple") }]
+        vec![Filter { default_action, malformed, allow_established, rules: rules.into(), ..empty("simple") }]
     })
 }
 
@@ -458,5 +471,10 @@ pub fn simple_sample() -> Vec<Filter> {
         drop("source-port", Match { source_ports: port(53, 60), ..Match::default() }),
         drop("port", Match { destination_ports: port(8000, 8100), ..Match::default() }),
     ];
-    vec![Filter { rules, malformed: Malformed::Drop, allow_established: true, ..empty("simple") }]
+    vec![Filter {
+        rules: rules.into(),
+        malformed: Malformed::Drop,
+        allow_established: true,
+        ..empty("simple")
+    }]
 }

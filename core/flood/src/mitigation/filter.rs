@@ -118,7 +118,7 @@ impl Mitigation {
             mode,
             priority: PRIORITY,
             expires: Some(self.deadline),
-            rules,
+            rules: rules.into(),
             ..protection.sampling_filter()
         })
     }

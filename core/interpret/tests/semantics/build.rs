@@ -116,7 +116,7 @@ pub fn filter(name: &str, rules: Vec<Rule>) -> Filter {
         steering: Vec::new(),
         upstream: None,
         standby: None,
-        rules,
+        rules: rules.into(),
     }
 }
 

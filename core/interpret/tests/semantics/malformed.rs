@@ -110,7 +110,8 @@ fn malformed_setting_applies_only_if_no_rule_decides() {
             "{setting:?} {default:?}"
         );
         assert!(outcome.malformed && outcome.rule.is_none());
-        filter.rules = vec![rule("tcp", Action::Drop, Match { protocols: vec![6], ..Match::default() })];
+        filter.rules =
+            vec![rule("tcp", Action::Drop, Match { protocols: vec![6], ..Match::default() })].into();
         let with_rule = world(vec![filter]);
         assert_eq!(on_eth0(&with_rule, &runt).rule, Some("tcp"));
     }

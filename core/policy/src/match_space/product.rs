@@ -1,6 +1,8 @@
 //! The packets of one kind that a match accepts.
 
+use std::borrow::Cow;
 use std::ops::{Index, IndexMut};
+use std::sync::LazyLock;
 
 use sluice_plan::protocol::{ICMP, ICMPV6, TCP, UDP};
 
@@ -12,7 +14,11 @@ use crate::ranges::Ranges;
 
 /// One set of values for each field. A packet belongs to the product if each of its fields has a value from that set.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Product([Ranges; Field::ALL.len()]);
+pub struct Product([Cow<'static, Ranges>; Field::ALL.len()]);
+
+/// By kind of packet, all values of each field. A match restricts few fields, and borrows the others from here.
+static ALL_VALUES: LazyLock<[[Ranges; Field::ALL.len()]; PacketKind::ALL.len()]> =
+    LazyLock::new(|| PacketKind::ALL.map(|kind| Field::ALL.map(|field| field.values(kind))));
 
 impl Index<Field> for Product {
     type Output = Ranges;
@@ -24,7 +30,7 @@ impl Index<Field> for Product {
 
 impl IndexMut<Field> for Product {
     fn index_mut(&mut self, field: Field) -> &mut Ranges {
-        &mut self.0[field as usize]
+        self.0[field as usize].to_mut()
     }
 }
 
@@ -45,7 +51,7 @@ impl Product {
     }
 
     pub(super) fn everything(kind: PacketKind) -> Product {
-        Product(Field::ALL.map(|field| field.values(kind)))
+        Product(ALL_VALUES[kind as usize].each_ref().map(Cow::Borrowed))
     }
 
     pub(super) fn at_most(
@@ -96,27 +102,27 @@ impl Product {
     }
 
     pub(super) fn intersection(&self, other: &Product) -> Option<Product> {
-        Product(Field::ALL.map(|field| self[field].intersection(&other[field]))).unless_empty()
+        Product(Field::ALL.map(|field| Cow::Owned(self[field].intersection(&other[field])))).unless_empty()
     }
 
     /// Like [`Product::intersection`], but keeps the tokens of `self` unless those of `other` are a subset.
     pub(super) fn overlap(&self, other: &Product) -> Option<Product> {
         let common = |field: Field| {
             if field.holds_tokens() && !self[field].covers(&other[field]) {
-                self[field].clone()
+                self.0[field as usize].clone()
             } else {
-                self[field].intersection(&other[field])
+                Cow::Owned(self[field].intersection(&other[field]))
             }
         };
         Product(Field::ALL.map(common)).unless_empty()
     }
 
     fn unless_empty(self) -> Option<Product> {
-        if self.0.iter().any(Ranges::is_empty) { None } else { Some(self) }
+        if self.0.iter().any(|values| values.is_empty()) { None } else { Some(self) }
     }
 
     fn narrow(&mut self, field: Field, values: &Ranges) {
-        self[field] = self[field].intersection(values);
+        self.0[field as usize] = Cow::Owned(self[field].intersection(values));
     }
 
     /// A later fragment with an unknown protocol may belong to any of the protocols.

@@ -74,6 +74,6 @@ fn passing(names: Vec<String>) -> Filter {
         steering: Vec::new(),
         upstream: None,
         standby: None,
-        rules: Vec::new(),
+        rules: Vec::new().into(),
     }
 }

@@ -41,8 +41,8 @@ fn counted(datapath: &Datapath, name: &str) -> (u64, u64) {
 #[test]
 fn a_connection_of_the_node_works_behind_a_filter_that_drops_everything() {
     // Without rules, the entries are constants of the program.
-    let forms =
-        [Hook::Xdp, Hook::TcIngress].map(|hook| [closed(hook), Filter { rules: Vec::new(), ..closed(hook) }]);
+    let forms = [Hook::Xdp, Hook::TcIngress]
+        .map(|hook| [closed(hook), Filter { rules: Vec::new().into(), ..closed(hook) }]);
     for form in forms.into_iter().flatten() {
         world::run(move |world| {
             let (eth, peer) = host(world);

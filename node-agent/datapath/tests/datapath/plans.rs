@@ -69,7 +69,7 @@ pub fn filter(name: &str, interfaces: &[&str], rules: Vec<Rule>) -> Filter {
         steering: Vec::new(),
         upstream: None,
         standby: None,
-        rules,
+        rules: rules.into(),
     }
 }
 

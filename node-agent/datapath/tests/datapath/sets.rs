@@ -172,10 +172,10 @@ fn interfaces_with_and_without_set_rules_share_a_plan() {
         let applied = datapath.apply(&compile(&[asks.clone(), others.clone()]), &interfaces).unwrap();
         assert_eq!(applied.loaded, 2);
         // The same holds for inlined rules.
-        let asks = Filter { rules: vec![drop_port(7)], ..asks };
+        let asks = Filter { rules: vec![drop_port(7)].into(), ..asks };
         let named = Rule { action: Action::Drop, ..from_bad("bad", Match::default()) };
         for rules in [vec![drop_port(7)], vec![named]] {
-            let asks = Filter { rules, ..asks.clone() };
+            let asks = Filter { rules: rules.into(), ..asks.clone() };
             let plan = compile(&[asks, others.clone()]);
             datapath.offer_sets(bad(&["203.0.113.0/24"]));
             datapath.apply(&plan, &interfaces).unwrap();

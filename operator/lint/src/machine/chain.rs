@@ -1,7 +1,7 @@
 //! The enforced rules that a packet meets on one interface, across all filters and hooks.
 
-use std::borrow::Cow;
 use std::cell::OnceCell;
+use std::ops::Deref;
 
 use sluice_policy::match_space::{MatchSpace, PacketKind};
 use sluice_policy::{Action, AttachMode, Filter, Hook, LaterFragments, Match, Mode, PrefixSet, Rule};
@@ -30,9 +30,26 @@ pub struct Step<'a> {
     pub hook: Hook,
     /// The filter's position in the chain.
     pub position: usize,
-    pub rule: Cow<'a, Rule>,
+    pub rule: StepRule<'a>,
     /// Indexed by [`Scope`], and computed on first use.
     bounds: [OnceCell<Box<Bounds>>; 2],
+}
+
+/// Unlike a `Cow`, it takes no room for a whole rule.
+pub enum StepRule<'a> {
+    Written(&'a Rule),
+    Implied(Box<Rule>),
+}
+
+impl Deref for StepRule<'_> {
+    type Target = Rule;
+
+    fn deref(&self) -> &Rule {
+        match self {
+            StepRule::Written(rule) => rule,
+            StepRule::Implied(rule) => rule,
+        }
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -101,13 +118,13 @@ impl<'a> Step<'a> {
             let mut add =
                 |rule| steps.push(Step { filter, hook, position, rule, bounds: Default::default() });
             if filter.allow_established {
-                add(Cow::Owned(unconditional_rule(ESTABLISHED, Action::Pass, filter.hook)));
+                add(unconditional_rule(ESTABLISHED, Action::Pass, filter.hook));
             }
             for rule in &filter.rules {
-                add(Cow::Borrowed(rule));
+                add(StepRule::Written(rule));
             }
             if filter.default_action != Action::Next {
-                add(Cow::Owned(unconditional_rule(DEFAULT, filter.default_action, filter.hook)));
+                add(unconditional_rule(DEFAULT, filter.default_action, filter.hook));
             }
         }
         steps
@@ -197,8 +214,9 @@ impl<'a> Step<'a> {
     }
 }
 
-fn unconditional_rule(name: &str, action: Action, hook: Hook) -> Rule {
-    Rule { name: name.to_owned(), action, matches: Match::default(), ..Rule::allow_cluster(hook) }
+fn unconditional_rule(name: &str, action: Action, hook: Hook) -> StepRule<'static> {
+    let rule = Rule { name: name.to_owned(), action, matches: Match::default(), ..Rule::allow_cluster(hook) };
+    StepRule::Implied(Box::new(rule))
 }
 
 /// Returns the packets with a transport header that may match.

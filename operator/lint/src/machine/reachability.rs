@@ -7,6 +7,7 @@ use sluice_policy::{Action, AttachMode, CLUSTER, Filter, Hook, Match, TcpFlags, 
 
 use super::Interface;
 use super::chain::{Chain, Scope, Step, at_most};
+use crate::bounds::Hull;
 use crate::shadowing::{TerminalRule, shadowing};
 use crate::traffic_class::{ACK, SYN, TCP, UDP, protocol};
 use crate::warning::{Reason, Warning};
@@ -22,8 +23,11 @@ pub fn within(filter: &Filter) -> Vec<Warning> {
     steps.retain(|step| !step.is_default());
     let mut search = Search::default();
     let mut warnings = Vec::new();
+    let hulls = Vec::from_iter(steps.iter().map(|step| Hull::of(&step.bounds(Scope::AllPackets).at_most)));
     for (index, step) in steps.iter().enumerate() {
         let before = &steps[..index];
+        let near =
+            before.iter().zip(&hulls).filter(|(_, hull)| hull.meets(&hulls[index])).map(|(other, _)| other);
         let after = &steps[index + 1..];
         let bounds = step.bounds(Scope::AllPackets);
         let mut warn = |reason, message| {
@@ -34,7 +38,7 @@ pub fn within(filter: &Filter) -> Vec<Warning> {
         if bounds.at_most.is_empty() {
             let message = "never matches: no packet can meet all of its conditions: split it into two rules, or remove it";
             warn(Reason::NeverMatches, message.to_owned());
-        } else if let Some(rules) = shadowing_rules(step, before) {
+        } else if let Some(rules) = shadowing_rules(step, near) {
             let rules = short_list(&rules, MAX_NAMED_RULES, ", ");
             warn(
                 Reason::Shadowed,
@@ -118,7 +122,10 @@ impl<'c> DecidingRules<'c> {
 }
 
 /// Returns the names of earlier rules that together decide all packets of `step`, including replies and fragments.
-fn shadowing_rules<'c>(step: &Step, before: &'c [Step<'_>]) -> Option<Vec<&'c str>> {
+fn shadowing_rules<'c, 'a: 'c>(
+    step: &Step,
+    before: impl IntoIterator<Item = &'c Step<'a>>,
+) -> Option<Vec<&'c str>> {
     let packets = &step.bounds(Scope::AllPackets).at_most;
     let mut deciding = DecidingRules::default();
     for other in before {

@@ -21,12 +21,17 @@ pub fn of(facts: &AddressFacts, addresses: impl IntoIterator<Item = IpAddr>) -> 
     let mut listings = Listings::from_iter(addresses.into_iter().map(|address| (address, Vec::new())));
     for (name, set) in &facts.definitions {
         let members = listings.iter_mut().filter(|(address, _)| contains(facts, name, **address));
-        let mut members = BTreeMap::from_iter(members.map(|(address, of_address)| (*address, of_address)));
+        let mut members =
+            Vec::from_iter(members.map(|(address, of_address)| (position(*address), *address, of_address)));
         if members.is_empty() {
             continue;
         }
         for (entry, comment) in facts.live_entries(set) {
-            for (_, of_address) in members.range_mut(entry.prefix.network()..=entry.prefix.broadcast()) {
+            let start = position(entry.prefix.network());
+            let first = members.partition_point(|(position, ..)| *position < start);
+            let in_prefix =
+                members[first..].iter_mut().take_while(|(_, address, _)| entry.prefix.contains(address));
+            for (.., of_address) in in_prefix {
                 of_address.push(AddressListing {
                     set: set.object.name.clone(),
                     list: String::new(),
@@ -36,11 +41,19 @@ pub fn of(facts: &AddressFacts, addresses: impl IntoIterator<Item = IpAddr>) -> 
                 });
             }
         }
-        for (address, of_address) in members {
+        for (_, address, of_address) in members {
             of_address.extend(lists(facts, set, address));
         }
     }
     listings
+}
+
+/// Returns a key with the order of the addresses, which compares faster than they do.
+fn position(address: IpAddr) -> (u8, u128) {
+    match address {
+        IpAddr::V4(address) => (4, address.to_bits().into()),
+        IpAddr::V6(address) => (6, address.to_bits()),
+    }
 }
 
 fn lists(facts: &AddressFacts, set: &SetDefinition, address: IpAddr) -> impl Iterator<Item = AddressListing> {

@@ -402,7 +402,7 @@ async fn an_unreadable_index_counts_as_a_lost_store() {
     let enforced = leader.planned("a");
 
     let later = Bytes::from_static(br#"{"laterField": 1}"#);
-    let key = stored::index::INDEX.to_owned();
+    let key = stored::index_edits::INDEX.to_owned();
     leader.raft.propose(Command::PutBlob { key, bytes: later.clone() }).await.unwrap();
     leader.reconciler = new_leader(&leader.raft).await;
     leader.reconciler.takeover.set_exclusivity(Exclusivity::AllReplicas(1));

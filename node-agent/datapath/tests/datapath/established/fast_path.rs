@@ -31,7 +31,10 @@ fn firewall(mode: Mode, more: Vec<Rule>) -> NodePlan {
         default_action: Action::Next,
         ..filter("first", &["eth0"], rules)
     };
-    compile(&[first, Filter { rules: vec![at_port("open", Action::Pass, 80)], ..super::closed(Hook::Xdp) }])
+    compile(&[
+        first,
+        Filter { rules: vec![at_port("open", Action::Pass, 80)].into(), ..super::closed(Hook::Xdp) },
+    ])
 }
 
 #[test]

@@ -57,7 +57,9 @@ fn allow_established_agrees_with_conntrack() {
             let (eth, peer) = host(world);
             let (scene, mut datapath) = (Scene::around(world, peer), world.open());
             if is_sluice {
-                datapath.apply(&compile(&[Filter { rules: Vec::new(), ..closed(Hook::Xdp) }]), &eth).unwrap();
+                datapath
+                    .apply(&compile(&[Filter { rules: Vec::new().into(), ..closed(Hook::Xdp) }]), &eth)
+                    .unwrap();
             } else {
                 command("nft", &[FIREWALL]);
             }

@@ -101,7 +101,7 @@ fn an_open_connection_survives_the_first_filter_and_the_removal_of_its_rule() {
         let mut datapath = world.open();
         let older = Connection::to(ENDS[0].1, &peer);
         let rules = vec![rule("tcp", Action::Pass, Match { protocols: vec![6], ..Match::default() })];
-        apply(&mut datapath, &[Filter { rules, ..outgoing() }], &eth);
+        apply(&mut datapath, &[Filter { rules: rules.into(), ..outgoing() }], &eth);
         let allowed = Connection::to(ENDS[1].1, &peer);
         apply(&mut datapath, &[outgoing()], &eth);
         for Connection { mut client, mut served } in [older, allowed] {

@@ -207,7 +207,7 @@ fn a_connection_is_refused_only_if_no_first_packet_could_have_passed() {
             }
 
             let mut datapath = world.open();
-            datapath.apply(&compile(&[Filter { rules, ..closed(Hook::Xdp) }]), &eth).unwrap();
+            datapath.apply(&compile(&[Filter { rules: rules.into(), ..closed(Hook::Xdp) }]), &eth).unwrap();
             let servers: BTreeSet<_> =
                 refused(&datapath, &eth[0]).iter().map(|connection| connection.server).collect();
             assert_eq!(servers, expected, "{further_rules} further rules");

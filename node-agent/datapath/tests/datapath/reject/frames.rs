@@ -177,7 +177,7 @@ fn packets_that_must_get_no_answer_are_only_dropped() {
             frames.push(V6 { destination: address, ..V6 }.frame(&segment(SYN, 0)));
         }
         let everything = Rule { matches: Default::default(), ..reject_port() };
-        let observed = observe(Filter { rules: vec![everything], ..closed() }, &frames, ingress);
+        let observed = observe(Filter { rules: vec![everything].into(), ..closed() }, &frames, ingress);
         for (frame, (verdict, _)) in frames.iter().zip(&observed.verdicts) {
             assert_eq!(*verdict, XdpAction::Drop, "{frame:02x?}");
         }

@@ -87,7 +87,7 @@ fn test_hook(hook: Hook, attach: AttachMode) {
         let by_default = Filter {
             allow_established: true,
             default_action: Action::Reject,
-            rules: Vec::new(),
+            rules: Vec::new().into(),
             ..by_rule.clone()
         };
         for filter in [by_rule, by_default] {
