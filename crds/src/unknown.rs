@@ -1,6 +1,6 @@
 //! Fields that the schema does not know, with what the author may have meant.
 
-use std::sync::LazyLock;
+use std::sync::OnceLock;
 
 use serde_json::Value;
 
@@ -164,9 +164,8 @@ fn collect_homes(
 
 /// Returns the schema of a whole object of this kind, including its metadata.
 pub fn object_schema(kind: Kind) -> &'static Value {
-    static SCHEMAS: LazyLock<Vec<Value>> =
-        LazyLock::new(|| Kind::ALL.iter().copied().map(with_metadata).collect());
-    &SCHEMAS[kind as usize]
+    static SCHEMAS: [OnceLock<Value>; Kind::ALL.len()] = [const { OnceLock::new() }; Kind::ALL.len()];
+    SCHEMAS[kind as usize].get_or_init(|| with_metadata(kind))
 }
 
 /// Adds the fields of `metadata`, which a CRD leaves to the API server.

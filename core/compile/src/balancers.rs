@@ -49,18 +49,46 @@ pub fn balancers(
 }
 
 #[derive(Default)]
-struct Tables {
+struct Tables<'a> {
     vips: BTreeMap<VipKey, VipEntry>,
     /// Number of VIPs so far, including those for which this class is only a backend.
     vip_count: u32,
     /// The distinct VIP addresses of each part so far. Each has a counter for pings and unlisted ports.
     address_count: usize,
-    ring: Vec<u32>,
+    /// They are filled last, so that a class above the limits fails quickly.
+    rings: Vec<PlacedRing<'a>>,
+    ring_slots: usize,
     targets: Vec<Address>,
 }
 
-impl Tables {
-    fn add(&mut self, position: u32, input: &BalancerInput) -> BalancerPart {
+/// The ring of one VIP.
+struct PlacedRing<'a> {
+    input: &'a BalancerInput<'a>,
+    vip: Vip,
+    size: usize,
+    /// The position of each backend in the table of targets.
+    target_indexes: BTreeMap<IpAddr, u32>,
+}
+
+impl PlacedRing<'_> {
+    /// A VIP without a committed ring gets a ring without backends.
+    fn append_to(&self, slots: &mut Vec<u32>) {
+        let PlacedRing { input, vip, size, target_indexes } = self;
+        let target_index = |backend: &IpAddr| target_indexes.get(backend).copied().unwrap_or(NO_TARGET);
+        let start = slots.len();
+        if let Some(ring) = input.rings.get(vip) {
+            let owners: Vec<u32> = ring.backends().iter().map(target_index).collect();
+            slots.extend(ring.positions().iter().map(|&position| owners[usize::from(position)]));
+        }
+        slots.resize(start + size, NO_TARGET);
+        if input.holds_slots_of(*vip) {
+            give_slots_to_previous_backends(&mut slots[start..], input.drains_of(*vip), target_index);
+        }
+    }
+}
+
+impl<'a> Tables<'a> {
+    fn add(&mut self, position: u32, input: &'a BalancerInput<'a>) -> BalancerPart {
         let balancer = input.balancer;
         let mut vips = Vec::new();
         let mut targets = Vec::new();
@@ -91,24 +119,14 @@ impl Tables {
         }
     }
 
-    /// Appends the ring of a VIP. The caller must append `targets` next, because the ring holds their future positions.
-    ///
-    /// A VIP without a committed ring gets a ring without backends.
-    fn add_ring(&mut self, balancer: u32, vip: Vip, input: &BalancerInput, targets: &[TargetRef]) {
-        let target_indexes: BTreeMap<IpAddr, u32> =
+    /// Places the ring of a VIP. The caller must append `targets` next, because the ring holds their future positions.
+    fn add_ring(&mut self, balancer: u32, vip: Vip, input: &'a BalancerInput<'a>, targets: &[TargetRef]) {
+        let target_indexes =
             targets.iter().map(|target| target.backend).zip(self.targets.len() as u32..).collect();
-        let target_index = |backend: &IpAddr| target_indexes.get(backend).copied().unwrap_or(NO_TARGET);
-        let start = self.ring.len();
-        let ring = input.rings.get(&vip);
-        if let Some(ring) = ring {
-            let owners: Vec<u32> = ring.backends().iter().map(target_index).collect();
-            self.ring.extend(ring.positions().iter().map(|&position| owners[usize::from(position)]));
-        }
-        let size = ring.map_or(input.balancer.slots as usize, Ring::len);
-        self.ring.resize(start + size, NO_TARGET);
-        if input.holds_slots_of(vip) {
-            give_slots_to_previous_backends(&mut self.ring[start..], input.drains_of(vip), target_index);
-        }
+        let start = self.ring_slots;
+        let size = input.rings.get(&vip).map_or(input.balancer.slots as usize, Ring::len);
+        self.rings.push(PlacedRing { input, vip, size, target_indexes });
+        self.ring_slots += size;
 
         let key =
             VipKey { address: address(vip.address), port: vip.port, protocol: vip.protocol, reserved: 0 };
@@ -124,7 +142,7 @@ impl Tables {
             let object = Box::new(object.clone());
             return Err(CompileError::TooManyCounters { object, total: counters, limit: MAX_SLOTS as usize });
         }
-        let slots = self.ring.len();
+        let slots = self.ring_slots;
         if slots > MAX_RING_SLOTS {
             let object = Box::new(object.clone());
             return Err(CompileError::TooManyRingSlots { object, total: slots, limit: MAX_RING_SLOTS });
@@ -138,7 +156,9 @@ impl Tables {
             vips.extend_from_slice(bytemuck::bytes_of(key));
             vips.extend_from_slice(bytemuck::bytes_of(vip));
         }
-        BalancerTables { vips, ring: bytes(&self.ring), targets: bytes(&self.targets) }
+        let mut slots = Vec::with_capacity(self.ring_slots);
+        self.rings.iter().for_each(|ring| ring.append_to(&mut slots));
+        BalancerTables { vips, ring: bytes(&slots), targets: bytes(&self.targets) }
     }
 }
 

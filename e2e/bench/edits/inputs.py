@@ -2,6 +2,7 @@
 
 import json
 import random
+import struct
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from ipaddress import IPv4Address
@@ -128,6 +129,32 @@ def bad_prefixes(count: int) -> Files:
     return filter_files(drop_sources(f"list-{number}", part) for number, part in parts)
 
 
+def load_balancers(count: int, last_weight: int) -> Files:
+    """Each has three backends. Only the weight of the last backend varies."""
+    files = {"fleet.yaml": "addressPools: [{name: all, prefixes: [198.18.0.0/16], namespaces: [default]}]\n"}
+    for number in range(1, count + 1):
+        weights = [1, 1, last_weight if number == count else 1]
+        spec = {
+            "interfaces": {"names": ["eth0"]},
+            "addresses": [str(IPv4Address("198.18.0.0") + number)],
+            "ports": [{"name": "http", "protocol": "TCP", "port": 80}],
+            "healthCheck": {"enabled": False},
+            "backends": {"static": [{"address": f"192.0.2.{host}", "weight": weight} for host, weight in enumerate(weights, 10)]},
+        }
+        files[f"web-{number}.yaml"] = f"{header('XdpLoadBalancer', f'web-{number}')}  {json.dumps(spec)}\n"
+    return files
+
+
+def capture(frames: Iterable[bytes]) -> bytes:
+    """Returns a pcap file with 1,000 Ethernet frames per second."""
+    records = (
+        struct.pack("<4I", number // 1000, number % 1000 * 1000, len(frame), len(frame)) + frame
+        for number, frame in enumerate(frames)
+    )
+    return struct.pack("<I2H4I", 0xA1B2C3D4, 2, 4, 0, 0, 65535, 1) + b"".join(records)
+
+
+EXTRA_FILTER = {"extra.yaml": filter_text("extra", [drop_sources("extra", ["203.0.113.0/24"])])}
 INPUTS = [
     Input("rules", (100, 1_000, 10_000), many_rules, many_rules_for_nftables),
     Input("prefixes in rules", (256, 2_560, 25_600), many_prefixes, many_prefixes_for_nftables),

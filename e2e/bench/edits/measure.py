@@ -14,11 +14,14 @@ from pathlib import Path
 sys.dont_write_bytecode = True
 
 import inputs
-from server import Cost, Server, arrives, run, set_up_network, wait_for_drop
+from server import Cost, Server, arrives, frame_from, run, set_up_network, wait_for_drop
 
 EDITS = 5
 # The block list holds 100,000.
 BLOCKS = (990, 9_900, 99_000)
+# A node has room for 64 rings of the default size, so it rejects most of the last size.
+LOAD_BALANCERS = (2, 20, 200)
+CAPTURED_PACKETS = (1_000, 10_000, 100_000)
 BAD_PREFIXES = (600, 6_000, 60_000)
 BEGIN_MARK = "<!-- measured: from here on written by `make bench-edits` -->\n"
 END_MARK = "<!-- measured: to here -->\n"
@@ -60,7 +63,10 @@ def policy_steps(kind: inputs.Input, server: Server, size: int) -> Steps:
             wait_for_drop(marked(0))
             yield "first start", process.cost_when_idle()
             yield "edit of one line", median([process.cost_of(partial(edit, number + 1)) for number in range(EDITS)])
+            yield "new filter", process.cost_of(lambda: server.apply(lambda: server.write(inputs.EXTRA_FILTER)))
+            yield "deleted filter", process.cost_of(lambda: server.apply((server.policies / "extra.yaml").unlink))
             yield "`status`", server.ask("status")
+            yield "`nodes`", server.ask("nodes")
             yield "`why`", server.ask("why", last)
             yield "`get counters`", server.ask("get", "counters")
         with server.started() as process:
@@ -73,6 +79,7 @@ def policy_steps(kind: inputs.Input, server: Server, size: int) -> Steps:
     tests = server.directory / "tests.yaml"
     tests.write_text(f"tests:\n- {{name: marked, packet: '{packet}', expect: {{verdict: Drop}}}}\n")
     yield "`lint`", server.read("lint", exit_codes=(0, 1))
+    yield "`compile`", server.read("compile")
     yield "`explain`", server.read("explain", packet)
     yield "`test`", server.read("test", tests)
     if kind.nftables:
@@ -103,6 +110,33 @@ def block_steps(server: Server, size: int) -> Steps:
         yield "`blocked`", server.ask("blocked")
 
 
+def balancer_steps(server: Server, size: int) -> Steps:
+    def set_weight(weight: int) -> None:
+        server.apply(lambda: server.write(inputs.load_balancers(size, weight)))
+
+    server.write(inputs.load_balancers(size, 1))
+    with server.powered():
+        with server.started() as process:
+            yield "first start", process.cost_when_idle()
+            yield "edit of one weight", median([process.cost_of(partial(set_weight, 2 + edit)) for edit in range(EDITS)])
+            yield "`status`", server.ask("status", exit_codes=(0, 1))
+            yield "`check`", server.ask("check", exit_codes=(0, 1))
+            yield "`rollout status`", server.ask("rollout", "status")
+            yield "`mitigations`", server.ask("mitigations")
+            yield "`top --once`", server.ask("top", "--once")
+        with server.started() as process:
+            yield "restart", process.cost_when_idle()
+    yield "`lint`", server.read("lint", exit_codes=(0, 1))
+
+
+def capture_steps(server: Server, size: int) -> Steps:
+    attack = server.directory / "attack.pcap"
+    attack.write_bytes(inputs.capture(frame_from(network.removesuffix("/32")) for network in inputs.networks(size, 32)))
+    server.write(inputs.many_rules(100, f"{marked(0)}/32"))
+    yield "`simulate` with 100 rules", server.read("simulate", "--pcap", attack)
+    yield "`pattern`", run(server.program, "pattern", "--attack", attack, exit_codes=(0, 1))
+
+
 def error_steps(server: Server, size: int) -> Steps:
     server.write(inputs.bad_prefixes(size))
     yield "`lint`", server.read("lint", exit_codes=(1,))
@@ -111,6 +145,8 @@ def error_steps(server: Server, size: int) -> Steps:
 SCENARIOS = [
     *(Scenario(kind.name, kind.sizes, partial(policy_steps, kind)) for kind in inputs.INPUTS),
     Scenario("blocks", BLOCKS, block_steps),
+    Scenario("load balancers", LOAD_BALANCERS, balancer_steps),
+    Scenario("packets in a capture", CAPTURED_PACKETS, capture_steps),
     Scenario("invalid prefixes", BAD_PREFIXES, error_steps),
 ]
 

@@ -152,9 +152,18 @@ class Server:
             finally:
                 process.terminate()
 
-    def ask(self, *arguments: str | Path) -> Cost:
+    def applied_plans(self) -> int:
+        return (self.directory / "log").read_text().count("plan applied")
+
+    def apply(self, change: Callable[[], object]) -> None:
+        """Makes the change, and waits until the agent has applied a new plan."""
+        before = self.applied_plans()
+        change()
+        wait_until("the agent applies a plan", lambda: self.applied_plans() > before)
+
+    def ask(self, *arguments: str | Path, exit_codes: tuple[int, ...] = (0,)) -> Cost:
         """Runs a command that talks to the operator."""
-        return run(self.program, *arguments, "--data", self.directory / "state/operator")
+        return run(self.program, *arguments, "--data", self.directory / "state/operator", exit_codes=exit_codes)
 
     def read(self, *arguments: str | Path, exit_codes: tuple[int, ...] = (0,)) -> Cost:
         """Runs a command that reads the policy files."""
