@@ -267,6 +267,7 @@ async fn serve(
     let check_steps = CheckSteps::default();
     let Endpoints { listener, tls, channels, peers: _ } = endpoints;
     let restart = stop.child_token();
+    let block_history = BlockHistory::record(dir, fleet_status.subscribe());
     let (join, tokens, limits) = parts.enrollment.parts(raft);
 
     let admin = AdminService {
@@ -284,7 +285,7 @@ async fn serve(
         traffic_checks: crate::admin::TrafficChecks::new(check_steps.clone()),
         history: TrafficHistory::record(fleet_status.subscribe()),
         service_rates: ServiceRates::record(&flows),
-        block_history: BlockHistory::record(dir, fleet_status.subscribe()),
+        block_history: block_history.clone(),
         join,
         inbox: inbox.clone(),
     };
@@ -348,6 +349,7 @@ async fn serve(
         done = leader_loop.run() => match done? {},
         distributed = distributed => distributed?,
     }
+    block_history.compact();
     if restart.is_cancelled() && !stop.is_cancelled() {
         anyhow::bail!("this replica is forcing a new cluster: start it again");
     }

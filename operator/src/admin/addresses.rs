@@ -38,13 +38,15 @@ pub fn look_up(
         text.parse().map_err(|_| Status::invalid_argument(format!("{text:?} is not a prefix")))
     };
     let prefixes: Vec<IpNet> = request.prefixes.iter().map(parse).collect::<Result<_, _>>()?;
-    let listings = listings::of(facts, prefixes.iter().map(IpNet::addr));
+    let addresses = prefixes.iter().map(IpNet::addr).collect();
+    let candidates = rules::Candidates::of(facts, &addresses, request.all_rules);
+    let listings = listings::of(facts, addresses);
 
     let mut reports = Vec::new();
     for prefix in prefixes {
         let address = prefix.addr();
 
-        let filter_rules = rules::of(facts, &machines, address, request.all_rules);
+        let filter_rules = rules::of(&candidates, &machines, address);
         let filter_rules = filter_rules.into_iter().filter_map(|rule| with_nodes(status, visibility, rule));
         let mut defences = defences_of_nodes(status, visibility, address);
         defences.retain(|rule| request.all_rules || rule.by_address);

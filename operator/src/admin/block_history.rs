@@ -14,7 +14,7 @@ use jiff::Timestamp;
 use sluice_address_set::history::{Ban, Changes, History};
 use sluice_crds::Kind;
 use sluice_index::ObjectKey;
-use sluice_policy::BLOCK_LIST;
+use sluice_policy::{BLOCK_LIST, SetEntry};
 use sluice_proto::v1::EndedBan;
 use tokio::sync::watch;
 
@@ -42,6 +42,14 @@ impl BlockHistory {
         let history = BlockHistory(Arc::new(Mutex::new(Files::open(data))));
         tokio::spawn(history.clone().follow(fleet_status));
         history
+    }
+
+    /// Call it when the operator stops, so that a rollback finds the whole history.
+    pub fn compact(&self) {
+        let (files, history) = &mut *self.lock();
+        if let Err(error) = files.compact(history) {
+            tracing::warn!(%error, "cannot store the history of blocks");
+        }
     }
 
     /// Returns the ended blocks that contain the address, the newest first.
@@ -100,10 +108,10 @@ fn compare(history: &mut History<Reason>, earlier: &AddressFacts, facts: &Addres
         names.map(String::as_str).filter(|name| name.starts_with(BLOCK_LIST)).collect();
     // The main set can have the entries of any part. It also counts as changed in the first comparison.
     if !is_unchanged(BLOCK_LIST, earlier, facts) {
-        return history.update(blocks(facts, &parts), facts.now);
+        return history.update(blocks(history, facts, &parts), facts.now);
     }
     parts.retain(|name| !is_unchanged(name, earlier, facts));
-    history.replace(blocks(earlier, &parts), blocks(facts, &parts), facts.now)
+    history.replace(blocks(history, earlier, &parts), blocks(history, facts, &parts), facts.now)
 }
 
 /// Whether both have the set with the same entries and comments, and no entry has expired in between.
@@ -116,15 +124,24 @@ fn is_unchanged(name: &str, earlier: &AddressFacts, facts: &AddressFacts) -> boo
         && !set.entries.iter().filter_map(|entry| entry.expires).any(has_expired)
 }
 
-fn blocks(facts: &AddressFacts, parts: &BTreeSet<&str>) -> Vec<Ban<Reason>> {
-    let sets = parts.iter().filter_map(|name| facts.definitions.get(*name));
-    let blocks = sets.flat_map(|set| facts.live_entries(set)).map(|(entry, comment)| Ban {
-        prefix: entry.prefix,
-        cause: comment.unwrap_or_default().to_owned(),
-        began: facts.now,
-        expires: entry.expires,
-    });
-    blocks.collect()
+/// While the source lacks a part's comments, as after a restart with an unreadable file, its blocks keep their known reasons.
+fn blocks(history: &History<Reason>, facts: &AddressFacts, parts: &BTreeSet<&str>) -> Vec<Ban<Reason>> {
+    let mut blocks = Vec::new();
+    for set in parts.iter().filter_map(|name| facts.definitions.get(*name)) {
+        let has_comments = facts.written_entries(set).is_some();
+        for (&SetEntry { prefix, expires }, comment) in facts.live_entries(set) {
+            let block = |reason: &str| Ban { prefix, cause: reason.to_owned(), began: facts.now, expires };
+            let count = blocks.len();
+            if !has_comments {
+                let known = history.active_of(prefix).filter(|known| known.expires == expires);
+                blocks.extend(known.map(|known| block(&known.cause)));
+            }
+            if blocks.len() == count {
+                blocks.push(block(comment.unwrap_or_default()));
+            }
+        }
+    }
+    blocks
 }
 
 fn log(changes: &Changes<Reason>) {
@@ -152,9 +169,26 @@ mod tests {
 
     use rand::rngs::StdRng;
     use rand::{RngExt, SeedableRng};
-    use sluice_policy::{SetDefinition, SetEntry};
+    use sluice_policy::SetDefinition;
 
     use super::*;
+
+    #[test]
+    fn a_block_goes_on_while_its_file_is_unreadable() {
+        let prefix = IpAddr::from(Ipv4Addr::new(192, 0, 2, 7)).into();
+        let mut history = History::default();
+        history.update(vec![Ban { prefix, cause: "sshd".to_owned(), began: 1, expires: Some(100) }], 1);
+        let set = SetDefinition {
+            entries: [SetEntry { prefix, expires: Some(100) }].into(),
+            ..SetDefinition::default()
+        };
+        let without_source = AddressFacts {
+            now: 5,
+            definitions: [(BLOCK_LIST.to_owned(), set)].into(),
+            ..AddressFacts::default()
+        };
+        assert!(compare(&mut history, &AddressFacts::default(), &without_source).is_empty());
+    }
 
     #[test]
     fn comparing_the_changed_parts_equals_comparing_all() {
@@ -177,7 +211,7 @@ mod tests {
                 facts.definitions.remove(&name);
             }
 
-            let all = blocks(&facts, &facts.definitions.keys().map(String::as_str).collect());
+            let all = blocks(&whole, &facts, &facts.definitions.keys().map(String::as_str).collect());
             assert_eq!(compare(&mut by_parts, &earlier, &facts), whole.update(all, now), "at {now}");
             earlier = facts;
         }

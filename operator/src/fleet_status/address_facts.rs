@@ -72,18 +72,22 @@ impl AddressFacts {
         &'a self,
         set: &'a SetDefinition,
     ) -> impl Iterator<Item = (&'a SetEntry, Option<&'a str>)> {
-        let key = ObjectKey::new(Kind::XdpAddressSet, "", &set.object.name);
-        let entries_with_comments = match self.desired.objects.get(&key).map(AsRef::as_ref) {
-            // If the source's version was rejected, its entries are not those of the definition.
-            Some(Object::Set(object)) if object.spec.entries.len() == set.entries.len() => {
-                &object.spec.entries[..]
-            }
-            _ => &[],
-        };
+        let entries_with_comments = self.written_entries(set).unwrap_or_default();
         let live =
             set.entries.iter().enumerate().filter(|(_, entry)| entry.expires.is_none_or(|at| at > self.now));
         let comment_at = |position: usize| entries_with_comments.get(position)?.comment.as_deref();
         live.map(move |(position, entry)| (entry, comment_at(position)))
+    }
+
+    /// Returns the set's entries as the source has them. If the source's version was rejected, they are not those of the definition.
+    pub fn written_entries(&self, set: &SetDefinition) -> Option<&[sluice_crds::SetEntry]> {
+        let key = ObjectKey::new(Kind::XdpAddressSet, "", &set.object.name);
+        match &**self.desired.objects.get(&key)? {
+            Object::Set(object) if object.spec.entries.len() == set.entries.len() => {
+                Some(&object.spec.entries)
+            }
+            _ => None,
+        }
     }
 
     /// Returns the comment that the source has for a rule of an XdpFilter.

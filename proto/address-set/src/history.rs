@@ -136,6 +136,15 @@ impl<Cause: Clone + Ord> History<Cause> {
         self.ended.drain(..self.ended.len().saturating_sub(MAX_ENDED));
     }
 
+    /// Yields the active bans of exactly this prefix. The default must be the least cause.
+    pub fn active_of(&self, prefix: IpNet) -> impl Iterator<Item = &Ban<Cause>>
+    where
+        Cause: Default,
+    {
+        let from_prefix = self.active.range((prefix, Cause::default())..).map(|(_, ban)| ban);
+        from_prefix.take_while(move |ban| ban.prefix == prefix)
+    }
+
     pub fn has_active(&self) -> bool {
         !self.active.is_empty()
     }

@@ -1,6 +1,8 @@
 //! Walks the filters in their order, and finds the rules that can decide packets of one address.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use serde_json::{Value, json};
@@ -11,13 +13,50 @@ use sluice_proto::v1::AddressRule;
 use super::listings::contains;
 use crate::fleet_status::address_facts::AddressFacts;
 
-/// Returns the rules that decide packets of the address.
-/// With `all_rules`, includes the rules that match some packets of every address.
-pub fn of(facts: &AddressFacts, machines: &[Machine], address: IpAddr, all_rules: bool) -> Vec<AddressRule> {
+/// The rules that can concern some of a request's addresses. Choosing them once keeps a request from costing addresses × rules.
+pub struct Candidates<'a> {
+    facts: &'a AddressFacts,
+    /// Also report the rules that match some packets of every address.
+    all_rules: bool,
+    /// For each filter of `facts`.
+    rules: Vec<Vec<Candidate<'a>>>,
+}
+
+struct Candidate<'a> {
+    rule: &'a Rule,
+    /// The other restricted fields than the remote address, in words.
+    conditions: Vec<String>,
+}
+
+impl<'a> Candidates<'a> {
+    pub fn of(facts: &'a AddressFacts, addresses: &BTreeSet<IpAddr>, all_rules: bool) -> Candidates<'a> {
+        let has_address =
+            |prefix: IpNet| addresses.range(prefix.network()..=prefix.broadcast()).next().is_some();
+        let candidate = |filter: &Filter, rule: &'a Rule| {
+            let (remote, field) = remote_of(filter, rule);
+            let listed = remote.filter(|remote| !remote.is_open());
+            if listed.is_some_and(|listed| {
+                listed.sets.is_empty() && !prefixes(&listed.v4, &listed.v6).any(has_address)
+            }) {
+                return None;
+            }
+            let conditions = Vec::from_iter(fields(&rule.matches).filter(|name| name != field));
+            (all_rules || listed.is_some() || conditions.is_empty()).then_some(Candidate { rule, conditions })
+        };
+        let of_filter = |filter: &'a Arc<Filter>| {
+            filter.rules.iter().filter_map(|rule| candidate(filter, rule)).collect()
+        };
+        Candidates { facts, all_rules, rules: facts.filters.iter().map(of_filter).collect() }
+    }
+}
+
+/// Returns the rules that decide packets of one of the candidates' addresses.
+pub fn of(candidates: &Candidates, machines: &[Machine], address: IpAddr) -> Vec<AddressRule> {
+    let Candidates { facts, all_rules, .. } = *candidates;
     let mut reported = Vec::new();
     // The filters so far that end with Pass for the address. They can hide later filters.
     let mut passing: Vec<&Filter> = Vec::new();
-    for filter in &facts.filters {
+    for (filter, of_filter) in facts.filters.iter().zip(&candidates.rules) {
         if !passing.is_empty() && is_skipped(filter, &passing, machines) {
             continue;
         }
@@ -28,12 +67,11 @@ pub fn of(facts: &AddressFacts, machines: &[Machine], address: IpAddr, all_rules
 
         // The action of the first rule that ends the evaluation for every packet of the address.
         let mut final_action = None;
-        for rule in &filter.rules {
-            let Some(hit) = matching(facts, filter, rule, address) else { continue };
+        for candidate in of_filter {
+            let Some(hit) = matching(facts, filter, candidate, address) else { continue };
+            let rule = candidate.rule;
             let takes_all = hit.conditions.is_empty();
-            if all_rules || hit.by_address || takes_all {
-                reported.push(hit);
-            }
+            reported.push(hit);
             if takes_all && !rule.continues() {
                 final_action = Some(rule.action);
                 break;
@@ -75,7 +113,13 @@ fn describe(filter: &Filter, rule: &str, action: &str) -> AddressRule {
 }
 
 /// Describes how the rule applies to the address. Returns `None` if the rule excludes the address, or never decides a packet.
-fn matching(facts: &AddressFacts, filter: &Filter, rule: &Rule, address: IpAddr) -> Option<AddressRule> {
+fn matching(
+    facts: &AddressFacts,
+    filter: &Filter,
+    candidate: &Candidate,
+    address: IpAddr,
+) -> Option<AddressRule> {
+    let rule = candidate.rule;
     let action = match rule.action {
         Action::Pass => "Pass",
         Action::Drop => "Drop",
@@ -86,35 +130,42 @@ fn matching(facts: &AddressFacts, filter: &Filter, rule: &Rule, address: IpAddr)
         Action::Challenge | Action::Count | Action::Mark(_) | Action::Shape(_) => return None,
     };
 
-    let mut hit = describe(filter, &rule.name, action);
-    hit.audited |= rule.mode == Mode::Audit;
-    let (remote, field) = if hit.egress {
-        (&rule.matches.destinations, "destinations")
-    } else {
-        (&rule.matches.sources, "sources")
-    };
-    if let Some(remote) = remote {
-        let PrefixSet { v4, v6, sets, except_v4, except_v6 } = remote;
-        let prefix = containing_prefix(v4, v6, address);
-        for set in sets {
-            add_sets(facts, set, address, &mut hit.sets);
+    let mut prefix = None;
+    let mut sets = Vec::new();
+    if let (Some(remote), _) = remote_of(filter, rule) {
+        prefix = prefixes(&remote.v4, &remote.v6).find(|prefix| prefix.contains(&address));
+        for set in &remote.sets {
+            add_sets(facts, set, address, &mut sets);
         }
-        hit.by_address = prefix.is_some() || !hit.sets.is_empty();
-        let is_included = hit.by_address || remote.is_open();
-        if !is_included || containing_prefix(except_v4, except_v6, address).is_some() {
+        let is_included = prefix.is_some() || !sets.is_empty() || remote.is_open();
+        if !is_included
+            || prefixes(&remote.except_v4, &remote.except_v6).any(|except| except.contains(&address))
+        {
             return None;
         }
-        hit.prefix = prefix.map_or_default(|prefix| prefix.to_string());
     }
-    hit.comment = facts.rule_comment(filter, &rule.name).unwrap_or_default().to_owned();
-    hit.conditions = fields(&rule.matches).filter(|name| name != field).collect();
-    Some(hit)
+    Some(AddressRule {
+        audited: filter.mode == Mode::Audit || rule.mode == Mode::Audit,
+        by_address: prefix.is_some() || !sets.is_empty(),
+        prefix: prefix.map_or_default(|prefix| prefix.to_string()),
+        sets,
+        comment: facts.rule_comment(filter, &rule.name).unwrap_or_default().to_owned(),
+        conditions: candidate.conditions.clone(),
+        ..describe(filter, &rule.name, action)
+    })
 }
 
-fn containing_prefix(v4: &[Ipv4Net], v6: &[Ipv6Net], address: IpAddr) -> Option<IpNet> {
-    let v4 = v4.iter().copied().map(IpNet::V4);
-    let v6 = v6.iter().copied().map(IpNet::V6);
-    v4.chain(v6).find(|net| net.contains(&address))
+/// Returns the rule's condition on the other machine's address, and the name of that field.
+fn remote_of<'a>(filter: &Filter, rule: &'a Rule) -> (Option<&'a PrefixSet>, &'static str) {
+    if filter.hook == Hook::TcEgress {
+        (rule.matches.destinations.as_ref(), "destinations")
+    } else {
+        (rule.matches.sources.as_ref(), "sources")
+    }
+}
+
+fn prefixes(v4: &[Ipv4Net], v6: &[Ipv6Net]) -> impl Iterator<Item = IpNet> {
+    v4.iter().copied().map(IpNet::V4).chain(v6.iter().copied().map(IpNet::V6))
 }
 
 /// Adds the set and the sets that it includes, if they contain the address.

@@ -53,6 +53,17 @@ fn status() -> FleetStatus {
     status
 }
 
+/// The request also has other addresses, whose rules must not appear.
+fn rules_of(
+    facts: &AddressFacts,
+    machines: &[Machine],
+    address: IpAddr,
+    all_rules: bool,
+) -> Vec<AddressRule> {
+    let addresses = [address, [192, 0, 2, 9].into(), "2001:db8::9".parse().unwrap()].into();
+    rules::of(&rules::Candidates::of(facts, &addresses, all_rules), machines, address)
+}
+
 #[test]
 fn rules_are_found_in_order_until_one_decides() {
     let facts = status().addresses;
@@ -67,14 +78,14 @@ fn rules_are_found_in_order_until_one_decides() {
             format!("{} [{}] [{}]", rule.rule, rule.conditions.join(", "), rule.sets.join(", "))
         };
         let found: Vec<_> =
-            rules::of(&facts, &[], address.parse().unwrap(), all_rules).into_iter().map(words).collect();
+            rules_of(&facts, &[], address.parse().unwrap(), all_rules).into_iter().map(words).collect();
         assert_eq!(found.join("; "), expected, "{address}");
     }
 }
 
 #[test]
 fn a_rule_has_its_comment() {
-    let rules = rules::of(&status().addresses, &[], [192, 0, 2, 9].into(), false);
+    let rules = rules_of(&status().addresses, &[], [192, 0, 2, 9].into(), false);
     assert_eq!(rules[0].comment, "the office");
 }
 
@@ -92,7 +103,7 @@ fn a_pass_hides_a_later_filter_only_where_the_nodes_run_both() {
             }],
             ..Machine::default()
         };
-        let found = rules::of(&facts, &[machine], [192, 0, 2, 9].into(), false);
+        let found = rules_of(&facts, &[machine], [192, 0, 2, 9].into(), false);
         assert_eq!(Vec::from_iter(found.iter().map(|one| one.rule.as_str())), expected);
     }
 }

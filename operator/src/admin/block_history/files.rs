@@ -17,6 +17,8 @@ pub struct Files {
     directory: PathBuf,
     /// The log may grow by this many bytes until it has the size of the history.
     log_room: usize,
+    /// The log may have changes that the history lacks.
+    has_changes: bool,
 }
 
 impl Files {
@@ -28,8 +30,9 @@ impl Files {
         {
             tracing::warn!(%error, path = %path.display(), "cannot hide the history of blocks from other users");
         }
+        let log = fs::read(directory.join(LOG)).unwrap_or_default();
         let history = match fs::read(&path) {
-            Ok(bytes) => decode(&bytes, &fs::read(directory.join(LOG)).unwrap_or_default()),
+            Ok(bytes) => decode(&bytes, &log),
             Err(_) => Ok(History::default()),
         };
         let history = history.unwrap_or_else(|error| {
@@ -37,7 +40,7 @@ impl Files {
             History::default()
         });
         // The first change replaces both files, because a crash may have left half a line in the log.
-        (Files { directory: directory.to_owned(), log_room: 0 }, history)
+        (Files { directory: directory.to_owned(), log_room: 0, has_changes: log.contains(&b'{') }, history)
     }
 
     /// Stores the changes that have led to `history`.
@@ -46,6 +49,7 @@ impl Files {
         line.push(b'\n');
         // After a failure, the next change replaces both files.
         let log_room = std::mem::take(&mut self.log_room);
+        self.has_changes = true;
         self.log_room = match log_room.checked_sub(line.len()) {
             Some(rest) => {
                 self.append(&line)?;
@@ -56,6 +60,15 @@ impl Files {
         Ok(())
     }
 
+    /// Moves the log into the history, which is all that the previous release reads.
+    pub fn compact(&mut self, history: &History<String>) -> io::Result<()> {
+        if self.has_changes {
+            self.log_room = 0;
+            self.log_room = self.replace(history)?;
+        }
+        Ok(())
+    }
+
     fn append(&self, line: &[u8]) -> io::Result<()> {
         let mut log = File::options().append(true).open(self.directory.join(LOG))?;
         log.write_all(line)?;
@@ -63,10 +76,11 @@ impl Files {
     }
 
     /// Returns the size of the history.
-    fn replace(&self, history: &History<String>) -> io::Result<usize> {
+    fn replace(&mut self, history: &History<String>) -> io::Result<usize> {
         let bytes = serde_json::to_vec(history)?;
         write_durably(&self.directory.join(HISTORY), &bytes, PRIVATE_MODE)?;
         write_durably(&self.directory.join(LOG), first_line(&bytes).as_bytes(), PRIVATE_MODE)?;
+        self.has_changes = false;
         Ok(bytes.len())
     }
 }
@@ -118,6 +132,12 @@ mod tests {
             replacements += u32::from(size(LOG) < 100);
         }
         assert_eq!(replacements, 2);
+
+        let (mut files, history) = Files::open(data.path());
+        let without_log = || decode(&fs::read(data.path().join(HISTORY)).unwrap(), &[]).unwrap();
+        assert_ne!(without_log(), history);
+        files.compact(&history).unwrap();
+        assert_eq!(without_log(), history);
     }
 
     #[test]
