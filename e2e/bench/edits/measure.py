@@ -49,6 +49,12 @@ def expect_arrival(source: str) -> None:
         raise SystemExit(f"the server drops {source} without a rule")
 
 
+def block_file(server: Server, count: int) -> Path:
+    path = server.directory / "blocks.txt"
+    path.write_text("\n".join(inputs.networks(count, 32)) + "\n")
+    return path
+
+
 def policy_steps(kind: inputs.Input, server: Server, size: int) -> Steps:
     def edit(number: int) -> None:
         expect_arrival(marked(number))
@@ -57,6 +63,7 @@ def policy_steps(kind: inputs.Input, server: Server, size: int) -> Steps:
 
     server.write(kind.files(size, f"{marked(0)}/32"))
     last = marked(EDITS)
+    listed = block_file(server, 2_000)
     with server.powered():
         expect_arrival(marked(0))
         with server.started() as process:
@@ -69,6 +76,8 @@ def policy_steps(kind: inputs.Input, server: Server, size: int) -> Steps:
             yield "`nodes`", server.ask("nodes")
             yield "`why`", server.ask("why", last)
             yield "`get counters`", server.ask("get", "counters")
+            yield "2,000 blocks from a file", process.cost_of(lambda: server.ask("block", "--file", listed))
+            server.ask("unblock", "--file", listed)
         with server.started() as process:
             yield "restart", process.cost_when_idle()
     with server.powered(), server.started() as process:
@@ -79,7 +88,8 @@ def policy_steps(kind: inputs.Input, server: Server, size: int) -> Steps:
     tests = server.directory / "tests.yaml"
     tests.write_text(f"tests:\n- {{name: marked, packet: '{packet}', expect: {{verdict: Drop}}}}\n")
     yield "`lint`", server.read("lint", exit_codes=(0, 1))
-    yield "`compile`", server.read("compile")
+    # It compiles all filters for one node, and so rejects more than 64.
+    yield "`compile`", server.read("compile", exit_codes=(0, 1))
     yield "`explain`", server.read("explain", packet)
     yield "`test`", server.read("test", tests)
     if kind.nftables:
@@ -99,8 +109,7 @@ def block_steps(server: Server, size: int) -> Steps:
         wait_for_drop(marked(number))
 
     commands: list[Cost] = []
-    listed = server.directory / "blocks.txt"
-    listed.write_text("\n".join(inputs.networks(size, 32)) + "\n")
+    listed = block_file(server, size)
     with server.powered(), server.started() as process:
         yield "all from a file", process.cost_of(lambda: block("--file", listed))
         yield "one more", median([process.cost_of(partial(block_one, number)) for number in range(EDITS)])

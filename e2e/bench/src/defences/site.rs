@@ -243,6 +243,9 @@ fn connect_client(fleet: &Fleet) -> anyhow::Result<Vec<TcpStream>> {
         ])?;
     }
     fleet.hub.inside(|| {
+        // The other connections must not take this port.
+        let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
+        socket.bind(&SocketAddr::from((CLIENT, CLIENT_PORT)).into())?;
         let mut connections = Vec::new();
         let addresses: [IpAddr; 4] = [NODE4.into(), NODE6.into(), SETTLED_VIP.into(), DRAINING_VIP.into()];
         for address in addresses.repeat(CONNECTIONS) {
@@ -251,8 +254,6 @@ fn connect_client(fleet: &Fleet) -> anyhow::Result<Vec<TcpStream>> {
             connections.push(eventually(PATIENCE, connect)?);
             std::thread::sleep(REQUEST_INTERVAL / 10);
         }
-        let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
-        socket.bind(&SocketAddr::from((CLIENT, CLIENT_PORT)).into())?;
         socket.connect_timeout(&SocketAddr::from((NODE4, LIMITED_PORT)).into(), PATIENCE)?;
         connections.push(socket.into());
         Ok(connections)
