@@ -129,11 +129,11 @@ def bad_prefixes(count: int) -> Files:
     return filter_files(drop_sources(f"list-{number}", part) for number, part in parts)
 
 
-def load_balancers(count: int, last_weight: int) -> Files:
-    """Each has three backends. Only the weight of the last backend varies."""
+def load_balancers(count: int, varied_weight: int) -> Files:
+    """Each has three backends. One weight of the first varies, because a node may lack room for the last."""
     files = {"fleet.yaml": "addressPools: [{name: all, prefixes: [198.18.0.0/16], namespaces: [default]}]\n"}
     for number in range(1, count + 1):
-        weights = [1, 1, last_weight if number == count else 1]
+        weights = [1, 1, varied_weight if number == 1 else 1]
         spec = {
             "interfaces": {"names": ["eth0"]},
             "addresses": [str(IPv4Address("198.18.0.0") + number)],
