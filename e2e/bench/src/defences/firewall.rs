@@ -22,7 +22,8 @@ pub fn write_policies(fleet: &Fleet) -> anyhow::Result<[&'static str; 5]> {
 
 /// Returns a block list and a country database. Their networks are spread over the sources of the floods.
 fn lists() -> anyhow::Result<(String, String)> {
-    let (mut blocked, mut networks) = (String::new(), "start_ip,end_ip,country\n".to_owned());
+    let mut blocked = String::new();
+    let mut networks = "start_ip,end_ip,country\n".to_owned();
     let spread = |number: u32| 0x4000_0000 | number.wrapping_mul(0x9e37_79b1) >> 3;
     let v6 = |number| Ipv6Addr::from_bits(0x2a00 << 112 | u128::from(spread(number)) << 80);
     for number in 0..BLOCKED {
