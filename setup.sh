@@ -19,7 +19,7 @@
 #     dist     the tools that make packages: dpkg-deb, envsubst, Helm
 #     images   buildah and debootstrap, to test the Dockerfile
 #     push     skopeo, to push the images
-#     browser  Chromium, to test the live page
+#     browser  Chromium and Playwright, to test the live page
 #     packages the tools that test packages: systemd-analyze, ping, git, a registry
 #     docs     mdBook and the link checker lychee
 #     release  dist, and Syft for the SBOM
@@ -42,6 +42,7 @@ CACHE=${SLUICE_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/sluice}
 PATH=$("$ROOT/packaging/toolchain.sh" path)
 GO_MIN=1.27.5 CARGO_DENY=0.19.0 NEXTEST=0.9.132 MDBOOK=0.5.2 LYCHEE=0.23.0
 TRAEFIK=3.7.1 GATEWAY_API=1.5.1
+PLAYWRIGHT=1.66.1
 PYTHON_TOOLS=(ruff==0.17.8 mypy==2.5.0 PyYAML==6.0.5 types-PyYAML==6.0.12.20261230)
 DEVELOPER_PACKAGES=(gcc libc6-dev bpftool tcpdump)
 TEST_PACKAGES=(xdp-tools tshark p0f iperf3 xz-utils libfaketime)
@@ -247,14 +248,20 @@ setup_test() {
   fi
 }
 
-setup_generate() {
-  local venv=$CACHE/tools/python
-  [ "$(cat "$venv/versions" 2>/dev/null)" != "${PYTHON_TOOLS[*]}" ] || return 0
+# python_tools NAME REQUIREMENT...: installs the packages in the virtual environment $CACHE/tools/NAME.
+python_tools() {
+  local venv=$CACHE/tools/$1
+  shift
+  [ "$(cat "$venv/versions" 2>/dev/null)" != "$*" ] || return 0
   if on_debian; then packages "Python tools" python3-venv; else commands python3; fi
-  step "${PYTHON_TOOLS[*]}"
+  step "$*"
   quietly python3 -m venv --clear "$venv"
-  quietly "$venv/bin/pip" install "${PYTHON_TOOLS[@]}"
-  echo "${PYTHON_TOOLS[*]}" >"$venv/versions"
+  quietly "$venv/bin/pip" install "$@"
+  echo "$*" >"$venv/versions"
+}
+
+setup_generate() {
+  python_tools python "${PYTHON_TOOLS[@]}"
 }
 
 setup_verify() {
@@ -329,6 +336,7 @@ setup_push() {
 
 setup_browser() {
   if on_debian; then packages "testing the live page" chromium; else commands chromium; fi
+  python_tools playwright "playwright==$PLAYWRIGHT"
 }
 
 setup_conformance() {

@@ -22,13 +22,14 @@ use super::view::View;
 
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 /// The path, media type and contents of each file of the page.
-const FILES: [(&str, &str, &str); 8] = [
+const FILES: [(&str, &str, &str); 9] = [
     ("/", "text/html; charset=utf-8", include_str!("page/index.html")),
     ("/style.css", "text/css; charset=utf-8", include_str!("page/style.css")),
     ("/icon.svg", "image/svg+xml", include_str!("page/icon.svg")),
     ("/app.js", SCRIPT, include_str!("page/app.js")),
     ("/chart.js", SCRIPT, include_str!("page/chart.js")),
     ("/dom.js", SCRIPT, include_str!("page/dom.js")),
+    ("/patch.js", SCRIPT, include_str!("page/patch.js")),
     ("/summary.js", SCRIPT, include_str!("page/summary.js")),
     ("/tables.js", SCRIPT, include_str!("page/tables.js")),
 ];

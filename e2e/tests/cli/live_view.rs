@@ -245,4 +245,13 @@ mod slow {
         let page = scene.browse(&format!("http://{}/", ui.address));
         assert!(page.contains("The token is missing or wrong.") && !page.contains("edge-1"), "{page}");
     }
+
+    #[test]
+    fn the_page_can_be_used_with_clicks_and_keys_while_it_refreshes() {
+        let scene = Scene::start("sllc");
+        let ui = scene.ui();
+        scene.wait_for_view(&ui, shows_the_flood);
+        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/live_view/use_page.sh");
+        CliOutput::of(scene.fleet.hub.command(script).arg(&ui.url)).succeeds();
+    }
 }

@@ -2,11 +2,14 @@
 
 import { drawChart } from "./chart.js";
 import { clock, fill, pill } from "./dom.js";
+import { hasHeldText } from "./patch.js";
 import { activeAttacks, attackCard, banner, banners, tiles } from "./summary.js";
 import * as tables from "./tables.js";
 
 const POLL_MS = 1000;
 const REQUEST_TIMEOUT_MS = 5000;
+// The ids of the controls whose values outlast a reload.
+const SETTINGS = ["filter", "range", "grouping"];
 const TRAFFIC = [
   { name: "Received", tone: "info", value: (traffic) => traffic.receivedPps },
   { name: "Dropped", tone: "bad", value: (traffic) => traffic.droppedPps },
@@ -24,6 +27,10 @@ const WRONG_TOKEN = {
 const NO_ANSWER = {
   title: "kubectl sluice ui does not answer.",
   message: "Start it again, and open the address that it prints.",
+};
+const CANNOT_RENDER = {
+  title: "The page cannot show the latest data.",
+  message: "Reload it, or run kubectl sluice top.",
 };
 
 const control = (id) => document.getElementById(id);
@@ -71,6 +78,7 @@ async function poll() {
 function connectionState(isStale) {
   if (isStale) return { state: "Disconnected", tone: "bad" };
   if (isPaused) return { state: "Paused", tone: "warn" };
+  if (hasHeldText()) return { state: "Live, except the selection", tone: "warn" };
   return { state: "Live", tone: "good" };
 }
 
@@ -81,11 +89,19 @@ function pageTitle(isStale, attackCount) {
 
 function render() {
   const isStale = failure != null || view?.operator.error != null;
+  try {
+    fill("banners", failure && banner("bad", failure.title, failure.message), view && banners(view));
+    if (view) renderView(isStale);
+  } catch (error) {
+    fill("banners", banner("bad", CANNOT_RENDER.title, CANNOT_RENDER.message));
+    fill("status", pill("Out of date", "bad"));
+    throw error;
+  }
   const { state, tone } = connectionState(isStale);
   fill("status", pill(view ? `${state} · ${clock(view.operator.answeredMs)}` : state, tone));
-  fill("banners", failure && banner("bad", failure.title, failure.message), view && banners(view));
-  if (!view) return;
+}
 
+function renderView(isStale) {
   const main = document.querySelector("main");
   main.hidden = false;
   main.classList.toggle("stale", isStale);
@@ -113,10 +129,17 @@ function render() {
 
 control("pause").addEventListener("click", () => {
   isPaused = !isPaused;
-  control("pause").setAttribute("aria-pressed", isPaused);
+  control("pause").textContent = isPaused ? "Resume" : "Pause";
+  control("pause").classList.toggle("warn", isPaused);
   render();
 });
-for (const id of ["filter", "range", "grouping"]) control(id).addEventListener("input", render);
+for (const id of SETTINGS) {
+  control(id).value = sessionStorage.getItem(id) ?? control(id).value;
+  control(id).addEventListener("input", () => {
+    sessionStorage.setItem(id, control(id).value);
+    render();
+  });
+}
 addEventListener("resize", () => {
   if (view) render();
 });

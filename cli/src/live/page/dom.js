@@ -1,5 +1,7 @@
 // Builds elements and formats values. A string always becomes a text node, never markup.
 
+import { patchChildren } from "./patch.js";
+
 // Control characters, and characters that hide or reorder text.
 const UNPRINTABLE = /[\p{Cc}\u200b\u2028-\u202e\u2066-\u2069\ufeff]/gu;
 const UNITS = [
@@ -18,7 +20,7 @@ function toNodes(children) {
   return children
     .flat(Infinity)
     .filter((child) => child != null && child !== false)
-    .map((child) => (child instanceof Node ? child : printable(child)));
+    .map((child) => (child instanceof Node ? child : new Text(printable(child))));
 }
 
 // Creates an element from a tag with classes, such as "span.pill.bad".
@@ -37,12 +39,15 @@ export function svg(tag, attributes, ...children) {
   return element;
 }
 
-// Replaces the contents of an element, unless the user has selected text in it.
+// Names the item that an element shows. The element then follows its item when a list changes its order.
+export function keyed(keyParts, element) {
+  element.dataset.key = JSON.stringify(keyParts);
+  return element;
+}
+
+// Updates the contents of an element.
 export function fill(id, ...children) {
-  const element = document.getElementById(id);
-  const selection = getSelection();
-  if (selection.type === "Range" && element.contains(selection.anchorNode) && selection.toString()) return;
-  element.replaceChildren(...toNodes(children));
+  patchChildren(document.getElementById(id), toNodes(children));
 }
 
 export function pill(text, tone) {

@@ -1,6 +1,6 @@
 // The top of the page: banners, headline numbers and active attacks.
 
-import { clock, duration, el, originText, percent, pill, short, sum } from "./dom.js";
+import { clock, duration, el, keyed, originText, percent, pill, short, sum } from "./dom.js";
 
 const PART_NAMES = { policies: "Policies", nodes: "Nodes", counters: "Counters", attacks: "Attacks", sources: "Sources" };
 const MAX_PROBLEMS = 3;
@@ -132,7 +132,7 @@ export function attackCard(attack, nowMs) {
   const [phase, tone] = BY_REACH[attack.phase]?.[attack.dropping] ?? PHASES[attack.phase] ?? [attack.phase, "plain"];
   const fact = (name, value) => el("div", el("dt", name), el("dd", value));
   const command = attack.phase === "AwaitingApproval" ? "approve" : "describe";
-  return el(`section.attack.${tone}`,
+  const card = el(`section.attack.${tone}`,
     el("header", el("h2", attack.vector, el("span.muted", " on "), attack.target), pill(phase, tone)),
     el("dl",
       fact(attack.dropping === "nowhere" ? "Matching" : "Dropping", `${short(attack.matchedPps)} packets/s`),
@@ -145,11 +145,12 @@ export function attackCard(attack, nowMs) {
     attack.patterns.map(pattern),
     el("p.command", el("span.muted", command === "approve" ? "To drop it: " : "Details: "),
       el("code", `kubectl sluice mitigations ${command} ${attack.name}`)));
+  return keyed([attack.target, attack.startedMs], card);
 }
 
 function sources({ samples, addresses, forged, prefixes = [], countries = [], systems = [] }) {
   const entry = (item) => el("span.field", [item.prefix, originText(item)].filter(Boolean).join(" "), " ", el("span.muted", percent(item.share, 1)));
-  return el("div.pattern",
+  return el("div.sources.pattern",
     el("p.muted", `Sources: ${addresses} in ${samples} samples.`, forged != null && ` They look forged: ${forged}.`),
     forged == null && [prefixes, countries, systems].map((list) => list.length > 0 && el("div.fields", list.map(entry))));
 }

@@ -1,21 +1,25 @@
 // The tables of rules, sources, all traffic, policies, backends, nodes and ended attacks.
 
-import { clipped, clock, duration, el, meter, originText, percent, pill, short, sum } from "./dom.js";
+import { clipped, clock, duration, el, keyed, meter, originText, percent, pill, short, sum } from "./dom.js";
 import { noticeFor } from "./summary.js";
 
 const MAX_ROWS = 200;
 const VERDICT_TONES = { drop: "bad", audited: "warn", pass: "good", redirect: "info" };
 
 // A column is [heading, function from an item to its cell, optional class]. The filter searches all data of an item.
-function table(items, filter, emptyText, columns) {
+// `key` returns the values that identify an item.
+function table({ items, key, filter, empty }, columns) {
   const matching = filter ? items.filter((item) => searchText(item).includes(filter)) : items;
-  if (matching.length === 0) return el("p.empty", items.length ? "No row matches the filter." : emptyText);
-  const cellClass = ([, , name = "text"]) => name;
-  const row = (tag, content) => el("tr", columns.map((column) => el(`${tag}.${cellClass(column)}`, content(column))));
+  const headCell = ([heading, , className = "text"]) => el(`th.${className}`, heading);
+  const bodyCell = (item, [heading, content, className = "text"]) => {
+    const cell = el(`td.${className}`, content(item));
+    cell.dataset.heading = heading;
+    return cell;
+  };
+  const row = (item) => keyed(key(item), el("tr", columns.map((column) => bodyCell(item, column))));
   return [
-    el("table",
-      el("thead", row("th", ([heading]) => heading)),
-      el("tbody", matching.slice(0, MAX_ROWS).map((item) => row("td", ([, cell]) => cell(item))))),
+    el("table", el("thead", el("tr", columns.map(headCell))), el("tbody", matching.slice(0, MAX_ROWS).map(row))),
+    matching.length === 0 && el("p.empty", items.length ? "No row matches the filter." : empty),
     matching.length > MAX_ROWS && el("p.empty", `Use the filter to find the other ${matching.length - MAX_ROWS} rows.`),
   ];
 }
@@ -35,27 +39,21 @@ function rateWithMeter(rate, max, tone) {
   return el("span.rate", meter(rate / max, tone), el("span", short(rate)));
 }
 
-// The rules whose packets the user has opened. The tables are rebuilt at each refresh.
-const openRules = new Set();
-
 function ruleCell(view, rule) {
-  const key = JSON.stringify([rule.kind, rule.policy, rule.rule, rule.verdict]);
   const withoutSamples = ["drop", "audited", "pass", "redirect"].includes(rule.verdict)
     ? emptyText(view, "sources", "No packet was sampled in the last 10 seconds.")
     : "Packets are listed under the rule that gave their verdict.";
-  const packets = rule.samples.map(({ timeMs, node, packet }) => el("div.note", `${clock(timeMs)} ${node} `, el("code", packet)));
+  const packets = rule.samples.map(({ timeMs, node, packet }) =>
+    keyed([timeMs, node, packet], el("div.note", `${clock(timeMs)} ${node} `, el("code", packet))));
   const cell = el("details", el("summary", rule.rule), packets.length ? packets : el("div.note", withoutSamples));
-  cell.open = openRules.has(key);
-  cell.addEventListener("toggle", () => {
-    if (cell.open) openRules.add(key);
-    else openRules.delete(key);
-  });
   return [cell, clipped(rule.policy)];
 }
 
 export function rules(view, filter) {
   const tone = (rule) => VERDICT_TONES[rule.verdict] ?? "plain";
-  return table(view.rules, filter, emptyText(view, "counters", "No rule has matched a packet."), [
+  const key = (rule) => [rule.kind, rule.policy, rule.rule, rule.verdict];
+  const empty = emptyText(view, "counters", "No rule has matched a packet.");
+  return table({ items: view.rules, key, filter, empty }, [
     ["Rule", (rule) => ruleCell(view, rule), "stretch"],
     ["Verdict", (rule) => pill(rule.verdict, tone(rule))],
     ["Packets/s", (rule) => rateWithMeter(rule.pps, view.rules[0].pps, tone(rule)), "number"],
@@ -70,7 +68,8 @@ function origin(item) {
 
 export function sources(view, filter, grouping) {
   const items = view.sources[grouping];
-  return table(items, filter, emptyText(view, "sources", "No dropped IP packet was sampled in the last 10 seconds."), [
+  const empty = emptyText(view, "sources", "No dropped IP packet was sampled in the last 10 seconds.");
+  return table({ items, key: (source) => [source.source], filter, empty }, [
     ["Source and latest packet", (source) => [el("code", source.source), origin(source), clipped(source.packet)], "stretch"],
     ["Rule", (source) => [source.rule, source.audited && [" ", pill("audited", "warn")]]],
     ["≈ Packets/s", (source) => rateWithMeter(source.estimatedPps, items[0].estimatedPps, source.audited ? "warn" : "bad"), "number"],
@@ -80,7 +79,7 @@ export function sources(view, filter, grouping) {
 
 export function talkers(view, filter, list) {
   const empty = emptyText(view, "nodes", emptyText(view, "sources", "No packet was sampled in the last 10 seconds."));
-  return table(view.allTraffic[list], filter, empty, [
+  return table({ items: view.allTraffic[list], key: (talker) => [talker.name], filter, empty }, [
     [list === "ports" ? "Port" : "Address", (talker) => [el("code", talker.name), origin(talker)], "stretch"],
     ["≈ Packets/s", (talker) => short(talker.estimatedPps), "number"],
     ["≈ Bit/s", (talker) => short(talker.estimatedBps), "number"],
@@ -97,10 +96,12 @@ export function policies(view, filter) {
     if (!rollout) return !ready && el("div.note", message);
     return el("div.note", meter(rollout.updated / rollout.total, "info"), " ", rollout.message);
   };
-  return table(view.policies, filter, emptyText(view, "policies", "There are no policies."), [
+  const nodeCount = ({ kind, programmed, desired }) => (kind === "XdpAddressPool" ? "–" : `${programmed} / ${desired}`);
+  const empty = emptyText(view, "policies", "There are no policies.");
+  return table({ items: view.policies, key: (policy) => [policy.kind, policy.name], filter, empty }, [
     ["Policy", (policy) => [policy.name, el("span.muted", " ", policy.kind), detail(policy)], "stretch"],
     ["Mode", (policy) => policy.mode],
-    ["Nodes", (policy) => `${policy.programmed} / ${policy.desired}`, "number"],
+    ["Nodes", nodeCount, "number"],
     ["State", state],
   ]);
 }
@@ -114,8 +115,9 @@ export function backends(view, filter) {
   const backend = ({ address, unhealthy }) =>
     [el("code", address), unhealthy != null && [" ", pill("Unhealthy", "bad"), el("div.note", unhealthy)]];
   const isFirst = firstOfGroup();
-  return table(items, filter, emptyText(view, "policies", "There are no load balancers."), [
-    ["Load balancer and backend", (item) => [isFirst(item.name) && el("div", item.name, " ", health(item)), backend(item)], "stretch"],
+  const empty = emptyText(view, "policies", "There are no load balancers.");
+  return table({ items, key: (item) => [item.name, item.address], filter, empty }, [
+    ["Load balancer and backend", (item) => [isFirst(item.name) && el("div.balancer", item.name, " ", health(item)), backend(item)], "stretch"],
     ["Packets/s", (item) => rateWithMeter(item.pps, item.allPps, "info"), "number"],
     ["Share", (item) => (item.allPps ? percent(item.pps / item.allPps) : "–"), "number"],
     ["Drops/s", (item) => short(item.droppedPps), "number"],
@@ -134,7 +136,8 @@ function firstOfGroup() {
 
 export function nodes(view, filter) {
   const max = view.nodes.reduce((max, node) => Math.max(max, node.traffic?.receivedPps ?? 0), 0);
-  return table(view.nodes, filter, emptyText(view, "nodes", "There are no nodes."), [
+  const empty = emptyText(view, "nodes", "There are no nodes.");
+  return table({ items: view.nodes, key: (node) => [node.name], filter, empty }, [
     ["Node", (node) => node.name],
     ["Agent", (node) => pill(node.agent, node.agent === "connected" ? "good" : "bad")],
     ["Received/s", (node) => rateWithMeter(node.traffic?.receivedPps, max, "info"), "number"],
@@ -155,7 +158,8 @@ function nic({ name, driver, up, speedMbps, rxQueues, xdpMode, findings }) {
 
 export function endedAttacks(view, filter) {
   const ended = view.attacks.filter((attack) => attack.endedMs != null);
-  return table(ended, filter, emptyText(view, "attacks", "No attack has ended recently."), [
+  const empty = emptyText(view, "attacks", "No attack has ended recently.");
+  return table({ items: ended, key: (attack) => [attack.target, attack.startedMs], filter, empty }, [
     ["Target", (attack) => el("code", attack.target)],
     ["Vector", (attack) => [attack.vector, el("span.muted", " ", attack.name)], "stretch"],
     ["Peak packets/s", (attack) => short(attack.peak.packetsPerSecond), "number"],
