@@ -66,6 +66,8 @@ pub mod connection {
     /// The SYN belongs to a traffic check, so its challenge does not count towards its network's budget.
     #[cfg(not(feature = "tc"))]
     pub const IS_OF_CHECK: u32 = 1 << 17;
+    /// The program has already looked for a flow that the packet answers.
+    pub const REPLY_TESTED: u32 = 1 << 18;
     /// The failsafe passes the packet, unless a rule that names its peer or its port decides otherwise.
     pub const AT_FAILSAFE: u32 = 1 << 24;
     /// The failsafe has found a connected socket for the packet, or for the one that it quotes.

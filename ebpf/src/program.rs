@@ -19,7 +19,8 @@ use crate::failsafe::{failsafe, may_be_failsafe, yields};
 use crate::flow_table::reply::note_reply;
 use crate::frame::Context;
 use crate::headers;
-use crate::packet::{EVASIVE, Packet};
+use crate::packet::connection::{ESTABLISHED, HAS_SOCKET};
+use crate::packet::{EVASIVE, Packet, protocol};
 use crate::parse::parse;
 use crate::sets::look_up_sets;
 use crate::tap::drops;
@@ -256,8 +257,7 @@ fn prepare_for_filters(context: *mut Context, packet: &mut Packet) {
         look_up_sets(packet);
     }
     if enabled(Feature::Established) {
-        note_reply(context, packet);
-        look_up_connection(context, packet);
+        note_established(context, packet);
     }
     #[cfg(not(feature = "tc"))]
     if (sparing_entries() != 0 || enabled(Feature::Connections) || enabled(Feature::Bans))
@@ -275,6 +275,18 @@ fn prepare_for_filters(context: *mut Context, packet: &mut Packet) {
     }
     if uses_any(features::DETAILS) && !enabled(Feature::Straight) {
         look_up(context, packet);
+    }
+}
+
+/// Sets [`ESTABLISHED`] if the packet answers a recorded flow or has a connected socket.
+#[inline(always)]
+fn note_established(context: *mut Context, packet: &mut Packet) {
+    note_reply(context, packet);
+    let has_failsafe_looked_up_socket = yields(packet) && packet.protocol == protocol::TCP;
+    if !has_failsafe_looked_up_socket {
+        look_up_connection(context, packet);
+    } else if packet.connection & HAS_SOCKET != 0 {
+        packet.connection |= ESTABLISHED;
     }
 }
 

@@ -11,10 +11,10 @@ use super::lookup::{has_flow, has_remote_end, live_peer};
 use crate::constants::{enabled, is_egress};
 use crate::established::icmp_error;
 use crate::frame::{Context, Frame};
-use crate::packet::connection::ESTABLISHED;
+use crate::packet::connection::{ESTABLISHED, REPLY_TESTED};
 use crate::packet::{Packet, SPECIAL, icmp_type, protocol};
 
-/// Sets [`ESTABLISHED`] if the packet answers a recorded flow. The result is unused.
+/// Sets [`ESTABLISHED`] if the packet answers a recorded flow. A second call does nothing. The result is unused.
 #[unsafe(no_mangle)]
 #[inline(never)]
 pub extern "C" fn note_reply(context: *mut Context, packet: *mut Packet) -> u32 {
@@ -24,6 +24,11 @@ pub extern "C" fn note_reply(context: *mut Context, packet: *mut Packet) -> u32 
     if !enabled(Feature::Established) || packet.test_run != 0 || packet.malformed != 0 {
         return 0;
     }
+    if packet.connection & REPLY_TESTED != 0 {
+        return 0;
+    }
+
+    packet.connection |= REPLY_TESTED;
     let Some(Flow { remote: [high, low], ports, protocol }) = answered_flow(context, packet) else {
         return 0;
     };
