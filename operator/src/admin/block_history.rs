@@ -7,7 +7,7 @@ mod files;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 
 use jiff::Timestamp;
@@ -34,27 +34,32 @@ const MAX_LISTED: usize = 100;
 type Reason = String;
 
 #[derive(Clone)]
-pub struct BlockHistory(Arc<Mutex<(Files, History<Reason>)>>);
+pub struct BlockHistory {
+    /// Lock it before the history.
+    files: Arc<Mutex<Files>>,
+    /// It stays readable while the files are written.
+    history: Arc<RwLock<History<Reason>>>,
+}
 
 impl BlockHistory {
     /// Records until the fleet status is dropped.
     pub fn record(data: &Path, fleet_status: watch::Receiver<Arc<FleetStatus>>) -> BlockHistory {
-        let history = BlockHistory(Arc::new(Mutex::new(Files::open(data))));
+        let (files, history) = Files::open(data);
+        let history = BlockHistory { files: Arc::new(files.into()), history: Arc::new(history.into()) };
         tokio::spawn(history.clone().follow(fleet_status));
         history
     }
 
     /// Call it when the operator stops, so that a rollback finds the whole history.
     pub fn compact(&self) {
-        let (files, history) = &mut *self.lock();
-        if let Err(error) = files.compact(history) {
+        if let Err(error) = self.files().compact(&self.history()) {
             tracing::warn!(%error, "cannot store the history of blocks");
         }
     }
 
     /// Returns the ended blocks that contain the address, the newest first.
     pub fn ended(&self, address: IpAddr) -> Vec<EndedBan> {
-        let (_, history) = &*self.lock();
+        let history = self.history();
         let selected = history.ended(clock::now()).filter(|ended| ended.ban.prefix.contains(&address));
         let messages = selected.take(MAX_LISTED).map(|ended| EndedBan {
             prefix: ended.ban.prefix.to_string(),
@@ -84,19 +89,25 @@ impl BlockHistory {
     }
 
     fn update(&self, earlier: &AddressFacts, facts: &AddressFacts) {
-        let (files, history) = &mut *self.lock();
-        let changes = compare(history, earlier, facts);
+        let mut files = self.files();
+        let mut history = self.history.write().unwrap_or_else(PoisonError::into_inner);
+        let changes = compare(&mut history, earlier, facts);
+        let history = RwLockWriteGuard::downgrade(history);
         if changes.is_empty() && !changes.has_new_expiries() {
             return;
         }
         log(&changes);
-        if let Err(error) = files.store(history, &changes) {
+        if let Err(error) = files.store(&history, &changes) {
             tracing::warn!(%error, "cannot store the history of blocks");
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, (Files, History<Reason>)> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn files(&self) -> MutexGuard<'_, Files> {
+        self.files.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn history(&self) -> RwLockReadGuard<'_, History<Reason>> {
+        self.history.read().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
