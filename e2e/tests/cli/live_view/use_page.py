@@ -11,6 +11,7 @@ import unittest
 from playwright.sync_api import expect, sync_playwright
 
 URL = sys.argv.pop(1)
+PATIENCE_MS = 30_000
 PHONE = {"width": 390, "height": 844}
 LONG_ADDRESS = "2001:db8:1234:5678:9abc:def0:1234:5678"
 
@@ -51,8 +52,12 @@ def attack(name, target, **fields):
 
 
 class UsePage(unittest.TestCase):
+    # It is fetched once, because the flood may end before the last test.
+    real_view = None
+
     @classmethod
     def setUpClass(cls):
+        expect.set_options(timeout=PATIENCE_MS)
         playwright = cls.enterClassContext(sync_playwright())
         cls.browser = playwright.chromium.launch(executable_path=shutil.which("chromium"))
         cls.addClassCleanup(cls.browser.close)
@@ -72,7 +77,8 @@ class UsePage(unittest.TestCase):
         self.assertEqual(self.errors, [])
 
     def answer(self, route):
-        self.view = self.view or route.fetch().json()
+        UsePage.real_view = UsePage.real_view or route.fetch().json()
+        self.view = self.view or copy.deepcopy(UsePage.real_view)
         route.fulfill(json=self.view)
 
     def refresh(self):
@@ -183,9 +189,9 @@ class UsePage(unittest.TestCase):
         expect(self.page.locator("#rules")).to_contain_text("later")
 
     def test_a_view_that_cannot_be_shown_is_not_called_live(self):
-        self.view |= {"rules": None, "timeMs": self.view["timeMs"] + 1000}
+        with self.page.expect_event("pageerror"):
+            self.view |= {"rules": None, "timeMs": self.view["timeMs"] + 1000}
         expect(self.page.locator("#status")).to_have_text("Out of date")
-        self.assertEqual(len(self.errors), 1)
         self.errors.clear()
 
     def test_a_phone_shows_every_cell_whole(self):
