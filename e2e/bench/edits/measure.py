@@ -17,6 +17,7 @@ import inputs
 from server import Cost, Server, arrives, frame_from, run, set_up_network, wait_for_drop
 
 EDITS = 5
+MAX_FILTERS_PER_NODE = 64
 # The block list holds 100,000.
 BLOCKS = (990, 9_900, 99_000)
 # A node has room for 64 rings of the default size, so it rejects most of the last size.
@@ -88,8 +89,9 @@ def policy_steps(kind: inputs.Input, server: Server, size: int) -> Steps:
     tests = server.directory / "tests.yaml"
     tests.write_text(f"tests:\n- {{name: marked, packet: '{packet}', expect: {{verdict: Drop}}}}\n")
     yield "`lint`", server.read("lint", exit_codes=(0, 1))
-    # It compiles all filters for one node, and so rejects more than 64.
-    yield "`compile`", server.read("compile", exit_codes=(0, 1))
+    # It compiles all filters for one node.
+    is_rejected = kind.name == "filters" and size > MAX_FILTERS_PER_NODE
+    yield "`compile`", server.read("compile", exit_codes=(1,) if is_rejected else (0,))
     yield "`explain`", server.read("explain", packet)
     yield "`test`", server.read("test", tests)
     if kind.nftables:
