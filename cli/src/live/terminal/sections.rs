@@ -1,6 +1,6 @@
 //! The tables of `top`. Each function returns a heading and its rows, or nothing if there are no rows.
 
-use sluice_crds::MitigationPhase;
+use sluice_crds::{Kind, MitigationPhase};
 use sluice_policy::Origin;
 
 use super::text::{Line, Span, columns};
@@ -197,7 +197,11 @@ fn policy_cells(policy: &Policy) -> Vec<Span> {
         None if policy.ready => (Span::toned("Ready", Tone::Good), ""),
         None => (Span::toned(&policy.reason, Tone::Bad), policy.message.as_str()),
     };
-    let nodes = Span::new(format!("{}/{}", policy.programmed, policy.desired));
+    let nodes = if policy.kind == Kind::XdpAddressPool.name() {
+        Span::new("-")
+    } else {
+        Span::new(format!("{}/{}", policy.programmed, policy.desired))
+    };
     vec![Span::new(&policy.name), Span::new(&policy.kind), nodes, state, Span::new(message)]
 }
 
